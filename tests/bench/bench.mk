@@ -51,11 +51,16 @@ $(OTHER_TREE)/complete: tests/bench/cluster/counter.c
 	touch $@
 endif
 
+# The section libraft needs a second counter, on 0.22. It says so if that libraft cannot be had.
+RUNS_LIBRAFT    = $(if $(SIZE),,$(if $(filter --section% --only%,$(BENCH)),$(filter libraft,$(BENCH)),yes))
+SECOND_COUNTER  = $(if $(filter 0.22,$(LIBRAFT_VERSION)),,$(if $(RUNS_LIBRAFT),$(BUILD)/0.22/bin/rguard-bench-counter))
+
 # BENCH='--section ceiling --load pipelined --rounds 1' for less; BENCH=--help.
 bench-cluster: $(BUILD)/has-cluster
 	+@$(PARALLEL) $(B)/bin/rguard-kv $(BENCH_TOOLS)
+	+@$(if $(SECOND_COUNTER),! $(MAKE) --no-print-directory libraft-0.22 || $(PARALLEL) $(ON_0_22) VARIANT= $(SECOND_COUNTER))
 	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --tools $(B)/bin --out $(BUILD)/bench-cluster \
-	    $(if $(SIZE),--size $(SIZE)) $(BENCH)
+	    $(SECOND_COUNTER:%=--second-counter %) $(if $(SIZE),--size $(SIZE)) $(BENCH)
 
 bench-pauses: $(BUILD)/has-cluster
 	+@$(PARALLEL) $(B)/bin/rguard-bench-table

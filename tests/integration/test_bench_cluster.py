@@ -56,6 +56,14 @@ class BenchCluster(ScriptTest):
         floor, ours = self.rows()
         self.assertEqual(ours["ratio"], ours["writes_per_s"] / floor["writes_per_s"])
 
+    def test_two_counters_are_compared_by_their_cpu(self):
+        self.assertIn("libraft is skipped: no counter", self.bench(0, "--section", "libraft"))
+        said = self.bench(0, "--section", "libraft", "--seconds", 0.05,
+                          "--second-counter", BIN / "rguard-bench-counter")
+        self.assertIn("| CPU, ratio |", said)
+        first, second, *_ = self.rows()
+        self.assertEqual(second["cpu_ratio"], second["cpu_us_per_write"] / first["cpu_us_per_write"])
+
     def test_deadly_commands_are_rejected_and_other_writes_kept(self):
         said = self.bench(0, "--sqlite", BIN / "example-sqlite", "--deadly", "--seconds", 3,
                           "--kv-options", "--election 500")

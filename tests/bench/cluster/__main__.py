@@ -60,6 +60,8 @@ def arguments() -> argparse.Namespace:
                              "so do the rguard-bench-counter and the example-sqlite in its folder")
     parser.add_argument("--tools", type=Path, default="build/bin",
                         help="has rguard-bench-counter, -floor, -delay and -table (%(default)s)")
+    parser.add_argument("--second-counter", type=Path, metavar="PROGRAM",
+                        help="an rguard-bench-counter that is built on another libraft, for the section libraft")
     parser.add_argument("--out", type=Path, default="build/bench-cluster",
                         help="for cluster.{json,txt,svg}; its disk is the one measured (%(default)s)")
     parser.add_argument("--size", type=large.size, metavar="100M|1G",
@@ -86,6 +88,8 @@ def arguments() -> argparse.Namespace:
     args.section = [name for name in sections.SECTIONS if name in chosen]
     if args.delays and "delays" not in chosen:
         parser.error("--delays needs the section delays")
+    if args.second_counter and ("libraft" not in chosen or args.size or args.sqlite):
+        parser.error("--second-counter needs the section libraft")
     if args.store and ("service" not in chosen or args.size or args.sqlite):
         parser.error("--store needs the section service")
     if args.section == ["service"] and args.load:
@@ -93,7 +97,7 @@ def arguments() -> argparse.Namespace:
     if "failover" in args.load and args.section != ["delays"]:
         parser.error("--load failover is for --section delays alone")
     if set(args.section) <= set(sections.COUNTERS) and (args.load or args.kv_options):
-        parser.error("the sections library and bulk take no --load or --kv-options")
+        parser.error("the sections library, libraft and bulk take no --load or --kv-options")
     if args.other and not os.access(args.other, os.X_OK):
         parser.error(f"--other: {args.other} is no program")
     args.only, args.load = ([*dict.fromkeys(names)] for names in (args.only, args.load))
@@ -113,6 +117,8 @@ def run_sections(args: argparse.Namespace, machine: dict[str, Any]) -> int:
             skipped = isinstance(why, devices.Unavailable)
             say(f"{name} {'is skipped, because this machine refuses' if skipped else 'has failed'}: {why}")
             code |= not skipped
+            continue
+        if not found:
             continue
         if not rows:
             (args.out / "cluster.svg").write_text(report.picture(name, found))

@@ -9,6 +9,7 @@ Row = dict[str, Any]
 
 TITLES = {"ceiling": "Three replicas beside one Redis that syncs each write",
           "library": "The library alone",
+          "libraft": "The library on two versions of libraft",
           "bulk": "Large commands",
           "guards": "What the guards cost",
           "keys": "What a million keys cost",
@@ -21,9 +22,9 @@ HEADINGS = {"load": "load", "label": "system", "delay": "delay", "sync_ms": "syn
             "p99_ms": "p99, ms", "to_least": "to sync + round trip", "failover_ms": "failover, ms",
             "syncs": "in syncs", "cpu_us_per_write": "CPU, µs", "client_cores": "client, cores",
             "peak_mib": "peak, MiB", "ceiling": "Redis, a second", "call": "call", "mean_ms": "mean, ms",
-            "round_trips": "in round trips"}
-SPREAD = {"writes_per_s", "ratio", "to_least", "failover_ms", "syncs", "round_trips"}
-COLUMNS = ["load", "label", "ceiling", "writes_per_s", "ratio", "p99_ms", "cpu_us_per_write", "peak_mib"]
+            "round_trips": "in round trips", "cpu_ratio": "CPU, ratio"}
+SPREAD = {"writes_per_s", "ratio", "to_least", "failover_ms", "syncs", "round_trips", "cpu_ratio"}
+COLUMNS = ["load", "label", "ceiling", "writes_per_s", "ratio", "p99_ms", "cpu_us_per_write", "cpu_ratio", "peak_mib"]
 PATH = ["delay", "sync_ms", "round_trip_ms", "label"]
 LEGEND = """Figures are medians of the rounds, with the lowest and the highest in brackets. A ratio is to Redis,
 or to the first row under the same load, or with delays to the same system without them. CPU is the time of all

@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 from argparse import Namespace
 from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 import devices
@@ -64,7 +65,9 @@ COMPARISONS: dict[str, tuple[list[str], list[str]]] = {
     "only": ([], ["pipelined", "paced", "set50", "set1", "large"])}
 # These sections run counter.c. Each load has its commands in flight and their bytes.
 COUNTERS = {"library": {"16 B, 4,096 in flight": (4096, 16)},
+            "libraft": {"16 B, 4,096 in flight": (4096, 16), "16 B, one at a time": (1, 16)},
             "bulk": {"64 KiB, 64 in flight": (64, 64 << 10), "1 MiB, 8 in flight": (8, 1 << 20)}}
+SONAMES = {"libraft.so.2": "libraft 0.15", "libraft.so.3": "libraft 0.18", "libraft.so.0": "libraft 0.22"}
 DELAY_LOADS = ["set1", "set500", "failover"]
 # With this delay the syncs dwarf all else in a failover, so the whole number that fit is the number in a row.
 COUNTING = (10.0, 0.0)
@@ -179,7 +182,10 @@ def compare(args: Namespace, section: str) -> list[Row]:
 def run_counter(args: Namespace, system: System, in_flight: int, size: int) -> Figures:
     if system.name == "disk":
         return {"writes_per_s": devices.third_of_disk(args.out, args.seconds / 2) / size}
-    program = (args.other.parent if system.other else args.tools) / "rguard-bench-counter"
+    return count(args, (args.other.parent if system.other else args.tools) / "rguard-bench-counter", in_flight, size)
+
+
+def count(args: Namespace, program: Path, in_flight: int, size: int) -> Figures:
     with tempfile.TemporaryDirectory(dir=args.out) as folder:
         done = subprocess.run([program, folder, *map(str, [args.seconds, in_flight, size])],
                               capture_output=True, text=True)
@@ -204,6 +210,30 @@ def library(args: Namespace, section: str) -> list[Row]:
             runs[system].append(run_counter(args, system, in_flight, size))
         rows += [conclude(load, system, runs[system], None if system is field[0] else runs[field[0]])
                  for system in field]
+    return rows
+
+
+def libraft_of(program: Path) -> str:
+    linked = subprocess.run(["ldd", program], capture_output=True, text=True).stdout.split()
+    return next((name for soname, name in SONAMES.items() if soname in linked), str(program))
+
+
+def libraft(args: Namespace, section: str) -> list[Row]:
+    """The same counter runs on two versions of libraft. The one in --tools is the anchor."""
+    if not args.second_counter or not args.second_counter.exists():
+        say(f"{section} is skipped: no counter is built on a second libraft (make libraft-0.22, on Debian 12)")
+        return []
+    programs = [args.tools / "rguard-bench-counter", args.second_counter]
+    names = [*map(libraft_of, programs)]
+    rows = []
+    for load, (in_flight, size) in COUNTERS[section].items():
+        runs: list[list[Figures]] = [[], []]
+        for i in in_turns(args, [0, 1], lambda i: f"{load}: {names[i]}"):
+            runs[i].append(count(args, programs[i], in_flight, size))
+        for first, second in zip(*runs):
+            second["cpu_ratio"] = second["cpu_us_per_write"] / first["cpu_us_per_write"]
+        rows += [conclude(load, System(name, name, keys=1), rounds) for name, rounds in zip(names, runs)]
+        rows[-1]["cpu_ratio"] = rows[-1]["cpu_us_per_write"] / rows[-2]["cpu_us_per_write"]
     return rows
 
 
@@ -290,7 +320,7 @@ def delays(args: Namespace, section: str) -> list[Row]:
     return rows
 
 
-SECTIONS = {"ceiling": compare, "library": library, "bulk": library, "guards": compare, "keys": compare,
-            "only": compare,
+SECTIONS = {"ceiling": compare, "library": library, "libraft": libraft, "bulk": library, "guards": compare,
+            "keys": compare, "only": compare,
             # These are last, because they take the process into other namespaces.
             "service": default_path, "delays": delays}
