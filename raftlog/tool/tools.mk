@@ -26,10 +26,12 @@ include raftlog/tool/test_node/test_node.mk
 # Progress and the summary go to standard error. The long table on standard output is also in report.txt.
 # One run of each fault takes a minute and a half. RUNS=5 gives medians.
 FIRST_FAULTS := oob_write,double_free,use_after_free,repeated_overrun,old_off_by_one,old_overrun,kill,hang
+# Only SQLite can be filled and run on the library's defaults, so with another system there is neither.
+DEFAULT_PATH = $(if $(filter --engine --engine=% --node --node=% --baseline=etcd --baseline=all,$(subst --baseline ,--baseline=,$(CONVERGE))),,--defaults --state 100MB)
 converge:
 	@$(call install_packages,lib build)
 	+@$(PARALLEL) all
-	@$(B)/bin/rguard-converge --engine sqlite --defaults --state 100MB --baseline libraft --runs $(or $(RUNS),1) \
+	@$(B)/bin/rguard-converge --engine sqlite $(DEFAULT_PATH) --baseline libraft --runs $(or $(RUNS),1) \
 	    --fault $(or $(FAULTS),$(FIRST_FAULTS)) --out $(BUILD)/converge $(CONVERGE) 2>&1 >/dev/null
 
 # MANUAL=PAGE: the target's table replaces the text between the lines <!-- TARGET --> and <!-- end --> there.
