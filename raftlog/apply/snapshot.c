@@ -12,12 +12,16 @@
  * Invariant: a file gets its name only when every byte was read and every slot checked with no
  * violation in between. Any violation thaws the state before the rollback, and the snapshot is
  * abandoned. */
+#include "guard/support/support.h"
 #include "guard/support/testing.h"
 #include "raftlog/apply/apply.h"
 #include "raftlog/watchdog/watchdog.h"
 
 #include <errno.h>
+#include <pthread.h>
+#include <signal.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 
 #define SLICE_BYTES (1u << 20) /* A slice has at most this many bytes. */
 /* The next slice of a snapshot grows by this many bytes for each byte of commands applied since the
@@ -25,6 +29,9 @@
 #define PACE 8u
 /* After a snapshot's last slice the arenas are checked for damage, this many bytes at a time. */
 #define CHECK_BYTES (2u << 20)
+#define HUGE_PAGE   ((uintptr_t)2 << 20)
+/* A buffer of this many bytes has a mapping to itself, in glibc and on the guarded heap. */
+#define OWN_MAPPING (32u << 20)
 
 static int open_view(struct rguard_apply *ap, uint64_t last_bytes);
 static void close_view(struct rguard_apply *ap);
@@ -368,13 +375,50 @@ static int load_files(void *user, const char *dir)
     return ap->engine.load(ap->engine.user, &what);
 }
 
+/* Has the kernel provide the upper half of the whole huge pages @range, from the top down. */
+static void *populate(void *range)
+{
+    const struct raft_buffer *pages = range;
+    for (size_t end = pages->len; end > pages->len / 2; end -= HUGE_PAGE) {
+        (void)madvise((uint8_t *)pages->base + end - HUGE_PAGE, HUGE_PAGE, MADV_POPULATE_WRITE);
+    }
+    return NULL;
+}
+
+/* The page faults of a large buffer take longer than reading the file. So it gets huge pages, and a
+ * second thread takes half of the faults. */
+static int read_large(struct raft_buffer buf, rguard_stream *in)
+{
+    const size_t skipped = -(uintptr_t)buf.base % HUGE_PAGE;
+    struct raft_buffer pages = {(uint8_t *)buf.base + skipped,
+                                (buf.len - skipped) / HUGE_PAGE * HUGE_PAGE};
+    pthread_t thread;
+    sigset_t all, before;
+    if (!rguard__forced("no-huge-pages")) {
+        (void)madvise(pages.base, pages.len, MADV_HUGEPAGE);
+    }
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &before);
+    const bool runs = pthread_create(&thread, NULL, populate, &pages) == 0;
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    const int rv = rguard_stream_read(in, buf.base, buf.len);
+    if (runs) {
+        pthread_join(thread, NULL);
+    }
+    return rv;
+}
+
 static int read_into_buffer(struct rguard_loading *l, rguard_stream *in)
 {
     if (l->what.index == 0) {
         return 0;
     }
     l->buffer = (struct raft_buffer){malloc(l->what.bytes + 1), l->what.bytes};
-    return l->buffer.base != NULL ? rguard_stream_read(in, l->buffer.base, l->buffer.len) : -ENOMEM;
+    if (l->buffer.base == NULL) {
+        return -ENOMEM;
+    }
+    return l->buffer.len >= OWN_MAPPING ? read_large(l->buffer, in)
+                                        : rguard_stream_read(in, l->buffer.base, l->buffer.len);
 }
 
 /* Returns the engine.version that the snapshot being loaded needs, or 0 if the engine has it. */

@@ -25,6 +25,7 @@
  * A snapshot is valid if and only if all checksums match and the lengths add up to the
  * file. */
 #include "raftlog/storage/snapshot.h"
+#include "guard/support/support.h"
 #include "guard/support/testing.h"
 #include "wal/disk/data_dir.h"
 
@@ -38,6 +39,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/param.h>
 
 #define SNAPSHOT_MAGIC 0x313050414e534752ULL
@@ -300,12 +302,14 @@ static uint64_t own_bytes(const struct rguard_snapshot_reader *r)
     return r->links.n > 0 ? r->links.begin : r->head.bytes;
 }
 
-/* This is a read of READ_BYTES at @offset into @blocks. While @runs, the thread owns the struct. */
+/* This is a read of READ_BYTES at @offset into @blocks. While @runs, the thread owns the struct.
+ * These blocks and the reader's are the halves of @pair, which is one huge page if there are any. A
+ * virtual disk may fill that five times as fast as scattered pages. */
 struct rguard_read_ahead
 {
     struct rguard_disk *disk;
     struct rguard_file *file;
-    uint8_t *blocks;
+    uint8_t *pair, *blocks;
     uint64_t offset;
     int64_t got;
     pthread_t thread;
@@ -318,13 +322,20 @@ void rguard__reader_read_ahead(struct rguard_snapshot_reader *r)
         return;
     }
     RGUARD_ASSERT(r->cap == READ_BYTES);
-    uint8_t *blocks = rguard__blocks_alloc(READ_BYTES);
-    r->ahead = blocks != NULL ? malloc(sizeof *r->ahead) : NULL;
+    uint8_t *pair = aligned_alloc(2 * READ_BYTES, 2 * READ_BYTES);
+    r->ahead = pair != NULL ? malloc(sizeof *r->ahead) : NULL;
     if (r->ahead == NULL) {
-        rguard__blocks_free(blocks);
+        free(pair);
         return;
     }
-    *r->ahead = (struct rguard_read_ahead){.disk = r->disk, .file = r->file, .blocks = blocks};
+    if (!rguard__forced("no-huge-pages")) {
+        (void)madvise(pair, 2 * READ_BYTES, MADV_HUGEPAGE);
+    }
+    memcpy(pair, r->blocks, r->to - r->from);
+    rguard__blocks_free(r->blocks);
+    r->blocks = pair;
+    *r->ahead = (struct rguard_read_ahead){
+        .disk = r->disk, .file = r->file, .pair = pair, .blocks = pair + READ_BYTES};
 }
 
 static void *read_ahead(void *user)
@@ -600,8 +611,9 @@ void rguard__reader_close(struct rguard_snapshot_reader *r)
 {
     if (r->ahead != NULL) {
         (void)read_ahead_end(r->ahead);
-        rguard__blocks_free(r->ahead->blocks);
+        free(r->ahead->pair);
         free(r->ahead);
+        r->blocks = NULL;
     }
     if (r->file != NULL) {
         r->disk->ops->close(r->disk, r->file);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A start reads a large snapshot once, and a follower applies a long backlog in slices. The engine
- * counts its entries, and has RGUARD_ENGINE_LOAD_UNVERIFIED. */
+ * counts its entries, and has RGUARD_ENGINE_LOAD_UNVERIFIED or restore(). */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -23,7 +23,7 @@
 
 static uint64_t counts[3];
 static const uint64_t *slow_count; /* The engine with this count takes 10 ms for an entry. */
-static unsigned wrong_loads;
+static unsigned wrong_loads, restores;
 static bool is_starting;
 static struct cluster cluster;
 
@@ -80,6 +80,53 @@ static void prepare(struct test_node *node, struct rguard_replica_options *o)
                                                  .snapshot = snapshot,
                                                  .load = load,
                                                  .flags = RGUARD_ENGINE_LOAD_UNVERIFIED};
+}
+
+static int restore(void *user, const void *data, size_t len)
+{
+    const uint64_t *words = data;
+    restores++;
+    *(uint64_t *)user = len > 0 ? words[0] : 0;
+    for (size_t i = 0; i < len / sizeof *words; i++) {
+        wrong_loads += words[i] != words[0] + i;
+    }
+    return 0;
+}
+
+static const struct rguard_disk_ops *real_ops;
+static _Atomic uint64_t bytes_read;
+
+static int64_t counting_read(struct rguard_disk *d, struct rguard_file *f, void *buf, size_t len,
+                             uint64_t offset)
+{
+    bytes_read += restores == 0 ? len : 0;
+    return real_ops->read(d, f, buf, len, offset);
+}
+
+/* A start asks for the digest before it loads. From then on, the reads of snapshots are counted. */
+static uint64_t digest_and_count(void *user)
+{
+    static struct rguard_disk_ops counting;
+    const rguard_replica *rep = cluster.nodes[0].rep;
+    if (rep != NULL && real_ops == NULL) {
+        real_ops = rep->node.disk->ops;
+        counting = *real_ops;
+        counting.read = counting_read;
+        rep->node.disk->ops = &counting;
+    }
+    return digest(user);
+}
+
+static void prepare_restore(struct test_node *node, struct rguard_replica_options *o)
+{
+    prepare(node, o);
+    node->rep = NULL;
+    real_ops = NULL;
+    bytes_read = restores = 0;
+    node->engine.engine.digest = digest_and_count;
+    node->engine.engine.load = NULL;
+    node->engine.engine.flags = 0;
+    node->engine.engine.restore = restore;
 }
 
 static int teardown(void **state)
@@ -176,6 +223,28 @@ static void test_a_damaged_snapshot_does_not_replace_the_log(void **state)
     assert_int_equal(wrong_loads, 0);
 }
 
+static void test_a_snapshot_is_read_once_for_restore(void **state)
+{
+    (void)state;
+    const uint64_t count = begin_alone(), bytes = WORDS * sizeof(uint64_t);
+    cluster.prepare = prepare_restore;
+    expect_start_with(count);
+    assert_int_equal(wrong_loads, 0);
+    assert_in_range(bytes_read, bytes, 2 * bytes - 1);
+}
+
+static void test_restore_gets_nothing_of_a_damaged_snapshot(void **state)
+{
+    (void)state; /* It goes red with the switch "snapshot_crc". */
+    (void)begin_alone();
+    const uint64_t count = run_until_snapshot();
+    damage_newest_snapshot();
+    cluster.prepare = prepare_restore;
+    expect_start_with(count);
+    assert_int_equal(wrong_loads, 0);
+    assert_int_equal(restores, 1);
+}
+
 /* ---- the backlog ----------------------------------------------------------------------------- */
 
 static uint64_t seen, most_at_once;
@@ -262,6 +331,8 @@ int main(void)
         TEST(test_a_damaged_snapshot_gives_way_to_the_log),
         TEST(test_a_damaged_snapshot_gives_way_to_the_older_one),
         TEST(test_a_damaged_snapshot_does_not_replace_the_log),
+        TEST(test_a_snapshot_is_read_once_for_restore),
+        TEST(test_restore_gets_nothing_of_a_damaged_snapshot),
         TEST(test_a_restarted_follower_applies_its_log_in_slices),
         TEST(test_a_close_does_not_wait_for_a_long_backlog),
     };

@@ -3,7 +3,8 @@
  * as damaged: its file stays, and the next older one is tried.
  *
  * Invariant: a state goes into use only after the checksum of all its bytes has matched. As a rule
- * the file is also verified before the engine sees any of it. Only at the start does an engine with
+ * the file is also verified before the engine sees any of it. For restore() one read does both,
+ * because it is called only when all bytes are in memory. Only at the start does an engine with
  * RGUARD_ENGINE_LOAD_UNVERIFIED get the newest snapshot at once. If that proves damaged, the state
  * is emptied, and the start begins again in the usual way. */
 #include "guard/support/testing.h"
@@ -70,10 +71,12 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
     }
     if (rv == 0) {
         rep->apply.loading.status = read_into_state(rep, &r);
+        const bool is_restored = rep->apply.engine.load == NULL && rep->apply.loading.status == 0;
         rv = rguard__loading_end(&rep->apply);
-        if (rv != 0 && unreadable != NULL &&
+        if (rv != 0 && unreadable != NULL && !is_restored &&
             (rv == -EIO || rguard__reader_read(&r, NULL, r.head.bytes - r.at) != 0)) {
             *unreadable = true;
+            rep->apply.lacks_version = 0;
             rguard__reader_close(&r);
             return rv;
         }
@@ -133,6 +136,14 @@ static bool take_early_start(rguard_replica *rep)
     return may;
 }
 
+/* Tells whether a start may load the newest snapshot without reading it once before. A durable
+ * engine's own state is given up when a load begins, so its snapshot must be known to be good. */
+static bool reads_once(const struct rguard_engine *engine)
+{
+    return engine->load != NULL ? (engine->flags & RGUARD_ENGINE_LOAD_UNVERIFIED) != 0
+                                : engine->restore != NULL && engine->durable == NULL;
+}
+
 /* Tells whether the engine is to blame, rather than the snapshot that it has refused with @error at
  * a start. Up to release 0.2 every refusal ended the start, and an unknown format was answered with
  * RGUARD_EPROTO. Such an engine that was compiled anew is known by refusing a second snapshot so. */
@@ -178,6 +189,15 @@ void rguard__end_if_link_is_damaged(rguard_replica *rep)
     }
 }
 
+/* The engine may hold a part of a damaged snapshot, and there may be no other to replace it. One
+ * that cannot return to the empty state, like a struct raft_fsm, needs another. */
+static int empty_state(rguard_replica *rep)
+{
+    const int rv = rguard__load_now(rep, RGUARD_LOAD_START, 0, 0);
+    rep->storage.may_hold_a_part = rv == RGUARD_ENOTSUP;
+    return rep->storage.may_hold_a_part ? 0 : rv;
+}
+
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
 {
     struct rguard_storage *st = &rep->storage;
@@ -186,8 +206,7 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
     int refusal = 0;
     st->unloadable = 0;
     rguard__links_tidy(st);
-    for (bool at_once = is_early || (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_UNVERIFIED) != 0;;
-         at_once = false) {
+    for (bool at_once = is_early || reads_once(&rep->apply.engine);; at_once = false) {
         struct raft_snapshot *s;
         bool unreadable = false;
         st->unread = at_once ? rguard__snapshot_in_log(st) : rguard__durable_covers(&rep->apply);
@@ -227,14 +246,12 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
             return rv;
         }
         refusal = !unreadable && is_wrong_engine(&rep->apply.engine, rv, &malformed) ? rv : refusal;
-        /* The engine may hold a part of that snapshot, and there may be no other to replace it. One
-         * that cannot return to the empty state, like a struct raft_fsm, needs another. */
-        rv = rguard__load_now(rep, RGUARD_LOAD_START, 0, 0);
-        st->may_hold_a_part = rv == RGUARD_ENOTSUP;
-        if (rv != 0 && !st->may_hold_a_part) {
+        rv = unreadable && rep->apply.engine.load == NULL ? 0 : empty_state(rep);
+        if (rv != 0) {
             return rv;
         }
         st->compaction = (struct rguard_compaction){.counted = 0};
+        rep->libraft.replication.too_old = 0;
     }
 }
 
