@@ -10,6 +10,7 @@
 #include "raftlog/storage/storage.h"
 #include "wal/disk/data_dir.h"
 #include "wal/log/meta.h"
+#include "wal/repair/member.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
@@ -19,7 +20,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <unistd.h>
+
+static int real_log(const char *dir, const struct rguard_wal_options *options, bool has_peers,
+                    const struct rguard_engine *engine, rguard_wal **out,
+                    struct rguard_wal_report *report);
 
 /* Opens node->disk, for snapshots and small files, unless it is open. */
 static int open_disk(struct rguard_node *node)
@@ -31,7 +37,11 @@ static int open_disk(struct rguard_node *node)
 static int open_log(struct rguard_node *node, struct rguard_wal_options o,
                     struct rguard_wal_report *report)
 {
+    const bool has_peers = node->seams.open_log == rguard__real_member_log;
     node->wal = NULL;
+    if (has_peers || node->seams.open_log == rguard__real_log) {
+        return real_log(node->opt.dir, &o, has_peers, node->opt.engine, &node->wal, report);
+    }
     return node->seams.open_log(node->seams.user, node->opt.dir, &o, &node->wal, report);
 }
 
@@ -271,7 +281,8 @@ struct contents
 {
     bool ours; /* True if there is a file of a log, even if only in quarantine. */
     bool log, snapshots;
-    char other[64]; /* This is the name of a foreign file, or empty. */
+    uint64_t snapshot_index; /* This is the highest index in the name of a snapshot. */
+    char other[64];          /* This is the name of a foreign file, or empty. */
 };
 
 static struct contents contents_of(const char *dir)
@@ -285,8 +296,11 @@ static struct contents contents_of(const char *dir)
                             (len > 4 && strcmp(e->d_name + len - 4, RGUARD_SUFFIX_SEGMENT) == 0);
         c.ours = c.ours || of_log;
         c.log = c.log || (of_log && !may_precede_a_log(e->d_name));
-        c.snapshots =
-            c.snapshots || (row != NULL && strstr(e->d_name, RGUARD_PREFIX_SNAPSHOT) == e->d_name);
+        if (row != NULL && strstr(e->d_name, RGUARD_PREFIX_SNAPSHOT) == e->d_name) {
+            const uint64_t index = strtoull(e->d_name + strlen(RGUARD_PREFIX_SNAPSHOT), NULL, 10);
+            c.snapshots = true;
+            c.snapshot_index = MAX(c.snapshot_index, index);
+        }
         if (!may_precede_a_log(e->d_name)) {
             snprintf(c.other, sizeof c.other, "%.63s", e->d_name);
         }
@@ -318,14 +332,36 @@ static void drop_stale_markers(const char *dir)
     }
 }
 
-int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
-                     rguard_wal **out, struct rguard_wal_report *report)
+/* Tells whether @engine is too old for the command @buf. */
+static bool is_too_new(const struct rguard_engine *engine, const struct raft_buffer *buf)
+{
+    struct rguard_request_id t;
+    return rguard__request_id_read(buf, &t) && t.version > engine->version;
+}
+
+/* Tells whether a start has no objection to a record, so that load_entries() may leave it unread. */
+static bool suits(const void *engine, uint32_t type, const void *data, size_t len)
+{
+    return type != RAFT_COMMAND ||
+           (rguard__envelope_check(data, len) == 0 &&
+            !is_too_new(engine, &(struct raft_buffer){(void *)(uintptr_t)data, len}));
+}
+
+/* Opens the log. The records after the newest snapshot are inspected for @engine, unless that is
+ * NULL. A node that @has_peers starts no new log beside snapshots. */
+static int real_log(const char *dir, const struct rguard_wal_options *options, bool has_peers,
+                    const struct rguard_engine *engine, rguard_wal **out,
+                    struct rguard_wal_report *report)
 {
     const struct contents c = contents_of(dir);
-    (void)user;
     if (rguard__half_restored(dir)) {
         return rguard__fail(report->message, sizeof report->message, RGUARD_EREFUSED,
                             RGUARD_HALF_RESTORED);
+    }
+    if (has_peers && has_lost_its_log(&c)) {
+        report->verdict = RGUARD_WAL_CORRUPT;
+        return rguard__fail(report->message, sizeof report->message, RGUARD_ECORRUPT,
+                            "only snapshots are left of the log; nothing was changed");
     }
     /* Foreign files without a log mean that the wrong directory was named. Beside an existing
      * log they are ignored. */
@@ -334,7 +370,9 @@ int rguard__real_log(void *user, const char *dir, const struct rguard_wal_option
                             "has no log, but other files (%s): a new node needs an empty directory",
                             c.other);
     }
-    int rv = rguard_wal_open(dir, options, out, report);
+    const struct rguard_wal_inspection in = {engine != NULL ? suits : NULL, engine,
+                                             c.snapshot_index};
+    int rv = rguard__wal_open_inspecting(dir, options, in, out, report);
     if (rv == 0 && has_lost_its_log(&c)) {
         snprintf(report->message, sizeof report->message,
                  "only snapshots were left: whatever was written after the newest is lost here");
@@ -344,16 +382,18 @@ int rguard__real_log(void *user, const char *dir, const struct rguard_wal_option
     return rv;
 }
 
+int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
+                     rguard_wal **out, struct rguard_wal_report *report)
+{
+    (void)user;
+    return real_log(dir, options, false, NULL, out, report);
+}
+
 int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal_options *options,
                             rguard_wal **out, struct rguard_wal_report *report)
 {
-    const struct contents c = contents_of(dir);
-    if (!has_lost_its_log(&c) || rguard__half_restored(dir)) {
-        return rguard__real_log(user, dir, options, out, report);
-    }
-    report->verdict = RGUARD_WAL_CORRUPT;
-    return rguard__fail(report->message, sizeof report->message, RGUARD_ECORRUPT,
-                        "only snapshots are left of the log; nothing was changed");
+    (void)user;
+    return real_log(dir, options, true, NULL, out, report);
 }
 
 int rguard__real_unrepairable(void *user, const char *dir, const struct rguard_wal_options *options,
@@ -440,14 +480,8 @@ int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raf
     return 0;
 }
 
-/* Tells whether the engine is too old for command @e. */
-static bool is_too_new(const struct rguard_storage *st, const struct raft_entry *e)
-{
-    struct rguard_request_id t;
-    return rguard__request_id_read(&e->buf, &t) && t.version > st->node->opt.engine->version;
-}
-
-/* Reads and verifies @n entries, but evicts the commands before the index @resident. libraft frees
+/* Reads and verifies @n entries, but evicts the commands before the index @resident. Those that
+ * the open has verified already are not read again. libraft frees
  * the entries of a start that fails through their batch, once for each run of equal pointers. So an
  * evicted entry shares that of the entry before it, and the first entry is never evicted. */
 static int load_entries(struct rguard_storage *st, uint64_t first, uint64_t resident,
@@ -458,6 +492,14 @@ static int load_entries(struct rguard_storage *st, uint64_t first, uint64_t resi
         int rv = rguard_wal_stat(st->node->wal, first + i, &rec);
         if (rv != 0) {
             return rv;
+        }
+        const bool may_evict = i > 0 && first + i < resident && rec.type == RAFT_COMMAND;
+        if (may_evict && rguard__wal_has_passed(st->node->wal, first + i)) {
+            entries[i] = (struct raft_entry){.term = rec.term,
+                                             .type = RAFT_COMMAND,
+                                             .buf = {NULL, rec.len},
+                                             .batch = entries[i - 1].batch};
+            continue;
         }
         void *data = raft_malloc(rec.len > 0 ? rec.len : 1);
         if (data == NULL) {
@@ -479,8 +521,7 @@ static int load_entries(struct rguard_storage *st, uint64_t first, uint64_t resi
         if (rec.type == RAFT_COMMAND && rguard__envelope_check(data, rec.len) != 0) {
             return RGUARD_ECORRUPT;
         }
-        if (i > 0 && first + i < resident && rec.type == RAFT_COMMAND &&
-            !is_too_new(st, &entries[i])) {
+        if (may_evict && !is_too_new(st->node->opt.engine, &entries[i].buf)) {
             raft_free(data);
             entries[i].buf.base = NULL;
             entries[i].batch = entries[i - 1].batch;

@@ -120,6 +120,7 @@ static void assert_old_engine_is_refused(void)
     cluster_down(&c, c.n - 1);
     options.engine = &old;
     assert_int_equal(rguard_replica_open(&options, &rep, why, sizeof why), 0);
+    rep->node.seams.log_memory = 1; /* The newer command is then beyond the budget in memory. */
     assert_int_equal(rguard_replica_start(rep, why, sizeof why), RGUARD_EUNSUPPORTED);
     assert_non_null(strstr(why, "needs engine.version 5, and this engine has version 3"));
     is_closed = false;
@@ -137,6 +138,7 @@ static void an_engine_older_than_its_log_or_snapshot_does_not_start(void **state
     for (unsigned n = 1; n <= 3; n += 2) {
         found(n);
         write_new_command();
+        cluster_commit(&c, 2, 1);
         assert_old_engine_is_refused();
         c.read_done = false;
         assert_int_equal(rguard_replica_snapshot(c.nodes[n - 1].rep, on_snapshot, NULL), 0);

@@ -168,6 +168,8 @@ struct rguard_wal
     /* The index of the record that was read last, plus 1. A read of this record counts as
      * sequential, and reads ahead. */
     uint64_t read_next;
+    /* The records from this index on and below this LSN have passed the inspection of the open. */
+    uint64_t inspected_first, inspected_end;
 
     struct rguard_wal_stats stats;
 

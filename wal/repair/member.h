@@ -100,4 +100,21 @@ int rguard__wal_give_up_tail(struct rguard_disk *disk, const struct rguard_wal_o
 int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_options *options,
                            const rguard_wal *old, uint64_t cluster, uint64_t term);
 
+/* An inspection judges the records from the index @first on while the open reads them, so that its
+ * caller need not read them again for that. @passes may be NULL, and may get earlier records too. */
+struct rguard_wal_inspection
+{
+    bool (*passes)(const void *user, uint32_t type, const void *data, size_t len);
+    const void *user;
+    uint64_t first;
+};
+
+/* Works like rguard_wal_open(), with the inspection @in. */
+int rguard__wal_open_inspecting(const char *dir, const struct rguard_wal_options *options,
+                                struct rguard_wal_inspection in, rguard_wal **out,
+                                struct rguard_wal_report *report);
+/* Tells whether record @index has passed the inspection of the open. None has if any has failed it,
+ * or if the log was damaged. */
+bool rguard__wal_has_passed(const rguard_wal *w, uint64_t index);
+
 #endif

@@ -10,6 +10,9 @@
 #include "guard/support/environment.h"
 #include "guard/support/words.h"
 #include "wal/disk/data_dir.h"
+#include "wal/repair/member.h"
+
+#include <raftguard/crc32c.h>
 
 #include <errno.h>
 #include <stdio.h>
@@ -64,8 +67,26 @@ static int take_over(rguard_wal *w, struct wal_scan *s, struct rguard_wal_report
     return rc;
 }
 
-int rguard__wal_open_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
-                          rguard_wal **out, struct rguard_wal_report *report)
+/* Shows the records of a valid batch to the inspection @user, until one fails. */
+static void inspect(void *user, const struct wal_segment *segment, uint64_t offset,
+                    const uint8_t *batch, const struct wal_batch_header *h)
+{
+    (void)segment, (void)offset;
+    struct rguard_wal_inspection *in = user;
+    const struct wal_table_row *rows = rguard__wal_batch_table(batch, h);
+    for (uint32_t i = 0; h->last_index >= in->first && i < h->n_records && in->passes != NULL;
+         i++) {
+        const uint8_t *data = batch + rows[i].offset;
+        if (rguard_crc32c(0, data, rows[i].len) != rows[i].crc ||
+            !in->passes(in->user, rows[i].type, data, rows[i].len)) {
+            in->passes = NULL;
+        }
+    }
+}
+
+static int open_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
+                     struct rguard_wal_inspection in, rguard_wal **out,
+                     struct rguard_wal_report *report)
 {
     struct rguard_wal_report r;
     rguard_wal *w;
@@ -73,8 +94,12 @@ int rguard__wal_open_disk(struct rguard_disk *disk, const struct rguard_wal_opti
     if (rc != 0) {
         return rc;
     }
-    struct wal_scan s = {.disk = disk, .options = &w->options};
+    struct wal_scan s = {.disk = disk, .options = &w->options, .visit = inspect, .visit_user = &in};
     rguard__wal_scan_stable(&s, &r);
+    if (in.passes != NULL && rguard__wal_scan_result(&s) == 0) {
+        w->inspected_first = in.first;
+        w->inspected_end = s.end;
+    }
     rc = take_over(w, &s, &r);
     rguard__wal_scan_free(&s);
     rguard__wal_report_out(&r, report);
@@ -86,8 +111,30 @@ int rguard__wal_open_disk(struct rguard_disk *disk, const struct rguard_wal_opti
     return 0;
 }
 
+int rguard__wal_open_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
+                          rguard_wal **out, struct rguard_wal_report *report)
+{
+    return open_disk(disk, options, (struct rguard_wal_inspection){.passes = NULL}, out, report);
+}
+
 int rguard_wal_open(const char *dir, const struct rguard_wal_options *options, rguard_wal **out,
                     struct rguard_wal_report *report)
+{
+    const struct rguard_wal_inspection none = {.passes = NULL};
+    return rguard__wal_open_inspecting(dir, options, none, out, report);
+}
+
+bool rguard__wal_has_passed(const rguard_wal *w, uint64_t index)
+{
+    const struct wal_locator *loc =
+        w->inspected_end != 0 ? rguard__wal_index_get(&w->index, index) : NULL;
+    return loc != NULL && index >= w->inspected_first && loc->lsn != 0 &&
+           loc->lsn < w->inspected_end;
+}
+
+int rguard__wal_open_inspecting(const char *dir, const struct rguard_wal_options *options,
+                                struct rguard_wal_inspection in, rguard_wal **out,
+                                struct rguard_wal_report *report)
 {
     struct rguard_wal_options o;
     struct rguard_disk *disk;
@@ -125,7 +172,7 @@ int rguard_wal_open(const char *dir, const struct rguard_wal_options *options, r
             return rguard__wal_explain(report, rc, dir);
         }
     }
-    rc = rguard__wal_open_disk(disk, &o, out, report);
+    rc = open_disk(disk, &o, in, out, report);
     if (rc == 0) {
         (*out)->lock = lock;
     } else {
