@@ -12,6 +12,8 @@
  * Invariant: a piece is used only in the term in which its read began. A leader never replaces its
  * own entries, so the piece is still what the log has.
  *
+ * A replay has its evicted entries read in such pieces too, while the engine applies earlier ones.
+ *
  * Tests: tests/unit/test_log_on_disk.c. */
 #include "guard/support/testing.h"
 #include "raftlog/libraft/workarounds.h"
@@ -20,6 +22,13 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+
+/* A piece for a replay costs at most this many bytes. */
+#define REPLAY_PIECE (1u << 20)
+/* The loop reads this many bytes of a replay itself, while the first piece is on its way. */
+#define REPLAY_LEAD (256u << 10)
 
 enum read_state { READING, READY, FAILED };
 
@@ -31,6 +40,7 @@ struct rguard_disk_read
     uint64_t ended_ms; /* The read has ended at this time. */
     raft_term term;
     raft_index first;
+    raft_index end; /* The read was asked for the entries before this index. */
 
     /* The remaining fields belong to the worker in the state READING. */
     unsigned n;
@@ -41,8 +51,10 @@ struct rguard_disk_read
 };
 
 static struct rguard_disk_read *begin_read(struct rguard_libraft *lr, raft_index first,
-                                           size_t limit);
+                                           size_t limit, void (*done)(void *user));
+static void drop_replayed(struct rguard_libraft *lr);
 static void read_work(void *user);
+static void make_ready(void *user);
 static void read_done(void *user);
 
 static struct rguard_disk_read **read_of(struct rguard_libraft *lr, const struct rguard_flow *f)
@@ -72,7 +84,7 @@ unsigned rguard__disk_entries(struct rguard_libraft *lr, const struct rguard_flo
     rguard__disk_entries_sent(lr, f);
     struct rguard_disk_read **slot = read_of(lr, f);
     if (*slot == NULL && !RGUARD_TEST_OFF("from_disk")) {
-        *slot = begin_read(lr, f->next, limit);
+        *slot = begin_read(lr, f->next, limit, read_done);
     }
     const struct rguard_disk_read *d = *slot;
     if (d == NULL || d->state != READY) {
@@ -101,6 +113,7 @@ void rguard__disk_entries_tick(struct rguard_libraft *lr)
 {
     const struct raft *r = lr->raft;
     bool needs_snapshot = false;
+    drop_replayed(lr);
     for (unsigned i = 0; i < RGUARD_MAX_MEMBERS; i++) {
         struct rguard_disk_read **slot = &lr->replication.reads[i];
         const struct rguard_disk_read *d = *slot;
@@ -123,6 +136,75 @@ void rguard__disk_entries_free(struct rguard_libraft *lr)
     for (unsigned i = 0; i < RGUARD_MAX_MEMBERS; i++) {
         forget(&lr->replication.reads[i]);
     }
+    while (lr->replay.n > 0) {
+        forget(&lr->replay.pieces[--lr->replay.n]);
+    }
+}
+
+/* ---- a replay -------------------------------------------------------------------------------- */
+
+/* The loop never waits for a piece. It reads an entry itself if that is late or has failed, and so
+ * it alone judges damage (log_memory.c). */
+
+static void drop_replayed(struct rguard_libraft *lr)
+{
+    struct rguard_replay_reads *p = &lr->replay;
+    while (p->n > 0 && p->pieces[0]->state != READING &&
+           p->pieces[0]->end <= rguard__applied(lr->raft) + 1) {
+        forget(&p->pieces[0]);
+        p->n--;
+        for (unsigned i = 0; i < p->n; i++) {
+            p->pieces[i] = p->pieces[i + 1];
+        }
+    }
+}
+
+/* Returns the index that follows @index after REPLAY_LEAD bytes, or after the end of the log. */
+static raft_index after_lead(const struct raft *r, raft_index index)
+{
+    for (size_t bytes = 0; bytes < REPLAY_LEAD && index <= rguard__log_last(r); index++) {
+        bytes += rguard__log_entry(r, index)->buf.len;
+    }
+    return index;
+}
+
+void rguard__disk_entries_ahead(struct rguard_libraft *lr, raft_index index)
+{
+    struct rguard_replay_reads *p = &lr->replay;
+    drop_replayed(lr);
+    if (p->next <= index) {
+        p->next = after_lead(lr->raft, index);
+    }
+    while (p->n < sizeof p->pieces / sizeof p->pieces[0]) {
+        const struct raft_entry *e = rguard__log_entry(lr->raft, p->next);
+        if (e == NULL || (e->type == RAFT_COMMAND && !rguard__is_evicted(e)) ||
+            !rguard__may(lr->node, RGUARD_MAY_BEGIN)) {
+            return;
+        }
+        struct rguard_disk_read *d =
+            e->buf.len <= REPLAY_PIECE ? begin_read(lr, p->next, REPLAY_PIECE, make_ready) : NULL;
+        p->next = MAX(p->next + 1, d != NULL ? d->end : 0);
+        if (d == NULL) {
+            return;
+        }
+        p->pieces[p->n++] = d;
+    }
+}
+
+/* A leader may have replaced the entry since the read. Its term is then another. */
+bool rguard__disk_entry_copy(const struct rguard_libraft *lr, raft_index index,
+                             const struct raft_entry *e)
+{
+    for (unsigned i = 0; i < lr->replay.n; i++) {
+        const struct rguard_disk_read *d = lr->replay.pieces[i];
+        const struct raft_entry *read =
+            d->state == READY && index - d->first < d->n ? &d->entries[index - d->first] : NULL;
+        if (read != NULL && read->term == e->term && read->buf.len == e->buf.len) {
+            memcpy(e->buf.base, read->buf.base, e->buf.len);
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- one read -------------------------------------------------------------------------------- */
@@ -143,9 +225,9 @@ static size_t locate(struct rguard_disk_read *d, size_t limit)
     return bytes;
 }
 
-/* Has the worker read a piece. Returns NULL if memory is short. */
+/* Has the worker read a piece, which @done then gets on the loop. Returns NULL if memory is short. */
 static struct rguard_disk_read *begin_read(struct rguard_libraft *lr, raft_index first,
-                                           size_t limit)
+                                           size_t limit, void (*done)(void *user))
 {
     const struct rguard_node *node = lr->node;
     struct rguard_disk_read *d =
@@ -160,7 +242,8 @@ static struct rguard_disk_read *begin_read(struct rguard_libraft *lr, raft_index
                                    .disk = rguard__wal_files(node->wal),
                                    .places = (void *)&d->entries[RGUARD_BACKLOG_ENTRIES]};
     d->data = malloc(locate(d, limit) + 1);
-    if (d->data == NULL || node->net->work(node->channel, read_work, read_done, d) != 0) {
+    d->end = first + d->n;
+    if (d->data == NULL || node->net->work(node->channel, read_work, done, d) != 0) {
         forget(&d);
     }
     return d;
@@ -170,6 +253,19 @@ static void read_work(void *user)
 {
     struct rguard_disk_read *d = user;
     d->n = (unsigned)rguard__wal_read_places(d->disk, d->places, d->n, d->data);
+}
+
+/* Gives the entries that have been read their data. */
+static void make_ready(void *user)
+{
+    struct rguard_disk_read *d = user;
+    uint8_t *data = d->data;
+    RGUARD_ASSERT(d->state == READING);
+    d->state = READY;
+    for (unsigned i = 0; i < d->n; i++) {
+        d->entries[i].buf.base = data;
+        data += d->entries[i].buf.len;
+    }
 }
 
 /* Reads the first entry of @d through the log itself, which knows where the record is by now, and
@@ -203,15 +299,14 @@ static void read_done(void *user)
     const struct rguard_node *node = d->lr->node;
     RGUARD_ASSERT(d->state == READING);
     const bool is_wanted = rguard__may(node, RGUARD_MAY_TALK);
-    d->state = is_wanted && (d->n > 0 || read_again(d) == 0) ? READY : FAILED;
+    if (is_wanted && (d->n > 0 || read_again(d) == 0)) {
+        make_ready(d);
+    } else {
+        d->state = FAILED;
+    }
     if (!is_wanted) {
         d->term = d->first = 0; /* No flow takes this for its own read. */
         return;
-    }
-    uint8_t *data = d->data;
-    for (unsigned i = 0; i < d->n; i++) {
-        d->entries[i].buf.base = data;
-        data += d->entries[i].buf.len;
     }
     d->ended_ms = rguard__now(node);
     d->lr->replication.continues = true;

@@ -106,6 +106,14 @@ struct rguard_libraft
      * unknown. */
     struct raft_configuration base_conf;
     uint64_t base_conf_index;
+    /* A replay has these @n pieces of the log read ahead, oldest first. The next piece begins at the
+     * index @next or later (disk_entries.c). */
+    struct rguard_replay_reads
+    {
+        struct rguard_disk_read *pieces[3];
+        unsigned n;
+        raft_index next;
+    } replay;
     /* True while rguard__snapshot_now() begins a snapshot. That call picks the last applied
      * configuration itself, so an uncommitted one need not block the snapshot. */
     bool snapshot_conf_chosen;
@@ -248,7 +256,13 @@ bool rguard__send_log_anyway(struct rguard_libraft *lr, uint64_t peer);
 
 /* ---- disk_entries.c -------------------------------------------------------------------------- */
 
-/* Frees the entries that were read for followers. Call it when the worker is done. */
+/* Has workers read the evicted entries that follow @index, which is about to be applied. */
+void rguard__disk_entries_ahead(struct rguard_libraft *lr, raft_index index);
+/* Fills the buffer of @e, the evicted entry @index, if that has been read ahead. Returns false if
+ * not. */
+bool rguard__disk_entry_copy(const struct rguard_libraft *lr, raft_index index,
+                             const struct raft_entry *e);
+/* Frees all entries that were read. Call it when the worker is done. */
 void rguard__disk_entries_free(struct rguard_libraft *lr);
 
 /* ---- log_memory.c ---------------------------------------------------------------------------- */

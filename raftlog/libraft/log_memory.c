@@ -70,7 +70,7 @@ struct raft_entry rguard__log_read(struct rguard_libraft *lr, raft_index index, 
     if (*copy == NULL) {
         rguard__node_end(lr->node, RGUARD_END_NO_MEMORY);
     }
-    int rv = read_data(lr, index, e.buf);
+    int rv = rguard__disk_entry_copy(lr, index, &e) ? 0 : read_data(lr, index, e.buf);
     rv = rv == -EIO ? read_data(lr, index, e.buf) : rv; /* A read error may be transient. */
     if (rv != 0) {
         free(*copy);

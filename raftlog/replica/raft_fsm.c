@@ -55,10 +55,11 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
     return node->state.recovery == RGUARD_LADDER_SERVING && !rep->recovery.suspect &&
            node->engine_waits_at == 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
            rep->requests.waiting == NULL && node->rejections.n == 0 && node->member.cluster != 0 &&
-           index > ap->durable.kept && index != ap->killed_in && ap->poison.index == 0 &&
-           index != w->failed_elsewhere && index != w->twice.index && w->trial.peer == 0 &&
-           index != w->padded_retry && ap->guard.kills.index == 0 &&
-           rep->unconfirmed.planned == 0 && !rguard__tolerate_is_new_at(rep, index);
+           index > ap->durable.kept && index != ap->killed_in &&
+           (ap->poison.index == 0 || index < ap->poison.index) && index != w->failed_elsewhere &&
+           index != w->twice.index && w->trial.peer == 0 && index != w->padded_retry &&
+           ap->guard.kills.index == 0 && rep->unconfirmed.planned == 0 &&
+           !rguard__tolerate_is_new_at(rep, index);
 }
 
 /* Applies the next committed command, or leaves it for later if the engine is blocked. */
@@ -68,9 +69,11 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     const uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index. */
     const struct raft_entry *e = rguard__log_entry(rep->raft, index);
     void *copy = NULL;
-    const struct rguard_command c = {
-        e->term, index,
-        rguard__is_evicted(e) ? rguard__log_read(&rep->libraft, index, &copy).buf : *buf};
+    struct rguard_command c = {e->term, index, *buf};
+    if (rguard__is_evicted(e)) {
+        rguard__disk_entries_ahead(&rep->libraft, index);
+        c.buf = rguard__log_read(&rep->libraft, index, &copy).buf;
+    }
     const bool counts = is_ordinary(rep, index) ? apply_ordinary(rep, &c) : apply_if_due(rep, &c);
     if (copy != NULL) {
         free(copy); /* The entry is from an earlier process, so nobody waits for its result. */

@@ -161,6 +161,131 @@ static void test_a_lone_voter_applies_its_log_during_the_start(void **state)
     assert_int_equal(cluster_info(&c, 0).digest, digest);
 }
 
+/* ---- a start reads the log once, and a replay reads ahead ------------------------------------- */
+
+static struct rguard_replica_options options;
+
+static void keep_options(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)node;
+    options = *o;
+}
+
+static void on_closed(void *closed)
+{
+    *(bool *)closed = true;
+}
+
+static int apply_nothing(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)user, (void)index, (void)cmd, (void)len, (void)result;
+    return 0;
+}
+
+/* Opens node 0, damages entry @flipped unless that is 0, and tries to start. */
+static int try_start(uint64_t flipped)
+{
+    char why[256];
+    bool closed = false;
+    static const struct rguard_engine engine = {.size = sizeof engine, .apply = apply_nothing};
+    options.engine = &engine;
+    options.policy = RGUARD_POLICY_ABORT;
+    assert_int_equal(rguard_replica_open(&options, &c.nodes[0].rep, why, sizeof why), 0);
+    rep(0)->node.seams.log_memory = MEMORY;
+    if (flipped != 0) {
+        flip_a_bit(0, flipped);
+    }
+    const int rv = rguard_replica_start(rep(0), why, sizeof why);
+    rguard_replica_close(rep(0), on_closed, &closed);
+    while (!closed) {
+        uv_run(&c.loop, UV_RUN_ONCE);
+    }
+    return rv;
+}
+
+/* Leaves a cluster of three down, with @n commands in its logs. Only node 0 is up again. */
+static void restart_without_peers(unsigned n)
+{
+    start(3, 0);
+    commit(n);
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_down(&c, i);
+    }
+    c.prepare = keep_options;
+    cluster_up(&c, 0);
+}
+
+static void test_a_start_does_not_read_evicted_entries_again(void **state)
+{
+    (void)state;
+    restart_without_peers(100);
+    cluster_down(&c, 0);
+    assert_int_equal(try_start(50), 0);
+}
+
+static void test_a_wrong_envelope_in_an_evicted_entry_ends_the_start(void **state)
+{
+    (void)state;
+    uint8_t data[2 * KIB];
+    struct rguard_wal_record record;
+    restart_without_peers(100);
+    rguard_wal *wal = rep(0)->node.wal;
+    assert_int_equal(rguard_wal_read(wal, 50, &record, data, sizeof data), 0);
+    assert_int_equal(record.type, RAFT_COMMAND);
+    cluster_down(&c, 0);
+    assert_int_equal(rguard_wal_open(c.nodes[0].dir, NULL, &wal, NULL), 0);
+    uint64_t vote;
+    rguard_wal_meta_get(wal, &record.term, &vote);
+    for (unsigned i = 0; i < 50; i++) {
+        data[record.len - 1] ^= i < 2; /* Only the first copy is wrong. */
+        record.index = rguard_wal_last_index(wal) + 1;
+        record.crc = 0;
+        assert_int_equal(rguard_wal_append(wal, &record, 1, NULL, NULL), 0);
+        assert_int_equal(rguard_wal_flush(wal), 0);
+    }
+    assert_int_equal(rguard_wal_close(wal), 0);
+    assert_int_equal(try_start(0), RGUARD_ECORRUPT);
+}
+
+/* Tells whether entry @index of node 0 has been read ahead, if its term is @later_by more. */
+static bool is_read_ahead(uint64_t index, raft_term later_by)
+{
+    uint8_t data[2 * KIB];
+    struct raft_entry e = *rguard__log_entry(&c.nodes[0].raft, index);
+    e.term += later_by;
+    e.buf.base = data;
+    const bool is_read = rguard__disk_entry_copy(&rep(0)->libraft, index, &e);
+    assert_true(!is_read || rguard__entries_intact(&e, 1));
+    return is_read;
+}
+
+static bool has_read_ahead(struct cluster *all)
+{
+    (void)all;
+    return is_read_ahead(350, 0);
+}
+
+static bool has_replayed(struct cluster *all)
+{
+    return all_keep_the_budget(all) && rep(0)->libraft.replay.n == 0;
+}
+
+static void test_only_intact_entries_are_read_ahead(void **state)
+{
+    (void)state;
+    restart_without_peers(400);
+    flip_a_bit(0, 351);
+    rguard__disk_entries_ahead(&rep(0)->libraft, 2);
+    assert_true(cluster_until(&c, has_read_ahead, PATIENCE_MS));
+    assert_false(is_read_ahead(350, 1));
+    assert_false(is_read_ahead(351, 0));
+    flip_a_bit(0, 351);
+    flip_a_bit(0, 350); /* The process would end if the replay read this entry again. */
+    cluster_up(&c, 1);
+    cluster_up(&c, 2);
+    assert_true(cluster_until(&c, has_replayed, PATIENCE_MS));
+}
+
 /* ---- followers ------------------------------------------------------------------------------- */
 
 static void test_a_follower_gets_evicted_entries(void **state)
@@ -261,6 +386,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_a_start_loads_only_the_budget_and_applies_all, stop),
         cmocka_unit_test_teardown(test_a_lone_voter_applies_its_log_during_the_start, stop),
+        cmocka_unit_test_teardown(test_a_start_does_not_read_evicted_entries_again, stop),
+        cmocka_unit_test_teardown(test_a_wrong_envelope_in_an_evicted_entry_ends_the_start, stop),
+        cmocka_unit_test_teardown(test_only_intact_entries_are_read_ahead, stop),
         cmocka_unit_test_teardown(test_a_follower_gets_evicted_entries, stop),
         cmocka_unit_test_teardown(test_the_log_is_sent_if_the_snapshot_is_larger, stop),
         cmocka_unit_test_teardown(test_the_snapshot_is_sent_if_the_log_is_larger, stop),

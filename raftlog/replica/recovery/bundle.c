@@ -60,6 +60,7 @@ struct order
     struct rguard_backup out;
     struct rguard_snapshot_reader snapshot;
     uint64_t since_ms;  /* The order has been waiting since this time; 0 before its first tick. */
+    uint64_t applied;   /* This was the applied index at @since_ms. */
     uint64_t collected; /* The entries up to this index are collected. */
     /* The slice holds @used bytes: each entry as a struct rguard_wal_record and its data. */
     uint8_t *slice;
@@ -671,10 +672,13 @@ void rguard__bundles_tick(rguard_replica *rep)
     if (o == NULL || RGUARD_FP_IF("raftlog/bundle", "a bundle that is due waits another tick")) {
         return;
     }
-    /* The first tick may fall into the failover, whose syncs must have the disk to themselves. */
+    /* The first tick may fall into the failover, whose syncs must have the disk to themselves. So
+     * must a replay that is on its way to the bundle's entry. */
     const uint64_t now = rguard__now(&rep->node);
-    if (o->since_ms == 0) {
+    const uint64_t applied = rguard__has_started(&rep->node) ? rguard__applied(rep->raft) : 0;
+    if (o->since_ms == 0 || (applied > o->applied && applied + 1 < o->out.record.index)) {
         o->since_ms = now;
+        o->applied = applied;
         return;
     }
     if (all->share->writer != NULL && all->share->writer != rep) {
