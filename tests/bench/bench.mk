@@ -3,7 +3,7 @@
 
 ##
 ## Benchmarks
-## make bench-cluster three nodes beside one Redis; the library; a service; delayed disks and links, beside etcd (9 minutes)
+## make bench-cluster three nodes beside one Redis; the library; a service; delayed disks and links, beside etcd (10 minutes)
 ##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
 ##                    with OTHER=COMMIT: in turns with that commit; bench-sqlite takes it too
 ## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)

@@ -89,6 +89,12 @@ class BenchCluster(ScriptTest):
         self.assertEqual(submit["ratio"], submit["writes_per_s"] / propose["writes_per_s"])
         self.assertEqual(len(others), 8 if "link is left out" in said else 12)
 
+    def test_a_restart_is_compared_with_the_engines_own_time(self):
+        self.assertIn("a store of 1 MB", self.bench(0, "--section", "restart", "--store", "1M"))
+        row, = self.rows()
+        self.assertEqual(row["to_engine"], row["restart_ms"] / (row["load_ms"] + row["replay_ms"]))
+        self.assertGreater(row["replayed"], 1000)
+
     def test_disks_and_links_are_delayed(self):
         said = self.script("-c", DELAYS, TREE / "tests/bench/cluster", TREE / "tests/lib", BIN / "rguard-bench-delay")
         if "unavailable:" in said:

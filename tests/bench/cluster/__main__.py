@@ -51,7 +51,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=3, help="(%(default)s)")
     parser.add_argument("--seconds", type=float, default=2, help="of one load (%(default)s); more from a million keys")
     parser.add_argument("--delays", nargs="+", type=delay, metavar="SYNC/ROUND_TRIP", help="in ms (1/0.5 2/2)")
-    parser.add_argument("--store", type=large.size, metavar="267M", help="the filled store of the section service")
+    parser.add_argument("--store", type=large.size, metavar="267M", help="of the sections service and restart")
     parser.add_argument("--kv", type=Path, default="build/bin/rguard-kv", help="the server (%(default)s)")
     parser.add_argument("--kv-options", type=shlex.split, default="", metavar="TEXT",
                         help="more options for it, such as '--image-every 0'")
@@ -90,10 +90,10 @@ def arguments() -> argparse.Namespace:
         parser.error("--delays needs the section delays")
     if args.second_counter and ("libraft" not in chosen or args.size or args.sqlite):
         parser.error("--second-counter needs the section libraft")
-    if args.store and ("service" not in chosen or args.size or args.sqlite):
-        parser.error("--store needs the section service")
-    if args.section == ["service"] and args.load:
-        parser.error("the section service takes no --load")
+    if args.store and (not {"service", "restart"} & set(chosen) or args.size or args.sqlite):
+        parser.error("--store needs the section service or restart")
+    if set(args.section) <= {"service", "restart"} and args.load:
+        parser.error("the sections service and restart take no --load")
     if "failover" in args.load and args.section != ["delays"]:
         parser.error("--load failover is for --section delays alone")
     if set(args.section) <= set(sections.COUNTERS) and (args.load or args.kv_options):

@@ -14,6 +14,7 @@ TITLES = {"ceiling": "Three replicas beside one Redis that syncs each write",
           "guards": "What the guards cost",
           "keys": "What a million keys cost",
           "only": "Chosen systems",
+          "restart": "From a memory fault until that member of a service has caught up and serves",
           "service": "A service on the guarded heap, with the recommended defaults",
           "delays": "Delayed disks and links"}
 # Each figure has this heading. Those in SPREAD are shown with their lowest and highest round.
@@ -22,8 +23,11 @@ HEADINGS = {"load": "load", "label": "system", "delay": "delay", "sync_ms": "syn
             "p99_ms": "p99, ms", "to_least": "to sync + round trip", "failover_ms": "failover, ms",
             "syncs": "in syncs", "cpu_us_per_write": "CPU, µs", "client_cores": "client, cores",
             "peak_mib": "peak, MiB", "ceiling": "Redis, a second", "call": "call", "mean_ms": "mean, ms",
+            "restart_ms": "serves after, ms", "load_ms": "in restore(), ms", "replay_ms": "in apply(), ms",
+            "replayed": "entries", "to_engine": "to the engine's time",
             "round_trips": "in round trips", "cpu_ratio": "CPU, ratio"}
-SPREAD = {"writes_per_s", "ratio", "to_least", "failover_ms", "syncs", "round_trips", "cpu_ratio"}
+SPREAD = {"restart_ms", "to_engine",
+          "writes_per_s", "ratio", "to_least", "failover_ms", "syncs", "round_trips", "cpu_ratio"}
 COLUMNS = ["load", "label", "ceiling", "writes_per_s", "ratio", "p99_ms", "cpu_us_per_write", "cpu_ratio", "peak_mib"]
 PATH = ["delay", "sync_ms", "round_trip_ms", "label"]
 LEGEND = """Figures are medians of the rounds, with the lowest and the highest in brackets. A ratio is to Redis,
@@ -82,6 +86,8 @@ def section(name: str, rows: list[Row]) -> str:
         several = len({row["label"] for row in rows}) > 2
         rows = [{**row, "ceiling": cell(group[0], "writes_per_s"), "label": row["label"] if several else None}
                 for _, group in by_load(rows) for row in group[1:]]
+    if name == "restart":
+        return text + table(rows, ["load", "replayed", "restart_ms", "load_ms", "replay_ms", "to_engine"]) + "\n"
     if name == "service":
         columns = ["call", "writes_per_s", "ratio", "mean_ms", "round_trips", "cpu_us_per_write"]
         return text + "".join(f"### {load}\n\n{table([{**row, 'call': row['label']} for row in group], columns)}\n"

@@ -18,6 +18,7 @@ from typing import NamedTuple, TypeVar
 import devices
 import loads
 import pauses
+import restart
 import service
 import systems
 from loads import LOADS, PACED, PIPELINED, Failure, Figures, Load
@@ -278,6 +279,23 @@ def default_path(args: Namespace, section: str) -> list[Row]:
     return rows
 
 
+def restarts(args: Namespace, section: str) -> list[Row]:
+    """The members fault in turn, one in each round."""
+    if args.other:
+        say("--other is left out of the section restart")
+    keys, runs = args.store // pauses.KEY_BYTES, []
+    with restart.Members(args, keys) as members:
+        members.start()
+        members.fill(keys)
+        say("writing a cycle and a half of the log")
+        members.age()
+        for turn in range(args.rounds):
+            say(f"round {turn + 1} of {args.rounds}: a memory fault")
+            runs.append(members.fault(turn % 3))
+        store = f"a store of {members.newest_snapshots()[0].stat().st_size / 1e6:,.0f} MB"
+    return [conclude(store, System("restart", "a service", keys), runs)]
+
+
 Delay = tuple[float, float] | None  # These are the ms of a sync and of a round trip; None is the machine as it is.
 
 
@@ -321,6 +339,6 @@ def delays(args: Namespace, section: str) -> list[Row]:
 
 
 SECTIONS = {"ceiling": compare, "library": library, "libraft": libraft, "bulk": library, "guards": compare,
-            "keys": compare, "only": compare,
+            "keys": compare, "only": compare, "restart": restarts,
             # These are last, because they take the process into other namespaces.
             "service": default_path, "delays": delays}

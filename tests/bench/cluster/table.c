@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This is one member of a service as a user first writes it: a hash table from malloc() on the
- * guarded heap, snapshot() and restore(), and the recommended defaults. pauses.py and service.py
- * measure it. Every member takes these requests, in RESP:
+ * guarded heap, snapshot() and restore(), and the recommended defaults. pauses.py, service.py and
+ * restart.py measure it. Every member takes these requests, in RESP:
  *
  *     SET key value          the key has 16 bytes
  *     FILL first count len   one command makes the keys that loads.py has for these numbers
@@ -9,6 +9,7 @@
  *     LOAD way in_flight ms first count len
  *                            the member itself sets those keys at random (submit.h), and answers
  *                            with the number of calls and their ns; without keys it changes nothing
+ *     FAULT                  the command follows a null pointer, on this member alone and only once
  *     SNAPSHOT               is answered when this member has stored one
  *     INFO, QUIT
  *
@@ -41,7 +42,7 @@
 
 static const char usage[] =
     "usage: rguard-bench-table --id N --dir D --listen HOST:PORT --peers 1=HOST:PORT,...\n"
-    "       [--bind HOST:PORT] [--fork] [--election MS] [--snapshot-threshold N]";
+    "       [--bind HOST:PORT] [--fork] [--timed] [--election MS] [--snapshot-threshold N]";
 
 static rguard_service *service;
 
@@ -69,7 +70,7 @@ struct item
     char *value;
 };
 
-enum verb { SET, FILL, SLOW };
+enum verb { SET, FILL, SLOW, FAULT };
 
 /* A command ends after the bytes that its value has. */
 struct command
@@ -81,6 +82,10 @@ struct command
 
 static struct item *buckets[BUCKETS];
 static uint64_t keys, bytes, sum;
+/* A FAULT command counts itself here. A request sets this to NULL, until the next restart. */
+static uint64_t faults, *_Atomic fault_counter = &faults;
+/* This process image has spent so many ns in restore(), and in apply() if that is timed. */
+static uint64_t restore_ns, apply_ns;
 
 static uint32_t checksum(const struct item *i)
 {
@@ -116,6 +121,8 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         put(&c.head, c.value);
     } else if (c.verb == SLOW) {
         usleep(c.ms * 1000);
+    } else if (c.verb == FAULT) {
+        ++*fault_counter;
     }
     for (uint32_t i = 0; c.verb == FILL && i < c.count; i++) {
         char key[KEY_BYTES + 1];
@@ -124,6 +131,14 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         put(&c.head, c.value);
     }
     return 0;
+}
+
+static int timed_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    const uint64_t began_ns = uv_hrtime();
+    const int rv = apply(user, index, cmd, len, result);
+    apply_ns += uv_hrtime() - began_ns;
+    return rv;
 }
 
 static int snapshot(void *user, void **data, size_t *len)
@@ -145,6 +160,7 @@ static int snapshot(void *user, void **data, size_t *len)
 static int restore(void *user, const void *data, size_t len)
 {
     (void)user;
+    const uint64_t began_ns = uv_hrtime();
     for (size_t b = 0; b < BUCKETS; b++) {
         for (struct item *i; (i = buckets[b]) != NULL; free(i)) {
             buckets[b] = i->next;
@@ -157,6 +173,7 @@ static int restore(void *user, const void *data, size_t len)
         memcpy(&head, (const char *)data + at, sizeof head);
         put(&head, (const char *)data + at + sizeof head);
     }
+    restore_ns += uv_hrtime() - began_ns;
     return 0;
 }
 
@@ -216,6 +233,7 @@ static int tell_info(void *client, rguard_replica *rep)
                "violations:%" PRIu64 "\r\n",
                rguard_role_name(i.role), rguard_standing_name(i.standing), i.term, i.applied_index,
                i.digest, keys, i.peers_connected, i.violations + i.restarts);
+    resp_print(&text, "restore_ns:%" PRIu64 "\r\napply_ns:%" PRIu64 "\r\n", restore_ns, apply_ns);
     resp_text(&reply, false, &text);
     send_reply(client, &reply);
     return 0;
@@ -288,6 +306,9 @@ static int begin(struct client *c, struct resp_request q)
     } else if (is(q, "SLOW", 3)) {
         cmd = (struct command){.verb = SLOW, .ms = number_in(q.argv[1])};
         deadline_ms = number_in(q.argv[2]);
+    } else if (is(q, "FAULT", 1)) {
+        cmd.verb = FAULT;
+        fault_counter = NULL;
     } else if (is(q, "LOAD", 7)) {
         return run_load(c, q);
     } else if (is(q, "SNAPSHOT", 1) || is(q, "INFO", 1)) {
@@ -375,6 +396,7 @@ static void take_options(struct rguard_replica_options *o, struct rguard_engine 
                                           {"peers", required_argument, NULL, 'p'},
                                           {"bind", required_argument, NULL, 'b'},
                                           {"fork", no_argument, NULL, 'f'},
+                                          {"timed", no_argument, NULL, 't'},
                                           {"election", required_argument, NULL, 'e'},
                                           {"snapshot-threshold", required_argument, NULL, 's'},
                                           {0}};
@@ -391,6 +413,8 @@ static void take_options(struct rguard_replica_options *o, struct rguard_engine 
             o->bind = optarg;
         } else if (letter == 'f') {
             engine->flags |= RGUARD_ENGINE_FORK;
+        } else if (letter == 't') {
+            engine->apply = timed_apply;
         } else if (letter == 'e') {
             o->election_ms = positive(optarg);
         } else if (letter == 's') {
