@@ -14,7 +14,7 @@ from loads import Failure, Figures
 # A snapshot is due when the log has grown by this many bytes and half the state (raftlog/storage/compaction.c).
 BASE_BUDGET = 16 << 20
 ENTRY_BYTES = 404  # A SET of a small value counts this much towards that.
-WINDOW = 2000  # So many writes are sent at once.
+WINDOW = 2000  # So many writes are sent at once, while as many may be unanswered.
 POLL = 0.004  # seconds
 
 
@@ -28,10 +28,11 @@ class Members(pauses.Table):
         self.find_leader()
         keys = range(self.keys // pauses.HOT_SHARE, self.keys)
         with loads.connect(self.port) as s:
+            missing = 0
             for left in range(n, 0, -WINDOW):
                 s.sendall(loads.sets(random.choices(keys, k=min(left, WINDOW)), pauses.SMALL))
-                missing = min(left, WINDOW) * len(loads.OK)
-                while missing > 0:
+                missing += min(left, WINDOW) * len(loads.OK)
+                while missing > (WINDOW * len(loads.OK) if left > WINDOW else 0):
                     missing -= loads.receive_oks(s)
 
     def age(self) -> None:
