@@ -82,8 +82,7 @@ class BenchCluster(ScriptTest):
         self.assertEqual(sorted(os.listdir(self.out)), ["pauses.json", "pauses.txt"])
 
     def test_a_service_is_measured_filled_and_empty(self):
-        said = self.bench(0, "--section", "service", "--store", "1M", "--seconds", 0.02,
-                          "--kv-options", "--snapshot-threshold 5000")
+        said = self.bench(0, "--section", "service", "--store", "1M", "--seconds", 0.02)
         self.assertIn("A store of 1 MB, values of 200 B, over a cycle of snapshots", said)
         _, propose, submit, *others = self.rows()
         self.assertEqual(submit["ratio"], submit["writes_per_s"] / propose["writes_per_s"])

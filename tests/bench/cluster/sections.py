@@ -241,11 +241,13 @@ def libraft(args: Namespace, section: str) -> list[Row]:
 def take_turns(args: Namespace, members: service.Members, load: str, field: list[service.Calls]) -> list[Row]:
     """The same three members make all calls. The first of the field is the anchor of the other writes."""
     runs: dict[service.Calls, list[Figures]] = {calls: [] for calls in field}
+    round_trip_ms = devices.round_trip_ms(members.site) if members.site.address != loads.HOST else None
     for calls in in_turns(args, field, lambda calls: f"{load}: {calls.label()}"):
-        figures = despite_elections(members, lambda: members.rate(calls, args.seconds / 2))
-        if members.site.address != loads.HOST:
-            figures["round_trips"] = figures["mean_ms"] / devices.round_trip_ms(members.site)
+        figures = members.short_round(calls, 0.4 * args.seconds)
+        if round_trip_ms:
+            figures["round_trips"] = figures["mean_ms"] / round_trip_ms
         runs[calls].append(figures)
+    members.check()
     return [conclude(load, System("service", calls.label(), members.keys), runs[calls],
                      None if calls is field[0] or calls.way == service.QUERY else runs[field[0]]) for calls in field]
 

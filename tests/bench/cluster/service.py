@@ -5,10 +5,12 @@ from typing import NamedTuple
 
 import pauses
 from loads import Failure, Figures
+from report import say
 from systems import Site
 
 STORE_BYTES = 267_000_000
 ROUND_TRIP_MS = 26
+TRIES = 10
 # These are in the order of `enum way` in submit.h.
 WAYS = PROPOSE, SUBMIT_ASYNC, SUBMIT, QUERY = "rguard_propose", "rguard_submit_async", "rguard_submit", "rguard_query"
 
@@ -34,7 +36,7 @@ class Members(pauses.Table):
 
     def __init__(self, args: Namespace, keys: int, site: Site) -> None:
         super().__init__(args, keys)
-        self.site = site
+        self.site, self.commands = site, 0
         self.options = args.kv_options if args.section == ["service"] else []  # Otherwise they are for rguard-kv.
 
     def call(self, calls: Calls, seconds: float) -> tuple[int, float]:
@@ -46,29 +48,52 @@ class Members(pauses.Table):
         if not answer.startswith("+"):
             raise Failure(f"{calls.label()}: {answer.strip()}")
         n, ns = map(int, answer.split())
+        self.commands += 0 if calls.way == QUERY else n
         return n, ns / 1e9
+
+    def check(self) -> None:
+        """The rates count only if the members are equal, and have an entry for each command that was counted."""
+        self.settle()
+        if int(self.infos()[0]["applied_index"]) < self.commands:
+            raise Failure("fewer commands were applied than counted")
+
+    def short_round(self, calls: Calls, seconds: float) -> Figures:
+        """A leader hands over before a slow snapshot. That fails its proposals and swaps the roles, so such a round is
+        repeated."""
+        def terms() -> list[str]:
+            return [i["term"] for i in self.infos()]
+
+        for _ in range(TRIES):
+            self.find_leader()
+            before = terms()
+            try:
+                figures = self.rate(calls, seconds)
+                if terms() == before:
+                    return figures
+            except Failure:
+                self.settle()
+                if terms() == before:
+                    raise
+            say("the leader has changed, so the round is repeated")
+        raise Failure(f"the leader has changed in {TRIES} rounds in a row")
 
     def rate(self, calls: Calls, seconds: float, whole_cycle: bool = False) -> Figures:
         """A whole cycle lasts from a snapshot of each member until each has taken the next by itself."""
-        def applied() -> int:
-            self.settle()
-            return int(self.infos()[0]["applied_index"])
-
         def cpu_seconds() -> float:
             return float(sum(node.cpu_seconds() for node in self.nodes))
 
         self.find_leader()
         self.call(calls, seconds / 4)
-        index, snapshots = applied(), []
+        snapshots = []
         if whole_cycle:
             for port in self.ports:
                 self.snapshot(port)
             snapshots = self.newest_snapshots()
+            self.find_leader()
         cpu, parts = cpu_seconds(), [self.call(calls, seconds)]
         while snapshots and set(snapshots) & set(self.newest_snapshots()):
+            self.find_leader()
             parts.append(self.call(calls, seconds))
         cpu, n, spent = cpu_seconds() - cpu, sum(n for n, _ in parts), sum(spent for _, spent in parts)
-        if calls.way != QUERY and applied() - index < n:
-            raise Failure("fewer commands were applied than counted")
         return {"writes_per_s": n / spent, "mean_ms": 1000 * calls.in_flight * spent / n,
                 "cpu_us_per_write": 1e6 * cpu / n, "seconds": spent}
