@@ -133,9 +133,10 @@ typedef void (*rguard_read_cb)(void *user, int status);
  * also applied the proposals that the program made before the call.
  *
  * The leader confirms with a majority that it still leads (ReadIndex), which takes one round trip.
- * Reads that arrive meanwhile share the next one. There are no leases, and nothing is written to a
- * disk, unless the majority needs a member that runs release 0.1. If no majority answers for about
- * three election timeouts, @cb gets RGUARD_ENOTLEADER.
+ * Reads that arrive meanwhile share the next round. On a slow network rounds overlap, so that such a
+ * read need not wait for two. There are no leases, and nothing is written to a disk, unless the
+ * majority needs a member that runs release 0.1. If no majority answers for about three election
+ * timeouts, @cb gets RGUARD_ENOTLEADER.
  *
  * Returns: 0 if @cb will run, with @user. After an error it will not.
  * Errors:  RGUARD_ENOTLEADER, RGUARD_ESTATE and RGUARD_EBLOCKED, as for rguard_propose(); -ENOMEM.
@@ -185,10 +186,12 @@ struct rguard_engine
     /* Every callback gets this pointer as its first argument. */
     void *user;
 
-    /* Applies the command of entry @index, and must be deterministic. Under RGUARD_POLICY_RESTART
-     * nothing jumps out of it, so it may allocate, lock and do I/O. Otherwise it runs inside a
-     * guard window over @arenas, which catches memory faults and can undo the writes; guard.h says
-     * what is allowed there. @cmd is valid during the call only, and may have any alignment.
+    /* Applies the command of entry @index, and must be deterministic. Under RGUARD_POLICY_RESTART,
+     * which is the default on the guarded heap, nothing jumps out of it, so it may allocate, lock and
+     * do I/O. Otherwise it runs inside a guard window over @arenas, which catches memory faults and
+     * can undo the writes; guard.h says what is allowed there. @cmd is valid during the call only,
+     * and may have any alignment.
+     *
      * *@result is passed to the proposer's callback, and must stay valid until that returns. A
      * non-zero return means that the engine cannot apply the entry. The window is then undone and
      * the process ends as after a FATAL violation, because a replica that skips an entry has
@@ -385,7 +388,8 @@ struct rguard_peer
  *     - A proposal gets RGUARD_EBUSY as soon as five seconds of work are expected, and not only once the
  *       engine is behind.
  *     - A service registers its client session at the start, and not at its first command.
- *     - A state is not served if its load gives another digest than its snapshot has recorded. */
+ *     - A state is not served if its load gives another digest than its snapshot has recorded.
+ *     - Backups and bundles have that record too, so releases before 0.5 cannot read them. */
 #define RGUARD_DEFAULTS_0_5 500
 
 /* This is the highest options.priority. */
