@@ -139,7 +139,7 @@ static void svg_path_end(struct cv_text *out)
 /* The two figures after a system's name, and a remark in smaller letters, begin at these x
  * coordinates. They follow the size of the letters, which is less on a phone. */
 #define FIGURE "9.5em"
-#define SECOND "19.4em"
+#define SECOND "20em"
 #define REMARK "10.3em"
 #define BAR    6
 #define LINE   17
