@@ -719,6 +719,37 @@ static void test_a_query_of_a_service_waits_for_its_own_barrier(void **state)
     assert_int_equal(s.rep.peers.read_index.round, 3);
 }
 
+static int run_for_long(struct rguard_request *r, void *result)
+{
+    s.net.now_ms += 100;
+    return run_request(r, result);
+}
+
+/* One acknowledgement ends all barriers. The loop must get to its heartbeats between the queries. */
+static void test_slow_queries_do_not_run_in_a_row_when_their_barriers_end_together(void **state)
+{
+    static struct rguard_request r[MOST];
+    (void)state;
+    lead(3);
+    served = 0;
+    for (unsigned i = 0; i < MOST; i++) {
+        fake_channel_drain(&s.net, 0);
+        s.net.now_ms += OVERDUE_MS;
+        r[i] =
+            (struct rguard_request){.is_query = true, .run = run_for_long, .done = count_request};
+        rguard__submit(&s.rep, &r[i], 0);
+        rguard__submits_process(&s.rep);
+    }
+    for (unsigned i = 0; i < MOST; i++) {
+        assert_int_equal(s.rep.peers.read_index.round, MOST + i);
+        fake_channel_drain(&s.net, 0);
+        hear_round(2, ACK, TERM, MOST + i);
+        rguard__submits_process(&s.rep);
+        assert_int_equal(served_since(), 1);
+    }
+    assert_false(rguard__read_index_is_open(&s.rep.peers));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -737,6 +768,7 @@ int main(void)
         cmocka_unit_test(test_a_later_query_does_not_put_off_an_earlier_one),
         cmocka_unit_test(test_a_batch_keeps_its_index_behind_another),
         cmocka_unit_test(test_a_query_of_a_service_waits_for_its_own_barrier),
+        cmocka_unit_test(test_slow_queries_do_not_run_in_a_row_when_their_barriers_end_together),
     };
     return cmocka_run_group_tests_name("read", tests, NULL, NULL);
 }

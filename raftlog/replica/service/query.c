@@ -8,8 +8,8 @@
 #include <sys/param.h>
 
 /* Queries run for this many ms in a row, and for as long as commands have kept them waiting, up to a
- * quarter of the election timeout. The others wait for the next read barrier, so that slow ones do
- * not hold up heartbeats. */
+ * quarter of the election timeout. The others wait for a read barrier that begins after that, so that
+ * slow ones do not hold up heartbeats. The barriers under way may all end in this loop step. */
 #define QUERIES_MS 5u
 
 /* Returns the oldest query if its read barrier has ended, and otherwise NULL. */
@@ -19,7 +19,8 @@ static struct rguard_request *due_query(struct rguard_submits *s)
     return r != NULL && r->barrier <= s->barriers.ended ? r : NULL;
 }
 
-static void run_queries(rguard_replica *rep)
+/* Runs the queries that are due. Returns true if they have used up their time. */
+static bool run_queries(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
     struct rguard_request *r;
@@ -39,6 +40,7 @@ static void run_queries(rguard_replica *rep)
     }
     s->queried_ms = rep->catch_up.cost.total_ms;
     rguard__cost_shared(&rep->catch_up.cost, MIN(spent_ms, owed_ms));
+    return spent_ms >= QUERIES_MS + owed_ms;
 }
 
 /* A read index also stands in for a confirmation that was lost. After an error the replica may be
@@ -55,10 +57,8 @@ static void on_barrier(void *user, int status)
     if (s->barriers.ended < s->barriers.resumes) {
         return;
     }
-    if (status == 0) {
-        run_queries(rep);
-    }
-    if (due_query(s) != NULL) {
+    const bool is_out_of_time = status == 0 && run_queries(rep);
+    if (is_out_of_time || due_query(s) != NULL) {
         s->barriers.resumes = s->barriers.begun + 1;
     }
 }
