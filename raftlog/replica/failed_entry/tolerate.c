@@ -148,8 +148,12 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
         say_over_budget(rep);
     }
     if (step == RGUARD__STEP_NONE) {
+        char what[32] = "a bug";
+        if (v->index != 0) {
+            snprintf(what, sizeof what, "entry %" PRIu64, v->index);
+        }
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                    "entry %" PRIu64 " is beyond the bounds of the mitigations: %s %s%s", v->index,
+                    "%s is beyond the bounds of the mitigations: %s %s%s", what,
                     rguard__error_name(d.error), bug.place, d.over_budget ? "; " OVER_BUDGET : "");
         return false;
     }

@@ -59,8 +59,10 @@ int st_complain_of_silence(const struct st_options *o, const struct st_survey *s
     for (unsigned i = 0; i < survey->n; i++) {
         st_complain(o, 0, survey->nodes[i].address, survey->nodes[i].why);
     }
-    return st_complain(o, ST_EXIT_FAILED, "no member has reported",
-                       "give the peer ports of more members, and their --key-file or certificates");
+    return st_complain(
+        o, ST_EXIT_FAILED, "no member has reported",
+        "if they have just started, wait until they have loaded their state; otherwise "
+        "give the peer ports of more members, and their --key-file or certificates");
 }
 
 int st_complain_of_release(const struct st_options *o, const struct st_member *m)

@@ -133,7 +133,9 @@ static const struct
     {"certificate", "Replace the files. The member reads them again by itself."},
     {"stale_credentials",
      "Mend the files before its next start, which would fail. Its log says what is wrong."},
-    {"tolerated", "Fix the engine. Until then the members make the bug harmless."},
+    {"tolerated",
+     "Fix the engine. Until then the members make the bug harmless, unless their budget for "
+     "padding has run out. Then check the data that the faulty code has written."},
     {"survived",
      "Fix the engine, and check the data that this code has written. The member's standard error "
      "has a report with the stacks. The count leaves out what no check has seen."},
