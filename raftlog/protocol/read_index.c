@@ -153,7 +153,8 @@ int rguard__read_index_result(const struct rguard_peers *ps,
 bool rguard__read_index_is_open(const struct rguard_peers *ps)
 {
     const struct rguard_read_index *ri = &ps->read_index;
-    return ri->first <= ri->round && ri->term == rguard__term(ps->raft) && rguard__leads(ps->raft);
+    return ri->confirmed < ri->round && ri->term == rguard__term(ps->raft) &&
+           rguard__leads(ps->raft);
 }
 
 /* Sends the latest round to one peer. Returns whether it has. */
