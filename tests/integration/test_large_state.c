@@ -20,7 +20,10 @@
 #define BACKLOG     400u
 /* A snapshot has this many words, and word i is the count plus i. That is enough to read ahead. */
 #define WORDS (640u << 10)
+/* With this many words, the reads are longer and a second thread provides the buffer's pages. */
+#define MANY_WORDS ((33u << 17) + 1)
 
+static size_t n_words = WORDS;
 static uint64_t counts[3];
 static const uint64_t *slow_count; /* The engine with this count takes 10 ms for an entry. */
 static unsigned wrong_loads, restores;
@@ -47,11 +50,11 @@ static uint64_t digest(void *user)
 
 static int snapshot(void *user, void **data, size_t *len)
 {
-    uint64_t *words = *data = malloc(WORDS * sizeof *words);
-    for (size_t i = 0; words != NULL && i < WORDS; i++) {
+    uint64_t *words = *data = malloc(n_words * sizeof *words);
+    for (size_t i = 0; words != NULL && i < n_words; i++) {
         words[i] = *(uint64_t *)user + i;
     }
-    *len = WORDS * sizeof *words;
+    *len = n_words * sizeof *words;
     return words != NULL ? 0 : -ENOMEM;
 }
 
@@ -86,6 +89,7 @@ static int restore(void *user, const void *data, size_t len)
 {
     const uint64_t *words = data;
     restores++;
+    wrong_loads += len != 0 && len != n_words * sizeof *words;
     *(uint64_t *)user = len > 0 ? words[0] : 0;
     for (size_t i = 0; i < len / sizeof *words; i++) {
         wrong_loads += words[i] != words[0] + i;
@@ -132,6 +136,7 @@ static void prepare_restore(struct test_node *node, struct rguard_replica_option
 static int teardown(void **state)
 {
     (void)state;
+    n_words = WORDS;
     if (is_starting) { /* The loop cannot be closed after a start has failed. */
         is_starting = false;
         return sh_remove_dir(cluster.dir);
@@ -169,12 +174,17 @@ static uint64_t begin_alone(void)
     return run_until_snapshot();
 }
 
+static void damage_newest_snapshot_at(unsigned offset)
+{
+    sh_exited(sh_run("printf damage | dd of=$(ls %s/snapshot-* | tail -n 1) bs=1 seek=%u "
+                     "conv=notrunc",
+                     cluster.nodes[0].dir, offset),
+              0);
+}
+
 static void damage_newest_snapshot(void)
 {
-    sh_exited(sh_run("printf damage | dd of=$(ls %s/snapshot-* | tail -n 1) bs=1 seek=3000000 "
-                     "conv=notrunc",
-                     cluster.nodes[0].dir),
-              0);
+    damage_newest_snapshot_at(3000000);
 }
 
 static void expect_start_with(uint64_t count)
@@ -243,6 +253,38 @@ static void test_restore_gets_nothing_of_a_damaged_snapshot(void **state)
     expect_start_with(count);
     assert_int_equal(wrong_loads, 0);
     assert_int_equal(restores, 1);
+}
+
+/* Starts from a snapshot of MANY_WORDS that is damaged at @offset, unless that is 0. */
+static void start_with_many_words(unsigned offset)
+{
+    n_words = MANY_WORDS;
+    const uint64_t count = begin_alone();
+    if (offset != 0) {
+        damage_newest_snapshot_at(offset);
+    }
+    cluster.prepare = prepare_restore;
+    expect_start_with(count);
+    assert_int_equal(wrong_loads, 0);
+    assert_int_equal(restores, offset == 0);
+}
+
+static void test_restore_gets_all_of_a_huge_snapshot(void **state)
+{
+    (void)state;
+    start_with_many_words(0);
+}
+
+static void test_restore_gets_no_huge_snapshot_with_early_damage(void **state)
+{
+    (void)state; /* It goes red with the switch "snapshot_crc". */
+    start_with_many_words(6u << 20);
+}
+
+static void test_restore_gets_no_huge_snapshot_with_late_damage(void **state)
+{
+    (void)state; /* It goes red with the switch "snapshot_crc". */
+    start_with_many_words(MANY_WORDS * sizeof(uint64_t) - 100);
 }
 
 /* ---- the backlog ----------------------------------------------------------------------------- */
@@ -333,6 +375,9 @@ int main(void)
         TEST(test_a_damaged_snapshot_does_not_replace_the_log),
         TEST(test_a_snapshot_is_read_once_for_restore),
         TEST(test_restore_gets_nothing_of_a_damaged_snapshot),
+        TEST(test_restore_gets_all_of_a_huge_snapshot),
+        TEST(test_restore_gets_no_huge_snapshot_with_early_damage),
+        TEST(test_restore_gets_no_huge_snapshot_with_late_damage),
         TEST(test_a_restarted_follower_applies_its_log_in_slices),
         TEST(test_a_close_does_not_wait_for_a_long_backlog),
     };
