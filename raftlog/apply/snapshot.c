@@ -375,18 +375,19 @@ static int load_files(void *user, const char *dir)
     return ap->engine.load(ap->engine.user, &what);
 }
 
-/* Has the kernel provide the upper half of the whole huge pages @range, from the top down. */
+/* Has the kernel provide the whole huge pages @range, from the top down. Those that the reader has
+ * reached by then cost next to nothing. */
 static void *populate(void *range)
 {
     const struct raft_buffer *pages = range;
-    for (size_t end = pages->len; end > pages->len / 2; end -= HUGE_PAGE) {
+    for (size_t end = pages->len; end > 0; end -= HUGE_PAGE) {
         (void)madvise((uint8_t *)pages->base + end - HUGE_PAGE, HUGE_PAGE, MADV_POPULATE_WRITE);
     }
     return NULL;
 }
 
 /* The page faults of a large buffer take longer than reading the file. So it gets huge pages, and a
- * second thread takes half of the faults. */
+ * second thread takes the faults from the other end. */
 static int read_large(struct raft_buffer buf, rguard_stream *in)
 {
     const size_t skipped = -(uintptr_t)buf.base % HUGE_PAGE;

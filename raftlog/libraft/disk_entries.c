@@ -29,6 +29,8 @@
 #define REPLAY_PIECE (1u << 20)
 /* The loop reads this many bytes of a replay itself, while the first piece is on its way. */
 #define REPLAY_LEAD (256u << 10)
+/* A piece lies in the cache of the worker's processor. The loop asks for the entry this far ahead. */
+#define PREFETCH_ENTRIES 2u
 
 enum read_state { READING, READY, FAILED };
 
@@ -191,6 +193,16 @@ void rguard__disk_entries_ahead(struct rguard_libraft *lr, raft_index index)
     }
 }
 
+static void prefetch(const struct rguard_disk_read *d, raft_index index)
+{
+    if (index - d->first < d->n) {
+        const struct raft_buffer *buf = &d->entries[index - d->first].buf;
+        for (size_t at = 0; at < MIN(buf->len, 512); at += 64) {
+            __builtin_prefetch((const uint8_t *)buf->base + at);
+        }
+    }
+}
+
 /* A leader may have replaced the entry since the read. Its term is then another. */
 bool rguard__disk_entry_copy(const struct rguard_libraft *lr, raft_index index,
                              const struct raft_entry *e)
@@ -201,6 +213,7 @@ bool rguard__disk_entry_copy(const struct rguard_libraft *lr, raft_index index,
             d->state == READY && index - d->first < d->n ? &d->entries[index - d->first] : NULL;
         if (read != NULL && read->term == e->term && read->buf.len == e->buf.len) {
             memcpy(e->buf.base, read->buf.base, e->buf.len);
+            prefetch(d, index + PREFETCH_ENTRIES);
             return true;
         }
     }

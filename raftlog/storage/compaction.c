@@ -405,17 +405,25 @@ raft_index rguard__compaction_keep(struct rguard_storage *st, raft_index index,
     return with_followers(st, all, index, trailing(st, index, worth_sending(st)));
 }
 
-uint64_t rguard__compaction_resident(const struct rguard_storage *st)
+/* Returns the index of the oldest entry from which on the log fits into @bytes. */
+static uint64_t newest_that_fit(const struct rguard_storage *st, uint64_t bytes)
 {
     const uint64_t last = rguard_wal_last_index(st->node->wal);
-    return last + 1 - entries_that_fit(st, last, memory_budget(st));
+    return last + 1 - entries_that_fit(st, last, bytes);
+}
+
+/* A replay that has to read the log anyway does so while the engine works, which a start cannot. */
+uint64_t rguard__compaction_resident(const struct rguard_storage *st, uint64_t first)
+{
+    const uint64_t budget = memory_budget(st);
+    return newest_that_fit(st, budget) <= first + 1 ? first : newest_that_fit(st, budget / 16);
 }
 
 uint64_t rguard__compaction_load(struct rguard_storage *st, uint64_t index)
 {
     const uint64_t too_old = index - trailing(st, index, worth_sending(st));
     st->libraft->replication.too_old = too_old;
-    return MAX(too_old + 1, MIN(index, rguard__compaction_resident(st)));
+    return MAX(too_old + 1, MIN(index, newest_that_fit(st, memory_budget(st))));
 }
 
 /* ---- storing a snapshot ---------------------------------------------------------------------- */

@@ -549,7 +549,8 @@ int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_en
     }
     /* A host has read the data of all its groups into memory already, since the records of one
      * lie far apart on the disk (wal/shared/load.c). */
-    const uint64_t resident = st->node->opt.host == NULL ? rguard__compaction_resident(st) : first;
+    const uint64_t resident =
+        st->node->opt.host == NULL ? rguard__compaction_resident(st, first) : first;
     int rv = load_entries(st, first, resident, entries, n);
     if (rv != 0) {
         rguard__loaded_free(entries, n);

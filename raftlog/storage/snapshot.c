@@ -52,6 +52,9 @@
 #define READ_BYTES (1u << 20)
 /* Only a snapshot of at least this many bytes is worth a thread that reads ahead. */
 #define READ_AHEAD_FROM (4u << 20)
+/* From this size on, one such read takes LONG_READ_BYTES, so that the threads meet less often. */
+#define LONG_READS_FROM (32u << 20)
+#define LONG_READ_BYTES (4u << 20)
 
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term)
 {
@@ -302,14 +305,15 @@ static uint64_t own_bytes(const struct rguard_snapshot_reader *r)
     return r->links.n > 0 ? r->links.begin : r->head.bytes;
 }
 
-/* This is a read of READ_BYTES at @offset into @blocks. While @runs, the thread owns the struct.
- * These blocks and the reader's are the halves of @pair, which is one huge page if there are any. A
- * virtual disk may fill that five times as fast as scattered pages. */
+/* This is a read of @len bytes at @offset into @blocks. While @runs, the thread owns the struct.
+ * These blocks and the reader's are the halves of @pair, which has huge pages if there are any. A
+ * virtual disk may fill those five times as fast as scattered pages. */
 struct rguard_read_ahead
 {
     struct rguard_disk *disk;
     struct rguard_file *file;
     uint8_t *pair, *blocks;
+    size_t len;
     uint64_t offset;
     int64_t got;
     pthread_t thread;
@@ -322,26 +326,28 @@ void rguard__reader_read_ahead(struct rguard_snapshot_reader *r)
         return;
     }
     RGUARD_ASSERT(r->cap == READ_BYTES);
-    uint8_t *pair = aligned_alloc(2 * READ_BYTES, 2 * READ_BYTES);
+    const size_t len = own_bytes(r) < LONG_READS_FROM ? READ_BYTES : LONG_READ_BYTES;
+    uint8_t *pair = aligned_alloc(2 * READ_BYTES, 2 * len);
     r->ahead = pair != NULL ? malloc(sizeof *r->ahead) : NULL;
     if (r->ahead == NULL) {
         free(pair);
         return;
     }
     if (!rguard__forced("no-huge-pages")) {
-        (void)madvise(pair, 2 * READ_BYTES, MADV_HUGEPAGE);
+        (void)madvise(pair, 2 * len, MADV_HUGEPAGE);
     }
     memcpy(pair, r->blocks, r->to - r->from);
     rguard__blocks_free(r->blocks);
     r->blocks = pair;
+    r->cap = len;
     *r->ahead = (struct rguard_read_ahead){
-        .disk = r->disk, .file = r->file, .pair = pair, .blocks = pair + READ_BYTES};
+        .disk = r->disk, .file = r->file, .pair = pair, .blocks = pair + len, .len = len};
 }
 
 static void *read_ahead(void *user)
 {
     struct rguard_read_ahead *a = user;
-    a->got = a->disk->ops->read(a->disk, a->file, a->blocks, READ_BYTES, a->offset);
+    a->got = a->disk->ops->read(a->disk, a->file, a->blocks, a->len, a->offset);
     return NULL;
 }
 

@@ -428,8 +428,9 @@ raft_index rguard__compaction_keep(struct rguard_storage *st, raft_index index,
 /* Returns the index of the first entry to load when the node starts from a snapshot at @index, which
  * is at most @index. It also decides which entries before that are sent from the disk. */
 uint64_t rguard__compaction_load(struct rguard_storage *st, uint64_t index);
-/* Returns the index from which on the entries of the log on disk fit into the budget in memory. */
-uint64_t rguard__compaction_resident(const struct rguard_storage *st);
+/* Returns the index from which on a start that loads the log from @first keeps the data in memory.
+ * That is all of it if it fits into the budget, and else a small part of the budget. */
+uint64_t rguard__compaction_resident(const struct rguard_storage *st, uint64_t first);
 /* Returns how many bytes of disk space are needed for the log to grow after a snapshot of @state
  * bytes, and for the next snapshot. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);

@@ -129,7 +129,7 @@ static int stop(void **state)
 
 /* ---- memory ---------------------------------------------------------------------------------- */
 
-static void test_a_start_loads_only_the_budget_and_applies_all(void **state)
+static void test_a_start_loads_little_of_a_long_log_and_applies_all(void **state)
 {
     (void)state;
     start(3, 0);
@@ -141,7 +141,7 @@ static void test_a_start_loads_only_the_budget_and_applies_all(void **state)
     }
     for (unsigned i = 0; i < 3; i++) {
         cluster_up(&c, i);
-        assert_in_range(bytes_in_memory(i), 1, MEMORY);
+        assert_in_range(bytes_in_memory(i), 1, MEMORY / 4);
     }
     assert_true(cluster_until(&c, all_keep_the_budget, PATIENCE_MS));
     assert_int_equal(cluster_info(&c, 0).digest, digest);
@@ -384,7 +384,7 @@ static void test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(test_a_start_loads_only_the_budget_and_applies_all, stop),
+        cmocka_unit_test_teardown(test_a_start_loads_little_of_a_long_log_and_applies_all, stop),
         cmocka_unit_test_teardown(test_a_lone_voter_applies_its_log_during_the_start, stop),
         cmocka_unit_test_teardown(test_a_start_does_not_read_evicted_entries_again, stop),
         cmocka_unit_test_teardown(test_a_wrong_envelope_in_an_evicted_entry_ends_the_start, stop),
