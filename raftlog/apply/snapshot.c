@@ -12,6 +12,7 @@
  * Invariant: a file gets its name only when every byte was read and every slot checked with no
  * violation in between. Any violation thaws the state before the rollback, and the snapshot is
  * abandoned. */
+#include "guard/memory/heap.h"
 #include "guard/support/support.h"
 #include "guard/support/testing.h"
 #include "raftlog/apply/apply.h"
@@ -386,8 +387,9 @@ static void *populate(void *range)
     return NULL;
 }
 
-/* The page faults of a large buffer take longer than reading the file. So it gets huge pages, and a
- * second thread takes the faults from the other end. */
+/* The page faults of a large buffer take longer than reading the file. So a second thread takes them
+ * from the other end, and on the guarded heap it gets huge pages. That advice is taken back, or it
+ * would hold for the program's next blocks there. Another allocator's own advice is not known. */
 static int read_large(struct raft_buffer buf, rguard_stream *in)
 {
     const size_t skipped = -(uintptr_t)buf.base % HUGE_PAGE;
@@ -395,7 +397,8 @@ static int read_large(struct raft_buffer buf, rguard_stream *in)
                                 (buf.len - skipped) / HUGE_PAGE * HUGE_PAGE};
     pthread_t thread;
     sigset_t all, before;
-    if (!rguard__forced("no-huge-pages")) {
+    const bool advises = rguard__heap(NULL) != NULL && !rguard__forced("no-huge-pages");
+    if (advises) {
         (void)madvise(pages.base, pages.len, MADV_HUGEPAGE);
     }
     sigfillset(&all);
@@ -405,6 +408,9 @@ static int read_large(struct raft_buffer buf, rguard_stream *in)
     const int rv = rguard_stream_read(in, buf.base, buf.len);
     if (runs) {
         pthread_join(thread, NULL);
+    }
+    if (advises) {
+        (void)madvise(pages.base, pages.len, MADV_NOHUGEPAGE);
     }
     return rv;
 }

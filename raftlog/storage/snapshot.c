@@ -55,6 +55,7 @@
 /* From this size on, one such read takes LONG_READ_BYTES, so that the threads meet less often. */
 #define LONG_READS_FROM (32u << 20)
 #define LONG_READ_BYTES (4u << 20)
+#define HUGE_PAGE       (2u << 20)
 
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term)
 {
@@ -306,13 +307,13 @@ static uint64_t own_bytes(const struct rguard_snapshot_reader *r)
 }
 
 /* This is a read of @len bytes at @offset into @blocks. While @runs, the thread owns the struct.
- * These blocks and the reader's are the halves of @pair, which has huge pages if there are any. A
+ * These blocks and the reader's lie in the mapping @map, which has huge pages if there are any. A
  * virtual disk may fill those five times as fast as scattered pages. */
 struct rguard_read_ahead
 {
     struct rguard_disk *disk;
     struct rguard_file *file;
-    uint8_t *pair, *blocks;
+    uint8_t *map, *blocks;
     size_t len;
     uint64_t offset;
     int64_t got;
@@ -327,12 +328,16 @@ void rguard__reader_read_ahead(struct rguard_snapshot_reader *r)
     }
     RGUARD_ASSERT(r->cap == READ_BYTES);
     const size_t len = own_bytes(r) < LONG_READS_FROM ? READ_BYTES : LONG_READ_BYTES;
-    uint8_t *pair = aligned_alloc(2 * READ_BYTES, 2 * len);
-    r->ahead = pair != NULL ? malloc(sizeof *r->ahead) : NULL;
-    if (r->ahead == NULL) {
-        free(pair);
+    r->ahead = malloc(sizeof *r->ahead);
+    uint8_t *map = r->ahead != NULL ? mmap(NULL, 2 * len + HUGE_PAGE, PROT_READ | PROT_WRITE,
+                                           MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
+                                    : MAP_FAILED;
+    if (map == MAP_FAILED) {
+        free(r->ahead);
+        r->ahead = NULL;
         return;
     }
+    uint8_t *pair = map + -(uintptr_t)map % HUGE_PAGE;
     if (!rguard__forced("no-huge-pages")) {
         (void)madvise(pair, 2 * len, MADV_HUGEPAGE);
     }
@@ -341,7 +346,7 @@ void rguard__reader_read_ahead(struct rguard_snapshot_reader *r)
     r->blocks = pair;
     r->cap = len;
     *r->ahead = (struct rguard_read_ahead){
-        .disk = r->disk, .file = r->file, .pair = pair, .blocks = pair + len, .len = len};
+        .disk = r->disk, .file = r->file, .map = map, .blocks = pair + len, .len = len};
 }
 
 static void *read_ahead(void *user)
@@ -617,7 +622,7 @@ void rguard__reader_close(struct rguard_snapshot_reader *r)
 {
     if (r->ahead != NULL) {
         (void)read_ahead_end(r->ahead);
-        free(r->ahead->pair);
+        (void)munmap(r->ahead->map, 2 * r->ahead->len + HUGE_PAGE);
         free(r->ahead);
         r->blocks = NULL;
     }
