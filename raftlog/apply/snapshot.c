@@ -12,8 +12,6 @@
  * Invariant: a file gets its name only when every byte was read and every slot checked with no
  * violation in between. Any violation thaws the state before the rollback, and the snapshot is
  * abandoned. */
-#include "guard/memory/heap.h"
-#include "guard/support/support.h"
 #include "guard/support/testing.h"
 #include "raftlog/apply/apply.h"
 #include "raftlog/watchdog/watchdog.h"
@@ -30,9 +28,9 @@
 #define PACE 8u
 /* After a snapshot's last slice the arenas are checked for damage, this many bytes at a time. */
 #define CHECK_BYTES (2u << 20)
-#define HUGE_PAGE   ((uintptr_t)2 << 20)
-/* A buffer of this many bytes has a mapping to itself, in glibc and on the guarded heap. */
-#define OWN_MAPPING (32u << 20)
+/* A second thread has the pages of a buffer provided, STEP_BYTES at a time, if it has LARGE_BYTES. */
+#define STEP_BYTES  ((uintptr_t)2 << 20)
+#define LARGE_BYTES (32u << 20)
 
 static int open_view(struct rguard_apply *ap, uint64_t last_bytes);
 static void close_view(struct rguard_apply *ap);
@@ -376,31 +374,27 @@ static int load_files(void *user, const char *dir)
     return ap->engine.load(ap->engine.user, &what);
 }
 
-/* Has the kernel provide the whole huge pages @range, from the top down. Those that the reader has
+/* Has the kernel provide the pages of @range, from the top down. Those that the reader has
  * reached by then cost next to nothing. */
 static void *populate(void *range)
 {
     const struct raft_buffer *pages = range;
-    for (size_t end = pages->len; end > 0; end -= HUGE_PAGE) {
-        (void)madvise((uint8_t *)pages->base + end - HUGE_PAGE, HUGE_PAGE, MADV_POPULATE_WRITE);
+    for (size_t end = pages->len; end > 0; end -= STEP_BYTES) {
+        (void)madvise((uint8_t *)pages->base + end - STEP_BYTES, STEP_BYTES, MADV_POPULATE_WRITE);
     }
     return NULL;
 }
 
-/* The page faults of a large buffer take longer than reading the file. So a second thread takes them
- * from the other end, and on the guarded heap it gets huge pages. That advice is taken back, or it
- * would hold for the program's next blocks there. Another allocator's own advice is not known. */
+/* The page faults of a large buffer take longer than reading the file, so a second thread takes them
+ * from the other end. Huge pages would be faster, but in a virtual machine they have made the
+ * engine's next snapshot() take half as long again. */
 static int read_large(struct raft_buffer buf, rguard_stream *in)
 {
-    const size_t skipped = -(uintptr_t)buf.base % HUGE_PAGE;
+    const size_t skipped = -(uintptr_t)buf.base % STEP_BYTES;
     struct raft_buffer pages = {(uint8_t *)buf.base + skipped,
-                                (buf.len - skipped) / HUGE_PAGE * HUGE_PAGE};
+                                (buf.len - skipped) / STEP_BYTES * STEP_BYTES};
     pthread_t thread;
     sigset_t all, before;
-    const bool advises = rguard__heap(NULL) != NULL && !rguard__forced("no-huge-pages");
-    if (advises) {
-        (void)madvise(pages.base, pages.len, MADV_HUGEPAGE);
-    }
     sigfillset(&all);
     pthread_sigmask(SIG_SETMASK, &all, &before);
     const bool runs = pthread_create(&thread, NULL, populate, &pages) == 0;
@@ -408,9 +402,6 @@ static int read_large(struct raft_buffer buf, rguard_stream *in)
     const int rv = rguard_stream_read(in, buf.base, buf.len);
     if (runs) {
         pthread_join(thread, NULL);
-    }
-    if (advises) {
-        (void)madvise(pages.base, pages.len, MADV_NOHUGEPAGE);
     }
     return rv;
 }
@@ -424,7 +415,7 @@ static int read_into_buffer(struct rguard_loading *l, rguard_stream *in)
     if (l->buffer.base == NULL) {
         return -ENOMEM;
     }
-    return l->buffer.len >= OWN_MAPPING ? read_large(l->buffer, in)
+    return l->buffer.len >= LARGE_BYTES ? read_large(l->buffer, in)
                                         : rguard_stream_read(in, l->buffer.base, l->buffer.len);
 }
 

@@ -24,19 +24,6 @@ except devices.Unavailable as why:
     print("unavailable:", why)
 """
 
-# This prints the KiB of the largest mapping that is advised to have huge pages, in members that have loaded 40 MB.
-ADVISED = r"""import argparse, pathlib, re, sys
-sys.path[:0] = sys.argv[1:3]
-import pauses
-keys = 40_000_000 // pauses.KEY_BYTES
-with pauses.Table(argparse.Namespace(tools=pathlib.Path(sys.argv[3]), out=pathlib.Path(sys.argv[4])), keys) as table:
-    table.start()
-    table.fill(keys)
-    table.restart_with([])
-    maps = "".join(pathlib.Path(f"/proc/{node.process.pid}/smaps").read_text() for node in table.nodes)
-print(max(int(size) * (" hg" in flags) for size, flags in re.findall(r"(?s)\nSize: +(\d+).*?VmFlags:([^\n]*)", maps)))
-"""
-
 
 class BenchCluster(ScriptTest):
     def setUp(self):
@@ -106,10 +93,6 @@ class BenchCluster(ScriptTest):
         row, = self.rows()
         self.assertEqual(row["to_engine"], row["restart_ms"] / (row["load_ms"] + row["replay_ms"]))
         self.assertGreater(row["replayed"], 1000)
-
-    def test_a_large_load_leaves_no_huge_pages_to_the_programs_blocks(self):
-        said = self.script("-c", ADVISED, TREE / "tests/bench/cluster", TREE / "tests/lib", BIN, self.out.parent)
-        self.assertLess(int(said.split()[-1]), 32 << 10)
 
     def test_disks_and_links_are_delayed(self):
         said = self.script("-c", DELAYS, TREE / "tests/bench/cluster", TREE / "tests/lib", BIN / "rguard-bench-delay")
