@@ -62,10 +62,11 @@ def main(program: Path, other: Path | None, out: Path, rounds: int, seconds: flo
     programs = {label: f"{program}{suffix}" for suffix, label in PROGRAMS.items()}
     if other:
         programs[f"{PROGRAMS['']} (other)"] = str(other.with_name(program.name))
+    options = [] if other else ["--defaults", "library"]  # The example of a release up to 0.4 lacks that flag.
     with contextlib.ExitStack() as held:
         clusters = []
         for label, path in programs.items():
-            cluster = held.enter_context(Sqlite(systems.Site(3 * [out]), path, []))
+            cluster = held.enter_context(Sqlite(systems.Site(3 * [out]), path, options))
             cluster.start()
             cluster.fill(KEYS)
             clusters.append((label, cluster))
