@@ -147,7 +147,7 @@ struct cv_trial
     uint64_t last_exit_ns;
     /* This many processes exited although the fault does not call for it. */
     unsigned died_wrongly;
-    /* True if a bug that every node has kept ending their processes, until they were given up. */
+    /* True if the run was given up because the same bug kept ending the process of every node. */
     bool kept_crashing;
     /* This text describes the first unexpected exit. */
     char death[120];
