@@ -17,7 +17,7 @@
 
 CC       ?= gcc
 BUILD    ?= build
-# A variant (testing, asan, tsan, fuzz, release or small) has flags of its own and is built into a subfolder, B.
+# A variant (testing, asan, tsan, fuzz, coverage, release or small) has its own flags and its own subfolder, B.
 VARIANT  ?=
 B        := $(BUILD)$(if $(VARIANT),/$(VARIANT))
 PREFIX   ?= /usr/local
@@ -106,6 +106,7 @@ WARN     := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
 OPT_testing := -O2 -g1
 OPT_asan := -O1 -g1
 OPT_tsan := -O1 -g1
+OPT_coverage := -Og -g1
 # The static rguard-kv is optimised for size and has no symbols. It does without ISA-L, of which Debian has no archive.
 OPT_small := -Os
 ifeq ($(VARIANT),small)
@@ -127,7 +128,7 @@ RAFT_ENV := C_INCLUDE_PATH=$(LIBRAFT)/include CPLUS_INCLUDE_PATH=$(LIBRAFT)/incl
     LIBRARY_PATH=$(LIBRAFT_LIBDIR) LD_LIBRARY_PATH=$(LIBRAFT_LIBDIR)
 endif
 
-ifneq ($(filter testing asan tsan fuzz,$(VARIANT)),)
+ifneq ($(filter testing asan tsan fuzz coverage,$(VARIANT)),)
 CPPFLAGS += -DRGUARD_TESTING
 endif
 SANITIZE_asan := -fsanitize=address,undefined -fno-sanitize-recover=undefined -fsanitize-recover=address
@@ -138,6 +139,11 @@ ifdef SANITIZE_$(VARIANT)
 SANITIZE := $(SANITIZE_$(VARIANT))
 CFLAGS   += $(SANITIZE)
 LDFLAGS  += $(SANITIZE)
+endif
+
+ifeq ($(VARIANT),coverage)
+CFLAGS   += --coverage -fprofile-update=single
+LDFLAGS  += --coverage
 endif
 
 ifneq ($(filter-out 0 1,$(FAILPOINTS)),)

@@ -40,16 +40,18 @@ static void green(const char *command)
 static void seeds(void **state)
 {
     (void)state;
-    green("$SIM --seeds 400");
+    green("$SIM --pass-known --seeds 600");
+    green("$SIM --profile arenas --seeds 200");
 }
 
 /* Alone, after others, and twice. */
 static void same_seed_same_trace(void **state)
 {
     (void)state;
-    green("$SIM --seed 500 --seeds 20 --twice");
+    green("$SIM --pass-known --seed 500 --seeds 30 --twice");
     green(
-        "a=$($SIM --seed 41 | grep ^trace); b=$($SIM --seed 41 --verbose | grep ^trace); "
+        "a=$($SIM --pass-known --seed 41 | grep ^trace); "
+        "b=$($SIM --pass-known --seed 41 --verbose | grep ^trace); "
         "test -n \"$a\" && test \"$a\" = \"$b\"");
 }
 
@@ -57,18 +59,77 @@ static void printed_schedule_is_the_schedule(void **state)
 {
     (void)state;
     green(
-        "a=$($SIM --seed 7 | grep ^trace); "
-        "b=$($SIM --seed 7 --print | $SIM --schedule - | grep ^trace); "
-        "test -n \"$a\" && test \"$a\" = \"$b\"");
+        "for seed in $(seq 24); do a=$($SIM --pass-known --seed $seed | grep ^trace); "
+        "b=$($SIM --seed $seed --print | $SIM --pass-known --schedule - | grep ^trace); "
+        "test -n \"$a\" && test \"$a\" = \"$b\" || exit 1; done");
 }
 
 static void bad_usage(void **state)
 {
     (void)state;
-    assert_int_equal(simulate("", "$SIM --nodes 2"), 64);
+    assert_int_equal(simulate("", "$SIM --nodes 0"), 64);
+    assert_int_equal(simulate("", "$SIM --nodes 8"), 64);
+    assert_int_equal(simulate("", "$SIM --nodes 2 --profile rot"), 64);
     assert_int_equal(simulate("", "$SIM --seed x"), 64);
     assert_int_equal(simulate("", "$SIM --help"), 0);
     assert_int_equal(simulate("", "echo nonsense | $SIM --schedule -"), 1);
+}
+
+/* Each line follows the first two of a stored schedule, and is refused with these words. */
+static void bad_setup(void **state)
+{
+    static const char *const lines[][2] = {{"setup colour 1", "line 3: no such setting"},
+                                           {"setup saves 9", "out of range"},
+                                           {"setup saves", "lacks its number"},
+                                           {"setup\\nsetup", "line 4: "},
+                                           {"setup link_kb 1", "does not cross such a link"},
+                                           {"1.0 flip_value 1 1", "a step for another engine"}};
+    char command[160];
+    (void)state;
+    for (size_t i = 0; i < sizeof lines / sizeof lines[0]; i++) {
+        (void)snprintf(command, sizeof command,
+                       "(head -n 2 tests/sim/schedules/flipped_value.sched; printf '%s\\n') | "
+                       "$SIM --schedule -",
+                       lines[i][0]);
+        sh_exited(simulate("", command), 1);
+        sh_printed(lines[i][1]);
+    }
+}
+
+/* Each setting, and each step that needs a setup, occurs in one of the first seeds. */
+static void every_setting_is_drawn(void **state)
+{
+    (void)state;
+    green(
+        "drawn=$(seq 400 | xargs -n 1 $SIM --print --seed | tr ' ' '\\n' | sort -u); "
+        "names=$(sed -n 's/^ *X(\\([a-z_]*\\),.*/\\1/p' tests/sim/general/setup.h; "
+        "sed -n '/need a setup/,$s/^ *X([A-Z_]*, \"\\([a-z_]*\\)\".*/\\1/p' "
+        "tests/sim/sim_schedule.h); "
+        "test $(echo $names | wc -w) -gt 50 && ! echo \"$names\" | grep -vxF \"$drawn\"");
+}
+
+/* The list of known failures and the schedules in tests/sim/known/ have the same names, and each
+ * schedule fails in the way of its name. */
+static void known_failures_are_red(void **state)
+{
+    (void)state;
+    ONLY_WITH_0_15(); /* Another libraft makes another run of a schedule. */
+    green(
+        "names=$($SIM --list-known | cut -d ' ' -f 1 | sort); "
+        "test \"$names\" = \"$(ls tests/sim/known | sed 's/.sched$//' | sort)\" || exit 1; "
+        "for name in $names; do "
+        "$SIM --shrink 0 --schedule tests/sim/known/$name.sched | grep \"(known failure: $name)\" "
+        "|| { echo \"$name is mended, or fails in another way\"; exit 1; }; done");
+}
+
+static void known_failure_passes_only_if_asked(void **state)
+{
+    (void)state;
+    ONLY_WITH_0_15();
+    green(
+        "for file in $(find tests/sim/known -name '*.sched' | sort | head -n 1); do "
+        "! $SIM --shrink 0 --schedule $file >/dev/null && "
+        "$SIM --pass-known --json --schedule $file | grep '\"known_failures\":1,' || exit 1; done");
 }
 
 /* The README's table has the same excuses, each with the same link to its limit in the manual. */
@@ -103,7 +164,7 @@ static void excuses_are_counted(void **state)
 /* Exit code @code, or any verdict where it is 0. */
 static void planted(const char *off, const char *arguments, int code)
 {
-    char command[192];
+    char command[256];
     (void)snprintf(command, sizeof command, "$SIM --shrink 0 %s", arguments);
     int rc = simulate(off, command);
     if (rc < CRASH || rc > SAFETY || (code != 0 && rc != code)) {
@@ -143,7 +204,12 @@ static void planted_bug(void **state)
     if (shows_0_15_only(b->off)) {
         ONLY_WITH_0_15();
     }
-    planted(b->off, b->arguments, b->code);
+    /* A row that gives only a number of seeds means the generator for the engine of rguard-kv. */
+    char arguments[160];
+    (void)snprintf(arguments, sizeof arguments, "%s%s",
+                   strncmp(b->arguments, "--seeds", 7) == 0 ? "--profile arenas " : "",
+                   b->arguments);
+    planted(b->off, arguments, b->code);
 }
 
 /* The shortest schedule is short, is written down, and fails in the same way. */
@@ -173,8 +239,8 @@ static void shrinks(void **state)
     assert_int_equal(without, SAFETY);
 }
 
-/* Runs the simulator until it has printed @word, interrupts it alone a little later, and reads on to the
- * end: there is none before the last process that could write has gone. */
+/* Runs the simulator until it has printed @word, interrupts it alone a little later, and reads on
+ * to the end: there is none before the last process that could write has gone. */
 static int interrupt(const char *off, const char *word, const char *const *arguments)
 {
     char program[256];
@@ -218,8 +284,8 @@ static void interrupted(void **state)
 {
     static const char *const shrinks_long[] = {"rguard-sim", "--profile", "churn", "--seeds",
                                                "100",        "--shrink",  "3000",  NULL};
-    static const char *const runs_long[] = {"rguard-sim", "--seeds", "1000000",
-                                            "--jobs",     "3",       NULL};
+    static const char *const runs_long[] = {
+        "rguard-sim", "--pass-known", "--seeds", "1000000", "--jobs", "3", NULL};
     time_t began = time(NULL);
     (void)state;
     ONLY_WITH_0_15(); /* by D23 */
@@ -246,7 +312,8 @@ static void same_trace_everywhere(void **state)
                       "OTHER=${SIM%/bin/*}/../asan/bin/rguard-sim; "
                       "v=$($SIM --version); case $v in *dirty*) exit 77;; esac; "
                       "test \"$v\" = \"$($OTHER --version)\" || exit 77; "
-                      "a=$($SIM --seeds 12 | grep ^traces); b=$($OTHER --seeds 12 | grep ^traces); "
+                      "a=$($SIM --pass-known --seeds 12 | grep ^traces); "
+                      "b=$($OTHER --pass-known --seeds 12 | grep ^traces); "
                       "echo $a, $b; test -n \"$a\" && test \"$a\" = \"$b\"");
     if (rc == 77) {
         skip();
@@ -268,6 +335,8 @@ static void lone_voter(void **state)
     green("$SIM --schedule tests/sim/schedules/d16.sched");
     planted("d16", "--schedule tests/sim/schedules/d16.sched", SAFETY);
 }
+
+#define STORED(name) "--schedule tests/sim/schedules/" name ".sched --seeds 12"
 
 static struct bug bugs[] = {
     {"no_sync", "--seeds 60", SAFETY},      /* a sync that does nothing */
@@ -314,6 +383,12 @@ static struct bug bugs[] = {
     {"d13", "--profile leftovers --seed 14 --seeds 100", SAFETY},
     {"d15", "--profile members --seeds 100", 0},
     {"d20", "--profile early --seeds 60", SAFETY},
+    /* The oracles of a run with a setup see damage to a state, and a member that does not recover. */
+    {"linked_crc", STORED("rot_in_linked_table"), LIVENESS},
+    {"linked_damage", STORED("rot_in_linked_table"), LIVENESS},
+    {"snapshot_content,load_digest", STORED("flipped_value"), SAFETY},
+    {"from_disk", "--pass-known --seeds 200", LIVENESS},
+    {"fill", "--pass-known --seeds 200", LIVENESS},
 };
 
 #define N(array) (sizeof array / sizeof array[0])
@@ -325,6 +400,10 @@ int main(void)
         cmocka_unit_test(same_seed_same_trace),
         cmocka_unit_test(printed_schedule_is_the_schedule),
         cmocka_unit_test(bad_usage),
+        cmocka_unit_test(bad_setup),
+        cmocka_unit_test(every_setting_is_drawn),
+        cmocka_unit_test(known_failures_are_red),
+        cmocka_unit_test(known_failure_passes_only_if_asked),
         cmocka_unit_test(every_excuse_is_in_the_manual),
         cmocka_unit_test(excuses_are_counted),
         cmocka_unit_test(one_fault_ends_few_processes),

@@ -553,6 +553,29 @@ void sim_file_put(struct sim_disk *s, const char *file, const void *data, size_t
     sim__set(s, &s->stable, file, in);
 }
 
+void sim_file_link(struct sim_disk *s, const char *from, const char *to)
+{
+    struct inode *in = sim__find(&s->visible, from)->inode;
+    sim__set(s, &s->visible, to, in);
+    sim__set(s, &s->stable, to, in);
+}
+
+uint64_t sim_file_inode(const struct sim_disk *s, const char *file)
+{
+    const struct entry *e = sim__find(&s->visible, file);
+    return e != NULL ? e->inode->id : 0;
+}
+
+uint64_t sim_disk_used(const struct sim_disk *s)
+{
+    return s->used;
+}
+
+uint64_t sim_disk_room(const struct sim_disk *s)
+{
+    return s->capacity == 0 ? UINT64_MAX : s->capacity > s->used ? s->capacity - s->used : 0;
+}
+
 void sim_file_resize(struct sim_disk *s, const char *file, size_t size)
 {
     struct entry *e = sim__find(&s->visible, file);

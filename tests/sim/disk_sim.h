@@ -41,6 +41,20 @@ int sim_disk_mount(struct sim_disk *s, struct rguard_disk **out);
  * @calls. With 0 the next call completes it, as a waiting call always does. */
 void sim_disk_latency(struct sim_disk *s, unsigned calls);
 
+/* ---- what the library does with system calls, past its disk interface ---- */
+
+/* A name with a slash is a file in a subfolder. A mount does not list it, and its sync_dir() makes the
+ * names in all folders durable. */
+
+/* Gives the file @from the second name @to, like link(). */
+int sim_disk_link(struct sim_disk *s, const char *from, const char *to);
+
+/* Appends @len bytes, of any alignment, to the open file @f. They are durable after a sync. */
+int sim_disk_append(struct sim_disk *s, struct rguard_file *f, const void *buf, size_t len);
+
+/* Returns the inode number of the open file @f. */
+uint64_t sim_disk_inode(struct rguard_file *f);
+
 /* ---- power failure ---- */
 
 enum sim_crash {
@@ -123,6 +137,18 @@ const char *sim_file_name(const struct sim_disk *s, size_t i);
 uint8_t *sim_file(const struct sim_disk *s, const char *file, size_t *size);
 /* Creates or replaces a file, durably. If @data is NULL, the file holds zeros. */
 void sim_file_put(struct sim_disk *s, const char *file, const void *data, size_t size);
+/* Gives the file @from the second name @to, durably. */
+void sim_file_link(struct sim_disk *s, const char *from, const char *to);
+
+/* Returns the inode number of a file, or 0 if there is no such file. */
+uint64_t sim_file_inode(const struct sim_disk *s, const char *file);
+
+/* Returns how many bytes the files take, each once however many names it has. */
+uint64_t sim_disk_used(const struct sim_disk *s);
+
+/* Returns the free space in bytes, or UINT64_MAX if the disk has no limit. */
+uint64_t sim_disk_room(const struct sim_disk *s);
+
 /* Truncates a file or extends it with zeros, durably. */
 void sim_file_resize(struct sim_disk *s, const char *file, size_t size);
 /* Removes a file, durably. */

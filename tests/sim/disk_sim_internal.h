@@ -11,7 +11,7 @@
 #include <raftguard/crc32c.h>
 
 #define SIM_SECTOR 512u
-#define SIM_NAME   64u
+#define SIM_NAME   128u
 #define SIM_PLANS  8u
 
 struct pending

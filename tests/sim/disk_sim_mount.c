@@ -379,9 +379,54 @@ static int sim_list(struct rguard_disk *d, int (*fn)(void *user, const char *nam
     const struct names *names = &m->disk->visible;
     int rc = 0;
     for (size_t i = 0; i < names->n && rc == 0; i++) {
-        rc = fn(user, names->v[i].name);
+        rc = strchr(names->v[i].name, '/') == NULL ? fn(user, names->v[i].name) : 0;
     }
     return rc;
+}
+
+/* ---- system calls ---- */
+
+int sim_disk_link(struct sim_disk *s, const char *from, const char *to)
+{
+    enum sim_fault_kind kind;
+    const struct entry *e = sim__find(&s->visible, from);
+    if (e == NULL || sim__find(&s->visible, to) != NULL) {
+        return e == NULL ? -ENOENT : -EEXIST;
+    }
+    if (sim__strikes(s, SIM_CREATE, &kind)) {
+        return kind == SIM_ENOSPC ? -ENOSPC : -EIO;
+    }
+    sim__change_names(s, "", to, e->inode);
+    tell(s, SIM_CREATE, true, to, 0);
+    return 0;
+}
+
+/* The pending write covers whole sectors, as a crash needs. Any silent fault leaves zeros. */
+int sim_disk_append(struct sim_disk *s, struct rguard_file *f, const void *buf, size_t len)
+{
+    enum sim_fault_kind kind;
+    struct inode *in = inode_of(f);
+    const size_t at = in->size, first = at / SIM_SECTOR * SIM_SECTOR;
+    const size_t end = (at + len + SIM_SECTOR - 1) / SIM_SECTOR * SIM_SECTOR;
+    if (!sim__has_space(s, in, at + len)) {
+        return -ENOSPC;
+    }
+    const bool strikes = sim__strikes(s, SIM_WRITE, &kind);
+    if (strikes && kind < SIM_LOST) {
+        return kind == SIM_ENOSPC ? -ENOSPC : -EIO;
+    }
+    (void)sim__remember(s, in, first, end - first);
+    if (!strikes) {
+        memcpy(in->data + at, buf, len);
+    }
+    sim__resize(s, in, at + len);
+    tell(s, SIM_WRITE, true, sim__name_of(s, in), 0);
+    return 0;
+}
+
+uint64_t sim_disk_inode(struct rguard_file *f)
+{
+    return inode_of(f)->id;
 }
 
 /* ---- completions ---- */
@@ -460,8 +505,7 @@ static int sim_background(struct rguard_disk *d, int (*fn)(void *user),
 
 static uint64_t sim_free_bytes(struct rguard_disk *d)
 {
-    const struct sim_disk *s = mount_of(d)->disk;
-    return s->capacity == 0 ? UINT64_MAX : s->capacity > s->used ? s->capacity - s->used : 0;
+    return sim_disk_room(mount_of(d)->disk);
 }
 
 static void sim_destroy(struct rguard_disk *d)

@@ -2,9 +2,9 @@
 #ifndef RGUARD_SIM_H
 #define RGUARD_SIM_H
 
-/* rguard-sim runs a whole cluster in one process. libraft, raftlog/, wal/ and the kv engine, with
- * its guarded arenas and the fault handler, are real. The clock, the network, the disks and the end
- * of a process are simulated. README.md lists the files.
+/* rguard-sim runs a whole cluster in one process. libraft, raftlog/, wal/ and the fault handler are
+ * real. The engine is that of rguard-kv, or one that the seed draws (general/setup.h). The clock, the
+ * network, the disks and the end of a process are simulated. README.md lists the files.
  *
  * Invariant: one seed decides everything. A run reads no real clock, no address, no hash of an
  * address and no environment variable but RGUARD_TEST_OFF. Random numbers come from streams that
@@ -24,7 +24,7 @@
  * The memory of a dead node (its struct raft, replica and log handle) is leaked. Each seed runs in
  * its own process, so the leaks do not add up. Arenas and hooks are released.
  *
- *     To add a fault     add a line to STEPS, a case to sim_fault.c and a line to the generator.
+ *     To add a fault     add a line to STEPS, a case to sim_fault.c and a line to a generator.
  *     To add an oracle   call it from oracle_node() or oracle_end(), and report by world_fail().
  *     To accept a limit  state it in the manual, add a line to EXCUSES, and ask excused().
  */
@@ -55,10 +55,17 @@
 #endif
 #endif
 
-#define MAX_NODES 7
-#define CLIENTS   4
-#define READER    (CLIENTS + 1) /* This further client only reads, from any node. */
-#define KEYS      8
+#define MAX_FOUNDERS 7
+#define MAX_NODES    8 /* One more machine can replace a member. */
+#define CLIENTS      4
+#define READER       (CLIENTS + 1) /* This further client only reads, from any node. */
+#define FIRST_CALLER (READER + 1)  /* The progress phase has one more client for each node. */
+
+/* The keys below this number are hot. With a setup there are MOST_KEYS, and the others are cold: they
+ * are filled at first, and then get one write in COLD_ONE_IN. */
+#define KEYS             8
+#define COLD_ONE_IN      32u
+#define LEAST_COLD_BYTES 40u
 
 #define VALUE_BYTES 20000u
 
@@ -67,13 +74,24 @@
 
 #define SIM_SEGMENT_BYTES (64u * 1024u)
 
-#define ELECTION_MS  150u
-#define HEARTBEAT_MS 15u
+/* Every node has this data directory, on its own disk. */
+#define SIM_DIRECTORY "sim"
+
+/* With a setup, a snapshot is saved in slices, and sent in chunks, of so many bytes. */
+#define SETUP_SLICE_BYTES 32000u
+#define SETUP_CHUNK_BYTES 4000u
+
+#define ELECTION_MS 150u /* This is the election timeout of a run without a setup. */
 
 #include "guard/violation/crash.h"
 #include "sim_bug.h"
 
 typedef uint64_t vtime; /* A vtime is a virtual time in nanoseconds. */
+#define NEVER UINT64_MAX
+
+#include "engine/engine.h"
+#include "general/general.h"
+#include "general/setup.h"
 
 struct world;
 struct node;
@@ -129,7 +147,9 @@ struct node;
     /* The new leader is asked to remove node a; b counts the earlier attempts. */           \
     X(EARLY, early)                                                                          \
     /* The operator looks whether an entry blocks the leader. */                             \
-    X(OPERATOR, operator)
+    X(OPERATOR, operator)                                                                    \
+    /* The operator goes on with a task, at the stage a for the node b. */                   \
+    X(TASK, task)
 
 enum event_kind {
 #define EVENT_ENUM(name, text) EV_##name,
@@ -182,12 +202,13 @@ struct node
     enum node_state state;
     uint32_t boot; /* This counts the starts of the node, from 1. */
     bool booting;
-    unsigned crashes, boot_failures;
+    unsigned boot_failures;
 
     /* The following fields describe the running process. */
     struct raft *raft;
-    struct kv_engine *engine;
-    void *sut; /* This is the private state of the system under test. */
+    struct engine *engine;
+    struct rguard_disk *files; /* Its system calls use this mount, unless it is NULL. */
+    void *sut;                 /* This is the private state of the system under test. */
     char why[256];
 
     /* The following fields describe the node's clock and when it can run. */
@@ -197,7 +218,11 @@ struct node
     vtime paused_until;
     /* The apply of each entry after @slow_after, and up to @slow_last, takes this many ms. */
     uint64_t apply_ms, slow_after, slow_last;
-    vtime busy;       /* The loop has waited this long for its disk in the current event. */
+    vtime
+        busy; /* The loop has waited this long for its disk and its engine in the current event. */
+    vtime longest_call; /* The longest call of the engine in that event has taken this long. */
+    unsigned calls;     /* The engine has had so many calls that take time in that event. */
+    vtime *worker; /* While a worker runs, the time of the engine's calls is added here instead. */
     vtime busy_until; /* Such waits delay the node's next event until this time. */
 
     /* The following fields describe the disk. */
@@ -232,11 +257,15 @@ struct node
              * time on its own clock. */
             permitted_until;
     } repair;
-    bool damaged;      /* Faults have damaged the disk, so the node may refuse to start. */
-    bool lied;         /* The disk may have lost durable data without leaving a trace. */
-    unsigned lies;     /* This counts the disk's silent faults. An ignored sync counts as two. */
-    bool unlinked;     /* A segment has been deleted under the present process. */
-    char verdict[160]; /* This says why the node is NODE_BROKEN. */
+    bool damaged;       /* Faults have damaged the disk, so the node may refuse to start. */
+    bool lied;          /* The disk may have lost durable data without leaving a trace. */
+    unsigned lies;      /* This counts the disk's silent faults. An ignored sync counts as two. */
+    bool unlinked;      /* A segment has been deleted under the present process. */
+    bool links_fail;    /* A hard link fails with EXDEV. */
+    uint32_t rotted_in; /* A step has last damaged the disk in this boot, while the process ran. */
+    bool is_scrubbed;   /* That process has then run for as long as a repair may take. */
+    uint64_t copied_bytes; /* The engine has copied so many bytes of tables. */
+    char verdict[160];     /* This says why the node is NODE_BROKEN. */
 
     /* The following fields describe the network. */
     struct channel *channel;
@@ -261,7 +290,15 @@ struct node
     unsigned struck;   /* This counts the memory faults injected so far. */
     /* The last process has left this record of its fault, unless its magic is 0. */
     struct rguard__crash crash;
-    bool met_bug; /* A bug that repeats has struck the present process. */
+    bool met_bug;             /* A bug that repeats has struck the present process. */
+    bool met_damage;          /* The engine of the present process has found a damaged value. */
+    bool has_lost_note;       /* A process could not note that its state is given up. */
+    bool has_blamed_snapshot; /* A load has failed, in any process. */
+    bool has_met_exdev;       /* A load has failed with EXDEV, in any process. */
+    unsigned findings; /* The heap is to find a bug at each of these places (enum finding). */
+    /* The process was last restarted in place at this time, and so often in a row. */
+    vtime restarted_at;
+    unsigned restarts_in_a_row;
     /* The state may have a tolerated result that no peer could judge. */
     bool unjudged_result;
 
@@ -270,6 +307,19 @@ struct node
     bool emptied;     /* The node has lost its durable state at some time. */
     uint64_t had;     /* The log reached this index before such a loss. */
     uint64_t foreign; /* The directory holds this many entries of another cluster, or 0. */
+
+    /* The following fields serve only runs with a setup. */
+    struct lasting lasting;
+    struct caller caller;
+    enum typo typo;       /* The operator has mistyped this in the node's options. */
+    bool was_sole_voter;  /* The last configuration that the node has known had no other voter. */
+    bool has_trimmed_log; /* Its log has lacked entry 1 at some time. */
+    bool has_had_vote;    /* It has had its vote in a cluster that has had a leader. */
+    bool is_retired;      /* The node has been replaced, and its machine is switched off. */
+    bool may_be_unlisted; /* Somebody has asked for a configuration that lacks the node. */
+    uint64_t
+        snapshot_wanted; /* The snapshot that the program has asked for must contain this entry. */
+    unsigned blocking_saves; /* The engine's snapshot() has been called so often. */
 
     /* The node must still have this durable state after a restart. */
     struct promise promise;
@@ -307,6 +357,14 @@ _Noreturn void node_die(struct node *n);
 /* Cuts the node's power or kills its process, from outside node_enter(). The supervisor starts it
  * again @after from now, or never if that is 0. */
 void node_crash(struct node *n, enum death how, enum sim_crash what_remains, vtime after);
+/* Shuts the node down cleanly. The supervisor starts it again @after that, or NEVER. */
+void node_stop(struct node *n, vtime after);
+/* Switches off the machine of a node that has been replaced. */
+void node_retire(struct node *n);
+/* Lets the running node's engine take @time, as it would on an average member. */
+void node_spend(struct node *n, vtime time);
+/* Counts a disk operation of the running node, in which its power may fail. */
+void node_disk_operation(struct node *n);
 /* Arms or disarms the node's failpoint. The model disarms it while its own engine runs. */
 void node_failpoint(struct node *n, bool on);
 /* Returns a number that changes whenever the node's failpoint frees a slot twice. */
@@ -340,6 +398,11 @@ int node_mount(struct node *n, bool log, struct rguard_disk **out);
 /* Notes in n->failed that an operation of the disk has returned @status. */
 void node_disk_status(struct node *n, int64_t status);
 
+/* Lets the library's system calls on SIM_DIRECTORY reach the disks of @w. */
+void posix_init(struct world *w);
+/* Closes the descriptors of a process that has ended, and releases its locks. */
+void posix_node_gone(struct node *n);
+
 /* Forks the node's log. From now on, blocks of the fork lie behind the end of the log whenever it
  * is opened. */
 void stale_fork(struct node *n, uint64_t chance);
@@ -362,6 +425,12 @@ struct wire /* A wire is the one-way path between two nodes. */
     vtime base; /* This is the least latency of the wire. */
     vtime last; /* The last frame arrives at this time; later ones do not overtake it. */
     uint64_t random;
+    /* The wire carries these frames, one after the other, if its bandwidth is limited. */
+    struct passage
+    {
+        vtime begins, ends;
+    } passages[16];
+    unsigned n_passages;
     /* The following fields describe the connection, as its sender and its receiver see it. */
     uint64_t number; /* This numbers the sender's latest attempt to connect. */
     bool up;
@@ -371,6 +440,7 @@ struct wire /* A wire is the one-way path between two nodes. */
     uint64_t nonce;    /* The HELLO on the accepted connection had this nonce; 0 means none yet. */
     uint64_t last_nonce; /* This copy of the nonce outlasts the connection. */
     char announced[32];
+    char dialed[32]; /* The sender takes this for the receiver's address. */
 };
 
 struct packet
@@ -388,6 +458,8 @@ void net_init(struct world *w);
 void net_connect(struct node *n, uint64_t to);
 /* Sends a frame on the current connection to @to. It takes ownership of @p. */
 void net_send(struct node *n, uint64_t to, struct packet *p);
+/* Returns how many bytes have arrived of a frame that is on the wire @x. */
+size_t net_arriving(const struct world *w, const struct wire *x);
 /* Puts the handover messages that the node has passed to send(2) on the wires. */
 void net_collect_handovers(struct node *n);
 /* Carries the keepalives that the node has just sent. */
@@ -411,213 +483,14 @@ void channel_gone(struct node *n, uint64_t peer);
 void channel_frame(struct node *n, struct packet *p);
 /* Delivers a datagram: a handover message, or a membership query or its reply. */
 void channel_datagram(struct node *n, const struct packet *p);
+/* Gives the node a query of a tool, inside node_enter(). Returns the length of the @answer. */
+size_t channel_query(struct node *n, const uint8_t *body, size_t len, uint8_t *answer);
+/* Returns the address at which the node listens, or NULL if it does not. */
+const char *channel_address(const struct node *n);
 /* Writes the names of the node's armed timers into @text. */
 void channel_describe(const struct node *n, char *text, size_t cap);
 
-/* ---- schedule -------------------------------------------------------------------------------- */
-
-/* Each row gives a step's constant, its word in a schedule, and the number of its arguments. The
- * comment above it lists the arguments in brackets. For node*, 0 means whichever node leads at that
- * moment. `restart` is the delay in ms until the supervisor starts the node again. */
-#define STEPS(X)                                                                                     \
-    /* [node*, enum sim_crash, restart] The power fails. */                                          \
-    X(CRASH, "crash", 3)                                                                             \
-    /* [node*, n, enum sim_crash, restart] The power fails after n more disk operations. */          \
-    X(CRASH_AT, "crash_at", 4)                                                                       \
-    /* [node*, restart] The process is killed. */                                                    \
-    X(KILL, "kill", 2)                                                                               \
-    /* [node*, restart] The process shuts down cleanly. */                                           \
-    X(STOP, "stop", 2)                                                                               \
-    /* [node*, ms] The whole machine pauses. */                                                      \
-    X(PAUSE, "pause", 2)                                                                             \
-    /* From now on every node has a watchdog. */                                                     \
-    X(WATCH, "watch", 0)                                                                             \
-    /* [node*, ms] Only the loop pauses, so the watchdog notices. */                                 \
-    X(HANG, "hang", 2)                                                                               \
-    /* [least, most] The term must have risen by this much since the last such step. */              \
-    X(TERM, "term", 2)                                                                               \
-    /* [node, 1000000 + ppm] The node's clock runs at this rate. */                                  \
-    X(RATE, "rate", 2)                                                                               \
-    /* [node*, us] Each disk completion is delayed; 0 0 ends that on all nodes. */                   \
-    X(SLOW, "slow", 2)                                                                               \
-    /* [node*, enum sim_op, enum sim_fault_kind, skip] A later disk operation fails. */              \
-    X(DISK, "disk", 4)                                                                               \
-    /* [node, bytes] The disk has only this much free space; 0 lifts the limit. */                   \
-    X(FULL, "full", 2)                                                                               \
-    /* [node, random] One bit flips in the log, a snapshot or the metadata. */                       \
-    X(ROT, "rot", 2)                                                                                 \
-    /* [node, random] One sector of those files becomes unreadable. */                               \
-    X(UNREADABLE, "unreadable", 2)                                                                   \
-    /* [node, random] Stale blocks will lie behind the end of the log. */                            \
-    X(STALE, "stale", 2)                                                                             \
-    /* [from, to] The wire drops everything. */                                                      \
-    X(CUT, "cut", 2)                                                                                 \
-    /* From now on a node learns of a refused redial and of a peer's new boot. Without this */       \
-    /* step it does not, so that a schedule can rely on the election timeout. */                     \
-    X(REFUSALS, "refusals", 0)                                                                       \
-    /* [node*, node*, ms] The connections between two nodes are reset, and new ones are refused */   \
-    /* for so long. */                                                                               \
-    X(RESET, "reset", 3)                                                                             \
-    /* [node, 100 + priority] The node has this priority from now on. */                             \
-    X(PRIORITY, "priority", 2)                                                                       \
-    /* [node] This node must lead now. */                                                            \
-    X(LEADS, "leads", 1)                                                                             \
-    /* [from, to] The wire works again; 0 0 means all wires. */                                      \
-    X(HEAL, "heal", 2)                                                                               \
-    /* [bit set of nodes] The set is cut off from the rest. Bit 0 inverts the leader's bit. */       \
-    X(PARTITION, "partition", 1)                                                                     \
-    /* [from, to, drop, duplicate, reorder, flip, us] The wire gets these fault rates and this */    \
-    /* delay; 0 0 means all wires. */                                                                \
-    X(NET, "net", 7)                                                                                 \
-    /* [node*, kind] The engine has a fault: 0 an overrun, 1 a double free, 2 a forced */            \
-    /* rollback, 3 a smashed canary, 4 two double frees, 5 one wrong result that the node */         \
-    /* cannot notice, 6 a wrong result in every entry. */                                            \
-    X(MEMORY, "memory", 2)                                                                           \
-    /* [node*, random] One bit of a value flips, and the scrubber must find it. */                   \
-    X(FLIP, "flip", 2)                                                                               \
-    /* The leader hands over. */                                                                     \
-    X(HANDOVER, "handover", 0)                                                                       \
-    /* [node, which] A recorded handover message is replayed to the node. */                         \
-    X(FORGE, "forge", 2)                                                                             \
-    /* [node] The node is removed, unless it leads; 0 makes the leader remove itself. */             \
-    X(REMOVE, "remove", 1)                                                                           \
-    /* [node] The node is added as a spare and promoted; 0 means the first non-voter. */             \
-    X(ADD, "add", 1)                                                                                 \
-    /* [ms] Some node must lead after this time, or the run fails. */                                \
-    X(LEADER, "leader", 1)                                                                           \
-    /* [ms] A leader of a later term must acknowledge a write within this time. */                   \
-    X(WRITTEN, "written", 1)                                                                         \
-    /* [node*, us] Each blocking disk call takes this long. */                                       \
-    X(BLOCK, "block", 2)                                                                             \
-    /* [node*, role] The node becomes a standby (0), a voter (1) or a spare (2). */                  \
-    X(ROLE, "role", 2)                                                                               \
-    /* [us] This much time passes whenever a replica reads its clock. */                             \
-    X(CLOCK, "clock", 1)                                                                             \
-    /* [node] The next new leader removes the node as soon as it may. */                             \
-    X(EARLY, "early", 1)                                                                             \
-    /* [node*, restart] The node loses its data directory. */                                        \
-    X(EMPTY, "empty", 2)                                                                             \
-    /* [bit set of nodes, restart] All these nodes lose their data directories. */                   \
-    X(LOSE, "lose", 2)                                                                               \
-    /* [node, kind, restart] The node gets the directory of another cluster, which has a */          \
-    /* cluster id (0) or none (1). */                                                                \
-    X(FOREIGN, "foreign", 3)                                                                         \
-    /* [node, restart] An operator cuts the node's damaged log. */                                   \
-    X(CUT_LOG, "cut_log", 2)                                                                         \
-    /* [node, release] The node restarts on release 0.1 (1) or on this one (0). */                   \
-    X(RELEASE, "release", 2)                                                                         \
-    /* [node*, enum rguard_change_kind, by] The leader calls rguard_members_change(). */             \
-    X(MEMBER, "member", 3)                                                                           \
-    /* [node*, enum damage, random, restart] Files are damaged; with restart 0 the node runs */      \
-    /* on. */                                                                                        \
-    X(DAMAGE, "damage", 4)                                                                           \
-    /* [node*] The node asks for a re-sync, as if its state had diverged. */                         \
-    X(RESYNC, "resync", 1)                                                                           \
-    /* [node*, on] A shortage of descriptors and memory for the disk begins (1) or ends */           \
-    /* (0). */                                                                                       \
-    X(LACK, "lack", 2)                                                                               \
-    /* From time 0 on, the clients submit to any node, as the callers of a service do. */            \
-    X(SUBMIT, "submit", 0)                                                                           \
-    /* [n] At time 0, the nodes are told to remember only the digests of the last n entries. */      \
-    X(REMEMBER, "remember", 1)                                                                       \
-    /* [rejects, aborts, sessions] At time 0, the nodes get RGUARD_REPEAT_TOLERATE (0) or */         \
-    /* RGUARD_REPEAT_REJECT (1), perhaps a policy that aborts (1) or restarts in place (2), */       \
-    /* and the clients retry in sessions. The next three steps need this one. */                     \
-    X(REPEAT, "repeat", 3)                                                                           \
-    /* [bit set of nodes, enum bug_kind, percent, back] The next write meets a bug on these */       \
-    /* nodes, which spares so many tries. Bit 0 inverts the leader's bit. Unless back is 0, it */    \
-    /* is a write so many entries before the last acknowledged one, from each next start on. */      \
-    X(BUG, "bug", 4)                                                                                 \
-    /* [bit set of nodes, on] From their next start on, these nodes have all bugs or none. */        \
-    X(BUILD, "build", 2)                                                                             \
-    /* [enum operator_mode, ms] An operator looks at the leader this often, and rejects the */       \
-    /* entry that blocks it: never (0), if that needs no force (1), or in any case (2). */           \
-    X(OPERATOR, "operator", 2)                                                                       \
-    /* [bit set of nodes, ms, count] The next so many entries each take this long on these nodes. */ \
-    X(SLOW_APPLY, "slow_apply", 3)
-
-enum step_kind {
-#define STEP_ENUM(name, text, n) STEP_##name,
-    STEPS(STEP_ENUM)
-#undef STEP_ENUM
-        STEP_KINDS
-};
-
-#define STEP_ARGS 7
-
-struct step
-{
-    vtime at;
-    enum step_kind kind;
-    uint64_t arg[STEP_ARGS];
-};
-
-struct schedule
-{
-    uint64_t seed;
-    unsigned nodes;
-    /* The faults exceed the budget: the cluster may be unavailable, but never unsafe. */
-    bool beyond;
-    vtime end; /* The fault phase ends at this time. */
-    /* These are the snapshot settings, in entries. If threshold is 0, snapshots go by the size of
-     * the log, and trailing sets the log's budget in units of 512 bytes. */
-    unsigned threshold, trailing;
-    unsigned think_us; /* A client waits this long, on average, between two operations. */
-    /* These are the entries between two images (0: no images) and between two digests (0: every
-     * 1024). */
-    unsigned images, digests;
-    /* A node keeps this many bytes of its log in memory; 0 means the replica's default. */
-    unsigned memory;
-    unsigned defaults;  /* The nodes get this number as options.defaults. */
-    struct step *steps; /* The steps are sorted by time. */
-    size_t n, capacity;
-};
-
-/* Generates a schedule from @seed. If @nodes is 0, the seed also decides the size of the
- * cluster. */
-void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool faults);
-/* Generates a schedule that aims a few faults at one kind of defect (sim_profile.c). Returns -1 if
- * there is no such profile. */
-int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, unsigned nodes);
-/* Lets the seed of a generated schedule choose its defaults and its memory for the log. Call it when the steps are made. */
-void schedule_choose_defaults(struct schedule *s);
-/* Prints the name and the purpose of every profile. */
-void profile_list(FILE *to);
-/* Appends a copy of @step, without sorting. */
-void schedule_add(struct schedule *s, const struct step *step);
-/* Sorts the steps by time. */
-void schedule_sort(struct schedule *s);
-/* Frees the steps, and zeroes @s. */
-void schedule_free(struct schedule *s);
-/* Prints @s in the form that schedule_read() parses. */
-void schedule_print(const struct schedule *s, FILE *to);
-/* Parses a schedule. Returns 0, or -1 with the reason in @why. */
-int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap);
-/* Returns true if the arguments of the step @x are in range. */
-bool schedule_sane(const struct schedule *s, const struct step *x);
-/* Writes a step's word and arguments into @text. */
-void step_text(const struct step *s, char *text, size_t cap);
-
-/* Runs an `empty`, `lose`, `foreign`, `cut_log` or `release` step. */
-void directory_step(struct world *w, struct node *n, const struct step *s);
-/* Before a boot, does to the directory what release 0.1 would do, if the node runs that. */
-void release_prepare(struct node *n);
-/* Checks, after each event, that a node with another cluster's directory has stayed isolated. */
-void oracle_foreign(struct node *n);
-/* Runs a `refusals`, `reset`, `priority` or `leads` step. Returns false for any other step. */
-bool election_step(struct world *w, struct node *n, const struct step *s);
-/* Adds refusals, resets and priorities to most generated schedules. */
-void schedule_elections(struct schedule *s);
-/* Runs a `watch`, `hang` or `term` step. Returns false for any other step. */
-bool watchdog_step(struct world *w, struct node *n, const struct step *s);
-/* Sends the node's handover message as its watchdog would, if it has one. */
-void watchdog_fire(struct node *n);
-/* Lets the time pass that the node's engine needs for the entry @index. */
-void watchdog_apply(struct node *n, uint64_t index);
-/* Carries out one step of the schedule. */
-void step_do(struct world *w, const struct step *s);
-void world_restart_poisoned(struct world *w); /* Restarts every replica that is poisoned. */
-void world_end_faults(struct world *w); /* Ends all faults, and starts every node that may run. */
+#include "sim_schedule.h"
 
 /* ---- clients --------------------------------------------------------------------------------- */
 
@@ -635,6 +508,7 @@ struct op
      * number of the request too. */
     uint64_t write;
     unsigned client, key;
+    size_t len; /* The value of a SET has this many bytes. */
     enum op_kind kind;
     enum op_state state;
     struct node *node; /* The client sent the operation to this node. */
@@ -657,18 +531,26 @@ struct client
     uint64_t target; /* The client sends its next operation to this node. */
     struct op *waits;
     uint64_t random;
-    uint64_t session; /* This is the client's id from rguard_register_client(), or 0. */
-    struct op *doubt; /* The client retries this write, whose outcome it does not know. */
+    uint64_t session;       /* This is the client's id from rguard_register_client(), or 0. */
+    enum op_kind last_kind; /* A caller's last call was of this kind. */
+    struct op *doubt;       /* The client retries this write, whose outcome it does not know. */
 };
+
+/* A call of the progress phase has a deadline of so many election timeouts. */
+#define CALLER_TIMEOUTS 10u
 
 /* Gives @op to the node as a request of a service. Returns 0 if op_done() will follow. */
 int submit_op(struct node *n, struct op *op, const void *cmd, size_t len);
 /* Seeds the clients, and starts those of the fault phase. */
 void clients_start(struct world *w);
 void clients_start_liveness(struct world *w); /* Starts the extra client of the liveness phase. */
-/* Fills @value with what the SET with the id @op writes. Returns its length, at most
- * VALUE_BYTES. */
-size_t client_value(uint64_t op, unsigned key, char *value);
+void clients_start_caller(struct node *n);    /* Starts the node's client of the progress phase. */
+/* Tells the callers who wait for @n that its process has ended. */
+void clients_node_gone(struct node *n);
+/* Returns the write that has given the cold key @key its value in a cluster's first state. */
+const struct op *client_first_value(struct world *w, unsigned key);
+/* Fills @value with what the SET @op writes. Returns its length, at most VALUE_BYTES. */
+size_t client_value(const struct op *op, char *value);
 /* Returns the command of the SET @op, which has *@size bytes. The caller frees it. */
 void *client_command(const struct op *op, size_t *size);
 /* The system under test calls this, inside node_enter(), to complete an operation. */
@@ -677,107 +559,7 @@ void op_done(struct op *op, int status, uint64_t index);
  * and not answered, or NULL. */
 const struct op *op_unanswered(const struct world *w, const struct node *n);
 
-/* ---- oracle ---------------------------------------------------------------------------------- */
-
-struct model_entry
-{
-    uint64_t term;
-    uint32_t type, crc;
-    uint32_t members;      /* For RAFT_CHANGE, this is the checksum without the padding. */
-    uint64_t committed_in; /* The entry was first seen committed in this term. */
-    uint64_t digest;       /* This is the digest of the state after the entry. */
-    uint64_t op;           /* For a SET that takes effect, this is the id of the operation. */
-    uint64_t rejected_op;  /* The id is here instead once the entry has been rejected. */
-};
-
-struct model_version
-{
-    uint64_t index, op;
-};
-
-/* The model is the history that all nodes must agree on: the committed entries, in order. */
-struct model
-{
-    struct model_entry *v; /* v[i - 1] is entry i. */
-    size_t n, capacity;
-    struct kv_engine *engine; /* This fault-free engine has applied all those entries. */
-    struct
-    {
-        struct model_version *v;
-        size_t n, capacity;
-    } keys[KEYS];
-    uint64_t *leaders;  /* leaders[t] is the leader of term t, or 0. */
-    uint64_t *resigned; /* resigned[t] is that leader once it has sent a handover message. */
-    /* Bit i of witnesses[t] is set if node i was told in term t that this leader has ended. */
-    uint64_t *witnesses;
-    size_t n_leaders;
-    /* Each session that has had a write is listed with the number of its last one. */
-    struct model_session
-    {
-        uint64_t client, number;
-    } *sessions;
-    size_t n_sessions, sessions_capacity;
-    uint64_t acked; /* This is the highest index acknowledged to a client. */
-    /* logs[i] lists every entry seen at index i, committed or not (sim_matching.c). */
-    struct named_entry **logs;
-    size_t n_logs;
-};
-
-/* Opens the model's engine. */
-void oracle_init(struct world *w);
-/* Adds the entry @e, which a node in @term is the first to know as committed. */
-void model_append(struct world *w, const struct raft_entry *e, uint64_t term);
-/* Returns the model's entry @index, or NULL. */
-const struct model_entry *model_at(const struct world *w, uint64_t index);
-/* Returns the id of the SET whose value @key has after the entry @index, or 0. */
-uint64_t model_version_at(const struct model *m, unsigned key, uint64_t index);
-/* Returns the id of the SET that has written @value, or 0. */
-uint64_t model_id_of(struct kv_slice value);
-/* Returns the checksum of an encoded configuration: version, count, and the id, address and role of
- * each server. It skips the padding, which libraft leaves uninitialized. */
-uint32_t model_members_crc(const struct raft_buffer *buf);
-/* Returns the array @v, with space for one more than its @n elements of @size bytes. */
-void *world_grow(void *v, size_t n, size_t *capacity, size_t size);
-void oracle_node(struct node *n); /* Runs the oracles on a node, after each event at it. */
-/* Call it before the clock advances by @span. That time does not count against a wrong node which
- * cannot compare digests with a majority meanwhile. */
-void oracle_time_passes(struct world *w, vtime span);
-/* Checks the entries that the node has newly committed, and extends the model. */
-void oracle_committed(struct node *n);
-/* Checks log matching for the new entries of the node's log, or for @all of them. */
-void oracle_log(struct node *n, bool all);
-/* Returns the node's entry @index with its data. If that is evicted, it comes from the node that was
- * first seen with it. Returns NULL if the entry is not in memory, or was never seen. */
-const struct raft_entry *whole_entry(const struct node *n, uint64_t index);
-/* Records that @leader has really sent a handover message for @term. */
-void oracle_handover(struct world *w, uint64_t leader, uint64_t term);
-/* Checks a frame in @parts pieces that @n sends, as release 0.1 if @old, against its disk. */
-void oracle_message(struct node *n, bool old, uint64_t to, uint16_t type, const struct iovec *iov,
-                    int parts);
-/* Carries out the step `written`. */
-void election_expect_write(struct world *w, uint64_t ms);
-void oracle_memory(struct node *n); /* Compares the bytes in the node's engine with the model. */
-/* Returns true if @leader has sent a handover message for @term. */
-bool oracle_has_resigned(const struct world *w, uint64_t leader, uint64_t term);
-/* Notes that the channel tells @n that the process of @peer seems to have ended. */
-void oracle_gone(struct node *n, uint64_t peer);
-/* Returns true if a majority of the voters that @n knows has been told so of the leader of @term. */
-bool oracle_has_witnesses(const struct node *n, uint64_t term);
-void oracle_op(struct op *op); /* Checks an operation that has been answered with success. */
-/* Checks a write that has been answered with RGUARD_EREJECTED for the entry @index. */
-void oracle_op_rejected(struct op *op, uint64_t index);
-/* Checks that a node that has just started still has its durable state. */
-void oracle_boot(struct node *n);
-/* Records the node's current durable state in n->promise. */
-void oracle_promise(struct node *n);
-/* Makes the final checks of all running nodes, and of the clients' history. */
-void oracle_end(struct world *w);
-/* Judges a process that is ending itself, for the reason in n->why. */
-void oracle_death(struct node *n);
-/* Records the digest of the node's engine, which has just applied the entry @index. */
-void oracle_applied(struct node *n, uint64_t index);
-/* Returns true if the node, in any of its boots, has had a wrong digest at the entry @index. */
-bool oracle_was_wrong(const struct node *n, uint64_t index);
+#include "sim_oracle.h"
 
 /* ---- trace ----------------------------------------------------------------------------------- */
 
@@ -831,7 +613,9 @@ struct world
     struct event *heap;
     size_t n_events, heap_capacity;
 
-    unsigned n;
+    vtime election, heartbeat; /* These are the nodes' election timeout and heartbeat interval. */
+
+    unsigned n; /* This counts the founders, and the machines that have been added since. */
     struct node nodes[MAX_NODES];
     struct wire wires[MAX_NODES][MAX_NODES];
     size_t digest_ring;   /* The nodes remember the digests of so many entries; 0 is the default. */
@@ -842,12 +626,17 @@ struct world
     struct packet *captured[32]; /* These handover messages are kept for replay. */
     unsigned n_captured;
 
-    struct client clients[READER + 1]; /* The client CLIENTS runs only in the liveness phase. */
+    /* The client CLIENTS runs only in the liveness phase. */
+    struct client clients[FIRST_CALLER + MAX_NODES];
+    unsigned keys;       /* The clients use so many keys. */
+    unsigned cold_bytes; /* They give a cold key so many bytes more than LEAST_COLD_BYTES. */
     struct op **history;
     size_t n_history, history_capacity;
     struct op *last_ok; /* This is the write of that client that has succeeded, or NULL. */
 
     struct bugs bugs;
+    struct damage_to_state damage;
+    struct task task;
     struct model model;
     struct trace trace;
     struct counters count;
@@ -857,6 +646,11 @@ struct world
     enum death death;
 
     bool liveness_phase;  /* The faults have ended, and the cluster must converge. */
+    unsigned preferences; /* A leader has handed over to a preferred member so often. */
+    unsigned
+        alarms; /* The nodes have logged so many errors, and their processes have ended so often. */
+    bool is_ending;       /* The callers of the progress phase make no further call. */
+    bool is_mistyped;     /* The operator has mistyped some node's list of peers. */
     bool changing;        /* A membership change is under way. */
     bool lost;            /* More directories were lost than the cluster can tolerate. */
     bool empty_majority;  /* A majority has been empty, and may bootstrap a second cluster. */
@@ -868,12 +662,21 @@ struct world
     bool notes;           /* Events describe themselves in the trace, which is slower. */
     bool verbose;
     enum outcome outcome;
+    unsigned known; /* This is the result of known_failure(). */
     char why[400];
     bool over;
 };
 
 /* Runs one schedule. The result is in w->outcome, w->why and w->trace.digest. */
 void world_run(struct world *w, const struct schedule *s, bool verbose, bool notes);
+/* Runs the events up to the time @end. */
+void world_run_until(struct world *w, vtime end);
+/* Runs until every accepted operation is answered, and fails the run if that takes past @limit. */
+void world_await_answers(struct world *w, vtime limit);
+/* Adds a machine with an empty disk, and starts it. */
+struct node *world_add_node(struct world *w);
+/* Returns true if the replicas compare their digests. */
+bool world_compares_digests(const struct world *w);
 /* Ends the run because a property does not hold. Only the first failure is kept. */
 void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
@@ -891,6 +694,7 @@ struct result
 {
     bool done, interrupted;
     enum outcome outcome;
+    unsigned known; /* This is the result of known_failure(). */
     uint64_t digest, events;
     vtime ended;
     struct counters count;

@@ -4,11 +4,12 @@
 ##
 ## Simulating and fuzzing
 ## make sim           simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)
+## make sim-coverage  the share of lines that those seeds run, by file (UNREACHED=path lists the other lines)
 ## make model         who may vote, elections, rejections and divergence, checked by spin (T=pattern picks some cases)
 ## make soak          the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or SEEDS=N, SEED=1)
 ##                    with SOAK='--seed N ...': only the log, with these options
 ##                    with DURATION=30m: random faults in real clusters instead (SEED=N)
-.PHONY: sim model soak
+.PHONY: sim sim-coverage model soak
 
 SEEDS    ?= 1000
 SEED     ?= 1
@@ -18,18 +19,31 @@ SOAK_SECONDS ?= 3600
 $(B)/obj/tests/sim/%.o: CPPFLAGS += -Iwal
 
 # rguard-sim runs real replicas in a simulated world. It prints the commit that its traces belong to.
-SIM_SRC  := $(wildcard tests/sim/sim_*.c)
+SIM_SRC  := $(wildcard tests/sim/sim_*.c tests/sim/engine/*.c tests/sim/general/*.c)
+# The library's calls of these functions go to the simulated disk.
+comma    := ,
+SIM_WRAPS := $(patsubst %,-Wl$(comma)--wrap=%,$(shell sed -n "s/^WRAP.[^,]*, \([a-z_]*\),.*/\1/p" tests/sim/sim_posix.c))
 COMMIT   := $(or $(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
 $(call objects,$(SIM_SRC)): CPPFLAGS += -Iraftlog
 $(B)/obj/tests/sim/sim_main.o: CPPFLAGS += -DRGUARD_SIM_COMMIT='"$(COMMIT)"'
-$(call program,rguard-sim,$(SIM_SRC) $(SIM_DISK) $(addprefix raftlog/tool/kv/,arena/*.c data/*.c) raftlog/tool/common/resp.c)
+ifeq ($(VARIANT),coverage)
+$(B)/obj/tests/sim/sim_run.o: CPPFLAGS += -DSIM_COVERAGE
+endif
+$(call program,rguard-sim,$(SIM_SRC) $(SIM_DISK) $(addprefix raftlog/tool/kv/,arena/*.c data/*.c) raftlog/tool/common/resp.c,$$(SIM_WRAPS))
 
 # rguard-wal-oracle runs the log alone on the simulated disk.
 $(call program,rguard-wal-oracle,$(filter-out $(SIM_SRC),$(wildcard tests/sim/*.c)))
 
 sim:
 	+@$(PARALLEL) VARIANT=testing $(BUILD)/testing/bin/rguard-sim
-	$(BUILD)/testing/bin/rguard-sim --seed $(SEED) --seeds $(SEEDS)
+	$(BUILD)/testing/bin/rguard-sim --pass-known --seed $(SEED) --seeds $(SEEDS)
+
+sim-coverage:
+	+@$(PARALLEL) VARIANT=coverage $(BUILD)/coverage/bin/rguard-sim
+	@find $(BUILD)/coverage -name '*.gcda' -delete
+	$(BUILD)/coverage/bin/rguard-sim --pass-known --seed $(SEED) --seeds $(SEEDS) >$(BUILD)/coverage/summary || \
+	    { cat $(BUILD)/coverage/summary; exit 1; }
+	@python3 tests/sim/coverage.py $(BUILD)/coverage/obj $(if $(UNREACHED),--unreached '$(UNREACHED)')
 
 model: $(BUILD)/has-model
 	@sh tests/model/check.sh '$(T)'
@@ -46,7 +60,7 @@ soak:
 	    $(addprefix $(BUILD)/testing/bin/,rguard-wal-oracle rguard-sim)
 	$(BUILD)/testing/bin/rguard-wal-oracle $(SOAK)
 ifeq ($(SOAK),)
-	$(BUILD)/testing/bin/rguard-sim --seed $(SEED) \
+	$(BUILD)/testing/bin/rguard-sim --pass-known --seed $(SEED) \
 	    $(if $(filter file,$(origin SEEDS)),--seconds $(SOAK_SECONDS),--seeds $(SEEDS))
 endif
 endif

@@ -121,7 +121,7 @@ void bug_boot(struct node *n)
 {
     n->w->bugs.in_doubt = n->w->bugs.longest;
     const uint64_t bit = UINT64_C(1) << n->id;
-    n->met_bug = n->unjudged_result = false;
+    n->met_bug = n->met_damage = n->unjudged_result = false;
     for (struct bug *b = n->w->bugs.each; b < n->w->bugs.each + n->w->bugs.n; b++) {
         b->running = (b->running & ~bit) | (b->installed & bit);
         b->tolerated &= ~bit;
@@ -130,23 +130,23 @@ void bug_boot(struct node *n)
 
 /* ---- in the engine --------------------------------------------------------------------------- */
 
-int bug_engine_apply(const struct world *w, struct kv_engine *engine, uint64_t index,
-                     const void *cmd, size_t len, void **result)
+int bug_engine_apply(const struct world *w, struct engine *engine, uint64_t index, const void *cmd,
+                     size_t len, void **result)
 {
     char other[64];
     uint64_t sum = 0;
     struct kv_slice args[2] = {{"sum", 3}};
-    const int rv = kv_engine_apply(engine, index, cmd, len, result);
+    const int rv = engine_apply(engine, index, cmd, len, result);
     if (rv != 0 || w->bugs.on_repeat == RGUARD_REPEAT_DEFAULT) {
         return rv;
     }
-    if (kv_engine_get(engine, args[0].data, args[0].len, &args[1])) {
+    if (engine_get(engine, args[0], &args[1])) {
         memcpy(&sum, args[1].data, args[1].len < sizeof sum ? args[1].len : sizeof sum);
     }
     sum = sim_fork(sum, index);
     args[1] = (struct kv_slice){&sum, sizeof sum};
     kv_command_encode(other, KV_OP_SET, args, 2);
-    return kv_engine_apply(engine, index, other, kv_command_size(args, 2), result);
+    return engine_apply(engine, index, other, kv_command_size(args, 2), result);
 }
 
 static void misuse(rguard_arena *arena, void *slot, size_t len)
@@ -196,6 +196,9 @@ static int strike(struct node *n, const struct bug *b)
 {
     size_t n_arenas;
     n->met_bug = true;
+    if (n->engine->arenas == NULL && b->kind != BUG_ERROR) {
+        guarded_fault(n, RGUARD_V_WILD);
+    }
     switch (b->kind) {
         case BUG_REWIND:
             return rguard_window_raise(RGUARD_V_INJECTED);
@@ -206,7 +209,7 @@ static int strike(struct node *n, const struct bug *b)
         case BUG_FATAL:
             return rguard_window_raise(RGUARD_V_WILD);
         default:
-            overruns[b - n->w->bugs.each](kv_engine_arenas(n->engine, &n_arenas)[1]);
+            overruns[b - n->w->bugs.each](kv_engine_arenas(n->engine->arenas, &n_arenas)[1]);
             return 0;
     }
 }
@@ -305,9 +308,22 @@ static bool is_blocked_by_tie(const struct node *leader)
         }
         first = first != NULL ? first : x;
         differ = differ || (guarded_applied(x) == guarded_applied(first) &&
-                            kv_engine_digest(x->engine) != kv_engine_digest(first->engine));
+                            engine_digest(x->engine) != engine_digest(first->engine));
     }
     return differ;
+}
+
+/* Returns true if a machine is lost for good, and no running member has applied more than @leader. */
+static bool has_lost_its_source(const struct node *leader)
+{
+    bool has_lost = false;
+    for (const struct node *x = leader->w->nodes; x < leader->w->nodes + leader->w->n; x++) {
+        if (node_up(x) && x->raft != NULL && guarded_applied(x) > guarded_applied(leader)) {
+            return false;
+        }
+        has_lost = has_lost || x->lasting.is_lost;
+    }
+    return has_lost;
 }
 
 void on_operator(struct world *w, struct event *e)
@@ -321,7 +337,9 @@ void on_operator(struct world *w, struct event *e)
         return;
     }
     const bool is_due = node_enter(leader, reject_in_node, &rv) && w->liveness_phase;
-    all->refusals = is_due && rv == RGUARD_EREFUSED ? all->refusals + 1 : 0;
+    const bool is_refused =
+        is_due && (rv == RGUARD_EREFUSED || (rv == -EEXIST && has_lost_its_source(leader)));
+    all->refusals = is_refused ? all->refusals + 1 : 0;
     all->tied_looks += is_due && rv == -EEXIST && is_blocked_by_tie(leader);
     if (all->tied_looks == TIE_PATIENCE && excused(w, EXCUSE_UNDECIDED)) {
         all->tied_looks = 0;
@@ -344,6 +362,6 @@ void on_operator(struct world *w, struct event *e)
 void bug_end_faults(struct world *w)
 {
     if (w->bugs.on_repeat != RGUARD_REPEAT_DEFAULT) {
-        send_for_operator(w, OPERATOR_REJECTS, LAST_OPERATOR_MS);
+        send_for_operator(w, OPERATOR_REJECTS, LAST_OPERATOR_MS * w->election / (ELECTION_MS * MS));
     }
 }

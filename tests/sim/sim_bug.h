@@ -19,7 +19,7 @@ struct op;
 struct step;
 struct schedule;
 struct raft_entry;
-struct kv_engine;
+struct engine;
 
 enum bug_kind {
     BUG_REWIND,  /* The violation can be rewound, and no mitigation helps. */
@@ -98,8 +98,8 @@ void bug_observe(struct node *n);
 void bug_boot(struct node *n);
 /* Applies a command to @engine. After a `repeat` step it also adds @index to a checksum in the
  * state, so that no later write hides whether an entry has been applied. */
-int bug_engine_apply(const struct world *w, struct kv_engine *engine, uint64_t index,
-                     const void *cmd, size_t len, void **result);
+int bug_engine_apply(const struct world *w, struct engine *engine, uint64_t index, const void *cmd,
+                     size_t len, void **result);
 /* Applies a command to the node's engine, with the bugs that it has. @replays is true in a
  * reload. */
 int bug_apply(struct node *n, uint64_t index, const void *cmd, size_t len, bool replays,

@@ -51,6 +51,7 @@ struct work
     void (*work)(void *user);
     void (*done)(void *user);
     void *user;
+    vtime spent; /* The engine's calls in the job have taken this long. */
 };
 
 void net_send_datagram(struct node *n, uint64_t to, struct packet *p);
@@ -235,6 +236,21 @@ static void reject(struct node *n, const struct packet *p, const char *why)
     net_reject(n, p->from);
 }
 
+struct stranger
+{
+    const struct rguard_frame *frame;
+    bool *stays; /* This is set if the replica wants to see the next frame too. */
+};
+
+static void stranger_in_node(struct node *n, void *arg)
+{
+    const struct stranger *s = arg;
+    const struct rguard_frame *f = s->frame;
+    const struct rguard_channel_events *e = &n->channel->cfg.events;
+    e->stranger(e->user, f->from);
+    *s->stays = e->stranger_frame(e->user, f->from, f->type, f->body, f->len);
+}
+
 void channel_frame(struct node *n, struct packet *p)
 {
     struct channel *c = n->channel;
@@ -247,6 +263,12 @@ void channel_frame(struct node *n, struct packet *p)
         reject(n, p, "no frame");
     } else if (rguard__frame_open(p->bytes, c->cluster, &f) != 0) {
         reject(n, p, "checksum");
+    } else if (f.to == n->id && f.from == p->from && !c->peers[f.from] &&
+               n->w->schedule->setup.is_drawn) {
+        bool stays = false;
+        if (node_enter(n, stranger_in_node, &(struct stranger){&f, &stays}) && !stays) {
+            reject(n, p, "no member");
+        }
     } else if (f.to != n->id || f.from < 1 || f.from > n->w->n || !c->peers[f.from]) {
         reject(n, p, "not for us");
     } else if (f.type == RGUARD_FRAME_HELLO && x->nonce == 0) {
@@ -284,7 +306,8 @@ static void c_query(struct rguard_channel *base, const char *address, const void
 {
     struct channel *c = channel_of(base);
     for (uint64_t id = 1; id <= c->n->w->n && !c->old; id++) {
-        if (strcmp(address, world_node(c->n->w, id)->address) == 0) {
+        const struct node *to = world_node(c->n->w, id);
+        if (strcmp(address, channel_address(to) != NULL ? channel_address(to) : to->address) == 0) {
             send_datagram(c, id, QUERY, body, len);
         }
     }
@@ -306,6 +329,17 @@ static void datagram_in_node(struct node *n, void *arg)
         size_t len = e->query(e->user, f.from, f.body, f.len, answer);
         send_datagram(c, f.from, ANSWER, answer, len);
     }
+}
+
+size_t channel_query(struct node *n, const uint8_t *body, size_t len, uint8_t *answer)
+{
+    const struct rguard_channel_events *e = &n->channel->cfg.events;
+    return e->query(e->user, UINT64_MAX, body, len, answer);
+}
+
+const char *channel_address(const struct node *n)
+{
+    return node_up(n) && n->channel != NULL ? n->channel->cfg.address : NULL;
 }
 
 void channel_datagram(struct node *n, const struct packet *p)
@@ -438,7 +472,7 @@ static int c_work(struct rguard_channel *base, void (*work)(void *user), void (*
 {
     struct channel *c = channel_of(base);
     struct work *x = world_calloc(1, sizeof *x);
-    *x = (struct work){c, work, done, user};
+    *x = (struct work){c, work, done, user, 0};
     c->pending++;
     vtime takes = 200 * US + sim_below(&c->n->disk_random, 4 * MS);
     world_at(c->n->w, c->n->w->now + takes + c->n->slow, EV_WORK, c->n)->p = x;
@@ -447,7 +481,8 @@ static int c_work(struct rguard_channel *base, void (*work)(void *user), void (*
 
 static void work_in_node(struct node *n, void *arg)
 {
-    const struct work *x = arg;
+    struct work *x = arg;
+    n->worker = &x->spent;
     x->work(x->user);
     n->busy = 0; /* A worker thread has waited for the disk, not the loop. */
 }
@@ -464,7 +499,7 @@ void on_work(struct world *w, struct event *e)
     struct work *x = e->p;
     if (e->c == 0) {
         if (node_enter(e->node, work_in_node, x)) {
-            struct event *next = world_at(w, w->now + 20 * US, EV_WORK, e->node);
+            struct event *next = world_at(w, w->now + 20 * US + x->spent, EV_WORK, e->node);
             next->p = x;
             next->c = 1;
         }
@@ -494,10 +529,11 @@ static int c_start(struct rguard_channel *base)
 static int c_peer(struct rguard_channel *base, uint64_t id, const char *address)
 {
     struct channel *c = channel_of(base);
-    (void)address;
     if (id < 1 || id > c->n->w->n) {
         return -EINVAL;
     }
+    struct wire *x = net_wire(c->n->w, c->cfg.id, id);
+    snprintf(x->dialed, sizeof x->dialed, "%s", address);
     if (id != c->cfg.id && !c->peers[id]) {
         c->peers[id] = true;
         if (c->started) {
@@ -556,6 +592,13 @@ static const char *c_announced(struct rguard_channel *base, uint64_t id)
     }
     const struct wire *x = net_wire(c->n->w, id, c->cfg.id);
     return x->nonce != 0 ? x->announced : NULL;
+}
+
+static size_t c_arriving(struct rguard_channel *base, uint64_t id)
+{
+    const struct channel *c = channel_of(base);
+    return id >= 1 && id <= c->n->w->n ? net_arriving(c->n->w, net_wire(c->n->w, id, c->cfg.id))
+                                       : 0;
 }
 
 static unsigned c_connected(struct rguard_channel *base)
@@ -619,6 +662,7 @@ static const struct rguard_channel_ops ops = {
     .send = c_send,
     .cluster = c_cluster,
     .nonce = c_nonce,
+    .arriving = c_arriving,
     .announced = c_announced,
     .connected = c_connected,
     .bad_frames = c_bad_frames,

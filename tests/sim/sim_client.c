@@ -4,6 +4,9 @@
  * then unknown. An answer that comes after that still counts. One more client runs only in the
  * liveness phase, until one write has succeeded. The READER sends follower reads to random nodes.
  *
+ * In the progress phase each node has a caller instead. A caller stays with its node, except to follow
+ * a redirection if there is no service, and makes the same kind of call until one succeeds.
+ *
  * If the schedule asks for sessions, the ordinary clients register first. They repeat a write whose
  * outcome is unknown, and now and then one that was rejected, with the same request id. */
 #include "sim.h"
@@ -14,7 +17,7 @@
 #include "guard/support/testing.h"
 #include "raftlog/libraft/libraft.h"
 
-#define CLIENT_TIMEOUT (400 * MS)
+#define CLIENT_TIMEOUT_MS 400u /* This is in proportion to ELECTION_MS. */
 
 static void schedule_client(struct world *w, unsigned client, vtime at, uint64_t op)
 {
@@ -37,7 +40,26 @@ void clients_start(struct world *w)
 
 void clients_start_liveness(struct world *w)
 {
-    schedule_client(w, CLIENTS, w->now + 100 * MS, 0);
+    for (unsigned i = 0; i < w->n && w->schedule->setup.is_drawn; i++) {
+        clients_start_caller(&w->nodes[i]);
+    }
+    if (!w->schedule->setup.is_drawn) {
+        schedule_client(w, CLIENTS, w->now + 100 * MS, 0);
+    }
+}
+
+void clients_start_caller(struct node *n)
+{
+    const unsigned client = FIRST_CALLER + (unsigned)n->id - 1;
+    n->w->clients[client] =
+        (struct client){.target = n->id, .random = sim_fork(n->w->schedule->seed, 700 + client)};
+    schedule_client(n->w, client, n->w->now + n->id * MS, 0);
+}
+
+/* Returns the node whose caller @client is, or NULL. */
+static struct node *home_of(struct world *w, uint64_t client)
+{
+    return client >= FIRST_CALLER ? &w->nodes[client - FIRST_CALLER] : NULL;
 }
 
 /* ---- asking ---------------------------------------------------------------------------------- */
@@ -55,9 +77,19 @@ static uint64_t submit_target(struct world *w, unsigned client)
                : id;
 }
 
-static struct op *new_op(struct world *w, unsigned client)
+/* Returns the size of a value. Most of a hot key are small, and some fill a good part of a segment. */
+static size_t value_bytes(const struct world *w, uint64_t id, unsigned key)
 {
-    struct client *c = &w->clients[client];
+    uint64_t chance = sim_fork(id, key);
+    size_t base = 20 + (size_t)(chance >> 8) % 100;
+    return key >= KEYS        ? LEAST_COLD_BYTES + w->cold_bytes
+           : chance % 20 == 0 ? base + (size_t)(chance >> 16) % 3000
+           : chance % 97 == 0 ? base + (size_t)(chance >> 16) % 16000
+                              : base;
+}
+
+static struct op *add_op(struct world *w)
+{
     struct op *op = world_calloc(1, sizeof *op);
     if (w->n_history == w->history_capacity) {
         w->history_capacity = w->history_capacity == 0 ? 512 : 2 * w->history_capacity;
@@ -68,6 +100,56 @@ static struct op *new_op(struct world *w, unsigned client)
     }
     w->history[w->n_history++] = op;
     op->id = op->write = w->n_history;
+    return op;
+}
+
+const struct op *client_first_value(struct world *w, unsigned key)
+{
+    while (w->n_history <= key - KEYS) {
+        struct op *op = add_op(w);
+        op->key = KEYS + (unsigned)op->id - 1;
+        op->len = value_bytes(w, op->id, op->key);
+    }
+    return w->history[key - KEYS];
+}
+
+/* Returns a cold key that is yet to be filled or resized, from the key @from on, or else @otherwise. */
+static unsigned unfilled_key(const struct world *w, unsigned from, unsigned otherwise)
+{
+    for (unsigned i = 0; i < MOST_KEYS - KEYS; i++) {
+        const unsigned key = KEYS + (from + i) % (MOST_KEYS - KEYS);
+        const uint64_t op = model_version_at(&w->model, key, w->model.n);
+        if (op == 0 || w->history[op - 1]->len != LEAST_COLD_BYTES + w->cold_bytes) {
+            return key;
+        }
+    }
+    return otherwise;
+}
+
+/* Lets @op concern a cold key if one is due, and a caller's @op be the call that it has to make. */
+static void choose_for_setup(struct world *w, struct client *c, struct op *op)
+{
+    struct node *home = home_of(w, op->client);
+    const unsigned any = (unsigned)sim_below(&c->random, MOST_KEYS);
+    const bool is_cold = sim_below(&c->random, COLD_ONE_IN) == 0;
+    if (home != NULL) {
+        op->kind = home->caller.waits_since != 0 ? c->last_kind
+                   : home->caller.unread != 0    ? OP_GET
+                                                 : op->kind;
+        home->caller.waits_since =
+            home->caller.waits_since != 0 ? home->caller.waits_since : w->now;
+        c->last_kind = op->kind;
+    }
+    op->key = op->kind == OP_SET ? unfilled_key(w, any, is_cold ? any : op->key)
+              : home != NULL && home->caller.unread != 0
+                  ? (unsigned)__builtin_ctz(home->caller.unread)
+                  : any;
+}
+
+static struct op *new_op(struct world *w, unsigned client)
+{
+    struct client *c = &w->clients[client];
+    struct op *op = add_op(w);
     op->client = client;
     op->key = (unsigned)sim_below(&c->random, KEYS);
     op->kind = client == CLIENTS || sim_below(&c->random, 4) != 0 ? OP_SET : OP_GET;
@@ -75,9 +157,16 @@ static struct op *new_op(struct world *w, unsigned client)
         op->kind = OP_GET;
         c->target = 1 + sim_below(&c->random, w->n);
     }
-    if (w->submits && client != READER) {
+    if (w->submits && client < READER) {
         c->target = submit_target(w, client);
     }
+    if (w->schedule->setup.is_drawn) {
+        choose_for_setup(w, c, op);
+    }
+    if (client >= FIRST_CALLER && (w->submits || op->kind == OP_GET)) {
+        c->target = home_of(w, client)->id;
+    }
+    op->len = value_bytes(w, op->id, op->key);
     op->node = world_node(w, c->target);
     op->invoked = w->now;
     op->floor = w->model.acked;
@@ -86,6 +175,7 @@ static struct op *new_op(struct world *w, unsigned client)
         op->kind = OP_SET;
         op->write = c->doubt->write;
         op->key = c->doubt->key;
+        op->len = c->doubt->len;
         op->floor = c->doubt->floor;
     } else if (w->bugs.sessions && !w->submits && c->session == 0 && client < CLIENTS) {
         op->kind = OP_REGISTER;
@@ -100,7 +190,9 @@ static void ask(struct world *w, unsigned client)
     vtime way = 50 * US + sim_below(&c->random, 200 * US);
     c->waits = op;
     world_at(w, w->now + way, EV_CALL, op->node)->p = op;
-    schedule_client(w, client, w->now + CLIENT_TIMEOUT, op->id);
+    const vtime timeout = client >= FIRST_CALLER ? (CALLER_TIMEOUTS + 1) * w->election
+                                                 : CLIENT_TIMEOUT_MS * w->election / ELECTION_MS;
+    schedule_client(w, client, w->now + timeout, op->id);
 }
 
 /* Decides whether the client, which waits for @op no longer, tries that write again. */
@@ -133,37 +225,27 @@ void on_client(struct world *w, struct event *e)
         stop_waiting(c, c->waits);
         c->target = c->target % w->n + 1;
     }
-    if ((e->a == CLIENTS) == w->liveness_phase && w->last_ok == NULL) {
+    if (e->a >= FIRST_CALLER ? !w->is_ending && !home_of(w, e->a)->is_retired
+                             : (e->a == CLIENTS) == w->liveness_phase && w->last_ok == NULL) {
         ask(w, (unsigned)e->a);
     }
 }
 
-/* Returns the size of a value. Most are small, and some fill a good part of a segment. */
-static size_t value_bytes(uint64_t id, unsigned key)
-{
-    uint64_t chance = sim_fork(id, key);
-    size_t base = 20 + (size_t)(chance >> 8) % 100;
-    return chance % 20 == 0   ? base + (size_t)(chance >> 16) % 3000
-           : chance % 97 == 0 ? base + (size_t)(chance >> 16) % 16000
-                              : base;
-}
-
-size_t client_value(uint64_t op, unsigned key, char *value)
+size_t client_value(const struct op *op, char *value)
 {
     char id[21];
-    size_t len = value_bytes(op, key);
-    RGUARD_ASSERT(len <= VALUE_BYTES);
-    memset(value, 'a' + (int)(op % 26), len);
-    snprintf(id, sizeof id, "%020llu", (unsigned long long)op);
+    RGUARD_ASSERT(op->len <= VALUE_BYTES);
+    memset(value, 'a' + (int)(op->write % 26), op->len);
+    snprintf(id, sizeof id, "%020llu", (unsigned long long)op->write);
     memcpy(value, id, 20);
-    return len;
+    return op->len;
 }
 
 void *client_command(const struct op *op, size_t *size)
 {
     static char value[VALUE_BYTES];
     char key[8];
-    size_t len = client_value(op->write, op->key, value);
+    size_t len = client_value(op, value);
     int key_len = snprintf(key, sizeof key, "k%u", op->key);
     const struct kv_slice args[2] = {{key, (size_t)key_len}, {value, len}};
     *size = kv_command_size(args, 2);
@@ -264,6 +346,32 @@ const struct op *op_unanswered(const struct world *w, const struct node *n)
     return NULL;
 }
 
+/* Notes the outcome of a call of the caller of @home. Returns when it makes the next. */
+static vtime follow_call(struct node *home, struct client *c, const struct op *op)
+{
+    struct world *w = home->w;
+    const vtime mean = w->schedule->nodes * cost_gap(w->schedule);
+    if (op->state != OP_OK) {
+        c->target = op->hint != 0 && op->hint != op->node->id ? op->hint : c->target % w->n + 1;
+        return w->election / (lasting_must_serve(home) ? 10 : 1);
+    }
+    home->caller.waits_since = home->caller.transfers = 0;
+    home->caller.wrote = op->kind == OP_SET ? op->invoked : home->caller.wrote;
+    home->caller.unread &= ~((uint32_t)(op->kind == OP_GET) << op->key);
+    return home->caller.unread != 0 ? 0 : sim_below(&c->random, 2 * mean);
+}
+
+/* The outcome of the call stays unknown. */
+void clients_node_gone(struct node *n)
+{
+    for (const struct client *c = n->w->clients + FIRST_CALLER;
+         c < n->w->clients + FIRST_CALLER + MAX_NODES; c++) {
+        if (c->waits != NULL && c->waits->node == n && c->waits->owed_in != 0) {
+            reply(c->waits, n);
+        }
+    }
+}
+
 void on_reply(struct world *w, struct event *e)
 {
     struct op *op = e->p;
@@ -272,6 +380,10 @@ void on_reply(struct world *w, struct event *e)
         return; /* The client has given up already. */
     }
     stop_waiting(c, op);
+    if (e->a >= FIRST_CALLER) {
+        schedule_client(w, (unsigned)e->a, w->now + follow_call(home_of(w, e->a), c, op), 0);
+        return;
+    }
     vtime think = sim_below(&c->random, 2 * (w->schedule->think_us * US) + 1);
     if (op->state == OP_OK) {
         if (e->a == CLIENTS) {

@@ -81,6 +81,23 @@ static bool needs_resync(const struct node *n)
     return n->diverged_at || n->resync_asked;
 }
 
+/* An engine may have met damage by its own checksums, or a load by the recorded digest. */
+static bool has_damaged_state(const struct node *n)
+{
+    return n->w->damage.n_spoiled > 0 || n->met_damage;
+}
+
+static bool has_damaged_link(const struct node *n)
+{
+    return n->damaged || n->failed.io ||
+           (n == n->w->damage.victim && n->w->damage.linked_inode != 0);
+}
+
+static bool cannot_link(const struct node *n)
+{
+    return n->links_fail;
+}
+
 static bool met_bug(const struct node *n)
 {
     return n->met_bug;
@@ -131,7 +148,7 @@ static bool cannot_truncate(const struct node *n)
 
 /* ---- how many faults there have been --------------------------------------------------------- */
 
-#define MAX_ROWS 32u
+#define MAX_ROWS 48u
 
 /* A history covers all processes of a node. */
 struct history
@@ -139,7 +156,8 @@ struct history
     unsigned by_row[MAX_ROWS]; /* So many have ended by each row of the table. */
     unsigned failed_applies;   /* So many have ended because the engine has failed. */
     unsigned failed_processes; /* So many have done that after their disk had failed. */
-    /* A series is the failures of one entry in a row. A start for any other reason begins a new one, because it tries the entry again. */
+    /* A series is the failures of one entry in a row. A start for any other reason begins a new
+     * one, because it tries the entry again. */
     unsigned bug_series;
     /* The present series is at this entry, or 0, and after so many such starts. */
     uint64_t failing;
@@ -182,7 +200,7 @@ static unsigned own_faults(const struct node *n)
     const struct world *w = n->w;
     return history_of(n)->bug_series + steps(w, STEP_MEMORY, n->id) + steps(w, STEP_FLIP, n->id) +
            disk_faults(n) + steps(w, STEP_EMPTY, n->id) + steps(w, STEP_CUT_LOG, n->id) +
-           steps(w, STEP_LOSE, 0);
+           steps(w, STEP_LOSE, 0) + steps(w, STEP_FINDING, n->id) + w->damage.strikes;
 }
 
 /* A wrong result on any node can put this node's state in dispute, and a rejection can undo it. */
@@ -191,6 +209,12 @@ static unsigned state_faults(const struct node *n)
     const struct world *w = n->w;
     return own_faults(n) + steps(w, STEP_MEMORY, 0) - steps(w, STEP_MEMORY, n->id) + w->bugs.n +
            w->bugs.n_rejections;
+}
+
+/* A supervisor starts a process again and again while its load fails for want of links. */
+static unsigned processes(const struct node *n)
+{
+    return n->boot;
 }
 
 /* A rebuild tries a failed entry again. That series must not be the reason for another rebuild. */
@@ -273,6 +297,18 @@ static const struct row
     {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
     {RGUARD_END_TRUNCATION_NOT_STORED, cannot_truncate, disk_faults, EXCUSE_ENDS_TRUNCATION},
     {RGUARD_END_LEFTOVERS, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
+    {RGUARD_END_FATAL_FAULT, has_damaged_state, own_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_POLICY_RESTART, must_roll_back, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_ENGINE_STORAGE, has_damaged_state, own_faults, EXCUSE_ENDS_DISK},
+    {RGUARD_END_LINKED_FILE_DAMAGED, has_damaged_link, own_faults, EXCUSE_ENDS_DISK},
+    {RGUARD_END_NOT_LOADED, has_damaged_state, own_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_RECEIVED_NOT_LOADED, has_damaged_state, own_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_LOAD_SHORTAGE, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
+    {RGUARD_END_NOT_LOADED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
+    {RGUARD_END_LOAD_SHORTAGE, cannot_link, processes, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_NOT_LOADED, cannot_link, processes, EXCUSE_ENDS_RELOAD},
 };
 
 #define ROWS (sizeof rows / sizeof rows[0])
@@ -291,7 +327,7 @@ static unsigned most_for(const struct node *n, enum rguard_end cause)
     const bool stays_wrong =
         n->diverged_at != 0 || cause == RGUARD_END_DISPUTED || cause == RGUARD_END_UNCONFIRMED;
     unsigned most = rule->most;
-    for (vtime pause = 2 * ELECTION_MS * MS; rule->backs_off && stays_wrong && pause < n->w->now;
+    for (vtime pause = 2 * n->w->election; rule->backs_off && stays_wrong && pause < n->w->now;
          pause *= 2) {
         most++;
     }
@@ -326,4 +362,14 @@ void oracle_death(struct node *n)
         world_fail(n->w, RUN_LIVENESS, "node %u ends without a cause that the manual names: %s",
                    (unsigned)n->id, n->why);
     }
+}
+
+bool death_is_exit(const struct node *n)
+{
+    for (enum rguard_end cause = 0; cause < RGUARD_ENDS; cause++) {
+        if (is_named(n, cause)) {
+            return rguard__end_rule(cause)->action == RGUARD_END_EXITS;
+        }
+    }
+    return true;
 }

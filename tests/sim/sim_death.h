@@ -11,4 +11,7 @@ struct node;
  * @strikes. oracle_death() counts the failures of one entry in a row as one fault. */
 void oracle_bug_tried(const struct node *n, uint64_t index, bool strikes);
 
+/* Returns true if the cause in n->why ends a process under every policy. */
+bool death_is_exit(const struct node *n);
+
 #endif

@@ -134,6 +134,7 @@ static void start_again(struct node *n, vtime after)
     n->boot_failures = 0;
     n->damaged = n->lied = false;
     n->lies = 0;
+    n->crash.magic = n->w->schedule->setup.is_drawn ? 0 : n->crash.magic;
     n->seen_commit = 0;
     world_at(n->w, n->w->now + after, EV_BOOT, n);
 }
@@ -148,7 +149,10 @@ static bool makes_empty_majority(const struct node *n)
         empty += x == n || x->promise.last <= 1;
         ignorant += x != n && x->promise.last <= 1 && !x->emptied;
     }
-    if (n->w->schedule->defaults != 0) {
+    const unsigned mode = n->w->schedule->setup.founding;
+    ignorant += n->w->n == 1; /* A cluster of one has nobody to ask. */
+    if (mode != RGUARD_FOUNDING_MAJORITY &&
+        (n->w->schedule->defaults != 0 || mode == RGUARD_FOUNDING_ALL_EMPTY)) {
         return ignorant > 0 && empty == n->w->n && n->w->count.elections > 0;
     }
     return ignorant > 0 && empty > n->w->n / 2;
@@ -157,7 +161,7 @@ static bool makes_empty_majority(const struct node *n)
 /* Empties the node's directory. Returns false if the fault is withheld. */
 static bool wipe(struct node *n)
 {
-    if (n->foreign || (somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS))) {
+    if (n->foreign || n->is_retired || (somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS))) {
         return false;
     }
     n->w->empty_majority = n->w->empty_majority || makes_empty_majority(n);

@@ -124,7 +124,7 @@ static void set_priority(struct node *n, int priority)
 {
     rguard_replica *rep = node_up(n) && n->raft != NULL && !n->old ? n->raft->data : NULL;
     n->priority = priority;
-    if (rep != NULL) {
+    if (rep != NULL && !rep->node.opt.no_notice) {
         rep->node.opt.priority = priority;
     }
 }

@@ -19,20 +19,6 @@
 
 /* ---- nodes ----------------------------------------------------------------------------------- */
 
-static void close_in_node(struct node *n, void *arg)
-{
-    (void)arg;
-    guarded_close(n);
-}
-
-static void step_stop(struct node *n, vtime after)
-{
-    if (node_up(n) && n->raft != NULL) {
-        n->restart_after = after;
-        node_enter(n, close_in_node, NULL);
-    }
-}
-
 static void step_crash_at(struct node *n, const struct step *s)
 {
     if (node_up(n)) {
@@ -91,6 +77,7 @@ static void step_rot(struct node *n, uint64_t chance)
     uint8_t *data = pick(n, chance, &name, &offset);
     if (data != NULL) {
         n->damaged = true;
+        n->rotted_in = node_up(n) ? n->boot : 0;
         data[offset] ^= (uint8_t)(1u << (chance >> 61));
         trace_note(n->w, "%s byte %zu", name, offset);
     }
@@ -130,10 +117,10 @@ __attribute__((no_sanitize("address"))) static void smash(struct node *n)
     char key[8];
     struct kv_slice value;
     size_t n_arenas;
-    const rguard_arena *values = kv_engine_arenas(n->engine, &n_arenas)[1];
+    const rguard_arena *values = kv_engine_arenas(n->engine->arenas, &n_arenas)[1];
     for (unsigned i = 0; i < KEYS; i++) {
         int len = snprintf(key, sizeof key, "k%u", i);
-        if (kv_engine_get(n->engine, key, (size_t)len, &value) && value.len % 4096 != 0 &&
+        if (kv_engine_get(n->engine->arenas, key, (size_t)len, &value) && value.len % 4096 != 0 &&
             rguard_slot_len(values, value.data) != 0) {
             volatile uint8_t *p = (uint8_t *)(uintptr_t)value.data - 1;
             *p ^= 0x55;
@@ -150,7 +137,7 @@ static void flip_in_node(struct node *n, void *arg)
     char key[8];
     struct kv_slice value;
     int len = snprintf(key, sizeof key, "k%u", (unsigned)(chance % KEYS));
-    if (guarded_scrub(n) != 0 || !kv_engine_get(n->engine, key, (size_t)len, &value) ||
+    if (guarded_scrub(n) != 0 || !kv_engine_get(n->engine->arenas, key, (size_t)len, &value) ||
         value.len == 0) {
         return;
     }
@@ -219,7 +206,9 @@ static void handover_in_node(struct node *n, void *arg)
 static void member_in_node(struct node *n, void *arg)
 {
     const uint64_t *a = ((const struct step *)arg)->arg;
-    guarded_change(n, (int)a[1], a[0] != 0 ? a[0] : n->id, a[2]);
+    struct node *member = a[0] != 0 ? world_node(n->w, a[0]) : n;
+    member->may_be_unlisted = true;
+    guarded_change(n, (int)a[1], member->id, a[2]);
 }
 
 struct change
@@ -262,6 +251,7 @@ static void added(struct raft_change *req, int status)
 static void remove_in_node(struct node *n, void *arg)
 {
     struct change *c = arg;
+    world_node(n->w, c->id)->may_be_unlisted = true;
     n->w->changing = raft_remove(raft_to_append_to(n), &c->req, c->id, added) == 0;
 }
 
@@ -407,7 +397,7 @@ void on_led(struct world *w, struct event *e)
 {
     if (world_leader(w) == NULL) {
         world_fail(w, RUN_LIVENESS, "nobody leads after %u ms, %.1f election timeouts",
-                   (unsigned)e->a, (double)e->a / ELECTION_MS);
+                   (unsigned)e->a, (double)(e->a * MS) / (double)w->election);
     }
 }
 
@@ -427,7 +417,7 @@ static bool hit_process(struct world *w, struct node *n, const struct step *s)
             node_crash(n, DEATH_END, SIM_CRASH_ALL, s->arg[1] * MS);
             return true;
         case STEP_STOP:
-            step_stop(n, s->arg[1] * MS);
+            node_stop(n, s->arg[1] * MS);
             return true;
         case STEP_PAUSE:
             n->paused_until = node_up(n) ? w->now + s->arg[1] * MS : 0;
@@ -574,7 +564,9 @@ void step_do(struct world *w, const struct step *s)
         w->submits = true;
         return;
     }
-    if (watchdog_step(w, n, s) || bug_step(w, s) || election_step(w, n, s)) {
+    if (watchdog_step(w, n, s) || bug_step(w, s) || election_step(w, n, s) ||
+        damage_step(w, n, s) || operator_step(w, n, s) || lasting_step(w, n, s) ||
+        s->kind >= STEP_THEN_REST) {
         return;
     }
     if (n == NULL && names_a_node(s->kind)) {
@@ -593,7 +585,8 @@ static void end_node_faults(struct node *n)
     sim_disk_unplan(n->disk);
     sim_disk_capacity(n->disk, 0);
     n->slow = n->blocks = n->apply_ms = 0;
-    n->shortage = false;
+    n->shortage = n->links_fail = false;
+    n->findings = 0;
     n->crash_ops = 0;
     n->failpoint = NULL;
     n->always_errs = false;
@@ -605,6 +598,7 @@ static void end_node_faults(struct node *n)
         n->old = false;
         node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
     }
+    operator_correct(n);
     if (n->state == NODE_DOWN) {
         world_at(w, w->now + 10 * MS, EV_BOOT, n);
     }
@@ -636,5 +630,7 @@ void world_end_faults(struct world *w)
     }
     world_restart_poisoned(w);
     bug_end_faults(w);
+    memset(w->damage.wrong, 0, sizeof w->damage.wrong);
+    lasting_enforce(w);
     clients_start_liveness(w);
 }

@@ -27,7 +27,7 @@ int guarded_boot(struct node *n);
  * node_enter(). */
 void guarded_drop(struct node *n);
 /* Returns the log on disk of a node that runs. */
-const struct rguard_wal *guarded_log(const struct node *n);
+struct rguard_wal *guarded_log(const struct node *n);
 
 /* Shuts the replica down cleanly, and calls node_closed() when that is done. */
 void guarded_close(struct node *n);
@@ -37,6 +37,10 @@ void guarded_close(struct node *n);
 int guarded_propose(struct node *n, struct op *op, const void *cmd, size_t len);
 int guarded_read(struct node *n, struct op *op);
 
+/* Runs the query @op under guard, once its barrier has passed. Returns 0 or the guard's error. */
+int guarded_query(struct node *n, const struct op *op);
+/* Does what a fault of this @kind in the running call of the engine does. It does not return. */
+_Noreturn void guarded_fault(struct node *n, uint32_t kind);
 /* Starts a planned handover of the leadership. */
 int guarded_handover(struct node *n);
 
@@ -65,6 +69,8 @@ bool guarded_may_ack(const struct node *n);
  * them. */
 bool guarded_votes(const struct node *n);
 
+/* Returns true unless the node has found its log damaged. */
+bool guarded_has_log(const struct node *n);
 /* Reports the durable state that the node must still have after a restart. */
 void guarded_promised(const struct node *n, struct promise *p);
 

@@ -31,6 +31,7 @@ struct options
     struct schedule given; /* This schedule was read from the file of --schedule. */
     bool seeded;           /* --seed or --seeds was given. */
     bool verbose, json, print, keep_going, twice, calm;
+    bool passes_known; /* A known failure is counted apart, and does not fail the run. */
 };
 
 struct slot
@@ -43,6 +44,11 @@ struct totals
 {
     struct counters count;
     uint64_t seeds, events, failures;
+    /* So many seeds have had each known failure, and this was the lowest. */
+    struct
+    {
+        uint64_t seeds, first;
+    } known[MOST_KNOWN + 1];
     uint64_t traces;  /* This combines the digests of all runs, whatever their order. */
     uint64_t slowest; /* The longest liveness phase took this many ms. */
     enum outcome outcome;
@@ -61,7 +67,7 @@ static void usage(FILE *to)
         "  --seed S        the first seed (default: 1)\n"
         "  --seeds N       how many from there on (default: 100, or 1 when --seed is given)\n"
         "  --seconds T     as many as T seconds allow\n"
-        "  --nodes N       3 to 7 replicas (default: the seed decides)\n"
+        "  --nodes N       1 to 7 voters (default: the seed decides)\n"
         "  --jobs J        processes (default: one per processor)\n"
         "  --calm          no faults\n"
         "  --profile P     schedules that aim at one kind of defect; --profile list names them\n"
@@ -74,6 +80,9 @@ static void usage(FILE *to)
         "                  (default: 60 when one seed is run, else 0: no); an interrupt ends it\n"
         "  --save F        write the schedule that fails to the file F\n"
         "  --refuse E      do without the excuse E; --refuse list names them all\n"
+        "  --pass-known    count the failures that are known and not mended, and fail only for "
+        "others\n"
+        "  --list-known    name those failures\n"
         "  --keep-going    name every seed that fails, and go on\n"
         "  --verbose       every event\n"
         "  --json          the summary as JSON\n"
@@ -89,7 +98,7 @@ static int make_schedule(const struct options *o, uint64_t seed, struct schedule
         return schedule_profile(s, o->profile, seed, o->nodes);
     }
     if (o->schedule == NULL) {
-        schedule_generate(s, seed, o->nodes, !o->calm);
+        schedule_general(s, seed, o->nodes, !o->calm);
         return 0;
     }
     *s = o->given;
@@ -157,6 +166,15 @@ static void print_commands(const struct options *o, uint64_t seed)
     print_again(text);
 }
 
+static void print_failure(uint64_t seed, const struct result *r)
+{
+    printf("seed %llu: %s: %s", (unsigned long long)seed, outcome_name(r->outcome), r->why);
+    if (r->known != 0) {
+        printf(" (known failure: %s)", known_name(r->known));
+    }
+    printf("\n");
+}
+
 static void save(const struct options *o, const struct schedule *s)
 {
     char text[4200];
@@ -180,7 +198,8 @@ static bool explain(const struct options *o, uint64_t seed, const struct result 
 {
     struct schedule s;
     struct run_options run = run_options(false, true);
-    printf("\nseed %llu: %s: %s\n", (unsigned long long)seed, outcome_name(r->outcome), r->why);
+    printf("\n");
+    print_failure(seed, r);
     if (make_schedule(o, seed, &s) != 0) {
         return true;
     }
@@ -210,6 +229,35 @@ static void add(struct totals *t, const struct result *r)
     t->traces += sim_fork(r->digest, 1);
 }
 
+/* Counts the failure @r if it is known. Returns true if the run is to pass over it. */
+static bool add_known(const struct options *o, struct totals *t, uint64_t seed,
+                      const struct result *r)
+{
+    if (r->known != 0 && (t->known[r->known].seeds++ == 0 || seed < t->known[r->known].first)) {
+        t->known[r->known].first = seed;
+    }
+    return r->known != 0 && o->passes_known;
+}
+
+static void report_known(const struct totals *t, bool json)
+{
+    uint64_t all = 0;
+    for (unsigned i = 1; known_name(i) != NULL; i++) {
+        all += t->known[i].seeds;
+    }
+    if (json) {
+        printf(",\"known_failures\":%llu", (unsigned long long)all);
+    } else if (all > 0) {
+        printf("%llu seeds ended in a known failure\n", (unsigned long long)all);
+    }
+    for (unsigned i = 1; known_name(i) != NULL && !json; i++) {
+        if (t->known[i].seeds > 0) {
+            printf("%8llu %-28sfirst in seed %llu\n", (unsigned long long)t->known[i].seeds,
+                   known_name(i), (unsigned long long)t->known[i].first);
+        }
+    }
+}
+
 static void summary(const struct options *o, const struct totals *t)
 {
     const struct counters *c = &t->count;
@@ -217,20 +265,21 @@ static void summary(const struct options *o, const struct totals *t)
     double speed = t->seconds > 0 ? (double)c->virtual_ms / 1000.0 / t->seconds : 0;
 #define N(field) (unsigned long long)c->field
     if (o->json) {
-        printf(
-            "{\"schema\":\"raftguard.sim/1\",\"commit\":\"" RGUARD_SIM_COMMIT
-            "\",\"seeds\":%llu,\"failures\":%llu,\"outcome\":%d,\"seconds\":%.3f,"
-            "\"seeds_per_second\":%.2f,\"simulated_over_wall\":%.2f,\"events\":%llu,\"traces\":"
-            "\"%016llx\","
-            "\"acknowledged\":%llu,\"reads\":%llu,\"unknown\":%llu,\"elections\":%llu,"
-            "\"crashes\":%llu,\"deaths\":%llu,\"refused\":%llu,\"broken\":%llu,"
-            "\"frames\":%llu,\"dropped\":%llu,\"flipped\":%llu,\"notices\":%llu,"
-            "\"forged\":%llu,\"changes\":%llu,\"unavailable\":%llu,\"excused\":%llu,\"excuses\":",
-            (unsigned long long)t->seeds, (unsigned long long)t->failures, (int)t->outcome,
-            t->seconds, rate, speed, (unsigned long long)t->events, (unsigned long long)t->traces,
-            N(acked), N(reads), N(unknown), N(elections), N(crashes), N(deaths), N(refused),
-            N(broken), N(frames), N(dropped), N(flipped), N(handovers), N(forged), N(changes),
-            N(unavailable), N(excused));
+        printf("{\"schema\":\"raftguard.sim/1\",\"commit\":\"" RGUARD_SIM_COMMIT
+               "\",\"seeds\":%llu,\"failures\":%llu,\"outcome\":%d,\"seconds\":%.3f,"
+               "\"seeds_per_second\":%.2f,\"simulated_over_wall\":%.2f,\"events\":%llu,\"traces\":"
+               "\"%016llx\","
+               "\"acknowledged\":%llu,\"reads\":%llu,\"unknown\":%llu,\"elections\":%llu,"
+               "\"crashes\":%llu,\"deaths\":%llu,\"refused\":%llu,\"broken\":%llu,"
+               "\"frames\":%llu,\"dropped\":%llu,\"flipped\":%llu,\"notices\":%llu,"
+               "\"forged\":%llu,\"changes\":%llu,\"unavailable\":%llu,\"excused\":%llu",
+               (unsigned long long)t->seeds, (unsigned long long)t->failures, (int)t->outcome,
+               t->seconds, rate, speed, (unsigned long long)t->events,
+               (unsigned long long)t->traces, N(acked), N(reads), N(unknown), N(elections),
+               N(crashes), N(deaths), N(refused), N(broken), N(frames), N(dropped), N(flipped),
+               N(handovers), N(forged), N(changes), N(unavailable), N(excused));
+        report_known(t, true);
+        printf(",\"excuses\":");
         excuse_report(c->excuses, true, stdout);
         printf("}\n");
         return;
@@ -259,6 +308,7 @@ static void summary(const struct options *o, const struct totals *t)
            N(rejected), N(fills));
     printf("%llu seeds used an excuse\n", N(excused));
     excuse_report(c->excuses, false, stdout);
+    report_known(t, false);
     printf("traces %016llx\n", (unsigned long long)t->traces);
 #undef N
 }
@@ -313,7 +363,8 @@ static void compare(struct pool *p, unsigned i)
     struct schedule s;
     struct result *again = &p->shared[MAX_JOBS], *r = &p->shared[i];
     const struct run_options run = run_options(false, false);
-    if (!p->o->twice || r->outcome != RUN_OK || make_schedule(p->o, p->slots[i].seed, &s) != 0) {
+    if (!p->o->twice || (r->outcome != RUN_OK && r->known == 0) ||
+        make_schedule(p->o, p->slots[i].seed, &s) != 0) {
         return;
     }
     bool ran = run_wait(run_launch(&s, &run, again), again);
@@ -321,6 +372,7 @@ static void compare(struct pool *p, unsigned i)
     p->interrupted = p->interrupted || again->interrupted;
     if (ran && again->digest != r->digest) {
         r->outcome = RUN_CRASH;
+        r->known = 0;
         snprintf(r->why, sizeof r->why, "two runs differ: trace %016llx, then %016llx",
                  (unsigned long long)r->digest, (unsigned long long)again->digest);
     }
@@ -334,14 +386,13 @@ static void finish(struct pool *p, unsigned i, int status)
     slot->pid = 0;
     compare(p, i);
     add(&p->total, r);
-    if (r->outcome == RUN_OK) {
+    if (r->outcome == RUN_OK || add_known(p->o, &p->total, slot->seed, r)) {
         return;
     }
     p->total.failures++;
     p->total.outcome = r->outcome > p->total.outcome ? r->outcome : p->total.outcome;
     if (p->o->keep_going) {
-        printf("seed %llu: %s: %s\n", (unsigned long long)slot->seed, outcome_name(r->outcome),
-               r->why);
+        print_failure(slot->seed, r);
         return;
     }
     struct result copy = *r;
@@ -422,7 +473,7 @@ static int run_one(const struct options *o, struct pool *p)
         return r->interrupted ? INTERRUPTED : 1;
     }
     add(&p->total, r);
-    if (r->outcome != RUN_OK) {
+    if (r->outcome != RUN_OK && !add_known(o, &p->total, seed, r)) {
         struct result copy = *r;
         p->total.failures++;
         p->total.outcome = r->outcome;
@@ -463,7 +514,7 @@ static bool numeric(struct options *o, int option, uint64_t n)
             return true;
         case 'n':
             o->nodes = (unsigned)n;
-            return n >= 3 && n <= MAX_NODES;
+            return n >= 1 && n <= MAX_FOUNDERS;
         default:
             o->jobs = n > 0 && n <= MAX_JOBS ? (unsigned)n : 1;
             return true;
@@ -485,6 +536,12 @@ static void flag(struct options *o, int option)
         case 'g':
             o->keep_going = true;
             break;
+        case 'K':
+            o->passes_known = true;
+            break;
+        case 'L':
+            known_list(stdout);
+            exit(0);
         case 't':
             o->twice = true;
             break;
@@ -505,13 +562,13 @@ static void refuse(const char *name)
 static bool parse(int argc, char **argv, struct options *o)
 {
     static const struct option longs[] = {
-        {"seeds", 1, NULL, 'S'}, {"seed", 1, NULL, 's'},     {"nodes", 1, NULL, 'n'},
-        {"jobs", 1, NULL, 'j'},  {"schedule", 1, NULL, 'F'}, {"verbose", 0, NULL, 'v'},
-        {"json", 0, NULL, 'J'},  {"print", 0, NULL, 'p'},    {"keep-going", 0, NULL, 'g'},
-        {"twice", 0, NULL, 't'}, {"shrink", 1, NULL, 'k'},   {"seconds", 1, NULL, 'T'},
-        {"save", 1, NULL, 'o'},  {"calm", 0, NULL, 'c'},     {"profile", 1, NULL, 'P'},
-        {"help", 0, NULL, 'h'},  {"version", 0, NULL, 'V'},  {"refuse", 1, NULL, 'R'},
-        {NULL, 0, NULL, 0}};
+        {"seeds", 1, NULL, 'S'},      {"seed", 1, NULL, 's'},       {"nodes", 1, NULL, 'n'},
+        {"jobs", 1, NULL, 'j'},       {"schedule", 1, NULL, 'F'},   {"verbose", 0, NULL, 'v'},
+        {"json", 0, NULL, 'J'},       {"print", 0, NULL, 'p'},      {"keep-going", 0, NULL, 'g'},
+        {"twice", 0, NULL, 't'},      {"shrink", 1, NULL, 'k'},     {"seconds", 1, NULL, 'T'},
+        {"save", 1, NULL, 'o'},       {"calm", 0, NULL, 'c'},       {"profile", 1, NULL, 'P'},
+        {"help", 0, NULL, 'h'},       {"version", 0, NULL, 'V'},    {"refuse", 1, NULL, 'R'},
+        {"pass-known", 0, NULL, 'K'}, {"list-known", 0, NULL, 'L'}, {NULL, 0, NULL, 0}};
     int option;
     uint64_t n = 0;
     while ((option = getopt_long(argc, argv, "h", longs, NULL)) != -1) {
@@ -589,6 +646,10 @@ int main(int argc, char **argv)
         return strcmp(o.profile, "list") == 0 ? 0 : 64;
     }
     schedule_free(&none);
+    if (o.profile != NULL && (o.nodes == 1 || o.nodes == 2)) {
+        fprintf(stderr, "rguard-sim: a profile needs at least 3 voters\n");
+        return 64;
+    }
     if (o.schedule != NULL && read_schedule(&o) != 0) {
         return 1;
     }

@@ -68,6 +68,19 @@ const struct raft_entry *whole_entry(const struct node *n, uint64_t index)
     return x != NULL ? &x->whole : NULL;
 }
 
+const struct raft_entry *stored_entry(const struct node *n, uint64_t index)
+{
+    static uint8_t bytes[2 * VALUE_BYTES];
+    static struct raft_entry whole;
+    struct rguard_wal_record record;
+    const struct raft_entry *e = log_entry(n->raft, index);
+    if (e == NULL || rguard_wal_read(guarded_log(n), index, &record, bytes, sizeof bytes) != 0) {
+        return NULL;
+    }
+    whole = (struct raft_entry){.term = e->term, .type = e->type, .buf = {bytes, record.len}};
+    return &whole;
+}
+
 /* An evicted entry is judged by the checksum that the log on disk has for it. */
 static void check_name(struct node *n, uint64_t index, const struct raft_entry *e)
 {
@@ -79,7 +92,7 @@ static void check_name(struct node *n, uint64_t index, const struct raft_entry *
     if (is_evicted && (x == NULL || rguard_wal_stat(guarded_log(n), index, &stored) != 0)) {
         return;
     }
-    uint32_t crc = is_evicted ? stored.crc : rguard_crc32c(0, e->buf.base, e->buf.len);
+    uint32_t crc = is_evicted ? stored.crc : model_crc(n->w, e);
     m->logs = longer(m->logs, &m->n_logs, index, sizeof(struct named_entry *));
     if (x == NULL) {
         x = world_calloc(1, sizeof *x + e->buf.len);

@@ -9,14 +9,15 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "raftlog/node/node.h"
+#include "raftlog/protocol/protocol.h"
+
+static void begin_with_state(struct world *w);
 
 void oracle_init(struct world *w)
 {
-    static const struct kv_engine_limits limits = {
-        .keys = 64, .pages = 256, .buckets = 64, .node_bytes = 256 << 10, .value_bytes = 8 << 20};
-    if (kv_engine_open(&limits, &w->model.engine) != 0) {
-        abort();
+    w->model.engine = engine_open(&w->schedule->setup, NULL);
+    if (w->schedule->setup.founding == RGUARD_FOUNDING_FROM_STATE) {
+        begin_with_state(w);
     }
 }
 
@@ -45,7 +46,7 @@ uint64_t model_id_of(struct kv_slice value)
 
 static void model_version(struct model *m, unsigned key, uint64_t index, uint64_t op)
 {
-    if (key < KEYS) {
+    if (key < MOST_KEYS) {
         m->keys[key].v = world_grow(m->keys[key].v, m->keys[key].n, &m->keys[key].capacity,
                                     sizeof *m->keys[key].v);
         m->keys[key].v[m->keys[key].n++] = (struct model_version){index, op};
@@ -114,7 +115,7 @@ static void model_apply(struct world *w, uint64_t index)
         free(cmd);
         model_version(&w->model, w->history[x->op - 1]->key, index, x->op);
     }
-    x->digest = kv_engine_digest(w->model.engine);
+    x->digest = engine_digest(w->model.engine);
 }
 
 /* Computes the model's states anew, without the entry @index. */
@@ -123,26 +124,60 @@ static void model_reject(struct world *w, uint64_t index)
     struct model *m = &w->model;
     m->v[index - 1].rejected_op = m->v[index - 1].op;
     m->v[index - 1].op = 0;
-    kv_engine_close(m->engine);
-    oracle_init(w);
-    for (unsigned key = 0; key < KEYS; key++) {
+    engine_close(m->engine);
+    for (unsigned key = 0; key < MOST_KEYS; key++) {
         m->keys[key].n = 0;
     }
+    oracle_init(w);
     for (uint64_t i = 1; i <= m->n; i++) {
         model_apply(w, i);
     }
 }
 
-uint32_t model_members_crc(const struct raft_buffer *buf)
+uint32_t model_members_crc(const struct world *w, const struct raft_buffer *buf)
 {
     const char *p = buf->base;
     size_t used = 9;
     uint64_t n;
     memcpy(&n, p + 1, sizeof n);
+    uint32_t roles = 0;
     for (uint64_t i = 0; i < n; i++) {
+        roles = rguard_crc32c(roles, p + used, 8);
         used += 8 + strlen(p + used + 8) + 2;
+        roles = rguard_crc32c(roles, p + used - 1, 1);
     }
-    return rguard_crc32c(0, p, used);
+    return w->is_mistyped ? roles : rguard_crc32c(0, p, used);
+}
+
+uint32_t model_crc(const struct world *w, const struct raft_entry *e)
+{
+    return w->is_mistyped && e->type == RAFT_CHANGE ? model_members_crc(w, &e->buf)
+                                                    : rguard_crc32c(0, e->buf.base, e->buf.len);
+}
+
+void model_first_state(struct world *w, struct engine *e)
+{
+    static char value[VALUE_BYTES];
+    for (unsigned key = KEYS; key < MOST_KEYS; key++) {
+        engine_put(e, key, value, client_value(client_first_value(w, key), value));
+    }
+    e->state.digest = engine_digest_values(e);
+}
+
+/* A cluster that is founded from a state begins with a snapshot. The other founders store a first
+ * entry, which the model learns from them. */
+static void begin_with_state(struct world *w)
+{
+    struct model *m = &w->model;
+    model_first_state(w, m->engine);
+    for (unsigned key = KEYS; key < MOST_KEYS; key++) {
+        model_version(m, key, RGUARD_FIRST_STATE_INDEX, client_first_value(w, key)->id);
+    }
+    while (m->n < RGUARD_FIRST_STATE_INDEX) {
+        m->v = world_grow(m->v, m->n, &m->capacity, sizeof *m->v);
+        m->v[m->n++] = (struct model_entry){.term = RGUARD_FIRST_STATE_TERM, .type = RAFT_BARRIER};
+    }
+    m->v[RGUARD_FIRST_STATE_INDEX - 1].digest = engine_digest(m->engine);
 }
 
 void model_append(struct world *w, const struct raft_entry *e, uint64_t term)
@@ -152,13 +187,23 @@ void model_append(struct world *w, const struct raft_entry *e, uint64_t term)
     struct model_entry *x = &m->v[m->n++];
     *x = (struct model_entry){.term = e->term,
                               .type = e->type,
-                              .crc = rguard_crc32c(0, e->buf.base, e->buf.len),
-                              .members = e->type == RAFT_CHANGE ? model_members_crc(&e->buf) : 0,
+                              .crc = model_crc(w, e),
+                              .members = e->type == RAFT_CHANGE ? model_members_crc(w, &e->buf) : 0,
                               .committed_in = term,
                               .op = op_of(w, e)};
     model_apply(w, m->n);
     if (rejected_by(e) != 0 && oracle_rejection(w, rejected_by(e))) {
         model_reject(w, rejected_by(e));
+    }
+}
+
+void model_learn_first(struct world *w, const struct raft_entry *e)
+{
+    struct model_entry *x = w->model.v;
+    if (w->model.n > 0 && x->type != RAFT_CHANGE) {
+        x->type = e->type;
+        x->crc = model_crc(w, e);
+        x->members = model_members_crc(w, &e->buf);
     }
 }
 

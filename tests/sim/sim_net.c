@@ -36,9 +36,13 @@ void net_init(struct world *w)
     uint64_t random = sim_fork(w->schedule->seed, 600);
     for (unsigned i = 0; i < MAX_NODES; i++) {
         for (unsigned k = 0; k < MAX_NODES; k++) {
+            /* The wires of a later machine draw from their own streams, which leaves the others as
+             * they are. */
+            const bool of_founders = i < MAX_FOUNDERS && k < MAX_FOUNDERS;
             struct wire *x = &w->wires[i][k];
-            x->base = 50 * US + sim_below(&random, 500 * US);
-            x->random = sim_fork(w->schedule->seed, 1000 + i * MAX_NODES + k);
+            x->random = sim_fork(w->schedule->seed, of_founders ? 1000 + i * MAX_FOUNDERS + k
+                                                                : 1100 + i * MAX_NODES + k);
+            x->base = 50 * US + sim_below(of_founders ? &random : &x->random, 500 * US);
         }
     }
 }
@@ -74,12 +78,41 @@ static void launch(struct world *w, enum event_kind kind, struct packet *p, vtim
     e->a = p->from;
 }
 
+#define PASSAGES(x) (sizeof(x)->passages / sizeof(x)->passages[0])
+
+/* Returns when the last of @len bytes leaves that are sent at @time, after all earlier frames. */
+static vtime transmit(const struct world *w, struct wire *x, vtime time, size_t len)
+{
+    const unsigned kb = w->schedule->setup.link_kb;
+    const vtime free_at =
+        x->n_passages > 0 ? x->passages[(x->n_passages - 1) % PASSAGES(x)].ends : 0;
+    if (kb == 0) {
+        return time;
+    }
+    struct passage *p = &x->passages[x->n_passages++ % PASSAGES(x)];
+    p->begins = time > free_at ? time : free_at;
+    p->ends = p->begins + len * MS / kb;
+    return p->ends;
+}
+
+size_t net_arriving(const struct world *w, const struct wire *x)
+{
+    for (size_t i = 0; i < PASSAGES(x) && i < x->n_passages && !x->cut; i++) {
+        const struct passage *p = &x->passages[i];
+        if (p->begins < w->now && w->now < p->ends) {
+            return (w->now - p->begins) * w->schedule->setup.link_kb / MS;
+        }
+    }
+    return 0;
+}
+
 /* Sends the packet through its wire and that wire's faults. It takes ownership of @p. */
 static void carry(struct world *w, enum event_kind kind, struct packet *p, bool in_order)
 {
     struct wire *x = net_wire(w, p->from, p->to);
     vtime leaves = w->now + world_node(w, p->from)->busy;
     w->count.frames++;
+    leaves = in_order ? transmit(w, x, leaves, p->len) : leaves;
     if (x->cut || strikes(x, x->faults.drop)) {
         w->count.dropped++;
         free(p);
@@ -107,6 +140,12 @@ static void carry(struct world *w, enum event_kind kind, struct packet *p, bool 
 
 /* ---- connections ----------------------------------------------------------------------------- */
 
+/* Returns the pause that stands to the election timeout as @time does to ELECTION_MS. */
+static vtime scaled(const struct world *w, vtime time)
+{
+    return time / MS * w->election / ELECTION_MS;
+}
+
 static void retry_at(struct world *w, vtime at, uint64_t from, uint64_t to)
 {
     struct event *e = world_at(w, at, EV_RETRY, world_node(w, from));
@@ -120,12 +159,16 @@ void net_connect(struct node *n, uint64_t to)
     struct wire *x = net_wire(w, n->id, to);
     x->number++;
     x->up = false;
+    if (x->n_passages > 0) { /* What the last connection had yet to send is gone. */
+        x->n_passages = 0;
+        x->last = 0;
+    }
     if (!x->cut) {
         struct event *e = world_at(w, w->now + travel(x), EV_CONNECT, world_node(w, to));
         e->a = n->id;
         e->b = x->number;
     }
-    retry_at(w, w->now + CONNECT_TIMEOUT, n->id, to);
+    retry_at(w, w->now + scaled(w, CONNECT_TIMEOUT), n->id, to);
 }
 
 /* Tells the sender @from whether its connection to @to is up. */
@@ -144,7 +187,9 @@ static void tell(struct world *w, uint64_t from, uint64_t to, uint64_t number, e
 static void accept_from(struct node *n, uint64_t from, uint64_t number)
 {
     struct wire *x = net_wire(n->w, from, n->id);
-    bool listens = node_up(n) && n->channel != NULL && n->w->now >= x->rejects_until;
+    const char *address = channel_address(n);
+    bool listens =
+        address != NULL && strcmp(address, x->dialed) == 0 && n->w->now >= x->rejects_until;
     if (x->cut || number < x->accepted) {
         return; /* The wire is cut, or the sender has since opened a newer connection. */
     }
@@ -153,7 +198,7 @@ static void accept_from(struct node *n, uint64_t from, uint64_t number)
         x->in_boot = n->boot;
         x->nonce = 0;
     }
-    if (listens || n->state != NODE_BROKEN) {
+    if (listens || (n->state != NODE_BROKEN && !n->lasting.is_lost)) {
         tell(n->w, from, n->id, number, listens ? LINK_UP : LINK_REFUSED);
     }
 }
@@ -174,7 +219,8 @@ void on_link(struct world *w, struct event *e)
     }
     x->refused = e->c == LINK_REFUSED;
     if (!up) {
-        retry_at(w, w->now + (x->up && w->refusals ? QUICK_RECONNECT : RECONNECT), n->id, e->a);
+        retry_at(w, w->now + (x->up && w->refusals ? QUICK_RECONNECT : scaled(w, RECONNECT)), n->id,
+                 e->a);
     }
     if (!up && !x->up) {
         if (x->refused && net_wire(w, e->a, n->id)->nonce == 0) {

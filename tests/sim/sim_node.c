@@ -7,6 +7,7 @@
  * Wherever a node dies, control returns to node_enter(). A process that ends leaves all that it has
  * written. A power failure leaves what was durable, and any part of the rest. */
 #include "sim.h"
+#include "sim_death.h"
 
 #include "guard/support/testing.h"
 
@@ -75,18 +76,55 @@ void node_failpoint(struct node *n, bool on)
     }
 }
 
+void node_spend(struct node *n, vtime time)
+{
+    time = cost_on(n, time);
+    if (n->worker != NULL) {
+        *n->worker += time;
+    } else {
+        watchdog_busy(n, time / MS);
+        n->busy += time % MS;
+        n->calls++;
+        n->longest_call = time > n->longest_call ? time : n->longest_call;
+    }
+}
+
+static bool restarts_in_place(const struct node *n)
+{
+    const struct setup *s = &n->w->schedule->setup;
+    return s->is_drawn && s->policy != POLICY_ABORT && !death_is_exit(n);
+}
+
+/* Returns how long a restart in place takes. As in guard/violation/restart.c, the pause doubles
+ * from the second restart on, unless the process has run for a minute. */
+static vtime restart_pause(struct node *n)
+{
+    const bool is_first = n->restarted_at == 0 || n->w->now - n->restarted_at >= 60000 * MS;
+    n->restarts_in_a_row = is_first ? 1 : n->restarts_in_a_row + 1;
+    n->restarted_at = n->w->now;
+    const unsigned doublings = n->restarts_in_a_row < 9 ? n->restarts_in_a_row : 9;
+    const vtime pause = is_first ? 0 : n->w->election / 40 << doublings;
+    return 2 * MS + (pause < 10 * n->w->election ? pause : 10 * n->w->election);
+}
+
 bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg)
 {
     struct world *w = n->w;
     RGUARD_ASSERT(w->current == NULL && n->state == NODE_UP);
     w->current = n;
     w->death = DEATH_NONE;
+    n->longest_call = n->calls = 0;
+    const bool was_running = n->raft != NULL && n->raft->state != RAFT_UNAVAILABLE;
     node_failpoint(n, true);
     if (sigsetjmp(w->landing, 0) == 0) {
         fn(n, arg);
     }
     node_failpoint(n, false);
     w->current = NULL;
+    n->worker = NULL;
+    if (was_running && w->liveness_phase && w->schedule->setup.is_drawn) {
+        progress_judge_loop(n);
+    }
     net_collect_handovers(n);
     if (n->busy > 0) {
         n->busy_until = (n->busy_until > w->now ? n->busy_until : w->now) + n->busy;
@@ -103,9 +141,10 @@ bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg
         node_crash(n, DEATH_POWER, n->crash_how, n->restart_after);
     } else {
         w->count.deaths++;
+        w->alarms++;
         trace_note(w, "ends: %s", n->why);
         oracle_death(n);
-        node_crash(n, DEATH_END, SIM_CRASH_ALL, after);
+        node_crash(n, DEATH_END, SIM_CRASH_ALL, restarts_in_place(n) ? restart_pause(n) : after);
     }
     return false;
 }
@@ -117,15 +156,18 @@ _Noreturn void node_die(struct node *n)
     siglongjmp(n->w->landing, 1);
 }
 
-/* Observes the node's disk operations, and cuts the power when crash_ops runs out. */
-static void on_disk_operation(void *user, const struct sim_event *e)
+void node_disk_operation(struct node *n)
 {
-    struct node *n = user;
-    node_disk_status(n, e->done ? e->status : 0);
     if (n->crash_ops > 0 && n->w->current == n && --n->crash_ops == 0) {
         n->w->death = DEATH_POWER;
         siglongjmp(n->w->landing, 1);
     }
+}
+
+static void on_disk_operation(void *user, const struct sim_event *e)
+{
+    node_disk_status(user, e->done ? e->status : 0);
+    node_disk_operation(user);
 }
 
 /* ---- start and stop
@@ -134,6 +176,8 @@ static void on_disk_operation(void *user, const struct sim_event *e)
 static void gone(struct node *n)
 {
     guarded_drop(n);
+    clients_node_gone(n);
+    posix_node_gone(n);
     n->state = NODE_DOWN;
     n->raft = NULL;
     n->engine = NULL;
@@ -160,7 +204,7 @@ void node_crash(struct node *n, enum death how, enum sim_crash what_remains, vti
         net_node_gone(n);
     }
     gone(n);
-    if (after > 0) {
+    if (after > 0 && after != NEVER) {
         world_at(w, w->now + after, EV_BOOT, n);
     }
 }
@@ -178,6 +222,29 @@ void node_break(struct node *n, const char *why)
     snprintf(n->verdict, sizeof n->verdict, "%s", why);
 }
 
+void node_retire(struct node *n)
+{
+    node_crash(n, DEATH_END, SIM_CRASH_ALL, 0);
+    n->state = NODE_BROKEN;
+    n->is_retired = true;
+    n->lasting = (struct lasting){.is_lost = false};
+    snprintf(n->verdict, sizeof n->verdict, "it has been replaced");
+}
+
+static void close_in_node(struct node *n, void *arg)
+{
+    (void)arg;
+    guarded_close(n);
+}
+
+void node_stop(struct node *n, vtime after)
+{
+    if (node_up(n) && n->raft != NULL) {
+        n->restart_after = after;
+        node_enter(n, close_in_node, NULL);
+    }
+}
+
 static void enter_boot(struct node *n, void *arg)
 {
     *(int *)arg = guarded_boot(n);
@@ -186,7 +253,9 @@ static void enter_boot(struct node *n, void *arg)
 /* Returns true if the node's disk is damaged and it cannot be repaired from a peer. */
 static bool may_stay_down(const struct node *n)
 {
-    return n->damaged && n->w->n == 1 && excused(n->w, EXCUSE_NO_PEER);
+    const bool has_no_source =
+        n->w->schedule->setup.is_drawn ? damage_leaves_no_source(n) : n->damaged && n->w->n == 1;
+    return has_no_source && excused(n->w, EXCUSE_NO_PEER);
 }
 
 /* Handles a failed start. A transient error is retried. Any other fails the run, unless the node
@@ -199,7 +268,8 @@ static void refused(struct node *n, int rc)
     trace_note(w, "does not start: %.50s", n->why);
     sim_disk_kill(n->disk);
     gone(n);
-    bool passing = rc == -EIO || rc == -ENOSPC || rc == -EMFILE || rc == -ENOMEM;
+    bool passing = rc == -EIO || rc == -ENOSPC || rc == -EMFILE || rc == -ENOMEM ||
+                   (rc == -EXDEV && n->links_fail);
     if (passing && (n->boot_failures < BOOT_TRIES || !may_stay_down(n))) {
         vtime after = 20 * MS + sim_below(&n->supervisor_random, 100 * MS);
         world_at(w, w->now + after, EV_BOOT, n);
@@ -213,7 +283,7 @@ static void refused(struct node *n, int rc)
 void node_boot(struct node *n)
 {
     static int rc;
-    if (n->state != NODE_DOWN) {
+    if (n->state != NODE_DOWN || n->lasting.is_lost) {
         return;
     }
     stale_lay(n, false);
@@ -267,13 +337,15 @@ void node_closed(struct node *n)
     n->state = NODE_DOWN;
     n->raft = NULL;
     net_node_gone(n);
-    if (n->engine != NULL) {
-        kv_engine_close(n->engine);
-    }
+    posix_node_gone(n);
+    engine_close(n->engine);
     n->engine = NULL;
     n->sut = NULL;
     n->channel = NULL;
     n->crash_ops = 0;
+    if (n->restart_after == NEVER) {
+        return;
+    }
     if (n->restart_after > 0) {
         world_at(n->w, n->w->now + n->restart_after, EV_BOOT, n);
     } else if (

@@ -28,7 +28,7 @@
 
 #define MAX_TERM 100000u    /* A normal run reaches a few dozen terms. */
 #define MARK_LAG (170 * MS) /* The high-water mark waits for 100 ms, and then for the disk. */
-#define ALL_KEYS ((1u << KEYS) - 1)
+#define ALL_KEYS UINT32_MAX
 
 /* ---- after an event -------------------------------------------------------------------------- */
 
@@ -80,7 +80,11 @@ void oracle_committed(struct node *n)
         uint64_t index = ++n->seen_commit;
         const struct raft_entry *e = whole_entry(n, index);
         const struct model_entry *x = model_at(w, index);
+        e = e == NULL && x == NULL ? stored_entry(n, index) : e;
         oracle_rejection_told(n, index);
+        if (index == 1 && e != NULL) {
+            model_learn_first(w, e);
+        }
         if (e == NULL) {
             if (x == NULL) {
                 world_fail(w, RUN_SAFETY, "node %u calls entry %llu committed, and has not got it",
@@ -91,8 +95,7 @@ void oracle_committed(struct node *n)
             if (r->state == RAFT_LEADER) {
                 check_majority(n, index, e->term);
             }
-        } else if (x->term != e->term || x->type != e->type ||
-                   x->crc != rguard_crc32c(0, e->buf.base, e->buf.len)) {
+        } else if (x->term != e->term || x->type != e->type || x->crc != model_crc(w, e)) {
             world_fail(w, RUN_SAFETY,
                        "node %u commits another entry %llu, of term %llu (was term %llu, op %llu)",
                        (unsigned)n->id, UINT(index), UINT(e->term), UINT(x->term), UINT(x->op));
@@ -193,7 +196,7 @@ static uint32_t last_members(const struct world *w, const struct raft *r)
     for (uint64_t i = log_last(r); i > rguard__log_offset(r); i--) {
         const struct raft_entry *e = log_entry(r, i);
         if (e->type == RAFT_CHANGE) {
-            return i <= r->last_stored ? model_members_crc(&e->buf) : 0;
+            return i <= r->last_stored ? model_members_crc(w, &e->buf) : 0;
         }
     }
     for (uint64_t i = rguard__log_offset(r); i > 0; i--) {
@@ -215,7 +218,7 @@ static void check_configuration(struct node *n)
         raft_configuration_encode(&r->configuration, &buf) != 0) {
         return;
     }
-    if (model_members_crc(&buf) != expected) {
+    if (model_members_crc(n->w, &buf) != expected) {
         world_fail(n->w, RUN_SAFETY,
                    "node %u is in a configuration that is not the last in its log",
                    (unsigned)n->id);
@@ -230,18 +233,19 @@ static void check_values(struct node *n, unsigned keys)
     static char expected[VALUE_BYTES];
     const struct model *m = &n->w->model;
     uint64_t applied = guarded_applied(n);
-    for (unsigned key = 0; key < KEYS; key++) {
+    for (unsigned key = 0; key < n->w->keys; key++) {
         char name[8];
         struct kv_slice value = {NULL, 0};
         if ((keys >> key & 1) == 0) {
             continue;
         }
         uint64_t op = model_version_at(m, key, applied);
-        size_t len = op != 0 ? client_value(op, key, expected) : 0;
+        size_t len = op != 0 ? client_value(n->w->history[op - 1], expected) : 0;
         int name_len = snprintf(name, sizeof name, "k%u", key);
-        bool found = kv_engine_get(n->engine, name, (size_t)name_len, &value);
-        if (found != (op != 0) || value.len != len ||
-            (len > 0 && memcmp(value.data, expected, len) != 0)) {
+        bool found = engine_get(n->engine, (struct kv_slice){name, (size_t)name_len}, &value);
+        const bool differs = found != (op != 0) || value.len != len ||
+                             (len > 0 && memcmp(value.data, expected, len) != 0);
+        if (differs && !(n->w->schedule->setup.is_drawn && damage_explains_value(n, key, op))) {
             world_fail(n->w, RUN_SAFETY,
                        "node %u has in %s after entry %llu not what op %llu wrote", (unsigned)n->id,
                        name, UINT(applied), UINT(op));
@@ -264,7 +268,7 @@ static unsigned keys_written(const struct world *w, uint64_t from, uint64_t to)
 static bool is_right(const struct node *n)
 {
     const struct model_entry *x = model_at(n->w, guarded_applied(n));
-    return x == NULL || kv_engine_digest(n->engine) == x->digest;
+    return x == NULL || engine_digest(n->engine) == x->digest;
 }
 
 /* Returns true if the cluster could find that @n has diverged: all other nodes are up and right,
@@ -341,8 +345,14 @@ void oracle_applied(struct node *n, uint64_t index)
 {
     if (n->w->errs || n->w->bugs.n > 0) {
         n->digests = world_grow(n->digests, n->n_digests, &n->digests_capacity, sizeof *n->digests);
-        n->digests[n->n_digests++] = (struct digest_seen){index, kv_engine_digest(n->engine)};
+        n->digests[n->n_digests++] = (struct digest_seen){index, engine_digest(n->engine)};
     }
+}
+
+void oracle_loaded(struct node *n, uint64_t index)
+{
+    oracle_applied(n, index);
+    n->seen_applied = 0;
 }
 
 bool oracle_was_wrong(const struct node *n, uint64_t index)
@@ -461,6 +471,11 @@ static void check_content(struct node *n)
     n->seen_rejections = w->bugs.n_rejections;
     uint64_t from = n->seen_applied;
     n->seen_applied = applied;
+    if (w->schedule->setup.is_drawn) {
+        check_values(n, keys_written(w, from, applied));
+        damage_judge_digest(n, is_right(n));
+        return;
+    }
     if (errs(n, from)) {
         return;
     }
@@ -491,7 +506,7 @@ void oracle_promise(struct node *n)
         return;
     }
     n->run_time_read += passed;
-    if (n->slow == 0 && n->blocks == 0 && !n->shortage && passed <= 2 * HEARTBEAT_MS * MS) {
+    if (n->slow == 0 && n->blocks == 0 && !n->shortage && passed <= 2 * n->w->heartbeat) {
         n->run_time += passed;
     }
     guarded_promised(n, &n->promise);
@@ -523,6 +538,7 @@ static bool bootstraps_second_cluster(struct node *n)
 void oracle_node(struct node *n)
 {
     struct world *w = n->w;
+    lasting_observe(n);
     if (n->repair.unjudged && !node_is_repairing(n)) {
         oracle_boot(n);
     }
@@ -531,6 +547,12 @@ void oracle_node(struct node *n)
     }
     if (n->foreign != 0) {
         oracle_foreign(n);
+        return;
+    }
+    /* Founders may store different first entries, as long as no two of them get a second. */
+    if (w->is_mistyped && log_last(n->raft) <= 1) {
+        guarded_check(n);
+        oracle_promise(n);
         return;
     }
     if (bootstraps_second_cluster(n)) {
@@ -623,7 +645,9 @@ static void check_read(struct world *w, struct op *op)
     char key[8];
     struct kv_slice value = {NULL, 0};
     int len = snprintf(key, sizeof key, "k%u", op->key);
-    op->value = kv_engine_get(op->node->engine, key, (size_t)len, &value) ? model_id_of(value) : 0;
+    op->value = engine_get(op->node->engine, (struct kv_slice){key, (size_t)len}, &value)
+                    ? model_id_of(value)
+                    : 0;
     uint64_t expected = model_version_at(&w->model, op->key, op->index);
     if (op->value != expected &&
         (!w->errs || is_right(op->node) || !excused(w, EXCUSE_WRONG_READ))) {
@@ -653,7 +677,10 @@ void oracle_op(struct op *op)
 {
     struct node *n = op->node;
     struct world *w = n->w;
-    if (!guarded_may_ack(n)) {
+    /* A query that has met damage is answered from the state that was rebuilt for it. */
+    const bool is_rebuilt = op->kind == OP_GET && w->schedule->setup.is_drawn &&
+                            strcmp(guarded_state(n), "rolled_back") == 0;
+    if (!guarded_may_ack(n) && !is_rebuilt) {
         world_fail(w, RUN_SAFETY, "node %u acknowledges op %llu and is %s", (unsigned)n->id,
                    UINT(op->id), guarded_state(n));
     }
@@ -688,11 +715,14 @@ void oracle_op_rejected(struct op *op, uint64_t index)
 void oracle_memory(struct node *n)
 {
     const struct model_entry *x = model_at(n->w, guarded_applied(n));
-    if (x == NULL || !is_comparable(n) || errs(n, n->seen_applied)) {
+    const bool is_drawn = n->w->schedule->setup.is_drawn;
+    if (x == NULL || !is_comparable(n) || (!is_drawn && errs(n, n->seen_applied))) {
         return;
     }
     check_values(n, ALL_KEYS);
-    if (kv_engine_digest_memory(n->engine) != x->digest) {
+    if (is_drawn) {
+        damage_judge_digest(n, is_right(n));
+    } else if (engine_digest_values(n->engine) != x->digest) {
         world_fail(n->w, RUN_SAFETY,
                    "the bytes in memory of node %u are not those after entry %llu", (unsigned)n->id,
                    UINT(guarded_applied(n)));
@@ -749,7 +779,8 @@ void oracle_end(struct world *w)
 {
     for (unsigned i = 0; i < w->n; i++) {
         struct node *n = &w->nodes[i];
-        if (node_up(n) && n->raft != NULL && n->foreign == 0) {
+        if (node_up(n) && n->raft != NULL && n->foreign == 0 &&
+            (!w->is_mistyped || log_last(n->raft) > 1)) {
             check_node_end(n);
         }
     }

@@ -698,6 +698,7 @@ static const struct profile
 
 void profile_list(FILE *to)
 {
+    fprintf(to, "%-12s%s\n", "arenas", "every fault, on the engine of rguard-kv");
     for (size_t i = 0; i < PROFILES; i++) {
         fprintf(to, "%-12s%s\n", profiles[i].name, profiles[i].what);
     }
@@ -707,6 +708,10 @@ int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, uns
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 2), .at = 350 * MS};
     memset(s, 0, sizeof *s);
+    if (strcmp(profile, "arenas") == 0) {
+        schedule_generate(s, seed, nodes, true);
+        return 0;
+    }
     for (size_t i = 0; i < PROFILES; i++) {
         if (strcmp(profiles[i].name, profile) != 0) {
             continue;

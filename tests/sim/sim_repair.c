@@ -214,7 +214,7 @@ bool repair_may_send(struct node *n, uint64_t to, uint16_t type, const struct io
         }
         n->repair.permitted = to;
         n->repair.permitted_in = n->boot;
-        n->repair.permitted_until = node_clock(n) + ELECTION_MS * MS;
+        n->repair.permitted_until = node_clock(n) + n->w->election;
     }
     return (type == RGUARD_FRAME_REPAIR || type == RGUARD_FRAME_HANDSHAKE) && node_is_repairing(n);
 }

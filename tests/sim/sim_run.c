@@ -18,6 +18,10 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#ifdef SIM_COVERAGE
+void __gcov_dump(void); /* It writes the counts of lines, which _exit() does not. */
+#endif
+
 #define STRIP_LINES 120
 #define HUGE_PAGE   ((uintptr_t)2 << 20)
 #define HEAP_BYTES  (32u << 20)
@@ -73,6 +77,7 @@ static void run(const struct schedule *s, const struct run_options *o, struct re
     shorten_environment();
     world_run(w, s, o->verbose, o->report);
     out->outcome = w->outcome;
+    out->known = w->known;
     out->digest = w->trace.digest;
     out->events = w->trace.events;
     out->ended = w->now;
@@ -122,6 +127,9 @@ pid_t run_launch(const struct schedule *s, const struct run_options *o, struct r
             _exit(1);
         }
         run(s, o, out);
+#ifdef SIM_COVERAGE
+        __gcov_dump();
+#endif
         _exit(0);
     }
     return pid;

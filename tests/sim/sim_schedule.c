@@ -7,7 +7,8 @@
  *     ...
  *
  * The line of settings may end with "defaults 500", which is the nodes' options.defaults. After
- * that, "memory 512" says how many bytes of its log a node keeps in memory. */
+ * that, "memory 512" says how many bytes of its log a node keeps in memory. The next line may be a
+ * setup (general/setup.h). */
 #include "sim.h"
 
 #include <raftguard/raftlog.h>
@@ -55,6 +56,15 @@ void schedule_add(struct schedule *s, const struct step *step)
     s->steps[s->n++] = *step;
 }
 
+bool schedule_has(const struct schedule *s, enum step_kind kind)
+{
+    bool has = false;
+    for (size_t i = 0; i < s->n; i++) {
+        has = has || s->steps[i].kind == kind;
+    }
+    return has;
+}
+
 void schedule_free(struct schedule *s)
 {
     free(s->steps);
@@ -74,11 +84,13 @@ void step_text(const struct step *s, char *text, size_t cap)
 void schedule_print(const struct schedule *s, FILE *to)
 {
     char text[160];
-    fprintf(to,
-            "rguard-sim schedule\nseed %llu nodes %u beyond %d end %llu threshold %u trailing %u"
-            " think %u images %u digests %u",
-            (unsigned long long)s->seed, s->nodes, s->beyond, (unsigned long long)(s->end / MS),
-            s->threshold, s->trailing, s->think_us, s->images, s->digests);
+    fprintf(to, "rguard-sim schedule\nseed %llu nodes %u beyond %d end %llu",
+            (unsigned long long)s->seed, s->nodes, s->beyond, (unsigned long long)(s->end / MS));
+    if (s->end % MS != 0) {
+        fprintf(to, ".%06llu", (unsigned long long)(s->end % MS));
+    }
+    fprintf(to, " threshold %u trailing %u think %u images %u digests %u", s->threshold,
+            s->trailing, s->think_us, s->images, s->digests);
     if (s->defaults != 0 || s->memory != 0) {
         fprintf(to, " defaults %u", s->defaults);
     }
@@ -86,6 +98,7 @@ void schedule_print(const struct schedule *s, FILE *to)
         fprintf(to, " memory %u", s->memory);
     }
     fputc('\n', to);
+    setup_print(&s->setup, to);
     for (size_t i = 0; i < s->n; i++) {
         step_text(&s->steps[i], text, sizeof text);
         fprintf(to, "%llu.%06llu %s\n", (unsigned long long)(s->steps[i].at / MS),
@@ -93,9 +106,53 @@ void schedule_print(const struct schedule *s, FILE *to)
     }
 }
 
+static bool is_sane_with_setup(const struct schedule *s, const struct step *x)
+{
+    const bool names_node = x->arg[0] <= s->nodes;
+    if (x->kind >= STEP_THEN_REST && x->at != 0) {
+        return false;
+    }
+    switch (x->kind) {
+        case STEP_MISTYPE:
+            return names_node && x->arg[0] != 0 && s->nodes > 1 && x->at == 0 &&
+                   x->arg[1] <= TYPO_OWN_PORT;
+        case STEP_CORRECT:
+            return names_node && x->arg[0] != 0;
+        case STEP_WRONG:
+            return names_node && x->arg[1] < WRONG_CALLS && x->arg[2] < MOST_SPOILED;
+        case STEP_FINDING:
+            return names_node && x->arg[1] <= FINDING_BY_SWEEP;
+        case STEP_SEVER:
+            return names_node && x->arg[1] <= s->nodes;
+        case STEP_LAG:
+        case STEP_THEN_AWAY:
+            return names_node && x->arg[1] <= 1000;
+        case STEP_THEN_REST:
+            return x->arg[0] <= 1000;
+        case STEP_RESIZE:
+            return x->arg[0] <= s->setup.cold_bytes;
+        case STEP_SMALL_DISKS:
+            return x->arg[0] <= UINT32_MAX;
+        default:
+            return names_node;
+    }
+}
+
+/* These steps need the engine of rguard-kv, or a directory that is written for it. */
+static bool needs_arenas(const struct step *x)
+{
+    return x->kind == STEP_MEMORY || x->kind == STEP_FLIP || x->kind == STEP_RELEASE ||
+           x->kind == STEP_FOREIGN || x->kind == STEP_SLOW_APPLY ||
+           (x->kind == STEP_BUG && x->arg[1] != BUG_ERROR && x->arg[1] != BUG_FATAL) ||
+           (x->kind == STEP_REPEAT && x->arg[1] != 0);
+}
+
 /* The first argument of most steps is a node. */
 bool schedule_sane(const struct schedule *s, const struct step *x)
 {
+    if (x->kind >= STEP_FLIP_VALUE || (s->setup.is_drawn && needs_arenas(x))) {
+        return s->setup.is_drawn && !needs_arenas(x) && is_sane_with_setup(s, x);
+    }
     switch (x->kind) {
         case STEP_HANDOVER:
         case STEP_PARTITION:
@@ -157,7 +214,7 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
     }
 }
 
-static bool is_number(const char *word, uint64_t *value)
+bool schedule_number(const char *word, uint64_t *value)
 {
     errno = 0;
     *value = strtoull(word, NULL, 10);
@@ -172,7 +229,7 @@ static bool is_time(char *word, vtime *at)
     if (word != NULL) {
         memcpy(digits, word, strnlen(word, 6));
     }
-    if (!is_number(whole, &ms) || !is_number(digits, &rest)) {
+    if (!schedule_number(whole, &ms) || !schedule_number(digits, &rest)) {
         return false;
     }
     *at = ms * MS + rest;
@@ -196,12 +253,12 @@ static const char *read_step(struct schedule *s, char *line)
     }
     for (unsigned i = 0; i < kinds[x.kind].args; i++) {
         word = strtok_r(NULL, BLANKS, &save);
-        if (word == NULL || !is_number(word, &x.arg[i])) {
+        if (word == NULL || !schedule_number(word, &x.arg[i])) {
             return "an argument is missing, or not a number";
         }
     }
     if (!schedule_sane(s, &x)) {
-        return "no such node, or a value out of range";
+        return "no such node, a value out of range, or a step for another engine";
     }
     schedule_add(s, &x);
     return NULL;
@@ -209,13 +266,15 @@ static const char *read_step(struct schedule *s, char *line)
 
 static const char *read_settings(struct schedule *s, const char *line)
 {
-    unsigned long long seed, end;
+    unsigned long long seed;
+    char end[32];
     int beyond, used = 0, all = 0;
     if (sscanf(line,
-               "seed %llu nodes %u beyond %d end %llu threshold %u trailing %u think %u images %u "
+               "seed %llu nodes %u beyond %d end %31s threshold %u trailing %u think %u images %u "
                "digests %u%n defaults %u%n memory %u%n",
-               &seed, &s->nodes, &beyond, &end, &s->threshold, &s->trailing, &s->think_us,
-               &s->images, &s->digests, &used, &s->defaults, &all, &s->memory, &all) < 9) {
+               &seed, &s->nodes, &beyond, end, &s->threshold, &s->trailing, &s->think_us,
+               &s->images, &s->digests, &used, &s->defaults, &all, &s->memory, &all) < 9 ||
+        !is_time(end, &s->end)) {
         return "expected seed, nodes and the other settings";
     }
     if (line[all > 0 ? all : used] != '\0' ||
@@ -225,8 +284,7 @@ static const char *read_settings(struct schedule *s, const char *line)
     }
     s->seed = seed;
     s->beyond = beyond != 0;
-    s->end = end * MS;
-    return s->nodes < 1 || s->nodes > MAX_NODES ? "too few or too many nodes" : NULL;
+    return s->nodes < 1 || s->nodes > MAX_FOUNDERS ? "too few or too many nodes" : NULL;
 }
 
 /* Strips a byte-order mark, a comment, and blanks at either end of the line. */
@@ -255,7 +313,11 @@ int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap)
         } else if (*line != '\0' && ++taken == 1) {
             wrong = strcmp(line, "rguard-sim schedule") != 0 ? no_title : NULL;
         } else if (*line != '\0') {
-            wrong = taken == 2 ? read_settings(s, line) : read_step(s, line);
+            const bool is_setup =
+                taken == 3 && strncmp(line, "setup", 5) == 0 && strchr(BLANKS, line[5]) != NULL;
+            wrong = taken == 2 ? read_settings(s, line)
+                    : is_setup ? setup_read(&s->setup, line + 5)
+                               : read_step(s, line);
         }
     }
     if (wrong != NULL || taken < 2) {

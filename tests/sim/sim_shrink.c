@@ -3,7 +3,7 @@
  *
  *     steps        ddmin: halves, quarters, ... single steps, until no single one can go
  *     fault phase  it ends right after the last step, or else closer to it
- *     settings     no snapshots, slower clients, fewer nodes
+ *     settings     no snapshots, slower clients, fewer nodes; with a setup, the defaults
  *     arguments    zero, or else half; times in whole milliseconds
  *
  * A candidate is accepted only if it fails in the same way: with the same outcome, and the same
@@ -29,6 +29,7 @@ struct shrinker
     struct run_options options;
     struct result *shared;
     enum outcome outcome;
+    unsigned known;
     char words[400]; /* This is the failure's message without its digits. */
     vtime failed_at; /* The best schedule fails at this time. */
     unsigned runs;
@@ -78,7 +79,7 @@ static bool fails(struct shrinker *k, const struct schedule *s)
     tell(k, false);
     bool ran = run_wait(run_launch(s, &k->options, k->shared), k->shared);
     k->interrupted = k->shared->interrupted;
-    if (!ran || k->shared->outcome != k->outcome) {
+    if (!ran || k->shared->outcome != k->outcome || k->shared->known != k->known) {
         return false;
     }
     words_of(words, k->shared->why);
@@ -168,8 +169,29 @@ static void shorter(struct shrinker *k)
     }
 }
 
+/* Tries each setting at 0, which is the default path. */
+static void simpler_setup(struct shrinker *k)
+{
+    for (size_t i = 0; k->best->setup.is_drawn && setup_setting(&k->best->setup, i) != NULL; i++) {
+        struct schedule c = copy_of(k->best);
+        unsigned *setting = setup_setting(&c.setup, i);
+        const bool is_needed = setting == &c.setup.checksums && schedule_has(&c, STEP_DISK);
+        if (*setting == 0 || is_needed || setting == &c.setup.election_ms ||
+            (setting == &c.setup.cold_bytes && schedule_has(&c, STEP_RESIZE))) {
+            schedule_free(&c);
+        } else {
+            *setting = 0;
+            try(k, &c);
+        }
+    }
+}
+
 static void simpler_world(struct shrinker *k)
 {
+    if (k->best->setup.is_drawn) {
+        simpler_setup(k);
+        return;
+    }
     struct schedule c = copy_of(k->best);
     c.threshold = 1000000; /* No run reaches this threshold, so there are no snapshots. */
     if (c.threshold != k->best->threshold) {
@@ -230,9 +252,9 @@ static void fewer_nodes(struct shrinker *k)
 /* Returns the index of a step's first argument that may be shrunk. Those before it name nodes. */
 static unsigned first_amount(enum step_kind kind)
 {
-    return kind == STEP_CUT || kind == STEP_HEAL ? STEP_ARGS
-           : kind == STEP_NET                    ? 2
-                                                 : kind != STEP_REPEAT;
+    return kind == STEP_CUT || kind == STEP_HEAL    ? STEP_ARGS
+           : kind == STEP_NET || kind == STEP_SEVER ? 2
+                                                    : kind != STEP_REPEAT;
 }
 
 static bool with_argument(struct shrinker *k, size_t step, unsigned i, uint64_t value)
@@ -277,6 +299,7 @@ bool schedule_shrink(struct schedule *s, const struct run_options *o, const stru
                          .options = *o,
                          .shared = run_results(1),
                          .outcome = failure->outcome,
+                         .known = failure->known,
                          .failed_at = failure->done ? failure->ended : 0,
                          .until = now() + seconds};
     size_t steps = s->n;

@@ -26,8 +26,11 @@ static int run(struct rguard_request *r, void *result)
     const rguard_replica *rep = n->raft->data;
     (void)result;
     if (r->is_query) {
-        op_done(s->op, 0, guarded_applied(n));
-        return 0;
+        const int rv = guarded_query(n, s->op);
+        if (rv == 0) {
+            op_done(s->op, 0, guarded_applied(n));
+        }
+        return rv;
     }
     if (s->index != 0) {
         world_fail(n->w, RUN_SAFETY, "op %llu gets two results", (unsigned long long)s->op->id);
@@ -40,7 +43,7 @@ static int run(struct rguard_request *r, void *result)
         }
     }
     s->index = rep->apply.command.index;
-    s->digest = kv_engine_digest(n->engine);
+    s->digest = engine_digest(n->engine);
     return 0;
 }
 
@@ -49,9 +52,12 @@ static void check_result(const struct submitted *s)
 {
     struct node *n = s->op->node;
     const struct model_entry *x = model_at(n->w, s->index);
+    const bool may_err = n->w->schedule->setup.is_drawn
+                             ? n == n->w->damage.victim || n->w->damage.has_spread
+                             : n->w->errs;
     if (x != NULL && x->digest != s->digest && rejection_unknown_to(n, s->index) == NULL &&
         !(n->unjudged_result && excused(n->w, EXCUSE_UNJUDGED_RESULT)) &&
-        !(n->w->errs && excused(n->w, EXCUSE_WRONG_READ))) {
+        !(may_err && excused(n->w, EXCUSE_WRONG_READ))) {
         world_fail(n->w, RUN_SAFETY, "op %llu gets the result of a wrong state at entry %llu",
                    (unsigned long long)s->op->id, (unsigned long long)s->index);
     }
@@ -83,8 +89,14 @@ int submit_op(struct node *n, struct op *op, const void *cmd, size_t len)
                                          .data = memcpy(s->cmd, cmd, len),
                                          .len = len,
                                          .crc = rguard_crc32c(0, cmd, len),
+                                         .version = op->id % 4 == 0 && !n->w->liveness_phase
+                                                        ? (uint16_t)n->w->schedule->setup.version
+                                                        : 0,
                                          .run = run,
                                          .done = done};
-    rguard__submit(rep, &s->request, 2048u >> sim_fork(op->id, 0) % 10);
+    const vtime timeout = op->client >= FIRST_CALLER
+                              ? CALLER_TIMEOUTS * n->w->election
+                              : (2048u >> sim_fork(op->id, 0) % 10) * n->w->election / ELECTION_MS;
+    rguard__submit(rep, &s->request, (uint32_t)(timeout / MS));
     return 0;
 }

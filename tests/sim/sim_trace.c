@@ -152,12 +152,28 @@ static void pending_node(const struct node *n, FILE *to)
             n->paused_until > n->w->now ? ", paused" : "");
 }
 
+/* Lists the files on a disk that is small. A file with several names has the same number under each. */
+static void pending_files(const struct node *n, FILE *to)
+{
+    const char *name;
+    for (size_t i = 0, size; n->lasting.disk != 0 && (name = sim_file_name(n->disk, i)) != NULL;
+         i++) {
+        (void)sim_file(n->disk, name, &size);
+        fprintf(to, "      file %-5llu%8zu  %s\n",
+                (unsigned long long)sim_file_inode(n->disk, name), size, name);
+    }
+    if (n->lasting.disk != 0) {
+        fprintf(to, "      free      %8llu\n", (unsigned long long)sim_disk_room(n->disk));
+    }
+}
+
 void trace_pending(struct world *w, FILE *to)
 {
     size_t kinds[EV_KINDS] = {0};
     fprintf(to, "pending at %.3f ms:\n", (double)w->now / (double)MS);
     for (unsigned i = 0; i < w->n; i++) {
         pending_node(&w->nodes[i], to);
+        pending_files(&w->nodes[i], to);
     }
     for (unsigned i = 0; i < w->n; i++) {
         for (unsigned k = 0; k < w->n; k++) {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file imitates the watchdog process of a node, and the thread that times its applies. The handover message and the stall timeout are
- * the replica's own. A `pause` or a power failure stops the whole machine, so the watchdog sends
- * nothing then. */
+/* This file imitates the watchdog process of a node, and the thread that times its applies. The
+ * handover message and the stall timeout are the replica's own. A `pause` or a power failure stops
+ * the whole machine, so the watchdog sends nothing then. */
 #include "sim.h"
 
 #include "raftlog/replica/replica.h"
@@ -67,17 +67,18 @@ static void hang(struct world *w, struct node *n, uint64_t ms)
     world_at(w, n->paused_until, EV_RESUME, n)->a = ms;
 }
 
-void watchdog_apply(struct node *n, uint64_t index)
+void watchdog_busy(struct node *n, uint64_t busy_ms)
 {
     const uint64_t nap_ms = 20;
     rguard_replica *rep = replica_of(n);
-    if (rep == NULL || index <= n->slow_after || index > n->slow_last) {
+    if (rep == NULL || (busy_ms < nap_ms && n->w->schedule->setup.is_drawn)) {
+        n->busy += busy_ms * MS;
         return;
     }
     struct rguard_stall_timeout *timeout = rguard__replica_stall_timeout(rep);
     const uint64_t stall_ms = rguard__stall_timeout_ms(timeout, node_clock(n) / MS);
     net_collect_handovers(n);
-    for (uint64_t ms = 1; ms <= n->apply_ms; ms++) {
+    for (uint64_t ms = 1; ms <= busy_ms; ms++) {
         n->busy += MS;
         if (ms == stall_ms) {
             watchdog_fire(n);
@@ -87,7 +88,17 @@ void watchdog_apply(struct node *n, uint64_t index)
             net_collect_keepalives(n);
         }
     }
-    rguard__stall_timeout_learn(timeout, n->apply_ms, node_clock(n) / MS);
+    rguard__stall_timeout_learn(timeout, busy_ms, node_clock(n) / MS);
+}
+
+void watchdog_apply(struct node *n, uint64_t index)
+{
+    const struct setup *s = &n->w->schedule->setup;
+    if (s->is_drawn) {
+        node_spend(n, s->apply_us * US + n->lasting.lag);
+    } else if (replica_of(n) != NULL && index > n->slow_after && index <= n->slow_last) {
+        watchdog_busy(n, n->apply_ms);
+    }
 }
 
 static void slow_down(struct world *w, const struct step *s)

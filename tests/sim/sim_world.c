@@ -6,10 +6,13 @@
  *                virtual time one more write must succeed, and all voters must apply it
  *     end        the oracles make their final checks
  *
+ * A run with a setup has the progress phase (general/progress.c) in place of the second.
+ *
  * Invariant: time never goes back, and events of the same time run in the order in which they were
  * queued. */
 #include "sim.h"
 
+#include <limits.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
@@ -108,6 +111,7 @@ void on_step(struct world *w, struct event *e)
         return;
     }
     step_do(w, s);
+    lasting_enforce(w);
 }
 
 void on_changed(struct world *w, struct event *e)
@@ -133,7 +137,7 @@ static void happen(struct world *w, struct event *e)
     trace_event(w, e);
 }
 
-static void run_until(struct world *w, vtime end)
+void world_run_until(struct world *w, vtime end)
 {
     while (!w->over && w->n_events > 0 && w->heap[0].at <= end) {
         struct event e = heap_pop(w);
@@ -176,6 +180,7 @@ void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     vsnprintf(w->why, sizeof w->why, fmt, args);
     va_end(args);
     w->outcome = outcome;
+    w->known = known_failure(w);
     w->over = true;
 }
 
@@ -196,6 +201,21 @@ static void make_node(struct world *w, unsigned i)
         n->handover_fds[k][0] = n->handover_fds[k][1] = -1;
     }
     world_at(w, (i + 1) * MS, EV_BOOT, n);
+}
+
+struct node *world_add_node(struct world *w)
+{
+    struct node *n = &w->nodes[w->n];
+    make_node(w, w->n++);
+    if (w->liveness_phase) {
+        clients_start_caller(n);
+    }
+    return n;
+}
+
+bool world_compares_digests(const struct world *w)
+{
+    return !w->schedule->setup.no_digest && w->schedule->digests != UINT_MAX;
 }
 
 static const struct node *not_converged(const struct world *w);
@@ -251,12 +271,11 @@ static bool all_are_missing(const struct world *w)
     return missing == w->n && w->schedule->beyond;
 }
 
-/* Waits until raftguard has answered every operation that it has accepted. */
-static void await_answers(struct world *w, vtime limit)
+void world_await_answers(struct world *w, vtime limit)
 {
     const struct op *op;
     while (!w->over && (op = op_unanswered(w, NULL)) != NULL) {
-        run_until(w, w->now + LOOK);
+        world_run_until(w, w->now + LOOK);
         if (w->now >= limit) {
             world_fail(w, RUN_LIVENESS, "node %u never answers op %llu", (unsigned)op->node->id,
                        (unsigned long long)op->id);
@@ -272,11 +291,11 @@ static void run_liveness_phase(struct world *w)
     w->liveness_phase = true;
     world_end_faults(w);
     while (!w->over && w->now < limit) {
-        run_until(w, w->now + LOOK);
+        world_run_until(w, w->now + LOOK);
         world_restart_poisoned(w); /* An earlier fault may have been detected only now. */
         if (w->last_ok != NULL && not_converged(w) == NULL) {
             w->count.liveness_ms = (w->now - began) / MS;
-            await_answers(w, w->now + LIVENESS);
+            world_await_answers(w, w->now + LIVENESS);
             return;
         }
     }
@@ -327,6 +346,13 @@ void world_run(struct world *w, const struct schedule *s, bool verbose, bool not
     w->verbose = verbose;
     w->notes = verbose || notes;
     w->n = s->nodes;
+    w->election = setup_election_ms(&s->setup) * MS;
+    w->heartbeat = setup_heartbeat_ms(&s->setup) * MS;
+    w->keys = s->setup.is_drawn ? MOST_KEYS : KEYS;
+    w->cold_bytes = s->setup.cold_bytes;
+    w->refusals = s->setup.is_drawn;
+    w->submits = s->setup.is_drawn && !s->setup.proposes;
+    posix_init(w);
     w->trace.ring = world_calloc(TRACE_LINES, sizeof *w->trace.ring);
     w->trace.digest = s->seed;
     oracle_init(w);
@@ -338,9 +364,9 @@ void world_run(struct world *w, const struct schedule *s, bool verbose, bool not
         world_at(w, s->steps[i].at, EV_STEP, NULL)->a = i;
     }
     clients_start(w);
-    run_until(w, s->end);
+    world_run_until(w, s->end);
     if (!w->over) {
-        run_liveness_phase(w);
+        (s->setup.is_drawn ? progress_run : run_liveness_phase)(w);
     }
     if (!w->over) {
         oracle_end(w);

@@ -1,0 +1,309 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file damages the state of an engine, and judges a state that is wrong.
+ *
+ * Each fault spoils the value that one write has given to one key. The oracles accept that value
+ * wrong, and no other: on the victim, because nothing shows such damage at once, and on another node
+ * only if the setup lacks each check that would have stopped it. progress.c demands that damage is
+ * repaired once a digest or a checksum can show it.
+ *
+ * Invariant: a value's first bytes, which name its write, are never damaged. */
+#include "tests/sim/sim.h"
+
+#include <string.h>
+
+#include "guard/support/testing.h"
+#include "raftlog/libraft/libraft.h"
+
+#define ID_BYTES 20u
+
+static const struct setup *setup_of(const struct node *n)
+{
+    return &n->w->schedule->setup;
+}
+
+static bool has_state(const struct node *n)
+{
+    return node_up(n) && n->raft != NULL && !guarded_provisional(n) && guarded_may_ack(n);
+}
+
+/* ---- making a state wrong -------------------------------------------------------------------- */
+
+/* Returns true if @n may be damaged. Two wrong replicas could confirm each other. */
+static bool becomes_victim(struct node *n)
+{
+    struct damage_to_state *d = &n->w->damage;
+    if (d->victim != NULL && d->victim != n && excused(n->w, EXCUSE_SECOND_ERROR)) {
+        return false;
+    }
+    d->victim = n;
+    return true;
+}
+
+static bool is_spoiled(const struct world *w, unsigned key, uint64_t op)
+{
+    for (unsigned i = 0; i < w->damage.n_spoiled; i++) {
+        if (w->damage.spoiled[i].key == key && w->damage.spoiled[i].op == op) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Notes that the present value of @key on @n is about to be damaged. */
+static void spoil(struct node *n, unsigned key)
+{
+    struct damage_to_state *d = &n->w->damage;
+    const uint64_t op = model_id_of((struct kv_slice){engine_value(n->engine, key), ID_BYTES});
+    if (!is_spoiled(n->w, key, op)) {
+        d->spoiled[d->n_spoiled++] = (struct spoiled){key, op};
+    }
+    n->w->errs = true;
+    n->struck += 2;
+    trace_note(n->w, "k%u of op %llu", key, (unsigned long long)op);
+}
+
+static bool is_linked(const struct sim_disk *disk, uint64_t inode)
+{
+    const char *name;
+    for (size_t i = 0; inode != 0 && (name = sim_file_name(disk, i)) != NULL; i++) {
+        if (strncmp(name, "linked-", 7) == 0 && sim_file_inode(disk, name) == inode) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static uint64_t inode_of(const struct node *n, unsigned key)
+{
+    char name[FILE_NAME_BYTES];
+    table_name(name, TABLES_FOLDER, n->engine->state.records[key].table);
+    return sim_file_inode(n->disk, name);
+}
+
+enum place { ANYWHERE, IN_MEMORY, IN_NEW_TABLE, IN_LINKED_TABLE };
+
+static bool lies_in(const struct node *n, unsigned key, enum place place)
+{
+    return place == ANYWHERE    ? true
+           : place == IN_MEMORY ? n->engine->values[key] != NULL
+                                : inode_of(n, key) != 0 && is_linked(n->disk, inode_of(n, key)) ==
+                                                               (place == IN_LINKED_TABLE);
+}
+
+/* Picks a key by @chance whose value lies in @place, and can be damaged. Returns -1 if there is
+ * none. */
+static int pick(const struct node *n, uint64_t chance, enum place place)
+{
+    for (unsigned i = 0; i < MOST_KEYS && n->w->damage.n_spoiled < MOST_SPOILED; i++) {
+        const unsigned key = (unsigned)((chance + i) % MOST_KEYS);
+        if (n->engine->state.records[key].len > ID_BYTES + 1 &&
+            !engine_is_damaged(n->engine, key) && lies_in(n, key, place)) {
+            return (int)key;
+        }
+    }
+    return -1;
+}
+
+static void flip(struct node *n, uint64_t chance, enum place place)
+{
+    const int picked = has_state(n) ? pick(n, chance, place) : -1;
+    if (picked < 0 || !becomes_victim(n)) {
+        return;
+    }
+    const unsigned key = (unsigned)picked;
+    const struct record *r = &n->engine->state.records[key];
+    uint8_t *value =
+        place == IN_MEMORY ? n->engine->values[key] : table_value(n->engine, TABLES_FOLDER, r);
+    if (value == NULL) {
+        return;
+    }
+    spoil(n, key);
+    value[ID_BYTES + chance / MOST_KEYS % (r->len - ID_BYTES)] ^= (uint8_t)(1u << chance % 7);
+    n->w->damage.strikes++;
+    n->w->damage.was_unlinked |= place != IN_LINKED_TABLE;
+    if (place == IN_LINKED_TABLE) {
+        n->w->damage.linked_inode = inode_of(n, key);
+    }
+}
+
+int damage_strikes(struct node *n, enum wrong_call call)
+{
+    struct damage_to_state *d = &n->w->damage;
+    const int key = n == d->victim && d->wrong[call] > 0 ? pick(n, d->chance, ANYWHERE) : -1;
+    if (key >= 0) {
+        d->wrong[call]--;
+        d->strikes++;
+        spoil(n, (unsigned)key);
+    }
+    return key;
+}
+
+/* ---- findings of the heap -------------------------------------------------------------------- */
+
+void damage_find(struct node *n, enum finding where, unsigned key)
+{
+    if ((n->findings >> where & 1) == 0) {
+        return;
+    }
+    n->findings &= ~(1u << where);
+    n->struck++;
+    n->met_bug = true;
+    n->w->damage.fatal_queries |= (uint32_t)(where == FINDING_IN_QUERY) << key;
+    guarded_fault(n, RGUARD_V_CANARY);
+}
+
+static void sweep_in_node(struct node *n, void *arg)
+{
+    (void)arg;
+    damage_find(n, FINDING_BY_SWEEP, 0);
+}
+
+static void step_finding(struct node *n, enum finding where)
+{
+    if (!node_up(n) || n->raft == NULL) {
+        return;
+    }
+    n->findings |= 1u << where;
+    if (where == FINDING_BY_SWEEP) {
+        node_enter(n, sweep_in_node, NULL);
+    }
+}
+
+bool damage_step(struct world *w, struct node *n, const struct step *s)
+{
+    if (s->kind < STEP_FLIP_VALUE || s->kind > STEP_EXDEV) {
+        return false;
+    }
+    if (n == NULL) {
+        return true;
+    }
+    if (s->kind == STEP_FLIP_VALUE) {
+        flip(n, s->arg[1], IN_MEMORY);
+    } else if (s->kind == STEP_ROT_TABLE) {
+        flip(n, s->arg[2], s->arg[1] != 0 ? IN_LINKED_TABLE : IN_NEW_TABLE);
+    } else if (s->kind == STEP_WRONG && becomes_victim(n)) {
+        w->damage.wrong[s->arg[1]] = 1 + (unsigned)s->arg[2];
+        w->damage.chance = s->arg[3];
+    } else if (s->kind == STEP_FINDING) {
+        step_finding(n, (enum finding)s->arg[1]);
+    } else if (s->kind == STEP_EXDEV) {
+        n->links_fail = s->arg[1] != 0;
+    }
+    return true;
+}
+
+/* ---- judging --------------------------------------------------------------------------------- */
+
+/* Returns true if a load on another node would refuse a snapshot with a wrong value. */
+static bool load_shows_damage(const struct world *w)
+{
+    const struct setup *s = &w->schedule->setup;
+    const bool reads_values = !s->on_disk || s->saves != SAVES_FILES;
+    return reads_values && world_compares_digests(w) && w->schedule->defaults != 0;
+}
+
+/* Returns true if a stated limit lets the victim's damage be in the state of @n. */
+static bool may_have_damage(struct node *n)
+{
+    struct world *w = n->w;
+    if (n == w->damage.victim) {
+        return excused(w, EXCUSE_LATENT_DAMAGE);
+    }
+    const bool is_unchecked =
+        !world_compares_digests(w) || (!setup_of(n)->checks_snapshots && !load_shows_damage(w));
+    const bool spreads = is_unchecked ? excused(w, EXCUSE_LATENT_DAMAGE)
+                                      : w->unconfirmed != 0 && excused(w, EXCUSE_UNCONFIRMED);
+    w->damage.has_spread |= spreads;
+    return spreads;
+}
+
+/* An engine with checksums shows nobody a damaged value, so the write is lost with its last copy. */
+static void check_last_copy(struct world *w, unsigned key, uint64_t op)
+{
+    bool is_lost = w->n > 1 && model_version_at(&w->model, key, w->model.n) == op;
+    for (const struct node *x = w->nodes; x < w->nodes + w->n; x++) {
+        is_lost = is_lost &&
+                  (x->state == NODE_BROKEN || (has_state(x) && engine_is_damaged(x->engine, key)));
+    }
+    if (is_lost && w->damage.has_spread) {
+        world_fail(w, RUN_SAFETY, "the value of op %llu is damaged on every member",
+                   (unsigned long long)op);
+    }
+}
+
+bool damage_explains_value(struct node *n, unsigned key, uint64_t op)
+{
+    /* A disk that lies may hit any table, and the engine has checksums for that. */
+    if (n->lied && engine_is_damaged(n->engine, key)) {
+        return excused(n->w, EXCUSE_LATENT_DAMAGE);
+    }
+    if (!is_spoiled(n->w, key, op) || !may_have_damage(n)) {
+        return false;
+    }
+    check_last_copy(n->w, key, op);
+    return true;
+}
+
+/* progress.c demands that a wrong digest is replaced, and the values are checked in any case. */
+void damage_judge_digest(struct node *n, bool is_right)
+{
+    if (is_right) {
+        n->wrong_since = 0;
+    } else if (n->w->damage.n_spoiled > 0 && may_have_damage(n)) {
+        oracle_applied(n, guarded_applied(n));
+        n->wrong_since = n->wrong_since != 0 ? n->wrong_since : guarded_applied(n);
+    } else {
+        world_fail(n->w, RUN_SAFETY, "node %u has a wrong digest after entry %llu", (unsigned)n->id,
+                   (unsigned long long)guarded_applied(n));
+    }
+}
+
+void damage_met(struct node *n, enum met_by how)
+{
+    n->w->damage.met |= 1u << how;
+    n->met_damage = true;
+    if (n->w->damage.n_spoiled == 0 && !n->lied) {
+        world_fail(n->w, RUN_SAFETY, "node %u has a damaged value that no fault has hit",
+                   (unsigned)n->id);
+    }
+}
+
+void damage_judge_refusal(struct node *n, unsigned key)
+{
+    if ((n->w->damage.fatal_queries >> key & 1) == 0 && has_state(n) &&
+        !engine_is_damaged(n->engine, key)) {
+        world_fail(n->w, RUN_LIVENESS, "node %u refuses a correct query of an intact value",
+                   (unsigned)n->id);
+    }
+}
+
+bool damage_leaves_no_source(const struct node *n)
+{
+    const struct damage_to_state *d = &n->w->damage;
+    const bool is_alone = world_is_sole_voter(n);
+    if (n->damaged && !n->is_scrubbed) {
+        return is_alone || setup_of(n)->no_repair;
+    }
+    return n == d->victim && d->strikes > 0 &&
+           (setup_of(n)->no_repair || (is_alone && n->has_trimmed_log));
+}
+
+bool damage_awaits_scrub(const struct world *w)
+{
+    const struct node *n = w->damage.victim;
+    bool is_used = false;
+    for (unsigned key = 0; n != NULL && has_state(n) && key < MOST_KEYS; key++) {
+        is_used =
+            is_used || (w->damage.linked_inode != 0 && inode_of(n, key) == w->damage.linked_inode);
+    }
+    return is_used && is_linked(n->disk, w->damage.linked_inode);
+}
+
+bool damage_may_be_latent(const struct world *w)
+{
+    bool may = w->damage.n_spoiled > 0 || w->bugs.n > 0;
+    for (const struct node *n = w->nodes; n < w->nodes + w->n; n++) {
+        may = may || n->damaged || n->resync_asked;
+    }
+    return may;
+}

@@ -1,0 +1,200 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_SIM_GENERAL_H
+#define RGUARD_SIM_GENERAL_H
+
+/* A run with a setup (setup.h) is that of a program as it ships. It has more kinds of fault than a run
+ * of the arena engine, and ends with a progress phase under load.
+ *
+ *     generator.c   draws the setup and the schedule
+ *     options.c     gives a node the options of the setup
+ *     costs.c       derives the callers' rate, and the bounds of the progress phase
+ *     damage.c      damages an engine's state, and judges a state that is wrong
+ *     operator.c    mistypes, corrects, restarts and replaces, as the manual says
+ *     lasting.c     has the faults that stay for good, and says who must serve despite them
+ *     progress.c    runs the progress phase
+ *     known.c       names the failures that are known and not mended
+ *
+ * sim.h includes this file. */
+
+struct node;
+struct op;
+struct schedule;
+struct step;
+struct world;
+
+#define FOR_EACH_NODE(x, w) for (struct node *x = (w)->nodes; x < (w)->nodes + (w)->n; x++)
+
+/* ---- generator.c ----------------------------------------------------------------------------- */
+
+/* Draws a schedule from @seed. If @nodes is 0, the seed also decides the number of voters. */
+void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults);
+
+/* ---- options.c ------------------------------------------------------------------------------- */
+
+/* Changes the options @o of the node @n to what its setup says. */
+void options_of_setup(struct node *n, struct rguard_replica_options *o);
+
+/* ---- costs.c --------------------------------------------------------------------------------- */
+
+/* Returns what a call that takes @time on an average member takes on @n. */
+vtime cost_on(const struct node *n, vtime time);
+/* Returns the mean time between two writes at which the cluster of @s can carry the load. */
+vtime cost_gap(const struct schedule *s);
+/* Returns how long a blocking save takes on the slowest member, or 0 if saves do not block. */
+vtime cost_blocking_save(const struct schedule *s);
+/* Returns how many bytes the state has if each cold key has @cold_bytes. */
+uint64_t cost_state_bytes(uint64_t cold_bytes);
+/* Returns how many bytes the next write adds to the log, on average. */
+uint64_t cost_entry_bytes(const struct schedule *s);
+/* Returns within what time a cluster without faults answers a caller. */
+vtime bound_answer(const struct schedule *s);
+/* Returns by how much a slow member that completes the majority may delay an answer. */
+vtime bound_lag(const struct world *w);
+/* Returns within what time a member catches up that needs a snapshot, and then @entries entries. */
+vtime bound_catch_up(const struct schedule *s, uint64_t entries);
+/* Returns within what time a cluster has recovered from any faults. */
+vtime bound_recovery(const struct world *w);
+/* Returns within what time the scrub of @n has read all that its disk has now. */
+vtime bound_scrub(const struct node *n);
+
+/* ---- damage.c -------------------------------------------------------------------------------- */
+
+#define MOST_SPOILED 64u
+
+enum wrong_call { WRONG_LOAD, WRONG_SAVE, WRONG_CALLS };
+enum finding { FINDING_IN_APPLY, FINDING_IN_QUERY, FINDING_BY_SWEEP };
+/* An engine's own checksums can show damage to each of these. */
+enum met_by { MET_BY_ACCESS, MET_BY_SAVE, MET_BY_COMPACTION };
+
+struct damage_to_state
+{
+    /* Only the state of this node is damaged in a run. It is NULL until that has happened. */
+    struct node *victim;
+    /* Somewhere, the value that the write @op has given to @key may be wrong. */
+    struct spoiled
+    {
+        unsigned key;
+        uint64_t op;
+    } spoiled[MOST_SPOILED];
+    unsigned n_spoiled;
+    unsigned strikes;            /* So many faults have hit the victim's state. */
+    unsigned wrong[WRONG_CALLS]; /* So many more of the victim's loads and saves are wrong. */
+    uint64_t chance;             /* This decides which value such a call gets wrong. */
+    uint64_t linked_inode;       /* This table has rotted while a snapshot linked it, or 0. */
+    bool has_spread;             /* Another node has had a wrong state that counts. */
+    bool was_unlinked;           /* A value was damaged while no snapshot linked it. */
+    uint32_t fatal_queries;      /* A query of each of these keys has had a memory bug. */
+    unsigned met;                /* An engine has met damage in each of these ways (enum met_by). */
+};
+
+/* Runs a `flip_value`, `rot_table`, `wrong`, `finding` or `exdev` step. Returns false for any other. */
+bool damage_step(struct world *w, struct node *n, const struct step *s);
+/* Returns the key whose value the present load or save of @n gets wrong, or -1. */
+int damage_strikes(struct node *n, enum wrong_call call);
+/* Notes that the engine of @n has found damage, and that it was right to. */
+void damage_met(struct node *n, enum met_by how);
+/* Lets the heap of @n find a bug if one is due at this place. It then does not return. */
+void damage_find(struct node *n, enum finding where, unsigned key);
+/* Returns true if a step has made wrong what the write @op has given to @key, and a stated limit lets
+ * @n have it. */
+bool damage_explains_value(struct node *n, unsigned key, uint64_t op);
+/* Fails the run unless the digest of @n @is_right, or a step and a stated limit explain it. */
+void damage_judge_digest(struct node *n, bool is_right);
+/* Judges a query of the key @key that @n has refused for having ended a process. */
+void damage_judge_refusal(struct node *n, unsigned key);
+/* Returns true if @n is damaged, and may take no peer's state, or has no peer and no whole log. */
+bool damage_leaves_no_source(const struct node *n);
+/* Returns true while the table that has rotted is in use, and a snapshot links it. */
+bool damage_awaits_scrub(const struct world *w);
+/* Returns true if some fault may show only now, or later: damage, a bug, or a request to re-sync. */
+bool damage_may_be_latent(const struct world *w);
+
+/* ---- operator.c ------------------------------------------------------------------------------ */
+
+enum typo { TYPO_NONE, TYPO_SHORT_LIST, TYPO_PEER_PORT, TYPO_OWN_PORT };
+
+/* The operator has one task at a time, and looks after it four times in an election timeout. */
+struct task
+{
+    enum { TASK_NONE, TASK_STOP, TASK_AWAIT_READY, TASK_REPLACE } stage;
+    uint64_t id, by; /* The task concerns the member @id, which the node @by may replace. */
+    uint64_t round;  /* This is the argument of rguard_replica_needed(). */
+    uint32_t boot;   /* The member was stopped in this boot. */
+    vtime since;
+    bool is_scheduled;
+};
+
+/* Runs a step of the operator. Returns false for any other step. */
+bool operator_step(struct world *w, struct node *n, const struct step *s);
+/* Gives the options @o of @n the peers, or the address to join, that the operator has typed. */
+void operator_types(struct node *n, struct rguard_replica_options *o);
+/* Corrects what is mistyped on @n, and restarts it if there was anything. */
+void operator_correct(struct node *n);
+/* Begins to restart the members in turn. */
+void operator_restart_all(struct world *w);
+/* Begins to replace @n by a new machine. Returns false if there is none, or the operator is busy. */
+bool operator_replace(struct node *n);
+/* Asks @n for a snapshot. */
+void operator_snapshot(struct node *n);
+
+/* ---- lasting.c ------------------------------------------------------------------------------- */
+
+/* These faults of a node outlast the fault phase. */
+struct lasting
+{
+    bool is_lost;     /* Its machine is gone. */
+    uint32_t severed; /* Its links to this bit set of nodes are cut. */
+    vtime lag;        /* Its engine takes this much longer for an entry. */
+    uint64_t disk;    /* Its disk holds this many bytes, or any number if this is 0. */
+};
+
+/* Runs a `lost`, `sever`, `lag` or `small_disks` step. Returns false for any other step. */
+bool lasting_step(struct world *w, struct node *n, const struct step *s);
+/* Puts the lasting faults into force again, after a step that may have ended some. */
+void lasting_enforce(struct world *w);
+/* Ends the lasting faults, as an operator would. Returns false if there were none. */
+bool lasting_end(struct world *w);
+/* Notes, after an event at @n, what the questions below must know of it when it is down. */
+void lasting_observe(struct node *n);
+/* Returns the configuration of the longest log among the running nodes, or NULL. */
+const struct raft_configuration *world_members(const struct world *w);
+/* Returns true if @n is the only voter. */
+bool world_is_sole_voter(const struct node *n);
+/* Returns true if a majority of the voters has no lasting fault, and has lost no data. */
+bool lasting_has_majority(const struct world *w);
+/* Returns true if a majority of the voters can store entries and reach each other without @n. */
+bool lasting_can_spare(const struct node *n);
+/* Returns true if @n is a member that is connected to the intact majority, and is fast enough. */
+bool lasting_must_serve(const struct node *n);
+
+/* ---- progress.c ------------------------------------------------------------------------------ */
+
+/* In the progress phase each member has one caller, who repeats a call until it succeeds. */
+struct caller
+{
+    vtime waits_since; /* Its present call was first made at this time; 0 if it has none. */
+    vtime wrote;       /* Its last write that has succeeded was made at this time. */
+    unsigned
+        transfers; /* Its member has been sent a snapshot in so many terms since the last success. */
+    uint64_t transfer_term; /* This was the last of those terms. */
+    uint32_t unread;        /* It has yet to read this bit set of keys. */
+    bool is_excused;        /* Its member is away or catches up, so its calls may take any time. */
+};
+
+/* Ends the faults of a majority, and checks that the cluster recovers and stays up under load. */
+void progress_run(struct world *w);
+/* Judges for how long the event that has just ended has kept the loop of @n from polling. */
+void progress_judge_loop(struct node *n);
+
+/* ---- known.c --------------------------------------------------------------------------------- */
+
+#define MOST_KNOWN 48u
+
+/* Returns the number of the known failure that has ended the run, from 1, or 0 if it is a new one. */
+unsigned known_failure(struct world *w);
+/* Returns the name of the known failure @number, or NULL if there is no such number. */
+const char *known_name(unsigned number);
+/* Prints the name and the description of every known failure. */
+void known_list(FILE *to);
+
+#endif

@@ -1,0 +1,375 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The general generator draws a setup, faults and trials from a seed. None of them aims at a defect.
+ *
+ * Each seed first draws how likely an option is to be set, and which families of fault it has (swarm
+ * testing). So many seeds have nothing but the defaults, and some have almost everything. Times are
+ * multiples of the election timeout.
+ *
+ * One seed in eight runs the engine of rguard-kv instead, which alone has arenas and mitigations.
+ *
+ * @source Groce, Zhang, Eide, Chen, Regehr: Swarm Testing (2012) */
+#include "tests/sim/sim.h"
+
+#include <limits.h>
+#include <string.h>
+#include <sys/param.h>
+
+struct maker
+{
+    struct schedule *s;
+    uint64_t random;
+    unsigned percent; /* Each option is set with this chance. */
+    uint64_t ms;      /* This is the election timeout. */
+};
+
+static unsigned below(struct maker *m, uint64_t n)
+{
+    return (unsigned)sim_below(&m->random, n);
+}
+
+static bool one_in(struct maker *m, unsigned n)
+{
+    return below(m, n) == 0;
+}
+
+static bool is_set(struct maker *m)
+{
+    return below(m, 100) < m->percent;
+}
+
+/* Returns a number from @least to @most, with about equal chances for each power of two. */
+static unsigned spread(struct maker *m, uint64_t least, uint64_t most)
+{
+    unsigned doublings = 0;
+    while (least << (doublings + 1) <= most) {
+        doublings++;
+    }
+    const uint64_t from = MAX(least, 1) << below(m, doublings + 1);
+    return (unsigned)(from + below(m, MIN(from, most - from + 1)));
+}
+
+/* Returns a number as spread() does if the option is set, and otherwise 0. */
+static unsigned maybe(struct maker *m, uint64_t least, uint64_t most)
+{
+    return is_set(m) ? spread(m, least, most) : 0;
+}
+
+static void put(struct maker *m, vtime at, enum step_kind kind, uint64_t a, uint64_t b, uint64_t c)
+{
+    schedule_add(m->s, &(struct step){at, kind, {a, b, c, sim_random(&m->random) >> 48}});
+    m->s->steps[m->s->n - 1].arg[3] *= kind == STEP_WRONG;
+}
+
+/* Returns a time in the fault phase by which the cluster has probably been founded. */
+static vtime some_time(struct maker *m)
+{
+    const vtime first = 3 * m->ms * MS;
+    return first + sim_below(&m->random, m->s->end - first);
+}
+
+static uint64_t any_node(struct maker *m)
+{
+    return 1 + below(m, m->s->nodes);
+}
+
+/* Returns a node, or 0 for whichever leads when the step runs. */
+static uint64_t some_node(struct maker *m)
+{
+    return one_in(m, 3) ? 0 : any_node(m);
+}
+
+/* ---- the setup ------------------------------------------------------------------------------- */
+
+static void draw_engine(struct maker *m, struct setup *s)
+{
+    static const enum saves ways[] = {SAVES_BUFFER, SAVES_BUFFER, SAVES_BUFFER, SAVES_STREAM,
+                                      SAVES_STREAM, SAVES_FILES,  SAVES_FILES,  SAVES_FILES,
+                                      SAVES_FILES,  SAVES_SLICES};
+    s->saves = ways[below(m, sizeof ways / sizeof ways[0])];
+    const bool files = s->saves == SAVES_FILES;
+    s->loads = !files && below(m, 4) < (s->saves == SAVES_STREAM ? 3u : 1u);
+    s->on_disk = below(m, 4) < (files ? 3u : 1u);
+    s->immutable = files && !one_in(m, 5);
+    s->link_alone = s->immutable && one_in(m, 2);
+    s->two_volumes = files && one_in(m, 8);
+    s->renames = files && one_in(m, 2);
+    s->prepares = (files || s->saves == SAVES_STREAM) && one_in(m, 2);
+    s->flush_every = files || s->on_disk ? spread(m, 1, 32) : 0;
+    s->merge_every = s->flush_every != 0 && one_in(m, 2) ? spread(m, 1, 8) : 0;
+    s->checksums = below(m, 4) < (s->on_disk ? 3u : 1u);
+    s->commit_fails = s->checksums && s->on_disk && one_in(m, 2);
+    s->no_digest = one_in(m, 8);
+    s->checks_snapshots = one_in(m, 3);
+    s->load_hooks = is_set(m);
+    s->unverified = is_set(m);
+    s->rolls_back = is_set(m);
+    s->prefetches = is_set(m);
+    s->version = maybe(m, 1, 3);
+}
+
+static void draw_options(struct maker *m, struct setup *s)
+{
+    s->proposes = is_set(m);
+    s->meanwhile = s->proposes && one_in(m, 2);
+    s->own_raft = is_set(m);
+    s->callbacks = is_set(m);
+    s->heartbeats = maybe(m, 2, 14);
+    s->policy = is_set(m) ? 1 + below(m, POLICY_ABORT) : POLICY_RESTART;
+    s->stops = is_set(m);
+    s->no_notice = is_set(m) && one_in(m, 3);
+    s->no_repair = is_set(m) && one_in(m, 3);
+    s->torn_wait = is_set(m);
+    s->no_scrub = is_set(m) && one_in(m, 2);
+    /* A step of the scrub, of 256 KiB, then takes up to eight election timeouts. */
+    s->scrub_kb = maybe(m, 32000 / m->ms, 256000 / m->ms);
+    s->stall_ms = maybe(m, m->ms / 10, m->ms / 2);
+    s->founding = is_set(m) ? 1 + below(m, RGUARD_FOUNDING_MAJORITY) : 0;
+    s->listen_ms = maybe(m, m->ms / 8, m->ms);
+    s->inflight_kb = maybe(m, 1, 64);
+    s->entry_kb = maybe(m, 1, 64);
+    m->s->defaults = is_set(m) ? 0 : RGUARD_DEFAULTS_0_5;
+    m->s->digests = !is_set(m) ? 0 : one_in(m, 4) ? UINT_MAX : spread(m, 8, 64);
+}
+
+/* A transfer takes up to twelve election timeouts, on a slow link or at a rate that is set. */
+static void draw_costs(struct maker *m, struct setup *s)
+{
+    s->cold_bytes = spread(m, 32, one_in(m, 2) ? 2000 : 12000);
+    s->apply_us = spread(m, m->ms, one_in(m, 2) ? 4 * m->ms : 64 * m->ms);
+    s->save_ms = spread(m, MAX(m->ms / 128, 1), one_in(m, 4) ? 2 * m->ms : m->ms / 3);
+    s->load_ms = spread(m, MAX(m->ms / 128, 1), one_in(m, 4) ? 3 * m->ms : m->ms / 3);
+    s->load = below(m, 51);
+    const uint64_t least_kb = MAX(cost_state_bytes(s->cold_bytes) / (12 * m->ms), 1);
+    s->transfer_kb = maybe(m, least_kb, 8 * least_kb);
+    /* The largest entry crosses a link in an election timeout. */
+    const uint64_t link_kb = MAX(least_kb, VALUE_BYTES / m->ms);
+    s->link_kb = one_in(m, 3) ? spread(m, link_kb, 16 * link_kb) : 0;
+    m->s->threshold = maybe(m, 16, 256);
+    m->s->trailing = m->s->threshold != 0 ? 4 + below(m, m->s->threshold) : spread(m, 8, 256);
+    m->s->memory = one_in(m, 2) ? spread(m, 384, 24000) : 0;
+}
+
+static void draw_setup(struct maker *m, unsigned nodes)
+{
+    static const unsigned voters[] = {1, 1, 2, 2, 3, 3, 3, 3, 3, 3, 3,
+                                      3, 3, 3, 3, 4, 5, 5, 5, 6, 7};
+    static const unsigned percents[] = {0, 0, 4, 8, 16, 40};
+    struct schedule *s = m->s;
+    const unsigned drawn = voters[below(m, sizeof voters / sizeof voters[0])];
+    s->nodes = nodes != 0 ? nodes : drawn;
+    m->percent = percents[below(m, sizeof percents / sizeof percents[0])];
+    s->setup.is_drawn = true;
+    s->setup.election_ms = maybe(m, 150, 600);
+    m->ms = setup_election_ms(&s->setup);
+    draw_engine(m, &s->setup);
+    draw_options(m, &s->setup);
+    draw_costs(m, &s->setup);
+    s->think_us = (unsigned)(CLIENTS * cost_gap(s) / US) >> below(m, 3);
+    if (is_set(m)) {
+        put(m, 0, STEP_WATCH, 0, 0, 0);
+    }
+    for (unsigned left = one_in(m, 5) ? 1 + maybe(m, 1, s->nodes) : 0; left > 0; left--) {
+        const uint64_t id = any_node(m);
+        put(m, 0, STEP_PRIORITY, id, RGUARD_MAX_PRIORITY + left, 0);
+    }
+}
+
+/* ---- faults of processes, disks, the network and the membership ------------------------------ */
+
+enum family { UNUSED, PROCESSES, NETWORK, DISKS, LOSSES, MEMBERS, RAW_MEMBERS, MEMORY, FAMILIES };
+
+/* Each row gives the family of a step of sim_generator.c, and the argument that is a time, from 1. */
+static const struct
+{
+    enum family family;
+    unsigned time;
+} borrowed[STEP_KINDS] = {[STEP_CRASH] = {PROCESSES, 3},    [STEP_CRASH_AT] = {PROCESSES, 4},
+                          [STEP_KILL] = {PROCESSES, 2},     [STEP_STOP] = {PROCESSES, 2},
+                          [STEP_PAUSE] = {PROCESSES, 2},    [STEP_HANG] = {PROCESSES, 2},
+                          [STEP_RATE] = {PROCESSES, 0},     [STEP_CUT] = {NETWORK, 0},
+                          [STEP_HEAL] = {NETWORK, 0},       [STEP_PARTITION] = {NETWORK, 0},
+                          [STEP_NET] = {NETWORK, 7},        [STEP_RESET] = {NETWORK, 3},
+                          [STEP_FORGE] = {NETWORK, 0},      [STEP_SLOW] = {DISKS, 2},
+                          [STEP_BLOCK] = {DISKS, 2},        [STEP_DISK] = {DISKS, 0},
+                          [STEP_FULL] = {DISKS, 0},         [STEP_LACK] = {DISKS, 0},
+                          [STEP_STALE] = {DISKS, 0},        [STEP_ROT] = {LOSSES, 0},
+                          [STEP_UNREADABLE] = {LOSSES, 0},  [STEP_DAMAGE] = {LOSSES, 4},
+                          [STEP_EMPTY] = {LOSSES, 2},       [STEP_RESYNC] = {LOSSES, 0},
+                          [STEP_HANDOVER] = {MEMBERS, 0},   [STEP_MEMBER] = {MEMBERS, 0},
+                          [STEP_REMOVE] = {RAW_MEMBERS, 0}, [STEP_ADD] = {RAW_MEMBERS, 0},
+                          [STEP_EARLY] = {RAW_MEMBERS, 0},  [STEP_MEMORY] = {MEMORY, 0}};
+
+static uint64_t scaled(const struct maker *m, uint64_t time)
+{
+    return time * m->ms / ELECTION_MS;
+}
+
+/* Adds the step @x, which was drawn for an election timeout of ELECTION_MS. */
+static void borrow(struct maker *m, struct step x)
+{
+    x.at = scaled(m, x.at) / US * US;
+    if (borrowed[x.kind].time != 0) {
+        uint64_t *time = &x.arg[borrowed[x.kind].time - 1];
+        *time = scaled(m, *time);
+    }
+    if (x.kind == STEP_MEMORY) {
+        x = (struct step){x.at, STEP_FINDING, {x.arg[0], x.arg[1] % (FINDING_BY_SWEEP + 1)}};
+    }
+    /* The manual demands checksums of an engine whose files a disk may damage silently. */
+    const bool is_silent = x.kind == STEP_DISK && x.arg[2] >= SIM_LOST;
+    m->s->setup.checksums |= is_silent && m->s->setup.flush_every != 0;
+    schedule_add(m->s, &x);
+}
+
+static void draw_faults(struct maker *m)
+{
+    struct schedule all;
+    bool has[FAMILIES];
+    const unsigned density = below(m, 5);
+    for (unsigned family = 0; family < FAMILIES; family++) {
+        has[family] = below(m, 4) < density && family != UNUSED;
+    }
+    schedule_generate(&all, m->s->seed, m->s->nodes, true);
+    has[RAW_MEMBERS] = has[RAW_MEMBERS] && m->s->setup.own_raft;
+    has[LOSSES] = has[LOSSES] && (!all.beyond || m->s->nodes == 1);
+    m->s->end = scaled(m, all.end) / MS * MS;
+    for (const struct step *x = all.steps; x < all.steps + all.n; x++) {
+        if (has[borrowed[x->kind].family]) {
+            borrow(m, *x);
+        }
+    }
+    schedule_free(&all);
+}
+
+/* Entries keep failing on some replicas or on all, and no mitigation helps. */
+static void draw_bugs(struct maker *m)
+{
+    const uint64_t rejects = below(m, 2), sessions = below(m, 2), mode = below(m, 3);
+    put(m, 0, STEP_REPEAT, rejects, 0, sessions);
+    put(m, 0, STEP_OPERATOR, mode, m->ms / 2, 0);
+    for (unsigned left = 1 + below(m, 2); left > 0; left--) {
+        const uint64_t nodes = one_in(m, 2) ? 254 : below(m, 256);
+        const uint64_t kind = one_in(m, 2) ? BUG_ERROR : BUG_FATAL;
+        put(m, some_time(m), STEP_BUG, nodes, kind, 0);
+    }
+}
+
+/* ---- faults of the state, the operator, and faults that last --------------------------------- */
+
+/* The victim is often restarted later, so that it loads what it has saved. */
+static void draw_damage(struct maker *m)
+{
+    const uint64_t victim = some_node(m);
+    for (unsigned left = 1 + one_in(m, 4); left > 0; left--) {
+        const vtime at = some_time(m);
+        const unsigned which = below(m, m->s->setup.flush_every != 0 ? 10 : 5);
+        const uint64_t chance = below(m, 1 << 20), more = one_in(m, 4) ? below(m, 3) : 0;
+        if (which < 3) {
+            put(m, at, STEP_FLIP_VALUE, victim, chance, 0);
+        } else if (which < 5) {
+            put(m, at, STEP_WRONG, victim, which == 3 ? WRONG_LOAD : WRONG_SAVE, more);
+        } else {
+            put(m, at, STEP_ROT_TABLE, victim, which >= 7 && m->s->setup.immutable, chance);
+        }
+        if (one_in(m, 2)) {
+            put(m, at + sim_below(&m->random, m->s->end - at), STEP_STOP, victim, m->ms / 4, 0);
+        }
+    }
+}
+
+/* Adds a step of @kind for one node, with one more argument, @percent times in a hundred. */
+static void sometimes(struct maker *m, unsigned percent, enum step_kind kind, uint64_t arg)
+{
+    if (below(m, 100) < percent) {
+        const vtime at = some_time(m);
+        put(m, at, kind, some_node(m), arg, 0);
+    }
+}
+
+static void draw_operator(struct maker *m)
+{
+    if (one_in(m, 24) && m->s->nodes > 1) {
+        const uint64_t id = any_node(m), typo = 1 + below(m, TYPO_OWN_PORT);
+        put(m, 0, STEP_MISTYPE, id, typo, 0);
+        put(m, some_time(m), STEP_CORRECT, id, 0, 0);
+    }
+    if (one_in(m, 8)) {
+        put(m, some_time(m), STEP_RESTART_ALL, 0, 0, 0);
+    }
+    sometimes(m, 10, STEP_REPLACE, 0);
+    for (unsigned left = one_in(m, 2) ? below(m, 8) : 0; left > 0; left--) {
+        sometimes(m, 100, one_in(m, 3) ? STEP_INSPECT : STEP_SNAPSHOT, 0);
+    }
+    if (m->s->setup.saves == SAVES_FILES && one_in(m, 3)) {
+        const vtime at = some_time(m), lasts = below(m, 8 * m->ms) * MS;
+        const uint64_t id = any_node(m);
+        put(m, at, STEP_EXDEV, id, 1, 0);
+        put(m, MIN(at + lasts, m->s->end), STEP_EXDEV, id, 0, 0);
+    }
+    if (one_in(m, 8)) {
+        put(m, some_time(m), STEP_RESIZE, 0, 0, 0);
+    }
+    if (m->s->threshold == 0 && one_in(m, 10)) {
+        put(m, m->s->end - MS, STEP_SMALL_DISKS, below(m, SIM_SEGMENT_BYTES), 0, 0);
+    }
+}
+
+/* At most a minority gets a fault for good. */
+static void draw_lasting(struct maker *m)
+{
+    for (unsigned left = one_in(m, 2) ? 0 : below(m, (m->s->nodes + 1) / 2 + 1); left > 0; left--) {
+        const unsigned which = below(m, 3);
+        const uint64_t other = any_node(m), lag = spread(m, 160, 480);
+        if (left <= (m->s->nodes - 1) / 2) {
+            sometimes(m, 100,
+                      which == 0   ? STEP_LOST
+                      : which == 1 ? STEP_SEVER
+                                   : STEP_LAG,
+                      which == 0   ? 0
+                      : which == 1 ? other
+                                   : lag);
+        }
+    }
+}
+
+static void draw_trials(struct maker *m)
+{
+    for (unsigned left = 1 + below(m, 2); left > 0; left--) {
+        const unsigned which = below(m, 10);
+        const uint64_t node = some_node(m), timeouts = spread(m, 4, one_in(m, 4) ? 128 : 16);
+        if (which < 3) {
+            put(m, 0, STEP_THEN_REST, timeouts, 0, 0);
+        } else if (which < 5) {
+            put(m, 0, STEP_THEN_KILL, 0, 0, 0);
+        } else if (which < 8) {
+            put(m, 0, STEP_THEN_AWAY, node, timeouts / 2, which == 7);
+        } else {
+            put(m, 0, which == 8 ? STEP_THEN_REPLACE : STEP_THEN_RESTART, which == 8 ? node : 0, 0,
+                0);
+        }
+    }
+}
+
+void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
+{
+    struct maker m = {.s = s, .random = sim_fork(seed, 80)};
+    if (one_in(&m, 8) && (nodes == 0 || nodes >= 3)) {
+        schedule_generate(s, seed, nodes, faults);
+        return;
+    }
+    *s = (struct schedule){.seed = seed};
+    draw_setup(&m, nodes);
+    s->end = 12 * m.ms * MS;
+    if (faults) {
+        draw_faults(&m);
+        if (one_in(&m, 3)) {
+            draw_damage(&m);
+        } else if (!s->setup.stops && one_in(&m, 8)) {
+            draw_bugs(&m);
+        }
+        draw_operator(&m);
+        draw_lasting(&m);
+        draw_trials(&m);
+    }
+    schedule_sort(s);
+}

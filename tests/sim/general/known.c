@@ -1,0 +1,350 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file names the failures that are known, and not mended yet. It only labels a run that an oracle
+ * has failed, so it may look into the replicas. No such run is green.
+ *
+ * Each row has a schedule of its name in ../known/, which test_sim requires to fail in that way. To mend
+ * one, move its schedule to ../schedules/, and delete its row and its function. */
+#include "tests/sim/sim_guarded_internal.h"
+
+#include <string.h>
+
+#include "raftlog/libraft/libraft.h"
+
+/* This describes a failure: the node that its message begins with, or NULL, and the leader, or NULL. */
+struct failure
+{
+    struct world *w;
+    struct node *n, *leader;
+};
+
+static bool says(const struct failure *f, const char *words)
+{
+    return strstr(f->w->why, words) != NULL;
+}
+
+/* Returns the replica of @n if it has started, and otherwise NULL. */
+static const rguard_replica *running(const struct node *n)
+{
+    return n != NULL && node_up(n) && n->raft != NULL ? replica_of(n) : NULL;
+}
+
+static bool has_typo(const struct world *w, enum typo typo)
+{
+    bool has = false;
+    for (const struct step *s = w->schedule->steps; s < w->schedule->steps + w->schedule->n; s++) {
+        has = has || (s->kind == STEP_MISTYPE && s->arg[1] == typo);
+    }
+    return has;
+}
+
+/* Tells whether the recovery has not ended. */
+static bool stalls(const struct failure *f)
+{
+    return says(f, "of recovery") || says(f, "task is not done");
+}
+
+/* Tells whether something has taken longer than its bound in a trial. */
+static bool is_late(const struct failure *f)
+{
+    return says(f, "its caller within") || says(f, "catch up within");
+}
+
+/* ---- founders -------------------------------------------------------------------------------- */
+
+static bool peer_list(const struct failure *f)
+{
+    bool keeps_list = false;
+    FOR_EACH_NODE (n, f->w) {
+        keeps_list = keeps_list || (running(n) != NULL && log_last(n->raft) == 1 &&
+                                    n->raft->configuration.n < f->w->schedule->nodes);
+    }
+    return has_typo(f->w, TYPO_SHORT_LIST) &&
+           (says(f, "entry 1,") || says(f, "entry 1 of") || (stalls(f) && keeps_list));
+}
+
+static bool corrected_port(const struct failure *f)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, f->w) {
+        FOR_EACH_NODE (x, f->w) {
+            const char *known =
+                running(n) != NULL ? rguard__conf_address(&n->raft->configuration, x->id) : NULL;
+            has = has || (known != NULL && strcmp(known, x->address) != 0);
+        }
+    }
+    return (is_late(f) || stalls(f)) && has;
+}
+
+static bool shortage_ends_founder(const struct failure *f)
+{
+    return says(f, "without a cause") && says(f, "its storage failed") && f->n->failed.lack &&
+           f->w->schedule->setup.founding == RGUARD_FOUNDING_FROM_STATE;
+}
+
+/* ---- a member without a usable state --------------------------------------------------------- */
+
+static bool is_mismatched(const struct node *n)
+{
+    return running(n) != NULL && running(n)->node.state.engine == RGUARD_ENGINE_MISMATCHED;
+}
+
+static bool mismatch_spreads(const struct failure *f)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, f->w) {
+        has = has || (is_mismatched(n) && n != f->w->damage.victim);
+    }
+    return stalls(f) && has;
+}
+
+static bool mismatch_stays(const struct failure *f)
+{
+    const struct node *victim = f->w->damage.victim;
+    return (stalls(f) || is_late(f)) && is_mismatched(victim) &&
+           (f->n == victim || f->n == NULL || f->leader == NULL || f->leader == victim);
+}
+
+static bool mismatch_bars_election(const struct failure *f)
+{
+    return mismatch_stays(f) && f->leader == NULL;
+}
+
+static bool sole_voter_stays_out(const struct failure *f)
+{
+    return says(f, "refuses to start") && says(f, "another digest") &&
+           f->n == f->w->damage.victim && world_is_sole_voter(f->n);
+}
+
+static bool bad_block_bars_election(const struct failure *f)
+{
+    const struct damage_to_state *d = &f->w->damage;
+    return stalls(f) && d->linked_inode != 0 && node_is_repairing(d->victim) && f->leader == NULL;
+}
+
+static bool rebuild_is_deaf(const struct failure *f)
+{
+    const rguard_replica *rep = running(f->n);
+    return says(f, "is deaf") && rep != NULL &&
+           (f->n->on_probation || (f->w->bugs.n > 0 && f->n->lasting.lag == 0) ||
+            rep->recovery.reloads != f->n->reloads_seen);
+}
+
+static bool backlog_is_deaf(const struct failure *f)
+{
+    return says(f, "is deaf") && f->n->calls > 2;
+}
+
+static bool slow_leader(const struct failure *f)
+{
+    return (is_late(f) || stalls(f) || says(f, "is preferred")) && f->leader != NULL &&
+           f->leader->lasting.lag != 0;
+}
+
+static bool slow_member_holds_up(const struct failure *f)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, f->w) {
+        has = has || (n->lasting.lag != 0 && running(n) != NULL &&
+                      (!lasting_can_spare(n) || guarded_applied(n) + 4 < f->w->model.acked));
+    }
+    return (is_late(f) || says(f, "come to rest")) && has;
+}
+
+/* ---- handovers and snapshots ----------------------------------------------------------------- */
+
+static bool are_severed(const struct node *a, const struct node *b)
+{
+    return ((a->lasting.severed >> b->id | b->lasting.severed >> a->id) & 1) != 0;
+}
+
+static bool cut_off_from_leader(const struct failure *f)
+{
+    return (is_late(f) || stalls(f)) && f->n != NULL && f->leader != NULL &&
+           are_severed(f->n, f->leader);
+}
+
+static bool cut_off_by_priority(const struct failure *f)
+{
+    bool was_preferred = false;
+    FOR_EACH_NODE (n, f->w) {
+        was_preferred =
+            was_preferred || (running(n) != NULL && running(n)->succession.handovers > 0);
+    }
+    return cut_off_from_leader(f) && was_preferred && f->leader->priority > f->n->priority;
+}
+
+static bool handovers_starve(const struct failure *f)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, f->w) {
+        has = has || (running(n) != NULL && n->caller.transfers >= 2);
+    }
+    return (is_late(f) || stalls(f)) && has && cost_blocking_save(f->w->schedule) > 0;
+}
+
+static bool returning_member_replays(const struct failure *f)
+{
+    return says(f, "is back") && running(f->n) != NULL && f->leader != NULL &&
+           guarded_applied(f->n) > rguard__snapshot_index(f->n->raft) &&
+           rguard__snapshot_index(f->leader->raft) > rguard__snapshot_index(f->n->raft);
+}
+
+static bool preferred_waits_longer(const struct failure *f)
+{
+    return says(f, "is preferred") && !says(f, " 0 snapshots");
+}
+
+static bool copies_count_as_linked(const struct failure *f)
+{
+    return says(f, "bytes of tables");
+}
+
+static bool leader_lacks_barrier(const struct failure *f)
+{
+    return (is_late(f) || stalls(f)) && running(f->leader) != NULL &&
+           running(f->leader)->libraft.barrier_index == 0;
+}
+
+static bool disk_stays_full(const struct failure *f)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, f->w) {
+        has = has || (n->lasting.disk != 0 && running(n) != NULL &&
+                      (running(n)->full.now ||
+                       (node_is_repairing(n) && sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES)));
+    }
+    return stalls(f) && has;
+}
+
+/* ---- engines on disk ------------------------------------------------------------------------- */
+
+static bool compaction_loops(const struct failure *f)
+{
+    return says(f, "times for") && says(f, "the engine's storage failed");
+}
+
+static bool damage_is_saved(const struct failure *f)
+{
+    const bool loops = says(f, "times for") && says(f, "a fault restarts it");
+    const bool is_blocked = stalls(f) && running(f->n) != NULL &&
+                            running(f->n)->blocked.why == RGUARD_BLOCK_FAILED && f->w->bugs.n == 0;
+    return (says(f, "damaged on every member") || (loops && f->n->met_damage) || is_blocked) &&
+           f->w->damage.was_unlinked;
+}
+
+static bool query_refused(const struct failure *f)
+{
+    return says(f, "refuses a correct query") && (f->w->damage.met >> MET_BY_ACCESS & 1) != 0;
+}
+
+static bool damaged_link_returns(const struct failure *f)
+{
+    return says(f, "times for") && says(f, "shares with a snapshot is damaged");
+}
+
+static bool damaged_snapshot_returns(const struct failure *f)
+{
+    return says(f, "times for") && says(f, "can no longer be trusted") && f->n != NULL &&
+           f->n->damaged && f->w->bugs.n > 0;
+}
+
+static bool resync_ends_twice(const struct failure *f)
+{
+    return says(f, "times for") && says(f, "next process re-syncs") &&
+           f->w->schedule->setup.is_drawn && f->n->resync_asked;
+}
+
+static bool blames_snapshot(const struct failure *f)
+{
+    return f->n != NULL && f->n->has_blamed_snapshot &&
+           (says(f, "refuses to start") || says(f, "no fault has damaged") ||
+            says(f, "did not load") || says(f, "can no longer be trusted"));
+}
+
+static bool exdev_blames_snapshot(const struct failure *f)
+{
+    return blames_snapshot(f) && f->n->has_met_exdev;
+}
+
+static bool eio_blames_snapshot(const struct failure *f)
+{
+    return blames_snapshot(f) && (f->n->has_lost_note || (f->n->failed.io && !f->n->damaged));
+}
+
+static const struct
+{
+    const char *name, *what;
+    bool (*is)(const struct failure *f);
+} rows[] = {
+#define ROW(name, what) {#name, what, name}
+    ROW(peer_list,
+        "founders with different lists of peers take each other's first entry for their own"),
+    ROW(corrected_port, "a founder keeps a mistyped port after it has been corrected"),
+    ROW(shortage_ends_founder,
+        "a shortage of descriptors ends a founder that is to get a peer's state"),
+    ROW(mismatch_spreads, "a snapshot with a damaged value puts out the member that gets it"),
+    ROW(mismatch_bars_election,
+        "a member without a state has the longest log, so nobody is elected"),
+    ROW(mismatch_stays, "a member whose load has mismatched stays without a state"),
+    ROW(sole_voter_stays_out, "a sole voter whose load has mismatched does not try its whole log"),
+    ROW(bad_block_bars_election,
+        "one bad linked block keeps a member with an intact log from voting"),
+    ROW(rebuild_is_deaf,
+        "a member that is unblocked or rebuilds its state replays without polling"),
+    ROW(backlog_is_deaf, "a member whose engine is behind stops polling"),
+    ROW(slow_leader, "a leader whose engine is slower than the load keeps the lead"),
+    ROW(slow_member_holds_up,
+        "a slow member that completes the majority holds up commits and elections"),
+    ROW(cut_off_by_priority, "a preferred member gets the lead, though it cannot reach a third"),
+    ROW(cut_off_from_leader,
+        "a leader that cannot reach a member keeps the lead, though another could"),
+    ROW(returning_member_replays, "a returning member replays a log that takes longer than a load"),
+    ROW(preferred_waits_longer, "each handover for a snapshot doubles a preferred member's wait"),
+    ROW(copies_count_as_linked,
+        "tables that have to be copied count as linked, and are copied too often"),
+    ROW(disk_stays_full, "a disk of the stated size fills with log and old tables, and stays full"),
+    ROW(leader_lacks_barrier,
+        "a sole voter that starts on a full disk accepts no member for its whole term"),
+    ROW(handovers_starve, "each handover for a snapshot begins a member's transfer anew"),
+    ROW(compaction_loops, "a member exits again and again when a compaction meets a bad block"),
+    ROW(damage_is_saved, "a table that is damaged before its snapshot is hashed as good"),
+    ROW(query_refused, "all members refuse a query that has met one member's bad block"),
+    ROW(damaged_link_returns,
+        "a restart takes a damaged linked snapshot up again, and ends for it once more"),
+    ROW(damaged_snapshot_returns,
+        "a restart in place takes a damaged snapshot up again, and ends for it once more"),
+    ROW(resync_ends_twice,
+        "a member does not use its leave to re-sync, and ends again to get another"),
+    ROW(exdev_blames_snapshot,
+        "a load that fails with EXDEV makes good snapshots count as damaged"),
+    ROW(eio_blames_snapshot,
+        "one failed write beside a load makes a good snapshot count as damaged"),
+#undef ROW
+};
+#define ROWS (sizeof rows / sizeof rows[0])
+_Static_assert(ROWS <= MOST_KNOWN, "the summary counts the seeds of each row");
+
+unsigned known_failure(struct world *w)
+{
+    unsigned id = 0;
+    (void)sscanf(w->why, "node %u", &id);
+    const struct failure f = {w, world_node(w, id), world_leader(w)};
+    for (unsigned i = 0; i < ROWS; i++) {
+        if (rows[i].is(&f)) {
+            return i + 1;
+        }
+    }
+    return 0;
+}
+
+const char *known_name(unsigned number)
+{
+    return number >= 1 && number <= ROWS ? rows[number - 1].name : NULL;
+}
+
+void known_list(FILE *to)
+{
+    for (size_t i = 0; i < ROWS; i++) {
+        fprintf(to, "%-28s%s\n", rows[i].name, rows[i].what);
+    }
+}

@@ -1,0 +1,213 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file has the faults that stay for good: a lost machine, a cut link, a slow engine and small
+ * disks. It also says, from those faults and the members' logs alone, who must serve despite them.
+ *
+ * A cut link counts as a fault of the node that its step names first. */
+#include "tests/sim/sim.h"
+
+#include <raftguard/wal.h>
+#include <sys/param.h>
+
+#include "raftlog/libraft/libraft.h"
+
+/* ---- the faults ------------------------------------------------------------------------------ */
+
+/* Returns how large the state is, or is about to be, with two of the largest values. */
+static uint64_t state_bytes(const struct world *w)
+{
+    uint64_t state = 0;
+    for (unsigned key = 0; key < w->keys; key++) {
+        const uint64_t op = model_version_at(&w->model, key, w->model.n);
+        state += op != 0 ? w->history[op - 1]->len : 0;
+    }
+    return MAX(state, cost_state_bytes(w->cold_bytes)) + 2 * VALUE_BYTES;
+}
+
+/* Limits asks for three times the state, and one and a half budgets of log. The simulator's segments
+ * are large beside its budgets, so they come on top. An engine's tables need the state twice. */
+static uint64_t least_disk(const struct world *w)
+{
+    return 5 * state_bytes(w) + w->schedule->trailing * UINT64_C(512) * 3 / 2 +
+           6 * SIM_SEGMENT_BYTES;
+}
+
+/* Other files take most of each disk. They leave @room, a segment and what the next snapshot takes, and
+ * at least what a node needs in all. */
+static void shrink_disks(struct world *w, uint64_t room)
+{
+    room += SIM_SEGMENT_BYTES + 3 * state_bytes(w);
+    for (struct node *n = w->nodes; n < w->nodes + w->n && w->schedule->threshold == 0; n++) {
+        n->lasting.disk = MAX(sim_disk_used(n->disk) + room, least_disk(w));
+        sim_disk_capacity(n->disk, n->lasting.disk);
+    }
+}
+
+bool lasting_step(struct world *w, struct node *n, const struct step *s)
+{
+    const struct node *other = s->arg[1] != 0 ? world_node(w, s->arg[1]) : world_leader(w);
+    if (s->kind == STEP_SMALL_DISKS) {
+        shrink_disks(w, s->arg[0]);
+    } else if (s->kind == STEP_LOST && n != NULL) {
+        n->lasting.is_lost = true;
+        node_crash(n, DEATH_POWER, SIM_CRASH_RANDOM, 0);
+    } else if (s->kind == STEP_SEVER && n != NULL && other != NULL && other != n) {
+        n->lasting.severed |= 1u << other->id;
+    } else if (s->kind == STEP_LAG && n != NULL) {
+        n->lasting.lag = cost_gap(w->schedule) * s->arg[1] / 100;
+    }
+    return s->kind >= STEP_LOST && s->kind <= STEP_SMALL_DISKS;
+}
+
+static void set_links(struct node *n, bool cut)
+{
+    for (uint64_t id = 1; id <= n->w->n; id++) {
+        if ((n->lasting.severed >> id & 1) != 0) {
+            net_wire(n->w, n->id, id)->cut = net_wire(n->w, id, n->id)->cut = cut;
+        }
+    }
+}
+
+void lasting_enforce(struct world *w)
+{
+    for (struct node *n = w->nodes; n < w->nodes + w->n; n++) {
+        set_links(n, true);
+        if (w->liveness_phase) {
+            sim_disk_capacity(n->disk, n->lasting.disk);
+        }
+    }
+}
+
+static bool has_lasting_fault(const struct node *n)
+{
+    return n->lasting.is_lost || n->lasting.severed != 0 || n->lasting.lag != 0;
+}
+
+bool lasting_end(struct world *w)
+{
+    bool had = false;
+    for (struct node *n = w->nodes; n < w->nodes + w->n; n++) {
+        had = had || has_lasting_fault(n);
+        set_links(n, false);
+        if (n->lasting.is_lost) {
+            world_at(w, w->now + MS, EV_BOOT, n);
+        }
+        n->lasting = (struct lasting){.disk = n->lasting.disk};
+    }
+    return had;
+}
+
+/* ---- who must serve -------------------------------------------------------------------------- */
+
+void lasting_observe(struct node *n)
+{
+    if (!n->w->schedule->setup.is_drawn || n->raft == NULL || n->raft->configuration.n == 0 ||
+        node_is_repairing(n)) {
+        return;
+    }
+    n->was_sole_voter = rguard__conf_lone(&n->raft->configuration, n->id);
+    n->has_trimmed_log |=
+        rguard__snapshot_index(n->raft) != 0 && rguard_wal_first_index(guarded_log(n)) != 1;
+    n->has_had_vote |= n->w->count.elections > 0 && guarded_votes(n);
+}
+
+const struct raft_configuration *world_members(const struct world *w)
+{
+    const struct raft *best = NULL;
+    uint64_t best_term = 0;
+    for (const struct node *n = w->nodes; n < w->nodes + w->n; n++) {
+        const struct raft *r = node_up(n) ? n->raft : NULL;
+        if (r == NULL || r->state == RAFT_UNAVAILABLE || log_last(r) < 2) {
+            continue;
+        }
+        const uint64_t term = rguard__log_term(r, r->last_stored);
+        if (best == NULL || term > best_term ||
+            (term == best_term && r->last_stored > best->last_stored)) {
+            best = r;
+            best_term = term;
+        }
+    }
+    return best != NULL && best->configuration.n > 0 ? &best->configuration : NULL;
+}
+
+bool world_is_sole_voter(const struct node *n)
+{
+    const struct raft_configuration *members = world_members(n->w);
+    return members != NULL ? rguard__conf_lone(members, n->id)
+                           : n->w->schedule->nodes == 1 || n->was_sole_voter;
+}
+
+/* With RGUARD_TORN_WAIT, a node that has been restarted waits as if it had lost the end of its log. */
+static bool may_be_torn(const struct node *n)
+{
+    return n->w->schedule->setup.torn_wait && n->boot > 1;
+}
+
+/* Returns true if a fault may have taken data from @n. A node that was empty when the others
+ * founded the cluster cannot know that it has lost none. */
+static bool is_hit(const struct node *n)
+{
+    const struct world *w = n->w;
+    return n->damaged || n->emptied || n->lied || may_be_torn(n) || w->damage.n_spoiled > 0 ||
+           w->bugs.n > 0 || schedule_has(w->schedule, STEP_RESYNC) ||
+           (w->count.elections > 0 && !n->has_had_vote);
+}
+
+/* A node that lacks only a state has lost nothing: its log is what the others need of it. The
+ * replica is asked only whether it has yet to recover from a fault that has really hit it. */
+static bool has_lost_data(const struct node *n)
+{
+    if (!node_up(n) || n->raft == NULL) {
+        return n->state == NODE_BROKEN;
+    }
+    if (!is_hit(n)) {
+        return false;
+    }
+    return node_is_repairing(n) ? !guarded_has_log(n) || n->repair.discarded || may_be_torn(n)
+                                : !guarded_votes(n);
+}
+
+/* The others cannot tell that a replica has diverged unless a majority has the right digest. */
+static bool is_intact(const struct node *n)
+{
+    return !has_lasting_fault(n) && !has_lost_data(n) &&
+           (n->wrong_since == 0 || !world_compares_digests(n->w)) && n->diverged_at == 0;
+}
+
+/* Until some node knows the members, a cluster needs all of them: to be founded, or to say who they
+ * are. */
+bool lasting_has_majority(const struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    unsigned intact = 0;
+    for (const struct node *n = w->nodes; n < w->nodes + w->n; n++) {
+        intact += is_intact(n) && (members == NULL || rguard__conf_votes(members, n->id));
+    }
+    return members != NULL ? rguard__is_majority(members, intact) : intact == w->n;
+}
+
+bool lasting_can_spare(const struct node *n)
+{
+    const struct raft_configuration *members = world_members(n->w);
+    unsigned others = 0;
+    for (const struct node *x = n->w->nodes; members != NULL && x < n->w->nodes + n->w->n; x++) {
+        others += x != n && node_up(x) && x->lasting.severed == 0 && !has_lost_data(x) &&
+                  x->wrong_since == 0 && rguard__conf_votes(members, x->id);
+    }
+    return members != NULL && rguard__is_majority(members, others);
+}
+
+bool lasting_must_serve(const struct node *n)
+{
+    const struct raft_configuration *members = world_members(n->w);
+    const struct raft_server *own = members != NULL ? rguard__conf_find(members, n->id) : NULL;
+    if (n->state == NODE_BROKEN || n->lasting.is_lost || n->lasting.lag != 0 ||
+        (members != NULL && (own == NULL || own->role == RAFT_SPARE))) {
+        return false;
+    }
+    for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
+        if ((n->lasting.severed >> x->id & 1) != 0 && !has_lasting_fault(x)) {
+            return false;
+        }
+    }
+    return true;
+}

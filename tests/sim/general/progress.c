@@ -1,0 +1,491 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The progress phase follows the faults. The lasting faults stay (lasting.c), all others end, and each
+ * member has a caller who goes on writing and reading.
+ *
+ *     recovery   each member that must serve answers its caller, catches up, and has the right digest
+ *     trials     the `then_` steps of the schedule, one after the other
+ *     the end    rot is found, and each member gives its caller every key
+ *
+ * After the recovery each call has a bound (costs.c). If damage is latent and comes to light in a trial,
+ * the rest of that trial has only the bound of a recovery. So has a run with small disks.
+ *
+ * Invariant: a verdict rests on what callers see and on the model, and never on a replica's reason for
+ * waiting.
+ *
+ * @source TigerBeetle: Simulation Testing For Liveness (2023) */
+#include "tests/sim/sim.h"
+
+#include <string.h>
+#include <sys/param.h>
+
+#include "raftlog/libraft/libraft.h"
+
+#define IN_MS(time) ((unsigned long long)((time) / MS))
+
+/* A leader hands over to a preferred member after so many election timeouts. The manual lets that
+ * double, up to MOST_DOUBLINGS times, whenever that member has failed. */
+#define PRIORITY_TIMEOUTS 5u
+#define MOST_DOUBLINGS    6u
+
+struct phase
+{
+    struct world *w;
+    /* A call may take this long; 0 means any time. */
+    vtime answer;
+    /* Damage was latent when the trial began, and there had been so many alarms. */
+    bool has_latent_damage;
+    unsigned alarms;
+    /* The callers had seen these two entries at the last samples, which are an election timeout
+     * apart. */
+    uint64_t acked_before, acked_lately;
+    vtime sampled;
+};
+
+static const struct schedule *schedule_of(const struct phase *p)
+{
+    return p->w->schedule;
+}
+
+/* ---- what holds at every moment -------------------------------------------------------------- */
+
+/* A loop may finish the entry that it has begun, and a slice of a tenth of the election timeout before
+ * it and after it. */
+void progress_judge_loop(struct node *n)
+{
+    const struct world *w = n->w;
+    const vtime entry = cost_on(n, w->schedule->setup.apply_us * US + n->lasting.lag);
+    if (n->busy > n->longest_call + 2 * entry + w->election / 2) {
+        world_fail(n->w, RUN_LIVENESS,
+                   "node %u is deaf for %llu ms, and its engine's longest call takes %llu",
+                   (unsigned)n->id, IN_MS(n->busy), IN_MS(n->longest_call));
+    }
+}
+
+static unsigned right_voters(struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    unsigned right = 0;
+    FOR_EACH_NODE (n, w) {
+        right += members != NULL && rguard__conf_votes(members, n->id) && n->wrong_since == 0;
+    }
+    return right;
+}
+
+/* Returns true if a stated limit lets @n go without a right state until an operator comes. */
+static bool may_stay_wrong(struct node *n)
+{
+    struct world *w = n->w;
+    if (n->wrong_since == 0 && n->diverged_at == 0) {
+        return false;
+    }
+    return right_voters(w) < 2 ? excused(w, EXCUSE_UNDECIDED)
+                               : w->damage.has_spread && excused(w, EXCUSE_WRONG_MAJORITY);
+}
+
+/* Lets a tenth of an election timeout pass. Returns false if the run is over. */
+static bool look(struct phase *p)
+{
+    struct world *w = p->w;
+    world_run_until(w, w->now + w->election / 10);
+    world_restart_poisoned(w);
+    p->answer = p->has_latent_damage && w->alarms != p->alarms ? 0 : p->answer;
+    if (w->now - p->sampled >= w->election) {
+        p->acked_before = p->acked_lately;
+        p->acked_lately = w->model.acked;
+        p->sampled = w->now;
+    }
+    FOR_EACH_NODE (n, w) {
+        const vtime since = n->caller.waits_since;
+        if (p->answer != 0 && since != 0 && w->now - since > p->answer + bound_lag(w) &&
+            !n->caller.is_excused && lasting_must_serve(n)) {
+            world_fail(w, RUN_LIVENESS, "node %u does not answer its caller within %llu ms",
+                       (unsigned)n->id, IN_MS(p->answer));
+        }
+    }
+    return !w->over;
+}
+
+/* ---- recovery -------------------------------------------------------------------------------- */
+
+/* Returns what @n lacks to count as recovered since the time @since, or NULL. */
+static const char *lack(const struct phase *p, const struct node *n, vtime since)
+{
+    if (n->caller.wrote < since) {
+        return "answer its caller";
+    }
+    if (!node_up(n) || n->raft == NULL || node_is_repairing(n) || guarded_provisional(n) ||
+        guarded_applied(n) < p->acked_before) {
+        return "catch up";
+    }
+    if (n->wrong_since != 0 && world_compares_digests(p->w)) {
+        return "get a right state";
+    }
+    return n->caller.unread != 0 ? "give every key to its caller" : NULL;
+}
+
+/* Returns a member that must serve and lacks something, or NULL. */
+static struct node *straggler(const struct phase *p, vtime since)
+{
+    FOR_EACH_NODE (n, p->w) {
+        if (lack(p, n, since) != NULL && lasting_must_serve(n)) {
+            return n;
+        }
+    }
+    return NULL;
+}
+
+static bool has_no_member(struct world *w)
+{
+    bool none = true;
+    FOR_EACH_NODE (n, w) {
+        none = none && !lasting_must_serve(n);
+    }
+    return none;
+}
+
+/* Returns true if a stated limit explains what @n lacks: its own damage, or that of a voter without
+ * which there is no majority. */
+static bool may_stay_out(const struct phase *p, struct node *n, vtime since)
+{
+    FOR_EACH_NODE (x, p->w) {
+        if ((x == n || !lasting_can_spare(x)) && lack(p, x, since) != NULL &&
+            damage_leaves_no_source(x)) {
+            return excused(p->w, EXCUSE_NO_PEER);
+        }
+    }
+    return may_stay_wrong(n);
+}
+
+/* Ends the run, because the cluster has not recovered in @bound. Each straggler needs an excuse. */
+static void give_up(struct phase *p, vtime since, vtime bound)
+{
+    struct world *w = p->w;
+    struct node *late = NULL;
+    bool is_excused = false;
+    FOR_EACH_NODE (n, w) {
+        if (late == NULL && lack(p, n, since) != NULL && lasting_must_serve(n)) {
+            is_excused = may_stay_out(p, n, since);
+            late = is_excused ? NULL : n;
+        }
+    }
+    is_excused = is_excused || (!lasting_has_majority(w) &&
+                                excused(w, w->errs ? EXCUSE_UNDECIDED : EXCUSE_NO_MAJORITY));
+    if (is_excused) {
+        w->count.unavailable++;
+        w->over = true;
+    } else if (late != NULL) {
+        world_fail(w, RUN_LIVENESS, "node %u does not %s in %llu ms of recovery",
+                   (unsigned)late->id, lack(p, late, since), IN_MS(bound));
+    } else {
+        world_fail(w, RUN_LIVENESS, "the operator's task is not done in %llu ms", IN_MS(bound));
+    }
+}
+
+/* Waits until the operator is done, and every member that must serve does. If no intact majority is
+ * left, the lasting faults end. */
+static void recover(struct phase *p)
+{
+    struct world *w = p->w;
+    const vtime began = w->now, bound = bound_recovery(w) * (w->task.stage != TASK_NONE ? 2 : 1);
+    vtime since = began, limit = began + bound;
+    p->answer = 0;
+    while (look(p)) {
+        since = w->task.stage != TASK_NONE ? w->now : since;
+        if (w->task.stage == TASK_NONE && straggler(p, since) == NULL && !has_no_member(w)) {
+            w->count.liveness_ms = MAX(w->count.liveness_ms, (w->now - began) / MS);
+            break;
+        }
+        if (w->now - began > w->election && !lasting_has_majority(w) && lasting_end(w)) {
+            (void)excused(w, EXCUSE_NO_MAJORITY);
+            limit = w->now + bound;
+        }
+        if (w->now > limit) {
+            give_up(p, w->task.stage != TASK_NONE ? limit - bound / 2 : since, bound);
+        }
+    }
+    FOR_EACH_NODE (n, w) {
+        n->caller.is_excused = false;
+        n->caller.waits_since = n->caller.waits_since != 0 ? w->now : 0;
+    }
+    p->answer = schedule_has(w->schedule, STEP_SMALL_DISKS) ? 0 : bound_answer(w->schedule);
+    p->has_latent_damage = damage_may_be_latent(w);
+    p->alarms = w->alarms;
+}
+
+/* ---- trials ---------------------------------------------------------------------------------- */
+
+static void pass(struct phase *p, vtime time)
+{
+    for (const vtime end = p->w->now + time; p->w->now < end && look(p);) {
+    }
+}
+
+/* Returns the one member that is preferred to all others, if it is healthy and can lead. */
+static struct node *preferred(struct world *w)
+{
+    struct node *best = w->nodes;
+    bool is_alone = true;
+    FOR_EACH_NODE (n, w) {
+        is_alone = n == best
+                       ? is_alone
+                       : n->priority > best->priority || (is_alone && n->priority < best->priority);
+        best = n->priority > best->priority ? n : best;
+    }
+    const struct raft_configuration *members = world_members(w);
+    return is_alone && w->n > 1 && !w->schedule->setup.no_notice && members != NULL &&
+                   rguard__conf_votes(members, best->id) && lasting_must_serve(best) &&
+                   best->lasting.severed == 0 && best->lasting.disk == 0
+               ? best
+               : NULL;
+}
+
+/* Returns for how long a preferred member may go without the lead each time that it lacks it. Each
+ * earlier handover to a preferred member may have failed. */
+static vtime bound_without_lead(const struct world *w)
+{
+    const uint64_t failures = MIN(w->preferences, MOST_DOUBLINGS);
+    return (PRIORITY_TIMEOUTS * w->election << failures) + 2 * w->election +
+           3 * w->n * cost_blocking_save(w->schedule);
+}
+
+static unsigned blocking_saves(struct world *w)
+{
+    unsigned saves = 0;
+    FOR_EACH_NODE (n, w) {
+        saves += n->blocking_saves;
+    }
+    return cost_blocking_save(w->schedule) > 0 ? saves : 0;
+}
+
+/* Each snapshot that blocks may cost a handover, and so may the way back to each preferred member. One
+ * of either may have been under way already. */
+static void judge_rest(struct world *w, uint64_t elections, unsigned saves)
+{
+    unsigned ranks = 0;
+    FOR_EACH_NODE (n, w) {
+        ranks += n->priority != 0;
+    }
+    if (elections > (saves + 1) * (1 + ranks)) {
+        world_fail(w, RUN_LIVENESS, "leadership does not come to rest: %u leaders for %u snapshots",
+                   (unsigned)elections, saves);
+    }
+}
+
+/* A snapshot that copies is due when the log has grown by more than half of the state. */
+static void judge_copies(struct world *w, uint64_t entries)
+{
+    const struct schedule *s = w->schedule;
+    const uint64_t state = cost_state_bytes(s->setup.cold_bytes) + 2 * VALUE_BYTES;
+    FOR_EACH_NODE (n, w) {
+        if (s->threshold == 0 && n->lasting.disk == 0 &&
+            n->copied_bytes > 2 * state + 8 * entries * cost_entry_bytes(s)) {
+            world_fail(w, RUN_LIVENESS, "node %u copies %llu bytes of tables for %llu entries",
+                       (unsigned)n->id, (unsigned long long)n->copied_bytes,
+                       (unsigned long long)entries);
+        }
+    }
+}
+
+/* Nothing happens for @time but the load. A preferred member may lack the lead at first, and after each
+ * snapshot that blocks it. */
+static void try_rest(struct phase *p, vtime time)
+{
+    struct world *w = p->w;
+    const vtime end = w->now + time, bound = bound_without_lead(w);
+    const uint64_t elections = w->count.elections, entries = w->model.n;
+    const unsigned saves = blocking_saves(w);
+    const struct node *best = p->answer != 0 ? preferred(w) : NULL;
+    const unsigned own_saves = best != NULL ? best->blocking_saves : 0;
+    vtime without = 0;
+    FOR_EACH_NODE (n, w) {
+        n->copied_bytes = 0;
+    }
+    for (vtime last = w->now; w->now < end && look(p); last = w->now) {
+        without += best != NULL && world_leader(w) != best ? w->now - last : 0;
+        if (without > 0 && p->answer != 0 &&
+            without > 3 * p->answer + (1 + best->blocking_saves - own_saves) * bound) {
+            world_fail(w, RUN_LIVENESS,
+                       "node %u is preferred, and lacks the lead for %llu ms and %u snapshots",
+                       (unsigned)best->id, IN_MS(without), best->blocking_saves - own_saves);
+        }
+    }
+    if (p->answer != 0) {
+        judge_rest(w, w->count.elections - elections, blocking_saves(w) - saves);
+        judge_copies(w, w->model.n - entries);
+    }
+}
+
+/* Waits until @n, which has just been started, has caught up. It needs the cheaper of two things: its
+ * own snapshot and the log after that, or the leader's. @own is the index of its own. */
+static void await_member(struct phase *p, struct node *n, uint64_t own)
+{
+    struct world *w = p->w;
+    const struct node *leader = world_leader(w);
+    const uint64_t theirs = leader != NULL ? rguard__snapshot_index(leader->raft) : 0;
+    const vtime began = w->now, bound = bound_catch_up(w->schedule, w->model.n - MAX(own, theirs));
+    n->caller.is_excused = true;
+    while (p->answer != 0 && look(p) && lack(p, n, began) != NULL && lasting_must_serve(n)) {
+        if (w->now - began > bound && p->answer != 0) {
+            world_fail(w, RUN_LIVENESS, "node %u is back, and does not catch up within %llu ms",
+                       (unsigned)n->id, IN_MS(bound));
+        }
+    }
+}
+
+/* Without handover messages an election waits for its timeout, and its votes may be split. */
+static void try_kill(struct phase *p)
+{
+    struct world *w = p->w;
+    struct node *leader = world_leader(w);
+    if (leader == NULL) {
+        return;
+    }
+    const vtime killed = w->now, answer = p->answer;
+    const uint64_t own = rguard__snapshot_index(leader->raft), elections = w->count.elections;
+    const unsigned saves = blocking_saves(w);
+    const bool goes_on = answer != 0 && lasting_can_spare(leader);
+    watchdog_fire(leader);
+    node_crash(leader, DEATH_END, SIM_CRASH_ALL, 0);
+    leader->caller.is_excused = true;
+    p->answer = goes_on ? answer + (w->schedule->setup.no_notice ? 8 : 1) * w->election : 0;
+    for (bool waits = goes_on; waits && look(p) && p->answer != 0;) {
+        waits = false;
+        FOR_EACH_NODE (n, w) {
+            waits = waits || (n != leader && n->caller.wrote < killed && lasting_must_serve(n));
+        }
+    }
+    if (w->over) {
+        return;
+    }
+    if (goes_on && p->answer != 0) {
+        judge_rest(w, w->count.elections - elections, blocking_saves(w) - saves);
+    }
+    node_boot(leader);
+    await_member(p, leader, own);
+}
+
+/* The member @n is stopped for @time. If it @is_emptied, it comes back with a new disk. */
+static void try_absence(struct phase *p, struct node *n, vtime time, bool is_emptied)
+{
+    struct world *w = p->w;
+    if (n == NULL || !node_up(n) || n->raft == NULL || !lasting_must_serve(n) ||
+        !lasting_can_spare(n)) {
+        return;
+    }
+    const uint64_t own = is_emptied ? 0 : rguard__snapshot_index(n->raft);
+    const vtime answer = p->answer;
+    n->caller.is_excused = true;
+    p->answer += answer != 0 && w->schedule->setup.no_notice ? 8 * w->election : 0;
+    node_stop(n, NEVER);
+    pass(p, time + w->election);
+    if (w->over) {
+        return;
+    }
+    if (is_emptied) {
+        directory_step(w, n, &(struct step){.kind = STEP_EMPTY});
+        lasting_enforce(w);
+    }
+    node_boot(n);
+    await_member(p, n, own);
+}
+
+/* The new machine must have caught up before the old one can be removed. */
+static void try_replacement(struct phase *p, struct node *n)
+{
+    struct world *w = p->w;
+    if (n == NULL || !operator_replace(n)) {
+        return;
+    }
+    struct node *by = world_node(w, w->task.by);
+    const vtime began = w->now, bound = 2 * bound_catch_up(w->schedule, w->model.n);
+    n->caller.is_excused = by->caller.is_excused = true;
+    p->answer += p->answer != 0 && w->schedule->setup.no_notice ? 8 * w->election : 0;
+    while (p->answer != 0 && w->task.stage != TASK_NONE && look(p)) {
+        if (w->now - began > bound + 8 * w->election && p->answer != 0) {
+            world_fail(w, RUN_LIVENESS, "node %u is new, and does not catch up within %llu ms",
+                       (unsigned)by->id, IN_MS(bound));
+        }
+    }
+}
+
+static void try(struct phase *p, const struct step *s)
+{
+    struct world *w = p->w;
+    struct node *n = s->arg[0] != 0 ? world_node(w, s->arg[0]) : world_leader(w);
+    if (w->verbose) {
+        char text[160];
+        step_text(s, text, sizeof text);
+        printf("%11.3f  ---- %s\n", (double)w->now / (double)MS, text);
+    }
+    if (s->kind == STEP_THEN_REST) {
+        try_rest(p, s->arg[0] * w->election);
+    } else if (s->kind == STEP_THEN_KILL) {
+        try_kill(p);
+    } else if (s->kind == STEP_THEN_AWAY) {
+        try_absence(p, n, s->arg[1] * w->election, s->arg[2] != 0);
+    } else if (s->kind == STEP_THEN_REPLACE) {
+        try_replacement(p, n);
+    } else {
+        operator_restart_all(w);
+    }
+}
+
+/* ---- the end --------------------------------------------------------------------------------- */
+
+static bool scrubs(const struct phase *p)
+{
+    return !schedule_of(p)->setup.no_scrub && !schedule_of(p)->setup.no_repair;
+}
+
+static void await_scrub(struct phase *p)
+{
+    struct world *w = p->w;
+    struct node *n = w->damage.victim;
+    if (!scrubs(p) || !damage_awaits_scrub(w) || !lasting_must_serve(n)) {
+        return;
+    }
+    const vtime began = w->now, bound = bound_scrub(n);
+    while (look(p) && damage_awaits_scrub(w)) {
+        if (w->now - began > bound) {
+            world_fail(w, RUN_LIVENESS, "node %u does not find rot in a linked file within %llu ms",
+                       (unsigned)n->id, IN_MS(bound));
+        }
+    }
+}
+
+/* A sole voter that has outlived the rot in its log has its whole state, and so can repair itself. */
+static void await_lone_repair(struct phase *p)
+{
+    struct node *n = p->w->nodes;
+    const uint32_t boot = n->boot;
+    if (p->w->n > 1 || !scrubs(p) || !node_up(n) || n->rotted_in != boot || n->lied ||
+        p->w->damage.victim != NULL) {
+        return;
+    }
+    pass(p, bound_scrub(n));
+    n->is_scrubbed = n->boot == boot;
+    operator_restart_all(p->w);
+    recover(p);
+}
+
+void progress_run(struct world *w)
+{
+    struct phase p = {.w = w, .acked_lately = w->model.acked};
+    w->liveness_phase = true;
+    world_end_faults(w);
+    recover(&p);
+    await_lone_repair(&p);
+    for (const struct step *s = w->schedule->steps; s < w->schedule->steps + w->schedule->n; s++) {
+        if (s->kind >= STEP_THEN_REST && !w->over) {
+            try(&p, s);
+            recover(&p);
+        }
+    }
+    await_scrub(&p);
+    FOR_EACH_NODE (n, w) {
+        n->caller.unread = w->damage.n_spoiled > 0 || n->lied ? UINT32_MAX : 0;
+    }
+    recover(&p);
+    w->is_ending = true;
+    world_await_answers(w, w->now + bound_recovery(w));
+}

@@ -1,0 +1,269 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file checks a replica's own invariants after each event. */
+#include "sim_guarded_internal.h"
+
+#include <string.h>
+
+#include "guard/support/testing.h"
+
+/* A node may campaign on a handover message only if the leader of that term has sent one, or
+ * if a majority has had a sign that its process has ended. */
+static void check_handover(struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    const struct rguard_handover_state *h = &rep->peers.handover;
+    if (rep->peers.handover.elections == n->handover_elections_seen) {
+        return;
+    }
+    n->handover_elections_seen = rep->peers.handover.elections;
+    if (!oracle_has_resigned(n->w, h->wanted_leader, h->wanted_term) &&
+        !oracle_has_witnesses(n, h->wanted_term)) {
+        world_fail(n->w, RUN_SAFETY,
+                   "node %u campaigns on a handover that node %llu never sent in term %llu",
+                   (unsigned)n->id, (unsigned long long)h->wanted_leader,
+                   (unsigned long long)h->wanted_term);
+    }
+}
+
+/* After a reload, memory must match the model. After a rewind it must too, unless a full check of
+ * the arenas would still find the damage. */
+static void check_rewind(struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    struct rguard_violation v;
+    if (rep->recovery.reloads != n->reloads_seen) {
+        n->w->count.reloads += rep->recovery.reloads - n->reloads_seen;
+        n->reloads_seen = rep->recovery.reloads;
+        n->skipped_to = rguard__snapshot_index(n->raft);
+        oracle_memory(n);
+    }
+    if (rep->recovery.rewinds == n->rewinds_seen) {
+        return;
+    }
+    n->w->count.rewinds += rep->recovery.rewinds - n->rewinds_seen;
+    n->rewinds_seen = rep->recovery.rewinds;
+    for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
+        if (rguard_check(rep->apply.engine.arenas[i], RGUARD_CHECK_FULL, &v) != 0 &&
+            excused(n->w, EXCUSE_LATENT_DAMAGE)) {
+            return;
+        }
+    }
+    oracle_memory(n);
+}
+
+/* A leader may commit by counting replicas only an entry of its own term (Raft 5.4.2). This checks
+ * the rule itself, because the data loss of the paper's figure 8 needs more bad luck than most
+ * seeds have. */
+static void check_commit_rule(struct node *n)
+{
+    struct guarded *g = n->sut;
+    const struct raft *r = n->raft;
+    if (r->state == RAFT_LEADER) {
+        const raft_index commit = guarded_committed(n);
+        uint64_t term = rguard__log_term(r, commit);
+        if (g->led_term == r->current_term && commit > g->led_commit && term != r->current_term &&
+            r->configuration.n > 1) {
+            world_fail(n->w, RUN_SAFETY,
+                       "node %u leads term %llu and commits entry %llu of term %llu",
+                       (unsigned)n->id, r->current_term, commit, (unsigned long long)term);
+        }
+        g->led_term = r->current_term;
+        g->led_commit = commit;
+    }
+}
+
+/* Returns true if @n leads and a voter may lack its vote, so that it blocks membership changes. It
+ * need not notice that such a peer has gone before it commits the next entry. */
+static bool holds_changes(const struct node *n)
+{
+    struct guarded *g = n->sut;
+    if (rguard__any_voter_may_lack_vote(&g->rep->peers)) {
+        g->held_at = n->raft->commit_index;
+    }
+    return n->raft->state == RAFT_LEADER && g->held_at == n->raft->commit_index;
+}
+
+/* libraft must not take an applied configuration for uncommitted, which would block all changes. */
+static void check_changes(struct node *n)
+{
+    const struct raft *r = n->raft;
+    const bool held = holds_changes(n) &&
+                      r->configuration_uncommitted_index == replica_of(n)->libraft.change_gate;
+    if (r->state == RAFT_UNAVAILABLE) { /* The replica is closing. */
+        return;
+    }
+    if (r->configuration_uncommitted_index > log_last(r)) {
+        world_fail(
+            n->w, RUN_LIVENESS, "node %u waits for a change at entry %llu, its log ends at %llu",
+            (unsigned)n->id, r->configuration_uncommitted_index, (unsigned long long)log_last(r));
+    }
+    if (r->configuration_uncommitted_index != 0 &&
+        r->configuration_uncommitted_index <= r->last_applied && !held) {
+        world_fail(n->w, RUN_LIVENESS,
+                   "node %u will never change the members: it waits for entry %llu",
+                   (unsigned)n->id, r->configuration_uncommitted_index);
+    }
+}
+
+/* The last entry that libraft takes for stored, and acknowledges, must be on the disk. */
+static void check_stored(struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    const struct raft *r = n->raft;
+    struct rguard_wal_record rec = {.term = 0};
+    if (!rguard__may(&rep->node, RGUARD_MAY_STORE) || rep->node.wal == NULL ||
+        RGUARD_RAFT_PUT(r).data != NULL || r->last_stored <= rguard__snapshot_index(r)) {
+        return;
+    }
+    uint64_t term = rguard__log_term(r, r->last_stored);
+    if (rguard_wal_stat(rep->node.wal, r->last_stored, &rec) != 0 || rec.term != term) {
+        world_fail(n->w, RUN_SAFETY, "node %u calls entry %llu of term %llu stored",
+                   (unsigned)n->id, r->last_stored, (unsigned long long)term);
+    }
+}
+
+/* A leader may give the cluster an id only when all running voters support cluster ids. */
+static void check_cluster_id(struct node *n)
+{
+    struct guarded *g = n->sut;
+    const struct rguard_identity *i = &g->rep->peers.identity;
+    /* An id that is given at bootstrap, up to entry 2, does not wait for silent nodes. */
+    bool new_id = n->raft->state == RAFT_LEADER && i->assigned_at != g->assigned_at &&
+                  i->assigned_at > 2 && i->assigned_at == log_last(n->raft) &&
+                  g->rep->node.member.cluster == 0;
+    g->assigned_at = i->assigned_at;
+    for (unsigned k = 0; k < n->w->n && new_id; k++) {
+        const struct node *x = &n->w->nodes[k];
+        if (x != n && x->old && node_up(x) && !x->booting &&
+            rguard__conf_votes(&n->raft->configuration, x->id)) {
+            world_fail(n->w, RUN_SAFETY,
+                       "node %u sets a cluster id, which node %u does not support", (unsigned)n->id,
+                       (unsigned)x->id);
+        }
+    }
+}
+
+/* Returns true if a replay on this node would repeat its error, because the cause lasts. */
+static bool errs_again(const struct node *n)
+{
+    const struct bugs *all = &n->w->bugs;
+    bool again = n->always_errs || n == n->w->damage.victim;
+    for (const struct bug *b = all->each; b < all->each + all->n; b++) {
+        again = again || (b->kind == BUG_DIFFERS && ((b->chosen & b->running) >> n->id & 1) != 0);
+    }
+    return again;
+}
+
+/* Notes when a wrong snapshot of this node may pass for confirmed: the node is the only voter, or
+ * has made the same error in a replay. */
+static void note_unconfirmed(struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    const struct rguard_confirmation *v = &rep->peers.confirmation;
+    struct world *w = n->w;
+    const bool wrong = v->own.index != 0 && v->own.index <= w->model.n &&
+                       v->own.digest != w->model.v[v->own.index - 1].digest;
+    const bool twice =
+        wrong && rep->unconfirmed.is_replayed && v->replies.other == 0 && errs_again(n);
+    const bool lone = n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id);
+    const uint64_t index = lone ? n->raft->last_applied : twice ? v->own.index : 0;
+    w->unconfirmed = index > w->unconfirmed ? index : w->unconfirmed;
+}
+
+/* Returns true if a majority of the voters has really been wrong at the entry @index. */
+static bool majority_was_wrong(const struct node *n, uint64_t index)
+{
+    unsigned wrong = 0;
+    for (unsigned i = 0; i < n->w->n; i++) {
+        wrong += oracle_was_wrong(&n->w->nodes[i], index);
+    }
+    return wrong >= 2 && wrong > rguard__conf_voters(&n->raft->configuration) / 2;
+}
+
+/* A node may be marked as diverged only at an entry at which it was wrong, and a restart must not
+ * clear the mark. */
+static void check_diverged(struct node *n)
+{
+    struct guarded *g = n->sut;
+    const uint64_t diverged_at = g->rep->node.divergence.index;
+    if (!rguard__has_started(&g->rep->node)) {
+        return;
+    }
+    if (diverged_at != 0 && diverged_at != n->diverged_at && !oracle_was_wrong(n, diverged_at) &&
+        !(majority_was_wrong(n, diverged_at) && excused(n->w, EXCUSE_WRONG_MAJORITY))) {
+        world_fail(n->w, RUN_SAFETY, "node %u is right, but is marked as diverged",
+                   (unsigned)n->id);
+    }
+    /* The power may have failed in the event that cleared the mark; then the note is gone. */
+    const bool noted =
+        g->rep->node.divergence.recorded_index != 0 || (n->always_errs && !n->emptied);
+    if (!g->checked && n->diverged_at != 0 && diverged_at == 0 && noted &&
+        !(n->note_failed && excused(n->w, EXCUSE_NOTE_FAILED))) {
+        world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it has diverged", (unsigned)n->id);
+    }
+    if (g->rep->node.divergence.step == RGUARD_DIVERGENCE_RESYNC_REPORTED &&
+        rguard__was_resynced(g->rep)) {
+        world_fail(n->w, RUN_LIVENESS, "node %u re-syncs again and again", (unsigned)n->id);
+    }
+    const bool refused = n->failed.io || n->failed.full || n->failed.lack;
+    n->note_failed = n->lied || (refused && g->rep->node.divergence.recorded_index == 0);
+    g->checked = true;
+    n->diverged_at = diverged_at;
+}
+
+/* A node that has a majority's other digest may serve on only while it finishes a snapshot. */
+static void check_verdict(struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    const struct rguard_agreement *a = &rep->peers.agreement;
+    struct rguard_digest_replies all = {.n = 0};
+    if (a->index == 0 || n->on_probation || rguard__stores_snapshot(n->raft) ||
+        !rguard__may(&rep->node, RGUARD_MAY_BEGIN) || RGUARD_TEST_OFF("agreement")) {
+        return;
+    }
+    FOR_EACH_PEER (c, &rep->peers) {
+        all.each[all.n++] = c->replies[RGUARD_FOR_AGREEMENT];
+    }
+    const unsigned rivals = rguard__tally(&all, a->digest).rivals;
+    if (rivals > 1 && rivals > a->voters / 2 &&
+        a->voters == rguard__conf_voters(&n->raft->configuration)) {
+        world_fail(n->w, RUN_SAFETY, "node %u serves, and knows that it has diverged",
+                   (unsigned)n->id);
+    }
+}
+
+/* Checks the replica's invariants, above all those of its recovery state, between two events. */
+void guarded_check(struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    n->on_probation = rep->node.state.recovery != RGUARD_LADDER_SERVING;
+    check_handover(n);
+    check_rewind(n);
+    check_stored(n);
+    note_unconfirmed(n);
+    check_diverged(n);
+    check_verdict(n);
+    if (rguard__is_muted(&rep->node) == takes_part(rep)) {
+        world_fail(n->w, RUN_SAFETY, "node %u is %s and %smute", (unsigned)n->id,
+                   rguard_ladder_state_name(rep->node.state.recovery),
+                   rguard__is_muted(&rep->node) ? "" : "not ");
+    }
+    if (rep->node.state.recovery == RGUARD_LADDER_POISONED && n->struck < 2) {
+        world_fail(n->w, RUN_SAFETY, "node %u is poisoned by a single fault", (unsigned)n->id);
+    }
+    if (rep->node.state.recovery == RGUARD_LADDER_VIOLATED) {
+        world_fail(n->w, RUN_SAFETY, "node %u is violated, and nothing was decided",
+                   (unsigned)n->id);
+    }
+    if (rep->node.state.recovery != RGUARD_LADDER_SERVING &&
+        rep->node.state.recovery != RGUARD_LADDER_BLOCKED && n->raft->state == RAFT_LEADER) {
+        world_fail(n->w, RUN_SAFETY, "node %u is %s and leads", (unsigned)n->id,
+                   rguard_ladder_state_name(rep->node.state.recovery));
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_STORE) || rep->loop.depth != 0) {
+        world_fail(n->w, RUN_SAFETY, "node %u goes on after its end", (unsigned)n->id);
+    }
+    check_commit_rule(n);
+    check_changes(n);
+    check_cluster_id(n);
+}
