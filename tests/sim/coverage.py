@@ -40,13 +40,13 @@ def read_left_out() -> list[str]:
     patterns: list[str] = []
     for row in re.findall(r"^\| `.*", section, re.MULTILINE):
         sources, _, tests = (re.findall(r"`([^`]+)`", cell) for cell in row.split("|")[1:4])
-        missing = [name for name in sources if not list(Path("raftlog").glob(name))]
+        missing = [name for name in sources if not list(Path().glob(name))]
         missing += [name for name in tests if not list(Path("tests").glob(f"*/{name}.*"))]
         if missing:
             sys.exit(f"{README} names {missing[0]}, which does not exist")
         if not tests:
             sys.exit(f"{README} names no test for {sources[0]}")
-        patterns += sources
+        patterns += [name.removeprefix("raftlog/") for name in sources]
     return patterns
 
 
