@@ -78,9 +78,9 @@ static void bad_usage(void **state)
 /* Each line follows the first two of a stored schedule, and is refused with these words. */
 static void bad_setup(void **state)
 {
-    static const char *const lines[][2] = {{"setup colour 1", "line 3: no such setting"},
-                                           {"setup saves 9", "out of range"},
-                                           {"setup saves", "lacks its number"},
+    static const char *const lines[][2] = {{"setup colour 1", "line 3: no such setting: colour"},
+                                           {"setup saves 9", "saves needs a number from 0 to 3"},
+                                           {"setup saves", "saves needs a number"},
                                            {"setup\\nsetup", "line 4: "},
                                            {"setup link_kb 1", "does not cross such a link"},
                                            {"1.0 flip_value 1 1", "a step for another engine"}};

@@ -26,6 +26,7 @@ def members(type_name: str) -> list[str]:
     """Returns the names of a struct's fields, or of an enum's constants."""
     body = re.split(rf"^{type_name}\s*\{{", code_of(HEADER), flags=re.MULTILINE)[1].partition("};")[0]
     body = re.sub(r"\(\*(\w+)\)\([^)]*\)", r"\1", body)
+    body = re.sub(r"\[[^]]*\]| *: *\d+", "", body)
     return re.findall(r"(\w+) =" if type_name.startswith("enum") else r"(\w+)[,;]", body)
 
 

@@ -43,6 +43,7 @@ void setup_print(const struct setup *s, FILE *to)
 
 const char *setup_read(struct setup *s, char *words)
 {
+    static char wrong[80];
     char *rest = NULL;
     s->is_drawn = true;
     for (const char *name = strtok_r(words, " \t", &rest); name != NULL;
@@ -54,10 +55,12 @@ const char *setup_read(struct setup *s, char *words)
             i++;
         }
         if (i == N_SETTINGS) {
-            return "no such setting";
+            snprintf(wrong, sizeof wrong, "no such setting: %.40s", name);
+            return wrong;
         }
         if (text == NULL || !schedule_number(text, &value) || value > settings[i].most) {
-            return "a setting lacks its number, or that is out of range";
+            snprintf(wrong, sizeof wrong, "%s needs a number from 0 to %u", name, settings[i].most);
+            return wrong;
         }
         *setup_setting(s, i) = (unsigned)value;
     }
