@@ -87,7 +87,8 @@ RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
  * replica with an empty directory and other peers does that later, from the loop, once it knows
  * whether there is a cluster already. After an error the replica must still be closed.
  *
- * Only with RGUARD_ENGINE_LOAD_MEANWHILE may it return before an intact snapshot is loaded.
+ * Only with RGUARD_ENGINE_LOAD_MEANWHILE may it return before an intact snapshot is loaded. If no
+ * snapshot is intact, a member of a cluster starts without a state, and gets one from its peers.
  *
  * Errors:  RGUARD_EREFUSED if the cluster in the directory knows this node by another address;
  *          RGUARD_EFOREIGN if a durable engine has data that is not of this directory;
@@ -391,6 +392,13 @@ struct rguard_peer
  *     - A state is not served if its load gives another digest than its snapshot has recorded.
  *     - Backups and bundles have that record too, so releases before 0.5 cannot read them. */
 #define RGUARD_DEFAULTS_0_5 500
+/* With this number in options.defaults, a program gets those of RGUARD_DEFAULTS_0_5, and these too:
+ *     - A service on its own thread, whose engine has load(), votes and stores entries during each
+ *       start. load() then runs on a worker, as for a leader's snapshot.
+ *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying.
+ *     - A service that is far behind takes a member's state although commands of its own are open.
+ *       Those end with RGUARD_ELOST. */
+#define RGUARD_DEFAULTS_0_6 600
 
 /* This is the highest options.priority. */
 #define RGUARD_MAX_PRIORITY 100
@@ -562,7 +570,7 @@ struct rguard_replica_options
     void (*role_changed)(void *user, int role, uint64_t leader_id);
     void *role_user;
 
-    /* This number chooses the defaults: RGUARD_DEFAULTS_0_5, or 0 for those of releases up to 0.4.
+    /* This number chooses the defaults: RGUARD_DEFAULTS_0_6, an older one, or 0 for those up to 0.4.
      * Any other is refused. A field that the program sets still wins. In a group of a multi-Raft
      * host, 0 means the host's number. */
     uint64_t defaults;
@@ -923,7 +931,8 @@ enum rguard_load_reason {
     /* The replica is starting. */
     RGUARD_LOAD_START = 1,
     /* The replica lacks entries that the leader's log no longer has, so the leader has sent its
-     * snapshot. A replica's own snapshot after a fault may too (RGUARD_ENGINE_LOAD_MEANWHILE). */
+     * snapshot. Any other snapshot that is loaded while the replica runs has this reason too: another
+     * member's, or its own during a start (RGUARD_ENGINE_LOAD_MEANWHILE, RGUARD_DEFAULTS_0_6). */
     RGUARD_LOAD_LEADER = 2,
     /* The present state is damaged, or differs from the others'. */
     RGUARD_LOAD_REPAIR = 3

@@ -88,7 +88,7 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
         (void)rguard__thread_init(); /* Without it only a stack overflow goes unreported. */
     }
     RGUARD_TEST_ASSERT(g->serial % 2 == 0);
-    g->entry.term = term;
+    __atomic_store_n(&g->entry.term, term, __ATOMIC_RELAXED);
     __atomic_store_n(&g->entry.index, index, __ATOMIC_RELAXED);
     __atomic_store_n(&g->tid, t->tid != 0 ? t->tid : rguard__tid(), __ATOMIC_RELAXED);
     /* The last read may have been left by an exception or a longjmp(). */
@@ -285,7 +285,11 @@ static int name_files(struct rguard__apply_guard *g)
         g->kills_file = NULL;
         return -ENOMEM;
     }
-    return g->every_fault ? rguard__crash_file_add(path, &g->crash_file) : 0;
+    const int rv = g->every_fault ? rguard__crash_file_add(path, &g->crash_file) : 0;
+    if (g->crash_file != NULL) {
+        rguard__crash_file_watch(g->crash_file, &g->entry, &g->serial);
+    }
+    return rv;
 }
 
 int rguard__apply_guard_open(struct rguard__apply_guard *g)

@@ -27,6 +27,8 @@ struct rguard__entry
     bool is_bounded;
     /* True if the entry has made a memory error on another member. */
     bool erred_elsewhere;
+    /* True while the engine is asked what its state on disk has, before any entry. */
+    bool is_opening;
 };
 
 struct rguard__thread

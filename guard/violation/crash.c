@@ -30,7 +30,10 @@ struct rguard__crash_file
     struct rguard__crash_file *next;
     /* The process with this id writes the file. It is FREE or TAKEN while none does. */
     pid_t pid;
-    char path[RGUARD__CRASH_PATH_MAX - 2 * sizeof(void *)];
+    /* These are the arguments of rguard__crash_file_watch(), or NULL. */
+    const struct rguard__entry *entry;
+    const uint64_t *serial;
+    char path[RGUARD__CRASH_PATH_MAX - 4 * sizeof(void *)];
 };
 enum { FREE = 0, TAKEN = -1 };
 
@@ -104,9 +107,17 @@ int rguard__crash_file_add(const char *path, struct rguard__crash_file **out)
         return -ENOMEM;
     }
     memcpy(f->path, path, strlen(path) + 1);
+    f->entry = NULL;
     __atomic_store_n(&f->pid, getpid(), __ATOMIC_RELEASE);
     *out = f;
     return 0;
+}
+
+void rguard__crash_file_watch(struct rguard__crash_file *file, const struct rguard__entry *entry,
+                              const uint64_t *serial)
+{
+    file->serial = serial;
+    __atomic_store_n(&file->entry, entry, __ATOMIC_RELEASE);
 }
 
 void rguard__crash_file_remove(struct rguard__crash_file *file)
@@ -171,6 +182,23 @@ uint32_t rguard__crash_flags_in(const struct rguard__entry *e)
            (e->erred_elsewhere ? RGUARD__CRASH_ERRED_ELSEWHERE : 0u);
 }
 
+/* Writes the fault @v of this thread to @f, whose owner may be busy on another. The record is there before
+ * the owner's memory is read, which the fault may have damaged. */
+static void put_beside(const struct rguard__crash_file *f, const struct rguard_violation *v)
+{
+    put_record(f->path, v, RGUARD__CRASH_FAULT);
+    const struct rguard__entry *e = __atomic_load_n(&f->entry, __ATOMIC_ACQUIRE);
+    if (e != NULL && e->is_opening) {
+        put_record(f->path, v, RGUARD__CRASH_FAULT | RGUARD__CRASH_OPENING);
+    } else if (e != NULL && rguard__self()->applying == NULL &&
+               __atomic_load_n(f->serial, __ATOMIC_ACQUIRE) % 2 != 0) {
+        struct rguard_violation beside = *v;
+        beside.index = __atomic_load_n(&e->index, __ATOMIC_RELAXED);
+        beside.term = __atomic_load_n(&e->term, __ATOMIC_RELAXED);
+        put_record(f->path, &beside, RGUARD__CRASH_FAULT | RGUARD__CRASH_BESIDE_ENTRY);
+    }
+}
+
 static void put_records(const struct rguard_violation *v, bool is_fault)
 {
     if (entry_file() != NULL) {
@@ -179,7 +207,11 @@ static void put_records(const struct rguard_violation *v, bool is_fault)
     }
     for (const struct rguard__crash_file *f = other_file(first_file()); f != NULL;
          f = other_file(f->next)) {
-        put_record(f->path, v, is_fault ? RGUARD__CRASH_FAULT : 0);
+        if (is_fault) {
+            put_beside(f, v);
+        } else {
+            put_record(f->path, v, 0);
+        }
     }
 }
 

@@ -39,7 +39,12 @@ enum rguard__crash_flag {
     /* That entry had never been applied by the owner of this crash file. */
     RGUARD__CRASH_NEVER_APPLIED = 4,
     /* That entry had made a memory error on another member before. */
-    RGUARD__CRASH_ERRED_ELSEWHERE = 8
+    RGUARD__CRASH_ERRED_ELSEWHERE = 8,
+    /* The fault was on another thread, while the owner of this crash file applied the violation's entry.
+     * That thread may have worked for the entry, or for nobody. */
+    RGUARD__CRASH_BESIDE_ENTRY = 16,
+    /* The fault came while the owner's engine was asked what its state on disk has. */
+    RGUARD__CRASH_OPENING = 32
 };
 
 /* A crash file starts with the first RGUARD__CRASH_BYTES of this record. */
@@ -77,6 +82,11 @@ char *rguard__crash_file_in(const char *dir);
  * the names of the functions. Returns 0 or -errno. */
 struct rguard__crash_file;
 int rguard__crash_file_add(const char *path, struct rguard__crash_file **out);
+/* Has the records in @file say what its owner was doing when another thread faults. The owner applies
+ * @entry while *@serial is odd. Both must stay valid until @file is removed. */
+struct rguard__entry;
+void rguard__crash_file_watch(struct rguard__crash_file *file, const struct rguard__entry *entry,
+                              const uint64_t *serial);
 /* Undoes rguard__crash_file_add(). NULL is allowed. */
 void rguard__crash_file_remove(struct rguard__crash_file *file);
 
@@ -91,7 +101,6 @@ void rguard__fatal_ends_with(rguard_violation_hook hook, void *user);
 /* The rest of this header is signal-safe. */
 
 /* Returns the flags for a fault in the apply of the entry @e. */
-struct rguard__entry;
 uint32_t rguard__crash_flags_in(const struct rguard__entry *e);
 /* Writes the fatal violation @v to all crash files. @is_fault stands for RGUARD__CRASH_FAULT. */
 void rguard__crash_write(const struct rguard_violation *v, bool is_fault);

@@ -171,7 +171,16 @@ int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char
     if (ap->engine.durable == NULL) {
         return 0;
     }
+    if (d->keeps_crashing) {
+        return rguard__fail(
+            errmsg, cap, RGUARD_ECORRUPT,
+            "the engine crashes in durable() each time; %s is intact: fix the engine, "
+            "or move its own files away, and they are built anew",
+            ap->node->opt.dir);
+    }
+    ap->guard.entry.is_opening = true;
     int rv = ap->engine.durable(ap->engine.user, &d->found);
+    ap->guard.entry.is_opening = false;
     const bool unmarked = rv == -ENOTEMPTY;
     if (unmarked) {
         d->found = (struct rguard_mark){.index = 0};
@@ -187,9 +196,10 @@ int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char
         if (foreign && !was_loaded(&l, d->found.index, d->found.term)) {
             return refuse_foreign(ap, rv, errmsg, cap);
         }
-        /* Before the first start only an interrupted founding can have stored a position. */
+        /* Before the first start only an interrupted founding can have stored a position after
+         * a command. */
         const bool refused = start == RGUARD_START_FIRST
-                                 ? unmarked || (d->found.index != 0 && !foreign)
+                                 ? unmarked || (d->found.index > 1 && !foreign)
                                  : unmarked && rv == -ENOENT && marker_origin == 0;
         if (refused) {
             return rguard__refuse_content(ap, errmsg, cap);

@@ -355,7 +355,7 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
         return rv;
     }
     ap->loading.what = what;
-    if (ap->node->state.engine != RGUARD_ENGINE_STARTING) {
+    if (!rguard__lacks_state(ap->node)) {
         const bool stays_intact =
             ap->engine.load == NULL && ap->node->state.engine == RGUARD_ENGINE_CURRENT;
         rguard__set_engine_state(ap->node,

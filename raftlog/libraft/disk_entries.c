@@ -152,7 +152,7 @@ static void drop_replayed(struct rguard_libraft *lr)
 {
     struct rguard_replay_reads *p = &lr->replay;
     while (p->n > 0 && p->pieces[0]->state != READING &&
-           p->pieces[0]->end <= rguard__applied(lr->raft) + 1) {
+           p->pieces[0]->end <= rguard__engine_index(lr->node, lr->raft) + 1) {
         forget(&p->pieces[0]);
         p->n--;
         for (unsigned i = 0; i < p->n; i++) {

@@ -47,7 +47,7 @@ struct rguard_staged
     raft_term term;
 };
 
-/* The entries after @after and up to @last are stored and applied, and have not been evicted since.
+/* The entries after @after and up to @last are stored and committed, and have not been evicted since.
  * They take @bytes of the log's budget in memory (log_memory.c). */
 struct rguard_resident
 {
@@ -267,10 +267,14 @@ void rguard__disk_entries_free(struct rguard_libraft *lr);
 
 /* ---- log_memory.c ---------------------------------------------------------------------------- */
 
-/* Frees a few of the oldest entries while those that are stored and applied take more than @budget
+/* Frees a few of the oldest entries while those that are stored and committed take more than @budget
  * bytes, or are too old for any follower. Call it in each loop step. */
 void rguard__log_shed(struct rguard_libraft *lr, uint64_t budget);
-/* Returns entry @index of libraft's log with its data. If it is evicted, the data is read into
+/* Notes that a start has evicted the entries up to @index. */
+void rguard__log_evicted(struct rguard_libraft *lr, raft_index index);
+/* Notes that the entries from @index on have been truncated. */
+void rguard__log_truncated(struct rguard_libraft *lr, raft_index index);
+/* Returns the entry @index, with its data if it is a command. If it is evicted, or before libraft's log, the data is read into
  * *@copy, which the caller frees; otherwise that is NULL. A failed read ends the process, whose next
  * start repairs the log. */
 struct raft_entry rguard__log_read(struct rguard_libraft *lr, raft_index index, void **copy);

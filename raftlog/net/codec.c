@@ -408,3 +408,16 @@ void rguard__rpc_discard(struct raft_message *m)
         raft_free(m->install_snapshot.data.base);
     }
 }
+
+void rguard__rpc_keep_entries(struct raft_message *m, unsigned n)
+{
+    struct raft_append_entries *a = &m->append_entries;
+    RGUARD_ASSERT(m->type == RAFT_IO_APPEND_ENTRIES && n <= a->n_entries);
+    if (n == 0) {
+        const struct raft_append_entries head = *a;
+        rguard__rpc_discard(m);
+        *a = head;
+        a->entries = NULL;
+    }
+    a->n_entries = n;
+}

@@ -48,6 +48,7 @@ enum {
     RGUARD_FRAME_LEADER_GONE = 60, /* protocol/early_election.c */
     RGUARD_FRAME_WARNING = 46,     /* protocol/warning.h */
     RGUARD_FRAME_TURN = 54,        /* replica/snapshot/turn.c */
+    RGUARD_FRAME_FILL = 61,        /* replica/snapshot/fill.c */
     RGUARD_FRAME_READY = 43        /* replica/report/readiness.c */
 };
 
@@ -120,6 +121,8 @@ int rguard__append_encode(struct rguard_rpc_out *out, const struct raft_append_e
 int rguard__rpc_decode(uint16_t type, const uint8_t *body, size_t len, struct raft_message *out);
 /* Frees what a decoded message owns, if the message is not delivered to libraft. */
 void rguard__rpc_discard(struct raft_message *m);
+/* Cuts the decoded AppendEntries @m down to its first @n entries. With none it is a heartbeat. */
+void rguard__rpc_keep_entries(struct raft_message *m, unsigned n);
 
 /* Returns the shortest round-trip time seen on a TCP socket, in ms, or 0 if that is unknown or
  * below 1 ms. */

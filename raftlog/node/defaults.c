@@ -13,12 +13,13 @@ int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_
     if (o->defaults == 0) {
         return 0;
     }
-    if (o->defaults != RGUARD_DEFAULTS_0_5) {
+    if (o->defaults != RGUARD_DEFAULTS_0_5 && o->defaults != RGUARD_DEFAULTS_0_6) {
         return rguard__fail(errmsg, cap, -EINVAL,
                             "option missing or wrong: defaults is %" PRIu64
                             ", but release %s knows "
-                            "only 0 and RGUARD_DEFAULTS_0_5 (%d)",
-                            o->defaults, RGUARD_VERSION_STRING, RGUARD_DEFAULTS_0_5);
+                            "only 0, RGUARD_DEFAULTS_0_5 (%d) and RGUARD_DEFAULTS_0_6 (%d)",
+                            o->defaults, RGUARD_VERSION_STRING, RGUARD_DEFAULTS_0_5,
+                            RGUARD_DEFAULTS_0_6);
     }
     if (o->founding == RGUARD_FOUNDING_AUTO) {
         o->founding = RGUARD_FOUNDING_ALL_EMPTY;

@@ -55,7 +55,7 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
     [RGUARD_END_NOT_LOADED] = {"the state can no longer be trusted", BY_POLICY, ONCE},
     [RGUARD_END_RECEIVED_NOT_LOADED] =
         {"a member's snapshot did not load, so the state can no longer be trusted", BY_POLICY,
-         ONCE},
+         ONCE_AND_LATER},
     [RGUARD_END_PARTLY_LOADED] = {"the engine holds a part of a snapshot, and cannot return to the "
                                   "empty state",
                                   BY_POLICY, ONCE},

@@ -143,7 +143,7 @@ struct rguard_node
     uint64_t nonce; /* This random number identifies the present run of the process. */
 
     struct rguard_state state;
-    /* While the engine is behind libraft (replica/failed_entry/blocked.h), this is the next entry that it needs;
+    /* While the engine is behind libraft (replica/catch_up.c), this is the next entry that it needs;
      * otherwise it is 0. */
     uint64_t engine_waits_at;
     struct rguard_rejections rejections;
@@ -333,6 +333,8 @@ struct rguard_stream
 
 /* Encodes what precedes the name of a file in the stream. */
 void rguard__packed_head(uint8_t head[RGUARD_PACKED_HEAD_BYTES], const char *name, uint64_t bytes);
+/* Returns the text for the @error of a snapshot, which may be that of a folder that cannot be packed. */
+const char *rguard__snapshot_strerror(int error);
 /* Tells whether @patterns is fit for engine.immutable_files. */
 bool rguard__patterns_are_valid(const char *patterns);
 /* Tells whether @name matches one of the valid @patterns. */

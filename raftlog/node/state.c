@@ -79,18 +79,15 @@ static const unsigned storage_states[RGUARD_STORAGE_STATES] = {
 #define TO(state) (1u << RGUARD_ENGINE_##state)
 /* A state that is not being loaded may become any of these. */
 #define AT_REST (TO(CURRENT) | TO(UNACCEPTED) | TO(AHEAD) | TO(PROVISIONAL) | TO(UNUSABLE) | TO(LOADING))
-/* Without a state, the replica still votes and stores entries. */
-#define NO_STATE (ALL & ~(READ | ENGINE_ONLY | APPLY | CAMPAIGN | TRUST))
 static const struct { unsigned may, next; } engine_states[RGUARD_ENGINE_STATES] = {
-    [RGUARD_ENGINE_CURRENT]     = {ALL,                         AT_REST | TO(BUFFERING) | TO(STARTING) | TO(MISMATCHED)},
+    [RGUARD_ENGINE_CURRENT]     = {ALL,                         AT_REST | TO(BUFFERING) | TO(ABSENT)},
     [RGUARD_ENGINE_UNACCEPTED]  = {ALL & ~READ,                 AT_REST},
     [RGUARD_ENGINE_AHEAD]       = {ALL & ~(READ | SAVE),        AT_REST},
     [RGUARD_ENGINE_PROVISIONAL] = {ALL & ~(READ | SAVE),        AT_REST},
     [RGUARD_ENGINE_BUFFERING]   = {ALL & ~(SAVE | CHANGE),      TO(CURRENT) | TO(UNUSABLE) | TO(LOADING)},
     [RGUARD_ENGINE_LOADING]     = {ALL & ~(READ | ENGINE_ONLY), TO(CURRENT) | TO(UNUSABLE)},
-    [RGUARD_ENGINE_STARTING]    = {NO_STATE,                    TO(CURRENT) | TO(UNUSABLE)},
-    [RGUARD_ENGINE_MISMATCHED]  = {NO_STATE & ~SERVE,           TO(LOADING)},
-    [RGUARD_ENGINE_UNUSABLE]    = {ALL & ~(READ | SAVE),        TO(LOADING) | TO(STARTING)},
+    [RGUARD_ENGINE_ABSENT]      = {ALL & ~(READ | ENGINE_ONLY | TRUST), TO(CURRENT) | TO(UNUSABLE)},
+    [RGUARD_ENGINE_UNUSABLE]    = {ALL & ~(READ | SAVE),        TO(LOADING) | TO(ABSENT)},
 };
 #undef TO
 /* clang-format on */
@@ -116,7 +113,7 @@ bool rguard__is_trusted(const struct rguard_node *node)
 
 bool rguard__lacks_state(const struct rguard_node *node)
 {
-    return (engine_states[node->state.engine].may & APPLY) == 0;
+    return node->state.engine == RGUARD_ENGINE_ABSENT;
 }
 
 bool rguard__has_started(const struct rguard_node *node)

@@ -46,10 +46,9 @@ enum rguard_engine_state {
     RGUARD_ENGINE_BUFFERING,
     /* A snapshot is replacing the state, or is about to replace one that nobody may read. */
     RGUARD_ENGINE_LOADING,
-    /* The snapshot that the replica has started from is yet to reach the engine. */
-    RGUARD_ENGINE_STARTING,
-    /* The state has another digest than its snapshot records (replica/snapshot/mismatch.c). */
-    RGUARD_ENGINE_MISMATCHED,
+    /* The engine has no state, also during the loads that are to give it one
+     * (replica/recovery/stateless.h). */
+    RGUARD_ENGINE_ABSENT,
     /* The state is wrong, or has a part of a snapshot or of an entry. */
     RGUARD_ENGINE_UNUSABLE,
     RGUARD_ENGINE_STATES
@@ -104,8 +103,7 @@ bool rguard__tables_allow(const struct rguard_state *s, unsigned actions);
 bool rguard__is_muted(const struct rguard_node *node);
 /* Returns true if the recovery state allows RGUARD_MAY_TRUST, whatever the phase and the storage. */
 bool rguard__is_trusted(const struct rguard_node *node);
-/* Returns true if the engine lacks the state that libraft has started from, so that no entry may be
- * applied. */
+/* Returns true if the engine has no state, so that it can be given no entry. */
 bool rguard__lacks_state(const struct rguard_node *node);
 /* Returns true once libraft has been started, also after it has been closed. */
 bool rguard__has_started(const struct rguard_node *node);

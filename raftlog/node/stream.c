@@ -136,6 +136,16 @@ int rguard__files_folder(const char *parent, char *path)
 
 /* ---- packing --------------------------------------------------------------------------------- */
 
+const char *rguard__snapshot_strerror(int error)
+{
+    return error == -EISDIR
+               ? "view_files() has made a subdirectory, and a snapshot takes only files"
+           : error == -ELOOP
+               ? "view_files() has made a symbolic link, and a snapshot takes only files"
+           : error == -ECHILD ? "the child process has failed"
+                              : rguard_strerror(error);
+}
+
 static int pack_file(int fd, const char *name, rguard_stream *out)
 {
     uint8_t piece[PIECE];

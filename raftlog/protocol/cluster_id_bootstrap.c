@@ -26,6 +26,9 @@
  * has no vote until it has caught up. With the defaults of 0.5 there is no such voter: nobody
  * campaigns before all first members have stored the same token.
  *
+ * Each founder writes the first entry from its own options, so founders compare those entries
+ * (first_members.h).
+ *
  * If one node brings the cluster's first state, cluster_id_founding.c decides instead.
  *
  * Members that run release 0.1 write their first entry by themselves and cannot be asked. Such a
@@ -266,7 +269,7 @@ static enum rguard_bootstrap_decision poll_empty(struct rguard_peers *ps)
     }
     uint64_t since = MAX(ps->founding.answered_ms, ps->founding.since_ms);
     bool must_wait =
-        ps->founding.cluster_seen || ps->node->member.company != 0 ||
+        ps->founding.cluster_seen || ps->founding.strangers != 0 || ps->node->member.company != 0 ||
         ps->node->opt.founding == RGUARD_FOUNDING_ALL_EMPTY ||
         rguard__now(ps->node) - since < (uint64_t)WAIT_TIMEOUTS * ps->node->opt.election_ms;
     if (silent > 0 && fresh >= rguard__majority(ps->node->opt.n_peers) && !must_wait) {
@@ -318,9 +321,9 @@ enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps)
     return rguard__bootstrap_poll(ps);
 }
 
-void rguard__bootstrap_stranger(struct rguard_peers *ps)
+void rguard__bootstrap_stranger(struct rguard_peers *ps, uint64_t id)
 {
-    ps->founding.cluster_seen = ps->founding.cluster_seen || rguard__is_asking(ps->node);
+    ps->founding.strangers |= (uint64_t)rguard__is_asking(ps->node) << id % 64;
 }
 
 /* An unknown node without data does not prevent a bootstrap. It is a new node that lists this one,
@@ -338,6 +341,8 @@ bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint
                     "node %llu has a cluster and calls this node, so it founds none. Unless one of "
                     "its peers is a member, give it all members as peers, or an address to join",
                     (unsigned long long)id);
+    } else if (type == RGUARD_FRAME_HANDSHAKE && len >= RGUARD_HANDSHAKE_BYTES) {
+        ps->founding.strangers &= ~(UINT64_C(1) << id % 64);
     }
     return type == RGUARD_FRAME_HELLO || type == RGUARD_FRAME_ANNOUNCE;
 }

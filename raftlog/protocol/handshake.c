@@ -28,11 +28,12 @@
  * bisected until the first differing record is found. The peer is refused if that record has the
  * same term in both logs, or if both know it to be committed. Any other difference is for Raft to
  * resolve. If the peer has an id, this node then becomes a recovering member, and adopts the id of
- * the leader that it follows. The first entry is not compared, because nodes of release 0.1 may
- * have listed the members in different orders.
+ * the leader that it follows. The first entry is compared before all this, by its content
+ * (first_members.h), because nodes of release 0.1 may have listed the members in different orders.
  *
  *     handshake     {serial u32, flags u32, can, cluster, returning, expected_id, committed,
- *                    last, heard u64}; later releases may append fields
+ *                    last, heard u64}, and from release 0.6 on the first configuration; later
+ *                    releases may append fields
  *     range query   {from, to u64}
  *     range reply   {from, to, hash, term of the last u64}; to < from if it has none of them */
 #include "guard/support/hash.h"
@@ -41,8 +42,7 @@
 
 #include "guard/support/testing.h"
 
-#define HANDSHAKE_BYTES 64u
-#define MAX_RANGE       0x10000u /* A range query covers at most this many records. */
+#define MAX_RANGE 0x10000u /* A range query covers at most this many records. */
 /* This value of refused_as marks a peer that was refused for running release 0.1. */
 #define TOO_OLD UINT64_MAX
 /* A node that is refused dials again several times within this many ms. */
@@ -181,6 +181,11 @@ static void evaluate(struct rguard_peers *ps, struct rguard_peer_state *c)
         return; /* Every peer is evaluated once the log has been repaired. */
     }
     enum rguard_peer_status status = classify(ps, c);
+    if (status != RGUARD_PEER_REFUSED && rguard__first_members_judge(ps, c)) {
+        c->boot.status = RGUARD_PEER_REFUSED;
+        ps->refusals++;
+        return;
+    }
     if (status == RGUARD_PEER_REFUSED) {
         refuse(ps, c,
                ps->node->member.cluster != 0 ? "the ids differ"
@@ -221,7 +226,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
 {
     const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     const struct rguard_identity *own = &ps->identity;
-    uint8_t body[HANDSHAKE_BYTES];
+    uint8_t body[RGUARD_HANDSHAKE_BYTES + RGUARD_FIRST_MEMBERS_BYTES];
     uint8_t *p = rguard__put32(body, ++ps->handshakes_sent);
     p = rguard__put32(
         p, (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
@@ -243,14 +248,15 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
                              (RGUARD_TEST_OFF("can_links") ? 0 : RGUARD_CAN_LINKS) |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_SESSIONS) |
                              (RGUARD_TEST_OFF("can_ready") ? 0 : RGUARD_CAN_READY) |
-                             RGUARD_CAN_TURN | RGUARD_CAN_OBEYED);
+                             RGUARD_CAN_TURN | RGUARD_CAN_OBEYED | RGUARD_CAN_FIRST_MEMBERS |
+                             (RGUARD_TEST_OFF("can_fill") ? 0 : RGUARD_CAN_FILL));
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);
     p = rguard__put64(p, own->assigned != 0 ? own->assigned : ps->node->member.proposed);
     p = rguard__put64(p, committed(ps));
     p = rguard__put64(p, rguard_wal_last_index(ps->node->wal));
-    rguard__put64(p, c != NULL ? c->boot.serial : 0);
-    rguard__tell(ps->node, peer, RGUARD_FRAME_HANDSHAKE, body, sizeof body);
+    p = rguard__first_members_put(ps, rguard__put64(p, c != NULL ? c->boot.serial : 0));
+    rguard__tell(ps->node, peer, RGUARD_FRAME_HANDSHAKE, body, (size_t)(p - body));
 }
 
 void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks)
@@ -259,6 +265,7 @@ void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks)
     if (!rguard__may(ps->node, RGUARD_MAY_GREET) || ps->node->wal == NULL) {
         return; /* A peer that hears from this node later will ask for its handshake. */
     }
+    rguard__first_members_review(ps);
     if (peer != 0) {
         send_handshake(ps, peer, asks);
         return;
@@ -293,7 +300,7 @@ void rguard__handshake_on_connect(struct rguard_peers *ps, uint64_t peer)
 }
 
 /* Stores the handshake @p of @peer, unless a newer one is known, and evaluates the peer. */
-static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
+static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *p, size_t len)
 {
     struct rguard_peer_state *c = rguard__peer_record(ps, peer);
     uint32_t serial = rguard__get32(p);
@@ -313,6 +320,8 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
     handshake.offers_state = (rguard__get32(p + 4) & HANDSHAKE_OFFERS_STATE) != 0;
     handshake.lost_metadata = (rguard__get32(p + 4) & HANDSHAKE_LOST_METADATA) != 0;
     handshake.diverged = (rguard__get32(p + 4) & HANDSHAKE_DIVERGED) != 0;
+    handshake.first =
+        rguard__first_members_get(p + RGUARD_HANDSHAKE_BYTES, len - RGUARD_HANDSHAKE_BYTES);
     c->boot.met_fresh = c->boot.met_fresh || handshake.fresh;
     if (handshake.returning != 0 && handshake.returning != c->handshake.returning) {
         rguard__forget_progress(ps->libraft, peer);
@@ -448,7 +457,7 @@ static void on_range_reply(struct rguard_peers *ps, struct rguard_peer_state *c,
 
 bool rguard__handshake_shows_data(uint16_t type, const uint8_t *body, size_t len)
 {
-    return type == RGUARD_FRAME_HANDSHAKE && len >= HANDSHAKE_BYTES &&
+    return type == RGUARD_FRAME_HANDSHAKE && len >= RGUARD_HANDSHAKE_BYTES &&
            (rguard__get64(body + 16) != 0 || rguard__get64(body + 48) > 1);
 }
 
@@ -480,9 +489,10 @@ uint64_t rguard__calling_cluster(const struct rguard_peers *ps, uint64_t *id)
     return rguard__now(ps->node) - ps->stranger_ms < REDIAL_MS ? ps->stranger_cluster : 0;
 }
 
-void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body)
+void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
+                             size_t len)
 {
-    on_handshake(ps, peer, body);
+    on_handshake(ps, peer, body, len);
     if ((rguard__get32(body + 4) & HANDSHAKE_ASKS) != 0) {
         rguard__handshake_send(ps, peer, false);
     }
@@ -525,7 +535,8 @@ bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t 
         }
         return !is_too_old(ps, peer);
     }
-    if (c == NULL) {
+    const bool needs_log = type == RAFT_IO_REQUEST_VOTE || type == RAFT_IO_APPEND_ENTRIES;
+    if (c == NULL || (needs_log && rguard__first_members_are_awaited(ps, c))) {
         rguard__handshake_send(ps, peer, true);
         return false;
     }
@@ -543,6 +554,7 @@ bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t 
 
 void rguard__handshake_tick(struct rguard_peers *ps)
 {
+    rguard__first_members_review(ps);
     if (ps->shows_divergence != (ps->node->divergence.index != 0)) {
         ps->shows_divergence = !ps->shows_divergence;
         ps->changed_in = ps->handshakes_sent + 1;

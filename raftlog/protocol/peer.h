@@ -12,6 +12,7 @@
 
 #include "raftlog/protocol/digest.h"
 #include "raftlog/protocol/failed_entry.h"
+#include "raftlog/protocol/first_members.h"
 #include "raftlog/protocol/read_index.h"
 
 /* A node announces its capabilities in the handshake, as these bits. */
@@ -55,6 +56,10 @@
 #define RGUARD_CAN_RANK 17179869184u
 /* As a leader, the node keeps a follower's query for a read index when the next one arrives. */
 #define RGUARD_CAN_READ_OVERLAP 34359738368u
+/* The node's handshake shows the first configuration that it knows (first_members.h). */
+#define RGUARD_CAN_FIRST_MEMBERS 68719476736u
+/* The node sends a stored snapshot to a member that asks for one (replica/snapshot/fill.h). */
+#define RGUARD_CAN_FILL 137438953472u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
@@ -94,20 +99,29 @@ struct rguard_handshake
     bool offers_state;
     bool lost_metadata; /* The sender's metadata is damaged, so a missing id proves nothing. */
     bool diverged;      /* The sender has diverged, and no quorum has confirmed it since. */
+    struct rguard_first_members first;
 };
 
 /* What a member says of itself as a successor of its leader (rank.h). It is ready to lead if both
  * flags are set. */
 struct rguard_fitness
 {
-    uint64_t applied; /* The member's engine has applied the entries up to this index. */
-    int priority;     /* This is the member's options.priority. */
-    bool keeps_up;    /* The engine applies entries soon after they are committed. */
-    bool may_lead;    /* No fault or repair keeps the member from campaigning and serving. */
+    /* The member's engine has applied the entries up to this index. It is 0 while it has no state. */
+    uint64_t applied;
+    int priority;  /* This is the member's options.priority. */
+    bool keeps_up; /* The engine applies entries soon after they are committed. */
+    bool may_lead; /* No fault or repair keeps the member from campaigning and serving. */
+    bool waits;    /* The engine applies nothing for now: it is blocked, or a load runs. */
+    /* The engine can apply fewer than 2 to this power entries in the time that a backlog may take; 0 if
+     * that is not known (replica/cost.h). */
+    uint8_t backlog_bits;
     /* The member has shown its libraft this many heartbeats that no leader has sent, and libraft has
      * answered them. The count wraps around. */
     uint16_t own_heartbeats;
 };
+
+/* A peer is sent nothing more because of its release, and not of its engine. */
+#define RGUARD_NEEDS_RELEASE UINT64_MAX
 
 /* What this node knows about one run of a peer's process. */
 struct rguard_peer_boot
@@ -125,6 +139,11 @@ struct rguard_peer_boot
     uint64_t ready_round;
     /* A comparison of digests was last moved back to this index, because the peer lags. */
     uint64_t compared_at;
+    /* This leader sends the peer nothing from some entry on, because that needs this engine.version, or
+     * with RGUARD_NEEDS_RELEASE a later release; otherwise it is 0. */
+    uint64_t needs_version;
+    /* The last log message about the run's first configuration was of this kind; 0 if none. */
+    uint64_t said_members;
     /* The run's last keepalive and its last warning had these serial numbers. */
     uint64_t keepalive_serial, warning_serial;
     /* The last forwarding frame from the peer had this serial number (replica/service/forward.c). */

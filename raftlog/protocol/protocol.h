@@ -4,6 +4,7 @@
  *     cluster_id.c             the stored cluster id, and control entries in the log
  *     cluster_id_bootstrap.c   how empty nodes bootstrap a cluster, and how it gets its id
  *     cluster_id_founding.c    how they do so when one of them brings the first state
+ *     first_members.c          nodes compare their first configurations (see first_members.h)
  *     peer.c                   the peer table: what is known of each peer (see peer.h)
  *     handshake.c              who a peer is, and whether it belongs to this cluster
  *     membership.c             the members' addresses; joining; learning of a removal
@@ -35,6 +36,8 @@
 #include "raftlog/protocol/peer.h"
 #include "raftlog/protocol/warning.h"
 
+/* The handshake of every release has at least this many bytes. */
+#define RGUARD_HANDSHAKE_BYTES 64u
 /* A control entry is a Raft barrier entry with a payload for this library, of this many bytes. */
 #define RGUARD_CONTROL_ENTRY_BYTES 32u
 
@@ -86,6 +89,9 @@ struct rguard_founding
     bool founder;      /* This node has bootstrapped a cluster since its process started. */
     bool from_state;   /* This node is about to found a cluster from its engine's state. */
     bool cluster_seen; /* The node has seen a sign that a cluster exists already. */
+    /* Bit i is set while a node that is not among options.peers, and whose id is i modulo 64, has
+     * connected and has not shown that it is empty. */
+    uint64_t strangers;
     /* A node with data that is not among options.peers has connected to this one, which therefore
      * must not bootstrap a cluster. */
     bool called_by_cluster;
@@ -216,6 +222,9 @@ struct rguard_peers
     /* This node of another cluster, which is not a peer, has last called at this time. */
     uint64_t stranger, stranger_cluster, stranger_ms;
     struct rguard_founding founding;
+    /* This is the first configuration that this node knows. The number changes with its source. */
+    struct rguard_first_members first;
+    uint64_t first_source;
     /* This is the shortest log that a leader has shown to this process (vote_floor.c). */
     struct rguard_peer_end leader_end;
 
@@ -324,10 +333,10 @@ enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps);
 enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, uint64_t peer,
                                                        uint16_t type, const uint8_t *body,
                                                        size_t len);
-/* Notes that a node which is not a peer has connected. A cluster may exist that has grown since
- * this node's options were written, so this node no longer bootstraps one on the assumption that
- * unreachable peers are empty. */
-void rguard__bootstrap_stranger(struct rguard_peers *ps);
+/* Notes that the node @id, which is not a peer, has connected. A cluster may exist that has grown
+ * since this node's options were written. So unless that node shows that it is empty, this one
+ * bootstraps no cluster on the assumption that unreachable peers are empty. */
+void rguard__bootstrap_stranger(struct rguard_peers *ps, uint64_t id);
 /* Handles a frame from node @id, which is not a peer. If it shows that the node has data, this
  * empty node will not bootstrap a cluster. Returns true if the next frame is wanted too. */
 bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint16_t type,
@@ -380,7 +389,8 @@ void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks);
 void rguard__handshake_on_connect(struct rguard_peers *ps, uint64_t peer);
 /* Stores the handshake @body of @peer, unless a newer one is known, evaluates the peer, and replies
  * if it asks for that. */
-void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body);
+void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
+                             size_t len);
 /* Handles a query or a reply by which two nodes compare a range of their logs. */
 void rguard__range_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                          const uint8_t *body);

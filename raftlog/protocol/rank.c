@@ -11,7 +11,8 @@
 /* The index takes this many bits of a score. The priority lies above it, and is 0 if not ready. */
 #define INDEX_BITS 53
 
-enum { FLAG_KEEPS_UP = 1, FLAG_MAY_LEAD = 2, HEARTBEATS_SHIFT = 16 };
+enum { FLAG_KEEPS_UP = 1, FLAG_MAY_LEAD = 2, FLAG_WAITS = 4 };
+enum { BACKLOG_SHIFT = 8, BACKLOG_MASK = 31, HEARTBEATS_SHIFT = 16 };
 
 _Static_assert(2 * RGUARD_MAX_PRIORITY + 1 < 1 << (62 - INDEX_BITS), "a score is below 2^62");
 
@@ -58,6 +59,19 @@ bool rguard__is_ready_to_lead(const struct rguard_peers *ps, uint64_t peer)
     return answers(ps, c) && c->boot.has_fitness && is_ready(&c->boot.fitness);
 }
 
+bool rguard__peer_has_state(const struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_fitness *f = rguard__fitness_of(ps, peer);
+    return f != NULL ? f->applied != 0 : rguard__peer_lacks_capability(ps, peer, RGUARD_CAN_RANK);
+}
+
+const struct rguard_fitness *rguard__applying_peer(const struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    const struct rguard_fitness *f = answers(ps, c) ? rguard__fitness_of(ps, peer) : NULL;
+    return f != NULL && f->applied != 0 && !f->waits ? f : NULL;
+}
+
 uint64_t rguard__ready_successor(const struct rguard_peers *ps)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
@@ -85,7 +99,9 @@ size_t rguard__fitness_put(const struct rguard_peers *ps, uint64_t leader,
         return 0;
     }
     uint8_t *p = rguard__put32(rguard__put64(bytes, f->applied), (uint32_t)f->priority);
-    rguard__put32(p, (uint32_t)(f->keeps_up * FLAG_KEEPS_UP | f->may_lead * FLAG_MAY_LEAD) |
+    rguard__put32(p, (uint32_t)(f->keeps_up * FLAG_KEEPS_UP | f->may_lead * FLAG_MAY_LEAD |
+                                f->waits * FLAG_WAITS) |
+                         (uint32_t)f->backlog_bits << BACKLOG_SHIFT |
                          (uint32_t)f->own_heartbeats << HEARTBEATS_SHIFT);
     return RGUARD_FITNESS_BYTES;
 }
@@ -107,6 +123,8 @@ void rguard__fitness_take(struct rguard_peers *ps, uint64_t peer, uint16_t type,
             .priority = MAX(MIN(priority, RGUARD_MAX_PRIORITY), -RGUARD_MAX_PRIORITY),
             .keeps_up = (rguard__get32(p + 12) & FLAG_KEEPS_UP) != 0,
             .may_lead = (rguard__get32(p + 12) & FLAG_MAY_LEAD) != 0,
+            .waits = (rguard__get32(p + 12) & FLAG_WAITS) != 0,
+            .backlog_bits = rguard__get32(p + 12) >> BACKLOG_SHIFT & BACKLOG_MASK,
             .own_heartbeats = (uint16_t)(rguard__get32(p + 12) >> HEARTBEATS_SHIFT)};
     }
 }

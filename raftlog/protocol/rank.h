@@ -35,6 +35,10 @@ bool rguard__is_ready_to_lead(const struct rguard_peers *ps, uint64_t peer);
 /* Returns the voter with the highest score among those that are ready to lead, or 0 if there is none
  * or this node does not lead. */
 uint64_t rguard__ready_successor(const struct rguard_peers *ps);
+/* Tells whether the engine of the follower @peer has a state. One of release 0.4 always has. */
+bool rguard__peer_has_state(const struct rguard_peers *ps, uint64_t peer);
+/* Returns the fitness of the follower @peer if it answers and its engine applies entries, or NULL. */
+const struct rguard_fitness *rguard__applying_peer(const struct rguard_peers *ps, uint64_t peer);
 
 /* Writes to @bytes what is to follow the AppendEntries result for @leader in its frame, and returns
  * how many bytes that is. */

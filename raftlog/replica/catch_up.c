@@ -4,20 +4,31 @@
  *
  *     applied | slice | slice | pause | slice | slice | pause | ... | the leader's commit index
  *
- * The loop does its other work in the pauses. To libraft this is a leader that commits slowly, which
- * Raft allows at any time, so nothing else has to know of it. While the snapshot of the start is
- * still loading, libraft is shown no new commit index at all.
+ * The loop polls in the pauses, however far behind the engine is. To libraft this is a leader that
+ * commits slowly, which Raft allows at any time.
  *
  * Nobody knows beforehand how long an entry takes. So on a leader too, a slice ends early when the
- * engine has used a tenth of the election timeout. That time is not held against the peers.
+ * engine has used a tenth of the election timeout. That time is not held against the peers. A follower
+ * that is far behind polls ten times as often, since each round trip of its log waits for a slice. After
+ * a longer entry it gives a quarter of that time to its log, if that is behind too.
+ *
+ * libraft may also pass entries without the engine, which then waits at node.engine_waits_at. It does
+ * so while the replica is blocked or has no state, before a member's snapshot is loaded, and when a
+ * leader with a backlog is deposed. The engine catches up in slices of the same kind, and libraft is
+ * shown no new commit index meanwhile.
+ *
+ * A slow engine holds nothing up by itself. Its entries leave memory (libraft/log_memory.c), it takes a
+ * member's state (snapshot/fill.h), and a leader admits commands at the pace of a majority (cost.c).
  *
  * Invariant: a commit index is used only if the log has all entries of the message that named it. It
  * does not hold without them, since one may reject an earlier entry (node/failed_entry.h).
  *
- * Invariant: once a follower has been behind for an election timeout, the number of entries that
- * wait no longer grows. A slow engine then holds up replication, instead of filling the memory. */
+ * Invariant: a follower that is not blocked stores no more once its unapplied entries have reached
+ * the limit of rguard__backlog_is_full(). It still polls and votes. */
 #include "raftlog/replica/replica.h"
 
+#include <inttypes.h>
+#include <stdlib.h>
 #include <sys/param.h>
 
 /* A slice ends with the entry that brings it to this many bytes. */
@@ -28,11 +39,40 @@
 #define PAUSE_AFTER_MS     2u
 #define PAUSE_AFTER_SLICES 8u
 
+static void watch_limit(rguard_replica *rep);
 static void yield_if_due(rguard_replica *rep);
 static void follow_commit(rguard_replica *rep);
 static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
                           uint64_t committed);
 static void begin_pause(rguard_replica *rep);
+
+/* Tells whether libraft is to pass no further entries for now: the engine first catches up with it, or
+ * the log first catches up after a slow entry. */
+static bool holds_commit(const rguard_replica *rep)
+{
+    const struct rguard_catch_up *c = &rep->catch_up;
+    if (rep->node.engine_waits_at != 0) {
+        return rep->blocked.why == RGUARD_BLOCK_NONE && !rguard__awaits_state(rep);
+    }
+    return c->is_far_behind && rguard__timeout_runs(&c->stores_first, rguard__now(&rep->node)) &&
+           (rep->storage.appends_in_flight > 0 ||
+            rguard__stored(rep->raft) < rep->libraft.committed);
+}
+
+/* Lets the engine wait where it is, so that libraft can pass entries without it. */
+static void detach_engine(rguard_replica *rep)
+{
+    rep->node.engine_waits_at = rguard__engine_index(&rep->node, rep->raft) + 1;
+}
+
+/* A member's snapshot may end after this log, which then has to get there. */
+void rguard__catch_up_limit(rguard_replica *rep, struct raft_message *m)
+{
+    if (m->type == RAFT_IO_APPEND_ENTRIES && rep->catch_up.is_full &&
+        rep->transfers.receiver == NULL) {
+        rguard__rpc_keep_entries(m, 0);
+    }
+}
 
 void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
 {
@@ -42,7 +82,7 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
         rguard__log_term(rep->raft, a->prev_log_index) != a->prev_log_term) {
         return; /* libraft commits nothing for it. */
     }
-    const uint64_t end = rguard__lacks_state(&rep->node) || rguard__must_yield(rep)
+    const uint64_t end = holds_commit(rep) || rguard__must_yield(rep)
                              ? MIN(a->leader_commit, rguard__committed(rep->raft))
                              : slice_end(rep, a, a->leader_commit);
     if (end == a->leader_commit) {
@@ -63,8 +103,10 @@ void rguard__catch_up_if_deposed(rguard_replica *rep, const struct raft_message 
                               : 0;
     if (term > rguard__term(rep->raft) && rguard__has_deferred_commit(lr) &&
         rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
-        /* These entries cannot be put off again, except for the next start. */
-        lr->commit_sent = rguard__is_closing(&rep->node) ? lr->commit_sent : lr->commit_deferred;
+        /* A replica that closes applies what it can now, and leaves the rest to the next start. */
+        if (!rguard__is_closing(&rep->node)) {
+            detach_engine(rep);
+        }
         rguard__leader_commit(lr);
     }
 }
@@ -75,6 +117,29 @@ void rguard__catch_up_to(rguard_replica *rep, uint64_t index)
     if (index > c->withheld) {
         c->withheld = c->reaches = index;
     }
+}
+
+void rguard__catch_up_pass(rguard_replica *rep, uint64_t index)
+{
+    const struct rguard_rejection *r = rguard__rejection_across(&rep->node.rejections, index);
+    if (index > rguard__committed(rep->raft) && r == NULL &&
+        index <= rguard__follower_may_commit(&rep->libraft) &&
+        rguard__log_last(rep->raft) >= rep->catch_up.reaches) {
+        detach_engine(rep);
+        rep->peers.fitness.own_heartbeats++;
+        rguard__follower_commit(&rep->libraft, index);
+    }
+}
+
+struct raft_entry rguard__catch_up_read(rguard_replica *rep, uint64_t index)
+{
+    free(rep->catch_up.command);
+    rep->catch_up.command = NULL;
+    const struct raft_entry *e = rguard__log_entry(rep->raft, index);
+    if (e != NULL && rguard__is_evicted(e)) {
+        rguard__disk_entries_ahead(&rep->libraft, index);
+    }
+    return rguard__log_read(&rep->libraft, index, &rep->catch_up.command);
 }
 
 void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
@@ -94,6 +159,12 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
         (rguard__may(&rep->node, RGUARD_MAY_SERVE) || rguard__close_is_overdue(rep)) &&
         rguard__rejection_across(&rep->node.rejections, index) == NULL &&
         rguard__defer_commit(&rep->libraft, index);
+    /* A sole voter cannot put off a commit, but no proposer waits for an entry of an earlier term. */
+    if (!ends && index < committed && rep->node.engine_waits_at == 0 && rguard__leads(rep->raft) &&
+        rguard__members(rep->raft)->n > 1 && rguard__may(&rep->node, RGUARD_MAY_SERVE) &&
+        rguard__log_term(rep->raft, index) < rguard__term(rep->raft)) {
+        rep->node.engine_waits_at = index + 1;
+    }
     /* A leader that closes sends no heartbeats here, because it could not put off what they commit. */
     if (!ends && !rguard__is_closing(&rep->node)) {
         yield_if_due(rep); /* More entries may follow before the pause, so heartbeats go now. */
@@ -119,16 +190,38 @@ void rguard__catch_up_process(rguard_replica *rep)
 void rguard__catch_up_tick(rguard_replica *rep)
 {
     struct rguard_catch_up *c = &rep->catch_up;
-    if (!rguard__must_yield(rep) || rguard__now(&rep->node) - c->yielded_ms >= rep->loop.tick_ms) {
+    const uint64_t now = rguard__now(&rep->node);
+    if (!rguard__must_yield(rep) || now - c->yielded_ms >= rep->loop.tick_ms) {
         c->applying_ms = 0;
     }
+    c->pauses = c->pauses && now - c->paused_ms < rep->loop.tick_ms;
+    c->is_far_behind = !rguard__leads(rep->raft) && rguard__unapplied(rep) > 2 &&
+                       rguard__unapplied(rep) * c->cost.entry_us / 1000 > rep->node.opt.election_ms;
+    watch_limit(rep);
     rguard__cost_tick(rep);
     rguard__slow_frames_tick(rep);
 }
 
 bool rguard__must_yield(const rguard_replica *rep)
 {
-    return rep->catch_up.applying_ms > rep->node.opt.election_ms / 10;
+    const struct rguard_catch_up *c = &rep->catch_up;
+    return c->applying_ms > rep->node.opt.election_ms / (c->is_far_behind ? 100 : 10);
+}
+
+/* A blocked replica may need a later entry, which rejects the one that blocks it. */
+static void watch_limit(rguard_replica *rep)
+{
+    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
+    const bool is_full = rep->blocked.why == RGUARD_BLOCK_NONE && !rguard__leads(rep->raft) &&
+                         rguard__backlog_is_full(&rep->storage, index, rguard__unapplied(rep));
+    if (is_full) {
+        rguard__say_once(&rep->node, &rep->catch_up.said_full,
+                         rguard__snapshot_index(rep->raft) + 1, RGUARD_LOG_WARN,
+                         "the engine is %" PRIu64
+                         " entries behind: this replica stores no more until it has applied some",
+                         rguard__unapplied(rep));
+    }
+    rep->catch_up.is_full = is_full;
 }
 
 /* Begins a pause if the applies that have just ended have used up the engine's time. A leader does not
@@ -142,6 +235,9 @@ static void yield_if_due(rguard_replica *rep)
         return;
     }
     c->yielded_ms = now;
+    if (c->applying_ms > rep->node.opt.election_ms / 10) {
+        rguard__timeout_start(&c->stores_first, now, c->applying_ms / 4);
+    }
     if (rguard__leads(rep->raft) || rguard__followed(rep->raft) != 0) {
         rguard__restart_election_timer(&rep->libraft);
     }
@@ -158,21 +254,11 @@ static void follow_commit(rguard_replica *rep)
     const struct rguard_node *node = &rep->node;
     const uint64_t from = rguard__committed(rep->raft);
     const uint64_t to = MIN(c->withheld, rguard__follower_may_commit(&rep->libraft));
-    if (to <= from || rguard__log_last(rep->raft) < c->reaches ||
+    if (to <= from || rguard__log_last(rep->raft) < c->reaches || c->pauses || holds_commit(rep) ||
         !rguard__may(node, RGUARD_MAY_APPLY)) {
-        c->grows_until_ms = 0;
         return;
     }
     const uint64_t began_ms = rguard__now(node);
-    if (c->grows_until_ms == 0) {
-        c->grows_until_ms = began_ms + node->opt.election_ms;
-    }
-    if (began_ms <= c->grows_until_ms) {
-        c->allowed = to - from;
-    }
-    if (c->pauses && to - from <= c->allowed) {
-        return;
-    }
     rep->peers.fitness.own_heartbeats++;
     rguard__follower_commit(&rep->libraft, slice_end(rep, NULL, to));
     c->spent_ms += rguard__now(node) - began_ms;
@@ -205,6 +291,71 @@ static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_en
     return MIN(index, committed);
 }
 
+/* ---- entries that libraft has passed --------------------------------------------------------- */
+
+/* Tells whether the engine has to let the loop poll before its next command. Each pause of a leader
+ * holds up its clients, so that one works for longer. A replica that closes has no later step. */
+static bool must_pause(rguard_replica *rep)
+{
+    struct rguard_catch_up *c = &rep->catch_up;
+    if (rguard__is_closing(&rep->node)) {
+        return rguard__close_is_overdue(rep);
+    }
+    if (!c->pauses && (rguard__must_yield(rep) ||
+                       (!rguard__leads(rep->raft) && c->applying_ms >= PAUSE_AFTER_MS))) {
+        begin_pause(rep);
+    }
+    c->is_long = c->is_long || c->pauses;
+    return c->pauses;
+}
+
+static void attach_engine(rguard_replica *rep)
+{
+    rep->node.engine_waits_at = 0;
+    rep->catch_up.is_long = false;
+    if (!rguard__lacks_quorum(rep)) {
+        rguard__libraft_tell_elected(&rep->libraft);
+    }
+}
+
+void rguard__catch_up_passed(rguard_replica *rep)
+{
+    struct rguard_node *node = &rep->node;
+    while (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
+           rguard__may(node, RGUARD_MAY_FINISH)) {
+        const uint64_t index = node->engine_waits_at;
+        const struct raft_entry *e =
+            index <= rguard__applied(rep->raft) ? rguard__log_entry(rep->raft, index) : NULL;
+        const bool is_command = e != NULL && e->type == RAFT_COMMAND;
+        if ((is_command || index <= rguard__log_offset(rep->raft)) && must_pause(rep)) {
+            return;
+        }
+        if (is_command) {
+            rguard__snapshot_before_command(rep, index);
+        }
+        rguard__reload_if_suspect(rep);
+        rguard__rejections_check(rep);
+        if (!rguard__may(node, RGUARD_MAY_TALK) || rep->blocked.why != RGUARD_BLOCK_NONE) {
+            return;
+        }
+        if (index > rguard__applied(rep->raft)) {
+            attach_engine(rep);
+            return;
+        }
+        const struct raft_entry c = rguard__catch_up_read(rep, index);
+        if (c.type != RAFT_COMMAND) {
+            node->engine_waits_at++;
+        } else if (rguard__apply_next(rep, &(struct rguard_command){c.term, index, c.buf})) {
+            node->engine_waits_at++;
+            /* A retry after a rollback has no majority's confirmation yet. */
+            rguard__proposers_answer(rep, index, rguard__is_trusted(node));
+            rguard__catch_up_applied(rep, index);
+        }
+    }
+}
+
+/* ---- a pause --------------------------------------------------------------------------------- */
+
 static void do_nothing(void *user)
 {
     (void)user;
@@ -216,6 +367,9 @@ static void end_pause(void *user)
     rep->catch_up.pauses = false;
     rep->catch_up.slices = rep->catch_up.spent_ms = 0;
     rep->catch_up.applying_ms = 0;
+    if (rep->node.engine_waits_at != 0 && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    }
     rguard__loop_step(rep);
 }
 
@@ -223,5 +377,6 @@ static void end_pause(void *user)
  * run a timer of 0 ms before it polls, and one of 1 ms would leave the loop idle. */
 static void begin_pause(rguard_replica *rep)
 {
+    rep->catch_up.paused_ms = rguard__now(&rep->node);
     rep->catch_up.pauses = rep->node.net->work(rep->node.channel, do_nothing, end_pause, rep) == 0;
 }

@@ -12,14 +12,25 @@ struct rguard_catch_up
     /* A leader has named this commit index, and libraft was shown a lower one. Its message ended
      * with the entry @reaches. */
     uint64_t withheld, reaches;
-    /* The number of entries that wait to be applied may grow until this time; 0 if none waits. */
-    uint64_t grows_until_ms;
-    /* During a pause, at most this many stored and committed entries may wait. */
-    uint64_t allowed;
     /* Since the last pause this many slices were applied, in this many milliseconds. */
     uint64_t slices, spent_ms;
     /* True until the loop has polled for its other work. */
     bool pauses;
+    uint64_t paused_ms; /* The last pause began at this time (ms). */
+    /* True while this follower's backlog is expected to take more than an election timeout. */
+    bool is_far_behind;
+    /* While this runs, such a follower applies nothing if it has entries to store. */
+    struct rguard_timeout stores_first;
+    /* True once the engine has had to pause on its way through entries that libraft has passed. A leader
+     * then takes no commands until it is through, or it might never be. */
+    bool is_long;
+    /* True while so many entries are unapplied that this follower stores no more. That was last logged
+     * when the index of its snapshot was one less than @said_full. */
+    bool is_full;
+    uint64_t said_full;
+    /* The last command that was read from the disk is in this buffer, since its result may point into
+     * it; otherwise it is NULL. */
+    void *command;
 
     /* Since the last tick or pause entries were applied for this many milliseconds. */
     uint64_t applying_ms;
@@ -34,10 +45,20 @@ struct rguard_catch_up
 /* Lowers the commit index in message @m, so that libraft applies at most one slice for it. Call it
  * just before libraft receives @m. */
 void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m);
+/* Takes the entries out of the message @m if this follower may store no more. */
+void rguard__catch_up_limit(rguard_replica *rep, struct raft_message *m);
+/* Has libraft pass the entries up to @index without the engine, if it may commit them. Call it inside a
+ * loop step, outside libraft. */
+void rguard__catch_up_pass(rguard_replica *rep, uint64_t index);
+/* Gives the engine a slice of the commands that libraft has passed, unless it is blocked. Call it inside
+ * a loop step, outside libraft. */
+void rguard__catch_up_passed(rguard_replica *rep);
+/* Returns the entry @index with its data, which stays valid until the next call. */
+struct raft_entry rguard__catch_up_read(rguard_replica *rep, uint64_t index);
 /* Applies the next slice of what was withheld. Call it inside a loop step, outside libraft. */
 void rguard__catch_up_process(rguard_replica *rep);
-/* Has a leader apply all that it has committed if the message @m will depose it, so that those proposers
- * get their results. */
+/* Has libraft pass all that a leader has committed if the message @m will depose it, so that those
+ * proposers get their results once the engine has caught up. */
 void rguard__catch_up_if_deposed(rguard_replica *rep, const struct raft_message *m);
 /* Has a follower apply the entries up to @index, which its leader has committed, and which it has. */
 void rguard__catch_up_to(rguard_replica *rep, uint64_t index);

@@ -12,12 +12,18 @@
  * entries as are ahead of it. And a service feeds a burst to the log in growing portions, so that the
  * first are measured before the rest go in.
  *
+ * A commit needs followers only to store an entry, so their engines could fall behind without end. Each
+ * therefore reports how many entries it can apply in BACKLOG_MS. While a majority of the voters that
+ * apply is further behind than that, the leader admits three commands for every four that they apply.
+ *
  * Invariant: a command with nothing ahead of it is admitted, so an estimate is always put to the
  * test. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
 #include <errno.h>
 #include <limits.h>
+#include <stdlib.h>
 #include <sys/param.h>
 
 /* A sample is complete with the entry that brings it to this many ms. */
@@ -79,6 +85,8 @@ void rguard__cost_tick(rguard_replica *rep)
     struct rguard_cost *c = &rep->catch_up.cost;
     const uint64_t now = rguard__now(&rep->node), seconds = (now - c->halved_ms) / 1000;
     c->short_until_ms = now < c->short_until_ms ? c->short_until_ms : 0;
+    c->pace_limit = 0;
+    c->paced_last = rguard__leads(rep->raft) ? c->paced_last : 0;
     c->recent >>= MIN(seconds, 63);
     c->recent_own >>= MIN(seconds, 63);
     c->halved_ms += seconds * 1000;
@@ -90,11 +98,100 @@ uint64_t rguard__backlog(const rguard_replica *rep)
     return last - MIN(last, rguard__applied(rep->raft));
 }
 
+uint64_t rguard__unapplied(const rguard_replica *rep)
+{
+    const struct rguard_libraft *lr = &rep->libraft;
+    const uint64_t stored =
+        MIN(MAX(lr->committed, rguard__known_commit(lr)), rguard__stored(rep->raft));
+    return stored - MIN(stored, rguard__state_index(&rep->apply));
+}
+
+uint64_t rguard__behind_ms(const rguard_replica *rep)
+{
+    const uint64_t ms = (MAX(rguard__unapplied(rep), 1) - 1) * rep->catch_up.cost.entry_us / 1000;
+    return ms > BACKLOG_MS ? ms : 0;
+}
+
+/* A save stands in for a load that has never been timed. The engine applies nothing during the load,
+ * so the snapshot has to save twice its time. */
+uint64_t rguard__worth_a_load(const rguard_replica *rep)
+{
+    const struct rguard_storage *st = &rep->storage;
+    const uint64_t transfer_ms =
+        st->compaction.state_bytes / (rep->node.opt.transfer_bytes_per_second / 1000 + 1);
+    const uint64_t ms = MAX(2 * MAX(st->load_ms, st->save_ms) + transfer_ms, BACKLOG_MS);
+    const uint64_t entry_us = rep->catch_up.cost.entry_us;
+    return entry_us != 0 ? 1000 * ms / entry_us + 2 : UINT64_MAX;
+}
+
+uint8_t rguard__backlog_bits(const struct rguard_cost *c)
+{
+    const uint64_t entries = c->entry_us != 0 ? UINT64_C(1000) * BACKLOG_MS / c->entry_us + 2 : 0;
+    return entries != 0 ? (uint8_t)(64 - __builtin_clzll(entries)) : 0;
+}
+
+/* A voter has applied the entries up to @applied, and can bear a log that ends at @bears. */
+struct pace
+{
+    uint64_t applied, bears;
+};
+
+static int by_bearing(const void *a, const void *b)
+{
+    const struct pace *x = a, *y = b;
+    return (x->bears < y->bears) - (x->bears > y->bears);
+}
+
+/* Returns the voter that completes a majority of those that apply, with the fastest counted first. */
+static struct pace pace_of_majority(const rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    struct pace all[RGUARD_MAX_MEMBERS + 1] = {{rguard__applied(rep->raft), UINT64_MAX}};
+    unsigned n = 1;
+    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
+        const struct rguard_fitness *f = rguard__applying_peer(&rep->peers, members->servers[i].id);
+        if (f != NULL && members->servers[i].role == RAFT_VOTER) {
+            all[n++] = (struct pace){f->applied, f->backlog_bits != 0
+                                                     ? f->applied + (UINT64_C(1) << f->backlog_bits)
+                                                     : UINT64_MAX};
+        }
+    }
+    qsort(all, n, sizeof *all, by_bearing);
+    return all[n / 2];
+}
+
+/* A backlog that is too long already must shrink, but writes do not stop meanwhile. */
+static bool outruns_majority(rguard_replica *rep)
+{
+    struct rguard_cost *c = &rep->catch_up.cost;
+    const uint64_t last = rguard__last_proposed(&rep->libraft);
+    if (last < c->pace_limit || RGUARD_TEST_OFF("pace")) {
+        return false;
+    }
+    const struct pace p = pace_of_majority(rep);
+    if (last < p.bears) {
+        c->paced_last = 0;
+        c->pace_limit = p.bears;
+        return false;
+    }
+    if (c->paced_last == 0 || p.applied < c->paced_from) {
+        c->paced_from = p.applied;
+        c->paced_last = last;
+    }
+    c->pace_limit = c->paced_last + 1 + (p.applied - c->paced_from) * 3 / 4;
+    return last >= c->pace_limit;
+}
+
 /* An old estimate may be wrong, and a program may not expect RGUARD_EBUSY from an idle leader. So
  * without the new defaults it gets that only while committed entries wait for the engine. */
-bool rguard__is_overloaded(const rguard_replica *rep, bool is_submitted)
+bool rguard__is_overloaded(rguard_replica *rep, bool is_submitted)
 {
     const uint64_t ahead = rguard__backlog(rep);
+    if ((rep->catch_up.is_long && rep->blocked.why == RGUARD_BLOCK_NONE) ||
+        ((is_submitted || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6) &&
+         outruns_majority(rep))) {
+        return true;
+    }
     return ahead > 0 && (ahead + 1) * rep->catch_up.cost.entry_us / 1000 > BACKLOG_MS &&
            (is_submitted || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_5 ||
             rguard__has_deferred_commit(&rep->libraft));

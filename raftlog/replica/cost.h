@@ -3,7 +3,8 @@
  *
  *     which commands are admitted         client.c, service/submit.c, service/forward.c
  *     how long queries may run in a row   service/query.c
- *     when a replay would take too long, so that a snapshot is due */
+ *     when a replay would take too long, so that a snapshot is due
+ *     when a backlog costs more than a load   snapshot/fill.c */
 #ifndef RGUARD_RAFTLOG_REPLICA_COST_H
 #define RGUARD_RAFTLOG_REPLICA_COST_H
 
@@ -41,6 +42,12 @@ struct rguard_cost
     /* The snapshot with the index @snapshot contains the work of @saved_ms of them, and the one
      * that is being stored that of @saving_ms. */
     uint64_t snapshot, saved_ms, saving_ms;
+
+    /* A leader's log may grow up to this index before the followers' backlogs are looked at again. */
+    uint64_t pace_limit;
+    /* A majority has been too far behind since it had applied @paced_from, and the log ended at
+     * @paced_last. That is 0 if no majority is. */
+    uint64_t paced_from, paced_last;
 };
 
 /* Counts an applied entry. Its time is part of a later call of rguard__cost_spent(). */
@@ -60,9 +67,19 @@ void rguard__cost_tick(rguard_replica *rep);
 
 /* Returns how many entries of this replica's log have yet to be applied. */
 uint64_t rguard__backlog(const rguard_replica *rep);
-/* Tells whether this leader has as much work as it may have waiting. A command that @is_submitted
+/* Tells whether this leader, or a majority, has as much work as it may have waiting. A command that @is_submitted
  * would wait in a service, and any other be refused. */
-bool rguard__is_overloaded(const rguard_replica *rep, bool is_submitted);
+bool rguard__is_overloaded(rguard_replica *rep, bool is_submitted);
+/* Returns how many entries are stored and known to be committed, but not applied by the engine. */
+uint64_t rguard__unapplied(const rguard_replica *rep);
+/* Returns for how many ms those entries are expected to keep the engine busy after the next one, if that
+ * is longer than a backlog may take, and otherwise 0. */
+uint64_t rguard__behind_ms(const rguard_replica *rep);
+/* Returns how many entries take longer to apply than a member's snapshot takes to get and to load, or
+ * UINT64_MAX if there is no estimate. */
+uint64_t rguard__worth_a_load(const rguard_replica *rep);
+/* Returns what a follower tells its leader as fitness.backlog_bits. */
+uint8_t rguard__backlog_bits(const struct rguard_cost *c);
 /* Tells whether a replica that closes has applied for long enough, and is to leave the rest. */
 bool rguard__close_is_overdue(const rguard_replica *rep);
 /* Notes that a command has been found to be too late, here or on the leader. */

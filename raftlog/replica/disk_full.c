@@ -206,20 +206,12 @@ void rguard__disk_full_outgoing(rguard_replica *rep, struct raft_message *m)
  * the answer to that. */
 void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
 {
-    struct raft_append_entries *a = &m->append_entries;
+    const struct raft_append_entries *a = &m->append_entries;
     if (m->type != RAFT_IO_APPEND_ENTRIES || !rep->full.now) {
         return;
     }
     const uint64_t space = rguard__log_space(&rep->storage, UINT32_MAX);
-    const unsigned n = that_fit(rep, a, space);
-    if (n == 0) {
-        const struct raft_append_entries head = *a;
-        rguard__rpc_discard(m);
-        *a = head;
-        a->entries = NULL;
-    }
-    RGUARD_ASSERT(n <= a->n_entries);
-    a->n_entries = n;
+    rguard__rpc_keep_entries(m, that_fit(rep, a, space));
     rguard__free_space_report(&rep->peers, m->server_id, space);
 }
 

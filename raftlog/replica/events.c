@@ -29,6 +29,7 @@ static void send_again(rguard_replica *rep, uint64_t peer)
     const struct rguard_node *node = &rep->node;
     rguard__warnings_relay(rep, peer);
     rguard__submits_on_connect(rep, peer);
+    rguard__fill_on_connect(rep);
     if (rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__may(node, RGUARD_MAY_STEP)) {
         rep->blocked.reported_term = 0;
         rguard__arm(node, RGUARD_TIMER_SOON, 0);
@@ -59,7 +60,7 @@ static void follow_handshake(rguard_replica *rep)
 /* A handshake opens each connection. */
 static void on_handshake(rguard_replica *rep, const struct rguard_frame *f)
 {
-    rguard__handshake_frame(&rep->peers, f->from, f->body);
+    rguard__handshake_frame(&rep->peers, f->from, f->body, f->len);
     rguard__tolerance_on_connect(rep, f->from);
     rguard__handover_renew(&rep->peers); /* The peer may take a warning in it. */
     rguard__warning_prepare(&rep->warnings.sender, &rep->peers);
@@ -167,6 +168,13 @@ static void on_outcome(rguard_replica *rep, const struct rguard_frame *f)
     rguard__loop_step_end(rep);
 }
 
+static void on_fill(rguard_replica *rep, const struct rguard_frame *f)
+{
+    rguard__loop_step_begin(rep);
+    rguard__fill_frame(rep, f->from, f->body);
+    rguard__loop_step_end(rep);
+}
+
 static void on_forward(rguard_replica *rep, const struct rguard_frame *f)
 {
     rguard__forwarded_frame(rep, f);
@@ -261,6 +269,7 @@ static const struct row rows[] = {
     {FRAME(DISK_FULL),   24, ANY, CAN(DISK_FULL),  MEMBER,  0,                       on_free_space,  rguard__is_free_space_report},
     {FRAME(READ_ROUND),  24, ANY, CAN(DISK_FULL),  MEMBER,  0,                       on_read_index,  NULL},
     {FRAME(OUTCOME),      0, ANY, CAN(REJECT),     MEMBER,  0,                       on_outcome,     NULL},
+    {FRAME(FILL),        16, ANY, CAN(FILL),       MEMBER,  MAY(TALK) | MAY(BEGIN),  on_fill,        NULL},
     {FRAME(MITIGATIONS),  0, ANY, CAN(TOLERATE),   ANYBODY, MAY(BEGIN),              on_mitigations, NULL},
     {FRAME(HANDOVER),     0, ANY, CAN(PROBE),      MEMBER,  0,                       on_handover,    NULL},
     {FRAME(LEADER_GONE), 28, ANY, CAN(RANK),       MEMBER,  0,                       on_leader_gone, NULL},
@@ -425,8 +434,7 @@ static void on_membership_reply(void *user, uint64_t from, const uint8_t *body, 
 static void on_stranger(void *user, uint64_t id)
 {
     rguard_replica *rep = user;
-    (void)id;
-    rguard__bootstrap_stranger(&rep->peers);
+    rguard__bootstrap_stranger(&rep->peers, id);
 }
 
 static bool on_overhear(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len)
@@ -588,13 +596,13 @@ static bool has_work(const rguard_replica *rep)
     const struct raft *r = rep->raft;
     const struct rguard_peers *ps = &rep->peers;
     return rguard__applied(r) != rguard__last_proposed(&rep->libraft) ||
-           rguard__stores_snapshot(r) || rep->changes.step != RGUARD_CHANGE_NONE ||
-           ps->handover.wanted || rep->succession.outranked_ticks > 0 || ps->query.joining ||
-           rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
-           rep->reads.n_running > 0 || rguard__read_index_is_open(ps) ||
-           rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
-           rguard__bundle_is_owed(rep) || rep->snapshot_request.until_ms != 0 ||
-           rep->submits.n > 0 || rep->forwarding.bytes > 0;
+           rep->node.engine_waits_at != 0 || rguard__stores_snapshot(r) ||
+           rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted ||
+           rep->succession.outranked_ticks > 0 || ps->query.joining || rep->full.now ||
+           rguard__is_moving(ps) || rguard__agreement_is_due(ps) || rep->reads.n_running > 0 ||
+           rguard__read_index_is_open(ps) || rep->transfers.senders != NULL ||
+           rep->transfers.receiver != NULL || rguard__bundle_is_owed(rep) ||
+           rep->snapshot_request.until_ms != 0 || rep->submits.n > 0 || rep->forwarding.bytes > 0;
 }
 
 static bool all_caught_up(const rguard_replica *rep)

@@ -20,6 +20,7 @@
  *     it is killed, or its loop stalls        the watchdog, which has a copy of the message
  *     a follower cannot use its snapshots     snapshot/complaints.c
  *     a follower is the better leader         succession.c
+ *     it has no state                         recovery/stateless.c
  *     it is about to take a slow snapshot     snapshot/turn.c
  *     it has been removed                     here
  *     the program asks, or closes it          client.c, membership.c, open.c */
@@ -137,7 +138,8 @@ static void process_once(rguard_replica *rep)
 {
     /* A replica that has diverged leads only while it refuses all clients (state.c). */
     if (rep->node.divergence.index != 0 && rguard__leads(rep->raft) &&
-        rguard__may(&rep->node, RGUARD_MAY_TALK) && !rguard__is_stuck(rep)) {
+        rguard__may(&rep->node, RGUARD_MAY_TALK) && !rguard__is_stuck(rep) &&
+        !rguard__lacks_state(&rep->node)) {
         hand_over(rep);
     }
     /* No later command may be applied in this term without those that libraft has refused. */
@@ -171,6 +173,7 @@ static void process_once(rguard_replica *rep)
     rguard__identity_process(&rep->peers);
     rguard__changes_process(rep);
     rguard__succession_process(rep);
+    rguard__stateless_process(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
                                 rep->storage.appends_in_flight > 0)) {
         rguard__campaign(&rep->libraft);
@@ -350,6 +353,8 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__bundles_tick(rep);
     rguard__disk_full_tick(rep);
     rguard__divergence_tick(rep);
+    rguard__stateless_tick(rep);
+    rguard__fill_tick(rep);
     rguard__tolerance_tick(rep);
     rguard__trial_expire(rep);
     rguard__heap_tick(rep);

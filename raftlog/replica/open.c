@@ -339,7 +339,7 @@ static void on_raft_closed(struct raft *r)
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "the log was not closed cleanly: %s",
                     rguard_strerror(rep->close.wal_status));
     }
-    if (rep->exit.is_unclaimed && rep->node.state.engine != RGUARD_ENGINE_MISMATCHED) {
+    if (rep->exit.is_unclaimed && !rguard__lacks_state(&rep->node)) {
         rguard__set_engine_state(&rep->node, RGUARD_ENGINE_UNUSABLE);
     }
     rguard__exit_remove(rep);
@@ -383,6 +383,7 @@ static void replica_free(rguard_replica *rep)
     raft_configuration_close(&rep->libraft.base_conf);
     raft_configuration_close(&rep->peers.query.newest.members);
     raft_configuration_close(&rep->peers.moves.list);
+    free(rep->catch_up.command);
     free(rep->peers.out.bytes);
     free(rep->apply.digests.ring);
     if (rep->node.seams.release != NULL) {

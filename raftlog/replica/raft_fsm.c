@@ -68,16 +68,11 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     rguard_replica *rep = fsm->data;
     const uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index. */
     const struct raft_entry *e = rguard__log_entry(rep->raft, index);
-    void *copy = NULL;
     struct rguard_command c = {e->term, index, *buf};
-    if (rguard__is_evicted(e)) {
-        rguard__disk_entries_ahead(&rep->libraft, index);
-        c.buf = rguard__log_read(&rep->libraft, index, &copy).buf;
+    if (rguard__is_evicted(e) && rep->node.engine_waits_at == 0) {
+        c.buf = rguard__catch_up_read(rep, index).buf;
     }
     const bool counts = is_ordinary(rep, index) ? apply_ordinary(rep, &c) : apply_if_due(rep, &c);
-    if (copy != NULL) {
-        free(copy); /* The entry is from an earlier process, so nobody waits for its result. */
-    }
     *result = counts ? rep->apply.result : NULL;
     return rep->node.state.recovery == RGUARD_LADDER_POISONED ? RAFT_SHUTDOWN : 0;
 }
@@ -249,10 +244,15 @@ void rguard__state_replaced(rguard_replica *rep, uint64_t next)
     }
     rguard__poison_passed(&rep->apply, rep->node.rejections.base);
     rep->node.engine_waits_at = next;
+    rep->catch_up.is_long = false;
     if (rep->blocked.why != RGUARD_BLOCK_NONE) {
         rguard__unblock(rep);
     }
     rguard__proposers_fail(rep, RGUARD_ELOST);
+    rguard__state_found(rep, rep->node.rejections.base);
+    if (next != 0) {
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    }
 }
 
 /* Returns true if no snapshot may be taken because the engine is behind libraft. A replica that has
@@ -383,7 +383,7 @@ static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[
 }
 
 /* Completes the load of a snapshot. @buf has no data, which stays in the file: at the start it has
- * been loaded by now (snapshot/load.c), and the leader's has been read by a worker (snapshot/loader.c).
+ * been loaded by now (snapshot/load.c), and the leader's by snapshot/store.c.
  * This function owns @buf on success only; after a failure libraft frees it. */
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
 {
@@ -391,11 +391,8 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
     if (!rguard__can_load(&rep->apply)) {
         return RAFT_INVALID;
     }
-    int rv = RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
-    if (rguard__has_started(&rep->node)) {
-        rep->apply.loading.status = rv != 0 ? rv : rep->apply.loading.status;
-        rguard__loader_end(rep);
-    } else if (rv != 0) {
+    const int rv = rguard__has_started(&rep->node) ? 0 : rguard__restore_failpoint();
+    if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot: %s",
                     rguard_strerror(rv));
         rep->full.now = rv == -ENOSPC;

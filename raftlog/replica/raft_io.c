@@ -147,6 +147,7 @@ static int io_truncate(struct raft_io *io, raft_index index)
         return RAFT_IOERR;
     }
     rguard__control_entries_truncate(&rep->peers, index);
+    rguard__log_truncated(&rep->libraft, index);
     struct rguard_restart restart = rguard__libraft_truncated(rep->raft, index);
     if (restart.index != 0) {
         rguard__start_over(rep, restart.why);
@@ -156,9 +157,9 @@ static int io_truncate(struct raft_io *io, raft_index index)
 
 /* ---- start and end --------------------------------------------------------------------------- */
 
-static int load_failed(struct raft_io *io, int rv)
+int rguard__load_failed(rguard_replica *rep, int rv)
 {
-    rguard_replica *rep = io->impl;
+    struct raft_io *io = &rep->libraft.io;
     rep->full.now = rv == -ENOSPC;
     snprintf(io->errmsg, sizeof io->errmsg, "%s", rguard_strerror(rv));
     return rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM ? RAFT_CORRUPT
@@ -193,7 +194,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     rguard__rejections_truncate(&rep->node.rejections, 0);
     int rv = rguard__load_first(rep, &s, start_index);
     if (rv != 0) {
-        return load_failed(io, rv);
+        return rguard__load_failed(rep, rv);
     }
     rv = rguard__control_entries_read(&rep->peers, *start_index);
     if (rv != 0) {
@@ -219,7 +220,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     return 0;
 err:
     rguard__snapshot_free(s);
-    return load_failed(io, rv);
+    return rguard__load_failed(rep, rv);
 }
 
 static int io_bootstrap(struct raft_io *io, const struct raft_configuration *conf)
@@ -257,7 +258,6 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
             &rep->peers); /* A lone voter has promised its lost entries to nobody else. */
     }
     rguard__floor_check(&rep->peers);
-    rguard__load_meanwhile(rep);
     if (rguard__lacks_state(&rep->node) &&
         rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id)) {
         return RAFT_CANCELED; /* libraft would have a lone voter lead and apply entries at once. */

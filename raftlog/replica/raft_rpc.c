@@ -13,6 +13,7 @@
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
+#include <inttypes.h>
 #include <stdlib.h>
 
 /* This struct tracks a message until libraft's callback runs. An AppendEntries may take several
@@ -204,6 +205,31 @@ static bool has_unknown_rejection(rguard_replica *rep, const struct raft_message
     return false;
 }
 
+void rguard__withheld_text(const rguard_replica *rep, const struct rguard_peer_state *c,
+                           char text[RGUARD_WITHHELD_TEXT])
+{
+    struct rguard_text t = {text, RGUARD_WITHHELD_TEXT, 0};
+    rguard__text_add(&t, "sends member %" PRIu64 " no further entries, because ", c->peer);
+    if (c->boot.needs_version == RGUARD_NEEDS_RELEASE) {
+        rguard__text_add(&t, "they need a later release than that member runs");
+    } else {
+        rguard__text_add(&t, "they need engine.version %" PRIu64 ", and that member has %" PRIu64,
+                         c->boot.needs_version, rguard__peer_engine_version(&rep->peers, c->peer));
+    }
+}
+
+void rguard__withhold(rguard_replica *rep, uint64_t peer, uint64_t version)
+{
+    char text[RGUARD_WITHHELD_TEXT];
+    const bool is_known = rguard__peer_status(&rep->peers, peer) != RGUARD_PEER_UNKNOWN;
+    struct rguard_peer_state *c = is_known ? rguard__peer_record(&rep->peers, peer) : NULL;
+    if (c != NULL && c->boot.needs_version == 0) {
+        c->boot.needs_version = version;
+        rguard__withheld_text(rep, c, text);
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "this leader %s; upgrade it", text);
+    }
+}
+
 /* Returns true if @m has an entry that its receiver is too old to apply. A member that has come
  * with an older release or engine is sent nothing from that entry on until it is upgraded. */
 static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
@@ -211,8 +237,11 @@ static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
     if (m->type != RAFT_IO_APPEND_ENTRIES) {
         return false;
     }
-    if (has_unknown_rejection(rep, m) ||
-        (m->append_entries.n_entries > 0 && rguard__tolerance_awaits(rep, m->server_id))) {
+    if (has_unknown_rejection(rep, m)) {
+        rguard__withhold(rep, m->server_id, RGUARD_NEEDS_RELEASE);
+        return true;
+    }
+    if (m->append_entries.n_entries > 0 && rguard__tolerance_awaits(rep, m->server_id)) {
         return true;
     }
     const bool lacks =
@@ -227,6 +256,7 @@ static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
         struct rguard_request_id t;
         if (e->type == RAFT_COMMAND && rguard__request_id_read(&e->buf, &t) &&
             (lacks || t.version > version)) {
+            rguard__withhold(rep, m->server_id, lacks ? RGUARD_NEEDS_RELEASE : t.version);
             return true;
         }
     }
@@ -261,6 +291,7 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
     }
     rguard__symptoms_count(rep, m, false);
     rguard__disk_full_incoming(rep, m);
+    rguard__catch_up_limit(rep, m);
     rguard__batch_on_message(rep, m);
     rguard__before_receiving(rep, m);
     if (m->type == RAFT_IO_APPEND_ENTRIES) {
@@ -290,6 +321,7 @@ void rguard__before_receiving(rguard_replica *rep, struct raft_message *m)
     }
     if (m->type == RAFT_IO_REQUEST_VOTE) {
         rguard__split_vote_observe(&rep->peers, &m->request_vote);
+        rguard__last_resort_observe(rep, &m->request_vote);
     }
     struct rguard_restart restart = rguard__libraft_incoming(
         &rep->libraft, m, rguard__peer_is_recovering(&rep->peers, m->server_id));

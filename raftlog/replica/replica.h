@@ -26,9 +26,11 @@
 #include "raftlog/replica/recovery/digest.h"
 #include "raftlog/replica/recovery/recovery.h"
 #include "raftlog/replica/recovery/repair.h"
+#include "raftlog/replica/recovery/stateless.h"
 #include "raftlog/replica/report/monitor.h"
 #include "raftlog/replica/service/service.h"
 #include "raftlog/replica/slow_entry.h"
+#include "raftlog/replica/snapshot/fill.h"
 #include "raftlog/replica/snapshot/snapshot.h"
 #include "raftlog/replica/snapshot/turn.h"
 #include "raftlog/replica/succession.h"
@@ -249,6 +251,8 @@ struct rguard_replica
     struct rguard_succession succession;
     struct rguard_recovery recovery;
     struct rguard_blocked blocked;
+    struct rguard_stateless stateless;
+    struct rguard_fill fill;
     struct rguard_catch_up catch_up;
     struct rguard_slow_entry slow;
     struct rguard_run run;
@@ -299,6 +303,14 @@ int rguard__options_take(rguard_replica *rep, const struct rguard_replica_option
  * repaired. @begin says whether to bootstrap a new cluster, to join one, or to do nothing yet. The
  * process ends if the start fails. */
 void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision begin);
+/* Lets the start of a service on its own thread leave its snapshot to a worker, if its options allow
+ * that. Call it before rguard_replica_start(). */
+void rguard__start_meanwhile(rguard_replica *rep);
+/* Returns RGUARD_EBUSY while that worker runs, and then what rguard_replica_start() would have
+ * returned if it had loaded the snapshot itself. */
+int rguard__start_outcome(rguard_replica *rep, char *errmsg, size_t errmsg_cap);
+/* Translates the error @rv, which has kept a start from loading its snapshot or its log, for libraft. */
+int rguard__load_failed(rguard_replica *rep, int rv);
 
 /* ---- loop.c ---------------------------------------------------------------------------------- */
 
@@ -389,6 +401,13 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
 /* Runs libraft's callbacks for the sends that put nothing on the wire. They were put off so as not
  * to run inside raft_io.send. */
 void rguard__sends_failed(rguard_replica *rep);
+/* The text of rguard__withheld_text() has fewer bytes than this. */
+#define RGUARD_WITHHELD_TEXT 192u
+/* Notes and logs that @peer is sent nothing more, because that needs @version (peer.h). */
+void rguard__withhold(rguard_replica *rep, uint64_t peer, uint64_t version);
+/* Writes why the peer @c is sent nothing more into @text, as a sentence without its subject. */
+void rguard__withheld_text(const rguard_replica *rep, const struct rguard_peer_state *c,
+                           char text[RGUARD_WITHHELD_TEXT]);
 /* Frees the send structs that were kept for reuse. */
 void rguard__sends_free(rguard_replica *rep);
 /* Gives the message @m to libraft, or drops it if this replica must not act on it. Either way the
@@ -413,8 +432,8 @@ void rguard__check_invariants(const rguard_replica *rep);
  * It asserts that the move is allowed. */
 void rguard__set_recovery_state(rguard_replica *rep, uint32_t to);
 /* Returns true if the state lets this node stand for election, and it has not diverged, and is not
- * removed, recovering lost entries, installing a snapshot, or holding back for a full disk. A
- * blocked replica that has diverged may stand if nobody has led for long. */
+ * removed, recovering lost entries, installing a snapshot, or holding back for a full disk. One
+ * that has no state, or is blocked and has diverged, may stand if nobody else can win. */
 bool rguard__may_campaign(const rguard_replica *rep);
 
 /* Runs just before the process ends, or @restarts, for the reason @why. It logs that, and a leader

@@ -16,8 +16,10 @@
 #include <string.h>
 #include <sys/param.h>
 
+static int drop_first_entry(rguard_replica *rep);
 static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t errmsg_cap);
-static int explain_failure(rguard_replica *rep, int rv, char *errmsg, size_t errmsg_cap);
+static int explain_failure(rguard_replica *rep, int rv, const char *cause, char *errmsg,
+                           size_t errmsg_cap);
 static int bootstrap(rguard_replica *rep, char *errmsg, size_t cap);
 static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap);
 static void log_recovery(rguard_replica *rep, uint64_t began_ms);
@@ -51,7 +53,12 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
                             "join %s: wants host:port, TLS off loopback, and no list of peers",
                             join);
     }
-    int rv = rguard__founding_check(rep, errmsg, errmsg_cap);
+    int rv = rguard__first_entry_is_outdated(&rep->peers) ? drop_first_entry(rep) : 0;
+    if (rv != 0) {
+        return rguard__fail(errmsg, errmsg_cap, rv, "%s: %s", rep->node.opt.dir,
+                            rguard_strerror(rv));
+    }
+    rv = rguard__founding_check(rep, errmsg, errmsg_cap);
     if (rv != 0) {
         return rv;
     }
@@ -78,6 +85,25 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
     return 0;
 }
 
+/* Without a repair, a start has to refuse damaged snapshots, and so must read them itself. */
+void rguard__start_meanwhile(rguard_replica *rep)
+{
+    if (rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6 && rep->apply.engine.load != NULL &&
+        rguard__repairs_itself(&rep->node)) {
+        rep->recovery.first_load = RGUARD_FIRST_LOAD_MEANWHILE;
+    }
+}
+
+int rguard__start_outcome(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
+{
+    const struct rguard_stateless *s = &rep->stateless;
+    if (s->error == 0) {
+        return rguard__loads_own_state(rep) ? RGUARD_EBUSY : 0;
+    }
+    return explain_failure(rep, rguard__load_failed(rep, s->error), rep->libraft.io.errmsg, errmsg,
+                           errmsg_cap);
+}
+
 void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision begin)
 {
     char why[256];
@@ -86,6 +112,20 @@ void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision b
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s", why);
         rguard__node_end(&rep->node, RGUARD_END_START_FAILED);
     }
+}
+
+/* Makes this node empty again. It then asks its peers, which may have elected a leader without it. The
+ * entry goes last, so that a crash leaves neither its token nor a snapshot of it behind. */
+static int drop_first_entry(rguard_replica *rep)
+{
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "the peers have changed since this node wrote its first entry, which it has not "
+                "used: it starts as an empty node");
+    rguard__cluster_id_propose(&rep->peers, 0);
+    rguard__snapshot_drop_after(&rep->storage, 0);
+    rep->storage.dropped = 0;
+    const int rv = rguard_wal_truncate_suffix(rep->node.wal, 1);
+    return rv != 0 ? rv : rguard_wal_flush(rep->node.wal);
 }
 
 /* Starts libraft, after bootstrapping a new cluster if @new_cluster is true. If the directory is
@@ -108,12 +148,13 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
     }
     rv = rguard__libraft_start(&rep->libraft);
     if (rv != 0 && rep->storage.lacks_base_snapshot && rep->apply.lacks_version == 0 &&
-        rguard__repairs_itself(&rep->node) && rguard__knows_a_peer(&rep->node, rep->node.wal)) {
+        rep->blame.mismatch == 0 && rguard__repairs_itself(&rep->node) &&
+        rguard__knows_a_peer(&rep->node, rep->node.wal)) {
         rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
         return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
     }
     if (rv != 0) {
-        return explain_failure(rep, rv, errmsg, errmsg_cap);
+        return explain_failure(rep, rv, raft_errmsg(rep->raft), errmsg, errmsg_cap);
     }
     rv = compare_addresses(rep, errmsg, errmsg_cap);
     if (rv != 0) {
@@ -127,13 +168,16 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
     }
     rguard__set_phase(&rep->node, RGUARD_PHASE_RUNNING);
     rep->loop.role = RAFT_UNAVAILABLE;
+    rguard__first_members_review(&rep->peers);
+    rguard__peers_reevaluate(&rep->peers);
     rguard__loop_step_begin(rep);
     const bool lone = rguard__libraft_started(&rep->libraft);
-    if (!rguard__lacks_state(&rep->node)) { /* Probation would end in a re-sync. */
-        rguard__divergence_resume(rep);
-    }
+    rguard__divergence_resume(rep);
     rguard__first_result_resume(rep);
     rguard__warnings_start(rep);
+    if (rguard__lacks_state(&rep->node)) {
+        rguard__state_seek(rep);
+    }
     if (lone) {
         rguard__loop_tick(rep); /* A lone voter is the leader when this function returns. */
     }
@@ -141,8 +185,9 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
     return 0;
 }
 
-/* Returns the error for the program, after libraft has failed to start with @rv. */
-static int explain_failure(rguard_replica *rep, int rv, char *errmsg, size_t errmsg_cap)
+/* Returns the error for the program, after libraft has failed to start with @rv, for @cause. */
+static int explain_failure(rguard_replica *rep, int rv, const char *cause, char *errmsg,
+                           size_t errmsg_cap)
 {
     if (rep->apply.lacks_version != 0) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_EUNSUPPORTED,
@@ -151,7 +196,7 @@ static int explain_failure(rguard_replica *rep, int rv, char *errmsg, size_t err
                             rep->node.opt.dir, (unsigned long long)rep->apply.lacks_version,
                             (unsigned long long)rep->apply.engine.version);
     }
-    if (rv != 0 && rep->node.state.engine == RGUARD_ENGINE_MISMATCHED) {
+    if (rep->blame.mismatch != 0 && !rep->blame.serves_mismatch) {
         return rguard__fail(
             errmsg, errmsg_cap, RGUARD_EREFUSED,
             "the snapshot at %llu is loaded with another digest than it was saved with, so "
@@ -176,7 +221,7 @@ static int explain_failure(rguard_replica *rep, int rv, char *errmsg, size_t err
                         rv == RAFT_CORRUPT ? RGUARD_ECORRUPT
                         : rep->full.now    ? -ENOSPC
                                            : -EIO,
-                        "raft_start: %s: %s", raft_strerror(rv), raft_errmsg(rep->raft));
+                        "raft_start: %s: %s", raft_strerror(rv), cause);
 }
 
 static int by_id(const void *a, const void *b)

@@ -9,20 +9,18 @@
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
 
-#include <sys/param.h>
-
-/* A blocked replica that has diverged campaigns after this many election timeouts without a leader. */
-#define LAST_RESORT_TIMEOUTS 10u
-
 int rguard__may_lead_requests(const rguard_replica *rep)
 {
     if (rguard__is_asking(&rep->node) || rguard__is_repairing(&rep->node)) {
         return RGUARD_ENOTLEADER;
     }
-    if (!rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_SERVE) ||
+        (rguard__awaits_state(rep) && rep->blame.mismatch != 0)) {
         return RGUARD_ESTATE;
     }
-    return rguard__takes_proposals(rep->raft) ? 0 : RGUARD_ENOTLEADER;
+    return rguard__takes_proposals(rep->raft) && !rguard__lacks_state(&rep->node)
+               ? 0
+               : RGUARD_ENOTLEADER;
 }
 
 void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
@@ -66,22 +64,21 @@ void rguard__engine_review(rguard_replica *rep)
                                                                        : RGUARD_ENGINE_CURRENT);
 }
 
-/* Tells whether a blocked replica that has diverged is to campaign after all. No peer can confirm
- * its state, and if it has the longest log, nobody else may be electable. It serves no client while
- * it is blocked, and steps down afterwards. */
-static bool is_last_resort(const rguard_replica *rep)
+/* A replica without a right state serves no client as the leader. But if it has the longest log, nobody
+ * else may be electable. No peer can confirm the state of one that is blocked and has diverged. */
+static bool leaves_lead_to_others(const rguard_replica *rep)
 {
-    const uint64_t since = MAX(rep->blocked.since_ms, rep->libraft.leader_heard_ms);
-    return rep->blocked.why == RGUARD_BLOCK_DIVERGED ||
-           rguard__now(&rep->node) - since >=
-               (uint64_t)LAST_RESORT_TIMEOUTS * rep->node.opt.election_ms;
+    const struct rguard_blocked *b = &rep->blocked;
+    if (rguard__lacks_state(&rep->node)) {
+        return !rguard__is_last_resort(rep, rep->stateless.since_ms);
+    }
+    return rep->node.state.recovery == RGUARD_LADDER_BLOCKED && rep->node.divergence.index != 0 &&
+           b->why != RGUARD_BLOCK_DIVERGED && !rguard__is_last_resort(rep, b->since_ms);
 }
 
 bool rguard__may_campaign(const rguard_replica *rep)
 {
-    const bool diverged = rep->node.state.recovery == RGUARD_LADDER_BLOCKED &&
-                          rep->node.divergence.index != 0 && !is_last_resort(rep);
-    return rguard__may(&rep->node, RGUARD_MAY_CAMPAIGN) && !diverged &&
+    return rguard__may(&rep->node, RGUARD_MAY_CAMPAIGN) && !leaves_lead_to_others(rep) &&
            rguard__floor_allows_campaign(&rep->node) && !rep->peers.query.removed &&
            !rguard__installing(rep->raft) && !rguard__disk_full_bars_campaign(rep) &&
            !rguard__awaits_founders(&rep->peers);
@@ -97,11 +94,13 @@ void rguard__check_invariants(const rguard_replica *rep)
     }
     /* A failed storage ends the process within its step, and so does a rollback end there. */
     RGUARD_ASSERT(node->state.storage != RGUARD_STORAGE_FAILED);
-    RGUARD_ASSERT(!rguard__lacks_state(node) || rguard__role(rep->raft) == RAFT_FOLLOWER);
-    /* Only a load under way, or a refused one, keeps the state from changing. */
-    RGUARD_ASSERT(
-        rguard__may(node, RGUARD_MAY_CHANGE) ==
-        (rep->apply.loading.what.reason == 0 && node->state.engine != RGUARD_ENGINE_MISMATCHED));
+    /* An engine without a state waits, and its replica seeks one. */
+    RGUARD_ASSERT(rguard__lacks_state(node) == (rep->stateless.step != RGUARD_STATE_IS_THERE));
+    RGUARD_ASSERT(!rguard__lacks_state(node) ||
+                  (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE));
+    /* Only a load under way, or the lack of a state, keeps the state from changing. */
+    RGUARD_ASSERT(rguard__may(node, RGUARD_MAY_CHANGE) ==
+                  (rep->apply.loading.what.reason == 0 && !rguard__lacks_state(node)));
     RGUARD_ASSERT(state != RGUARD_LADDER_VIOLATED && state != RGUARD_LADDER_LOG_VERIFIED &&
                   state != RGUARD_LADDER_GASPED);
     /* libraft is started only on a directory that needs no repair. */

@@ -31,7 +31,11 @@ static void give_way_if_outranked(rguard_replica *rep, uint64_t successor);
 void rguard__succession_process(rguard_replica *rep)
 {
     struct rguard_fitness *f = &rep->peers.fitness;
-    f->applied = rguard__lacks_state(&rep->node) ? 0 : rguard__applied(rep->raft);
+    const bool is_blocked = rep->blocked.why != RGUARD_BLOCK_NONE;
+    f->applied = rguard__lacks_state(&rep->node) ? 0
+                 : is_blocked                    ? rguard__applied(rep->raft)
+                                                 : rguard__engine_index(&rep->node, rep->raft);
+    f->waits = is_blocked || !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
     f->priority = (int)rep->node.opt.priority;
     f->may_lead = is_fit(rep);
     if (committed(rep) != 0 && f->applied >= committed(rep)) {
@@ -47,6 +51,7 @@ void rguard__succession_process(rguard_replica *rep)
 void rguard__succession_tick(rguard_replica *rep)
 {
     time_backlog(rep);
+    rep->peers.fitness.backlog_bits = rguard__backlog_bits(&rep->catch_up.cost);
     rguard__early_election_tick(&rep->peers);
     rguard__handover_rank(&rep->peers);
     const bool may_give_way =
@@ -78,7 +83,8 @@ static uint64_t patience_ticks(const rguard_replica *rep)
 static bool is_fit(const rguard_replica *rep)
 {
     return rguard__is_trusted(&rep->node) && !rep->full.now && rep->transfers.receiver == NULL &&
-           rep->turn.step != RGUARD_TURN_WAITS && rguard__may_campaign(rep);
+           rep->turn.step != RGUARD_TURN_WAITS && !rguard__lacks_state(&rep->node) &&
+           rguard__may_campaign(rep);
 }
 
 /* Under load a follower is always a few entries behind. It keeps up if it applies in time whatever
@@ -104,10 +110,11 @@ static void give_way_if_replaying(rguard_replica *rep, uint64_t successor)
 {
     struct rguard_succession *s = &rep->succession;
     const struct raft *r = rep->raft;
-    const bool replays = rguard__leads(r) && rguard__applied(r) < rep->libraft.barrier_index;
+    const uint64_t applied = rep->peers.fitness.applied;
+    const bool replays = rguard__leads(r) && applied < rep->libraft.barrier_index;
     s->replay_ticks = replays ? s->replay_ticks + 1 : 0;
     if (s->replay_ticks <= patience_ticks(rep) || successor == 0 ||
-        rguard__fitness_of(&rep->peers, successor)->applied <= rguard__applied(r) ||
+        rguard__fitness_of(&rep->peers, successor)->applied <= applied ||
         rguard__progress(r, successor).has < rguard__last_proposed(&rep->libraft)) {
         return;
     }

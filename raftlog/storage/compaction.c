@@ -8,7 +8,7 @@
  * by its budget, which is 16 MiB plus half the state. An entry counts with its bytes plus 128.
  * Options that count entries apply as well. For members that are away, the log also reaches back
  * from the newest snapshot by the budget, at most 128 MiB, however often snapshots are taken. Memory
- * has only the last 16 MiB of what is stored and applied (libraft/log_memory.c).
+ * has only the last 16 MiB of what is stored and committed (libraft/log_memory.c).
  *
  * Under heavy load the log may grow by the size of the state more, at most 128 MiB. Otherwise a
  * large state would be written almost without a pause.
@@ -54,7 +54,11 @@
 #define LINKED 4u
 /* For a lagging peer, a leader keeps up to this many times the budget. */
 #define FOR_PEERS 4u
-#define SEGMENT   (8u << 20) /* This is the default size of a log segment. */
+/* The entries that wait for the engine may take this many times the budget of an empty state. Each counts
+ * for the second number of bytes more than it has on the disk, which bounds their memory too. */
+#define BACKLOG_BUDGETS     64u
+#define BACKLOG_ENTRY_BYTES 512u
+#define SEGMENT             (8u << 20) /* This is the default size of a log segment. */
 /* At most this many bytes of the log's free space are kept for small commands and for Raft. */
 #define RESERVE       (1u << 20)
 #define PAUSE_MS      1000u  /* The first failed snapshot is followed by this pause. */
@@ -236,6 +240,15 @@ void rguard__compaction_step(struct rguard_storage *st)
     if (c->bytes + head_start(st) >= interval(st) && !is_postponed(st)) {
         raft_set_snapshot_threshold(st->raft, 1); /* libraft takes it after the next entry. */
     }
+}
+
+bool rguard__backlog_is_full(const struct rguard_storage *st, uint64_t index, uint64_t n)
+{
+    const uint64_t most =
+        BACKLOG_BUDGETS * base_budget(st) + FOR_PEERS * st->compaction.state_bytes;
+    return n > 1 && st->node->wal != NULL &&
+           rguard__wal_distance(st->node->wal, index + 1, index + n) + n * BACKLOG_ENTRY_BYTES >
+               most;
 }
 
 bool rguard__compaction_pauses(const struct rguard_storage *st)
@@ -458,6 +471,14 @@ static void drop(struct rguard_disk *d, const struct listing *l, uint64_t below,
     }
 }
 
+void rguard__snapshot_drop_before(struct rguard_storage *st, uint64_t index)
+{
+    struct listing l;
+    if (rguard__snapshots_list(st->node->disk, &l) == 0) {
+        drop(st->node->disk, &l, index, false);
+    }
+}
+
 uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own)
 {
     struct listing l;
@@ -597,7 +618,7 @@ static void leave_out(struct listing *l, uint64_t index)
 static void drop_unloadable(const struct rguard_put *p)
 {
     struct listing l;
-    if (p->unloadable == 0 || rguard__snapshots_list(p->disk, &l) != 0) {
+    if (p->unloadable == 0 || p->spares_older || rguard__snapshots_list(p->disk, &l) != 0) {
         return;
     }
     while (l.n > 0 && l.files[l.n - 1].index < p->unloadable) {
@@ -622,8 +643,8 @@ static void drop_older(struct rguard_put *p)
     tight += p->alone && tight == 0;
     if (tight > 0 && rguard__snapshot_read(d, &stored, &p->own, true, NULL) == 0) {
         p->tight = tight;
-        drop(d, &l, stored.index, false);
-    } else if (l.n > 1) {
+        drop(d, &l, p->spares_older ? 0 : stored.index, false);
+    } else if (l.n > 1 && !(p->spares_older && p->unloadable != 0)) {
         const uint64_t second = l.files[1].index;
         leave_out(&l, p->spared);
         leave_out(&l, p->retained - 1);
@@ -691,6 +712,9 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
     if (p->status == 0) {
         rguard__compaction_restart(st, s); /* This comes first: the budget follows from its size. */
         st->compaction.tight = p->tight;
+        if (p->spares_older && (p->tight != 0 || p->unloadable != 0)) {
+            rguard__snapshot_drop_before(st, s->index);
+        }
         st->unloadable = s->index >= st->unloadable ? 0 : st->unloadable;
     }
     if (p->status == 0 && rguard__may(st->node, RGUARD_MAY_STORE)) {
@@ -711,7 +735,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
     rguard__compaction_failed(st);
     rguard__say(st->node, given_up ? RGUARD_LOG_INFO : RGUARD_LOG_ERROR,
                 "snapshot at index %llu not stored: %s", s->index,
-                given_up ? "given up" : rguard_strerror(p->status));
+                given_up ? "given up" : rguard__snapshot_strerror(p->status));
     if (p->status == -ENOSPC && !p->installs && rguard__may(st->node, RGUARD_MAY_STORE)) {
         free_more_space(st, p->kept_snapshot);
     }

@@ -450,6 +450,20 @@ int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s)
     return RGUARD_ECORRUPT; /* There is a gap between the snapshot and the first entry. */
 }
 
+raft_index rguard__start_from(struct rguard_storage *st, const struct raft_snapshot *s,
+                              bool may_drop)
+{
+    if (s != NULL) {
+        rguard__compaction_restart(st, s);
+        rguard__snapshot_base(st->libraft, s);
+    }
+    if (may_drop) {
+        rguard__snapshot_reclaim_space(st, s);
+    }
+    const raft_index first = rguard__log_begins(st->node);
+    return s != NULL && first <= s->index ? rguard__compaction_load(st, s->index) : first;
+}
+
 int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first)
 {
     struct raft_snapshot *s;
@@ -467,15 +481,7 @@ int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raf
         rguard__snapshot_free(s);
         return rv;
     }
-    if (s != NULL) {
-        rguard__compaction_restart(st, s);
-        rguard__snapshot_base(st->libraft, s);
-    }
-    rguard__snapshot_reclaim_space(st, s);
-    *first = rguard__log_begins(st->node);
-    if (s != NULL && *first <= s->index) {
-        *first = rguard__compaction_load(st, s->index);
-    }
+    *first = rguard__start_from(st, s, true);
     *out = s;
     return 0;
 }
@@ -556,6 +562,7 @@ int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_en
         rguard__loaded_free(entries, n);
         return rv;
     }
+    rguard__log_evicted(st->libraft, resident - 1);
     rguard_wal_meta_get(st->node->wal, &st->term, &st->vote);
     st->vote = RGUARD_TEST_OFF("keep_vote") ? 0 : st->vote;
     st->vote_dirty = false;

@@ -16,7 +16,9 @@ enum {
     RGUARD_NOTE_DIVERGED = 2,
     /* The node has discarded its data to fetch it again (a re-sync), because its state had
      * diverged. */
-    RGUARD_NOTE_RESYNCED = 4
+    RGUARD_NOTE_RESYNCED = 4,
+    /* No member has sent a snapshot in place of the damaged ones, so the next start asks for a re-sync. */
+    RGUARD_NOTE_NO_STATE = 8
 };
 
 /* The notes are what one process tells the next about repairs, in the file "healing". */

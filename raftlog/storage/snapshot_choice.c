@@ -74,19 +74,37 @@ int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
     return rv;
 }
 
+static bool log_continues(const struct rguard_node *node, const struct found *f)
+{
+    struct rguard_wal_record rec;
+    return rguard__log_begins(node) == f->index + 1 ||
+           (rguard_wal_stat(node->wal, f->index, &rec) == 0 && rec.term == f->term);
+}
+
+struct raft_snapshot *rguard__snapshot_below(const struct rguard_storage *st, uint64_t below)
+{
+    const struct rguard_node *node = st->node;
+    struct raft_snapshot *s = NULL;
+    struct listing l;
+    const int rv = rguard__snapshots_list(node->disk, &l);
+    for (int i = 0; rv == 0 && i < l.n; i++) {
+        if (l.files[i].index < below && log_continues(node, &l.files[i]) &&
+            rguard__snapshot_read(node->disk, &l.files[i], &node->member, false, &s) == 0) {
+            return s;
+        }
+    }
+    return NULL;
+}
+
 uint64_t rguard__snapshot_in_log(const struct rguard_storage *st)
 {
     const struct rguard_node *node = st->node;
     struct listing l;
-    struct rguard_wal_record rec;
     if (rguard__snapshots_list(node->disk, &l) != 0 || l.n == 0 ||
         rguard__snapshot_read(node->disk, &l.files[0], &node->member, false, NULL) != 0) {
         return 0;
     }
-    const struct found *f = &l.files[0];
-    const bool continues = rguard__log_begins(node) == f->index + 1 ||
-                           (rguard_wal_stat(node->wal, f->index, &rec) == 0 && rec.term == f->term);
-    return continues ? f->index : 0;
+    return log_continues(node, &l.files[0]) ? l.files[0].index : 0;
 }
 
 int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out)

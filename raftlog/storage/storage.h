@@ -80,6 +80,7 @@ struct rguard_storage
     /* The last snapshot of this replica's own state took this many ms, from the call of the engine
      * until it was stored. It is 0 before the first. */
     uint64_t save_ms;
+    uint64_t load_ms; /* The last load of a snapshot took this many ms. */
     /* True if the last load found no snapshot that the log continues from. */
     bool lacks_base_snapshot;
     /* This is the index of the newest snapshot that was removed because its state may be wrong, or
@@ -154,6 +155,10 @@ int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Sets *@out to the newest usable snapshot or NULL, makes the log continue from it, and sets
  * *@first to the first index that libraft is to load. */
 int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first);
+/* Takes @s, which the log continues, for the newest snapshot, and returns the first index that libraft
+ * is to load. If space is short, what is older than @s is removed, provided that it @may_drop. */
+raft_index rguard__start_from(struct rguard_storage *st, const struct raft_snapshot *s,
+                              bool may_drop);
 /* Reads and verifies the entries from @first on, in memory from raft_malloc(), and loads term
  * and vote into @st. Commands beyond the budget in memory are evicted (libraft/log_memory.c). */
 int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_entry **out,
@@ -302,6 +307,13 @@ int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
  * otherwise 0. Choosing that snapshot changes nothing on disk, so its data may be verified
  * later. */
 uint64_t rguard__snapshot_in_log(const struct rguard_storage *st);
+/* Returns the newest snapshot before the index @below that the log continues, or NULL. Only its header
+ * is verified. */
+struct raft_snapshot *rguard__snapshot_below(const struct rguard_storage *st, uint64_t below);
+/* Removes the snapshots before @index. */
+void rguard__snapshot_drop_before(struct rguard_storage *st, uint64_t index);
+/* Tells whether the @n entries after @index take more of the log than may wait for the engine. */
+bool rguard__backlog_is_full(const struct rguard_storage *st, uint64_t index, uint64_t n);
 /* Sets *@out to the oldest snapshot that the log can be replayed from, or to NULL if the log
  * begins at index 1. Returns RGUARD_ECORRUPT if there is no such starting point. */
 int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out);
@@ -348,6 +360,9 @@ struct rguard_put
     /* True if all older snapshots are to be removed once this one is stored. Afterwards @tight is
      * nonzero if they were. */
     bool alone;
+    /* True if the older snapshots stay until this one is loaded, since they may be all that is left if it
+     * mismatches. */
+    bool spares_older;
     /* If set, this function reads the complete file before it gets its name. If it fails, the
      * file is deleted. */
     int (*check)(void *user, struct rguard_snapshot_reader *r);

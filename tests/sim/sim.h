@@ -312,6 +312,7 @@ struct node
     struct lasting lasting;
     struct caller caller;
     enum typo typo;       /* The operator has mistyped this in the node's options. */
+    bool was_mistyped;    /* The operator has corrected such a mistake. */
     bool was_sole_voter;  /* The last configuration that the node has known had no other voter. */
     bool has_trimmed_log; /* Its log has lacked entry 1 at some time. */
     bool has_had_vote;    /* It has had its vote in a cluster that has had a leader. */

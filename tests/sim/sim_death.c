@@ -81,6 +81,12 @@ static bool needs_resync(const struct node *n)
     return n->diverged_at || n->resync_asked;
 }
 
+/* A member without a state re-syncs only if its own files are damaged. */
+static bool has_damaged_snapshots(const struct node *n)
+{
+    return n->damaged || (n == n->w->damage.victim && n->w->damage.linked_inode != 0);
+}
+
 /* An engine may have met damage by its own checksums, or a load by the recorded digest. */
 static bool has_damaged_state(const struct node *n)
 {
@@ -294,6 +300,7 @@ static const struct row
     {RGUARD_END_DISPUTED, has_bugs_and_errors, rebuild_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_UNCONFIRMED, has_bugs, rebuild_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_RESYNC, needs_resync, resync_faults, EXCUSE_ENDS_RESYNC},
+    {RGUARD_END_RESYNC, has_damaged_snapshots, resync_faults, EXCUSE_ENDS_RESYNC},
     {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
     {RGUARD_END_TRUNCATION_NOT_STORED, cannot_truncate, disk_faults, EXCUSE_ENDS_TRUNCATION},
     {RGUARD_END_LEFTOVERS, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
@@ -325,7 +332,9 @@ static unsigned most_for(const struct node *n, enum rguard_end cause)
 {
     const struct rguard_end_rule *rule = rguard__end_rule(cause);
     const bool stays_wrong =
-        n->diverged_at != 0 || cause == RGUARD_END_DISPUTED || cause == RGUARD_END_UNCONFIRMED;
+        n->diverged_at != 0 ||
+        (cause == RGUARD_END_RECEIVED_NOT_LOADED && n->w->damage.n_spoiled > 0) ||
+        cause == RGUARD_END_DISPUTED || cause == RGUARD_END_UNCONFIRMED;
     unsigned most = rule->most;
     for (vtime pause = 2 * n->w->election; rule->backs_off && stays_wrong && pause < n->w->now;
          pause *= 2) {

@@ -274,6 +274,9 @@ static void act_as_program(const struct schedule *s, rguard_replica *rep)
 {
     rep->node.restarts = s->setup.policy != POLICY_ABORT;
     rep->submits.session.is_early = !s->setup.proposes && s->defaults >= RGUARD_DEFAULTS_0_5;
+    if (!s->setup.proposes) {
+        rguard__start_meanwhile(rep);
+    }
 }
 
 int guarded_boot(struct node *n)

@@ -611,6 +611,10 @@ void oracle_boot(struct node *n)
         return;
     }
     repair_adjust_promise(n);
+    /* A first entry that was written from a mistyped list is no promise to anybody before a vote. */
+    if (n->was_mistyped && was->last == 1 && was->vote == 0) {
+        n->promise.last = n->promise.last_term = 0;
+    }
     check_leftovers(n);
     guarded_promised(n, &now);
     const struct raft_entry *e = log_entry(r, was->last);

@@ -278,7 +278,8 @@ static const char *read_settings(struct schedule *s, const char *line)
         return "expected seed, nodes and the other settings";
     }
     if (line[all > 0 ? all : used] != '\0' ||
-        (s->defaults != 0 && s->defaults != RGUARD_DEFAULTS_0_5)) {
+        (s->defaults != 0 && s->defaults != RGUARD_DEFAULTS_0_5 &&
+         s->defaults != RGUARD_DEFAULTS_0_6)) {
         return "only \"defaults 0\" or \"defaults 500\" may follow the digests, and then \"memory "
                "N\"";
     }

@@ -353,19 +353,30 @@ static uint64_t first_successor(struct pair *p)
 static void test_readiness_goes_before_priority_and_that_before_the_log(void **state)
 {
     struct pair *p = *state;
-    acknowledge(p, 2, 90, (struct rguard_fitness){0, RGUARD_MAX_PRIORITY, false, true, 0});
-    acknowledge(p, 3, 40, (struct rguard_fitness){0, -RGUARD_MAX_PRIORITY, true, true, 0});
+    acknowledge(p, 2, 90,
+                (struct rguard_fitness){
+                    .priority = RGUARD_MAX_PRIORITY, .keeps_up = false, .may_lead = true});
+    acknowledge(p, 3, 40,
+                (struct rguard_fitness){
+                    .priority = -RGUARD_MAX_PRIORITY, .keeps_up = true, .may_lead = true});
     assert_int_equal(first_successor(p), 3);
-    acknowledge(p, 2, 90, (struct rguard_fitness){0, RGUARD_MAX_PRIORITY, true, false, 0});
+    acknowledge(p, 2, 90,
+                (struct rguard_fitness){
+                    .priority = RGUARD_MAX_PRIORITY, .keeps_up = true, .may_lead = false});
     assert_int_equal(first_successor(p), 3);
-    acknowledge(p, 2, 90, (struct rguard_fitness){0, -RGUARD_MAX_PRIORITY, true, true, 0});
+    acknowledge(p, 2, 90,
+                (struct rguard_fitness){
+                    .priority = -RGUARD_MAX_PRIORITY, .keeps_up = true, .may_lead = true});
     assert_int_equal(first_successor(p), 2);
-    acknowledge(p, 3, 40, (struct rguard_fitness){0, 0, true, true, 0});
+    acknowledge(p, 3, 40,
+                (struct rguard_fitness){.priority = 0, .keeps_up = true, .may_lead = true});
     assert_int_equal(first_successor(p), 3);
 
     /* A follower that has fallen silent loses its place. */
     p->leader.net.now_ms += p->leader.rep.node.opt.election_ms;
-    acknowledge(p, 2, 90, (struct rguard_fitness){0, -RGUARD_MAX_PRIORITY, true, true, 0});
+    acknowledge(p, 2, 90,
+                (struct rguard_fitness){
+                    .priority = -RGUARD_MAX_PRIORITY, .keeps_up = true, .may_lead = true});
     rguard__handover_rank(&p->leader.rep.peers);
     assert_int_equal(first_successor(p), 2);
 }

@@ -125,7 +125,7 @@ static void test_what_the_states_allow(void **state)
                                                    .engine = e}};
         const uint32_t r = node.state.recovery;
         const bool stores = node.state.storage != RGUARD_STORAGE_FAILED;
-        const bool loaded = e != RGUARD_ENGINE_STARTING && e != RGUARD_ENGINE_MISMATCHED;
+        const bool loaded = e != RGUARD_ENGINE_ABSENT;
         const bool is_intact = e == RGUARD_ENGINE_CURRENT || e == RGUARD_ENGINE_BUFFERING;
         const bool sound = stores && (r == SERVING || r == PROBATION || r == BLOCKED);
         const bool open =
@@ -134,14 +134,12 @@ static void test_what_the_states_allow(void **state)
             assert_int_equal(rguard__may(&node, action), rguard__tables_allow(&node.state, action));
         }
         assert_int_equal(rguard__may(&node, RGUARD_MAY_TALK), sound && open);
-        assert_int_equal(rguard__may(&node, RGUARD_MAY_APPLY), sound && open && loaded);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_APPLY), sound && open);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_STORE), stores);
-        assert_int_equal(
-            rguard__may(&node, RGUARD_MAY_SERVE),
-            sound && node.state.phase == RGUARD_PHASE_RUNNING && e != RGUARD_ENGINE_MISMATCHED);
-        assert_int_equal(
-            rguard__may(&node, RGUARD_MAY_CAMPAIGN),
-            sound && loaded && r != PROBATION && node.state.phase < RGUARD_PHASE_CLOSING);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_SERVE),
+                         sound && node.state.phase == RGUARD_PHASE_RUNNING);
+        assert_int_equal(rguard__may(&node, RGUARD_MAY_CAMPAIGN),
+                         sound && r != PROBATION && node.state.phase < RGUARD_PHASE_CLOSING);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_READ),
                          is_intact && stores && (sound || r == ROLLED_BACK || r == POISONED));
         assert_int_equal(rguard__may(&node, RGUARD_MAY_SAVE),

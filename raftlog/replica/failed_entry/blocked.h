@@ -6,7 +6,7 @@
  *     the entry                               the replica waits until
  *     was applied under a new mitigation      a majority has the same digest         verdict.c
  *     keeps failing                           a member that has applied it has sent
- *                                             its state                              fill.c
+ *                                             its state                              snapshot/fill.c
  *                                             or the cluster has rejected it         reject.c
  *     is rejected by an uncommitted entry     that is committed or truncated         reject.c
  *     is in the state, and has been rejected  the state is rebuilt, or replaced      reject.c
@@ -126,20 +126,6 @@ int rguard__command_admit(const rguard_replica *rep, const struct rguard_proposa
                           const struct rguard_request_id *t);
 /* Returns true if the request @t has to wait, because its session's last commands were rejected. */
 bool rguard__slows_session(const rguard_replica *rep, const struct rguard_request_id *t);
-
-/* ---- fill.c ---------------------------------------------------------------------------------- */
-
-/* Returns true if a snapshot at @index from a peer would unblock this replica. */
-bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
-/* Returns the peer that this replica asks for its state, or 0. It stays with @sender, whose snapshot
- * is arriving, if it can. */
-uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender);
-/* Prepares the engine for the snapshot @s, which has arrived in full from @sender. Returns false if
- * the replica is not ready for that. Otherwise call rguard__fill_load() next. */
-bool rguard__fill_admit(rguard_replica *rep, uint64_t sender,
-                        const struct raft_install_snapshot *s);
-/* Gives the snapshot @file its name, loads it on the worker, and then unblocks the replica. */
-void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
 
 /* ---- fill_source.c --------------------------------------------------------------------------- */
 

@@ -11,8 +11,6 @@
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
-#include <stdlib.h>
-
 #include <raftguard/trace.h>
 
 #include <inttypes.h>
@@ -27,7 +25,6 @@
 #define SUSPECT_TIMEOUTS 20u
 
 static void judge(rguard_replica *rep);
-static void catch_up(rguard_replica *rep);
 static void remember_digest(rguard_replica *rep);
 static void report_to_all(rguard_replica *rep);
 static void answer_waiting_peers(rguard_replica *rep);
@@ -44,7 +41,7 @@ void rguard__blocked_process(rguard_replica *rep)
     }
     judge(rep);
     rguard__rejections_process(rep);
-    catch_up(rep);
+    rguard__catch_up_passed(rep);
     remember_digest(rep);
     answer_waiting_peers(rep);
 }
@@ -151,46 +148,6 @@ static void judge(rguard_replica *rep)
     enum rguard_judgement verdict;
     while ((verdict = present_verdict(rep, false)) != RGUARD_JUDGE_WAIT) {
         carry_out(rep, verdict);
-    }
-}
-
-/* ---- catching up ----------------------------------------------------------------------------- */
-
-/* Gives the engine the commands that libraft has passed meanwhile, until it is blocked again. */
-static void catch_up(rguard_replica *rep)
-{
-    struct rguard_node *node = &rep->node;
-    while (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
-           rguard__may(node, RGUARD_MAY_FINISH)) {
-        const uint64_t index = node->engine_waits_at;
-        const struct raft_entry *e =
-            index <= rguard__applied(rep->raft) ? rguard__log_entry(rep->raft, index) : NULL;
-        if (e != NULL && e->type == RAFT_COMMAND) {
-            rguard__snapshot_before_command(rep, index);
-        }
-        rguard__reload_if_suspect(rep);
-        rguard__rejections_check(rep);
-        if (!rguard__may(node, RGUARD_MAY_TALK) || rep->blocked.why != RGUARD_BLOCK_NONE) {
-            return;
-        }
-        if (index > rguard__applied(rep->raft)) {
-            node->engine_waits_at = 0;
-            if (!rguard__lacks_quorum(rep)) {
-                rguard__libraft_tell_elected(&rep->libraft);
-            }
-            return;
-        }
-        void *copy;
-        const struct raft_entry c = rguard__log_read(&rep->libraft, index, &copy);
-        if (c.type != RAFT_COMMAND) {
-            node->engine_waits_at++;
-        } else if (rguard__apply_next(rep, &(struct rguard_command){c.term, index, c.buf})) {
-            node->engine_waits_at++;
-            /* A retry after a rollback has no majority's confirmation yet. */
-            rguard__proposers_answer(rep, index, rguard__is_trusted(node));
-            rguard__catch_up_applied(rep, index);
-        }
-        free(copy);
     }
 }
 

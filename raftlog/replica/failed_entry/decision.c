@@ -25,6 +25,7 @@ static const struct
     /* An entry that is only slow must not poison a replica. Each retry gets twice the time. */
     [RGUARD_FAILURE_TIMEOUT] = {true, RETRY, BLOCK},
     [RGUARD_FAILURE_CRASH_ELSEWHERE] = {true, RETRY, RETRY},
+    [RGUARD_FAILURE_CRASH_BESIDE] = {false, POISON, BLOCK},
     [RGUARD_FAILURE_KILLED] = {false, RETRY, BLOCK},
 };
 

@@ -16,6 +16,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 /* This is the latest attempt to apply an entry. */
 struct attempt
@@ -220,21 +221,55 @@ static enum rguard_next_step follow(rguard_replica *rep, struct rguard_failure *
     return step;
 }
 
-void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
+/* A fault on another thread first counts as @f, which belongs to no entry and may get a mitigation. The
+ * entry may be innocent, so it never counts as one that is safe to reject. */
+static enum rguard_next_step follow_beside(rguard_replica *rep, struct rguard_failure f,
+                                           const struct rguard__crash *crash)
+{
+    struct rguard_apply *ap = &rep->apply;
+    struct attempt a = {.v = crash->v};
+    rguard__poison_load(ap);
+    ap->poison.given_up = RGUARD_GIVEN_UP_NOT;
+    const struct rguard_failure beside = {
+        .kind = RGUARD_FAILURE_CRASH_BESIDE,
+        .tolerates = f.tolerates,
+        .count = rguard__poison_count(ap, a.v.term, a.v.index, false),
+        .is_of_old_build = f.is_of_old_build};
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "another thread has ended the last process while entry %" PRIu64
+                " was applied (%u in a row)",
+                a.v.index, beside.count);
+    a.v.term = a.v.index = 0;
+    f.count = MAX(f.count, beside.count);
+    const enum rguard_next_step step = follow(rep, &f, &a.v, crash) == RGUARD_NEXT_MITIGATE
+                                           ? RGUARD_NEXT_MITIGATE
+                                           : rguard__next_step(beside);
+    execute(rep, &a, beside, step);
+    rep->recovery.follows_fault = f.tolerates && beside.count > 1;
+    return step;
+}
+
+bool rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
                           const struct rguard__crash *crash)
 {
     struct rguard_apply *ap = &rep->apply;
     struct attempt a = {.v = crash->v};
     RGUARD_ASSERT(f.extent == RGUARD_EXTENT_NONE && ap->poison.index == 0);
-    rep->recovery.starts_early = f.tolerates && !f.is_of_old_build && crash->magic != 0;
+    const bool may_repeat = f.tolerates && !f.is_of_old_build && crash->magic != 0;
+    rep->recovery.first_load =
+        may_repeat ? RGUARD_FIRST_LOAD_AFTER_FAULT : RGUARD_FIRST_LOAD_BLOCKS;
     /* If the table lacks the padding that the site had, that was on trial after another finding. */
     const bool has_failed_trial =
-        rep->recovery.starts_early && crash->diagnosis.was_expected &&
+        may_repeat && crash->diagnosis.was_expected &&
         rguard__mitigation_choose(rep, &a.v, &crash->diagnosis, &(struct rguard__mitigation){0});
     f.site_repeats |= has_failed_trial;
+    /* Damage that a sweep has come across is older than the entry that happened to run. */
+    if ((crash->flags & RGUARD__CRASH_BESIDE_ENTRY) != 0 && !crash->diagnosis.by_chance) {
+        return follow_beside(rep, f, crash) == RGUARD_NEXT_MITIGATE;
+    }
     if (!rguard__failure_counts(f)) {
-        (void)follow(rep, &f, &a.v, crash);
-        return;
+        a.v.index = (crash->flags & RGUARD__CRASH_BESIDE_ENTRY) != 0 ? 0 : a.v.index;
+        return follow(rep, &f, &a.v, crash) == RGUARD_NEXT_MITIGATE;
     }
     rguard__poison_load(ap);
     ap->poison.given_up = RGUARD_GIVEN_UP_NOT; /* A later entry, too, gets another try. */
@@ -246,6 +281,7 @@ void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
     const enum rguard_next_step step = follow(rep, &f, &a.v, crash);
     execute(rep, &a, f, step);
     rep->recovery.follows_fault = f.tolerates && (f.count > 1 || f.site_repeats);
+    return step == RGUARD_NEXT_MITIGATE;
 }
 
 /* ---- the executor ---------------------------------------------------------------------------- */

@@ -34,6 +34,9 @@ enum rguard_failure_kind {
     RGUARD_FAILURE_CRASH,
     RGUARD_FAILURE_TIMEOUT,
     RGUARD_FAILURE_CRASH_ELSEWHERE,
+    /* The last process image has ended by a fault on another thread, during the apply, and no mitigation
+     * fits that fault. */
+    RGUARD_FAILURE_CRASH_BESIDE,
     /* The last process was killed in the apply, for its memory perhaps, or by an operator. */
     RGUARD_FAILURE_KILLED,
     RGUARD_FAILURE_KINDS
@@ -122,8 +125,9 @@ bool rguard__is_given_up(const rguard_replica *rep, uint64_t index);
 bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command *c, int rv,
                                 const struct rguard_violation *v);
 /* Acts on the failure @f, which has ended the last process image and left the record @crash. If its
- * entry is given up, the replica is blocked or poisoned when it comes to that entry. */
-void rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
+ * entry is given up, the replica is blocked or poisoned when it comes to that entry. Returns true if the
+ * failure has led to a new mitigation. */
+bool rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
                           const struct rguard__crash *crash);
 
 #endif

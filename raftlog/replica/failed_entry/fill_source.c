@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file is the side of the member that a blocked replica asks for its state (fill.c). Nobody
+/* This file is the side of the member that a blocked replica asks for its state (snapshot/fill.h). Nobody
  * may be given a state that was computed only once, that has a result which was given up, or that a peer
  * disputes. So the member rebuilds such a state first:
  *

@@ -179,8 +179,8 @@ static void describe(const rguard_replica *rep, const struct survey *s, struct r
 {
     static const char *const classes[ANSWERS] = {
         [NEVER_APPLIED] = "failed, and never applied it",
-        [MAY_HAVE_APPLIED] =
-            "failed, but may have applied it in an earlier run, or before a loss of data",
+        [MAY_HAVE_APPLIED] = ("failed, but may have applied it in an earlier run or before a loss "
+                              "of data, or has crashed on another thread"),
         [APPLIED] = "has applied it",
         [TRYING] = "is still trying",
         [BEHIND] = "is blocked by an earlier entry",
@@ -309,7 +309,7 @@ static int append(rguard_replica *rep, const char *who, bool with_copies)
 /* ---- a state that contains a rejected entry -------------------------------------------------- */
 
 /* Rebuilds the state from a snapshot before the rejected entry, if the directory has one. Otherwise
- * the replica waits for a peer's state (fill.c). */
+ * the replica waits for a peer's state (snapshot/fill.h). */
 static void rebuild(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;

@@ -49,8 +49,8 @@ void rguard__divergence_resume(rguard_replica *rep)
                 "diverged at index %" PRIu64 " in an earlier run: on probation",
                 rep->node.divergence.recorded_index);
     rep->node.divergence.index = rep->node.divergence.recorded_index;
-    /* The restart has served as the rollback. */
-    if (rguard__is_trusted(&rep->node)) {
+    /* The restart has served as the rollback. Without a state, probation would end in a re-sync. */
+    if (rguard__is_trusted(&rep->node) && !rguard__lacks_state(&rep->node)) {
         rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
         rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
         rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);

@@ -6,6 +6,14 @@
 #include "raftlog/apply/apply.h"
 #include "raftlog/protocol/protocol.h"
 
+/* A start loads its snapshot itself, or leaves that to a worker: after a fault if the engine has
+ * RGUARD_ENGINE_LOAD_MEANWHILE, or in any case. */
+enum rguard_first_load {
+    RGUARD_FIRST_LOAD_BLOCKS,
+    RGUARD_FIRST_LOAD_AFTER_FAULT,
+    RGUARD_FIRST_LOAD_MEANWHILE
+};
+
 /* This struct tracks the recovery from memory faults (rollback.c). */
 struct rguard_recovery
 {
@@ -30,8 +38,7 @@ struct rguard_recovery
     /* True if a fault that repeats has ended the last process image. The other members may have met
      * it too, so that nobody leads. */
     bool follows_fault;
-    /* True if a fault has ended the last run, so that the start need not wait for the snapshot. */
-    bool starts_early;
+    enum rguard_first_load first_load;
     /* The process with this id has opened the replica. A child of it must not hand over. */
     pid_t pid;
 };

@@ -124,11 +124,12 @@ static bool log_is_intact(const rguard_replica *rep)
     return rep->node.damage == RGUARD_DAMAGE_LOG && lack.extents == 0 && !lack.unrepairable;
 }
 
-/* Returns true if a diverged replica is to start without the re-sync that it asked for. Its log is
- * intact, and the others may need its vote to elect a leader at all. */
+/* Returns true if a replica without a right state is to start without the re-sync that it asked for. Its
+ * log is intact, and the others may need its vote to elect a leader at all. */
 static bool has_waited_enough(const rguard_replica *rep)
 {
-    return rep->node.damage == RGUARD_DAMAGE_STATE &&
+    return (rep->node.damage == RGUARD_DAMAGE_STATE ||
+            (rep->node.damage == RGUARD_DAMAGE_SNAPSHOT && rep->repair.may_start_anyway)) &&
            rguard__now(&rep->node) - rep->repair.since_ms >
                rguard__resync_pause(rep) + (uint64_t)RESYNC_WAIT * rep->node.opt.election_ms;
 }
@@ -193,6 +194,7 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
             rep->node.divergence.step = RGUARD_DIVERGENCE_RESYNC;
         }
         rep->node.damage = RGUARD_DAMAGE_NONE;
+        h->may_start_anyway = false;
         return end_repair(rep);
     }
     rguard__fetch_ask(&rep->peers, &h->fetch);
@@ -224,7 +226,7 @@ static void repair_while_running(rguard_replica *rep)
     }
     /* If neither memory nor a peer has the entries, only the state still has their effect. */
     if (!helped && lack.last > rguard__snapshot_index(rep->raft) &&
-        lack.last <= rep->libraft.resident.after &&
+        lack.last <= rguard__engine_index(&rep->node, rep->raft) &&
         (rguard__members(rep->raft)->n == 1 || rguard__fetch_has_failed(&rep->peers))) {
         rep->repair.scrub.needs_snapshot = true;
     }
@@ -235,8 +237,8 @@ static bool scrub_for_host(void *user, size_t *budget)
 {
     rguard_replica *rep = user;
     const struct rguard_node *node = &rep->node;
-    if (!rguard__may(node, RGUARD_MAY_SERVE) || !rguard__repairs_itself(node) ||
-        node->opt.scrub_bytes_per_second == UINT64_MAX) {
+    if (!rguard__may(node, RGUARD_MAY_SERVE) || rguard__lacks_state(node) ||
+        !rguard__repairs_itself(node) || node->opt.scrub_bytes_per_second == UINT64_MAX) {
         rguard__reader_close(&rep->repair.scrub.snapshot);
         return true;
     }
@@ -254,7 +256,9 @@ void rguard__disk_repair_tick(rguard_replica *rep)
     }
     rguard__end_if_link_is_damaged(rep);
     if (rguard__repairs_itself(&rep->node) && !backs_off(rep)) {
-        if (rep->node.opt.host == NULL && !rguard__scrub_tick(&rep->storage, &rep->repair.scrub)) {
+        /* Without a state, the snapshots are being read anyway, or are known to be bad. */
+        if (rep->node.opt.host == NULL && !rguard__lacks_state(&rep->node) &&
+            !rguard__scrub_tick(&rep->storage, &rep->repair.scrub)) {
             rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
             return;
         }
@@ -393,6 +397,13 @@ void rguard__disk_repair_open(rguard_replica *rep)
         rep->node.damage == RGUARD_DAMAGE_NONE) {
         rep->node.damage = RGUARD_DAMAGE_STATE;
     }
+    if ((h->notes.flags & RGUARD_NOTE_NO_STATE) != 0) {
+        h->notes.flags &= ~(uint32_t)RGUARD_NOTE_NO_STATE;
+        h->may_start_anyway = rguard__notes_store(&rep->node, &h->notes) == 0 &&
+                              rguard__repairs_itself(&rep->node) &&
+                              rep->node.damage == RGUARD_DAMAGE_NONE;
+        rep->node.damage = h->may_start_anyway ? RGUARD_DAMAGE_SNAPSHOT : rep->node.damage;
+    }
     if (h->notes.members.n > 0 && rguard_wal_last_index(rep->node.wal) == 0) {
         recall_members(rep);
     }
@@ -408,6 +419,22 @@ bool rguard__resync(rguard_replica *rep)
         rep->node.divergence.step = RGUARD_DIVERGENCE_RESYNC;
     }
     return can;
+}
+
+/* Without a majority of the others there is no grant, and the old files have to fit beside the new. */
+void rguard__resync_at_next_start(rguard_replica *rep, bool expects_grant)
+{
+    struct rguard_notes *notes = &rep->repair.notes;
+    if (!rguard__repairs_itself(&rep->node) || rep->node.opt.host != NULL ||
+        has_no_cluster_id(rep) || !has_space_to_repair(rep) ||
+        !(expects_grant || fits_beside_quarantine(rep))) {
+        return;
+    }
+    notes->flags |= RGUARD_NOTE_NO_STATE;
+    if (rguard__notes_store(&rep->node, notes) == 0) {
+        rguard__node_end(&rep->node, RGUARD_END_RESYNC);
+    }
+    notes->flags &= ~(uint32_t)RGUARD_NOTE_NO_STATE;
 }
 
 static bool wants_resync(const rguard_replica *rep)
@@ -434,6 +461,13 @@ uint64_t rguard__resync_pause(const rguard_replica *rep)
 {
     const uint32_t recent = MIN(rep->repair.notes.resyncs, MOST_RECENT);
     return recent == 0 ? 0 : (uint64_t)rep->node.opt.election_ms << (recent - 1);
+}
+
+void rguard__resync_count(rguard_replica *rep)
+{
+    struct rguard_notes *notes = &rep->repair.notes;
+    notes->resyncs = MIN(notes->resyncs + 1, MOST_RECENT);
+    (void)rguard__notes_store(&rep->node, notes);
 }
 
 /* Returns the number by which this process recognises the answer to its present request. */

@@ -10,6 +10,8 @@
 /* This is the state of disk repair, both of this node and of the peers that it helps. */
 struct rguard_disk_repair
 {
+    /* True if the node waits for a re-sync only for a while, and then starts without a state. */
+    bool may_start_anyway;
     /* These facts about earlier re-syncs are stored in the data directory. */
     struct rguard_notes notes;
     /* This struct tracks the requests to the peers for missing records. */
@@ -70,5 +72,10 @@ bool rguard__was_resynced(const rguard_replica *rep);
 /* Returns how many milliseconds this process waits before it asks for a re-sync: 0 without a recent
  * one, and otherwise an election timeout, doubled for each further recent one. */
 uint64_t rguard__resync_pause(const rguard_replica *rep);
+/* Ends the process of a replica whose snapshots are damaged, so that the next one asks for a re-sync. It
+ * returns if none can be had. */
+void rguard__resync_at_next_start(rguard_replica *rep, bool expects_grant);
+/* Doubles that pause, also for the next process, as a re-sync does. */
+void rguard__resync_count(rguard_replica *rep);
 
 #endif

@@ -8,6 +8,10 @@
  *     a fault in the apply of N     N has failed once more (failed_entry/decision.c)
  *     that apply has timed out      the same, and N gets twice the time
  *     faults in a row elsewhere     the last one gets a mitigation
+ *     a fault beside the apply of   the same; if none fits, N has failed once more
+ *       N, on another thread
+ *     faults in a row, the last     the start fails, unless a mitigation fits
+ *       one in engine.durable()
  *     a finding by chance, at a     the site gets a mitigation, whichever entry was running; where
  *       site that has had one       no bug is tolerated, that entry has failed for good
  *     nothing, for there is none    if the record of kills names an entry, a kill counts against it
@@ -182,9 +186,9 @@ int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *c
     if (path != NULL) {
         (void)unlink(path);
     }
-    if (is_fault || in_entry) {
-        rguard__follow_crash(rep, f, crash);
-    }
+    const bool is_mitigated = (is_fault || in_entry) && rguard__follow_crash(rep, f, crash);
+    ap->durable.keeps_crashing =
+        (crash->flags & RGUARD__CRASH_OPENING) != 0 && f.count > 1 && !is_mitigated;
     if (f.kind == RGUARD_FAILURE_TIMEOUT) {
         rguard__history_assume_timeouts(crash->v.index, ap->poison.count);
     }

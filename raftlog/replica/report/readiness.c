@@ -8,7 +8,7 @@
  *     {READY, round}  I am, and my disk has space. A voter that is not ready does not reply.
  *
  * Invariant: a reply counts only for a question that was put no later than its round. */
-#include "raftlog/replica/replica.h"
+#include "raftlog/replica/report/report.h"
 
 enum { ASK, READY, BODY_BYTES = 16 };
 
@@ -54,6 +54,21 @@ static bool is_cluster_blocked(rguard_replica *rep)
     return true;
 }
 
+/* A member without a state is cured by a restart with a fixed engine, and the others may all need the
+ * same. So it does not wait until they are ready, but only until they can commit without it. */
+static bool completes_majority(rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    const uint64_t own = rep->node.opt.id, leader = rguard__known_leader(rep);
+    unsigned others = 0;
+    for (unsigned i = 0; i < members->n; i++) {
+        const struct rguard_member m = rguard__member(rep, &members->servers[i]);
+        others += m.id != own && m.votes && m.alive && !m.learns;
+    }
+    return leader != 0 && leader != own && rguard__conf_votes(members, own) &&
+           rguard__conf_voters(members) > 2 && !rguard__is_majority(members, others);
+}
+
 const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round)
 {
     const struct rguard_node *node = &rep->node;
@@ -65,8 +80,11 @@ const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round)
         return rguard__is_muted(node) ? rguard_ladder_state_name(node->state.recovery)
                                       : "not started";
     }
-    if (is_cluster_blocked(rep) || node->state.engine == RGUARD_ENGINE_MISMATCHED) {
+    if (is_cluster_blocked(rep)) {
         return NULL; /* Nobody is served here, and the remedy is to restart the members. */
+    }
+    if (rguard__awaits_state(rep)) {
+        return completes_majority(rep) ? "the leader has no majority without this node" : NULL;
     }
     const struct raft_configuration *members = rguard__members(rep->raft);
     const bool asks = *round == 0;

@@ -29,6 +29,11 @@ uint64_t rguard__known_leader(const rguard_replica *rep)
                : leader;
 }
 
+static const char *no_state_word(const rguard_replica *rep)
+{
+    return rep->blame.mismatch != 0 ? "wrong_load" : "no_state";
+}
+
 const char *rguard__state_word(const rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
@@ -38,8 +43,8 @@ const char *rguard__state_word(const rguard_replica *rep)
     if (rguard__is_closing(node) || rep->full.now) {
         return rguard__is_closing(node) ? "closing" : "full";
     }
-    if (node->state.engine == RGUARD_ENGINE_MISMATCHED) {
-        return "wrong_load";
+    if (rguard__awaits_state(rep)) {
+        return no_state_word(rep);
     }
     if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
         return rguard_standing_name(rguard__standing(rep));
@@ -47,6 +52,8 @@ const char *rguard__state_word(const rguard_replica *rep)
     return !rguard__has_started(node)          ? "starting"
            : rguard__disk_stalled_ms(rep) != 0 ? "stalled"
            : rep->transfers.receiver != NULL   ? "receiving"
+           : rguard__loads_own_state(rep)      ? "loading"
+           : rguard__behind_ms(rep) != 0       ? "behind"
                                                : "up";
 }
 
@@ -104,7 +111,7 @@ static bool has_caught_up(const rguard_replica *rep)
     const struct raft *r = rep->raft;
     const bool has_all =
         rguard__leads_alone(&rep->libraft) && rguard__applied(r) >= rguard__stored(r);
-    return rguard__applied(r) >= rep->monitor.readiness.due &&
+    return rguard__engine_index(&rep->node, r) >= rep->monitor.readiness.due &&
            (rguard__log_term(r, rguard__applied(r)) == rguard__term(r) || has_all) &&
            rep->transfers.receiver == NULL && !rguard__installing(r) &&
            rguard__may(&rep->node, RGUARD_MAY_INSPECT);
@@ -120,8 +127,8 @@ const char *rguard_replica_not_ready(rguard_replica *rep)
     if (info.ladder != RGUARD_LADDER_SERVING) {
         return rguard_ladder_state_name(info.ladder);
     }
-    if (rep->node.state.engine == RGUARD_ENGINE_MISMATCHED) {
-        return "wrong_load";
+    if (rguard__awaits_state(rep)) {
+        return no_state_word(rep);
     }
     if (info.standing != RGUARD_STANDING_MEMBER) {
         return rguard_standing_name(info.standing);
@@ -266,7 +273,11 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
         .not_deterministic = node->divergence.step == RGUARD_DIVERGENCE_STOPPED,
         .diverged_index = node->divergence.index,
         .mismatch_index = rep->blame.mismatch,
+        .serves_mismatch = rep->blame.serves_mismatch,
         .is_stateless = rguard__lacks_state(node),
+        .awaits_state = rguard__awaits_state(rep),
+        .stores_no_more = rep->catch_up.is_full,
+        .behind_ms = rguard__behind_ms(rep),
         .tie_index = rep->peers.agreement.tie,
         .records_fetched = rep->repair.fetch.fetched};
     (void)rguard_replica_info(rep, &out->info);

@@ -48,14 +48,28 @@ static void of_summary(const struct rguard_report *r, struct rguard_status_reply
     LINE("announce %s", r->options->announce != NULL ? r->options->announce : "");
 }
 
-static void of_recovery(const struct rguard_report *r, struct rguard_status_reply *out)
+static void of_engine(const struct rguard_report *r, struct rguard_status_reply *out)
 {
     if (r->mismatch_index != 0) {
         TROUBLE("wrong_load",
                 "its engine's load or save is wrong: the snapshot at %" PRIu64
                 " was saved with another digest than it is loaded with; it %s that state",
-                r->mismatch_index, r->is_stateless ? "does not serve" : "serves");
+                r->mismatch_index, r->serves_mismatch ? "serves" : "does not serve");
+    } else if (r->awaits_state) {
+        TROUBLE("no_state", "its snapshots are damaged, so it asks the others for one");
     }
+    if (r->is_stateless && !r->awaits_state) {
+        TROUBLE("loading", "it loads its snapshot, and votes and stores entries meanwhile");
+    } else if (r->behind_ms != 0 && !r->is_stateless && r->blocked == RGUARD_BLOCK_NONE) {
+        TROUBLE("behind", "its engine is about %" PRIu64 " s behind its log", r->behind_ms / 1000);
+    }
+    if (r->stores_no_more) {
+        TROUBLE("backlog_full", "it stores no more entries, because too many wait for its engine");
+    }
+}
+
+static void of_recovery(const struct rguard_report *r, struct rguard_status_reply *out)
+{
     const bool poisoned = r->info.ladder == RGUARD_LADDER_POISONED;
     if (poisoned && r->lacks_version != 0) {
         TROUBLE("old_engine",
@@ -194,6 +208,44 @@ static void of_membership(const rguard_replica *rep, struct rguard_status_reply 
                 " takes it for a member, and that cluster may take writes of its own",
                 id, other);
     }
+    FOR_EACH_PEER (c, &rep->peers) {
+        char text[RGUARD_FIRST_MEMBERS_TEXT];
+        const enum rguard_members_difference d =
+            rguard__peer_is_present(&rep->peers, c)
+                ? rguard__first_members_compare(&rep->peers, c, text)
+                : RGUARD_MEMBERS_AGREE;
+        if (d == RGUARD_MEMBERS_DIFFER_IN_ADDRESSES) {
+            NOTE("other_addresses", "%s", text);
+        } else if (d == RGUARD_MEMBERS_DIFFER && c->boot.status == RGUARD_PEER_REFUSED) {
+            TROUBLE("other_peers", "%s, so they refuse each other", text);
+        } else if (d == RGUARD_MEMBERS_DIFFER) {
+            TROUBLE("other_members", "%s, so two leaders could take writes", text);
+        }
+    }
+}
+
+/* A shortage has troubles of its own, and an engine may be busy for a while. */
+static void of_refusals(const rguard_replica *rep, struct rguard_status_reply *out)
+{
+    const int error = rep->saving.refusal;
+    FOR_EACH_PEER (c, &rep->peers) {
+        char text[RGUARD_WITHHELD_TEXT];
+        if (c->boot.needs_version != 0 && rguard__leads(rep->raft) &&
+            c->boot.nonce == rguard__nonce_of(&rep->node, c->peer)) {
+            rguard__withheld_text(rep, c, text);
+            TROUBLE("withholds", "it %s", text);
+        }
+    }
+    if (rguard__blames_snapshot(error)) {
+        TROUBLE("snapshot_fails", "its last snapshot has failed: %s",
+                rguard__snapshot_strerror(error));
+    } else if (error != 0 && error != RGUARD_ECANCELED) {
+        NOTE("snapshot_fails", "its last snapshot has failed: %s", rguard_strerror(error));
+    }
+    if (rep->transfers.refusal != 0 && rep->transfers.receiver != NULL) {
+        TROUBLE("snapshot_refused", "its engine refuses to load a snapshot: %s",
+                rguard_strerror(rep->transfers.refusal));
+    }
 }
 
 /* The heap and the channel may serve many replicas, so they append their own lines. */
@@ -203,10 +255,12 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     char path[PATH_MAX];
     rguard__report_fill(rep, RGUARD_REPORT_STATUS, &r);
     of_summary(&r, out);
+    of_engine(&r, out);
     of_recovery(&r, out);
     of_disk(&r, out);
     of_standing(&r, out);
     of_membership(rep, out);
+    of_refusals(rep, out);
     of_members(&r, out);
     for (unsigned i = 0; i < RGUARD_NAMED_BUGS && i < r.info.mitigations; i++) {
         TROUBLE("tolerated", "it tolerates a bug: %s", r.tolerated_bugs[i]);
@@ -272,8 +326,7 @@ static int take_snapshot(rguard_replica *rep, uint64_t number, char *said, size_
     }
     if (order->status != 0 && order->status == rep->saving.refusal) {
         return rguard__fail(said, cap, RGUARD_EREFUSED, "its engine has made none: %s",
-                            order->status == -ECHILD ? "the child process has failed"
-                                                     : rguard_strerror(order->status));
+                            rguard__snapshot_strerror(order->status));
     }
     if (order->status != 0) {
         return rguard__fail(said, cap, RGUARD_EREFUSED, "%s",

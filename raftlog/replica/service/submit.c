@@ -389,7 +389,7 @@ static int may_send(rguard_replica *rep)
     if (rguard__is_stuck(rep)) {
         return RGUARD_EBLOCKED;
     }
-    if (s->leader == 0 || !rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
+    if (s->leader == 0 || !rguard__may(&rep->node, RGUARD_MAY_SERVE) || rguard__awaits_state(rep)) {
         return RGUARD_ENOTLEADER;
     }
     if (s->leader == rep->node.opt.id ||

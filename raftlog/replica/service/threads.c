@@ -609,6 +609,25 @@ struct opening
     sem_t over;
 };
 
+/* Runs the service's own loop while a worker loads the snapshot, so that the replica votes and stores
+ * entries. A callback may stop the service meanwhile. */
+static int start_and_load(const struct opening *o)
+{
+    rguard_service *svc = o->svc;
+    rguard__start_meanwhile(svc->rep);
+    svc->rep->stateless.is_awaited = true;
+    int rv = rguard_replica_start(svc->rep, o->errmsg, o->cap);
+    while (rv == 0 && svc->rep != NULL &&
+           (rv = rguard__start_outcome(svc->rep, o->errmsg, o->cap)) == RGUARD_EBUSY) {
+        (void)uv_run(&svc->own_loop, UV_RUN_ONCE);
+        rv = 0;
+    }
+    if (svc->rep != NULL) {
+        svc->rep->stateless.is_awaited = false;
+    }
+    return rv;
+}
+
 /* Opens and starts the replica, on the loop's thread. After an error the service is stopped. */
 static int start(struct opening *o)
 {
@@ -640,7 +659,9 @@ static int start(struct opening *o)
         rguard__exit_holds(svc->rep, ask_to_hold, svc);
     }
     *o->out = svc;
-    rv = rguard_replica_start(svc->rep, o->errmsg, o->cap);
+    rv = svc->has_thread && opt->defaults >= RGUARD_DEFAULTS_0_6
+             ? start_and_load(o)
+             : rguard_replica_start(svc->rep, o->errmsg, o->cap);
     advance(svc, rv == 0 ? RUNNING : STOPPING);
     return rv;
 }

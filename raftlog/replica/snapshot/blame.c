@@ -10,9 +10,9 @@
  *     a receiver     it does not load                  its process restarts (loader.c), and tells
  *                                                      the sender, which makes another. If that
  *                                                      is bad too, a leader hands over
- *     a receiver     it diverges, and no majority      it declines that member's offers, so that
- *                    has agreed since the load         the member hands over. If the next one's
- *                                                      snapshot cures it, the first reloads
+ *     a receiver     its load mismatches, or it        it declines that member's offers, so that
+ *                    diverges, and no majority has     the member hands over. If the next one's
+ *                    agreed since the load             snapshot cures it, the first reloads
  *
  * Invariant: a complaint makes nobody give up a snapshot unless the log can replace it. A follower
  * whose own engine is at fault costs the others a snapshot, or a handover at growing intervals. */
@@ -29,6 +29,12 @@ void rguard__blame_load(rguard_replica *rep)
 {
     rep->blame.source = rguard__marker(&rep->node, RGUARD_MARKER_SOURCE);
     rep->blame.refused = rguard__marker(&rep->node, RGUARD_MARKER_REFUSED);
+    /* Only a mismatch leaves both markers. The pause doubles with each such end. */
+    if (rep->blame.refused != 0 && rep->blame.source != 0) {
+        rep->blame.mismatch_sender = rep->blame.source;
+        rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
+                              rguard__resync_pause(rep));
+    }
 }
 
 /* ---- the follower ---------------------------------------------------------------------------- */
@@ -59,10 +65,25 @@ void rguard__blame_installed(rguard_replica *rep, uint64_t sender)
     }
 }
 
+void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched)
+{
+    struct rguard_blame *b = &rep->blame;
+    if (matched && b->mismatch_sender != 0 && sender != 0 && sender != b->mismatch_sender) {
+        complain(rep, b->mismatch_sender, (struct rguard_transfer){.index = 0}, RGUARD_ROUND_WRONG);
+    }
+    if (b->declined_sender == b->mismatch_sender) {
+        b->declined_sender = 0;
+    }
+    b->mismatch_sender = matched ? 0 : sender;
+}
+
 /* The process is about to end. A frame that is sent now might never leave, so the next process tells
  * the sender. */
-void rguard__blame_unloadable(rguard_replica *rep, uint64_t index)
+void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mismatched)
 {
+    if (!has_mismatched) {
+        forget_source(rep);
+    }
     rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
     (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
 }
@@ -77,12 +98,14 @@ static bool another_is_connected(const rguard_replica *rep, uint64_t peer)
     return false;
 }
 
-/* Returns true if this replica has diverged since it loaded a snapshot of @peer, and waits for
+/* Returns true if a snapshot of @peer has mismatched or has made this replica diverge, and it waits for
  * another member's. A leader of an older release does not hand over, so the wait has an end. */
 static bool doubts(rguard_replica *rep, uint64_t peer)
 {
     struct rguard_blame *b = &rep->blame;
-    if (peer != b->source || rep->node.divergence.index == 0 || !another_is_connected(rep, peer)) {
+    const bool is_suspect =
+        peer == b->mismatch_sender || (peer == b->source && rep->node.divergence.index != 0);
+    if (!is_suspect || !another_is_connected(rep, peer)) {
         return false;
     }
     if (b->declined_sender != peer) {
@@ -184,7 +207,7 @@ static bool needs_another_snapshot(const rguard_replica *rep)
 
 void rguard__blame_tick(rguard_replica *rep)
 {
-    if (!rguard__is_trusted(&rep->node) || !rguard__may(&rep->node, RGUARD_MAY_BEGIN) ||
+    if (!rguard__may(&rep->node, RGUARD_MAY_TRUST | RGUARD_MAY_BEGIN | RGUARD_MAY_CHANGE) ||
         rguard__stores_snapshot(rep->raft) || rguard__installing(rep->raft)) {
         return;
     }

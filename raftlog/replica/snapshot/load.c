@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file loads a snapshot's file into the engine. A snapshot that the engine cannot load counts
- * as damaged: its file stays, and the next older one is tried.
+/* This file loads a snapshot's file into the engine. A snapshot that the engine cannot load, or
+ * whose load mismatches, counts as damaged: its file stays, and the next older one is tried. If none is
+ * left at the start, a member of a cluster starts without a state (recovery/stateless.h).
  *
  * Invariant: a state goes into use only after the checksum of all its bytes has matched. As a rule
  * the file is also verified before the engine sees any of it. For restore() one read does both,
@@ -53,6 +54,7 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
 {
     struct rguard_snapshot_reader r = {.file = NULL};
     const bool keeps = rep->apply.loading.keeps;
+    const uint64_t began_ms = rep->node.channel != NULL ? rguard__now(&rep->node) : 0;
     int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
     /* The load reads no file that it links, so it would not find damage there. */
     if (rv == 0 && !keeps && r.links.n > 0 && index != rep->storage.verified) {
@@ -86,7 +88,11 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
         }
         if (rv == 0 && !keeps && !rguard__load_compare(rep, index, &r.head.recorded)) {
             rguard__reader_close(&r);
-            return reason == RGUARD_LOAD_START ? 0 : RGUARD_EREFUSED;
+            rep->storage.unloadable = index;
+            return RGUARD_ECHECKSUM;
+        }
+        if (rv == 0 && !keeps && index != 0) {
+            rep->storage.load_ms = rguard__now(&rep->node) - began_ms;
         }
         if (index != 0 && rguard__blames_snapshot(rv)) {
             rep->storage.unloadable = index;
@@ -124,16 +130,23 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool 
     return load(rep, RGUARD_LOAD_START, index, term, unreadable);
 }
 
-/* Returns true, once, if the snapshot may be left to rguard__load_meanwhile(). A program
- * that has not asked for that may read its state as soon as the start has returned. */
-static bool take_early_start(rguard_replica *rep)
+/* Returns the newest snapshot, once, if it may be left to a worker, and otherwise NULL. A program that
+ * has not asked for that may read its state as soon as the start has returned. A durable state that is
+ * kept needs no load, and a replica that has diverged is on probation from its start on. */
+static struct raft_snapshot *take_early_start(rguard_replica *rep)
 {
-    const struct rguard_node *node = &rep->node;
-    const bool may = rep->recovery.starts_early &&
-                     (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_MEANWHILE) != 0 &&
-                     rguard__knows_a_peer(node, node->wal);
-    rep->recovery.starts_early = false;
-    return may;
+    const enum rguard_first_load how = rep->recovery.first_load;
+    const bool is_allowed = how == RGUARD_FIRST_LOAD_MEANWHILE ||
+                            (how == RGUARD_FIRST_LOAD_AFTER_FAULT &&
+                             (rep->apply.engine.flags & RGUARD_ENGINE_LOAD_MEANWHILE) != 0);
+    rep->recovery.first_load = RGUARD_FIRST_LOAD_BLOCKS;
+    const uint64_t index = is_allowed ? rguard__snapshot_in_log(&rep->storage) : 0;
+    if (index == 0 || rguard__durable_covers(&rep->apply) >= index ||
+        rguard__marker(&rep->node, RGUARD_MARKER_OUTVOTED) != 0 ||
+        !rguard__may_start_without_state(rep)) {
+        return NULL;
+    }
+    return rguard__snapshot_below(&rep->storage, index + 1);
 }
 
 /* Tells whether a start may load the newest snapshot without reading it once before. A durable
@@ -184,7 +197,7 @@ static bool condemn(rguard_replica *rep)
  * asks its peers if none is left. */
 void rguard__end_if_link_is_damaged(rguard_replica *rep)
 {
-    if (rep->apply.loading.what.reason == 0 && condemn(rep)) {
+    if (rguard__may(&rep->node, RGUARD_MAY_CHANGE) && condemn(rep)) {
         rguard__node_end(&rep->node, RGUARD_END_LINKED_FILE_DAMAGED);
     }
 }
@@ -198,15 +211,13 @@ static int empty_state(rguard_replica *rep)
     return rep->storage.may_hold_a_part ? 0 : rv;
 }
 
-int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
+/* Loads the newest snapshot that gives a state. Its results are those of rguard__load_first(). */
+static int load_best(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
 {
     struct rguard_storage *st = &rep->storage;
-    const bool is_early = take_early_start(rep);
     unsigned malformed = 0;
     int refusal = 0;
-    st->unloadable = 0;
-    rguard__links_tidy(st);
-    for (bool at_once = is_early || reads_once(&rep->apply.engine);; at_once = false) {
+    for (bool at_once = reads_once(&rep->apply.engine);; at_once = false) {
         struct raft_snapshot *s;
         bool unreadable = false;
         st->unread = at_once ? rguard__snapshot_in_log(st) : rguard__durable_covers(&rep->apply);
@@ -219,16 +230,6 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
         if (rv != 0) {
             return refusal != 0 ? refuse_start(rep, refusal) : rv;
         }
-        if (is_early && at_once && s != NULL) {
-            rguard__set_engine_state(&rep->node, RGUARD_ENGINE_STARTING);
-            rguard__rejections_loaded(&rep->node.rejections, s->index);
-            rep->transfers.loader = (struct rguard_loader){.source = RGUARD_SOURCE_OWN,
-                                                           .index = s->index,
-                                                           .term = s->term,
-                                                           .keeps_file = true};
-            *out = s;
-            return 0;
-        }
         /* If a re-sync has removed the snapshots that were refused, a new process starts clean. */
         if (s == NULL && st->may_hold_a_part && st->unloadable == 0) {
             rguard__node_end(&rep->node, RGUARD_END_PARTLY_LOADED);
@@ -240,12 +241,16 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
             *out = s;
             return 0;
         }
+        const bool has_mismatched = rguard__lacks_state(&rep->node);
         const bool damaged = s != NULL && (unreadable || st->unloadable == s->index);
         rguard__snapshot_free(s);
         if (!damaged) {
             return rv;
         }
-        refusal = !unreadable && is_wrong_engine(&rep->apply.engine, rv, &malformed) ? rv : refusal;
+        refusal =
+            !unreadable && !has_mismatched && is_wrong_engine(&rep->apply.engine, rv, &malformed)
+                ? rv
+                : refusal;
         rv = unreadable && rep->apply.engine.load == NULL ? 0 : empty_state(rep);
         if (rv != 0) {
             return rv;
@@ -255,15 +260,55 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
     }
 }
 
+/* Tells whether the start is to go on without a state, after load_best() has failed with @rv. A group on
+ * a host re-syncs for damaged files, which it cannot do later. */
+static bool goes_on_without_state(const rguard_replica *rep, int rv)
+{
+    const struct rguard_storage *st = &rep->storage;
+    const bool has_none = st->lacks_base_snapshot || (rv == RGUARD_ENOTSUP && st->may_hold_a_part);
+    const bool may_heal = rep->blame.mismatch != 0 ||
+                          (rguard__repairs_itself(&rep->node) && rep->node.opt.host == NULL);
+    return has_none && may_heal && rep->apply.lacks_version == 0 && rguard__can_load(&rep->apply) &&
+           rguard__may_start_without_state(rep) && !RGUARD_TEST_OFF("stateless");
+}
+
+int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
+{
+    struct rguard_storage *st = &rep->storage;
+    st->unloadable = 0;
+    rguard__links_tidy(st);
+    struct raft_snapshot *s = take_early_start(rep);
+    rep->stateless.tried = s != NULL ? UINT64_MAX : 0;
+    if (s != NULL) {
+        (void)rguard__durable_keep(&rep->apply, s->index, s->term); /* It logs why it is not. */
+    } else {
+        const int rv = load_best(rep, out, first);
+        s = rv != 0 && goes_on_without_state(rep, rv) ? rguard__snapshot_below(st, UINT64_MAX)
+                                                      : NULL;
+        if (s == NULL) {
+            return rv;
+        }
+    }
+    st->lacks_base_snapshot = st->may_hold_a_part = false;
+    st->unread = rep->stateless.tried;
+    *first =
+        rguard__start_from(st, s, rep->stateless.tried != 0 && rep->apply.engine.durable != NULL);
+    st->unread = 0;
+    rguard__set_engine_state(&rep->node, RGUARD_ENGINE_ABSENT);
+    rguard__rejections_loaded(&rep->node.rejections, s->index);
+    *out = s;
+    return 0;
+}
+
 /* load() destroys the old state, so the file is first read once to verify that the disk returns
  * what it was given. */
 int rguard__load_stored(rguard_replica *rep, uint64_t index, uint64_t term,
                         struct rguard_recorded *recorded)
 {
-    struct rguard_snapshot_reader r;
-    int rv = rguard__reader_open(&r, rep->node.disk, index, term);
+    struct rguard_snapshot_reader r = {.file = NULL};
+    int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
     *recorded = r.head.recorded;
-    if (rv == 0 && rep->apply.engine.load != NULL) {
+    if (rv == 0 && index != 0 && rep->apply.engine.load != NULL) {
         rv = verify(&r);
     }
     if (rv == 0) {

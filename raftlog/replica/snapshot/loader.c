@@ -5,26 +5,38 @@
  *     the snapshot is    when                                            begun by
  *     the leader's       this replica lacks entries that the log has no  receive.c; store.c writes
  *                        more                                            the file
- *     a member's         this replica is blocked                         failed_entry/fill.c
- *     its own            after a fault, since the others may need this   rguard__load_meanwhile()
- *                        replica's vote and disk at once
+ *     a member's         its engine cannot use its log                   fill.c
+ *     its own            its engine has no state                         recovery/stateless.c
  *
- * Invariant: every load ends in rguard__loader_end(), unless the replica closes. If it has failed,
- * the engine may hold half of a state, so the process ends too. */
+ * Invariant: every load ends in rguard__loader_end(), unless the replica closes. If it has failed, the
+ * engine has no state. The process ends then if libraft has emptied its log for that snapshot, or if
+ * the replica is blocked. */
 #include "guard/support/testing.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 
-#include <raftguard/trace.h>
+#include <raftguard/failpoint.h>
 
 #include <inttypes.h>
 
 static void work_done(void *user);
-__attribute__((noreturn)) static void fail(rguard_replica *rep, int error);
+static void fail(rguard_replica *rep, int error, bool has_mismatched);
+
+bool rguard__may_load(const rguard_replica *rep)
+{
+    return rep->apply.loading.what.reason == 0;
+}
+
+int rguard__restore_failpoint(void)
+{
+    return RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
+}
 
 static int begin(rguard_replica *rep, struct rguard_loader what, enum rguard_load_reason reason,
                  uint64_t bytes)
 {
+    what.had_state = !rguard__lacks_state(&rep->node);
+    what.began_ms = rguard__now(&rep->node);
     rguard__durable_expect(&rep->apply, what.index, what.term);
     const int rv = rguard__loading_begin(&rep->apply, (int)reason, what.index, bytes);
     if (rv == 0) {
@@ -35,10 +47,11 @@ static int begin(rguard_replica *rep, struct rguard_loader what, enum rguard_loa
 
 bool rguard__loader_begin(rguard_replica *rep, struct rguard_loader what, uint64_t bytes)
 {
-    if (!rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+    if (!rguard__may_load(rep)) {
         return false;
     }
     const int rv = begin(rep, what, RGUARD_LOAD_LEADER, bytes);
+    rep->transfers.refusal = rv;
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %" PRIu64 ": %s",
                     what.index, rguard_strerror(rv));
@@ -48,7 +61,7 @@ bool rguard__loader_begin(rguard_replica *rep, struct rguard_loader what, uint64
     return rv == 0;
 }
 
-void rguard__loader_run(rguard_replica *rep, void (*done)(rguard_replica *rep))
+void rguard__loader_run(rguard_replica *rep, void (*done)(rguard_replica *rep, int status))
 {
     rep->transfers.loader.done = done;
     if (rep->node.net->work(rep->node.channel, rguard__loader_read, work_done, rep) != 0) {
@@ -79,8 +92,8 @@ static void work_done(void *user)
         return;
     }
     rguard__loop_step_begin(rep);
-    rguard__loader_end(rep);
-    rep->transfers.loader.done(rep);
+    const int status = rguard__loader_end(rep);
+    rep->transfers.loader.done(rep, status);
     rguard__loop_step_end(rep);
 }
 
@@ -90,95 +103,105 @@ void rguard__loader_cancel(rguard_replica *rep)
     (void)rguard__loading_end(&rep->apply);
 }
 
-void rguard__loader_end(rguard_replica *rep)
-{
-    const struct rguard_loader *l = &rep->transfers.loader;
-    /* The sender is noted first, because a start loads the same file if the process ends now. */
-    if (l->source != RGUARD_SOURCE_OWN && rep->apply.loading.status == 0) {
-        rguard__blame_installed(rep, l->sender);
-    }
-    const int rv = rguard__loading_end(&rep->apply);
-    if (rv != 0) {
-        fail(rep, rv);
-    }
-    /* Damage in the file that the scrub has open says nothing about the new state. */
-    rguard__reader_close(&rep->repair.scrub.snapshot);
-    if (!rguard__load_compare(rep, l->index, &l->recorded) && l->source != RGUARD_SOURCE_OWN) {
-        rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
-    }
-}
-
-/* Ends the process after a load has failed with @error. The next start judges an own snapshot, as
- * it does any other. Another member's is given up, and its sender is asked for a new one. A
- * shortage would last through a restart in place, unless padding has filled an arena. */
-static void fail(rguard_replica *rep, int error)
+int rguard__loader_end(rguard_replica *rep)
 {
     const struct rguard_loader *l = &rep->transfers.loader;
     const bool is_received = l->source != RGUARD_SOURCE_OWN;
-    const bool is_damaged = is_received && !l->is_not_stored && rguard__blames_snapshot(error);
+    /* The sender is noted first, because a start loads the same file if the process ends now. */
+    if (is_received && rep->apply.loading.status == 0) {
+        rguard__blame_installed(rep, l->sender);
+    }
+    int rv = rguard__loading_end(&rep->apply);
+    /* Damage in the file that the scrub has open says nothing about the new state. */
+    rguard__reader_close(&rep->repair.scrub.snapshot);
+    const bool has_mismatched = rv == 0 && !rguard__load_compare(rep, l->index, &l->recorded);
+    if (rv == 0 && is_received && l->recorded.is_known) {
+        rguard__blame_compared(rep, l->sender, !has_mismatched);
+    }
+    rv = has_mismatched ? RGUARD_ECHECKSUM : rv;
+    if (rv != 0) {
+        fail(rep, rv, has_mismatched);
+    } else if (l->index != 0) {
+        rep->storage.load_ms = rguard__now(&rep->node) - l->began_ms;
+    }
+    return rv;
+}
+
+/* Ends the process, after a received snapshot has failed to load with @error. The next one asks its
+ * sender for another. A shortage would last through a restart in place, unless padding has filled an
+ * arena. */
+__attribute__((noreturn)) static void end_process(rguard_replica *rep, int error,
+                                                  bool has_mismatched)
+{
+    const struct rguard_loader *l = &rep->transfers.loader;
+    if (l->is_not_stored) {
+        rguard__node_end(&rep->node, RGUARD_END_FILL_NOT_STORED);
+    }
+    if (has_mismatched) {
+        rguard__resync_count(rep);
+    }
+    if (rguard__blames_snapshot(error)) {
+        rguard__blame_unloadable(rep, l->index, has_mismatched);
+    } else if (!rguard__padding_gives_way(rep)) {
+        rguard__node_end(&rep->node, RGUARD_END_LOAD_SHORTAGE);
+    }
+    rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
+}
+
+static void fail(rguard_replica *rep, int error, bool has_mismatched)
+{
+    const struct rguard_loader *l = &rep->transfers.loader;
+    const bool is_damaged = !l->is_not_stored && rguard__blames_snapshot(error);
+    const bool is_received = l->source != RGUARD_SOURCE_OWN;
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the snapshot at %" PRIu64 " is not loaded: %s%s",
-                l->index, rguard_strerror(error),
-                is_damaged ? "; its sender is asked for another" : "");
+                l->index, has_mismatched ? "its digest differs" : rguard_strerror(error),
+                is_damaged && is_received ? "; another is asked for" : "");
     if (!l->keeps_file) {
         (void)rguard__snapshot_remove(&rep->storage,
                                       &(struct raft_snapshot){.index = l->index, .term = l->term});
     }
-    if (is_damaged) {
-        rguard__blame_unloadable(rep, l->index);
-    } else if (l->is_not_stored) {
-        rguard__node_end(&rep->node, RGUARD_END_FILL_NOT_STORED);
-    } else if (is_received && !rguard__padding_gives_way(rep)) {
-        rguard__node_end(&rep->node, RGUARD_END_LOAD_SHORTAGE);
+    if (l->source == RGUARD_SOURCE_LEADER || rep->blocked.why != RGUARD_BLOCK_NONE ||
+        !rguard__is_trusted(&rep->node)) {
+        end_process(rep, error, has_mismatched);
     }
-    rguard__node_end(&rep->node,
-                     is_received ? RGUARD_END_RECEIVED_NOT_LOADED : RGUARD_END_NOT_LOADED);
+    if (is_damaged && !has_mismatched) {
+        rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+    }
+    if (!l->had_state || rep->node.state.engine == RGUARD_ENGINE_UNUSABLE) {
+        rguard__set_engine_state(&rep->node, RGUARD_ENGINE_ABSENT);
+    }
 }
 
 /* ---- the replica's own snapshot -------------------------------------------------------------- */
 
-static int begin_own(rguard_replica *rep, enum rguard_load_reason reason)
+static int begin_own(rguard_replica *rep, struct rguard_loader what, enum rguard_load_reason reason)
 {
-    const struct rguard_loader own = rep->transfers.loader;
-    struct rguard_snapshot_reader r;
-    RGUARD_ASSERT(own.source == RGUARD_SOURCE_OWN && own.keeps_file);
-    int rv = rguard__reader_open(&r, rep->node.disk, own.index, own.term);
+    struct rguard_snapshot_reader r = {.file = NULL};
+    int rv = what.index != 0 ? rguard__reader_open(&r, rep->node.disk, what.index, what.term) : 0;
     if (rv == 0) {
-        rv = begin(rep, own, reason, r.head.bytes - r.head.form.section);
+        rv = begin(rep, what, reason, r.head.bytes - r.head.form.section);
     }
     rguard__reader_close(&r);
     return rv;
 }
 
-static void own_loaded(rguard_replica *rep)
+/* An engine may refuse a load on the worker, and then gets it on the loop, as at any start. */
+void rguard__loader_run_own(rguard_replica *rep, struct rguard_loader what,
+                            void (*done)(rguard_replica *rep, int status))
 {
-    const uint64_t index = rep->transfers.loader.index;
-    if (rguard__lacks_state(&rep->node)) {
+    RGUARD_ASSERT(what.source == RGUARD_SOURCE_OWN && what.keeps_file);
+    RGUARD_ASSERT(rguard__lacks_state(&rep->node) && rguard__may_load(rep));
+    if (begin_own(rep, what, RGUARD_LOAD_LEADER) == 0) {
+        rguard__loader_run(rep, done);
         return;
     }
-    rguard__say(&rep->node, RGUARD_LOG_INFO, "the snapshot at %" PRIu64 " is loaded", index);
-    rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(rep->raft), index,
-                 rep->apply.digests.present, 3);
-    rguard__tolerance_process(rep);
-}
-
-/* A lone voter applies entries within the start of libraft, and a diverged replica is on probation
- * from then on. Both need their state at once. For the others, libraft's commit index stays at the
- * snapshot until the load has ended (catch_up.c). */
-void rguard__load_meanwhile(rguard_replica *rep)
-{
-    struct rguard_node *node = &rep->node;
-    if (node->state.engine != RGUARD_ENGINE_STARTING) {
-        return;
+    int rv = begin_own(rep, what, RGUARD_LOAD_START);
+    if (rv == 0) {
+        rguard__loader_read(rep);
+        rv = rguard__loader_end(rep);
+    } else {
+        rep->transfers.loader = what;
+        fail(rep, rv, false);
     }
-    if (!rguard__conf_lone(rguard__members(rep->raft), node->opt.id) &&
-        node->divergence.recorded_index == 0 && begin_own(rep, RGUARD_LOAD_LEADER) == 0) {
-        rguard__loader_run(rep, own_loaded);
-        return;
-    }
-    const int rv = begin_own(rep, RGUARD_LOAD_START);
-    if (rv != 0) {
-        fail(rep, rv);
-    }
-    rguard__loader_read(rep);
-    rguard__loader_end(rep);
+    done(rep, rv);
 }

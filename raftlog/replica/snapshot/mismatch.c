@@ -3,12 +3,9 @@
  * that. Comparisons among replicas miss an engine that saves or loads wrongly, because all of them
  * may err alike.
  *
- * A mismatch is an alarm until the next load. Under the defaults of 0.5 the state is also refused,
- * unless another version of the engine has saved it. A running replica then restarts, which cures a
- * fault that does not repeat. One that has just started stays without a state: it votes and stores
- * entries, and reports the alarm.
- *
- * Invariant: a mismatch removes no file and asks for no other, since the snapshot may be right. */
+ * A mismatch is an alarm until another snapshot matches. Under the defaults of 0.5 the state is also
+ * refused, unless another version of the engine has saved it. The load then counts as failed, and the
+ * replica seeks another state (recovery/stateless.h). */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
@@ -42,7 +39,10 @@ bool rguard__load_differs(const rguard_replica *rep, const struct rguard_recorde
 bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved)
 {
     const bool differs = rguard__load_differs(rep, saved);
-    rep->blame.mismatch = differs ? index : 0;
+    rep->blame.serves_mismatch = false;
+    if (index != 0) { /* The empty state shows nothing about a load. */
+        rep->blame.mismatch = differs ? index : 0;
+    }
     if (!differs) {
         return true;
     }
@@ -53,12 +53,13 @@ bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rgua
                 ", but is loaded with %016" PRIx64 ": the engine's load or its save is wrong%s; %s",
                 index, saved->digest, rep->apply.digests.present,
                 is_same_version ? "" : ", unless this engine.version computes another digest",
-                refuses ? "this replica does not use that state, and keeps the snapshot and its log"
+                refuses ? "this replica does not use that state, and keeps its log"
                         : "this replica goes on with that state");
     rguard__event(&rep->node, "wrong_load", "\"index\":%" PRIu64 ",\"refused\":%s", index,
                   refuses ? "true" : "false");
+    rep->blame.serves_mismatch = !refuses;
     if (refuses) {
-        rguard__set_engine_state(&rep->node, RGUARD_ENGINE_MISMATCHED);
+        rguard__set_engine_state(&rep->node, RGUARD_ENGINE_ABSENT);
     }
     return !refuses;
 }

@@ -11,7 +11,7 @@
  * Invariant: libraft hears of a snapshot that it lacks only when all of the data is in the file and
  * has the checksum that it had on the leader's disk. Until then log and state are as they were. The
  * file gets its name when libraft has taken it (store.c). An offer with the term 0 is for a
- * blocked replica, and goes to fill.c instead of libraft. */
+ * replica that has asked for it, and goes to fill.c instead of libraft. */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 #include "raftlog/storage/snapshot.h"
@@ -381,7 +381,7 @@ static bool may_begin(rguard_replica *rep, const struct rguard_transfer *offer,
                       const struct extras *extras)
 {
     const uint64_t held = extras->list.bytes != 0 ? rep->transfers.held_bytes : 0;
-    return !rguard__installing(rep->raft) && rguard__may(&rep->node, RGUARD_MAY_CHANGE) &&
+    return !rguard__installing(rep->raft) && rguard__may_load(rep) &&
            rguard__disk_full_may_receive(rep, offer->bytes > held ? offer->bytes - held : 0);
 }
 
@@ -469,9 +469,7 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
     if (m.install_snapshot.term == 0) {
-        if (rguard__fill_helps(rep, offer->index) &&
-            peer == rguard__fill_source(rep, rguard__receiver_source(rep)) &&
-            !rguard__stores_snapshot(rep->raft) && !rguard__blame_refused(rep, peer, offer)) {
+        if (rguard__fill_accepts(rep, peer, offer, m.install_snapshot.last_term)) {
             take_offer(rep, peer, offer, &m.install_snapshot, &extras);
         }
         rguard__rpc_discard(&m);

@@ -33,7 +33,8 @@ int rguard_replica_snapshot(rguard_replica *rep, rguard_snapshot_cb cb, void *us
     if (rep->apply.engine.snapshot == NULL && rep->apply.engine.view_open == NULL) {
         return RGUARD_ENOTSUP;
     }
-    if (!rguard__may(&rep->node, RGUARD_MAY_SERVE | RGUARD_MAY_APPLY)) {
+    if (!rguard__may(&rep->node, RGUARD_MAY_SERVE | RGUARD_MAY_APPLY) ||
+        rguard__lacks_state(&rep->node)) {
         return RGUARD_ESTATE;
     }
     if (rguard__is_stuck(rep)) {

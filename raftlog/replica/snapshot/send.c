@@ -14,8 +14,8 @@
  * gone, or the log has been dropped after all. If need be, libraft then asks for another.
  *
  * A snapshot's list of linked files is sent like its data, so that the follower can skip those that
- * it holds. A peer of a release that knows no chunks is sent the whole snapshot in one frame. A blocked peer
- * (fill.c) is sent one by any member that it asks; such an offer has the term 0. */
+ * it holds. A peer of a release that knows no chunks is sent the whole snapshot in one frame. A peer
+ * that needs a state (fill.h) is sent one by any member that it asks; such an offer has the term 0. */
 #include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
@@ -38,7 +38,7 @@ struct rguard_snapshot_sender
     struct rguard_snapshot_sender *next;
     struct rguard_install *install;
     uint64_t peer, term;
-    /* A blocked peer has asked for a snapshot at this index or later, last at the time asked_ms.
+    /* The peer has asked for a snapshot at this index or later, last at the time asked_ms.
      * The index is 0 if libraft has asked for the transfer; otherwise @install is NULL. */
     uint64_t fills, asked_ms;
     /* True if the follower knows no chunks, and gets the snapshot in one frame. */
@@ -142,6 +142,13 @@ static void cannot_send(struct rguard_snapshot_sender *snd)
                 snd->status == RGUARD_ENOTSUP
                     ? "its release or its engine.version cannot take this one; upgrade it"
                     : rguard_strerror(snd->status));
+    if (snd->status == RGUARD_ENOTSUP) {
+        const uint64_t version = rguard__version_in_use(&snd->rep->apply);
+        rguard__withhold(snd->rep, snd->peer,
+                         rguard__peer_engine_version(&snd->rep->peers, snd->peer) < version
+                             ? version
+                             : RGUARD_NEEDS_RELEASE);
+    }
     snd->rep->transfers.verify_next |= snd->status != RGUARD_ENOTSUP;
     sender_end(snd,
                /* A damaged file is replaced at once. Other errors are retried after libraft's
@@ -231,6 +238,11 @@ static struct rguard_snapshot_sender *sender_of(const rguard_replica *rep, uint6
         snd = snd->next;
     }
     return snd;
+}
+
+bool rguard__is_sending_to(const rguard_replica *rep, uint64_t peer)
+{
+    return sender_of(rep, peer) != NULL;
 }
 
 bool rguard__senders_reject(rguard_replica *rep, uint64_t peer, uint64_t index)
@@ -530,7 +542,8 @@ void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index)
     struct rguard_snapshot_sender *snd = sender_of(rep, peer);
     const bool lacks_entries = rguard__leads(rep->raft) && rguard__progress(rep->raft, peer).next <=
                                                                rguard__log_offset(rep->raft);
-    if (snd != NULL && snd->fills == index) {
+    if (snd != NULL && snd->fills != 0 &&
+        (snd->position.round == 0 || snd->position.index >= index)) {
         snd->asked_ms = rguard__now(&rep->node);
     } else if (snd == NULL && !lacks_entries && takes_chunks(rep, peer) && !must_wait(rep, peer)) {
         (void)sender_start(rep, peer, index);

@@ -28,6 +28,9 @@ struct rguard_blame
     /* The state was loaded from the snapshot at this index, and then had another digest than that
      * records; otherwise 0. */
     uint64_t mismatch;
+    bool serves_mismatch; /* True if that state is in use all the same. */
+    /* The last snapshot of the member with this id has mismatched here; 0 if there is no such member. */
+    uint64_t mismatch_sender;
 
     /* Another member's snapshot at this index did not load here, and the sender has not been told
      * yet. */
@@ -52,7 +55,9 @@ struct rguard_loader
     uint64_t index, term;
     /* True if the next start needs the file, so that it stays even if it does not load. */
     bool keeps_file;
-    void (*done)(rguard_replica *rep);
+    bool had_state;    /* True if the engine had a state when the load began. */
+    uint64_t began_ms; /* The load began at this time. */
+    void (*done)(rguard_replica *rep, int status);
 
     /* The remaining fields belong to the worker. If @file is begun, it first gets its name. */
     struct rguard_snapshot_writer file;
@@ -78,6 +83,8 @@ struct rguard_transfers
     struct rguard_snapshot_receiver *receiver;
     /* Of the last snapshot that a peer began to send, this node already had this many bytes. */
     uint64_t held_bytes;
+    /* The engine has refused to load the last snapshot that was sent to it with this error; otherwise 0. */
+    int refusal;
     /* After a failed transfer, this follower ignores offers of a snapshot while this runs. */
     struct rguard_timeout pause;
     uint64_t backoff_ms; /* The last pause after a failure was this long. */
@@ -107,12 +114,11 @@ int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
 
 /* Gives the engine the newest snapshot that it can load, at the start. *@out gets its description
  * for libraft, or NULL if there is none, and *@first the index from which the log is to be
- * loaded. After a fault it may leave the snapshot to rguard__load_meanwhile(). */
+ * loaded. It may leave the engine without a state, for rguard__state_seek(). */
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
 /* Replaces the state with the snapshot at @index, or with the empty state for 0, and blocks until
  * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
- * damaged, storage.unloadable becomes @index. A state that is MISMATCHED is an error too, except at
- * the start. */
+ * damaged, storage.unloadable becomes @index. A mismatch (mismatch.c) is such an error. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
 /* Reads the snapshot at @index and @term into the engine, whose load has begun, and sets *@recorded.
  * It runs on a worker. */
@@ -128,18 +134,23 @@ int rguard__check_stored(void *user, struct rguard_snapshot_reader *r);
 /* Begins to load @what, another member's snapshot with so many @bytes for the engine. If that is
  * refused, it returns false, the state is unchanged, and offers are ignored for a while. */
 bool rguard__loader_begin(rguard_replica *rep, struct rguard_loader what, uint64_t bytes);
-/* Has the worker read the snapshot, and ends the load. Unless that fails or the replica closes,
+/* Has the worker read the snapshot, and ends the load. Unless the process ends or the replica closes,
  * @done is called afterwards, inside a loop step. */
-void rguard__loader_run(rguard_replica *rep, void (*done)(rguard_replica *rep));
+void rguard__loader_run(rguard_replica *rep, void (*done)(rguard_replica *rep, int status));
+/* Begins to load @what, which is this replica's own snapshot or the empty state, and works as
+ * rguard__loader_run(). The engine must have no state. */
+void rguard__loader_run_own(rguard_replica *rep, struct rguard_loader what,
+                            void (*done)(rguard_replica *rep, int status));
+/* Returns true unless a load is under way. */
+bool rguard__may_load(const rguard_replica *rep);
+/* Returns the error that a failpoint has a load end with, or 0. */
+int rguard__restore_failpoint(void);
 /* These are the parts of rguard__loader_run(), for the leader's snapshot, whose storing libraft
  * drives. The first runs on a worker. The second does not return if the load has failed. The third
  * takes its place if the replica closes. */
 void rguard__loader_read(void *replica);
-void rguard__loader_end(rguard_replica *rep);
+int rguard__loader_end(rguard_replica *rep);
 void rguard__loader_cancel(rguard_replica *rep);
-/* Loads the snapshot that rguard__load_first() has left, if there is one. Call it when libraft
- * knows the members, and before it applies an entry. */
-void rguard__load_meanwhile(rguard_replica *rep);
 
 /* ---- mismatch.c: a load is compared with the digest that its snapshot records ---------------- */
 
@@ -148,8 +159,7 @@ struct rguard_recorded rguard__state_record(const rguard_replica *rep);
 /* Returns true if the state that was just loaded is not the one that its snapshot has @saved. */
 bool rguard__load_differs(const rguard_replica *rep, const struct rguard_recorded *saved);
 /* Compares the state that was just loaded from the snapshot at @index with what that has @saved,
- * and raises or ends the alarm. Returns false if the state must not be used; the engine is then
- * MISMATCHED. */
+ * and raises or ends the alarm. Returns false if the state must not be used; the engine then has no state. */
 bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved);
 
 /* ---- send.c, receive.c: from a leader to a follower ------------------------------------------ */
@@ -157,7 +167,9 @@ bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rgua
 /* Begins to send a snapshot to @peer, unless one is on its way. Returns RGUARD_EBUSY if that has to
  * wait, or if the peer was sent entries from the disk instead. */
 int rguard__sender_begin(rguard_replica *rep, uint64_t peer);
-/* Begins or continues to send the blocked @peer a snapshot at @index or later. This node need not
+/* Returns true if a snapshot is on its way to @peer. */
+bool rguard__is_sending_to(const rguard_replica *rep, uint64_t peer);
+/* Begins or continues to send @peer, which has asked for it, a snapshot at @index or later. This node need not
  * lead. The transfer ends soon after these calls do. */
 void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index);
 /* Handles the request of the follower @peer for more bytes of its snapshot. */
@@ -217,8 +229,12 @@ void rguard__blame_tick(rguard_replica *rep);
 void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put);
 /* Records that the state now stems from the snapshot of member @sender. */
 void rguard__blame_installed(rguard_replica *rep, uint64_t sender);
-/* Records for the next process that the engine calls another member's snapshot at @index damaged. */
-void rguard__blame_unloadable(rguard_replica *rep, uint64_t index);
+/* Notes how the load of a snapshot of the member @sender has ended. If it has @matched where another
+ * member's has not, that member is told that its state is wrong. */
+void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched);
+/* Records for the next process that the engine calls another member's snapshot at @index damaged, or
+ * that its load @has_mismatched. */
+void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mismatched);
 /* Returns true if @offer is of that snapshot; @peer has then been told. */
 bool rguard__blame_refused(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
 /* Returns true if this follower declines the snapshot in @offer; @peer has then been told why. */

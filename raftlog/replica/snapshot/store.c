@@ -43,7 +43,7 @@ static void put_done(void *user);
 static void put_over(struct put *p);
 static struct rguard_followers followers(rguard_replica *rep);
 static void put_free(struct put *p);
-static void end_if_unloadable(struct put *p);
+static void end_load(struct put *p);
 static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_snapshot_put *req,
                       raft_io_snapshot_put_cb cb);
 
@@ -76,6 +76,9 @@ static int find_data(struct put *p)
     struct rguard_apply *ap = &p->rep->apply;
     if (p->file.installs) {
         p->rep->transfers.loader.sender = rguard__followed(p->rep->raft);
+        /* An engine on disk may need the space of the older snapshots for its load. */
+        p->file.spares_older = ap->engine.durable == NULL || rguard__lacks_state(&p->rep->node);
+        p->file.unloadable += p->file.unloadable == 0 && rguard__lacks_state(&p->rep->node);
         if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
             p->file.writer = rguard__receiver_take(p->rep);
         }
@@ -239,7 +242,7 @@ static void put_over(struct put *p)
     if (p->file.status == 0 && p->file.snapshot->n_bufs == 1) {
         bufs->len = p->file.writer.head.bytes; /* The size of a view was not known before. */
     }
-    end_if_unloadable(p);
+    end_load(p);
     rguard__put_end(&rep->storage, &p->file, &all);
     const enum rguard_outcome stored = p->file.installs ? RGUARD_INSTALLED : RGUARD_TAKEN;
     rguard__monitor_snapshot(rep, p->file.status == 0 ? stored : RGUARD_NOT_STORED,
@@ -292,18 +295,22 @@ static void put_free(struct put *p)
     free(p);
 }
 
-/* Ends the process if the engine could not load the leader's snapshot. The log on disk has not been
- * replaced yet, so without that file the next process starts as this one did. But if the older
- * snapshots have made room for it, a file that could not be read stays for another try. */
-static void end_if_unloadable(struct put *p)
+/* Ends the load of the leader's snapshot, and the process if that has failed. The log on disk has not
+ * been replaced yet, so without that file the next process starts as this one did. The file stays for
+ * another try after a shortage, or if it could not be read and the older ones have made room for it. */
+static void end_load(struct put *p)
 {
     rguard_replica *rep = p->rep;
-    const int error = rep->apply.loading.status;
-    if (p->file.status == 0 && p->file.installs && rguard__may(&rep->node, RGUARD_MAY_FINISH) &&
-        rguard__blames_snapshot(error)) {
-        rep->transfers.loader.keeps_file = error == -EIO && p->file.tight != 0;
-        rguard__loader_end(rep);
+    int *status = &rep->apply.loading.status;
+    if (p->file.status != 0 || !p->file.installs || !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
+        return;
     }
+    const int injected = rguard__restore_failpoint();
+    *status = injected != 0 ? injected : *status;
+    rep->transfers.loader.keeps_file =
+        (*status != 0 && !rguard__blames_snapshot(*status)) ||
+        (*status == -EIO && p->file.tight != 0 && !p->file.spares_older);
+    (void)rguard__loader_end(rep);
 }
 
 void rguard__snapshot_refused(rguard_replica *rep)

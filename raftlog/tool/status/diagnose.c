@@ -12,6 +12,7 @@
 #include <inttypes.h>
 #include <stdarg.h>
 #include <string.h>
+#include <sys/param.h>
 
 /* An answer that takes this many ms is mentioned as slow. */
 #define SLOW_ANSWER_MS 30u
@@ -173,9 +174,23 @@ static void take_old(struct st_diagnosis *d, struct st_member *m, const char *re
 {
     m->state = "old";
     m->release = release;
-    m->works = works;
+    m->works = m->serves = works;
     find(d, m, NOTE, "old_release", "it runs release %s, which reports no status",
          release[0] != '\0' ? release : "0.1 or 0.2");
+}
+
+/* Tells whether the member of @reply votes and stores entries, although its engine serves nobody. */
+static bool only_stores(const struct st_reply *reply)
+{
+    static const char *const states[] = {"loading", "no_state", "wrong_load", "behind"};
+    bool stores = false;
+    for (size_t i = 0; i < sizeof states / sizeof states[0]; i++) {
+        stores = stores || is(reply->state, states[i]);
+    }
+    for (const struct st_line *l = reply->lines; l < reply->lines + reply->n_lines; l++) {
+        stores = stores && !is(l->code, "backlog_full") && !is(l->code, "recovering");
+    }
+    return stores;
 }
 
 static void take_reply(struct st_diagnosis *d, struct st_member *m, const struct st_node *node)
@@ -184,7 +199,8 @@ static void take_reply(struct st_diagnosis *d, struct st_member *m, const struct
     m->reply = reply;
     m->state = reply->state;
     m->release = reply->release;
-    m->works = is(reply->state, "up") || is(reply->state, "probation");
+    m->serves = is(reply->state, "up") || is(reply->state, "probation");
+    m->works = m->serves || only_stores(reply);
     if (reply->disk_free < LEAST_FREE && !is(reply->state, "full")) {
         find(d, m, TROUBLE, "disk_low",
              "its disk has %" PRIu64 " KiB free, so its log cannot grow much further",
@@ -272,7 +288,8 @@ static void hear_leader(const struct st_member *leader, struct st_member *m)
     const struct st_listed *l = leader->reply != NULL ? st_listed(leader->reply, m->id) : NULL;
     if (l != NULL) {
         m->lag = l->lag;
-        m->works = l->reached && (m->works || is(m->state, "refused"));
+        m->serves = m->serves || is(m->state, "refused");
+        m->works = l->reached && (m->works || m->serves);
     }
     if (m->reply != NULL && m->reply->leader != leader->id) {
         m->works = false;
@@ -350,7 +367,7 @@ static void set_apply_lags(struct st_diagnosis *d)
 static void count_voters(struct st_diagnosis *d, const struct st_node *reference)
 {
     struct st_member *leader = leader_of(d, reference);
-    unsigned running = 0, empty = 0;
+    unsigned running = 0, empty = 0, serving = 0;
     d->leader = leader;
     set_apply_lags(d);
     FOR_EACH_MEMBER (m, d) {
@@ -363,9 +380,12 @@ static void count_voters(struct st_diagnosis *d, const struct st_node *reference
         }
         d->voters += m->votes;
         d->working += m->votes && m->works;
+        serving += m->votes && m->works && m->serves;
     }
     d->majority = d->voters / 2 + 1;
-    d->takes_writes = leader != NULL && leader->works && d->working >= d->majority;
+    d->takes_writes = leader != NULL && leader->works && d->working >= d->majority &&
+                      (leader->serves || is(leader->state, "behind"));
+    d->survives = d->takes_writes ? MIN(d->working - d->majority, MAX(serving, 1) - 1) : 0;
     if (leader != NULL) {
         leader->role = "leader";
     }

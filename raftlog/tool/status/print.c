@@ -187,7 +187,7 @@ static void print_members(FILE *to, const struct st_diagnosis *d, bool brief)
 
 static void print_summary(FILE *to, const struct st_diagnosis *d)
 {
-    const unsigned spare = d->working - d->majority;
+    const unsigned spare = d->survives;
     if (d->of_hosts) {
         fputs("\nThese are multi-Raft hosts. --group shows what one group survives.\n", to);
         return;
@@ -360,7 +360,7 @@ void st_print_json(FILE *to, const struct st_options *o, const struct st_diagnos
         JSON_OBJECT({"takes_writes", d->of_hosts ? NULL : json_flag(d->takes_writes)},
                     {"cluster", d->cluster != 0 ? json_text(cluster) : NULL},
                     {"leader", d->leader != NULL ? json_uint(d->leader->id) : NULL},
-                    {"survives", number_if(d->working - d->majority, d->takes_writes)},
+                    {"survives", number_if(d->survives, d->takes_writes)},
                     {"voters", number_if(d->voters, !d->of_hosts)},
                     {"working_voters", number_if(d->working, !d->of_hosts)}, {"members", members},
                     {"troubles", troubles}, {"notes", notes});

@@ -93,6 +93,18 @@ static const struct
      "that "
      "is lost, start it on a new one, with --founding never."},
     {"other_cluster", TWO_CLUSTERS},
+    {"other_peers",
+     "Restart the node whose list is wrong, with the same peers as the others. If it has voted "
+     "with "
+     "that list, move its directory away first, and keep it."},
+    {"other_members",
+     "Stop the members whose list is wrong, move their directories away, and keep those: they may "
+     "have writes that the others lack. Once the others have a leader, start them with the right "
+     "peers on new directories."},
+    {"other_addresses",
+     "Unless that is on purpose, let the member whose list is wrong lead, and correct the "
+     "address:\n"
+     "  {member} lead ID\n  {member} move ID ADDRESS"},
     {"duplicate_id",
      "Stop the process that is not at the member's address, and keep its directory, which may be "
      "the newer one. A new node needs a new id and a new directory."},
@@ -116,19 +128,31 @@ static const struct
     {"slow_entry", "Other commands wait meanwhile. Make that one faster, or split it."},
     {"slow_disk", "Check the device that holds {dir}, and what else writes to it."},
     {"old_engine", "Restart the member with the newer engine; its log is intact."},
+    {"withholds", "Restart that member with the newer engine or release; it then catches up."},
+    {"snapshot_fails", "Fix the engine. Until a snapshot is stored, the log grows."},
+    {"snapshot_refused",
+     "Read its log, and give its engine what it lacks. The snapshot is offered again."},
     {"poisoned",
      "Fix the engine, and restart the member; its log is intact. To get past a failing entry "
      "without a fix, restart the members with RGUARD_ON_REPEAT=tolerate, and ask again."},
     {"blocked",
      "Fix the engine and restart the members, or have the cluster apply the entry as nothing. That "
-     "takes --force while a member is down, or has lost its data, and can then undo a write that a "
-     "client has seen:\n"
+     "takes --force while a member is down or has lost its data, and after a crash on another "
+     "thread. It can then undo a write that a client has seen:\n"
      "  {reject} --index {index} {address}"},
     {"wrong_load",
-     "Fix how the engine loads or saves a snapshot, and restart the member. If the save was wrong, "
-     "and a majority has the right state, move {dir} away first. To accept the state as it is, or "
-     "a "
-     "digest that was changed on purpose, see \"A wrong load\" in the manual's Troubleshooting."},
+     "A member without a state gets another's snapshot by itself. If this lasts, fix how the "
+     "engine "
+     "loads or saves a snapshot, and restart the member. Restart none that still has its state. To "
+     "accept the state as it is, or a digest that was changed on purpose, see \"A wrong load\" in "
+     "the manual's Troubleshooting."},
+    {"no_state", "Wait, and start the members that are down. Check the device that holds {dir}."},
+    {"loading", "Wait."},
+    {"behind",
+     "Wait: it catches up, or takes another member's state. If this lasts, its engine is slower "
+     "than "
+     "the load: check its machine."},
+    {"backlog_full", "Mend its other troubles. It stores entries again once it has applied some."},
     {"undecided", "Wait. If it lasts, start the members that are down."},
     {"certificate", "Replace the files. The member reads them again by itself."},
     {"stale_credentials",

@@ -160,7 +160,8 @@ struct st_member
      * not known. */
     uint64_t lag, apply_lag;
     bool votes;
-    bool works; /* The member is fit to help to commit an entry. */
+    bool works;  /* The member is fit to help to commit an entry. */
+    bool serves; /* If it works, it also has a state with which it could lead. */
 };
 
 /* A finding is a trouble or a note about one member, or about the cluster if @member is NULL. */
@@ -185,6 +186,8 @@ struct st_diagnosis
     unsigned troubles; /* This many findings are not notes. */
     /* The cluster has this many voters, of which this many work and this many are needed. */
     unsigned voters, working, majority;
+    /* It goes on taking writes after this many more voters are lost, whichever they are. */
+    unsigned survives;
     bool takes_writes;
     unsigned absent; /* This many members have not answered as such. */
     bool is_split;   /* A node of another cluster is at a member's address, or calls a member. */

@@ -136,6 +136,8 @@ void operator_restart_all(struct world *w);
 bool operator_replace(struct node *n);
 /* Asks @n for a snapshot. */
 void operator_snapshot(struct node *n);
+/* Returns a voter that must serve and has stored a mistyped address of another member, or NULL. */
+struct node *operator_finds_wrong_address(struct world *w);
 
 /* ---- lasting.c ------------------------------------------------------------------------------- */
 

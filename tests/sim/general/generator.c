@@ -127,7 +127,9 @@ static void draw_options(struct maker *m, struct setup *s)
     s->listen_ms = maybe(m, m->ms / 8, m->ms);
     s->inflight_kb = maybe(m, 1, 64);
     s->entry_kb = maybe(m, 1, 64);
-    m->s->defaults = is_set(m) ? 0 : RGUARD_DEFAULTS_0_5;
+    m->s->defaults = is_set(m)                           ? 0
+                     : sim_fork(m->s->seed, 73) % 4 == 0 ? RGUARD_DEFAULTS_0_5
+                                                         : RGUARD_DEFAULTS_0_6;
     m->s->digests = !is_set(m) ? 0 : one_in(m, 4) ? UINT_MAX : spread(m, 8, 64);
 }
 

@@ -28,15 +28,6 @@ static const rguard_replica *running(const struct node *n)
     return n != NULL && node_up(n) && n->raft != NULL ? replica_of(n) : NULL;
 }
 
-static bool has_typo(const struct world *w, enum typo typo)
-{
-    bool has = false;
-    for (const struct step *s = w->schedule->steps; s < w->schedule->steps + w->schedule->n; s++) {
-        has = has || (s->kind == STEP_MISTYPE && s->arg[1] == typo);
-    }
-    return has;
-}
-
 /* Tells whether the recovery has not ended. */
 static bool stalls(const struct failure *f)
 {
@@ -51,30 +42,6 @@ static bool is_late(const struct failure *f)
 
 /* ---- founders -------------------------------------------------------------------------------- */
 
-static bool peer_list(const struct failure *f)
-{
-    bool keeps_list = false;
-    FOR_EACH_NODE (n, f->w) {
-        keeps_list = keeps_list || (running(n) != NULL && log_last(n->raft) == 1 &&
-                                    n->raft->configuration.n < f->w->schedule->nodes);
-    }
-    return has_typo(f->w, TYPO_SHORT_LIST) &&
-           (says(f, "entry 1,") || says(f, "entry 1 of") || (stalls(f) && keeps_list));
-}
-
-static bool corrected_port(const struct failure *f)
-{
-    bool has = false;
-    FOR_EACH_NODE (n, f->w) {
-        FOR_EACH_NODE (x, f->w) {
-            const char *known =
-                running(n) != NULL ? rguard__conf_address(&n->raft->configuration, x->id) : NULL;
-            has = has || (known != NULL && strcmp(known, x->address) != 0);
-        }
-    }
-    return (is_late(f) || stalls(f)) && has;
-}
-
 static bool shortage_ends_founder(const struct failure *f)
 {
     return says(f, "without a cause") && says(f, "its storage failed") && f->n->failed.lack &&
@@ -83,55 +50,12 @@ static bool shortage_ends_founder(const struct failure *f)
 
 /* ---- a member without a usable state --------------------------------------------------------- */
 
-static bool is_mismatched(const struct node *n)
-{
-    return running(n) != NULL && running(n)->node.state.engine == RGUARD_ENGINE_MISMATCHED;
-}
-
-static bool mismatch_spreads(const struct failure *f)
-{
-    bool has = false;
-    FOR_EACH_NODE (n, f->w) {
-        has = has || (is_mismatched(n) && n != f->w->damage.victim);
-    }
-    return stalls(f) && has;
-}
-
-static bool mismatch_stays(const struct failure *f)
-{
-    const struct node *victim = f->w->damage.victim;
-    return (stalls(f) || is_late(f)) && is_mismatched(victim) &&
-           (f->n == victim || f->n == NULL || f->leader == NULL || f->leader == victim);
-}
-
-static bool mismatch_bars_election(const struct failure *f)
-{
-    return mismatch_stays(f) && f->leader == NULL;
-}
-
-static bool sole_voter_stays_out(const struct failure *f)
-{
-    return says(f, "refuses to start") && says(f, "another digest") &&
-           f->n == f->w->damage.victim && world_is_sole_voter(f->n);
-}
-
-static bool bad_block_bars_election(const struct failure *f)
-{
-    const struct damage_to_state *d = &f->w->damage;
-    return stalls(f) && d->linked_inode != 0 && node_is_repairing(d->victim) && f->leader == NULL;
-}
-
 static bool rebuild_is_deaf(const struct failure *f)
 {
     const rguard_replica *rep = running(f->n);
     return says(f, "is deaf") && rep != NULL &&
            (f->n->on_probation || (f->w->bugs.n > 0 && f->n->lasting.lag == 0) ||
             rep->recovery.reloads != f->n->reloads_seen);
-}
-
-static bool backlog_is_deaf(const struct failure *f)
-{
-    return says(f, "is deaf") && f->n->calls > 2;
 }
 
 static bool slow_leader(const struct failure *f)
@@ -242,12 +166,6 @@ static bool damaged_link_returns(const struct failure *f)
     return says(f, "times for") && says(f, "shares with a snapshot is damaged");
 }
 
-static bool damaged_snapshot_returns(const struct failure *f)
-{
-    return says(f, "times for") && says(f, "can no longer be trusted") && f->n != NULL &&
-           f->n->damaged && f->w->bugs.n > 0;
-}
-
 static bool resync_ends_twice(const struct failure *f)
 {
     return says(f, "times for") && says(f, "next process re-syncs") &&
@@ -277,21 +195,10 @@ static const struct
     bool (*is)(const struct failure *f);
 } rows[] = {
 #define ROW(name, what) {#name, what, name}
-    ROW(peer_list,
-        "founders with different lists of peers take each other's first entry for their own"),
-    ROW(corrected_port, "a founder keeps a mistyped port after it has been corrected"),
     ROW(shortage_ends_founder,
         "a shortage of descriptors ends a founder that is to get a peer's state"),
-    ROW(mismatch_spreads, "a snapshot with a damaged value puts out the member that gets it"),
-    ROW(mismatch_bars_election,
-        "a member without a state has the longest log, so nobody is elected"),
-    ROW(mismatch_stays, "a member whose load has mismatched stays without a state"),
-    ROW(sole_voter_stays_out, "a sole voter whose load has mismatched does not try its whole log"),
-    ROW(bad_block_bars_election,
-        "one bad linked block keeps a member with an intact log from voting"),
     ROW(rebuild_is_deaf,
         "a member that is unblocked or rebuilds its state replays without polling"),
-    ROW(backlog_is_deaf, "a member whose engine is behind stops polling"),
     ROW(slow_leader, "a leader whose engine is slower than the load keeps the lead"),
     ROW(slow_member_holds_up,
         "a slow member that completes the majority holds up commits and elections"),
@@ -311,8 +218,6 @@ static const struct
     ROW(query_refused, "all members refuse a query that has met one member's bad block"),
     ROW(damaged_link_returns,
         "a restart takes a damaged linked snapshot up again, and ends for it once more"),
-    ROW(damaged_snapshot_returns,
-        "a restart in place takes a damaged snapshot up again, and ends for it once more"),
     ROW(resync_ends_twice,
         "a member does not use its leave to re-sync, and ends again to get another"),
     ROW(exdev_blames_snapshot,

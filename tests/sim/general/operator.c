@@ -152,12 +152,27 @@ void operator_correct(struct node *n)
 {
     if (n->typo != TYPO_NONE) {
         n->typo = TYPO_NONE;
+        n->was_mistyped = true;
         node_stop(n, 10 * MS);
         keep_looking(n->w);
     }
 }
 
-/* A majority may have founded the cluster with a mistyped address. The manual says to move that
+struct node *operator_finds_wrong_address(struct world *w)
+{
+    for (struct node *n = w->nodes; w->is_mistyped && n < w->nodes + w->n; n++) {
+        for (const struct node *x = w->nodes; runs(n) && x < w->nodes + w->n; x++) {
+            const char *known = rguard__conf_address(&n->raft->configuration, x->id);
+            if (known != NULL && strcmp(known, x->address) != 0 && x != n &&
+                lasting_must_serve(n) && rguard__conf_votes(&n->raft->configuration, n->id)) {
+                return n;
+            }
+        }
+    }
+    return NULL;
+}
+
+/* A founder may have voted with a mistyped address. The status says to let it lead, and to move that
  * member. */
 static void move_in_node(struct node *leader, void *arg)
 {
@@ -170,7 +185,14 @@ static void move_in_node(struct node *leader, void *arg)
                 .kind = RGUARD_STATUS_CHANGE, .change = RGUARD_CHANGE_MOVE, .id = x->id};
             memcpy(move.address, x->address, sizeof x->address);
             (void)ask(leader, move);
+            return;
         }
+    }
+    const struct node *wrong = operator_finds_wrong_address(w);
+    if (wrong != NULL) {
+        (void)ask(leader,
+                  (struct rguard_status_request){
+                      .kind = RGUARD_STATUS_CHANGE, .change = RGUARD_CHANGE_LEAD, .id = wrong->id});
     }
 }
 

@@ -190,8 +190,12 @@ static void recover(struct phase *p)
     vtime since = began, limit = began + bound;
     p->answer = 0;
     while (look(p)) {
-        since = w->task.stage != TASK_NONE ? w->now : since;
-        if (w->task.stage == TASK_NONE && straggler(p, since) == NULL && !has_no_member(w)) {
+        /* Without handover messages the operator cannot choose a leader. */
+        const bool has_task =
+            w->task.stage != TASK_NONE ||
+            (!w->schedule->setup.no_notice && operator_finds_wrong_address(w) != NULL);
+        since = has_task ? w->now : since;
+        if (!has_task && straggler(p, since) == NULL && !has_no_member(w)) {
             w->count.liveness_ms = MAX(w->count.liveness_ms, (w->now - began) / MS);
             break;
         }

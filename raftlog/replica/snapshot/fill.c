@@ -1,0 +1,305 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file gets a replica another member's state. fill.h has the rules. A blocked replica asks in its
+ * reports (failed_entry/blocked_wait.c). Any other repeats this request at every tick:
+ *
+ *     {least, wanted u64}   Send me a confirmed snapshot at the index `least` or later. Take a new
+ *                           one if your newest is before `wanted`.
+ *
+ * Tests: tests/integration/test_loads.py, test_slow_apply.py and test_blocked.c. */
+#include "guard/support/testing.h"
+#include "raftlog/replica/replica.h"
+#include "raftlog/storage/snapshot.h"
+#include "wal/repair/member.h"
+
+#include <inttypes.h>
+#include <sys/param.h>
+
+/* A blocked replica asks another member when one has offered nothing for this many election timeouts.
+ * Any other does so after the second number, because no member rebuilds its state for it. */
+#define SOURCE_TIMEOUTS 10u
+#define TURN_TIMEOUTS   2u
+/* The pause between two attempts doubles from one election timeout up to this many. */
+#define LONGEST_PAUSE 64u
+/* A replica that keeps falling behind pauses this many times as long. */
+#define BEHIND_FACTOR 4u
+
+enum need { NO_NEED, IS_BLOCKED, HAS_NO_STATE, IS_BEHIND };
+
+static void loaded(rguard_replica *rep, int status);
+
+/* ---- what the replica needs ------------------------------------------------------------------ */
+
+/* A command that a snapshot passes ends with RGUARD_ELOST, which older defaults do not expect of a
+ * member that has the log. */
+static bool may_skip_entries(const rguard_replica *rep)
+{
+    return rguard__followed(rep->raft) != 0 && rguard__is_trusted(&rep->node) &&
+           (rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6 || rep->submits.n_sent == 0);
+}
+
+static enum need need(const rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    if (!rguard__may_load(rep) || !rguard__can_load(&rep->apply) || RGUARD_TEST_OFF("fill")) {
+        return NO_NEED;
+    }
+    if (b->why != RGUARD_BLOCK_NONE) {
+        return b->why == RGUARD_BLOCK_FAILED || rguard__doubts_result(rep) ||
+                       (b->why == RGUARD_BLOCK_CONTAINS_REJECTED && b->cannot_rebuild)
+                   ? IS_BLOCKED
+                   : NO_NEED;
+    }
+    if (rguard__awaits_state(rep)) {
+        return HAS_NO_STATE;
+    }
+    return rguard__unapplied(rep) > rguard__worth_a_load(rep) && may_skip_entries(rep) ? IS_BEHIND
+                                                                                       : NO_NEED;
+}
+
+/* Returns the lowest index of a snapshot that would meet the need @why. */
+static uint64_t least_index(const rguard_replica *rep, enum need why)
+{
+    if (why == HAS_NO_STATE) {
+        return MAX(rguard__log_begins(&rep->node) - 1, 1);
+    }
+    const uint64_t least =
+        why == IS_BLOCKED ? rep->blocked.needs
+                          : rguard__engine_index(&rep->node, rep->raft) + rguard__worth_a_load(rep);
+    return MAX(least, rguard__snapshot_index(rep->raft) + 1);
+}
+
+bool rguard__fill_helps(const rguard_replica *rep, uint64_t index)
+{
+    const enum need why = need(rep);
+    return why != NO_NEED && index >= least_index(rep, why);
+}
+
+/* ---- whom it asks ---------------------------------------------------------------------------- */
+
+static bool could_send(const rguard_replica *rep, enum need why, uint64_t id)
+{
+    const struct rguard_peers *ps = &rep->peers;
+    if (why != IS_BLOCKED) {
+        return rguard__peer_can(ps, id, RGUARD_CAN_FILL) &&
+               rguard__peer_status(ps, id) == RGUARD_PEER_SAME_CLUSTER;
+    }
+    const struct rguard_entry_report *report = rguard__entry_report_of(ps, id, rep->blocked.needs);
+    return report != NULL && report->state == RGUARD_ENTRY_APPLIED &&
+           rguard__peer_supported(ps, id, RGUARD_CAN_REJECT);
+}
+
+/* Puts the members that could meet the need @why into @ids, and returns their number. */
+static unsigned sources(const rguard_replica *rep, enum need why, uint64_t ids[RGUARD_MAX_MEMBERS])
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    unsigned n = 0;
+    for (unsigned i = 0; i < members->n && n < RGUARD_MAX_MEMBERS; i++) {
+        if (could_send(rep, why, members->servers[i].id)) {
+            ids[n++] = members->servers[i].id;
+        }
+    }
+    return n;
+}
+
+uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender)
+{
+    uint64_t ids[RGUARD_MAX_MEMBERS];
+    const enum need why = need(rep);
+    if (why != IS_BLOCKED) {
+        return why != NO_NEED ? rep->fill.source : 0;
+    }
+    const unsigned n = sources(rep, why, ids);
+    for (unsigned i = 0; i < n; i++) {
+        if (ids[i] == sender) {
+            return sender;
+        }
+    }
+    const uint64_t waited_ms = rguard__now(&rep->node) - rep->blocked.since_ms;
+    return n > 0 ? ids[waited_ms / SOURCE_TIMEOUTS / rep->node.opt.election_ms % n] : 0;
+}
+
+bool rguard__fill_has_source(const rguard_replica *rep)
+{
+    uint64_t ids[RGUARD_MAX_MEMBERS];
+    return sources(rep, HAS_NO_STATE, ids) > 0;
+}
+
+/* Begins a pause that is twice as long as the last, unless that one is long past. */
+static void back_off(rguard_replica *rep, unsigned factor)
+{
+    struct rguard_fill *f = &rep->fill;
+    const uint64_t now = rguard__now(&rep->node);
+    const uint64_t first_ms = (uint64_t)factor * rep->node.opt.election_ms;
+    if (now > f->pause.until_ms + 2 * LONGEST_PAUSE * first_ms) {
+        f->backoff_ms = 0;
+    }
+    rguard__timeout_back_off(&f->pause, &f->backoff_ms, now, first_ms, LONGEST_PAUSE * first_ms);
+    f->source = f->in_round = 0;
+}
+
+/* Turns to the next member. A replica without a state pauses after it has asked them all in vain,
+ * since each may have begun a snapshot for it. */
+static void take_turn(rguard_replica *rep, enum need why)
+{
+    struct rguard_fill *f = &rep->fill;
+    uint64_t ids[RGUARD_MAX_MEMBERS];
+    const unsigned n = sources(rep, why, ids);
+    if (why == HAS_NO_STATE && n > 0 && f->in_round >= n) {
+        back_off(rep, 1);
+        return;
+    }
+    f->source = n > 0 ? ids[f->turns++ % n] : 0;
+    f->in_round += n > 0;
+    f->since_ms = rguard__now(&rep->node);
+}
+
+void rguard__fill_tick(rguard_replica *rep)
+{
+    struct rguard_fill *f = &rep->fill;
+    const enum need why = need(rep);
+    const uint64_t now = rguard__now(&rep->node);
+    if (why == NO_NEED || why == IS_BLOCKED || rguard__timeout_runs(&f->pause, now) ||
+        !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
+        f->source = 0;
+        return;
+    }
+    if (f->source != 0 && rguard__receiver_source(rep) != 0) {
+        f->since_ms = now;
+    }
+    if (f->source == 0 || !could_send(rep, why, f->source) ||
+        now - f->since_ms >= (uint64_t)TURN_TIMEOUTS * rep->node.opt.election_ms) {
+        take_turn(rep, why);
+    }
+    const uint64_t least = least_index(rep, why);
+    uint8_t body[16];
+    rguard__put64(rguard__put64(body, least), why == HAS_NO_STATE ? MAX(least, f->failed + 1) : 0);
+    if (f->source != 0) {
+        rguard__tell(&rep->node, f->source, RGUARD_FRAME_FILL, body, sizeof body);
+    }
+}
+
+void rguard__fill_on_connect(rguard_replica *rep)
+{
+    if (rguard__awaits_state(rep) && rep->fill.failed == 0) {
+        rep->fill.pause = (struct rguard_timeout){0};
+    }
+}
+
+/* ---- the member that is asked ---------------------------------------------------------------- */
+
+void rguard__fill_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
+{
+    const uint64_t least = rguard__get64(body), wanted = rguard__get64(body + 8);
+    const uint64_t newest = rguard__snapshot_index(rep->raft);
+    if (least == 0 || rep->node.divergence.index != 0 || rguard__lacks_state(&rep->node) ||
+        rguard__installing(rep->raft)) {
+        return;
+    }
+    if (newest < wanted && wanted <= rguard__engine_index(&rep->node, rep->raft) &&
+        !rguard__is_sending_to(rep, peer) && rep->blocked.why == RGUARD_BLOCK_NONE) {
+        rguard__snapshot_now(&rep->libraft);
+    }
+    const bool is_renewed = newest < wanted && rguard__stores_snapshot(rep->raft);
+    const bool may_be_withheld = wanted == 0 && rep->unconfirmed.withheld != 0;
+    if (rguard__is_sending_to(rep, peer) || (newest >= least && !is_renewed && !may_be_withheld)) {
+        rguard__sender_fill(rep, peer, least);
+    }
+}
+
+/* ---- the snapshot arrives -------------------------------------------------------------------- */
+
+/* Returns true, and sets *@head, if the directory has a readable snapshot at @index and @term. */
+static bool has_namesake(const rguard_replica *rep, uint64_t index, uint64_t term,
+                         struct rguard_snapshot_head *head)
+{
+    struct rguard_snapshot_reader r;
+    const int rv = rguard__reader_open(&r, rep->node.disk, index, term);
+    *head = r.head;
+    rguard__reader_close(&r);
+    return rv == 0;
+}
+
+/* The new file would replace an own one at the same entry. That may be right although its load has
+ * mismatched, so only the same bytes may. */
+bool rguard__fill_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
+                          uint64_t term)
+{
+    struct rguard_snapshot_head own;
+    if (!rguard__fill_helps(rep, offer->index) || rguard__stores_snapshot(rep->raft) ||
+        peer != rguard__fill_source(rep, rguard__receiver_source(rep))) {
+        return false;
+    }
+    if (rep->blame.mismatch != 0 && rep->transfers.receiver == NULL &&
+        has_namesake(rep, offer->index, term, &own) && own.crc != offer->crc) {
+        rep->fill.failed = MAX(rep->fill.failed, offer->index);
+        return false;
+    }
+    return !rguard__blame_refused(rep, peer, offer);
+}
+
+/* Tells whether the log on disk continues the snapshot at @index and @term. */
+static bool log_continues(const rguard_replica *rep, uint64_t index, uint64_t term)
+{
+    const uint64_t own = index > rguard__log_offset(rep->raft)
+                             ? rguard__log_term(rep->raft, index)
+                             : rguard__wal_term(rep->node.wal, index);
+    return index <= rguard__stored(rep->raft) &&
+           (own == term || index + 1 == rguard__log_begins(&rep->node));
+}
+
+bool rguard__fill_admit(rguard_replica *rep, uint64_t sender, const struct raft_install_snapshot *s)
+{
+    struct rguard_snapshot_head own;
+    const uint64_t index = s->last_index;
+    if (!rguard__fill_helps(rep, index) || rguard__stores_snapshot(rep->raft) ||
+        !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
+        !log_continues(rep, index, s->last_term)) {
+        return false;
+    }
+    if (need(rep) == IS_BEHIND) {
+        rguard__catch_up_pass(rep, index);
+    }
+    const struct rguard_loader what = {.source = RGUARD_SOURCE_MEMBER,
+                                       .sender = sender,
+                                       .index = index,
+                                       .term = s->last_term,
+                                       .keeps_file = rguard__lacks_state(&rep->node) &&
+                                                     has_namesake(rep, index, s->last_term, &own)};
+    return index <= rguard__applied(rep->raft) && rguard__loader_begin(rep, what, s->data.len);
+}
+
+void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file)
+{
+    rep->transfers.loader.file = file;
+    rguard__loader_run(rep, loaded);
+}
+
+static void loaded(rguard_replica *rep, int status)
+{
+    const struct rguard_loader *l = &rep->transfers.loader;
+    const bool is_blocked = rep->blocked.why != RGUARD_BLOCK_NONE;
+    if (!is_blocked) {
+        back_off(rep, l->had_state && status == 0 ? BEHIND_FACTOR : 1);
+    }
+    rep->fill.failed = status != 0 ? MAX(rep->fill.failed, l->index) : 0;
+    if (status != 0) {
+        if (l->had_state && rguard__lacks_state(&rep->node)) {
+            rguard__state_lost(rep);
+        }
+        return;
+    }
+    if (is_blocked) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "entry %" PRIu64
+                    " is passed: this replica has a member's state at entry %" PRIu64,
+                    rep->blocked.index, l->index);
+    } else {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "this replica %s, and now has a member's state at entry %" PRIu64,
+                    l->had_state ? "was far behind its log" : "had no state", l->index);
+    }
+    rguard__event(&rep->node, "filled", "\"index\":%" PRIu64, l->index);
+    rep->monitor.snapshots[RGUARD_INSTALLED]++;
+    rguard__digest_remember(&rep->apply, l->index);
+    rguard__state_replaced(rep, l->index + 1);
+}

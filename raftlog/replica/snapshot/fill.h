@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica whose log is intact, but whose engine cannot use it, is filled with the state of another
+ * member, whether that one leads or not. The snapshot travels as a leader's does (send.c, receive.c),
+ * but libraft never hears of it. It is stored as if this replica had taken it, and the log stays.
+ *
+ *     the replica        needs a snapshot                  the member that it asks
+ *     is blocked         after the entry that blocks it    may rebuild its state first
+ *                                                          (failed_entry/fill_source.c)
+ *     has no state       that its log continues            sends a stored one, or takes one
+ *     is far behind      that saves more than a load       sends a stored one
+ *
+ * Invariant: only a blocked replica's request makes a member rebuild its state. The load() of any
+ * other may be wrong on all members, and a rebuild would then destroy the last right state.
+ *
+ * Invariant: the snapshot gets its name only when this node's log on disk has its last entry. */
+#ifndef RGUARD_RAFTLOG_REPLICA_FILL_H
+#define RGUARD_RAFTLOG_REPLICA_FILL_H
+
+#include "raftlog/net/snapshot.h"
+#include "raftlog/storage/storage.h"
+
+/* This struct tracks the requests of a replica that is not blocked. */
+struct rguard_fill
+{
+    /* The member with this id is being asked, since this time (ms); 0 if none is. */
+    uint64_t source, since_ms;
+    /* This many members have had their turn, and this many of them since the last pause. */
+    unsigned turns, in_round;
+    /* Nobody is asked while this runs. */
+    struct rguard_timeout pause;
+    uint64_t backoff_ms;
+    /* The newest snapshot of a member that has not loaded here had this index; 0 if there is none. */
+    uint64_t failed;
+};
+
+/* Returns true if this replica wants a member's snapshot at @index. */
+bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
+/* Returns the peer that this replica asks for its state, or 0. A blocked one stays with @sender, whose
+ * snapshot is arriving, if it can. */
+uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender);
+/* Returns true if this replica takes the @offer of @peer, whose snapshot ends in the term @term. */
+bool rguard__fill_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
+                          uint64_t term);
+/* Prepares the engine for the snapshot @s, which has arrived in full from @sender. Returns false if
+ * the replica is not ready for that. Otherwise call rguard__fill_load() next. */
+bool rguard__fill_admit(rguard_replica *rep, uint64_t sender,
+                        const struct raft_install_snapshot *s);
+/* Gives the snapshot @file its name, and loads it on the worker. The engine then goes on after it. */
+void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
+/* Returns true if some connected member would answer the request of a replica that is not blocked. */
+bool rguard__fill_has_source(const rguard_replica *rep);
+/* Asks a member for a stored snapshot, if this replica needs one. Call it at every tick. */
+void rguard__fill_tick(rguard_replica *rep);
+/* Ends the pause of a replica whose last requests have brought nothing, because a peer has connected. */
+void rguard__fill_on_connect(rguard_replica *rep);
+/* Handles a frame of the type RGUARD_FRAME_FILL. Call it inside a loop step. */
+void rguard__fill_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body);
+
+#endif
