@@ -14,6 +14,7 @@ pub const RGUARD_ELOST: c_int = -20023;
 pub const RGUARD_EOLDMEMBER: c_int = -20027;
 pub const RGUARD_POLICY_RESTART: c_int = 2;
 pub const RGUARD_DEFAULTS_0_5: u64 = 500;
+pub const RGUARD_DEFAULTS_0_6: u64 = 600;
 
 pub type Ptr = *mut c_void;
 
