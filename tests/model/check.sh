@@ -51,6 +51,43 @@ unsafe OFF=ANSWER CRASHES=1 TERMS=1
 unsafe OFF=NONCE CRASHES=1 WIPES=1
 unsafe OFF=OLD_PEER CRASHES=1 WIPES=1 OLD=1
 END
+    sed 's/safe /&founders /' <<'END'
+safe MISTYPED=1 RESTARTS=2 WIPES=1
+safe MISTYPED=1 RESTARTS=2 MAJORITY=1
+safe MISTYPED=3 RESTARTS=2 MAJORITY=1 APART=1
+
+unsafe OFF=COMPARE MISTYPED=1
+unsafe OFF=STORED MISTYPED=1 RESTARTS=1
+unsafe OFF=AWAIT MISTYPED=1
+unsafe OFF=BOOT MISTYPED=1 RESTARTS=1
+unsafe OFF=DROP MISTYPED=1 RESTARTS=1
+unsafe OFF=FRESH MISTYPED=1 RESTARTS=2 MAJORITY=1
+unsafe OFF=ASKS MISTYPED=1 RESTARTS=2 WIPES=1
+
+# This is a limit: nodes that are a majority of the same wrong list found a cluster of their own.
+unsafe MISTYPED=3 MAJORITY=1
+END
+    sed 's/safe /&stateless /' <<'END'
+safe FAULTS=2
+safe FAULTS=2 BARRED=1
+
+unsafe OFF=CAMPAIGNS FAULTS=2
+unsafe OFF=WAITS FAULTS=2
+unsafe OFF=TRIES FAULTS=2
+unsafe OFF=REFUSAL FAULTS=2
+unsafe OFF=PATIENCE FAULTS=2 BARRED=1
+unsafe OFF=RECENT FAULTS=2
+unsafe OFF=LED FAULTS=2
+unsafe OFF=GIVES_WAY FAULTS=2
+unsafe OFF=WHOLE_LOG FAULTS=2
+unsafe OFF=STATE FAULTS=2
+unsafe OFF=VOTES FAULTS=2
+unsafe OFF=CHECKS FAULTS=2
+unsafe OFF=KEEPS FAULTS=2
+
+# This is a limit: a leader without a state cannot serve a follower that is behind its log.
+unsafe FAULTS=2 COMPACTED=1
+END
     sed 's/safe /&read_index /' <<'END'
 safe ENTRY=1
 safe ENTRY=1 READER=1
