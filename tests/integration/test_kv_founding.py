@@ -4,7 +4,7 @@ import re
 import shutil
 import time
 
-from cluster import TREE, ClusterTest, KvNode, peers, until
+from cluster import TREE, ClusterTest, KvNode, peers, run, until
 
 PATIENCE = 1.4  # Seconds; a majority founds a cluster after two election timeouts of silence.
 
@@ -88,3 +88,32 @@ class Founding(ClusterTest):
             node.start("", " ".join(peers([n]) for n in (*nodes, node)))
         until(lambda: any(node.ask("MEMBER LIST").count("votes=1") == 3 for node in nodes))
         self.expect(64, "twice", nodes[0].line(f"--peers 1={nodes[1].address}"))
+
+
+class OtherLists(ClusterTest):
+    def reports(self, node, text):
+        until(lambda: text in run(f"rguard-status {node.address}")[1], f"the status to say {text}")
+
+    def test_another_list_is_refused_until_it_is_corrected(self):
+        wrong, second, third = nodes = self.three()
+        wrong.start("", peers([wrong, second]))
+        second.start("", peers(nodes))
+        founds(wrong)
+        third.start("", peers(nodes))
+        for node, lists in ((wrong, "it has the members 1,2, and node 2 has 1,2,3"),
+                            (second, "it has the members 1,2,3, and node 1 has 1,2")):
+            until(lambda: f"{lists}; they refuse each other" in node.log.read_text(), lists)
+            self.reports(node, f"TROUBLE other_peers: member {node.id}: {lists}, so they refuse")
+        self.assertEqual(wrong.ask("SET a 1")[0], "-")
+        wrong.stop()
+        wrong.start("", peers(nodes))
+        self.assertIn("it starts as an empty node", wrong.log.read_text())
+        until(lambda: "+OK" in [node.ask("SET a 1") for node in nodes])
+        self.reports(wrong, "Working voters: 3 of 3")
+
+    def test_another_port_only_causes_a_warning(self):
+        wrong, second, third = nodes = self.three()
+        wrong.start("", peers([wrong, second, KvNode(self, third.id)]))
+        second.start("", peers(nodes))
+        self.reports(second, "note other_addresses: member 2: it and node 1 have stored different")
+        until(lambda: "+OK" in [node.ask("SET a 1") for node in (wrong, second)])

@@ -1,0 +1,125 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Faults outside the replica's own apply(), in real processes of threaded_engine.c."""
+import functools
+import re
+import subprocess
+
+import test_restart
+from cluster import free_port, run, until
+from observe import await_event, events
+from test_restart import BUILD, SCRATCH, Engine, compiled
+
+
+@functools.cache
+def program():
+    libraries = re.findall(r"(?<!\S)-(?:l|L|Wl,)\S+", (BUILD / "link.flags").read_text())
+    out = SCRATCH / "threaded"
+    subprocess.run(["cc", compiled("cc", "threaded_engine.c"), BUILD / "libraftguard.a",
+                    *libraries, "-o", out], check=True)
+    return out
+
+
+class Service(Engine):
+    @property
+    def address(self):
+        return self.peers.split(",")[self.id - 1]
+
+    def start(self, words="", **how):
+        return super().start(words, path=program(), **how)
+
+    def close(self):
+        self.send("close")
+        self.test.assertEqual(self.exit_code(), 0, self.said())
+        return self
+
+    def put(self):
+        """Writes once, and returns the count after that."""
+        info = self.info("put nothing")
+        self.test.assertEqual(info["status"], "OK", self.said())
+        return info["count"]
+
+    def status(self):
+        return run(f"rguard-status {self.address}")[1]
+
+    def reports(self, text):
+        until(lambda: text in self.status(), f"the status to say {text}")
+
+    def snapshot(self):
+        return run(f"rguard-member {self.address} snapshot {self.id}")
+
+
+class Test(test_restart.Test):
+    def services(self, words="", size=3, **how):
+        """Returns the members of a new cluster, each of which has applied one command."""
+        peers = ",".join(f"127.0.0.1:{free_port()}" for _ in range(size))
+        nodes = [Service(self, id, peers).start(words, **how) for id in range(1, size + 1)]
+        nodes[0].put()
+        for node in nodes:
+            node.shows(count=1, standing="member", peers=size - 1)
+        return nodes
+
+
+class Worker(Test):
+    def test_the_entry_blocks_all_members_until_it_is_rejected_by_force(self):
+        first, *_ = nodes = self.services()
+        first.send("send null")
+        for node in nodes:
+            node.shows(state="blocked")
+        index, = {await_event(node, "blocked", reason="failed")["index"] for node in nodes}
+        for node in nodes:
+            # Nobody was warned, so each member has made both of its own tries.
+            node.shows(count=1, restarts=2)
+            self.assertFalse(events(node, "untried"))
+            self.assertIn(f"another thread has ended the last process while entry {index} ",
+                          node.said())
+        first.reports(f"rguard-reject --index {index} ")
+        code, said = run(f"rguard-reject --index {index} {first.address}")
+        self.assertEqual(code, 2, said)
+        self.assertIn("has crashed on another thread", said)
+        code, said = run(f"rguard-reject --force --index {index} {first.address}")
+        self.assertEqual(code, 0, said)
+        for node in nodes:
+            node.shows(state="serving", rejected=1)
+        self.assertEqual([node.put() for node in nodes], [2, 3, 4])
+
+    def test_the_entry_poisons_under_stop(self):
+        nodes = self.services("stop")
+        nodes[0].send("send null")
+        # The last member may never learn that the entry is committed.
+        node = until(lambda: next((n for n in nodes if n.info()["state"] == "poisoned"), None))
+        node.shows(restarts=2)
+        self.assertFalse(events(node, "blocked"))
+
+    def test_a_supervised_process_is_blocked_at_its_third_start(self):
+        node, = self.services("supervised", size=1)
+        node.send("send null")
+        for ready in False, True:
+            self.assertNotEqual(node.exit_code(), 0)
+            node.start("supervised", ready=ready)
+        node.shows(state="blocked", count=1)
+
+    def test_one_fault_beside_each_of_two_entries_blocks_nobody(self):
+        node, = self.services(size=1)
+        for n in 1, 2:
+            node.arm()
+            node.send("send once")
+            node.shows(state="serving", count=1 + n, restarts=n)
+        self.assertFalse(events(node, "blocked"))
+
+
+class Durable(Test):
+    def test_the_start_fails_after_two_aborts_in_a_row(self):
+        node, = self.services("durable", size=1)
+        (node.close().home / "durable_aborts").touch()
+        self.assertEqual(node.start("durable", ready=False).line(), "RGUARD_ECORRUPT", node.said())
+        self.assertEqual(node.exit_code(), 3)
+        self.assertEqual(node.said().count("durable() aborts"), 2)
+        self.assertIn("the engine crashes in durable() each time", node.said())
+        (node.home / "durable_aborts").unlink()
+        self.assertEqual(node.start("durable").put(), 2)
+
+    def test_one_abort_is_survived(self):
+        node, = self.services("durable", size=1)
+        node.close().arm()
+        node.start("durable").shows(restarts=1)
+        self.assertEqual(node.put(), 2)
