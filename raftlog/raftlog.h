@@ -394,7 +394,8 @@ struct rguard_peer
 #define RGUARD_DEFAULTS_0_5 500
 /* With this number in options.defaults, a program gets those of RGUARD_DEFAULTS_0_5, and these too:
  *     - A service on its own thread, whose engine has load(), votes and stores entries during each
- *       start. load() then runs on a worker, as for a leader's snapshot.
+ *       start. load() then runs on a worker, as for a leader's snapshot. That does not hold for a
+ *       sole voter, for a replica that has diverged, or with RGUARD_REPAIR_OFF.
  *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying.
  *     - A service that is far behind takes a member's state although commands of its own are open.
  *       Those end with RGUARD_ELOST. */
@@ -782,7 +783,8 @@ struct rguard_replica_info
     /* This many mitigations are in force, and they have made this many memory errors harmless. */
     uint64_t mitigations, tolerated;
     /* This static word sums the replica up, as rguard-status does: "up", or else its recovery state,
-     * its standing, "starting", "closing", "full", "stalled", "receiving" or "wrong_load". */
+     * its standing, "starting", "closing", "full", "stalled", "receiving", "wrong_load", "loading",
+     * "no_state" or "behind". */
     const char *state;
 };
 

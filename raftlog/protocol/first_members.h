@@ -10,8 +10,9 @@
  * A node counts as a founder until it has a cluster id, if it has only the first entry, or the
  * second assigns that id. A running cluster refuses no member for this, since it may need that one.
  *
- * Invariant: a node with a first entry takes no Raft message from a peer that could show its own
- * first entry, and has not done so. tests/model/founders.pml checks that a term then has one leader. */
+ * Invariant: a founder takes no request for a vote and no entries from a peer that could show its own
+ * first entry, and has not done so. tests/model/founders.pml checks that a cluster then has one leader
+ * in a term. */
 #ifndef RGUARD_RAFTLOG_PROTOCOL_FIRST_MEMBERS_H
 #define RGUARD_RAFTLOG_PROTOCOL_FIRST_MEMBERS_H
 

@@ -142,6 +142,16 @@ static int by_bearing(const void *a, const void *b)
     return (x->bears < y->bears) - (x->bears > y->bears);
 }
 
+/* Entries that the voter @id has not stored are no backlog of its engine, so a full disk or a
+ * transfer holds nobody up. */
+static struct pace pace_of(const rguard_replica *rep, uint64_t id, const struct rguard_fitness *f)
+{
+    const uint64_t last = rguard__last_proposed(&rep->libraft);
+    const uint64_t unstored = last - MIN(last, rguard__progress(rep->raft, id).has);
+    const uint64_t bears = f->applied + (UINT64_C(1) << f->backlog_bits) + unstored;
+    return (struct pace){f->applied, f->backlog_bits != 0 ? bears : UINT64_MAX};
+}
+
 /* Returns the voter that completes a majority of those that apply, with the fastest counted first. */
 static struct pace pace_of_majority(const rguard_replica *rep)
 {
@@ -151,9 +161,7 @@ static struct pace pace_of_majority(const rguard_replica *rep)
     for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
         const struct rguard_fitness *f = rguard__applying_peer(&rep->peers, members->servers[i].id);
         if (f != NULL && members->servers[i].role == RAFT_VOTER) {
-            all[n++] = (struct pace){f->applied, f->backlog_bits != 0
-                                                     ? f->applied + (UINT64_C(1) << f->backlog_bits)
-                                                     : UINT64_MAX};
+            all[n++] = pace_of(rep, members->servers[i].id, f);
         }
     }
     qsort(all, n, sizeof *all, by_bearing);

@@ -168,9 +168,24 @@ static void found(const char *name, const char *off, int cut)
     expect(cut, off, arguments);
 }
 
+static void a_member_without_a_usable_state(void **state)
+{
+    (void)state;
+    found("mismatch_stays", "stateless", SAFETY);
+    found("mismatch_spreads", "can_fill", LIVENESS);
+    found("bad_block_bars_election", "last_resort", LIVENESS);
+    passes("mismatch_bars_election");
+    passes("sole_voter_stays_out");
+    passes("damaged_snapshot_returns");
+    passes("backlog_is_deaf");
+    passes("rebuild_is_deaf");
+}
+
 static void founding(void **state)
 {
     (void)state;
+    found("peer_list", "first_members", SAFETY);
+    found("corrected_port", "first_members", LIVENESS);
     found("missed_founding_loss", "all_founders", LIVENESS);
     found("missed_founding_remove", "all_founders", LIVENESS);
     passes("founding_id_shown");
@@ -647,6 +662,7 @@ int main(void)
         cmocka_unit_test(d20),
         cmocka_unit_test(three_syncs),
         cmocka_unit_test(founding),
+        cmocka_unit_test(a_member_without_a_usable_state),
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
         cmocka_unit_test(a_wiped_voter_of_five_votes_twice),

@@ -74,7 +74,7 @@ static void test_it_goes_on_after_each_pause(void **state)
     assert_int_equal(step(), 20);
 }
 
-static void test_a_lasting_backlog_does_not_grow(void **state)
+static void test_it_pauses_however_long_the_backlog_lasts(void **state)
 {
     (void)state;
     heartbeat(20);
@@ -82,7 +82,9 @@ static void test_a_lasting_backlog_does_not_grow(void **state)
     assert_int_equal(step(), 10);
     s.net.now_ms += SHELL_ELECTION + 1;
     heartbeat(60);
-    assert_int_equal(step(), 40);
+    assert_int_equal(step(), 11);
+    fake_channel_run(&s.net);
+    assert_int_equal(step(), 19);
 }
 
 static void test_a_slice_is_no_sign_of_the_leader(void **state)
@@ -121,7 +123,7 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
         TEST(test_it_goes_on_after_each_pause),
-        TEST(test_a_lasting_backlog_does_not_grow),
+        TEST(test_it_pauses_however_long_the_backlog_lasts),
         TEST(test_a_message_that_does_not_fit_the_log_commits_nothing),
         TEST(test_a_slice_is_no_sign_of_the_leader),
         TEST(test_it_waits_for_the_log_of_a_new_leader_to_match),

@@ -66,7 +66,7 @@ static bool repeats(struct rguard_failure f)
 static bool is_entrys_fault(struct rguard_failure f)
 {
     return f.kind == RGUARD_FAILURE_ERROR || f.kind == RGUARD_FAILURE_VIOLATION ||
-           f.kind == RGUARD_FAILURE_CRASH ||
+           f.kind == RGUARD_FAILURE_CRASH || f.kind == RGUARD_FAILURE_CRASH_BESIDE ||
            ((f.kind == RGUARD_FAILURE_TIMEOUT || f.kind == RGUARD_FAILURE_KILLED) && f.tolerates);
 }
 
@@ -108,6 +108,7 @@ PROPERTY(a_memory_error_that_repeats_is_mitigated_if_it_can_be)
 {
     const bool may_be_memory_error = f.kind != RGUARD_FAILURE_ERROR &&
                                      f.kind != RGUARD_FAILURE_BAD_ROLLBACK &&
+                                     f.kind != RGUARD_FAILURE_CRASH_BESIDE &&
                                      f.kind != RGUARD_FAILURE_KILLED;
     const bool again = (f.count > 1 || f.site_repeats) && !f.is_of_old_build;
     assert_int_equal(step == RGUARD_NEXT_MITIGATE,

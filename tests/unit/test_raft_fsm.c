@@ -218,12 +218,8 @@ static void test_a_damaged_failure_count_is_ignored(void **state)
 static void restore_in_child(void *user)
 {
     struct node *n = user;
-    struct raft_buffer buf = {raft_malloc(4), 4};
-    int rv = n->s.rep.fsm.restore(&n->s.rep.fsm, &buf);
-    if (rv != 0) {
-        raft_free(buf.base); /* as libraft does */
-    }
-    _exit(rv == 0 ? 0 : rv == RAFT_MALFORMED ? 1 : 2);
+    n->s.rep.transfers.loader.source = RGUARD_SOURCE_LEADER;
+    _exit(rguard__loader_end(&n->s.rep) != 0);
 }
 
 static int status_of_restore(struct node *n, char text[1024])

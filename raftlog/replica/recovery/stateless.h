@@ -10,11 +10,12 @@
  * The engine waits at node.engine_waits_at meanwhile, as that of a blocked replica does, and catches up
  * from there afterwards (catch_up.c).
  *
- * Such a member campaigns only if nobody else can win. It then takes no request, passes its log on, and
- * gives way to the first voter that has that log and a state. tests/model/stateless.pml checks that.
+ * Such a member campaigns only after the others have failed to elect a leader. It then takes no request,
+ * passes its log on, and gives way to the first voter that has that log and a state.
+ * tests/model/stateless.pml checks that.
  *
  * Invariant: it removes neither a snapshot of its own nor an entry before a load has matched, since its
- * load() may be what is wrong. */
+ * load() may be what is wrong. Only a disk that is short of space gives up the older snapshots. */
 #ifndef RGUARD_RAFTLOG_REPLICA_STATELESS_H
 #define RGUARD_RAFTLOG_REPLICA_STATELESS_H
 

@@ -30,11 +30,12 @@ static void loaded(rguard_replica *rep, int status);
 /* ---- what the replica needs ------------------------------------------------------------------ */
 
 /* A command that a snapshot passes ends with RGUARD_ELOST, which older defaults do not expect of a
- * member that has the log. */
+ * member that has the log. The oldest ones would also keep a state that mismatches. */
 static bool may_skip_entries(const rguard_replica *rep)
 {
+    const bool has_callers = rep->submits.n_sent != 0 || rep->requests.waiting != NULL;
     return rguard__followed(rep->raft) != 0 && rguard__is_trusted(&rep->node) &&
-           (rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6 || rep->submits.n_sent == 0);
+           rep->node.opt.defaults >= (has_callers ? RGUARD_DEFAULTS_0_6 : RGUARD_DEFAULTS_0_5);
 }
 
 static enum need need(const rguard_replica *rep)

@@ -261,13 +261,16 @@ static int load_best(rguard_replica *rep, struct raft_snapshot **out, raft_index
 }
 
 /* Tells whether the start is to go on without a state, after load_best() has failed with @rv. A group on
- * a host re-syncs for damaged files, which it cannot do later. */
+ * a host re-syncs for damaged files, which it cannot do later. A later re-sync ends the process,
+ * which older defaults expect only where it restarts in place. */
 static bool goes_on_without_state(const rguard_replica *rep, int rv)
 {
     const struct rguard_storage *st = &rep->storage;
     const bool has_none = st->lacks_base_snapshot || (rv == RGUARD_ENOTSUP && st->may_hold_a_part);
-    const bool may_heal = rep->blame.mismatch != 0 ||
-                          (rguard__repairs_itself(&rep->node) && rep->node.opt.host == NULL);
+    const bool may_end = rep->node.opt.host == NULL &&
+                         (rep->node.restarts || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6);
+    const bool may_heal =
+        rep->blame.mismatch != 0 || (rguard__repairs_itself(&rep->node) && may_end);
     return has_none && may_heal && rep->apply.lacks_version == 0 && rguard__can_load(&rep->apply) &&
            rguard__may_start_without_state(rep) && !RGUARD_TEST_OFF("stateless");
 }

@@ -115,7 +115,7 @@ int rguard__loader_end(rguard_replica *rep)
     /* Damage in the file that the scrub has open says nothing about the new state. */
     rguard__reader_close(&rep->repair.scrub.snapshot);
     const bool has_mismatched = rv == 0 && !rguard__load_compare(rep, l->index, &l->recorded);
-    if (rv == 0 && is_received && l->recorded.is_known) {
+    if (rv == 0 && is_received && l->recorded.is_known && !rep->blame.serves_mismatch) {
         rguard__blame_compared(rep, l->sender, !has_mismatched);
     }
     rv = has_mismatched ? RGUARD_ECHECKSUM : rv;

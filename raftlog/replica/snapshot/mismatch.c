@@ -39,6 +39,8 @@ bool rguard__load_differs(const rguard_replica *rep, const struct rguard_recorde
 bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved)
 {
     const bool differs = rguard__load_differs(rep, saved);
+    /* Once a load has been refused, only one that matches clears load() of the doubt. */
+    const bool is_in_doubt = rep->blame.mismatch != 0 && !rep->blame.serves_mismatch;
     rep->blame.serves_mismatch = false;
     if (index != 0) { /* The empty state shows nothing about a load. */
         rep->blame.mismatch = differs ? index : 0;
@@ -47,7 +49,7 @@ bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rgua
         return true;
     }
     const bool is_same_version = saved->version == rep->apply.engine.version;
-    const bool refuses = is_same_version && rep->node.opt.defaults >= RGUARD_DEFAULTS_0_5;
+    const bool refuses = (is_same_version || is_in_doubt) && rep->node.opt.defaults >= RGUARD_DEFAULTS_0_5;
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "the snapshot at %" PRIu64 " was saved with the digest %016" PRIx64
                 ", but is loaded with %016" PRIx64 ": the engine's load or its save is wrong%s; %s",

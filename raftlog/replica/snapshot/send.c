@@ -534,7 +534,8 @@ int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
         must_wait(rep, peer)) {
         return RGUARD_EBUSY;
     }
-    return sender_start(rep, peer, 0);
+    /* A snapshot that has given this node no state could cost the peer the last right one. */
+    return rguard__lacks_state(&rep->node) ? RGUARD_EBUSY : sender_start(rep, peer, 0);
 }
 
 void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index)

@@ -302,7 +302,8 @@ static void end_load(struct put *p)
 {
     rguard_replica *rep = p->rep;
     int *status = &rep->apply.loading.status;
-    if (p->file.status != 0 || !p->file.installs || !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
+    const bool has_loaded = p->file.status == 0 && p->file.installs && !rguard__may_load(rep);
+    if (!has_loaded || !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
         return;
     }
     const int injected = rguard__restore_failpoint();

@@ -98,9 +98,8 @@ static const struct
      "with "
      "that list, move its directory away first, and keep it."},
     {"other_members",
-     "Stop the members whose list is wrong, move their directories away, and keep those: they may "
-     "have writes that the others lack. Once the others have a leader, start them with the right "
-     "peers on new directories."},
+     "Stop the clients, and save a backup of every member: each may have writes that the others "
+     "lack. Then follow \"Different lists of peers\" in the manual's page on troubleshooting."},
     {"other_addresses",
      "Unless that is on purpose, let the member whose list is wrong lead, and correct the "
      "address:\n"

@@ -50,14 +50,6 @@ static bool shortage_ends_founder(const struct failure *f)
 
 /* ---- a member without a usable state --------------------------------------------------------- */
 
-static bool rebuild_is_deaf(const struct failure *f)
-{
-    const rguard_replica *rep = running(f->n);
-    return says(f, "is deaf") && rep != NULL &&
-           (f->n->on_probation || (f->w->bugs.n > 0 && f->n->lasting.lag == 0) ||
-            rep->recovery.reloads != f->n->reloads_seen);
-}
-
 static bool slow_leader(const struct failure *f)
 {
     return (is_late(f) || stalls(f) || says(f, "is preferred")) && f->leader != NULL &&
@@ -197,8 +189,6 @@ static const struct
 #define ROW(name, what) {#name, what, name}
     ROW(shortage_ends_founder,
         "a shortage of descriptors ends a founder that is to get a peer's state"),
-    ROW(rebuild_is_deaf,
-        "a member that is unblocked or rebuilds its state replays without polling"),
     ROW(slow_leader, "a leader whose engine is slower than the load keeps the lead"),
     ROW(slow_member_holds_up,
         "a slow member that completes the majority holds up commits and elections"),

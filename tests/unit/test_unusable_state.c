@@ -1,0 +1,137 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests what a leader does when its own engine has no state, or those of its followers are slow. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "shell.h"
+
+#include <cmocka.h>
+
+enum { TERM = 3, BACKLOG_BITS = 3, BACKLOG = 1 << BACKLOG_BITS };
+
+static struct shell s;
+static struct raft_progress progress[3];
+
+static struct rguard_fitness *fitness(uint64_t id)
+{
+    return &rguard__peer_record(&s.rep.peers, id)->boot.fitness;
+}
+
+/* Makes node 1 the leader of two followers. All have applied the only entry. */
+static int set_up(void **state)
+{
+    (void)state;
+    shell_init(&s, 1, 3);
+    s.net.now_ms = 1000;
+    shell_append(&s, TERM, true);
+    s.raft.commit_index = s.raft.last_applied = 1;
+    shell_lead(&s, TERM);
+    s.rep.loop.role = RAFT_LEADER;
+    s.raft.leader_state.progress = progress;
+    for (uint64_t id = 2; id <= 3; id++) {
+        struct rguard_peer_state *c = shell_meet(&s, id, 2 * id, RGUARD_CAN_RANK);
+        c->answered_ms = s.net.now_ms;
+        c->boot.has_fitness = true;
+        c->boot.fitness = (struct rguard_fitness){.applied = 1, .backlog_bits = BACKLOG_BITS};
+        progress[id - 1] = (struct raft_progress){.match_index = 1, .next_index = 2};
+    }
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    switch_on();
+    shell_fini(&s);
+    return 0;
+}
+
+/* ---- slow followers -------------------------------------------------------------------------- */
+
+/* Returns how many of @n commands are admitted. The leader applies them, node 2 stores them, and so
+ * does node 3 if @all_store. */
+static unsigned admitted(unsigned n, bool all_store)
+{
+    unsigned i = 0;
+    rguard__cost_tick(&s.rep);
+    for (; i < n && !rguard__is_overloaded(&s.rep, true); i++) {
+        shell_append(&s, TERM, true);
+        s.raft.commit_index = s.raft.last_applied = progress[1].match_index = s.raft.last_stored;
+        progress[2].match_index = all_store ? s.raft.last_stored : progress[2].match_index;
+    }
+    return i;
+}
+
+static void the_backlog_of_two_slow_followers_is_bounded(void **state)
+{
+    (void)state;
+    assert_int_equal(admitted(30, true), BACKLOG + 1);
+    assert_int_equal(admitted(30, true), 0);
+    fitness(2)->applied += BACKLOG;
+    assert_int_equal(admitted(30, true), BACKLOG);
+    switch_off("pace");
+    assert_int_equal(admitted(30, true), 30);
+}
+
+static void one_slow_follower_holds_nobody_up(void **state)
+{
+    (void)state;
+    fitness(2)->backlog_bits = 0;
+    assert_int_equal(admitted(30, true), 30);
+}
+
+/* Node 2 is blocked but completes the majority, and the disk of node 3 is full. */
+static void a_follower_that_cannot_store_is_not_taken_for_slow(void **state)
+{
+    (void)state;
+    fitness(2)->waits = true;
+    assert_int_equal(admitted(30, false), 30);
+}
+
+/* ---- a leader without a state ---------------------------------------------------------------- */
+
+/* Tells whether libraft has been told to step down. */
+static bool gives_way(void)
+{
+    const unsigned before = s.n_got;
+    s.rep.node.state.engine = RGUARD_ENGINE_ABSENT;
+    rguard__stateless_process(&s.rep);
+    return s.n_got > before;
+}
+
+static void it_gives_way_to_a_voter_with_a_state_and_the_log(void **state)
+{
+    (void)state;
+    shell_append(&s, TERM, true);
+    assert_false(gives_way());
+    progress[1].match_index = 2;
+    fitness(2)->applied = 0;
+    assert_false(gives_way());
+    progress[2].match_index = 2;
+    switch_off("stateless_gives_way");
+    assert_false(gives_way());
+    switch_on();
+    assert_true(gives_way());
+}
+
+static void it_sends_no_snapshot(void **state)
+{
+    (void)state;
+    s.rep.node.state.engine = RGUARD_ENGINE_ABSENT;
+    assert_int_equal(rguard__sender_begin(&s.rep, 2), RGUARD_EBUSY);
+    assert_null(s.rep.transfers.senders);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+    const struct CMUnitTest tests[] = {
+        TEST(the_backlog_of_two_slow_followers_is_bounded),
+        TEST(one_slow_follower_holds_nobody_up),
+        TEST(a_follower_that_cannot_store_is_not_taken_for_slow),
+        TEST(it_gives_way_to_a_voter_with_a_state_and_the_log),
+        TEST(it_sends_no_snapshot),
+    };
+    return cmocka_run_group_tests_name("unusable_state", tests, NULL, NULL);
+}
