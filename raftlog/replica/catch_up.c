@@ -14,7 +14,7 @@
  *
  * libraft may also pass entries without the engine, which then waits at node.engine_waits_at. It does
  * so while the replica is blocked or has no state, before a member's snapshot is loaded, and when a
- * leader with a backlog is deposed. The engine catches up in slices of the same kind, and libraft is
+ * leader with a backlog is deposed. The engine catches up in slices (replay.c), and libraft is
  * shown no new commit index meanwhile.
  *
  * A slow engine holds nothing up by itself. Its entries leave memory (libraft/log_memory.c), it takes a
@@ -44,7 +44,6 @@ static void yield_if_due(rguard_replica *rep);
 static void follow_commit(rguard_replica *rep);
 static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
                           uint64_t committed);
-static void begin_pause(rguard_replica *rep);
 
 /* Tells whether libraft is to pass no further entries for now: the engine first catches up with it, or
  * the log first catches up after a slow entry. */
@@ -243,7 +242,7 @@ static void yield_if_due(rguard_replica *rep)
     }
     rguard__libraft_send_all(&rep->libraft);
     if (!c->pauses) {
-        begin_pause(rep);
+        rguard__catch_up_pause(rep);
     }
 }
 
@@ -263,7 +262,7 @@ static void follow_commit(rguard_replica *rep)
     rguard__follower_commit(&rep->libraft, slice_end(rep, NULL, to));
     c->spent_ms += rguard__now(node) - began_ms;
     if (!c->pauses && (++c->slices >= PAUSE_AFTER_SLICES || c->spent_ms >= PAUSE_AFTER_MS)) {
-        begin_pause(rep);
+        rguard__catch_up_pause(rep);
     }
 }
 
@@ -291,69 +290,6 @@ static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_en
     return MIN(index, committed);
 }
 
-/* ---- entries that libraft has passed --------------------------------------------------------- */
-
-/* Tells whether the engine has to let the loop poll before its next command. Each pause of a leader
- * holds up its clients, so that one works for longer. A replica that closes has no later step. */
-static bool must_pause(rguard_replica *rep)
-{
-    struct rguard_catch_up *c = &rep->catch_up;
-    if (rguard__is_closing(&rep->node)) {
-        return rguard__close_is_overdue(rep);
-    }
-    if (!c->pauses && (rguard__must_yield(rep) ||
-                       (!rguard__leads(rep->raft) && c->applying_ms >= PAUSE_AFTER_MS))) {
-        begin_pause(rep);
-    }
-    c->is_long = c->is_long || c->pauses;
-    return c->pauses;
-}
-
-static void attach_engine(rguard_replica *rep)
-{
-    rep->node.engine_waits_at = 0;
-    rep->catch_up.is_long = false;
-    if (!rguard__lacks_quorum(rep)) {
-        rguard__libraft_tell_elected(&rep->libraft);
-    }
-}
-
-void rguard__catch_up_passed(rguard_replica *rep)
-{
-    struct rguard_node *node = &rep->node;
-    while (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
-           rguard__may(node, RGUARD_MAY_FINISH)) {
-        const uint64_t index = node->engine_waits_at;
-        const struct raft_entry *e =
-            index <= rguard__applied(rep->raft) ? rguard__log_entry(rep->raft, index) : NULL;
-        const bool is_command = e != NULL && e->type == RAFT_COMMAND;
-        if ((is_command || index <= rguard__log_offset(rep->raft)) && must_pause(rep)) {
-            return;
-        }
-        if (is_command) {
-            rguard__snapshot_before_command(rep, index);
-        }
-        rguard__reload_if_suspect(rep);
-        rguard__rejections_check(rep);
-        if (!rguard__may(node, RGUARD_MAY_TALK) || rep->blocked.why != RGUARD_BLOCK_NONE) {
-            return;
-        }
-        if (index > rguard__applied(rep->raft)) {
-            attach_engine(rep);
-            return;
-        }
-        const struct raft_entry c = rguard__catch_up_read(rep, index);
-        if (c.type != RAFT_COMMAND) {
-            node->engine_waits_at++;
-        } else if (rguard__apply_next(rep, &(struct rguard_command){c.term, index, c.buf})) {
-            node->engine_waits_at++;
-            /* A retry after a rollback has no majority's confirmation yet. */
-            rguard__proposers_answer(rep, index, rguard__is_trusted(node));
-            rguard__catch_up_applied(rep, index);
-        }
-    }
-}
-
 /* ---- a pause --------------------------------------------------------------------------------- */
 
 static void do_nothing(void *user)
@@ -375,7 +311,7 @@ static void end_pause(void *user)
 
 /* The pause is a round trip through the worker, whose answer the loop has to poll for. libuv would
  * run a timer of 0 ms before it polls, and one of 1 ms would leave the loop idle. */
-static void begin_pause(rguard_replica *rep)
+void rguard__catch_up_pause(rguard_replica *rep)
 {
     rep->catch_up.paused_ms = rguard__now(&rep->node);
     rep->catch_up.pauses = rep->node.net->work(rep->node.channel, do_nothing, end_pause, rep) == 0;

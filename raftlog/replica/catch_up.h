@@ -53,6 +53,8 @@ void rguard__catch_up_pass(rguard_replica *rep, uint64_t index);
 /* Gives the engine a slice of the commands that libraft has passed, unless it is blocked. Call it inside
  * a loop step, outside libraft. */
 void rguard__catch_up_passed(rguard_replica *rep);
+/* Begins a pause, which ends when the loop has polled. */
+void rguard__catch_up_pause(rguard_replica *rep);
 /* Returns the entry @index with its data, which stays valid until the next call. */
 struct raft_entry rguard__catch_up_read(rguard_replica *rep, uint64_t index);
 /* Applies the next slice of what was withheld. Call it inside a loop step, outside libraft. */

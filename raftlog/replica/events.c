@@ -487,6 +487,10 @@ static void on_timer(void *user, enum rguard_timer which)
                 rguard__reads_fail(rep, RGUARD_ENOTLEADER);
             }
             rguard__loop_tick(rep);
+            if (rguard__has_started(&rep->node)) {
+                rguard__stateless_tick(rep, rguard__receiver_source(rep));
+                rguard__fill_tick(rep, rguard__receiver_source(rep));
+            }
             rguard__untried_tick(rep);
             rguard__blocked_tick(rep);
             rguard__reads_tick(rep);

@@ -353,8 +353,6 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__bundles_tick(rep);
     rguard__disk_full_tick(rep);
     rguard__divergence_tick(rep);
-    rguard__stateless_tick(rep);
-    rguard__fill_tick(rep);
     rguard__tolerance_tick(rep);
     rguard__trial_expire(rep);
     rguard__heap_tick(rep);

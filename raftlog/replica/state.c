@@ -4,7 +4,7 @@
  * trace ring, and reported as an event and a USDT probe (report/monitor.c). */
 #include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
-#include "raftlog/replica/replica.h"
+#include "raftlog/replica/report/report.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
@@ -175,4 +175,31 @@ void rguard__start_over(rguard_replica *rep, enum rguard_end cause)
     rguard__node_end(&rep->node, rguard_wal_flush(rep->node.wal) != 0
                                      ? RGUARD_END_TRUNCATION_NOT_STORED
                                      : cause);
+}
+
+bool rguard__awaits_state(const rguard_replica *rep)
+{
+    return rep->stateless.step == RGUARD_STATE_ASKS;
+}
+
+bool rguard__loads_own_state(const rguard_replica *rep)
+{
+    return rep->stateless.step == RGUARD_STATE_LOADS;
+}
+
+/* A voter forgets a silent leader when it
+ * campaigns, within two election timeouts. A non-voter or a node on probation never campaigns, so
+ * the same limit is applied here: it would otherwise send its clients to a dead leader for ever. */
+uint64_t rguard__known_leader(const rguard_replica *rep)
+{
+    raft_id leader = 0;
+    const char *address = NULL;
+    if (rguard__has_started(&rep->node)) {
+        raft_leader(rep->raft, &leader, &address);
+    }
+    return rguard__role(rep->raft) == RAFT_FOLLOWER &&
+                   rguard__now(&rep->node) - rep->libraft.leader_heard_ms >=
+                       UINT64_C(2) * rep->node.opt.election_ms
+               ? 0
+               : leader;
 }

@@ -122,19 +122,26 @@ class WrongLoad(Test):
         self.refuses(victim)
         self.assertEqual(victim.info()["restarts"], 1)
 
-    def test_the_leaders_snapshot_is_compared_and_kept(self):
+    def ends_and_tries_again(self, node):
+        """The load has destroyed the node's state, so its process ends, and the next one raises the alarm."""
+        await_event(node, "wrong_load", refused=True)
+        until(lambda: "raftguard_wrong_load 1;" in node.ask("metrics"), "the alarm")
+        until(lambda: "Fix how the engine loads" in self.status(node)[1], "the remedy")
+        (node.home / "load_errs").unlink()
+
+    def test_the_leaders_snapshot_is_compared(self):
         *_, late = nodes = self.three(STRICT)
-        self.fill(nodes)
-        self.again(late, STRICT, "load_errs", empty=True).shows(restarts=1)
-        self.refuses(late)
-        self.assertEqual(len(snapshots(late)), 1)
+        count = self.fill(nodes)
+        self.ends_and_tries_again(self.again(late, STRICT, "load_errs", empty=True))
+        late.shows(count=count)
+        self.assertIn("raftguard_wrong_load 0;", late.ask("metrics"))
 
     def test_a_members_snapshot_is_compared(self):
         *others, victim = self.three("restart defaults immune")
         self.again(victim, "restart defaults", "load_errs", env=TOLERATE).shows(peers=2)
         self.put(others, "wild")
-        await_event(victim, "wrong_load", nth=2)
-        self.refuses(victim)
+        self.ends_and_tries_again(victim)
+        await_event(victim, "filled")
 
     def test_a_reload_is_compared(self):
         words = "rewind snapshots defaults arena"

@@ -106,10 +106,9 @@ PROPERTY(only_an_entry_that_has_failed_twice_itself_blocks)
 
 PROPERTY(a_memory_error_that_repeats_is_mitigated_if_it_can_be)
 {
-    const bool may_be_memory_error = f.kind != RGUARD_FAILURE_ERROR &&
-                                     f.kind != RGUARD_FAILURE_BAD_ROLLBACK &&
-                                     f.kind != RGUARD_FAILURE_CRASH_BESIDE &&
-                                     f.kind != RGUARD_FAILURE_KILLED;
+    const bool may_be_memory_error =
+        f.kind != RGUARD_FAILURE_ERROR && f.kind != RGUARD_FAILURE_BAD_ROLLBACK &&
+        f.kind != RGUARD_FAILURE_CRASH_BESIDE && f.kind != RGUARD_FAILURE_KILLED;
     const bool again = (f.count > 1 || f.site_repeats) && !f.is_of_old_build;
     assert_int_equal(step == RGUARD_NEXT_MITIGATE,
                      may_be_memory_error && again && f.tolerates && !f.cannot_mitigate);

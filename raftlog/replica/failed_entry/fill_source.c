@@ -203,3 +203,24 @@ void rguard__fill_dispute_tick(rguard_replica *rep)
         recompute(rep, due, b->index);
     }
 }
+
+/* ---- the request of a replica that is not blocked -------------------------------------------- */
+
+void rguard__fill_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
+{
+    const uint64_t least = rguard__get64(body), wanted = rguard__get64(body + 8);
+    const uint64_t newest = rguard__snapshot_index(rep->raft);
+    if (least == 0 || rep->node.divergence.index != 0 || rguard__lacks_state(&rep->node) ||
+        rguard__installing(rep->raft)) {
+        return;
+    }
+    if (newest < wanted && wanted <= rguard__engine_index(&rep->node, rep->raft) &&
+        !rguard__is_sending_to(rep, peer) && rep->blocked.why == RGUARD_BLOCK_NONE) {
+        rguard__snapshot_now(&rep->libraft);
+    }
+    const bool is_renewed = newest < wanted && rguard__stores_snapshot(rep->raft);
+    const bool may_be_withheld = wanted == 0 && rep->unconfirmed.withheld != 0;
+    if (rguard__is_sending_to(rep, peer) || (newest >= least && !is_renewed && !may_be_withheld)) {
+        rguard__sender_fill(rep, peer, least);
+    }
+}

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file gets a state for an engine that has none, and lets its replica pass the log on meanwhile.
- * stateless.h has the rules.
+/* This file gets a state for an engine that has none. stateless.h has the rules.
  *
  * For example, a bit has flipped in a value on node 2, and both of its snapshots have the damage. After
  * a restart neither load matches its digest. Node 2 goes on voting and storing entries, gets the
@@ -15,38 +14,11 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
-/* A replica without a right state campaigns after this many election timeouts without a leader. The
- * second number will do once it has refused a candidate, since each other voter has had a try by then. */
-#define LAST_RESORT_TIMEOUTS 10u
-#define REFUSED_TIMEOUTS     3u
 /* A replica with damaged snapshots asks for a re-sync when no member has offered one for this many
  * election timeouts. */
 #define RESYNC_TIMEOUTS 20u
 
 static void load_next(rguard_replica *rep);
-static bool others_are_a_majority(const rguard_replica *rep);
-
-bool rguard__awaits_state(const rguard_replica *rep)
-{
-    return rep->stateless.step == RGUARD_STATE_ASKS;
-}
-
-bool rguard__loads_own_state(const rguard_replica *rep)
-{
-    return rep->stateless.step == RGUARD_STATE_LOADS;
-}
-
-/* libraft makes a sole voter the leader, and applies its entries, within the start. */
-bool rguard__may_start_without_state(const rguard_replica *rep)
-{
-    struct raft_configuration members;
-    (void)rguard__last_members(&rep->node, rep->node.wal, &members);
-    const bool may = members.n > 1 && !rguard__conf_lone(&members, rep->node.opt.id);
-    raft_configuration_close(&members);
-    return may;
-}
-
-/* ---- its own snapshots ----------------------------------------------------------------------- */
 
 void rguard__state_seek(rguard_replica *rep)
 {
@@ -148,7 +120,7 @@ void rguard__state_found(rguard_replica *rep, uint64_t index)
 /* A re-sync helps where no fill does: the members may be of release 0.5, or have no confirmed snapshot
  * that this log continues, or the damaged files may fill the disk. A mismatch is no reason for one, since
  * the files may be right. */
-void rguard__stateless_tick(rguard_replica *rep)
+void rguard__stateless_tick(rguard_replica *rep, uint64_t sender)
 {
     struct rguard_stateless *s = &rep->stateless;
     const uint64_t now = rguard__now(&rep->node), leader = rguard__known_leader(rep);
@@ -158,86 +130,13 @@ void rguard__stateless_tick(rguard_replica *rep)
     if (!rguard__awaits_state(rep) || !rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
         return;
     }
-    const bool is_helped = !rguard__may_load(rep) || rguard__receiver_source(rep) != 0;
+    const bool is_helped = !rguard__may_load(rep) || sender != 0;
     s->unhelped_ms = is_helped || leader == 0 || leader == rep->node.opt.id
                          ? 0
                          : s->unhelped_ms + rep->node.opt.heartbeat_ms;
     const uint64_t patience = rguard__fill_has_source(rep) ? RESYNC_TIMEOUTS : 1;
     if (rep->blame.mismatch == 0 && s->unhelped_ms >= patience * rep->node.opt.election_ms) {
         s->unhelped_ms = 0;
-        rguard__resync_at_next_start(rep, others_are_a_majority(rep));
-    }
-}
-
-/* ---- passing the log on ---------------------------------------------------------------------- */
-
-static bool others_are_a_majority(const rguard_replica *rep)
-{
-    const struct raft_configuration *members = rguard__members(rep->raft);
-    unsigned n = 0;
-    FOR_EACH_PEER (c, &rep->peers) {
-        n += rguard__conf_votes(members, c->peer) && rguard__nonce_of(&rep->node, c->peer) != 0;
-    }
-    return rguard__is_majority(members, n);
-}
-
-bool rguard__is_last_resort(const rguard_replica *rep, uint64_t since_ms)
-{
-    const struct rguard_stateless *s = &rep->stateless;
-    const uint64_t led_ms = MAX(since_ms, MAX(s->led_ms, rep->libraft.leader_heard_ms));
-    const uint64_t timeouts = (rguard__now(&rep->node) - led_ms) / rep->node.opt.election_ms;
-    const bool has_refused = s->refused_ms != 0 && s->refused_ms >= led_ms;
-    return (timeouts >= LAST_RESORT_TIMEOUTS ||
-            (has_refused && (timeouts >= REFUSED_TIMEOUTS || !others_are_a_majority(rep)))) &&
-           !RGUARD_TEST_OFF("last_resort");
-}
-
-void rguard__last_resort_observe(rguard_replica *rep, const struct raft_request_vote *v)
-{
-    const uint64_t last = rguard__log_last(rep->raft);
-    const struct rguard_log_end own = {rguard__log_term(rep->raft, last), last};
-    if (rguard__log_reaches((struct rguard_log_end){v->last_log_term, v->last_log_index}, own)) {
-        return;
-    }
-    rep->stateless.refused_ms = rguard__now(&rep->node);
-    if (rguard__lacks_state(&rep->node) && rguard__known_leader(rep) == 0 &&
-        rguard__may_campaign(rep)) {
-        rguard__campaign_after(&rep->libraft, 0);
-    }
-}
-
-/* Returns the best voter that has a state and this leader's whole log, or 0. */
-static uint64_t successor(const rguard_replica *rep)
-{
-    const struct raft *r = rep->raft;
-    uint64_t best = 0, highest = 0;
-    FOR_EACH_PEER (c, &rep->peers) {
-        const uint64_t has = rguard__progress(r, c->peer).has;
-        const uint64_t score = rguard__score_of(&rep->peers, c->peer, has);
-        if (rguard__conf_votes(rguard__members(r), c->peer) && has == rguard__log_last(r) &&
-            rguard__peer_has_state(&rep->peers, c->peer) && score > highest) {
-            best = c->peer;
-            highest = score;
-        }
-    }
-    return best;
-}
-
-void rguard__stateless_process(rguard_replica *rep)
-{
-    if (!rguard__lacks_state(&rep->node) || !rguard__takes_proposals(rep->raft) ||
-        !rguard__may(&rep->node, RGUARD_MAY_TALK) || rep->loop.role != RAFT_LEADER) {
-        return;
-    }
-    const uint64_t next = successor(rep);
-    rep->stateless.led_ms = rguard__now(&rep->node);
-    rep->stateless.refused_ms = 0;
-    if (next != 0 && !RGUARD_TEST_OFF("stateless_gives_way")) {
-        rguard__say(&rep->node, RGUARD_LOG_INFO,
-                    "this node has no state, and has passed its log on: handing over to member "
-                    "%" PRIu64,
-                    next);
-        (void)rguard__handover_to_successor(&rep->peers, next);
-        rguard__step_down(&rep->libraft);
+        rguard__resync_at_next_start(rep, rguard__others_are_a_majority(rep));
     }
 }

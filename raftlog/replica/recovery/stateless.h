@@ -53,6 +53,8 @@ void rguard__state_lost(rguard_replica *rep);
  * the snapshots that have failed. It does nothing if there was no search. */
 void rguard__state_found(rguard_replica *rep, uint64_t index);
 
+/* Returns true if the connected voters are a majority without this node. */
+bool rguard__others_are_a_majority(const rguard_replica *rep);
 /* Returns true if a replica that has no right state is to campaign, because nobody else can win. It
  * has lacked one since the time @since_ms. */
 bool rguard__is_last_resort(const rguard_replica *rep, uint64_t since_ms);
@@ -60,7 +62,8 @@ bool rguard__is_last_resort(const rguard_replica *rep, uint64_t since_ms);
 void rguard__last_resort_observe(rguard_replica *rep, const struct raft_request_vote *v);
 /* Has a leader without a state hand over, if it can. Call it in each pass of a loop step. */
 void rguard__stateless_process(rguard_replica *rep);
-/* Asks for a re-sync if no member sends a snapshot in place of damaged ones. Call it at every tick. */
-void rguard__stateless_tick(rguard_replica *rep);
+/* Asks for a re-sync if no member sends a snapshot in place of damaged ones. Call it at every tick.
+ * A snapshot of @sender is arriving, unless that is 0. */
+void rguard__stateless_tick(rguard_replica *rep, uint64_t sender);
 
 #endif

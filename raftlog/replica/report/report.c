@@ -12,23 +12,6 @@
 
 /* ---- the summary, which is cheap ------------------------------------------------------------- */
 
-/* A voter forgets a silent leader when it
- * campaigns, within two election timeouts. A non-voter or a node on probation never campaigns, so
- * the same limit is applied here: it would otherwise send its clients to a dead leader for ever. */
-uint64_t rguard__known_leader(const rguard_replica *rep)
-{
-    raft_id leader = 0;
-    const char *address = NULL;
-    if (rguard__has_started(&rep->node)) {
-        raft_leader(rep->raft, &leader, &address);
-    }
-    return rguard__role(rep->raft) == RAFT_FOLLOWER &&
-                   rguard__now(&rep->node) - rep->libraft.leader_heard_ms >=
-                       UINT64_C(2) * rep->node.opt.election_ms
-               ? 0
-               : leader;
-}
-
 static const char *no_state_word(const rguard_replica *rep)
 {
     return rep->blame.mismatch != 0 ? "wrong_load" : "no_state";
@@ -272,7 +255,7 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
         .other_build_tolerates = rep->tolerance.ignored_build != 0,
         .not_deterministic = node->divergence.step == RGUARD_DIVERGENCE_STOPPED,
         .diverged_index = node->divergence.index,
-        .mismatch_index = rep->blame.mismatch,
+        .mismatch_index = rep->blame.mismatch != 0 ? rep->blame.mismatch : rep->blame.ended_for,
         .serves_mismatch = rep->blame.serves_mismatch,
         .is_stateless = rguard__lacks_state(node),
         .awaits_state = rguard__awaits_state(rep),

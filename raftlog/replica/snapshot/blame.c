@@ -32,6 +32,7 @@ void rguard__blame_load(rguard_replica *rep)
     /* Only a mismatch leaves both markers. The pause doubles with each such end. */
     if (rep->blame.refused != 0 && rep->blame.source != 0) {
         rep->blame.mismatch_sender = rep->blame.source;
+        rep->blame.ended_for = rep->blame.refused;
         rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
                               rguard__resync_pause(rep));
     }
@@ -75,6 +76,7 @@ void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched)
         b->declined_sender = 0;
     }
     b->mismatch_sender = matched ? 0 : sender;
+    b->ended_for = 0;
 }
 
 /* The process is about to end. A frame that is sent now might never leave, so the next process tells

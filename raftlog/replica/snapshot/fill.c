@@ -154,7 +154,7 @@ static void take_turn(rguard_replica *rep, enum need why)
     f->since_ms = rguard__now(&rep->node);
 }
 
-void rguard__fill_tick(rguard_replica *rep)
+void rguard__fill_tick(rguard_replica *rep, uint64_t sender)
 {
     struct rguard_fill *f = &rep->fill;
     const enum need why = need(rep);
@@ -164,7 +164,7 @@ void rguard__fill_tick(rguard_replica *rep)
         f->source = 0;
         return;
     }
-    if (f->source != 0 && rguard__receiver_source(rep) != 0) {
+    if (f->source != 0 && sender != 0) {
         f->since_ms = now;
     }
     if (f->source == 0 || !could_send(rep, why, f->source) ||
@@ -186,27 +186,6 @@ void rguard__fill_on_connect(rguard_replica *rep)
     }
 }
 
-/* ---- the member that is asked ---------------------------------------------------------------- */
-
-void rguard__fill_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
-{
-    const uint64_t least = rguard__get64(body), wanted = rguard__get64(body + 8);
-    const uint64_t newest = rguard__snapshot_index(rep->raft);
-    if (least == 0 || rep->node.divergence.index != 0 || rguard__lacks_state(&rep->node) ||
-        rguard__installing(rep->raft)) {
-        return;
-    }
-    if (newest < wanted && wanted <= rguard__engine_index(&rep->node, rep->raft) &&
-        !rguard__is_sending_to(rep, peer) && rep->blocked.why == RGUARD_BLOCK_NONE) {
-        rguard__snapshot_now(&rep->libraft);
-    }
-    const bool is_renewed = newest < wanted && rguard__stores_snapshot(rep->raft);
-    const bool may_be_withheld = wanted == 0 && rep->unconfirmed.withheld != 0;
-    if (rguard__is_sending_to(rep, peer) || (newest >= least && !is_renewed && !may_be_withheld)) {
-        rguard__sender_fill(rep, peer, least);
-    }
-}
-
 /* ---- the snapshot arrives -------------------------------------------------------------------- */
 
 /* Returns true, and sets *@head, if the directory has a readable snapshot at @index and @term. */
@@ -223,11 +202,11 @@ static bool has_namesake(const rguard_replica *rep, uint64_t index, uint64_t ter
 /* The new file would replace an own one at the same entry. That may be right although its load has
  * mismatched, so only the same bytes may. */
 bool rguard__fill_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
-                          uint64_t term)
+                          uint64_t term, uint64_t sender)
 {
     struct rguard_snapshot_head own;
     if (!rguard__fill_helps(rep, offer->index) || rguard__stores_snapshot(rep->raft) ||
-        peer != rguard__fill_source(rep, rguard__receiver_source(rep))) {
+        peer != rguard__fill_source(rep, sender)) {
         return false;
     }
     if (rep->blame.mismatch != 0 && rep->transfers.receiver == NULL &&

@@ -38,9 +38,10 @@ bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
 /* Returns the peer that this replica asks for its state, or 0. A blocked one stays with @sender, whose
  * snapshot is arriving, if it can. */
 uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender);
-/* Returns true if this replica takes the @offer of @peer, whose snapshot ends in the term @term. */
+/* Returns true if this replica takes the @offer of @peer, whose snapshot ends in the term @term.
+ * A snapshot of @sender is arriving, unless that is 0. */
 bool rguard__fill_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
-                          uint64_t term);
+                          uint64_t term, uint64_t sender);
 /* Prepares the engine for the snapshot @s, which has arrived in full from @sender. Returns false if
  * the replica is not ready for that. Otherwise call rguard__fill_load() next. */
 bool rguard__fill_admit(rguard_replica *rep, uint64_t sender,
@@ -49,8 +50,9 @@ bool rguard__fill_admit(rguard_replica *rep, uint64_t sender,
 void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
 /* Returns true if some connected member would answer the request of a replica that is not blocked. */
 bool rguard__fill_has_source(const rguard_replica *rep);
-/* Asks a member for a stored snapshot, if this replica needs one. Call it at every tick. */
-void rguard__fill_tick(rguard_replica *rep);
+/* Asks a member for a stored snapshot, if this replica needs one. Call it at every tick.
+ * A snapshot of @sender is arriving, unless that is 0. */
+void rguard__fill_tick(rguard_replica *rep, uint64_t sender);
 /* Ends the pause of a replica whose last requests have brought nothing, because a peer has connected. */
 void rguard__fill_on_connect(rguard_replica *rep);
 /* Handles a frame of the type RGUARD_FRAME_FILL. Call it inside a loop step. */

@@ -342,3 +342,13 @@ int rguard__check_stored(void *user, struct rguard_snapshot_reader *r)
     ap->check.failed = ap->check.failed && disk == 0;
     return disk != 0 ? disk : rv;
 }
+
+/* libraft makes a sole voter the leader, and applies its entries, within the start. */
+bool rguard__may_start_without_state(const rguard_replica *rep)
+{
+    struct raft_configuration members;
+    (void)rguard__last_members(&rep->node, rep->node.wal, &members);
+    const bool may = members.n > 1 && !rguard__conf_lone(&members, rep->node.opt.id);
+    raft_configuration_close(&members);
+    return may;
+}

@@ -155,7 +155,7 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
     const bool is_received = l->source != RGUARD_SOURCE_OWN;
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the snapshot at %" PRIu64 " is not loaded: %s%s",
                 l->index, has_mismatched ? "its digest differs" : rguard_strerror(error),
-                is_damaged && is_received ? "; another is asked for" : "");
+                is_damaged && is_received ? "; the sender is asked for another" : "");
     if (!l->keeps_file) {
         (void)rguard__snapshot_remove(&rep->storage,
                                       &(struct raft_snapshot){.index = l->index, .term = l->term});

@@ -49,7 +49,8 @@ bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rgua
         return true;
     }
     const bool is_same_version = saved->version == rep->apply.engine.version;
-    const bool refuses = (is_same_version || is_in_doubt) && rep->node.opt.defaults >= RGUARD_DEFAULTS_0_5;
+    const bool refuses =
+        (is_same_version || is_in_doubt) && rep->node.opt.defaults >= RGUARD_DEFAULTS_0_5;
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "the snapshot at %" PRIu64 " was saved with the digest %016" PRIx64
                 ", but is loaded with %016" PRIx64 ": the engine's load or its save is wrong%s; %s",

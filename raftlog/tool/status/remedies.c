@@ -140,17 +140,16 @@ static const struct
      "thread. It can then undo a write that a client has seen:\n"
      "  {reject} --index {index} {address}"},
     {"wrong_load",
-     "A member without a state gets another's snapshot by itself. If this lasts, fix how the "
-     "engine "
-     "loads or saves a snapshot, and restart the member. Restart none that still has its state. To "
+     "A member without a state gets another's snapshot by itself. Fix how the engine loads "
+     "or saves a snapshot if this lasts, and restart the member. "
+     "Restart none that still has its state. To "
      "accept the state as it is, or a digest that was changed on purpose, see \"A wrong load\" in "
      "the manual's Troubleshooting."},
     {"no_state", "Wait, and start the members that are down. Check the device that holds {dir}."},
     {"loading", "Wait."},
     {"behind",
      "Wait: it catches up, or takes another member's state. If this lasts, its engine is slower "
-     "than "
-     "the load: check its machine."},
+     "than the load: check its machine."},
     {"backlog_full", "Mend its other troubles. It stores entries again once it has applied some."},
     {"undecided", "Wait. If it lasts, start the members that are down."},
     {"certificate", "Replace the files. The member reads them again by itself."},

@@ -1,0 +1,87 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file lets a replica without a right state pass its log on: it campaigns when the others have
+ * failed to elect a leader, and gives way afterwards. stateless.h has the rules.
+ *
+ * Tests: tests/unit/test_unusable_state.c, and tests/sim/schedules/bad_block_bars_election.sched. */
+#include "guard/support/testing.h"
+#include "raftlog/replica/report/report.h"
+
+#include <inttypes.h>
+#include <sys/param.h>
+
+/* A replica without a right state campaigns after this many election timeouts without a leader. The
+ * second number will do once it has refused a candidate, since each other voter has had a try by then. */
+#define LAST_RESORT_TIMEOUTS 10u
+#define REFUSED_TIMEOUTS     3u
+
+bool rguard__others_are_a_majority(const rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    unsigned n = 0;
+    FOR_EACH_PEER (c, &rep->peers) {
+        n += rguard__conf_votes(members, c->peer) && rguard__nonce_of(&rep->node, c->peer) != 0;
+    }
+    return rguard__is_majority(members, n);
+}
+
+bool rguard__is_last_resort(const rguard_replica *rep, uint64_t since_ms)
+{
+    const struct rguard_stateless *s = &rep->stateless;
+    const uint64_t led_ms = MAX(since_ms, MAX(s->led_ms, rep->libraft.leader_heard_ms));
+    const uint64_t timeouts = (rguard__now(&rep->node) - led_ms) / rep->node.opt.election_ms;
+    const bool has_refused = s->refused_ms != 0 && s->refused_ms >= led_ms;
+    return (timeouts >= LAST_RESORT_TIMEOUTS ||
+            (has_refused &&
+             (timeouts >= REFUSED_TIMEOUTS || !rguard__others_are_a_majority(rep)))) &&
+           !RGUARD_TEST_OFF("last_resort");
+}
+
+void rguard__last_resort_observe(rguard_replica *rep, const struct raft_request_vote *v)
+{
+    const uint64_t last = rguard__log_last(rep->raft);
+    const struct rguard_log_end own = {rguard__log_term(rep->raft, last), last};
+    if (rguard__log_reaches((struct rguard_log_end){v->last_log_term, v->last_log_index}, own)) {
+        return;
+    }
+    rep->stateless.refused_ms = rguard__now(&rep->node);
+    if (rguard__lacks_state(&rep->node) && rguard__known_leader(rep) == 0 &&
+        rguard__may_campaign(rep)) {
+        rguard__campaign_after(&rep->libraft, 0);
+    }
+}
+
+/* Returns the best voter that has a state and this leader's whole log, or 0. */
+static uint64_t successor(const rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    uint64_t best = 0, highest = 0;
+    FOR_EACH_PEER (c, &rep->peers) {
+        const uint64_t has = rguard__progress(r, c->peer).has;
+        const uint64_t score = rguard__score_of(&rep->peers, c->peer, has);
+        if (rguard__conf_votes(rguard__members(r), c->peer) && has == rguard__log_last(r) &&
+            rguard__peer_has_state(&rep->peers, c->peer) && score > highest) {
+            best = c->peer;
+            highest = score;
+        }
+    }
+    return best;
+}
+
+void rguard__stateless_process(rguard_replica *rep)
+{
+    if (!rguard__lacks_state(&rep->node) || !rguard__takes_proposals(rep->raft) ||
+        !rguard__may(&rep->node, RGUARD_MAY_TALK) || rep->loop.role != RAFT_LEADER) {
+        return;
+    }
+    const uint64_t next = successor(rep);
+    rep->stateless.led_ms = rguard__now(&rep->node);
+    rep->stateless.refused_ms = 0;
+    if (next != 0 && !RGUARD_TEST_OFF("stateless_gives_way")) {
+        rguard__say(&rep->node, RGUARD_LOG_INFO,
+                    "this node has no state, and has passed its log on: handing over to member "
+                    "%" PRIu64,
+                    next);
+        (void)rguard__handover_to_successor(&rep->peers, next);
+        rguard__step_down(&rep->libraft);
+    }
+}

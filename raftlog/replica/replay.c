@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file applies the entries that libraft has passed without the engine, in slices with the pauses
+ * of catch_up.c between them. It runs after a block, a load, or the end of a term with a backlog. */
+#include "raftlog/replica/replica.h"
+
+/* A follower pauses when it has applied entries for this many milliseconds. */
+#define PAUSE_AFTER_MS 2u
+
+/* Tells whether the engine has to let the loop poll before its next command. Each pause of a leader
+ * holds up its clients, so that one works for longer. A replica that closes has no later step. */
+static bool must_pause(rguard_replica *rep)
+{
+    struct rguard_catch_up *c = &rep->catch_up;
+    if (rguard__is_closing(&rep->node)) {
+        return rguard__close_is_overdue(rep);
+    }
+    if (!c->pauses && (rguard__must_yield(rep) ||
+                       (!rguard__leads(rep->raft) && c->applying_ms >= PAUSE_AFTER_MS))) {
+        rguard__catch_up_pause(rep);
+    }
+    c->is_long = c->is_long || c->pauses;
+    return c->pauses;
+}
+
+static void attach_engine(rguard_replica *rep)
+{
+    rep->node.engine_waits_at = 0;
+    rep->catch_up.is_long = false;
+    if (!rguard__lacks_quorum(rep)) {
+        rguard__libraft_tell_elected(&rep->libraft);
+    }
+}
+
+void rguard__catch_up_passed(rguard_replica *rep)
+{
+    struct rguard_node *node = &rep->node;
+    while (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
+           rguard__may(node, RGUARD_MAY_FINISH)) {
+        const uint64_t index = node->engine_waits_at;
+        const struct raft_entry *e =
+            index <= rguard__applied(rep->raft) ? rguard__log_entry(rep->raft, index) : NULL;
+        const bool is_command = e != NULL && e->type == RAFT_COMMAND;
+        if ((is_command || index <= rguard__log_offset(rep->raft)) && must_pause(rep)) {
+            return;
+        }
+        if (is_command) {
+            rguard__snapshot_before_command(rep, index);
+        }
+        rguard__reload_if_suspect(rep);
+        rguard__rejections_check(rep);
+        if (!rguard__may(node, RGUARD_MAY_TALK) || rep->blocked.why != RGUARD_BLOCK_NONE) {
+            return;
+        }
+        if (index > rguard__applied(rep->raft)) {
+            attach_engine(rep);
+            return;
+        }
+        const struct raft_entry c = rguard__catch_up_read(rep, index);
+        if (c.type != RAFT_COMMAND) {
+            node->engine_waits_at++;
+        } else if (rguard__apply_next(rep, &(struct rguard_command){c.term, index, c.buf})) {
+            node->engine_waits_at++;
+            /* A retry after a rollback has no majority's confirmation yet. */
+            rguard__proposers_answer(rep, index, rguard__is_trusted(node));
+            rguard__catch_up_applied(rep, index);
+        }
+    }
+}
