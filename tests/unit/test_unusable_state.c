@@ -36,7 +36,7 @@ static int set_up(void **state)
         c->boot.fitness = (struct rguard_fitness){.applied = 1, .backlog_bits = BACKLOG_BITS};
         progress[id - 1] = (struct raft_progress){.match_index = 1, .next_index = 2};
     }
-    return 0;
+    return rguard__hook_violations(&s.rep);
 }
 
 static int tear_down(void **state)

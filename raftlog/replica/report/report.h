@@ -40,7 +40,7 @@ struct rguard_report
     uint64_t mismatch_index;
     bool is_stateless;
     bool serves_mismatch; /* True if the state of that load is in use. */
-    bool awaits_state;    /* True if none of its own snapshots is left to give it a state. */
+    bool asks_peers;      /* True if none of its own snapshots is left to give it a state. */
     bool stores_no_more;  /* True if too many of its entries wait for the engine. */
     /* The engine is expected to need this many ms for its backlog; 0 unless that is too long. */
     uint64_t behind_ms;

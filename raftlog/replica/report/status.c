@@ -55,10 +55,10 @@ static void of_engine(const struct rguard_report *r, struct rguard_status_reply 
                 "its engine's load or save is wrong: the snapshot at %" PRIu64
                 " was saved with another digest than it is loaded with; it %s that state",
                 r->mismatch_index, r->serves_mismatch ? "serves" : "does not serve");
-    } else if (r->awaits_state) {
+    } else if (r->asks_peers) {
         TROUBLE("no_state", "its snapshots are damaged, so it asks the others for one");
     }
-    if (r->is_stateless && !r->awaits_state) {
+    if (r->is_stateless && !r->asks_peers) {
         TROUBLE("loading", "it loads its snapshot, and votes and stores entries meanwhile");
     } else if (r->behind_ms != 0 && !r->is_stateless && r->blocked == RGUARD_BLOCK_NONE) {
         TROUBLE("behind", "its engine is about %" PRIu64 " s behind its log", r->behind_ms / 1000);
