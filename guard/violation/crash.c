@@ -188,8 +188,10 @@ static void put_beside(const struct rguard__crash_file *f, const struct rguard_v
 {
     put_record(f->path, v, RGUARD__CRASH_FAULT);
     const struct rguard__entry *e = __atomic_load_n(&f->entry, __ATOMIC_ACQUIRE);
-    if (e != NULL && e->is_opening) {
-        put_record(f->path, v, RGUARD__CRASH_FAULT | RGUARD__CRASH_OPENING);
+    if (e != NULL && e->opening != 0) {
+        put_record(f->path, v,
+                   RGUARD__CRASH_FAULT | RGUARD__CRASH_OPENING |
+                       (e->opening > 1 ? RGUARD__CRASH_OPENING_AGAIN : 0u));
     } else if (e != NULL && rguard__self()->applying == NULL &&
                __atomic_load_n(f->serial, __ATOMIC_ACQUIRE) % 2 != 0) {
         struct rguard_violation beside = *v;

@@ -44,7 +44,9 @@ enum rguard__crash_flag {
      * That thread may have worked for the entry, or for nobody. */
     RGUARD__CRASH_BESIDE_ENTRY = 16,
     /* The fault came while the owner's engine was asked what its state on disk has. */
-    RGUARD__CRASH_OPENING = 32
+    RGUARD__CRASH_OPENING = 32,
+    /* The process before that one had ended in the same question. */
+    RGUARD__CRASH_OPENING_AGAIN = 64
 };
 
 /* A crash file starts with the first RGUARD__CRASH_BYTES of this record. */

@@ -180,8 +180,12 @@ struct rguard_frozen
 /* This is what is known about an engine's state that outlives the process (durable.c). */
 struct rguard_durable
 {
-    /* True if faults have restarted the process again and again, last in engine.durable(). */
-    bool keeps_crashing;
+    /* This says how engine.durable() has fared in the last processes. */
+    enum {
+        RGUARD_DURABLE_HAS_NOT_CRASHED,
+        RGUARD_DURABLE_HAS_CRASHED,   /* It has ended the last process, and is called again. */
+        RGUARD_DURABLE_KEEPS_CRASHING /* This start fails without calling it. */
+    } past;
     /* The origin is a random id of the data directory. The generation changes whenever the state is
      * replaced or distrusted. A state is kept only if its applied position has both values. */
     uint64_t origin, generation;

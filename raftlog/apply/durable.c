@@ -171,16 +171,16 @@ int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char
     if (ap->engine.durable == NULL) {
         return 0;
     }
-    if (d->keeps_crashing) {
+    if (d->past == RGUARD_DURABLE_KEEPS_CRASHING) {
         return rguard__fail(
             errmsg, cap, RGUARD_ECORRUPT,
             "the engine crashes in durable() each time; %s is intact: fix the engine, "
-            "or move its own files away, and they are built anew",
+            "or move its own files away, and they are built anew; the next start tries again",
             ap->node->opt.dir);
     }
-    ap->guard.entry.is_opening = true;
+    ap->guard.entry.opening = d->past == RGUARD_DURABLE_HAS_CRASHED ? 2 : 1;
     int rv = ap->engine.durable(ap->engine.user, &d->found);
-    ap->guard.entry.is_opening = false;
+    ap->guard.entry.opening = 0;
     const bool unmarked = rv == -ENOTEMPTY;
     if (unmarked) {
         d->found = (struct rguard_mark){.index = 0};

@@ -2,6 +2,7 @@
 """Faults outside the replica's own apply(), in real processes of threaded_engine.c."""
 import functools
 import re
+import signal
 import subprocess
 
 import test_restart
@@ -117,6 +118,30 @@ class Durable(Test):
         self.assertIn("the engine crashes in durable() each time", node.said())
         (node.home / "durable_aborts").unlink()
         self.assertEqual(node.start("durable").put(), 2)
+
+    def aborts(self, node, words, times):
+        for _ in range(times):
+            self.assertEqual(node.start(words, ready=False).exit_code(), -signal.SIGABRT, node.said())
+
+    def test_so_does_the_third_start_of_a_supervised_process(self):
+        words = "durable supervised"
+        node, = self.services(words, size=1)
+        (node.close().home / "durable_aborts").touch()
+        self.aborts(node, words, 2)
+        self.assertEqual(node.start(words, ready=False).line(), "RGUARD_ECORRUPT", node.said())
+        self.assertEqual(node.exit_code(), 3)
+        # The count begins anew.
+        self.aborts(node, words, 1)
+        (node.home / "durable_aborts").unlink()
+        self.assertEqual(node.start(words).put(), 2)
+
+    def test_a_supervised_process_with_older_defaults_always_tries(self):
+        words = "durable supervised of_0_5"
+        node, = self.services(words, size=1)
+        (node.close().home / "durable_aborts").touch()
+        self.aborts(node, words, 2)
+        (node.home / "durable_aborts").unlink()
+        self.assertEqual(node.start(words).put(), 2)
 
     def test_one_abort_is_survived(self):
         node, = self.services("durable", size=1)

@@ -161,6 +161,18 @@ static bool is_new_program(const rguard_replica *rep, const char *record)
             has_changed_since(engine.dli_fname, written.st_mtim));
 }
 
+/* Returns how many faults in a row have ended in @crash, which belongs to no entry. Only restarts in place
+ * are counted, and only if they are quick, so the record itself tells of a second one in engine.durable().
+ * Somebody may have mended the database since an earlier process, whose record so fails no start under
+ * older defaults. */
+static unsigned faults_in_a_row(const rguard_replica *rep, const struct rguard__crash *crash)
+{
+    const struct rguard__history *h = rguard__history();
+    const bool is_second = (crash->flags & RGUARD__CRASH_OPENING_AGAIN) != 0 &&
+                           (h->restarts > 0 || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6);
+    return is_second && h->in_a_row < 2 ? 2 : h->in_a_row;
+}
+
 int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *crash,
                               bool site_repeats)
 {
@@ -177,7 +189,7 @@ int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *c
                                        : crash->v.kind == RGUARD_V_TIMEOUT ? RGUARD_FAILURE_TIMEOUT
                                                                            : RGUARD_FAILURE_CRASH,
                                .tolerates = rguard__tolerates(rep),
-                               .count = in_entry ? 0 : rguard__history()->in_a_row,
+                               .count = in_entry ? 0 : faults_in_a_row(rep, crash),
                                .is_of_old_build = path != NULL && is_new_program(rep, path),
                                .site_repeats = site_repeats};
     /* Only a restart in place hands the findings on, and that keeps the program. */
@@ -187,8 +199,10 @@ int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *c
         (void)unlink(path);
     }
     const bool is_mitigated = (is_fault || in_entry) && rguard__follow_crash(rep, f, crash);
-    ap->durable.keeps_crashing =
-        (crash->flags & RGUARD__CRASH_OPENING) != 0 && f.count > 1 && !is_mitigated;
+    if ((crash->flags & RGUARD__CRASH_OPENING) != 0 && !f.is_of_old_build) {
+        ap->durable.past = f.count > 1 && !is_mitigated ? RGUARD_DURABLE_KEEPS_CRASHING
+                                                        : RGUARD_DURABLE_HAS_CRASHED;
+    }
     if (f.kind == RGUARD_FAILURE_TIMEOUT) {
         rguard__history_assume_timeouts(crash->v.index, ap->poison.count);
     }
