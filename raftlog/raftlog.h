@@ -344,13 +344,17 @@ enum rguard_engine_flag {
      * load(), and goes with neither durable() nor a host. A service sets it by itself. */
     RGUARD_ENGINE_LOAD_MEANWHILE = 4,
     /* snapshot() runs IN A FORKED CHILD, so that the loop waits only for fork(). The child has no
-     * other thread, so snapshot() must need no lock that one may hold. It has no descriptor but
-     * standard output and error, and what it changes is lost. The state must lie in private memory,
-     * which may be doubled while the child lives. The program's fork handlers run, and it gets a
-     * SIGCHLD. A child is killed after options.apply_timeout_ms, ten election timeouts, and a second
-     * for each 4 MB of the last snapshot. After two failed children in a row, snapshot() is called on
-     * the loop for a while. A process has two children at most. The flag needs snapshot(), and goes
-     * with none of freeze(), view_open(), durable() and an arena with RGUARD_SEAL_ALIAS. */
+     * other thread, so snapshot() must need no lock that one may hold. It may open files, but I/O on
+     * an inherited descriptor fails with EBADF, except on standard output and error. What it changes
+     * is lost. The state must lie in private memory, and up to three times as much is needed while
+     * the child lives. The program's fork handlers run, and it gets a SIGCHLD.
+     *
+     * A child is killed if it has touched no new page and written nothing for the sum of
+     * options.apply_timeout_ms, ten election timeouts, and a second for each 4 MB of the last
+     * snapshot. If that option is UINT64_MAX, a minute takes its place, and only a child that has
+     * slept all that time is killed. After two failed children in a row, snapshot() is called on the
+     * loop for a while. A process has two children at most. The flag needs snapshot(), and goes with
+     * none of freeze(), view_open(), durable() and an arena with RGUARD_SEAL_ALIAS. */
     RGUARD_ENGINE_FORK = 8,
     /* A sole voter links its immutable_files too. One bad block in such a file then leaves it
      * without a state, until a backup is restored. */

@@ -9,13 +9,18 @@
  * and all the bytes that it has announced have come. Its exit status is not used, since the program
  * may reap it first.
  *
+ * A child is killed when it has made no progress for too long. It makes progress when it touches a new
+ * page, or writes a byte to a file or to the worker. Mere computing may be an endless loop, and so is
+ * bounded by the apply timeout, as in apply(). If that is off, a child also makes progress while it
+ * runs, waits for a disk, or has a process of its own: only one that sleeps without end is killed.
+ *
  * A child can fail where the loop would not, as on a lock that another thread held at the fork. So
  * after two failures in a row the loop takes a snapshot itself. Each further failure doubles the number
  * of snapshots that it takes before another child is tried. */
 #include "raftlog/apply/fork.h"
 
+#include "guard/support/proc.h"
 #include "guard/support/testing.h"
-#include "guard/violation/child.h"
 #include "guard/violation/restart.h"
 #include "raftlog/apply/apply.h"
 
@@ -23,27 +28,32 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
+#include <stdio.h>
+#include <stdio_ext.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/param.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
+#include <time.h>
 #include <unistd.h>
 
-/* A process has at most this many children. Each may double its memory, and occupies a worker. */
+/* A process has at most this many children. Each may need twice the state's memory, and occupies a
+ * worker. */
 #define MOST_CHILDREN 2u
 /* The loop takes over after this many failures in a row, for at most 2 ^ MOST_DOUBLINGS snapshots. */
 #define MOST_FAILURES  2u
 #define MOST_DOUBLINGS 6u
-/* A child gets the apply timeout, so many election timeouts, and a ms for each so many bytes. */
+/* A child may be without progress for the apply timeout, so many election timeouts, and a ms for each
+ * so many bytes. After those election timeouts alone it shows in the status. */
 #define PATIENCE_TIMEOUTS 10u
 #define BYTES_A_MS        4096u
 /* A worker that waits for the child looks this often whether the snapshot is canceled. */
-#define POLL_MS     5
-#define PIPE_BYTES  (1 << 20)
-#define PIECE_BYTES (256u << 10) /* The worker copies this many bytes at a time. */
-#define NICENESS    10           /* The child's priority is lower than the loop's by this much. */
-/* The child has its end of the pipe in place of standard input, to which no program writes. */
-#define TO_PARENT    STDIN_FILENO
+#define POLL_MS      5
+#define LOOK_MS      100 /* The worker looks this often whether the child makes progress. */
+#define PIPE_BYTES   (1 << 20)
+#define PIECE_BYTES  (256u << 10) /* The worker copies this many bytes at a time. */
+#define NICENESS     10           /* The child's priority is lower than the loop's by this much. */
 #define RESULT_MAGIC UINT64_C(0x31444c4948434752) /* The bytes spell "RGCHILD1". */
 
 /* The child writes this first. If @status and @signo are 0, the snapshot's @bytes follow. */
@@ -56,7 +66,7 @@ struct result
 static const int faults[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGTRAP, SIGABRT, SIGSYS};
 static atomic_uint n_children;
 
-static _Noreturn void run_child(const struct rguard_apply *ap, pid_t parent, int to_parent);
+static _Noreturn void run_child(const struct rguard_apply *ap, pid_t parent, const int ends[2]);
 static void count_failure(struct rguard_apply *ap);
 
 int rguard__fork_check(const struct rguard_apply *ap, char *errmsg, size_t cap)
@@ -87,15 +97,16 @@ bool rguard__fork_must_wait(const struct rguard_apply *ap)
 
 static uint64_t patience_ms(const struct rguard_replica_options *o, uint64_t bytes)
 {
-    const uint64_t apply_ms =
-        o->apply_timeout_ms != 0 ? o->apply_timeout_ms : RGUARD__APPLY_TIMEOUT_MS;
+    const bool is_set = o->apply_timeout_ms != 0 && o->apply_timeout_ms != UINT64_MAX;
+    const uint64_t usual_ms = RGUARD_TEST_OFF("child_minute") ? 0 : RGUARD__APPLY_TIMEOUT_MS;
+    const uint64_t apply_ms = is_set ? o->apply_timeout_ms : usual_ms;
     const uint64_t more = (uint64_t)PATIENCE_TIMEOUTS * o->election_ms + bytes / BYTES_A_MS;
     return MIN(apply_ms, UINT64_MAX - more) + more;
 }
 
 /* A signal to the process group must not run the program's handler in the child too, so the child
  * begins with all signals blocked but those of faults. Returns its id, or -errno. */
-static pid_t start_child(const struct rguard_apply *ap, int to_parent)
+static pid_t start_child(const struct rguard_apply *ap, const int ends[2])
 {
     const pid_t parent = getpid();
     sigset_t blocked, before;
@@ -107,7 +118,7 @@ static pid_t start_child(const struct rguard_apply *ap, int to_parent)
     const pid_t pid = fork();
     const int error = errno;
     if (pid == 0) {
-        run_child(ap, parent, to_parent);
+        run_child(ap, parent, ends);
     }
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     return pid > 0 ? pid : -error;
@@ -121,7 +132,7 @@ int rguard__fork_begin(struct rguard_apply *ap, uint64_t bytes)
     pid_t pid = pipe2(ends, O_CLOEXEC) == 0 ? 0 : -errno;
     if (pid == 0) {
         (void)fcntl(ends[0], F_SETPIPE_SZ, PIPE_BYTES);
-        pid = start_child(ap, ends[1]);
+        pid = start_child(ap, ends);
         close(ends[1]);
         if (pid < 0) {
             close(ends[0]);
@@ -138,8 +149,19 @@ int rguard__fork_begin(struct rguard_apply *ap, uint64_t bytes)
     c->pid = pid;
     c->pipe = ends[0];
     c->patience_ms = patience_ms(&ap->node->opt, bytes);
+    c->may_compute = ap->node->opt.apply_timeout_ms == UINT64_MAX;
+    c->waited_ms = c->quiet_ms = c->work = 0;
     c->end = RGUARD_CHILD_ABANDONED;
     return 0;
+}
+
+enum rguard_child_pace rguard__fork_pace(const struct rguard_apply *ap)
+{
+    const struct rguard_child *c = &ap->child;
+    const uint64_t long_ms = (uint64_t)PATIENCE_TIMEOUTS * ap->node->opt.election_ms;
+    return c->pid == 0 || c->waited_ms < long_ms ? RGUARD_CHILD_TIMELY
+           : c->quiet_ms < long_ms               ? RGUARD_CHILD_SLOW
+                                                 : RGUARD_CHILD_HANGS;
 }
 
 static void count_failure(struct rguard_apply *ap)
@@ -202,11 +224,11 @@ void rguard__fork_end(struct rguard_apply *ap)
         rguard__say(ap->node, RGUARD_LOG_WARN,
                     "the child process for a snapshot has ended with signal %d", c->signo);
     } else if (c->end == RGUARD_CHILD_VANISHED || c->end == RGUARD_CHILD_OVERDUE) {
-        rguard__say(
-            ap->node, RGUARD_LOG_WARN, "the child process for a snapshot %s",
-            c->end == RGUARD_CHILD_VANISHED
-                ? "has exited, or was killed"
-                : "is overdue, and is killed: snapshot() may wait for another thread's lock");
+        rguard__say(ap->node, RGUARD_LOG_WARN, "the child process for a snapshot %s",
+                    c->end == RGUARD_CHILD_VANISHED
+                        ? "has exited, or was killed"
+                        : "is overdue, and is killed: it makes no progress, and snapshot() may "
+                          "wait for another thread's lock");
     }
     if (c->end == RGUARD_CHILD_SAVED) {
         c->failures = 0;
@@ -220,6 +242,58 @@ void rguard__fork_end(struct rguard_apply *ap)
 
 /* ---- on the worker --------------------------------------------------------------------------- */
 
+/* Reads the file @name in the folder that /proc has for @pid. If that fails, @text is empty. */
+static void read_proc(pid_t pid, const char *name, char *text, size_t cap)
+{
+    char path[80];
+    snprintf(path, sizeof path, "/proc/%d/task/%d/%s", pid, pid, name);
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    const ssize_t n = fd >= 0 ? read(fd, text, cap - 1) : 0;
+    text[MAX(n, 0)] = '\0';
+    if (fd >= 0) {
+        close(fd);
+    }
+}
+
+/* Returns true if the child has made progress since the last call. */
+static bool has_progressed(struct rguard_child *c)
+{
+    char text[512], state = 'S';
+    unsigned long long minor = 0, major = 0, written = 0;
+    struct timespec used = {0, 0};
+    clockid_t clock;
+    read_proc(c->pid, "stat", text, sizeof text);
+    const char *fields = strrchr(text, ')');
+    (void)!sscanf(fields != NULL ? fields : "", ") %c %*d %*d %*d %*d %*d %*u %llu %*u %llu",
+                  &state, &minor, &major);
+    read_proc(c->pid, "io", text, sizeof text);
+    (void)!sscanf(text, "rchar: %*u wchar: %llu", &written);
+    bool is_busy = false;
+    if (c->may_compute) {
+        read_proc(c->pid, "children", text, sizeof text);
+        is_busy = state == 'R' || state == 'D' || text[0] != '\0';
+        if (clock_getcpuclockid(c->pid, &clock) == 0) {
+            (void)clock_gettime(clock, &used);
+        }
+    }
+    const uint64_t before = c->work;
+    c->work = minor + major + written + (uint64_t)used.tv_sec * 1000000000 + (uint64_t)used.tv_nsec;
+    return (is_busy || c->work != before) && !RGUARD_TEST_OFF("child_progress");
+}
+
+/* Counts @ms in which the child has sent nothing. Returns false if it is overdue. */
+static bool bear_with(struct rguard_child *c, uint64_t ms)
+{
+    c->quiet_ms += ms;
+    if ((c->waited_ms += ms) % LOOK_MS >= ms) {
+        return true;
+    }
+    if (has_progressed(c)) {
+        c->quiet_ms = 0;
+    }
+    return c->quiet_ms < c->patience_ms;
+}
+
 /* Reads up to @len bytes from the child. Returns their number or an error, and never 0. Time is counted
  * in polls, so that a pause of both processes is not held against the child. */
 static ssize_t read_some(struct rguard_child *c, rguard_stream *out, void *buf, size_t len)
@@ -230,14 +304,14 @@ static ssize_t read_some(struct rguard_child *c, rguard_stream *out, void *buf, 
         const int ready = poll(&readable, 1, POLL_MS);
         if (ready > 0) {
             const ssize_t n = TEMP_FAILURE_RETRY(read(c->pipe, buf, len));
+            c->quiet_ms = 0;
             c->end = n > 0 ? c->end : RGUARD_CHILD_VANISHED;
             return n > 0 ? n : -ECHILD;
         }
-        if (c->patience_ms < POLL_MS) {
+        if (!bear_with(c, ready == 0 ? POLL_MS : 1)) {
             c->end = RGUARD_CHILD_OVERDUE;
             return -ETIMEDOUT;
         }
-        c->patience_ms -= ready == 0 ? POLL_MS : 1;
     }
     return out->status;
 }
@@ -281,11 +355,13 @@ int rguard__fork_write(struct rguard_apply *ap, rguard_stream *out)
 
 /* True once the result is written. Whatever follows it would be taken for bytes of the snapshot. */
 static volatile sig_atomic_t has_reported;
+/* This descriptor is the child's end of the pipe. */
+static int to_parent;
 
 static bool send_all(const void *data, size_t len)
 {
     for (size_t at = 0; at < len;) {
-        const ssize_t n = TEMP_FAILURE_RETRY(write(TO_PARENT, (const char *)data + at, len - at));
+        const ssize_t n = TEMP_FAILURE_RETRY(write(to_parent, (const char *)data + at, len - at));
         if (n <= 0) {
             return false;
         }
@@ -332,16 +408,68 @@ __attribute__((noinline)) static int call_engine(const struct rguard_apply *ap,
     return rv;
 }
 
+/* Makes the open descriptor @fd a copy of @dead. If that fails, the number is beyond the process's
+ * limit, and so cannot be given out again. */
+static void disable(int fd, int dead)
+{
+    if (fd != STDOUT_FILENO && fd != STDERR_FILENO && fd != to_parent && fd != dead &&
+        dup3(dead, fd, O_CLOEXEC) < 0) {
+        close(fd);
+    }
+}
+
+struct inherited
+{
+    int dead;
+    bool is_listed;
+};
+
+static void disable_listed(void *inherited, int folder, const char *name)
+{
+    struct inherited *all = inherited;
+    const int fd = (int)rguard__proc_number(&name, 10);
+    all->is_listed = true;
+    if (fd != folder) {
+        disable(fd, all->dead);
+    }
+}
+
 /* An open socket would hide the parent's death from its peers, and keep its port from the next
- * process. So the descriptors are closed first. */
-static void run_child(const struct rguard_apply *ap, pid_t parent, int to_parent)
+ * process. But a closed number would go to the next file that snapshot() opens, and with it all that
+ * the program writes to the old file. So each number gets a descriptor on which I/O fails with EBADF.
+ * If /proc cannot be read, every possible number is tried. */
+static bool disable_descriptors(const int ends[2])
+{
+    close(ends[0]);
+    to_parent = ends[1];
+    if (to_parent <= STDERR_FILENO) {
+        to_parent = fcntl(ends[1], F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
+        close(ends[1]);
+    }
+    struct inherited all = {.dead = open("/dev/null", O_PATH | O_CLOEXEC)};
+    all.dead = all.dead >= 0 ? all.dead : open("/", O_PATH | O_CLOEXEC);
+    if (to_parent < 0 || all.dead < 0) {
+        return false;
+    }
+    rguard__proc_list("/proc/self/fd", disable_listed, &all);
+    for (long fd = all.is_listed ? 0 : sysconf(_SC_OPEN_MAX); fd-- > 0;) {
+        if (fcntl((int)fd, F_GETFD) >= 0) {
+            disable((int)fd, all.dead);
+        }
+    }
+    return true;
+}
+
+static void run_child(const struct rguard_apply *ap, pid_t parent, const int ends[2])
 {
     const struct sigaction action = {.sa_handler = on_fault, .sa_flags = SA_ONSTACK};
     struct raft_buffer state = {.base = NULL};
-    if (dup2(to_parent, TO_PARENT) < 0 || (to_parent != TO_PARENT && close(to_parent) != 0)) {
+    if (!disable_descriptors(ends)) {
         _exit(1);
     }
-    rguard__child_close_above_stderr();
+    /* The parent will write what it has buffered. */
+    __fpurge(stdout);
+    __fpurge(stderr);
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != parent) {
         _exit(1);
     }

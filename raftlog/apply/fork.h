@@ -15,8 +15,14 @@ struct rguard_child
     /* The child has this process id, or there is none if it is 0. It writes to this pipe. */
     pid_t pid;
     int pipe;
-    /* The worker waits this many ms more for the child. */
+    /* The child is killed after this many ms without progress. With @may_compute, any use of a
+     * processor counts as progress. */
     uint64_t patience_ms;
+    bool may_compute;
+    /* The worker has waited this many ms for the child: in all, and since its last progress. */
+    _Atomic uint64_t waited_ms, quiet_ms;
+    /* This is the sum of the kernel's counters for the child, when the worker last looked. */
+    uint64_t work;
     /* The worker sets how the child has ended. An ABANDONED one was not read to its end, for a reason
      * of the replica's. With FAULTED, @signo is the signal. */
     enum rguard_child_end {
@@ -32,6 +38,9 @@ struct rguard_child
     unsigned failures, on_loop;
 };
 
+/* A SLOW child has been at work for long, and one that HANGS has made no progress for long. */
+enum rguard_child_pace { RGUARD_CHILD_TIMELY, RGUARD_CHILD_SLOW, RGUARD_CHILD_HANGS };
+
 /* Returns 0 if the engine's arenas allow its flags, and otherwise -EINVAL with the reason in @errmsg. */
 int rguard__fork_check(const struct rguard_apply *ap, char *errmsg, size_t cap);
 /* Returns true if a child is to take the next snapshot. */
@@ -40,6 +49,8 @@ bool rguard__forks(const struct rguard_apply *ap);
 bool rguard__fork_must_wait(const struct rguard_apply *ap);
 /* Forks the child for a state of about @bytes. Returns 0 or -errno. */
 int rguard__fork_begin(struct rguard_apply *ap, uint64_t bytes);
+/* Returns how the child is getting on, or RGUARD_CHILD_TIMELY if there is none. */
+enum rguard_child_pace rguard__fork_pace(const struct rguard_apply *ap);
 /* Copies the child's snapshot to @out, on a worker. Returns 0, the error of the engine or of @out,
  * -ECHILD if the child has ended without a snapshot, or -ETIMEDOUT. */
 int rguard__fork_write(struct rguard_apply *ap, rguard_stream *out);

@@ -32,6 +32,11 @@ static struct rguard_replica_options options;
 static rguard_arena *arena;
 static char *volatile old_block;
 static volatile size_t forty = 40;
+static FILE *diary;
+static char pending[BUFSIZ];
+/* With the word "large", the state has these bytes too. */
+static char *ballast;
+enum { BALLAST_BYTES = 32 << 20 };
 
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
@@ -47,6 +52,23 @@ static long now_ms(void)
     return t.tv_sec * 1000 + t.tv_nsec / 1000000;
 }
 
+/* Logs a line while a temporary file is open. Returns false if the line has landed in that. */
+static bool logs_beside_a_file(void)
+{
+    FILE *files[64];
+    struct stat found;
+    bool are_empty = true;
+    for (size_t i = 0; i < 64; i++) {
+        files[i] = tmpfile();
+    }
+    fputs("a line of the child\n", diary);
+    fflush(NULL);
+    for (size_t i = 0; i < 64; i++) {
+        are_empty = are_empty && fstat(fileno(files[i]), &found) == 0 && found.st_size == 0;
+    }
+    return are_empty;
+}
+
 static int misbehave(const char *how)
 {
     if (strcmp(how, "crash") == 0) {
@@ -59,8 +81,29 @@ static int misbehave(const char *how)
         old_block[forty] = 1;
     } else if (strcmp(how, "slow") == 0) {
         usleep(150000);
+    } else if (strcmp(how, "log") == 0) {
+        return logs_beside_a_file() ? 0 : -EDOM;
+    } else if (strcmp(how, "buffer") == 0) {
+        setvbuf(stderr, pending, _IOFBF, sizeof pending);
+        fputs("a line of the parent\n", stderr);
+        fputs("a line of the parent\n", diary);
+    } else if (strcmp(how, "flush") == 0) {
+        fflush(NULL);
+    } else if (strcmp(how, "change") == 0) {
+        memset(ballast, 2, BALLAST_BYTES);
     }
-    while (strcmp(how, "wait") == 0 && access("snapshot", F_OK) == 0) {
+    while (strcmp(how, "hang") == 0) {
+        pause();
+    }
+    if (strcmp(how, "delegate") == 0) {
+        (void)!system("while [ -e snapshot ]; do sleep 0.05; done");
+    }
+    for (size_t page = 0;
+         (strcmp(how, "wait") == 0 || strcmp(how, "fill") == 0) && access("snapshot", F_OK) == 0;
+         page++) {
+        if (strcmp(how, "fill") == 0) {
+            ballast[page / 10 * 4096 % BALLAST_BYTES]++;
+        }
         usleep(1000);
     }
     return strcmp(how, "fail") == 0 ? -EDOM : strcmp(how, "damaged") == 0 ? RGUARD_ECHECKSUM : 0;
@@ -78,13 +121,20 @@ static int snapshot(void *user, void **data, size_t *len)
     }
     dprintf(2, "saving in=%s pid=%d leads=%d at=%ld\n", is_child ? "child" : "loop", getpid(),
             leads, now_ms());
+    char *copy = ballast != NULL ? malloc(sizeof state + BALLAST_BYTES) : NULL;
+    if (copy != NULL) {
+        memcpy(copy + sizeof state, ballast, BALLAST_BYTES);
+        dprintf(2, "copied\n");
+    }
     const int rv = misbehave(is_child && strncmp(how, "child ", 6) == 0 ? how + 6 : how);
     dprintf(2, "saved at=%ld\n", now_ms());
     if (rv != 0) {
+        free(copy);
         return rv;
     }
-    *data = malloc(*len = sizeof state);
-    return *data != NULL ? memcpy(*data, state, *len), 0 : -ENOMEM;
+    *len = sizeof state + (copy != NULL ? BALLAST_BYTES : 0);
+    *data = copy != NULL ? copy : malloc(*len);
+    return *data != NULL ? memcpy(*data, state, sizeof state), 0 : -ENOMEM;
 }
 
 static int restore(void *user, const void *data, size_t len)
@@ -187,6 +237,8 @@ static void configure(struct rguard_replica_options *o)
                                           .digest = digest};
     parent = getpid();
     old_block = malloc(forty);
+    diary = fopen("diary", "ae");
+    ballast = has("large") ? memset(malloc(BALLAST_BYTES), 1, BALLAST_BYTES) : NULL;
     engine.flags = has("fork") ? RGUARD_ENGINE_FORK : 0;
     if (has("durable")) {
         engine.commit = commit;
@@ -212,7 +264,7 @@ static void configure(struct rguard_replica_options *o)
     o->election_ms = has("hasty") ? 150 : 1000;
     o->heartbeat_ms = 20;
     o->watch = has("watch");
-    o->apply_timeout_ms = has("impatient") ? 1000 : 0;
+    o->apply_timeout_ms = has("impatient") ? 1000 : has("patient") ? UINT64_MAX : 0;
     o->snapshot_threshold = has("often") ? 10 : 0;
     options = *o;
 }

@@ -48,6 +48,10 @@ def save(node: Engine) -> int:
     return int(node.ask("now snapshot").split()[0])
 
 
+def status(node: Engine) -> str:
+    return str(run(f"rguard-status {node.peers}")[1])
+
+
 def has_ended(pid: int) -> bool:
     """An orphan stays a zombie where process 1 reaps nobody."""
     try:
@@ -61,9 +65,9 @@ class Test(test_restart.Test):
         node: Engine = self.alone(words, off, path=program(), env=HEAP if heap else {})
         return node
 
-    def waiting_child(self, node: Engine) -> int:
+    def waiting_child(self, node: Engine, how: str = "wait") -> int:
         """Begins a snapshot whose child waits until the file "snapshot" is removed."""
-        behave(node, "child wait")
+        behave(node, f"child {how}")
         self.assertEqual(node.ask("now begin"), "OK 0")
         return int(until(lambda: calls(node))[0][1])
 
@@ -90,9 +94,33 @@ class Child(Test):
     def test_it_has_no_socket_and_ends_with_its_parent(self) -> None:
         node = self.node("fork watch")
         child = self.waiting_child(node)
-        self.assertEqual(sorted(os.listdir(f"/proc/{child}/fd")), ["0", "1", "2"])
+        files = [os.readlink(fd) for fd in Path(f"/proc/{child}/fd").iterdir() if fd.name not in ("1", "2")]
+        self.assertEqual([file[:5] for file in files if file not in ("/dev/null", str(node.home / "snapshot"))],
+                         ["pipe:"])
         node.kill()
         until(lambda: has_ended(child))
+
+    def test_a_log_line_lands_in_no_other_file_and_none_is_written_twice(self) -> None:
+        node = self.node("fork")
+        self.assertEqual(node.ask("now buffer"), "OK 0")
+        behave(node, "child log")
+        self.assertEqual(save(node), 0)
+        self.assertEqual(node.ask("now flush"), "OK 0")
+        self.assertEqual(node.said().count("a line of the parent"), 1)
+        self.assertEqual((node.home / "diary").read_text(), "a line of the parent\n")
+
+    def test_memory_grows_by_the_snapshot_and_by_what_changes_meanwhile(self) -> None:
+        def states(*pids: int) -> float:
+            """Returns the memory of these processes as a multiple of the state's 32 MiB."""
+            rollups = "".join(Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in pids)
+            return sum(map(int, re.findall(r"Pss_Anon: +(\d+)", rollups))) / 32768
+        node = self.node("fork large")
+        rest = states(node.process.pid) - 1
+        child = self.waiting_child(node)
+        self.says(node, "copied")
+        self.assertAlmostEqual(states(node.process.pid, child) - rest, 2, delta=0.4)
+        self.assertEqual(node.ask("now change"), "OK 0")
+        self.assertAlmostEqual(states(node.process.pid, child) - rest, 3, delta=0.4)
 
     def test_it_ends_with_a_restart_a_close_or_an_exit(self) -> None:
         for line in "now crash", "now close", "now exit":
@@ -109,15 +137,15 @@ class Child(Test):
 
     def test_a_child_that_fails_stores_nothing_and_harms_nobody(self) -> None:
         node = self.node("fork", heap=True)
-        for how, status, said in (("crash", -errno.ECHILD, "ended with signal 11"),
-                                  ("exit", -errno.ECHILD, "has exited"),
-                                  ("throw", -errno.ECHILD, "no such key"),
-                                  ("overrun", -errno.ECHILD, "ended with signal 6"),
-                                  ("fail", -errno.EDOM, "engine made no snapshot")):
+        for how, error, said in (("crash", -errno.ECHILD, "ended with signal 11"),
+                                 ("exit", -errno.ECHILD, "has exited"),
+                                 ("throw", -errno.ECHILD, "no such key"),
+                                 ("overrun", -errno.ECHILD, "ended with signal 6"),
+                                 ("fail", -errno.EDOM, "engine made no snapshot")):
             with self.subTest(how):
                 files = set(node.home.glob("data/snapshot-*"))
                 behave(node, f"child {how}")
-                self.assertEqual(save(node), status)
+                self.assertEqual(save(node), error)
                 self.says(node, said)
                 self.assertEqual(set(node.home.glob("data/snapshot-*")), files)
                 behave(node, "")
@@ -152,6 +180,36 @@ class Child(Test):
         self.says(node, "is overdue")
         for call in calls(node):
             self.is_reaped(call[1])
+
+    def test_a_child_that_sleeps_shows_in_the_status_and_is_killed_without_an_apply_timeout(self) -> None:
+        shown, killed = self.node("fork patient hasty"), self.node("fork patient hasty", "child_minute")
+        child = self.waiting_child(shown, "hang")
+        behave(killed, "child hang")
+        until(lambda: save(killed) == -errno.ETIMEDOUT)
+        self.is_reaped(calls(killed)[0][1])
+        until(lambda: f"TROUBLE snapshot_hangs: member 1: process {child}," in status(shown))
+        self.assertIn("is killed after 61 s", status(shown))
+        os.kill(child, signal.SIGKILL)
+        until(lambda: "snapshot_hangs" not in status(shown))
+
+    def test_a_child_that_makes_progress_is_not_killed(self) -> None:
+        """Each child may be without progress for 1.5 s. The one that fills memory has an apply timeout."""
+        def begin(off: str) -> list[Engine]:
+            nodes = []
+            for words, how in ("large", "fill"), ("patient", "wait"), ("patient", "delegate"):
+                nodes.append(self.node(f"fork hasty {words}", f"child_minute{off}"))
+                self.waiting_child(nodes[-1], how)
+            return nodes
+        spared, blind = begin(""), begin(",child_progress")
+        for node in blind:
+            self.says(node, "is overdue")
+        for node in spared:
+            until(lambda: re.search(r"note slow_snapshot: .* for ([3-9]|\d\d+) s", status(node)))
+        for node in spared + blind:
+            (node.home / "snapshot").unlink()
+        for node in spared:
+            await_event(node, "snapshot", outcome="taken")
+            self.assertEqual(len(calls(node)), 1)
 
     def test_after_two_failures_the_loop_saves_and_children_are_tried_ever_more_rarely(self) -> None:
         node = self.node("fork")

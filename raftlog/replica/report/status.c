@@ -248,6 +248,21 @@ static void of_refusals(const rguard_replica *rep, struct rguard_status_reply *o
     }
 }
 
+static void of_child(const struct rguard_apply *ap, struct rguard_status_reply *out)
+{
+    const struct rguard_child *c = &ap->child;
+    const enum rguard_child_pace pace = rguard__fork_pace(ap);
+    if (pace == RGUARD_CHILD_HANGS) {
+        TROUBLE("snapshot_hangs",
+                "process %d, which takes its snapshot, has made no progress for %" PRIu64
+                " s, and is killed after %" PRIu64 " s",
+                c->pid, c->quiet_ms / 1000, c->patience_ms / 1000);
+    } else if (pace == RGUARD_CHILD_SLOW) {
+        NOTE("slow_snapshot", "process %d has been taking its snapshot for %" PRIu64 " s", c->pid,
+             c->waited_ms / 1000);
+    }
+}
+
 /* The heap and the channel may serve many replicas, so they append their own lines. */
 static void describe(rguard_replica *rep, struct rguard_status_reply *out)
 {
@@ -261,6 +276,7 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_standing(&r, out);
     of_membership(rep, out);
     of_refusals(rep, out);
+    of_child(&rep->apply, out);
     of_members(&r, out);
     for (unsigned i = 0; i < RGUARD_NAMED_BUGS && i < r.info.mitigations; i++) {
         TROUBLE("tolerated", "it tolerates a bug: %s", r.tolerated_bugs[i]);

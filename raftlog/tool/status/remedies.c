@@ -129,6 +129,10 @@ static const struct
     {"old_engine", "Restart the member with the newer engine; its log is intact."},
     {"withholds", "Restart that member with the newer engine or release; it then catches up."},
     {"snapshot_fails", "Fix the engine. Until a snapshot is stored, the log grows."},
+    {"snapshot_hangs",
+     "Look at that process with a debugger: snapshot() may wait for another thread's lock. If you "
+     "kill it, the member tries again."},
+    {"slow_snapshot", "The log grows meanwhile. If that process is in an endless loop, kill it."},
     {"snapshot_refused",
      "Read its log, and give its engine what it lacks. The snapshot is offered again."},
     {"poisoned",
