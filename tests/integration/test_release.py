@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Programs that were compiled against an earlier release run with today's library, and today's programs start on the
 data that it wrote. The data lies in tests/fixtures."""
+import shutil
 import socket
+from pathlib import Path
 
 from cluster import BIN, PLAIN_BIN, ClusterTest, KvCluster, KvNode, free_port, libraft, release, until
+from test_links import Tables
+from test_sqlite import SqlNode
 
 LOG = "$TREE/tests/integration/release_log.c"
 # With LIBRAFT=FOLDER, the variable already leads to that libraft.
@@ -62,6 +66,14 @@ class Programs04(Programs03):
     VERSION = "0.4"
 
 
+class Programs05(Programs03):
+    VERSION = "0.5"
+
+
+def await_address(host):
+    until(lambda: not socket.create_server((host, 7101)).close(), "another run to end", ignoring=OSError)
+
+
 class Data(ClusterTest):
     def unpack(self, fixture):
         self.shell(f"rm -rf 1; tar -xzf $TREE/tests/fixtures/{fixture}.tar.gz")
@@ -74,7 +86,7 @@ class Data(ClusterTest):
         node.address, cluster.acknowledged = f"{host}:7101", cluster.new_pairs(keys, 0)
         said = ""
         for replies in has or {}, {}:
-            until(lambda: not socket.create_server((host, 7101)).close(), "another run to end", ignoring=OSError)
+            await_address(host)
             cluster.start()
             self.assertEqual(cluster.ask("GET a"), ["$-1"])
             self.assertEqual({request: cluster.ask(request)[0] for request in replies}, replies)
@@ -94,13 +106,65 @@ class Data(ClusterTest):
                 self.shell("rguard-wal verify 1")
                 self.goes_on(f"127.20.1.{n}", *content)
 
-    def test_directories_of_0_4(self):
-        """Their snapshots record no digest."""
-        for fixture, host, *content in ("killed", 11, 322), ("lmdb", 12, 300, "lmdb"):
+    def test_directories_of_0_4_and_0_5(self):
+        """The snapshots of 0.4 record no digest, and those of 0.5 do."""
+        for fixture, host, *content in [("91e05c13-killed", 11, 322), ("91e05c13-lmdb", 12, 300, "lmdb"),
+                                        ("e69a474c-killed", 15, 320), ("e69a474c-lmdb", 16, 300, "lmdb")]:
             with self.subTest(fixture):
-                self.unpack(f"91e05c13-{fixture}")
+                self.unpack(fixture)
                 self.shell("rguard-wal verify 1")
                 self.goes_on(f"127.20.1.{host}", *content)
+
+    def sql_goes_on(self):
+        """The node has the squares of 1 to 39, takes one more, and starts again. Its loads must match their digest."""
+        node = SqlNode(self)
+        node.address = "127.20.1.18:7101"
+        for last in 39, 40:
+            await_address("127.20.1.18")
+            node.start("--dir 1")
+            rows = until(lambda: isinstance(reply := node.ask("QUERY", "SELECT n FROM squares"), list) and reply)
+            self.assertEqual(rows, [[b"%d.0" % n**2] for n in range(1, last + 1)])
+            self.assertEqual(node.ask("EXECUTE", "INSERT INTO t VALUES(?)", last + 1), 2)
+            node.stop()
+        self.assertRegex(node.log.read_text(), "recovered in .* snapshot at 30,")
+        self.assertNotRegex(node.log.read_text(), "damaged|is wrong")
+
+    def test_sql_commands_of_version_2(self):
+        self.unpack("e69a474c-sqlite")
+        self.sql_goes_on()
+
+    def test_a_backup_with_a_digest(self):
+        self.shell("zcat $TREE/tests/fixtures/e69a474c-backup.gz >b && rguard-backup check b", 0, "last index 48")
+        self.shell("rguard-backup restore b 1 --id 1 --peers 1=127.20.1.18:7101")
+        self.sql_goes_on()
+
+    def test_a_bundle_with_a_digest(self):
+        """Release 0.5 replays it to the same digest."""
+        self.unpack("e69a474c-sqlite")
+        self.shell("rguard-backup check 1/bundle-46", 0, "violation=slot_guard")
+        self.shell(f"RGUARD_REPLAY=1/bundle-46 {SqlNode(self).line('')}", 0, "the digest is 00000027b53f86cd")
+
+    def test_snapshots_with_linked_files(self):
+        """The node starts with its database, and then from the snapshot alone."""
+        self.unpack("e69a474c-links")
+        node = Tables(self, peers="127.20.1.19:7101")
+        node.home = Path("1").resolve()
+        for count in 23, 24:
+            await_address("127.20.1.19")
+            node.start("links_alone").shows(count=count)
+            until(lambda: node.takes("read check") and node.takes("put +"), "good tables")
+            self.assertEqual(node.snapshots(), [20, 25])
+            self.assertTrue(node.shared())
+            node.kill()
+            shutil.rmtree("1/db")
+
+    def test_a_bundle_with_linked_files(self):
+        self.unpack("e69a474c-links")
+        self.shell("rguard-backup check 1/data/bundle-25 && rguard-backup export 1/data/bundle-25 exported")
+        for bundle in "1/data/bundle-25", "exported":
+            self.shell(f"cd $(mktemp -dp .) && touch armed && RGUARD_REPLAY=../{bundle} "
+                       f"{Tables.path} 1 127.0.0.1:{free_port()} links_alone; ls db/*.sst | wc -l", 0,
+                       "(?s)the fault came in entry 25.*\n12\n$")
 
     def test_a_replica_on_reused_segments(self):
         self.unpack("6a032323-killed")
@@ -142,6 +206,7 @@ class Data(ClusterTest):
     def test_a_shared_log_of_groups(self):
         self.groups_go_on("206130a-groups", "127.20.1.6")
         self.groups_go_on("91e05c13-groups", "127.20.1.14")
+        self.groups_go_on("e69a474c-groups", "127.20.1.17")
 
     def groups_go_on(self, fixture, host):
         """Group g has added up 1 to 15 g. Each start adds 1000 to every group, as soon as it has a leader."""

@@ -414,12 +414,18 @@ class Three(ClusterTest):
         self.assertEqual([node.id for node in nodes if "diverged" in node.log.read_text()], [])
 
     def test_a_member_can_go_back_to_0_4(self):
-        nodes = self.upgraded("0.4", "CREATE TABLE t(n INTEGER PRIMARY KEY, x); CREATE VIEW v AS SELECT pow(2, 3)")
+        self.goes_back_to("0.4")
+
+    def test_a_member_can_go_back_to_0_5(self):
+        self.goes_back_to("0.5")
+
+    def goes_back_to(self, version):
+        nodes = self.upgraded(version, "CREATE TABLE t(n INTEGER PRIMARY KEY, x); CREATE VIEW v AS SELECT pow(2, 3)")
         for n in range(20):
             self.write(nodes, n)
         for n, node in enumerate(nodes, 20):
             node.stop()
-            node.start("--handover timeout", peers(nodes), PATH=str(release("0.4") / "bin"))
+            node.start("--handover timeout", peers(nodes), PATH=str(release(version) / "bin"))
             self.write(nodes, n)
             self.level(nodes)
             # No version of this command is refused for the sake of an older member.

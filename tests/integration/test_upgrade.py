@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """From each earlier release to this one, node by node, while a client writes; back to release 0.1, as long as one
-member runs it; and back to release 0.4 at any time."""
+member runs it; and back to release 0.4 or 0.5 at any time. The program is rguard-kv."""
 import contextlib
 import itertools
 import re
@@ -187,6 +187,7 @@ class From03(ClusterTest):
 
 
 class From04(Upgrade):
+    VERSION = "0.4"
     engine = "arena"
 
     def have_no_alarm(self):
@@ -195,13 +196,13 @@ class From04(Upgrade):
             self.assertNotRegex(node.log.read_text(), "damaged|diverged|re-sync")
 
     def test_snapshots_travel_between_the_releases(self):
-        old, one, other = self.begin("0.4")
+        old, one, other = self.begin(self.VERSION)
         id = self.have_one_id()
         self.replace(one, None)
         self.let_lead(old)
         self.send_a_snapshot(other, None)
         self.let_lead(other)
-        self.send_a_snapshot(old, "0.4")
+        self.send_a_snapshot(old, self.VERSION)
         self.let_lead(old)
         self.send_a_snapshot(one, None)
         self.assertEqual(self.have_one_id(), id)
@@ -211,24 +212,37 @@ class From04(Upgrade):
         leader, took, got = self.begin(None)
         self.send_a_snapshot(got, None)
         self.assertTrue(took.files("snapshot-*"))
-        self.replace(got, "0.4")
+        self.replace(got, self.VERSION)
         took.kill()
-        self.replace(took, "0.4")
+        self.replace(took, self.VERSION)
         self.have_no_alarm()
         self.let_lead(got)
         self.send_a_snapshot(leader, None)
-        self.replace(leader, "0.4")
+        self.replace(leader, self.VERSION)
         self.replace(took, None)
         self.have_no_alarm()
 
     def test_both_releases_found_a_cluster(self):
-        self.cluster = KvCluster(self, "--founding all-empty")
-        self.cluster.nodes[0].version = "0.4"
-        self.cluster.found()
-        self.have_one_id()
-        self.goes_on()
+        """The older founders send no list of peers, whether they are a majority or not."""
+        for old in 1, 2:
+            self.cluster = KvCluster(self, "--founding all-empty")
+            for node in self.cluster.nodes[:old]:
+                node.version = self.VERSION
+            self.cluster.found()
+            self.have_one_id()
+            self.goes_on()
+            self.have_no_alarm()
+            self.cluster.stop()
 
 
 class From04OnLmdb(From04):
     engine = "lmdb"
     test_both_releases_found_a_cluster = None
+
+
+class From05(From04):
+    VERSION = "0.5"
+
+
+class From05OnLmdb(From04OnLmdb):
+    VERSION = "0.5"

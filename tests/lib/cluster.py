@@ -37,6 +37,7 @@ BIN = Path(os.environ.get("RGUARD_TESTING_BIN", "build/testing/bin")).resolve()
 # The programs in this one are built as users get them.
 PLAIN_BIN = Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve()
 RELEASES = Path(os.environ.get("RGUARD_RELEASES", "build")).resolve()
+COMMITS = {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323", "0.4": "91e05c13", "0.5": "e69a474c"}
 PATIENCE = 30  # seconds
 # These ports lie below those that the kernel gives to outgoing connections, so a node that restarts finds its own free.
 PORTS = itertools.cycle(random.sample(range(20000, 30000), 10000))
@@ -71,7 +72,7 @@ def stays(condition, what, seconds=2):
 
 def release(version):
     """Returns the folder of an earlier release, or skips the test if `make releases` has not built it."""
-    folder = RELEASES / {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323", "0.4": "91e05c13"}[version]
+    folder = RELEASES / COMMITS[version]
     if not (folder / "complete").exists():
         raise unittest.SkipTest(f"needs release {version}: make releases")
     return folder

@@ -1,0 +1,202 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Members of release 0.5 beside members of this one, with programs that ask for the recommended defaults."""
+import functools
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import test_links_transfer
+import test_loads
+import test_service_starts
+from cluster import TREE, free_port, release, stays, until
+from observe import await_event, events
+from test_links import EVERY, LinksTest, Tables
+from test_loads import STRICT, snapshots
+from test_restart import SCRATCH, Engine
+from test_service_faults import Service
+from test_tolerate import TOLERATE
+
+
+@functools.cache
+def of_0_5(*arguments: str) -> Path:
+    """Compiles in the folder of that release's tests. The last argument is a source, and names the program."""
+    old, out = release("0.5"), SCRATCH / f"old-{Path(arguments[-1]).stem}"
+    subprocess.run(["cc", "-w", "-D_GNU_SOURCE", f"-I{old}/include", *arguments, f"-L{old}", f"-Wl,-rpath,{old}",
+                    "-lraftguard", "-luv", "-lstdc++", "-o", out], cwd=old / "src/tests/integration", check=True)
+    return out
+
+
+class Counter(Engine):
+    is_old = False
+
+    def start(self, words: str, **how: Any) -> "Counter":
+        path = of_0_5("front_end.c", "buggy_engine_cpp.cpp", "buggy_engine.c") if self.is_old else None
+        super().start(words, path=path, **how)
+        return self
+
+
+class Mixed(test_loads.Test):
+    def found(self, words: str, old: int) -> list[Counter]:
+        """Returns three members, of which the first `old` run release 0.5."""
+        addresses = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
+        nodes = [Counter(self, id, addresses) for id in (1, 2, 3)]
+        for node in nodes:
+            node.is_old = node.id <= old
+            node.start(words)
+        self.put(nodes)
+        for node in nodes:
+            node.shows(standing="member", peers=2)
+        return nodes
+
+    def have_one_state(self, nodes: list[Counter]) -> None:
+        self.put(nodes)
+        until(lambda: len({(info["count"], info["state"]) for info in map(Counter.info, nodes)}) == 1, "one state")
+        self.assertLess(nodes[0].info()["count"], 1000)  # A wrong load adds that much.
+
+
+class Snapshots(Mixed):
+    def test_each_release_loads_and_compares_those_of_the_other(self) -> None:
+        """The last member's first load is wrong, which only the sender's digest can show."""
+        for old in 2, 0:
+            *_, late = nodes = self.found(STRICT, old)
+            self.fill(nodes)
+            late.is_old = not old
+            await_event(self.again(late, STRICT, "load_errs", empty=True), "wrong_load", refused=True)
+            (late.home / "load_errs").unlink()
+            self.again(late, STRICT)
+            self.have_one_state(nodes)
+            for node in nodes:
+                node.kill()
+
+
+class WithoutAState(Mixed):
+    def keep_their_state(self, senders: list[Counter], seconds: float = 3) -> None:
+        def has_kept_it(node: Counter) -> bool:
+            info = node.info()
+            return (info["restarts"], info["reloads"], info["state"]) == (0, 0, "serving") and info["count"] < 1000
+        stays(lambda: all(map(has_kept_it, senders)), "the senders keep their state", seconds)
+        for node in senders:
+            self.assertNotIn("this replica reloads", node.said())
+
+    def break_every_load(self, nodes: list[Counter]) -> None:
+        for node in nodes:
+            (node.home / "load_errs").touch()
+
+    def damage_snapshots(self, node: Counter) -> None:
+        """Flips a bit in the state, which follows the last member's address."""
+        node.kill()
+        address = node.peers.split(",")[-1].encode()
+        for file in node.home.glob("data/snapshot-*"):
+            data = bytearray(file.read_bytes())
+            data[data.index(address) + len(address)] ^= 1
+            file.write_bytes(data)
+
+    def test_a_blocked_member_does_make_a_lone_sender_reload(self) -> None:
+        """This shows that the other tests would see a reload. No peer confirms the sender's state."""
+        sender, other, victim = nodes = self.found(STRICT + "immune", old=2)
+        self.fill(nodes)
+        victim.kill()
+        self.put([sender, other])  # The victim's log is then too short for it to lead.
+        sender.shows(count=max(node.info()["count"] for node in (sender, other)))
+        other.kill()
+        self.again(victim, STRICT, env=TOLERATE).shows(count=sender.info()["count"])
+        self.put([sender], "wild")
+        self.says(sender, "this replica reloads")
+
+    def test_one_with_a_wrong_load_leaves_the_last_right_state_alone(self) -> None:
+        """It stores entries and votes for the sender, and then goes back to 0.5 with a mended engine."""
+        sender, other, victim = nodes = self.found(STRICT, old=2)
+        self.fill(nodes)
+        other.kill()
+        self.break_every_load([sender, victim])
+        await_event(self.again(victim, STRICT), "no_state")
+        files = snapshots(victim)
+        for _ in range(5):
+            self.put([sender])
+        self.keep_their_state([sender], seconds=6)
+        self.put([sender])
+        self.assertEqual(snapshots(victim), files)
+        (victim.home / "load_errs").unlink()
+        victim.is_old = True
+        self.again(victim, STRICT)
+        other.start(STRICT)
+        self.have_one_state(nodes)
+
+    def test_so_does_one_that_cannot_load_the_leaders_snapshot(self) -> None:
+        """Each sender's snapshot fails on it. Only a cure by the other's snapshot may make a sender reload."""
+        *senders, victim = nodes = self.found(STRICT, old=2)
+        self.fill(nodes)
+        self.break_every_load(nodes)
+        await_event(self.again(victim, STRICT, empty=True), "wrong_load", refused=True)
+        until(lambda: self.put(senders) and all(events(node, "damage") for node in senders), "both to fail", pause=0.2)
+        self.keep_their_state(senders)
+        for node in nodes:
+            (node.home / "load_errs").unlink()
+        self.have_one_state(nodes)
+
+    def test_one_with_damaged_snapshots_resyncs(self) -> None:
+        """The senders compare no digests, so each would reload for a blocked member."""
+        words = STRICT + "uncompared"
+        *senders, victim = nodes = self.found(words, old=2)
+        self.fill(nodes)
+        self.damage_snapshots(victim)
+        await_event(victim.start(words), "no_state")
+        await_event(victim, "resync")
+        self.have_one_state(nodes)
+        self.keep_their_state(senders, seconds=0)
+
+    def test_an_upgraded_peer_fills_it_and_it_can_go_back(self) -> None:
+        old, new, victim = nodes = self.found(STRICT, old=1)
+        self.fill(nodes)
+        self.damage_snapshots(victim)
+        await_event(victim.start(STRICT), "filled")
+        self.assertFalse(events(victim, "resync"))
+        victim.is_old = True
+        self.again(victim, STRICT)
+        self.have_one_state(nodes)
+        self.assertNotRegex(victim.said(), "damaged|is wrong|re-sync")
+        self.keep_their_state([old, new], seconds=0)
+
+
+class Links(LinksTest):
+    members = test_links_transfer.Transfers.members
+    leave_behind = test_links_transfer.Transfers.leave_behind
+
+    def test_linked_snapshots_travel_both_ways_and_the_receiver_changes_its_release(self) -> None:
+        old, new = of_0_5("front_end.c", "table_engine.c"), Tables.path
+        for theirs, own in (old, new), (new, old):
+            node, *others = nodes = self.members()
+            for member in nodes:
+                member.path = own if member is node else theirs
+                member.start(EVERY)
+            self.count = self.leave_behind(node, others)
+            self.is_whole(node.start(EVERY), self.count)
+            self.assertIn("receiving the snapshot", node.said())
+            until(lambda: node.files("linked-*"), "linked files")
+            node.kill()
+            node.path = theirs
+            self.reloaded(node, EVERY)
+            self.assertNotRegex(node.said(), "damaged|re-sync")
+            for member in nodes:
+                member.kill()
+
+
+class Services(test_service_starts.Test):
+    def go_back(self, node: Service) -> None:
+        """Release 0.5 has no threaded_engine.c, so today's is compiled against it."""
+        path = of_0_5("-DRGUARD_DEFAULTS_0_6=0", str(TREE / "tests/integration/threaded_engine.c"))
+        Engine.start(node.close(), "of_0_5", path=path)
+
+    def test_a_member_that_loads_under_the_defaults_of_0_6_votes_for_one_of_0_5(self) -> None:
+        old, loader, down = self.services()
+        self.save(old, loader, down)
+        down.kill()
+        (loader.home / "hold").touch()
+        self.says(loader.close().start(ready=False), r"load\(\) of \d+ on a worker")
+        self.go_back(old)
+        count = old.put()
+        (loader.home / "hold").unlink()
+        self.assertEqual(loader.line(), "ready", loader.said())
+        self.assertEqual(loader.put(), count + 1)
+        self.go_back(loader)
+        self.assertEqual(loader.put(), count + 2)
