@@ -38,6 +38,8 @@ struct rguard_backup_info
  *   -EEXIST           @file exists
  *   RGUARD_EREFUSED   the node has no entries, or has lost data and not yet got it back
  *                     (a recovering member, shown as "learner")
+ *   -ESTALE           the node has removed a snapshot of linked files while it was being read,
+ *                     because its disk was full or its state was replaced; call again
  *   an error of rguard_wal_open(), if the directory is damaged */
 RGUARD_API int rguard_backup_save(const char *dir, const char *file,
                                   struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);

@@ -6,6 +6,7 @@
  * Invariant: a file that has its final name is complete, and has been read back. */
 #include "raftlog/storage/backup_file.h"
 #include "raftlog/storage/group.h"
+#include "raftlog/storage/snapshot.h"
 #include "wal/disk/data_dir.h"
 
 #include <raftguard/failpoint.h>
@@ -87,6 +88,23 @@ static uint64_t first_withheld(const char *dir)
     return rguard__marker(&node, RGUARD_MARKER_WITHHELD);
 }
 
+/* Tells whether the node has removed the snapshot @name from @dir. The source still has that file
+ * open, but not the files that it links, whose absence looks like damage. */
+static bool is_removed(const char *dir, const char *name)
+{
+    char path[PATH_MAX];
+    return snprintf(path, sizeof path, "%s/%s", dir, name) < (int)sizeof path &&
+           eaccess(path, F_OK) != 0 && errno == ENOENT;
+}
+
+static int fail_as_removed(const char *dir, char *errmsg, size_t cap)
+{
+    return rguard__fail(errmsg, cap, -ESTALE,
+                        "%s: the node has removed the snapshot that was being read, as it does "
+                        "when its disk is full or its state is replaced; take the backup again",
+                        dir);
+}
+
 /* Takes the last confirmed snapshot instead of a withheld one, if the log that begins after the entry
  * @base reaches back to it. A restore would give a withheld state to every member. */
 static void avoid_withheld(struct source *s, struct rguard_disk *disk,
@@ -125,6 +143,9 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
     s->info.last_index = report.last_index;
     s->info.last_term = report.last_term;
     rv = rguard__snapshot_newest(disk, &member, &s->snapshot, &note);
+    if (note.why != 0 && is_removed(dir, note.bad)) {
+        return fail_as_removed(dir, errmsg, cap);
+    }
     if (note.why != 0) {
         s->info.damaged_snapshot = strtoull(note.bad + strlen(RGUARD_PREFIX_SNAPSHOT), NULL, 10);
     }
@@ -281,7 +302,13 @@ int rguard__backup_save(const char *dir, const char *file,
     }
     s.observer = observer;
     rv = write_file(file, copy_all, &s, &(struct rguard_backup){.observer = observer});
+    char snapshot[64];
+    rguard__snapshot_name(snapshot, s.info.snapshot_index, s.info.snapshot_term);
+    const bool is_lost = rv == RGUARD_ECORRUPT && s.reader.links.n > 0 && is_removed(dir, snapshot);
     source_close(&s);
+    if (is_lost) {
+        return fail_as_removed(dir, errmsg, errmsg_cap);
+    }
     if (rv != 0) {
         return rguard__fail(errmsg, errmsg_cap, rv, "%s: not written: %s", file,
                             rguard_strerror(rv));

@@ -643,6 +643,10 @@ static void drop_older(struct rguard_put *p)
     tight += p->alone && tight == 0;
     if (tight > 0 && rguard__snapshot_read(d, &stored, &p->own, true, NULL) == 0) {
         p->tight = tight;
+        /* A reader keeps its snapshot, unless that is in doubt or the log needs the space. */
+        if (!p->alone && disk_free(d) >= segment_bytes(p->storage)) {
+            rguard__leave_out_pinned(d, &l);
+        }
         drop(d, &l, p->spares_older ? 0 : stored.index, false);
     } else if (l.n > 1 && !(p->spares_older && p->unloadable != 0)) {
         const uint64_t second = l.files[1].index;

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Snapshots link an engine's immutable files, in real processes. The engine is table_engine.c."""
+import ctypes
 import os
 import re
 import shutil
@@ -168,6 +169,40 @@ class Alone(LinksTest):
         shutil.rmtree(node.data)
         self.tool(f"rguard-backup restore backup {node.data} --id 1 --peers 1={node.peers}")
         self.assertEqual(self.reloaded(node).files("linked-*"), [])
+
+    def backup_beside_snapshots(self, free: int) -> tuple[Tables, int, str]:
+        """Holds a backup up while the node takes snapshots on a disk with so many free bytes, and lets it end."""
+        new_mounts = 0x20000
+        if ctypes.CDLL(None).unshare(new_mounts) != 0 or run("mount --make-rprivate /")[0] != 0:
+            self.skipTest("this machine allows no mount namespace")
+        node = Tables(self)
+        self.tool(f"mount -t tmpfs -o size=100m none {node.home}")
+        self.addCleanup(run, f"umount --lazy {node.home}")
+        (node.home / "data").mkdir()
+        self.renew(node.start(ALONE))
+        backup = self.enterContext(subprocess.Popen(
+            [BIN / "rguard-backup", "save", node.data, "backup"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
+            text=True, env=os.environ | {"RGUARD_FAILPOINTS": "raftlog/backup=pause", "RGUARD_FAILPOINTS_SOCK": "fp"}))
+        self.addCleanup(backup.kill)
+        until(lambda: list(Path().glob("backup.part-*")))
+        self.tool(f"mount -o remount,size={shutil.disk_usage(node.home).used + free} {node.home}")
+        held = node.snapshots()[-1]
+        until(lambda: node.snapshots()[-1] > held + 12 or self.write([node], 1), "three more snapshots")
+        self.tool("rguard-fp -s fp off raftlog/backup")
+        said = backup.communicate()[1]
+        return node, backup.returncode, said
+
+    def test_a_backup_keeps_its_snapshot_on_a_short_disk(self) -> None:
+        node, code, said = self.backup_beside_snapshots(8 << 20)
+        self.assertEqual(code, 0, said)
+        self.tool("rguard-backup check backup")
+        until(lambda: len(node.snapshots()) == 1 and node.is_tidy() or self.write([node], 1), "a single snapshot")
+
+    def test_a_backup_that_gives_way_to_the_log_says_so(self) -> None:
+        _, code, said = self.backup_beside_snapshots(400 << 10)
+        self.assertNotEqual(code, 0)
+        self.assertIn("the node has removed the snapshot that was being read", said)
+        self.assertEqual(list(Path().glob("backup*")), [])
 
     def test_a_bundle_links_and_its_export_does_not(self) -> None:
         for words in "links_alone", "links_alone host":
