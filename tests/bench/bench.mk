@@ -10,7 +10,8 @@
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3)
-## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes)
+## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes),
+##                    and the slowest restart in a cycle of snapshots (8 more; BENCH='--rows restarts' or 'stops' for one)
 ## make bench-submit  the section service of bench-cluster alone: a filled store, leader and follower, a slow link (90 seconds)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
@@ -32,7 +33,9 @@ $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 $(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
 $(call program,rguard-bench-floor,tests/bench/cluster/floor.c)
 $(call program,rguard-bench-table,tests/bench/cluster/table.c tests/bench/cluster/submit.c raftlog/tool/common/resp.c raftlog/tool/common/address.c,$(EXAMPLE_HEAP))
-$(B)/bin/rguard-bench-table: $(EXAMPLE_HEAP)
+$(call program,rguard-bench-sqlite,examples/sqlite/*.c tests/bench/cluster/newest_defaults.c,$(EXAMPLE_HEAP) -lsqlite3 -Xlinker --wrap=rguard_service_open)
+$(B)/bin/rguard-bench-table $(B)/bin/rguard-bench-sqlite: $(EXAMPLE_HEAP)
+benchmarks: $(B)/bin/rguard-bench-sqlite
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
@@ -63,7 +66,7 @@ bench-cluster: $(BUILD)/has-cluster
 	    $(SECOND_COUNTER:%=--second-counter %) $(if $(SIZE),--size $(SIZE)) $(BENCH)
 
 bench-pauses: $(BUILD)/has-cluster
-	+@$(PARALLEL) $(B)/bin/rguard-bench-table
+	+@$(PARALLEL) $(addprefix $(B)/bin/rguard-,bench-table bench-sqlite member fp)
 	python3 -B tests/bench/cluster --pauses --size $(or $(SIZE),267M) --seconds 8 --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
 
 $(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads.cpp $(BUILD)/has-heapbench | $(STAGED)

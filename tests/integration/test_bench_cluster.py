@@ -74,12 +74,23 @@ class BenchCluster(ScriptTest):
 
     def test_pauses_are_measured_beside_redis(self):
         needs("redis-server")
-        said = self.bench(0, "--pauses", "--size", "1M", "--seconds", 0.2, "--kv-options", "--snapshot-threshold 1000")
+        said = self.bench(0, "--pauses", "--rows", "stops", "--size", "1M", "--seconds", 0.2,
+                          "--kv-options", "--snapshot-threshold 1000")
         self.assertEqual(said.count("\n| "), 11)
         found = json.loads((self.out / "pauses.json").read_text())
         self.assertAlmostEqual(found["snapshot_bytes"], 1e6, delta=5e4)
         self.assertLess(found["kills"][0]["from_close_ms"], found["kills"][0]["from_kill_ms"])
         self.assertEqual(sorted(os.listdir(self.out)), ["pauses.json", "pauses.txt"])
+
+    def test_the_worst_restart_is_at_the_end_of_a_cycle(self):
+        said = self.bench(0, "--pauses", "--rows", "restarts", "--size", "1M", "--seconds", 0.2,
+                          "--kv-options", "--snapshot-threshold 100 --election 300")
+        self.assertEqual(said.count("\n| "), 6)
+        for row in json.loads((self.out / "pauses.json").read_text())["restarts"]:
+            self.assertTrue(row["is_whole_cycle"])
+            if row["way"] == "lone writes":  # The others may not have applied the last batch yet.
+                self.assertGreater(row["entries"], 90)
+            self.assertEqual(row["goal_s"], 2 * row["fresh_s"][0] + 3)
 
     def test_a_service_is_measured_filled_and_empty(self):
         said = self.bench(0, "--section", "service", "--store", "1M", "--seconds", 0.02)

@@ -22,6 +22,7 @@ import report  # noqa: E402
 import sections  # noqa: E402
 import service  # noqa: E402
 import sqlite  # noqa: E402
+import worst  # noqa: E402
 from report import say  # noqa: E402
 
 DEFAULT = [name for name in sections.SECTIONS if name != "only"]
@@ -59,7 +60,7 @@ def arguments() -> argparse.Namespace:
                         help="a second rguard-kv, which takes turns with the first and gets no --kv-options; "
                              "so do the rguard-bench-counter and the example-sqlite in its folder")
     parser.add_argument("--tools", type=Path, default="build/bin",
-                        help="has rguard-bench-counter, -floor, -delay and -table (%(default)s)")
+                        help="has rguard-bench-counter, -floor, -delay, -table and -sqlite (%(default)s)")
     parser.add_argument("--second-counter", type=Path, metavar="PROGRAM",
                         help="an rguard-bench-counter that is built on another libraft, for the section libraft")
     parser.add_argument("--out", type=Path, default="build/bench-cluster",
@@ -75,7 +76,13 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--pauses", action="store_true",
                         help="with --size: measure kills, snapshots and --seconds of overload in rguard-bench-table "
                              "instead, into pauses.{json,txt}; the nodes get --kv-options")
+    parser.add_argument("--rows", choices=["stops", "restarts"],
+                        help="with --pauses: only what stops the writes, or only the restarts of a member (both)")
+    parser.add_argument("--limit", type=float, default=420, metavar="SECONDS",
+                        help="for those restarts in all; a cycle of snapshots that outlasts it is cut (%(default)s)")
     args = parser.parse_args()
+    if args.rows and not args.pauses:
+        parser.error("--rows needs --pauses")
     if args.pauses and (not args.size or args.sqlite or args.only or args.other or args.engines != large.ENGINES):
         parser.error("--pauses needs --size, and takes no --sqlite, --only, --other or --engines")
     if args.deadly and (not args.sqlite or args.size or args.only or args.other or args.seconds % 1):
@@ -131,12 +138,31 @@ def run_sections(args: argparse.Namespace, machine: dict[str, Any]) -> int:
     return code
 
 
+def run_pauses(args: argparse.Namespace, machine: dict[str, Any]) -> None:
+    """Prints and saves each of the two tables when it is done."""
+    found: dict[str, Any] = {"machine": machine}
+    texts: list[str] = []
+
+    def save(text: str) -> None:
+        print("\n" * len(texts) + text, end="", flush=True)
+        texts.append(text)
+        (args.out / "pauses.json").write_text(json.dumps(found, indent=1))
+        (args.out / "pauses.txt").write_text("\n".join(texts))
+
+    if args.rows != "restarts":
+        found |= pauses.measure(args)
+        save(pauses.text_of(found))
+    if args.rows != "stops":
+        found["restarts"] = worst.measure(args)
+        save(worst.text_of(found["restarts"]))
+
+
 def main() -> int:
     args = arguments()
     machine = {"processors": os.cpu_count(), "kernel": os.uname().release, "load_before": os.getloadavg()[0]}
     args.out.mkdir(parents=True, exist_ok=True)
     if args.pauses:
-        pauses.main(args, machine)
+        run_pauses(args, machine)
     elif args.size:
         large.main(args, machine)
     elif args.deadly:

@@ -3,7 +3,6 @@
 
 Invariant: writes are sent on a fixed schedule, answered or not, and wait from the time at which they were due."""
 import contextlib
-import json
 import random
 import select
 import statistics
@@ -94,6 +93,12 @@ def ask(port: int, request: str) -> bytes:
         return loads.receive(s)
 
 
+def fills(keys: int) -> list[str]:
+    hot = keys // HOT_SHARE
+    return [f"FILL {n} {min(KEYS_A_FILL, end - n)} {size}"
+            for first, end, size in ((0, hot, LARGE), (hot, keys, SMALL)) for n in range(first, end, KEYS_A_FILL)]
+
+
 class Table(systems.Kv):
     def __init__(self, args: Namespace, keys: int) -> None:
         super().__init__(systems.Site([args.out] * 3), args.tools / "rguard-bench-table", args.kv_options)
@@ -113,9 +118,7 @@ class Table(systems.Kv):
                 raise Failure(f"{request}: {answer.decode().strip()}")
 
     def fill(self, keys: int) -> None:
-        hot = keys // HOT_SHARE
-        for first, end, size in (0, hot, LARGE), (hot, keys, SMALL):
-            self.command_all([f"FILL {n} {min(KEYS_A_FILL, end - n)} {size}" for n in range(first, end, KEYS_A_FILL)])
+        self.command_all(fills(keys))
 
     def snapshot(self, port: int) -> None:
         """A member refuses while it waits for its turn."""
@@ -259,10 +262,7 @@ def text_of(found: dict[str, Any]) -> str:
             f"{fork['cycle']['seconds']:.0f} s. Figures in brackets are the lowest and the highest of the rounds.\n")
 
 
-def main(args: Namespace, machine: dict[str, Any]) -> None:
+def measure(args: Namespace) -> dict[str, Any]:
     keys = args.size // KEY_BYTES
     found = measure_table(args, keys)
-    found["redis"] = measure_redis(args.out, keys, found["fork"]["cycle"]["seconds"])
-    (args.out / "pauses.json").write_text(json.dumps({"machine": machine, "keys": keys, **found}, indent=1))
-    (args.out / "pauses.txt").write_text(text := text_of(found))
-    print(text, end="")
+    return {"keys": keys, **found, "redis": measure_redis(args.out, keys, found["fork"]["cycle"]["seconds"])}

@@ -19,15 +19,17 @@ PROGRAMS = {"": "raftguard, guarded heap", "-glibc": "raftguard, glibc", "-libra
 LOADS = [loads.PIPELINED, loads.LOADS["set50"]]
 
 
+def info(port: int) -> dict[str, str]:
+    """Unlike loads.info(), this needs no QUIT."""
+    with contextlib.closing(Client(loads.connect(port))) as client:
+        if not (text := client("INFO")):
+            raise ConnectionResetError("the node has closed the connection")
+        return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+
+
 class Sqlite(systems.Kv):
     def infos(self) -> list[dict[str, str]]:
-        infos = []
-        for port in self.ports:
-            with contextlib.closing(Client(loads.connect(port))) as client:
-                if not (text := client("INFO")):
-                    raise ConnectionResetError("the node has closed the connection")
-                infos.append(dict(line.split(":", 1) for line in text.splitlines() if ":" in line))
-        return infos
+        return [info(port) for port in self.ports]
 
     def applied(self) -> int:
         return int(self.infos()[self.ports.index(self.port)]["applied_index"])

@@ -51,13 +51,13 @@ class Measured(Cluster):  # type: ignore[misc]
     def find_leader(self) -> None:
         self.port: int = self.wait_for("a leader", self.leader)
 
-    def wait_for(self, what: str, look: Callable[[], Any], patience: float = PATIENCE) -> Any:
+    def wait_for(self, what: str, look: Callable[[], Any], patience: float = PATIENCE, pause: float = 0.02) -> Any:
         def look_at_running_nodes() -> Any:
             for node in self.nodes:
                 if not node.runs():
                     raise Failure(f"a node has ended: {node.log.read_text()[-500:].strip()}")
             return look()
-        return until(look_at_running_nodes, what, patience, (OSError, subprocess.CalledProcessError), pause=0.02)
+        return until(look_at_running_nodes, what, patience, (OSError, subprocess.CalledProcessError), pause=pause)
 
     def fill(self, keys: int) -> None:
         loads.fill(self.port, keys)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This is one member of a service as a user first writes it: a hash table from malloc() on the
- * guarded heap, snapshot() and restore(), and the recommended defaults. pauses.py, service.py and
- * restart.py measure it. Every member takes these requests, in RESP:
+ * guarded heap, snapshot() and restore(), and the recommended defaults. pauses.py, service.py,
+ * restart.py and worst.py measure it. Every member takes these requests, in RESP:
  *
  *     SET key value          the key has 16 bytes
  *     FILL first count len   one command makes the keys that loads.py has for these numbers
@@ -22,6 +22,7 @@
 #include <netinet/tcp.h>
 #include <pthread.h>
 #include <raftguard/crc32c.h>
+#include <raftguard/failpoint.h>
 #include <raftguard/service.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -42,7 +43,8 @@
 
 static const char usage[] =
     "usage: rguard-bench-table --id N --dir D --listen HOST:PORT --peers 1=HOST:PORT,...\n"
-    "       [--bind HOST:PORT] [--fork] [--timed] [--election MS] [--snapshot-threshold N]";
+    "       [--bind HOST:PORT] [--fork] [--timed] [--election MS] [--snapshot-threshold N]\n"
+    "       [--defaults 500|600]";
 
 static rguard_service *service;
 
@@ -399,6 +401,7 @@ static void take_options(struct rguard_replica_options *o, struct rguard_engine 
                                           {"timed", no_argument, NULL, 't'},
                                           {"election", required_argument, NULL, 'e'},
                                           {"snapshot-threshold", required_argument, NULL, 's'},
+                                          {"defaults", required_argument, NULL, 'D'},
                                           {0}};
     for (int letter; (letter = getopt_long(argc, argv, "", known, NULL)) != -1;) {
         if (letter == 'i') {
@@ -419,6 +422,8 @@ static void take_options(struct rguard_replica_options *o, struct rguard_engine 
             o->election_ms = positive(optarg);
         } else if (letter == 's') {
             o->snapshot_threshold = positive(optarg);
+        } else if (letter == 'D') {
+            o->defaults = positive(optarg);
         } else {
             errx(EX_USAGE, "%s", usage);
         }
@@ -462,6 +467,9 @@ int main(int argc, char **argv)
         .size = sizeof o, .engine = &engine, .defaults = RGUARD_DEFAULTS_0_5};
     char why[512];
     take_options(&o, &engine, argc, argv);
+    if (rguard_fp_init_from_env(NULL) != 0) {
+        errx(EX_CONFIG, "the failpoints in the environment cannot be set up");
+    }
     if (mkdir(o.dir, 0700) != 0 && errno != EEXIST) {
         err(1, "%s", o.dir);
     }
