@@ -546,7 +546,8 @@ static void check_blocks(struct rguard_snapshot_reader *r)
     }
 }
 
-static int read_own(struct rguard_snapshot_reader *r, void *buf, size_t len)
+/* Reads data from the snapshot's own file, and leaves it to the caller to compare the checksum. */
+static int copy_own(struct rguard_snapshot_reader *r, void *buf, size_t len)
 {
     for (size_t take; len > 0; len -= take) {
         const uint64_t offset = data_begins(&r->head) + r->at;
@@ -559,6 +560,15 @@ static int read_own(struct rguard_snapshot_reader *r, void *buf, size_t len)
         take = r->to - offset < len ? r->to - offset : len;
         buf = buf != NULL ? mempcpy(buf, r->blocks + (offset - r->from), take) : NULL;
         r->at += take;
+    }
+    return 0;
+}
+
+static int read_own(struct rguard_snapshot_reader *r, void *buf, size_t len)
+{
+    const int rv = copy_own(r, buf, len);
+    if (rv != 0) {
+        return rv;
     }
     const uint32_t crc = r->links.n > 0 ? r->head.own_crc : r->head.crc;
     bool damaged = r->checked == own_bytes(r) && r->crc != crc;
@@ -598,6 +608,8 @@ int rguard__reader_read(void *reader, void *buf, size_t len)
                : read_linked(r, buf != NULL ? (uint8_t *)buf + own : NULL, len - own);
 }
 
+/* The section has a checksum of its own. That of all the data is complete too if the file was read in one
+ * piece, but damage after the section is for the next read to report. */
 int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer *out)
 {
     *out = (struct raft_buffer){NULL, 0};
@@ -609,7 +621,8 @@ int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer 
     if (bytes == NULL) {
         return -ENOMEM;
     }
-    int rv = rguard__reader_read(r, bytes, len + 4);
+    RGUARD_ASSERT(r->at == 0 && len + 4 <= own_bytes(r));
+    const int rv = copy_own(r, bytes, len + 4);
     if (rv != 0 || rguard_crc32c(0, bytes, len) != rguard__get32(bytes + len)) {
         free(bytes);
         return rv != 0 ? rv : RGUARD_ECORRUPT;

@@ -2,6 +2,7 @@
 """Starts and snapshots of a service on its own thread, in real processes of threaded_engine.c."""
 import errno
 import os
+import struct
 
 import test_service_faults
 from cluster import free_port
@@ -13,10 +14,16 @@ def snapshots(node):
     return sorted(node.home.glob("data/snapshot-*"))
 
 
+def index_of(file):
+    return int(file.name.split("-")[1])
+
+
 def rot(files):
+    """Flips a bit in the last byte of the engine's data."""
     for file in files:
         data = bytearray(file.read_bytes())
-        data[len(data) // 2] ^= 1
+        size, _, configuration, version = struct.unpack_from("<QQQI", data, 24)
+        data[56 + 8 * version + configuration + size - 1] ^= 1
         file.write_bytes(data)
 
 
@@ -28,7 +35,7 @@ class Test(test_service_faults.Test):
             node.shows(count=count)
             code, said = node.snapshot()
             self.assertEqual(code, 0, said)
-        return int(snapshots(nodes[0])[-1].name.split("-")[1])
+        return index_of(snapshots(nodes[0])[-1])
 
 
 class SlowLoad(Test):
@@ -70,15 +77,15 @@ class SlowLoad(Test):
 
 
 class FailedLoad(Test):
-    def falls_back(self, spoil):
+    def falls_back(self, spoil, words="short_log"):
         """Spoils the newest snapshot of a member, and later both of them, before it starts."""
-        node, *_ = nodes = self.services("short_log large")
+        node, *_ = nodes = self.services(words)
         self.save(node)
         for bad in 1, 2:
             indexes = self.save(node), self.save(*nodes)
             count = node.info()["count"]
             spoil(node.close(), snapshots(node)[-bad:], indexes[-bad])
-            node.start("short_log large")
+            node.start(words)
             if bad == 1:
                 self.assertIn(f"load() of {indexes[0]} on a worker", node.said())
                 self.assertFalse(events(node, "no_state"))
@@ -89,6 +96,9 @@ class FailedLoad(Test):
             self.assertFalse(events(node, "resync"))
 
     def test_a_rotten_snapshot_gives_way_to_an_older_one_or_a_peers(self):
+        self.falls_back(lambda node, files, index: rot(files), "short_log large")
+
+    def test_so_does_one_that_is_read_in_one_piece_with_its_header(self):
         self.falls_back(lambda node, files, index: rot(files))
 
     def test_so_does_one_that_the_engine_refuses(self):
