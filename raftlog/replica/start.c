@@ -12,6 +12,7 @@
 #include <raftguard/trace.h>
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
@@ -100,8 +101,11 @@ int rguard__start_outcome(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
     if (s->error == 0) {
         return rguard__loads_own_state(rep) ? RGUARD_EBUSY : 0;
     }
-    return explain_failure(rep, rguard__load_failed(rep, s->error), rep->libraft.io.errmsg, errmsg,
-                           errmsg_cap);
+    /* The text is that of a load within raft_start(), to which libraft adds this prefix. */
+    char cause[RAFT_ERRMSG_BUF_SIZE + sizeof "io: "];
+    const int rv = rguard__load_failed(rep, s->error);
+    snprintf(cause, sizeof cause, "io: %s", rep->libraft.io.errmsg);
+    return explain_failure(rep, rv, cause, errmsg, errmsg_cap);
 }
 
 void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision begin)

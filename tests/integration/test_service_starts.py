@@ -112,11 +112,14 @@ class FailedLoad(Test):
         files = snapshots(node.close())
         for error, name in (errno.ENOMEM, "EIO"), (errno.ENOSPC, "ENOSPC"), (errno.ENOTSUP, "EIO"):
             (node.home / "load_fails").write_text(f"{error} 1")
+            texts = set()
             for words in "of_0_5", "":
                 self.assertEqual(node.start(words, ready=False).line(), name, node.said())
                 self.assertEqual(node.exit_code(), 3)
                 self.assertEqual(node.said().count("load() of"), 1)
                 self.assertRegex(node.said(), f"threaded: raft_start: .*{os.strerror(error)}")
+                texts.add(node.said().partition("threaded: ")[2])
+            self.assertEqual(len(texts), 1, texts)
         self.assertEqual(snapshots(node), files)
         (node.home / "load_fails").unlink()
         self.assertEqual(node.start().put(), 3)
