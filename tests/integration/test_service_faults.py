@@ -99,6 +99,15 @@ class Worker(Test):
             node.start("supervised", ready=ready)
         node.shows(state="blocked", count=1)
 
+    def test_the_bundle_names_the_entry_and_not_the_end_of_the_log(self):
+        first, _, late = self.services()
+        late.close().arm()
+        index = first.info("put once")["applied"]
+        first.put()
+        late.start(ready=False)
+        self.assertEqual(await_event(late, "bundle")["index"], await_event(late, "violation")["index"])
+        self.assertLessEqual(await_event(late, "bundle")["index"], index)
+
     def test_one_fault_beside_each_of_two_entries_blocks_nobody(self):
         node, = self.services(size=1)
         for n in 1, 2:

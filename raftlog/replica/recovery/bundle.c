@@ -733,8 +733,9 @@ static int resume(void *replica, const char *name)
     return 0;
 }
 
-/* Orders the bundle for the fault that has ended the last process image. Nobody knows how far one
- * outside an apply has got, so its bundle has the whole log; on a host it is of no group. */
+/* Orders the bundle for the fault that has ended the last process image. That of a fault on another thread
+ * ends with the entry that was being applied. If there was none, nobody knows how far the engine has got,
+ * so it has the whole log. On a host, a fault outside an apply is of no group. */
 static void note_crash(rguard_replica *rep)
 {
     struct rguard__crash crash;
@@ -746,8 +747,10 @@ static void note_crash(rguard_replica *rep)
     if ((crash.flags & RGUARD__CRASH_IN_ENTRY) != 0) {
         rguard__bundle_note(rep, &crash.v);
     } else if ((crash.flags & RGUARD__CRASH_FAULT) != 0 && rep->node.opt.host == NULL) {
-        note(rep, (struct rguard_bundle_record){.index = rguard_wal_last_index(rep->node.wal),
-                                                .v = crash.v});
+        const uint64_t index = (crash.flags & RGUARD__CRASH_BESIDE_ENTRY) != 0
+                                   ? crash.v.index
+                                   : rguard_wal_last_index(rep->node.wal);
+        note(rep, (struct rguard_bundle_record){.index = index, .v = crash.v});
     }
 }
 
