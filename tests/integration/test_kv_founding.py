@@ -104,6 +104,7 @@ class OtherLists(ClusterTest):
                             (second, "it has the members 1,2,3, and node 1 has 1,2")):
             until(lambda: f"{lists}; they refuse each other" in node.log.read_text(), lists)
             self.reports(node, f"TROUBLE other_peers: member {node.id}: {lists}, so they refuse")
+            self.assertNotIn("firewall", run(f"rguard-status {node.address}")[1])
         self.assertEqual(wrong.ask("SET a 1")[0], "-")
         wrong.stop()
         wrong.start("", peers(nodes))

@@ -296,12 +296,15 @@ static void hear_leader(const struct st_member *leader, struct st_member *m)
     }
 }
 
-/* Adds the troubles that @m has reported, and names the running members that it cannot reach. */
+/* Adds the troubles that @m has reported, and names the running members that it cannot reach. Founders
+ * that refuse each other for their lists do reach each other. */
 static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
 {
     const struct st_reply *r = m->reply;
+    bool has_other_peers = false;
     for (const struct st_line *l = r->lines; l < r->lines + r->n_lines; l++) {
         const unsigned n = d->n_findings;
+        has_other_peers = has_other_peers || is(l->code, "other_peers");
         if (!is(l->code, "no_leader") || d->leader != NULL || d->of_hosts) {
             find(d, m, l->is_note ? NOTE : TROUBLE, l->code, "%s", l->text);
         }
@@ -312,8 +315,8 @@ static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
     }
     for (const struct st_listed *l = r->members; l < r->members + r->n_members; l++) {
         const struct st_member *other = member(d, l->id);
-        if (!l->reached && other != NULL && is(m->state, "up") &&
-            (is(other->state, "up") || is(other->state, "old"))) {
+        if (!l->reached && !(l->is_refused && has_other_peers) && other != NULL &&
+            is(m->state, "up") && (is(other->state, "up") || is(other->state, "old"))) {
             find(d, m, TROUBLE, "unreachable", "it cannot reach member %" PRIu64, l->id);
         }
     }

@@ -67,6 +67,7 @@ static void parse_member(struct st_reply *reply, char *rest)
     const char *id = word(&rest), *vote = word(&rest), *link = word(&rest), *lag = word(&rest);
     struct st_listed m = {.address = word(&rest),
                           .votes = strcmp(vote, "voter") == 0,
+                          .is_refused = strcmp(link, "foreign") == 0,
                           .first_release = strcmp(link, "0.1") == 0};
     m.reached = m.first_release || strcmp(link, "ok") == 0;
     if (st_number(id, &m.id) && st_number(lag, &m.lag)) {

@@ -59,6 +59,7 @@ struct st_listed
     const char *address;
     bool votes;
     bool reached;       /* The node is in touch with the member. */
+    bool is_refused;    /* The node has heard from the member, and refuses it. */
     bool first_release; /* The node knows that the member runs release 0.1. */
 };
 
