@@ -125,8 +125,7 @@ static uint64_t size_of_files(const struct rguard_report *r, const char *pattern
     return bytes;
 }
 
-/* long: it is one table. */
-static void of_replica(struct page *p, const struct rguard_report *r)
+static void of_progress(struct page *p, const struct rguard_report *r)
 {
     const struct rguard_replica_info *i = &r->info;
     const struct row rows[] = {
@@ -160,8 +159,14 @@ static void of_replica(struct page *p, const struct rguard_report *r)
         {"snapshot_index", r->snapshot_index, "The last entry in a snapshot."},
         {"log_bytes", size_of_files(r, "*" RGUARD_SUFFIX_SEGMENT), "Size of the log's segments."},
         {"snapshot_bytes", size_of_files(r, RGUARD_PREFIX_SNAPSHOT "*"),
-         "Size of the snapshot files."},
+         "Size of the snapshot files."}};
+    table(p, rows, sizeof rows / sizeof rows[0]);
+}
 
+static void of_faults(struct page *p, const struct rguard_report *r)
+{
+    const struct rguard_replica_info *i = &r->info;
+    const struct row rows[] = {
         {"blocked_index", i->blocked_index, "The entry that keeps failing here, or 0."},
         {"rejected_entries_total", i->rejected, "Entries that were applied as nothing."},
         {"mitigations", i->mitigations, "Mitigations in force against bugs of the engine."},
@@ -195,8 +200,14 @@ static void of_replica(struct page *p, const struct rguard_report *r)
         {"arena_bytes", r->has_arena_stats ? r->arena_bytes : UNKNOWN,
          "Allocated in the engine's arenas."},
         {"scrub_age_seconds", r->scrub_age_ns != UINT64_MAX ? r->scrub_age_ns / 1000 : UNKNOWN,
-         "Every page in use was checked within this time."},
+         "Every page in use was checked within this time."}};
+    table(p, rows, sizeof rows / sizeof rows[0]);
+}
 
+static void of_connections(struct page *p, const struct rguard_report *r)
+{
+    const struct rguard_replica_info *i = &r->info;
+    const struct row rows[] = {
         {"members_changing", r->members_changing, "1 while a change of members is under way."},
         {"peers_connected", i->peers_connected, "Peers that this node can send to."},
         {"bad_frames_total", i->bad_frames, "Frames that were refused."},
@@ -302,7 +313,9 @@ static size_t write_page(const struct rguard_report *r, struct page *p)
                      "\",version=\"%s\"} 1\n",
                      r->options->id, r->info.cluster, rguard_version());
     of_enums(p, r);
-    of_replica(p, r);
+    of_progress(p, r);
+    of_faults(p, r);
+    of_connections(p, r);
     of_heap(p, r);
     of_members(p, r);
     histogram(p, "commit_duration_seconds", &r->monitor->latency.commit,
