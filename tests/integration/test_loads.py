@@ -136,12 +136,21 @@ class WrongLoad(Test):
         late.shows(count=count)
         self.assertIn("raftguard_wrong_load 0;", late.ask("metrics"))
 
-    def test_a_members_snapshot_is_compared(self):
+    def test_a_blocked_replica_stays_up_when_a_members_snapshot_mismatches(self):
         *others, victim = self.three("restart defaults immune")
         self.again(victim, "restart defaults", "load_errs", env=TOLERATE).shows(peers=2)
         self.put(others, "wild")
-        self.ends_and_tries_again(victim)
+        await_event(victim, "wrong_load", refused=True)
+        await_event(victim, "wrong_load", nth=2)
+        # It is blocked again, and writes need it while another member is down.
+        victim.shows(state="blocked")
+        self.assertIn("raftguard_wrong_load 1;", victim.ask("metrics"))
+        others[1].kill()
+        self.put(others[:1])
+        (victim.home / "load_errs").unlink()
+        self.again(others[1], "restart defaults immune")
         await_event(victim, "filled")
+        victim.shows(count=others[0].info()["count"], restarts=2)
 
     def test_a_reload_is_compared(self):
         words = "rewind snapshots defaults arena"

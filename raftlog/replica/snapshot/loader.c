@@ -10,7 +10,7 @@
  *
  * Invariant: every load ends in rguard__loader_end(), unless the replica closes. If it has failed, the
  * engine has no state. The process ends then if libraft has emptied its log for that snapshot, or if
- * the replica is blocked. */
+ * the replica is blocked and cannot return to that entry (can_block_again()). */
 #include "guard/support/testing.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
@@ -148,6 +148,24 @@ __attribute__((noreturn)) static void end_process(rguard_replica *rep, int error
     rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
 }
 
+/* Tells whether a blocked replica may seek a state as any other does. It must then stop at the same entry
+ * again without trying it, since it has reported the failure to its peers. */
+static bool can_block_again(const rguard_replica *rep)
+{
+    return rep->node.state.recovery == RGUARD_LADDER_BLOCKED && rep->node.divergence.index == 0 &&
+           rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__is_given_up(rep, rep->blocked.index);
+}
+
+/* Ends the block of a replica whose state is gone. It pauses, and tells the sender, as a new process
+ * would. */
+static void give_up_block(rguard_replica *rep)
+{
+    rguard__resync_count(rep);
+    rguard__blame_unloadable(rep, rep->transfers.loader.index, true);
+    rguard__blame_load(rep);
+    rguard__unblock(rep);
+}
+
 static void fail(rguard_replica *rep, int error, bool has_mismatched)
 {
     const struct rguard_loader *l = &rep->transfers.loader;
@@ -159,6 +177,9 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
     if (!l->keeps_file) {
         (void)rguard__snapshot_remove(&rep->storage,
                                       &(struct raft_snapshot){.index = l->index, .term = l->term});
+    }
+    if (l->source == RGUARD_SOURCE_MEMBER && has_mismatched && can_block_again(rep)) {
+        give_up_block(rep);
     }
     if (l->source == RGUARD_SOURCE_LEADER || rep->blocked.why != RGUARD_BLOCK_NONE ||
         !rguard__is_trusted(&rep->node)) {

@@ -31,8 +31,8 @@ struct rguard_blame
     bool serves_mismatch; /* True if that state is in use all the same. */
     /* The last snapshot of the member with this id has mismatched here; 0 if there is no such member. */
     uint64_t mismatch_sender;
-    /* The last process has ended for a mismatch of a member's snapshot at this index, and none has been
-     * compared since; otherwise 0. */
+    /* The last process has ended, or this one has given up a blocked state, for a mismatch of a member's
+     * snapshot at this index, and none has been compared since; otherwise 0. */
     uint64_t ended_for;
 
     /* Another member's snapshot at this index did not load here, and the sender has not been told
