@@ -627,8 +627,21 @@ static void drop_unloadable(const struct rguard_put *p)
     drop(p->disk, &l, p->snapshot->index, false);
 }
 
+/* Removes all but the newest two snapshots, unless they are still in use. */
+static void keep_two(const struct rguard_put *p)
+{
+    struct listing l;
+    if (rguard__snapshots_list(p->disk, &l) == 0 && l.n > 1) {
+        const uint64_t second = l.files[1].index;
+        leave_out(&l, p->spared);
+        leave_out(&l, p->retained - 1);
+        rguard__leave_out_pinned(p->disk, &l);
+        drop(p->disk, &l, second, !p->installs);
+    }
+}
+
 /* Removes the snapshots that are no longer needed. A reader that has one open can still finish
- * it. */
+ * it. The leader's snapshot has yet to be loaded, and may mismatch. */
 static void drop_older(struct rguard_put *p)
 {
     struct rguard_disk *d = p->disk;
@@ -648,12 +661,8 @@ static void drop_older(struct rguard_put *p)
             rguard__leave_out_pinned(d, &l);
         }
         drop(d, &l, p->spares_older ? 0 : stored.index, false);
-    } else if (l.n > 1 && !(p->spares_older && p->unloadable != 0)) {
-        const uint64_t second = l.files[1].index;
-        leave_out(&l, p->spared);
-        leave_out(&l, p->retained - 1);
-        rguard__leave_out_pinned(d, &l);
-        drop(d, &l, second, !p->installs);
+    } else if (!p->installs) {
+        keep_two(p);
     }
 }
 
@@ -718,6 +727,8 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
         st->compaction.tight = p->tight;
         if (p->spares_older && (p->tight != 0 || p->unloadable != 0)) {
             rguard__snapshot_drop_before(st, s->index);
+        } else if (p->installs) {
+            keep_two(p);
         }
         st->unloadable = s->index >= st->unloadable ? 0 : st->unloadable;
     }

@@ -149,6 +149,23 @@ class WrongLoad(Test):
         right.shows(count=5, restarts=0)
         self.assertNotIn("load() of", right.said())
 
+    def test_a_leaders_snapshot_that_mismatches_displaces_nothing(self):
+        for words in "short_log", "short_log durable":
+            with self.subTest(words):
+                *others, late = nodes = self.services(words)
+                for _ in range(2):
+                    self.save(*nodes)
+                files = snapshots(late.close())
+                for _ in range(3):
+                    self.save(*others)
+                with others[0].frozen(), others[1].frozen():
+                    (late.start(words).home / "load_errs").touch()
+                self.assertGreater(await_event(late, "wrong_load")["index"], index_of(files[-1]))
+                await_event(late, "no_state")
+                self.assertEqual(snapshots(late)[:2], files)
+                (late.home / "load_errs").unlink()
+                late.shows(count=6)
+
 
 class Subdirectory(Test):
     def test_log_and_status_say_why_the_snapshot_is_refused(self):
