@@ -508,23 +508,31 @@ static void rely_on(struct rguard_storage *st, uint64_t index)
     }
 }
 
-void rguard__snapshot_reclaim_space(struct rguard_storage *st, const struct raft_snapshot *s)
+void rguard__compaction_measure_disk(struct rguard_storage *st, const struct raft_snapshot *s)
 {
-    struct listing l;
     const bool links = s != NULL && rguard__linked_patterns(st->node, &s->configuration) != NULL;
     const uint64_t state = s != NULL ? rguard__snapshot_bytes(s) : 0;
     const uint64_t needs = rguard__compaction_needs(st, new_bytes(st, state, links));
     st->compaction.tight = tightness(needs, disk_free(st->node->disk));
-    if (st->compaction.tight == 0 || s == NULL) {
-        return;
+}
+
+bool rguard__snapshot_reclaim_space(struct rguard_storage *st, uint64_t index, uint64_t term,
+                                    bool is_verified)
+{
+    struct rguard_disk *d = st->node->disk;
+    struct found f = {.index = index, .term = term};
+    struct listing l;
+    if (st->compaction.tight == 0 || index == 0 ||
+        (!is_verified && rguard__snapshot_read(d, &f, &st->node->member, true, NULL) != 0) ||
+        rguard__snapshots_list(d, &l) != 0) {
+        return false;
     }
-    struct found f = {.index = s->index, .term = s->term};
-    bool verified = s->index > st->unread ||
-                    rguard__snapshot_read(st->node->disk, &f, &st->node->member, true, NULL) == 0;
-    if (verified && rguard__snapshots_list(st->node->disk, &l) == 0) {
-        drop(st->node->disk, &l, s->index, false);
-        rely_on(st, s->index);
-    }
+    const int files = l.n;
+    const uint64_t first = rguard__log_begins(st->node);
+    drop(d, &l, index, false);
+    rely_on(st, index);
+    return rguard__log_begins(st->node) > first ||
+           (rguard__snapshots_list(d, &l) == 0 && l.n < files);
 }
 
 /* Frees space after a snapshot has failed with ENOSPC. @good is the snapshot that was kept, or

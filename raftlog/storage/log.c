@@ -450,21 +450,22 @@ int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s)
     return RGUARD_ECORRUPT; /* There is a gap between the snapshot and the first entry. */
 }
 
-raft_index rguard__start_from(struct rguard_storage *st, const struct raft_snapshot *s,
-                              bool may_drop)
+void rguard__start_from(struct rguard_storage *st, const struct raft_snapshot *s)
 {
     if (s != NULL) {
         rguard__compaction_restart(st, s);
         rguard__snapshot_base(st->libraft, s);
     }
-    if (may_drop) {
-        rguard__snapshot_reclaim_space(st, s);
-    }
+    rguard__compaction_measure_disk(st, s);
+}
+
+raft_index rguard__first_to_load(struct rguard_storage *st, const struct raft_snapshot *s)
+{
     const raft_index first = rguard__log_begins(st->node);
     return s != NULL && first <= s->index ? rguard__compaction_load(st, s->index) : first;
 }
 
-int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first)
+int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out)
 {
     struct raft_snapshot *s;
     int rv = rguard__snapshot_load(st, &s);
@@ -481,7 +482,7 @@ int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raf
         rguard__snapshot_free(s);
         return rv;
     }
-    *first = rguard__start_from(st, s, true);
+    rguard__start_from(st, s);
     *out = s;
     return 0;
 }

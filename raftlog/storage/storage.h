@@ -152,13 +152,13 @@ void rguard__storage_free(struct rguard_storage *st);
  * another term at its index, is emptied. Returns RGUARD_ECORRUPT if entries are missing before the
  * log's first that @s does not cover. */
 int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s);
-/* Sets *@out to the newest usable snapshot or NULL, makes the log continue from it, and sets
- * *@first to the first index that libraft is to load. */
-int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first);
-/* Takes @s, which the log continues, for the newest snapshot, and returns the first index that libraft
- * is to load. If space is short, what is older than @s is removed, provided that it @may_drop. */
-raft_index rguard__start_from(struct rguard_storage *st, const struct raft_snapshot *s,
-                              bool may_drop);
+/* Sets *@out to the newest usable snapshot or NULL, makes the log continue from it, and calls
+ * rguard__start_from(). */
+int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out);
+/* Takes @s, which the log continues, for the newest snapshot. It may be NULL. */
+void rguard__start_from(struct rguard_storage *st, const struct raft_snapshot *s);
+/* Returns the first index that libraft is to load at a start from @s, which may be NULL. */
+raft_index rguard__first_to_load(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Reads and verifies the entries from @first on, in memory from raft_malloc(), and loads term
  * and vote into @st. Commands beyond the budget in memory are evicted (libraft/log_memory.c). */
 int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_entry **out,
@@ -408,9 +408,13 @@ uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wa
  * keeps what the followers @f still need. On failure it schedules the next attempt. */
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                      const struct rguard_followers *f);
-/* If disk space is short when the node starts, removes the snapshots before @s, the newest, and
- * most of the log that @s covers. @s may be NULL; then nothing is removed. */
-void rguard__snapshot_reclaim_space(struct rguard_storage *st, const struct raft_snapshot *s);
+/* Notes how short disk space is for a node that starts from the snapshot @s, which may be NULL. */
+void rguard__compaction_measure_disk(struct rguard_storage *st, const struct raft_snapshot *s);
+/* If disk space is short, removes the snapshots before the one at @index and @term, and most of the log
+ * that it covers. That snapshot is read first, unless it @is_verified. Returns true if anything was
+ * removed, which it never is for the @index 0. */
+bool rguard__snapshot_reclaim_space(struct rguard_storage *st, uint64_t index, uint64_t term,
+                                    bool is_verified);
 
 /* ---- compaction.c: when a snapshot is due, and what is kept ---------------------------------- */
 

@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Starts and snapshots of a service on its own thread, in real processes of threaded_engine.c."""
+import ctypes
 import errno
 import os
+import shutil
 import struct
 
 import test_service_faults
-from cluster import free_port
+from cluster import free_port, run
 from observe import await_event, events
 from test_service_faults import Service
 
@@ -165,6 +167,53 @@ class WrongLoad(Test):
                 self.assertEqual(snapshots(late)[:2], files)
                 (late.home / "load_errs").unlink()
                 late.shows(count=6)
+
+
+class ShortDisk(Test):
+    KINDS = "short_log large", "short_log large of_0_5", "short_log large durable"
+
+    def cramped(self, words):
+        """Returns a member that has two snapshots, and less free space than one takes. All members are down."""
+        new_mounts = 0x20000
+        if ctypes.CDLL(None).unshare(new_mounts) != 0 or run("mount --make-rprivate /")[0] != 0:
+            self.skipTest("this machine allows no mount namespace")
+        node, *_ = nodes = self.services(words)
+        for _ in range(3):
+            self.save(node)
+        for each in nodes:
+            each.close()
+        (node.home / "state").unlink(missing_ok=True)
+        data = node.home / "data"
+        before = data.rename(node.home / "before")
+        data.mkdir()
+        self.assertEqual(run(f"mount -t tmpfs -o size=16m,mode=700 tmpfs {data}")[0], 0)
+        self.addCleanup(run, f"umount --lazy {data}")
+        shutil.copytree(before, data, dirs_exist_ok=True)
+        (data / "ballast").write_bytes(bytes(shutil.disk_usage(data).free - (1 << 19)))
+        self.assertEqual(len(snapshots(node)), 2)
+        return node
+
+    def test_the_older_snapshot_stays_until_a_load_has_matched(self):
+        for words in self.KINDS:
+            with self.subTest(words):
+                node = self.cramped(words)
+                files = snapshots(node)
+                (node.home / "load_errs").touch()
+                await_event(node.start(words), "no_state")
+                self.assertEqual(snapshots(node.close()), files)
+                # The log has stayed too, so the older snapshot was tried.
+                self.assertTrue(events(node, "wrong_load", index=index_of(files[0])))
+                (node.home / "load_errs").unlink()
+                self.assertEqual(snapshots(node.start(words).close()), files[1:])
+
+    def test_a_load_that_lacks_space_gets_that_of_the_older_snapshot(self):
+        for words in self.KINDS:
+            with self.subTest(words):
+                node = self.cramped(words)
+                files = snapshots(node)
+                (node.home / "load_spills").touch()
+                self.assertEqual(snapshots(node.start(words).close()), files[1:])
+                self.assertFalse(events(node, "no_state"))
 
 
 class Subdirectory(Test):

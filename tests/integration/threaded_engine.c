@@ -18,6 +18,7 @@
  *     hold              load() waits until the file is gone
  *     load_errs         load() gives another state than was saved
  *     load_fails        has an errno and an index, from which on load() fails with that error
+ *     load_spills       load() needs 1.5 MiB of space in the data directory
  *     durable_aborts    durable() calls abort(), as it does once if it can remove "armed"
  *     subdirectory      view_files() makes one */
 #include <raftguard/service.h>
@@ -180,6 +181,14 @@ static int read_count(const struct rguard_load *what)
     return n == sizeof state->count ? 0 : -EIO;
 }
 
+static bool has_space(void)
+{
+    const int fd = open("data", O_TMPFILE | O_WRONLY | O_CLOEXEC, 0600);
+    const bool fits = write(fd, filler, sizeof filler) == sizeof filler;
+    close(fd);
+    return fits;
+}
+
 static int load(void *user, const struct rguard_load *what)
 {
     (void)user;
@@ -192,7 +201,7 @@ static int load(void *user, const struct rguard_load *what)
     while (exists("hold")) {
         usleep(1000);
     }
-    const int rv = read_count(what);
+    const int rv = !exists("load_spills") || has_space() ? read_count(what) : -ENOSPC;
     state->count += exists("load_errs") ? 1000 : 0;
     return rv != 0 ? rv : planted_error(what->index);
 }

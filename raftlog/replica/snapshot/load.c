@@ -7,7 +7,10 @@
  * the file is also verified before the engine sees any of it. For restore() one read does both,
  * because it is called only when all bytes are in memory. Only at the start does an engine with
  * RGUARD_ENGINE_LOAD_UNVERIFIED get the newest snapshot at once. If that proves damaged, the state
- * is emptied, and the start begins again in the usual way. */
+ * is emptied, and the start begins again in the usual way.
+ *
+ * Invariant: a start on a short disk gives up the older snapshots and their log only once a load has
+ * matched, or for a load that needs their space. */
 #include "guard/support/testing.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
@@ -48,6 +51,14 @@ static int verify(struct rguard_snapshot_reader *r)
     return rv;
 }
 
+/* Under older defaults an engine may report a full disk with any error. */
+bool rguard__load_gains_space(rguard_replica *rep, uint64_t index, uint64_t term, int error)
+{
+    const bool may_lack_space = error == -ENOSPC || error == -EDQUOT || error == -EIO ||
+                                (error != 0 && rep->node.opt.defaults < RGUARD_DEFAULTS_0_6);
+    return may_lack_space && rguard__snapshot_reclaim_space(&rep->storage, index, term, false);
+}
+
 /* Works like rguard__load_now(). If the file has not been verified, @unreadable is not NULL, and is
  * set if the load fails by the fault of the disk. That is left to the caller to report. */
 static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, bool *unreadable)
@@ -71,7 +82,8 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
     if (rv == 0) {
         rv = rguard__loading_begin(&rep->apply, reason, index, r.head.bytes - r.head.form.section);
     }
-    if (rv == 0) {
+    const bool has_begun = rv == 0;
+    if (has_begun) {
         rep->apply.loading.status = read_into_state(rep, &r);
         const bool is_restored = rep->apply.engine.load == NULL && rep->apply.loading.status == 0;
         rv = rguard__loading_end(&rep->apply);
@@ -82,22 +94,23 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
             rguard__reader_close(&r);
             return rv;
         }
-        if (rv != 0 && rguard__padding_gives_way(rep)) {
-            rguard__reader_close(&r);
-            return load(rep, reason, index, term, unreadable);
-        }
-        if (rv == 0 && !keeps && !rguard__load_compare(rep, index, &r.head.recorded)) {
-            rguard__reader_close(&r);
-            rep->storage.unloadable = index;
-            return RGUARD_ECHECKSUM;
-        }
-        if (rv == 0 && !keeps && index != 0) {
-            rep->storage.load_ms = rguard__now(&rep->node) - began_ms;
-        }
-        if (index != 0 && rguard__blames_snapshot(rv)) {
-            rep->storage.unloadable = index;
-            rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
-        }
+    }
+    if ((has_begun && rv != 0 && rguard__padding_gives_way(rep)) ||
+        (reason == RGUARD_LOAD_START && !keeps && rguard__load_gains_space(rep, index, term, rv))) {
+        rguard__reader_close(&r);
+        return load(rep, reason, index, term, unreadable);
+    }
+    if (rv == 0 && !keeps && !rguard__load_compare(rep, index, &r.head.recorded)) {
+        rguard__reader_close(&r);
+        rep->storage.unloadable = index;
+        return RGUARD_ECHECKSUM;
+    }
+    if (rv == 0 && !keeps && index != 0) {
+        rep->storage.load_ms = rguard__now(&rep->node) - began_ms;
+    }
+    if (has_begun && index != 0 && rguard__blames_snapshot(rv)) {
+        rep->storage.unloadable = index;
+        rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
     }
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot at %" PRIu64 ": %s",
@@ -112,11 +125,18 @@ int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t t
     return load(rep, reason, index, term, NULL);
 }
 
+/* Under older defaults, an engine on disk need not survive a load that finds the disk full. */
+static bool needs_space_first(const rguard_replica *rep)
+{
+    return rep->apply.engine.durable != NULL && rep->node.opt.defaults < RGUARD_DEFAULTS_0_6;
+}
+
 /* Gives the engine the state that it starts with: its own durable one, the snapshot @s, or the
  * empty state, which libraft takes for granted if there is no snapshot. */
 static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool *unreadable)
 {
     struct rguard_apply *ap = &rep->apply;
+    struct rguard_storage *st = &rep->storage;
     const uint64_t index = s != NULL ? s->index : 0, term = s != NULL ? s->term : 0;
     const bool kept = rguard__durable_keep(ap, index, term);
     if (!rguard__can_load(ap) || (s == NULL && (kept || ap->engine.durable == NULL))) {
@@ -126,8 +146,16 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool 
         rguard__say(&rep->node, RGUARD_LOG_INFO,
                     "the engine's state has no applied position: the empty state replaces it");
     }
+    /* A state that is kept has no load to wait for. */
+    if (kept || needs_space_first(rep)) {
+        (void)rguard__snapshot_reclaim_space(st, index, term, index == st->verified);
+    }
     ap->loading.keeps = kept;
-    return load(rep, RGUARD_LOAD_START, index, term, unreadable);
+    const int rv = load(rep, RGUARD_LOAD_START, index, term, unreadable);
+    if (rv == 0 && !kept) {
+        (void)rguard__snapshot_reclaim_space(st, index, term, true);
+    }
+    return rv;
 }
 
 /* Returns the newest snapshot, once, if it may be left to a worker, and otherwise NULL. A program that
@@ -211,8 +239,8 @@ static int empty_state(rguard_replica *rep)
     return rep->storage.may_hold_a_part ? 0 : rv;
 }
 
-/* Loads the newest snapshot that gives a state. Its results are those of rguard__load_first(). */
-static int load_best(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
+/* Loads the newest snapshot that gives a state, and sets *@out to it, or to NULL if there is none. */
+static int load_best(rguard_replica *rep, struct raft_snapshot **out)
 {
     struct rguard_storage *st = &rep->storage;
     unsigned malformed = 0;
@@ -222,7 +250,7 @@ static int load_best(rguard_replica *rep, struct raft_snapshot **out, raft_index
         bool unreadable = false;
         st->unread = at_once ? rguard__snapshot_in_log(st) : rguard__durable_covers(&rep->apply);
         at_once = at_once && st->unread != 0;
-        int rv = rguard__load_base(st, &s, first);
+        int rv = rguard__load_base(st, &s);
         st->unread = 0;
         if (condemn(rep)) {
             rep->repair.scrub.needs_snapshot = true;
@@ -256,7 +284,6 @@ static int load_best(rguard_replica *rep, struct raft_snapshot **out, raft_index
             return rv;
         }
         st->compaction = (struct rguard_compaction){.counted = 0};
-        rep->libraft.replication.too_old = 0;
     }
 }
 
@@ -285,18 +312,22 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
     if (s != NULL) {
         (void)rguard__durable_keep(&rep->apply, s->index, s->term); /* It logs why it is not. */
     } else {
-        const int rv = load_best(rep, out, first);
-        s = rv != 0 && goes_on_without_state(rep, rv) ? rguard__snapshot_below(st, UINT64_MAX)
-                                                      : NULL;
+        const int rv = load_best(rep, out);
+        if (rv == 0) {
+            *first = rguard__first_to_load(st, *out);
+            return 0;
+        }
+        s = goes_on_without_state(rep, rv) ? rguard__snapshot_below(st, UINT64_MAX) : NULL;
         if (s == NULL) {
             return rv;
         }
     }
     st->lacks_base_snapshot = st->may_hold_a_part = false;
-    st->unread = rep->stateless.tried;
-    *first =
-        rguard__start_from(st, s, rep->stateless.tried != 0 && rep->apply.engine.durable != NULL);
-    st->unread = 0;
+    rguard__start_from(st, s);
+    if (rep->stateless.tried != 0 && needs_space_first(rep)) {
+        (void)rguard__snapshot_reclaim_space(st, s->index, s->term, false);
+    }
+    *first = rguard__first_to_load(st, s);
     rguard__set_engine_state(&rep->node, RGUARD_ENGINE_ABSENT);
     rguard__rejections_loaded(&rep->node.rejections, s->index);
     *out = s;

@@ -61,6 +61,8 @@ struct rguard_loader
     bool had_state;    /* True if the engine had a state when the load began. */
     uint64_t began_ms; /* The load began at this time. */
     void (*done)(rguard_replica *rep, int status);
+    /* This function gets the outcome of the last try at an own snapshot. */
+    void (*own_done)(rguard_replica *rep, int status);
 
     /* The remaining fields belong to the worker. If @file is begun, it first gets its name. */
     struct rguard_snapshot_writer file;
@@ -123,6 +125,9 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
  * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
  * damaged, storage.unloadable becomes @index. A mismatch (mismatch.c) is such an error. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
+/* Returns true if the load of the own snapshot at @index and @term is worth another try: its @error may
+ * come from a full disk, and what is older has now been removed. A mismatch must not be passed in. */
+bool rguard__load_gains_space(rguard_replica *rep, uint64_t index, uint64_t term, int error);
 /* Reads the snapshot at @index and @term into the engine, whose load has begun, and sets *@recorded.
  * It runs on a worker. */
 int rguard__load_stored(rguard_replica *rep, uint64_t index, uint64_t term,
