@@ -207,7 +207,7 @@ $(B)/obj/guard/violation/%.o $(B)/obj/guard/support/output.o: override CFLAGS +=
 
 # ---- libraries
 
-lib: $(BUILD)/has-lib $(addprefix $(B)/,libraftguard.a libraftguard.so.0 raftguard.pc $(PRELOADS))
+lib: $(BUILD)/has-lib $(addprefix $(B)/,libraftguard.a libraftguard.so.0 libraftguard-needed.a raftguard.pc $(PRELOADS))
 
 # Programs depend on the linker's flags through the archive.
 $(B)/link.flags: TEXT := $(AR) $(LDFLAGS) $(LDLIBS) $(LIB_SRC)
@@ -229,6 +229,11 @@ $(B)/libraftguard.so.0: $(SHARED_OBJ) $(B)/raftguard.map $(B)/link.flags
 	    $(if $(SANITIZE),,-Wl,-z,defs) -Wl,--version-script=$(B)/raftguard.map $(SHARED_OBJ) $(LDLIBS) -o $@
 	@ln -sf libraftguard.so.0 $(B)/libraftguard.so
 
+# This file is an object under an archive's name, as glibc's libmcheck.a is, so -l always links it.
+$(B)/obj/deploy/link/needed.o: override CFLAGS += -fno-lto -g0
+$(B)/libraftguard-needed.a: $(B)/obj/deploy/link/needed.o
+	cp $< $@
+
 $(B)/librguard-%.so: private LDFLAGS += -Wl,-soname,$(@F)
 $(B)/librguard-foreign.so: $(FOREIGN:%.c=$(B)/obj/%.o) $(B)/link.flags
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared $< -ldl -o $@
@@ -248,7 +253,7 @@ TO_LIB   := $(DESTDIR)$(LIBDIR)
 install: install-lib
 install-lib: installable
 	$(foreach p,$(PARTS),$(call install_part,$p))
-	install -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a librguard-storage.so)
+	install -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a libraftguard-needed.a librguard-storage.so)
 	install -m 644 $(BUILD)/libraftguard.a '$(TO_LIB)/libraftguard-failpoints.a'
 	install -m 644 $(R)/libraftguard.so.0 '$(TO_LIB)/libraftguard.so.$(VERSION)'
 	ln -sf libraftguard.so.$(VERSION) '$(TO_LIB)/libraftguard.so.0'
@@ -260,8 +265,8 @@ install-lib: installable
 uninstall: uninstall-lib
 uninstall-lib:
 	rm -rf '$(TO)/include/raftguard' '$(TO_LIB)/cmake/raftguard'
-	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard-failpoints.a libraftguard.so* $(PRELOADS) \
-	    $(foreach p,$(PARTS),$(FILES_$p) $(PC_$p:%=pkgconfig/%)) $(LINK_PC:%=pkgconfig/%))
+	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard-failpoints.a libraftguard-needed.a libraftguard.so* \
+	    $(PRELOADS) $(foreach p,$(PARTS),$(FILES_$p) $(PC_$p:%=pkgconfig/%)) $(LINK_PC:%=pkgconfig/%))
 
 # ---- everything else
 

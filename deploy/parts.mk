@@ -3,7 +3,8 @@
 #
 # A program that also links the whole library must get one copy of all state. So the whole library supplies the guard
 # and the log: its files for pkg-config and CMake depend on these two parts, which puts their archives after it.
-# link/order.c refuses the other order. The failpoints are forced in instead, and replace the whole library's stubs.
+# link/needed.c keeps that order in force under -flto, and link/order.c refuses the other one. The failpoints are
+# forced in instead, and replace the whole library's stubs.
 
 ##
 ## Parts that need no libraft: guard (with the heap), wal and fp (failpoints)

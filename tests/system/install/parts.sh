@@ -111,6 +111,12 @@ beside() {
         cc beside.o $(pkg-config --libs "${parts[@]}" "$whole") -o "$whole-last"
         runs_beside "./$whole"-{first,last}
     done
+    mkdir lto
+    cc -c -flto -I"$tree/examples" $(pkg-config --cflags raftguard) "$here/parts/beside.c" -o lto/beside.o
+    cc -flto -Wl,--as-needed lto/beside.o $(pkg-config --libs raftguard "${parts[@]}") -o lto/raftguard-first
+    cc -flto -Wl,--as-needed lto/beside.o $(pkg-config --libs "${parts[@]}" raftguard) -o lto/raftguard-last
+    project cmake-lto -DWHOLE=raftguard -DCMAKE_INTERPROCEDURAL_OPTIMIZATION=ON -DCMAKE_EXE_LINKER_FLAGS=-Wl,--as-needed
+    runs_beside {lto,cmake-lto}/raftguard-{first,last}
     # Only an order that is written by hand can put a part first.
     cc beside.o $(pkg-config --libs "${parts[@]}") $(pkg-config --libs raftguard-static) -o by-hand
     runs_beside ./by-hand
