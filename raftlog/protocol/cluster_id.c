@@ -15,6 +15,8 @@
 
 #include <raftguard/crc32c.h>
 
+#include <errno.h>
+
 #define CONTROL_MAGIC 0x5359415352475252ULL /* The bytes spell "RRGRSAYS". */
 
 /* ---- control entries ------------------------------------------------------------------------- */
@@ -257,16 +259,21 @@ void rguard__identity_mark_lost(struct rguard_peers *ps)
         "vote until a leader has given it all");
 }
 
-void rguard__identity_mark_lacking(struct rguard_peers *ps, uint64_t cluster,
+bool rguard__identity_mark_lacking(struct rguard_peers *ps, uint64_t cluster,
                                    struct rguard_log_end end)
 {
     RGUARD_ASSERT(!rguard__has_floor(ps->node) && ps->node->member.returning == 0);
     struct rguard_wal_member next = ps->node->member;
-    die_on_error(ps, rguard__floor_set(ps->node, end));
+    const int rv = rguard__floor_set(ps->node, end);
+    if (rv == -EMFILE || rv == -ENFILE) {
+        return false;
+    }
+    die_on_error(ps, rv);
     next.returning = ps->node->nonce;
     next.company = 1;
     next.proposed = cluster;
     save(ps, next);
+    return true;
 }
 
 void rguard__identity_mark_intact(struct rguard_peers *ps)

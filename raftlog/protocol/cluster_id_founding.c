@@ -47,7 +47,8 @@ bool rguard__offers_first_state(const struct rguard_peers *ps)
 
 /* Returns why the peer whose state is @c stands in the way of the founding, or NULL if it does not.
  * *@level is set to RGUARD_LOG_ERROR if waiting will not help. */
-static const char *obstacle(const struct rguard_peer_state *c, int *level)
+static const char *obstacle(const struct rguard_peers *ps, const struct rguard_peer_state *c,
+                            int *level)
 {
     if (c == NULL || c->handshake.heard == 0) {
         return "has not answered yet";
@@ -61,6 +62,11 @@ static const char *obstacle(const struct rguard_peer_state *c, int *level)
         return "has a cluster already: to join that, start this node with an empty state, and "
                "without RGUARD_FOUNDING_FROM_STATE; to give it up, move all directories away. Keep "
                "a copy of this state";
+    }
+    /* Unlike a first entry, the snapshot cannot be written anew once the list is corrected. */
+    if (rguard__first_members_would_differ(ps, c)) {
+        return "was given other peers than this node: restart the wrong one with the same peers as "
+               "the rest";
     }
     return (c->handshake.can & RGUARD_CAN_FIRST_STATE) == 0 ? "runs an older release: upgrade it"
                                                             : NULL;
@@ -76,7 +82,7 @@ bool rguard__all_await_first_state(struct rguard_peers *ps)
         const uint64_t peer = ps->node->opt.peers[i].id;
         int level = RGUARD_LOG_INFO;
         const char *what =
-            peer != ps->node->opt.id ? obstacle(rguard__peer_state(ps, peer), &level) : NULL;
+            peer != ps->node->opt.id ? obstacle(ps, rguard__peer_state(ps, peer), &level) : NULL;
         if (what != NULL && level > worst) {
             why = what;
             awaited = peer;
@@ -103,12 +109,14 @@ bool rguard__accept_first_state(struct rguard_peers *ps)
         if (c == NULL || !c->handshake.offers_state || c->handshake.cluster == 0) {
             continue;
         }
+        rguard__identity_mark_intact(ps);
+        if (!rguard__identity_mark_lacking(ps, c->handshake.cluster, first_state)) {
+            return false;
+        }
         rguard__say(ps->node, RGUARD_LOG_INFO,
                     "peer %llu has founded a cluster from its state, and is to send it",
                     (unsigned long long)c->peer);
         rguard__set_phase(ps->node, RGUARD_PHASE_OPENED);
-        rguard__identity_mark_intact(ps);
-        rguard__identity_mark_lacking(ps, c->handshake.cluster, first_state);
         /* Without the marker, this node can only refuse RGUARD_FOUNDING_FROM_STATE later. */
         (void)rguard__marker_make(ps->node, RGUARD_MARKER_FOUNDER, c->peer);
         RGUARD_FP_POINT("raftlog/found.accept", "a node has stored that it lacks the first state");
@@ -117,11 +125,16 @@ bool rguard__accept_first_state(struct rguard_peers *ps)
     return false;
 }
 
-bool rguard__bootstrap_is_owed(const struct rguard_peers *ps)
+bool rguard__awaits_first_state(const struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
     return rguard__is_recovering(node) && node->floor.file >= RGUARD_FLOOR_FILE_VALID &&
            has_never_voted(node) && node->floor.end.term == first_state.term &&
-           node->floor.end.index == first_state.index && rguard_wal_last_index(node->wal) == 0 &&
-           node->opt.n_peers > 0;
+           node->floor.end.index == first_state.index;
+}
+
+bool rguard__bootstrap_is_owed(const struct rguard_peers *ps)
+{
+    return rguard__awaits_first_state(ps) && rguard_wal_last_index(ps->node->wal) == 0 &&
+           ps->node->opt.n_peers > 0;
 }

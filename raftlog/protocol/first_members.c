@@ -104,14 +104,15 @@ void rguard__first_members_review(struct rguard_peers *ps)
     ps->first_source = source;
 }
 
-static struct rguard_first_members of_options(const struct rguard_replica_options *o)
+static struct rguard_first_members of_options(const struct rguard_replica_options *o,
+                                              uint64_t index)
 {
     struct raft_server servers[RGUARD_CHANNEL_MAX_PEERS];
     for (size_t i = 0; i < o->n_peers; i++) {
         servers[i] = (struct raft_server){o->peers[i].id, (char *)(uintptr_t)o->peers[i].address,
                                           RAFT_VOTER};
     }
-    return summarise(&(struct raft_configuration){servers, (unsigned)o->n_peers}, 1);
+    return summarise(&(struct raft_configuration){servers, (unsigned)o->n_peers}, index);
 }
 
 /* A recovering member has no vote, and with only the first entry it has acknowledged nothing. Any
@@ -119,13 +120,14 @@ static struct rguard_first_members of_options(const struct rguard_replica_option
 bool rguard__first_entry_is_outdated(const struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
-    const bool is_unused = rguard__is_fresh(ps) ||
+    const bool is_unused = rguard__is_fresh(ps) || rguard__awaits_first_state(ps) ||
                            (rguard__floor_is_unknown(node) && node->damage == RGUARD_DAMAGE_NONE);
     if (!is_unused || node->member.cluster != 0 || rguard_wal_last_index(node->wal) != 1 ||
         node->opt.n_peers == 0) {
         return false;
     }
-    const struct rguard_first_members stored = read_first_entry(node), now = of_options(&node->opt);
+    const struct rguard_first_members stored = read_first_entry(node),
+                                      now = of_options(&node->opt, 1);
     return difference(&stored, &now) != RGUARD_MEMBERS_AGREE;
 }
 
@@ -139,7 +141,9 @@ static bool is_founder(const struct rguard_peers *ps)
 
 uint8_t *rguard__first_members_put(const struct rguard_peers *ps, uint8_t *p)
 {
-    const struct rguard_first_members *f = &ps->first;
+    const struct rguard_first_members planned = of_options(&ps->node->opt, 0);
+    const struct rguard_first_members *f =
+        rguard__is_asking(ps->node) && ps->first.index == 0 ? &planned : &ps->first;
     p = rguard__put32(rguard__put64(p, f->index), is_founder(ps) ? FLAG_FOUNDER : 0);
     p = rguard__put32(rguard__put32(rguard__put32(p, f->n), f->voters), f->addresses);
     for (unsigned i = 0; i < f->n; i++) {
@@ -226,6 +230,14 @@ bool rguard__first_members_judge(struct rguard_peers *ps, struct rguard_peer_sta
                                          : "see rguard-status");
     }
     return refuses;
+}
+
+bool rguard__first_members_would_differ(const struct rguard_peers *ps,
+                                        const struct rguard_peer_state *c)
+{
+    const struct rguard_first_members own = of_options(&ps->node->opt, 0);
+    return c->handshake.first.n != 0 && !same_ids_and_roles(&own, &c->handshake.first) &&
+           !RGUARD_TEST_OFF("first_members");
 }
 
 bool rguard__first_members_are_awaited(const struct rguard_peers *ps,

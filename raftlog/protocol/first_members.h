@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Each founder writes the first entry from its own options, and Raft takes all of those entries for
  * equal. So each handshake shows the first configuration that its sender knows: that of entry 1, or
- * else that of its snapshot. Two are compared if they have the same index.
+ * else that of its snapshot. Two are compared if they have the same index. An empty node shows the one
+ * that it would write, with the index 0.
  *
  *     they differ in     while one of the two nodes is a founder     later
  *     ids or roles       the nodes refuse each other                 an alarm
@@ -29,7 +30,7 @@ struct rguard_peer_state;
 /* This is the first configuration that a node knows. */
 struct rguard_first_members
 {
-    uint64_t index;     /* The configuration has this index, which is 0 if none is known. */
+    uint64_t index;     /* The configuration has this index, which is 0 if none is stored. */
     uint32_t n;         /* It has this many members, in the order of their ids. */
     uint32_t voters;    /* Bit i is set if member i votes. */
     uint32_t addresses; /* This is a checksum of their addresses. */
@@ -58,6 +59,10 @@ struct rguard_first_members rguard__first_members_get(const uint8_t *p, size_t l
 /* Returns true if the peer @c is to be refused, because it and this node found different clusters.
  * It logs each difference once. */
 bool rguard__first_members_judge(struct rguard_peers *ps, struct rguard_peer_state *c);
+/* Returns true if the empty peer @c would write a first entry with other members than this node's
+ * options name. */
+bool rguard__first_members_would_differ(const struct rguard_peers *ps,
+                                        const struct rguard_peer_state *c);
 /* Returns true if the last handshake of the peer @c is older than its first entry, which this node
  * would have to compare with its own. */
 bool rguard__first_members_are_awaited(const struct rguard_peers *ps,

@@ -274,8 +274,9 @@ bool rguard__same_founders(uint64_t a, uint64_t b);
  * without a vote from then on (rule 5 of node/vote_floor.h). */
 void rguard__identity_mark_lost(struct rguard_peers *ps);
 /* Stores that this empty node belongs to the cluster with the id @cluster, and lacks its log up to
- * @end. It is a recovering member with that vote floor from then on. */
-void rguard__identity_mark_lacking(struct rguard_peers *ps, uint64_t cluster,
+ * @end. It is a recovering member with that vote floor from then on. Returns false, and stores
+ * nothing, while the process has no descriptor to spare. */
+bool rguard__identity_mark_lacking(struct rguard_peers *ps, uint64_t cluster,
                                    struct rguard_log_end end);
 /* Stores that this node has got back all that it may have lost. It is then no longer a recovering
  * member, and no vote floor restricts its votes. */
@@ -370,6 +371,8 @@ void rguard__identity_tick(struct rguard_peers *ps);
 /* Tells whether this node has the first state of a cluster that nobody has led yet, or is about to
  * found such a cluster (RGUARD_FOUNDING_FROM_STATE). */
 bool rguard__offers_first_state(const struct rguard_peers *ps);
+/* Returns true if this node has accepted a peer's first state, lacks it still, and has never voted. */
+bool rguard__awaits_first_state(const struct rguard_peers *ps);
 /* Tells whether this node had decided to wait for a peer's first state, and was interrupted before
  * it wrote the first entry. */
 bool rguard__bootstrap_is_owed(const struct rguard_peers *ps);

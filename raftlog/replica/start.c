@@ -125,7 +125,9 @@ static int drop_first_entry(rguard_replica *rep)
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "the peers have changed since this node wrote its first entry, which it has not "
                 "used: it starts as an empty node");
-    rguard__cluster_id_propose(&rep->peers, 0);
+    if (!rguard__awaits_first_state(&rep->peers)) { /* Otherwise the id is the source's. */
+        rguard__cluster_id_propose(&rep->peers, 0);
+    }
     rguard__snapshot_drop_after(&rep->storage, 0);
     rep->storage.dropped = 0;
     const int rv = rguard_wal_truncate_suffix(rep->node.wal, 1);
