@@ -402,7 +402,8 @@ struct rguard_peer
  *       sole voter, for a replica that has diverged, or with RGUARD_REPAIR_OFF.
  *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying.
  *     - A service that is far behind takes a member's state although commands of its own are open.
- *       Those end with RGUARD_ELOST. */
+ *       Those end with RGUARD_ELOST.
+ *     - A replica votes and stores entries during a long reload. Reads get RGUARD_ESTATE meanwhile. */
 #define RGUARD_DEFAULTS_0_6 600
 
 /* This is the highest options.priority. */

@@ -429,12 +429,11 @@ int rguard__scrub(struct rguard_apply *ap, size_t i, size_t max_bytes, struct rg
 /* Returns true if rebuilding the state (a reload) can cure the violation @v, because the damage is
  * confined to the engine's state. */
 bool rguard__reload_helps(const struct rguard_violation *v);
-/* Rebuilds the state as of entry @to from the in-memory copies of the arenas (images) and the log,
- * and sets *@base to the index of the images. After an error the arenas may hold anything. */
-int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *base);
-/* Applies the entries after @base, up to and including @to. The state must be that as of entry
- * @base. */
-int rguard__replay(struct rguard_apply *ap, uint64_t base, uint64_t to);
+/* Copies the in-memory copies of the arenas (images) back. Returns 0 if the state is now that as of
+ * entry *@index. After an error the arenas may hold anything. */
+int rguard__images_restore(struct rguard_apply *ap, uint64_t *index);
+/* Reads the entry @index from the log, and applies it again. The state must be that before it. */
+int rguard__replay_entry(struct rguard_apply *ap, uint64_t index);
 
 /* Creates an image, an in-memory copy, for each arena, if the options ask for images and the engine
  * has no transactions of its own. */

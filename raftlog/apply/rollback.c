@@ -19,10 +19,7 @@ struct entry
 {
     struct rguard_wal_record rec;
     void *buf;
-    size_t cap;
 };
-
-static int images_restore(struct rguard_apply *ap, uint64_t *index);
 
 /* After a wild address, a stack overflow, a signal or a report by ASan, the engine may have written
  * anywhere in the process. */
@@ -51,41 +48,25 @@ static int read_entry(struct rguard_apply *ap, uint64_t index, struct entry *e)
     if (rv != 0 || e->rec.type != RAFT_COMMAND) {
         return rv;
     }
-    if (e->rec.len > e->cap) {
-        void *grown = realloc(e->buf, e->rec.len);
-        if (grown == NULL) {
-            return -ENOMEM;
-        }
-        e->buf = grown;
-        e->cap = e->rec.len;
+    e->buf = malloc(e->rec.len);
+    if (e->buf == NULL && e->rec.len > 0) {
+        return -ENOMEM;
     }
-    rv = rguard_wal_read(ap->node->wal, index, &e->rec, e->buf, e->cap);
+    rv = rguard_wal_read(ap->node->wal, index, &e->rec, e->buf, e->rec.len);
     e->rec.data = e->buf;
     return rv;
 }
 
-int rguard__replay(struct rguard_apply *ap, uint64_t base, uint64_t to)
+int rguard__replay_entry(struct rguard_apply *ap, uint64_t index)
 {
-    struct entry e = {.cap = 0};
-    RGUARD_TEST_ASSERT(base <= to);
-    int rv = 0;
-    rguard__digests_forget(&ap->digests);
-    rguard__digest_remember(ap, base);
-    for (uint64_t i = base + 1; i <= to && rv == 0; i++) {
-        rv = read_entry(ap, i, &e);
-        if (rv == 0 && e.rec.type == RAFT_COMMAND && !RGUARD_TEST_OFF("replay")) {
-            struct rguard_command c = {e.rec.term, i, {(void *)(uintptr_t)e.rec.data, e.rec.len}};
-            rv = rguard__apply_again(ap, &c);
-        }
+    struct entry e = {.buf = NULL};
+    int rv = read_entry(ap, index, &e);
+    if (rv == 0 && e.rec.type == RAFT_COMMAND && !RGUARD_TEST_OFF("replay")) {
+        struct rguard_command c = {e.rec.term, index, {(void *)(uintptr_t)e.rec.data, e.rec.len}};
+        rv = rguard__apply_again(ap, &c);
     }
     free(e.buf);
     return rv;
-}
-
-int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *base)
-{
-    int rv = images_restore(ap, base);
-    return rv != 0 ? rv : rguard__replay(ap, *base, to);
 }
 
 /* ---- images ---------------------------------------------------------------------------------- */
@@ -208,9 +189,7 @@ static bool complete(const struct rguard_apply *ap)
     return all || RGUARD_TEST_OFF("image_proof");
 }
 
-/* Copies the images back into the arenas. Returns 0 if the state is now that as of entry
- * *@index. */
-static int images_restore(struct rguard_apply *ap, uint64_t *index)
+int rguard__images_restore(struct rguard_apply *ap, uint64_t *index)
 {
     uint64_t at = ap->images.index;
     int rv = at == 0 || at > rguard__engine_index(ap->node, ap->raft) || !complete(ap)

@@ -51,8 +51,8 @@ static const struct { const char *name; unsigned may, next; } recovery_states[] 
     [RGUARD_LADDER_VIOLATED]     = {"violated",     UPKEEP,          TO(CONTAINED)},
     /* The state is damaged, and is to be rolled back in this process. */
     [RGUARD_LADDER_CONTAINED]    = {"contained",    UPKEEP,          TO(LOG_VERIFIED) | TO(ROLLED_BACK) | TO(POISONED)},
-    /* The log on disk has been checked, and the state is being rebuilt from it. */
-    [RGUARD_LADDER_LOG_VERIFIED] = {"log_verified", UPKEEP,          TO(ROLLED_BACK)},
+    /* The state is being rebuilt from the log on disk, whose entries are checked as they are read. */
+    [RGUARD_LADDER_LOG_VERIFIED] = {"log_verified", ALL & ~(READ | CAMPAIGN | TRUST), TO(ROLLED_BACK) | TO(VIOLATED)},
     /* The state is that of last_applied. */
     [RGUARD_LADDER_ROLLED_BACK]  = {"rolled_back",  UPKEEP | READ,   TO(PROBATION) | TO(VIOLATED) | TO(BLOCKED) | TO(POISONED)},
     /* The replica waits until a quorum has its digest. */

@@ -44,7 +44,7 @@ enum rguard_engine_state {
     RGUARD_ENGINE_PROVISIONAL,
     /* A snapshot is being read into a buffer for restore(). The old state is still intact. */
     RGUARD_ENGINE_BUFFERING,
-    /* A snapshot is replacing the state, or is about to replace one that nobody may read. */
+    /* A snapshot or a reload is replacing the state, or is about to replace one that nobody may read. */
     RGUARD_ENGINE_LOADING,
     /* The engine has no state, also during the loads that are to give it one
      * (replica/recovery/stateless.h). */

@@ -69,6 +69,14 @@ static void answer(struct rguard_peers *ps, uint64_t peer, uint64_t index)
     rguard__tell(ps->node, peer, RGUARD_FRAME_DIGEST, body, sizeof body);
 }
 
+/* Returns the last entry that the engine has been given, or has got to again in a reload. */
+static uint64_t applied_index(const struct rguard_peers *ps)
+{
+    return ps->node->state.recovery == RGUARD_LADDER_LOG_VERIFIED
+               ? ps->digests->index
+               : rguard__engine_index(ps->node, ps->raft);
+}
+
 /* Answers a peer's digest query, or keeps it until this node has applied the entry. A leader that
  * has had a fault has often applied entries that its followers do not yet know to be committed.
  * Only the latest query of each peer is kept. */
@@ -76,7 +84,7 @@ static void asked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
     /* An engine's durable state may be ahead of the replay of the log, and that replay makes no
      * progress while there is no leader. */
-    const uint64_t reached = MAX(rguard__engine_index(ps->node, ps->raft), ps->digests->index);
+    const uint64_t reached = MAX(applied_index(ps), ps->digests->index);
     const struct rguard_digest_at *d = rguard__digest_newest(ps->digests, reached);
     if (index <= reached) {
         answer(ps, peer, index);
@@ -95,7 +103,7 @@ void rguard__digest_queries_process(struct rguard_peers *ps)
 {
     FOR_EACH_PEER (c, ps) {
         const uint64_t index = c->digest_asked;
-        if (index != 0 && index <= rguard__engine_index(ps->node, ps->raft)) {
+        if (index != 0 && index <= applied_index(ps)) {
             c->digest_asked = 0;
             answer(ps, c->peer, index);
         }
@@ -115,6 +123,9 @@ static void note_dispute(struct rguard_peers *ps, struct rguard_digest_reply hea
     if (own->digest == heard.digest) {
         a->shared_at = MAX(a->shared_at, heard.index);
     } else {
+        if (a->disputer != 0 && a->disputer != heard.peer && a->disputed.index == own->index) {
+            a->disputed_twice = own->index;
+        }
         a->disputed = *own;
         a->disputer = heard.peer;
         a->disputer_nonce = rguard__nonce_of(ps->node, heard.peer);
@@ -487,8 +498,9 @@ static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
     struct rguard_peer_state *c = rguard__peer_record(ps, heard.peer);
     if (c != NULL && heard.index < a->index && heard.index > c->boot.compared_at && heard.known &&
-        own != NULL && own->digest != heard.digest && (tally(ps).other > 0 || is_old(ps)) &&
-        asks(ps) && !is_outvoted(ps)) {
+        own != NULL && own->digest != heard.digest &&
+        (tally(ps).other > 0 || a->disputed_twice == heard.index || is_old(ps)) && asks(ps) &&
+        !is_outvoted(ps)) {
         a->last = c->boot.compared_at = heard.index;
         a->index = 0;
         open_comparison(ps, *own);

@@ -52,6 +52,8 @@ struct rguard_agreement
     uint64_t disputer, disputer_nonce;
     /* This is the index of that digest, and this replica's own digest there. */
     struct rguard_digest_at disputed;
+    /* Two members in a row have shown another digest at this index. */
+    uint64_t disputed_twice;
     /* This is the highest index at which any member has shown this replica's digest since the
      * state was last rebuilt. */
     uint64_t shared_at;

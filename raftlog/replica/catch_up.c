@@ -10,7 +10,8 @@
  * Nobody knows beforehand how long an entry takes. So on a leader too, a slice ends early when the
  * engine has used a tenth of the election timeout. That time is not held against the peers. A follower
  * that is far behind polls ten times as often, since each round trip of its log waits for a slice. After
- * a longer entry it gives a quarter of that time to its log, if that is behind too.
+ * a longer entry it gives a quarter of that time to its log, if that is behind too. It applies no slow
+ * entry while its leader is being replaced.
  *
  * libraft may also pass entries without the engine, which then waits at node.engine_waits_at. It does
  * so while the replica is blocked or has no state, before a member's snapshot is loaded, and when a
@@ -38,24 +39,48 @@
 /* A pause follows when slices have taken this many milliseconds, or after this many slices. */
 #define PAUSE_AFTER_MS     2u
 #define PAUSE_AFTER_SLICES 8u
+/* A slow engine waits for the replacement of the leader for at most this many election timeouts. */
+#define ELECTION_TIMEOUTS 2u
 
+static void watch_pace(rguard_replica *rep);
 static void watch_limit(rguard_replica *rep);
 static void yield_if_due(rguard_replica *rep);
 static void follow_commit(rguard_replica *rep);
 static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
                           uint64_t committed);
 
-/* Tells whether libraft is to pass no further entries for now: the engine first catches up with it, or
- * the log first catches up after a slow entry. */
+/* Tells whether this follower has a leader that needs nothing of it in order to serve. */
+static bool leader_is_settled(const rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    return rguard__followed(r) != 0 && rguard__nonce_of(&rep->node, rguard__followed(r)) != 0 &&
+           !rep->peers.handover.wanted && rguard__log_term(r, rguard__stored(r)) == rguard__term(r);
+}
+
+/* Tells whether this follower has slow entries to apply, and its leader is being replaced. Each step of
+ * the election would wait for one of them, and its own campaign would come out of turn. */
+static bool awaits_election(const rguard_replica *rep)
+{
+    const struct rguard_catch_up *c = &rep->catch_up;
+    return c->pace != RGUARD_PACE_KEEPS_UP &&
+           c->cost.entry_us / 1000 > rep->node.opt.election_ms / 100 &&
+           rguard__timeout_runs(&c->elects_first, rguard__now(&rep->node)) &&
+           !leader_is_settled(rep);
+}
+
+/* Tells whether libraft is to pass no further entries for now: the engine first catches up with it, an
+ * election goes first, or the log first catches up after a slow entry. */
 static bool holds_commit(const rguard_replica *rep)
 {
     const struct rguard_catch_up *c = &rep->catch_up;
     if (rep->node.engine_waits_at != 0) {
         return rep->blocked.why == RGUARD_BLOCK_NONE && !rguard__awaits_state(rep);
     }
-    return c->is_far_behind && rguard__timeout_runs(&c->stores_first, rguard__now(&rep->node)) &&
-           (rep->storage.appends_in_flight > 0 ||
-            rguard__stored(rep->raft) < rep->libraft.committed);
+    return awaits_election(rep) ||
+           (c->pace == RGUARD_PACE_FAR_BEHIND &&
+            rguard__timeout_runs(&c->stores_first, rguard__now(&rep->node)) &&
+            (rep->storage.appends_in_flight > 0 ||
+             rguard__stored(rep->raft) < rep->libraft.committed));
 }
 
 /* Lets the engine wait where it is, so that libraft can pass entries without it. */
@@ -158,10 +183,13 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
         (rguard__may(&rep->node, RGUARD_MAY_SERVE) || rguard__close_is_overdue(rep)) &&
         rguard__rejection_across(&rep->node.rejections, index) == NULL &&
         rguard__defer_commit(&rep->libraft, index);
-    /* A sole voter cannot put off a commit, but no proposer waits for an entry of an earlier term. */
-    if (!ends && index < committed && rep->node.engine_waits_at == 0 && rguard__leads(rep->raft) &&
-        rguard__members(rep->raft)->n > 1 && rguard__may(&rep->node, RGUARD_MAY_SERVE) &&
-        rguard__log_term(rep->raft, index) < rguard__term(rep->raft)) {
+    /* A sole voter cannot put off a commit, and nobody can between a rejected entry and its rejection.
+     * libraft passes the rest without the engine then, if no proposer waits for the entry. */
+    const bool has_no_proposer =
+        rguard__leads(rep->raft) ? rguard__log_term(rep->raft, index) < rguard__term(rep->raft)
+                                 : rguard__rejection_across(&rep->node.rejections, index) != NULL;
+    if (!ends && index < committed && rep->node.engine_waits_at == 0 && has_no_proposer &&
+        rguard__members(rep->raft)->n > 1 && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
         rep->node.engine_waits_at = index + 1;
     }
     /* A leader that closes sends no heartbeats here, because it could not put off what they commit. */
@@ -172,8 +200,12 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
     }
 }
 
+/* A slow engine delays the ticks by which succession.c would find that it is not ready to lead. */
 void rguard__catch_up_process(rguard_replica *rep)
 {
+    if (rep->catch_up.pace != RGUARD_PACE_KEEPS_UP) {
+        rep->peers.fitness.keeps_up = false;
+    }
     yield_if_due(rep);
     if (rguard__has_deferred_commit(&rep->libraft) && !rguard__must_yield(rep) &&
         rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
@@ -194,8 +226,11 @@ void rguard__catch_up_tick(rguard_replica *rep)
         c->applying_ms = 0;
     }
     c->pauses = c->pauses && now - c->paused_ms < rep->loop.tick_ms;
-    c->is_far_behind = !rguard__leads(rep->raft) && rguard__unapplied(rep) > 2 &&
-                       rguard__unapplied(rep) * c->cost.entry_us / 1000 > rep->node.opt.election_ms;
+    if (leader_is_settled(rep)) {
+        rguard__timeout_start(&c->elects_first, now,
+                              (uint64_t)ELECTION_TIMEOUTS * rep->node.opt.election_ms);
+    }
+    watch_pace(rep);
     watch_limit(rep);
     rguard__cost_tick(rep);
     rguard__slow_frames_tick(rep);
@@ -204,7 +239,22 @@ void rguard__catch_up_tick(rguard_replica *rep)
 bool rguard__must_yield(const rguard_replica *rep)
 {
     const struct rguard_catch_up *c = &rep->catch_up;
-    return c->applying_ms > rep->node.opt.election_ms / (c->is_far_behind ? 100 : 10);
+    return c->applying_ms >
+           rep->node.opt.election_ms / (c->pace == RGUARD_PACE_FAR_BEHIND ? 100 : 10);
+}
+
+/* Entries that are not stored yet count too, or the engine could keep the log behind. */
+static void watch_pace(rguard_replica *rep)
+{
+    struct rguard_catch_up *c = &rep->catch_up;
+    const uint64_t committed = rep->libraft.committed, timeout_ms = rep->node.opt.election_ms;
+    const uint64_t entries =
+        rguard__unapplied(rep) + committed - MIN(committed, rguard__stored(rep->raft));
+    const uint64_t ms =
+        rguard__leads(rep->raft) || entries <= 2 ? 0 : entries * c->cost.entry_us / 1000;
+    c->pace = ms > timeout_ms       ? RGUARD_PACE_FAR_BEHIND
+              : ms > timeout_ms / 4 ? RGUARD_PACE_LAGS
+                                    : RGUARD_PACE_KEEPS_UP;
 }
 
 /* A blocked replica may need a later entry, which rejects the one that blocks it. */

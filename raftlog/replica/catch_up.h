@@ -17,10 +17,13 @@ struct rguard_catch_up
     /* True until the loop has polled for its other work. */
     bool pauses;
     uint64_t paused_ms; /* The last pause began at this time (ms). */
-    /* True while this follower's backlog is expected to take more than an election timeout. */
-    bool is_far_behind;
-    /* While this runs, such a follower applies nothing if it has entries to store. */
+    /* This follower's backlog is expected to take less than a quarter of an election timeout, less than
+     * a whole one, or more. */
+    enum { RGUARD_PACE_KEEPS_UP, RGUARD_PACE_LAGS, RGUARD_PACE_FAR_BEHIND } pace;
+    /* While this runs, a follower that is far behind applies nothing if it has entries to store. */
     struct rguard_timeout stores_first;
+    /* While this runs, a follower that lags applies no slow entry if its leader is being replaced. */
+    struct rguard_timeout elects_first;
     /* True once the engine has had to pause on its way through entries that libraft has passed. A leader
      * then takes no commands until it is through, or it might never be. */
     bool is_long;
@@ -53,6 +56,9 @@ void rguard__catch_up_pass(rguard_replica *rep, uint64_t index);
 /* Gives the engine a slice of the commands that libraft has passed, unless it is blocked. Call it inside
  * a loop step, outside libraft. */
 void rguard__catch_up_passed(rguard_replica *rep);
+/* Goes on with an unfinished reload (recovery/rollback.c) after each pause. Call it inside a loop step,
+ * outside libraft. */
+void rguard__catch_up_reload(rguard_replica *rep);
 /* Begins a pause, which ends when the loop has polled. */
 void rguard__catch_up_pause(rguard_replica *rep);
 /* Returns the entry @index with its data, which stays valid until the next call. */

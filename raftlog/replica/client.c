@@ -47,6 +47,7 @@ static uint64_t old_member(rguard_replica *rep, uint64_t version, bool trusts_ab
 static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
                      struct rguard_violation *v);
 static bool may_read(rguard_replica *rep);
+static void blame_read(rguard_replica *rep);
 static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *user);
 
 /* ---- proposals ------------------------------------------------------------------------------- */
@@ -442,6 +443,10 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
     if (rv != RGUARD_EVIOLATION || rep->recovery.read_bug) {
         return rv;
     }
+    if (rguard__timeout_runs(&rep->recovery.reread, rguard__now(&rep->node))) {
+        blame_read(rep);
+        return rv;
+    }
     rguard__loop_step_begin(rep); /* The end of this step steps down and begins probation. */
     rguard__self()->reading = true;
     rguard__self()->query = 0;       /* The damage may have been there before. */
@@ -503,9 +508,16 @@ static bool may_read(rguard_replica *rep)
     return rguard__may(&rep->node, RGUARD_MAY_READ);
 }
 
-/* Reloads the state and repeats the read. If that fails again, the cause is a bug in the engine and
- * not damage. It would hit every replica in turn, so from then on only the read's caller is
- * told. */
+/* A read that fails again after a reload shows a bug in the engine, and not damage. It would hit every
+ * replica in turn, so from then on only the read's caller is told. */
+static void blame_read(rguard_replica *rep)
+{
+    rep->recovery.read_bug = true;
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "the same read fails on intact memory: this is a bug in the engine");
+}
+
+/* Reloads the state and repeats the read. If the reload is long, the caller has to repeat it. */
 static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *user)
 {
     struct rguard_violation v;
@@ -514,11 +526,12 @@ static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *u
     rguard__reload(rep, rep->apply.command.index > last && rep->node.engine_waits_at == 0
                             ? rep->apply.command.index
                             : last);
+    if (rguard__is_reloading(rep)) {
+        rep->recovery.reload.purpose = RGUARD_RELOAD_FOR_READ;
+    }
     int rv = may_read(rep) ? read_once(rep, body, user, &v) : RGUARD_ESTATE;
     if (rv == RGUARD_EVIOLATION) {
-        rep->recovery.read_bug = true;
-        rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                    "the same read fails on intact memory: this is a bug in the engine");
+        blame_read(rep);
     }
     return rv;
 }

@@ -35,7 +35,7 @@ void rguard__catch_up_passed(rguard_replica *rep)
 {
     struct rguard_node *node = &rep->node;
     while (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
-           rguard__may(node, RGUARD_MAY_FINISH)) {
+           rguard__may(node, RGUARD_MAY_FINISH | RGUARD_MAY_CHANGE)) {
         const uint64_t index = node->engine_waits_at;
         const struct raft_entry *e =
             index <= rguard__applied(rep->raft) ? rguard__log_entry(rep->raft, index) : NULL;
@@ -48,7 +48,8 @@ void rguard__catch_up_passed(rguard_replica *rep)
         }
         rguard__reload_if_suspect(rep);
         rguard__rejections_check(rep);
-        if (!rguard__may(node, RGUARD_MAY_TALK) || rep->blocked.why != RGUARD_BLOCK_NONE) {
+        if (!rguard__may(node, RGUARD_MAY_TALK | RGUARD_MAY_CHANGE) ||
+            rep->blocked.why != RGUARD_BLOCK_NONE) {
             return;
         }
         if (index > rguard__applied(rep->raft)) {
@@ -64,5 +65,22 @@ void rguard__catch_up_passed(rguard_replica *rep)
             rguard__proposers_answer(rep, index, rguard__is_trusted(node));
             rguard__catch_up_applied(rep, index);
         }
+    }
+}
+
+/* The first slice was part of the call that began the reload. No pause follows the last, so that the
+ * entry that has failed is retried at once, and the probation covers it. */
+void rguard__catch_up_reload(rguard_replica *rep)
+{
+    const struct rguard_catch_up *c = &rep->catch_up;
+    if (rep->node.state.recovery != RGUARD_LADDER_LOG_VERIFIED || c->pauses ||
+        rguard__is_closing(&rep->node)) {
+        return;
+    }
+    if (c->paused_ms > rep->recovery.reload.began_ms) {
+        rguard__reload_resume(rep);
+    }
+    if (rguard__is_reloading(rep)) {
+        rguard__catch_up_pause(rep);
     }
 }

@@ -277,6 +277,12 @@ struct rguard_replica
     bool replays;
 };
 
+/* Returns true while a reload has yet to finish its replay. The engine takes no other entry then. */
+static inline bool rguard__is_reloading(const rguard_replica *rep)
+{
+    return rep->recovery.reload.next != 0;
+}
+
 /* ---- open.c ---------------------------------------------------------------------------------- */
 
 /* Does the work of rguard_replica_open() with @seams, the table of functions through which a

@@ -101,8 +101,8 @@ void rguard__check_invariants(const rguard_replica *rep)
     /* Only a load under way, or the lack of a state, keeps the state from changing. */
     RGUARD_ASSERT(rguard__may(node, RGUARD_MAY_CHANGE) ==
                   (rep->apply.loading.what.reason == 0 && !rguard__lacks_state(node)));
-    RGUARD_ASSERT(state != RGUARD_LADDER_VIOLATED && state != RGUARD_LADDER_LOG_VERIFIED &&
-                  state != RGUARD_LADDER_GASPED);
+    RGUARD_ASSERT(state != RGUARD_LADDER_VIOLATED && state != RGUARD_LADDER_GASPED);
+    RGUARD_ASSERT(state != RGUARD_LADDER_LOG_VERIFIED || rguard__is_reloading(rep));
     /* libraft is started only on a directory that needs no repair. */
     RGUARD_ASSERT(!rguard__is_repairing(node) && node->damage == RGUARD_DAMAGE_NONE);
     /* Only a replica that might campaign in this state goes on leading. */

@@ -31,6 +31,7 @@
     X(NO_PEER, "no_peer", "concepts/guarantees.md#what-needs-an-operator")                   \
     X(OLD_RELEASE, "old_release", "concepts/guarantees.md#operators-and-upgrades")           \
     X(EMPTY_MAJORITY, "empty_majority", "concepts/guarantees.md#operators-and-upgrades")     \
+    X(BLOCKING_RELOAD, "blocking_reload", "concepts/guarantees.md#other-setups")             \
     X(ENDS, "ends", "concepts/guarantees.md#what-is-survived")
 
 /* Two excuses are used under several conditions. These parts are counted with their whole, and each

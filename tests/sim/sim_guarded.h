@@ -61,6 +61,8 @@ uint64_t guarded_leader(const struct node *n);
 
 /* Checks the replica's own invariants. It runs after every event. */
 void guarded_check(struct node *n);
+/* Returns true if @n has reloaded its state since the last check, with defaults that do so in one piece. */
+bool guarded_has_blocked_to_reload(const struct node *n);
 
 /* Returns true if the node may acknowledge operations now. */
 bool guarded_may_ack(const struct node *n);

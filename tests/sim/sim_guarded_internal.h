@@ -31,6 +31,7 @@ static inline rguard_replica *replica_of(const struct node *n)
 static inline bool takes_part(const rguard_replica *rep)
 {
     return rep->node.state.recovery == RGUARD_LADDER_SERVING ||
+           rep->node.state.recovery == RGUARD_LADDER_LOG_VERIFIED ||
            rep->node.state.recovery == RGUARD_LADDER_PROBATION ||
            rep->node.state.recovery == RGUARD_LADDER_BLOCKED;
 }

@@ -25,6 +25,13 @@ static void check_handover(struct node *n)
     }
 }
 
+bool guarded_has_blocked_to_reload(const struct node *n)
+{
+    const rguard_replica *rep = node_up(n) && n->raft != NULL ? replica_of(n) : NULL;
+    return rep != NULL && rep->recovery.reloads != n->reloads_seen &&
+           rep->node.opt.defaults < RGUARD_DEFAULTS_0_6;
+}
+
 /* After a reload, memory must match the model. After a rewind it must too, unless a full check of
  * the arenas would still find the damage. */
 static void check_rewind(struct node *n)
@@ -248,7 +255,10 @@ void guarded_check(struct node *n)
                    rguard_ladder_state_name(rep->node.state.recovery),
                    rguard__is_muted(&rep->node) ? "" : "not ");
     }
-    if (rep->node.state.recovery == RGUARD_LADDER_POISONED && n->struck < 2) {
+    /* A `resync` step stands for a divergence, and a wrong snapshot after it is a second fault. */
+    if (rep->node.state.recovery == RGUARD_LADDER_POISONED && n->struck < 2 &&
+        !(n->w->damage.has_spread && rguard__was_resynced(rep) &&
+          schedule_has(n->w->schedule, STEP_RESYNC))) {
         world_fail(n->w, RUN_SAFETY, "node %u is poisoned by a single fault", (unsigned)n->id);
     }
     if (rep->node.state.recovery == RGUARD_LADDER_VIOLATED) {

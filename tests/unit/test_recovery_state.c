@@ -54,6 +54,7 @@ static const struct move drawn[] = {
     {ROLLED_BACK, POISONED},
     {ROLLED_BACK, VIOLATED},
     {PROBATION, VIOLATED},
+    {LOG_VERIFIED, VIOLATED},
     {REPAIRING, RESYNCING},
     {SERVING, GASPED},
     {LOG_VERIFIED, GASPED},
@@ -127,7 +128,8 @@ static void test_what_the_states_allow(void **state)
         const bool stores = node.state.storage != RGUARD_STORAGE_FAILED;
         const bool loaded = e != RGUARD_ENGINE_ABSENT;
         const bool is_intact = e == RGUARD_ENGINE_CURRENT || e == RGUARD_ENGINE_BUFFERING;
-        const bool sound = stores && (r == SERVING || r == PROBATION || r == BLOCKED);
+        const bool sound =
+            stores && (r == SERVING || r == LOG_VERIFIED || r == PROBATION || r == BLOCKED);
         const bool open =
             node.state.phase != RGUARD_PHASE_CLOSED && node.state.phase != RGUARD_PHASE_CANCELED;
         for (unsigned action = 1; action <= RGUARD_MAY_CHANGE; action <<= 1) {
@@ -139,9 +141,11 @@ static void test_what_the_states_allow(void **state)
         assert_int_equal(rguard__may(&node, RGUARD_MAY_SERVE),
                          sound && node.state.phase == RGUARD_PHASE_RUNNING);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_CAMPAIGN),
-                         sound && r != PROBATION && node.state.phase < RGUARD_PHASE_CLOSING);
+                         sound && r != PROBATION && r != LOG_VERIFIED &&
+                             node.state.phase < RGUARD_PHASE_CLOSING);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_READ),
-                         is_intact && stores && (sound || r == ROLLED_BACK || r == POISONED));
+                         is_intact && stores && r != LOG_VERIFIED &&
+                             (sound || r == ROLLED_BACK || r == POISONED));
         assert_int_equal(rguard__may(&node, RGUARD_MAY_SAVE),
                          e == RGUARD_ENGINE_CURRENT || e == RGUARD_ENGINE_UNACCEPTED);
         assert_int_equal(rguard__may(&node, RGUARD_MAY_INSPECT),

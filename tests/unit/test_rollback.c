@@ -28,6 +28,7 @@ struct node
     enum deed deed;
     unsigned deeds; /* how often it errs */
     int read_rv;
+    uint64_t apply_ms;   /* Each entry takes this long. */
     uint64_t prefetched; /* The engine was last shown this later command. */
     uint8_t bytes[ENTRIES + 2][BYTES];
 };
@@ -55,6 +56,7 @@ static int engine_apply(void *user, uint64_t index, const void *cmd, size_t len,
     assert_int_equal(number, index * index);
     (void)rguard_touch(n->sum, sizeof *n->sum);
     *n->sum += number;
+    n->s.net.now_ms += n->apply_ms;
     if (n->deed != GOOD && n->deeds > 0) {
         n->deeds--;
         err(n);
@@ -766,6 +768,75 @@ static void test_reads(void **state)
     assert_int_equal(rguard_replica_read(rep, read_badly, &bad), 7);
 }
 
+/* Makes a reload outlast its first slice. */
+static void slow_down(struct node *n)
+{
+    n->s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
+    n->s.rep.loop.depth = 0;
+    n->apply_ms = SHELL_ELECTION / 20;
+}
+
+static void is_paused(struct node *n)
+{
+    assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_LOG_VERIFIED);
+    assert_false(rguard__is_muted(&n->s.rep.node));
+    assert_false(rguard__may_campaign(&n->s.rep));
+    assert_false(rguard__may_load(&n->s.rep));
+    assert_int_equal(rguard_replica_read(&n->s.rep, NULL, NULL), RGUARD_ESTATE);
+}
+
+static void finish_reload(struct node *n)
+{
+    for (unsigned i = 0; i < 2 * ENTRIES && rguard__is_reloading(&n->s.rep); i++) {
+        fake_channel_run(&n->s.net);
+        rguard__loop_step_begin(&n->s.rep);
+        rguard__blocked_process(&n->s.rep);
+        rguard__loop_step_end(&n->s.rep);
+    }
+}
+
+/* Further damage begins the reload anew. */
+static void test_a_long_reload_pauses(void **state)
+{
+    struct node *n = *state;
+    slow_down(n);
+    for (unsigned i = 0; i < 2; i++) {
+        damage(n);
+        rguard__loop_step(&n->s.rep);
+        is_paused(n);
+    }
+    finish_reload(n);
+    is_healed(n, 1);
+}
+
+static void test_an_entry_is_retried_after_a_long_reload(void **state)
+{
+    struct node *n = *state;
+    slow_down(n);
+    n->s.rep.loop.depth = 1;
+    n->s.rep.apply.engine.apply = apply_checked;
+    *n->sum ^= 1u << 20;
+    assert_int_equal(apply(n), 0);
+    is_paused(n);
+    n->s.rep.loop.depth = 0;
+    finish_reload(n);
+    assert_int_equal(n->s.raft.last_applied, ENTRIES + 1);
+    is_healed(n, 1);
+}
+
+/* The caller repeats the read, and that costs no second reload. */
+static void test_a_read_fails_again_after_a_long_reload(void **state)
+{
+    struct node *n = *state;
+    unsigned bad = 100;
+    slow_down(n);
+    assert_int_equal(rguard_replica_read(&n->s.rep, read_badly, &bad), RGUARD_ESTATE);
+    is_paused(n);
+    finish_reload(n);
+    assert_int_equal(rguard_replica_read(&n->s.rep, read_badly, &bad), RGUARD_EVIOLATION);
+    is_healed(n, 1);
+}
+
 /* Where owners of requests are called back, libraft has not returned: the leader steps down
  * afterwards, but every read of this step is answered, from the state that was reloaded. */
 static void test_reads_inside_a_loop_step(void **state)
@@ -831,6 +902,9 @@ int main(void)
         RELOAD_TEST(test_before_the_next_apply),
         RELOAD_TEST(test_damage_found_during_pending_work),
         RELOAD_TEST(test_from_a_snapshot),
+        RELOAD_TEST(test_a_long_reload_pauses),
+        RELOAD_TEST(test_an_entry_is_retried_after_a_long_reload),
+        RELOAD_TEST(test_a_read_fails_again_after_a_long_reload),
         RELOAD_TEST(test_after_a_divergence),
         RELOAD_TEST(test_leader_with_an_entry_in_memory),
         RELOAD_TEST(test_imprecise_in_apply),

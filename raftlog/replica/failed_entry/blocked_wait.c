@@ -32,6 +32,7 @@ static void answer_waiting_peers(rguard_replica *rep);
 void rguard__blocked_process(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;
+    rguard__catch_up_reload(rep);
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_CHANGE)) {
         return;
     }

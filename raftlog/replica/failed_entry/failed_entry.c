@@ -48,7 +48,7 @@ static bool is_poisoned(const rguard_replica *rep)
 
 static bool goes_on(const rguard_replica *rep)
 {
-    return !is_poisoned(rep) && rep->blocked.why == RGUARD_BLOCK_NONE;
+    return !is_poisoned(rep) && rep->blocked.why == RGUARD_BLOCK_NONE && !rguard__is_reloading(rep);
 }
 
 bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command *c, int rv,
@@ -77,7 +77,8 @@ bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command
         }
     }
     free(a.copy);
-    if (rguard__is_given_up(rep, c->index) && !is_poisoned(rep)) {
+    /* After an unfinished reload, the engine comes to the entry again. */
+    if (rguard__is_given_up(rep, c->index) && !is_poisoned(rep) && !rguard__is_reloading(rep)) {
         give_up(rep, c);
     }
     if (rv != 0 && is_poisoned(rep) && !rguard__declares(ap)) {

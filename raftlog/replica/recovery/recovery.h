@@ -14,9 +14,27 @@ enum rguard_first_load {
     RGUARD_FIRST_LOAD_MEANWHILE
 };
 
+/* A reload loads an image or a snapshot, and replays the log from there (rollback.c). */
+struct rguard_reload
+{
+    /* The sources are tried in this order. */
+    enum { RGUARD_FROM_IMAGE, RGUARD_FROM_SNAPSHOT, RGUARD_FROM_OLDER_SNAPSHOT } source;
+    /* So many replays from the source have met a memory fault. */
+    unsigned faults;
+    /* The source has the state of the entry @base, and the replay goes on with @next, up to @to. @next
+     * is 0 if no reload is under way. */
+    uint64_t base, next, to;
+    /* The reload began at this time (ms), when the state had this digest. */
+    uint64_t began_ms, digest;
+    /* A failed read is expected to come again after the reload. A state that has only been computed
+     * anew needs no probation. */
+    enum { RGUARD_RELOAD_FOR_DAMAGE, RGUARD_RELOAD_FOR_READ, RGUARD_RELOAD_ANEW } purpose;
+};
+
 /* This struct tracks the recovery from memory faults (rollback.c). */
 struct rguard_recovery
 {
+    struct rguard_reload reload;
     /* True if the state is damaged, and must be reloaded before anything else uses it. */
     bool suspect;
     /* True if the next reload starts at the oldest snapshot, because the images and the newer
@@ -25,6 +43,8 @@ struct rguard_recovery
     /* True if a read has failed on a freshly reloaded state, which shows a bug in the engine.
      * Failing reads then cause no reload, until something else has caused one. */
     bool read_bug;
+    /* While this runs, a read that fails counts as the repetition of one that has caused a reload. */
+    struct rguard_timeout reread;
     /* These count the memory faults found, those cured by undoing one entry's writes (rewinds), and
      * the times that the state was rebuilt (reloads). */
     uint64_t violations, rewinds, reloads;
@@ -84,8 +104,11 @@ void rguard__reload_if_suspect(rguard_replica *rep);
 void rguard__rebuild(rguard_replica *rep, uint64_t to, enum rguard_end cause);
 /* Rebuilds the state as of entry @to, from an image or a snapshot, and the log, and moves the
  * recovery state from CONTAINED to ROLLED_BACK. The process ends if that fails. The replica stays
- * CONTAINED if the replay catches the engine at an undeclared write. */
+ * CONTAINED if the replay catches the engine at an undeclared write. A long replay may be left
+ * unfinished: see rguard__is_reloading(). */
 void rguard__reload(rguard_replica *rep, uint64_t to);
+/* Replays the next slice of an unfinished reload. Call it inside a loop step, outside libraft. */
+void rguard__reload_resume(rguard_replica *rep);
 /* Puts a rolled-back replica on probation: it does not campaign until a quorum confirms its
  * digest. */
 void rguard__begin_probation(rguard_replica *rep);

@@ -54,7 +54,8 @@ void progress_judge_loop(struct node *n)
 {
     const struct world *w = n->w;
     const vtime entry = cost_on(n, w->schedule->setup.apply_us * US + n->lasting.lag);
-    if (n->busy > n->longest_call + 2 * entry + w->election / 2) {
+    if (n->busy > n->longest_call + 2 * entry + w->election / 2 &&
+        !(guarded_has_blocked_to_reload(n) && excused(n->w, EXCUSE_BLOCKING_RELOAD))) {
         world_fail(n->w, RUN_LIVENESS,
                    "node %u is deaf for %llu ms, and its engine's longest call takes %llu",
                    (unsigned)n->id, IN_MS(n->busy), IN_MS(n->longest_call));
