@@ -35,6 +35,8 @@ struct count
     unsigned witnesses; /* This many suspect the leader. */
     unsigned awaited;   /* This many are connected and could say so, but have not. */
     unsigned ahead;     /* This many are to campaign before this node. */
+    bool
+        is_dominated; /* One of those is ready and has this node's log, and this node is not ready. */
 };
 
 static bool suspects(const struct rguard_peers *ps);
@@ -121,7 +123,10 @@ bool rguard__early_election_process(struct rguard_peers *ps)
         return false;
     }
     s->is_settled = true;
-    if (!rguard__schedule_campaign(ps, s->term, s->leader, n.ahead)) {
+    /* The better successor may not have heard this node yet, if their connection is being redialled. */
+    const uint64_t steps =
+        n.is_dominated ? ps->node->opt.election_ms / 2 / rguard__rank_step_ms(ps->node) : 0;
+    if (!rguard__schedule_campaign(ps, s->term, s->leader, n.ahead + (unsigned)steps)) {
         return false; /* The leader's handover message has come first. */
     }
     if (!s->has_said_so && ps->node->opt.host == NULL) {
@@ -215,6 +220,7 @@ static struct count count_voters(const struct rguard_peers *ps)
         const bool has_answered = c != NULL && now < c->boot.suspects_until_ms;
         const uint64_t score = has_answered ? c->boot.score : own;
         n.witnesses += has_answered;
+        n.is_dominated = n.is_dominated || rguard__score_dominates(score, own);
         n.awaited += !has_answered && rguard__peer_can(ps, id, RGUARD_CAN_RANK);
         n.ahead += (has_answered || ps->suspicion.has_said_so) &&
                    (score != own ? score > own : turn_of(ps, id) < turn_of(ps, self));

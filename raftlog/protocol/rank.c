@@ -28,6 +28,12 @@ uint64_t rguard__score(const struct rguard_fitness *f, uint64_t index)
     return (uint64_t)level << INDEX_BITS | MIN(index, (UINT64_C(1) << INDEX_BITS) - 1);
 }
 
+bool rguard__score_dominates(uint64_t a, uint64_t b)
+{
+    const uint64_t index_mask = (UINT64_C(1) << INDEX_BITS) - 1;
+    return a > index_mask && b <= (a & index_mask);
+}
+
 const struct rguard_fitness *rguard__fitness_of(const struct rguard_peers *ps, uint64_t peer)
 {
     const struct rguard_peer_state *c = rguard__peer_state(ps, peer);

@@ -26,6 +26,9 @@
 
 /* Returns the score of a member with the fitness @f, whose log ends at @index. It is below 2^62. */
 uint64_t rguard__score(const struct rguard_fitness *f, uint64_t index);
+/* Returns true if the member with the score @a is ready, and its log is at least as long as that of an
+ * unready one with the score @b. That one gains nothing by leading, since it would give way. */
+bool rguard__score_dominates(uint64_t a, uint64_t b);
 /* Returns the score that this leader gives the follower @peer, which has acknowledged @index. */
 uint64_t rguard__score_of(const struct rguard_peers *ps, uint64_t peer, uint64_t index);
 /* Returns what the present process of @peer has last said of itself, or NULL if it has said nothing. */

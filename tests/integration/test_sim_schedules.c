@@ -179,6 +179,13 @@ static void a_member_without_a_usable_state(void **state)
     passes("damaged_snapshot_returns");
     passes("backlog_is_deaf");
     passes("rebuild_is_deaf");
+    passes("reload_is_deaf");
+    passes("rejection_is_deaf");
+    seeds_pass("slow_member_holds_up", 4);
+    seeds_pass("slow_member_is_elected", 16);
+    passes("slow_member_stores_late");
+    passes("slow_member_is_unheard");
+    passes("resync_ends_twice");
 }
 
 static void founding(void **state)
@@ -188,6 +195,9 @@ static void founding(void **state)
     found("corrected_port", "first_members", LIVENESS);
     found("missed_founding_loss", "all_founders", LIVENESS);
     found("missed_founding_remove", "all_founders", LIVENESS);
+    passes("source_has_short_list");
+    passes("state_awaited_with_short_list");
+    passes("shortage_ends_founder");
     passes("founding_id_shown");
     passes("founding_token_kept");
     passes("tokens_agree");
@@ -530,6 +540,7 @@ static void slow_writes_do_not_put_off_the_comparison(void **state)
 static void a_blocked_replica_compares_digests(void **state)
 {
     (void)state;
+    passes("two_blocked_dispute");
     passes("unjudged_blocked");
     passes("lagging_blocked");
     passes("digest_forgotten");

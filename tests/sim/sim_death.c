@@ -87,10 +87,15 @@ static bool has_damaged_snapshots(const struct node *n)
     return n->damaged || (n == n->w->damage.victim && n->w->damage.linked_inode != 0);
 }
 
-/* An engine may have met damage by its own checksums, or a load by the recorded digest. */
+/* An engine may have met damage by its own checksums, or a load or a snapshot by its digest. A disk
+ * that lies may have hit any table. */
 static bool has_damaged_state(const struct node *n)
 {
-    return n->w->damage.n_spoiled > 0 || n->met_damage;
+    bool has = n->w->damage.n_spoiled > 0 || n->met_damage;
+    for (unsigned key = 0; n->lied && n->engine != NULL && key < MOST_KEYS; key++) {
+        has = has || engine_is_damaged(n->engine, key);
+    }
+    return has;
 }
 
 static bool has_damaged_link(const struct node *n)

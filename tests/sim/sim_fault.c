@@ -591,7 +591,7 @@ static void end_node_faults(struct node *n)
     n->failpoint = NULL;
     n->always_errs = false;
     n->held_until = node_free(n);
-    n->paused_until = n->busy_until = 0;
+    n->paused_until = 0; /* A busy node stays so, or its clock would run backwards. */
     n->boot_failures = 0;
     node_set_rate(n, 0);
     if (n->old) { /* Finish the upgrade. */

@@ -40,14 +40,6 @@ static bool is_late(const struct failure *f)
     return says(f, "its caller within") || says(f, "catch up within");
 }
 
-/* ---- founders -------------------------------------------------------------------------------- */
-
-static bool shortage_ends_founder(const struct failure *f)
-{
-    return says(f, "without a cause") && says(f, "its storage failed") && f->n->failed.lack &&
-           f->w->schedule->setup.founding == RGUARD_FOUNDING_FROM_STATE;
-}
-
 /* ---- a member without a usable state --------------------------------------------------------- */
 
 static bool slow_leader(const struct failure *f)
@@ -56,21 +48,21 @@ static bool slow_leader(const struct failure *f)
            f->leader->lasting.lag != 0;
 }
 
-static bool slow_member_holds_up(const struct failure *f)
-{
-    bool has = false;
-    FOR_EACH_NODE (n, f->w) {
-        has = has || (n->lasting.lag != 0 && running(n) != NULL &&
-                      (!lasting_can_spare(n) || guarded_applied(n) + 4 < f->w->model.acked));
-    }
-    return (is_late(f) || says(f, "come to rest")) && has;
-}
-
 /* ---- handovers and snapshots ----------------------------------------------------------------- */
 
 static bool are_severed(const struct node *a, const struct node *b)
 {
     return ((a->lasting.severed >> b->id | b->lasting.severed >> a->id) & 1) != 0;
+}
+
+static bool waiting_leader_gives_way(const struct failure *f)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, f->w) {
+        has = has || (n->lasting.lag != 0 && running(n) != NULL && n != f->leader &&
+                      cost_on(n, n->lasting.lag) > f->w->election / 4);
+    }
+    return says(f, "come to rest") && has;
 }
 
 static bool cut_off_from_leader(const struct failure *f)
@@ -158,12 +150,6 @@ static bool damaged_link_returns(const struct failure *f)
     return says(f, "times for") && says(f, "shares with a snapshot is damaged");
 }
 
-static bool resync_ends_twice(const struct failure *f)
-{
-    return says(f, "times for") && says(f, "next process re-syncs") &&
-           f->w->schedule->setup.is_drawn && f->n->resync_asked;
-}
-
 static bool blames_snapshot(const struct failure *f)
 {
     return f->n != NULL && f->n->has_blamed_snapshot &&
@@ -187,11 +173,9 @@ static const struct
     bool (*is)(const struct failure *f);
 } rows[] = {
 #define ROW(name, what) {#name, what, name}
-    ROW(shortage_ends_founder,
-        "a shortage of descriptors ends a founder that is to get a peer's state"),
     ROW(slow_leader, "a leader whose engine is slower than the load keeps the lead"),
-    ROW(slow_member_holds_up,
-        "a slow member that completes the majority holds up commits and elections"),
+    ROW(waiting_leader_gives_way,
+        "a new leader that waits for a slow member's log hands over as if it replayed"),
     ROW(cut_off_by_priority, "a preferred member gets the lead, though it cannot reach a third"),
     ROW(cut_off_from_leader,
         "a leader that cannot reach a member keeps the lead, though another could"),
@@ -208,8 +192,6 @@ static const struct
     ROW(query_refused, "all members refuse a query that has met one member's bad block"),
     ROW(damaged_link_returns,
         "a restart takes a damaged linked snapshot up again, and ends for it once more"),
-    ROW(resync_ends_twice,
-        "a member does not use its leave to re-sync, and ends again to get another"),
     ROW(exdev_blames_snapshot,
         "a load that fails with EXDEV makes good snapshots count as damaged"),
     ROW(eio_blames_snapshot,

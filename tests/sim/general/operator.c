@@ -306,7 +306,7 @@ static void replace(struct node *old, struct node *by)
     } else if (rguard__conf_find(&r->configuration, old->id) != NULL ||
                !rguard__conf_votes(&r->configuration, by->id)) {
         node_enter(leader, replace_in_node, NULL);
-    } else if (r->configuration_uncommitted_index == 0 &&
+    } else if (rguard__log_configuration(r, r->commit_index + 1, log_last(r)) == 0 &&
                rguard__log_term(r, r->commit_index) == r->current_term) {
         w->task.stage = TASK_NONE;
         node_retire(old);
