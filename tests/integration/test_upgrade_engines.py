@@ -36,13 +36,14 @@ class Counter(Engine):
 
 
 class Mixed(test_loads.Test):
-    def found(self, words: str, old: int) -> list[Counter]:
-        """Returns three members, of which the first `old` run release 0.5."""
+    def found(self, words: str, old: int, long_logs: bool = False) -> list[Counter]:
+        """Returns three members, of which the first `old` run release 0.5. With `long_logs` the first two keep their
+        entries, so that the third is never sent a snapshot for being behind."""
         addresses = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
         nodes = [Counter(self, id, addresses) for id in (1, 2, 3)]
         for node in nodes:
             node.is_old = node.id <= old
-            node.start(words)
+            node.start(words.replace("short_log", "") if long_logs and node.id < 3 else words)
         self.put(nodes)
         for node in nodes:
             node.shows(standing="member", peers=2)
@@ -93,7 +94,7 @@ class WithoutAState(Mixed):
 
     def test_a_blocked_member_does_make_a_lone_sender_reload(self) -> None:
         """This shows that the other tests would see a reload. No peer confirms the sender's state."""
-        sender, other, victim = nodes = self.found(STRICT + "immune", old=2)
+        sender, other, victim = nodes = self.found(STRICT + "immune", old=2, long_logs=True)
         self.fill(nodes)
         victim.kill()
         self.put([sender, other])  # The victim's log is then too short for it to lead.
@@ -105,7 +106,7 @@ class WithoutAState(Mixed):
 
     def test_one_with_a_wrong_load_leaves_the_last_right_state_alone(self) -> None:
         """It stores entries and votes for the sender, and then goes back to 0.5 with a mended engine."""
-        sender, other, victim = nodes = self.found(STRICT, old=2)
+        sender, other, victim = nodes = self.found(STRICT, old=2, long_logs=True)
         self.fill(nodes)
         other.kill()
         self.break_every_load([sender, victim])
@@ -137,7 +138,7 @@ class WithoutAState(Mixed):
     def test_one_with_damaged_snapshots_resyncs(self) -> None:
         """The senders compare no digests, so each would reload for a blocked member."""
         words = STRICT + "uncompared"
-        *senders, victim = nodes = self.found(words, old=2)
+        *senders, victim = nodes = self.found(words, old=2, long_logs=True)
         self.fill(nodes)
         self.damage_snapshots(victim)
         await_event(victim.start(words), "no_state")
@@ -146,7 +147,7 @@ class WithoutAState(Mixed):
         self.keep_their_state(senders, seconds=0)
 
     def test_an_upgraded_peer_fills_it_and_it_can_go_back(self) -> None:
-        old, new, victim = nodes = self.found(STRICT, old=1)
+        old, new, victim = nodes = self.found(STRICT, old=1, long_logs=True)
         self.fill(nodes)
         self.damage_snapshots(victim)
         await_event(victim.start(STRICT), "filled")
