@@ -68,6 +68,10 @@ $(patsubst %,$(B)/tests/integration/test_%,links links_transfer release upgrade_
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
 
+# The programs of earlier releases load the shared library that has the test switches.
+OLD_PROGRAMS := test_programs_of_0_4 test_examples_of_0_5 test_interface_of_0_5
+$(OLD_PROGRAMS:%=$(B)/tests/integration/%): | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
+
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
 $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 	@mkdir -p $(@D)
@@ -80,7 +84,7 @@ $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 QUICK    := replica linear restart tolerate reject warnings disk_repair members kv_watchdog
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := sim_schedules sim wal_oracle chaos_tool heap manual converge guard_tools kv_cluster languages
+LONG     := sim_schedules sim wal_oracle chaos_tool heap interface_of_0_5 examples_of_0_5 programs_of_0_4 manual converge guard_tools kv_cluster languages
 
 integration = $(1:%=$(B)/tests/integration/test_%)
 in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))
@@ -122,7 +126,8 @@ $(RELEASES): release-%: $(BUILD)/has-check
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
     $(call needed_by,test_release test_upgrade test_upgrade_engines test_service_linear test_identity test_status test_member_tool \
-    test_survive test_older_blocks test_sqlite test_languages test_succession test_chaos_tool test_links test_links_transfer,releases)
+    test_survive test_older_blocks test_sqlite test_languages test_succession test_chaos_tool test_links test_links_transfer \
+    $(OLD_PROGRAMS),releases)
 
 # ---- running them
 
