@@ -55,6 +55,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 
 #define MESSAGE_MAGIC   0x314e4752u /* The bytes spell "RGN1". */
@@ -68,6 +69,9 @@
 /* A handover message lists each follower's score. This value, which is above any score,
  * marks the only follower that is to campaign. */
 #define SUCCESSOR UINT64_C(0x5249454852494548)
+/* A last hint with this id and the score 0 says that the leader is not failing. Earlier releases take
+ * it for a follower that ranks last. */
+#define WILLING UINT64_MAX
 /* After a handover message, the followers campaign in turn, highest score first. Each waits this many
  * ms, plus a round trip, longer than the one before it. */
 #define STEP_MS 8u
@@ -171,7 +175,7 @@ static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX]
 {
     const struct rguard_handover_message *g = ps->handover.message;
     const struct message_page *p = g->page;
-    const uint32_t n = rguard__get32(bytes + 12);
+    const uint32_t n = MIN(rguard__get32(bytes + 12), g->n_hints);
     unsigned reached = 0;
     for (uint32_t i = 0; i < n && g->bytes == 0 && ps->node->channel != NULL; i++) {
         reached += ps->node->net->handover(ps->node->channel, g->hint_id[i], bytes, len) == 0;
@@ -207,14 +211,20 @@ unsigned rguard__handover_send(struct rguard_peers *ps)
     return rguard__handover_warn(ps, NULL);
 }
 
-unsigned rguard__handover_planned(struct rguard_peers *ps)
+/* Sends the message as a datagram and over the connections. */
+static unsigned send_everywhere(struct rguard_peers *ps, bool is_willing)
 {
     const struct rguard_handover_message *g = ps->handover.message;
     const struct rguard_node *node = ps->node;
     uint8_t bytes[MESSAGE_MAX];
-    const struct iovec iov = {bytes, take_message(ps, bytes)};
+    struct iovec iov = {bytes, take_message(ps, bytes)};
     if (iov.iov_len == 0) {
         return 0;
+    }
+    if (is_willing && g->n_hints < RGUARD_CHANNEL_MAX_PEERS) {
+        rguard__put32(bytes + 12, g->n_hints + 1);
+        rguard__put64(rguard__put64(bytes + iov.iov_len, WILLING), 0);
+        iov.iov_len += HINT_BYTES;
     }
     const unsigned reached = send_message(ps, bytes, iov.iov_len, NULL);
     /* A group on a multi-Raft host has used the connections already. */
@@ -374,17 +384,18 @@ void rguard__handover_rank(struct rguard_peers *ps)
     }
 }
 
-unsigned rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor)
+unsigned rguard__handover_planned(struct rguard_peers *ps, uint64_t successor, bool is_willing)
 {
     const struct rguard_handover_message *g = ps->handover.message;
-    for (uint32_t i = 0; i < g->n_hints; i++) {
+    for (uint32_t i = 0; successor != 0 && i < g->n_hints; i++) {
         if (g->hint_id[i] == successor) {
             set_score(ps, i, SUCCESSOR);
         }
     }
-    const unsigned reached = rguard__handover_planned(ps);
-    rguard__handover_rearm(ps);
-    rguard__handover_rank(ps); /* The next message is for all voters again. */
+    const unsigned reached = send_everywhere(ps, is_willing);
+    if (successor != 0) {
+        rguard__handover_rank(ps); /* The next message is for all voters again. */
+    }
     return reached;
 }
 
@@ -560,6 +571,10 @@ bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint
     }
     const bool genuine = peer != 0 ? leader == peer && nonce == rguard__nonce_of(ps->node, peer)
                                    : is_from(ps->node, leader, nonce, bytes, len);
+    if (genuine && n > 0 &&
+        rguard__get64(bytes + MESSAGE_HEAD + (size_t)(n - 1) * HINT_BYTES) == WILLING) {
+        ps->handover.willing_leader = leader;
+    }
     return genuine && (len == whole || take_warning(ps, leader, bytes, len)) &&
            !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&
            rguard__schedule_campaign(ps, term, leader,

@@ -60,6 +60,8 @@
 #define RGUARD_CAN_FIRST_MEMBERS 68719476736u
 /* The node sends a stored snapshot to a member that asks for one (replica/snapshot/fill.h). */
 #define RGUARD_CAN_FILL 137438953472u
+/* The node, as a leader, reads which members a follower does not hear (rank.h). */
+#define RGUARD_CAN_HEARING 274877906944u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
@@ -118,6 +120,19 @@ struct rguard_fitness
     /* The member has shown its libraft this many heartbeats that no leader has sent, and libraft has
      * answered them. The count wraps around. */
     uint16_t own_heartbeats;
+    /* Bit k is set if the member has no connection from the member with the k-th lowest id, counted
+     * from 0. A member of release 0.5 does not say, and counts as hearing all. */
+    uint32_t unheard;
+    bool tells_unheard;
+};
+
+/* A leader follows a member that it fills with its snapshot (replica/handover.c). */
+struct rguard_filling
+{
+    uint64_t term;     /* The snapshot was sent in this term; 0 once the member has caught up. */
+    uint64_t moved_ms; /* The transfer or the lag last made progress at this time. */
+    /* Since its load the member has never lacked fewer committed entries than this. */
+    uint64_t least_lag;
 };
 
 /* A peer is sent nothing more because of its release, and not of its engine. */
@@ -135,6 +150,9 @@ struct rguard_peer_boot
     /* In the entry at this index, this leader has announced that the peer is back after a loss of
      * data; 0 if it has not. */
     uint64_t announced_at;
+    struct rguard_filling filling;
+    /* True if the peer would, as the leader, leave out a member that this leader reaches (rank.h). */
+    bool misses_member;
     /* The peer has said that it is ready in this round of questions (replica/report/readiness.c). */
     uint64_t ready_round;
     /* A comparison of digests was last moved back to this index, because the peer lags. */

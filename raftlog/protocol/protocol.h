@@ -172,6 +172,9 @@ struct rguard_handover_state
      * replica has acted on it. */
     struct rguard_warning warning;
     uint64_t warner;
+    /* The member with this id has handed over without having failed. It is 0 once the replica has taken
+     * note of that. */
+    uint64_t willing_leader;
     /* These count, for the metrics, the handover messages that were sent, accepted and ignored, and
      * the elections that they started. */
     uint64_t notices_sent, notices_received, notices_ignored, elections;
@@ -520,14 +523,12 @@ unsigned rguard__handover_send(struct rguard_peers *ps);
 /* Does the same as rguard__handover_send(), and adds the warning @w, unless that is NULL. */
 unsigned rguard__handover_warn(struct rguard_peers *ps, const struct rguard_warning *w);
 /* Does the same as rguard__handover_send(), and sends the message over the connections too, in case
- * UDP is blocked. It is for a process that is intact, and is not async-signal-safe. */
-unsigned rguard__handover_planned(struct rguard_peers *ps);
+ * UDP is blocked. Only @successor is told to campaign, unless that is 0. With @is_willing the message
+ * says that this leader is not failing. The process must be intact, since this is not async-signal-safe. */
+unsigned rguard__handover_planned(struct rguard_peers *ps, uint64_t successor, bool is_willing);
 /* Allows another handover message in this term. The last one may have been lost, or no follower may
  * have been able to lead, and a later fault must still be reported. */
 void rguard__handover_rearm(struct rguard_peers *ps);
-/* Sends a handover message that tells only the follower @successor to campaign. Returns to how
- * many peers it went. */
-unsigned rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor);
 /* Refreshes the sockets and MACs of the prepared handover message after a connection
  * has changed. */
 void rguard__handover_renew(struct rguard_peers *ps);

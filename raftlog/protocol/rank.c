@@ -8,13 +8,19 @@
 
 /* An AppendEntries result without a fitness has this many bytes. */
 #define RESULT_BYTES 24u
+/* The fitness that release 0.5 sends and reads has this many bytes. */
+#define SHORT_BYTES 16u
 /* The index takes this many bits of a score. The priority lies above it, and is 0 if not ready. */
 #define INDEX_BITS 53
 
 enum { FLAG_KEEPS_UP = 1, FLAG_MAY_LEAD = 2, FLAG_WAITS = 4 };
 enum { BACKLOG_SHIFT = 8, BACKLOG_MASK = 31, HEARTBEATS_SHIFT = 16 };
 
-_Static_assert(2 * RGUARD_MAX_PRIORITY + 1 < 1 << (62 - INDEX_BITS), "a score is below 2^62");
+/* There are so many priorities. A leader adds as many levels for a follower that hears all. */
+#define LEVELS (2 * RGUARD_MAX_PRIORITY + 1)
+
+_Static_assert(2 * LEVELS < 1 << (62 - INDEX_BITS), "a score is below 2^62");
+_Static_assert(RGUARD_MAX_MEMBERS <= 32, "each member has a bit in fitness.unheard");
 
 static bool is_ready(const struct rguard_fitness *f)
 {
@@ -50,13 +56,15 @@ static bool answers(const struct rguard_peers *ps, const struct rguard_peer_stat
 uint64_t rguard__score_of(const struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
     const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
-    if (answers(ps, c) && c->boot.has_fitness) {
-        return rguard__score(&c->boot.fitness, index);
-    }
     /* Of a member of release 0.1, only the connection is known. */
-    const bool is_old =
-        rguard__peer_lacks_capability(ps, peer, RGUARD_CAN_RANK) && (c == NULL || answers(ps, c));
-    return rguard__score(&(struct rguard_fitness){.keeps_up = is_old, .may_lead = is_old}, index);
+    const bool is_old = (c == NULL || !c->boot.has_fitness) &&
+                        rguard__peer_lacks_capability(ps, peer, RGUARD_CAN_RANK) &&
+                        (c == NULL || answers(ps, c));
+    const struct rguard_fitness assumed = {.keeps_up = is_old, .may_lead = is_old};
+    const struct rguard_fitness *f =
+        answers(ps, c) && c->boot.has_fitness ? &c->boot.fitness : &assumed;
+    const bool hears_all = is_ready(f) && (c == NULL || !c->boot.misses_member);
+    return rguard__score(f, index) + (hears_all ? (uint64_t)LEVELS << INDEX_BITS : 0);
 }
 
 bool rguard__is_ready_to_lead(const struct rguard_peers *ps, uint64_t peer)
@@ -97,6 +105,60 @@ uint64_t rguard__ready_successor(const struct rguard_peers *ps)
     return best;
 }
 
+/* ---- who hears whom -------------------------------------------------------------------------- */
+
+/* Returns the bit of the member @id in fitness.unheard. Founders may list the members in any order, so
+ * it goes by the ids. */
+static uint32_t bit_of(const struct raft_configuration *members, uint64_t id)
+{
+    unsigned lower = 0;
+    for (unsigned i = 0; i < members->n; i++) {
+        lower += members->servers[i].id < id;
+    }
+    return lower < 32 ? UINT32_C(1) << lower : 0;
+}
+
+/* Returns what the follower @id says that it does not hear, or 0 if it does not answer. */
+static uint32_t unheard_by(const struct rguard_peers *ps, uint64_t id)
+{
+    const struct rguard_peer_state *c = rguard__peer_state(ps, id);
+    return answers(ps, c) && c->boot.has_fitness ? c->boot.fitness.unheard : 0;
+}
+
+/* A spare is sent nothing, and so loses nothing. */
+void rguard__hearing_tick(struct rguard_peers *ps)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    uint32_t unheard = 0, by_any = 0;
+    for (unsigned i = 0; i < members->n; i++) {
+        const struct raft_server *s = &members->servers[i];
+        if (s->id != ps->node->opt.id && s->role != RAFT_SPARE) {
+            unheard |= rguard__nonce_of(ps->node, s->id) == 0 ? bit_of(members, s->id) : 0;
+            by_any |= rguard__leads(ps->raft) ? unheard_by(ps, s->id) : 0;
+        }
+    }
+    ps->fitness.unheard = unheard;
+    FOR_EACH_PEER (c, ps) {
+        c->boot.misses_member =
+            by_any != 0 && !RGUARD_TEST_OFF("hears_all") &&
+            ((unheard_by(ps, c->peer) & ~unheard) != 0 || (by_any & bit_of(members, c->peer)) != 0);
+    }
+}
+
+bool rguard__hears_all(const struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    return c != NULL && !c->boot.misses_member;
+}
+
+bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_fitness *f = rguard__fitness_of(ps, peer);
+    return f != NULL && f->tells_unheard && (ps->fitness.unheard & ~f->unheard) != 0;
+}
+
+/* ---- on the wire ----------------------------------------------------------------------------- */
+
 size_t rguard__fitness_put(const struct rguard_peers *ps, uint64_t leader,
                            uint8_t bytes[RGUARD_FITNESS_BYTES])
 {
@@ -109,13 +171,16 @@ size_t rguard__fitness_put(const struct rguard_peers *ps, uint64_t leader,
                                 f->waits * FLAG_WAITS) |
                          (uint32_t)f->backlog_bits << BACKLOG_SHIFT |
                          (uint32_t)f->own_heartbeats << HEARTBEATS_SHIFT);
-    return RGUARD_FITNESS_BYTES;
+    rguard__put32(bytes + SHORT_BYTES, f->unheard);
+    return rguard__peer_can(ps, leader, RGUARD_CAN_HEARING) ? RGUARD_FITNESS_BYTES : SHORT_BYTES;
 }
 
 void rguard__fitness_take(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                           const uint8_t *body, size_t *len)
 {
-    if (type != RAFT_IO_APPEND_ENTRIES_RESULT || *len != RESULT_BYTES + RGUARD_FITNESS_BYTES) {
+    const bool is_whole = *len == RESULT_BYTES + RGUARD_FITNESS_BYTES;
+    if (type != RAFT_IO_APPEND_ENTRIES_RESULT ||
+        (!is_whole && *len != RESULT_BYTES + SHORT_BYTES)) {
         return;
     }
     struct rguard_peer_state *c = rguard__peer_state(ps, peer);
@@ -131,6 +196,8 @@ void rguard__fitness_take(struct rguard_peers *ps, uint64_t peer, uint16_t type,
             .may_lead = (rguard__get32(p + 12) & FLAG_MAY_LEAD) != 0,
             .waits = (rguard__get32(p + 12) & FLAG_WAITS) != 0,
             .backlog_bits = rguard__get32(p + 12) >> BACKLOG_SHIFT & BACKLOG_MASK,
-            .own_heartbeats = (uint16_t)(rguard__get32(p + 12) >> HEARTBEATS_SHIFT)};
+            .own_heartbeats = (uint16_t)(rguard__get32(p + 12) >> HEARTBEATS_SHIFT),
+            .unheard = is_whole ? rguard__get32(p + SHORT_BYTES) : 0,
+            .tells_unheard = is_whole};
     }
 }

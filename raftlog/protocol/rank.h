@@ -3,14 +3,18 @@
  * early election and a leader that gives way (replica/succession.c) all use it:
  *
  *  1. the members that are ready to lead, which excludes one that still replays its log;
- *  2. among those, the higher options.priority;
- *  3. the longer log.
+ *  2. among those, the ones that hear every member that the leader hears, if a leader does the ranking;
+ *  3. the higher options.priority;
+ *  4. the longer log.
  *
  * A *score* is that order as one number, the highest first. A follower adds what its leader needs
  * for the score to each AppendEntries result, if the leader has RGUARD_CAN_RANK:
  *
- *     result = AppendEntriesResult, {applied u64, priority i32, flags u32}
- *     flags  = 1 if it keeps up, 2 if it may lead, and own_heartbeats in the upper 16 bits
+ *     result = AppendEntriesResult, {applied u64, priority i32, flags u32}, {unheard u32}
+ *     flags  = 1 if it keeps up, 2 if it may lead, 4 if its engine waits, backlog_bits from bit 8 on,
+ *              and own_heartbeats in the upper 16 bits
+ *
+ * Only a leader with RGUARD_CAN_HEARING gets the last field.
  *
  * A member of an earlier release counts as ready, with the priority 0.
  *
@@ -21,8 +25,8 @@
 
 #include "raftlog/protocol/protocol.h"
 
-/* The fitness at the end of an AppendEntries result has this many bytes. */
-#define RGUARD_FITNESS_BYTES 16u
+/* The fitness at the end of an AppendEntries result has at most this many bytes. */
+#define RGUARD_FITNESS_BYTES 20u
 
 /* Returns the score of a member with the fitness @f, whose log ends at @index. It is below 2^62. */
 uint64_t rguard__score(const struct rguard_fitness *f, uint64_t index);
@@ -38,6 +42,13 @@ bool rguard__is_ready_to_lead(const struct rguard_peers *ps, uint64_t peer);
 /* Returns the voter with the highest score among those that are ready to lead, or 0 if there is none
  * or this node does not lead. */
 uint64_t rguard__ready_successor(const struct rguard_peers *ps);
+/* Tells whether the follower @peer and each member that this leader hears can hear each other. */
+bool rguard__hears_all(const struct rguard_peers *ps, uint64_t peer);
+/* Tells whether the follower @peer has said that it hears a member that this leader does not. */
+bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer);
+/* Notes which members this node does not hear, and on a leader compares that with what its followers
+ * have said. Call it at every tick. */
+void rguard__hearing_tick(struct rguard_peers *ps);
 /* Tells whether the engine of the follower @peer has a state. One of release 0.4 always has. */
 bool rguard__peer_has_state(const struct rguard_peers *ps, uint64_t peer);
 /* Returns the fitness of the follower @peer if it answers and its engine applies entries, or NULL. */

@@ -389,10 +389,9 @@ int rguard_handover(rguard_replica *rep)
 {
     rguard__batch_flush(rep);
     int rv = rguard__may_lead_requests(rep);
-    if (rv == 0 && rguard__handover_planned(&rep->peers) == 0) {
+    if (rv == 0 && rguard__hand_over(rep, RGUARD_HANDOVER_OPERATOR, 0) == 0) {
         rv = RGUARD_ESTATE;
     }
-    rguard__handover_rearm(&rep->peers);
     return rv;
 }
 

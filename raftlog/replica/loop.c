@@ -10,20 +10,7 @@
  *
  * Invariant: between steps, every module has been told of the role that libraft has, queued appends
  * are submitted, and the vote on disk is the vote in memory. Only proposals may wait for a later
- * step (see "group commit" below).
- *
- * A leader sends its handover message, by rguard__handover_send() or _planned(), when
- *     its state is damaged                    rollback.c
- *     its disk fails, or its process ends     state.c
- *     its disk is full                        disk_full.c
- *     its disk or its network stalls          handover.c
- *     it is killed, or its loop stalls        the watchdog, which has a copy of the message
- *     a follower cannot use its snapshots     snapshot/complaints.c
- *     a follower is the better leader         succession.c
- *     it has no state                         recovery/stateless.c
- *     it is about to take a slow snapshot     snapshot/turn.c
- *     it has been removed                     here
- *     the program asks, or closes it          client.c, membership.c, open.c */
+ * step (batch.c). */
 #include "guard/support/testing.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
@@ -54,7 +41,6 @@ static void run_wal(rguard_replica *rep);
 static void arm_wal(rguard_replica *rep);
 static void follow_role(rguard_replica *rep);
 static void end_if_failed(rguard_replica *rep);
-static void hand_over(rguard_replica *rep);
 
 void rguard__loop_step_begin(rguard_replica *rep)
 {
@@ -92,6 +78,16 @@ void rguard__loop_step(rguard_replica *rep)
 {
     rguard__loop_step_begin(rep);
     rguard__loop_step_end(rep);
+}
+
+void rguard__batch_flush(rguard_replica *rep)
+{
+    if (rep->batch.first != 0) {
+        rep->batch.sent = 0;
+        rguard__loop_step_begin(rep);
+        (void)rguard__staged_append(&rep->libraft);
+        rguard__loop_step_end(rep);
+    }
 }
 
 /* Repeats process_once() until nothing changes any more, and then schedules the next step. */
@@ -140,7 +136,7 @@ static void process_once(rguard_replica *rep)
     if (rep->node.divergence.index != 0 && rguard__leads(rep->raft) &&
         rguard__may(&rep->node, RGUARD_MAY_TALK) && !rguard__is_stuck(rep) &&
         !rguard__lacks_state(&rep->node)) {
-        hand_over(rep);
+        rguard__hand_over(rep, RGUARD_HANDOVER_DIVERGED, 0);
     }
     /* No later command may be applied in this term without those that libraft has refused. */
     if (!rguard__staged_append(&rep->libraft)) {
@@ -162,9 +158,7 @@ static void process_once(rguard_replica *rep)
     }
     rguard__reload_if_suspect(rep);
     if (rguard__disk_full_check(rep)) {
-        rguard__batch_flush(rep);
-        rguard__batch_send_if_due(rep);
-        hand_over(rep);
+        rguard__hand_over(rep, RGUARD_HANDOVER_DISK_FULL, 0);
     }
     rguard__monitor(rep);
     follow_role(rep);
@@ -293,8 +287,7 @@ static void follow_role(rguard_replica *rep)
     }
     if (rep->loop.role == RAFT_LEADER && changed) {
         if (rguard__term(r) == rep->loop.term) {
-            /* It has stepped down by itself: it was removed, or hears from nobody. */
-            rguard__handover_planned(&rep->peers);
+            rguard__hand_over(rep, RGUARD_HANDOVER_STEPPED_DOWN, 0);
         }
         rguard__handover_follow(&rep->peers);
     }
@@ -330,12 +323,6 @@ static void end_if_failed(rguard_replica *rep)
 
 /* ---- a tick ---------------------------------------------------------------------------------- */
 
-static void hand_over(rguard_replica *rep)
-{
-    rguard__handover_planned(&rep->peers);
-    rguard__step_down(&rep->libraft);
-}
-
 void rguard__loop_tick(rguard_replica *rep)
 {
     RGUARD_TEST_ASSERT(rep->loop.depth > 0);
@@ -361,13 +348,13 @@ void rguard__loop_tick(rguard_replica *rep)
                     "the loop's tick: what waits here stops heartbeats and elections");
     if (rguard__leads(rep->raft) &&
         RGUARD_FP_IF("raftlog/reelect", "the leader hands over and steps down, at its next tick")) {
-        hand_over(rep);
+        rguard__hand_over(rep, RGUARD_HANDOVER_FAILPOINT, 0);
     }
     if (rguard__disk_hangs(rep)) {
         run_wal(rep); /* The disk may have answered while the loop was busy. */
     }
     if (rguard__disk_hangs(rep)) {
-        hand_over(rep);
+        rguard__hand_over(rep, RGUARD_HANDOVER_DISK_STALL, 0);
         rguard__disk_stalled(rep);
     }
     rguard__network_stall_tick(rep);
@@ -376,103 +363,5 @@ void rguard__loop_tick(rguard_replica *rep)
     if (rguard__may(&rep->node, RGUARD_MAY_TALK) &&
         (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
         rguard__libraft_tick(&rep->libraft, rep->storage.appends_in_flight > 0);
-    }
-}
-
-/* ---- group commit ---------------------------------------------------------------------------- */
-
-/* Proposals leave in batches, with one write to the disk and one message to each peer.
- *
- *     proposed   a b |  c   d    e   |          f |
- *     sent           a b             c d e        f
- *
- * The batch "a b" is sent in the next pass of the loop. "c d e" is sent when a peer and the
- * leader's own disk have "a b", or 2 ms after that was sent.
- *
- * A batch costs about the same whatever it carries. It never waits for more proposals, only for the
- * batch before it, and not for long, so that a slow network has many batches in flight.
- *
- * Invariant: a proposal has its index at once, so it keeps its order among whatever else the
- * program asks for. It is in libraft's log before the next event (libraft/proposals.c).
- *
- * Invariant: a batch that has waited is sent before the previous one is applied. A fault in that
- * apply ends this node's leadership, and it would refuse its vote to a successor that lacks
- * entries. */
-
-/* A proposal batch is held back until the previous one is about to commit, but at most until this
- * many ms after that was sent. */
-#define BATCH_WAIT_MS 2u
-
-void rguard__batch_add(rguard_replica *rep, uint64_t index)
-{
-    if (rep->batch.first == 0) {
-        rep->batch.first = index;
-        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
-    }
-}
-
-static bool leads(const rguard_replica *rep)
-{
-    return rguard__leads(rep->raft) && rguard__may(&rep->node, RGUARD_MAY_TALK);
-}
-
-/* Returns true if the pending proposal batch is to wait: the previous one is recent and not about
- * to commit. */
-static bool waits(const rguard_replica *rep)
-{
-    const struct rguard_proposal_batch *batch = &rep->batch;
-    const raft_index committed = rguard__committed(rep->raft);
-    bool commits = batch->acked > committed && rguard__stored(rep->raft) > committed;
-    return leads(rep) && batch->sent > committed && !commits &&
-           rguard__now(&rep->node) < batch->sent_ms + BATCH_WAIT_MS;
-}
-
-void rguard__batch_send_if_due(rguard_replica *rep)
-{
-    struct rguard_proposal_batch *batch = &rep->batch;
-    if (batch->first == 0 || !rguard__staged_append(&rep->libraft)) {
-        return;
-    }
-    batch->waits = waits(rep);
-    batch->first = batch->waits ? batch->first : 0;
-    rguard_wal_hold(rep->node.wal, batch->first);
-    if (batch->first == 0 && leads(rep)) {
-        batch->sent = rguard__log_last(rep->raft);
-        batch->sent_ms = rguard__now(&rep->node);
-        rguard__libraft_send_all(&rep->libraft);
-    }
-}
-
-void rguard__batch_on_message(rguard_replica *rep, const struct raft_message *m)
-{
-    const struct raft_append_entries_result *a = &m->append_entries_result;
-    if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT && a->rejected == 0 &&
-        a->last_log_index > rguard__committed(rep->raft)) {
-        rep->batch.acked = a->last_log_index;
-        rguard__batch_send_if_due(rep);
-    }
-}
-
-void rguard__batch_on_stored(rguard_replica *rep)
-{
-    if (rep->batch.waits && rep->batch.acked > rguard__committed(rep->raft)) {
-        rep->batch.sent = 0;
-        rguard__batch_send_if_due(rep);
-    }
-}
-
-bool rguard__batch_holds(const rguard_replica *rep, const struct raft_message *m)
-{
-    return m->type == RAFT_IO_APPEND_ENTRIES &&
-           m->append_entries.prev_log_index + 1 == rep->batch.first;
-}
-
-void rguard__batch_flush(rguard_replica *rep)
-{
-    if (rep->batch.first != 0) {
-        rep->batch.sent = 0;
-        rguard__loop_step_begin(rep);
-        (void)rguard__staged_append(&rep->libraft);
-        rguard__loop_step_end(rep);
     }
 }

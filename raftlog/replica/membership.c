@@ -324,7 +324,7 @@ static void await_successor(rguard_replica *rep)
     } else if (c->step == RGUARD_CHANGE_WANTED && may_change(rep) &&
                rguard__applied(r) == rguard__last_proposed(&rep->libraft) &&
                rguard__progress(r, c->change.id).has == rguard__log_last(r)) {
-        (void)rguard__handover_to_successor(&rep->peers, c->change.id);
+        rguard__hand_over(rep, c->reason, c->change.id);
         c->step = RGUARD_CHANGE_UNDER_WAY;
     }
 }
@@ -334,6 +334,7 @@ static void answer(rguard_replica *rep, int status)
     struct rguard_changes *c = &rep->changes;
     RGUARD_ASSERT(c->step != RGUARD_CHANGE_NONE);
     c->step = RGUARD_CHANGE_NONE;
+    c->reason = RGUARD_HANDOVER_OPERATOR;
     if (status != 0 && c->cause[0] == '\0') {
         snprintf(c->cause, sizeof c->cause, "%s", rguard_strerror(status));
     }
@@ -645,4 +646,19 @@ static int plan_moves(rguard_replica *rep, struct rguard_plan *plan)
         plan->servers[plan->next.n++] = s;
     }
     return rv;
+}
+
+bool rguard__transfer_lead(rguard_replica *rep, enum rguard_handover_reason reason,
+                           uint64_t successor)
+{
+    const struct rguard_change lead = {sizeof lead, RGUARD_CHANGE_LEAD, successor, 0, NULL};
+    if (rep->changes.step != RGUARD_CHANGE_NONE) {
+        return false;
+    }
+    rep->changes.reason = reason;
+    if (rguard_members_change(rep, &lead, NULL, NULL, NULL, 0) != 0) {
+        rep->changes.reason = RGUARD_HANDOVER_OPERATOR;
+        return false;
+    }
+    return true;
 }

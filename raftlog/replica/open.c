@@ -308,7 +308,8 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
     }
     rguard__set_phase(&rep->node, RGUARD_PHASE_CLOSING);
     /* The caller may be inside a loop step, so a timer does the rest. */
-    const bool waits = rguard__leads(rep->raft) && rguard__handover_planned(&rep->peers) > 0;
+    const bool waits =
+        rguard__leads(rep->raft) && rguard__hand_over(rep, RGUARD_HANDOVER_CLOSE, 0) > 0;
     if (hurries) {
         rguard__replica_finish_close(rep);
         return;

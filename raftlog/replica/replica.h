@@ -5,7 +5,7 @@
  * One write takes this path on the leader:
  *
  *     client.c        rguard_propose() puts the command into libraft's log
- *     loop.c          the proposal batch is released to the disk and the peers
+ *     batch.c         the proposal batch is released to the disk and the peers
  *     raft_io.c       the entries become durable; raft_rpc.c sends them and gets the answers
  *     raft_fsm.c      libraft has committed the entry
  *     apply/apply.c   the engine applies it under guard; a fault leads to failed_entry/
@@ -22,6 +22,7 @@
 #include "raftlog/replica/failed_entry/blocked.h"
 #include "raftlog/replica/failed_entry/tolerate.h"
 #include "raftlog/replica/failed_entry/warning.h"
+#include "raftlog/replica/handover.h"
 #include "raftlog/replica/read.h"
 #include "raftlog/replica/recovery/digest.h"
 #include "raftlog/replica/recovery/recovery.h"
@@ -56,7 +57,7 @@ struct rguard_loop_state
 /* A leader hands over when its event loop, its disk or its network stalls. */
 enum rguard_stall { RGUARD_STALL_LOOP, RGUARD_STALL_DISK, RGUARD_STALL_NETWORK, RGUARD_STALLS };
 
-/* A leader detects its own stalls with this state (handover.c). */
+/* A leader detects its own stalls with this state (stall.c). */
 struct rguard_stall_state
 {
     /* This adaptive limit says how long a leader may stall before it hands over. It is used only if
@@ -80,7 +81,7 @@ struct rguard_stall_state
     uint64_t stalls[RGUARD_STALLS];
 };
 
-/* Proposals go to the disk and the peers in batches (group commit, loop.c). */
+/* Proposals go to the disk and the peers in batches (group commit, batch.c). */
 struct rguard_proposal_batch
 {
     /* The pending proposal batch, which has gone to neither disk nor peers yet, begins at this
@@ -140,6 +141,8 @@ struct rguard_changes
     rguard_change_cb cb;
     void *user;
     struct raft_change request;
+    /* A transfer of leadership has this reason. */
+    enum rguard_handover_reason reason;
     /* The change was requested in this term, and has waited this many ms for the members' answers
      * or for a successor. */
     uint64_t term, waited_ms;
@@ -335,6 +338,10 @@ void rguard__loop_step(rguard_replica *rep);
 void rguard__loop_tick(rguard_replica *rep);
 /* Cancels the workers and closes libraft, once a closing replica has nothing left to wait for. */
 void rguard__replica_finish_close(rguard_replica *rep);
+/* Sends the pending proposal batch now, or at the end of the open loop step. */
+void rguard__batch_flush(rguard_replica *rep);
+
+/* ---- batch.c --------------------------------------------------------------------------------- */
 
 /* Adds the proposed entry @index to the pending proposal batch (group commit), and schedules its
  * sending. @index is 0 if the proposal has failed. */
@@ -342,9 +349,9 @@ void rguard__batch_add(rguard_replica *rep, uint64_t index);
 /* Releases the pending proposal batch to the disk and the peers, unless the previous batch is less
  * than 2 ms old and not about to commit. */
 void rguard__batch_send_if_due(rguard_replica *rep);
-/* Sends the pending proposal batch now, or at the end of the open loop step. Call it before a
- * voluntary handover, so that the successor has every entry. */
-void rguard__batch_flush(rguard_replica *rep);
+/* Releases the pending proposal batch whatever has become of the previous one. Call it inside a loop
+ * step. */
+void rguard__batch_send_now(rguard_replica *rep);
 /* Sends the pending proposal batch if the incoming acknowledgement @m is about to commit the
  * previous one. Call it before libraft sees @m. */
 void rguard__batch_on_message(rguard_replica *rep, const struct raft_message *m);
@@ -463,6 +470,10 @@ void rguard__on_join_request(rguard_replica *rep, uint64_t id, const char *addre
 /* Returns true while leadership is being transferred to a named node. The log must not grow
  * then. */
 bool rguard__awaits_successor(const rguard_replica *rep);
+/* Begins to transfer the lead to @successor for @reason. Proposals are refused until this leader has
+ * answered those that it has taken. Returns false if the transfer is refused. */
+bool rguard__transfer_lead(rguard_replica *rep, enum rguard_handover_reason reason,
+                           uint64_t successor);
 /* Appends the configuration entry of the requested membership change, once the previous change is
  * committed and a majority of the resulting voters has answered. Do not call it from inside
  * libraft. */
@@ -475,7 +486,7 @@ void rguard__changes_tick(rguard_replica *rep);
 /* Answers the change in progress with RGUARD_ELOST, when the replica closes. */
 void rguard__changes_cancel(rguard_replica *rep);
 
-/* ---- handover.c: a leader stalls ------------------------------------------------------------- */
+/* ---- stall.c: a leader stalls ---------------------------------------------------------------- */
 
 /* Returns the label of @what in metrics and events. */
 const char *rguard__stall_name(enum rguard_stall what);

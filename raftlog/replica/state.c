@@ -33,7 +33,7 @@ void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
                  rguard__engine_index(&rep->node, rep->raft), from, to);
     if (to == RGUARD_LADDER_VIOLATED && rep->node.opt.host != NULL) {
         /* A group on a multi-Raft host has no signal hook to send the handover message. */
-        rguard__handover_send(&rep->peers);
+        rguard__hand_over(rep, RGUARD_HANDOVER_FAULT, 0);
     }
     rguard__monitor_recovery_state(rep, from, to);
     if (to == RGUARD_LADDER_CONTAINED) {
@@ -123,7 +123,7 @@ void rguard__check_invariants(const rguard_replica *rep)
 void rguard__before_exit(struct rguard_node *node, const char *why, bool restarts)
 {
     rguard_replica *rep = (rguard_replica *)node;
-    rguard__handover_send(&rep->peers);
+    rguard__hand_over(rep, RGUARD_HANDOVER_FAULT, 0);
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process %s: %s", restarts ? "restarts" : "ends",
                 why);
     (void)rguard__padding_gives_way(rep); /* A full arena may be the cause. */
@@ -152,7 +152,7 @@ void rguard__storage_failed(rguard_replica *rep, int status, const char *what)
     rguard__set_storage_failed(&rep->node);
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "storage failed: %s: %s; %s", what,
                 rguard_strerror(status), "nothing more is accepted");
-    rguard__handover_send(&rep->peers);
+    rguard__hand_over(rep, RGUARD_HANDOVER_FAULT, 0);
     if (!rguard__is_muted(&rep->node)) {
         rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
         rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);

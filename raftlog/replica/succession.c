@@ -1,32 +1,37 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* An election goes by the logs alone, so it may make the wrong member the leader. That leader then
- * gives way to the first of its ready followers (protocol/rank.h):
+ * gives way to a follower, if handover.c allows it:
  *
- *     the leader                     the follower            after
- *     still replays its log          has applied more        a quarter of an election timeout
- *     has the lower priority         has stayed ready        5 election timeouts, then 10, 20, ...
+ *     the leader                     the follower                      after
+ *     still replays its log          has applied more                  a quarter of an election timeout
+ *     does not hear some member      hears that one too                5 election timeouts
+ *     is slower than the load        applies at least twice as fast    the same
+ *     has the lower priority         has the higher one                the same
  *
- * Invariant: neither rule can pass the leadership in a circle, because each leads to a member with
- * more applied entries, or with a higher priority. A preferred member that keeps failing is waited
- * for twice as long each time.
+ * The five timeouts double each time that the successor has not got the lead, or has lost it unwillingly.
+ *
+ * Invariant: no rule can pass the leadership in a circle, because each leads to a member that has more
+ * of something, and none by choice leads to one that hears less. Only a preferred member that is too slow
+ * gets the lead again, and it is waited for twice as long each time.
  *
  * Time is counted in ticks, so that a pause of this process is not held against its engine. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 
 #include <inttypes.h>
 #include <sys/param.h>
 
-/* A leader hands over to a member of higher priority that has been ready for so many election
- * timeouts. The time doubles up to MOST_DOUBLINGS times, and is reset after twice the longest. */
-#define PRIORITY_ELECTIONS 5u
-#define MOST_DOUBLINGS     6u
+/* A leader hands over to a member that has been the better one for so many election timeouts. The time
+ * doubles up to MOST_DOUBLINGS times, and is reset after twice the longest. */
+#define BETTER_ELECTIONS 5u
+#define MOST_DOUBLINGS   6u
 
 static uint64_t committed(const rguard_replica *rep);
 static uint64_t patience_ticks(const rguard_replica *rep);
 static bool is_fit(const rguard_replica *rep);
 static void time_backlog(rguard_replica *rep);
-static void give_way_if_replaying(rguard_replica *rep, uint64_t successor);
-static void give_way_if_outranked(rguard_replica *rep, uint64_t successor);
+static void give_way_if_replaying(rguard_replica *rep);
+static void give_way_to_better(rguard_replica *rep);
 
 void rguard__succession_process(rguard_replica *rep)
 {
@@ -53,12 +58,24 @@ void rguard__succession_tick(rguard_replica *rep)
     time_backlog(rep);
     rep->peers.fitness.backlog_bits = rguard__backlog_bits(&rep->catch_up.cost);
     rguard__early_election_tick(&rep->peers);
+    rguard__hearing_tick(&rep->peers);
     rguard__handover_rank(&rep->peers);
-    const bool may_give_way =
-        !rep->node.opt.no_notice && rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN);
-    const uint64_t successor = may_give_way ? rguard__ready_successor(&rep->peers) : 0;
-    give_way_if_outranked(rep, successor);
-    give_way_if_replaying(rep, successor);
+    rguard__filling_tick(rep);
+    struct rguard_succession *s = &rep->succession;
+    if (s->successor != 0 && s->successor == rep->peers.handover.willing_leader) {
+        s->doublings--;
+        s->successor = 0;
+    }
+    rep->peers.handover.willing_leader = 0;
+    if (rguard__takes_proposals(rep->raft) &&
+        rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
+        give_way_to_better(rep);
+        give_way_if_replaying(rep);
+    } else {
+        s->replay_ticks = s->overload_ms = s->better_ms = 0;
+    }
+    s->ticked_ms = rguard__now(&rep->node);
+    s->engine_ms = rep->catch_up.cost.total_ms;
 }
 
 /* ---- whether this node is ready -------------------------------------------------------------- */
@@ -106,46 +123,123 @@ static void time_backlog(rguard_replica *rep)
 
 /* A follower can have applied more than its leader only under an earlier leader. The leader steps
  * down at once, because it would finish its replay before it let a candidate depose it. */
-static void give_way_if_replaying(rguard_replica *rep, uint64_t successor)
+static void give_way_if_replaying(rguard_replica *rep)
 {
+    const uint64_t successor = rguard__ready_successor(&rep->peers);
     struct rguard_succession *s = &rep->succession;
     const struct raft *r = rep->raft;
     const uint64_t applied = rep->peers.fitness.applied;
     const bool replays = rguard__leads(r) && applied < rep->libraft.barrier_index;
     s->replay_ticks = replays ? s->replay_ticks + 1 : 0;
-    if (s->replay_ticks <= patience_ticks(rep) || successor == 0 ||
+    if (s->replay_ticks <= patience_ticks(rep) ||
+        !rguard__may_hand_over(rep, RGUARD_HANDOVER_REPLAYING, successor) ||
         rguard__fitness_of(&rep->peers, successor)->applied <= applied ||
         rguard__progress(r, successor).has < rguard__last_proposed(&rep->libraft)) {
         return;
     }
-    if (rguard__handover_to_successor(&rep->peers, successor) > 0) {
-        rguard__say(&rep->node, RGUARD_LOG_INFO,
-                    "this node still replays its log: handing over to member %" PRIu64, successor);
-        rguard__step_down(&rep->libraft);
-    }
+    rguard__say(&rep->node, RGUARD_LOG_INFO,
+                "this node still replays its log: handing over to member %" PRIu64, successor);
+    rguard__hand_over(rep, RGUARD_HANDOVER_REPLAYING, successor);
 }
 
-static void give_way_if_outranked(rguard_replica *rep, uint64_t successor)
+static bool hears_more(const rguard_replica *rep, uint64_t id)
+{
+    return rguard__hears_more(&rep->peers, id) && !RGUARD_TEST_OFF("hears_more");
+}
+
+/* backlog_bits is a logarithm, so a difference of two means at least twice the speed. An engine that
+ * keeps up and has no estimate is too fast to have got one. Release 0.5 sends none. */
+static bool is_faster(const rguard_replica *rep, uint64_t id)
+{
+    const struct rguard_fitness *own = &rep->peers.fitness,
+                                *f = rguard__fitness_of(&rep->peers, id);
+    return rep->succession.overload_ms > rep->node.opt.election_ms && own->backlog_bits != 0 &&
+           f->tells_unheard && (f->backlog_bits == 0 || f->backlog_bits >= own->backlog_bits + 2) &&
+           !RGUARD_TEST_OFF("slow_leader");
+}
+
+static bool is_preferred(const rguard_replica *rep, uint64_t id)
+{
+    return rguard__fitness_of(&rep->peers, id)->priority > rep->node.opt.priority;
+}
+
+/* The first row that some follower meets decides. */
+static const struct advantage
+{
+    enum rguard_handover_reason reason;
+    bool (*holds)(const rguard_replica *rep, uint64_t id);
+    const char *text;
+} advantages[] = {
+    {RGUARD_HANDOVER_CUT_OFF, hears_more, "hears a member that this leader does not"},
+    {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, "applies much faster than this leader"},
+    {RGUARD_HANDOVER_PRIORITY, is_preferred, "has a higher priority"},
+};
+
+/* Returns the voter with the highest score that has the advantage @a and may get the lead, or 0. */
+static uint64_t best_with(const rguard_replica *rep, const struct advantage *a)
+{
+    uint64_t best = 0, highest = 0;
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (rguard__fitness_of(&rep->peers, c->peer) == NULL || !a->holds(rep, c->peer) ||
+            !rguard__conf_votes(rguard__members(rep->raft), c->peer) ||
+            !rguard__may_hand_over(rep, a->reason, c->peer)) {
+            continue;
+        }
+        const uint64_t score =
+            rguard__score_of(&rep->peers, c->peer, rguard__progress(rep->raft, c->peer).has);
+        if (score > highest || (score == highest && c->peer < best)) {
+            best = c->peer;
+            highest = score;
+        }
+    }
+    return best;
+}
+
+/* Returns for how many ms this tick counts. A slow engine makes ticks rare, so its time counts too.
+ * The engine is overloaded if it takes most of the time, and a new entry would wait long for it. */
+static uint64_t time_engine(rguard_replica *rep)
 {
     struct rguard_succession *s = &rep->succession;
     const struct rguard_replica_options *o = &rep->node.opt;
-    if (successor == 0 || rguard__fitness_of(&rep->peers, successor)->priority <= o->priority) {
-        s->outranked_ticks = 0;
+    const struct rguard_cost *c = &rep->catch_up.cost;
+    const uint64_t spent_ms = c->total_ms - s->engine_ms,
+                   passed_ms = MAX(spent_ms, o->heartbeat_ms);
+    const bool is_overloaded = 4 * spent_ms > 3 * (rguard__now(&rep->node) - s->ticked_ms) &&
+                               (rguard__backlog(rep) + 1) * c->entry_us / 1000 > o->election_ms / 4;
+    s->overload_ms = is_overloaded ? MIN(s->overload_ms + passed_ms, UINT64_C(3) * o->election_ms)
+                                   : s->overload_ms - MIN(s->overload_ms, o->heartbeat_ms);
+    return passed_ms;
+}
+
+static void give_way_to_better(rguard_replica *rep)
+{
+    struct rguard_succession *s = &rep->succession;
+    const struct rguard_replica_options *o = &rep->node.opt;
+    const uint64_t passed_ms = time_engine(rep);
+    const struct advantage *a = advantages, *end = a + sizeof advantages / sizeof *a;
+    uint64_t successor = 0;
+    while (a < end && (successor = best_with(rep, a)) == 0) {
+        a++;
+    }
+    if (successor == 0) {
+        s->better_ms = 0;
         return;
     }
     const uint64_t now = rguard__now(&rep->node);
-    const uint64_t first_ms = (uint64_t)PRIORITY_ELECTIONS * o->election_ms;
+    const uint64_t first_ms = (uint64_t)BETTER_ELECTIONS * o->election_ms;
     if (now - s->handed_over_ms > 2 * first_ms << MOST_DOUBLINGS) {
-        s->handovers = 0;
+        s->doublings = 0;
+        s->successor = 0;
     }
-    const struct rguard_change lead = {sizeof lead, RGUARD_CHANGE_LEAD, successor, 0, NULL};
-    if (++s->outranked_ticks * o->heartbeat_ms < first_ms << s->handovers ||
-        rguard_members_change(rep, &lead, NULL, NULL, NULL, 0) != 0) {
+    s->better_ms += passed_ms;
+    if (s->better_ms < first_ms << s->doublings ||
+        !rguard__transfer_lead(rep, a->reason, successor)) {
         return;
     }
-    rguard__say(&rep->node, RGUARD_LOG_INFO,
-                "member %" PRIu64 " has a higher priority, and is ready: handing over", successor);
-    s->outranked_ticks = 0;
-    s->handovers = MIN(s->handovers + 1, MOST_DOUBLINGS);
+    rguard__say(&rep->node, RGUARD_LOG_INFO, "member %" PRIu64 " %s, and is ready: handing over",
+                successor, a->text);
+    s->better_ms = 0;
+    s->doublings = MIN(s->doublings + 1, MOST_DOUBLINGS);
     s->handed_over_ms = now;
+    s->successor = successor;
 }

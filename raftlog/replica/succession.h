@@ -11,11 +11,16 @@ struct rguard_succession
     uint64_t due, due_ticks;
     /* For this many ticks this node has led without having applied the first entry of its term. */
     uint64_t replay_ticks;
-    /* For this many ticks this leader has had a ready follower of higher priority. */
-    uint64_t outranked_ticks;
-    /* This node has lately handed over for a priority this many times, last at this time (ms). */
-    unsigned handovers;
-    uint64_t handed_over_ms;
+    /* At the last tick the time was @ticked_ms, and the engine had spent @engine_ms on commands. */
+    uint64_t ticked_ms, engine_ms;
+    /* This leader's engine has lately been overloaded for this many ms more than it has not. */
+    uint64_t overload_ms;
+    /* For this many ms this leader has had a follower that would be a better leader. */
+    uint64_t better_ms;
+    /* This many handovers to such a follower have lately failed, or have yet to prove good. The last
+     * one began at this time (ms), and went to the member @successor, which is 0 once it has. */
+    unsigned doublings;
+    uint64_t handed_over_ms, successor;
 };
 
 /* Brings this node's fitness up to date, and advances an early election. Call it in each pass of a

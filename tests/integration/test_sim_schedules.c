@@ -188,6 +188,16 @@ static void a_member_without_a_usable_state(void **state)
     passes("resync_ends_twice");
 }
 
+static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
+{
+    (void)state;
+    found("handovers_starve", "waits_for_fill", LIVENESS);
+    found("cut_off_by_priority", "hears_all", LIVENESS);
+    found("cut_off_from_leader", "hears_more", LIVENESS);
+    found("slow_leader", "slow_leader", LIVENESS);
+    passes("preferred_waits_longer");
+}
+
 static void founding(void **state)
 {
     (void)state;

@@ -469,6 +469,8 @@ void net_collect_keepalives(struct node *n);
 void net_forge(struct world *w, uint64_t to, uint64_t which);
 /* Closes the connections of a process that has ended, as its kernel would. */
 void net_node_gone(struct node *n);
+/* Has the kernels of @a and @b end their connections after a while, because the link is cut for good. */
+void net_path_dies(struct node *a, struct node *b);
 /* Resets the connection from @from to @to at both ends, as a proxy may. */
 void net_reset(struct world *w, uint64_t from, uint64_t to);
 /* Creates the simulated channel of a node. */

@@ -6,7 +6,7 @@
  *     frame ->          on a connection that the receiver does not know: LINK down goes back
  *     HANGUP ->         the sender's process has ended
  *
- * A cut wire drops everything silently. A process that ends closes its connections. A machine that
+ * A cut wire drops everything silently, and one that is cut for good ends its connections later. A process that ends closes its connections. A machine that
  * loses power does not, and its peers find out when they next send to it.
  *
  * A frame can be dropped, duplicated or overtaken, or have one bit flipped (struct wire_faults).
@@ -267,6 +267,26 @@ static void hang_up(struct node *n, uint64_t id)
         e->b = out->number;
     }
     out->up = out->refused = false;
+}
+
+static void time_out(struct node *from, struct node *to)
+{
+    struct world *w = from->w;
+    const vtime at = w->now + 5 * (w->election > 1000 * MS ? w->election : 1000 * MS);
+    struct event *e = world_at(w, at, EV_LINK, from);
+    e->a = to->id;
+    e->b = net_wire(w, from->id, to->id)->number;
+    e->c = LINK_DOWN;
+    e = world_at(w, at, EV_HANGUP, to);
+    e->a = from->id;
+    e->b = net_wire(w, from->id, to->id)->accepted;
+}
+
+/* The time is that of the real channel's keepalive (raftlog/replica/open.c). */
+void net_path_dies(struct node *a, struct node *b)
+{
+    time_out(a, b);
+    time_out(b, a);
 }
 
 void net_node_gone(struct node *n)

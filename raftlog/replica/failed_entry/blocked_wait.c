@@ -329,16 +329,13 @@ static void hand_over(rguard_replica *rep)
     const struct raft_configuration *members = rguard__members(rep->raft);
     const uint64_t now = rguard__now(&rep->node);
     for (unsigned i = 0; i < members->n && now >= b->handover_ms; i++) {
-        const struct rguard_change lead = {
-            .size = sizeof lead,
-            .kind = RGUARD_CHANGE_LEAD,
-            .id = members->servers[b->handover_turn++ % members->n].id};
+        const uint64_t id = members->servers[b->handover_turn++ % members->n].id;
         const struct rguard_entry_report *report =
-            rguard__entry_report_of(&rep->peers, lead.id, b->needs);
+            rguard__entry_report_of(&rep->peers, id, b->needs);
         if (report != NULL &&
             (report->state == RGUARD_ENTRY_APPLIED ||
              (report->state == RGUARD_ENTRY_BEHIND && b->cannot_rebuild)) &&
-            rguard_members_change(rep, &lead, NULL, NULL, NULL, 0) == 0) {
+            rguard__transfer_lead(rep, RGUARD_HANDOVER_BLOCKED, id)) {
             b->handover_ms = now + (uint64_t)HANDOVER_TIMEOUTS * rep->node.opt.election_ms;
         }
     }

@@ -164,7 +164,7 @@ static bool stop_if_too_new(rguard_replica *rep, const struct rguard_command *c)
         return false;
     }
     rep->apply.lacks_version = t.version;
-    rguard__handover_send(&rep->peers);
+    rguard__hand_over(rep, RGUARD_HANDOVER_FAULT, 0);
     rguard__frozen_thaw(&rep->apply);
     snprintf(why, sizeof why,
              "entry %" PRIu64 " needs engine.version %u, and this engine has version %" PRIu64,
@@ -364,7 +364,7 @@ static void give_up(rguard_replica *rep, const struct rguard_command *c)
         return;
     }
     if (rep->node.state.recovery != RGUARD_LADDER_VIOLATED) { /* An earlier image has failed. */
-        rguard__handover_send(&rep->peers);
+        rguard__hand_over(rep, RGUARD_HANDOVER_FAULT, 0);
         rguard__frozen_thaw(&rep->apply);
     }
     snprintf(why, sizeof why, "entry %" PRIu64 " of term %" PRIu64 " failed %u times", c->index,

@@ -81,7 +81,6 @@ void rguard__stateless_process(rguard_replica *rep)
                     "this node has no state, and has passed its log on: handing over to member "
                     "%" PRIu64,
                     next);
-        (void)rguard__handover_to_successor(&rep->peers, next);
-        rguard__step_down(&rep->libraft);
+        rguard__hand_over(rep, RGUARD_HANDOVER_NO_STATE, next);
     }
 }

@@ -147,7 +147,7 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
         rep->recovery.reload = (struct rguard_reload){.next = 0};
         set_paused(rep, false);
     }
-    rguard__handover_send(&rep->peers);
+    rguard__hand_over(rep, RGUARD_HANDOVER_FAULT, 0);
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
     rguard__bundle_note_between(rep, v);
     if (rguard__blame_entries(rep, v)) {
@@ -235,7 +235,7 @@ void rguard__rebuild(rguard_replica *rep, uint64_t to, enum rguard_end cause)
         rep->recovery.reload.purpose = RGUARD_RELOAD_ANEW;
     }
     rguard__frozen_thaw(&rep->apply);
-    rguard__handover_planned(&rep->peers);
+    rguard__hand_over(rep, RGUARD_HANDOVER_REBUILD, 0);
     rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
     /* The engine catches up from libraft's log in memory, which may begin after the entry. */
     if (node->opt.policy != RGUARD_POLICY_REWIND || !rguard__can_load(&rep->apply) ||

@@ -40,10 +40,7 @@ void rguard__let_another_send(rguard_replica *rep, uint64_t follower)
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "member %" PRIu64 " needs another member's snapshot: this leader hands over",
                 follower);
-    rguard__batch_flush(rep);
-    rguard__batch_send_if_due(rep);
-    rguard__handover_planned(&rep->peers);
-    rguard__step_down(&rep->libraft);
+    rguard__hand_over(rep, RGUARD_HANDOVER_COMPLAINT, 0);
 }
 
 bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)

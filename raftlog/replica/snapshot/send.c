@@ -53,6 +53,8 @@ struct rguard_snapshot_sender
      * up to which the follower has asked (upto, exclusive). Its round is 0 until the file is
      * open. */
     struct rguard_transfer position;
+    /* No request of the follower has begun at this offset or later. */
+    uint64_t unreached;
     /* The follower was last heard at this time (ms). */
     uint64_t heard_ms;
     /* This was last_applied at the last tick. If it has not moved since, the rate has no limit. */
@@ -266,6 +268,10 @@ void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rgu
     const uint64_t end = snd->position.bytes + snd->list_offer.bytes;
     if (want->at > end || want->upto > end) {
         return;
+    }
+    if (snd->fills == 0 && want->at >= snd->unreached) {
+        snd->unreached = want->at + 1;
+        rguard__filling_progressed(rep, peer);
     }
     if (want->round == snd->position.round) {
         snd->position.round++;

@@ -144,7 +144,7 @@ static void grant(rguard_replica *rep, uint64_t peer, uint64_t ms)
     tell(rep, peer, GRANT, 0);
 }
 
-/* Returns true if the other voters can commit without this member, and one is ready to lead. */
+/* Returns true if the other voters can commit without this member, and one may take the lead. */
 static bool can_do_without(rguard_replica *rep)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
@@ -158,7 +158,9 @@ static bool can_do_without(rguard_replica *rep)
                  !rguard__peer_is_recovering(&rep->peers, id) &&
                  rguard__progress(rep->raft, id).has >= rep->turn.committed;
     }
-    return rguard__is_majority(members, ready) && rguard__ready_successor(&rep->peers) != 0;
+    return rguard__is_majority(members, ready) &&
+           rguard__may_hand_over(rep, RGUARD_HANDOVER_SLOW_SNAPSHOT,
+                                 rguard__ready_successor(&rep->peers));
 }
 
 static void lead_or_hand_over(rguard_replica *rep)
@@ -187,10 +189,7 @@ static void lead_or_hand_over(rguard_replica *rep)
     rguard__say(&rep->node, RGUARD_LOG_INFO,
                 "a snapshot will block the loop for about %llu ms: this leader hands over first",
                 (unsigned long long)expected_ms(rep));
-    rguard__batch_flush(rep);
-    rguard__batch_send_if_due(rep);
-    rguard__handover_planned(&rep->peers);
-    rguard__step_down(&rep->libraft);
+    rguard__hand_over(rep, RGUARD_HANDOVER_SLOW_SNAPSHOT, 0);
 }
 
 /* ---- ticks and frames ------------------------------------------------------------------------ */

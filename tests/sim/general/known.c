@@ -40,20 +40,7 @@ static bool is_late(const struct failure *f)
     return says(f, "its caller within") || says(f, "catch up within");
 }
 
-/* ---- a member without a usable state --------------------------------------------------------- */
-
-static bool slow_leader(const struct failure *f)
-{
-    return (is_late(f) || stalls(f) || says(f, "is preferred")) && f->leader != NULL &&
-           f->leader->lasting.lag != 0;
-}
-
 /* ---- handovers and snapshots ----------------------------------------------------------------- */
-
-static bool are_severed(const struct node *a, const struct node *b)
-{
-    return ((a->lasting.severed >> b->id | b->lasting.severed >> a->id) & 1) != 0;
-}
 
 static bool waiting_leader_gives_way(const struct failure *f)
 {
@@ -65,41 +52,11 @@ static bool waiting_leader_gives_way(const struct failure *f)
     return says(f, "come to rest") && has;
 }
 
-static bool cut_off_from_leader(const struct failure *f)
-{
-    return (is_late(f) || stalls(f)) && f->n != NULL && f->leader != NULL &&
-           are_severed(f->n, f->leader);
-}
-
-static bool cut_off_by_priority(const struct failure *f)
-{
-    bool was_preferred = false;
-    FOR_EACH_NODE (n, f->w) {
-        was_preferred =
-            was_preferred || (running(n) != NULL && running(n)->succession.handovers > 0);
-    }
-    return cut_off_from_leader(f) && was_preferred && f->leader->priority > f->n->priority;
-}
-
-static bool handovers_starve(const struct failure *f)
-{
-    bool has = false;
-    FOR_EACH_NODE (n, f->w) {
-        has = has || (running(n) != NULL && n->caller.transfers >= 2);
-    }
-    return (is_late(f) || stalls(f)) && has && cost_blocking_save(f->w->schedule) > 0;
-}
-
 static bool returning_member_replays(const struct failure *f)
 {
     return says(f, "is back") && running(f->n) != NULL && f->leader != NULL &&
            guarded_applied(f->n) > rguard__snapshot_index(f->n->raft) &&
            rguard__snapshot_index(f->leader->raft) > rguard__snapshot_index(f->n->raft);
-}
-
-static bool preferred_waits_longer(const struct failure *f)
-{
-    return says(f, "is preferred") && !says(f, " 0 snapshots");
 }
 
 static bool copies_count_as_linked(const struct failure *f)
@@ -173,20 +130,14 @@ static const struct
     bool (*is)(const struct failure *f);
 } rows[] = {
 #define ROW(name, what) {#name, what, name}
-    ROW(slow_leader, "a leader whose engine is slower than the load keeps the lead"),
     ROW(waiting_leader_gives_way,
         "a new leader that waits for a slow member's log hands over as if it replayed"),
-    ROW(cut_off_by_priority, "a preferred member gets the lead, though it cannot reach a third"),
-    ROW(cut_off_from_leader,
-        "a leader that cannot reach a member keeps the lead, though another could"),
     ROW(returning_member_replays, "a returning member replays a log that takes longer than a load"),
-    ROW(preferred_waits_longer, "each handover for a snapshot doubles a preferred member's wait"),
     ROW(copies_count_as_linked,
         "tables that have to be copied count as linked, and are copied too often"),
     ROW(disk_stays_full, "a disk of the stated size fills with log and old tables, and stays full"),
     ROW(leader_lacks_barrier,
         "a sole voter that starts on a full disk accepts no member for its whole term"),
-    ROW(handovers_starve, "each handover for a snapshot begins a member's transfer anew"),
     ROW(compaction_loops, "a member exits again and again when a compaction meets a bad block"),
     ROW(damage_is_saved, "a table that is damaged before its snapshot is hashed as good"),
     ROW(query_refused, "all members refuse a query that has met one member's bad block"),

@@ -44,7 +44,7 @@ static void shrink_disks(struct world *w, uint64_t room)
 
 bool lasting_step(struct world *w, struct node *n, const struct step *s)
 {
-    const struct node *other = s->arg[1] != 0 ? world_node(w, s->arg[1]) : world_leader(w);
+    struct node *other = s->arg[1] != 0 ? world_node(w, s->arg[1]) : world_leader(w);
     if (s->kind == STEP_SMALL_DISKS) {
         shrink_disks(w, s->arg[0]);
     } else if (s->kind == STEP_LOST && n != NULL) {
@@ -52,6 +52,7 @@ bool lasting_step(struct world *w, struct node *n, const struct step *s)
         node_crash(n, DEATH_POWER, SIM_CRASH_RANDOM, 0);
     } else if (s->kind == STEP_SEVER && n != NULL && other != NULL && other != n) {
         n->lasting.severed |= 1u << other->id;
+        net_path_dies(n, other);
     } else if (s->kind == STEP_LAG && n != NULL) {
         n->lasting.lag = cost_gap(w->schedule) * s->arg[1] / 100;
     }

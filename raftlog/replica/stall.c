@@ -1,0 +1,190 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A leader can be alive but unable to do its work. Its heartbeats may go on, so that no follower
+ * ever campaigns. It has to detect the stall itself and hand over, after these times:
+ *
+ *     what stalls   who notices    with options.watch                without
+ *     the loop      the watchdog   the stall timeout                 the followers' timeout
+ *     the disk      a tick         2 stall timeouts                  3 election timeouts
+ *     the network   a tick         10, or an election timeout        libraft, in 1 or 2 timeouts
+ *
+ * A leader whose majority depends on a recovering voter does not hand over, but fails its requests.
+ *
+ * handover.h lists the other reasons for a handover. */
+#include "guard/support/testing.h"
+#include "raftlog/replica/replica.h"
+
+#include <sys/param.h>
+
+/* A leader hands over when its disk has made no progress for so many election timeouts, or has
+ * lagged behind a majority's for so many stall timeouts (options.stall_ms, adapted). */
+#define DISK_ELECTIONS      3u
+#define DISK_STALL_TIMEOUTS 2u
+/* A leader hands over when it has heard from no majority for so many stall timeouts, or an election
+ * timeout if that is less, but never after fewer than so many ticks. */
+#define NETWORK_STALL_TIMEOUTS 10u
+#define NETWORK_TICKS          4u
+/* A leader that waits for a recovering voter fails its requests after so many election timeouts. If
+ * it hears from no majority at all, libraft has made it step down before. */
+#define QUORUM_ELECTIONS 3u
+
+const char *rguard__stall_name(enum rguard_stall what)
+{
+    RGUARD_ASSERT(what < RGUARD_STALLS);
+    static const char *const names[RGUARD_STALLS] = {"loop", "disk", "path"};
+    return names[what];
+}
+
+static void report(rguard_replica *rep, enum rguard_stall what, const char *line)
+{
+    rep->stall.stalls[what]++;
+    rguard__say(&rep->node, RGUARD_LOG_WARN, "%s", line);
+    rguard__event(&rep->node, "stall", "\"of\":\"%s\"", rguard__stall_name(what));
+}
+
+struct rguard_stall_timeout *rguard__replica_stall_timeout(rguard_replica *rep)
+{
+    struct rguard_stall_timeout *of_loop = rguard__watchdog_stall_timeout(&rep->node);
+    return of_loop != NULL ? of_loop : &rep->stall.timeout;
+}
+
+static uint64_t stall_timeout_ms(rguard_replica *rep)
+{
+    return rep->node.opt.watch ? rguard__stall_timeout_ms(rguard__replica_stall_timeout(rep),
+                                                          rguard__now(&rep->node))
+                               : RGUARD_ENDLESS;
+}
+
+/* ---- the loop -------------------------------------------------------------------------------- */
+
+/* The node goes on leading until it hears of a successor, because there may be none. */
+void rguard__loop_stalled(void *replica)
+{
+    rguard_replica *rep = replica;
+    report(rep, RGUARD_STALL_LOOP, "the loop has stood still: the watchdog has told the followers");
+    rep->peers.handover.notices_sent++;
+    /* The message's authentication code is valid only once. */
+    rguard__handover_renew(&rep->peers);
+}
+
+/* ---- the disk -------------------------------------------------------------------------------- */
+
+/* libraft commits nothing that the leader itself has not stored. But if the others' disks are no
+ * faster, each leader would hand over to the next and nobody would commit anything. So what counts
+ * is how long the others have been ahead. */
+bool rguard__disk_hangs(rguard_replica *rep)
+{
+    struct rguard_stall_state *f = &rep->stall;
+    if (!rguard__leads(rep->raft) || rep->storage.appends_in_flight == 0 ||
+        !rguard__handover_helps(&rep->peers) || RGUARD_TEST_OFF("disk_hangs")) {
+        f->behind_since_ms = 0;
+        return false;
+    }
+    const uint64_t now = rguard__now(&rep->node), moved = rep->storage.append_moved_ms;
+    if (f->behind_since_ms <= moved) {
+        f->behind_since_ms = now;
+    }
+    return now - f->behind_since_ms >= DISK_STALL_TIMEOUTS * stall_timeout_ms(rep) ||
+           now - moved >= (uint64_t)DISK_ELECTIONS * rep->node.opt.election_ms;
+}
+
+void rguard__disk_stalled(rguard_replica *rep)
+{
+    const uint64_t now = rguard__now(&rep->node);
+    report(rep, RGUARD_STALL_DISK, "the disk has not answered, and the others' have: handing over");
+    rguard__stall_timeout_learn(rguard__replica_stall_timeout(rep),
+                                (now - rep->stall.behind_since_ms) / DISK_STALL_TIMEOUTS, now);
+}
+
+/* ---- the network ----------------------------------------------------------------------------- */
+
+void rguard__network_stall_hear(rguard_replica *rep, uint64_t peer)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
+        rep->stall.heard |= members->servers[i].id == peer ? 1u << i : 0;
+    }
+}
+
+static bool has_heard_majority(const rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    unsigned heard = 0;
+    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
+        const struct raft_server *s = &members->servers[i];
+        heard += s->role == RAFT_VOTER &&
+                 (s->id == rep->node.opt.id || (rep->stall.heard >> i & 1) != 0);
+    }
+    return rguard__is_majority(members, heard);
+}
+
+/* The handover datagram may get through although nothing comes back. Time is counted in ticks, so
+ * that a pause of this process is not taken for the others' silence. Ticks do not count while the
+ * leader's own disk is stuck on a write, which may hold up the others too. Stepping down is left to
+ * libraft. */
+void rguard__network_stall_tick(rguard_replica *rep)
+{
+    struct rguard_stall_state *f = &rep->stall;
+    const struct rguard_replica_options *o = &rep->node.opt;
+    if (!o->watch || !rguard__leads(rep->raft) || has_heard_majority(rep) ||
+        rguard__conf_voters(rguard__members(rep->raft)) < 3 || RGUARD_TEST_OFF("path_lost")) {
+        f->heard = f->silent_ticks = 0;
+        f->network_reported = false;
+        return;
+    }
+    f->silent_ticks += rep->storage.appends_in_flight == 0 ||
+                       rguard__now(&rep->node) - rep->storage.append_moved_ms < o->heartbeat_ms;
+    const uint64_t limit_ms = MIN(NETWORK_STALL_TIMEOUTS * stall_timeout_ms(rep), o->election_ms);
+    if (!f->network_reported && f->silent_ticks >= MAX(limit_ms / o->heartbeat_ms, NETWORK_TICKS)) {
+        f->network_reported = true;
+        rguard__hand_over(rep, RGUARD_HANDOVER_NETWORK_STALL, 0);
+        report(rep, RGUARD_STALL_NETWORK, "no majority answers: handing over");
+    }
+}
+
+/* ---- a majority that depends on a recovering voter ------------------------------------------- */
+
+/* A voter that has lost its term and vote answers heartbeats, so libraft goes on leading, but that
+ * voter counts for no commit and no read. The leader must not step down: it is giving that voter a
+ * copy of the data, and the others may be unable to elect a leader again. So it only answers its
+ * clients as if it had, and options.elected tells the program when it serves again. */
+
+static uint64_t progress(const rguard_replica *rep)
+{
+    return rguard__committed(rep->raft) + rep->peers.read_index.confirmed;
+}
+
+bool rguard__lacks_quorum(const rguard_replica *rep)
+{
+    const struct rguard_replica_options *o = &rep->node.opt;
+    return rep->stall.quorum_ticks * o->heartbeat_ms >
+               (uint64_t)QUORUM_ELECTIONS * o->election_ms &&
+           rep->stall.progress == progress(rep);
+}
+
+/* Time is counted in ticks, so that a pause of this process fails no request. */
+bool rguard__quorum_stall_tick(rguard_replica *rep)
+{
+    struct rguard_stall_state *f = &rep->stall;
+    const bool waits =
+        rguard__leads(rep->raft) && (rguard__committed(rep->raft) < rguard__log_last(rep->raft) ||
+                                     rguard__read_index_is_open(&rep->peers));
+    if (!waits || f->progress != progress(rep) || !rguard__any_voter_is_recovering(&rep->peers) ||
+        RGUARD_TEST_OFF("quorum_stall")) {
+        f->quorum_ticks = 0;
+        f->progress = progress(rep);
+        rguard__libraft_tell_elected(&rep->libraft);
+        return false;
+    }
+    const bool was_reported = rguard__lacks_quorum(rep);
+    f->quorum_ticks++;
+    if (!rguard__lacks_quorum(rep)) {
+        return false;
+    }
+    if (!was_reported) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "no majority answers without a voter that is recovering: reads and writes fail "
+                    "until one does");
+    }
+    rguard__libraft_owe_elected(&rep->libraft);
+    return true;
+}
