@@ -403,7 +403,11 @@ struct rguard_peer
  *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying.
  *     - A service that is far behind takes a member's state although commands of its own are open.
  *       Those end with RGUARD_ELOST.
- *     - A replica votes and stores entries during a long reload. Reads get RGUARD_ESTATE meanwhile. */
+ *     - A replica votes and stores entries during a long reload. Reads get RGUARD_ESTATE meanwhile.
+ *     - Without snapshot_threshold, a snapshot is also due by what the log takes on the disk, and
+ *       when a replay would take longer than a load and than 3 s. The latter does not hold with
+ *       durable(). These snapshots take at most a tenth of the member's time.
+ *     - The log leaves room for a snapshot that links, so a nearly full disk refuses writes sooner. */
 #define RGUARD_DEFAULTS_0_6 600
 
 /* This is the highest options.priority. */
@@ -447,7 +451,8 @@ struct rguard_replica_options
     /* A snapshot is taken after this many entries at the latest. In any case one is taken when the
      * log has grown by 16 MiB and half of the state (under heavy load up to 128 MiB more), or by
      * 64 MiB if snapshots link. An entry counts as its bytes plus 128. With 0, a snapshot is also due
-     * after 30 s in apply(), or after ten times as long as the last one took if that is more. */
+     * after 30 s in apply(), or after ten times as long as the last one took if that is more.
+     * RGUARD_DEFAULTS_0_6 adds two rules. */
     unsigned snapshot_threshold;
     /* The log on disk keeps this many of the entries that a snapshot covers, and sends them to
      * followers that lag. With 0 it keeps 16 MiB and half of the state, up to 128 MiB, and
@@ -583,8 +588,8 @@ struct rguard_replica_options
 
     /* Among the members that are ready to lead, one of higher priority goes first when a leader is
      * replaced. A leader also hands over to such a member once that has been ready for five election
-     * timeouts, and twice as long each further time. It is no veto: any voter can be elected. The
-     * range is from -RGUARD_MAX_PRIORITY to RGUARD_MAX_PRIORITY. It does not go with @no_notice. */
+     * timeouts, if it hears all members. That wait doubles each time that the member loses the lead
+     * by a fault. The priority is no veto: any voter can be elected. The range is from -RGUARD_MAX_PRIORITY to RGUARD_MAX_PRIORITY. It does not go with @no_notice. */
     int64_t priority;
 };
 

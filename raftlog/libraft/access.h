@@ -93,12 +93,6 @@ static inline raft_index rguard__snapshot_index(const struct raft *r)
     return RGUARD_RAFT_LOG(r)->snapshot.last_index;
 }
 
-/* Tells whether libraft will take a snapshot after the next entry. */
-static inline bool rguard__snapshot_is_due(const struct raft *r)
-{
-    return RGUARD_RAFT_THRESHOLD(r) == 1;
-}
-
 /* Tells whether a snapshot, this node's own or the leader's, is being stored. */
 static inline bool rguard__stores_snapshot(const struct raft *r)
 {

@@ -111,7 +111,7 @@ bool rguard__disk_entries_failed(struct rguard_libraft *lr, const struct rguard_
     return d != NULL && d->state == FAILED && is_for(d, f);
 }
 
-void rguard__disk_entries_tick(struct rguard_libraft *lr)
+bool rguard__disk_entries_tick(struct rguard_libraft *lr)
 {
     const struct raft *r = lr->raft;
     bool needs_snapshot = false;
@@ -128,9 +128,7 @@ void rguard__disk_entries_tick(struct rguard_libraft *lr)
             forget(slot);
         }
     }
-    if (needs_snapshot && rguard__leads(r)) {
-        rguard__snapshot_now(lr);
-    }
+    return needs_snapshot && rguard__leads(r);
 }
 
 void rguard__disk_entries_free(struct rguard_libraft *lr)

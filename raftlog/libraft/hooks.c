@@ -96,7 +96,6 @@ void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m)
  * tick while it is storing entries. */
 void rguard__libraft_tick(struct rguard_libraft *lr, bool storing)
 {
-    rguard__disk_entries_tick(lr);
     if (storing && !rguard__leads(lr->raft) && !RGUARD_TEST_OFF("d23")) {
         return;
     }

@@ -114,9 +114,6 @@ struct rguard_libraft
         unsigned n;
         raft_index next;
     } replay;
-    /* True while rguard__snapshot_now() begins a snapshot. That call picks the last applied
-     * configuration itself, so an uncommitted one need not block the snapshot. */
-    bool snapshot_conf_chosen;
     struct rguard_install installs[RGUARD_CHANNEL_MAX_PEERS];
     struct rguard_replication replication;
     struct rguard_resident resident;
@@ -144,6 +141,9 @@ struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct
 void rguard__libraft_receive(struct rguard_libraft *lr, struct raft_message *m);
 /* Corrects libraft's message @m before it is sent. */
 void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m);
+/* Frees entries that were read from the disk and not used. Returns true if a follower needs one that
+ * cannot be read, and a new snapshot would take its place. Call it at every tick, outside libraft. */
+bool rguard__disk_entries_tick(struct rguard_libraft *lr);
 /* Gives libraft a tick. @storing is true while appends are on their way to the disk. */
 void rguard__libraft_tick(struct rguard_libraft *lr, bool storing);
 /* Finishes a loop step: allows or blocks membership changes, and gives libraft the AppendEntries

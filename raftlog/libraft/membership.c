@@ -109,7 +109,7 @@ bool rguard__may_snapshot(const struct rguard_libraft *lr)
 {
     const struct raft *r = lr->raft;
     return rguard__log_configuration(r, r->last_applied + 1, rguard__log_last(r)) == 0 ||
-           lr->snapshot_conf_chosen || RGUARD_TEST_OFF("d24");
+           RGUARD_TEST_OFF("d24");
 }
 
 /* ---- D25: the members can never be changed again --------------------------------------------- */

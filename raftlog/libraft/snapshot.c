@@ -197,9 +197,7 @@ void rguard__snapshot_now(struct rguard_libraft *lr)
         rguard__log_term(r, rguard__engine_index(lr->node, r)) == 0 || describe(lr, &s) != 0) {
         return;
     }
-    lr->snapshot_conf_chosen = true;
     rguard__snapshot_take(lr, s);
-    lr->snapshot_conf_chosen = false;
 }
 
 /* ---- a snapshot from the leader -------------------------------------------------------------- */

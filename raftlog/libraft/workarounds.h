@@ -156,8 +156,5 @@ unsigned rguard__disk_entries(struct rguard_libraft *lr, const struct rguard_flo
 void rguard__disk_entries_sent(struct rguard_libraft *lr, const struct rguard_flow *f);
 /* Tells whether the next entry of the flow @f could not be read lately. */
 bool rguard__disk_entries_failed(struct rguard_libraft *lr, const struct rguard_flow *f);
-/* Frees pieces that nobody has used, and takes a snapshot in place of an entry that cannot be read.
- * Call it at every tick, outside libraft. */
-void rguard__disk_entries_tick(struct rguard_libraft *lr);
 
 #endif

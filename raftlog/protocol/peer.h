@@ -241,6 +241,12 @@ struct rguard_peer_state
     struct rguard_digest_reply replies[RGUARD_DIGEST_USES];
     struct rguard_source source;
     struct rguard_exchange exchange;
+    /* This node has lately handed over to the peer by choice, last at @handed_over_ms. This many of those
+     * handovers count against it (replica/succession.c). With @may_yield the last one is among them, until
+     * the peer gives the lead up willingly. */
+    unsigned doublings;
+    uint64_t handed_over_ms;
+    bool may_yield;
     /* The peer last replied to a membership query while this node was in this term. */
     uint64_t replied_term;
     /* This is 1 once this empty node has logged that the peer is alive but sends no handshake. */

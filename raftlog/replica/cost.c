@@ -37,11 +37,14 @@
 #define SHORTAGE_MS 5000u
 /* A snapshot that is due by time follows at least this many times as much applying as saving. */
 #define APPLY_PER_SAVE 10u
+/* With the defaults of 0.6, a snapshot is due by time after at least this many ms of applying. Damage that
+ * is found late is then unlikely to be in both snapshots that are kept. */
+#define LEAST_REPLAY_MS 3000u
 
 static uint64_t with_others(const rguard_replica *rep, uint64_t own);
 static bool fits(const struct rguard_cost *c, uint64_t ahead, uint64_t ms);
 static uint64_t mean_us(uint64_t ms, uint64_t entries);
-static bool replay_is_long(const rguard_replica *rep);
+static void weigh_replay(rguard_replica *rep);
 
 void rguard__cost_spent(rguard_replica *rep, uint64_t ms)
 {
@@ -70,9 +73,7 @@ void rguard__cost_spent(rguard_replica *rep, uint64_t ms)
         return;
     }
     c->saving_ms = c->total_ms;
-    if (replay_is_long(rep)) {
-        raft_set_snapshot_threshold(rep->raft, 1); /* libraft takes it after this entry. */
-    }
+    weigh_replay(rep);
 }
 
 void rguard__cost_shared(struct rguard_cost *c, uint64_t ms)
@@ -266,17 +267,25 @@ static uint64_t mean_us(uint64_t ms, uint64_t entries)
     return entries > 0 ? ms * 1000 / entries : 0;
 }
 
-/* Tells whether a restart would spend too long on the entries since the last snapshot, and much longer
- * than saving the state has taken. A program with a threshold of its own has bounded the replay itself.
- * Members apply the same entries, so the first snapshot comes early by an amount that differs from id
- * to id. Otherwise all would always take theirs at once. */
-static bool replay_is_long(const rguard_replica *rep)
+/* Asks for a snapshot if a restart would spend too long on the entries since the last one. A program with
+ * a threshold of its own has bounded the replay itself, and an engine with durable() seldom replays.
+ *
+ * Members apply the same entries, so the first snapshot is shifted by an amount that differs from id to
+ * id. Otherwise all would always take theirs at once. */
+static void weigh_replay(rguard_replica *rep)
 {
-    const struct rguard_cost *c = &rep->catch_up.cost;
-    const uint64_t early = rep->storage.compaction.staggered
-                               ? 0
-                               : (rep->node.opt.id - 1) * 3 % 8 * RGUARD_REPLAY_MS / 16;
-    return rep->node.opt.snapshot_threshold == UINT_MAX &&
-           c->total_ms - c->saved_ms >=
-               MAX(RGUARD_REPLAY_MS - early, APPLY_PER_SAVE * rep->storage.save_ms);
+    const struct rguard_replica_options *o = &rep->node.opt;
+    const struct rguard_storage *st = &rep->storage;
+    const uint64_t replay_ms = rep->catch_up.cost.total_ms - rep->catch_up.cost.saved_ms;
+    const uint64_t sixteenths = st->compaction.staggered ? 0 : (o->id - 1) * 3 % 8;
+    if (o->snapshot_threshold != UINT_MAX || replay_ms < LEAST_REPLAY_MS) {
+        return;
+    }
+    if (replay_ms >= MAX(RGUARD_REPLAY_MS / 16 * (16 - sixteenths), APPLY_PER_SAVE * st->save_ms)) {
+        rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_LONG_REPLAY);
+    }
+    if (o->defaults >= RGUARD_DEFAULTS_0_6 && rep->apply.engine.durable == NULL &&
+        replay_ms >= MAX(LEAST_REPLAY_MS * (16 + sixteenths) / 16, st->load_ms)) {
+        rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_CHEAPER_LOAD);
+    }
 }

@@ -496,9 +496,10 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__reads_tick(rep);
             rguard__submits_tick(rep);
             rguard__snapshot_resume(rep);
-            rguard__turn_tick(rep);
             snapshot_for_failpoint(rep);
             rguard__snapshot_request_process(rep);
+            rguard__schedule_tick(rep);
+            rguard__turn_tick(rep);
             break;
         case RGUARD_TIMER_PROBE:
             rguard__probe_digests(rep);
@@ -511,6 +512,7 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__libraft_send_more(&rep->libraft);
             rguard__snapshot_refused(rep);
             rguard__snapshot_request_process(rep);
+            rguard__schedule_process(rep);
             rguard__blocked_process(rep);
             rguard__changes_append(rep);
             break;

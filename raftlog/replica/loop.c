@@ -113,7 +113,12 @@ static void process_pending_work(rguard_replica *rep)
     rguard__warnings_step(rep);
 
     /* The entries that were applied may make a snapshot or a comparison of digests due. */
-    rguard__compaction_step(&rep->storage);
+    if (rguard__compaction_step(&rep->storage)) {
+        rguard__snapshot_want(&rep->schedule, &rep->node,
+                              rguard__compaction_overdue(&rep->storage)
+                                  ? RGUARD_SNAPSHOT_LOG_OVERDUE
+                                  : RGUARD_SNAPSHOT_LOG_SIZE);
+    }
     rguard__durable_catch_up(&rep->apply);
     rguard__digest_catch_up(&rep->apply);
     rguard__digest_queries_process(&rep->peers);
@@ -236,18 +241,15 @@ static void arm_wal(rguard_replica *rep)
     }
 }
 
-static void became_leader(rguard_replica *rep)
+/* A lone node does without the term's first entry while its disk is full, so that reads still work. */
+static bool may_begin_term(const rguard_replica *rep)
 {
-    struct raft *r = rep->raft;
-    RGUARD_ASSERT(rguard__leads(r));
-    rguard_trace(RGUARD_TRACE_LEADER, rguard__term(r), rguard__log_last(r), 0, 0);
-    rguard__say(&rep->node, RGUARD_LOG_INFO, "leader of term %llu", rguard__term(r));
-    RGUARD_FP_POINT("raftlog/lead", "this node has been elected and has told nobody yet");
-    rguard__handover_lead(&rep->peers);
-    /* A lone node does without the term's first entry if its disk is full, so that reads still
-     * work. */
-    bool has_space =
-        !rguard__leads_alone(&rep->libraft) || rguard__log_admit(&rep->storage, BARRIER_SPACE) == 0;
+    return !rguard__leads_alone(&rep->libraft) ||
+           rguard__log_admit(&rep->storage, BARRIER_SPACE) == 0;
+}
+
+static void begin_term(rguard_replica *rep, bool has_space)
+{
     if (has_space) {
         rguard__cluster_id_lead(&rep->peers);
     }
@@ -258,6 +260,17 @@ static void became_leader(rguard_replica *rep)
                     raft_strerror(rv));
         rguard__step_down(&rep->libraft);
     }
+}
+
+static void became_leader(rguard_replica *rep)
+{
+    struct raft *r = rep->raft;
+    RGUARD_ASSERT(rguard__leads(r));
+    rguard_trace(RGUARD_TRACE_LEADER, rguard__term(r), rguard__log_last(r), 0, 0);
+    rguard__say(&rep->node, RGUARD_LOG_INFO, "leader of term %llu", rguard__term(r));
+    RGUARD_FP_POINT("raftlog/lead", "this node has been elected and has told nobody yet");
+    rguard__handover_lead(&rep->peers);
+    begin_term(rep, may_begin_term(rep));
 }
 
 /* Traces the new role. It logs the leader only if that has changed, because libraft remembers the
@@ -281,6 +294,11 @@ static void follow_role(rguard_replica *rep)
     bool changed = role != rep->loop.role || rguard__term(r) != rep->loop.term;
     if (!changed && role == RAFT_LEADER) {
         rguard__handover_members(&rep->peers);
+        /* Without that entry no follower's acknowledgement counts, so no member could join. */
+        if (rep->libraft.barrier_index == 0 && rguard__may(&rep->node, RGUARD_MAY_SERVE) &&
+            may_begin_term(rep)) {
+            begin_term(rep, true);
+        }
     }
     if (!changed && leader == rep->loop.leader) {
         return;
@@ -336,7 +354,6 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__changes_tick(rep);
     rguard__disk_repair_tick(rep);
     rguard__say_shortage(&rep->storage);
-    rguard__compaction_tick(&rep->storage);
     rguard__bundles_tick(rep);
     rguard__disk_full_tick(rep);
     rguard__divergence_tick(rep);
@@ -359,6 +376,9 @@ void rguard__loop_tick(rguard_replica *rep)
     }
     rguard__network_stall_tick(rep);
     rguard__succession_tick(rep);
+    if (rguard__disk_entries_tick(&rep->libraft)) {
+        rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_UNUSABLE);
+    }
     /* A follower's tick does nothing but start elections. */
     if (rguard__may(&rep->node, RGUARD_MAY_TALK) &&
         (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {

@@ -245,6 +245,7 @@ void rguard__state_replaced(rguard_replica *rep, uint64_t next)
     rguard__poison_passed(&rep->apply, rep->node.rejections.base);
     rep->node.engine_waits_at = next;
     rep->catch_up.is_long = false;
+    rguard__snapshot_attempted(&rep->schedule, true);
     if (rep->blocked.why != RGUARD_BLOCK_NONE) {
         rguard__unblock(rep);
     }
@@ -253,42 +254,6 @@ void rguard__state_replaced(rguard_replica *rep, uint64_t next)
     if (next != 0) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
-}
-
-/* Returns true if no snapshot may be taken because the engine is behind libraft. A replica that has
- * given up on an entry saves the state before it for a peer that waits, since that peer may be
- * blocked by an earlier one. */
-static bool is_behind(const rguard_replica *rep)
-{
-    const bool for_peer = rep->libraft.snapshot_conf_chosen &&
-                          (rep->transfers.awaited || rep->transfers.fill_awaited) &&
-                          rep->blocked.why == RGUARD_BLOCK_FAILED;
-    const bool is_planned = rep->libraft.snapshot_conf_chosen && rep->unconfirmed.planned != 0 &&
-                            rep->blocked.why == RGUARD_BLOCK_NONE;
-    return rep->node.engine_waits_at != 0 && !for_peer && !is_planned;
-}
-
-/* Returns true if no snapshot may be taken because the state lies between an entry and its
- * rejection. One may if the replica is blocked, those rejections are committed, and every member can
- * load it. */
-static bool awaits_rejection(const rguard_replica *rep)
-{
-    const struct rguard_rejections *all = &rep->node.rejections;
-    const struct raft_configuration *members = rguard__members(rep->raft);
-    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
-    if (rguard__rejection_across(all, index) == NULL) {
-        return false;
-    }
-    bool waits = rep->blocked.why != RGUARD_BLOCK_FAILED;
-    for (size_t i = 0; i < all->n; i++) {
-        waits = waits || (all->each[i].index <= index && !all->each[i].committed);
-    }
-    for (unsigned i = 0; i < members->n; i++) {
-        const uint64_t id = members->servers[i].id;
-        waits = waits || (id != rep->node.opt.id &&
-                          !rguard__peer_supported(&rep->peers, id, RGUARD_CAN_OBEYED));
-    }
-    return waits;
 }
 
 /* Calls the engine, and returns its status. The time that this takes is not charged to an entry. */
@@ -306,21 +271,10 @@ static int serialise(rguard_replica *rep, struct raft_buffer *out)
     return rv;
 }
 
-/* Has the engine begin a snapshot. Returns RAFT_BUSY if it cannot now, or if its state is
- * damaged. */
+/* Has the engine begin a snapshot. Returns RAFT_BUSY if it fails, or if its state is damaged. */
 static int take_state(rguard_replica *rep, struct raft_buffer *out)
 {
     const bool sliced = !rguard__in_one_piece(&rep->apply);
-    rguard__rejections_check(rep);
-    if ((!sliced && rep->apply.engine.snapshot == NULL) ||
-        !rguard__may(&rep->node, RGUARD_MAY_APPLY | RGUARD_MAY_SAVE) || is_behind(rep) ||
-        awaits_rejection(rep) || rguard__replays_for_snapshot(rep) || rguard__turn_defers(rep)) {
-        return RAFT_BUSY;
-    }
-    /* The caller of rguard__snapshot_now() needs the present state, or has prepared already. */
-    if (!rep->libraft.snapshot_conf_chosen && !rguard__snapshot_prepare(rep)) {
-        return RAFT_BUSY;
-    }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
     /* The peers may have forgotten this entry by the time that the engine returns. */
     if (rguard__needs_confirmation(&rep->peers) && (!sliced || rguard__view_flushes(&rep->apply))) {
@@ -347,13 +301,11 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     return 0;
 }
 
-/* Begins a snapshot for libraft. After RAFT_BUSY libraft tries again when it has applied the next
- * entry. */
+/* Begins a snapshot for libraft, if the schedule allows it. */
 static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n_bufs)
 {
     rguard_replica *rep = fsm->data;
-    if (!rguard__may_snapshot(&rep->libraft) || rguard__compaction_pauses(&rep->storage) ||
-        rep->transfers.receiver != NULL) {
+    if (!rguard__schedule_admits(rep)) {
         return RAFT_BUSY;
     }
     *bufs = raft_malloc(sizeof **bufs);
@@ -362,6 +314,7 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
     }
     int rv = take_state(rep, *bufs);
     if (rv != 0) {
+        rguard__snapshot_attempted(&rep->schedule, false);
         raft_free(*bufs);
         return rv;
     }

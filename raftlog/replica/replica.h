@@ -32,6 +32,7 @@
 #include "raftlog/replica/service/service.h"
 #include "raftlog/replica/slow_entry.h"
 #include "raftlog/replica/snapshot/fill.h"
+#include "raftlog/replica/snapshot/schedule.h"
 #include "raftlog/replica/snapshot/snapshot.h"
 #include "raftlog/replica/snapshot/turn.h"
 #include "raftlog/replica/succession.h"
@@ -269,6 +270,7 @@ struct rguard_replica
     struct rguard_pending pending;
     struct rguard_transfers transfers;
     struct rguard_snapshot_request snapshot_request;
+    struct rguard_schedule schedule;
     struct rguard_saving saving;
     struct rguard_turn turn;
     struct rguard_closing close;

@@ -4,11 +4,11 @@
  *
  *     the leader                     the follower                      after
  *     still replays its log          has applied more                  a quarter of an election timeout
- *     does not hear some member      hears that one too                5 election timeouts
- *     is slower than the load        applies at least twice as fast    the same
- *     has the lower priority         has the higher one                the same
+ *     does not hear some member      hears that one too                an election timeout
+ *     is slower than the load        applies at least twice as fast    5 election timeouts
+ *     has the lower priority         has the higher one                5 election timeouts
  *
- * The five timeouts double each time that the successor has not got the lead, or has lost it unwillingly.
+ * The last three waits double each time that the follower has not got the lead, or has lost it unwillingly.
  *
  * Invariant: no rule can pass the leadership in a circle, because each leads to a member that has more
  * of something, and none by choice leads to one that hears less. Only a preferred member that is too slow
@@ -21,15 +21,16 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
-/* A leader hands over to a member that has been the better one for so many election timeouts. The time
- * doubles up to MOST_DOUBLINGS times, and is reset after twice the longest. */
-#define BETTER_ELECTIONS 5u
-#define MOST_DOUBLINGS   6u
+/* The wait for a better leader doubles up to MOST_DOUBLINGS times. It is reset when that member has not been
+ * given the lead for RESET_TIMEOUTS election timeouts, which is twice the longest wait. */
+#define MOST_DOUBLINGS 6u
+#define RESET_TIMEOUTS 640u
 
 static uint64_t committed(const rguard_replica *rep);
 static uint64_t patience_ticks(const rguard_replica *rep);
 static bool is_fit(const rguard_replica *rep);
 static void time_backlog(rguard_replica *rep);
+static void forgive_willing_leader(rguard_replica *rep);
 static void give_way_if_replaying(rguard_replica *rep);
 static void give_way_to_better(rguard_replica *rep);
 
@@ -62,11 +63,7 @@ void rguard__succession_tick(rguard_replica *rep)
     rguard__handover_rank(&rep->peers);
     rguard__filling_tick(rep);
     struct rguard_succession *s = &rep->succession;
-    if (s->successor != 0 && s->successor == rep->peers.handover.willing_leader) {
-        s->doublings--;
-        s->successor = 0;
-    }
-    rep->peers.handover.willing_leader = 0;
+    forgive_willing_leader(rep);
     if (rguard__takes_proposals(rep->raft) &&
         rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
         give_way_to_better(rep);
@@ -121,15 +118,27 @@ static void time_backlog(rguard_replica *rep)
 
 /* ---- a leader gives way ---------------------------------------------------------------------- */
 
+static void forgive_willing_leader(rguard_replica *rep)
+{
+    const uint64_t id = rep->peers.handover.willing_leader;
+    struct rguard_peer_state *c = id != 0 ? rguard__peer_find(&rep->peers, id) : NULL;
+    if (c != NULL && c->may_yield) {
+        RGUARD_ASSERT(c->doublings > 0);
+        c->doublings--;
+        c->may_yield = false;
+    }
+    rep->peers.handover.willing_leader = 0;
+}
+
 /* A follower can have applied more than its leader only under an earlier leader. The leader steps
- * down at once, because it would finish its replay before it let a candidate depose it. */
+ * down at once, because it would finish its replay before it let a candidate depose it. One that only waits for its first commit does not replay. */
 static void give_way_if_replaying(rguard_replica *rep)
 {
     const uint64_t successor = rguard__ready_successor(&rep->peers);
     struct rguard_succession *s = &rep->succession;
     const struct raft *r = rep->raft;
     const uint64_t applied = rep->peers.fitness.applied;
-    const bool replays = rguard__leads(r) && applied < rep->libraft.barrier_index;
+    const bool replays = rguard__leads(r) && applied < MIN(rep->libraft.barrier_index, committed(rep));
     s->replay_ticks = replays ? s->replay_ticks + 1 : 0;
     if (s->replay_ticks <= patience_ticks(rep) ||
         !rguard__may_hand_over(rep, RGUARD_HANDOVER_REPLAYING, successor) ||
@@ -168,11 +177,12 @@ static const struct advantage
 {
     enum rguard_handover_reason reason;
     bool (*holds)(const rguard_replica *rep, uint64_t id);
+    unsigned timeouts;
     const char *text;
 } advantages[] = {
-    {RGUARD_HANDOVER_CUT_OFF, hears_more, "hears a member that this leader does not"},
-    {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, "applies much faster than this leader"},
-    {RGUARD_HANDOVER_PRIORITY, is_preferred, "has a higher priority"},
+    {RGUARD_HANDOVER_CUT_OFF, hears_more, 1, "hears a member that this leader does not"},
+    {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, 5, "applies much faster than this leader"},
+    {RGUARD_HANDOVER_PRIORITY, is_preferred, 5, "has a higher priority"},
 };
 
 /* Returns the voter with the highest score that has the advantage @a and may get the lead, or 0. */
@@ -226,20 +236,20 @@ static void give_way_to_better(rguard_replica *rep)
         return;
     }
     const uint64_t now = rguard__now(&rep->node);
-    const uint64_t first_ms = (uint64_t)BETTER_ELECTIONS * o->election_ms;
-    if (now - s->handed_over_ms > 2 * first_ms << MOST_DOUBLINGS) {
-        s->doublings = 0;
-        s->successor = 0;
+    struct rguard_peer_state *c = rguard__peer_find(&rep->peers, successor);
+    if (now - c->handed_over_ms > (uint64_t)RESET_TIMEOUTS * o->election_ms) {
+        c->doublings = 0;
+        c->may_yield = false;
     }
     s->better_ms += passed_ms;
-    if (s->better_ms < first_ms << s->doublings ||
+    if (s->better_ms < (uint64_t)a->timeouts * o->election_ms << c->doublings ||
         !rguard__transfer_lead(rep, a->reason, successor)) {
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_INFO, "member %" PRIu64 " %s, and is ready: handing over",
                 successor, a->text);
     s->better_ms = 0;
-    s->doublings = MIN(s->doublings + 1, MOST_DOUBLINGS);
-    s->handed_over_ms = now;
-    s->successor = successor;
+    c->doublings = MIN(c->doublings + 1, MOST_DOUBLINGS);
+    c->handed_over_ms = now;
+    c->may_yield = true;
 }

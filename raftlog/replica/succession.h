@@ -17,10 +17,6 @@ struct rguard_succession
     uint64_t overload_ms;
     /* For this many ms this leader has had a follower that would be a better leader. */
     uint64_t better_ms;
-    /* This many handovers to such a follower have lately failed, or have yet to prove good. The last
-     * one began at this time (ms), and went to the member @successor, which is 0 once it has. */
-    unsigned doublings;
-    uint64_t handed_over_ms, successor;
 };
 
 /* Brings this node's fitness up to date, and advances an early election. Call it in each pass of a

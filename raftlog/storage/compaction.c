@@ -14,10 +14,13 @@
  * large state would be written almost without a pause.
  *
  * A snapshot that links its files costs a flush of the engine, whatever the state's size. It is due
- * after 64 MiB.
+ * after 64 MiB, or after the budget for as much as the last one has really had to copy.
+ *
+ * A lone write takes 4 KiB of the disk, most of it padding, and a start reads all of that. With the
+ * defaults of 0.6 the padding counts, for the next snapshot and for what is kept.
  *
  * If the disk lacks the space for that, the budget is halved or quartered, and only the newest
- * snapshot is kept. The padding on the disk then counts too, of which a lone write has almost 4 KiB.
+ * snapshot is kept. The padding then counts under all defaults.
  *
  * A follower is sent the log, as far as the disk has it, while that is cheaper than the snapshot:
  * while what it lacks of the entries in the snapshot is at most the size of the state, plus 8 MiB
@@ -89,8 +92,10 @@ static uint64_t budget(const struct rguard_storage *st)
 /* Returns by how many bytes the log grows until a snapshot is due. */
 static uint64_t interval(const struct rguard_storage *st)
 {
-    return rguard__snapshots_link(st) ? (base_budget(st) * LINKED) >> st->compaction.tight
-                                      : budget(st);
+    const uint64_t base = base_budget(st);
+    return rguard__snapshots_link(st)
+               ? MAX(base * LINKED, base + st->compaction.copied_bytes / 2) >> st->compaction.tight
+               : budget(st);
 }
 
 /* Returns about how much disk space the next snapshot of a state of @bytes takes. One that @links
@@ -102,7 +107,31 @@ static uint64_t new_bytes(const struct rguard_storage *st, uint64_t bytes, bool 
 
 static uint64_t next_snapshot_bytes(const struct rguard_storage *st)
 {
-    return new_bytes(st, st->compaction.state_bytes, rguard__snapshots_link(st));
+    return MAX(new_bytes(st, st->compaction.state_bytes, rguard__snapshots_link(st)),
+               st->compaction.copied_bytes);
+}
+
+static bool shares_files(const struct rguard_storage *st)
+{
+    return rguard__snapshots_link(st) && st->compaction.copied_bytes < st->compaction.state_bytes;
+}
+
+/* Returns how much space is kept for the snapshot that frees dropped files on a full disk. The engine
+ * flushes about as much as the log has got since the last one. */
+static uint64_t linking_reserve(const struct rguard_storage *st)
+{
+    return st->node->opt.defaults >= RGUARD_DEFAULTS_0_6 && shares_files(st)
+               ? MIN(st->compaction.copied_bytes + st->compaction.bytes, next_snapshot_bytes(st))
+               : 0;
+}
+
+/* The groups of a host share their writes, and so their padding. A program with a threshold of its own
+ * decides when snapshots are taken. */
+static bool counts_padding(const struct rguard_storage *st)
+{
+    const struct rguard_replica_options *o = &st->node->opt;
+    return o->defaults >= RGUARD_DEFAULTS_0_6 && o->host == NULL &&
+           o->snapshot_threshold == UINT_MAX;
 }
 
 /* Returns how many bytes of the entries that the oldest snapshot covers stay in the log. */
@@ -135,7 +164,7 @@ static bool expects_snapshot(const struct rguard_storage *st)
     const struct rguard_compaction *c = &st->compaction;
     const bool has_freed = c->failed_at == 0;
     return rguard__stores_snapshot(st->raft) ||
-           (rguard__snapshot_is_due(st->raft) && rguard__applied(st->raft) > c->failed_at &&
+           (c->is_due && rguard__applied(st->raft) > c->failed_at &&
             (has_freed || !rguard__compaction_pauses(st)));
 }
 
@@ -150,7 +179,7 @@ uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
     if (most <= allocated) {
         return most;
     }
-    const uint64_t rest = expects_snapshot(st) ? next_snapshot_bytes(st) : 0;
+    const uint64_t rest = expects_snapshot(st) ? next_snapshot_bytes(st) : linking_reserve(st);
     const uint64_t free = rguard__disk_space(st), needed = segment_bytes(st) + rest;
     return allocated + MIN(free - MIN(free, needed), most - allocated);
 }
@@ -196,11 +225,6 @@ static uint64_t bytes_of(const struct rguard_storage *st, raft_index index)
     return ENTRY_BYTES + (is_known ? rec.len : 0);
 }
 
-void rguard__compaction_not_due(struct rguard_storage *st)
-{
-    raft_set_snapshot_threshold(st->raft, st->node->opt.snapshot_threshold);
-}
-
 /* Returns by how many bytes the first snapshot after a start comes early, which differs from id
  * to id. Otherwise members that started together would take every snapshot together, and a
  * majority would always be busy at once. */
@@ -230,16 +254,15 @@ static bool is_postponed(const struct rguard_storage *st)
            c->counted > rguard__snapshot_index(st->raft) + HEAVY_LOAD * (passed_ms + 1);
 }
 
-void rguard__compaction_step(struct rguard_storage *st)
+bool rguard__compaction_step(struct rguard_storage *st)
 {
     struct rguard_compaction *c = &st->compaction;
     while (c->counted < rguard__applied(st->raft)) {
         c->bytes += bytes_of(st, ++c->counted);
     }
     rguard__log_shed(st->libraft, memory_budget(st));
-    if (c->bytes + head_start(st) >= interval(st) && !is_postponed(st)) {
-        raft_set_snapshot_threshold(st->raft, 1); /* libraft takes it after the next entry. */
-    }
+    c->is_due = c->is_due || (c->bytes + head_start(st) >= interval(st) && !is_postponed(st));
+    return c->is_due;
 }
 
 bool rguard__backlog_is_full(const struct rguard_storage *st, uint64_t index, uint64_t n)
@@ -284,29 +307,40 @@ bool rguard__compaction_overdue(const struct rguard_storage *st)
     return st->compaction.bytes / FOR_PEERS >= MAX(MAX(budget(st), interval(st)), RESERVE);
 }
 
-/* Returns true if the log has outgrown its budget on a disk that is short of space. */
-static bool crowds_disk(const struct rguard_storage *st)
+/* Returns how many bytes of the disk the applied entries since the last snapshot take. */
+static uint64_t disk_bytes(const struct rguard_storage *st)
 {
-    return st->node->wal != NULL &&
-           rguard__wal_distance(st->node->wal, rguard__snapshot_index(st->raft),
-                                MIN(rguard__applied(st->raft), rguard__stored(st->raft))) >=
-               interval(st) &&
-           rguard__disk_space(st) < rguard__compaction_needs(st, next_snapshot_bytes(st));
+    return st->node->wal == NULL
+               ? 0
+               : rguard__wal_distance(st->node->wal, rguard__snapshot_index(st->raft),
+                                      MIN(rguard__applied(st->raft), rguard__stored(st->raft)));
 }
 
-/* A full disk takes no commands, and libraft takes no snapshot without a new entry, although the
- * snapshot may be what frees space. Another attempt is pointless while the state is unchanged. */
-void rguard__compaction_tick(struct rguard_storage *st)
+/* The padding of large batches is small, so a heavy load postpones the snapshot as it would anyway. */
+bool rguard__log_fills_budget(const struct rguard_storage *st)
 {
-    const struct raft *r = st->raft;
-    if (crowds_disk(st)) {
-        raft_set_snapshot_threshold(st->raft, 1);
-    }
-    if (rguard__snapshot_is_due(r) && rguard__log_admit(st, st->node->opt.max_entry_bytes) != 0 &&
-        rguard__applied(r) > st->compaction.failed_at &&
-        rguard__applied(r) > rguard__snapshot_index(r)) {
-        rguard__snapshot_now(st->libraft);
-    }
+    return counts_padding(st) && disk_bytes(st) + head_start(st) >= interval(st) &&
+           !is_postponed(st);
+}
+
+/* A snapshot keeps the files that it links on the disk after the engine has dropped them. The log is
+ * freed by whole segments. */
+bool rguard__snapshot_may_free_space(const struct rguard_storage *st)
+{
+    return shares_files(st) || disk_bytes(st) >= next_snapshot_bytes(st) + segment_bytes(st);
+}
+
+/* A full disk takes no commands, although a snapshot may be what frees space. Another attempt is
+ * pointless while the state is unchanged. */
+bool rguard__compaction_tick(struct rguard_storage *st)
+{
+    struct rguard_compaction *c = &st->compaction;
+    const uint64_t applied = rguard__applied(st->raft);
+    c->is_due = c->is_due ||
+                (disk_bytes(st) >= interval(st) &&
+                 rguard__disk_space(st) < rguard__compaction_needs(st, next_snapshot_bytes(st)));
+    return c->is_due && rguard__log_admit(st, st->node->opt.max_entry_bytes) != 0 &&
+           applied > c->failed_at && applied > rguard__snapshot_index(st->raft);
 }
 
 /* Returns how many of the log's entries, counting back from @index, fit into @bytes. It is at least
@@ -328,12 +362,11 @@ static raft_index entries_that_fit(const struct rguard_storage *st, raft_index i
     return index - first + 1;
 }
 
-/* Returns how many of the @n entries up to @index fit into @bytes with their padding. All do,
- * unless space is short. */
+/* Returns how many of the @n entries up to @index fit into @bytes with their padding. */
 static raft_index that_fit_disk(const struct rguard_storage *st, raft_index index, raft_index n,
                                 uint64_t bytes)
 {
-    while (st->compaction.tight != 0 && st->node->opt.snapshot_trailing == 0 && n > 1 &&
+    while (st->node->opt.snapshot_trailing == 0 && n > 1 &&
            rguard__wal_distance(st->node->wal, index - n + 1, index) > bytes) {
         n /= 2;
     }
@@ -345,8 +378,15 @@ static raft_index that_fit_disk(const struct rguard_storage *st, raft_index inde
 static raft_index trailing(const struct rguard_storage *st, raft_index index, uint64_t bytes)
 {
     const raft_index asked = st->node->opt.snapshot_trailing;
-    return asked != 0 ? MIN(asked, index)
-                      : that_fit_disk(st, index, entries_that_fit(st, index, bytes), bytes);
+    const raft_index n = asked != 0 ? MIN(asked, index) : entries_that_fit(st, index, bytes);
+    return st->compaction.tight != 0 ? that_fit_disk(st, index, n, bytes) : n;
+}
+
+/* Returns how many of the entries up to @index stay on the disk, if they may take @bytes of it. */
+static raft_index staying(const struct rguard_storage *st, raft_index index, uint64_t bytes)
+{
+    const raft_index n = trailing(st, index, bytes);
+    return counts_padding(st) ? that_fit_disk(st, index, n, bytes) : n;
 }
 
 /* Returns how many bytes of entries are cheaper to send than the snapshot that covers them. */
@@ -407,7 +447,8 @@ static raft_index with_followers(struct rguard_storage *st, const struct rguard_
         return n;
     }
     raft_index most = entries_that_fit(st, index, budget(st) * FOR_PEERS);
-    most = that_fit_disk(st, index, most, budget(st) * FOR_PEERS);
+    most =
+        st->compaction.tight != 0 ? that_fit_disk(st, index, most, budget(st) * FOR_PEERS) : most;
     const raft_index lacked = index - needed(st, all, index - most + 1, index) + 1;
     return MAX(n, lacked);
 }
@@ -659,7 +700,8 @@ static void drop_older(struct rguard_put *p)
         return;
     }
     const struct rguard_snapshot_head *h = &p->writer.head;
-    const uint64_t bytes = new_bytes(p->storage, h->bytes, h->list_bytes != 0);
+    const uint64_t bytes = MAX(new_bytes(p->storage, h->bytes, h->list_bytes != 0),
+                               p->installs ? 0 : h->bytes - p->writer.shared_bytes);
     unsigned tight = tightness(rguard__compaction_needs(p->storage, bytes), disk_free(d));
     tight += p->alone && tight == 0;
     if (tight > 0 && rguard__snapshot_read(d, &stored, &p->own, true, NULL) == 0) {
@@ -715,15 +757,34 @@ static int trim_log(struct rguard_storage *st, const struct rguard_put *p,
     if (rv != 0 || (l.n < 2 && !tight) || base == 0) {
         return rv;
     }
-    raft_index n = s->index - base + trailing(st, base, kept(st));
+    raft_index n = s->index - base + staying(st, base, kept(st));
     if (!tight && rguard__members(st->raft)->n > 1) {
-        const raft_index for_absent = trailing(st, s->index, MIN(budget(st), MOST_KEPT));
+        const raft_index for_absent = staying(st, s->index, MIN(budget(st), MOST_KEPT));
         n = MAX(n, for_absent);
     }
     n = with_followers(st, all, s->index, n);
     RGUARD_ASSERT(n > 0);
     rv = n < s->index ? rguard__wal_compact(st->node->wal, s->index - n) : 0;
     return rv == RGUARD_EBUSY ? 0 : rv; /* If the log is busy, the next snapshot trims it. */
+}
+
+/* Until this replica has taken a snapshot itself, its links are believed to work. */
+static void note_sharing(struct rguard_storage *st, const struct rguard_put *p)
+{
+    const struct rguard_snapshot_writer *w = &p->writer;
+    if (p->installs || !rguard__snapshots_link(st)) {
+        return;
+    }
+    st->compaction.copied_bytes = w->head.bytes - w->shared_bytes;
+    if (w->shared_bytes != 0) {
+        st->said_copies = 0;
+    } else if (w->unshared_bytes != 0) {
+        rguard__say_once(
+            st->node, &st->said_copies, 1, RGUARD_LOG_WARN,
+            "the snapshot shares none of its %llu bytes of immutable files with the engine; "
+            "if they were copied, put the engine's files on the file system of the data directory",
+            (unsigned long long)w->unshared_bytes);
+    }
 }
 
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
@@ -733,6 +794,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
     if (p->status == 0) {
         rguard__compaction_restart(st, s); /* This comes first: the budget follows from its size. */
         st->compaction.tight = p->tight;
+        note_sharing(st, p);
         if (p->spares_older && (p->tight != 0 || p->unloadable != 0)) {
             rguard__snapshot_drop_before(st, s->index);
         } else if (p->installs) {
@@ -744,7 +806,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
         p->log_reset = p->installs;
         p->status = trim_log(st, p, f);
     }
-    rguard__compaction_not_due(st);
+    st->compaction.is_due = false;
     if (p->status == 0) {
         rguard__snapshot_base(st->libraft, s);
         st->libraft->replication.too_old =

@@ -188,7 +188,7 @@ static int hash(int fd, struct rguard_link *link, rguard_stream *out)
 static int describe(rguard_stream *out, const struct holdings *all, int fd,
                     struct rguard_link *link)
 {
-    const struct rguard_snapshot_writer *w = out->user;
+    struct rguard_snapshot_writer *w = out->user;
     struct stat st;
     if (fstat(fd, &st) != 0) {
         return -errno;
@@ -197,6 +197,7 @@ static int describe(rguard_stream *out, const struct holdings *all, int fd,
         return S_ISDIR(st.st_mode) ? -EISDIR : -EINVAL;
     }
     link->bytes = (uint64_t)st.st_size;
+    *(st.st_nlink > 1 ? &w->shared_bytes : &w->unshared_bytes) += link->bytes;
     const struct held key = {.inode = st.st_ino};
     const struct held *h =
         all->n > 0 ? bsearch(&key, all->each, all->n, sizeof key, by_inode) : NULL;

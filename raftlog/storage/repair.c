@@ -60,14 +60,6 @@ static void end_pass(struct rguard_storage *st, struct rguard_scrub *s, int rv)
     s->needs_snapshot = true;
 }
 
-void rguard__scrub_replace_snapshot(struct rguard_storage *st, struct rguard_scrub *s)
-{
-    if (s->needs_snapshot) {
-        s->needs_snapshot = false;
-        rguard__snapshot_now(st->libraft);
-    }
-}
-
 static bool replaces_snapshot(const struct rguard_storage *st)
 {
     return rguard__stores_snapshot(st->raft) || rguard__installing(st->raft);

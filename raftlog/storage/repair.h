@@ -88,8 +88,6 @@ struct rguard_scrub
  * is added to the log's list of faults. Returns false if the segment being written has been
  * deleted. */
 bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s);
-/* Takes a snapshot if the scrub has found a need for one. Call it inside a loop step. */
-void rguard__scrub_replace_snapshot(struct rguard_storage *st, struct rguard_scrub *s);
 
 /* A multi-Raft host puts its scrub together from the parts below. */
 

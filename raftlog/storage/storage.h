@@ -4,7 +4,7 @@
  *     log.c             opens the directory, loads it, and writes term, vote and entries
  *     snapshot*.c       read and write snapshot files, and choose the one to load
  *     link_*.c          keep the immutable files of a snapshot as hard links (links.h)
- *     compaction.c      decides when a snapshot is due, stores it, and trims the log
+ *     compaction.c      says when the log needs a snapshot, stores it, and trims the log
  *     repair.c          scrubs, and salvages a damaged directory (repair.h)
  *     backup*.c         takes and restores backups (backup_file.h)
  *     membership.c      changes members or addresses while the node is down
@@ -25,6 +25,9 @@ struct rguard_compaction
     uint64_t counted;
     uint64_t bytes;       /* The entries applied since the last snapshot take this many bytes. */
     uint64_t state_bytes; /* The data of the last snapshot has this many bytes. */
+    /* The last snapshot that was to link its files shares all but this many bytes with the engine. */
+    uint64_t copied_bytes;
+    bool is_due; /* True once the log has grown enough, until the next attempt has ended. */
     /* The last snapshot was stored at this time. Under heavy load the log may grow by @extra_bytes
      * beyond its budget before the next. */
     uint64_t stored_ms, extra_bytes;
@@ -81,6 +84,8 @@ struct rguard_storage
      * until it was stored. It is 0 before the first. */
     uint64_t save_ms;
     uint64_t load_ms; /* The last load of a snapshot took this many ms. */
+    /* This is 1 once the log has said that the files of a snapshot are copied instead of linked. */
+    uint64_t said_copies;
     /* True if the last load found no snapshot that the log continues from. */
     bool lacks_base_snapshot;
     /* This is the index of the newest snapshot that was removed because its state may be wrong, or
@@ -210,6 +215,9 @@ struct rguard_snapshot_writer
     struct rguard_disk *disk;
     struct rguard_links links;
     struct rguard_linker *linker; /* This is NULL unless the snapshot may have linked files. */
+    /* Of the linked files from the engine's checkpoint, so many bytes have another name too, and so
+     * many have none. */
+    uint64_t shared_bytes, unshared_bytes;
 };
 
 /* Begins the file for snapshot @s of cluster @cluster under a temporary name. Returns -ENOSPC
@@ -418,12 +426,13 @@ bool rguard__snapshot_reclaim_space(struct rguard_storage *st, uint64_t index, u
 
 /* ---- compaction.c: when a snapshot is due, and what is kept ---------------------------------- */
 
-/* Counts newly applied entries, drops a few old ones from memory, and makes a snapshot due once the
- * log has grown enough since the last one. Call it in each loop step. */
-void rguard__compaction_step(struct rguard_storage *st);
-/* Restores libraft's snapshot threshold to the program's option, so that no snapshot is due by
- * size. */
-void rguard__compaction_not_due(struct rguard_storage *st);
+/* Counts newly applied entries, drops a few old ones from memory, and returns true if the log has
+ * grown enough for a snapshot. Call it in each loop step. */
+bool rguard__compaction_step(struct rguard_storage *st);
+/* Tells whether the log has grown enough if its padding is counted, as the defaults of 0.6 do. */
+bool rguard__log_fills_budget(const struct rguard_storage *st);
+/* Tells whether a new snapshot may free more space than it takes, even if none is due. */
+bool rguard__snapshot_may_free_space(const struct rguard_storage *st);
 /* Restarts the count of log bytes that makes the next snapshot due, from snapshot @s, which was
  * just stored or loaded. */
 void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s);
@@ -435,9 +444,9 @@ void rguard__compaction_retry_soon(struct rguard_storage *st);
 /* Tells whether the log has grown, since the last snapshot, by four times the amount that makes a
  * snapshot due, and by at least 4 MiB. */
 bool rguard__compaction_overdue(const struct rguard_storage *st);
-/* Takes a snapshot now if one is due and the disk is too full for another entry. libraft itself
- * takes one only after a new entry. */
-void rguard__compaction_tick(struct rguard_storage *st);
+/* Returns true if a snapshot is due and the disk is too full for another entry. Call it at every tick,
+ * since it also makes one due for a disk that is short of space. */
+bool rguard__compaction_tick(struct rguard_storage *st);
 /* Tells whether the pause after a failed snapshot is still running. */
 bool rguard__compaction_pauses(const struct rguard_storage *st);
 /* Returns how many of the entries that a snapshot at @index covers are sent in its place, counting

@@ -170,8 +170,7 @@ class Alone(LinksTest):
         self.tool(f"rguard-backup restore backup {node.data} --id 1 --peers 1={node.peers}")
         self.assertEqual(self.reloaded(node).files("linked-*"), [])
 
-    def backup_beside_snapshots(self, free: int) -> tuple[Tables, int, str]:
-        """Holds a backup up while the node takes snapshots on a disk with so many free bytes, and lets it end."""
+    def on_a_disk_of_its_own(self) -> Tables:
         new_mounts = 0x20000
         if ctypes.CDLL(None).unshare(new_mounts) != 0 or run("mount --make-rprivate /")[0] != 0:
             self.skipTest("this machine allows no mount namespace")
@@ -180,6 +179,22 @@ class Alone(LinksTest):
         self.addCleanup(run, f"umount --lazy {node.home}")
         (node.home / "data").mkdir()
         self.renew(node.start(ALONE))
+        return node
+
+    def test_a_full_disk_frees_the_tables_that_the_engine_has_dropped(self) -> None:
+        node = self.on_a_disk_of_its_own()
+        node.kill()
+        self.write([node.start("links_alone")], 12)
+        before = node.snapshots()[-1]
+        self.assertEqual(node.shared(), [])
+        self.tool(f"mount -o remount,size={shutil.disk_usage(node.home).used + (100 << 10)} {node.home}")
+        until(lambda: node.snapshots()[0] > before or node.takes("put +") and False, "a snapshot without those tables")
+        self.assertIn("the disk is full", node.said())
+        until(node.is_tidy)
+
+    def backup_beside_snapshots(self, free: int) -> tuple[Tables, int, str]:
+        """Holds a backup up while the node takes snapshots on a disk with so many free bytes, and lets it end."""
+        node = self.on_a_disk_of_its_own()
         backup = self.enterContext(subprocess.Popen(
             [BIN / "rguard-backup", "save", node.data, "backup"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
             text=True, env=os.environ | {"RGUARD_FAILPOINTS": "raftlog/backup=pause", "RGUARD_FAILPOINTS_SOCK": "fp"}))

@@ -193,9 +193,20 @@ static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
     (void)state;
     found("handovers_starve", "waits_for_fill", LIVENESS);
     found("cut_off_by_priority", "hears_all", LIVENESS);
-    found("cut_off_from_leader", "hears_more", LIVENESS);
+    found("leader_hears_less", "hears_more", LIVENESS);
     found("slow_leader", "slow_leader", LIVENESS);
     passes("preferred_waits_longer");
+    passes("waiting_leader_gives_way");
+}
+
+static void a_snapshot_is_due_by_what_it_costs(void **state)
+{
+    (void)state;
+    passes("returning_member_replays");
+    passes("copies_count_as_linked");
+    assert_int_equal(simulate("", "--schedule tests/sim/schedules/copies_count_as_linked.sched "
+                                  "--verbose | grep -ac 'the snapshot shares none of its'"), 0);
+    passes("leader_lacks_barrier");
 }
 
 static void founding(void **state)
@@ -684,6 +695,8 @@ int main(void)
         cmocka_unit_test(three_syncs),
         cmocka_unit_test(founding),
         cmocka_unit_test(a_member_without_a_usable_state),
+        cmocka_unit_test(a_snapshot_is_due_by_what_it_costs),
+        cmocka_unit_test(a_handover_by_choice_leaves_nobody_worse_off),
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
         cmocka_unit_test(a_wiped_voter_of_five_votes_twice),

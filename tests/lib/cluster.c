@@ -362,6 +362,16 @@ unsigned cluster_await_leader(struct cluster *c)
     return (unsigned)cluster_leader(c);
 }
 
+void cluster_snapshot_now(struct cluster *c, unsigned i)
+{
+    rguard_replica *rep = c->nodes[i].rep;
+    rguard__loop_step_begin(rep);
+    rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_UNUSABLE);
+    rguard__schedule_process(rep);
+    rguard__snapshot_withdraw(&rep->schedule, RGUARD_SNAPSHOT_UNUSABLE);
+    rguard__loop_step_end(rep);
+}
+
 bool cluster_alike(struct cluster *c)
 {
     struct rguard_replica_info first = {0};

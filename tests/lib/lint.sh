@@ -71,6 +71,25 @@ if grep -rnP 'node(\.|->)state(\.\w+)? = ' raftlog --exclude=state.c; then
     complain "only node/state.c changes the state of a node"
 fi
 
+# only_in PATTERN FILES...: no other C file of raftlog, but those of its tools, has a match of PATTERN
+only_in() {
+    pattern=$1
+    shift
+    for f in $(grep -rlP "$pattern" raftlog --include='*.c' --exclude-dir=tool); do
+        case " $* " in
+            *" ${f#raftlog/} "*) ;;
+            *) complain "$f: $pattern belongs only in $*" ;;
+        esac
+    done
+}
+# One file decides when a snapshot begins, and one when a leader hands over. warning.c has the signal handler.
+only_in 'rguard__snapshot_now\(' libraft/snapshot.c replica/snapshot/schedule.c
+[ "$(grep -c 'rguard__snapshot_now(' raftlog/replica/snapshot/schedule.c)" = 1 ] || complain "schedule.c begins a snapshot in one place"
+only_in 'raft_set_snapshot_threshold\(' libraft/control.c libraft/version.c
+only_in 'compaction\.pause\b' storage/compaction.c
+only_in 'rguard__handover_(send|planned)\(' protocol/handover.c replica/handover.c
+only_in 'rguard__handover_warn\(' protocol/handover.c replica/failed_entry/warning.c
+
 if grep -rnP '\b(secure_|uv_os_)?getenv *\(' guard failpoints wal raftlog --include='*.[ch]' --include='*.hpp' \
     --exclude-dir=tool --exclude=environment.h; then
     complain "the libraries read variables with rguard__getenv(), which a program with raised privileges can trust"

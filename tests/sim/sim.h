@@ -73,6 +73,7 @@
 #define MS UINT64_C(1000000)
 
 #define SIM_SEGMENT_BYTES (64u * 1024u)
+#define BLOCK_BYTES 4096u /* A lone write takes at least so many bytes of the disk. */
 
 /* Every node has this data directory, on its own disk. */
 #define SIM_DIRECTORY "sim"
@@ -469,7 +470,7 @@ void net_collect_keepalives(struct node *n);
 void net_forge(struct world *w, uint64_t to, uint64_t which);
 /* Closes the connections of a process that has ended, as its kernel would. */
 void net_node_gone(struct node *n);
-/* Has the kernels of @a and @b end their connections after a while, because the link is cut for good. */
+/* Has the kernels of @a and @b end their connections after a while, because the link or a machine is gone for good. */
 void net_path_dies(struct node *a, struct node *b);
 /* Resets the connection from @from to @to at both ends, as a proxy may. */
 void net_reset(struct world *w, uint64_t from, uint64_t to);

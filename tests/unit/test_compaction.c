@@ -38,7 +38,6 @@ static void set_up(struct fixture *f, unsigned n, size_t bytes)
         f->s.entries[i].buf.len = bytes;
     }
     f->s.raft.last_applied = n;
-    rguard__compaction_not_due(&f->s.rep.storage);
     f->followers.n = 0;
     memset(f->progress, 0, sizeof f->progress);
 }
@@ -55,7 +54,6 @@ static void based(struct fixture *f, uint64_t index, size_t bytes)
     struct raft_buffer buf = {.len = bytes};
     const struct raft_snapshot s = {.index = index, .bufs = &buf, .n_bufs = 1};
     rguard__compaction_restart(&f->s.rep.storage, &s);
-    rguard__compaction_not_due(&f->s.rep.storage);
 }
 
 static uint64_t kept(struct fixture *f, uint64_t index)
@@ -65,8 +63,7 @@ static uint64_t kept(struct fixture *f, uint64_t index)
 
 static bool due(struct fixture *f)
 {
-    rguard__compaction_step(&f->s.rep.storage);
-    return RGUARD_RAFT_THRESHOLD(&f->s.raft) == 1;
+    return rguard__compaction_step(&f->s.rep.storage);
 }
 
 static void test_due_by_size(void **state)

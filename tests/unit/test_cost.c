@@ -462,12 +462,12 @@ static void queries_get_as_much_time_as_commands_have_kept_them_waiting(void **s
     assert_int_equal(answer_barrier(), 30 + 5 + SHELL_ELECTION / 4);
 }
 
-/* Applies entries of a second until a snapshot is due, and returns how many. */
+/* Applies entries of a second until a snapshot is wanted, and returns how many. */
 static unsigned seconds_until_snapshot(void)
 {
     unsigned n = 0;
-    raft_set_snapshot_threshold(&s.raft, 1000);
-    for (; n < 1000 && !rguard__snapshot_is_due(&s.raft); n++) {
+    s.rep.schedule.reasons = 0;
+    for (; n < 1000 && s.rep.schedule.reasons == 0; n++) {
         spend(1, 1000);
     }
     return n;
@@ -488,10 +488,41 @@ static void time_in_apply_makes_a_snapshot_due(void **state)
     assert_int_equal(seconds_until_snapshot(), 100);
 }
 
+static void the_newest_defaults_balance_a_replay_against_a_load(void **state)
+{
+    (void)state;
+    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
+    s.rep.storage.load_ms = 500;
+    assert_int_equal(seconds_until_snapshot(), 3);
+    assert_int_equal(s.rep.schedule.reasons, 1u << RGUARD_SNAPSHOT_CHEAPER_LOAD);
+    RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
+    s.rep.storage.load_ms = 8000;
+    assert_int_equal(seconds_until_snapshot(), 8);
+    RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
+    s.rep.storage.load_ms = 60000;
+    assert_int_equal(seconds_until_snapshot(), 30);
+}
+
+static int nothing_is_durable(void *user, struct rguard_mark *out)
+{
+    (void)user;
+    (void)out;
+    return 0;
+}
+
+static void an_engine_on_disk_keeps_the_thirty_seconds(void **state)
+{
+    (void)state;
+    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
+    s.rep.apply.engine.durable = nothing_is_durable;
+    assert_int_equal(seconds_until_snapshot(), 30);
+}
+
 static void a_threshold_of_the_program_replaces_the_time(void **state)
 {
     (void)state;
     s.rep.node.opt.snapshot_threshold = 1000;
+    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
     assert_int_equal(seconds_until_snapshot(), 1000);
 }
 
@@ -579,6 +610,8 @@ int main(void)
         TEST(queries_get_as_much_time_as_commands_have_kept_them_waiting),
         TEST(time_in_apply_makes_a_snapshot_due),
         TEST(a_threshold_of_the_program_replaces_the_time),
+        TEST(the_newest_defaults_balance_a_replay_against_a_load),
+        TEST(an_engine_on_disk_keeps_the_thirty_seconds),
         TEST(a_silent_leader_is_asked_and_sent_nothing_again),
         TEST(a_connection_a_leader_or_a_refusal_has_commands_sent_again),
         TEST(a_refused_question_leaves_the_outcome_unknown),

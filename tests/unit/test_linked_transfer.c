@@ -107,9 +107,8 @@ static void test_no_snapshot_is_stored_once_damage_is_known(void **state)
     while (!scrub_step(0)) {
     }
     const uint64_t *outcomes = rep(0)->monitor.snapshots, taken = outcomes[RGUARD_TAKEN];
-    rguard__loop_step_begin(rep(0));
-    rguard__scrub_replace_snapshot(&rep(0)->storage, &rep(0)->repair.scrub);
-    rguard__loop_step_end(rep(0));
+    assert_true(rep(0)->repair.scrub.needs_snapshot);
+    cluster_snapshot_now(&c, 0);
     UNTIL(!rguard__stores_snapshot(rep(0)->raft))
     assert_true(atomic_exchange(&rep(0)->node.disk->has_damaged_link, false));
     assert_int_equal(outcomes[RGUARD_TAKEN], taken);

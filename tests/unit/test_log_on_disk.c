@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include <fcntl.h>
+#include <sys/param.h>
 #include <unistd.h>
 
 #include <cmocka.h>
@@ -15,6 +16,7 @@
 #include "raftlog/replica/replica.h"
 #include "wal/log/log.h"
 #include "wal/log/read.h"
+#include "wal/log/truncate.h"
 
 #define KIB         1024u
 #define MEMORY      (16 * KIB)
@@ -80,9 +82,7 @@ static bool all_have_a_snapshot(struct cluster *all)
     bool have = true;
     for (unsigned i = 0; i < all->n; i++) {
         if (all->nodes[i].up && rguard__snapshot_index(&all->nodes[i].raft) < snapshot_from) {
-            rguard__loop_step_begin(rep(i));
-            rguard__snapshot_now(&rep(i)->libraft);
-            rguard__loop_step_end(rep(i));
+            cluster_snapshot_now(all, i);
             have = false;
         }
     }
@@ -381,6 +381,43 @@ static void test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot(void **state)
     assert_int_equal(cluster_info(&c, 0).digest, digest);
 }
 
+/* Commits small commands one by one, so that the log is mostly padding, and returns how many bytes of the
+ * disk it then takes at the most. */
+static uint64_t disk_bytes_of_lone_writes(uint64_t defaults)
+{
+    uint64_t most = 0;
+    cluster_init(&c, 1);
+    c.snapshot_threshold = c.snapshot_trailing = 0;
+    c.log_budget = 64 * KIB;
+    cluster_up(&c, 0);
+    rep(0)->node.opt.defaults = defaults;
+    for (unsigned i = 0; i < 300; i++) {
+        cluster_commit(&c, 1, 1);
+        rep(0)->storage.save_ms = 0; /* However slow the machine, the snapshots' share is not used up. */
+        rguard__loop_step_begin(rep(0));
+        rguard__schedule_tick(rep(0));
+        rguard__loop_step_end(rep(0));
+        while (rguard__stores_snapshot(rep(0)->raft)) {
+            cluster_run(&c, 1);
+        }
+        most = MAX(most, rguard__wal_distance(rep(0)->node.wal, 1, rguard__stored(rep(0)->raft)));
+    }
+    return most;
+}
+
+static void test_the_newest_defaults_count_the_padding_of_lone_writes(void **state)
+{
+    (void)state;
+    assert_in_range(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_6), 64 * KIB, 3 * 64 * KIB);
+}
+
+static void test_older_defaults_take_no_snapshot_for_padding(void **state)
+{
+    (void)state;
+    assert_true(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_5) > 1000 * KIB);
+    assert_int_equal(rguard__snapshot_index(rep(0)->raft), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -395,6 +432,8 @@ int main(void)
         cmocka_unit_test_teardown(test_a_snapshot_replaces_an_entry_that_cannot_be_read, stop),
         cmocka_unit_test_teardown(test_a_peer_repairs_an_evicted_entry, stop),
         cmocka_unit_test_teardown(test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot, stop),
+        cmocka_unit_test_teardown(test_the_newest_defaults_count_the_padding_of_lone_writes, stop),
+        cmocka_unit_test_teardown(test_older_defaults_take_no_snapshot_for_padding, stop),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -216,9 +216,11 @@ void rguard__fill_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
     }
     if (newest < wanted && wanted <= rguard__engine_index(&rep->node, rep->raft) &&
         !rguard__is_sending_to(rep, peer) && rep->blocked.why == RGUARD_BLOCK_NONE) {
-        rguard__snapshot_now(&rep->libraft);
+        rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_PEER_WAITS);
     }
-    const bool is_renewed = newest < wanted && rguard__stores_snapshot(rep->raft);
+    const bool is_coming = (rep->schedule.reasons >> RGUARD_SNAPSHOT_PEER_WAITS & 1) != 0 &&
+                           !rguard__compaction_pauses(&rep->storage);
+    const bool is_renewed = newest < wanted && (is_coming || rguard__stores_snapshot(rep->raft));
     const bool may_be_withheld = wanted == 0 && rep->unconfirmed.withheld != 0;
     if (rguard__is_sending_to(rep, peer) || (newest >= least && !is_renewed && !may_be_withheld)) {
         rguard__sender_fill(rep, peer, least);

@@ -695,7 +695,7 @@ static void cover_hits(rguard_replica *rep, uint64_t now, uint64_t hits)
         const bool blocks = rguard__in_one_piece(&rep->apply) &&
                             rep->storage.compaction.state_bytes > MOST_BLOCKING_BYTES;
         if (is_due && !blocks && rguard__may(&rep->node, RGUARD_MAY_TRUST | RGUARD_MAY_BEGIN)) {
-            rguard__snapshot_now(&rep->libraft);
+            rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_TOLERATED);
         }
     }
 }

@@ -262,7 +262,10 @@ void rguard__disk_repair_tick(rguard_replica *rep)
             rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
             return;
         }
-        rguard__scrub_replace_snapshot(&rep->storage, &rep->repair.scrub);
+        if (rep->repair.scrub.needs_snapshot) {
+            rep->repair.scrub.needs_snapshot = false;
+            rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_DAMAGE);
+        }
         repair_while_running(rep);
     }
     resync_tick(rep);

@@ -218,7 +218,7 @@ void rguard__blame_tick(rguard_replica *rep)
     }
     if (rep->blame.reload_due) {
         reload(rep);
-    } else if (needs_another_snapshot(rep) && !rguard__compaction_pauses(&rep->storage)) {
-        rguard__snapshot_now(&rep->libraft);
+    } else if (needs_another_snapshot(rep)) {
+        rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_UNUSABLE);
     }
 }

@@ -413,16 +413,17 @@ static bool loads(const rguard_replica *rep, uint64_t index)
     return index != rep->blame.rejected && (unloadable == 0 || index < unloadable);
 }
 
-/* Takes a new snapshot, because the newest is damaged or withheld, or was dropped when the replica
+/* Asks for a new snapshot, because the newest is damaged or withheld, or was dropped when the replica
  * had diverged. */
-static void make_another(const struct rguard_snapshot_sender *snd)
+static void make_another(const struct rguard_snapshot_sender *snd, bool peer_waits)
 {
     rguard_replica *rep = snd->rep;
     if (snd->note.why != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s is damaged: another one is made",
                     snd->note.bad);
     }
-    rguard__snapshot_now(&rep->libraft);
+    rguard__snapshot_want(&rep->schedule, &rep->node,
+                          peer_waits ? RGUARD_SNAPSHOT_PEER_WAITS : RGUARD_SNAPSHOT_UNUSABLE);
 }
 
 /* Offers or sends the snapshot that the worker has opened, unless it is not fit to be sent. */
@@ -444,7 +445,7 @@ static void opened(struct rguard_snapshot_sender *snd)
         /* No other snapshot can be had, and the fault may have been the follower's. */
         rep->blame.rejected = rep->transfers.awaited = 0;
     } else if (bad) {
-        make_another(snd);
+        make_another(snd, !usable);
     }
     if (!may_send(snd) || !usable) {
         sender_end(snd, RGUARD_ECANCELED);

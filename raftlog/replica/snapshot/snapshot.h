@@ -229,7 +229,7 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
 /* Reads the marker files that say whose snapshot the state stems from, and which snapshot from a
  * member an earlier process could not load. */
 void rguard__blame_load(rguard_replica *rep);
-/* Reloads the state if a follower got a wrong state from this replica's snapshot, or takes another
+/* Reloads the state if a follower got a wrong state from this replica's snapshot, or asks for another
  * snapshot if the last one was bad. Call it at every tick. */
 void rguard__blame_tick(rguard_replica *rep);
 /* Notes the outcome of a snapshot that this replica has taken. A second one in a row with bad
@@ -271,14 +271,11 @@ struct rguard_snapshot_request
     int status;        /* The last snapshot since the request has ended with this status. */
 };
 
-/* Begins the requested snapshot, or answers the request. Call it from a timer. */
+/* Asks the schedule for the requested snapshot, or answers the request. Call it from a timer. */
 void rguard__snapshot_request_process(rguard_replica *rep);
 /* Notes that the storing of a snapshot has ended with @status. */
 void rguard__snapshot_request_stored(rguard_replica *rep, int status);
 /* Answers the open request, if there is one, with @status. */
 void rguard__snapshot_request_end(rguard_replica *rep, int status);
-/* Returns true if the engine has prepared its next view, or has no view_prepare(). Otherwise it has
- * a worker do that, after which the snapshot is begun. */
-bool rguard__snapshot_prepare(rguard_replica *rep);
 
 #endif

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file stores a snapshot: one that the engine has just begun, or one from the leader. libraft
- * says when, and sees none of the data. A worker writes and reads the file, so that heartbeats go
+/* This file stores a snapshot: one that the engine has just begun, or one from the leader. schedule.c
+ * says when, and libraft sees none of the data. A worker writes and reads the file, so that heartbeats go
  * on.
  *
  *     rguard__snapshot_put()   libraft asks
@@ -253,6 +253,7 @@ static void put_over(struct put *p)
     if (!p->file.installs && p->file.status == 0) {
         rep->storage.save_ms = rguard__now(&rep->node) - rep->saving.began_ms;
     }
+    rguard__snapshot_attempted(&rep->schedule, p->file.status == 0);
     rguard__snapshot_request_stored(rep, p->file.status);
     /* A member that still waits will ask again. */
     rep->transfers.awaited = 0;
@@ -333,6 +334,7 @@ static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_sna
         return RAFT_NOMEM;
     }
     rguard__compaction_failed(&rep->storage);
+    rguard__snapshot_attempted(&rep->schedule, false);
     RGUARD_TEST_ASSERT(rep->pending.put_refused == NULL);
     rep->pending.put_refused = req;
     rep->pending.put_refused_cb = cb;

@@ -9,7 +9,7 @@
  *     {DONE, 0}    It has returned, or I no longer need the turn.
  *
  * Invariant: a snapshot is only put off, and for a bounded time. One that a peer or the disk needs is
- * not put off at all. So a lost message or a change of leader can only cost a pause. */
+ * not put off at all (schedule.c). So a lost message or a change of leader can only cost a pause. */
 #include "raftlog/replica/snapshot/turn.h"
 
 #include "raftlog/replica/replica.h"
@@ -70,27 +70,19 @@ static bool needs_turn(const rguard_replica *rep)
     return expected_ms(rep) > SLOW_MS + SLOW_ROUND_TRIPS * round_trip_ms;
 }
 
-/* A planned snapshot (unconfirmed.c) is of use only at its own entry. */
-static bool is_planned(const rguard_replica *rep)
+bool rguard__lacks_turn(const rguard_replica *rep)
 {
-    return rep->unconfirmed.planned != 0 &&
-           rep->unconfirmed.planned <= rguard__engine_index(&rep->node, rep->raft);
+    return rep->turn.step != RGUARD_TURN_TAKES && needs_turn(rep);
 }
 
-static bool is_urgent(const rguard_replica *rep)
+void rguard__turn_forgo(rguard_replica *rep)
 {
-    return rep->transfers.awaited != 0 || rep->transfers.fill_awaited || rep->full.now ||
-           rep->blocked.why != RGUARD_BLOCK_NONE || rguard__compaction_overdue(&rep->storage) ||
-           is_planned(rep);
+    rep->turn.step = RGUARD_TURN_NONE;
 }
 
-bool rguard__turn_defers(rguard_replica *rep)
+void rguard__turn_ask(rguard_replica *rep)
 {
     struct rguard_turn *t = &rep->turn;
-    if (t->step == RGUARD_TURN_TAKES || !needs_turn(rep) || is_urgent(rep)) {
-        t->step = RGUARD_TURN_NONE;
-        return rguard__fork_must_wait(&rep->apply) && !is_planned(rep);
-    }
     if (t->step == RGUARD_TURN_NONE) {
         t->step = RGUARD_TURN_WAITS;
         t->has_handed_over = false;
@@ -99,23 +91,19 @@ bool rguard__turn_defers(rguard_replica *rep)
                       (uint64_t)WAIT_TIMEOUTS * rep->node.opt.election_ms +
                       2 * expected_ms(rep) * rguard__conf_voters(rguard__members(rep->raft));
     }
-    return true;
 }
 
 bool rguard__turn_is_awaited(const rguard_replica *rep)
 {
     const struct rguard_turn *t = &rep->turn;
-    return (t->step == RGUARD_TURN_WAITS && rguard__now(&rep->node) < t->until_ms) ||
-           rguard__fork_must_wait(&rep->apply);
+    return t->step == RGUARD_TURN_WAITS && rguard__now(&rep->node) < t->until_ms;
 }
 
-/* If the snapshot cannot begin now, whatever needs it asks anew. */
+/* If the snapshot cannot begin now, the schedule asks for another turn. */
 static void take(rguard_replica *rep)
 {
     rep->turn.step = RGUARD_TURN_TAKES;
-    if (rguard__may(&rep->node, RGUARD_MAY_BEGIN) && !rguard__installing(rep->raft)) {
-        rguard__snapshot_now(&rep->libraft);
-    }
+    rguard__schedule_process(rep);
     rep->turn.step = RGUARD_TURN_NONE;
 }
 

@@ -25,11 +25,14 @@ struct rguard_turn
     uint64_t committed;
 };
 
-/* Returns true if the snapshot that is about to begin has to wait. If that is for the leader, a tick or
- * a frame begins it later. If it is for the children of other replicas in this process, the caller has
- * to try again. This may be called from inside libraft. */
-bool rguard__turn_defers(rguard_replica *rep);
-/* Returns true while a snapshot has to wait for one of these two reasons. */
+/* Tells whether a snapshot needs this member's turn, and that has not come. */
+bool rguard__lacks_turn(const rguard_replica *rep);
+/* Begins to wait for the turn, unless this member does so already. A tick or a frame then has the
+ * schedule go on. This may be called from inside libraft. */
+void rguard__turn_ask(rguard_replica *rep);
+/* Ends the wait for the turn, because the snapshot begins or is no longer wanted. */
+void rguard__turn_forgo(rguard_replica *rep);
+/* Returns true while a snapshot waits for its turn. */
 bool rguard__turn_is_awaited(const rguard_replica *rep);
 /* Notes that snapshot() has blocked the loop for @ms, and returned @status. */
 void rguard__turn_measure(rguard_replica *rep, uint64_t ms, int status);

@@ -145,7 +145,7 @@ void rguard__withheld_renew(rguard_replica *rep)
         return;
     }
     c->agreed = rep->peers.agreement.agreed;
-    rguard__snapshot_now(&rep->libraft);
+    rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_UNUSABLE);
 }
 
 /* ---- confirmation by a replay ---------------------------------------------------------------- */
@@ -214,19 +214,19 @@ bool rguard__replays_for_snapshot(const rguard_replica *rep)
            rguard__engine_index(&rep->node, rep->raft) < c->first.index;
 }
 
-void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index)
+bool rguard__planned_is_due(rguard_replica *rep, uint64_t index)
 {
     struct rguard_unconfirmed *c = &rep->unconfirmed;
     if (c->planned == 0 || index <= c->planned) {
-        return;
+        return false;
     }
     if (c->planned == c->first.index) {
         c->first.last = index - 1;
     }
-    if (rguard__may(&rep->node, RGUARD_MAY_BEGIN) && !rguard__installing(rep->raft) &&
-        rguard__snapshot_index(rep->raft) <= c->planned) {
-        rep->storage.compaction.pause = (struct rguard_timeout){0};
-        rguard__snapshot_now(&rep->libraft);
-    }
-    c->planned = 0;
+    return true;
+}
+
+void rguard__planned_drop(rguard_replica *rep)
+{
+    rep->unconfirmed.planned = 0;
 }

@@ -62,7 +62,7 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep);
 /* Records that the data directory no longer has a snapshot that is withheld from followers because
  * nobody has confirmed its digest. */
 void rguard__withheld_clear(rguard_replica *rep);
-/* Takes a snapshot to replace a withheld one, if a majority has agreed with this replica since. */
+/* Asks for a snapshot to replace a withheld one, if a majority has agreed with this replica since. */
 void rguard__withheld_renew(rguard_replica *rep);
 
 /* Returns true if a replay from the snapshot at @index, or from the empty state for 0, would confirm
@@ -77,8 +77,9 @@ void rguard__first_result_resume(rguard_replica *rep);
 void rguard__first_result_drop(rguard_replica *rep);
 /* Returns true while a replay has yet to reach the entry at which its digest is compared. */
 bool rguard__replays_for_snapshot(const rguard_replica *rep);
-/* Begins the planned snapshot if the command at @index, which is about to be applied, lies beyond
- * its entry. It may be called inside libraft. */
-void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index);
+/* Tells whether a snapshot is planned before the command @index. If so, the caller tries to begin it, and
+ * then calls rguard__planned_drop(). */
+bool rguard__planned_is_due(rguard_replica *rep, uint64_t index);
+void rguard__planned_drop(rguard_replica *rep);
 
 #endif

@@ -12,8 +12,6 @@
 #define HOT_BYTES      230u /* The value of a hot key has so many bytes, on average. */
 #define OVERHEAD_BYTES 200u /* An entry counts for so many bytes more than its value. */
 
-#define BLOCK_BYTES 4096u /* A lone write takes at least so many bytes of the disk. */
-
 /* A trip to a worker and back takes at most this long (sim_channel.c). */
 #define WORKER_TRIP (5 * MS)
 

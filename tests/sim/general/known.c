@@ -42,32 +42,25 @@ static bool is_late(const struct failure *f)
 
 /* ---- handovers and snapshots ----------------------------------------------------------------- */
 
-static bool waiting_leader_gives_way(const struct failure *f)
+static bool knows_other_members(const struct node *n, const struct node *leader)
 {
-    bool has = false;
-    FOR_EACH_NODE (n, f->w) {
-        has = has || (n->lasting.lag != 0 && running(n) != NULL && n != f->leader &&
-                      cost_on(n, n->lasting.lag) > f->w->election / 4);
+    const struct raft_configuration *members = rguard__members(leader->raft);
+    bool differs = rguard__members(n->raft)->n != members->n;
+    for (unsigned i = 0; i < members->n; i++) {
+        differs =
+            differs || rguard__conf_find(rguard__members(n->raft), members->servers[i].id) == NULL;
     }
-    return says(f, "come to rest") && has;
+    return differs;
 }
 
-static bool returning_member_replays(const struct failure *f)
+static bool cut_off_from_leader(const struct failure *f)
 {
-    return says(f, "is back") && running(f->n) != NULL && f->leader != NULL &&
-           guarded_applied(f->n) > rguard__snapshot_index(f->n->raft) &&
-           rguard__snapshot_index(f->leader->raft) > rguard__snapshot_index(f->n->raft);
-}
-
-static bool copies_count_as_linked(const struct failure *f)
-{
-    return says(f, "bytes of tables");
-}
-
-static bool leader_lacks_barrier(const struct failure *f)
-{
-    return (is_late(f) || stalls(f)) && running(f->leader) != NULL &&
-           running(f->leader)->libraft.barrier_index == 0;
+    if (!(is_late(f) || stalls(f)) || running(f->n) == NULL || f->leader == NULL ||
+        ((f->n->lasting.severed >> f->leader->id | f->leader->lasting.severed >> f->n->id) & 1) ==
+            0) {
+        return false;
+    }
+    return f->w->schedule->setup.no_notice || knows_other_members(f->n, f->leader);
 }
 
 static bool disk_stays_full(const struct failure *f)
@@ -130,14 +123,10 @@ static const struct
     bool (*is)(const struct failure *f);
 } rows[] = {
 #define ROW(name, what) {#name, what, name}
-    ROW(waiting_leader_gives_way,
-        "a new leader that waits for a slow member's log hands over as if it replayed"),
-    ROW(returning_member_replays, "a returning member replays a log that takes longer than a load"),
-    ROW(copies_count_as_linked,
-        "tables that have to be copied count as linked, and are copied too often"),
-    ROW(disk_stays_full, "a disk of the stated size fills with log and old tables, and stays full"),
-    ROW(leader_lacks_barrier,
-        "a sole voter that starts on a full disk accepts no member for its whole term"),
+    ROW(cut_off_from_leader,
+        "a member that is cut off stays so without handover messages, or with old members"),
+    ROW(disk_stays_full,
+        "the log's next segment takes the space of the snapshot that would free it"),
     ROW(compaction_loops, "a member exits again and again when a compaction meets a bad block"),
     ROW(damage_is_saved, "a table that is damaged before its snapshot is hashed as good"),
     ROW(query_refused, "all members refuse a query that has met one member's bad block"),

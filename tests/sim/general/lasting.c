@@ -50,6 +50,11 @@ bool lasting_step(struct world *w, struct node *n, const struct step *s)
     } else if (s->kind == STEP_LOST && n != NULL) {
         n->lasting.is_lost = true;
         node_crash(n, DEATH_POWER, SIM_CRASH_RANDOM, 0);
+        for (struct node *x = w->nodes; x < w->nodes + w->n; x++) {
+            if (x != n) {
+                net_path_dies(n, x);
+            }
+        }
     } else if (s->kind == STEP_SEVER && n != NULL && other != NULL && other != n) {
         n->lasting.severed |= 1u << other->id;
         net_path_dies(n, other);

@@ -276,14 +276,16 @@ static void judge_rest(struct world *w, uint64_t elections, unsigned saves)
     }
 }
 
-/* A snapshot that copies is due when the log has grown by more than half of the state. */
+/* A snapshot that copies is due when the log has grown by more than half of the state. The defaults of 0.6
+ * count the blocks of the disk for that, of which an entry takes at most one more than it fills. */
 static void judge_copies(struct world *w, uint64_t entries)
 {
     const struct schedule *s = w->schedule;
     const uint64_t state = cost_state_bytes(s->setup.cold_bytes) + 2 * VALUE_BYTES;
+    const uint64_t entry = cost_entry_bytes(s) + (s->defaults >= RGUARD_DEFAULTS_0_6 ? BLOCK_BYTES : 0);
     FOR_EACH_NODE (n, w) {
         if (s->threshold == 0 && n->lasting.disk == 0 &&
-            n->copied_bytes > 2 * state + 8 * entries * cost_entry_bytes(s)) {
+            n->copied_bytes > 2 * state + 8 * entries * entry) {
             world_fail(w, RUN_LIVENESS, "node %u copies %llu bytes of tables for %llu entries",
                        (unsigned)n->id, (unsigned long long)n->copied_bytes,
                        (unsigned long long)entries);

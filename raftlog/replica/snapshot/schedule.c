@@ -1,0 +1,277 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file decides when a snapshot begins. schedule.h has the reasons and the obstacles.
+ *
+ *     wanted ---> waits ---> asks for its turn, or has the view prepared ---> begins (raft_fsm.c)
+ *
+ * Tests: tests/unit/test_schedule.c, test_view_prepare.c and test_compaction.c. */
+#include "guard/support/testing.h"
+#include "guard/violation/exit.h"
+#include "raftlog/replica/replica.h"
+
+#include <sys/param.h>
+
+/* A member that has a choice begins a snapshot no sooner than so many times the last one's duration
+ * after that has begun. */
+#define SHARE_DIVISOR 10u
+/* On a full disk, the pause between two snapshots that may free space doubles from one
+ * election timeout up to this many. */
+#define LONGEST_FULL_PAUSE 16u
+
+#define REASON(name) RGUARD_SNAPSHOT_##name
+#define STATE        RGUARD_OBSTACLE_STATE
+#define BLOCKED      RGUARD_OBSTACLE_BLOCKED
+#define REPLAY       RGUARD_OBSTACLE_REPLAY
+#define BACKLOG      RGUARD_OBSTACLE_BACKLOG
+#define NO_ENTRY     RGUARD_OBSTACLE_NO_ENTRY
+#define PAUSE        RGUARD_OBSTACLE_PAUSE
+#define SHARE        RGUARD_OBSTACLE_SHARE
+#define CHILDREN     RGUARD_OBSTACLE_CHILDREN
+#define TURN         RGUARD_OBSTACLE_TURN
+#define PREPARE      RGUARD_OBSTACLE_PREPARE
+/* Nearly every reason waits for these. */
+#define USUAL (BLOCKED | REPLAY | CHILDREN)
+
+/* A blocked replica saves the state before its entry for a peer, which an earlier entry may block.
+ * A repair does not wait for view_prepare(). */
+/* clang-format off */
+static const unsigned waits_for[RGUARD_SNAPSHOT_REASONS] = {
+    [REASON(THRESHOLD)]    = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY,
+    [REASON(LOG_SIZE)]     = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY,
+    [REASON(LOG_ON_DISK)]  = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY | SHARE | BACKLOG,
+    [REASON(LOG_OVERDUE)]  = USUAL | PAUSE |        PREPARE | NO_ENTRY,
+    [REASON(LONG_REPLAY)]  = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY,
+    [REASON(CHEAPER_LOAD)] = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY | SHARE | BACKLOG,
+    [REASON(DISK_SHORT)]   = USUAL | PAUSE | TURN,
+    [REASON(DISK_FULL)]    = USUAL | PAUSE,
+    [REASON(REQUEST)]      = USUAL | PAUSE | TURN | PREPARE,
+    [REASON(RETRY)]        = USUAL |         TURN | PREPARE,
+    [REASON(TOLERATED)]    = USUAL | PAUSE | TURN | PREPARE,
+    [REASON(DAMAGE)]       = USUAL | PAUSE | TURN,
+    [REASON(UNUSABLE)]     = USUAL | PAUSE | TURN,
+    [REASON(PEER_WAITS)]   = REPLAY | CHILDREN | PAUSE,
+    [REASON(PLANNED)]      = BLOCKED,
+};
+/* clang-format on */
+
+static enum rguard_snapshot_step advance(rguard_replica *rep);
+static unsigned obstacles(rguard_replica *rep);
+static bool is_preparing(const rguard_replica *rep);
+static bool prepare(rguard_replica *rep);
+
+enum rguard_snapshot_step rguard__snapshot_next(unsigned reasons, unsigned obstacles)
+{
+    RGUARD_ASSERT(reasons >> RGUARD_SNAPSHOT_REASONS == 0);
+    enum rguard_snapshot_step furthest = RGUARD_STEP_NOTHING;
+    for (; reasons != 0; reasons &= reasons - 1) {
+        const unsigned left = obstacles & (STATE | waits_for[__builtin_ctz(reasons)]);
+        const enum rguard_snapshot_step step = (left & ~(unsigned)(TURN | PREPARE)) != 0
+                                                   ? RGUARD_STEP_WAIT
+                                               : (left & TURN) != 0 ? RGUARD_STEP_ASK_FOR_TURN
+                                               : left != 0          ? RGUARD_STEP_PREPARE_VIEW
+                                                                    : RGUARD_STEP_BEGIN;
+        furthest = MAX(furthest, step);
+    }
+    return furthest;
+}
+
+void rguard__schedule_process(rguard_replica *rep)
+{
+    if (advance(rep) == RGUARD_STEP_BEGIN) {
+        rep->schedule.is_beginning = true;
+        rguard__snapshot_now(&rep->libraft);
+        rep->schedule.is_beginning = false;
+    }
+}
+
+static void want_if(rguard_replica *rep, enum rguard_snapshot_reason reason, bool holds)
+{
+    if (holds) {
+        rguard__snapshot_want(&rep->schedule, &rep->node, reason);
+    } else {
+        rguard__snapshot_withdraw(&rep->schedule, reason);
+    }
+}
+
+/* An engine may drop linked files without an entry, so the attempts go on while the disk is full. */
+static bool may_free_space(rguard_replica *rep)
+{
+    struct rguard_schedule *s = &rep->schedule;
+    const uint64_t now = rguard__now(&rep->node), ms = rep->node.opt.election_ms;
+    if (!rep->full.now || !rguard__snapshot_may_free_space(&rep->storage)) {
+        s->full_pause_ms = 0;
+        return false;
+    }
+    if (rguard__timeout_runs(&s->full_pause, now)) {
+        return false;
+    }
+    rguard__timeout_back_off(&s->full_pause, &s->full_pause_ms, now, ms, LONGEST_FULL_PAUSE * ms);
+    return true;
+}
+
+void rguard__schedule_tick(rguard_replica *rep)
+{
+    const bool is_short = rguard__compaction_tick(&rep->storage);
+    want_if(rep, REASON(DISK_SHORT), is_short);
+    want_if(rep, REASON(DISK_FULL), may_free_space(rep) || (is_short && rep->full.now));
+    want_if(rep, REASON(LOG_ON_DISK), rguard__log_fills_budget(&rep->storage));
+    rguard__schedule_process(rep);
+}
+
+/* libraft asks by itself only for options.snapshot_threshold. That snapshot begins at its very entry if
+ * it can, and is otherwise left to a later step. */
+bool rguard__schedule_admits(rguard_replica *rep)
+{
+    if (!rep->schedule.is_beginning) {
+        rguard__snapshot_want(&rep->schedule, &rep->node, REASON(THRESHOLD));
+        if (!rguard__may_snapshot(&rep->libraft) || advance(rep) != RGUARD_STEP_BEGIN) {
+            return false;
+        }
+    }
+    rep->schedule.tried_at = rguard__engine_index(&rep->node, rep->raft);
+    return true;
+}
+
+/* A planned snapshot is of use only at its own entry. */
+void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index)
+{
+    if (!rguard__planned_is_due(rep, index)) {
+        return;
+    }
+    want_if(rep, REASON(PLANNED), rguard__snapshot_index(rep->raft) <= rep->unconfirmed.planned);
+    if ((rep->schedule.reasons >> REASON(PLANNED) & 1) != 0) {
+        rguard__schedule_process(rep);
+    }
+    rguard__snapshot_withdraw(&rep->schedule, REASON(PLANNED));
+    rguard__planned_drop(rep);
+}
+
+bool rguard__snapshot_is_queued(const rguard_replica *rep)
+{
+    return rguard__turn_is_awaited(rep) || rguard__fork_must_wait(&rep->apply) || is_preparing(rep);
+}
+
+/* Takes the steps that precede a snapshot, as far as they go, and returns the one that is next. */
+static enum rguard_snapshot_step advance(rguard_replica *rep)
+{
+    const unsigned reasons = rep->schedule.reasons;
+    enum rguard_snapshot_step step =
+        rguard__snapshot_next(reasons, reasons != 0 ? obstacles(rep) : 0);
+    if (step == RGUARD_STEP_ASK_FOR_TURN) {
+        rguard__turn_ask(rep);
+    } else if (step != RGUARD_STEP_WAIT) {
+        rguard__turn_forgo(rep);
+    }
+    return step == RGUARD_STEP_PREPARE_VIEW && prepare(rep) ? RGUARD_STEP_BEGIN : step;
+}
+
+/* ---- the obstacles --------------------------------------------------------------------------- */
+
+/* Returns true if no snapshot may be taken because the state lies between an entry and its
+ * rejection. One may if the replica is blocked, those rejections are committed, and every member can
+ * load it. */
+static bool awaits_rejection(const rguard_replica *rep)
+{
+    const struct rguard_rejections *all = &rep->node.rejections;
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
+    if (rguard__rejection_across(all, index) == NULL) {
+        return false;
+    }
+    bool waits = rep->blocked.why != RGUARD_BLOCK_FAILED;
+    for (size_t i = 0; i < all->n; i++) {
+        waits = waits || (all->each[i].index <= index && !all->each[i].committed);
+    }
+    for (unsigned i = 0; i < members->n; i++) {
+        const uint64_t id = members->servers[i].id;
+        waits = waits || (id != rep->node.opt.id &&
+                          !rguard__peer_supported(&rep->peers, id, RGUARD_CAN_OBEYED));
+    }
+    return waits;
+}
+
+static bool may_save(rguard_replica *rep)
+{
+    const enum rguard_block why = rep->blocked.why;
+    if ((rguard__in_one_piece(&rep->apply) && rep->apply.engine.snapshot == NULL) ||
+        !rguard__has_started(&rep->node) || rguard__stores_snapshot(rep->raft) ||
+        rguard__installing(rep->raft) || rep->transfers.receiver != NULL) {
+        return false;
+    }
+    rguard__rejections_check(rep);
+    return rguard__may(&rep->node, RGUARD_MAY_APPLY | RGUARD_MAY_SAVE | RGUARD_MAY_BEGIN) &&
+           (why == RGUARD_BLOCK_NONE || why == RGUARD_BLOCK_FAILED) && !awaits_rejection(rep) &&
+           !rguard__replays_for_snapshot(rep);
+}
+
+/* A load stands in for a save that has never been timed. */
+static bool takes_its_share(const rguard_replica *rep)
+{
+    const uint64_t ms = rep->storage.save_ms != 0 ? rep->storage.save_ms : rep->storage.load_ms;
+    return rep->saving.began_ms != 0 &&
+           rguard__now(&rep->node) - rep->saving.began_ms < SHARE_DIVISOR * ms;
+}
+
+static unsigned obstacles(rguard_replica *rep)
+{
+    const struct rguard_apply *ap = &rep->apply;
+    if (!may_save(rep)) {
+        return STATE;
+    }
+    const bool is_blocked = rep->blocked.why != RGUARD_BLOCK_NONE;
+    const uint64_t known = MAX(rep->schedule.tried_at, rguard__snapshot_index(rep->raft));
+    return (is_blocked ? BLOCKED : 0) |
+           (!is_blocked && rep->node.engine_waits_at != 0 ? REPLAY : 0) |
+           (rep->peers.fitness.keeps_up ? 0 : BACKLOG) |
+           (rguard__engine_index(&rep->node, rep->raft) > known ? 0 : NO_ENTRY) |
+           (rguard__compaction_pauses(&rep->storage) ? PAUSE : 0) |
+           (takes_its_share(rep) ? SHARE : 0) | (rguard__fork_must_wait(ap) ? CHILDREN : 0) |
+           (rguard__lacks_turn(rep) ? TURN : 0) |
+           (ap->engine.view_prepare != NULL && ap->view.preparation != RGUARD_PREPARED ? PREPARE
+                                                                                       : 0);
+}
+
+/* ---- preparing a view ------------------------------------------------------------------------ */
+
+static bool is_preparing(const rguard_replica *rep)
+{
+    const enum rguard_preparation p = rep->apply.view.preparation;
+    return p == RGUARD_PREPARING || p == RGUARD_OVERTAKEN;
+}
+
+static void prepare_work(void *user)
+{
+    rguard_replica *rep = user;
+    rguard__stop_if_restarting();
+    if (!rguard__engine_is_dying()) {
+        rguard__view_prepare(&rep->apply);
+    }
+}
+
+/* The snapshot begins at once, because each further entry leaves more to view_open(). If it cannot,
+ * the preparation still counts for the next attempt. So the engine prepares once for each view. */
+static void prepare_done(void *user)
+{
+    rguard_replica *rep = user;
+    RGUARD_ASSERT(is_preparing(rep));
+    const bool counts = rep->apply.view.preparation == RGUARD_PREPARING;
+    rep->apply.view.preparation = counts ? RGUARD_PREPARED : RGUARD_UNPREPARED;
+    rguard__loop_step_begin(rep);
+    rguard__schedule_process(rep);
+    rguard__loop_step_end(rep);
+}
+
+/* Has a worker prepare the engine's view. Returns true if no worker can be had, so that the view is to be
+ * opened unprepared. */
+static bool prepare(rguard_replica *rep)
+{
+    struct rguard_apply *ap = &rep->apply;
+    if (is_preparing(rep)) {
+        return false;
+    }
+    RGUARD_TEST_ASSERT(!ap->view.open && ap->loading.what.reason == 0);
+    ap->view.preparation = RGUARD_PREPARING;
+    if (rep->node.net->work(rep->node.channel, prepare_work, prepare_done, rep) != 0) {
+        ap->view.preparation = RGUARD_PREPARED;
+    }
+    return ap->view.preparation == RGUARD_PREPARED;
+}

@@ -1,0 +1,91 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These tests try the decision of replica/snapshot/schedule.c on all its inputs. */
+#include "raftlog/replica/snapshot/schedule.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include <cmocka.h>
+#include <sys/param.h>
+
+#define BIT(name) (1u << RGUARD_SNAPSHOT_##name)
+#define ALL       ((1u << RGUARD_SNAPSHOT_REASONS) - 1)
+
+#define FOR_THE_LOG \
+    (BIT(THRESHOLD) | BIT(LOG_SIZE) | BIT(LOG_OVERDUE) | BIT(LONG_REPLAY) | BY_CHOICE)
+#define BY_CHOICE (BIT(LOG_ON_DISK) | BIT(CHEAPER_LOAD))
+#define URGENT    (BIT(LOG_OVERDUE) | BIT(DISK_FULL) | BIT(PEER_WAITS) | BIT(PLANNED))
+
+/* This is the table of the product, read by its columns. */
+static const struct
+{
+    unsigned obstacle, holds_up;
+    enum rguard_snapshot_step step;
+} columns[] = {
+    {RGUARD_OBSTACLE_STATE, ALL, RGUARD_STEP_WAIT},
+    {RGUARD_OBSTACLE_BLOCKED, ALL & ~BIT(PEER_WAITS), RGUARD_STEP_WAIT},
+    {RGUARD_OBSTACLE_REPLAY, ALL & ~BIT(PLANNED), RGUARD_STEP_WAIT},
+    {RGUARD_OBSTACLE_BACKLOG, BY_CHOICE, RGUARD_STEP_WAIT},
+    {RGUARD_OBSTACLE_NO_ENTRY, FOR_THE_LOG, RGUARD_STEP_WAIT},
+    {RGUARD_OBSTACLE_PAUSE, ALL & ~(BIT(RETRY) | BIT(PLANNED)), RGUARD_STEP_WAIT},
+    {RGUARD_OBSTACLE_SHARE, BY_CHOICE, RGUARD_STEP_WAIT},
+    {RGUARD_OBSTACLE_CHILDREN, ALL & ~BIT(PLANNED), RGUARD_STEP_WAIT},
+    {RGUARD_OBSTACLE_TURN, ALL & ~URGENT, RGUARD_STEP_ASK_FOR_TURN},
+    {RGUARD_OBSTACLE_PREPARE, FOR_THE_LOG | BIT(REQUEST) | BIT(RETRY) | BIT(TOLERATED),
+     RGUARD_STEP_PREPARE_VIEW},
+};
+
+static void a_reason_gets_as_far_as_its_first_obstacle(void **state)
+{
+    (void)state;
+    for (unsigned reason = 1; reason <= ALL; reason <<= 1) {
+        for (unsigned obstacles = 0; obstacles <= RGUARD_OBSTACLES; obstacles++) {
+            enum rguard_snapshot_step expected = RGUARD_STEP_BEGIN;
+            for (size_t i = 0; i < sizeof columns / sizeof *columns; i++) {
+                if ((obstacles & columns[i].obstacle) != 0 && (reason & columns[i].holds_up) != 0) {
+                    expected = MIN(expected, columns[i].step);
+                }
+            }
+            assert_int_equal(rguard__snapshot_next(reason, obstacles), expected);
+        }
+    }
+}
+
+/* Each set is compared with its lowest reason and the rest, which have been tried before. */
+static void several_reasons_get_as_far_as_the_furthest(void **state)
+{
+    static uint8_t steps[ALL + 1];
+    (void)state;
+    for (unsigned obstacles = 0; obstacles <= RGUARD_OBSTACLES; obstacles++) {
+        assert_int_equal(rguard__snapshot_next(0, obstacles), RGUARD_STEP_NOTHING);
+        unsigned wrong = 0;
+        for (unsigned reasons = 1; reasons <= ALL; reasons++) {
+            const unsigned rest = reasons & (reasons - 1);
+            steps[reasons] = (uint8_t)rguard__snapshot_next(reasons, obstacles);
+            wrong += steps[reasons] != MAX(steps[rest], steps[reasons ^ rest]);
+        }
+        assert_int_equal(wrong, 0);
+    }
+}
+
+static void only_damage_outlasts_a_failed_attempt(void **state)
+{
+    struct rguard_schedule s = {.reasons = ALL, .tried_at = 7};
+    (void)state;
+    rguard__snapshot_attempted(&s, false);
+    assert_int_equal(s.reasons, BIT(DAMAGE));
+    assert_int_equal(s.tried_at, 7);
+    rguard__snapshot_attempted(&s, true);
+    assert_int_equal(s.reasons | s.tried_at, 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_reason_gets_as_far_as_its_first_obstacle),
+        cmocka_unit_test(several_reasons_get_as_far_as_the_furthest),
+        cmocka_unit_test(only_damage_outlasts_a_failed_attempt),
+    };
+    return cmocka_run_group_tests_name("schedule", tests, NULL, NULL);
+}
