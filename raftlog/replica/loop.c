@@ -377,7 +377,7 @@ void rguard__loop_tick(rguard_replica *rep)
     rguard__network_stall_tick(rep);
     rguard__succession_tick(rep);
     if (rguard__disk_entries_tick(&rep->libraft)) {
-        rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_UNUSABLE);
+        rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_PEER_WAITS);
     }
     /* A follower's tick does nothing but start elections. */
     if (rguard__may(&rep->node, RGUARD_MAY_TALK) &&

@@ -327,7 +327,19 @@ bool rguard__log_fills_budget(const struct rguard_storage *st)
  * freed by whole segments. */
 bool rguard__snapshot_may_free_space(const struct rguard_storage *st)
 {
-    return shares_files(st) || disk_bytes(st) >= next_snapshot_bytes(st) + segment_bytes(st);
+    return shares_files(st) ||
+           (counts_padding(st) && disk_bytes(st) >= next_snapshot_bytes(st) + segment_bytes(st));
+}
+
+bool rguard__snapshot_is_pinned(const struct rguard_storage *st)
+{
+    struct listing l;
+    if (rguard__snapshots_list(st->node->disk, &l) != 0) {
+        return true;
+    }
+    const int all = l.n;
+    rguard__leave_out_pinned(st->node->disk, &l);
+    return l.n != all;
 }
 
 /* A full disk takes no commands, although a snapshot may be what frees space. Another attempt is

@@ -431,6 +431,8 @@ bool rguard__snapshot_reclaim_space(struct rguard_storage *st, uint64_t index, u
 bool rguard__compaction_step(struct rguard_storage *st);
 /* Tells whether the log has grown enough if its padding is counted, as the defaults of 0.6 do. */
 bool rguard__log_fills_budget(const struct rguard_storage *st);
+/* Tells whether a snapshot with linked files may be being read, as by a backup. */
+bool rguard__snapshot_is_pinned(const struct rguard_storage *st);
 /* Tells whether a new snapshot may free more space than it takes, even if none is due. */
 bool rguard__snapshot_may_free_space(const struct rguard_storage *st);
 /* Restarts the count of log bytes that makes the next snapshot due, from snapshot @s, which was

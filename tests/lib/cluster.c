@@ -362,9 +362,8 @@ unsigned cluster_await_leader(struct cluster *c)
     return (unsigned)cluster_leader(c);
 }
 
-void cluster_snapshot_now(struct cluster *c, unsigned i)
+void cluster_snapshot_now(rguard_replica *rep)
 {
-    rguard_replica *rep = c->nodes[i].rep;
     rguard__loop_step_begin(rep);
     rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_UNUSABLE);
     rguard__schedule_process(rep);

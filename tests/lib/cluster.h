@@ -98,8 +98,8 @@ void cluster_commit(struct cluster *c, unsigned n, uint64_t value);
  * its log. A number of entries does not ensure that, because a snapshot is stored only
  * when peers have confirmed its digest, and a close discards one that still waits. */
 void cluster_commit_snapshots(struct cluster *c, uint64_t value);
-/* Has node @i begin a snapshot as it would for a repair, if nothing is in the way. */
-void cluster_snapshot_now(struct cluster *c, unsigned i);
+/* Has @rep begin a snapshot as it would for a repair, if nothing is in the way. */
+void cluster_snapshot_now(rguard_replica *rep);
 /* Returns true if all running nodes serve, have applied their whole logs, and have the same applied
  * index and digest. */
 bool cluster_alike(struct cluster *c);

@@ -171,6 +171,15 @@ struct entry *sim__find(const struct names *names, const char *name)
     return NULL;
 }
 
+unsigned sim_disk_names(const struct sim_disk *s, uint64_t inode)
+{
+    unsigned n = 0;
+    for (size_t i = 0; i < s->visible.n; i++) {
+        n += s->visible.v[i].inode->id == inode;
+    }
+    return n;
+}
+
 const char *sim__name_of(const struct sim_disk *s, const struct inode *in)
 {
     for (size_t i = 0; i < s->visible.n; i++) {

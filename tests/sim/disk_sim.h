@@ -55,6 +55,9 @@ int sim_disk_append(struct sim_disk *s, struct rguard_file *f, const void *buf, 
 /* Returns the inode number of the open file @f. */
 uint64_t sim_disk_inode(struct rguard_file *f);
 
+/* Returns how many names the file with the number @inode has. */
+unsigned sim_disk_names(const struct sim_disk *s, uint64_t inode);
+
 /* ---- power failure ---- */
 
 enum sim_crash {

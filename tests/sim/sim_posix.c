@@ -221,6 +221,7 @@ WRAP(int, fstat, int fd, struct stat *st)
     }
     *st = (struct stat){.st_mode = S_IFREG,
                         .st_ino = sim_disk_inode(d->file),
+                        .st_nlink = sim_disk_names(world->current->disk, sim_disk_inode(d->file)),
                         .st_size = mount()->ops->size(mount(), d->file)};
     return 0;
 }

@@ -93,10 +93,28 @@ static void a_leader_that_needs_a_state_hands_over_to_a_blocked_voter(void **sta
     assert_int_equal(successor(RGUARD_BLOCK_CONTAINS_REJECTED, RGUARD_ENTRY_BEHIND), 3);
 }
 
+static int save_nothing(void *user, void **data, size_t *len)
+{
+    (void)user, (void)data, (void)len;
+    return 0;
+}
+
+/* libraft would give that snapshot its own applied index, which the state does not have. */
+static void a_waiting_peer_does_not_let_libraft_snapshot_a_blocked_state(void **state)
+{
+    (void)state;
+    begin(RGUARD_BLOCK_FAILED);
+    s.rep.apply.engine.snapshot = save_nothing;
+    rguard__snapshot_want(&s.rep.schedule, &s.rep.node, RGUARD_SNAPSHOT_PEER_WAITS);
+    assert_false(rguard__schedule_admits(&s.rep));
+    shell_fini(&s);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_result_stays_if_its_judges_need_the_state),
+        cmocka_unit_test(a_waiting_peer_does_not_let_libraft_snapshot_a_blocked_state),
         cmocka_unit_test(a_leader_that_needs_a_state_hands_over_to_a_blocked_voter),
     };
     return cmocka_run_group_tests_name("blocked", tests, NULL, NULL);

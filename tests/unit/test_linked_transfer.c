@@ -108,7 +108,7 @@ static void test_no_snapshot_is_stored_once_damage_is_known(void **state)
     }
     const uint64_t *outcomes = rep(0)->monitor.snapshots, taken = outcomes[RGUARD_TAKEN];
     assert_true(rep(0)->repair.scrub.needs_snapshot);
-    cluster_snapshot_now(&c, 0);
+    cluster_snapshot_now(rep(0));
     UNTIL(!rguard__stores_snapshot(rep(0)->raft))
     assert_true(atomic_exchange(&rep(0)->node.disk->has_damaged_link, false));
     assert_int_equal(outcomes[RGUARD_TAKEN], taken);

@@ -82,7 +82,7 @@ static bool all_have_a_snapshot(struct cluster *all)
     bool have = true;
     for (unsigned i = 0; i < all->n; i++) {
         if (all->nodes[i].up && rguard__snapshot_index(&all->nodes[i].raft) < snapshot_from) {
-            cluster_snapshot_now(all, i);
+            cluster_snapshot_now(rep(i));
             have = false;
         }
     }
@@ -393,7 +393,7 @@ static uint64_t disk_bytes_of_lone_writes(uint64_t defaults)
     rep(0)->node.opt.defaults = defaults;
     for (unsigned i = 0; i < 300; i++) {
         cluster_commit(&c, 1, 1);
-        rep(0)->storage.save_ms = 0; /* However slow the machine, the snapshots' share is not used up. */
+        rep(0)->saving.began_ms = 0; /* The last snapshot counts as long past. */
         rguard__loop_step_begin(rep(0));
         rguard__schedule_tick(rep(0));
         rguard__loop_step_end(rep(0));

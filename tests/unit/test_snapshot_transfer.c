@@ -442,7 +442,7 @@ static void test_view_is_abandoned(void **state)
     UNTIL(cluster_has_converged(&c) && !rguard__stores_snapshot(rep(1)->raft))
     const uint64_t before = rguard__snapshot_index(rep(1)->raft);
     t.views_wait = true;
-    cluster_snapshot_now(&c, 1);
+    cluster_snapshot_now(rep(1));
     UNTIL(t.waiting)
     damage_state(1);
     UNTIL(rep(1)->monitor.snapshots[RGUARD_NOT_STORED] == 1)

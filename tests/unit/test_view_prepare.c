@@ -176,7 +176,7 @@ static void test_a_snapshot_for_a_repair_waits_for_the_worker(void **state)
 {
     (void)state;
     hold_a_worker();
-    cluster_snapshot_now(&c, 0);
+    cluster_snapshot_now(rep(0));
     assert_int_equal(t.opened, 1);
     UNTIL(rep(0)->apply.view.preparation == RGUARD_UNPREPARED &&
           !rguard__stores_snapshot(rep(0)->raft))
@@ -226,7 +226,7 @@ static void test_the_peers_are_asked_for_their_digests_before_the_flush(void **s
     watched = *real;
     watched.send = watch_send;
     rep(0)->node.net = &watched;
-    UNTIL((t.asked = 0, cluster_snapshot_now(&c, 0), t.opened > 0))
+    UNTIL((t.asked = 0, cluster_snapshot_now(rep(0)), t.opened > 0))
     assert_true(t.asked_before_view);
 }
 

@@ -13,9 +13,11 @@
 /* A member that has a choice begins a snapshot no sooner than so many times the last one's duration
  * after that has begun. */
 #define SHARE_DIVISOR 10u
-/* On a full disk, the pause between two snapshots that may free space doubles from one
- * election timeout up to this many. */
-#define LONGEST_FULL_PAUSE 16u
+/* Nor does it begin one sooner than this many ms after that. Damage that is found late is then unlikely to
+ * be in both snapshots that are kept. */
+#define LEAST_GAP_MS 3000u
+/* The pause between two attempts for a reason that lasts doubles from one election timeout up to this many. */
+#define LONGEST_REPEAT 16u
 
 #define REASON(name) RGUARD_SNAPSHOT_##name
 #define STATE        RGUARD_OBSTACLE_STATE
@@ -24,12 +26,15 @@
 #define BACKLOG      RGUARD_OBSTACLE_BACKLOG
 #define NO_ENTRY     RGUARD_OBSTACLE_NO_ENTRY
 #define PAUSE        RGUARD_OBSTACLE_PAUSE
+#define REPEAT       RGUARD_OBSTACLE_REPEAT
 #define SHARE        RGUARD_OBSTACLE_SHARE
 #define CHILDREN     RGUARD_OBSTACLE_CHILDREN
 #define TURN         RGUARD_OBSTACLE_TURN
 #define PREPARE      RGUARD_OBSTACLE_PREPARE
 /* Nearly every reason waits for these. */
 #define USUAL (BLOCKED | REPLAY | CHILDREN)
+/* These reasons may last, whatever becomes of an attempt. */
+#define LASTING (1u << REASON(FREES_SPACE) | 1u << REASON(DAMAGE))
 
 /* A blocked replica saves the state before its entry for a peer, which an earlier entry may block.
  * A repair does not wait for view_prepare(). */
@@ -43,10 +48,11 @@ static const unsigned waits_for[RGUARD_SNAPSHOT_REASONS] = {
     [REASON(CHEAPER_LOAD)] = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY | SHARE | BACKLOG,
     [REASON(DISK_SHORT)]   = USUAL | PAUSE | TURN,
     [REASON(DISK_FULL)]    = USUAL | PAUSE,
+    [REASON(FREES_SPACE)]  = USUAL | PAUSE |                             REPEAT,
     [REASON(REQUEST)]      = USUAL | PAUSE | TURN | PREPARE,
     [REASON(RETRY)]        = USUAL |         TURN | PREPARE,
     [REASON(TOLERATED)]    = USUAL | PAUSE | TURN | PREPARE,
-    [REASON(DAMAGE)]       = USUAL | PAUSE | TURN,
+    [REASON(DAMAGE)]       = USUAL | PAUSE | TURN |                      REPEAT,
     [REASON(UNUSABLE)]     = USUAL | PAUSE | TURN,
     [REASON(PEER_WAITS)]   = REPLAY | CHILDREN | PAUSE,
     [REASON(PLANNED)]      = BLOCKED,
@@ -92,42 +98,47 @@ static void want_if(rguard_replica *rep, enum rguard_snapshot_reason reason, boo
     }
 }
 
-/* An engine may drop linked files without an entry, so the attempts go on while the disk is full. */
-static bool may_free_space(rguard_replica *rep)
+/* An engine may drop linked files without an entry, so the attempts go on while the disk is full. But a
+ * snapshot at the same entry replaces the files of the last, which nobody may be reading then. */
+static bool may_free_space(const rguard_replica *rep)
 {
-    struct rguard_schedule *s = &rep->schedule;
-    const uint64_t now = rguard__now(&rep->node), ms = rep->node.opt.election_ms;
-    if (!rep->full.now || !rguard__snapshot_may_free_space(&rep->storage)) {
-        s->full_pause_ms = 0;
-        return false;
-    }
-    if (rguard__timeout_runs(&s->full_pause, now)) {
-        return false;
-    }
-    rguard__timeout_back_off(&s->full_pause, &s->full_pause_ms, now, ms, LONGEST_FULL_PAUSE * ms);
-    return true;
+    const bool is_new =
+        rguard__engine_index(&rep->node, rep->raft) > rguard__snapshot_index(rep->raft);
+    return rep->full.now && rguard__snapshot_may_free_space(&rep->storage) &&
+           (is_new ||
+            (rep->transfers.senders == NULL && !rguard__snapshot_is_pinned(&rep->storage)));
 }
 
 void rguard__schedule_tick(rguard_replica *rep)
 {
     const bool is_short = rguard__compaction_tick(&rep->storage);
     want_if(rep, REASON(DISK_SHORT), is_short);
-    want_if(rep, REASON(DISK_FULL), may_free_space(rep) || (is_short && rep->full.now));
+    want_if(rep, REASON(DISK_FULL), is_short && rep->full.now);
+    want_if(rep, REASON(FREES_SPACE), may_free_space(rep));
+    rep->schedule.repeat_ms = (rep->schedule.reasons & LASTING) != 0 ? rep->schedule.repeat_ms : 0;
     want_if(rep, REASON(LOG_ON_DISK), rguard__log_fills_budget(&rep->storage));
     rguard__schedule_process(rep);
 }
 
 /* libraft asks by itself only for options.snapshot_threshold. That snapshot begins at its very entry if
- * it can, and is otherwise left to a later step. */
+ * it can, and is otherwise left to a later step. libraft gives it the index of its own last
+ * applied entry, so the engine must be there, whichever other reasons are set. */
 bool rguard__schedule_admits(rguard_replica *rep)
 {
-    if (!rep->schedule.is_beginning) {
+    struct rguard_schedule *s = &rep->schedule;
+    if (!s->is_beginning) {
         rguard__snapshot_want(&rep->schedule, &rep->node, REASON(THRESHOLD));
-        if (!rguard__may_snapshot(&rep->libraft) || advance(rep) != RGUARD_STEP_BEGIN) {
+        if (rep->node.engine_waits_at != 0 || !rguard__may_snapshot(&rep->libraft) ||
+            advance(rep) != RGUARD_STEP_BEGIN) {
             return false;
         }
     }
-    rep->schedule.tried_at = rguard__engine_index(&rep->node, rep->raft);
+    s->tried_at = rguard__engine_index(&rep->node, rep->raft);
+    if ((s->reasons & LASTING) != 0) {
+        const uint64_t ms = rep->node.opt.election_ms;
+        rguard__timeout_back_off(&s->repeat, &s->repeat_ms, rguard__now(&rep->node), ms,
+                                 LONGEST_REPEAT * ms);
+    }
     return true;
 }
 
@@ -208,7 +219,7 @@ static bool takes_its_share(const rguard_replica *rep)
 {
     const uint64_t ms = rep->storage.save_ms != 0 ? rep->storage.save_ms : rep->storage.load_ms;
     return rep->saving.began_ms != 0 &&
-           rguard__now(&rep->node) - rep->saving.began_ms < SHARE_DIVISOR * ms;
+           rguard__now(&rep->node) - rep->saving.began_ms < MAX(SHARE_DIVISOR * ms, LEAST_GAP_MS);
 }
 
 static unsigned obstacles(rguard_replica *rep)
@@ -224,8 +235,9 @@ static unsigned obstacles(rguard_replica *rep)
            (rep->peers.fitness.keeps_up ? 0 : BACKLOG) |
            (rguard__engine_index(&rep->node, rep->raft) > known ? 0 : NO_ENTRY) |
            (rguard__compaction_pauses(&rep->storage) ? PAUSE : 0) |
-           (takes_its_share(rep) ? SHARE : 0) | (rguard__fork_must_wait(ap) ? CHILDREN : 0) |
-           (rguard__lacks_turn(rep) ? TURN : 0) |
+           (takes_its_share(rep) ? SHARE : 0) |
+           (rguard__timeout_runs(&rep->schedule.repeat, rguard__now(&rep->node)) ? REPEAT : 0) |
+           (rguard__fork_must_wait(ap) ? CHILDREN : 0) | (rguard__lacks_turn(rep) ? TURN : 0) |
            (ap->engine.view_prepare != NULL && ap->view.preparation != RGUARD_PREPARED ? PREPARE
                                                                                        : 0);
 }

@@ -17,7 +17,8 @@ enum rguard_snapshot_reason {
     RGUARD_SNAPSHOT_LONG_REPLAY,  /* A replay would take 30 seconds. */
     RGUARD_SNAPSHOT_CHEAPER_LOAD, /* A replay would take three seconds, and longer than a load. */
     RGUARD_SNAPSHOT_DISK_SHORT,   /* One is due, and the largest entry would no longer fit. */
-    RGUARD_SNAPSHOT_DISK_FULL,    /* The disk is full, and a snapshot may free space. */
+    RGUARD_SNAPSHOT_DISK_FULL,    /* One is due, and the disk is full. */
+    RGUARD_SNAPSHOT_FREES_SPACE,  /* None is due, but one may free space on a full disk. */
     RGUARD_SNAPSHOT_REQUEST,      /* The program has asked for it. */
     RGUARD_SNAPSHOT_RETRY,        /* The program has asked after its engine had refused one. */
     RGUARD_SNAPSHOT_TOLERATED,    /* An entry in the log has needed a mitigation. */
@@ -42,15 +43,17 @@ enum rguard_snapshot_obstacle {
     RGUARD_OBSTACLE_NO_ENTRY = 1 << 4,
     /* The pause after a failure runs. */
     RGUARD_OBSTACLE_PAUSE = 1 << 5,
-    /* Snapshots would take more than a tenth of this member's time. */
-    RGUARD_OBSTACLE_SHARE = 1 << 6,
+    /* The last attempt for a reason that lasts was too recent. That pause doubles too. */
+    RGUARD_OBSTACLE_REPEAT = 1 << 6,
+    /* Snapshots would take more than a tenth of this member's time, or the last is under 3 s old. */
+    RGUARD_OBSTACLE_SHARE = 1 << 7,
     /* Other replicas of this process have as many children as may be forked at once. */
-    RGUARD_OBSTACLE_CHILDREN = 1 << 7,
+    RGUARD_OBSTACLE_CHILDREN = 1 << 8,
     /* The snapshot would block the loop for long, and it is not this member's turn (turn.h). */
-    RGUARD_OBSTACLE_TURN = 1 << 8,
+    RGUARD_OBSTACLE_TURN = 1 << 9,
     /* The engine has yet to prepare its view. */
-    RGUARD_OBSTACLE_PREPARE = 1 << 9,
-    RGUARD_OBSTACLES = (1 << 10) - 1
+    RGUARD_OBSTACLE_PREPARE = 1 << 10,
+    RGUARD_OBSTACLES = (1 << 11) - 1
 };
 
 /* These steps are in the order of their progress. */
@@ -69,9 +72,9 @@ struct rguard_schedule
     bool is_beginning;
     /* The last attempt that has stored nothing was made with the state at this index; 0 if none was. */
     uint64_t tried_at;
-    /* While the disk is full, no snapshot is taken only to free space while this runs. */
-    struct rguard_timeout full_pause;
-    uint64_t full_pause_ms;
+    /* While this runs, no further attempt is made for damage or to free space. */
+    struct rguard_timeout repeat;
+    uint64_t repeat_ms;
 };
 
 /* Asks for a snapshot for @reason. It begins in a later loop step, so this may be called anywhere. */

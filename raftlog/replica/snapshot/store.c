@@ -253,6 +253,10 @@ static void put_over(struct put *p)
     if (!p->file.installs && p->file.status == 0) {
         rep->storage.save_ms = rguard__now(&rep->node) - rep->saving.began_ms;
     }
+    /* An attempt that nobody has needed has a pause of its own, and must not hold up the next that is. */
+    if (p->file.status == -ENOSPC && rep->schedule.reasons == 1u << RGUARD_SNAPSHOT_FREES_SPACE) {
+        rguard__compaction_retry_soon(&rep->storage);
+    }
     rguard__snapshot_attempted(&rep->schedule, p->file.status == 0);
     rguard__snapshot_request_stored(rep, p->file.status);
     /* A member that still waits will ask again. */

@@ -8,7 +8,7 @@
  *     {GRANT, 0}   Call it now.
  *     {DONE, 0}    It has returned, or I no longer need the turn.
  *
- * Invariant: a snapshot is only put off, and for a bounded time. One that a peer or the disk needs is
+ * Invariant: a snapshot is only put off, and for a bounded time. One that a peer or a full disk needs is
  * not put off at all (schedule.c). So a lost message or a change of leader can only cost a pause. */
 #include "raftlog/replica/snapshot/turn.h"
 
