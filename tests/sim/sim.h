@@ -288,6 +288,7 @@ struct node
     bool note_failed;  /* The disk may have refused to record that the node has diverged. */
     bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */
     bool resync_asked; /* A step has told the present process to re-sync. */
+    vtime reload_ends; /* Its last reload that was excused for blocking ends then. */
     unsigned struck;   /* This counts the memory faults injected so far. */
     /* The last process has left this record of its fault, unless its magic is 0. */
     struct rguard__crash crash;

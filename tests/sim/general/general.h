@@ -166,6 +166,8 @@ bool world_is_sole_voter(const struct node *n);
 bool lasting_has_majority(const struct world *w);
 /* Returns true if a majority of the voters can store entries and reach each other without @n. */
 bool lasting_can_spare(const struct node *n);
+/* Returns true if the link between @a and @b is cut for good. */
+bool lasting_are_severed(const struct node *a, const struct node *b);
 /* Returns true if @n is a member that is connected to the intact majority, and is fast enough. */
 bool lasting_must_serve(const struct node *n);
 

@@ -64,6 +64,11 @@ bool lasting_step(struct world *w, struct node *n, const struct step *s)
     return s->kind >= STEP_LOST && s->kind <= STEP_SMALL_DISKS;
 }
 
+bool lasting_are_severed(const struct node *a, const struct node *b)
+{
+    return ((a->lasting.severed >> b->id | b->lasting.severed >> a->id) & 1) != 0;
+}
+
 static void set_links(struct node *n, bool cut)
 {
     for (uint64_t id = 1; id <= n->w->n; id++) {

@@ -31,7 +31,8 @@ static const char *address_to_join(const struct node *n)
 {
     const struct world *w = n->w;
     const struct node *x = NULL;
-    for (unsigned i = 0; i < w->n && (x == NULL || x == n || !runs(x)); i++) {
+    for (unsigned i = 0; i < w->n && (x == NULL || x == n || !runs(x) || lasting_are_severed(x, n));
+         i++) {
         x = &w->nodes[(n->boot + i) % w->n];
     }
     return x != n ? x->address : w->nodes[0].address;

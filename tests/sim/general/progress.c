@@ -54,8 +54,12 @@ void progress_judge_loop(struct node *n)
 {
     const struct world *w = n->w;
     const vtime entry = cost_on(n, w->schedule->setup.apply_us * US + n->lasting.lag);
-    if (n->busy > n->longest_call + 2 * entry + w->election / 2 &&
-        !(guarded_has_blocked_to_reload(n) && excused(n->w, EXCUSE_BLOCKING_RELOAD))) {
+    if (n->busy <= n->longest_call + 2 * entry + w->election / 2) {
+        return;
+    }
+    if (guarded_has_blocked_to_reload(n) && excused(n->w, EXCUSE_BLOCKING_RELOAD)) {
+        n->reload_ends = w->now + n->busy;
+    } else {
         world_fail(n->w, RUN_LIVENESS,
                    "node %u is deaf for %llu ms, and its engine's longest call takes %llu",
                    (unsigned)n->id, IN_MS(n->busy), IN_MS(n->longest_call));
@@ -83,6 +87,16 @@ static bool may_stay_wrong(struct node *n)
                                : w->damage.has_spread && excused(w, EXCUSE_WRONG_MAJORITY);
 }
 
+/* Returns when the last blocking reload ends of a member without which there is no majority. */
+static vtime majority_is_back(struct world *w)
+{
+    vtime at = 0;
+    FOR_EACH_NODE (n, w) {
+        at = n->reload_ends > at && !lasting_can_spare(n) ? n->reload_ends : at;
+    }
+    return at;
+}
+
 /* Lets a tenth of an election timeout pass. Returns false if the run is over. */
 static bool look(struct phase *p)
 {
@@ -97,7 +111,8 @@ static bool look(struct phase *p)
     }
     FOR_EACH_NODE (n, w) {
         const vtime since = n->caller.waits_since;
-        if (p->answer != 0 && since != 0 && w->now - since > p->answer + bound_lag(w) &&
+        if (p->answer != 0 && since != 0 &&
+            w->now > MAX(since, majority_is_back(w)) + p->answer + bound_lag(w) &&
             !n->caller.is_excused && lasting_must_serve(n)) {
             world_fail(w, RUN_LIVENESS, "node %u does not answer its caller within %llu ms",
                        (unsigned)n->id, IN_MS(p->answer));
