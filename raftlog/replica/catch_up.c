@@ -25,7 +25,7 @@
  * does not hold without them, since one may reject an earlier entry (node/failed_entry.h).
  *
  * Invariant: a follower that is not blocked stores no more once its unapplied entries have reached
- * the limit of rguard__backlog_is_full(). It still polls and votes. */
+ * the limit of rguard__backlog_is_full(), except in place of those that it applies. It still polls and votes. */
 #include "raftlog/replica/replica.h"
 
 #include <inttypes.h>
@@ -270,7 +270,11 @@ static void watch_limit(rguard_replica *rep)
                          " entries behind: this replica stores no more until it has applied some",
                          rguard__unapplied(rep));
     }
-    rep->catch_up.is_full = is_full;
+    /* A replay may begin far beyond the limit. The backlog must not grow then, but a majority that needs
+     * this follower cannot wait until it has shrunk. */
+    const uint64_t entries = rguard__unapplied(rep), most = rep->catch_up.full_at;
+    rep->catch_up.full_at = !is_full ? 0 : most != 0 ? most : entries;
+    rep->catch_up.is_full = is_full && entries >= rep->catch_up.full_at;
 }
 
 /* Begins a pause if the applies that have just ended have used up the engine's time. A leader does not

@@ -31,6 +31,8 @@ struct rguard_catch_up
      * when the index of its snapshot was one less than @said_full. */
     bool is_full;
     uint64_t said_full;
+    /* So many entries were unapplied when the backlog was found at or beyond its limit; 0 below that. */
+    uint64_t full_at;
     /* The last command that was read from the disk is in this buffer, since its result may point into
      * it; otherwise it is NULL. */
     void *command;

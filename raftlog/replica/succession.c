@@ -138,7 +138,8 @@ static void give_way_if_replaying(rguard_replica *rep)
     struct rguard_succession *s = &rep->succession;
     const struct raft *r = rep->raft;
     const uint64_t applied = rep->peers.fitness.applied;
-    const bool replays = rguard__leads(r) && applied < MIN(rep->libraft.barrier_index, committed(rep));
+    const bool replays =
+        rguard__leads(r) && applied < MIN(rep->libraft.barrier_index, committed(rep));
     s->replay_ticks = replays ? s->replay_ticks + 1 : 0;
     if (s->replay_ticks <= patience_ticks(rep) ||
         !rguard__may_hand_over(rep, RGUARD_HANDOVER_REPLAYING, successor) ||

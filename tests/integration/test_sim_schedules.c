@@ -185,6 +185,7 @@ static void a_member_without_a_usable_state(void **state)
     seeds_pass("slow_member_is_elected", 16);
     passes("slow_member_stores_late");
     passes("slow_member_is_unheard");
+    passes("replay_begins_beyond_limit");
     passes("resync_ends_twice");
 }
 
@@ -204,8 +205,10 @@ static void a_snapshot_is_due_by_what_it_costs(void **state)
     (void)state;
     passes("returning_member_replays");
     passes("copies_count_as_linked");
-    assert_int_equal(simulate("", "--schedule tests/sim/schedules/copies_count_as_linked.sched "
-                                  "--verbose | grep -ac 'the snapshot shares none of its'"), 0);
+    assert_int_equal(simulate("",
+                              "--schedule tests/sim/schedules/copies_count_as_linked.sched "
+                              "--verbose | grep -ac 'the snapshot shares none of its'"),
+                     0);
     passes("leader_lacks_barrier");
 }
 

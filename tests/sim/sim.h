@@ -73,7 +73,7 @@
 #define MS UINT64_C(1000000)
 
 #define SIM_SEGMENT_BYTES (64u * 1024u)
-#define BLOCK_BYTES 4096u /* A lone write takes at least so many bytes of the disk. */
+#define BLOCK_BYTES       4096u /* A lone write takes at least so many bytes of the disk. */
 
 /* Every node has this data directory, on its own disk. */
 #define SIM_DIRECTORY "sim"

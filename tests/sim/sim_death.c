@@ -124,6 +124,17 @@ static bool has_bugs(const struct node *n)
     return n->w->bugs.n > 0;
 }
 
+/* Two findings of the heap in one entry block a member, as a bug that repeats does. */
+static bool peer_has_failed_twice(const struct node *n)
+{
+    bool has = false;
+    for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
+        has = has || (x != n && x->struck >= 2 && node_up(x) && x->raft != NULL &&
+                      strcmp(guarded_state(x), "blocked") == 0);
+    }
+    return has;
+}
+
 /* A wrong result may have been overwritten before any oracle saw it. A blocked peer still disputes
  * the digest before its entry. */
 static bool has_bugs_and_errors(const struct node *n)
@@ -222,6 +233,11 @@ static unsigned state_faults(const struct node *n)
            w->bugs.n_rejections;
 }
 
+static unsigned findings(const struct node *n)
+{
+    return steps(n->w, STEP_FINDING, 0);
+}
+
 /* A supervisor starts a process again and again while its load fails for want of links. */
 static unsigned processes(const struct node *n)
 {
@@ -304,6 +320,7 @@ static const struct row
     {RGUARD_END_RESULT_GIVEN_UP, has_bugs, rebuild_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_DISPUTED, has_bugs_and_errors, rebuild_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_UNCONFIRMED, has_bugs, rebuild_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_UNCONFIRMED, peer_has_failed_twice, findings, EXCUSE_ENDS_BUG},
     {RGUARD_END_RESYNC, needs_resync, resync_faults, EXCUSE_ENDS_RESYNC},
     {RGUARD_END_RESYNC, has_damaged_snapshots, resync_faults, EXCUSE_ENDS_RESYNC},
     {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},

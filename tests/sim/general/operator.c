@@ -30,8 +30,11 @@ static bool listens(const struct node *n)
 static const char *address_to_join(const struct node *n)
 {
     const struct world *w = n->w;
+    const struct raft_configuration *members = world_members(w);
     const struct node *x = NULL;
-    for (unsigned i = 0; i < w->n && (x == NULL || x == n || !runs(x) || lasting_are_severed(x, n));
+    for (unsigned i = 0;
+         i < w->n && (x == NULL || x == n || !runs(x) || lasting_are_severed(x, n) ||
+                      (members != NULL && rguard__conf_find(members, x->id) == NULL));
          i++) {
         x = &w->nodes[(n->boot + i) % w->n];
     }

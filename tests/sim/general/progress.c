@@ -297,7 +297,8 @@ static void judge_copies(struct world *w, uint64_t entries)
 {
     const struct schedule *s = w->schedule;
     const uint64_t state = cost_state_bytes(s->setup.cold_bytes) + 2 * VALUE_BYTES;
-    const uint64_t entry = cost_entry_bytes(s) + (s->defaults >= RGUARD_DEFAULTS_0_6 ? BLOCK_BYTES : 0);
+    const uint64_t entry =
+        cost_entry_bytes(s) + (s->defaults >= RGUARD_DEFAULTS_0_6 ? BLOCK_BYTES : 0);
     FOR_EACH_NODE (n, w) {
         if (s->threshold == 0 && n->lasting.disk == 0 &&
             n->copied_bytes > 2 * state + 8 * entries * entry) {
