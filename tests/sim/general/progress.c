@@ -240,7 +240,8 @@ static void pass(struct phase *p, vtime time)
     }
 }
 
-/* Returns the one member that is preferred to all others, if it is healthy and can lead. */
+/* Returns the one member that is preferred to all others, if it is healthy and can lead. One
+ * that is cut off from a member must not get the lead by choice. */
 static struct node *preferred(struct world *w)
 {
     struct node *best = w->nodes;
@@ -250,6 +251,9 @@ static struct node *preferred(struct world *w)
                        ? is_alone
                        : n->priority > best->priority || (is_alone && n->priority < best->priority);
         best = n->priority > best->priority ? n : best;
+    }
+    FOR_EACH_NODE (n, w) {
+        is_alone = is_alone && (n->lasting.severed >> best->id & 1) == 0;
     }
     const struct raft_configuration *members = world_members(w);
     return is_alone && w->n > 1 && !w->schedule->setup.no_notice && members != NULL &&
