@@ -151,10 +151,16 @@ bool rguard__hears_all(const struct rguard_peers *ps, uint64_t peer)
     return c != NULL && !c->boot.misses_member;
 }
 
-bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer)
+bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer, bool is_unreached)
 {
     const struct rguard_fitness *f = rguard__fitness_of(ps, peer);
-    return f != NULL && f->tells_unheard && (ps->fitness.unheard & ~f->unheard) != 0;
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    uint32_t more = f != NULL && f->tells_unheard ? ps->fitness.unheard & ~f->unheard : 0;
+    for (unsigned i = 0; is_unreached && more != 0 && i < members->n; i++) {
+        const uint64_t id = members->servers[i].id;
+        more &= rguard__progress(ps->raft, id).has != 0 ? ~bit_of(members, id) : UINT32_MAX;
+    }
+    return more != 0 && !RGUARD_TEST_OFF("hears_more");
 }
 
 /* ---- on the wire ----------------------------------------------------------------------------- */

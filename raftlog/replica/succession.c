@@ -4,11 +4,12 @@
  *
  *     the leader                     the follower                      after
  *     still replays its log          has applied more                  a quarter of an election timeout
- *     does not hear some member      hears that one too                an election timeout
+ *     has never reached some member  hears that one too                an election timeout
+ *     no longer hears some member    hears that one too                5 election timeouts
  *     is slower than the load        applies at least twice as fast    5 election timeouts
  *     has the lower priority         has the higher one                5 election timeouts
  *
- * The last three waits double each time that the follower has not got the lead, or has lost it unwillingly.
+ * The last four waits double each time that the follower has not got the lead, or has lost it unwillingly.
  *
  * Invariant: no rule can pass the leadership in a circle, because each leads to a member that has more
  * of something, and none by choice leads to one that hears less. Only a preferred member that is too slow
@@ -152,9 +153,15 @@ static void give_way_if_replaying(rguard_replica *rep)
     rguard__hand_over(rep, RGUARD_HANDOVER_REPLAYING, successor);
 }
 
+static bool hears_unreached(const rguard_replica *rep, uint64_t id)
+{
+    return rguard__hears_more(&rep->peers, id, true);
+}
+
+/* A link that has worked in this term may only have been reset. */
 static bool hears_more(const rguard_replica *rep, uint64_t id)
 {
-    return rguard__hears_more(&rep->peers, id) && !RGUARD_TEST_OFF("hears_more");
+    return rguard__hears_more(&rep->peers, id, false);
 }
 
 /* backlog_bits is a logarithm, so a difference of two means at least twice the speed. An engine that
@@ -181,7 +188,9 @@ static const struct advantage
     unsigned timeouts;
     const char *text;
 } advantages[] = {
-    {RGUARD_HANDOVER_CUT_OFF, hears_more, 1, "hears a member that this leader does not"},
+    {RGUARD_HANDOVER_CUT_OFF, hears_unreached, 1,
+     "hears a member that this leader has not reached"},
+    {RGUARD_HANDOVER_CUT_OFF, hears_more, 5, "hears a member that this leader does not"},
     {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, 5, "applies much faster than this leader"},
     {RGUARD_HANDOVER_PRIORITY, is_preferred, 5, "has a higher priority"},
 };
@@ -206,7 +215,8 @@ static uint64_t best_with(const rguard_replica *rep, const struct advantage *a)
     return best;
 }
 
-/* Returns for how many ms this tick counts. A slow engine makes ticks rare, so its time counts too.
+/* Returns for how many ms this tick counts. A slow engine makes ticks rare, so its time counts too. A single
+ * entry counts for little, because the followers have yet to measure it.
  * The engine is overloaded if it takes most of the time, and a new entry would wait long for it. */
 static uint64_t time_engine(rguard_replica *rep)
 {
@@ -214,7 +224,7 @@ static uint64_t time_engine(rguard_replica *rep)
     const struct rguard_replica_options *o = &rep->node.opt;
     const struct rguard_cost *c = &rep->catch_up.cost;
     const uint64_t spent_ms = c->total_ms - s->engine_ms,
-                   passed_ms = MAX(spent_ms, o->heartbeat_ms);
+                   passed_ms = MAX(MIN(spent_ms, o->election_ms / 2), o->heartbeat_ms);
     const bool is_overloaded = 4 * spent_ms > 3 * (rguard__now(&rep->node) - s->ticked_ms) &&
                                (rguard__backlog(rep) + 1) * c->entry_us / 1000 > o->election_ms / 4;
     s->overload_ms = is_overloaded ? MIN(s->overload_ms + passed_ms, UINT64_C(3) * o->election_ms)
@@ -233,7 +243,9 @@ static void give_way_to_better(rguard_replica *rep)
         a++;
     }
     if (successor == 0) {
-        s->better_ms = 0;
+        /* The estimate of an overloaded engine drops with each cheap entry, which proves little. */
+        s->better_ms -=
+            s->overload_ms > o->election_ms ? MIN(s->better_ms, o->heartbeat_ms) : s->better_ms;
         return;
     }
     const uint64_t now = rguard__now(&rep->node);

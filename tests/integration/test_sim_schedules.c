@@ -176,6 +176,7 @@ static void a_member_without_a_usable_state(void **state)
     found("bad_block_bars_election", "last_resort", LIVENESS);
     passes("mismatch_bars_election");
     passes("sole_voter_stays_out");
+    passes("removed_without_state");
     passes("damaged_snapshot_returns");
     passes("backlog_is_deaf");
     passes("rebuild_is_deaf");

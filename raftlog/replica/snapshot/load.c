@@ -379,7 +379,7 @@ bool rguard__may_start_without_state(const rguard_replica *rep)
 {
     struct raft_configuration members;
     (void)rguard__last_members(&rep->node, rep->node.wal, &members);
-    const bool may = members.n > 1 && !rguard__conf_lone(&members, rep->node.opt.id);
+    const bool may = members.n > 0 && !rguard__conf_lone(&members, rep->node.opt.id);
     raft_configuration_close(&members);
     return may;
 }

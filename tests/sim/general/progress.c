@@ -282,14 +282,15 @@ static unsigned blocking_saves(struct world *w)
 }
 
 /* Each snapshot that blocks may cost a handover, and so may the way back to each preferred member. One
- * of either may have been under way already. */
+ * of either may have been under way already. A leader that is cut off from a member, or slow, hands over too. */
 static void judge_rest(struct world *w, uint64_t elections, unsigned saves)
 {
-    unsigned ranks = 0;
+    unsigned ranks = 0, unfit = 0;
     FOR_EACH_NODE (n, w) {
         ranks += n->priority != 0;
+        unfit += n->lasting.severed != 0 || n->lasting.lag != 0;
     }
-    if (elections > (saves + 1) * (1 + ranks)) {
+    if (elections > (saves + 1) * (1 + ranks) + unfit) {
         world_fail(w, RUN_LIVENESS, "leadership does not come to rest: %u leaders for %u snapshots",
                    (unsigned)elections, saves);
     }
