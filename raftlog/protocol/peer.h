@@ -60,7 +60,7 @@
 #define RGUARD_CAN_FIRST_MEMBERS 68719476736u
 /* The node sends a stored snapshot to a member that asks for one (replica/snapshot/fill.h). */
 #define RGUARD_CAN_FILL 137438953472u
-/* The node, as a leader, reads which members a follower does not hear (rank.h). */
+/* The node, as a leader, reads which members a follower does not hear, and its engine's time (rank.h). */
 #define RGUARD_CAN_HEARING 274877906944u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
@@ -123,7 +123,9 @@ struct rguard_fitness
     /* Bit k is set if the member has no connection from the member with the k-th lowest id, counted
      * from 0. A member of release 0.5 does not say, and counts as hearing all. */
     uint32_t unheard;
-    bool tells_unheard;
+    /* The engine has spent this many ms on commands. The count wraps around. */
+    uint32_t engine_ms;
+    bool is_whole; /* True if the member has sent the last two fields. */
 };
 
 /* A leader follows a member that it fills with its snapshot (replica/handover.c). */
@@ -151,6 +153,9 @@ struct rguard_peer_boot
      * data; 0 if it has not. */
     uint64_t announced_at;
     struct rguard_filling filling;
+    /* With @is_timed, fitness.engine_ms had this value when this leader's engine became overloaded. */
+    uint32_t engine_ms_before;
+    bool is_timed;
     /* True if the peer would, as the leader, leave out a member that this leader reaches (rank.h). */
     bool misses_member;
     /* The peer has said that it is ready in this round of questions (replica/report/readiness.c). */

@@ -155,7 +155,7 @@ bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer, bool is_un
 {
     const struct rguard_fitness *f = rguard__fitness_of(ps, peer);
     const struct raft_configuration *members = rguard__members(ps->raft);
-    uint32_t more = f != NULL && f->tells_unheard ? ps->fitness.unheard & ~f->unheard : 0;
+    uint32_t more = f != NULL && f->is_whole ? ps->fitness.unheard & ~f->unheard : 0;
     for (unsigned i = 0; is_unreached && more != 0 && i < members->n; i++) {
         const uint64_t id = members->servers[i].id;
         more &= rguard__progress(ps->raft, id).has != 0 ? ~bit_of(members, id) : UINT32_MAX;
@@ -177,7 +177,7 @@ size_t rguard__fitness_put(const struct rguard_peers *ps, uint64_t leader,
                                 f->waits * FLAG_WAITS) |
                          (uint32_t)f->backlog_bits << BACKLOG_SHIFT |
                          (uint32_t)f->own_heartbeats << HEARTBEATS_SHIFT);
-    rguard__put32(bytes + SHORT_BYTES, f->unheard);
+    rguard__put32(rguard__put32(bytes + SHORT_BYTES, f->unheard), f->engine_ms);
     return rguard__peer_can(ps, leader, RGUARD_CAN_HEARING) ? RGUARD_FITNESS_BYTES : SHORT_BYTES;
 }
 
@@ -204,6 +204,7 @@ void rguard__fitness_take(struct rguard_peers *ps, uint64_t peer, uint16_t type,
             .backlog_bits = rguard__get32(p + 12) >> BACKLOG_SHIFT & BACKLOG_MASK,
             .own_heartbeats = (uint16_t)(rguard__get32(p + 12) >> HEARTBEATS_SHIFT),
             .unheard = is_whole ? rguard__get32(p + SHORT_BYTES) : 0,
-            .tells_unheard = is_whole};
+            .engine_ms = is_whole ? rguard__get32(p + SHORT_BYTES + 4) : 0,
+            .is_whole = is_whole};
     }
 }

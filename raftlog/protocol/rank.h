@@ -10,11 +10,11 @@
  * A *score* is that order as one number, the highest first. A follower adds what its leader needs
  * for the score to each AppendEntries result, if the leader has RGUARD_CAN_RANK:
  *
- *     result = AppendEntriesResult, {applied u64, priority i32, flags u32}, {unheard u32}
+ *     result = AppendEntriesResult, {applied u64, priority i32, flags u32}, {unheard, engine_ms u32}
  *     flags  = 1 if it keeps up, 2 if it may lead, 4 if its engine waits, backlog_bits from bit 8 on,
  *              and own_heartbeats in the upper 16 bits
  *
- * Only a leader with RGUARD_CAN_HEARING gets the last field.
+ * Only a leader with RGUARD_CAN_HEARING gets the last two fields.
  *
  * A member of an earlier release counts as ready, with the priority 0.
  *
@@ -26,7 +26,7 @@
 #include "raftlog/protocol/protocol.h"
 
 /* The fitness at the end of an AppendEntries result has at most this many bytes. */
-#define RGUARD_FITNESS_BYTES 20u
+#define RGUARD_FITNESS_BYTES 24u
 
 /* Returns the score of a member with the fitness @f, whose log ends at @index. It is below 2^62. */
 uint64_t rguard__score(const struct rguard_fitness *f, uint64_t index);

@@ -43,6 +43,7 @@ void rguard__succession_process(rguard_replica *rep)
                  : is_blocked                    ? rguard__applied(rep->raft)
                                                  : rguard__engine_index(&rep->node, rep->raft);
     f->waits = is_blocked || !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
+    f->engine_ms = (uint32_t)rep->catch_up.cost.total_ms;
     f->priority = (int)rep->node.opt.priority;
     f->may_lead = is_fit(rep);
     if (committed(rep) != 0 && f->applied >= committed(rep)) {
@@ -74,6 +75,7 @@ void rguard__succession_tick(rguard_replica *rep)
     }
     s->ticked_ms = rguard__now(&rep->node);
     s->engine_ms = rep->catch_up.cost.total_ms;
+    s->applied = rep->peers.fitness.applied;
 }
 
 /* ---- whether this node is ready -------------------------------------------------------------- */
@@ -164,14 +166,16 @@ static bool hears_more(const rguard_replica *rep, uint64_t id)
     return rguard__hears_more(&rep->peers, id, false);
 }
 
-/* backlog_bits is a logarithm, so a difference of two means at least twice the speed. An engine that
- * keeps up and has no estimate is too fast to have got one. Release 0.5 sends none. */
+/* Both engines get the same entries. So a follower that has applied all that this leader had at the last
+ * tick is faster if it has needed less time for it. Release 0.5 does not say. */
 static bool is_faster(const rguard_replica *rep, uint64_t id)
 {
-    const struct rguard_fitness *own = &rep->peers.fitness,
-                                *f = rguard__fitness_of(&rep->peers, id);
-    return rep->succession.overload_ms > rep->node.opt.election_ms && own->backlog_bits != 0 &&
-           f->tells_unheard && (f->backlog_bits == 0 || f->backlog_bits >= own->backlog_bits + 2) &&
+    const struct rguard_succession *s = &rep->succession;
+    const struct rguard_peer_boot *b = &rguard__peer_state(&rep->peers, id)->boot;
+    const uint32_t its_ms = b->fitness.engine_ms - b->engine_ms_before;
+    return s->overload_ms > rep->node.opt.election_ms && b->is_timed &&
+           b->fitness.applied >= s->applied &&
+           UINT64_C(2) * its_ms < s->engine_ms - s->engine_ms_before &&
            !RGUARD_TEST_OFF("slow_leader");
 }
 
@@ -215,18 +219,26 @@ static uint64_t best_with(const rguard_replica *rep, const struct advantage *a)
     return best;
 }
 
-/* Returns for how many ms this tick counts. A slow engine makes ticks rare, so its time counts too. A single
- * entry counts for little, because the followers have yet to measure it.
- * The engine is overloaded if it takes most of the time, and a new entry would wait long for it. */
+/* Returns for how many ms this tick counts. A slow engine makes ticks rare, so its time counts too, but a
+ * single entry proves little. The engine is overloaded if it takes most of the time, and a new entry would
+ * wait long for it. All engines are timed from the start of that. */
 static uint64_t time_engine(rguard_replica *rep)
 {
     struct rguard_succession *s = &rep->succession;
     const struct rguard_replica_options *o = &rep->node.opt;
     const struct rguard_cost *c = &rep->catch_up.cost;
-    const uint64_t spent_ms = c->total_ms - s->engine_ms,
-                   passed_ms = MAX(MIN(spent_ms, o->election_ms / 2), o->heartbeat_ms);
-    const bool is_overloaded = 4 * spent_ms > 3 * (rguard__now(&rep->node) - s->ticked_ms) &&
-                               (rguard__backlog(rep) + 1) * c->entry_us / 1000 > o->election_ms / 4;
+    const uint64_t spent_ms = c->total_ms - s->engine_ms;
+    const uint64_t passed_ms = MAX(MIN(spent_ms, o->election_ms), o->heartbeat_ms);
+    const bool is_overloaded =
+        4 * spent_ms > 3 * (rguard__now(&rep->node) - s->ticked_ms) &&
+        MAX(spent_ms, rguard__backlog(rep) * c->entry_us / 1000) > o->election_ms / 4;
+    if (s->overload_ms == 0) {
+        s->engine_ms_before = s->engine_ms;
+        FOR_EACH_PEER (peer, &rep->peers) {
+            peer->boot.engine_ms_before = peer->boot.fitness.engine_ms;
+            peer->boot.is_timed = peer->boot.fitness.is_whole;
+        }
+    }
     s->overload_ms = is_overloaded ? MIN(s->overload_ms + passed_ms, UINT64_C(3) * o->election_ms)
                                    : s->overload_ms - MIN(s->overload_ms, o->heartbeat_ms);
     return passed_ms;
@@ -243,7 +255,7 @@ static void give_way_to_better(rguard_replica *rep)
         a++;
     }
     if (successor == 0) {
-        /* The estimate of an overloaded engine drops with each cheap entry, which proves little. */
+        /* The reports of the followers reach an overloaded leader late. */
         s->better_ms -=
             s->overload_ms > o->election_ms ? MIN(s->better_ms, o->heartbeat_ms) : s->better_ms;
         return;

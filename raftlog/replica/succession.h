@@ -11,8 +11,9 @@ struct rguard_succession
     uint64_t due, due_ticks;
     /* For this many ticks this node has led without having applied the first entry of its term. */
     uint64_t replay_ticks;
-    /* At the last tick the time was @ticked_ms, and the engine had spent @engine_ms on commands. */
-    uint64_t ticked_ms, engine_ms;
+    /* At the last tick the time was @ticked_ms, and the engine had spent @engine_ms on commands up to the
+     * entry @applied. It had spent @engine_ms_before when its overload began. */
+    uint64_t ticked_ms, engine_ms, applied, engine_ms_before;
     /* This leader's engine has lately been overloaded for this many ms more than it has not. */
     uint64_t overload_ms;
     /* For this many ms this leader has had a follower that would be a better leader. */
