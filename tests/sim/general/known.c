@@ -40,27 +40,30 @@ static bool is_late(const struct failure *f)
     return says(f, "its caller within") || says(f, "catch up within");
 }
 
+/* ---- a member without a usable state --------------------------------------------------------- */
+
+static bool nobody_confirms_fill(const struct failure *f)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, f->w) {
+        has = has || (running(n) != NULL && rguard__awaits_state(running(n)) &&
+                      running(f->leader) != NULL && running(f->leader)->schedule.tried_at != 0);
+    }
+    return stalls(f) && has;
+}
+
 /* ---- handovers and snapshots ----------------------------------------------------------------- */
 
-static bool knows_other_members(const struct node *n, const struct node *leader)
+static bool slow_leader_stays(const struct failure *f)
 {
-    const struct raft_configuration *members = rguard__members(leader->raft);
-    bool differs = rguard__members(n->raft)->n != members->n;
-    for (unsigned i = 0; i < members->n; i++) {
-        differs =
-            differs || rguard__conf_find(rguard__members(n->raft), members->servers[i].id) == NULL;
-    }
-    return differs;
+    return (is_late(f) || stalls(f)) && f->leader != NULL && f->leader->lasting.lag != 0 &&
+           f->w->schedule->setup.no_notice;
 }
 
 static bool cut_off_from_leader(const struct failure *f)
 {
-    if (!(is_late(f) || stalls(f)) || running(f->n) == NULL || f->leader == NULL ||
-        ((f->n->lasting.severed >> f->leader->id | f->leader->lasting.severed >> f->n->id) & 1) ==
-            0) {
-        return false;
-    }
-    return f->w->schedule->setup.no_notice || knows_other_members(f->n, f->leader);
+    return (is_late(f) || stalls(f)) && f->n != NULL && f->leader != NULL &&
+           lasting_are_severed(f->n, f->leader);
 }
 
 static bool disk_stays_full(const struct failure *f)
@@ -123,8 +126,11 @@ static const struct
     bool (*is)(const struct failure *f);
 } rows[] = {
 #define ROW(name, what) {#name, what, name}
+    ROW(nobody_confirms_fill,
+        "the only member with a state has no confirmed snapshot that the other's log continues"),
+    ROW(slow_leader_stays, "without handover messages, a leader that is too slow keeps the lead"),
     ROW(cut_off_from_leader,
-        "a member that is cut off stays so without handover messages, or with old members"),
+        "a cut link is noticed late, or no handover gets around it, as without messages"),
     ROW(disk_stays_full,
         "the log's next segment takes the space of the snapshot that would free it"),
     ROW(compaction_loops, "a member exits again and again when a compaction meets a bad block"),
