@@ -177,6 +177,7 @@ static void a_member_without_a_usable_state(void **state)
     passes("mismatch_bars_election");
     passes("sole_voter_stays_out");
     passes("removed_without_state");
+    seeds_pass("fill_at_same_entry", 4);
     passes("damaged_snapshot_returns");
     passes("backlog_is_deaf");
     passes("rebuild_is_deaf");

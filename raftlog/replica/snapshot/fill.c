@@ -188,33 +188,20 @@ void rguard__fill_on_connect(rguard_replica *rep)
 
 /* ---- the snapshot arrives -------------------------------------------------------------------- */
 
-/* Returns true, and sets *@head, if the directory has a readable snapshot at @index and @term. */
-static bool has_namesake(const rguard_replica *rep, uint64_t index, uint64_t term,
-                         struct rguard_snapshot_head *head)
+/* Returns true if the directory has a readable snapshot at @index and @term. */
+static bool has_namesake(const rguard_replica *rep, uint64_t index, uint64_t term)
 {
     struct rguard_snapshot_reader r;
     const int rv = rguard__reader_open(&r, rep->node.disk, index, term);
-    *head = r.head;
     rguard__reader_close(&r);
     return rv == 0;
 }
 
-/* The new file would replace an own one at the same entry. That may be right although its load has
- * mismatched, so only the same bytes may. */
 bool rguard__fill_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
-                          uint64_t term, uint64_t sender)
+                          uint64_t sender)
 {
-    struct rguard_snapshot_head own;
-    if (!rguard__fill_helps(rep, offer->index) || rguard__stores_snapshot(rep->raft) ||
-        peer != rguard__fill_source(rep, sender)) {
-        return false;
-    }
-    if (rep->blame.mismatch != 0 && rep->transfers.receiver == NULL &&
-        has_namesake(rep, offer->index, term, &own) && own.crc != offer->crc) {
-        rep->fill.failed = MAX(rep->fill.failed, offer->index);
-        return false;
-    }
-    return !rguard__blame_refused(rep, peer, offer);
+    return rguard__fill_helps(rep, offer->index) && !rguard__stores_snapshot(rep->raft) &&
+           peer == rguard__fill_source(rep, sender) && !rguard__blame_refused(rep, peer, offer);
 }
 
 /* Tells whether the log on disk continues the snapshot at @index and @term. */
@@ -229,7 +216,6 @@ static bool log_continues(const rguard_replica *rep, uint64_t index, uint64_t te
 
 bool rguard__fill_admit(rguard_replica *rep, uint64_t sender, const struct raft_install_snapshot *s)
 {
-    struct rguard_snapshot_head own;
     const uint64_t index = s->last_index;
     if (!rguard__fill_helps(rep, index) || rguard__stores_snapshot(rep->raft) ||
         !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
@@ -239,12 +225,12 @@ bool rguard__fill_admit(rguard_replica *rep, uint64_t sender, const struct raft_
     if (need(rep) == IS_BEHIND) {
         rguard__catch_up_pass(rep, index);
     }
-    const struct rguard_loader what = {.source = RGUARD_SOURCE_MEMBER,
-                                       .sender = sender,
-                                       .index = index,
-                                       .term = s->last_term,
-                                       .keeps_file = rguard__lacks_state(&rep->node) &&
-                                                     has_namesake(rep, index, s->last_term, &own)};
+    const struct rguard_loader what = {
+        .source = RGUARD_SOURCE_MEMBER,
+        .sender = sender,
+        .index = index,
+        .term = s->last_term,
+        .keeps_file = rguard__lacks_state(&rep->node) && has_namesake(rep, index, s->last_term)};
     return index <= rguard__applied(rep->raft) && rguard__loader_begin(rep, what, s->data.len);
 }
 

@@ -38,15 +38,14 @@ bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
 /* Returns the peer that this replica asks for its state, or 0. A blocked one stays with @sender, whose
  * snapshot is arriving, if it can. */
 uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender);
-/* Returns true if this replica takes the @offer of @peer, whose snapshot ends in the term @term.
- * A snapshot of @sender is arriving, unless that is 0. */
+/* Returns true if this replica takes the @offer of @peer. A snapshot of @sender is arriving, unless that is 0. */
 bool rguard__fill_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
-                          uint64_t term, uint64_t sender);
+                          uint64_t sender);
 /* Prepares the engine for the snapshot @s, which has arrived in full from @sender. Returns false if
  * the replica is not ready for that. Otherwise call rguard__fill_load() next. */
 bool rguard__fill_admit(rguard_replica *rep, uint64_t sender,
                         const struct raft_install_snapshot *s);
-/* Gives the snapshot @file its name, and loads it on the worker. The engine then goes on after it. */
+/* Stores the snapshot @file, and loads it on the worker. The engine then goes on after it. */
 void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
 /* Returns true if some connected member would answer the request of a replica that is not blocked. */
 bool rguard__fill_has_source(const rguard_replica *rep);

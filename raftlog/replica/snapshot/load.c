@@ -336,13 +336,18 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
 
 /* load() destroys the old state, so the file is first read once to verify that the disk returns
  * what it was given. */
-int rguard__load_stored(rguard_replica *rep, uint64_t index, uint64_t term,
-                        struct rguard_recorded *recorded)
+int rguard__load_stored(rguard_replica *rep, struct rguard_loader *l)
 {
     struct rguard_snapshot_reader r = {.file = NULL};
-    int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
-    *recorded = r.head.recorded;
-    if (rv == 0 && index != 0 && rep->apply.engine.load != NULL) {
+    int rv = 0;
+    if (l->file.draft != NULL) {
+        rv = rguard__writer_reread(&l->file, rep->node.disk, &r);
+        l->is_not_stored = rv != 0;
+    } else if (l->index != 0) {
+        rv = rguard__reader_open(&r, rep->node.disk, l->index, l->term);
+    }
+    l->recorded = r.head.recorded;
+    if (rv == 0 && l->index != 0 && rep->apply.engine.load != NULL) {
         rv = verify(&r);
     }
     if (rv == 0) {

@@ -75,12 +75,12 @@ void rguard__loader_read(void *replica)
     rguard_replica *rep = replica;
     struct rguard_loader *l = &rep->transfers.loader;
     int *status = &rep->apply.loading.status;
-    if (l->file.draft != NULL) {
+    if (l->file.draft != NULL && !l->keeps_file) {
         *status = rguard__writer_end(&l->file, *status);
         l->is_not_stored = *status != 0;
     }
     if (*status == 0) {
-        *status = rguard__load_stored(rep, l->index, l->term, &l->recorded);
+        *status = rguard__load_stored(rep, l);
     }
 }
 
@@ -101,11 +101,12 @@ void rguard__loader_cancel(rguard_replica *rep)
 {
     rep->apply.loading.status = RGUARD_ECANCELED;
     (void)rguard__loading_end(&rep->apply);
+    (void)rguard__writer_end(&rep->transfers.loader.file, RGUARD_ECANCELED);
 }
 
 int rguard__loader_end(rguard_replica *rep)
 {
-    const struct rguard_loader *l = &rep->transfers.loader;
+    struct rguard_loader *l = &rep->transfers.loader;
     const bool is_received = l->source != RGUARD_SOURCE_OWN;
     /* The sender is noted first, because a start loads the same file if the process ends now. */
     if (is_received && rep->apply.loading.status == 0) {
@@ -119,6 +120,10 @@ int rguard__loader_end(rguard_replica *rep)
         rguard__blame_compared(rep, l->sender, !has_mismatched);
     }
     rv = has_mismatched ? RGUARD_ECHECKSUM : rv;
+    /* The own file at the same entry may be right although its load has mismatched. */
+    const int stored = rguard__writer_end(&l->file, rv);
+    l->is_not_stored = l->is_not_stored || stored != rv;
+    rv = stored;
     if (rv != 0) {
         fail(rep, rv, has_mismatched);
     } else if (l->index != 0) {

@@ -469,8 +469,7 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
     if (m.install_snapshot.term == 0) {
-        if (rguard__fill_accepts(rep, peer, offer, m.install_snapshot.last_term,
-                                 rguard__receiver_source(rep))) {
+        if (rguard__fill_accepts(rep, peer, offer, rguard__receiver_source(rep))) {
             take_offer(rep, peer, offer, &m.install_snapshot, &extras);
         }
         rguard__rpc_discard(&m);

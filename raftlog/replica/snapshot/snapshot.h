@@ -64,7 +64,8 @@ struct rguard_loader
     /* This function gets the outcome of the last try at an own snapshot. */
     void (*own_done)(rguard_replica *rep, int status);
 
-    /* The remaining fields belong to the worker. If @file is begun, it first gets its name. */
+    /* The remaining fields belong to the worker. If @file is begun, it first gets its name. One that
+     * would replace a file that has to stay gets it only when its load has matched. */
     struct rguard_snapshot_writer file;
     bool is_not_stored; /* True if that has failed. */
     struct rguard_recorded recorded;
@@ -128,10 +129,9 @@ int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t t
 /* Returns true if the load of the own snapshot at @index and @term is worth another try: its @error may
  * come from a full disk, and what is older has now been removed. A mismatch must not be passed in. */
 bool rguard__load_gains_space(rguard_replica *rep, uint64_t index, uint64_t term, int error);
-/* Reads the snapshot at @index and @term into the engine, whose load has begun, and sets *@recorded.
- * It runs on a worker. */
-int rguard__load_stored(rguard_replica *rep, uint64_t index, uint64_t term,
-                        struct rguard_recorded *recorded);
+/* Reads the snapshot of @l into the engine, whose load has begun, and sets l->recorded. That is l->file
+ * if it has yet to get its name. It runs on a worker. */
+int rguard__load_stored(rguard_replica *rep, struct rguard_loader *l);
 /* Has the engine compute the digest of a newly written snapshot file, and returns an error if that
  * is not the digest of the state. It runs on a worker as rguard_put.check, with the replica as
  * @user. */
