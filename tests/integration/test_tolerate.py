@@ -29,7 +29,7 @@ class Buggy(Test):
 
     def put(self, nodes, command):
         """Proposes the command, and waits until all have applied it and serve."""
-        count = nodes[0].info()["count"] + 1
+        count = max(node.info()["count"] for node in nodes) + 1
         self.propose(nodes, command)
         for node in nodes:
             node.shows(count=count, state="serving")
