@@ -151,16 +151,10 @@ bool rguard__hears_all(const struct rguard_peers *ps, uint64_t peer)
     return c != NULL && !c->boot.misses_member;
 }
 
-bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer, bool is_unreached)
+bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer)
 {
     const struct rguard_fitness *f = rguard__fitness_of(ps, peer);
-    const struct raft_configuration *members = rguard__members(ps->raft);
-    uint32_t more = f != NULL && f->is_whole ? ps->fitness.unheard & ~f->unheard : 0;
-    for (unsigned i = 0; is_unreached && more != 0 && i < members->n; i++) {
-        const uint64_t id = members->servers[i].id;
-        more &= rguard__progress(ps->raft, id).has != 0 ? ~bit_of(members, id) : UINT32_MAX;
-    }
-    return more != 0 && !RGUARD_TEST_OFF("hears_more");
+    return f != NULL && f->is_whole && (ps->fitness.unheard & ~f->unheard) != 0;
 }
 
 /* ---- on the wire ----------------------------------------------------------------------------- */

@@ -4,12 +4,11 @@
  *
  *     the leader                     the follower                      after
  *     still replays its log          has applied more                  a quarter of an election timeout
- *     has never reached some member  hears that one too                an election timeout
- *     no longer hears some member    hears that one too                5 election timeouts
+ *     does not hear some member      hears that one too                5 election timeouts
  *     is slower than the load        applies at least twice as fast    5 election timeouts
  *     has the lower priority         has the higher one                5 election timeouts
  *
- * The last four waits double each time that the follower has not got the lead, or has lost it unwillingly.
+ * The last three waits double each time that the follower has not got the lead, or has lost it unwillingly.
  *
  * Invariant: no rule can pass the leadership in a circle, because each leads to a member that has more
  * of something, and none by choice leads to one that hears less. Only a preferred member that is too slow
@@ -22,6 +21,9 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
+/* A leader gives way to a member that has been the better one for so many election timeouts. A link that was
+ * only reset, or a member that has yet to learn of this leader, is back by then. */
+#define BETTER_TIMEOUTS 5u
 /* The wait for a better leader doubles up to MOST_DOUBLINGS times. It is reset when that member has not been
  * given the lead for RESET_TIMEOUTS election timeouts, which is twice the longest wait. */
 #define MOST_DOUBLINGS 6u
@@ -155,15 +157,9 @@ static void give_way_if_replaying(rguard_replica *rep)
     rguard__hand_over(rep, RGUARD_HANDOVER_REPLAYING, successor);
 }
 
-static bool hears_unreached(const rguard_replica *rep, uint64_t id)
-{
-    return rguard__hears_more(&rep->peers, id, true);
-}
-
-/* A link that has worked in this term may only have been reset. */
 static bool hears_more(const rguard_replica *rep, uint64_t id)
 {
-    return rguard__hears_more(&rep->peers, id, false);
+    return rguard__hears_more(&rep->peers, id) && !RGUARD_TEST_OFF("hears_more");
 }
 
 /* Both engines get the same entries. So a follower that has applied all that this leader had at the last
@@ -189,14 +185,11 @@ static const struct advantage
 {
     enum rguard_handover_reason reason;
     bool (*holds)(const rguard_replica *rep, uint64_t id);
-    unsigned timeouts;
     const char *text;
 } advantages[] = {
-    {RGUARD_HANDOVER_CUT_OFF, hears_unreached, 1,
-     "hears a member that this leader has not reached"},
-    {RGUARD_HANDOVER_CUT_OFF, hears_more, 5, "hears a member that this leader does not"},
-    {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, 5, "applies much faster than this leader"},
-    {RGUARD_HANDOVER_PRIORITY, is_preferred, 5, "has a higher priority"},
+    {RGUARD_HANDOVER_CUT_OFF, hears_more, "hears a member that this leader does not"},
+    {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, "applies much faster than this leader"},
+    {RGUARD_HANDOVER_PRIORITY, is_preferred, "has a higher priority"},
 };
 
 /* Returns the voter with the highest score that has the advantage @a and may get the lead, or 0. */
@@ -267,7 +260,7 @@ static void give_way_to_better(rguard_replica *rep)
         c->may_yield = false;
     }
     s->better_ms += passed_ms;
-    if (s->better_ms < (uint64_t)a->timeouts * o->election_ms << c->doublings ||
+    if (s->better_ms < (uint64_t)BETTER_TIMEOUTS * o->election_ms << c->doublings ||
         !rguard__transfer_lead(rep, a->reason, successor)) {
         return;
     }
