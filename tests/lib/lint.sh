@@ -75,7 +75,8 @@ fi
 only_in() {
     pattern=$1
     shift
-    for f in $(grep -rlP "$pattern" raftlog --include='*.c' --exclude-dir=tool); do
+    matches=$(grep -rlP "$pattern" raftlog --include='*.c' --exclude-dir=tool)
+    for f in $matches; do
         case " $* " in
             *" ${f#raftlog/} "*) ;;
             *) complain "$f: $pattern belongs only in $*" ;;
