@@ -141,7 +141,11 @@ static void test_a_start_loads_little_of_a_long_log_and_applies_all(void **state
     }
     for (unsigned i = 0; i < 3; i++) {
         cluster_up(&c, i);
-        assert_in_range(bytes_in_memory(i), 1, MEMORY / 4);
+        /* The close of the leader may have got another elected, whose first entry then ends the log. */
+        const struct raft *r = &c.nodes[i].raft;
+        const bool ends_with_command =
+            rguard__log_entry(r, rguard__log_last(r))->type == RAFT_COMMAND;
+        assert_in_range(bytes_in_memory(i), ends_with_command, MEMORY / 4);
     }
     assert_true(cluster_until(&c, all_keep_the_budget, PATIENCE_MS));
     assert_int_equal(cluster_info(&c, 0).digest, digest);
