@@ -320,6 +320,7 @@ static void test_an_absent_member_takes_force_and_never_applies_the_entry(void *
     char why[512];
     (void)state; /* The switches are "reject_all" and "reject_commit". */
     begin(RGUARD_REPEAT_REJECT, FAILS);
+    t.c.log_budget = 1 << 30; /* The member is to get the log, and not a snapshot. */
     start();
     cluster_down(&t.c, 2);
     t.c.command_bytes = 2 << 20;
