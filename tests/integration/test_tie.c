@@ -192,6 +192,10 @@ static void test_no_log_is_retained_if_all_differ(void **state)
 static void err_in_the_last_entry(const char *off)
 {
     begin(off);
+    /* A snapshot at that entry would compare the digests too. */
+    for (unsigned i = 0; i < 3; i++) {
+        replica(i)->node.seams.log_budget = 1u << 30;
+    }
     errs_next[wrong] = true;
     write_one();
 }
