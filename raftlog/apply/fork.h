@@ -38,7 +38,8 @@ struct rguard_child
     unsigned failures, on_loop;
 };
 
-/* A SLOW child has been at work for long, and one that HANGS has made no progress for long. */
+/* The forked process that saves a snapshot is SLOW if it has run for long, and HANGS if it has made no
+ * progress for long. */
 enum rguard_child_pace { RGUARD_CHILD_TIMELY, RGUARD_CHILD_SLOW, RGUARD_CHILD_HANGS };
 
 /* Returns 0 if the engine's arenas allow its flags, and otherwise -EINVAL with the reason in @errmsg. */

@@ -128,7 +128,8 @@ struct rguard_fitness
     bool is_whole; /* True if the member has sent the last two fields. */
 };
 
-/* A leader follows a member that it fills with its snapshot (replica/handover.c). */
+/* A leader tracks the progress of a follower that it sends a snapshot, until that one has caught up.
+ * Meanwhile it does not hand over by choice (replica/handover.c). */
 struct rguard_filling
 {
     uint64_t term;     /* The snapshot was sent in this term; 0 once the member has caught up. */

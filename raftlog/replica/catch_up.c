@@ -68,8 +68,8 @@ static bool awaits_election(const rguard_replica *rep)
            !leader_is_settled(rep);
 }
 
-/* Tells whether libraft is to pass no further entries for now: the engine first catches up with it, an
- * election goes first, or the log first catches up after a slow entry. */
+/* Tells whether libraft must not apply further committed entries yet. That is so while the engine catches
+ * up with libraft, during an election, and while the log catches up after a slow entry. */
 static bool holds_commit(const rguard_replica *rep)
 {
     const struct rguard_catch_up *c = &rep->catch_up;

@@ -142,7 +142,7 @@ struct rguard_changes
     rguard_change_cb cb;
     void *user;
     struct raft_change request;
-    /* A transfer of leadership has this reason. */
+    /* If the change is a transfer of leadership, this says why the leader hands over. */
     enum rguard_handover_reason reason;
     /* The change was requested in this term, and has waited this many ms for the members' answers
      * or for a successor. */

@@ -14,7 +14,8 @@ struct rguard_succession
     /* At the last tick the time was @ticked_ms, and the engine had spent @engine_ms on commands up to the
      * entry @applied. It had spent @engine_ms_before when its overload began. */
     uint64_t ticked_ms, engine_ms, applied, engine_ms_before;
-    /* This leader's engine has lately been overloaded for this many ms more than it has not. */
+    /* This sum (ms) grows while the leader's state machine cannot keep up with the writes, and shrinks
+     * otherwise. Above an election timeout, the leader looks for a faster follower. */
     uint64_t overload_ms;
     /* For this many ms this leader has had a follower that would be a better leader. */
     uint64_t better_ms;

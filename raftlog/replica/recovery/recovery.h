@@ -43,7 +43,8 @@ struct rguard_recovery
     /* True if a read has failed on a freshly reloaded state, which shows a bug in the engine.
      * Failing reads then cause no reload, until something else has caused one. */
     bool read_bug;
-    /* While this runs, a read that fails counts as the repetition of one that has caused a reload. */
+    /* This timeout starts when a failed read has had the state reloaded. Until it ends, another failed
+     * read counts as a bug in the engine, and causes no further reload. */
     struct rguard_timeout reread;
     /* These count the memory faults found, those cured by undoing one entry's writes (rewinds), and
      * the times that the state was rebuilt (reloads). */

@@ -43,7 +43,8 @@ enum rguard_snapshot_obstacle {
     RGUARD_OBSTACLE_NO_ENTRY = 1 << 4,
     /* The pause after a failure runs. */
     RGUARD_OBSTACLE_PAUSE = 1 << 5,
-    /* The last attempt for a reason that lasts was too recent. That pause doubles too. */
+    /* A snapshot was tried a short while ago, to replace a damaged one or to free a full disk. The pause
+     * between such attempts doubles. */
     RGUARD_OBSTACLE_REPEAT = 1 << 6,
     /* Snapshots would take more than a tenth of this member's time, or the last is under 3 s old. */
     RGUARD_OBSTACLE_SHARE = 1 << 7,
