@@ -104,6 +104,8 @@ static void a_waiting_peer_does_not_let_libraft_snapshot_a_blocked_state(void **
 {
     (void)state;
     begin(RGUARD_BLOCK_FAILED);
+    rguard__block(&s.rep, RGUARD_BLOCK_FAILED, ENTRY, ENTRY); /* The state lies before ENTRY. */
+    assert_true(rguard__may(&s.rep.node, RGUARD_MAY_SAVE));
     s.rep.apply.engine.snapshot = save_nothing;
     rguard__snapshot_want(&s.rep.schedule, &s.rep.node, RGUARD_SNAPSHOT_PEER_WAITS);
     assert_false(rguard__schedule_admits(&s.rep));
