@@ -21,7 +21,7 @@ int rguard__libraft_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
     raft_set_election_timeout(r, lr->node->opt.election_ms);
     raft_set_heartbeat_timeout(r, lr->node->opt.heartbeat_ms);
     raft_set_snapshot_threshold(r, lr->node->opt.snapshot_threshold);
-    raft_set_snapshot_trailing(r, UINT_MAX); /* storage/compaction.c drops entries instead. */
+    raft_set_snapshot_trailing(r, UINT_MAX); /* storage/put.c drops entries instead. */
     raft_set_install_snapshot_timeout(r, RGUARD_INSTALL_MS);
     raft_set_pre_vote(r, true);
     return 0;

@@ -153,7 +153,7 @@ static int describe(const struct rguard_libraft *lr, struct raft_snapshot *s)
 
 /* libraft takes a snapshot only when an entry is committed, and the follower that waits for the
  * snapshot may be needed for that commit. These functions repeat libraft's own steps, except
- * that no entry leaves the log (storage/compaction.c does that). */
+ * that no entry leaves the log (storage/put.c does that). */
 
 static void taken(struct raft_io_snapshot_put *req, int status)
 {

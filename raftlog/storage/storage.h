@@ -4,7 +4,8 @@
  *     log.c             opens the directory, loads it, and writes term, vote and entries
  *     snapshot*.c       read and write snapshot files, and choose the one to load
  *     link_*.c          keep the immutable files of a snapshot as hard links (links.h)
- *     compaction.c      says when the log needs a snapshot, stores it, and trims the log
+ *     compaction.c      says when the log needs a snapshot, and how much of it is kept
+ *     put.c             stores a snapshot, removes older ones, and trims the log
  *     repair.c          scrubs, and salvages a damaged directory (repair.h)
  *     backup*.c         takes and restores backups (backup_file.h)
  *     membership.c      changes members or addresses while the node is down
@@ -340,7 +341,7 @@ int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapsho
  * peers', because the newer snapshots may hold the same error. */
 void rguard__snapshot_distrust(struct rguard_storage *st);
 
-/* ---- compaction.c: storing a snapshot -------------------------------------------------------- */
+/* ---- put.c: storing a snapshot --------------------------------------------------------------- */
 
 /* A put is one snapshot on its way to the disk. */
 struct rguard_put
@@ -416,8 +417,6 @@ uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wa
  * keeps what the followers @f still need. On failure it schedules the next attempt. */
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                      const struct rguard_followers *f);
-/* Notes how short disk space is for a node that starts from the snapshot @s, which may be NULL. */
-void rguard__compaction_measure_disk(struct rguard_storage *st, const struct raft_snapshot *s);
 /* If disk space is short, removes the snapshots before the one at @index and @term, and most of the log
  * that it covers. That snapshot is read first, unless it @is_verified. Returns true if anything was
  * removed, which it never is for the @index 0. */
@@ -438,6 +437,14 @@ bool rguard__snapshot_may_free_space(const struct rguard_storage *st);
 /* Restarts the count of log bytes that makes the next snapshot due, from snapshot @s, which was
  * just stored or loaded. */
 void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s);
+/* Notes that a snapshot has been stored, and the log trimmed for it. */
+void rguard__compaction_stored(struct rguard_storage *st);
+/* Returns how short disk space is, from 0 (enough) to 2, after a snapshot of @state bytes. One that
+ * @links its files has had to copy only @copied of them. It may run on any thread. */
+unsigned rguard__compaction_tightness(const struct rguard_storage *st, uint64_t state, bool links,
+                                      uint64_t copied);
+/* Notes how short disk space is for a node that starts from the snapshot @s, which may be NULL. */
+void rguard__compaction_measure_disk(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Notes a failed snapshot, and doubles the pause before the next attempt, up to a minute. */
 void rguard__compaction_failed(struct rguard_storage *st);
 /* Allows the next attempt at a snapshot after one election timeout. Call it if the disk was not to
@@ -455,6 +462,12 @@ bool rguard__compaction_pauses(const struct rguard_storage *st);
  * back from @index and including it. They are more if one of the followers @all needs them. */
 raft_index rguard__compaction_keep(struct rguard_storage *st, raft_index index,
                                    const struct rguard_followers *all);
+/* Returns how many of the entries up to a new snapshot at @index stay on the disk, for a replay from
+ * the snapshot at @base, for members that are away, and for the followers @all. */
+raft_index rguard__compaction_staying(struct rguard_storage *st, raft_index base, raft_index index,
+                                      const struct rguard_followers *all);
+/* Returns how many of the entries up to the only snapshot, at @index, stay if space has run out. */
+raft_index rguard__compaction_least(const struct rguard_storage *st, raft_index index);
 /* Returns the index of the first entry to load when the node starts from a snapshot at @index, which
  * is at most @index. It also decides which entries before that are sent from the disk. */
 uint64_t rguard__compaction_load(struct rguard_storage *st, uint64_t index);
@@ -464,6 +477,8 @@ uint64_t rguard__compaction_resident(const struct rguard_storage *st, uint64_t f
 /* Returns how many bytes of disk space are needed for the log to grow after a snapshot of @state
  * bytes, and for the next snapshot. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);
+/* Returns the size of a segment of the log, in bytes. */
+uint64_t rguard__segment_bytes(const struct rguard_storage *st);
 /* Returns the free bytes on the disk, or UINT64_MAX if that is unknown. */
 uint64_t rguard__disk_space(const struct rguard_storage *st);
 /* Returns how many more bytes the log can take, up to @most. */

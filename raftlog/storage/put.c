@@ -1,0 +1,336 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file stores a snapshot, and removes what that makes needless. compaction.c says when one is due,
+ * and how much of the log stays.
+ *
+ * Once a snapshot is stored, all but the newest two are removed, and so is the log before the
+ * older one. If disk space is short, only the newest stays, after it has been read back. */
+#include "guard/support/testing.h"
+#include "raftlog/storage/snapshot.h"
+#include "raftlog/storage/storage.h"
+#include "wal/log/truncate.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/failpoint.h>
+
+#include <errno.h>
+#include <sys/param.h>
+
+#define MOST_TIGHT 2u /* This is the highest value of compaction.tight. */
+
+/* ---- freeing disk space ---------------------------------------------------------------------- */
+
+/* Removes the listed snapshots before index @below. With @gently, each is freed piece by piece;
+ * that is for the worker, when nobody waits for the space. */
+static void drop(struct rguard_disk *d, const struct listing *l, uint64_t below, bool gently)
+{
+    int (*remove_file)(struct rguard_disk *, const char *) =
+        gently && d->ops->unlink_slowly != NULL ? d->ops->unlink_slowly : d->ops->unlink;
+    for (int i = 0; i < l->n; i++) {
+        char name[64];
+        rguard__snapshot_name(name, l->files[i].index, l->files[i].term);
+        if (l->files[i].index < below) {
+            (void)remove_file(d, name);
+        }
+    }
+    if (l->has_links) {
+        rguard__links_sweep(d);
+    }
+}
+
+void rguard__snapshot_drop_before(struct rguard_storage *st, uint64_t index)
+{
+    struct listing l;
+    if (rguard__snapshots_list(st->node->disk, &l) == 0) {
+        drop(st->node->disk, &l, index, false);
+    }
+}
+
+uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own)
+{
+    struct listing l;
+    for (int i = 0; rguard__snapshots_list(d, &l) == 0 && i < l.n; i++) {
+        if (rguard__snapshot_read(d, &l.files[i], own, true, NULL) == 0) {
+            drop(d, &l, l.files[i].index, false);
+            return l.files[i].index;
+        }
+    }
+    return 0;
+}
+
+/* Drops the entries that the snapshot at @index covers from the log, except for the usual few at
+ * its end. Call it when no older snapshot is left. */
+static void rely_on(struct rguard_storage *st, uint64_t index)
+{
+    uint64_t first = rguard_wal_first_index(st->node->wal);
+    uint64_t from =
+        first != 0 && first <= index ? index + 1 - rguard__compaction_least(st, index) : first;
+    int rv = from > first ? rguard_wal_truncate_prefix(st->node->wal, from - 1) : 0;
+    if (from > first) {
+        rguard__say(st->node, RGUARD_LOG_WARN,
+                    "little space on the disk: only the snapshot at %llu is kept, and the "
+                    "log from %llu on%s%s",
+                    (unsigned long long)index, (unsigned long long)from, rv != 0 ? ": " : "",
+                    rv != 0 ? rguard_strerror(rv) : "");
+    }
+}
+
+bool rguard__snapshot_reclaim_space(struct rguard_storage *st, uint64_t index, uint64_t term,
+                                    bool is_verified)
+{
+    struct rguard_disk *d = st->node->disk;
+    struct found f = {.index = index, .term = term};
+    struct listing l;
+    if (st->compaction.tight == 0 || index == 0 ||
+        (!is_verified && rguard__snapshot_read(d, &f, &st->node->member, true, NULL) != 0) ||
+        rguard__snapshots_list(d, &l) != 0) {
+        return false;
+    }
+    const int files = l.n;
+    const uint64_t first = rguard__log_begins(st->node);
+    drop(d, &l, index, false);
+    rely_on(st, index);
+    return rguard__log_begins(st->node) > first ||
+           (rguard__snapshots_list(d, &l) == 0 && l.n < files);
+}
+
+/* Frees space after a snapshot has failed with ENOSPC. @good is the snapshot that was kept, or
+ * 0. After the first such failure the next attempt needs no new entry. */
+static void free_more_space(struct rguard_storage *st, uint64_t good)
+{
+    st->compaction.tight = MOST_TIGHT;
+    if (good != 0) {
+        rely_on(st, good);
+    }
+    rguard_wal_yield(st->node->wal);
+    if (!st->compaction.yielded) {
+        st->compaction.yielded = true;
+        st->compaction.failed_at = 0;
+    }
+}
+
+/* ---- writing the file ------------------------------------------------------------------------ */
+
+struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struct raft_snapshot *s,
+                                    bool installs)
+{
+    return (struct rguard_put){.snapshot = s,
+                               .installs = installs,
+                               .bufs = s->bufs,
+                               .last = true,
+                               .disk = st->node->disk,
+                               .own = st->node->member,
+                               .spared = UINT64_MAX,
+                               .unloadable = st->unloadable,
+                               .storage = st};
+}
+
+static int begin_file(struct rguard_put *p)
+{
+    uint8_t crc[4];
+    const size_t len = p->section.len;
+    const struct rguard_form form = {len > 0 ? (uint32_t)(len + sizeof crc) : 0, p->files};
+    int rv = len <= RGUARD_MAX_SECTION
+                 ? rguard__writer_begin(&p->writer, p->disk, p->snapshot, p->own.cluster, form)
+                 : -EFBIG;
+    p->writer.head.recorded = p->recorded;
+    if (rv != 0 || len == 0) {
+        return rv;
+    }
+    rguard__put32(crc, rguard_crc32c(0, p->section.base, len));
+    rv = rguard__writer_add(&p->writer, p->section.base, len);
+    return rv != 0 ? rv : rguard__writer_add(&p->writer, crc, sizeof crc);
+}
+
+static int check_file(struct rguard_put *p)
+{
+    struct rguard_snapshot_reader r;
+    int rv = rguard__writer_reread(&p->writer, p->disk, &r);
+    if (rv == 0) {
+        rv = p->check(p->user, &r);
+    }
+    rguard__reader_close(&r);
+    return rv;
+}
+
+/* Writes p->bufs, and completes the file after the last ones. If @rv is an error, or one occurs
+ * here, the partial file is deleted. */
+static int store(struct rguard_put *p, int rv)
+{
+    if (rv == 0 && p->writer.draft == NULL) {
+        rv = begin_file(p);
+    }
+    for (unsigned i = 0; i < p->snapshot->n_bufs && rv == 0 && p->bufs[i].base != NULL; i++) {
+        rv = rguard__writer_add(&p->writer, p->bufs[i].base, p->bufs[i].len);
+    }
+    if (rv == 0 && p->last && p->check != NULL) {
+        rv = check_file(p);
+    }
+    return rv != 0 || p->last ? rguard__writer_end(&p->writer, rv) : 0;
+}
+
+static void leave_out(struct listing *l, uint64_t index)
+{
+    int n = 0;
+    for (int i = 0; i < l->n; i++) {
+        if (l->files[i].index != index) {
+            l->files[n++] = l->files[i];
+        }
+    }
+    l->n = n;
+}
+
+/* Removes the snapshots that the engine could not load, so that none is kept in place of an
+ * older one that loads. */
+static void drop_unloadable(const struct rguard_put *p)
+{
+    struct listing l;
+    if (p->unloadable == 0 || p->spares_older || rguard__snapshots_list(p->disk, &l) != 0) {
+        return;
+    }
+    while (l.n > 0 && l.files[l.n - 1].index < p->unloadable) {
+        l.n--;
+    }
+    drop(p->disk, &l, p->snapshot->index, false);
+}
+
+/* Removes all but the newest two snapshots, unless they are still in use. */
+static void keep_two(const struct rguard_put *p)
+{
+    struct listing l;
+    if (rguard__snapshots_list(p->disk, &l) == 0 && l.n > 1) {
+        const uint64_t second = l.files[1].index;
+        leave_out(&l, p->spared);
+        leave_out(&l, p->retained - 1);
+        rguard__leave_out_pinned(p->disk, &l);
+        drop(p->disk, &l, second, !p->installs);
+    }
+}
+
+/* Removes the snapshots that are no longer needed. A reader that has one open can still finish
+ * it. The leader's snapshot has yet to be loaded, and may mismatch. */
+static void drop_older(struct rguard_put *p)
+{
+    struct rguard_disk *d = p->disk;
+    struct found stored = {.index = p->snapshot->index, .term = p->snapshot->term};
+    struct listing l;
+    if (rguard__snapshots_list(d, &l) != 0) {
+        return;
+    }
+    const struct rguard_snapshot_head *h = &p->writer.head;
+    const uint64_t copied = p->installs ? 0 : h->bytes - p->writer.shared_bytes;
+    unsigned tight = rguard__compaction_tightness(p->storage, h->bytes, h->list_bytes != 0, copied);
+    tight += p->alone && tight == 0;
+    if (tight > 0 && rguard__snapshot_read(d, &stored, &p->own, true, NULL) == 0) {
+        p->tight = tight;
+        /* A reader keeps its snapshot, unless that is in doubt or the log needs the space. */
+        if (!p->alone && rguard__disk_space(p->storage) >= rguard__segment_bytes(p->storage)) {
+            rguard__leave_out_pinned(d, &l);
+        }
+        drop(d, &l, p->spares_older ? 0 : stored.index, false);
+    } else if (!p->installs) {
+        keep_two(p);
+    }
+}
+
+void rguard__put_write(struct rguard_put *p)
+{
+    RGUARD_ASSERT(p->snapshot != NULL && p->disk != NULL);
+    struct rguard_disk *d = p->disk;
+    const bool first = p->writer.draft == NULL;
+    if (first && p->status == 0) {
+        p->status =
+            RGUARD_FP_NEGERR("raftlog/snapshot.put", "on the worker, before a snapshot is stored");
+    }
+    p->status = store(p, p->status);
+    if (p->status == -ENOSPC) {
+        p->kept_snapshot = rguard__snapshot_keep_one(d, &p->own);
+        p->status = p->kept_snapshot != 0 && first ? store(p, 0) : p->status;
+    }
+    if (p->status == 0 && p->last) {
+        drop_unloadable(p);
+        drop_older(p);
+    }
+}
+
+/* ---- trimming the log ------------------------------------------------------------------------ */
+
+/* Trims the log after the snapshot of @p is stored. One that came from the leader replaces the log.
+ * Otherwise the log keeps the trailing entries before the OLDER of the two snapshots. So it can be
+ * replayed from either, and a member that was away finds records in common (protocol/handshake.c). */
+static int trim_log(struct rguard_storage *st, const struct rguard_put *p,
+                    const struct rguard_followers *all)
+{
+    const struct raft_snapshot *s = p->snapshot;
+    const bool tight = p->tight > 0;
+    struct listing l;
+    RGUARD_FP_POINT("raftlog/snapshot.trim", "a snapshot is stored, the log before it still there");
+    if (p->installs) {
+        return rguard_wal_reset(st->node->wal, s->index, s->term);
+    }
+    int rv = rguard__snapshots_list(st->node->disk, &l);
+    uint64_t base = l.n > 1 && !tight ? MIN(l.files[1].index, s->index) : s->index;
+    base = p->retained != 0 && p->retained <= base && !tight ? p->retained - 1 : base;
+    if (rv != 0 || (l.n < 2 && !tight) || base == 0) {
+        return rv;
+    }
+    const raft_index n = rguard__compaction_staying(st, base, s->index, all);
+    RGUARD_ASSERT(n > 0);
+    rv = n < s->index ? rguard__wal_compact(st->node->wal, s->index - n) : 0;
+    return rv == RGUARD_EBUSY ? 0 : rv; /* If the log is busy, the next snapshot trims it. */
+}
+
+/* Until this replica has taken a snapshot itself, its links are believed to work. */
+static void note_sharing(struct rguard_storage *st, const struct rguard_put *p)
+{
+    const struct rguard_snapshot_writer *w = &p->writer;
+    if (p->installs || !rguard__snapshots_link(st)) {
+        return;
+    }
+    st->compaction.copied_bytes = w->head.bytes - w->shared_bytes;
+    if (w->shared_bytes != 0) {
+        st->said_copies = 0;
+    } else if (w->unshared_bytes != 0) {
+        rguard__say_once(
+            st->node, &st->said_copies, 1, RGUARD_LOG_WARN,
+            "the snapshot shares none of its %llu bytes of immutable files with the engine; "
+            "if they were copied, put the engine's files on the file system of the data directory",
+            (unsigned long long)w->unshared_bytes);
+    }
+}
+
+void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
+                     const struct rguard_followers *f)
+{
+    const struct raft_snapshot *s = p->snapshot;
+    if (p->status == 0) {
+        rguard__compaction_restart(st, s); /* This comes first: the budget follows from its size. */
+        st->compaction.tight = p->tight;
+        note_sharing(st, p);
+        if (p->spares_older && (p->tight != 0 || p->unloadable != 0)) {
+            rguard__snapshot_drop_before(st, s->index);
+        } else if (p->installs) {
+            keep_two(p);
+        }
+        st->unloadable = s->index >= st->unloadable ? 0 : st->unloadable;
+    }
+    if (p->status == 0 && rguard__may(st->node, RGUARD_MAY_STORE)) {
+        p->log_reset = p->installs;
+        p->status = trim_log(st, p, f);
+    }
+    st->compaction.is_due = false;
+    if (p->status == 0) {
+        rguard__snapshot_base(st->libraft, s);
+        st->libraft->replication.too_old =
+            s->index - (p->installs ? 0 : rguard__compaction_keep(st, s->index, f));
+        rguard__compaction_stored(st);
+        return;
+    }
+    bool given_up = p->status == RGUARD_ECANCELED;
+    rguard__compaction_failed(st);
+    rguard__say(st->node, given_up ? RGUARD_LOG_INFO : RGUARD_LOG_ERROR,
+                "snapshot at index %llu not stored: %s", s->index,
+                given_up ? "given up" : rguard__snapshot_strerror(p->status));
+    if (p->status == -ENOSPC && !p->installs && rguard__may(st->node, RGUARD_MAY_STORE)) {
+        free_more_space(st, p->kept_snapshot);
+    }
+}
