@@ -301,7 +301,8 @@ struct rguard_engine
      * touch the state. The snapshot is kept only if the result is what digest() returned at its
      * entry; without digest(), if there is no error. Two bad snapshots in a row count as damage to
      * the state (an IMPRECISE violation). An error that names a shortage, such as -ENOMEM, only
-     * means "not now". */
+     * means "not now". An engine with view_files() verifies @what->new_files here, by checksums of
+     * its own, and may then return a digest that it has stored in them. */
     int (*digest_snapshot)(void *user, const struct rguard_load *what, uint64_t *digest);
 
     /* This is 0, or enum rguard_engine_flag values joined by |. */
@@ -965,6 +966,10 @@ struct rguard_load
      * made. The files are durable and may be renamed away; what is left is removed. */
     rguard_stream *stream;
     const char *dir;
+    /* digest_snapshot() gets this list with @dir, and NULL ends it. It names the files to verify: all
+     * but those that an earlier snapshot links. The library has taken their checksums already, so
+     * it notices any damage that comes after the engine's check. */
+    const char *const *new_files;
 };
 
 /* ---- engines on disk (docs/guide/disk-engines.md) -------------------------------------------- */

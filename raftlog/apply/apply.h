@@ -474,6 +474,8 @@ void rguard__view_prepare(struct rguard_apply *ap);
 /* Has the engine write its open view to @out. It runs on a worker. */
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out);
 
+/* Tells whether the engine's snapshots consist of files, and it has no content check for them. */
+bool rguard__saves_unverified_files(const struct rguard_apply *ap);
 /* Notes the engine's present digest, as of entry @index, for rguard__check_content() to compare the
  * new snapshot with. */
 void rguard__check_begin(struct rguard_apply *ap, uint64_t index);

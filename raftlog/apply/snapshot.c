@@ -226,8 +226,12 @@ static int open_view(struct rguard_apply *ap, uint64_t last_bytes)
 static int make_files(void *user, const char *dir)
 {
     struct rguard_apply *ap = user;
-    int rv = ap->engine.view_files(ap->engine.user, ap->view.handle, dir);
-    return rv != 0 ? rv : rguard__check_content(ap, (struct rguard_load){.dir = dir});
+    return ap->engine.view_files(ap->engine.user, ap->view.handle, dir);
+}
+
+static int check_files(void *user, const char *dir, const char *const *new_files)
+{
+    return rguard__check_content(user, (struct rguard_load){.dir = dir, .new_files = new_files});
 }
 
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
@@ -240,9 +244,10 @@ int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
         rv = rguard__fork_write(ap, out);
     } else if (rv == 0) {
         rv = ap->engine.view_files != NULL
-                 ? rguard__files_pack(ap->node->opt.dir, make_files, ap, out)
+                 ? rguard__files_pack(ap->node->opt.dir, make_files, check_files, ap, out)
                  : ap->engine.view_write(ap->engine.user, ap->view.handle, out);
     }
+    ap->check.failed = ap->check.failed || out->met_bad_sector;
     pthread_mutex_unlock(&ap->view.in_use);
     return out->status != 0 ? out->status : rv;
 }
@@ -274,6 +279,11 @@ static void close_view(struct rguard_apply *ap)
  *
  * Invariant: with engine.digest_snapshot(), a snapshot's file gets its final name only if its
  * content has the digest that the state had at its entry. */
+
+bool rguard__saves_unverified_files(const struct rguard_apply *ap)
+{
+    return ap->engine.view_files != NULL && ap->engine.digest_snapshot == NULL;
+}
 
 void rguard__check_begin(struct rguard_apply *ap, uint64_t index)
 {

@@ -21,6 +21,7 @@
 #include <endian.h>
 #include <stdatomic.h>
 #include <string.h>
+#include <sys/types.h>
 
 /* An address fits in this many bytes: the longest host name, a port and a NUL. */
 #define RGUARD_MAX_ADDRESS 264u
@@ -307,6 +308,24 @@ uint8_t *rguard__form_put(uint8_t *p, struct rguard_form form);
  * for snapshot data of @bytes bytes. */
 bool rguard__form_get(const uint8_t *p, uint64_t bytes, struct rguard_form *form);
 
+/* This is how a file of the engine gets into a snapshot. */
+enum rguard_file_way {
+    RGUARD_FILE_PACKED,       /* Its bytes are written to the stream. */
+    RGUARD_FILE_NEWLY_LINKED, /* It is linked, and has been hashed for that. */
+    RGUARD_FILE_LINKED_AGAIN  /* An earlier snapshot links it, so it is not read. */
+};
+
+/* These are the steps by which a stream of packed files links the immutable ones. */
+struct rguard_link_steps
+{
+    /* Lists the immutable files of the open @folder in @parent, and hashes the new ones. */
+    int (*list)(rguard_stream *s, const char *parent, int folder);
+    /* Tells what list() has decided for the file @name. */
+    enum rguard_file_way (*way_of)(const rguard_stream *s, const char *name);
+    /* Moves the listed files out of @folder. */
+    int (*take)(rguard_stream *s, int folder);
+};
+
 /* An engine writes or reads a snapshot's bytes through a stream. */
 struct rguard_stream
 {
@@ -316,11 +335,11 @@ struct rguard_stream
     void *user;
     const atomic_bool *canceled; /* Another thread sets this flag to cancel. It may be NULL. */
     int status;                  /* This is the first error, which every later call returns too. */
+    bool met_bad_sector; /* True if a file of the engine was unreadable when it was packed. */
 
     /* The rest serves a stream of packed files whose snapshot links (storage/links.h). */
     const char *immutable; /* This is engine.immutable_files, or NULL if nothing is to be linked. */
-    /* Moves the immutable files out of the open @folder in @parent, before the rest is packed. */
-    int (*take_links)(rguard_stream *s, const char *parent, int folder);
+    const struct rguard_link_steps *linking; /* A stream that is written needs these steps. */
     /* Links the next file of the stream into the open @folder in @parent, if it can. Returns by how
      * many bytes the stream has advanced, which is 0 if the file has to be unpacked. */
     uint64_t (*give_link)(rguard_stream *s, const char *parent, int folder);
@@ -339,10 +358,14 @@ const char *rguard__snapshot_strerror(int error);
 bool rguard__patterns_are_valid(const char *patterns);
 /* Tells whether @name matches one of the valid @patterns. */
 bool rguard__patterns_match(const char *patterns, const char *name);
-/* Makes a scratch folder under @parent, lets @fill put files into it, writes them to @out, and
- * removes the folder. */
-int rguard__files_pack(const char *parent, int (*fill)(void *user, const char *dir), void *user,
-                       rguard_stream *out);
+/* Reads up to @len bytes of the engine's file @fd, for the stream @out. Returns how many it has read,
+ * or a negative error, which is -EIO at the end of the file. */
+ssize_t rguard__files_read(rguard_stream *out, int fd, void *buf, size_t len);
+/* Makes a scratch folder under @parent, lets @fill put files into it, writes them to @out, lets
+ * @check verify them, and removes the folder. @new_files is as in struct rguard_load. */
+int rguard__files_pack(const char *parent, int (*fill)(void *user, const char *dir),
+                       int (*check)(void *user, const char *dir, const char *const *new_files),
+                       void *user, rguard_stream *out);
 /* Unpacks @bytes bytes of @in into a scratch folder under @parent, calls @use on it, and removes
  * the folder. */
 int rguard__files_unpack(const char *parent, rguard_stream *in, uint64_t bytes,

@@ -10,6 +10,8 @@
 #include "guard/support/testing.h"
 #include "guard/violation/exit.h"
 
+#include <raftguard/failpoint.h>
+
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -146,7 +148,21 @@ const char *rguard__snapshot_strerror(int error)
                               : rguard_strerror(error);
 }
 
-static int pack_file(int fd, const char *name, rguard_stream *out)
+ssize_t rguard__files_read(rguard_stream *out, int fd, void *buf, size_t len)
+{
+    int rv = RGUARD_FP_NEGERR("raftlog/files.read", "before a new file of the engine is read");
+    const ssize_t n = rv == 0 ? read(fd, buf, len) : 0;
+    if (n > 0) {
+        return n;
+    }
+    if (rv == 0) {
+        rv = n < 0 ? -errno : -EIO;
+    }
+    out->met_bad_sector = rv == -EIO;
+    return rv;
+}
+
+static int pack_contents(int fd, const char *name, rguard_stream *out)
 {
     uint8_t piece[PIECE];
     struct stat st;
@@ -161,9 +177,9 @@ static int pack_file(int fd, const char *name, rguard_stream *out)
     (void)rguard_stream_write(out, piece, HEAD_BYTES);
     int rv = rguard_stream_write(out, name, strlen(name));
     while (rv == 0 && left > 0) {
-        ssize_t n = read(fd, piece, left < PIECE ? left : PIECE);
-        if (n <= 0) {
-            return n < 0 ? -errno : -EIO;
+        ssize_t n = rguard__files_read(out, fd, piece, left < PIECE ? left : PIECE);
+        if (n < 0) {
+            return (int)n;
         }
         left -= (size_t)n;
         rv = rguard_stream_write(out, piece, (size_t)n);
@@ -171,54 +187,100 @@ static int pack_file(int fd, const char *name, rguard_stream *out)
     return rv;
 }
 
-static int pack_all(DIR *dir, rguard_stream *out)
+static int pack_file(int folder, const char *name, rguard_stream *out)
 {
-    for (;;) {
-        errno = 0;
-        const struct dirent *e = readdir(dir);
-        if (e == NULL) {
-            return -errno;
-        }
-        if (strcmp(e->d_name, ".") == 0 || strcmp(e->d_name, "..") == 0) {
-            continue;
-        }
-        int fd = openat(dirfd(dir), e->d_name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
-        if (fd < 0) {
-            return -errno;
-        }
-        int rv = pack_file(fd, e->d_name, out);
-        close(fd);
-        if (rv != 0) {
-            return rv;
-        }
-    }
-}
-
-static int pack(const char *parent, const char *path, rguard_stream *out)
-{
-    DIR *dir = opendir(path);
-    if (dir == NULL) {
+    const int fd = openat(folder, name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    if (fd < 0) {
         return -errno;
     }
-    if (out->status == 0 && out->immutable != NULL) {
-        out->status = out->take_links(out, parent, dirfd(dir));
-    }
-    int rv = out->status != 0 ? out->status : pack_all(dir, out);
-    closedir(dir);
+    const int rv = pack_contents(fd, name, out);
+    close(fd);
     return rv;
 }
 
-int rguard__files_pack(const char *parent, int (*fill)(void *user, const char *dir), void *user,
-                       rguard_stream *out)
+/* The folder holds the files that the engine has made for a snapshot. */
+struct folder
+{
+    int fd, n;
+    struct dirent **names;
+    const char **new_files; /* This has room for all names and a NULL. */
+};
+
+static int is_no_dot(const struct dirent *e)
+{
+    return strcmp(e->d_name, ".") != 0 && strcmp(e->d_name, "..") != 0;
+}
+
+/* The caller closes @f, even after an error. */
+static int open_folder(const char *path, struct folder *f)
+{
+    f->fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    f->n = f->fd >= 0 ? scandirat(f->fd, ".", &f->names, is_no_dot, NULL) : -1;
+    if (f->n < 0) {
+        return -errno;
+    }
+    f->new_files = calloc((size_t)f->n + 1, sizeof *f->new_files);
+    return f->new_files != NULL ? 0 : -ENOMEM;
+}
+
+static void close_folder(struct folder *f)
+{
+    for (int i = 0; i < f->n; i++) {
+        free(f->names[i]);
+    }
+    free(f->names);
+    free(f->new_files);
+    if (f->fd >= 0) {
+        close(f->fd);
+    }
+}
+
+/* Hashes or packs each file that no earlier snapshot links, and lists it in f->new_files. */
+static int read_new_files(const char *parent, struct folder *f, rguard_stream *out)
+{
+    const bool links = out->immutable != NULL;
+    if (out->status == 0 && links) {
+        out->status = out->linking->list(out, parent, f->fd);
+    }
+    int rv = out->status;
+    for (int i = 0, n_new = 0; rv == 0 && i < f->n; i++) {
+        const char *name = f->names[i]->d_name;
+        const enum rguard_file_way way =
+            links ? out->linking->way_of(out, name) : RGUARD_FILE_PACKED;
+        if (way != RGUARD_FILE_LINKED_AGAIN) {
+            f->new_files[n_new++] = name;
+        }
+        rv = way == RGUARD_FILE_PACKED ? pack_file(f->fd, name, out) : 0;
+    }
+    return rv;
+}
+
+/* The order leaves no gap. Damage before a file is read shows in the check, and damage after that
+ * in the snapshot's checksums. A file is linked only after the check, so no later snapshot takes an
+ * unchecked one for known. */
+int rguard__files_pack(const char *parent, int (*fill)(void *user, const char *dir),
+                       int (*check)(void *user, const char *dir, const char *const *new_files),
+                       void *user, rguard_stream *out)
 {
     char path[PATH_MAX];
+    struct folder f = {.fd = -1};
     int rv = rguard__files_folder(parent, path);
     if (rv == 0) {
         rv = fill(user, path);
     }
     if (rv == 0) {
-        rv = pack(parent, path, out);
+        rv = open_folder(path, &f);
     }
+    if (rv == 0) {
+        rv = read_new_files(parent, &f, out);
+    }
+    if (rv == 0) {
+        rv = check(user, path, f.new_files);
+    }
+    if (rv == 0 && out->immutable != NULL) {
+        rv = out->status = out->linking->take(out, f.fd);
+    }
+    close_folder(&f);
     rguard__files_remove(parent);
     return rv;
 }

@@ -40,6 +40,12 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
                     "the engine saves snapshots, but has neither restore() nor load(): after its "
                     "first snapshot it cannot start again");
     }
+    if (rguard__saves_unverified_files(&rep->apply) && rguard__is_first_group(&rep->node)) {
+        rguard__say(
+            &rep->node, RGUARD_LOG_WARN,
+            "the engine saves files, but has no digest_snapshot() to verify them: a damaged "
+            "one can reach every member");
+    }
     const char *obstacle = rguard__is_first_group(&rep->node) ? rguard__restart_obstacle() : NULL;
     if (obstacle != NULL) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, RGUARD__RESTART_IN_DOUBT "%s", obstacle);

@@ -2,7 +2,7 @@
 /* This file stores the linked files of a snapshot that is being written. Each comes from one of
  * three places:
  *
- *     the engine's checkpoint    it is moved here, and hashed unless a snapshot has the same inode
+ *     the engine's checkpoint    it is hashed unless a snapshot has the same inode, and moved here
  *     another snapshot           it is found by its hash, linked and verified
  *     a peer                     it is written, and compared with its hash
  *
@@ -171,9 +171,9 @@ static int hash(int fd, struct rguard_link *link, rguard_stream *out)
     int rv = RGUARD_FP_NEGERR("raftlog/link.hash", "before a file is hashed, to be linked");
     sums_begin(&sums);
     for (uint64_t left = link->bytes; rv == 0 && left > 0; rv = rguard_stream_write(out, NULL, 0)) {
-        const ssize_t n = read(fd, piece, MIN(left, sizeof piece));
-        if (n <= 0) {
-            return n < 0 ? -errno : -EIO;
+        const ssize_t n = rguard__files_read(out, fd, piece, MIN(left, sizeof piece));
+        if (n < 0) {
+            return (int)n;
         }
         sums_add(&sums, piece, (size_t)n);
         left -= (size_t)n;
@@ -201,7 +201,8 @@ static int describe(rguard_stream *out, const struct holdings *all, int fd,
     const struct held key = {.inode = st.st_ino};
     const struct held *h =
         all->n > 0 ? bsearch(&key, all->each, all->n, sizeof key, by_inode) : NULL;
-    if (h == NULL) {
+    link->is_new = h == NULL;
+    if (link->is_new) {
         return hash(fd, link, out);
     }
     if (h->link.bytes != link->bytes) {
@@ -213,17 +214,16 @@ static int describe(rguard_stream *out, const struct holdings *all, int fd,
     return 0;
 }
 
-static int take_one(rguard_stream *out, const struct holdings *all, int folder,
+static int list_one(rguard_stream *out, const struct holdings *all, int folder,
                     struct rguard_link *link)
 {
-    const struct rguard_snapshot_writer *w = out->user;
     const int fd = openat(folder, link->name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
     if (fd < 0) {
         return -errno;
     }
     const int rv = describe(out, all, fd, link);
     close(fd);
-    return rv != 0 ? rv : give_name(w->linker, folder, link->name, link);
+    return rv;
 }
 
 static int by_name(const struct dirent **a, const struct dirent **b)
@@ -263,7 +263,7 @@ static int list_declared(int folder, const char *patterns, struct rguard_links *
     return rv;
 }
 
-int rguard__take_links(rguard_stream *out, const char *parent, int folder)
+static int list_links(rguard_stream *out, const char *parent, int folder)
 {
     struct rguard_snapshot_writer *w = out->user;
     struct holdings all = {.n = 0};
@@ -275,11 +275,39 @@ int rguard__take_links(rguard_stream *out, const char *parent, int folder)
         rv = find_held(w, &all);
     }
     for (size_t i = 0; rv == 0 && i < w->links.n; i++) {
-        rv = take_one(out, &all, folder, &w->links.each[i]);
+        rv = list_one(out, &all, folder, &w->links.each[i]);
     }
     free(all.each);
     return rv;
 }
+
+static int has_name(const void *name, const void *link)
+{
+    return strcmp(name, ((const struct rguard_link *)link)->name);
+}
+
+static enum rguard_file_way way_of(const rguard_stream *out, const char *name)
+{
+    const struct rguard_snapshot_writer *w = out->user;
+    const struct rguard_link *link =
+        bsearch(name, w->links.each, w->links.n, sizeof *link, has_name);
+    if (link == NULL) {
+        return RGUARD_FILE_PACKED;
+    }
+    return link->is_new ? RGUARD_FILE_NEWLY_LINKED : RGUARD_FILE_LINKED_AGAIN;
+}
+
+static int take_links(rguard_stream *out, int folder)
+{
+    const struct rguard_snapshot_writer *w = out->user;
+    int rv = 0;
+    for (size_t i = 0; rv == 0 && i < w->links.n; i++) {
+        rv = give_name(w->linker, folder, w->links.each[i].name, &w->links.each[i]);
+    }
+    return rv;
+}
+
+const struct rguard_link_steps rguard__linking = {list_links, way_of, take_links};
 
 /* ---- from another snapshot ------------------------------------------------------------------- */
 

@@ -31,6 +31,7 @@ struct rguard_link
     /* Its head, name and contents lie in the snapshot's data from offset @at up to @end. */
     uint64_t at, end;
     bool is_held; /* True if rguard__writer_expect() has found the file on this node. */
+    bool is_new;  /* True if the engine has given the file, and no earlier snapshot links it. */
 };
 
 /* This list has the linked files of a snapshot, sorted by name. A zeroed one is empty. */
@@ -135,10 +136,10 @@ struct rguard_snapshot_writer;
  * they end as on the sender. rguard__writer_end() commits or removes everything, as always. */
 int rguard__writer_expect(struct rguard_snapshot_writer *w, const char *dir,
                           struct rguard_links *links, const atomic_bool *canceled);
-/* This is rguard_stream.take_links for a stream whose user is a struct rguard_snapshot_writer. It
+/* This is rguard_stream.linking for a stream whose user is a struct rguard_snapshot_writer. Its list()
  * returns RGUARD_ECORRUPT, and sets the disk's has_damaged_link, if a file has changed its size since
  * it was linked. */
-int rguard__take_links(rguard_stream *out, const char *parent, int folder);
+extern const struct rguard_link_steps rguard__linking;
 
 /* The rest serves the writer in snapshot.c. */
 

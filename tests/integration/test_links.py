@@ -153,6 +153,16 @@ class Alone(LinksTest):
         flip_a_bit(node.home / "b.blob")
         until(lambda: not node.takes("put +") and "a file that a snapshot links is damaged" in node.said(), pause=0)
 
+    def test_an_engine_that_verifies_no_file_is_told(self) -> None:
+        node = Tables(self).start(ALONE)
+        self.write([node], 1)
+        self.assertIn("has no digest_snapshot() to verify them", node.said())
+        self.assertIn("note unverified_files", self.tool(f"rguard-status {node.peers}"))
+
+    def test_new_files_that_stay_unreadable_cost_the_state(self) -> None:
+        node = self.filled().start(ALONE, "raftlog/files.read=2*errno(EIO)")
+        until(lambda: "the state is damaged" in node.said() or not node.takes("put +") and False)
+
     def test_a_deleted_link_costs_only_a_snapshot(self) -> None:
         node = self.filled().start("links_alone")
         node.files(f"linked-{node.snapshots()[-1]}-*")[0].unlink()

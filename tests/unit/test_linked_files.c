@@ -116,6 +116,30 @@ static int checkpoint(void *index, const char *dir)
     return 0;
 }
 
+/* The engine's check notes the names that it is given. It may damage a table, or refuse them all. */
+static struct
+{
+    char names[64];
+    const char *damages;
+    int result;
+} checked;
+
+static void flip(const char *path, off_t at);
+
+static int check(void *index, const char *dir, const char *const *new_files)
+{
+    (void)index;
+    checked.names[0] = '\0';
+    for (; *new_files != NULL; new_files++) {
+        assert_int_equal(access(path_of(dir, *new_files), R_OK), 0);
+        strncat(checked.names, *new_files, 1);
+    }
+    if (checked.damages != NULL) {
+        flip(path_of(dir, checked.damages), 100);
+    }
+    return checked.result;
+}
+
 static void begin(struct rguard_snapshot_writer *w, const struct place *p, uint64_t index)
 {
     const struct raft_snapshot s = {.index = index, .term = 1, .configuration = {&server, 1}};
@@ -125,12 +149,10 @@ static void begin(struct rguard_snapshot_writer *w, const struct place *p, uint6
 static int store(const struct place *p, uint64_t index)
 {
     struct rguard_snapshot_writer w;
-    rguard_stream out = {.write = rguard__writer_add,
-                         .user = &w,
-                         .immutable = "*.sst",
-                         .take_links = rguard__take_links};
+    rguard_stream out = {
+        .write = rguard__writer_add, .user = &w, .immutable = "*.sst", .linking = &rguard__linking};
     begin(&w, p, index);
-    return rguard__writer_end(&w, rguard__files_pack(p->dir, checkpoint, &index, &out));
+    return rguard__writer_end(&w, rguard__files_pack(p->dir, checkpoint, check, &index, &out));
 }
 
 static void drop(const struct place *p, uint64_t index)
@@ -241,6 +263,37 @@ static void test_damage_is_not_hashed_into_the_next_snapshot(void **state)
     assert_false(here.disk->has_damaged_link);
     assert_int_equal(verify(&here, 5), RGUARD_ECORRUPT);
     assert_true(here.disk->has_damaged_link);
+}
+
+/* Tells whether the last check has got just the files whose names begin with the letters @expected. */
+static bool has_checked(const char *expected)
+{
+    return strlen(checked.names) == strlen(expected) &&
+           strspn(expected, checked.names) == strlen(expected);
+}
+
+static void test_a_file_is_new_until_a_snapshot_with_it_has_passed(void **state)
+{
+    (void)state;
+    assert_int_equal(store(&here, 1), 0);
+    assert_true(has_checked("123C"));
+    checked.result = RGUARD_ECORRUPT;
+    for (uint64_t index = 1; index <= 2; index++) {
+        assert_int_equal(store(&here, index), RGUARD_ECORRUPT);
+        assert_true(has_checked(index == 1 ? "C" : "4C"));
+    }
+    checked.result = 0;
+    assert_int_equal(store(&here, 3), 0);
+    assert_true(has_checked("45C"));
+}
+
+static void test_damage_after_the_check_is_not_hashed(void **state)
+{
+    (void)state;
+    checked.damages = "2.sst";
+    assert_int_equal(store(&here, 1), 0);
+    checked.damages = NULL;
+    assert_int_equal(verify(&here, 1), RGUARD_ECORRUPT);
 }
 
 static void test_a_file_that_has_grown_is_refused(void **state)
@@ -562,6 +615,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_the_data_is_the_packed_stream),
         TEST(test_damage_is_not_hashed_into_the_next_snapshot),
+        TEST(test_a_file_is_new_until_a_snapshot_with_it_has_passed),
+        TEST(test_damage_after_the_check_is_not_hashed),
         TEST(test_a_file_that_has_grown_is_refused),
         TEST(test_damage_beside_the_files_spares_the_engine),
         TEST(test_a_snapshot_that_is_being_read_is_pinned),

@@ -293,6 +293,9 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
         rguard__status_of_peer(out, &rep->node, r.members[i].member.id);
     }
     of_symptoms(&r, out);
+    if (rguard__saves_unverified_files(&rep->apply)) {
+        NOTE("unverified_files", "its engine saves files, and verifies none");
+    }
     /* A member cannot answer during its apply, so the others tell of it if it is slower than they. */
     of_slow_entry(&r.slow->last_slow, rguard__now(&rep->node), out);
     if (r.slow->of_peer.index > r.slow->last_slow.index ||

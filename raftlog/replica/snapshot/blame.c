@@ -4,8 +4,9 @@
  * received it. complaints.c has what the maker does when it is told.
  *
  *     found by       how                               what follows
- *     its maker      the content has another digest    another is made; if that is bad too, the
- *                    (apply/snapshot.c)                state is reloaded
+ *     its maker      the content has another digest,   another is made; if that is bad too, the
+ *                    or a new file is damaged          state is reloaded
+ *                    (apply/snapshot.c)
  *     its maker      it does not load                  an older one is loaded, and another is made
  *     a receiver     it does not load                  its process restarts (loader.c), and tells
  *                                                      the sender, which makes another. If that
@@ -19,6 +20,7 @@
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
 
+#include <errno.h>
 #include <inttypes.h>
 
 /* A follower that diverged after loading a member's snapshot declines that member's offers for this
@@ -177,9 +179,11 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
         !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
         return;
     }
-    rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "the content of the snapshot at %llu does not have the digest of the state: %s",
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "the content of the snapshot at %llu %s: %s",
                 put->snapshot->index,
+                put->status == RGUARD_ECORRUPT || put->status == -EIO
+                    ? "is damaged"
+                    : "does not have the digest of the state",
                 b->bad_content == 0 ? "another one is made" : "the state is damaged");
     rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
     if (++b->bad_content > 1 && rguard__snapshot_failed(&rep->apply, RGUARD_ECHECKSUM, &v)) {

@@ -198,7 +198,7 @@ static void put_work(void *user)
             .write = rguard__writer_add,
             .user = &p->file.writer,
             .immutable = rguard__linked_patterns(&p->rep->node, &p->file.snapshot->configuration),
-            .take_links = rguard__take_links};
+            .linking = &rguard__linking};
         p->file.status = rguard__view_write(ap, &out);
         p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
         if (p->forks && p->refusal == -ECHILD) {

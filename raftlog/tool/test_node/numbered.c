@@ -376,11 +376,36 @@ static int load(void *user, const struct rguard_load *given)
     return rc == 0 ? inner.load(user, &what) : rc;
 }
 
+/* The engine is not asked to verify the file of the records, which it does not know. */
+static int digest_files(void *user, struct rguard_load what, uint64_t *digest)
+{
+    size_t n = 0, kept = 0;
+    while (what.new_files[n] != NULL) {
+        n++;
+    }
+    const char **own = calloc(n + 1, sizeof *own);
+    if (own == NULL) {
+        return -ENOMEM;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (strcmp(what.new_files[i], TABLE_FILE) != 0) {
+            own[kept++] = what.new_files[i];
+        }
+    }
+    what.new_files = own;
+    const int rc = inner.digest_snapshot(user, &what, digest);
+    free(own);
+    return rc;
+}
+
 static int digest_snapshot(void *user, const struct rguard_load *given, uint64_t *digest)
 {
     struct rguard_load what = *given;
     uint64_t left = 0;
-    int rc = what.dir == NULL ? read_end(&what, &left) : 0;
+    if (what.dir != NULL) {
+        return digest_files(user, what, digest);
+    }
+    int rc = read_end(&what, &left);
     for (char skipped[4096]; rc == 0 && left > 0;) {
         const size_t n = left < sizeof skipped ? left : sizeof skipped;
         rc = rguard_stream_read(what.stream, skipped, n);
