@@ -179,7 +179,13 @@ RGUARD_API void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user)
  *     snapshot(), restore()                   one buffer; for a large state, RGUARD_ENGINE_FORK
  *     view_open(), view_write(), load() ...   a stream, on a worker; for a large one
  *
- * The other two ways, freeze() and view_files(), are for special cases. */
+ * The other two ways, freeze() and view_files(), are for special cases.
+ *
+ * With RGUARD_DEFAULTS_0_6, an engine that has durable() or view_files() REPORTS A DAMAGED FILE by
+ * returning RGUARD_ECORRUPT from apply(), put_seat(), get_seat(), a callback that saves a snapshot, or the
+ * body of a read. commit() may do so under all defaults, also with RGUARD_ECHECKSUM. The process then
+ * restarts or ends, by options.policy, and the state is built anew. After a second report it is taken
+ * from another member. Only a third one counts against the entry or the query. */
 struct rguard_engine
 {
     /* Set this to sizeof(struct rguard_engine). */
@@ -359,7 +365,12 @@ enum rguard_engine_flag {
     RGUARD_ENGINE_FORK = 8,
     /* A sole voter links its immutable_files too. One bad block in such a file then leaves it
      * without a state, until a backup is restored. */
-    RGUARD_ENGINE_LINK_ALONE = 16
+    RGUARD_ENGINE_LINK_ALONE = 16,
+    /* The engine checks all that it reads from its immutable_files, and reports damage. So load() gets
+     * those of this node's own snapshot unread, and a worker verifies them afterwards. Until then the
+     * member neither makes nor sends a snapshot, and leads only if nobody else can. After damage, or if
+     * the process ends meanwhile, the next load verifies them first. */
+    RGUARD_ENGINE_VERIFY_AFTER_LOAD = 32
 };
 
 /* Fills @engine so that it runs libraft's state machine @fsm, of version 1, 2 or 3, which must
@@ -408,6 +419,7 @@ struct rguard_peer
  *     - Without snapshot_threshold, a snapshot is also due by what the log takes on the disk, and
  *       when a replay would take longer than a load and than 3 s. The latter does not hold with
  *       durable(). These snapshots take at most a tenth of the member's time.
+ *     - RGUARD_ECORRUPT from an engine with files reports damage (struct rguard_engine).
  *     - The log leaves room for a snapshot that links, so a nearly full disk refuses writes sooner. */
 #define RGUARD_DEFAULTS_0_6 600
 

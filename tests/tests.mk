@@ -64,7 +64,7 @@ $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
 $(B)/tests/integration/test_founding_data $(B)/tests/integration/test_existing_data: | $(B)/bin/counting-node $(B)/librguard-heap.so
 $(call program,table-node,tests/integration/front_end.c tests/integration/table_engine.c)
-$(patsubst %,$(B)/tests/integration/test_%,links links_transfer release upgrade_engines): | $(B)/bin/table-node
+$(patsubst %,$(B)/tests/integration/test_%,links links_transfer damage_reports release upgrade_engines): | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
 
@@ -126,7 +126,7 @@ $(RELEASES): release-%: $(BUILD)/has-check
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
     $(call needed_by,test_release test_upgrade test_upgrade_engines test_service_linear test_identity test_status test_member_tool \
-    test_survive test_older_blocks test_sqlite test_languages test_succession test_chaos_tool test_links test_links_transfer \
+    test_survive test_older_blocks test_sqlite test_languages test_succession test_chaos_tool test_links test_links_transfer test_damage_reports \
     $(OLD_PROGRAMS),releases)
 
 # ---- running them

@@ -20,6 +20,7 @@
 #include "guard/support/testing.h"
 #include "guard/violation/exit.h"
 #include "guard/window/window.h"
+#include "raftlog/apply/damage.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
@@ -57,10 +58,13 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, int (*body
     ap->guard.entry.never_applied = rguard__never_applied(ap, term, index);
     rguard__entry_begin(&ap->guard, term, index);
     const uint64_t serial = ap->guard.serial;
-    const int rv = ap->window != NULL ? rguard__run_window(ap, body, v) : apply_bare(ap, v);
+    int rv = ap->window != NULL ? rguard__run_window(ap, body, v) : apply_bare(ap, v);
     ap->applying = false;
     if (rv != 0 && rguard__engine_is_dying()) {
         rguard__exit_park(); /* The entry is not to blame. */
+    }
+    if (rguard__is_damage_report(ap, rv)) {
+        rguard__damage_count(ap);
     }
     if (rv == 0 && ap->engine.commit == NULL && !rguard__has_request_id(&ap->command.buf)) {
         rguard__sessions_pass(ap);
@@ -70,7 +74,7 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, int (*body
             rguard__entry_check(&ap->guard);
         }
         rguard__sessions_applied(ap);
-        rguard__commit(ap, index, term);
+        rv = rguard__commit_entry(ap, index, term);
     }
     rguard__entry_end(&ap->guard);
     if (serial != 0 && __atomic_load_n(&ap->guard.overdue, __ATOMIC_RELAXED) == serial) {
@@ -369,9 +373,12 @@ bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violatio
     return true;
 }
 
-bool rguard__snapshot_failed(const struct rguard_apply *ap, int why, struct rguard_violation *v)
+bool rguard__snapshot_failed(struct rguard_apply *ap, int why, struct rguard_violation *v)
 {
     rguard__say(ap->node, RGUARD_LOG_WARN, "engine made no snapshot: %s", rguard_strerror(why));
+    if (rguard__is_damage_report(ap, why)) {
+        rguard__damage_end(ap);
+    }
     *v = (struct rguard_violation){.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
     const bool damaged =
         why == RGUARD_ECHECKSUM || why == RGUARD_ECANARY || why == RGUARD_EVIOLATION;

@@ -376,7 +376,7 @@ void rguard__digest_catch_up(struct rguard_apply *ap);
 bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violation *v);
 /* Logs that the engine made no snapshot because of the error @why. Returns true if that error means
  * that the state is damaged; @v then describes the violation. */
-bool rguard__snapshot_failed(const struct rguard_apply *ap, int why, struct rguard_violation *v);
+bool rguard__snapshot_failed(struct rguard_apply *ap, int why, struct rguard_violation *v);
 
 /* ---- failed_entry.c: entries that fail ------------------------------------------------------- */
 
@@ -559,6 +559,9 @@ bool rguard__durable_ahead(const struct rguard_apply *ap);
 /* Has the engine commit its transaction, with this entry as its applied position. The process ends
  * if the engine fails. */
 void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term);
+/* Does the same for the entry that is being applied. A report of damage that counts against that entry
+ * (damage.h) is returned. */
+int rguard__commit_entry(struct rguard_apply *ap, uint64_t index, uint64_t term);
 /* Has the engine commit last_applied as its applied position, if the one that it has stored is
  * before the newest snapshot; the next start would replace such a state. That happens after a load,
  * or when a snapshot ends with an entry that the engine never sees, such as a barrier. Call it at

@@ -31,6 +31,7 @@
  * position only after the load has succeeded. So a half-loaded state is never kept, whatever the
  * engine has synced. */
 #include "raftlog/apply/durable.h"
+#include "raftlog/apply/damage.h"
 #include "wal/disk/data_dir.h"
 
 #include <errno.h>
@@ -282,16 +283,28 @@ bool rguard__durable_ahead(const struct rguard_apply *ap)
 
 /* ---- while the replica runs ------------------------------------------------------------------ */
 
-void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term)
+int rguard__commit_entry(struct rguard_apply *ap, uint64_t index, uint64_t term)
 {
     const struct rguard_mark mark = {index, term, ap->durable.origin, ap->durable.generation};
-    int rv = ap->engine.commit != NULL ? ap->engine.commit(ap->engine.user, &mark) : 0;
-    if (rv != 0) {
-        rguard__say(ap->node, RGUARD_LOG_ERROR, "engine cannot commit entry %llu: %s (%d)",
-                    (unsigned long long)index, rguard_strerror(rv), rv);
+    const int rv = ap->engine.commit != NULL ? ap->engine.commit(ap->engine.user, &mark) : 0;
+    if (rv == 0) {
+        ap->durable.committed = index;
+        return 0;
+    }
+    rguard__say(ap->node, RGUARD_LOG_ERROR, "engine cannot commit entry %llu: %s (%d)",
+                (unsigned long long)index, rguard_strerror(rv), rv);
+    if (rv != RGUARD_ECORRUPT && rv != RGUARD_ECHECKSUM) {
         rguard__node_end(ap->node, RGUARD_END_ENGINE_STORAGE);
     }
-    ap->durable.committed = index;
+    rguard__damage_count(ap);
+    return rv;
+}
+
+void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term)
+{
+    if (rguard__commit_entry(ap, index, term) != 0) {
+        rguard__node_end(ap->node, RGUARD_END_FILE_DAMAGED);
+    }
 }
 
 void rguard__durable_catch_up(struct rguard_apply *ap)

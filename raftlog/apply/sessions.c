@@ -24,7 +24,7 @@
  *
  * @source Ongaro 2014, section 6.3 */
 #include "guard/support/testing.h"
-#include "raftlog/apply/apply.h"
+#include "raftlog/apply/damage.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
@@ -342,8 +342,13 @@ void rguard__sessions_applied(struct rguard_apply *ap)
     }
     seal(session);
     memcpy(ap->sessions.written, session, RGUARD_SEAT_BYTES);
-    if (ap->engine.put_seat != NULL &&
-        ap->engine.put_seat(ap->engine.user, slot_of(t.client), session) != 0) {
+    const int rv = ap->engine.put_seat != NULL
+                       ? ap->engine.put_seat(ap->engine.user, slot_of(t.client), session)
+                       : 0;
+    if (rguard__is_damage_report(ap, rv)) {
+        rguard__damage_end(ap);
+    }
+    if (rv != 0) {
         rguard__node_end(ap->node, RGUARD_END_ANSWER_NOT_STORED);
     }
     if (RGUARD_FP_IF("raftlog/seat", "a bit flips in the number of a client's last write")) {
@@ -361,9 +366,13 @@ void rguard__sessions_skipped(struct rguard_apply *ap)
         return;
     }
     seal(session);
-    if (ap->engine.get_seat != NULL &&
-        ap->engine.get_seat(ap->engine.user, slot_of(t.client), kept) == 0 && is_intact(kept) &&
-        memcmp(kept + ID, session + ID, ANSWER - ID) == 0) {
+    const int rv = ap->engine.get_seat != NULL
+                       ? ap->engine.get_seat(ap->engine.user, slot_of(t.client), kept)
+                       : -ENOENT;
+    if (rguard__is_damage_report(ap, rv)) {
+        rguard__damage_end(ap);
+    }
+    if (rv == 0 && is_intact(kept) && memcmp(kept + ID, session + ID, ANSWER - ID) == 0) {
         memcpy(session, kept, sizeof kept);
     }
 }

@@ -324,6 +324,7 @@ bool rguard__blames_snapshot(int error)
                                  -EBUSY,
                                  -EACCES,
                                  -EROFS,
+                                 -EXDEV,
                                  -ENOTSUP,
                                  RGUARD_EARENAFULL,
                                  RGUARD_EBUSY,
@@ -372,7 +373,9 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
                                  stays_intact ? RGUARD_ENGINE_BUFFERING : RGUARD_ENGINE_LOADING);
     }
     rguard__images_invalidate(ap);
-    ap->loading.status = ap->loading.keeps ? 0 : rguard__durable_invalidate(ap);
+    /* A note that cannot be written says nothing about the snapshot. */
+    rv = ap->loading.keeps ? 0 : rguard__durable_invalidate(ap);
+    ap->loading.status = rguard__blames_snapshot(rv) ? -EAGAIN : rv;
     return 0;
 }
 

@@ -6,6 +6,7 @@
  *
  * Invariant: no proposal is accepted while the replica is contained or closing, or
  * is not a leader that takes proposals. Whatever was accepted is answered exactly once. */
+#include "raftlog/apply/damage.h"
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/sanitizers.h"
@@ -429,7 +430,7 @@ int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
     return 0;
 }
 
-int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user)
+static int read_and_repair(rguard_replica *rep, int (*body)(void *user), void *user)
 {
     struct rguard_violation v;
     if (!may_read(rep)) {
@@ -457,6 +458,20 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
         rv = RGUARD_ESTATE; /* The leader's snapshot is about to replace the damaged state. */
     }
     rguard__loop_step_end(rep);
+    return rv;
+}
+
+/* A third report of damage has all members refuse the query, as one that has crashed. */
+int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user)
+{
+    const int rv = read_and_repair(rep, body, user);
+    if (rguard__is_damage_report(&rep->apply, rv)) {
+        rguard__self()->reading = true;
+        rguard__damage_count(&rep->apply);
+        rguard__warn(rep, &(struct rguard_violation){.kind = RGUARD_V_SIGNAL,
+                                                     .class_ = RGUARD_CLASS_IMPRECISE});
+        rguard__node_end(&rep->node, RGUARD_END_FILE_DAMAGED);
+    }
     return rv;
 }
 

@@ -603,12 +603,13 @@ static bool has_work(const rguard_replica *rep)
     const struct rguard_peers *ps = &rep->peers;
     return rguard__applied(r) != rguard__last_proposed(&rep->libraft) ||
            rep->node.engine_waits_at != 0 || rguard__stores_snapshot(r) ||
-           rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted ||
-           rep->succession.better_ms > 0 || ps->query.joining || rep->full.now ||
-           rguard__is_moving(ps) || rguard__agreement_is_due(ps) || rep->reads.n_running > 0 ||
-           rguard__read_index_is_open(ps) || rep->transfers.senders != NULL ||
-           rep->transfers.receiver != NULL || rguard__bundle_is_owed(rep) ||
-           rep->snapshot_request.until_ms != 0 || rep->submits.n > 0 || rep->forwarding.bytes > 0;
+           rguard__links_are_unverified(rep) || rep->changes.step != RGUARD_CHANGE_NONE ||
+           ps->handover.wanted || rep->succession.better_ms > 0 || ps->query.joining ||
+           rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
+           rep->reads.n_running > 0 || rguard__read_index_is_open(ps) ||
+           rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
+           rguard__bundle_is_owed(rep) || rep->snapshot_request.until_ms != 0 ||
+           rep->submits.n > 0 || rep->forwarding.bytes > 0;
 }
 
 static bool all_caught_up(const rguard_replica *rep)

@@ -376,6 +376,7 @@ static void replica_free(rguard_replica *rep)
     rguard__disk_entries_free(&rep->libraft);
     rguard__receiver_free(rep);
     rguard__reader_close(&rep->repair.scrub.snapshot);
+    rguard__reader_close(&rep->linked.reader);
     raft_configuration_close(&rep->repair.notes.members);
     rguard__storage_free(&rep->storage);
     if (rep->node.disk != NULL) {

@@ -102,17 +102,20 @@ static int check_engine(const struct rguard_replica_options *o, char *errmsg, si
                                     o->engine->load_begin == NULL && o->engine->load_end == NULL))
     NEEDED("engine->view_prepare needs view_open",
            o->engine->view_prepare == NULL || o->engine->view_open != NULL)
-    NEEDED(
-        "engine.flags",
-        (o->engine->flags &
-         ~(uint64_t)(RGUARD_ENGINE_FORK | RGUARD_ENGINE_UNDECLARED | RGUARD_ENGINE_LOAD_UNVERIFIED |
-                     RGUARD_ENGINE_LOAD_MEANWHILE | RGUARD_ENGINE_LINK_ALONE)) == 0)
+    NEEDED("engine.flags",
+           (o->engine->flags &
+            ~(uint64_t)(RGUARD_ENGINE_FORK | RGUARD_ENGINE_UNDECLARED |
+                        RGUARD_ENGINE_LOAD_UNVERIFIED | RGUARD_ENGINE_LOAD_MEANWHILE |
+                        RGUARD_ENGINE_LINK_ALONE | RGUARD_ENGINE_VERIFY_AFTER_LOAD)) == 0)
     NEEDED("engine->immutable_files needs view_files, and names without a slash",
            o->engine->immutable_files == NULL ||
                (o->engine->view_files != NULL &&
                 rguard__patterns_are_valid(o->engine->immutable_files)))
     NEEDED("RGUARD_ENGINE_LINK_ALONE needs immutable_files",
            (o->engine->flags & RGUARD_ENGINE_LINK_ALONE) == 0 || o->engine->immutable_files != NULL)
+    NEEDED("RGUARD_ENGINE_VERIFY_AFTER_LOAD needs immutable_files",
+           (o->engine->flags & RGUARD_ENGINE_VERIFY_AFTER_LOAD) == 0 ||
+               o->engine->immutable_files != NULL)
     NEEDED("RGUARD_ENGINE_LOAD_UNVERIFIED needs load, and no durable",
            (o->engine->flags & RGUARD_ENGINE_LOAD_UNVERIFIED) == 0 ||
                (o->engine->load != NULL && o->engine->durable == NULL))

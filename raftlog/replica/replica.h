@@ -32,6 +32,7 @@
 #include "raftlog/replica/service/service.h"
 #include "raftlog/replica/slow_entry.h"
 #include "raftlog/replica/snapshot/fill.h"
+#include "raftlog/replica/snapshot/linked.h"
 #include "raftlog/replica/snapshot/schedule.h"
 #include "raftlog/replica/snapshot/snapshot.h"
 #include "raftlog/replica/snapshot/turn.h"
@@ -257,6 +258,7 @@ struct rguard_replica
     struct rguard_blocked blocked;
     struct rguard_stateless stateless;
     struct rguard_fill fill;
+    struct rguard_linked linked;
     struct rguard_catch_up catch_up;
     struct rguard_slow_entry slow;
     struct rguard_run run;

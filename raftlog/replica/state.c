@@ -72,6 +72,11 @@ static bool leaves_lead_to_others(const rguard_replica *rep)
     if (rguard__lacks_state(&rep->node)) {
         return !rguard__is_last_resort(rep, rep->stateless.since_ms);
     }
+    if (rguard__links_are_unverified(rep) &&
+        !rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id) &&
+        !rguard__is_needed_to_lead(rep, rep->linked.since_ms)) {
+        return true;
+    }
     return rep->node.state.recovery == RGUARD_LADDER_BLOCKED && rep->node.divergence.index != 0 &&
            b->why != RGUARD_BLOCK_DIVERGED && !rguard__is_last_resort(rep, b->since_ms);
 }

@@ -10,10 +10,13 @@
  *     slow_scrub           it takes a step every 100 ms
  *     ballast              snapshots also have the files a.blob and b.blob
  *     refuses              "put odd" fails in this process
+ *     reports              it has RGUARD_DEFAULTS_0_6, and reports a bad table with RGUARD_ECORRUPT
+ *     verified_later       RGUARD_ENGINE_VERIFY_AFTER_LOAD
  *     snapshot_every=N     the entries between two snapshots
  *
  * "read check" fails unless every table is right. "put fault" is fatal while the file "armed"
- * exists, and removes that. */
+ * exists, and removes that. With "reports", "put check" checks the tables too, and the bug "wrong" reports
+ * damage where there is none. commit() fails with RGUARD_ECHECKSUM, once, if the file "compaction" exists. */
 #include "front_end.h"
 
 #include <errno.h>
@@ -107,10 +110,10 @@ static int strike(const char *bug)
         fill(expected, t);
         if (!get(table_path(path, "db", t), data, sizeof data) ||
             memcmp(data, expected, sizeof data) != 0) {
-            return -EBADMSG;
+            return has("reports") ? RGUARD_ECORRUPT : -EBADMSG;
         }
     }
-    return 0;
+    return strcmp(bug, "wrong") == 0 ? RGUARD_ECORRUPT : 0;
 }
 
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
@@ -118,7 +121,9 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     uint32_t data[TABLE_WORDS];
     char path[PATH_MAX];
     (void)user, (void)index, (void)len, (void)result;
-    (void)strike(cmd);
+    if (strike(cmd) == RGUARD_ECORRUPT) {
+        return RGUARD_ECORRUPT;
+    }
     if (has("refuses") && strcmp(cmd, "odd") == 0) {
         return -EINVAL;
     }
@@ -130,6 +135,9 @@ static int commit(void *user, const struct rguard_mark *mark)
 {
     char path[PATH_MAX];
     (void)user;
+    if (unlink("compaction") == 0) {
+        return RGUARD_ECHECKSUM;
+    }
     db.mark = *mark;
     const int rv = put("db/CURRENT", &db, sizeof db);
     (void)unlink(table_path(path, "db", first_table() - 1));
@@ -211,6 +219,10 @@ static void configure(struct rguard_replica_options *o)
     engine.immutable_files = has("declares_nothing") ? NULL : "*.blob *.sst";
     engine.flags = has("links_alone") ? RGUARD_ENGINE_LINK_ALONE : 0;
 #endif
+#if RGUARD_VERSION_MINOR >= 6
+    engine.flags |= has("verified_later") ? RGUARD_ENGINE_VERIFY_AFTER_LOAD : 0;
+    o->defaults = has("reports") ? RGUARD_DEFAULTS_0_6 : o->defaults;
+#endif
     const char *every = value_of("snapshot_every=");
     o->engine = &engine;
     o->election_ms = 200;
@@ -222,7 +234,8 @@ static void configure(struct rguard_replica_options *o)
                                 : has("slow_scrub") ? 2560 << 10
                                                     : 100 << 20;
     o->policy = RGUARD_POLICY_RESTART;
-    o->on_repeat = has("refuses") ? RGUARD_REPEAT_TOLERATE : RGUARD_REPEAT_DEFAULT;
+    o->on_repeat =
+        has("refuses") || has("reports") ? RGUARD_REPEAT_TOLERATE : RGUARD_REPEAT_DEFAULT;
     (void)mkdir("db", 0700);
     (void)get("db/CURRENT", &db, sizeof db);
 }

@@ -392,6 +392,16 @@ static void a_member_goes_back_to_the_first_release(void **state)
     passes("old_first_write");
 }
 
+static void damaged_files_of_an_engine(void **state)
+{
+    (void)state;
+    passes("compaction_loops");
+    passes("query_refused");
+    passes("damaged_link_returns");
+    passes("exdev_blames_snapshot");
+    passes("eio_blames_snapshot");
+}
+
 static void wrong_content(void **state)
 {
     (void)state;
@@ -711,6 +721,7 @@ int main(void)
         cmocka_unit_test(full_disks),
         cmocka_unit_test(a_node_starts_with_what_its_disk_has),
         cmocka_unit_test(a_member_goes_back_to_the_first_release),
+        cmocka_unit_test(damaged_files_of_an_engine),
         cmocka_unit_test(wrong_content),
         cmocka_unit_test(a_blocked_replica_disputes_a_snapshot),
         cmocka_unit_test(probation_ends),

@@ -330,7 +330,7 @@ static const struct row
     {RGUARD_END_POLICY_RESTART, must_roll_back, state_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_ENGINE_STORAGE, has_damaged_state, own_faults, EXCUSE_ENDS_DISK},
+    {RGUARD_END_FILE_DAMAGED, has_damaged_state, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_LINKED_FILE_DAMAGED, has_damaged_link, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_NOT_LOADED, has_damaged_state, own_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_RECEIVED_NOT_LOADED, has_damaged_state, own_faults, EXCUSE_ENDS_RELOAD},

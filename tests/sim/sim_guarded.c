@@ -384,8 +384,12 @@ static int read_value(void *user)
 {
     const struct op *op = user;
     damage_find(op->node, FINDING_IN_QUERY, op->key);
-    engine_read(op->node->engine, op->key);
-    return 0;
+    /* A query in which the engine aborts is refused for a while, whatever has made it abort. */
+    struct engine *e = op->node->engine;
+    if (engine_is_damaged(e, op->key) && !engine_reports_damage(e)) {
+        op->node->w->damage.fatal_queries |= 1u << op->key;
+    }
+    return engine_read(e, op->key);
 }
 
 int guarded_query(struct node *n, const struct op *op)

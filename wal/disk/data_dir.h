@@ -103,8 +103,12 @@
 /* "copied-<digest>" identifies the data that a first start has refused, and has copied into
  * quarantine. */
 #define RGUARD_MARKER_COPIED "copied"
+/* "damaged-<count>" says how often the engine has reported a damaged file (raftlog/apply/damage.h). */
+#define RGUARD_MARKER_DAMAGED "damaged"
+/* "unverified-1" says that the state may have linked files that nobody has verified. */
+#define RGUARD_MARKER_UNVERIFIED "unverified"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 11u
+#define RGUARD_MARKERS 13u
 
 /* ---- temporary files ---- */
 

@@ -37,6 +37,8 @@ static const struct rguard_dir_row rows[] = {
     ROW(MARKER(FOUNDER),              "0.3", KEEP,   NOTHING, STAYS,       COPIED),
     ROW(MARKER(COPIED),               "0.3", KEEP,   NOTHING, STAYS,       COPIED),
     ROW(MARKER(RECOMPUTED),           "0.4", DROP,   NOTHING, STAYS,       COPIED),
+    ROW(MARKER(DAMAGED),              "0.6", DROP,   NOTHING, STAYS,       LEFT),
+    ROW(MARKER(UNVERIFIED),           "0.6", DROP,   NOTHING, STAYS,       LEFT),
     ROW(MARKER(REPLAY),               "0.5", DROP,   NOTHING, STAYS,       LEFT),
     ROW(MARKER(EXPECTED),             "0.5", DROP,   NOTHING, STAYS,       LEFT),
     ROW(SEGMENT,                      "0.1", IS_LOG, NOTHING, QUARANTINED, LEFT),

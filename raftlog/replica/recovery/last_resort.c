@@ -36,6 +36,16 @@ bool rguard__is_last_resort(const rguard_replica *rep, uint64_t since_ms)
            !RGUARD_TEST_OFF("last_resort");
 }
 
+/* All members may have loaded their state at once, so the wait is short. */
+bool rguard__is_needed_to_lead(const rguard_replica *rep, uint64_t since_ms)
+{
+    const struct rguard_stateless *s = &rep->stateless;
+    const uint64_t led_ms = MAX(since_ms, rep->libraft.leader_heard_ms);
+    return rguard__leads(rep->raft) || (s->refused_ms != 0 && s->refused_ms >= led_ms) ||
+           rguard__now(&rep->node) - led_ms >=
+               (uint64_t)REFUSED_TIMEOUTS * rep->node.opt.election_ms;
+}
+
 void rguard__last_resort_observe(rguard_replica *rep, const struct raft_request_vote *v)
 {
     const uint64_t last = rguard__log_last(rep->raft);

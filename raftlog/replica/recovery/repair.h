@@ -53,9 +53,6 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick);
 bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len);
 /* Scrubs the directory of a running replica and repairs what is found. Call it at every tick. */
 void rguard__disk_repair_tick(rguard_replica *rep);
-/* Gives the engine's state up, and ends the process, if any thread has found damage in a file that a
- * snapshot links. */
-void rguard__end_if_link_is_damaged(rguard_replica *rep);
 
 /* Asks for a re-sync, because the state has diverged and a reload has not helped. The replica goes
  * on as it is, and asks the leader at every tick. When the leader grants it, the process ends; the

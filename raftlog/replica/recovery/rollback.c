@@ -261,8 +261,10 @@ static int load_snapshot(rguard_replica *rep)
     if (!rguard__can_load(&rep->apply)) {
         return RGUARD_ENOTSUP;
     }
+    rep->storage.unread = rep->recovery.from_oldest ? 0 : rguard__links_defer(rep, 1, r->to);
     int rv = rep->recovery.from_oldest ? rguard__snapshot_load_oldest(&rep->storage, &s)
                                        : rguard__snapshot_load(&rep->storage, &s);
+    rep->storage.unread = 0;
     if (rv != 0) {
         return rv;
     }

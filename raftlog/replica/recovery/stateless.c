@@ -7,7 +7,9 @@
  *
  * Tests: tests/integration/test_loads.py, and tests/sim/schedules/mismatch_*.sched. */
 #include "guard/support/testing.h"
+#include "raftlog/apply/damage.h"
 #include "raftlog/replica/report/report.h"
+#include "wal/disk/data_dir.h"
 
 #include <raftguard/trace.h>
 
@@ -17,6 +19,11 @@
 /* A replica with damaged snapshots asks for a re-sync when no member has offered one for this many
  * election timeouts. */
 #define RESYNC_TIMEOUTS 20u
+/* One that only distrusts its snapshots loads them after this many. */
+#define DISTRUST_TIMEOUTS 10u
+/* The engine's reports of damage are forgotten when a state has served for this many. It is longer than
+ * the refusal of a query, so that the same query does not cost three restarts again. */
+#define FORGET_TIMEOUTS 300u
 
 static void load_next(rguard_replica *rep);
 
@@ -46,10 +53,11 @@ static void begin_asking(rguard_replica *rep)
     }
     rep->stateless.step = RGUARD_STATE_ASKS;
     rep->stateless.since_ms = rguard__now(&rep->node);
-    rguard__say(
-        &rep->node, RGUARD_LOG_ERROR,
-        "none of its snapshots gives this replica a state: it keeps them and its log, votes "
-        "and stores entries, and asks the other members for a snapshot");
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "%s: it keeps them and its log, votes and stores entries, and asks the other "
+                "members for a snapshot",
+                rep->stateless.is_distrustful ? "this replica does not trust its snapshots"
+                                              : "none of its snapshots gives this replica a state");
     rguard__event(&rep->node, "no_state", "\"index\":%" PRIu64,
                   (uint64_t)rguard__snapshot_index(rep->raft));
 }
@@ -112,9 +120,46 @@ void rguard__state_found(rguard_replica *rep, uint64_t index)
     st->unloadable = index < newest ? newest : 0;
     atomic_store(&rep->node.disk->has_damaged_link, false);
     s->step = RGUARD_STATE_IS_THERE;
+    s->is_distrustful = false;
     rguard__divergence_resume(rep);
     rguard__tolerance_process(rep);
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+}
+
+/* Notes what has become of the state after the engine's second or third report of damage. Returns true
+ * while the replica asks for a member's state only because of those. */
+static bool follow_reports(rguard_replica *rep, uint64_t sender)
+{
+    struct rguard_stateless *s = &rep->stateless;
+    struct rguard_node *node = &rep->node;
+    const uint64_t reports = rguard__marker(node, RGUARD_MARKER_DAMAGED);
+    if (reports < RGUARD_REPORTS_WANT_PEER ||
+        !rguard__may(node, RGUARD_MAY_BEGIN | RGUARD_MAY_STORE)) {
+        return false;
+    }
+    if (reports == RGUARD_REPORTS_WANT_PEER && s->step == RGUARD_STATE_ASKS && s->is_distrustful) {
+        const bool is_helped = !rguard__may_load(rep) || sender != 0;
+        s->unhelped_ms = is_helped ? 0 : s->unhelped_ms + node->opt.heartbeat_ms;
+        if (s->unhelped_ms >= (uint64_t)DISTRUST_TIMEOUTS * node->opt.election_ms) {
+            rguard__say(node, RGUARD_LOG_WARN,
+                        "no member sends its state: this replica loads its own snapshots");
+            s->unhelped_ms = 0;
+            s->is_distrustful = false;
+            s->tried = UINT64_MAX;
+            rguard__state_seek(rep);
+        }
+        return true;
+    }
+    if (reports == RGUARD_REPORTS_WANT_PEER && !rguard__lacks_state(node)) {
+        (void)rguard__marker_make(node, RGUARD_MARKER_DAMAGED, RGUARD_REPORTS_SPENT);
+    }
+    const bool serves = !rguard__lacks_state(node) && rep->blocked.why == RGUARD_BLOCK_NONE &&
+                        rep->peers.fitness.keeps_up && rguard__known_leader(rep) != 0;
+    s->served_ms = serves ? s->served_ms + node->opt.heartbeat_ms : 0;
+    if (s->served_ms >= (uint64_t)FORGET_TIMEOUTS * node->opt.election_ms) {
+        rguard__marker_drop(node, RGUARD_MARKER_DAMAGED);
+    }
+    return false;
 }
 
 /* A re-sync helps where no fill does: the members may be of release 0.5, or have no confirmed snapshot
@@ -127,7 +172,8 @@ void rguard__stateless_tick(rguard_replica *rep, uint64_t sender)
     if (rguard__leads(rep->raft)) {
         s->led_ms = now;
     }
-    if (!rguard__awaits_state(rep) || !rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
+    if (follow_reports(rep, sender) || !rguard__awaits_state(rep) ||
+        !rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
         return;
     }
     const bool is_helped = !rguard__may_load(rep) || sender != 0;

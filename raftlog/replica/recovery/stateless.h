@@ -7,6 +7,8 @@
  *             log begins at entry 1
  *     ASKS    it asks the other members for a snapshot (snapshot/fill.h)
  *
+ * After the engine's second report of damage (apply/damage.h) it asks first, and loads if nobody helps.
+ *
  * The engine waits at node.engine_waits_at meanwhile, as that of a blocked replica does, and catches up
  * from there afterwards (catch_up.c).
  *
@@ -26,10 +28,14 @@ struct rguard_stateless
     enum { RGUARD_STATE_IS_THERE, RGUARD_STATE_LOADS, RGUARD_STATE_ASKS } step;
     /* The own snapshots from this index on have been tried. */
     uint64_t tried;
+    /* True if they are left out untried, because the engine has reported damage twice. */
+    bool is_distrustful;
     /* The step began at this time (ms). */
     uint64_t since_ms;
     /* It has followed a leader for this many ms, while no member has offered a snapshot. */
     uint64_t unhelped_ms;
+    /* Since the engine's last report of damage, the state has served for this many ms in a row. */
+    uint64_t served_ms;
     /* This node last led at this time (ms), and last refused a candidate for its shorter log. */
     uint64_t led_ms, refused_ms;
     /* True while rguard_service_open() waits for the step LOADS of the start. A load that fails through
@@ -58,6 +64,9 @@ bool rguard__others_are_a_majority(const rguard_replica *rep);
 /* Returns true if a replica that has no right state is to campaign, because nobody else can win. It
  * has lacked one since the time @since_ms. */
 bool rguard__is_last_resort(const rguard_replica *rep, uint64_t since_ms);
+/* Returns true if a replica whose state serves, but has been unverified since the time @since_ms, may
+ * lead: it has refused a candidate, or the others have had their try. */
+bool rguard__is_needed_to_lead(const rguard_replica *rep, uint64_t since_ms);
 /* Notes whether the candidate of @v has a shorter log than this node. */
 void rguard__last_resort_observe(rguard_replica *rep, const struct raft_request_vote *v);
 /* Has a leader without a state hand over, if it can. Call it in each pass of a loop step. */

@@ -7,17 +7,21 @@
  * the file is also verified before the engine sees any of it. For restore() one read does both,
  * because it is called only when all bytes are in memory. Only at the start does an engine with
  * RGUARD_ENGINE_LOAD_UNVERIFIED get the newest snapshot at once. If that proves damaged, the state
- * is emptied, and the start begins again in the usual way.
+ * is emptied, and the start begins again in the usual way. An engine that checks what it reads may ask for
+ * its linked files to be verified after the load (linked.h).
  *
  * Invariant: a start on a short disk gives up the older snapshots and their log only once a load has
  * matched, or for a load that needs their space. */
 #include "guard/support/testing.h"
+#include "raftlog/apply/damage.h"
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 /* Reads the snapshot's first section, the session table, and gives the rest to the engine, on any
  * thread. What the engine leaves unread is read too, so that the checksum is verified. */
@@ -43,10 +47,11 @@ static int read_into_state(rguard_replica *rep, struct rguard_snapshot_reader *r
     return rv;
 }
 
-/* Reads all of the snapshot, and returns to its start. */
-static int verify(struct rguard_snapshot_reader *r)
+/* Reads the snapshot, but not its linked files if they are @deferred, and returns to its start. */
+static int verify(struct rguard_snapshot_reader *r, bool deferred)
 {
-    const int rv = rguard__reader_read(r, NULL, r->head.bytes);
+    const int rv =
+        rguard__reader_read(r, NULL, deferred && r->links.n > 0 ? r->links.begin : r->head.bytes);
     r->at = r->checked = r->crc = 0;
     return rv;
 }
@@ -65,14 +70,15 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
 {
     struct rguard_snapshot_reader r = {.file = NULL};
     const bool keeps = rep->apply.loading.keeps;
+    const bool deferred = index != 0 && index == rep->linked.deferred;
     const uint64_t began_ms = rep->node.channel != NULL ? rguard__now(&rep->node) : 0;
     int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
     /* The load reads no file that it links, so it would not find damage there. */
     if (rv == 0 && !keeps && r.links.n > 0 && index != rep->storage.verified) {
-        rv = verify(&r);
+        rv = verify(&r, deferred);
     }
     rep->storage.verified = 0;
-    if (rv == RGUARD_ECHECKSUM || rv == RGUARD_ECORRUPT) {
+    if (rv == RGUARD_ECHECKSUM || rv == RGUARD_ECORRUPT || (rv == -EIO && deferred)) {
         rep->storage.unloadable =
             index; /* It has been damaged since it was chosen, or was not read. */
     }
@@ -122,7 +128,9 @@ static int load(rguard_replica *rep, int reason, uint64_t index, uint64_t term, 
 
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term)
 {
-    return load(rep, reason, index, term, NULL);
+    const int rv = load(rep, reason, index, term, NULL);
+    rguard__links_loaded(rep, index, rv);
+    return rv;
 }
 
 /* Under older defaults, an engine on disk need not survive a load that finds the disk full. */
@@ -152,7 +160,10 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool 
     }
     ap->loading.keeps = kept;
     const int rv = load(rep, RGUARD_LOAD_START, index, term, unreadable);
-    if (rv == 0 && !kept) {
+    if (!kept) {
+        rguard__links_loaded(rep, index, rv);
+    }
+    if (rv == 0 && !kept && !rguard__links_are_unverified(rep)) {
         (void)rguard__snapshot_reclaim_space(st, index, term, true);
     }
     return rv;
@@ -206,30 +217,6 @@ static int refuse_start(rguard_replica *rep, int error)
     return error;
 }
 
-/* Gives the engine's state up if a file that it may share with a snapshot has been found damaged. */
-static bool condemn(rguard_replica *rep)
-{
-    if (!atomic_exchange(&rep->node.disk->has_damaged_link, false) ||
-        RGUARD_TEST_OFF("linked_damage")) {
-        return false;
-    }
-    rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "a file that a snapshot links is damaged, or has been changed although it is among "
-                "the engine's immutable_files: the engine's state is given up too");
-    rguard__event(&rep->node, "damage", "\"in\":\"state\"");
-    (void)rguard__durable_distrust(&rep->apply);
-    return true;
-}
-
-/* A load that runs replaces the state anyway. Otherwise the next process verifies the snapshots, and
- * asks its peers if none is left. */
-void rguard__end_if_link_is_damaged(rguard_replica *rep)
-{
-    if (rguard__may(&rep->node, RGUARD_MAY_CHANGE) && condemn(rep)) {
-        rguard__node_end(&rep->node, RGUARD_END_LINKED_FILE_DAMAGED);
-    }
-}
-
 /* The engine may hold a part of a damaged snapshot, and there may be no other to replace it. One
  * that cannot return to the empty state, like a struct raft_fsm, needs another. */
 static int empty_state(rguard_replica *rep)
@@ -245,14 +232,19 @@ static int load_best(rguard_replica *rep, struct raft_snapshot **out)
     struct rguard_storage *st = &rep->storage;
     unsigned malformed = 0;
     int refusal = 0;
+    bool has_damaged_link = false;
     for (bool at_once = reads_once(&rep->apply.engine);; at_once = false) {
         struct raft_snapshot *s;
         bool unreadable = false;
         st->unread = at_once ? rguard__snapshot_in_log(st) : rguard__durable_covers(&rep->apply);
         at_once = at_once && st->unread != 0;
+        const uint64_t covered = rguard__durable_covers(&rep->apply);
+        const uint64_t deferred = rguard__links_defer(rep, covered + 1, UINT64_MAX);
+        st->unread = MAX(st->unread, deferred);
         int rv = rguard__load_base(st, &s);
         st->unread = 0;
-        if (condemn(rep)) {
+        if (rguard__links_condemn(rep)) {
+            has_damaged_link = true;
             rep->repair.scrub.needs_snapshot = true;
         }
         if (rv != 0) {
@@ -265,6 +257,10 @@ static int load_best(rguard_replica *rep, struct raft_snapshot **out)
         rv = s == NULL && st->may_hold_a_part ? RGUARD_ENOTSUP
                                               : first_state(rep, s, at_once ? &unreadable : NULL);
         if (rv == 0) {
+            /* The next process would take the damage of a newer snapshot for that of its state. */
+            if (has_damaged_link) {
+                rguard__snapshot_drop_after(st, s != NULL ? s->index : 0);
+            }
             st->may_hold_a_part = false;
             *out = s;
             return 0;
@@ -287,17 +283,31 @@ static int load_best(rguard_replica *rep, struct raft_snapshot **out)
     }
 }
 
-/* Tells whether the start is to go on without a state, after load_best() has failed with @rv. A group on
- * a host re-syncs for damaged files, which it cannot do later. A later re-sync ends the process,
- * which older defaults expect only where it restarts in place. */
+/* Tells whether a replica without a state may get one in place of damaged files. A group on a host
+ * re-syncs for those, which it cannot do later. A later re-sync ends the process, which older defaults
+ * expect only where it restarts in place. */
+static bool may_replace_files(const rguard_replica *rep)
+{
+    return rguard__repairs_itself(&rep->node) && rep->node.opt.host == NULL &&
+           (rep->node.restarts || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6);
+}
+
+/* Returns the newest snapshot if a member's state is to be asked for before any load, and otherwise NULL. */
+static struct raft_snapshot *distrusted_snapshot(rguard_replica *rep)
+{
+    const bool asks =
+        rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) == RGUARD_REPORTS_WANT_PEER &&
+        may_replace_files(rep) && rguard__can_load(&rep->apply) &&
+        rguard__may_start_without_state(rep);
+    return asks ? rguard__snapshot_below(&rep->storage, UINT64_MAX) : NULL;
+}
+
+/* Tells whether the start is to go on without a state, after load_best() has failed with @rv. */
 static bool goes_on_without_state(const rguard_replica *rep, int rv)
 {
     const struct rguard_storage *st = &rep->storage;
     const bool has_none = st->lacks_base_snapshot || (rv == RGUARD_ENOTSUP && st->may_hold_a_part);
-    const bool may_end = rep->node.opt.host == NULL &&
-                         (rep->node.restarts || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6);
-    const bool may_heal =
-        rep->blame.mismatch != 0 || (rguard__repairs_itself(&rep->node) && may_end);
+    const bool may_heal = rep->blame.mismatch != 0 || may_replace_files(rep);
     return has_none && may_heal && rep->apply.lacks_version == 0 && rguard__can_load(&rep->apply) &&
            rguard__may_start_without_state(rep) && !RGUARD_TEST_OFF("stateless");
 }
@@ -307,8 +317,13 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
     struct rguard_storage *st = &rep->storage;
     st->unloadable = 0;
     rguard__links_tidy(st);
-    struct raft_snapshot *s = take_early_start(rep);
-    rep->stateless.tried = s != NULL ? UINT64_MAX : 0;
+    rguard__links_resume(rep);
+    struct raft_snapshot *s = distrusted_snapshot(rep);
+    rep->stateless.tried = 0;
+    rep->stateless.is_distrustful = s != NULL;
+    if (s == NULL && (s = take_early_start(rep)) != NULL) {
+        rep->stateless.tried = UINT64_MAX;
+    }
     if (s != NULL) {
         (void)rguard__durable_keep(&rep->apply, s->index, s->term); /* It logs why it is not. */
     } else {
@@ -348,7 +363,7 @@ int rguard__load_stored(rguard_replica *rep, struct rguard_loader *l)
     }
     l->recorded = r.head.recorded;
     if (rv == 0 && l->index != 0 && rep->apply.engine.load != NULL) {
-        rv = verify(&r);
+        rv = verify(&r, l->is_deferred);
     }
     if (rv == 0) {
         rv = read_into_state(rep, &r);

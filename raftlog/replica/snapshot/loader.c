@@ -124,6 +124,7 @@ int rguard__loader_end(rguard_replica *rep)
     const int stored = rguard__writer_end(&l->file, rv);
     l->is_not_stored = l->is_not_stored || stored != rv;
     rv = stored;
+    rguard__links_loaded(rep, l->is_deferred ? l->index : 0, rv);
     if (rv != 0) {
         fail(rep, rv, has_mismatched);
     } else if (l->index != 0) {
@@ -216,7 +217,7 @@ static int begin_own(rguard_replica *rep, struct rguard_loader what, enum rguard
 static void own_ended(rguard_replica *rep, int status)
 {
     const struct rguard_loader *l = &rep->transfers.loader;
-    if (status == 0) {
+    if (status == 0 && !l->is_deferred) {
         (void)rguard__snapshot_reclaim_space(&rep->storage, l->index, l->term, true);
     } else if (status != RGUARD_ECHECKSUM &&
                rguard__load_gains_space(rep, l->index, l->term, status)) {
@@ -235,6 +236,7 @@ void rguard__loader_run_own(rguard_replica *rep, struct rguard_loader what,
     RGUARD_ASSERT(what.source == RGUARD_SOURCE_OWN && what.keeps_file);
     RGUARD_ASSERT(rguard__lacks_state(&rep->node) && rguard__may_load(rep));
     what.own_done = done;
+    what.is_deferred = rguard__links_defer(rep, what.index, what.index) != 0;
     if (begin_own(rep, what, RGUARD_LOAD_LEADER) == 0) {
         rguard__loader_run(rep, own_ended);
         return;

@@ -205,7 +205,8 @@ static bool may_save(rguard_replica *rep)
     const enum rguard_block why = rep->blocked.why;
     if ((rguard__in_one_piece(&rep->apply) && rep->apply.engine.snapshot == NULL) ||
         !rguard__has_started(&rep->node) || rguard__stores_snapshot(rep->raft) ||
-        rguard__installing(rep->raft) || rep->transfers.receiver != NULL) {
+        rguard__installing(rep->raft) || rep->transfers.receiver != NULL ||
+        rguard__links_are_unverified(rep)) {
         return false;
     }
     rguard__rejections_check(rep);

@@ -492,7 +492,8 @@ static bool must_wait(rguard_replica *rep, uint64_t peer)
     const bool renews =
         rep->transfers.verify_next && has_none &&
         (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
-    return renews || !rguard__may_send_snapshot(&rep->node, peer);
+    return renews || rguard__links_are_unverified(rep) ||
+           !rguard__may_send_snapshot(&rep->node, peer);
 }
 
 /* Creates a sender, and has the worker open its file. @fills is 0 if libraft has asked. */

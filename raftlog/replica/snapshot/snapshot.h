@@ -58,6 +58,7 @@ struct rguard_loader
     uint64_t index, term;
     /* True if the next start needs the file, so that it stays even if it does not load. */
     bool keeps_file;
+    bool is_deferred;  /* True if its linked files are verified after the load (linked.h). */
     bool had_state;    /* True if the engine had a state when the load began. */
     uint64_t began_ms; /* The load began at this time. */
     void (*done)(rguard_replica *rep, int status);

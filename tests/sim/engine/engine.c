@@ -2,7 +2,7 @@
 /* This file has an engine's records, and the callbacks that change them. The digest is a sum of hashes.
  * A write subtracts the hash of the bytes that it replaces, so a flipped bit shows in the digest only
  * once its value is overwritten. */
-#include "tests/sim/sim.h"
+#include "tests/sim/sim_guarded_internal.h"
 
 #include <errno.h>
 #include <raftguard/crc32c.h>
@@ -145,19 +145,29 @@ static bool commits(const struct engine *e)
     return e->setup->on_disk || e->setup->rolls_back;
 }
 
-/* Ends the process if the record @key is damaged, as the manual advises an engine with checksums. */
-static void verify(struct engine *e, unsigned key)
+bool engine_reports_damage(const struct engine *e)
 {
-    if (e->n != NULL && engine_is_damaged(e, key)) {
-        damage_met(e->n, MET_BY_ACCESS);
-        guarded_fault(e->n, RGUARD_V_VALUE);
-    }
+    return e->setup->reports && e->setup->on_disk &&
+           replica_of(e->n)->node.opt.defaults >= RGUARD_DEFAULTS_0_6;
 }
 
-void engine_read(struct engine *e, unsigned key)
+/* Reports damage in the record @key. An engine that cannot do so ends the process instead. */
+static int verify(struct engine *e, unsigned key)
+{
+    if (e->n == NULL || !engine_is_damaged(e, key)) {
+        return 0;
+    }
+    damage_met(e->n, MET_BY_ACCESS);
+    if (!engine_reports_damage(e)) {
+        guarded_fault(e->n, RGUARD_V_VALUE);
+    }
+    return RGUARD_ECORRUPT;
+}
+
+int engine_read(struct engine *e, unsigned key)
 {
     RGUARD_ASSERT(!e->is_loading);
-    verify(e, key);
+    return verify(e, key);
 }
 
 int engine_apply(struct engine *e, uint64_t index, const void *cmd, size_t len, void **result)
@@ -169,7 +179,10 @@ int engine_apply(struct engine *e, uint64_t index, const void *cmd, size_t len, 
     const unsigned key = record_of(kv_command_next(cmd, &cursor));
     const struct kv_slice value = kv_command_next(cmd, &cursor);
     RGUARD_ASSERT(!e->is_loading && e->n_undo < sizeof e->undo / sizeof e->undo[0]);
-    verify(e, key);
+    const int rv = verify(e, key);
+    if (rv != 0) {
+        return rv;
+    }
     e->undo[e->n_undo++] =
         (struct undo){key, e->state.records[key], e->values[key], e->state.digest};
     e->state.digest -= hash_of_bytes(e, key);

@@ -85,7 +85,9 @@ int engine_apply(struct engine *e, uint64_t index, const void *cmd, size_t len, 
 /* Shows an oracle the value of @key as it is, whatever its checksum. Returns false if it has none. */
 bool engine_get(const struct engine *e, struct kv_slice key, struct kv_slice *value);
 /* Reads the value of the key "k<@key>" as a query does, which may end the process. */
-void engine_read(struct engine *e, unsigned key);
+int engine_read(struct engine *e, unsigned key);
+/* Tells whether the engine reports damage that it meets, and does not abort. */
+bool engine_reports_damage(const struct engine *e);
 /* Returns the incremental digest, in which a flipped bit does not show. */
 uint64_t engine_digest(const struct engine *e);
 /* Computes the digest anew from the values. */

@@ -361,6 +361,7 @@ void snapshots_callbacks(const struct engine *e, struct rguard_engine *out)
     if (files && s->immutable) {
         out->immutable_files = "*.sst";
         out->flags |= s->link_alone ? RGUARD_ENGINE_LINK_ALONE : 0;
+        out->flags |= s->verified_later && s->checksums ? RGUARD_ENGINE_VERIFY_AFTER_LOAD : 0;
     }
     out->digest_snapshot = s->checks_snapshots ? digest_snapshot : NULL;
     out->restore = loads ? NULL : restore;

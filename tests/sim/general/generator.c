@@ -98,6 +98,8 @@ static void draw_engine(struct maker *m, struct setup *s)
     s->merge_every = s->flush_every != 0 && one_in(m, 2) ? spread(m, 1, 8) : 0;
     s->checksums = below(m, 4) < (s->on_disk ? 3u : 1u);
     s->commit_fails = s->checksums && s->on_disk && one_in(m, 2);
+    s->reports = s->checksums && s->on_disk && sim_fork(m->s->seed, 70) % 4 != 0;
+    s->verified_later = s->checksums && s->immutable && sim_fork(m->s->seed, 71) % 2 != 0;
     s->no_digest = one_in(m, 8);
     s->checks_snapshots = one_in(m, 3);
     s->load_hooks = is_set(m);

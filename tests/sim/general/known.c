@@ -79,11 +79,6 @@ static bool disk_stays_full(const struct failure *f)
 
 /* ---- engines on disk ------------------------------------------------------------------------- */
 
-static bool compaction_loops(const struct failure *f)
-{
-    return says(f, "times for") && says(f, "the engine's storage failed");
-}
-
 static bool damage_is_saved(const struct failure *f)
 {
     const bool loops = says(f, "times for") && says(f, "a fault restarts it");
@@ -91,33 +86,6 @@ static bool damage_is_saved(const struct failure *f)
                             running(f->n)->blocked.why == RGUARD_BLOCK_FAILED && f->w->bugs.n == 0;
     return (says(f, "damaged on every member") || (loops && f->n->met_damage) || is_blocked) &&
            f->w->damage.was_unlinked;
-}
-
-static bool query_refused(const struct failure *f)
-{
-    return says(f, "refuses a correct query") && (f->w->damage.met >> MET_BY_ACCESS & 1) != 0;
-}
-
-static bool damaged_link_returns(const struct failure *f)
-{
-    return says(f, "times for") && says(f, "shares with a snapshot is damaged");
-}
-
-static bool blames_snapshot(const struct failure *f)
-{
-    return f->n != NULL && f->n->has_blamed_snapshot &&
-           (says(f, "refuses to start") || says(f, "no fault has damaged") ||
-            says(f, "did not load") || says(f, "can no longer be trusted"));
-}
-
-static bool exdev_blames_snapshot(const struct failure *f)
-{
-    return blames_snapshot(f) && f->n->has_met_exdev;
-}
-
-static bool eio_blames_snapshot(const struct failure *f)
-{
-    return blames_snapshot(f) && (f->n->has_lost_note || (f->n->failed.io && !f->n->damaged));
 }
 
 static const struct
@@ -133,15 +101,7 @@ static const struct
         "a cut link is noticed late, or no handover gets around it, as without messages"),
     ROW(disk_stays_full,
         "the log's next segment takes the space of the snapshot that would free it"),
-    ROW(compaction_loops, "a member exits again and again when a compaction meets a bad block"),
     ROW(damage_is_saved, "a table that is damaged before its snapshot is hashed as good"),
-    ROW(query_refused, "all members refuse a query that has met one member's bad block"),
-    ROW(damaged_link_returns,
-        "a restart takes a damaged linked snapshot up again, and ends for it once more"),
-    ROW(exdev_blames_snapshot,
-        "a load that fails with EXDEV makes good snapshots count as damaged"),
-    ROW(eio_blames_snapshot,
-        "one failed write beside a load makes a good snapshot count as damaged"),
 #undef ROW
 };
 #define ROWS (sizeof rows / sizeof rows[0])

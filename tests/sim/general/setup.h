@@ -36,6 +36,8 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     X(renames, 1)          /* Its load fails with -EXDEV where it could copy. */                 \
     X(checksums, 1)        /* It verifies each value that it reads. */                           \
     X(commit_fails, 1)     /* A compaction that meets damage fails commit(), and not abort(). */ \
+    X(reports, 1)          /* A command or a query that meets damage gives RGUARD_ECORRUPT. */   \
+    X(verified_later, 1)   /* It sets RGUARD_ENGINE_VERIFY_AFTER_LOAD. */                        \
     X(no_digest, 1)        /* It has no digest(). */                                             \
     X(checks_snapshots, 1) /* It has digest_snapshot(). */                                       \
     X(prefetches, 1)       /* It has prefetch(). */                                              \

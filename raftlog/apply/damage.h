@@ -1,0 +1,48 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* An engine reports a damaged file of its own with RGUARD_ECORRUPT. Each report ends the process, and
+ * gives the state up. A marker counts the reports, and decides where the next state comes from:
+ *
+ *     report   the next process                                  the entry or the query
+ *     first    verifies its own snapshots, and loads one         is not blamed
+ *     second   asks for a member's state, since its snapshots    is not blamed
+ *              may have the damage and checksums that fit it
+ *     third    loads its own snapshots again                     has failed once more, since the
+ *                                                                engine may be wrong everywhere
+ *
+ * The count begins anew when the state after a second or third report has served for a while
+ * (replica/recovery/stateless.c). A first report is never forgotten, because the same block may not be
+ * read again for a long time.
+ *
+ * Invariant: no process uses a state again after the engine has reported damage in it. */
+#ifndef RGUARD_RAFTLOG_APPLY_DAMAGE_H
+#define RGUARD_RAFTLOG_APPLY_DAMAGE_H
+
+#include "raftlog/apply/apply.h"
+
+/* The marker RGUARD_MARKER_DAMAGED has one of these numbers. */
+enum rguard_reports {
+    RGUARD_REPORTS_NONE,
+    RGUARD_REPORTS_ONE,
+    /* There have been two reports, and the replica has had no state since the second. */
+    RGUARD_REPORTS_WANT_PEER,
+    /* Any further report counts against the entry or the query. */
+    RGUARD_REPORTS_SPENT
+};
+
+/* Tells whether the result @rv of a callback or a query is a report. Under older defaults, and for an
+ * engine without files, RGUARD_ECORRUPT is an error like any other. */
+static inline bool rguard__is_damage_report(const struct rguard_apply *ap, int rv)
+{
+    return rv == RGUARD_ECORRUPT && ap->node->opt.defaults >= RGUARD_DEFAULTS_0_6 &&
+           (ap->engine.durable != NULL || ap->engine.view_files != NULL);
+}
+
+/* Counts a report, and ends the process. It returns only for a third one. The caller must then blame
+ * its entry or its query, and end the process. */
+void rguard__damage_count(struct rguard_apply *ap);
+/* Counts a report for which nothing can be blamed, and ends the process. */
+__attribute__((noreturn)) void rguard__damage_end(struct rguard_apply *ap);
+/* Has the next load verify the linked files before the engine gets them. */
+void rguard__damage_verify_first(struct rguard_apply *ap);
+
+#endif

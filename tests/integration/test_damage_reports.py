@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An engine reports a damaged file, and linked files are verified after a load. The engine is table_engine.c."""
+import shutil
+
+from cluster import free_port, until
+from test_links import EVERY, LinksTest, Tables, flip_a_bit
+
+REPORTS = "reports no_scrub"
+LATER = f"{REPORTS} verified_later"
+STAYS_UNVERIFIED = "raftlog/link.verify=errno(ENOMEM)"
+
+
+class Cluster(LinksTest):
+    def begin(self, words: str, off: str = "") -> list[Tables]:
+        """Returns three members that have two snapshots each, the leader first."""
+        peers = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
+        self.nodes = [Tables(self, id, peers).start(f"{words} {EVERY}", off=off) for id in (1, 2, 3)]
+        self.renew(*self.nodes)
+        until(lambda: len({node.info()["applied"] for node in self.nodes}) == 1)
+        until(lambda: all(node.is_tidy() for node in self.nodes))
+        self.count = self.nodes[0].info()["count"]
+        return sorted(self.nodes, key=lambda node: node.info()["role"] != "leader")
+
+    def reports(self, node: Tables, line: str) -> None:
+        """Repeats the line while the node has no state, until it restarts."""
+        until(lambda: node.ask(line) == "ready", f"a restart for {line}")
+
+
+class Reports(Cluster):
+    def test_a_query_that_meets_a_bad_block_is_not_refused(self) -> None:
+        leader, member, _ = self.begin(REPORTS)
+        flip_a_bit(member.shared()[0])
+        self.reports(member, "query check")
+        self.is_whole(member, self.count)
+        self.assertTrue(leader.takes("query check") and member.takes("query check"))
+        self.assertEqual(member.info()["restarts"], 1)
+
+    def test_a_command_that_meets_a_bad_block_has_not_failed(self) -> None:
+        leader, member, _ = self.begin(REPORTS)
+        flip_a_bit(member.shared()[-1])
+        self.assertTrue(leader.takes("put check"))
+        self.is_whole(member, self.count + 1)
+        self.assertIn("the engine reports a damaged file", member.said())
+        self.assertNotIn("cannot apply", member.said())
+
+    def test_a_failed_commit_gives_the_state_up_under_all_defaults(self) -> None:
+        _, member, _ = self.begin("no_scrub")
+        (member.home / "compaction").touch()
+        self.write(self.nodes, 1)
+        until(lambda: "it had been given up" in member.said())
+        self.is_whole(member, self.count + 1)
+
+    def hashed_as_good(self, off: str = "") -> Tables:
+        """Returns a member whose newest snapshot has a damaged table, and a checksum that fits it."""
+        leader, member, _ = self.begin(REPORTS, off)
+        until(lambda: self.write(self.nodes, 1) or member.snapshots()[-1] < member.info()["applied"] and member.is_tidy())
+        count = leader.info()["count"]
+        member.shows(count=count)
+        flip_a_bit(table := member.home / f"db/{count}.sst")
+        until(lambda: table.stat().st_nlink > 1 and table in member.shared() or self.write(self.nodes, 1))
+        until(member.is_tidy)
+        return member
+
+    def test_a_second_report_takes_a_members_state(self) -> None:
+        member = self.hashed_as_good()
+        self.reports(member, "query check")
+        self.reports(member, "query check")
+        self.is_whole(member, self.count)
+        self.assertIn("now has a member's state", member.said())
+        self.assertTrue(all(node.takes("query check") for node in self.nodes))
+
+    def test_without_the_count_the_same_damage_returns(self) -> None:
+        member = self.hashed_as_good(off="damage_count")
+        for _ in range(3):
+            self.reports(member, "query check")
+
+    def test_a_third_report_counts_against_the_query(self) -> None:
+        leader, member, _ = self.begin(REPORTS)
+        for _ in range(3):
+            self.assertNotIn("refused for", leader.said())
+            self.reports(member, "query wrong")
+        until(lambda: "refused for" in leader.said())
+        for node in leader, member:
+            self.assertEqual(node.ask("query wrong").split()[0], "RGUARD_EREFUSED")
+        self.assertEqual(leader.info()["restarts"], 0)
+
+    def test_an_entry_that_is_wrong_everywhere_blocks(self) -> None:
+        leader, *_ = self.begin(REPORTS)
+        leader.send("put wrong")
+        for node in self.nodes:
+            node.shows(state="blocked", restarts=4)
+
+    def test_older_defaults_pass_the_error_on(self) -> None:
+        node = self.reloaded(self.filled())
+        self.assertEqual(node.ask("query wrong").split()[0], "RGUARD_ECORRUPT")
+
+
+class AfterTheLoad(Cluster):
+    def reload(self, node: Tables, failpoints: str = "", off: str = "") -> None:
+        node.kill()
+        shutil.rmtree(node.home / "db")
+        node.start(f"{LATER} {EVERY}", failpoints, off=off)
+
+    def test_a_member_serves_unverified_but_neither_saves_nor_leads(self) -> None:
+        leader, member, third = self.begin(LATER)
+        self.reload(member, STAYS_UNVERIFIED)
+        before = member.snapshots()
+        self.renew(leader, third)
+        self.is_whole(member, leader.info()["count"])
+        self.assertEqual(member.snapshots(), before)
+        leader.kill()
+        third.shows(role="leader")
+
+    def test_it_leads_if_nobody_else_can(self) -> None:
+        self.begin(LATER)
+        for node in self.nodes:
+            node.kill()
+        for node in self.nodes:
+            self.reload(node, STAYS_UNVERIFIED)
+        self.write(self.nodes, 1)
+        self.assertTrue(all(node.files("unverified-*") for node in self.nodes))
+
+    def test_the_worker_ends_that(self) -> None:
+        _, member, _ = self.begin(LATER)
+        self.reload(member)
+        until(lambda: "are verified" in member.said() and not member.files("unverified-*"))
+        self.renew(*self.nodes)
+
+    def test_the_worker_finds_a_bad_block(self) -> None:
+        _, member, _ = self.begin(LATER)
+        flip_a_bit(member.shared()[0])
+        self.reload(member)
+        until(lambda: "a file that its state shares with a snapshot is damaged" in member.said())
+        self.is_whole(member, self.count)
+        self.assertEqual(member.info()["restarts"], 1)
+
+    def crashed_meanwhile(self, off: str = "") -> Tables:
+        _, member, _ = self.begin(LATER)
+        flip_a_bit(member.shared()[0])
+        self.reload(member, STAYS_UNVERIFIED)
+        member.shows(count=self.count)
+        self.reload(member, STAYS_UNVERIFIED, off)
+        return member
+
+    def test_after_a_crash_the_load_verifies_first(self) -> None:
+        member = self.crashed_meanwhile()
+        self.is_whole(member, self.count)
+        self.assertEqual(member.info()["restarts"], 0)
+
+    def test_without_that_the_engine_gets_the_bad_file_again(self) -> None:
+        self.reports(self.crashed_meanwhile(off="verify_first"), "read check")
