@@ -292,11 +292,8 @@ struct node
     unsigned struck;   /* This counts the memory faults injected so far. */
     /* The last process has left this record of its fault, unless its magic is 0. */
     struct rguard__crash crash;
-    bool met_bug;             /* A bug that repeats has struck the present process. */
-    bool met_damage;          /* The engine of the present process has found a damaged value. */
-    bool has_lost_note;       /* A process could not note that its state is given up. */
-    bool has_blamed_snapshot; /* A load has failed, in any process. */
-    bool has_met_exdev;       /* A load has failed with EXDEV, in any process. */
+    bool met_bug;      /* A bug that repeats has struck the present process. */
+    bool met_damage;   /* The engine of the present process has found a damaged value. */
     unsigned findings; /* The heap is to find a bug at each of these places (enum finding). */
     /* The process was last restarted in place at this time, and so often in a row. */
     vtime restarted_at;

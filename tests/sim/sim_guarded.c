@@ -91,15 +91,10 @@ static void on_log(void *user, int level, const char *line)
         snprintf(n->why, sizeof n->why, "%s", line);
     }
     n->unjudged_result = n->unjudged_result || strstr(line, "a member has gone beyond it") != NULL;
-    n->has_lost_note =
-        n->has_lost_note || strstr(line, "cannot note that the engine's state") != NULL;
     if (strstr(line, "receiving the snapshot at") != NULL && n->raft != NULL) {
         n->caller.transfers += n->raft->current_term != n->caller.transfer_term;
         n->caller.transfer_term = n->raft->current_term;
     }
-    n->has_blamed_snapshot |=
-        w->schedule->setup.is_drawn &&
-        (strstr(line, "refused the snapshot") != NULL || strstr(line, "is not loaded") != NULL);
     w->preferences += strstr(line, "has a higher priority") != NULL;
     w->alarms += level >= RGUARD_LOG_ERROR;
     w->count.fills += strstr(line, "has a member's state") != NULL;
