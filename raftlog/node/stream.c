@@ -215,7 +215,7 @@ static int is_no_dot(const struct dirent *e)
 static int open_folder(const char *path, struct folder *f)
 {
     f->fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    f->n = f->fd >= 0 ? scandirat(f->fd, ".", &f->names, is_no_dot, NULL) : -1;
+    f->n = f->fd >= 0 ? scandirat(f->fd, ".", &f->names, is_no_dot, alphasort) : -1;
     if (f->n < 0) {
         return -errno;
     }
