@@ -84,6 +84,8 @@ struct rguard__heap_settings
     size_t most_sampled;
     /* At most this many guards may be PROT_NONE mappings, of which a process has few. */
     size_t hard_guards;
+    /* The padding of all blocks may take this many bytes. */
+    size_t most_padding;
     /* Each of these is true if a test has switched that detector off. */
     struct
     {

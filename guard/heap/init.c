@@ -61,7 +61,8 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .forget = rguard__heap_forget,
                                         .last_hit = rguard__heap_last_hit,
                                         .pause_sample = rguard__sample_pause,
-                                        .grown = rguard__heap_grown};
+                                        .grown = rguard__heap_grown,
+                                        .mitigate_finely = rguard__heap_mitigate_finely};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {
@@ -233,6 +234,19 @@ static void read_settings(void)
     }
 }
 
+static void read_budget(void)
+{
+    const struct rguard__word word = rguard__word(rguard__getenv("RGUARD_PADDING_MIB"));
+    uint64_t mib;
+    if (rguard__word_number(word, SIZE_MAX >> 22, &mib)) {
+        rguard__heap_settings.most_padding = (size_t)mib << 20;
+    } else if (word.len != 0) {
+        dprintf(STDERR_FILENO, "raftguard: RGUARD_PADDING_MIB: '%.*s' is no number\n",
+                (int)word.len, word.text);
+        _exit(EX_USAGE);
+    }
+}
+
 static void read_test_switches(void)
 {
     rguard__heap_settings.off.edges = RGUARD_TEST_OFF("heap_edges");
@@ -329,6 +343,7 @@ __attribute__((constructor(102))) static void start(void)
     }
     rguard__heap_catch_faults();
     read_settings();
+    read_budget();
 }
 
 /* Without a replica nothing sweeps the heap, so a thorough one is verified at the end. */

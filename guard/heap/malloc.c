@@ -446,9 +446,9 @@ RGUARD_API void *realloc(void *p, size_t len)
     const uintptr_t caller = RGUARD__CALLER;
     size_t old_len = 0;
     const bool has_rules = mitigates();
-    const uint8_t flags = has_rules ? rguard__mitigated_len(p, &old_len) : 0;
+    const uint16_t flags = has_rules ? rguard__mitigated_len(p, &old_len) : 0;
     const size_t grown = has_rules ? rguard__grown_room(p) : 0;
-    const uint8_t inherited = rguard__flags_join(flags, grown != 0);
+    const uint16_t inherited = rguard__flags_join(flags, grown != 0);
     const bool moves = has_rules && (grown != 0 || rguard__flags_for(len, caller) != 0);
     if (p != NULL && len > 0 && flags == 0 &&
         resize_in_place(p, moves ? SIZE_MAX : len, &old_len, caller)) {

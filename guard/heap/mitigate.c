@@ -10,11 +10,10 @@
  * marked as counted before it is freed. So whoever holds the lock may read an uncounted block. */
 #include "guard/heap/sample.h"
 
-/* A block that needs padding gets it while the padding of all blocks takes at most this many bytes.
- * One that is outside its site's scope (guard/memory/scope.h) gets it up to the second bound, in case
- * the bug is wider than it has seemed. An apply or a read may exceed both bounds by a quarter, so
- * loading a state cannot use them up. */
-#define MOST_PADDING  ((size_t)1 << 30)
+/* A block that needs padding gets it while the padding of all blocks stays within the budget in the
+ * settings. One that is outside its site's scope (guard/memory/scope.h) gets it up to this many bytes,
+ * in case the bug is wider than it has seemed. An apply or a read may exceed both bounds by a quarter,
+ * so loading a state cannot use them up. */
 #define CHEAP_PADDING ((size_t)8 << 20)
 /* After each apply, this many of the blocks that were held before it are searched for writes. */
 #define NEWEST 2u
@@ -26,7 +25,7 @@ struct block
     uint8_t *start;
     size_t len;
     uintptr_t caller;
-    uint8_t flags;
+    uint16_t flags;
     uint64_t *tag;
     /* This is the block's span, or NULL if it lies in a slab. */
     const struct rguard__span *span;
@@ -65,6 +64,11 @@ void rguard__heap_mitigate(uintptr_t site, uint8_t flags)
 }
 
 void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard__scope *scope)
+{
+    rguard__heap_mitigate_finely(site, flags, scope);
+}
+
+void rguard__heap_mitigate_finely(uintptr_t site, uint16_t flags, const struct rguard__scope *scope)
 {
     rguard__heap_lock(&lock);
     const uint32_t rule = rguard__rule_of(rules, site);
@@ -153,9 +157,9 @@ static bool find(const void *p, struct block *b)
     b->start = s != NULL ? s->start : slot.start;
     b->len = s != NULL ? s->len : rguard__tag_len(tag, class_);
     b->caller = s != NULL ? s->allocated[0] : rguard__tag_caller(tag, RGUARD__TAG_SITE_SHIFT);
-    b->flags = (uint8_t)(rguard__flags_of(b->caller) |
-                         ((tag & RGUARD__TAG_FREED) != 0 ? RGUARD__IS_HELD : 0) |
-                         ((tag & RGUARD__TAG_COUNTED) != 0 ? RGUARD__IS_COUNTED : 0));
+    b->flags = (uint16_t)(rguard__flags_of(b->caller) |
+                          ((tag & RGUARD__TAG_FREED) != 0 ? RGUARD__IS_HELD : 0) |
+                          ((tag & RGUARD__TAG_COUNTED) != 0 ? RGUARD__IS_COUNTED : 0));
     return rguard__flags_of(b->caller) != 0;
 }
 
@@ -168,7 +172,7 @@ static bool find_given(const void *p, struct block *b)
 /* Sets the marks RGUARD__IS_HELD and RGUARD__IS_COUNTED of @b as in @marks. */
 static void mark(struct block *b, unsigned marks)
 {
-    b->flags = (uint8_t)((b->flags & RGUARD__MITIGATION_FLAGS) | marks);
+    b->flags = (uint16_t)((b->flags & RGUARD__MITIGATION_FLAGS) | marks);
     RGUARD__STORE(*b->tag, (*b->tag & ~(RGUARD__TAG_FREED | RGUARD__TAG_COUNTED)) |
                                ((marks & RGUARD__IS_HELD) != 0 ? RGUARD__TAG_FREED : 0) |
                                ((marks & RGUARD__IS_COUNTED) != 0 ? RGUARD__TAG_COUNTED : 0));
@@ -181,6 +185,15 @@ static bool is_affordable(unsigned flags, size_t bound)
     const struct rguard__cache *c = rguard__cache;
     return RGUARD__LOAD(padding) + rguard__padding(flags) <=
            bound + (c != NULL && c->applying ? bound / 4 : 0);
+}
+
+/* Adds a block with @flags to the counts of padding, or with a @sign of -1 takes it out of them. */
+static void charge(unsigned flags, ptrdiff_t sign)
+{
+    if ((flags & RGUARD__PADDED) != 0) {
+        __atomic_add_fetch(&padding, (size_t)sign * rguard__padding(flags), __ATOMIC_RELAXED);
+        __atomic_add_fetch(&rguard__n_padded, (size_t)sign, __ATOMIC_RELAXED);
+    }
 }
 
 /* Returns true if the site of @caller has a rule, and the scope of that has the @bit. */
@@ -197,7 +210,7 @@ static bool is_recorded(size_t len, uintptr_t caller)
 }
 
 /* Returns the flags for a block from @caller, those in @caller included. */
-static uint8_t flags_if(bool in_scope, uintptr_t caller)
+static uint16_t flags_if(bool in_scope, uintptr_t caller)
 {
     const unsigned own = rguard__rules_own(rules, caller & RGUARD__ADDRESS);
     const bool pads = own == 0 || in_scope || is_affordable(own, CHEAP_PADDING);
@@ -206,7 +219,7 @@ static uint8_t flags_if(bool in_scope, uintptr_t caller)
         rguard__flags_join(RGUARD__LOAD(rules->all), rguard__flags_of(caller)));
 }
 
-uint8_t rguard__flags_for(size_t len, uintptr_t caller)
+uint16_t rguard__flags_for(size_t len, uintptr_t caller)
 {
     return flags_if(is_in_scope(caller, rguard__size_bit(len)), caller);
 }
@@ -227,7 +240,8 @@ static unsigned feasible(unsigned flags, size_t len, size_t align, uintptr_t cal
     if (len > SIZE_MAX / 2) {
         return 0;
     }
-    if ((flags & RGUARD__PADDED) != 0 && !is_affordable(flags, MOST_PADDING)) {
+    if ((flags & RGUARD__PADDED) != 0 &&
+        !is_affordable(flags, rguard__heap_settings.most_padding)) {
         __atomic_add_fetch(&rguard__n_over_budget, 1, __ATOMIC_RELAXED);
         flags &= ~(unsigned)RGUARD__PADDED;
     }
@@ -273,11 +287,11 @@ void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, uintptr_t ca
     if (n > 1) {
         remember(start, frames);
     }
-    __atomic_add_fetch(&padding, rguard__padding(flags), __ATOMIC_RELAXED);
+    charge(flags, 1);
     return start + rguard__padding_before(flags);
 }
 
-uint8_t rguard__mitigated_len(const void *p, size_t *len)
+uint16_t rguard__mitigated_len(const void *p, size_t *len)
 {
     struct block b;
     if (!find_given(p, &b)) {
@@ -369,7 +383,7 @@ static void finish(struct block *b, const char *what, uintptr_t caller)
 {
     mark(b, RGUARD__IS_COUNTED);
     rguard__heap_unlock(&lock);
-    __atomic_sub_fetch(&padding, rguard__padding(b->flags), __ATOMIC_RELAXED);
+    charge(b->flags, -1);
     rguard__block_free(b->start, what, caller);
 }
 

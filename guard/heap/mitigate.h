@@ -12,13 +12,15 @@ extern bool rguard__heap_mitigates;
 /* These implement the functions of rguard__heap with those names. Flags of 0 end all mitigations. */
 void rguard__heap_mitigate(uintptr_t site, uint8_t flags);
 void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard__scope *scope);
+void rguard__heap_mitigate_finely(uintptr_t site, uint16_t flags,
+                                  const struct rguard__scope *scope);
 void rguard__heap_record_callers(uintptr_t site, uint64_t len);
 void rguard__heap_hits(uint64_t out[RGUARD__ERRORS]);
 uint64_t rguard__heap_over_budget(void);
 void rguard__heap_forget(uintptr_t site);
 uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES]);
 /* Returns the most flags that a block of @len bytes from @caller may get, whoever has called that. */
-uint8_t rguard__flags_for(size_t len, uintptr_t caller);
+uint16_t rguard__flags_for(size_t len, uintptr_t caller);
 /* Returns true if such a block may get flags, or is to remember its callers. */
 bool rguard__may_mitigate(size_t len, uintptr_t caller);
 /* Allocates such a block. It also gets the flags in @caller. */
@@ -26,7 +28,7 @@ void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, uintptr_t ca
 /* Frees or holds the block at @p. Returns false, and does nothing, if it has no mitigation. */
 bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller);
 /* Returns the flags of the block at @p. Unless they are 0, *@len gets its length without padding. */
-uint8_t rguard__mitigated_len(const void *p, size_t *len);
+uint16_t rguard__mitigated_len(const void *p, size_t *len);
 /* Implements rguard__heap.end(): counts the apply's hits, and calls rguard__heap_end(). */
 void rguard__heap_review_and_end(void);
 /* Takes or releases the lock of mitigate.c, around a fork. */

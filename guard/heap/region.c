@@ -23,7 +23,8 @@
 /* A new caller tries this many places in the table of sites. */
 #define SITE_PROBES 16u
 
-struct rguard__heap_settings rguard__heap_settings = {.hard_guards = 4096};
+struct rguard__heap_settings rguard__heap_settings = {.hard_guards = 4096,
+                                                      .most_padding = (size_t)1 << 30};
 rguard__heap_fatal rguard__heap_on_fatal;
 struct rguard__region rguard__slab_region = {.stride = sizeof(struct rguard__slab)};
 struct rguard__region rguard__guarded_region = {.stride = RGUARD__MOST_SPANS *

@@ -92,14 +92,15 @@ RGUARD__HOT uint32_t rguard__class_for(size_t len)
 #define RGUARD__BY_NEW_ARRAY ((uintptr_t)2 << 62)
 #define RGUARD__FAMILY       ((uintptr_t)3 << 62)
 #define RGUARD__CALLER       ((uintptr_t)__builtin_return_address(0))
-/* The six bits below the family are the flags of the block's mitigation. The rest is the address. */
-#define RGUARD__FLAGS_SHIFT 56u
+/* The 14 bits below the family are the flags of the block's mitigation. The rest is the address. Linux
+ * maps nothing higher, unless a program asks for it. */
+#define RGUARD__FLAGS_SHIFT 48u
 #define RGUARD__ADDRESS     (((uintptr_t)1 << RGUARD__FLAGS_SHIFT) - 1)
 
 /* These two read and replace the flags in a caller. */
-static inline uint8_t rguard__flags_of(uintptr_t caller)
+static inline uint16_t rguard__flags_of(uintptr_t caller)
 {
-    return (uint8_t)(caller >> RGUARD__FLAGS_SHIFT & RGUARD__MITIGATION_FLAGS);
+    return (uint16_t)(caller >> RGUARD__FLAGS_SHIFT & RGUARD__MITIGATION_FLAGS);
 }
 static inline uintptr_t rguard__with_flags(uintptr_t caller, unsigned flags)
 {

@@ -38,6 +38,7 @@ struct block
 };
 
 uint64_t rguard__n_over_budget;
+size_t rguard__n_padded;
 /* The block copy that this thread was refused would have gone this many bytes beyond its block. */
 static RGUARD__PER_THREAD size_t refused_bytes;
 static uintptr_t excused[MOST_EXCUSED];
@@ -206,6 +207,32 @@ static size_t damaged_run(const uint8_t *p, ptrdiff_t direction)
     return run > 0 ? run : 1;
 }
 
+/* Returns the number of slots that blocks of @len bytes may lie in. */
+static size_t slots_for(size_t len)
+{
+    const uint32_t class_ = len <= RGUARD__SMALL_MAX ? rguard__class_for(len) : 0;
+    const size_t units = RGUARD__LOAD(rguard__slab_region.used) / RGUARD__UNIT;
+    size_t slabs = 0;
+    for (size_t unit = 0; class_ != 0 && unit < units; unit++) {
+        slabs += RGUARD__LOAD(rguard__slab_region.layout[unit]) == class_;
+    }
+    return slabs * rguard__size_classes[class_].n_slots;
+}
+
+/* Returns the highest step of padding that takes at most half of the budget, if the padded blocks and
+ * all that may be like @b get it. The other half is left for a state that grows. */
+static unsigned affordable_step(struct block b)
+{
+    const bool is_padded = (rguard__flags_of(caller_of(b)) & RGUARD__PADDED) != 0;
+    const size_t blocks = RGUARD__LOAD(rguard__n_padded) + (is_padded ? 0 : slots_for(b.len));
+    unsigned step = RGUARD__LAST_STEP;
+    while (step > 1 &&
+           blocks * rguard__padding_bytes(step) > rguard__heap_settings.most_padding / 2) {
+        step--;
+    }
+    return step;
+}
+
 /* A pointer that is garbage, for which x86-64 names no address, may have been read from a block that
  * was freed and reused. Damage without a block lies in a slot that has never been used. Neither has
  * a site. */
@@ -217,11 +244,11 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
         return;
     }
     const struct block b = is_ours ? block_at(p - v->offset) : (struct block){0};
-    const uint8_t flags = rguard__flags_of(caller_of(b));
+    const uint16_t flags = rguard__flags_of(caller_of(b));
     *out = (struct rguard__diagnosis){.site = caller_of(b) & RGUARD__ADDRESS,
                                       .len = b.start != NULL ? b.len - rguard__padding(flags) : 0,
                                       .error = RGUARD__USE_AFTER_FREE,
-                                      .flags = flags,
+                                      .flags = flags & RGUARD__COARSE_FLAGS,
                                       .in_heap = 1,
                                       .by_chance = is_ours && is_by_chance(v, b),
                                       .over_budget = RGUARD__LOAD(rguard__n_over_budget) > 0};
@@ -230,6 +257,10 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
     } else if (b.start != NULL && v->kind != RGUARD_V_USE_AFTER_FREE) {
         const bool before = v->offset < 0;
         out->error = before ? RGUARD__UNDERRUN : RGUARD__OVERRUN;
+        out->halvings =
+            rguard__halvings_for(before ? rguard__step_before(flags) : rguard__step_behind(flags)) &
+            7;
+        out->affordable_step = affordable_step(b) & 15;
         out->is_old = !before && !rguard__apply_has_handled(b.start);
         out->was_expected = out->is_old && rguard__site_is_padded(out->site);
         out->distance =

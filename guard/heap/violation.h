@@ -35,6 +35,8 @@ void rguard__heap_report_fault(const struct rguard__signal *s);
 extern rguard__heap_fatal rguard__heap_on_fatal;
 /* This many blocks have needed padding and got none. A diagnosis says if there are any. */
 extern uint64_t rguard__n_over_budget;
+/* This many live blocks have padding. A diagnosis says how much more they could have. */
+extern size_t rguard__n_padded;
 /* True while this thread verifies blocks that it has not come to by way of the program's own use of
  * them. Damage that it finds then may be the work of any thread, and of any earlier entry. */
 extern RGUARD__PER_THREAD bool rguard__heap_sweeping;

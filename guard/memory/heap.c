@@ -3,6 +3,8 @@
  * earlier release than this library. */
 #include "guard/memory/heap.h"
 
+#include "guard/memory/padding.h"
+
 #include <string.h>
 
 #pragma weak rguard_heap_interface
@@ -51,6 +53,11 @@ static uint64_t none_grown(uintptr_t site)
     return 0;
 }
 
+static void mitigate_coarsely(uintptr_t site, uint16_t flags, const struct rguard__scope *scope)
+{
+    rguard__heap(NULL)->mitigate_in(site, flags & RGUARD__COARSE_FLAGS, scope);
+}
+
 /* This stands for the heap of an earlier release, with the functions that it lacks. */
 static struct rguard__heap completed = {.configure = ignore_user,
                                         .excuse = ignore_site,
@@ -60,7 +67,8 @@ static struct rguard__heap completed = {.configure = ignore_user,
                                         .mitigate_in = mitigate_whole_site,
                                         .record_callers = record_nothing,
                                         .over_budget = zero,
-                                        .grown = none_grown};
+                                        .grown = none_grown,
+                                        .mitigate_finely = mitigate_coarsely};
 
 const struct rguard__heap *rguard__heap(const char **other)
 {

@@ -123,6 +123,8 @@ struct rguard__heap
     /* Returns how many blocks of @site have lacked its padding, and have grown into their gaps instead.
      * The count may begin anew after forget(). A @site of 0 stands for all. */
     uint64_t (*grown)(uintptr_t site);
+    /* Works as mitigate_in(), which takes only the coarse @flags. */
+    void (*mitigate_finely)(uintptr_t site, uint16_t flags, const struct rguard__scope *scope);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

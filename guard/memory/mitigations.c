@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Chooses and merges mitigations. Each step may cost a restart, so the steps are few and large.
+/* Chooses and merges mitigations. Each step may cost a restart, so the steps are few.
  *
- *     overrun, underrun   64 bytes of padding, then 2 KiB, then 64 KiB; the distance may skip one
+ *     overrun, underrun   padding for the distance that was measured, from 64 bytes to 64 KiB; if the
+ *                         site has some already, eight times as much, as far as the budget allows
  *     use after free      the frees are held back
  *     double free         the same, and the second free is ignored
+ *
+ * An arena rounds its padding up to 64 bytes, 2 KiB or 64 KiB.
  *
  * A step is for the block's allocation site. It is for every site of the arena or heap if that site
  * is unknown, or if the errors keep coming from new sites. Such padding ends at 2 KiB.
@@ -18,6 +21,7 @@
 #include <raftguard/crc32c.h>
 
 #include <string.h>
+#include <sys/param.h>
 
 #define MAGIC UINT64_C(0x313047544d524752) /* "RGRMTG01" */
 #define HEAD  offsetof(struct rguard__mitigations, each)
@@ -32,12 +36,33 @@ _Static_assert(HEAD == 168 && sizeof(struct rguard__mitigation) == 256 &&
 #define SITES_PER_ENTRY 2u
 #define MOST_SITES      8u
 /* Padding for every site ends with this step. */
-#define LAST_STEP_FOR_ALL 2u
+#define LAST_STEP_FOR_ALL 6u
+/* A guard page measures only the first byte of an access, and an overrun may grow from entry to entry.
+ * So padding that has been missed is doubled this many times. */
+#define DOUBLINGS_AFTER_MISS 3u
 /* An entry whose errors move from site to site may have been diagnosed wrongly, so every site gets
  * the first step against each error. */
 #define AGAINST_ALL (1u | 1u << RGUARD__PAD_BEFORE_SHIFT | RGUARD__HOLD)
 /* A scope names at most this many stacks of callers, or size classes, before it has all of them. */
 #define MOST_IN_SCOPE 3u
+
+static unsigned refined(unsigned coarse_step, unsigned step)
+{
+    return rguard__level_for(step) == rguard__level_for(coarse_step) ? step : coarse_step;
+}
+
+uint16_t rguard__flags_in(const struct rguard__mitigation *m)
+{
+    const unsigned steps = m->in_heap ? m->steps : 0;
+    return rguard__with_steps(m->flags, refined(rguard__step_behind(m->flags), steps % 16),
+                              refined(rguard__step_before(m->flags), steps / 16));
+}
+
+static void set_flags(struct rguard__mitigation *m, unsigned flags)
+{
+    m->flags = flags & RGUARD__COARSE_FLAGS;
+    m->steps = (uint8_t)(rguard__step_behind(flags) + 16 * rguard__step_before(flags));
+}
 
 static bool is_for_all(const struct rguard__mitigation *m)
 {
@@ -61,13 +86,13 @@ static unsigned find(const struct rguard__mitigations *t, const struct rguard__m
 }
 
 /* Returns the flags that @t gives to a block from the site of @m. */
-static uint8_t in_force(const struct rguard__mitigations *t, const struct rguard__mitigation *m)
+static uint16_t in_force(const struct rguard__mitigations *t, const struct rguard__mitigation *m)
 {
     struct rguard__mitigation all = *m;
     all.site = (struct rguard__code_location){0, 0};
     const unsigned own = find(t, m), shared = find(t, &all);
-    return rguard__flags_join(own < t->n ? t->each[own].flags : 0,
-                              shared < t->n ? t->each[shared].flags : 0);
+    return rguard__flags_join(own < t->n ? rguard__flags_in(&t->each[own]) : 0,
+                              shared < t->n ? rguard__flags_in(&t->each[shared]) : 0);
 }
 
 static bool covers(unsigned flags, unsigned needed)
@@ -75,32 +100,53 @@ static bool covers(unsigned flags, unsigned needed)
     return rguard__flags_join(flags, needed) == flags;
 }
 
-/* Returns the step that follows @step for an access that has passed its padding by @distance. */
-static unsigned step_after(unsigned step, uint64_t distance)
-{
-    unsigned next = step + 1;
-    while (next < RGUARD__LAST_STEP &&
-           rguard__padding_bytes(next) - rguard__padding_bytes(step) < distance) {
-        next++;
-    }
-    return next;
-}
-
-/* Returns the flags that would have spared a block with @flags the error @d, or 0 if there are none.
- * Padding ends with the step @last. */
-static uint8_t cure(const struct rguard__diagnosis *d, unsigned flags, unsigned last)
+/* Returns the step of the padding that the overrun or underrun @d has passed. */
+static unsigned step_passed(const struct rguard__diagnosis *d)
 {
     const unsigned shift = d->error == RGUARD__UNDERRUN ? RGUARD__PAD_BEFORE_SHIFT : 0;
-    const unsigned step = flags >> shift & RGUARD__PAD_BEHIND, next = step_after(step, d->distance);
+    return rguard__step_of((unsigned)d->flags >> shift & 3, d->halvings);
+}
+
+uint64_t rguard__padding_needed(const struct rguard__diagnosis *d)
+{
+    const uint64_t had = rguard__padding_bytes(step_passed(d));
+    uint64_t bytes = rguard__padding_bytes(step_passed(d) + 1);
+    while (bytes - had < d->distance && bytes <= UINT64_MAX / 2) {
+        bytes *= 2;
+    }
+    return bytes;
+}
+
+/* Returns the step of padding against the overrun or underrun @d, at a site that has the step
+ * @present, or 0 if that cannot be widened. Padding ends with the step @last. */
+static unsigned next_step(const struct rguard__diagnosis *d, unsigned present, unsigned last)
+{
+    const unsigned missed = MAX(present, step_passed(d));
+    const unsigned affordable = d->affordable_step != 0 ? d->affordable_step : last;
+    unsigned step = missed + 1;
+    if (missed != 0) {
+        step = MAX(step, MIN(missed + DOUBLINGS_AFTER_MISS, affordable));
+    }
+    while (step < last && rguard__padding_bytes(step) < rguard__padding_needed(d)) {
+        step++;
+    }
+    return missed < last ? MIN(step, last) : 0;
+}
+
+/* Returns the flags to add against the error @d, at a site that has the @present ones, or 0 if there
+ * are none. Padding ends with the step @last. */
+static uint16_t cure(const struct rguard__diagnosis *d, unsigned present, unsigned last)
+{
     const uint8_t held =
         d->error == RGUARD__DOUBLE_FREE ? RGUARD__HOLD | RGUARD__IGNORE_FREE : RGUARD__HOLD;
     switch (d->error) {
         case RGUARD__OVERRUN:
+            return rguard__with_steps(0, next_step(d, rguard__step_behind(present), last), 0);
         case RGUARD__UNDERRUN:
-            return (uint8_t)(step < last ? (next < last ? next : last) << shift : 0u);
+            return rguard__with_steps(0, 0, next_step(d, rguard__step_before(present), last));
         case RGUARD__USE_AFTER_FREE:
         case RGUARD__DOUBLE_FREE:
-            return covers(flags, held) ? 0 : held;
+            return covers(rguard__flags_join(present, d->flags), held) ? 0 : held;
         default:
             return 0;
     }
@@ -182,7 +228,9 @@ enum rguard__step rguard__mitigations_recognize(struct rguard__mitigations *t,
 {
     struct rguard__mitigation m = *bug;
     const unsigned at = find(t, &m);
-    const uint8_t needed = cure(d, d->flags, RGUARD__LAST_STEP);
+    struct rguard__diagnosis measured = *d;
+    measured.affordable_step = 1; /* Only what was measured is needed. */
+    const uint16_t needed = cure(&measured, 0, RGUARD__LAST_STEP);
     if (needed == 0 || !covers(in_force(t, &m), needed)) {
         return RGUARD__STEP_NONE;
     }
@@ -194,7 +242,8 @@ enum rguard__step rguard__mitigations_recognize(struct rguard__mitigations *t,
     return RGUARD__STEP_RETRY;
 }
 
-/* A scope can grow only a few times, so that is not counted as a step. */
+/* A scope can grow only a few times, so that is not counted as a step. The findings of no entry all have
+ * the index 0, however far apart they are, so their steps have no common bound. */
 enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64_t index,
                                            const struct rguard__diagnosis *d,
                                            const struct rguard__mitigation *bug, unsigned *changed)
@@ -204,10 +253,10 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         t->last_entry = index;
         t->steps = t->retries = t->new_sites = 0;
     }
-    if (t->steps >= RGUARD__MITIGATION_STEPS) {
+    if (t->steps >= RGUARD__MITIGATION_STEPS && index != 0) {
         return RGUARD__STEP_NONE;
     }
-    const uint8_t present = in_force(t, &m);
+    const uint16_t present = in_force(t, &m);
     enum rguard__step known = rguard__mitigations_recognize(t, d, &m, changed);
     /* Callers are of no use if they stay unknown, or if the retries have not matched them. */
     if ((known != RGUARD__STEP_WIDENED || d->by_chance) && has_scope(&m) && needs_padding(d) &&
@@ -236,12 +285,12 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         m.site = (struct rguard__code_location){0, 0};
     }
     const unsigned last = is_for_all(&m) ? LAST_STEP_FOR_ALL : RGUARD__LAST_STEP;
-    m.flags = cure(d, rguard__flags_join(present, d->flags), last);
-    m.error = d->error;
-    if (m.flags == 0) {
+    const uint16_t flags = cure(d, present, last);
+    if (flags == 0) {
         return RGUARD__STEP_NONE;
     }
-    m.flags = moves ? rguard__flags_join(m.flags, AGAINST_ALL) : m.flags;
+    m.error = d->error;
+    set_flags(&m, moves ? rguard__flags_join(flags, AGAINST_ALL) : flags);
     widen_scope(t, d, &m);
     const int at = rguard__mitigations_add(t, &m);
     if (at < 0) {
@@ -261,17 +310,17 @@ int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__
         return -1;
     }
     struct rguard__mitigation *to = &t->each[at];
-    const uint8_t before = at < t->n ? to->flags : 0;
+    const uint16_t before = at < t->n ? rguard__flags_in(to) : 0;
     const bool joins = at < t->n && has_scope(m);
     const bool grew = joins && rguard__scope_join(&to->scope, &m->scope);
-    if (covers(before, m->flags)) {
+    if (covers(before, rguard__flags_in(m))) {
         return grew ? (int)at : -1;
     }
     const struct rguard__scope scope = joins ? to->scope : m->scope;
     t->n += at == t->n;
     *to = *m;
     to->scope = scope;
-    to->flags = rguard__flags_join(before, m->flags);
+    set_flags(to, rguard__flags_join(before, rguard__flags_in(m)));
     return (int)at;
 }
 
@@ -321,9 +370,8 @@ size_t rguard__mitigations_seal(struct rguard__mitigations *t)
 
 static bool is_valid(const struct rguard__mitigation *m)
 {
-    const unsigned behind = m->flags & RGUARD__PAD_BEHIND;
-    const unsigned before = (m->flags & RGUARD__PAD_BEFORE) >> RGUARD__PAD_BEFORE_SHIFT;
-    return m->flags != 0 && m->flags <= RGUARD__MITIGATION_FLAGS && m->in_heap <= 1 &&
+    const unsigned behind = rguard__step_behind(m->flags), before = rguard__step_before(m->flags);
+    return m->flags != 0 && m->flags <= RGUARD__COARSE_FLAGS && m->in_heap <= 1 &&
            m->error < RGUARD__ERRORS && m->arena[sizeof m->arena - 1] == '\0' &&
            (!m->in_heap || m->no_name == '\0') && m->place[sizeof m->place - 1] == '\0' &&
            (!is_for_all(m) ||
@@ -373,13 +421,14 @@ static void put_range(struct rguard__text *t, const char *name, const struct rgu
 void rguard__mitigation_text(const struct rguard__mitigation *m, char *line, size_t cap)
 {
     struct rguard__text t = {line, cap, 0};
+    const uint16_t flags = rguard__flags_in(m);
     rguard__put(&t, "%s %s; %s blocks of %s%s are zeroed", rguard__error_name(m->error), m->place,
                 is_for_all(m) ? "all" : "such", m->in_heap ? "the heap" : "arena ", m->arena);
-    if (rguard__padding_before(m->flags) != 0) {
-        rguard__put(&t, ", padded with %lu bytes before", rguard__padding_before(m->flags));
+    if (rguard__padding_before(flags) != 0) {
+        rguard__put(&t, ", padded with %lu bytes before", rguard__padding_before(flags));
     }
-    if (rguard__padding_behind(m->flags) != 0) {
-        rguard__put(&t, ", padded with %lu bytes behind", rguard__padding_behind(m->flags));
+    if (rguard__padding_behind(flags) != 0) {
+        rguard__put(&t, ", padded with %lu bytes behind", rguard__padding_behind(flags));
     }
     rguard__put(&t, "%s%s", (m->flags & RGUARD__HOLD) != 0 ? ", held back when freed" : "",
                 (m->flags & RGUARD__IGNORE_FREE) != 0 ? ", and may be freed twice" : "");

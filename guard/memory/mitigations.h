@@ -38,11 +38,14 @@ struct rguard__mitigation
         };
     };
     uint8_t in_heap;
-    /* These say what is done to the blocks (padding.h). */
+    /* These coarse flags say what is done to the blocks (padding.h). */
     uint8_t flags;
     /* This is the enum rguard__error that led to the last step. */
     uint8_t error;
-    uint8_t reserved[5];
+    /* These are the steps of the padding behind the blocks and, in the high half, before them. A step
+     * counts only if it belongs to the level in `flags`, because releases up to 0.5 change that alone. */
+    uint8_t steps;
+    uint8_t reserved[4];
     /* This text says where the bug is, in printable ASCII. */
     char place[208];
 };
@@ -75,6 +78,13 @@ enum rguard__step {
     /* The blocks behind a memory error now get padding or delayed frees, or more than before. */
     RGUARD__STEP_WIDENED
 };
+
+/* Returns the least bytes of padding that would have held the overrun or underrun @d, as far as it was
+ * measured. That is a power of two, and may be more than any step has. */
+uint64_t rguard__padding_needed(const struct rguard__diagnosis *d);
+
+/* Returns all flags of @m, and not only the coarse ones. */
+uint16_t rguard__flags_in(const struct rguard__mitigation *m);
 
 /* Returns the scope of the one block of the heap that has suffered the error @d. It was allocated by
  * the stack of @n @frames. If that has only the site, the scope has no callers. */

@@ -64,6 +64,7 @@ static void warn_if_ignored(const char *assignment)
                                         "RGUARD_KV_DETECT",
                                         "RGUARD_KV_STRETCH",
                                         "RGUARD_ON_REPEAT",
+                                        "RGUARD_PADDING_MIB",
                                         "RGUARD_REPLAY",
                                         "RGUARD_STRICT",
                                         "RGUARD_WAL_BACKEND"};

@@ -28,7 +28,7 @@ struct rguard__diagnosis
     uint64_t len;
     /* This is an enum rguard__error. */
     uint8_t error;
-    /* These are the mitigations that the block had (guard/memory/padding.h). */
+    /* These are the coarse flags that the block had (guard/memory/padding.h). */
     uint8_t flags;
     /* This is 1 if the block lies in an arena, and was not allocated by the window that failed. It is
      * also 1 for an overrun of a block of the heap that the running apply has not handled. */
@@ -42,7 +42,14 @@ struct rguard__diagnosis
     uint8_t over_budget;
     /* This is 1 for such an overrun in the heap, if the block's site had padding by then. */
     uint8_t was_expected;
-    uint8_t reserved;
+    /* The remaining fields are 0 for an arena, and releases up to 0.5 ignore them. The level of the
+     * padding that the access has passed was halved this many times. */
+    uint8_t halvings : 3;
+    /* This is 1 if the damage has reached another live block. */
+    uint8_t has_spread : 1;
+    /* All blocks like this one could have padding of this step, and leave half of the budget. It is at
+     * least 1, unless it is unknown. */
+    uint8_t affordable_step : 4;
 };
 static_assert(sizeof(struct rguard__diagnosis) == 32, "the layout of a crash file");
 

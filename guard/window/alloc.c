@@ -144,7 +144,7 @@ static bool closed(const rguard_arena *a)
 static int take_mitigated(rguard_arena *a, size_t len, uintptr_t pc, uint8_t *flags, void **obj)
 {
     for (;;) {
-        *flags = rguard__rules_find(&a->rules, pc);
+        *flags = (uint8_t)rguard__rules_find(&a->rules, pc);
         const int rv = *flags == 0 ? rguard__slot_take(a, len, obj)
                                    : rguard__mitigated_take(a, len, flags, obj);
         if (rv != RGUARD_EARENAFULL) {

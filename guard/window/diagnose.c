@@ -60,7 +60,7 @@ static void blame(const rguard_window *w, const struct rguard__slot *s, enum rgu
                                     .distance = distance,
                                     .len = s->header_ok ? rguard__slot_length(s) : 0,
                                     .error = (uint8_t)error,
-                                    .flags = flags & RGUARD__MITIGATION_FLAGS,
+                                    .flags = flags & RGUARD__COARSE_FLAGS,
                                     .is_old = made == NULL};
 }
 

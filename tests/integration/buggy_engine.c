@@ -267,7 +267,7 @@ __attribute__((noinline)) static bool add_records(size_t n, size_t len, size_t b
 
 static char *header;
 
-/* Allocates so many blocks that the widest padding for all of them would exceed its budget. */
+/* Allocates so many blocks that 4 KiB of padding for each would exceed a budget of 64 MiB. */
 __attribute__((noinline)) static void load_keys(void)
 {
     for (unsigned i = 0; i < 25000; i++) {

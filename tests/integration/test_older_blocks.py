@@ -9,9 +9,11 @@ from pathlib import Path
 from cluster import BIN, TREE, until
 from observe import await_event, events
 from test_restart import BUILD, HEAP, compiled
+from test_tolerate import paddings
 from test_warnings import Warned
 
 RELEASE_4 = Path(os.environ.get("RGUARD_RELEASES", BIN.parents[1]), "91e05c13")
+RELEASE_5 = RELEASE_4.with_name("e69a474c")
 
 
 def linked(name, library, *more, flags=""):
@@ -25,9 +27,9 @@ def linked(name, library, *more, flags=""):
 
 
 class Older(Warned):
-    def filled(self, words="", off="", **how):
+    def filled(self, words="", off="", env=(), **how):
         """Returns a cluster whose values have no guard pages but the first, with the leader first."""
-        nodes = self.cluster(words, off=f"heap_sample,{off}", env=HEAP, **how)
+        nodes = self.cluster(words, off=f"heap_sample,{off}", env=HEAP | dict(env), **how)
         self.put(nodes, "values")
         if "snapshots" in words:
             seen = {file for node in nodes for file in node.home.glob("data/snapshot-*")}
@@ -197,6 +199,13 @@ class BeyondTheGap(Older):
         self.await_sweeps(nodes)
         self.assertEqual(self.restarts(nodes), [1, 1, 1])
 
+    def test_the_padding_is_as_long_as_the_overrun_and_the_budget_allow(self) -> None:
+        nodes = self.filled("values snapshots", env={"RGUARD_PADDING_MIB": "256"})
+        self.put(nodes, "value copy 190000 100")
+        self.assertEqual((self.restarts(nodes), [paddings(node) for node in nodes]), ([1] * 3, [[128]] * 3))
+        self.put(nodes, "value copy 190000 129")
+        self.assertEqual((self.restarts(nodes), [paddings(node) for node in nodes]), ([2] * 3, [[128, 512]] * 3))
+
     def test_a_grown_block_that_is_overrun_further_ends_the_process(self):
         nodes = self.filled()
         self.put(nodes, "value copy 190000")
@@ -225,6 +234,19 @@ class Releases(Older):
         nodes[2].shows(count=2, state="serving")
         self.put(nodes, "nothing")
         return nodes
+
+    def test_release_5_rounds_the_padding_up_and_its_table_holds_here(self) -> None:
+        if not (RELEASE_5 / "librguard-heap.so").exists():
+            self.skipTest("release 0.5 is not built")
+        path = linked("shared", BUILD / "libraftguard.so")
+        new, old = ({"LD_LIBRARY_PATH": str(of), "LD_PRELOAD": f"{of}/librguard-heap.so"} for of in (BUILD, RELEASE_5))
+        old_heap, old_library = old | {"LD_LIBRARY_PATH": str(BUILD)}, old | HEAP
+        for first, then, padding in (new, old, 2048), (old_library, new, 2048), (new, old_heap, 128):
+            node = self.alone("", path=path, env=first)
+            self.put([node], "behind 40 100")
+            self.stop(node)
+            node.start("", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
+            self.assertEqual(paddings(node), [padding])
 
     def test_a_member_with_the_heap_of_release_4_restarts_as_before(self):
         nodes = self.with_an_old_member(False)

@@ -16,6 +16,11 @@ FUNCTIONS = "write_behind", "write_before", "use_after_free", "free_again"
 ANOTHER_BUILD = "-Wl,--build-id=none"
 
 
+def paddings(node: Engine) -> list[int]:
+    """Returns the sizes of the padding behind a block that the node has had, in ascending order."""
+    return sorted({int(n) for n in re.findall(r"a bug is tolerated.*padded with (\d+) bytes behind", node.said())})
+
+
 class Buggy(Test):
     def stop(self, node):
         node.process.stdin.close()
@@ -87,9 +92,10 @@ class Heap(Buggy):
     def test_padding_is_widened_to_its_bound(self):
         node = self.alone("", env=HEAP)
         self.put([node], "behind 40 3000")
-        self.assertIn("padded with 65536 bytes behind", node.said())
+        self.put([node], "behind 40 4097")
         node.send("put behind 40 70000")
-        node.shows(state="blocked", count=2, mitigations=1)
+        node.shows(state="blocked", count=3, mitigations=1)
+        self.assertEqual(paddings(node), [4096, 32768, 65536])
         self.assertIn("is beyond the bounds of the mitigations: overrun", node.said())
 
     def test_a_group_on_a_host_has_its_own_table(self):
@@ -101,12 +107,13 @@ class Heap(Buggy):
 
 class OneSite(Buggy):
     """The engine allocates its whole state at one site, and in the size class of the guilty blocks."""
+    TIGHT = HEAP | {"RGUARD_PADDING_MIB": "64"}  # This is too little to pad the whole state.
 
     def has_budget(self, node):
         return not any("budget" in trouble["text"] for trouble in status(node.peers)["troubles"])
 
     def test_only_the_guilty_callers_are_padded_and_each_miss_costs_one_restart(self):
-        node = self.alone("", env=HEAP)
+        node = self.alone("", env=self.TIGHT)
         self.put([node], "keys")
         for command, restarts in (("records 1 40 3000", 2), ("records 1 41 3000", 2), ("records 1 700 3000", 3),
                                   ("records 1 200000 3000", 3), ("overrun_header", 4)):
@@ -121,7 +128,7 @@ class OneSite(Buggy):
         self.assertRegex(str(status(node.peers)["troubles"]), r"allocated in store::pack \S+ in store::pack < ")
 
     def test_a_load_pads_its_guilty_block_and_leaves_padding_for_new_ones(self):
-        node = self.alone("keys snapshots", env=HEAP)
+        node = self.alone("keys snapshots", env=self.TIGHT)
         self.put([node], "header")
         self.await_snapshot(node)
         for command in "overrun_header", "records 1 700 3000":
@@ -130,7 +137,7 @@ class OneSite(Buggy):
         self.assertTrue(self.has_budget(node))
 
     def test_a_budget_that_runs_out_is_named_and_not_tried_again(self):
-        node = self.alone("", env=HEAP)
+        node = self.alone("", env=self.TIGHT)
         self.propose([node], "records 25000 40 3000")
         node.shows(state="blocked", restarts=3)
         self.assertFalse(self.has_budget(node))

@@ -449,6 +449,64 @@ static void test_a_scope_reaches_the_whole_site_in_few_misses_and_merges(void **
     }
 }
 
+/* Takes a step against an @error that has gone @by bytes beyond the site's padding, and returns the
+ * padding that the site then has on that side. The budget allows the step @affordable. */
+static size_t padding_after(uint8_t error, uint64_t by, unsigned affordable)
+{
+    const struct rguard__mitigation m = {.site = {1, 1}, .in_heap = 1};
+    const unsigned had = rguard__flags_in(&table.each[0]);
+    const bool is_over = error == RGUARD__OVERRUN;
+    const unsigned passed = is_over ? rguard__step_behind(had) : rguard__step_before(had);
+    const struct rguard__diagnosis d = {.error = error,
+                                        .distance = by,
+                                        .flags = table.each[0].flags,
+                                        .halvings = rguard__halvings_for(passed) & 7,
+                                        .affordable_step = affordable & 15};
+    unsigned at;
+    assert_int_equal(rguard__mitigations_step(&table, 0, &d, &m, &at), RGUARD__STEP_WIDENED);
+    const unsigned has = rguard__flags_in(&table.each[0]);
+    return is_over ? rguard__padding_behind(has) : rguard__padding_before(has);
+}
+
+static void test_padding_follows_the_distance_on_each_side(void **state)
+{
+    static const size_t first[][2] = {{1, 64},      {64, 64},     {65, 128},
+                                      {2048, 2048}, {2100, 4096}, {1 << 20, 65536}};
+    (void)state;
+    for (unsigned i = 0; i < 6; i++) {
+        table = (struct rguard__mitigations){.n = 0};
+        assert_int_equal(padding_after(RGUARD__OVERRUN, first[i][0], 1), first[i][1]);
+        assert_int_equal(padding_after(RGUARD__UNDERRUN, first[5 - i][0], 11), first[5 - i][1]);
+        assert_int_equal(rguard__padding_behind(rguard__flags_in(&table.each[0])), first[i][1]);
+    }
+    table = (struct rguard__mitigations){.n = 0};
+    for (uint8_t error = RGUARD__OVERRUN; error <= RGUARD__UNDERRUN; error++) {
+        assert_int_equal(padding_after(error, 1, 11), 64);
+        assert_int_equal(padding_after(error, 1, 11), 512);
+        assert_int_equal(padding_after(error, 1, 6), 2048);
+        assert_int_equal(padding_after(error, 1, 1), 4096);
+        assert_int_equal(padding_after(error, 5000, 1), 16384);
+    }
+}
+
+/* Those releases read only the coarse flags. They leave the steps zero, or copy them unread. */
+static void test_a_table_means_no_less_padding_to_releases_up_to_5(void **state)
+{
+    (void)state;
+    for (unsigned step = 1; step <= RGUARD__LAST_STEP; step++) {
+        const size_t bytes = rguard__padding_bytes(step);
+        const unsigned level = bytes <= 64 ? 1 : bytes <= 2048 ? 2 : 3;
+        table = (struct rguard__mitigations){.n = 0};
+        assert_int_equal(padding_after(RGUARD__OVERRUN, bytes, 11), bytes);
+        assert_int_equal(table.each[0].flags, level);
+        struct rguard__mitigation older = table.each[0];
+        older.flags = 3;
+        assert_int_equal(rguard__padding(rguard__flags_in(&older)), level == 3 ? bytes : 65536);
+        older.flags = (uint8_t)level, older.steps = 0;
+        assert_int_equal(rguard__padding(rguard__flags_in(&older)), 2u << 5 * level);
+    }
+}
+
 static void damage_each_byte(void)
 {
     struct rguard__mitigations copy;
@@ -489,6 +547,8 @@ int main(void)
         cmocka_unit_test(test_a_block_from_before_its_mitigation_is_retried_twice),
         cmocka_unit_test(test_sites_that_keep_changing_widen_to_all_in_few_steps),
         cmocka_unit_test(test_a_scope_reaches_the_whole_site_in_few_misses_and_merges),
+        cmocka_unit_test(test_padding_follows_the_distance_on_each_side),
+        cmocka_unit_test(test_a_table_means_no_less_padding_to_releases_up_to_5),
         cmocka_unit_test(test_a_damaged_table_is_refused),
         cmocka_unit_test(test_again_with_mprotect_guards),
     };

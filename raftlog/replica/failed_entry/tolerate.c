@@ -196,7 +196,7 @@ bool rguard__mitigation_choose(rguard_replica *rep, const struct rguard_violatio
     const struct rguard__mitigation bug = blocks_of(v, d);
     struct rguard__mitigations copy = {.n = 0};
     unsigned at = 0;
-    if (d->in_heap > 1 || d->flags > RGUARD__MITIGATION_FLAGS || RGUARD_TEST_OFF("tolerate") ||
+    if (d->in_heap > 1 || d->flags > RGUARD__COARSE_FLAGS || RGUARD_TEST_OFF("tolerate") ||
         (d->in_heap && (heap_of(rep) == NULL || heap_of(rep)->forget == NULL))) {
         return false;
     }
@@ -351,7 +351,7 @@ void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitiga
         return; /* The module has been unloaded. */
     }
     if (m->in_heap && heap_of(rep) != NULL) {
-        heap_of(rep)->mitigate_in(site, m->flags, &m->scope);
+        heap_of(rep)->mitigate_finely(site, rguard__flags_in(m), &m->scope);
     }
     for (size_t i = 0;
          i < engine->n_arenas && !m->in_heap && rguard__may(&rep->node, RGUARD_MAY_CHANGE); i++) {

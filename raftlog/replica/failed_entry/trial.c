@@ -79,9 +79,9 @@ static bool is_in_table(const rguard_replica *rep, const struct rguard__mitigati
     bool found = false;
     for (unsigned i = 0; i < rguard__mitigation_count(rep); i++) {
         const struct rguard__mitigation *x = &rep->tolerance.table->each[i];
-        found |= x->in_heap && x->site.module == m->site.module &&
-                 x->site.offset == m->site.offset &&
-                 rguard__flags_join(x->flags, m->flags) == x->flags;
+        found |=
+            x->in_heap && x->site.module == m->site.module && x->site.offset == m->site.offset &&
+            rguard__flags_join(rguard__flags_in(x), rguard__flags_in(m)) == rguard__flags_in(x);
     }
     return found;
 }
@@ -167,8 +167,8 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
 }
 
 /* A single finding may be a flipped bit, which must not cost much memory. So the scope is empty, and
- * padding is given only while it is cheap, if the block can grow or would need much of it. Otherwise
- * it has all callers, since a load allocates by other ways than an entry. A replica without peers
+ * padding is given only while it is cheap, if the block can grow, or if the padding would take over a
+ * quarter of the budget. Otherwise it has all callers, since a load allocates by other ways than an entry. A replica without peers
  * tries nothing, because nobody else would see a bug that its padding hides. */
 void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *crash)
 {
@@ -183,7 +183,8 @@ void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *
         !rguard__mitigation_choose(rep, &v, d, &m)) {
         return;
     }
-    if (d->distance <= SURE_GROWTH || (m.flags & RGUARD__PAD_BEHIND) > 1) {
+    const unsigned step = rguard__step_behind(rguard__flags_in(&m));
+    if (d->distance <= SURE_GROWTH || (step > 1 && step >= d->affordable_step)) {
         memset(&m.scope, 0xff, sizeof m.scope);
     }
     w.site = rguard__locate_by_path(d->site);
