@@ -15,8 +15,10 @@
  * slow disk, so libraft never hears of a failure (its defects D1 and D2). */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
+#include "raftlog/storage/snapshot.h"
 
 #include <errno.h>
+#include <stdlib.h>
 #include <sys/param.h>
 
 /* A command of at most this many bytes may use the log's last free space, the reserve. */
@@ -29,6 +31,8 @@
 #define FILE_END (256u << 10)
 /* A node with a full disk campaigns only after this many election timeouts without a leader. */
 #define CAMPAIGN_DELAY 3u
+
+static void rely_on_verified(rguard_replica *rep);
 
 static uint64_t reserve(const rguard_replica *rep)
 {
@@ -122,6 +126,7 @@ bool rguard__disk_full_check(rguard_replica *rep)
 
 void rguard__disk_full_tick(rguard_replica *rep)
 {
+    rely_on_verified(rep);
     if (rguard__leads(rep->raft)) {
         rep->full.file = 0;
     }
@@ -137,6 +142,76 @@ bool rguard__disk_full_bars_campaign(const rguard_replica *rep)
     return rep->full.now && !is_majority(rep, 1) &&
            rguard__now(&rep->node) - MAX(rep->full.since_ms, rep->libraft.leader_heard_ms) <
                (uint64_t)CAMPAIGN_DELAY * rep->node.opt.election_ms;
+}
+
+/* ---- making room for a snapshot -------------------------------------------------------------- */
+
+/* A worker verifies the newest snapshot, before it becomes the only source of the state. */
+struct verification
+{
+    rguard_replica *rep;
+    struct rguard_wal_member own;
+    uint64_t index;
+    int status;
+};
+
+/* Tells whether the snapshot at @index is the newest, and the engine needs nothing from before it. */
+static bool may_rely_on(const rguard_replica *rep, uint64_t index)
+{
+    return index != 0 && index == rguard__snapshot_index(rep->raft) &&
+           rguard__may(&rep->node, RGUARD_MAY_STORE | RGUARD_MAY_BEGIN | RGUARD_MAY_SAVE) &&
+           !rguard__stores_snapshot(rep->raft) && !rguard__installing(rep->raft) &&
+           rep->apply.loading.what.reason == 0 && !rguard__lacks_state(&rep->node) &&
+           rguard__engine_index(&rep->node, rep->raft) >= index;
+}
+
+static void verify_work(void *user)
+{
+    struct verification *v = user;
+    struct rguard_disk *d = v->rep->node.disk;
+    struct listing l;
+    v->status = rguard__snapshots_list(d, &l) == 0 && l.n > 0 && l.files[0].index == v->index
+                    ? rguard__snapshot_read(d, &l.files[0], &v->own, true, NULL)
+                    : -ENOENT;
+}
+
+static void verify_done(void *user)
+{
+    struct verification *v = user;
+    rguard_replica *rep = v->rep;
+    if (v->status == 0) {
+        rep->full.verified = v->index;
+    } else if (!rguard__blames_snapshot(v->status)) {
+        rep->full.tried = 0;
+    }
+    free(v);
+}
+
+static void rely_on_verified(rguard_replica *rep)
+{
+    if (rep->storage.compaction.yielded && may_rely_on(rep, rep->full.verified)) {
+        rguard__snapshot_make_room(&rep->storage, rep->full.verified);
+        rep->full.verified = 0;
+    }
+}
+
+void rguard__disk_full_make_room(rguard_replica *rep)
+{
+    const uint64_t index = rguard__snapshot_index(rep->raft);
+    if (rguard__may(&rep->node, RGUARD_MAY_STORE)) {
+        rguard__snapshot_make_room(&rep->storage, 0);
+    }
+    struct verification *v =
+        index != rep->full.tried && may_rely_on(rep, index) ? malloc(sizeof *v) : NULL;
+    if (v == NULL) {
+        return;
+    }
+    *v = (struct verification){.rep = rep, .own = rep->node.member, .index = index};
+    if (rep->node.net->work(rep->node.channel, verify_work, verify_done, v) == 0) {
+        rep->full.tried = index;
+    } else {
+        free(v);
+    }
 }
 
 /* ---- a leader -------------------------------------------------------------------------------- */
@@ -218,6 +293,7 @@ void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
 void rguard__disk_full_needs_snapshot(rguard_replica *rep, uint64_t bytes)
 {
     rep->full.file = bytes + reserve(rep);
+    rguard__disk_full_make_room(rep);
 }
 
 bool rguard__disk_full_may_receive(rguard_replica *rep, uint64_t bytes)

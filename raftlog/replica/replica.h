@@ -181,6 +181,9 @@ struct rguard_disk_full
     uint64_t wanted;
     /* The last snapshot from the leader that did not fit needed this many bytes on the disk. */
     uint64_t file;
+    /* To make room, a worker was last given the snapshot at the index @tried. It has found the one at
+     * @verified intact, and what that covers has yet to be removed; 0 if there is none. */
+    uint64_t tried, verified;
     /* These count how often the disk became full, and the calls to propose that were refused. */
     uint64_t times, refused;
     /* Until the waiting proposals are appended to the Raft log, further ones of this many bytes in
@@ -538,7 +541,9 @@ void rguard__disk_full_outgoing(rguard_replica *rep, struct raft_message *m);
 /* Cuts the incoming AppendEntries @m down to the entries that fit, and tells the leader how much
  * space is left. It does nothing unless this disk is full. */
 void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m);
-/* Notes that a leader's snapshot of so many @bytes did not fit. The disk counts as full until it
+/* Frees what space this node can, after the engine or a leader's snapshot has found none. */
+void rguard__disk_full_make_room(rguard_replica *rep);
+/* Notes that a leader's snapshot of so many @bytes did not fit, and makes room. The disk counts as full until it
  * has space for that snapshot. */
 void rguard__disk_full_needs_snapshot(rguard_replica *rep, uint64_t bytes);
 /* Returns false if an earlier snapshot did not fit, and one of so many @bytes would not either. */

@@ -32,6 +32,7 @@
 #include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/storage/storage.h"
+#include "wal/disk/data_dir.h"
 #include "wal/log/segment_prealloc.h"
 #include "wal/log/truncate.h"
 
@@ -216,7 +217,8 @@ void rguard__compaction_measure_disk(struct rguard_storage *st, const struct raf
 {
     const bool links = s != NULL && rguard__linked_patterns(st->node, &s->configuration) != NULL;
     const uint64_t state = s != NULL ? rguard__snapshot_bytes(s) : 0;
-    st->compaction.tight = rguard__compaction_tightness(st, state, links, 0);
+    st->compaction.tight =
+        rguard__compaction_tightness(st, state, links, st->compaction.copied_bytes);
 }
 
 static uint64_t bytes_of(const struct rguard_storage *st, raft_index index)
@@ -288,6 +290,7 @@ void rguard__compaction_restart(struct rguard_storage *st, const struct raft_sna
 {
     struct rguard_compaction *c = &st->compaction;
     *c = (struct rguard_compaction){.counted = s->index, .state_bytes = rguard__snapshot_bytes(s)};
+    c->copied_bytes = rguard__marker(st->node, RGUARD_MARKER_UNSHARED) != 0 ? c->state_bytes : 0;
 }
 
 void rguard__compaction_stored(struct rguard_storage *st)
@@ -355,15 +358,21 @@ bool rguard__snapshot_is_pinned(const struct rguard_storage *st)
     return l.n != all;
 }
 
+static bool is_short(const struct rguard_storage *st)
+{
+    return rguard__disk_space(st) < rguard__compaction_needs(st, next_snapshot_bytes(st));
+}
+
 /* A full disk takes no commands, although a snapshot may be what frees space. Another attempt is
- * pointless while the state is unchanged. */
+ * pointless while the state is unchanged. The log would preallocate again during the pause before it. */
 bool rguard__compaction_tick(struct rguard_storage *st)
 {
     struct rguard_compaction *c = &st->compaction;
     const uint64_t applied = rguard__applied(st->raft);
-    c->is_due = c->is_due ||
-                (disk_bytes(st) >= interval(st) &&
-                 rguard__disk_space(st) < rguard__compaction_needs(st, next_snapshot_bytes(st)));
+    if (c->yielded && rguard__may(st->node, RGUARD_MAY_STORE) && is_short(st)) {
+        rguard_wal_yield(st->node->wal);
+    }
+    c->is_due = c->is_due || (disk_bytes(st) >= interval(st) && is_short(st));
     return c->is_due && rguard__log_admit(st, st->node->opt.max_entry_bytes) != 0 &&
            applied > c->failed_at && applied > rguard__snapshot_index(st->raft);
 }

@@ -7,6 +7,7 @@
 #include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/storage/storage.h"
+#include "wal/disk/data_dir.h"
 #include "wal/log/truncate.h"
 
 #include <raftguard/crc32c.h>
@@ -93,12 +94,12 @@ bool rguard__snapshot_reclaim_space(struct rguard_storage *st, uint64_t index, u
            (rguard__snapshots_list(d, &l) == 0 && l.n < files);
 }
 
-/* Frees space after a snapshot has failed with ENOSPC. @good is the snapshot that was kept, or
- * 0. After the first such failure the next attempt needs no new entry. */
-static void free_more_space(struct rguard_storage *st, uint64_t good)
+/* After the first such failure the next attempt needs no new entry. */
+void rguard__snapshot_make_room(struct rguard_storage *st, uint64_t good)
 {
     st->compaction.tight = MOST_TIGHT;
     if (good != 0) {
+        rguard__snapshot_drop_before(st, good);
         rely_on(st, good);
     }
     rguard_wal_yield(st->node->wal);
@@ -279,7 +280,8 @@ static int trim_log(struct rguard_storage *st, const struct rguard_put *p,
     return rv == RGUARD_EBUSY ? 0 : rv; /* If the log is busy, the next snapshot trims it. */
 }
 
-/* Until this replica has taken a snapshot itself, its links are believed to work. */
+/* Links are believed to work until a snapshot of this replica has shared nothing. A marker file keeps
+ * that for the next start, since a file that two snapshots link looks as if the engine had it too. */
 static void note_sharing(struct rguard_storage *st, const struct rguard_put *p)
 {
     const struct rguard_snapshot_writer *w = &p->writer;
@@ -287,9 +289,16 @@ static void note_sharing(struct rguard_storage *st, const struct rguard_put *p)
         return;
     }
     st->compaction.copied_bytes = w->head.bytes - w->shared_bytes;
+    const bool has_marker = rguard__marker(st->node, RGUARD_MARKER_UNSHARED) != 0;
     if (w->shared_bytes != 0) {
         st->said_copies = 0;
+        if (has_marker) {
+            rguard__marker_drop(st->node, RGUARD_MARKER_UNSHARED);
+        }
     } else if (w->unshared_bytes != 0) {
+        if (!has_marker) {
+            (void)rguard__marker_make(st->node, RGUARD_MARKER_UNSHARED, w->head.index);
+        }
         rguard__say_once(
             st->node, &st->said_copies, 1, RGUARD_LOG_WARN,
             "the snapshot shares none of its %llu bytes of immutable files with the engine; "
@@ -331,6 +340,6 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                 "snapshot at index %llu not stored: %s", s->index,
                 given_up ? "given up" : rguard__snapshot_strerror(p->status));
     if (p->status == -ENOSPC && !p->installs && rguard__may(st->node, RGUARD_MAY_STORE)) {
-        free_more_space(st, p->kept_snapshot);
+        rguard__snapshot_make_room(st, p->kept_snapshot);
     }
 }

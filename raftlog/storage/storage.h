@@ -38,8 +38,8 @@ struct rguard_compaction
     /* This was the applied index when a snapshot last failed, or 0. On a full disk the next attempt
      * waits until a later entry is applied. */
     uint64_t failed_at;
-    /* True if a full disk has made the log give up its preallocated space since the last
-     * snapshot. */
+    /* True if a snapshot has found no space since the last one was stored. The log then preallocates
+     * nothing while space is short. */
     bool yielded;
     /* True once a snapshot was stored since the start. The first one comes early, by an amount that
      * depends on the node's id, so that the members do not all take theirs at once. */
@@ -417,6 +417,9 @@ uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wa
  * keeps what the followers @f still need. On failure it schedules the next attempt. */
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                      const struct rguard_followers *f);
+/* Frees space after a snapshot has found none: the log's next segment, the snapshots before the one at
+ * @good, and most of the log that this one covers. It must have been verified, or @good must be 0. */
+void rguard__snapshot_make_room(struct rguard_storage *st, uint64_t good);
 /* If disk space is short, removes the snapshots before the one at @index and @term, and most of the log
  * that it covers. That snapshot is read first, unless it @is_verified. Returns true if anything was
  * removed, which it never is for the @index 0. */
@@ -454,7 +457,7 @@ void rguard__compaction_retry_soon(struct rguard_storage *st);
  * snapshot due, and by at least 4 MiB. */
 bool rguard__compaction_overdue(const struct rguard_storage *st);
 /* Returns true if a snapshot is due and the disk is too full for another entry. Call it at every tick,
- * since it also makes one due for a disk that is short of space. */
+ * since it also makes one due for a disk that is short of space, and keeps that space from the log. */
 bool rguard__compaction_tick(struct rguard_storage *st);
 /* Tells whether the pause after a failed snapshot is still running. */
 bool rguard__compaction_pauses(const struct rguard_storage *st);

@@ -374,6 +374,7 @@ static void full_disks(void **state)
     passes("full_after_asking");
     passes("full_spare");
     passes("full_copy");
+    passes("disk_stays_full");
 }
 
 static void a_node_starts_with_what_its_disk_has(void **state)

@@ -8,6 +8,10 @@
 #include "shell.h"
 
 #include <cmocka.h>
+#include <fcntl.h>
+#include <sys/file.h>
+
+#include "raftlog/storage/snapshot.h"
 
 #if RGUARD_LIBRAFT < 22
 #define HEARD recent_recv
@@ -263,6 +267,159 @@ static void test_members_stagger_their_snapshots(void **state)
     assert_int_equal(entries_until_due(3, false), 10);
 }
 
+/* ---- a disk that is short of space ----------------------------------------------------------- */
+
+#define MIB   (KIB * KIB)
+#define STATE (10 * MIB)
+
+static uint64_t free_on_disk;
+static char dir[256];
+
+static uint64_t free_bytes(struct rguard_disk *d)
+{
+    (void)d;
+    return free_on_disk;
+}
+
+/* Sets up a replica with a real directory, whose engine links its files, and which has a snapshot at 10
+ * and has applied @n entries. */
+static void set_up_linking(struct fixture *f, unsigned n)
+{
+    static const struct rguard_engine engine = {.immutable_files = "*.sst"};
+    static struct rguard_disk_ops ops;
+    struct rguard_node *node = &f->s.rep.node;
+    set_up(f, n, ENTRY);
+    snprintf(dir, sizeof dir, "%s/rguard-compaction-XXXXXX", P_tmpdir);
+    assert_non_null(mkdtemp(dir));
+    shell_open(&f->s, dir, "sync");
+    ops = *node->disk->ops;
+    ops.free_bytes = free_bytes;
+    node->disk->ops = &ops;
+    node->opt.engine = &engine;
+    node->opt.wal_segment_bytes = MIB;
+    RGUARD_RAFT_LOG(&f->s.raft)->snapshot.last_index = 10;
+    based(f, 10, STATE);
+}
+
+static void tear_down(struct fixture *f)
+{
+    shell_fini(&f->s);
+    sh_exited(sh_run("rm -r %s", dir), 0);
+}
+
+static void test_space_is_kept_for_the_snapshot_that_frees_dropped_files(void **state)
+{
+    static const struct
+    {
+        unsigned defaults, copied, kept_kib;
+    } cases[] = {{RGUARD_DEFAULTS_0_6, 0, 20},
+                 {RGUARD_DEFAULTS_0_6, 7 * KIB, 27},
+                 {RGUARD_DEFAULTS_0_6, STATE, 0},
+                 {RGUARD_DEFAULTS_0_5, 0, 0}};
+    struct fixture f;
+    struct rguard_storage *st = &f.s.rep.storage;
+    (void)state;
+    set_up_linking(&f, 20);
+    assert_false(due(&f)); /* The log has 20 KiB more than the snapshot. */
+    free_on_disk = 2 * MIB;
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        f.s.rep.node.opt.defaults = cases[i].defaults;
+        st->compaction.copied_bytes = cases[i].copied;
+        assert_int_equal(rguard__log_space(st, UINT32_MAX),
+                         rguard_wal_room(f.s.rep.node.wal) + MIB - cases[i].kept_kib * KIB);
+    }
+    tear_down(&f);
+}
+
+static bool wants_to_free_space(struct fixture *f)
+{
+    rguard__schedule_tick(&f->s.rep);
+    return (f->s.rep.schedule.reasons >> RGUARD_SNAPSHOT_FREES_SPACE & 1) != 0;
+}
+
+static void test_a_pinned_snapshot_is_not_replaced_at_its_own_entry(void **state)
+{
+    struct fixture f;
+    char name[64], path[sizeof dir + sizeof name];
+    (void)state;
+    set_up_linking(&f, 11);
+    rguard__snapshot_name(name, 10, 2);
+    snprintf(path, sizeof path, "%s/%s", dir, name);
+    sh_exited(sh_run("touch %s %s/linked-10-2-0", path, dir), 0);
+    f.s.raft.last_applied = 10;
+    f.s.rep.full.now = true;
+    assert_true(wants_to_free_space(&f));
+    const int reader = open(path, O_RDONLY);
+    assert_int_equal(flock(reader, LOCK_SH), 0);
+    assert_false(wants_to_free_space(&f));
+    f.s.raft.last_applied = 11;
+    assert_true(wants_to_free_space(&f));
+    close(reader);
+    tear_down(&f);
+}
+
+/* Lets the log work until it has its next segment, or until it has none, as @has_spare says. */
+static void await_spare(rguard_wal *wal, bool has_spare)
+{
+    for (unsigned ms = 0; (rguard_wal_room(wal) > MIB) != has_spare; ms++) {
+        assert_true(ms < 10000);
+        assert_int_equal(rguard_wal_process(wal), 0);
+        (void)usleep(1000);
+    }
+}
+
+static void test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed(void **state)
+{
+    static const char data[MIB / 3];
+    const struct rguard_wal_record record = {
+        .index = 1, .term = 1, .data = data, .len = sizeof data};
+    struct fixture f;
+    struct rguard_storage *st = &f.s.rep.storage;
+    (void)state;
+    set_up_linking(&f, 10);
+    rguard_wal *wal = f.s.rep.node.wal;
+    assert_int_equal(rguard_wal_append(wal, &record, 1, NULL, NULL), 0);
+    await_spare(wal, true);
+    free_on_disk = 0;
+    (void)rguard__compaction_tick(st);
+    assert_true(rguard_wal_room(wal) > MIB);
+    st->compaction.yielded = true; /* The log has preallocated again since that failure. */
+    free_on_disk = UINT64_MAX;
+    (void)rguard__compaction_tick(st);
+    assert_true(rguard_wal_room(wal) > MIB);
+    free_on_disk = 0;
+    (void)rguard__compaction_tick(st);
+    await_spare(wal, false);
+    tear_down(&f);
+}
+
+/* Ends the storing of a snapshot at 10, of whose linked files the engine has @shared bytes too. */
+static void stored(struct fixture *f, uint64_t shared)
+{
+    struct raft_buffer buf = {.len = STATE};
+    const struct raft_snapshot s = {.index = 10, .bufs = &buf, .n_bufs = 1};
+    struct rguard_put p = rguard__put_begin(&f->s.rep.storage, &s, false);
+    p.writer = (struct rguard_snapshot_writer){.head = {.index = 10, .bytes = STATE},
+                                               .shared_bytes = shared,
+                                               .unshared_bytes = STATE - shared};
+    rguard__put_end(&f->s.rep.storage, &p, &f->followers);
+}
+
+static void test_a_start_remembers_that_files_are_copied(void **state)
+{
+    struct fixture f;
+    (void)state;
+    set_up_linking(&f, 50); /* A snapshot that links is due after 40 entries. */
+    for (unsigned links = 0; links < 2; links++) {
+        stored(&f, links ? STATE : 0);
+        f.s.rep.node.markers = (struct rguard_markers){{0}};
+        assert_int_equal(rguard__markers_load(&f.s.rep.node), 0);
+        based(&f, 10, STATE);
+        assert_int_equal(due(&f), links);
+    }
+    tear_down(&f);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -277,6 +434,10 @@ int main(void)
         cmocka_unit_test(test_kept_for_a_peer_that_loads_a_snapshot),
         cmocka_unit_test(test_kept_for_a_silent_peer),
         cmocka_unit_test(test_pause_after_a_failure),
+        cmocka_unit_test(test_space_is_kept_for_the_snapshot_that_frees_dropped_files),
+        cmocka_unit_test(test_a_pinned_snapshot_is_not_replaced_at_its_own_entry),
+        cmocka_unit_test(test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed),
+        cmocka_unit_test(test_a_start_remembers_that_files_are_copied),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -107,8 +107,11 @@
 #define RGUARD_MARKER_DAMAGED "damaged"
 /* "unverified-1" says that the state may have linked files that nobody has verified. */
 #define RGUARD_MARKER_UNVERIFIED "unverified"
+/* "unshared-<index>" says that since the snapshot at this index, the engine's immutable files have
+ * been copied instead of linked. */
+#define RGUARD_MARKER_UNSHARED "unshared"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 13u
+#define RGUARD_MARKERS 14u
 
 /* ---- temporary files ---- */
 

@@ -41,6 +41,7 @@ static const struct rguard_dir_row rows[] = {
     ROW(MARKER(UNVERIFIED),           "0.6", DROP,   NOTHING, STAYS,       LEFT),
     ROW(MARKER(REPLAY),               "0.5", DROP,   NOTHING, STAYS,       LEFT),
     ROW(MARKER(EXPECTED),             "0.5", DROP,   NOTHING, STAYS,       LEFT),
+    ROW(MARKER(UNSHARED),             "0.6", DROP,   NOTHING, STAYS,       LEFT),
     ROW(SEGMENT,                      "0.1", IS_LOG, NOTHING, QUARANTINED, LEFT),
     ROW(RGUARD_FILE_META,             "0.1", IS_LOG, ITS_TMP, STAYS,       LEFT),
     ROW(RGUARD_FILE_LOCK,             "0.1", KEEP,   NOTHING, STAYS,       LEFT),

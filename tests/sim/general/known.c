@@ -66,17 +66,6 @@ static bool cut_off_from_leader(const struct failure *f)
            lasting_are_severed(f->n, f->leader);
 }
 
-static bool disk_stays_full(const struct failure *f)
-{
-    bool has = false;
-    FOR_EACH_NODE (n, f->w) {
-        has = has || (n->lasting.disk != 0 && running(n) != NULL &&
-                      (running(n)->full.now ||
-                       (node_is_repairing(n) && sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES)));
-    }
-    return stalls(f) && has;
-}
-
 /* ---- engines on disk ------------------------------------------------------------------------- */
 
 static bool damage_is_saved(const struct failure *f)
@@ -99,8 +88,6 @@ static const struct
     ROW(slow_leader_stays, "without handover messages, a leader that is too slow keeps the lead"),
     ROW(cut_off_from_leader,
         "a cut link is noticed late, or no handover gets around it, as without messages"),
-    ROW(disk_stays_full,
-        "the log's next segment takes the space of the snapshot that would free it"),
     ROW(damage_is_saved, "a table that is damaged before its snapshot is hashed as good"),
 #undef ROW
 };
