@@ -1,10 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Snapshots with linked files travel between real processes. The engine is table_engine.c."""
+import re
 import subprocess
 from pathlib import Path
 
-from cluster import TREE, free_port, release, until
+from cluster import TREE, free_port, release, run, until
 from test_links import EVERY, LinksTest, Tables, flip_a_bit
+
+
+def logged(node: Tables, key: str) -> int:
+    """Returns that index of the node's log on disk, or 0 if a running node was just changing it."""
+    found = re.search(rf'"{key}": ?(\d+)', run(f"rguard-wal verify {node.data} --json")[1])
+    return int(found[1]) if found else 0
 
 
 class Transfers(LinksTest):
@@ -16,8 +23,10 @@ class Transfers(LinksTest):
         """Stops the node, and writes until the others have cut their logs. Returns their count."""
         self.renew(node, *others)
         node.kill()
-        self.renew(*others)
-        self.renew(*others)
+        last = until(lambda: logged(node, "last_index"))
+        # A leader keeps its log for as long as it counts the node as live.
+        until(lambda: self.renew(*others) or all(logged(other, "first_index") > last + 1 for other in others),
+              "logs that do not continue the node's")
         return int(max(other.info()["count"] for other in others))
 
     def test_release_0_4_sends_and_takes_the_packed_stream(self) -> None:
