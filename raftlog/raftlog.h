@@ -405,6 +405,7 @@ struct rguard_peer
  *     - A proposal gets RGUARD_EBUSY as soon as five seconds of work are expected, and not only once the
  *       engine is behind.
  *     - A service registers its client session at the start, and not at its first command.
+ *     - During exit(), a service cancels the requests of other threads.
  *     - A state is not served if its load gives another digest than its snapshot has recorded.
  *     - Backups and bundles have that record too, so releases before 0.5 cannot read them. */
 #define RGUARD_DEFAULTS_0_5 500

@@ -20,8 +20,10 @@
  * A program may call exit(), or return from main(), with its service open. The service's own thread
  * then stops before any destructor runs. The exiting thread may still close the service, or make a
  * request while its engine lives. Either call, also an asynchronous one, then waits for its outcome,
- * about five seconds at most. The requests of other threads get RGUARD_ECANCELED. In a forked child,
- * stopping and closing such a service do nothing. */
+ * about five seconds at most, and rguard_service_call() also for the callbacks that it asks for. The
+ * requests of other threads get RGUARD_ECANCELED. With options.defaults = 0 they wait instead, and are
+ * served while a destructor stands still (docs/guide/service.md#exiting). In a forked child, stopping
+ * and closing such a service do nothing. */
 
 #include <raftguard/raftlog.h>
 

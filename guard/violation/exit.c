@@ -21,6 +21,20 @@ static _Atomic enum { NO_WORKERS, OWN_WORKERS, PARENTS_WORKERS } workers;
 /* These are the status of exit(), and the clock of the processor time of its thread. */
 static int exit_status;
 static clockid_t exiting_clock;
+/* This number is odd while the exiting thread vouches for an engine, and new for each such wait. A
+ * worker keeps the number at which its job has begun. */
+static atomic_uint vouching;
+static RGUARD__PER_THREAD unsigned vouching_of_job;
+
+void rguard__exit_vouch(bool begins)
+{
+    vouching = (vouching | 1u) + (begins ? 2u : 1u);
+}
+
+bool rguard__exit_is_vouched_for(void)
+{
+    return part == RGUARD__PART_WORKER && vouching_of_job % 2 == 1 && vouching_of_job == vouching;
+}
 
 enum rguard__exit_part rguard__exit_part(void)
 {
@@ -35,6 +49,7 @@ void rguard__exit_take_part(enum rguard__exit_part new_part)
 void rguard__exit_job_begin(void)
 {
     part = RGUARD__PART_WORKER;
+    vouching_of_job = vouching;
     workers = OWN_WORKERS;
     jobs++;
 }
@@ -72,6 +87,11 @@ int rguard__exit_status(void)
     return exit_status;
 }
 
+uint64_t rguard__exit_used_ns(void)
+{
+    return rguard__clock_ns(exiting_clock);
+}
+
 bool rguard__exit_parks_at_fault(void)
 {
     return rguard__exiting() && part != RGUARD__PART_NONE && part != RGUARD__PART_EXITS;
@@ -94,7 +114,7 @@ void rguard__exit_stand_by(void)
         struct timespec left = {1, 0};
         while (syscall(SYS_nanosleep, &left, &left) != 0) {
         }
-        const uint64_t now_ns = rguard__clock_ns(exiting_clock);
+        const uint64_t now_ns = rguard__exit_used_ns();
         idle_s = now_ns - used_ns < 1000000u ? idle_s + 1 : 0;
         used_ns = now_ns;
     }
@@ -112,7 +132,7 @@ void rguard__exit_set_failed(void)
 
 void rguard__exit_after_fork(void)
 {
-    jobs = 0;
+    jobs = vouching = 0;
     workers = workers == NO_WORKERS ? NO_WORKERS : PARENTS_WORKERS;
     part = RGUARD__PART_NONE;
     is_claimed = has_failed = false;

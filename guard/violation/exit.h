@@ -31,10 +31,17 @@ static inline bool rguard__exiting(void)
     return __builtin_expect(rguard__exit_phase != RGUARD__EXIT_NOT, 0);
 }
 
-/* Returns true once the program's destructors may have run. */
+/* The exiting thread calls this before and after it waits for a request of its own. By that request
+ * it vouches for the engine. */
+void rguard__exit_vouch(bool begins);
+/* Returns true on a worker whose job has begun during such a wait, as long as that wait lasts. */
+bool rguard__exit_is_vouched_for(void);
+
+/* Returns true once the program's destructors may have destroyed the calling thread's engine. */
 static inline bool rguard__engine_is_dying(void)
 {
-    return __builtin_expect(rguard__exit_phase == RGUARD__EXIT_DYING, 0);
+    return __builtin_expect(rguard__exit_phase == RGUARD__EXIT_DYING, 0) &&
+           !rguard__exit_is_vouched_for();
 }
 
 /* The part that a thread plays decides what happens to it during exit(). */
@@ -72,6 +79,8 @@ bool rguard__exit_can_join_workers(void);
 bool rguard__exit_begin(int status);
 /* Returns the status that the process ends with. */
 int rguard__exit_status(void);
+/* Returns how many ns of processor time the exiting thread has used. */
+uint64_t rguard__exit_used_ns(void);
 
 /* Returns true if the process exits, and the calling thread is to be parked at a fault. */
 bool rguard__exit_parks_at_fault(void);

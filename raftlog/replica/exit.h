@@ -5,7 +5,7 @@
  *     the exiting thread,     nothing, because that loop runs only if the program runs it again
  *       or one that has ended
  *     a service's own         the loop is held, and goes on only for a request of the exiting
- *                             thread or to close (service/threads.c)
+ *                             thread, to close, or while exit() waits for it (service/threads.c)
  *     another of the program  the replica closes at its next tick, while the loop goes on. It stays
  *                             allocated, and refuses every request, until the program closes it. */
 #ifndef RGUARD_RAFTLOG_REPLICA_EXIT_H
@@ -15,6 +15,17 @@
 
 #include <stdatomic.h>
 #include <sys/queue.h>
+
+/* A held loop that owes an answer watches the handler or destructor that exit() is running. */
+enum rguard_exit_pace {
+    /* Nothing is known about this handler yet. */
+    RGUARD_EXIT_MOVES,
+    /* It has stood still for RGUARD_EXIT_STILL_MS, and is taken to wait for the answer. */
+    RGUARD_EXIT_WAITS,
+    /* It has been busy for five times as long. It may spin for the answer, or destroy the engine. */
+    RGUARD_EXIT_WORKS
+};
+#define RGUARD_EXIT_STILL_MS 1000u
 
 struct rguard_exit
 {
@@ -41,5 +52,10 @@ void rguard__exit_remove(rguard_replica *rep);
 void rguard__exit_holds(rguard_replica *rep, bool (*hold)(void *user, bool is_last), void *user);
 /* Call it at each tick, outside a loop step. Returns true if @rep is to be closed for exit(). */
 bool rguard__exit_tick(rguard_replica *rep);
+/* Returns the pace of exit(); call it every few ms. With RGUARD_EXIT_WAITS it has called @release, and
+ * the loops are brought to rest again before the next handler runs. */
+enum rguard_exit_pace rguard__exit_pace(void (*release)(void *user), void *user);
+/* Does what rguard__exit_nap() does. If the exiting thread sleeps here, it does not stand still. */
+bool rguard__exit_await(uint64_t until_ms);
 
 #endif

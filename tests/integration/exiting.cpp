@@ -15,6 +15,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <ctime>
 #include <future>
 #include <map>
 #include <string>
@@ -67,7 +68,10 @@ struct state
     {
         counts.clear();
         is_dead = true;
-        usleep(300000);
+        const std::clock_t began_to_die = std::clock();
+        usleep(has("sleeps") ? 1500000 : 300000);
+        while (has("computes") && std::clock() < began_to_die + CLOCKS_PER_SEC * 3 / 2) {
+        }
     }
 } global;
 
@@ -180,6 +184,49 @@ void submit_goodbye()
     }
     const int async = later.get_future().get();
     say(rv == 0 && async == 0 ? "goodbye: applied" : "goodbye: not applied");
+}
+
+/* Waits for a writer whose deadline is shorter than the time for which exit() must stand still. */
+void drain()
+{
+    std::atomic<int> stored{0};
+    std::atomic<bool> is_done{false};
+    std::thread writer([&] {
+        for (int i = 0; i < 20; i++) {
+            stored += rguard_submit(service, "goodbye", 7, 900, nullptr, nullptr) == 0;
+        }
+        is_done = true;
+    });
+    while (!is_done && has("polls")) {
+        usleep(1000);
+    }
+    writer.join();
+    dprintf(STDOUT_FILENO, "stored: %d\n", stored.load());
+}
+
+/* Spins until another thread's request, which has no deadline, has its outcome. */
+void spin()
+{
+    std::atomic<int> rv{1};
+    std::thread writer([&] { rv = rguard_submit(service, "goodbye", 7, 0, nullptr, nullptr); });
+    while (rv == 1) {
+    }
+    writer.join();
+    say(rv == RGUARD_ECANCELED || rv == 0 ? "answered" : "BAD: the outcome");
+}
+
+void save()
+{
+    std::promise<int> saved;
+    const auto ask = [](void *user, rguard_replica *rep) {
+        const auto done = [](void *promise, int status, uint64_t) {
+            static_cast<std::promise<int> *>(promise)->set_value(status);
+        };
+        return rguard_replica_snapshot(rep, done, user);
+    };
+    submit_goodbye();
+    const int rv = rguard_service_call(service, ask, &saved);
+    dprintf(STDOUT_FILENO, "saved: %s\n", rguard_strerror(rv != 0 ? rv : saved.get_future().get()));
 }
 
 std::thread *clients[2], *loop_thread;
@@ -369,7 +416,8 @@ int main(int argc, char **argv)
     o.address = peers[o.id - 1].address;
     o.election_ms = o.n_peers > 1 ? 500 : 200;
     o.heartbeat_ms = 20;
-    o.snapshot_threshold = 20;
+    o.snapshot_threshold = has("saves") ? 1000000 : 20;
+    o.defaults = has("defaults") ? RGUARD_DEFAULTS_0_5 : 0;
     o.key_file = has("key") ? "key" : nullptr;
     o.watch = has("watch");
     o.policy = has("restart") ? RGUARD_POLICY_RESTART : RGUARD_POLICY_ABORT;
@@ -386,6 +434,9 @@ int main(int argc, char **argv)
     }
     if (has("goodbye")) {
         std::atexit(submit_goodbye);
+    }
+    if (has("drains") || has("spins") || has("saves")) {
+        std::atexit(has("drains") ? drain : has("spins") ? spin : save);
     }
     if (has("show")) {
         return rguard_query(service, nullptr, 0, 0, show_goodbyes, nullptr);

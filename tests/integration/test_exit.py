@@ -76,7 +76,8 @@ class Exit(ClusterTest):  # type: ignore[misc]
     def test_a_thread_that_cannot_bear_its_canceled_request_leaves_the_status_alone(self) -> None:
         for words in "gives_up", "shared gives_up", "overtaken", "gives_up close":
             self.exits(words)
-        self.exits("throws", faults=True)
+        self.exits("defaults gives_up")
+        self.exits("defaults throws", faults=True)
 
     def test_a_loop_whose_thread_has_ended_is_not_waited_for(self) -> None:
         self.exits("replica joined", "at once")
@@ -91,6 +92,25 @@ class Exit(ClusterTest):  # type: ignore[misc]
     def test_a_handler_still_submits_and_a_destructor_closes(self) -> None:
         self.exits("goodbye close", "goodbye: applied", "closed")
         self.assertIn("goodbyes: 2\n", self.call("show").stdout)
+
+    def test_a_handler_waits_for_a_thread_that_writes(self) -> None:
+        """Two other threads go on submitting while the next destructor destroys the engine."""
+        self.exits("drains", "stored: 20")
+        self.assertIn("goodbyes: 20\n", self.call("show").stdout)
+        self.exits("drains polls close", "stored: 20", "closed", link="static")
+        self.exits("drains defaults", "stored: 0")
+
+    def test_a_handler_that_spins_for_another_thread_ends(self) -> None:
+        self.exits("spins", "answered")
+
+    def test_a_slow_destructor_of_the_engine_is_not_taken_to_wait(self) -> None:
+        for words in "computes", "sleeps defaults":
+            self.exits(words)
+
+    def test_a_handler_waits_for_a_snapshot(self) -> None:
+        for words in "saves", "saves defaults":
+            self.exits(words, "goodbye: applied", "saved: success")
+            self.assertTrue(list(Path("1").glob("snapshot-*")))
 
     def test_a_forked_child_exits(self) -> None:
         self.exits("fork goodbye close watch", "flushed", "goodbye: not applied", "closed", "child: 7",

@@ -8,9 +8,10 @@
  * caller can leave at its deadline although the engine holds the loop, and a service can be freed
  * while its last callers are still waking up.
  *
- * During exit() a service's own thread is held, so that the program can destroy its engine. Only the
- * exiting thread can still make a request. The loop then runs while that thread waits, so no
- * destructor runs meanwhile.
+ * During exit() a service's own thread is held, so that the program can destroy its engine. For a
+ * request of the exiting thread the loop runs while that thread waits, so no destructor runs
+ * meanwhile. The requests of other threads are canceled with RGUARD_DEFAULTS_0_5 or later. Otherwise
+ * they are put off, and the loop runs for them while a destructor seems to wait for them (exit.h).
  *
  * Invariant: every job that was queued is answered once, before the replica is gone. None of a
  * caller's callbacks runs after that caller has left. */
@@ -31,10 +32,15 @@
  * gets the second number. */
 #define EXIT_OPEN_MS 1000u
 #define EXIT_LATE_MS 5000u
+/* A callback that the exiting thread has asked for gets this many ms if a worker is busy. */
+#define EXIT_WORK_MS 60000u
 
 /* A service's own thread RUNS until exit() has it HELD. It is LOST if it has not come to rest in
  * time, or has called exit() itself. Such a service is never freed. */
 enum hold { RUNS, HELD, LOST };
+
+/* A call can ask the replica for these kinds of callback. */
+enum callback { PROPOSAL, READ, CHANGE, SNAPSHOT, CALLBACKS };
 
 /* A service goes through these states in this order, and may skip some. */
 enum state { OPENING, RUNNING, STOPPING, CLOSED };
@@ -43,6 +49,7 @@ struct rguard_service
 {
     /* These fields do not change once the service runs. */
     bool has_thread, scrubs;
+    bool puts_off;    /* True if exit() puts the requests of other threads off, and cancels none. */
     pthread_t thread; /* This is the loop's thread. */
     pid_t pid;        /* This process has opened the service. */
     size_t max_bytes, max_command;
@@ -58,14 +65,20 @@ struct rguard_service
     struct job *running; /* The loop is in a callback of this job, or NULL. */
 
     _Atomic enum hold hold;
-    /* During exit() the loop cancels its requests at this time. It is NEVER before. */
-    _Atomic uint64_t exit_ms;
+    /* During exit() the loop is held at @hold_ms, even if it owes answers, and cancels its requests
+     * at @cancel_ms. Both are NEVER before, and only the exiting thread changes them. */
+    _Atomic uint64_t hold_ms, cancel_ms;
+    /* This has a bit for each enum callback that a call has asked for, and that has yet to run. */
+    atomic_uint owed;
 
     /* The mutex protects the remaining fields, and @changed tells of any change in them. */
     pthread_mutex_t mutex;
     pthread_cond_t changed;
     enum state state;
     struct rguard_request_list inbox;
+    /* These @n_put_off jobs have come from other threads during exit(). They count in @jobs. */
+    struct rguard_request_list put_off;
+    size_t n_put_off;
     unsigned batches;       /* The inbox has been emptied this many times. */
     size_t jobs, bytes;     /* This many jobs are unanswered, and they have this many bytes. */
     unsigned wait_for_room; /* This many callers wait because the queue is full. */
@@ -79,7 +92,9 @@ static int run(struct rguard_request *r, void *result);
 static void on_done(struct rguard_request *r, int status);
 static void on_replica_closed(void *user);
 static bool is_gone(const rguard_service *svc);
-static void await_hold(rguard_service *svc);
+static int enqueue_and_await_hold(rguard_service *svc, struct job *j, uint32_t timeout_ms);
+static int run_call(rguard_service *svc, const struct job *j);
+static void forget_answered(rguard_service *svc);
 static void hold_at_exit(rguard_service *svc);
 
 int rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
@@ -191,13 +206,45 @@ static void init_lock(pthread_cond_t *cond, pthread_mutex_t *mutex)
     pthread_mutex_init(mutex, NULL);
 }
 
+/* Tells whether another thread than the calling one has called exit(), which holds the loop. */
+static bool is_overtaken(const rguard_service *svc)
+{
+    return svc->has_thread && rguard__exiting() && rguard__exit_part() != RGUARD__PART_EXITS;
+}
+
+/* Moves the jobs that were put off into the inbox. Call it with the service's mutex. */
+static void take_up(rguard_service *svc)
+{
+    TAILQ_CONCAT(&svc->inbox, &svc->put_off, link);
+    svc->n_put_off = 0;
+}
+
+/* Queues @j behind all earlier jobs. Call it with the service's mutex. */
+static void insert(rguard_service *svc, struct job *j)
+{
+    if (svc->puts_off && is_overtaken(svc)) {
+        /* The wait for exit() to stand still must not use up the deadline. */
+        j->deadline_ms += j->deadline_ms != NEVER ? 2 * RGUARD_EXIT_STILL_MS : 0;
+        TAILQ_INSERT_TAIL(&svc->put_off, &j->request, link);
+        svc->n_put_off++;
+    } else {
+        take_up(svc);
+        TAILQ_INSERT_TAIL(&svc->inbox, &j->request, link);
+        if (svc->hold == HELD) {
+            svc->hold = RUNS;
+        }
+    }
+    if (rguard__exiting()) {
+        pthread_cond_broadcast(&svc->changed);
+    }
+}
+
 /* Returns 0 if @j can be queued now. Call it with the service's mutex. */
 static int admit(const rguard_service *svc, const struct job *j)
 {
     const bool fits =
         svc->jobs < RGUARD_MAX_REQUESTS && j->request.len <= svc->max_bytes - svc->bytes;
-    const bool is_late =
-        svc->has_thread && rguard__exiting() && rguard__exit_part() != RGUARD__PART_EXITS;
+    const bool is_late = is_overtaken(svc) && (!svc->puts_off || svc->hold == LOST);
     return svc->state >= STOPPING || is_late ? RGUARD_ECANCELED
            : fits || j->order.call != NULL   ? 0
                                              : RGUARD_EBUSY;
@@ -221,12 +268,8 @@ static int enqueue(rguard_service *svc, struct job *j)
         }
         svc->jobs++;
         svc->bytes += j->request.len;
-        TAILQ_INSERT_TAIL(&svc->inbox, &j->request, link);
+        insert(svc, j);
         (void)uv_async_send(&svc->wake); /* The mutex keeps the handle from being closed. */
-        if (svc->hold == HELD) {
-            svc->hold = RUNS;
-            pthread_cond_broadcast(&svc->changed);
-        }
     }
     pthread_mutex_unlock(&svc->mutex);
     return rv;
@@ -245,12 +288,9 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
         return RGUARD_ETOOBIG;
     }
     const bool at_exit = svc->has_thread && rguard__exiting();
-    if (at_exit && (is_gone(svc) || rguard__exit_part() != RGUARD__PART_EXITS)) {
+    if (at_exit && (is_gone(svc) || (is_overtaken(svc) && !svc->puts_off))) {
         rguard__exit_note_canceled();
         return RGUARD_ECANCELED;
-    }
-    if (at_exit) {
-        svc->exit_ms = now_ms() + EXIT_LATE_MS;
     }
     struct job *j =
         rguard__job_new(is_reusable(order, len) ? take_spare(svc) : NULL, data, len, order);
@@ -263,10 +303,8 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
     if (timeout_ms != 0) {
         j->deadline_ms = now_ms() + timeout_ms;
     }
-    int rv = enqueue(svc, j);
-    if (rv == 0 && at_exit) {
-        await_hold(svc);
-    }
+    int rv = at_exit && !is_overtaken(svc) ? enqueue_and_await_hold(svc, j, timeout_ms)
+                                           : enqueue(svc, j);
     if (rv == 0 && order->blocks) {
         rv = rguard__job_await(j);
     }
@@ -357,7 +395,7 @@ static void begin(rguard_service *svc, struct job *j, uint64_t now, uint64_t rep
     if (is_late) {
         on_done(&j->request, -ETIMEDOUT);
     } else if (j->order.call != NULL) {
-        on_done(&j->request, j->order.call(j->order.user, svc->rep));
+        on_done(&j->request, run_call(svc, j));
     } else {
         rguard__submit_at(svc->rep, &j->request, replica_ms,
                           j->deadline_ms == NEVER ? 0 : (uint32_t)MAX(j->deadline_ms - now, 1));
@@ -372,12 +410,13 @@ static void on_timer(uv_timer_t *timer)
         return;
     }
     rguard__submits_expire(svc->rep);
+    forget_answered(svc);
     if (svc->rep->submits.n == 0) {
         free_spares(svc);
     }
     if (svc->scrubs) {
         (void)rguard_replica_scrub(svc->rep, 0);
-    } else if (svc->rep->submits.n == 0) {
+    } else if (svc->rep->submits.n == 0 && svc->owed == 0 && !rguard__exiting()) {
         uv_timer_stop(timer);
     }
     hold_at_exit(svc);
@@ -388,9 +427,12 @@ static void empty_inbox(rguard_service *svc)
 {
     struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
     pthread_mutex_lock(&svc->mutex);
+    const bool stops = svc->state == STOPPING;
+    if (stops) {
+        take_up(svc);
+    }
     TAILQ_CONCAT(&jobs, &svc->inbox, link);
     svc->batches++;
-    const bool stops = svc->state == STOPPING;
     pthread_mutex_unlock(&svc->mutex);
 
     const bool cancels = stops || svc->rep->exit.is_unclaimed;
@@ -430,21 +472,112 @@ static bool is_gone(const rguard_service *svc)
     return svc->has_thread && (svc->hold == LOST || svc->pid != getpid());
 }
 
-/* During exit(), this keeps the service's own thread from going on while it has no job. */
+/* Returns a number that grows with each request of this @kind, and is 0 once all have been answered. */
+static size_t unanswered(const rguard_replica *rep, enum callback kind)
+{
+    return kind == PROPOSAL ? rep->requests.inflight_bytes + !TAILQ_EMPTY(&rep->requests.pending)
+           : kind == READ   ? rep->reads.n
+           : kind == CHANGE ? rep->changes.step != RGUARD_CHANGE_NONE
+                            : rep->snapshot_request.until_ms != 0;
+}
+
+/* Runs the call @j, and notes which callbacks it has asked for, if exit() is to serve them. */
+static int run_call(rguard_service *svc, const struct job *j)
+{
+    size_t before[CALLBACKS];
+    for (enum callback kind = 0; kind < CALLBACKS; kind++) {
+        before[kind] = unanswered(svc->rep, kind);
+    }
+    const int rv = j->order.call(j->order.user, svc->rep);
+    for (enum callback kind = 0; kind < CALLBACKS && (svc->puts_off || rguard__exiting()); kind++) {
+        svc->owed |= unanswered(svc->rep, kind) > before[kind] ? 1u << kind : 0;
+    }
+    return rv;
+}
+
+static void forget_answered(rguard_service *svc)
+{
+    for (enum callback kind = 0; kind < CALLBACKS && svc->owed != 0; kind++) {
+        svc->owed &= unanswered(svc->rep, kind) == 0 ? ~(1u << kind) : ~0u;
+    }
+}
+
+/* Cancels @jobs, and all that the loop has begun. */
+static void cancel(rguard_service *svc, struct rguard_request_list *jobs)
+{
+    for (struct rguard_request *r = TAILQ_FIRST(jobs), *next; r != NULL; r = next) {
+        next = TAILQ_NEXT(r, link);
+        on_done(r, RGUARD_ECANCELED);
+    }
+    if (svc->rep != NULL) {
+        rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
+    }
+}
+
+/* Cancels all jobs of a loop that is to stay held or LOST. Call it with the service's mutex. */
+static void cancel_all(rguard_service *svc)
+{
+    struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
+    take_up(svc);
+    TAILQ_CONCAT(&jobs, &svc->inbox, link);
+    pthread_mutex_unlock(&svc->mutex);
+    cancel(svc, &jobs);
+    pthread_mutex_lock(&svc->mutex);
+}
+
+/* Holds the loop unless it has work, and time for it. Call it with the service's mutex. */
+static bool takes_hold(rguard_service *svc)
+{
+    const uint64_t now = now_ms();
+    const bool has_jobs = svc->jobs > svc->n_put_off;
+    forget_answered(svc);
+    if (svc->state != RUNNING || (has_jobs && now >= svc->cancel_ms) ||
+        ((has_jobs || svc->owed != 0) && now < svc->hold_ms && svc->hold != LOST)) {
+        return false;
+    }
+    if (atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, HELD)) {
+        rguard__exit_take_part(RGUARD__PART_ON_REQUEST);
+    }
+    return true;
+}
+
+static void release(void *user)
+{
+    rguard_service *svc = user;
+    (void)atomic_compare_exchange_strong(&svc->hold, &(enum hold){HELD}, RUNS);
+}
+
+/* Sleeps until the loop is to go on, and returns true if that is because exit() waits for it. Call it
+ * with the service's mutex. */
+static bool stay_held(rguard_service *svc)
+{
+    while (svc->state == RUNNING && svc->hold != RUNS) {
+        const bool owes = svc->jobs > 0 || svc->owed != 0;
+        const enum rguard_exit_pace pace =
+            owes ? rguard__exit_pace(release, svc) : RGUARD_EXIT_MOVES;
+        if (svc->jobs > 0 && (svc->hold == LOST || pace == RGUARD_EXIT_WORKS)) {
+            cancel_all(svc);
+        } else if (pace == RGUARD_EXIT_WAITS) {
+            take_up(svc);
+            return true;
+        } else {
+            (void)wait_until(&svc->changed, &svc->mutex, owes ? now_ms() + TIMER_MS : NEVER);
+        }
+    }
+    return false;
+}
+
+/* During exit(), this keeps the service's own thread from going on while nobody waits for it. */
 static void hold_at_exit(rguard_service *svc)
 {
-    while (svc->has_thread && svc->rep != NULL && rguard__exiting()) {
-        if (now_ms() >= svc->exit_ms) {
+    for (bool is_awaited = false;
+         !is_awaited && svc->has_thread && svc->rep != NULL && rguard__exiting();) {
+        if (now_ms() >= svc->cancel_ms) {
             rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
         }
         pthread_mutex_lock(&svc->mutex);
-        const bool holds = svc->state == RUNNING && svc->jobs == 0;
-        if (holds && atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, HELD)) {
-            rguard__exit_take_part(RGUARD__PART_ON_REQUEST);
-        }
-        while (svc->state == RUNNING && svc->jobs == 0) {
-            pthread_cond_wait(&svc->changed, &svc->mutex);
-        }
+        const bool holds = takes_hold(svc);
+        is_awaited = holds && stay_held(svc);
         pthread_mutex_unlock(&svc->mutex);
         if (!holds) {
             return;
@@ -462,11 +595,26 @@ static void lose_unless_held(rguard_service *svc)
     }
 }
 
-static void await_hold(rguard_service *svc)
+/* The loop is held again when it has answered all that it has taken, and has run the callbacks that a
+ * call has asked for. */
+static int enqueue_and_await_hold(rguard_service *svc, struct job *j, uint32_t timeout_ms)
 {
-    while (svc->hold == RUNS && rguard__exit_nap(svc->exit_ms + EXIT_OPEN_MS)) {
+    const uint64_t began_ms = now_ms();
+    svc->cancel_ms = svc->hold_ms = began_ms + MAX(EXIT_LATE_MS, svc->puts_off ? timeout_ms : 0);
+    rguard__exit_vouch(true);
+    const int rv = enqueue(svc, j);
+    while (rv == 0 && rguard__exit_await(svc->hold_ms + EXIT_OPEN_MS) && svc->hold == RUNS) {
+        if (svc->owed != 0 && rguard__exit_jobs() > 0) {
+            svc->hold_ms = MAX(svc->hold_ms, MIN(now_ms() + EXIT_LATE_MS, began_ms + EXIT_WORK_MS));
+        }
     }
-    lose_unless_held(svc);
+    rguard__exit_vouch(false);
+    if (rv == 0) {
+        lose_unless_held(svc);
+    }
+    svc->cancel_ms = svc->puts_off ? NEVER : 0;
+    svc->hold_ms = 0;
+    return rv;
 }
 
 /* A callback has called exit(), and will not return. So this answers the jobs, for which a
@@ -477,19 +625,14 @@ static void cancel_from_callback(rguard_service *svc)
     if (pthread_mutex_trylock(&svc->mutex) != 0) {
         return;
     }
+    take_up(svc);
     TAILQ_CONCAT(&jobs, &svc->inbox, link);
     pthread_mutex_unlock(&svc->mutex);
     if (svc->running != NULL) {
         unlock_job(svc->running);
     }
     lose_unless_held(svc);
-    for (struct rguard_request *r = TAILQ_FIRST(&jobs), *next; r != NULL; r = next) {
-        next = TAILQ_NEXT(r, link);
-        on_done(r, RGUARD_ECANCELED);
-    }
-    if (svc->rep != NULL) {
-        rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
-    }
+    cancel(svc, &jobs);
 }
 
 /* This is rguard_exit.hold. The replica is still open, and so is the handle that wakes the loop. */
@@ -498,8 +641,9 @@ static bool ask_to_hold(void *user, bool is_last)
     rguard_service *svc = user;
     if (is_on_loop(svc) && svc->hold == RUNS) {
         cancel_from_callback(svc);
-    } else if (svc->exit_ms == NEVER) {
-        svc->exit_ms = now_ms() + EXIT_OPEN_MS;
+    } else if (svc->hold_ms == NEVER) {
+        svc->hold_ms = now_ms() + EXIT_OPEN_MS;
+        svc->cancel_ms = svc->puts_off ? NEVER : svc->hold_ms;
         (void)uv_async_send(&svc->wake);
     }
     if (is_last) {
@@ -586,7 +730,7 @@ void rguard_service_close(rguard_service *svc)
     }
     const uint64_t until_ms = now_ms() + EXIT_LATE_MS;
     while (svc->has_thread && rguard__exiting() && !is_closed(svc)) {
-        if (!rguard__exit_nap(until_ms)) {
+        if (!rguard__exit_await(until_ms)) {
             return;
         }
     }
@@ -655,6 +799,7 @@ static int start(struct opening *o)
     svc->version = opt->engine->version;
     /* Otherwise a new leader's first command would wait for the commit of its session. */
     svc->rep->submits.session.is_early = opt->defaults >= RGUARD_DEFAULTS_0_5;
+    svc->puts_off = opt->defaults < RGUARD_DEFAULTS_0_5;
     if (svc->has_thread) {
         rguard__exit_holds(svc->rep, ask_to_hold, svc);
     }
@@ -727,9 +872,10 @@ int rguard_service_open(const struct rguard_replica_options *options, rguard_ser
     }
     init_lock(&o.svc->changed, &o.svc->mutex);
     TAILQ_INIT(&o.svc->inbox);
+    TAILQ_INIT(&o.svc->put_off);
     TAILQ_INIT(&o.svc->spares);
     o.svc->pid = getpid();
-    o.svc->exit_ms = NEVER;
+    o.svc->hold_ms = o.svc->cancel_ms = NEVER;
     rguard__exit_watch();
     rv = o.options.loop == NULL && o.options.host == NULL ? start_on_thread(&o) : start(&o);
     if (rv != 0) {
