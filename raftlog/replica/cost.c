@@ -8,9 +8,9 @@
  * means counts. The estimate rises after two samples, and falls with each cheap entry.
  *
  * The estimate may be old, and the next commands of another kind. Two rules keep that harmless. A
- * command is given up only on an estimate that is newer than the command, and has held for as many
- * entries as are ahead of it. And a service feeds a burst to the log in growing portions, so that the
- * first are measured before the rest go in.
+ * command is given up early only on the times of entries that went into the log while it waited, and
+ * if the estimate has held for as many entries as are ahead of it. And a service feeds a burst to the
+ * log in growing portions, so that the first are measured before the rest go in.
  *
  * A commit needs followers only to store an entry, so their engines could fall behind without end. Each
  * therefore reports how many entries it can apply in BACKLOG_MS. While a majority of the voters that
@@ -54,6 +54,7 @@ void rguard__cost_spent(rguard_replica *rep, uint64_t ms)
         const bool is_dearer =
             mean_us(c->open.ms, c->open.entries) > 2 * mean_us(c->last.ms, c->last.entries);
         c->held_for = (is_dearer ? 0 : c->held_for) + c->open.entries;
+        c->sampled += c->open.entries;
         c->before_last = c->last;
         c->last = c->open;
         c->open = (struct rguard_cost_sample){0, 0};
@@ -217,13 +218,30 @@ void rguard__cost_shortage(rguard_replica *rep)
     rep->catch_up.cost.short_until_ms = rguard__now(&rep->node) + SHORTAGE_MS;
 }
 
+uint64_t rguard__cost_mark(const rguard_replica *rep, uint64_t own)
+{
+    const struct rguard_cost *c = &rep->catch_up.cost;
+    return c->sampled + c->open.entries + MAX(rguard__backlog(rep), own);
+}
+
+/* Tells whether the estimate may end a command. The backlog that it has found says nothing about the
+ * commands that came with it. But one whose time is nearly over must not hold up the others until the
+ * engine is idle. */
+static bool is_measured(const struct rguard_cost *c, uint64_t waited_ms, uint64_t left_ms,
+                        uint64_t mark)
+{
+    return c->sampled - c->last.entries >= mark ||
+           left_ms < MIN(waited_ms, MAX(waited_ms / 8, c->entry_us / 1000));
+}
+
 /* A lasting overload would bring each command to the very end of its time. So during a shortage some
  * time is left for errors of the estimate, and for the slices of other entries that hold up the
  * command and its answer on each member (catch_up.c).
  *
  * The leader sees room first, and would take all of it. So a member's own commands get a little less
  * time than the whole backlog, and a member that shares the log keeps to its part of that. */
-int rguard__cost_admit(rguard_replica *rep, uint64_t own, uint64_t left_ms, uint64_t since_ms)
+int rguard__cost_admit(rguard_replica *rep, uint64_t own, uint64_t left_ms, uint64_t since_ms,
+                       uint64_t mark)
 {
     const struct rguard_cost *c = &rep->catch_up.cost;
     const uint64_t ahead = MAX(rguard__backlog(rep), own);
@@ -234,7 +252,8 @@ int rguard__cost_admit(rguard_replica *rep, uint64_t own, uint64_t left_ms, uint
                        (spare_ms == 0 || fits(c, with_others(rep, own), left_ms - spare_ms)))) {
         return 0;
     }
-    if (c->sampled_ms <= since_ms) {
+    if (c->sampled_ms <= since_ms ||
+        !is_measured(c, rguard__now(&rep->node) - since_ms, left_ms, mark)) {
         return RGUARD_EBUSY;
     }
     rguard__cost_shortage(rep);

@@ -27,6 +27,8 @@ struct rguard_cost
     /* The sample @open is still growing. @last was completed at the time @sampled_ms. */
     struct rguard_cost_sample before_last, last, open;
     uint64_t sampled_ms;
+    /* All complete samples have this many entries together. */
+    uint64_t sampled;
     /* The complete samples have this many entries since the cost last rose by more than double. */
     uint64_t held_for;
     /* The engine counts as short of time until this time (ms). With 0 no clock has to be read. */
@@ -84,11 +86,15 @@ uint8_t rguard__backlog_bits(const struct rguard_cost *c);
 bool rguard__close_is_overdue(const rguard_replica *rep);
 /* Notes that a command has been found to be too late, here or on the leader. */
 void rguard__cost_shortage(rguard_replica *rep);
-/* Judges a command that has waited since the time @since_ms, and has to be answered within @left_ms.
+/* Returns how many entries will have been counted once the backlog, or @own commands that this member
+ * has under way, are applied. A command notes this when it arrives. */
+uint64_t rguard__cost_mark(const rguard_replica *rep, uint64_t own);
+/* Judges a command that came at the time @since_ms with this @mark, and has @left_ms left.
  * It follows the backlog, and @own commands that this member has under way; @own is 0 for a command
  * of another member. Returns 0 if it is admitted, -ETIMEDOUT if it is given up, and RGUARD_EBUSY if
  * it has to wait for a surer estimate. */
-int rguard__cost_admit(rguard_replica *rep, uint64_t own, uint64_t left_ms, uint64_t since_ms);
+int rguard__cost_admit(rguard_replica *rep, uint64_t own, uint64_t left_ms, uint64_t since_ms,
+                       uint64_t mark);
 /* Returns how many commands a service may have under way. */
 uint64_t rguard__cost_window(const struct rguard_cost *c);
 

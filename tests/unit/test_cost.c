@@ -285,6 +285,35 @@ static void a_few_slow_commands_fail_none_of_the_many_behind_them(void **state)
     assert_int_equal(forwarded(NULL), 68);
 }
 
+static void the_backlog_that_a_burst_finds_fails_none_of_it(void **state)
+{
+    (void)state;
+    spend(100, 50);
+    submit(4, false, 0);
+    submit(50, false, 1000);
+    assert_int_equal(forwarded(NULL), 20);
+    spend(4, 50);
+    rguard__submits_process(&s.rep);
+    assert_int_equal(with_status(PENDING), 54);
+    spend(16, 0);
+    rguard__submits_process(&s.rep);
+    assert_int_equal(forwarded(NULL), 34);
+}
+
+static void a_command_behind_a_long_backlog_is_given_up_before_that_is_applied(void **state)
+{
+    (void)state;
+    spend(100, 20);
+    submit(50, false, 0);
+    submit(1, false, 1000);
+    spend(44, 20);
+    rguard__submits_process(&s.rep);
+    assert_int_equal(statuses[50], PENDING);
+    spend(1, 20);
+    rguard__submits_process(&s.rep);
+    assert_int_equal(statuses[50], -ETIMEDOUT);
+}
+
 static void an_old_estimate_fails_no_command(void **state)
 {
     (void)state;
@@ -594,6 +623,8 @@ int main(void)
         TEST(a_burst_that_just_fits_its_deadline_is_admitted),
         TEST(time_is_left_to_spare_for_a_while_after_a_command_was_late),
         TEST(a_few_slow_commands_fail_none_of_the_many_behind_them),
+        TEST(the_backlog_that_a_burst_finds_fails_none_of_it),
+        TEST(a_command_behind_a_long_backlog_is_given_up_before_that_is_applied),
         TEST(an_old_estimate_fails_no_command),
         TEST(a_follower_forwards_a_full_queue_of_small_commands_at_once),
         TEST(a_follower_forwards_four_mib_at_most),

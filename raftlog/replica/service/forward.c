@@ -36,7 +36,7 @@
 struct rguard_forwarded
 {
     STAILQ_ENTRY(rguard_forwarded) link;
-    uint64_t from, since_ms;
+    uint64_t from, since_ms, mark;
     struct rguard_try t;
     uint8_t cmd[];
 };
@@ -171,7 +171,8 @@ void rguard__forwarded_frame(rguard_replica *rep, const struct rguard_frame *f)
             refuse(rep, f->from, &t, RGUARD_EBUSY);
             continue;
         }
-        *w = (struct rguard_forwarded){.from = f->from, .since_ms = now, .t = t};
+        *w = (struct rguard_forwarded){
+            .from = f->from, .since_ms = now, .mark = rguard__cost_mark(rep, 0), .t = t};
         w->t.cmd = memcpy(w->cmd, t.cmd, t.len);
         all->bytes += sizeof *w + t.len;
         STAILQ_INSERT_TAIL(&all->inbox, w, link);
@@ -195,7 +196,7 @@ static int propose_in_time(rguard_replica *rep, const struct rguard_forwarded *w
     const uint64_t waited_ms = now - w->since_ms;
     int rv = waited_ms > w->t.ttl_ms ? -ETIMEDOUT : 0;
     if (rv == 0 && is_open) {
-        rv = rguard__cost_admit(rep, 0, w->t.ttl_ms - waited_ms, w->since_ms);
+        rv = rguard__cost_admit(rep, 0, w->t.ttl_ms - waited_ms, w->since_ms, w->mark);
     }
     if (rv == -ETIMEDOUT && is_open && is_next(o, &w->t) &&
         rguard__peer_can(&rep->peers, w->from, RGUARD_CAN_FORWARD_LONG)) {

@@ -101,6 +101,7 @@ struct rguard_request
 
     TAILQ_ENTRY(rguard_request) link;
     uint64_t since_ms, deadline_ms;
+    uint64_t mark;     /* rguard__cost_mark() returned this when the command arrived. */
     uint64_t barrier;  /* A query needs the read barrier with this number, or a later one. */
     uint64_t place;    /* This many commands were submitted on this member before. */
     uint64_t number;   /* The command has this number in the session; 0 until it is first sent. */

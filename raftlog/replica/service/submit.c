@@ -88,6 +88,7 @@ void rguard__submit_at(rguard_replica *rep, struct rguard_request *r, uint64_t n
         TAILQ_INSERT_TAIL(&s->queries, r, link);
     } else {
         r->place = s->submitted++;
+        r->mark = rguard__cost_mark(rep, s->n_sent);
         reopen(s, r);
     }
 }
@@ -257,7 +258,7 @@ static int admit(rguard_replica *rep, const struct rguard_request *r, size_t n_s
 {
     const uint64_t left_ms = r->deadline_ms - MIN(r->deadline_ms, now_ms);
     const int rv = r->tries == 0 && rep->catch_up.cost.entry_us > 0
-                       ? rguard__cost_admit(rep, n_sent, left_ms, r->since_ms)
+                       ? rguard__cost_admit(rep, n_sent, left_ms, r->since_ms, r->mark)
                        : 0;
     return rv == 0 && n_sent >= rguard__cost_window(&rep->catch_up.cost) ? RGUARD_EBUSY : rv;
 }
