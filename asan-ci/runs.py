@@ -97,16 +97,18 @@ def snapshot_run(cluster):
     await_snapshots(cluster)
     cluster.stop(*cluster.nodes.values())
     cluster.nodes = {}
+    traces = {number: f"{cluster.dir}/{number}.trace" for number in NUMBERS}
     for number in NUMBERS:  # Without this file an engine on disk cannot keep its state, and loads the snapshot too.
         Path(cluster.dir, str(number), "durable").unlink(missing_ok=True)
+        Path(traces[number]).unlink(missing_ok=True)
         cluster.start(number)
 
     def all_have_loaded():
         """A failure is looked for last, because a node may log it while it is being asked."""
-        is_level = cluster.is_level() and all(cluster.saves == snapshots.UNKNOWN or snapshots.has_started(node.log)
-                                              for node in cluster.nodes.values())
+        is_level = cluster.is_level() and (cluster.saves == snapshots.UNKNOWN
+                                           or all(map(snapshots.traced_load, traces.values())))
         for node in cluster.nodes.values():
-            if line := snapshots.failed_load(node.log):
+            if line := snapshots.failed_load(node.log, traces[node.number]):
                 raise Trouble(f"node {node.number} has not loaded its snapshot: {line}")
         return is_level
 

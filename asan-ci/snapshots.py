@@ -6,18 +6,28 @@ from pathlib import Path
 
 UNKNOWN, NO = 0, 1  # These are values of enum rguard_trace_saves.
 SAVE_TRIES = 3  # An engine may answer "not now", so a node cannot save only when it has failed this often.
-# These describe the trace file of trace.h. Of a record, only the event and the field b are read.
-HEADER_BYTES, RECORD, START = 4096, struct.Struct("=8xI28xQ16x"), 1
+# These describe the trace file of trace.h. Of a record, only the event, the index, b and the sequence number are read.
+HEADER_BYTES, RECORD, START, ROLLED_BACK, BY_A_START = 4096, struct.Struct("=8xI12xQ8xQ8xQ"), 1, 8, 3
+
+
+def first_records(trace: str) -> list[tuple[int, int, int]]:
+    """Returns the event, the index and the field b of each complete record at the beginning of the trace."""
+    try:
+        with open(trace, "rb") as file:
+            records = file.read(HEADER_BYTES + 1024 * RECORD.size)[HEADER_BYTES:]
+        return [(event, index, b) for event, index, b, seq in RECORD.iter_unpack(records) if seq]
+    except (OSError, struct.error):
+        return []
 
 
 def traced_saves(trace: str) -> int:
     """Returns what the first start in the trace says about the engine's snapshots."""
-    try:
-        with open(trace, "rb") as file:
-            records = file.read(2 * HEADER_BYTES)[HEADER_BYTES:]
-        return next((int(b) for event, b in RECORD.iter_unpack(records) if event == START), UNKNOWN)
-    except (OSError, struct.error):
-        return UNKNOWN
+    return next((b for event, _, b in first_records(trace) if event == START), UNKNOWN)
+
+
+def traced_load(trace: str) -> int | None:
+    """Returns the index of the state that the first start has loaded, which is at most 1 for the empty state."""
+    return next((index for event, index, b in first_records(trace) if (event, b) == (ROLLED_BACK, BY_A_START)), None)
 
 
 def is_stored(data: str) -> bool:
@@ -34,11 +44,8 @@ def failed_saves(log: Path) -> list[str]:
     return said(log, r"engine made no snapshot: |snapshot at index \d+ not stored: (?!given up)")
 
 
-def failed_load(log: Path) -> str:
-    """A node whose engine refuses a snapshot replays its log instead, so only the node's own words show that."""
+def failed_load(log: Path, trace: str) -> str:
+    """A node whose engine refuses a snapshot replays its log instead. The trace shows that, and the log may say why."""
+    traced = "its trace shows a start from the empty state" if traced_load(trace) in (0, 1) else ""
     signs = r"engine refused the snapshot|is loaded with |snapshot at 0, log |state at entry \d+ is kept"
-    return next(iter(said(log, signs)), "")
-
-
-def has_started(log: Path) -> bool:
-    return bool(said(log, ", snapshot at "))
+    return next(iter(said(log, signs)), traced)

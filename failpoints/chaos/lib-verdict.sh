@@ -84,9 +84,21 @@ check_majority() {
         fail "only $running of ${#NODES[@]} nodes run at the end, and the verdict needs a majority: start or continue them"
 }
 
+# Prints each node and the terms that it has led, from the records RGUARD_TRACE_LEADER (10) of the traces (trace.h).
+# It fails if there is none, or if a ring has overwritten records.
+traced_terms() {
+    local trace capacity head terms=''
+    for trace in n[0-9]*.trace; do
+        [[ -s $trace ]] && read -r capacity head < <(od -An -tu8 -j 16 -N 16 "$trace") && ((head <= capacity)) || return 1
+        terms+=$(od -An -v -w64 -tu4 -j 4096 -N $((64 * head)) "$trace" |
+            awk -v node="${trace%%.*}" '$3 == 10 && $15 { print node, $5 }')$'\n'
+    done
+    grep . <<<"$terms"
+}
+
 check_terms() {
     local twice terms
-    terms=$(grep -aHo 'leader of term [0-9]*' n[0-9].log) ||
+    terms=$(grep -aHo 'leader of term [0-9]*' n[0-9].log || traced_terms) ||
         fail "no node has logged that it leads: print the replica's log to standard error"
     twice=$(sort -u <<<"$terms" | awk '{ print $NF }' | sort | uniq -d | paste -sd' ')
     [[ -z $twice ]] || fail "two leaders in term $twice"

@@ -13,10 +13,11 @@ UNKNOWN=0 NO=1 SILENCE=5
 # An engine may answer "not now", so a node cannot save only when it has failed this often.
 SAVE_TRIES=3
 
-# Prints the field b of the first record RGUARD_TRACE_START in the trace of node 1 (trace.h).
-traced_saves() {
-    [[ -s n1.trace ]] || return 0
-    od -An -v -w64 -tu4 -j 4096 -N 4096 n1.trace | awk '$3 == 1 && !seen++ { print $11 + $12 }'
+# traced NODE CONDITION FIELD prints a field of the first record in the node's trace (trace.h) that meets the condition.
+traced() {
+    [[ -s n$1.trace ]] || return 0
+    od -An -v -w64 -tu4 -j 4096 -N 65536 "n$1.trace" |
+        awk "{ event = \$3; index_ = \$7 + \$8; b = \$11 + \$12 } \$15 && $2 && !seen++ { print $3 }"
 }
 
 kill_all() { for n in "${NODES[@]}"; do kill_node "$n"; done; }
@@ -34,16 +35,19 @@ has_saved() {
     return 1
 }
 
-# A node whose engine refuses a snapshot replays its log instead, so only the node's own words show that.
+# A node whose engine refuses a snapshot replays its log instead. The trace shows that, and the log may say why.
+# A start records its load as RGUARD_TRACE_ROLLED_BACK (8), with b = 3, and an index of at most 1 for the empty state.
 has_loaded() {
-    local said signs='engine refused the snapshot|is loaded with |snapshot at 0, log |state at entry [0-9]+ is kept|fatal fault'
+    local said loaded signs='engine refused the snapshot|is loaded with |snapshot at 0, log |state at entry [0-9]+ is kept|fatal fault'
+    loaded=$(traced "$1" 'event == 8 && b == 3' index_)
     said=$(tail -n "+$((lines[$1] + 1))" "n$1.log")
     [[ ! $said =~ ($signs)[^$'\n']* ]] || fail "node $1 has not loaded its snapshot: ${BASH_REMATCH[0]}"
-    [[ $said == *', snapshot at '* ]]
+    [[ $loaded != [01] ]] || fail "node $1 has not loaded its snapshot: its trace shows a start from the empty state"
+    [[ -n $loaded || ($saves == "$UNKNOWN" && $said == *', snapshot at '*) ]]
 }
 
 start_cluster
-saves=$(traced_saves) saves=${saves:-$UNKNOWN}
+saves=$(traced 1 'event == 1' b) saves=${saves:-$UNKNOWN}
 ((saves != NO)) || skip 'the engine has no snapshots'
 
 kill_all
@@ -66,6 +70,7 @@ kill_all
 declare -a lines
 for n in "${NODES[@]}"; do
     rm -f "n$n/durable"
+    [[ ! -e n$n.trace ]] || mv "n$n.trace" "n$n.earlier.trace"
     lines[n]=$(wc -l <"n$n.log")
 done
 start_all

@@ -211,8 +211,14 @@ static void close_engine(void *user)
     dprintf(STDERR_FILENO, "the engine is closed\n");
 }
 
+static void say_nothing(void *user, int level, const char *line)
+{
+    (void)user, (void)level, (void)line;
+}
+
 static int configure(void *user, struct rguard_replica_options *options)
 {
+    options->log = is("silent") ? say_nothing : options->log;
     options->snapshot_threshold = is("rarely") ? 1000000 : options->snapshot_threshold;
     if (is("stream") || is("files")) {
         engine.view_open = view_open;

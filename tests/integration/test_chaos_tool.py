@@ -214,6 +214,11 @@ class Snapshots(ChaosTest):
         self.assertEqual(len(cases["s"]), 0)
         self.assertIn("has not loaded its snapshot: engine refused", cases["snapshot-restart"][0].get("message"))
 
+    def test_the_load_of_a_node_that_logs_nothing_is_judged_by_its_trace(self):
+        self.chaos(0, {}, "snapshot-restart", "--node", ENGINE, ENGINE="silent")
+        case = self.chaos(1, {}, "snapshot-restart", "--node", ENGINE, ENGINE="durable cannot-load silent")
+        self.assertIn("its trace shows a start from the empty state", case["snapshot-restart"][0].get("message"))
+
     def test_an_engine_that_cannot_save_fails(self):
         case = self.chaos(1, {}, "snapshot-restart", "--node", ENGINE, ENGINE="cannot-save")["snapshot-restart"]
         self.assertIn("cannot save a snapshot: engine made no snapshot", case[0].get("message"))

@@ -160,6 +160,11 @@ class Measured(ClusterTest):
         self.converge(4, "has not loaded its snapshot: engine refused", "durable cannot-load rarely", "kill")
         self.check_is_in_every_report("A restart from snapshots FAILED.", "failed", "failure")
 
+    def test_the_load_of_a_node_that_logs_nothing_is_judged_by_its_trace(self):
+        self.converge(0, "1/1 raftguard runs correct", "silent", "snapshot_restart")
+        self.converge(4, "its trace shows a start from the empty state", "durable cannot-load silent",
+                      "snapshot_restart")
+
     def test_an_engine_need_not_have_snapshots(self):
         self.converge(0, "1/1 raftguard runs correct", "no-snapshots", "kill")
         self.check_is_in_every_report("The engine has no snapshots to check.", "skipped", "skipped")

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Finds out from a node's files and log whether it has saved a snapshot, and has loaded one. Every
- * release prints the words that are looked for here. */
+/* Finds out from a node's files whether it has saved a snapshot, and from its trace whether it has
+ * loaded one. A program may filter its log, which is therefore searched only for failures. */
 #include <err.h>
 #include <stdio.h>
 #include <string.h>
@@ -11,6 +11,10 @@
 #define NOT_STORED " not stored: "
 /* An engine may answer "not now", so a node cannot save only when it has failed this often. */
 #define SAVE_TRIES 3u
+/* RGUARD_TRACE_ROLLED_BACK has this in its field b when a start has loaded the state. */
+#define BY_A_START 3u
+/* A start from the empty state has applied only the first configuration, which has this index. */
+#define EMPTY_INDEX 1u
 
 /* A snapshot that the replica itself has given up is no failure. */
 static unsigned failed_saves(const struct cv_cluster *c, unsigned id)
@@ -39,8 +43,19 @@ void cv_await_snapshots(struct cv_supervisor *s)
     }
 }
 
-/* Returns true if the log of node @id shows that it has not loaded its snapshot, and copies the
- * words that show it to @why. */
+/* Returns the record of the first load in the last start among @e, or NULL. */
+static const struct rguard_trace_record *load_at_start(const struct cv_events *e)
+{
+    const struct rguard_trace_record *load = NULL;
+    for (size_t i = e->n; i > 0 && e->v[i - 1].event != RGUARD_TRACE_START; i--) {
+        if (e->v[i - 1].event == RGUARD_TRACE_ROLLED_BACK && e->v[i - 1].b == BY_A_START) {
+            load = &e->v[i - 1];
+        }
+    }
+    return load;
+}
+
+/* Returns true if node @id has not loaded its snapshot, and copies the reason to @why. */
 static bool has_not_loaded(const struct cv_supervisor *s, unsigned id, char *why, size_t cap)
 {
     static const char *const signs[] = {"engine refused the snapshot", "is loaded with ",
@@ -55,10 +70,12 @@ static bool has_not_loaded(const struct cv_supervisor *s, unsigned id, char *why
         strstr(why, " is kept") != NULL) {
         return true;
     }
-    /* A program of an earlier release may keep its log to itself, and has always passed so. */
-    snprintf(why, cap, "it has logged no start");
-    return cv_cluster_count(c, id, ", snapshot at ") == 0 &&
-           cv_saves(&s->t->ev[id - 1]) != RGUARD_TRACE_SAVES_UNKNOWN;
+    /* A program of an earlier release need not trace its load, and has always passed so. */
+    const struct cv_events *e = &s->t->ev[id - 1];
+    const struct rguard_trace_record *load = load_at_start(e);
+    snprintf(why, cap, "its trace shows %s",
+             load != NULL ? "a start from the empty state" : "no load");
+    return load != NULL ? load->index <= EMPTY_INDEX : cv_saves(e) != RGUARD_TRACE_SAVES_UNKNOWN;
 }
 
 void cv_evidence_loads(struct cv_supervisor *s)

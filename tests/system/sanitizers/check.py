@@ -107,6 +107,12 @@ class Quick(Case):
         self.assertEqual(failed.get("name"), "snapshot")
         self.assertIn("has not loaded its snapshot: engine refused", failed[0].get("message"))
 
+    def test_the_load_of_a_node_that_logs_nothing_is_judged_by_its_trace(self):
+        self.build("ubsan", source="tests/integration/node_engine.c")
+        self.run_it(0, "--ubsan", "env ENGINE=silent ./notes-ubsan")
+        self.run_it(1, "--ubsan", "env 'ENGINE=durable cannot-load silent' ./notes-ubsan")
+        self.assertIn("its trace shows a start from the empty state", self.printed)
+
     def test_not_instrumented(self):
         self.build("valgrind")
         self.refuses(2, "not instrumented", "--node", "./notes-valgrind", "--tools", "asan,ubsan,tsan")
