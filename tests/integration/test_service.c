@@ -691,6 +691,18 @@ static void a_callback_may_close_but_not_block(void **state)
     assert_int_equal(count_on(members), 1);
 }
 
+static void a_service_closes_in_a_process_without_standard_input(void **state)
+{
+    (void)state;
+    prepare(1);
+    const int input = dup(STDIN_FILENO);
+    assert_int_equal(close(STDIN_FILENO), 0);
+    assert_int_equal(rguard_submit(up(0), "a", 1, PATIENCE_MS, NULL, NULL), 0);
+    down(members);
+    assert_int_equal(dup2(input, STDIN_FILENO), STDIN_FILENO);
+    assert_int_equal(close(input), 0);
+}
+
 static void a_service_runs_on_the_programs_loop(void **state)
 {
     (void)state;
@@ -773,6 +785,7 @@ int main(void)
         TEST(the_loop_goes_on_between_slow_queries),
         TEST(an_evicted_session_is_replaced),
         TEST(a_callback_may_close_but_not_block),
+        TEST(a_service_closes_in_a_process_without_standard_input),
         TEST(a_service_runs_on_the_programs_loop),
         TEST(the_groups_of_hosts_forward_too),
         TEST(a_failed_open_says_why_and_leaves_nothing),

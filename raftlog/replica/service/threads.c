@@ -20,6 +20,7 @@
 #include "raftlog/replica/service/job.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <semaphore.h>
 #include <stdlib.h>
 #include <sys/param.h>
@@ -829,6 +830,18 @@ static void *run_loop(void *user)
     return NULL;
 }
 
+/* libuv aborts when it closes a loop that has the descriptor 0, 1 or 2. So each of those that is closed
+ * gets a placeholder, on which reads and writes still fail with EBADF. */
+static void occupy_standard_descriptors(void)
+{
+    int fd;
+    while ((fd = open("/", O_PATH | O_CLOEXEC)) >= 0 && fd <= STDERR_FILENO) {
+    }
+    if (fd >= 0) {
+        (void)close(fd);
+    }
+}
+
 static int start_on_thread(struct opening *o)
 {
     rguard_service *svc = o->svc;
@@ -836,6 +849,7 @@ static int start_on_thread(struct opening *o)
     o->options.loop = &svc->own_loop;
     svc->has_thread = true;
     sem_init(&o->over, 0, 0);
+    occupy_standard_descriptors();
     int rv = uv_loop_init(&svc->own_loop);
     if (rv == 0 && (rv = -pthread_create(&thread, NULL, run_loop, o)) != 0) {
         (void)uv_loop_close(&svc->own_loop);
