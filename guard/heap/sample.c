@@ -135,11 +135,27 @@ static bool is_affordable(struct rguard__context *c, uint32_t drawn, bool is_lar
     return taken;
 }
 
+/* An engine takes many new call paths while it loads its state, and would leave no token for its first
+ * entries. So the first apply or read finds the buckets full, unless the sample has been suspended. */
+static void refill_after_start(void)
+{
+    static bool has_started;
+    const struct rguard__cache *c = rguard__cache;
+    if (!RGUARD__LOAD(has_started) && c != NULL && c->applying) {
+        RGUARD__STORE(has_started, true);
+        if (RGUARD__LOAD(resumes_at_ns) == 0) {
+            RGUARD__STORE(full_at_ns[0], 0);
+            RGUARD__STORE(full_at_ns[1], 0);
+        }
+    }
+}
+
 /* In a thorough heap no context ever grows rare. */
 bool rguard__sample_begin(uint32_t context, uint32_t drawn, bool is_large, uint8_t *serial)
 {
     struct rguard__context *c = &rguard__contexts[context];
     const size_t most = rguard__heap_settings.most_sampled;
+    refill_after_start();
     if (most == 0 || RGUARD__HEAP_OFF(sample) ||
         !(rguard__heap_settings.thorough ? RGUARD__LOAD(n_live) < most
                                          : is_affordable(c, drawn, is_large))) {

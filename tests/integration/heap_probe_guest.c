@@ -434,6 +434,19 @@ static void sites(long n)
     REQUIRE(wrapper_gets_guarded(false));
 }
 
+#define EIGHT_TIMES(x) x x x x x x x x
+
+/* The 512 call paths of a start use up the budget, and the 64 of the first apply still get their own. */
+static void paths_after_a_start(void)
+{
+    long guarded = 0;
+    EIGHT_TIMES(EIGHT_TIMES(EIGHT_TIMES((void)wrapper_gets_guarded(false);)))
+    heap->begin();
+    EIGHT_TIMES(EIGHT_TIMES(guarded += wrapper_gets_guarded(false);))
+    heap->end();
+    REQUIRE(guarded == 64);
+}
+
 /* These stand for a store whose blocks all come by one call path, and through wrappers. */
 static void keep_record(char *record)
 {
@@ -658,6 +671,7 @@ void run_as_guest(const char *name, long n)
     STEP("stale-readers", run_threads(4, read_stale_blocks, n))
     STEP("idle-threads", run_threads(n, allocate_and_idle, 0))
     STEP("sites", sites(n))
+    STEP("after-a-start", paths_after_a_start())
     STEP("length", length = (size_t)n)
     STEP("large-blocks", for (long i = 0; i < n; i++) sink = malloc(130000))
     STEP("fill-store", fill_store(n))

@@ -123,6 +123,9 @@ class Bugs(Probe):
         self.passes("sites=300000", sample=True)
         self.assertIn("guarded", probe("sites=300000").stderr)
 
+    def test_a_start_leaves_the_budget_to_the_first_apply(self):
+        self.passes("after-a-start", sample=True)
+
     def test_lasting_blocks_do_not_end_the_sample(self):
         self.survives("use_after_free", "length=48 fill-store=1000000", sample=True)
         # The large blocks take the guards of a kernel that has few.
