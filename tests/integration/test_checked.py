@@ -4,6 +4,7 @@ import functools
 import os
 import re
 import resource
+import shlex
 import shutil
 import signal
 import subprocess
@@ -118,6 +119,24 @@ class Gcc(unittest.TestCase):
 
     def test_link_time_optimisation_keeps_the_checks(self):
         self.ends("bounds: store refused", "", "malloc=13 store=13", flags=("-flto", *FLAGS, *LIBS))
+
+    def test_a_program_goes_on_after_a_bad_load_whatever_its_flags_say_of_recovery(self):
+        self.survives("bounds: load", "malloc=13 load=13", flags=(*FLAGS, "-fno-sanitize-recover=all", *LIBS))
+
+    def test_checked_code_sees_no_sanitizer(self):
+        """Abseil asks through a macro of its own. A direct question to clang needs the flags that the manual gives."""
+        more = re.search(r"add `(-Wno-builtin.*?)`", (TREE / "docs/guide/heap.md").read_text())[1]
+        for question, words in ("HAS", []), ("__has_feature", shlex.split(more) * (self.compiler == "clang")):
+            source = f"""#include <stdlib.h>
+                #ifndef __has_feature
+                #define __has_feature(x) 0
+                #endif
+                #define HAS(x) __has_feature(x)
+                #if defined __SANITIZE_ADDRESS__ || {question}(address_sanitizer)
+                #error a sanitizer is seen
+                #endif"""
+            subprocess.run([self.compiler, "-Wall", "-Werror", "-fsyntax-only", "-xc", "-", *FLAGS, *words],
+                           input=source, text=True, check=True)
 
     def test_an_unchecked_constructor_may_call_a_checked_copy_of_an_inline_function(self):
         shared = "inline int first(const char *p) { return *p; }"

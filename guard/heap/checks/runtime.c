@@ -133,8 +133,8 @@ void __asan_handle_no_return(void)
 IGNORED(__asan_before_dynamic_init)
 IGNORED(__asan_after_dynamic_init)
 
-/* clang tells checked code that it has AddressSanitizer, so an allocator or a container may announce
- * its unused bytes. The heap knows only whole blocks. */
+/* Code that asks clang directly is told that it has AddressSanitizer, so an allocator or a container
+ * may announce its unused bytes. The heap knows only whole blocks. */
 IGNORED(__asan_poison_memory_region)
 IGNORED(__asan_unpoison_memory_region)
 IGNORED(__sanitizer_annotate_contiguous_container)
