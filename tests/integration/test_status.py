@@ -55,6 +55,15 @@ class StatusTest(ClusterTest):
         return nodes
 
 
+class Tables(StatusTest):
+    def test_the_columns_of_0_5_keep_their_places(self):
+        leader, *_ = self.healthy(self.start())
+        first = "ID +ADDRESS +ROLE +STATE +LAG +APPLY LAG"
+        self.prints(0, f"(?m)^{first} +DISK FREE +LAST VIOLATION +TOLERATED +CANNOT REACH",
+                    f"rguard-status {leader.address}")
+        self.prints(0, f"(?m)^{first}", f"rguard-member {leader.address} list")
+
+
 class Processes(StatusTest):
     def test_stop_hang_and_kill(self):
         leader, victim, other = nodes = self.healthy(self.start())

@@ -5,6 +5,25 @@
 use raftguard::{Engine, Error, Options, Service};
 use std::{env, fs::create_dir, thread, time::Duration};
 
+/// A program of release 0.5 may write out all fields of `Options`, so one more would break it.
+const _: fn(Options) = |options| {
+    let Options {
+        dir: _,
+        id: _,
+        address: _,
+        peers: _,
+        bind: _,
+        join: _,
+        key_file: _,
+        election_ms: _,
+        heartbeat_ms: _,
+        snapshot_threshold: _,
+        watch: _,
+        defaults: _,
+        priority: _,
+    } = options;
+};
+
 /// Each of the two bugs strikes once, and leaves a folder as its mark.
 #[derive(Default)]
 struct Counter(usize);

@@ -119,7 +119,8 @@ static void set_reported(struct row *row, const struct st_diagnosis *d, const st
     }
 }
 
-/* Fills @row for the member @m, or with the headings if @m is NULL. */
+/* Fills @row for the member @m, or with the headings if @m is NULL. Scripts count the columns, so a new
+ * one goes at the end. */
 static void fill(struct row *row, const struct st_diagnosis *d, const struct st_member *m)
 {
     const char *const headings[COLUMNS] = {"ID",

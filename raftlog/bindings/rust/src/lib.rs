@@ -62,6 +62,7 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {}
 
 /// These are as in `struct rguard_replica_options`. Those after `peers` may keep their defaults.
+/// A program may write out all fields, so no release adds one: a new option gets a call of its own.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub dir: PathBuf,
