@@ -2,7 +2,8 @@
 # shellcheck shell=sh disable=SC2089,SC2090 # the quotes are for the sanitizer
 # Shared by the scripts in this folder: sanitizer options from options/*.txt, one per line; builds; the sum.
 options_of() { grep -v '^#' "asan-ci/options/$1.txt" | paste -sd: -; }
-asan_options() { options_of asan; }
+# Strict checks also report a correct strndup() of unterminated bytes, so only our own code is held to them.
+asan_options() { echo "$(options_of asan):strict_string_checks=1"; }
 LSAN_OPTIONS="suppressions='$PWD/asan-ci/supp/lsan.supp':print_suppressions=0"
 UBSAN_OPTIONS=$(options_of ubsan)
 export LSAN_OPTIONS UBSAN_OPTIONS

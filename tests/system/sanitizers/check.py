@@ -195,6 +195,11 @@ class Bugs(Case):
                    "const struct command *c = cmd;\nint verbose;\nif (verbose) puts(c->key);",
                    "uninitialised-value", "if (verbose)")
 
+    def test_a_bounded_copy_of_unterminated_bytes_is_no_bug(self):
+        line = "strcpy(n->key, c->key);"
+        self.build("asan", line, line + 'char *raw = memcpy(malloc(4), "abcd", 4); free(strndup(raw, 4)); free(raw);')
+        self.run_it(0, "--asan", "./notes-asan")
+
 
 class Planted(Case):
     def test_each_tool(self):
