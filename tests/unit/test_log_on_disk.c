@@ -386,8 +386,8 @@ static void test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot(void **state)
 }
 
 /* Commits small commands one by one, so that the log is mostly padding, and returns how many bytes of the
- * disk it then takes at the most. */
-static uint64_t disk_bytes_of_lone_writes(uint64_t defaults)
+ * disk it then takes at the most. The last snapshot is a minute old, and has blocked for @blocked_ms. */
+static uint64_t disk_bytes_of_lone_writes(uint64_t defaults, uint64_t blocked_ms)
 {
     uint64_t most = 0;
     cluster_init(&c, 1);
@@ -397,7 +397,8 @@ static uint64_t disk_bytes_of_lone_writes(uint64_t defaults)
     rep(0)->node.opt.defaults = defaults;
     for (unsigned i = 0; i < 300; i++) {
         cluster_commit(&c, 1, 1);
-        rep(0)->saving.began_ms = 0; /* The last snapshot counts as long past. */
+        rep(0)->saving.began_ms = rguard__now(&rep(0)->node) - 60000;
+        rep(0)->turn.blocked_ms = blocked_ms;
         rguard__loop_step_begin(rep(0));
         rguard__schedule_tick(rep(0));
         rguard__loop_step_end(rep(0));
@@ -412,13 +413,19 @@ static uint64_t disk_bytes_of_lone_writes(uint64_t defaults)
 static void test_the_newest_defaults_count_the_padding_of_lone_writes(void **state)
 {
     (void)state;
-    assert_in_range(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_6), 64 * KIB, 3 * 64 * KIB);
+    assert_in_range(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_6, 1), 64 * KIB, 3 * 64 * KIB);
+}
+
+static void test_padding_is_not_worth_a_frequent_pause(void **state)
+{
+    (void)state;
+    assert_true(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_6, 400) > 6 * 64 * KIB);
 }
 
 static void test_older_defaults_take_no_snapshot_for_padding(void **state)
 {
     (void)state;
-    assert_true(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_5) > 1000 * KIB);
+    assert_true(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_5, 1) > 1000 * KIB);
     assert_int_equal(rguard__snapshot_index(rep(0)->raft), 0);
 }
 
@@ -437,6 +444,7 @@ int main(void)
         cmocka_unit_test_teardown(test_a_peer_repairs_an_evicted_entry, stop),
         cmocka_unit_test_teardown(test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot, stop),
         cmocka_unit_test_teardown(test_the_newest_defaults_count_the_padding_of_lone_writes, stop),
+        cmocka_unit_test_teardown(test_padding_is_not_worth_a_frequent_pause, stop),
         cmocka_unit_test_teardown(test_older_defaults_take_no_snapshot_for_padding, stop),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -16,6 +16,9 @@
 /* Nor does it begin one sooner than this many ms after that. Damage that is found late is then unlikely to
  * be in both snapshots that are kept. */
 #define LEAST_GAP_MS 3000u
+/* A snapshot that only saves disk space begins no sooner than so many times the last one has blocked the
+ * loop. Writes queue up behind such a pause for about as long again. */
+#define LATENCY_DIVISOR 200u
 /* The pause between two attempts for a reason that lasts doubles from one election timeout up to this many. */
 #define LONGEST_REPEAT 16u
 
@@ -31,6 +34,7 @@
 #define CHILDREN     RGUARD_OBSTACLE_CHILDREN
 #define TURN         RGUARD_OBSTACLE_TURN
 #define PREPARE      RGUARD_OBSTACLE_PREPARE
+#define LATENCY      RGUARD_OBSTACLE_LATENCY
 /* Nearly every reason waits for these. */
 #define USUAL (BLOCKED | REPLAY | CHILDREN)
 /* These reasons may last, whatever becomes of an attempt. */
@@ -42,7 +46,7 @@
 static const unsigned waits_for[RGUARD_SNAPSHOT_REASONS] = {
     [REASON(THRESHOLD)]    = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY,
     [REASON(LOG_SIZE)]     = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY,
-    [REASON(LOG_ON_DISK)]  = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY | SHARE | BACKLOG,
+    [REASON(LOG_ON_DISK)]  = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY | SHARE | BACKLOG | LATENCY,
     [REASON(LOG_OVERDUE)]  = USUAL | PAUSE |        PREPARE | NO_ENTRY,
     [REASON(LONG_REPLAY)]  = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY,
     [REASON(CHEAPER_LOAD)] = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY | SHARE | BACKLOG,
@@ -223,6 +227,12 @@ static bool takes_its_share(const rguard_replica *rep)
            rguard__now(&rep->node) - rep->saving.began_ms < MAX(SHARE_DIVISOR * ms, LEAST_GAP_MS);
 }
 
+static bool blocks_too_often(const rguard_replica *rep)
+{
+    return rep->saving.began_ms != 0 && rguard__in_one_piece(&rep->apply) &&
+           rguard__now(&rep->node) - rep->saving.began_ms < LATENCY_DIVISOR * rep->turn.blocked_ms;
+}
+
 static unsigned obstacles(rguard_replica *rep)
 {
     const struct rguard_apply *ap = &rep->apply;
@@ -236,7 +246,7 @@ static unsigned obstacles(rguard_replica *rep)
            (rep->peers.fitness.keeps_up ? 0 : BACKLOG) |
            (rguard__engine_index(&rep->node, rep->raft) > known ? 0 : NO_ENTRY) |
            (rguard__compaction_pauses(&rep->storage) ? PAUSE : 0) |
-           (takes_its_share(rep) ? SHARE : 0) |
+           (takes_its_share(rep) ? SHARE : 0) | (blocks_too_often(rep) ? LATENCY : 0) |
            (rguard__timeout_runs(&rep->schedule.repeat, rguard__now(&rep->node)) ? REPEAT : 0) |
            (rguard__fork_must_wait(ap) ? CHILDREN : 0) | (rguard__lacks_turn(rep) ? TURN : 0) |
            (ap->engine.view_prepare != NULL && ap->view.preparation != RGUARD_PREPARED ? PREPARE

@@ -54,7 +54,9 @@ enum rguard_snapshot_obstacle {
     RGUARD_OBSTACLE_TURN = 1 << 9,
     /* The engine has yet to prepare its view. */
     RGUARD_OBSTACLE_PREPARE = 1 << 10,
-    RGUARD_OBSTACLES = (1 << 11) - 1
+    /* Snapshots would block the loop so often that they hold up one write in a hundred. */
+    RGUARD_OBSTACLE_LATENCY = 1 << 11,
+    RGUARD_OBSTACLES = (1 << 12) - 1
 };
 
 /* These steps are in the order of their progress. */
