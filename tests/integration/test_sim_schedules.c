@@ -397,10 +397,12 @@ static void damaged_files_of_an_engine(void **state)
 {
     (void)state;
     passes("compaction_loops");
-    passes("query_refused");
+    seeds_pass("query_refused", 4);
     passes("damaged_link_returns");
     passes("exdev_blames_snapshot");
     passes("eio_blames_snapshot");
+    passes("damage_is_saved");
+    found("second_report", "damage_count", LIVENESS);
 }
 
 static void wrong_content(void **state)

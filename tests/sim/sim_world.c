@@ -176,6 +176,10 @@ void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     if (w->outcome != RUN_OK) {
         return;
     }
+    if (outcome == RUN_LIVENESS && damage_is_beyond_repair(w)) {
+        w->over = true;
+        return;
+    }
     va_start(args, fmt);
     vsnprintf(w->why, sizeof w->why, fmt, args);
     va_end(args);

@@ -80,6 +80,11 @@ static uint64_t inode_of(const struct node *n, unsigned key)
     return sim_file_inode(n->disk, name);
 }
 
+bool damage_is_linked(const struct node *n, unsigned key)
+{
+    return is_linked(n->disk, inode_of(n, key));
+}
+
 enum place { ANYWHERE, IN_MEMORY, IN_NEW_TABLE, IN_LINKED_TABLE };
 
 static bool lies_in(const struct node *n, unsigned key, enum place place)
@@ -120,7 +125,6 @@ static void flip(struct node *n, uint64_t chance, enum place place)
     spoil(n, key);
     value[ID_BYTES + chance / MOST_KEYS % (r->len - ID_BYTES)] ^= (uint8_t)(1u << chance % 7);
     n->w->damage.strikes++;
-    n->w->damage.was_unlinked |= place != IN_LINKED_TABLE;
     if (place == IN_LINKED_TABLE) {
         n->w->damage.linked_inode = inode_of(n, key);
     }
@@ -225,7 +229,8 @@ static void check_last_copy(struct world *w, unsigned key, uint64_t op)
         is_lost = is_lost &&
                   (x->state == NODE_BROKEN || (has_state(x) && engine_is_damaged(x->engine, key)));
     }
-    if (is_lost && w->damage.has_spread) {
+    if (is_lost && w->damage.has_spread &&
+        !(w->damage.is_saved && excused(w, EXCUSE_LATENT_DAMAGE))) {
         world_fail(w, RUN_SAFETY, "the value of op %llu is damaged on every member",
                    (unsigned long long)op);
     }
@@ -275,6 +280,17 @@ void damage_judge_refusal(struct node *n, unsigned key)
         world_fail(n->w, RUN_LIVENESS, "node %u refuses a correct query of an intact value",
                    (unsigned)n->id);
     }
+}
+
+/* An engine that reports damage gets a member's state, so it needs the excuse only if there is none. */
+bool damage_is_beyond_repair(struct world *w)
+{
+    const struct setup *s = &w->schedule->setup;
+    const bool is_healed = s->reports && w->schedule->defaults >= RGUARD_DEFAULTS_0_6 &&
+                           !s->no_repair && !w->damage.has_spread && w->damage.victim != NULL &&
+                           !world_is_sole_voter(w->damage.victim);
+    return w->damage.is_saved && w->damage.met != 0 && !is_healed &&
+           excused(w, EXCUSE_LATENT_DAMAGE);
 }
 
 bool damage_leaves_no_source(const struct node *n)

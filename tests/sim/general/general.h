@@ -82,7 +82,7 @@ struct damage_to_state
     uint64_t chance;             /* This decides which value such a call gets wrong. */
     uint64_t linked_inode;       /* This table has rotted while a snapshot linked it, or 0. */
     bool has_spread;             /* Another node has had a wrong state that counts. */
-    bool was_unlinked;           /* A value was damaged while no snapshot linked it. */
+    bool is_saved;               /* An engine that verifies no file has saved a damaged one. */
     uint32_t fatal_queries;      /* A query of each of these keys has had a memory bug. */
     unsigned met;                /* An engine has met damage in each of these ways (enum met_by). */
 };
@@ -104,6 +104,11 @@ void damage_judge_digest(struct node *n, bool is_right);
 void damage_judge_refusal(struct node *n, unsigned key);
 /* Returns true if @n is damaged, and may take no peer's state, or has no peer and no whole log. */
 bool damage_leaves_no_source(const struct node *n);
+/* Tells whether a stated limit explains that the run makes no progress: the engine has met damage that it
+ * has saved in a file without verifying that. */
+bool damage_is_beyond_repair(struct world *w);
+/* Tells whether a snapshot of @n links the table that has the value of @key. */
+bool damage_is_linked(const struct node *n, unsigned key);
 /* Returns true while the table that has rotted is in use, and a snapshot links it. */
 bool damage_awaits_scrub(const struct world *w);
 /* Returns true if some fault may show only now, or later: damage, a bug, or a request to re-sync. */

@@ -68,15 +68,6 @@ static bool cut_off_from_leader(const struct failure *f)
 
 /* ---- engines on disk ------------------------------------------------------------------------- */
 
-static bool damage_is_saved(const struct failure *f)
-{
-    const bool loops = says(f, "times for") && says(f, "a fault restarts it");
-    const bool is_blocked = stalls(f) && running(f->n) != NULL &&
-                            running(f->n)->blocked.why == RGUARD_BLOCK_FAILED && f->w->bugs.n == 0;
-    return (says(f, "damaged on every member") || (loops && f->n->met_damage) || is_blocked) &&
-           f->w->damage.was_unlinked;
-}
-
 static const struct
 {
     const char *name, *what;
@@ -88,7 +79,6 @@ static const struct
     ROW(slow_leader_stays, "without handover messages, a leader that is too slow keeps the lead"),
     ROW(cut_off_from_leader,
         "a cut link is noticed late, or no handover gets around it, as without messages"),
-    ROW(damage_is_saved, "a table that is damaged before its snapshot is hashed as good"),
 #undef ROW
 };
 #define ROWS (sizeof rows / sizeof rows[0])
