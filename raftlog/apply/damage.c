@@ -5,7 +5,6 @@
 #include "raftlog/apply/damage.h"
 
 #include "guard/support/testing.h"
-#include "raftlog/apply/durable.h"
 #include "wal/disk/data_dir.h"
 
 void rguard__damage_verify_first(struct rguard_apply *ap)
@@ -30,7 +29,7 @@ void rguard__damage_count(struct rguard_apply *ap)
     rguard__say(node, RGUARD_LOG_ERROR, "the engine reports a damaged file: %s",
                 follows[is_third ? RGUARD_REPORTS_WANT_PEER : before]);
     rguard__event(node, "damage", "\"in\":\"state\"");
-    (void)rguard__durable_invalidate(ap);
+    node->memory_damaged = true;
     rguard__damage_verify_first(ap);
     if (!RGUARD_TEST_OFF("damage_count")) {
         (void)rguard__marker_make(node, RGUARD_MARKER_DAMAGED,

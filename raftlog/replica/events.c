@@ -490,6 +490,7 @@ static void on_timer(void *user, enum rguard_timer which)
             if (rguard__has_started(&rep->node)) {
                 rguard__stateless_tick(rep, rguard__receiver_source(rep));
                 rguard__fill_tick(rep, rguard__receiver_source(rep));
+                rguard__links_verify(rep);
             }
             rguard__untried_tick(rep);
             rguard__blocked_tick(rep);

@@ -254,7 +254,7 @@ void rguard__disk_repair_tick(rguard_replica *rep)
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
         return;
     }
-    rguard__links_tick(rep);
+    rguard__end_if_link_is_damaged(rep);
     if (rguard__repairs_itself(&rep->node) && !backs_off(rep)) {
         /* Without a state, the snapshots are being read anyway, or are known to be bad. */
         if (rep->node.opt.host == NULL && !rguard__lacks_state(&rep->node) &&

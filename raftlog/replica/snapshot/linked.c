@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file verifies linked files after a load, and acts on a damaged one. linked.h has the rules.
+/* This file decides when linked files are verified, and acts on a damaged one. linked.h has the rules.
  *
  * Tests: tests/integration/test_damage_reports.py and test_links.py. */
 #include "guard/support/testing.h"
@@ -7,17 +7,6 @@
 #include "raftlog/apply/durable.h"
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
-
-#include <raftguard/failpoint.h>
-
-#include <errno.h>
-#include <inttypes.h>
-#include <sys/param.h>
-
-/* The worker reads this many bytes at a time, so that a close or other work does not wait long. */
-#define PIECE_BYTES (8u << 20)
-
-static void read_next(rguard_replica *rep);
 
 bool rguard__links_are_unverified(const rguard_replica *rep)
 {
@@ -32,7 +21,7 @@ static void set_due(rguard_replica *rep)
     rep->linked.since_ms = rep->node.channel != NULL ? rguard__now(&rep->node) : 0;
 }
 
-static void set_verified(rguard_replica *rep)
+void rguard__links_verified(rguard_replica *rep)
 {
     rguard__reader_close(&rep->linked.reader);
     rguard__marker_drop(&rep->node, RGUARD_MARKER_UNVERIFIED);
@@ -87,7 +76,7 @@ void rguard__links_loaded(rguard_replica *rep, uint64_t index, int status)
     l->loads++;
     if (l->step != RGUARD_LINKS_READING &&
         rguard__marker(&rep->node, RGUARD_MARKER_UNVERIFIED) != 0) {
-        set_verified(rep);
+        rguard__links_verified(rep);
     }
 }
 
@@ -110,85 +99,9 @@ bool rguard__links_condemn(rguard_replica *rep)
 
 /* A load that runs replaces the state anyway. Otherwise the next process verifies the snapshots, and
  * asks its peers if none is left. */
-void rguard__links_tick(rguard_replica *rep)
+void rguard__end_if_link_is_damaged(rguard_replica *rep)
 {
-    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN | RGUARD_MAY_CHANGE)) {
-        return;
-    }
-    if (rguard__links_condemn(rep)) {
+    if (rguard__may(&rep->node, RGUARD_MAY_CHANGE) && rguard__links_condemn(rep)) {
         rguard__node_end(&rep->node, RGUARD_END_LINKED_FILE_DAMAGED);
-    }
-    if (rep->linked.step == RGUARD_LINKS_DUE) {
-        read_next(rep);
-    }
-}
-
-/* ---- the worker ------------------------------------------------------------------------------ */
-
-static void read_work(void *user)
-{
-    struct rguard_linked *l = &((rguard_replica *)user)->linked;
-    struct rguard_snapshot_reader *r = &l->reader;
-    l->status =
-        RGUARD_FP_NEGERR("raftlog/link.verify", "before linked files are read after a load");
-    if (l->status == 0) {
-        l->status = rguard__reader_read(r, NULL, MIN(PIECE_BYTES, r->head.bytes - r->at));
-    }
-}
-
-/* A snapshot that cannot be read to its end leaves files unverified for good, so it counts as damage in
- * them. After a shortage the next tick begins again. */
-static void fail(rguard_replica *rep, int error)
-{
-    rguard__reader_close(&rep->linked.reader);
-    if (rguard__blames_snapshot(error)) {
-        atomic_store(&rep->node.disk->has_damaged_link, true);
-    }
-}
-
-static void read_done(void *user)
-{
-    rguard_replica *rep = user;
-    struct rguard_linked *l = &rep->linked;
-    l->step = RGUARD_LINKS_DUE;
-    if (!rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
-        return;
-    }
-    rguard__loop_step_begin(rep);
-    if (l->loads != l->loads_then) {
-        set_verified(rep);
-    } else if (l->status != 0) {
-        fail(rep, l->status);
-    } else if (l->reader.at < l->reader.head.bytes) {
-        rguard__links_tick(rep);
-    } else {
-        rguard__say(&rep->node, RGUARD_LOG_INFO,
-                    "the linked files of the snapshot at %" PRIu64 " are verified",
-                    l->reader.head.index);
-        (void)rguard__snapshot_reclaim_space(&rep->storage, l->reader.head.index,
-                                             l->reader.head.term, true);
-        set_verified(rep);
-    }
-    rguard__loop_step_end(rep);
-}
-
-/* No snapshot is made while files are unverified, so the newest is the one that was loaded. */
-static void read_next(rguard_replica *rep)
-{
-    struct rguard_linked *l = &rep->linked;
-    if (l->reader.file == NULL) {
-        struct raft_snapshot *s = rguard__snapshot_below(&rep->storage, UINT64_MAX);
-        const int rv = s != NULL
-                           ? rguard__reader_open(&l->reader, rep->node.disk, s->index, s->term)
-                           : -ENOENT;
-        rguard__snapshot_free(s);
-        if (rv != 0) {
-            fail(rep, rv);
-            return;
-        }
-    }
-    l->loads_then = l->loads;
-    if (rep->node.net->work(rep->node.channel, read_work, read_done, rep) == 0) {
-        l->step = RGUARD_LINKS_READING;
     }
 }

@@ -42,8 +42,11 @@ void rguard__links_loaded(rguard_replica *rep, uint64_t index, int status);
 /* Gives the engine's state up if a file that it may share with a snapshot has been found damaged, and
  * then returns true. */
 bool rguard__links_condemn(rguard_replica *rep);
-/* Ends the process for such a file, and has the worker read those that are unverified. Call it at
- * every tick. */
-void rguard__links_tick(rguard_replica *rep);
+/* Does the same, and ends the process. Call it at every tick. */
+void rguard__end_if_link_is_damaged(rguard_replica *rep);
+/* Has the worker read the files that are unverified, if there are any. Call it at every tick. */
+void rguard__links_verify(rguard_replica *rep);
+/* Notes that the state has only verified files. The worker must not be reading. */
+void rguard__links_verified(rguard_replica *rep);
 
 #endif
