@@ -29,11 +29,14 @@ void rguard__damage_count(struct rguard_apply *ap)
     rguard__say(node, RGUARD_LOG_ERROR, "the engine reports a damaged file: %s",
                 follows[is_third ? RGUARD_REPORTS_WANT_PEER : before]);
     rguard__event(node, "damage", "\"in\":\"state\"");
-    node->memory_damaged = true;
+    node->ends_for_damage = true;
     rguard__damage_verify_first(ap);
+    if (before == RGUARD_REPORTS_SPENT) {
+        rguard__marker_drop(node, RGUARD_MARKER_DAMAGED);
+    }
     if (!RGUARD_TEST_OFF("damage_count")) {
         (void)rguard__marker_make(node, RGUARD_MARKER_DAMAGED,
-                                  is_third ? RGUARD_REPORTS_SPENT : before + 1);
+                                  is_third ? RGUARD_REPORTS_WANT_PEER : before + 1);
     }
     if (!is_third) {
         rguard__self()->query = 0; /* The next process would refuse the query that is noted here. */

@@ -6,7 +6,7 @@
  *     first    verifies its own snapshots, and loads one         is not blamed
  *     second   asks for a member's state, since its snapshots    is not blamed
  *              may have the damage and checksums that fit it
- *     third    loads its own snapshots again                     has failed once more, since the
+ *     further  asks again, since nobody may have answered        has failed once more, since the
  *                                                                engine may be wrong everywhere
  *
  * The count begins anew when the state after a second or third report has served for a while
@@ -23,9 +23,9 @@
 enum rguard_reports {
     RGUARD_REPORTS_NONE,
     RGUARD_REPORTS_ONE,
-    /* There have been two reports, and the replica has had no state since the second. */
+    /* There have been two reports or more, and the replica has had no state since the last. */
     RGUARD_REPORTS_WANT_PEER,
-    /* Any further report counts against the entry or the query. */
+    /* It has had a state since, which is a member's if one has answered. */
     RGUARD_REPORTS_SPENT
 };
 
@@ -37,7 +37,7 @@ static inline bool rguard__is_damage_report(const struct rguard_apply *ap, int r
            (ap->engine.durable != NULL || ap->engine.view_files != NULL);
 }
 
-/* Counts a report, and ends the process. It returns only for a third one. The caller must then blame
+/* Counts a report, and ends the process. It returns only from the third on. The caller must then blame
  * its entry or its query, and end the process. */
 void rguard__damage_count(struct rguard_apply *ap);
 /* Counts a report for which nothing can be blamed, and ends the process. */

@@ -330,6 +330,17 @@ int rguard__durable_distrust(struct rguard_apply *ap)
     return rv == -ENOENT || rv == RGUARD_ECHECKSUM || rv == -EFBIG ? 0 : rv;
 }
 
+/* A missing file keeps no state either, and its removal needs no space. Without the marker, the next
+ * start would take the state for another directory's. */
+static void remove_file(const struct rguard_apply *ap)
+{
+    struct rguard_disk *d = ap->node->disk;
+    if (rguard__marker(ap->node, RGUARD_MARKER_ORIGIN) == ap->durable.origin &&
+        d->ops->unlink(d, RGUARD_FILE_DURABLE) == 0) {
+        (void)d->ops->sync_dir(d);
+    }
+}
+
 int rguard__durable_invalidate(struct rguard_apply *ap)
 {
     struct rguard_durable *d = &ap->durable;
@@ -344,6 +355,7 @@ int rguard__durable_invalidate(struct rguard_apply *ap)
     int rv = rguard__disk_write_file(ap->node->disk, RGUARD_FILE_DURABLE,
                                      &(struct iovec){bytes, sizeof bytes}, 1);
     if (rv != 0) {
+        remove_file(ap);
         rguard__say(ap->node, RGUARD_LOG_ERROR,
                     "cannot note that the engine's state is given up, a restart may keep it: %s",
                     rguard_strerror(rv));

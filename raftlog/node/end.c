@@ -96,7 +96,7 @@ void rguard__node_end(struct rguard_node *node, enum rguard_end cause)
 {
     const struct rguard_end_rule *rule = rguard__end_rule(cause);
     const bool restarts = rule->action != EXITS && node->restarts && rguard__restarts();
-    node->memory_damaged |= rule->action == DAMAGED;
+    node->ends_for_damage |= rule->action == DAMAGED;
     if (node->seams.die == NULL) { /* In a simulator only the node ends. */
         rguard__output_ending();
     }

@@ -172,8 +172,8 @@ struct rguard_node
         RGUARD_DAMAGE_STATE
     } damage;
 
-    /* True if the process ends because the library's own memory is damaged. */
-    bool memory_damaged;
+    /* True if the process ends because the library's own memory, or a file of the engine, is damaged. */
+    bool ends_for_damage;
     /* rguard__node_end() calls this before the process ends, or @restarts. It is the only call from a lower module up into replica/. */
     void (*on_fatal)(struct rguard_node *node, const char *why, bool restarts);
 };

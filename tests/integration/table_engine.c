@@ -11,6 +11,7 @@
  *     ballast              snapshots also have the files a.blob and b.blob
  *     refuses              "put odd" fails in this process
  *     reports              it has RGUARD_DEFAULTS_0_6, and reports a bad table with RGUARD_ECORRUPT
+ *     not_durable          it has no durable(), and starts empty
  *     verified_later       RGUARD_ENGINE_VERIFY_AFTER_LOAD
  *     snapshot_every=N     the entries between two snapshots
  *
@@ -237,7 +238,11 @@ static void configure(struct rguard_replica_options *o)
     o->on_repeat =
         has("refuses") || has("reports") ? RGUARD_REPEAT_TOLERATE : RGUARD_REPEAT_DEFAULT;
     (void)mkdir("db", 0700);
-    (void)get("db/CURRENT", &db, sizeof db);
+    if (has("not_durable")) {
+        engine.durable = NULL;
+    } else {
+        (void)get("db/CURRENT", &db, sizeof db);
+    }
 }
 
 const struct node_engine node_engine = {.configure = configure, .count = counted, .strike = strike};

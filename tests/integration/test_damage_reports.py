@@ -74,6 +74,34 @@ class Reports(Cluster):
         for _ in range(3):
             self.reports(member, "query check")
 
+    def test_a_member_asks_again_if_nobody_has_answered(self) -> None:
+        member = self.hashed_as_good()
+        others = [node for node in self.nodes if node is not member]
+        self.reports(member, "read check")
+        for node in others:
+            node.kill()
+        self.reports(member, "read check")
+        until(lambda: member.files("damaged-3"))
+        self.assertIn("no member sends its state", member.said())
+        for node in others:
+            node.start(f"{REPORTS} {EVERY}")
+        self.write(self.nodes, 1)
+        self.reports(member, "read check")
+        self.is_whole(member, self.count)
+
+    def test_a_report_before_the_first_snapshot_costs_one_restart(self) -> None:
+        node = Tables(self).start(f"{LATER} links_alone not_durable")
+        self.reports(node, "read wrong")
+        self.write([node], 1)
+        self.assertEqual(node.files("unverified-*"), [])
+
+    def test_a_state_is_given_up_although_no_file_can_be_written(self) -> None:
+        node = self.filled().start(f"{REPORTS} links_alone", "wal/file.sync=errno(ENOSPC)")
+        self.assertIn("is kept", node.said())
+        until(lambda: node.ask("read wrong") == "")
+        self.is_whole(node.start("links_alone"), self.count)
+        self.assertIn("it had been given up", node.said())
+
     def test_a_third_report_counts_against_the_query(self) -> None:
         leader, member, _ = self.begin(REPORTS)
         for _ in range(3):

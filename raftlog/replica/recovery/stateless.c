@@ -155,8 +155,9 @@ static bool follow_reports(rguard_replica *rep, uint64_t sender)
     }
     const bool serves = !rguard__lacks_state(node) && rep->blocked.why == RGUARD_BLOCK_NONE &&
                         rep->peers.fitness.keeps_up && rguard__known_leader(rep) != 0;
-    s->served_ms = serves ? s->served_ms + node->opt.heartbeat_ms : 0;
-    if (s->served_ms >= (uint64_t)FORGET_TIMEOUTS * node->opt.election_ms) {
+    const uint64_t now = rguard__now(node);
+    s->served_ms = serves && s->served_ms != 0 ? s->served_ms : now;
+    if (now - s->served_ms >= (uint64_t)FORGET_TIMEOUTS * node->opt.election_ms) {
         rguard__marker_drop(node, RGUARD_MARKER_DAMAGED);
     }
     return false;

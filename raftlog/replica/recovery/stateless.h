@@ -34,7 +34,7 @@ struct rguard_stateless
     uint64_t since_ms;
     /* It has followed a leader for this many ms, while no member has offered a snapshot. */
     uint64_t unhelped_ms;
-    /* Since the engine's last report of damage, the state has served for this many ms in a row. */
+    /* After the engine's second report of damage, the state has served without a break since this time (ms). */
     uint64_t served_ms;
     /* This node last led at this time (ms), and last refused a candidate for its shorter log. */
     uint64_t led_ms, refused_ms;

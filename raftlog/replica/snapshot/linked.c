@@ -45,11 +45,17 @@ static bool has_links(const rguard_replica *rep, const struct raft_snapshot *s)
     return has;
 }
 
+/* A state that is computed anew for a blocked member is saved at the end of its replay (unconfirmed.h). */
+static bool must_save_soon(const rguard_replica *rep)
+{
+    return rep->unconfirmed.planned != 0 || rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED) != 0;
+}
+
 uint64_t rguard__links_defer(rguard_replica *rep, uint64_t least, uint64_t most)
 {
     rep->linked.deferred = 0;
     if ((rep->apply.engine.flags & RGUARD_ENGINE_VERIFY_AFTER_LOAD) == 0 ||
-        rguard__links_are_unverified(rep) || rep->storage.unloadable != 0) {
+        rguard__links_are_unverified(rep) || rep->storage.unloadable != 0 || must_save_soon(rep)) {
         return 0;
     }
     const uint64_t index = rguard__snapshot_in_log(&rep->storage);
@@ -92,8 +98,8 @@ bool rguard__links_condemn(rguard_replica *rep)
                 "a file that a snapshot links is damaged, or has been changed although it is among "
                 "the engine's immutable_files: the engine's state is given up too");
     rguard__event(&rep->node, "damage", "\"in\":\"state\"");
-    (void)rguard__durable_distrust(&rep->apply);
     rguard__damage_verify_first(&rep->apply);
+    (void)rguard__durable_distrust(&rep->apply);
     return true;
 }
 

@@ -3,6 +3,7 @@
  *
  * Tests: tests/integration/test_damage_reports.py. */
 #include "raftlog/replica/replica.h"
+#include "raftlog/storage/snapshot.h"
 
 #include <raftguard/failpoint.h>
 
@@ -61,6 +62,17 @@ static void read_done(void *user)
 }
 
 /* No snapshot is made while files are unverified, so the newest is the one that was loaded. */
+static int open_newest(rguard_replica *rep)
+{
+    struct listing l;
+    const int rv = rguard__snapshots_list(rep->node.disk, &l);
+    if (rv != 0 || l.n == 0) {
+        return rv != 0 ? rv : -ENOENT;
+    }
+    return rguard__reader_open(&rep->linked.reader, rep->node.disk, l.files[0].index,
+                               l.files[0].term);
+}
+
 void rguard__links_verify(rguard_replica *rep)
 {
     struct rguard_linked *l = &rep->linked;
@@ -69,11 +81,7 @@ void rguard__links_verify(rguard_replica *rep)
         return;
     }
     if (l->reader.file == NULL) {
-        struct raft_snapshot *s = rguard__snapshot_below(&rep->storage, UINT64_MAX);
-        const int rv = s != NULL
-                           ? rguard__reader_open(&l->reader, rep->node.disk, s->index, s->term)
-                           : -ENOENT;
-        rguard__snapshot_free(s);
+        const int rv = open_newest(rep);
         if (rv != 0) {
             fail(rep, rv);
             return;

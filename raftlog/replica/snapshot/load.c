@@ -148,6 +148,7 @@ static int first_state(rguard_replica *rep, const struct raft_snapshot *s, bool 
     const uint64_t index = s != NULL ? s->index : 0, term = s != NULL ? s->term : 0;
     const bool kept = rguard__durable_keep(ap, index, term);
     if (!rguard__can_load(ap) || (s == NULL && (kept || ap->engine.durable == NULL))) {
+        rguard__links_loaded(rep, 0, 0); /* Without a snapshot, no file is linked. */
         return 0;
     }
     if (s == NULL && ap->durable.found.index == 0) {
@@ -292,13 +293,14 @@ static bool may_replace_files(const rguard_replica *rep)
            (rep->node.restarts || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6);
 }
 
-/* Returns the newest snapshot if a member's state is to be asked for before any load, and otherwise NULL. */
+/* Returns the newest snapshot if a member's state is to be asked for before any load, and otherwise NULL.
+ * A replica that is about to block asks for one anyway. */
 static struct raft_snapshot *distrusted_snapshot(rguard_replica *rep)
 {
     const bool asks =
         rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) == RGUARD_REPORTS_WANT_PEER &&
         may_replace_files(rep) && rguard__can_load(&rep->apply) &&
-        rguard__may_start_without_state(rep);
+        rguard__may_start_without_state(rep) && rep->apply.poison.given_up == RGUARD_GIVEN_UP_NOT;
     return asks ? rguard__snapshot_below(&rep->storage, UINT64_MAX) : NULL;
 }
 
