@@ -240,7 +240,7 @@ struct node
     /* The disk has returned these kinds of error to the current process. */
     struct
     {
-        bool io, full, lack, unlink;
+        bool io, full, lack, unlink, link;
     } failed;
     struct log_fork *fork; /* This is a fork of the log, for stale blocks (sim_stale.c), or NULL. */
     struct

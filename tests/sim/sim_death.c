@@ -106,7 +106,7 @@ static bool has_damaged_link(const struct node *n)
 
 static bool cannot_link(const struct node *n)
 {
-    return n->links_fail;
+    return n->failed.link;
 }
 
 static bool met_bug(const struct node *n)

@@ -305,6 +305,7 @@ static int load(void *user, const struct rguard_load *what)
     RGUARD_ASSERT(e->is_loading == (e->setup->load_hooks != 0));
     node_spend(e->n, what->index != 0 ? e->setup->load_ms * MS : 0);
     if (folder != NULL && e->n->links_fail && e->setup->renames) {
+        e->n->failed.link = true;
         return -EXDEV;
     }
     int rv = read_contents(e, what, &c);
