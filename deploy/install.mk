@@ -25,7 +25,7 @@ DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LA
     $(addsuffix /README.md,guard/heap raftlog/replica raftlog/tool/converge raftlog/tool/kv tests/sim tests/bench tests/bench/*) \
     deploy/manuals/*.txt asan-ci/recipes/* raftlog/bindings/cpp/*.hpp $(addprefix raftlog/bindings/rust/,Cargo.toml *.rs src/*.rs) \
     raftlog/tool/kv/lmdb/store.c raftlog/tool/wal/tool.h raftlog/tool/status/status.h \
-    $(wildcard $(foreach f,*.[ch] *.cpp *.go go.mod *.rs Cargo.toml README.md,examples/$f examples/*/$f examples/*/src/$f))
+    $(wildcard $(foreach f,*.[ch] *.[ch]pp *.go go.mod *.rs Cargo.toml README.md,examples/$f examples/*/$f examples/*/src/$f))
 # A document that has moved leaves a link where an earlier release installed it. Each word is OLD:NEW.
 MOVED    := examples/cpp/raftguard.hpp:raftlog/bindings/cpp/raftguard.hpp \
     $(foreach f,README.md lmdb/store.c,examples/kv/$f:raftlog/tool/kv/$f)

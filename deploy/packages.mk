@@ -36,7 +36,7 @@ NEEDED_check := lib$(DQLITE_NAME)-dev
 WANTED_check += go-$(DQLITE_NAME)
 endif
 # Plain `make` does not build the example on RocksDB.
-NEEDED_rocksdb := python3 librocksdb-dev
+NEEDED_rocksdb := python3 g++ librocksdb-dev
 WANTED_check += librocksdb-dev
 NEEDED_engines := $(NEEDED_rocksdb) libclang-rt-dev
 NEEDED_diskbench := $(NEEDED_rocksdb) iproute2
@@ -76,8 +76,7 @@ GROUP_ci     := $(GROUP_common) languages kernels clients installed install mode
 JOB_NAMES    := $(sort $(patsubst WANTED_%,%,$(patsubst NEEDED_%,%,$(filter NEEDED_% WANTED_%,$(.VARIABLES)))))
 
 # $(call job_of,SOURCE) is the job whose packages it takes to compile that source.
-job_of = $(firstword $(if $(filter examples/rocksdb/% tests/bench/disk/%,$(1)),rocksdb) \
-    $(if $(filter raftlog/tool/test_node/% raftlog/tool/common/%,$(1)),lib) \
+job_of = $(firstword $(if $(filter raftlog/tool/test_node/% raftlog/tool/common/%,$(1)),lib) \
     $(if $(findstring /tool/,$(1))$(filter examples/sqlite/%,$(1)),build) \
     $(if $(filter guard/% failpoints/%,$(1)),guard) $(if $(filter wal/%,$(1)),wal) lib)
 

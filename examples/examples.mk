@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The examples in C. Those in C++, Go and Rust say in their opening comments how they are built.
+# The examples in C, and the one on RocksDB. The others say in their opening comments how they are built.
 
 # This is empty under a sanitizer, which has a heap of its own.
 EXAMPLE_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
@@ -16,9 +16,19 @@ tools: $(addprefix $(B)/bin/,example-node leaders shards)
 ## make rocksdb       run its test node under rguard-converge, rguard-chaos and rguard-sanitize (minutes)
 .PHONY: rocksdb
 
-$(B)/obj/examples/rocksdb/%.o $(B)/obj/tests/bench/disk/%.o: override CFLAGS += -Wno-unused-parameter
-$(call program,example-rocksdb,examples/rocksdb/server.c examples/rocksdb/store.c,$(EXAMPLE_HEAP) -lrocksdb)
-$(call program,example-rocksdb-node,examples/rocksdb/node.c examples/rocksdb/store.c $(TEST_NODE_SRC),$(EXAMPLE_HEAP) -lrocksdb)
+# The C compiler's driver compiles the C++ too, so that both have the same sanitizer.
+COMPILE_CPP = $(CC) $(CPPFLAGS) $(filter-out -std=c11 -D_GNU_SOURCE -Wstrict-prototypes,$(CFLAGS)) -std=c++17
+$(B)/obj/%.cpp.o: %.cpp $(HEADERS_SEEN) $$(call if_changed,$$@.flags,$$(RECORDED)) | $(STAGED) $(BUILD)/has-rocksdb
+	@mkdir -p $(@D); rm -f $@.flags
+	$(call say,cc,$<) $(COMPILE_CPP) $(if $(SANITIZE),-fno-sanitize=vptr) -MMD -MP -c $< -o $@
+	@$(call record,$@.flags,$(RECORDED))
+
+ROCKSDB_OBJ  := $(B)/obj/examples/rocksdb
+ROCKSDB_LIBS := -lrocksdb -lstdc++ -lm
+$(call program,example-rocksdb,,$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
+$(call program,example-rocksdb-node,$(TEST_NODE_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
+$(B)/bin/example-rocksdb: $(ROCKSDB_OBJ)/server.cpp.o $(ROCKSDB_OBJ)/store.cpp.o
+$(B)/bin/example-rocksdb-node: $(ROCKSDB_OBJ)/node.cpp.o $(ROCKSDB_OBJ)/store.cpp.o
 ROCKSDB_EXAMPLES := $(B)/bin/example-rocksdb $(B)/bin/example-rocksdb-node
 $(ROCKSDB_EXAMPLES): $(EXAMPLE_HEAP)
 $(B)/tests/integration/test_rocksdb: | $(call have,rocksdb/c.h,$(ROCKSDB_EXAMPLES))

@@ -81,8 +81,9 @@ bench-heap: $(BUILD)/has-heaploads
 	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan bin/heap-workloads-checked)
 	python3 -B tests/bench/heap/run.py $(B) $(BENCH)
 
-DISK_WRAPPED := rguard_service_open rguard_submit rguard_query rocksdb_writeoptions_disable_WAL
-$(call program,rguard-bench-disk,tests/bench/disk/bench.c examples/rocksdb/server.c examples/rocksdb/store.c,-lrocksdb)
+DISK_WRAPPED := rguard_service_open rguard_submit rguard_query
+$(call program,rguard-bench-disk,,$(ROCKSDB_LIBS))
+$(B)/bin/rguard-bench-disk: $(B)/obj/tests/bench/disk/bench.cpp.o $(ROCKSDB_OBJ)/server.cpp.o
 $(B)/bin/rguard-bench-disk: private override LDFLAGS += $(DISK_WRAPPED:%=-Wl,--wrap=%)
 benchmarks: $(call have,rocksdb/c.h,$(B)/bin/rguard-bench-disk)
 

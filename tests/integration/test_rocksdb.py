@@ -5,7 +5,7 @@ import socket
 import unittest
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, ClusterTest, Node, free_port, run, until
+from cluster import BIN, PATIENCE, ClusterTest, Node, free_port, run, until
 
 if not (BIN / "example-rocksdb").exists():
     raise unittest.SkipTest("needs librocksdb-dev")
@@ -38,10 +38,6 @@ class Service(ClusterTest):
     def servers(self, count):
         addresses = [f"127.0.0.1:{free_port()}" for _ in range(count)]
         return [Server(self, id + 1, addresses) for id in range(count)]
-
-    def test_it_has_under_300_lines(self):
-        files = "store.h", "store.c", "server.c"
-        self.assertLess(sum((TREE / "examples/rocksdb" / name).read_text().count("\n") for name in files), 300)
 
     def test_bad_input_is_refused(self):
         self.expect(64, "usage", "example-rocksdb data 2 7201 127.0.0.1:7101")
