@@ -544,7 +544,8 @@ struct rguard_replica_options
      * of a multi-Raft host refuse RGUARD_TORN_WAIT. */
     int repair, torn_tail;
     /* The data directory is read in the background at this rate, in search of damage; 0 means 1 MiB
-     * a second, with rests on an idle node, and UINT64_MAX never. */
+     * a second, or what a pass needs to end within a day, with rests on an idle node, and UINT64_MAX
+     * never. */
     uint64_t scrub_bytes_per_second;
 
     /* If true, a watchdog makes a leader hand over at once also when its loop hangs,

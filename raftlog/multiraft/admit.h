@@ -12,9 +12,10 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
                        size_t cap);
 
 /* Has the host call @step when its scrub reaches this group, until that returns true. @step gets
- * the user of the channel's events, and takes what it reads off *@budget. */
+ * the user of the channel's events, and takes what it reads off *@budget. The size of the group's
+ * snapshot is kept at @bytes. */
 void rguard__group_scrubs_with(const struct rguard_node *node,
-                               bool (*step)(void *user, size_t *budget));
+                               bool (*step)(void *user, size_t *budget), const uint64_t *bytes);
 /* Copies the group's log into a new quarantine folder, for rguard__group_discard(). */
 int rguard__group_quarantine(const struct rguard_node *node);
 /* Does for a group what rguard__discard_log() does for a lone replica. */

@@ -107,6 +107,7 @@ struct group
 
     /* The host's scrub calls this function to verify the group's snapshot. It may be NULL. */
     bool (*scrub)(void *user, size_t *budget);
+    const uint64_t *scrub_bytes; /* With that function, this is where the snapshot's size is. */
     /* The group's last re-sync uses the folder "quarantine-N" with this number; 0 if it had none. */
     unsigned quarantine;
 };

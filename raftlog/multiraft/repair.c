@@ -243,9 +243,10 @@ int rguard__group_discard(struct rguard_node *node, bool all)
  * heartbeat drives it, so it reaches groups that are quiesced, and leaves them so. */
 
 void rguard__group_scrubs_with(const struct rguard_node *node,
-                               bool (*step)(void *user, size_t *budget))
+                               bool (*step)(void *user, size_t *budget), const uint64_t *bytes)
 {
     struct group *g = node->seams.user;
+    g->scrub_bytes = bytes;
     g->scrub = step;
 }
 
@@ -275,9 +276,23 @@ static void scrub_snapshots(rguard_host *h)
     }
 }
 
+static void scrub_step(rguard_host *h)
+{
+    const bool had_left_log = h->scrub_group != 0;
+    const uint64_t rounds = h->scrub.rounds;
+    rguard__watchdog_extend(&h->node, RGUARD_SCRUB_STEP_MS);
+    (had_left_log ? scrub_snapshots : scrub_log)(h);
+    rguard__watchdog_pulse(&h->node);
+    if (h->scrub_group == 0 && (had_left_log || h->scrub.rounds != rounds)) {
+        h->scrub.steps = 0; /* The pass has ended. */
+    }
+}
+
 void rguard__host_scrub(rguard_host *h)
 {
+    uint64_t snapshot_bytes = 0;
     FOR_EACH_GROUP (g, h) {
+        snapshot_bytes += takes_events(g) && g->scrub != NULL ? *g->scrub_bytes : 0;
         if (takes_events(g) && rguard__wal_damage(g->log).records > 0) {
             rguard__wake(g); /* The group puts the records back at its next tick. */
         }
@@ -286,10 +301,11 @@ void rguard__host_scrub(rguard_host *h)
     const uint64_t durable = rguard__shared_durable(h->shared);
     const bool slow = durable < h->queued_at_beat;
     h->queued_at_beat = rguard_wal_last_index(h->node.wal);
-    if (slow || h->opt.repair != RGUARD_REPAIR_AUTO || RGUARD_TEST_OFF("host_scrub") ||
-        !rguard__scrub_step_begin(&h->node, &h->scrub)) {
+    if (slow || h->opt.repair != RGUARD_REPAIR_AUTO || RGUARD_TEST_OFF("host_scrub")) {
         return;
     }
-    (h->scrub_group == 0 ? scrub_log : scrub_snapshots)(h);
-    rguard__watchdog_pulse(&h->node);
+    for (uint64_t left = rguard__scrub_steps_due(&h->node, &h->scrub, snapshot_bytes);
+         left > 0 && h->scrub.steps > 0; left--) {
+        scrub_step(h);
+    }
 }

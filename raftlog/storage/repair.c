@@ -3,8 +3,11 @@
  * notes that a repair leaves for the next process.
  *
  * The scrub reads the log, the metadata and the newest snapshot over and over at a bounded rate.
- * So it finds bit rot while memory and peers still have the data. While nothing is written, it rests
- * after each pass, the longer the node has been idle, unless the program has set the rate. */
+ * So it finds bit rot while memory and peers still have the data. A pass leaves what is written
+ * after its start to the next one, so that every file gets its turn.
+ *
+ * Unless the program has set the rate, a pass speeds up as much as it must to end in PASS_MS. And
+ * while nothing is written, it rests after each pass, the longer the node has been idle. */
 #include "raftlog/storage/repair.h"
 #include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
@@ -21,10 +24,13 @@
 #define STEP_BYTES RGUARD_SCRUB_STEP_BYTES
 /* Opening a snapshot counts as much as reading this many bytes of it. */
 #define OPEN_BYTES (16u << 10)
-/* The watchdog lets one read of the scrub block the loop for this long, as the disk may be busy. */
-#define STEP_MS 500u
 /* The scrub reads this many bytes a second if the program has set no rate. */
 #define DEFAULT_RATE (1u << 20)
+/* A pass is to take so many ms at most. That is half a day, so one that is put off for hours by
+ * snapshots or a busy disk still ends within a day. */
+#define PASS_MS (UINT64_C(12) * 3600000)
+/* A pass that is late reads at most this many times as fast as it has to on average. */
+#define CATCH_UP 4u
 /* A rest lasts for the time since the last write divided by REST_DIVISOR, and at most so many ms. */
 #define REST_DIVISOR    4u
 #define LONGEST_REST_MS 3600000u
@@ -49,6 +55,8 @@ static void end_pass(struct rguard_storage *st, struct rguard_scrub *s, int rv)
     const bool damaged = rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == -EIO || deleted;
     rguard__reader_close(&s->snapshot);
     s->rounds++;
+    s->ended_ms = rguard__now(st->node);
+    s->steps = 0;
     if (!damaged) {
         return;
     }
@@ -176,6 +184,7 @@ static enum rguard_scrubbed miss_segment(const struct rguard_node *node, struct 
 enum rguard_scrubbed rguard__scrub_log(const struct rguard_node *node, struct rguard_scrub *s)
 {
     int done;
+    s->log_bytes = rguard__wal_scrub_bound(node->wal);
     const uint64_t paid = rguard__wal_scrub_bytes(node->wal) + STEP_BYTES;
     const int rv = rguard_wal_scrub_step(node->wal, STEP_BYTES, &done);
     const uint64_t read = rguard__wal_scrub_bytes(node->wal);
@@ -212,32 +221,48 @@ static bool rests(const struct rguard_node *node, struct rguard_scrub *s, uint64
     return rguard__timeout_runs(&s->rest, now);
 }
 
-/* The first step is left out, because the start has just read everything. */
-bool rguard__scrub_step_begin(const struct rguard_node *node, struct rguard_scrub *s)
+uint64_t rguard__scrub_steps_owed(uint64_t bytes, uint64_t taken, uint64_t elapsed_ms,
+                                  uint64_t tick_ms)
 {
-    const uint64_t now = rguard__now(node), rate = rate_of(node);
+    const uint64_t all = bytes / STEP_BYTES;
+    const uint64_t due = all * elapsed_ms / PASS_MS;
+    return MIN(due - MIN(due, taken), 1 + CATCH_UP * all * tick_ms / PASS_MS);
+}
+
+/* The first step is left out, because the start has just read everything. */
+static bool is_due_by_rate(const struct rguard_node *node, struct rguard_scrub *s, uint64_t now)
+{
+    const uint64_t rate = rate_of(node);
     const bool just_started = s->next_ms == 0;
     if (now < s->next_ms || rate == UINT64_MAX ||
         (node->opt.scrub_bytes_per_second == 0 && rests(node, s, now))) {
         return false;
     }
     s->next_ms = now + UINT64_C(1000) * STEP_BYTES / rate + 1;
-    if (!just_started) {
-        rguard__watchdog_extend(node, STEP_MS);
-    }
     return !just_started;
 }
 
-bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
+uint64_t rguard__scrub_steps_due(const struct rguard_node *node, struct rguard_scrub *s,
+                                 uint64_t snapshot_bytes)
 {
-    leave_old_snapshot(st, s);
-    /* The reads block the loop, so they are put off while the disk is slow. */
-    const bool slow = st->appends_in_flight > 0 &&
-                      rguard__now(st->node) - st->append_moved_ms > st->node->opt.heartbeat_ms / 4;
-    if (replaces_snapshot(st) || slow || !rguard__scrub_step_begin(st->node, s)) {
-        return true;
+    const uint64_t now = rguard__now(node);
+    uint64_t steps = is_due_by_rate(node, s, now);
+    if (s->steps == 0) {
+        s->began_ms = now;
     }
+    if (node->opt.scrub_bytes_per_second == 0) {
+        const uint64_t owed = rguard__scrub_steps_owed(s->log_bytes + snapshot_bytes, s->steps,
+                                                       now - s->began_ms, node->opt.heartbeat_ms);
+        steps = MAX(steps, owed);
+    }
+    s->steps += steps;
+    return steps;
+}
+
+static enum rguard_scrubbed take_step(struct rguard_storage *st, struct rguard_scrub *s)
+{
     enum rguard_scrubbed found = RGUARD_SCRUBBED_PART;
+    rguard__watchdog_extend(st->node, RGUARD_SCRUB_STEP_MS);
     if (s->snapshot.file != NULL) {
         snapshot_step(st, s);
     } else if ((found = rguard__scrub_log(st->node, s)) == RGUARD_SCRUBBED_DELETED) {
@@ -246,7 +271,27 @@ bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
         snapshot_begin(st, s);
     }
     rguard__watchdog_pulse(st->node);
-    return found != RGUARD_SCRUBBED_UNLINKED;
+    return found;
+}
+
+bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
+{
+    leave_old_snapshot(st, s);
+    /* The reads block the loop, so they are put off while the disk is slow. */
+    const bool slow = st->appends_in_flight > 0 &&
+                      rguard__now(st->node) - st->append_moved_ms > st->node->opt.heartbeat_ms / 4;
+    if (replaces_snapshot(st) || slow) {
+        return true;
+    }
+    /* The end of a pass resets s->steps, and so ends this loop too. */
+    for (uint64_t left = rguard__scrub_steps_due(st->node, s, st->compaction.state_bytes);
+         left > 0 && s->steps > 0; left--) {
+        if (take_step(st, s) == RGUARD_SCRUBBED_UNLINKED) {
+            return false;
+        }
+        leave_old_snapshot(st, s);
+    }
+    return true;
 }
 
 /* ---- salvage --------------------------------------------------------------------------------- */

@@ -67,6 +67,10 @@ struct rguard_scrub
     /* The scrub reads its next piece at @next_ms on the node's clock. @rounds counts its completed
      * passes over all files. */
     uint64_t next_ms, rounds;
+    /* The last pass has ended at @ended_ms, if @rounds is not 0. The present one has begun at
+     * @began_ms, and has taken @steps since, unless that is 0. */
+    uint64_t ended_ms, began_ms, steps;
+    uint64_t log_bytes; /* The log had this many bytes at the last step in it. */
     /* The log has ended with the record @last_index since the time @idle_since_ms. */
     uint64_t last_index, idle_since_ms;
     /* The rest after pass number @rested lasts while this runs, unless the log grows. */
@@ -92,6 +96,8 @@ bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s);
 /* A multi-Raft host puts its scrub together from the parts below. */
 
 #define RGUARD_SCRUB_STEP_BYTES (256u << 10) /* One step of the scrub reads this much. */
+/* The watchdog lets one step block the loop for this many ms, as the disk may be busy. */
+#define RGUARD_SCRUB_STEP_MS 500u
 
 /* This is how a step in the log has ended. */
 enum rguard_scrubbed {
@@ -101,9 +107,14 @@ enum rguard_scrubbed {
     RGUARD_SCRUBBED_UNLINKED /* The segment that is being written has been deleted. */
 };
 
-/* Tells whether a step is due at the node's rate, and the scrub does not rest. If so, the watchdog
- * allows for its reads until the next rguard__watchdog_pulse(). */
-bool rguard__scrub_step_begin(const struct rguard_node *node, struct rguard_scrub *s);
+/* Returns how many steps a pass over @bytes has to take in this tick, to end within a day. It has
+ * @taken so many in the @elapsed_ms since its start, and the ticks are @tick_ms apart. */
+uint64_t rguard__scrub_steps_owed(uint64_t bytes, uint64_t taken, uint64_t elapsed_ms,
+                                  uint64_t tick_ms);
+/* Returns how many steps are to be taken in this tick, and counts them in s->steps, which the end of
+ * a pass resets. Beside the log, a pass has @snapshot_bytes to read. */
+uint64_t rguard__scrub_steps_due(const struct rguard_node *node, struct rguard_scrub *s,
+                                 uint64_t snapshot_bytes);
 /* Verifies the next piece of the node's log, and logs any damage. */
 enum rguard_scrubbed rguard__scrub_log(const struct rguard_node *node, struct rguard_scrub *s);
 /* Verifies the next piece of the newest snapshot, and takes its size off *@budget, down to 0.

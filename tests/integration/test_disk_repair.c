@@ -212,6 +212,71 @@ static void test_the_scrub_of_an_idle_node_rests_until_a_write_unless_its_rate_i
     finish(&c);
 }
 
+static void test_a_pass_of_the_scrub_ends_although_the_log_outgrows_it(void **state)
+{
+    struct cluster c;
+    char text[1 << 15];
+    (void)state;
+    cluster_init(&c, 1);
+    c.command_bytes = 2 * RGUARD_SCRUB_STEP_BYTES;
+    cluster_up(&c, 0);
+    rguard_replica *rep = c.nodes[0].rep;
+    struct rguard_scrub *s = &healing(&c, 0)->scrub;
+    const uint64_t rounds = s->rounds;
+    for (unsigned step = 0; step < 8 && s->rounds == rounds; step++) {
+        scrub(&c, 0, false);
+        write_singly(&c, 2);
+        scrub(&c, 0, true);
+        s->next_ms = 1;
+        assert_true(rguard__scrub_tick(&rep->storage, s));
+    }
+    assert_true(s->rounds > rounds);
+    s->ended_ms = rguard__now(&rep->node) - 7000;
+    assert_true(rguard_replica_metrics(rep, text, sizeof text) > 0);
+    assert_non_null(strstr(text, "\nraftguard_disk_scrub_age_seconds 7\n"));
+    finish(&c);
+}
+
+static void test_a_late_pass_of_the_scrub_speeds_up_unless_the_rate_is_set(void **state)
+{
+    struct cluster c;
+    (void)state;
+    cluster_init(&c, 1);
+    c.command_bytes = RGUARD_SCRUB_STEP_BYTES;
+    cluster_up(&c, 0);
+    scrub(&c, 0, false);
+    write_singly(&c, 4);
+    rguard_replica *rep = c.nodes[0].rep;
+    struct rguard_scrub *s = &healing(&c, 0)->scrub;
+    const uint64_t rounds = s->rounds;
+    rep->storage.compaction.state_bytes = UINT64_C(1) << 45;
+    s->steps = 1;
+    s->began_ms = rguard__now(&rep->node) - 60000;
+    for (int is_set = 1; is_set >= 0; is_set--) {
+        rep->node.opt.scrub_bytes_per_second = is_set ? 1u << 20 : 0;
+        s->next_ms = 1;
+        assert_true(rguard__scrub_tick(&rep->storage, s));
+        assert_int_equal(s->rounds, rounds + !is_set);
+    }
+    finish(&c);
+}
+
+/* The scrub is put off for two hours in every four. */
+static void test_a_pass_of_the_scrub_over_any_size_ends_within_a_day(void **state)
+{
+    const uint64_t hour = 3600000;
+    (void)state;
+    for (uint64_t bytes = 1u << 20; bytes <= UINT64_C(1) << 50; bytes *= 4) {
+        for (uint64_t tick = 100; tick <= 10000; tick *= 100) {
+            uint64_t taken = 0;
+            for (uint64_t ms = 0; taken < bytes / RGUARD_SCRUB_STEP_BYTES; ms += tick) {
+                taken += ms / hour % 4 < 2 ? 0 : rguard__scrub_steps_owed(bytes, taken, ms, tick);
+                assert_true(ms < 23 * hour);
+            }
+        }
+    }
+}
+
 static void small_segments(struct test_node *node, struct rguard_replica_options *o)
 {
     (void)node;
@@ -680,6 +745,9 @@ int main(void)
         cmocka_unit_test(test_the_scrub_repairs_log_meta_and_snapshot),
         cmocka_unit_test(test_the_scrub_keeps_its_rate_after_a_large_command),
         cmocka_unit_test(test_the_scrub_of_an_idle_node_rests_until_a_write_unless_its_rate_is_set),
+        cmocka_unit_test(test_a_pass_of_the_scrub_ends_although_the_log_outgrows_it),
+        cmocka_unit_test(test_a_late_pass_of_the_scrub_speeds_up_unless_the_rate_is_set),
+        cmocka_unit_test(test_a_pass_of_the_scrub_over_any_size_ends_within_a_day),
         cmocka_unit_test(test_an_old_segment_is_deleted_on_all_nodes),
         cmocka_unit_test(test_a_snapshot_makes_up_for_a_lost_segment),
         cmocka_unit_test(test_an_unrepairable_log_waits_for_a_leader),

@@ -33,6 +33,8 @@ struct wal_damage
     /* The byte offset in the log (LSN) at which the scrubber continues, or 0 for the start of the
      * log. */
     uint64_t scrub_lsn;
+    /* The present pass ends at this LSN, or with the log if that is 0. */
+    uint64_t scrub_end;
     /* The header of the batch before `scrub_lsn`. */
     struct wal_batch_header scrub_prev;
     /* The scrubber has read this many bytes of batches since the log was opened. */

@@ -54,6 +54,9 @@ int rguard__wal_repair_offered(rguard_wal *w);
 
 /* ---- scrub.c ---- */
 
+/* Has the scrubber's pass end where the log ends now, unless it has an end already. Otherwise it never
+ * ends while the log grows faster than it is read. Returns how many bytes the log has. */
+uint64_t rguard__wal_scrub_bound(rguard_wal *w);
 /* Returns how many bytes of batches the scrubber has read. A step reads whole batches, so it may
  * read many more than it was asked to. */
 uint64_t rguard__wal_scrub_bytes(const rguard_wal *w);

@@ -374,7 +374,8 @@ static int check_next(struct scrub *s, struct wal_batch_header *h)
         w->damage->scrub_lsn = g->first_lsn + WAL_FIRST_BATCH;
         memset(&w->damage->scrub_prev, 0, sizeof w->damage->scrub_prev);
     }
-    if (w->damage->scrub_lsn >= s->limit) {
+    if (w->damage->scrub_lsn >= s->limit ||
+        (w->damage->scrub_end != 0 && w->damage->scrub_lsn >= w->damage->scrub_end)) {
         return 0;
     }
     int rc = check(s, g, w->damage->scrub_lsn, h);
@@ -430,7 +431,7 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
     }
     if (rc == 0) {
         *done = 1;
-        w->damage->scrub_lsn = 0;
+        w->damage->scrub_lsn = w->damage->scrub_end = 0;
         memset(&w->damage->scrub_prev, 0, sizeof w->damage->scrub_prev);
     }
     close_file(&s);
@@ -442,6 +443,14 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
         (void)rguard__wal_repair_online(w); /* A fault whose repair fails stays listed. */
     }
     return found > 0 ? RGUARD_ECORRUPT : rc < 0 ? rc : 0;
+}
+
+uint64_t rguard__wal_scrub_bound(rguard_wal *w)
+{
+    if (w->damage->scrub_end == 0) {
+        w->damage->scrub_end = w->end;
+    }
+    return w->segments.n > 0 ? w->end - w->segments.v[0].first_lsn : 0;
 }
 
 uint64_t rguard__wal_scrub_bytes(const rguard_wal *w)
@@ -458,6 +467,9 @@ void rguard__wal_scrub_at(rguard_wal *w, uint64_t index)
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
     const struct wal_segment *g =
         loc != NULL ? rguard__wal_segments_find(&w->segments, loc->lsn) : NULL;
+    if (g != NULL && loc->lsn >= w->damage->scrub_end) {
+        w->damage->scrub_end = 0; /* The pass must reach the record. */
+    }
     if (g != NULL && (w->damage->scrub_lsn < g->first_lsn || w->damage->scrub_lsn > loc->lsn)) {
         w->damage->scrub_lsn = g->first_lsn + WAL_FIRST_BATCH;
         memset(&w->damage->scrub_prev, 0, sizeof w->damage->scrub_prev);

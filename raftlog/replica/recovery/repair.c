@@ -392,7 +392,7 @@ void rguard__disk_repair_open(rguard_replica *rep)
         return;
     }
     if (rep->node.opt.host != NULL) {
-        rguard__group_scrubs_with(&rep->node, scrub_for_host);
+        rguard__group_scrubs_with(&rep->node, scrub_for_host, &rep->storage.compaction.state_bytes);
     }
     rguard__notes_load(&rep->node, &h->notes);
     h->since_ms = h->count_changed_ms = rguard__now(&rep->node);

@@ -183,6 +183,8 @@ static void of_faults(struct page *p, const struct rguard_report *r)
         {"repair_refused_total", r->repair_refused,
          "Frames about a repair: damaged, wrong or late."},
         {"disk_scrub_rounds_total", r->disk_scrub_rounds, "Times that the directory was read."},
+        {"disk_scrub_age_seconds", r->disk_scrub_rounds > 0 ? r->disk_scrub_age_ms * 1000 : UNKNOWN,
+         "Since the last pass over the directory has ended."},
         {"log_damaged_places", r->log_damage.extents,
          "Damaged extents of the log that wait for a repair."},
 

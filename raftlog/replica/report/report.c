@@ -225,6 +225,7 @@ static void fill_for_metrics(rguard_replica *rep, struct rguard_report *r)
     r->snapshot_repairs = rep->repair.scrub.snapshots;
     r->resyncs = rep->repair.resyncs;
     r->disk_scrub_rounds = rep->repair.scrub.rounds;
+    r->disk_scrub_age_ms = rguard__now(node) - rep->repair.scrub.ended_ms;
     r->log_stats.size = sizeof r->log_stats;
     (void)rguard_wal_stats(node->wal, &r->log_stats);
     r->credentials.size = sizeof r->credentials;
