@@ -14,7 +14,8 @@ tools: $(addprefix $(B)/bin/,example-node leaders shards)
 ##
 ## The example on RocksDB
 ## make rocksdb       run its test node under rguard-converge, rguard-chaos and rguard-sanitize (minutes)
-.PHONY: rocksdb
+## make rocksdb-flips flip a bit in each kind of its files, in all 72 cases of which make test runs two (SEED=1; minutes)
+.PHONY: rocksdb rocksdb-flips
 
 # The C compiler's driver compiles the C++ too, so that both have the same sanitizer.
 COMPILE_CPP = $(CC) $(CPPFLAGS) $(filter-out -std=c11 -D_GNU_SOURCE -Wstrict-prototypes,$(CFLAGS)) -std=c++17
@@ -31,7 +32,7 @@ $(B)/bin/example-rocksdb: $(ROCKSDB_OBJ)/server.cpp.o $(ROCKSDB_OBJ)/store.cpp.o
 $(B)/bin/example-rocksdb-node: $(ROCKSDB_OBJ)/node.cpp.o $(ROCKSDB_OBJ)/store.cpp.o
 ROCKSDB_EXAMPLES := $(B)/bin/example-rocksdb $(B)/bin/example-rocksdb-node
 $(ROCKSDB_EXAMPLES): $(EXAMPLE_HEAP)
-$(B)/tests/integration/test_rocksdb: | $(call have,rocksdb/c.h,$(ROCKSDB_EXAMPLES))
+$(B)/tests/integration/test_rocksdb $(B)/tests/integration/test_rocksdb_flips: | $(call have,rocksdb/c.h,$(ROCKSDB_EXAMPLES))
 
 rocksdb: $(BUILD)/has-rocksdb built
 	+@$(PARALLEL) $(B)/bin/example-rocksdb-node
@@ -41,5 +42,8 @@ rocksdb: $(BUILD)/has-rocksdb built
 	    --election 600 --heartbeat 30 --fault oob_write,use_after_free,wild_pointer,kill,directory_gone
 	$(B)/bin/rguard-chaos --node $(B)/bin/example-rocksdb-node --out $(BUILD)/$@/chaos
 	PATH=$(abspath $(B)/bin):$$PATH asan-ci/run --asan $(BUILD)/asan/bin/example-rocksdb-node --out $(BUILD)/$@/sanitize
+
+rocksdb-flips: $(BUILD)/has-rocksdb
+	+@FLIPS=$(or $(FLIPS),all) SEED=$(SEED) RGUARD_TEST_SECONDS=3600 $(MAKE) --no-print-directory check T=rocksdb_flips
 
 include raftlog/tool/converge/baseline/sqlite.mk

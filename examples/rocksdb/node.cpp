@@ -44,7 +44,7 @@ void close_store(void *)
     store::close();
 }
 
-} // namespace
+}  // namespace
 
 int main(int argc, char **argv)
 {

@@ -6,15 +6,15 @@
 
 #include <raftguard/service.h>
 
+#include <err.h>
+#include <netinet/in.h>
+#include <unistd.h>
 #include <cerrno>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
-#include <err.h>
-#include <netinet/in.h>
 #include <system_error>
 #include <thread>
-#include <unistd.h>
 
 namespace {
 
@@ -112,7 +112,7 @@ void open_service(const char *directory, uint64_t id, const std::vector<rguard_p
     }
 }
 
-} // namespace
+}  // namespace
 
 int main(int argc, char **argv)
 {

@@ -13,12 +13,12 @@
 #include <rocksdb/table.h>
 #include <rocksdb/utilities/write_batch_with_index.h>
 
+#include <fcntl.h>
+#include <unistd.h>
 #include <cerrno>
 #include <cstring>
-#include <fcntl.h>
 #include <filesystem>
 #include <memory>
-#include <unistd.h>
 
 namespace fs = std::filesystem;
 using rocksdb::Status;
@@ -81,7 +81,8 @@ int error_of(const Status &status)
 }
 
 /* Runs @work, which returns an error for raftguard, and turns its exceptions into such errors. */
-template <typename Work> int catching(Work work)
+template <typename Work>
+int catching(Work work)
 {
     try {
         return work();
@@ -94,7 +95,8 @@ template <typename Work> int catching(Work work)
 
 /* ---- commands and queries -------------------------------------------------------------------- */
 
-template <typename Record> rocksdb::Slice bytes_of(const Record &record)
+template <typename Record>
+rocksdb::Slice bytes_of(const Record &record)
 {
     return {reinterpret_cast<const char *>(&record), sizeof record};
 }
@@ -243,8 +245,8 @@ int add_to_snapshot(const rocksdb::LiveFileStorageInfo &file, const fs::path &fo
             fs::resize_file(to, file.size);
             return 0;
         case rocksdb::kCurrentFile:
-            return error_of(rocksdb::WriteStringToFile(rocksdb::Env::Default(),
-                                                       file.replacement_contents, to));
+            return error_of(
+                rocksdb::WriteStringToFile(rocksdb::Env::Default(), file.replacement_contents, to));
         default:
             return 0;
     }
@@ -411,12 +413,13 @@ rguard_engine make_engine()
     engine.view_close = view_close;
     engine.digest_snapshot = digest_snapshot;
     engine.immutable_files = "*.sst";
+    engine.flags = RGUARD_ENGINE_VERIFY_AFTER_LOAD; /* RocksDB checks each block that it reads. */
     engine.load = load;
     engine.durable = durable;
     return engine;
 }
 
-} // namespace
+}  // namespace
 
 /* ---- the interface --------------------------------------------------------------------------- */
 

@@ -27,4 +27,4 @@ void close();
 /* Splits @text at its spaces. */
 std::vector<std::string_view> words_of(std::string_view text);
 
-} // namespace store
+}  // namespace store

@@ -1,7 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """examples/rocksdb: its server through kills and damage, and its test node under two of the tools."""
+import errno
+import os
+import re
 import shutil
 import socket
+import tempfile
 import unittest
 from pathlib import Path
 
@@ -10,17 +14,34 @@ from cluster import BIN, PATIENCE, ClusterTest, Node, free_port, run, until
 if not (BIN / "example-rocksdb").exists():
     raise unittest.SkipTest("needs librocksdb-dev")
 
+# With this library, a read of the file that has the further name "failing" fails. The size of "error" is the errno.
+FAILING_READS = """
+#include <errno.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+ssize_t pread(int fd, void *buf, size_t len, off_t at)
+{
+    struct stat file, failing, error;
+    if (stat("error", &error) || stat("failing", &failing) || fstat(fd, &file) || file.st_ino != failing.st_ino)
+        return syscall(SYS_pread64, fd, buf, len, at);
+    errno = error.st_size;
+    return -1;
+}
+ssize_t pread64(int, void *, size_t, off_t) __attribute__((alias("pread")));
+"""
+
 
 class Server(Node):
-    def __init__(self, test, id, addresses):
-        super().__init__(id, f"{id}.log")
-        self.dir, self.port, self.addresses = Path(str(id)), free_port(), addresses
-        self.dir.mkdir()
+    def __init__(self, test, id, addresses, name=None):
+        super().__init__(id, f"{name or id}.log")
+        self.dir, self.port, self.addresses = Path(name or str(id)), free_port(), addresses
+        self.dir.mkdir(exist_ok=True)
         self.start()
         test.addCleanup(self.kill)
 
-    def start(self):
-        self.spawn([BIN / "example-rocksdb", self.dir, self.id, self.port, *self.addresses])
+    def start(self, env=()):
+        self.spawn([BIN / "example-rocksdb", self.dir, self.id, self.port, *self.addresses], env)
 
     def ask(self, line):
         with socket.create_connection(("127.0.0.1", self.port), PATIENCE) as sock, sock.makefile() as replies:
@@ -86,6 +107,59 @@ class Service(ClusterTest):
         third.dir.mkdir()
         third.start()
         check()
+
+    def test_an_unreadable_sector_costs_the_database_and_a_shortage_does_not(self):
+        self.assertEqual(run("cc -shared -fPIC -x c - -o failing.so", FAILING_READS), (0, ""))
+        node, = self.servers(1)
+        node.answers(f"SET filler {os.urandom(5000).hex()} key 1")  # The start reads only the first block.
+        node.snapshot()
+        node.kill()
+        node.start({"LD_PRELOAD": Path("failing.so").resolve()})
+        node.answers("GET other")
+        table, = node.dir.glob("db/*.sst")
+        os.link(table, "failing")
+        Path("error").write_bytes(bytes(errno.ENOMEM))
+        self.assertRegex(node.ask("GET key"), "^ERR ")
+        node.answers("GET other")
+        self.assertTrue(table.samefile("failing"))
+        Path("error").write_bytes(bytes(errno.EIO))
+        until(lambda: node.start() if not node.runs() else node.ask("SET key 2") == "OK", "a write")
+        node.answers("GET key", "OK 2")
+        self.assertFalse(table.samefile("failing"))
+
+    def test_the_database_may_lie_on_another_file_system(self):
+        other = Path(self.enterContext(tempfile.TemporaryDirectory(dir="/dev/shm")))
+        if other.stat().st_dev == Path().stat().st_dev:
+            self.skipTest("needs two file systems")
+        node, = self.servers(1)
+        node.answers("SET key 1")
+        node.kill()
+        (node.dir / "db").symlink_to(shutil.move(node.dir / "db", other))
+        node.start()
+        node.answers("SET key 2")
+        node.snapshot()
+        node.kill()
+        (node.dir / "db/CURRENT").write_text("damaged")
+        node.start()
+        node.answers("GET key", "OK 2")
+        self.assertTrue(list(other.glob("db/*.sst")))
+        self.assertNotIn("is damaged", node.log.read_text())
+
+    def test_a_snapshot_after_one_write_reads_and_writes_little(self):
+        """The scrub reads too, so the least of three counts."""
+        def moved():
+            return [int(n) for n in re.findall(r"^[rw]char: (\d+)", node.proc("io").read_text(), re.MULTILINE)]
+        node, *_ = self.servers(3)
+        for number in range(20):
+            node.answers(f"SET k{number} {os.urandom(250000).hex()}")
+        node.snapshot()
+        costs = []
+        for number in range(3):
+            node.answers(f"SET counter {number}")
+            before = moved()
+            node.snapshot()
+            costs.append(max(now - then for now, then in zip(moved(), before)))
+        self.assertLess(min(costs), 2e6)
 
 
 class Tools(ClusterTest):

@@ -2,7 +2,7 @@
 /* The linker puts these functions between examples/rocksdb and raftguard, so that the benchmark
  * measures the example's own code. They add two keys, and a mode without a replica:
  *
- *     GET fault        reads through a null pointer, on the client's thread
+ *     GET fault...     reads through a null pointer, on the client's thread
  *     GET checkpoint   without a replica, makes a checkpoint as for a snapshot, and keeps two
  *     ALONE=1          runs the store without a replica, on RocksDB's own synced log */
 // NOLINTNEXTLINE(bugprone-suspicious-include): the mode without a replica changes the store's options.
@@ -13,7 +13,7 @@
 #include <mutex>
 
 /* The linker gives these names. */
-#define WRAPPED(name)                                      \
+#define WRAPPED(name)                                               \
     extern "C" decltype(name) real_##name __asm__("__real_" #name); \
     extern "C" decltype(name) wrapped_##name __asm__("__wrap_" #name)
 WRAPPED(rguard_service_open);
@@ -86,7 +86,7 @@ int wrapped_rguard_query(rguard_service *svc, const void *query, size_t len, uin
 {
     static const int *volatile nowhere;
     const std::string_view key(static_cast<const char *>(query), len);
-    if (key == "fault") {
+    if (key.substr(0, 5) == "fault") {
         return *nowhere;
     }
     if (!is_alone) {

@@ -27,6 +27,7 @@ from cluster import Node, free_port, until  # noqa: E402
 
 MB = 10**6
 VALUE, PAIRS = 4000, 50
+REPLAYED = 5 * MB  # rollback() stores this much between the snapshot and the fault.
 PATIENCE = 600  # seconds
 SILENCE = 11  # A leader keeps its log in memory for a follower that it has heard within ten seconds.
 
@@ -64,6 +65,10 @@ class Server:
     def written(self) -> int:
         return int(self.node.proc("io").read_text().split("\nwrite_bytes:")[1].split()[0])
 
+    def read(self) -> int:
+        """Returns the bytes that the node has read, also from the page cache."""
+        return int(self.node.proc("io").read_text().split()[1])
+
     def received(self) -> int:
         """Returns the bytes that the node's open TCP connections have brought."""
         lines = subprocess.run(["ss", "-tinpHO"], capture_output=True, text=True, check=True).stdout
@@ -77,11 +82,14 @@ class Server:
     def snapshots(self) -> int:
         return int(self.node.log.read_text().count('"outcome":"taken"'))
 
+    def order(self, verb: str) -> None:
+        command = [self.command[0].with_name("rguard-member"), self.address, verb, str(self.node.id)]
+        until(lambda: subprocess.run(command, capture_output=True).returncode == 0, verb, PATIENCE)
+
     def snapshot(self) -> None:
         if "ALONE" in self.env:
             return self.await_answer("GET checkpoint")
-        command = [self.command[0].with_name("rguard-member"), self.address, "snapshot", str(self.node.id)]
-        until(lambda: subprocess.run(command, capture_output=True).returncode == 0, "a snapshot", PATIENCE)
+        self.order("snapshot")
 
     def sample_disk(self) -> None:
         """A file with several names counts once."""
@@ -128,23 +136,24 @@ class Run:
             before = now
             time.sleep(1)
 
-    def small_snapshot(self) -> int:
-        """Returns what it writes. A compaction may follow any flush, so the lesser of two counts."""
-        server, costs = self.servers[0], []
+    def small_snapshot(self) -> str:
+        """Says what it writes and reads. A compaction may follow any flush, so the lesser of two counts."""
+        server, writes, reads = self.servers[0], [], []
         for number in range(3):
             server.await_answer(f"SET counter {number}")
-            before = server.written()
+            written, read = server.written(), server.read()
             server.snapshot()
+            reads.append(server.read() - read)
             self.settle()
-            costs.append(server.written() - before)
-        return min(costs[1:])
+            writes.append(server.written() - written)
+        return f"{min(writes[1:]) / MB:.2f} MB, {min(reads[1:]) / MB:.2f} MB"
 
     def store(self, size: int) -> None:
         first = min(size // 2, 100 * MB)
         for server in self.servers:
             server.await_answer("GET counter")
         self.fill(first)
-        self.rows[f"a snapshot of {first // MB} MB after one write"] = f"{self.small_snapshot() / MB:.2f} MB"
+        self.rows[f"a snapshot of {first // MB} MB after one write: written, read"] = self.small_snapshot()
         self.fill(size - first)
         for server in self.servers:
             self.await_state(server)
@@ -157,13 +166,28 @@ class Run:
             "peak disk": f"{max(s.peak_disk for s in self.servers) / MB:.0f} MB",
             "the longest wait for a write": f"{self.longest_wait:.2f} s"}
 
+    def seconds_after_fault(self, server: Server) -> float:
+        """Each fault has a query of its own, because one that has ended a process is refused for a while."""
+        began = time.monotonic()
+        with contextlib.suppress(ConnectionError):
+            assert not server.ask(f"GET fault{self.keys}"), "the node has survived its fault"
+        self.await_state(server)
+        return time.monotonic() - began
+
+    def rollback(self) -> float:
+        """Times a follower's fault with as much log to replay at any size, so that only the size differs."""
+        server = self.servers[-1]
+        self.servers[0].order("lead")
+        server.snapshot()
+        self.fill(REPLAYED)
+        self.await_state(server)
+        self.settle()
+        return self.seconds_after_fault(server)
+
     def fault(self) -> None:
         server = self.servers[-1]
-        before, began = server.written(), time.monotonic()
-        with contextlib.suppress(ConnectionError):
-            assert not server.ask("GET fault"), "the node has survived its fault"
-        self.await_state(server)
-        seconds = time.monotonic() - began
+        before = server.written()
+        seconds = self.seconds_after_fault(server)
         self.settle()
         self.rows["a memory fault: written, and time until the node serves"] = \
             f"{(server.written() - before) / MB:.0f} MB, {seconds:.1f} s"
@@ -223,11 +247,19 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     program = build / "bin/rguard-bench-disk"
+    with running(program, build, args.voters) as tenth:
+        tenth.servers[0].await_answer("GET counter")
+        tenth.fill(args.size // 10)
+        small = tenth.rollback()
     with running(program, build, args.voters) as guarded:
         guarded.store(args.size)
         # The snapshots that small_snapshot() has asked for are made by RocksDB alone too.
         snapshots = guarded.servers[0].snapshots()
         guarded.fault()
+        large = guarded.rollback()
+        guarded.rows[f"a memory fault {REPLAYED // MB} MB after a snapshot: until the node serves, "
+                     f"at {args.size // 10 // MB} MB and at {args.size // MB} MB"] = \
+            f"{small:.2f} s, {large:.2f} s: {large / small:.1f} times"
         if args.voters > 1:
             guarded.absence(min(72 * MB, args.size // 2))
     with running(program, build, 1, int(args.size / (snapshots - 3 + 0.5))) as alone:
