@@ -90,7 +90,7 @@ struct rguard__heap_settings
     struct
     {
         bool edges, reuse, delay, frees, bounds, guards, apply, written, sweep, release, fork,
-            sample, holds, holds_engine, checks, updates, grows;
+            sample, holds, holds_engine, checks, updates, grows, blames;
     } off;
 };
 extern struct rguard__heap_settings rguard__heap_settings;

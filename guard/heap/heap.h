@@ -33,6 +33,7 @@
  *     guarded.[ch]            blocks with a guard page, and their quarantine
  *     signals.c               the handler of SIGSEGV, which runs before the program's own
  *     violation.[ch]          what a finding means, and whether the process ends
+ *     extent.[ch]             where an overrun has begun, and how far it has gone
  *     shadow.[ch], checks/    the shadow that compiled-in checks read; their flags and their library
  *     checked.c, loads.c      the checks that fail, and the stores that a bad load may hide
  *     survived.c              the findings after which the program has gone on

@@ -62,7 +62,8 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .last_hit = rguard__heap_last_hit,
                                         .pause_sample = rguard__sample_pause,
                                         .grown = rguard__heap_grown,
-                                        .mitigate_finely = rguard__heap_mitigate_finely};
+                                        .mitigate_finely = rguard__heap_mitigate_finely,
+                                        .blame_overrun = rguard__heap_blame_overrun};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {
@@ -266,6 +267,7 @@ static void read_test_switches(void)
     rguard__heap_settings.off.checks = RGUARD_TEST_OFF("heap_checks");
     rguard__heap_settings.off.updates = RGUARD_TEST_OFF("heap_updates");
     rguard__heap_settings.off.grows = RGUARD_TEST_OFF("heap_grows");
+    rguard__heap_settings.off.blames = RGUARD_TEST_OFF("heap_blames");
 }
 
 /* ---- sanitizers and other allocators --------------------------------------------------------- */

@@ -11,6 +11,7 @@
  *
  * Invariant: nothing here allocates, and no caller holds a lock that malloc() needs. */
 #include "guard/fault/fault.h"
+#include "guard/heap/extent.h"
 #include "guard/heap/heap.h"
 #include "guard/violation/report.h"
 
@@ -181,30 +182,58 @@ bool rguard__heap_attribute(struct rguard_violation *v)
     return true;
 }
 
-/* Returns how far the damage at @p runs in the @direction 1 or -1. It passes a slot for as long as
- * the gap at the far end of that is damaged too, and ends with the last damaged byte of pattern. */
-static size_t damaged_run(const uint8_t *p, ptrdiff_t direction)
+/* Returns the first byte behind a block whose overrun has left its slot or span, or NULL. It looks at
+ * the blocks that this thread's apply has handled, and at the span before that of the @fault. */
+static const uint8_t *escaped_nearby(const uint8_t *fault)
 {
-    size_t run = 0;
-    struct rguard__heap_slot slot;
-    for (const uint8_t *at = p; rguard__region_has(&rguard__slab_region, at); at += direction) {
-        const struct block b = block_at(at);
-        const uint32_t class_ = rguard__slot_at(at, &slot);
-        const size_t size = rguard__size_classes[class_].size, offset = (size_t)(at - slot.start);
-        const size_t len = b.start != NULL ? b.len : size - RGUARD__GAP;
-        const struct rguard__slab *slab = rguard__slab(rguard__unit_of(&rguard__slab_region, at));
-        if (class_ == 0 || slot.tag >= slab->tags + slab->n_used) {
-            break;
-        }
-        if (offset >= size - RGUARD__GAP ||
-            (offset >= len && offset < rguard__pattern_end(len, size))) {
-            if (*at == RGUARD__PATTERN) {
-                break;
-            }
-            run = (size_t)((at - p) * direction) + 1;
-        }
+    const struct rguard__cache *c = rguard__cache;
+    const struct rguard__span *s =
+        rguard__region_has(&rguard__guarded_region, fault) ? rguard__span_at(fault) : NULL;
+    const uint8_t *p = s != NULL ? rguard__escaped_at(s->base - 1) : NULL;
+    for (size_t i = 0; p == NULL && c != NULL && i < rguard__min(c->n_noted, c->most_noted); i++) {
+        p = rguard__escaped_at(c->noted[i].start);
     }
-    return run > 0 ? run : 1;
+    return p;
+}
+
+/* An overrun that has damaged pointers shows as a wild access, a failed assertion or a bad free. One
+ * that runs on through an open guard page faults in the next span. */
+bool rguard__heap_blame_overrun(struct rguard_violation *v, bool everywhere)
+{
+    const bool is_ours = v->arena_id == RGUARD_HEAP_ARENA_ID;
+    const bool names_no_block =
+        is_ours ? v->kind == RGUARD_V_WRONG_ARENA
+                : v->arena_id == 0 && (v->kind == RGUARD_V_WILD || v->kind == RGUARD_V_SIGNAL);
+    if ((!names_no_block && (everywhere || !is_ours || v->signo == 0)) ||
+        RGUARD__HEAP_OFF(blames)) {
+        return false;
+    }
+    const uint8_t *p = everywhere ? rguard__escaped_anywhere()
+                                  : escaped_nearby((const uint8_t *)(uintptr_t)v->address);
+    if (p == NULL) {
+        return false;
+    }
+    const struct block b = culprit(&p);
+    describe(v, RGUARD_V_CANARY, p, b);
+    v->class_ = RGUARD_CLASS_FATAL;
+    v->access = RGUARD_ACCESS_WRITE;
+    v->signo = v->si_code = 0;
+    v->what[0] = '\0';
+    return true;
+}
+
+/* Returns how far the overrun or underrun @v of the block @b is known to have gone beyond it. */
+static uint64_t distance_of(const struct rguard_violation *v, struct block b)
+{
+    const uint8_t *const p = (const uint8_t *)(uintptr_t)v->address;
+    const bool before = v->offset < 0, has_traces = v->kind == RGUARD_V_CANARY;
+    if (has_traces && b.span != NULL && !before) {
+        return rguard__span_run(b.span);
+    }
+    return (uint64_t)(before ? -v->offset - 1 : v->slot_offset) +
+           (has_traces && b.span == NULL              ? rguard__damaged_run(p, before ? -1 : 1)
+            : v->what[0] != '\0' && refused_bytes > 0 ? refused_bytes
+                                                      : 1);
 }
 
 /* Returns the number of slots that blocks of @len bytes may lie in. */
@@ -263,11 +292,7 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
         out->affordable_step = affordable_step(b) & 15;
         out->is_old = !before && !rguard__apply_has_handled(b.start);
         out->was_expected = out->is_old && rguard__site_is_padded(out->site);
-        out->distance =
-            (uint64_t)(before ? -v->offset - 1 : v->slot_offset) +
-            (v->kind == RGUARD_V_CANARY && b.span == NULL ? damaged_run(p, before ? -1 : 1)
-             : v->what[0] != '\0' && refused_bytes > 0    ? refused_bytes
-                                                          : 1);
+        out->distance = distance_of(v, b);
     }
 }
 
@@ -352,33 +377,39 @@ static uintptr_t caller_of(struct block b)
                           : rguard__tag_caller(b.tag, RGUARD__TAG_SITE_SHIFT);
 }
 
+static bool is_overrun(struct block b)
+{
+    return b.live && b.start[b.len] != RGUARD__PATTERN;
+}
+
 /* Returns the block whose user has most likely written the damaged byte *@p, and moves *@p to the
- * damaged byte nearest to that block. An overflow runs on through the following slots, so the
- * search goes back for as long as the gaps are damaged. An underflow damages the end of the slot
- * before, but not the byte that follows the block there. */
+ * damaged byte nearest to that block. Damage that begins at a block's end is its overrun, wherever it
+ * stops. An underflow damages the end of the slot before, but not the byte that follows the block there.
+ * A long one looks like an overrun, and is told from it only by the block that the apply has handled. */
 static struct block culprit(const uint8_t **p)
 {
     struct block b = block_at(*p);
-    if (b.slot_end == NULL || *p < b.start) {
+    if (b.span != NULL) {
         return b;
     }
-    const struct block next = block_at(b.slot_end);
-    const bool overflowed = b.live && b.start[b.len] != RGUARD__PATTERN;
-    if (next.live && !overflowed && b.slot_end - *p <= UNDERFLOW_BYTES &&
-        b.slot_end[-1] != RGUARD__PATTERN) {
-        *p = b.slot_end - 1;
+    const uint8_t *const first = *p + 1 - rguard__damaged_run(*p, -1);
+    const struct block origin = block_at(first);
+    const struct block next = *p < b.start || b.slot_end == NULL ? b : block_at(b.slot_end);
+    const bool begins_at_end = is_overrun(origin) && first >= origin.start;
+    const bool ends_at_start = next.live && (next.start == b.start || !is_overrun(b)) &&
+                               next.start - *p <= UNDERFLOW_BYTES &&
+                               next.start[-1] != RGUARD__PATTERN;
+    if (begins_at_end &&
+        !(ends_at_start && !is_overrun(next) && rguard__apply_has_handled(next.start) &&
+          !rguard__apply_has_handled(origin.start))) {
+        b = origin;
+    } else if (*p < b.start) {
+        return b;
+    } else if (ends_at_start) {
+        *p = next.start - 1;
         return next;
     }
-    struct rguard__heap_slot slot;
-    (void)rguard__slot_at(*p, &slot);
-    for (const uint8_t *gap = slot.start - 1;
-         *gap != RGUARD__PATTERN && rguard__slot_at(gap, &slot) != 0; gap = slot.start - 1) {
-        const struct block before = block_at(gap);
-        if (before.live && before.start[before.len] != RGUARD__PATTERN) {
-            b = before;
-        }
-    }
-    if (b.live && b.start[b.len] != RGUARD__PATTERN) {
+    if (is_overrun(b)) {
         *p = b.start + b.len;
     }
     return b;

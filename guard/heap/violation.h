@@ -40,8 +40,9 @@ extern size_t rguard__n_padded;
 /* True while this thread verifies blocks that it has not come to by way of the program's own use of
  * them. Damage that it finds then may be the work of any thread, and of any earlier entry. */
 extern RGUARD__PER_THREAD bool rguard__heap_sweeping;
-/* These implement rguard__heap.attribute(), diagnose() and excuse(). */
+/* These implement rguard__heap.attribute(), blame_overrun(), diagnose() and excuse(). */
 bool rguard__heap_attribute(struct rguard_violation *v);
+bool rguard__heap_blame_overrun(struct rguard_violation *v, bool everywhere);
 void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out);
 void rguard__heap_excuse(uintptr_t site);
 

@@ -65,7 +65,7 @@ struct rguard__heap
     bool thorough;
     /* The heap's struct has this many bytes. In release 0.3 it is 0, and the struct ends after
      * hits(). rguard__heap() adds what an earlier release lacks, as functions that do nothing, except
-     * that forget(), last_hit() and pause_sample() stay NULL. */
+     * that forget(), last_hit(), pause_sample() and blame_overrun() stay NULL. */
     uint32_t size;
     /* Sends the heap's findings to @fatal, and starts the thread that sweeps the heap. With NULL
      * the heap reports a finding itself and aborts, as it does at first. Returns 0 or -errno. */
@@ -125,6 +125,10 @@ struct rguard__heap
     uint64_t (*grown)(uintptr_t site);
     /* Works as mitigate_in(), which takes only the coarse @flags. */
     void (*mitigate_finely)(uintptr_t site, uint16_t flags, const struct rguard__scope *scope);
+    /* If the fatal violation @v may stem from an overrun that has left its block's slot, and there is one,
+     * makes @v the finding of that and returns true. It looks at the blocks of this thread's apply, or
+     * with @everywhere at all, which takes about as long as check_all(). This is signal-safe. */
+    bool (*blame_overrun)(struct rguard_violation *v, bool everywhere);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

@@ -74,6 +74,10 @@ struct rguard__crash
 typedef void rguard__diagnoser(const struct rguard_violation *v, struct rguard__diagnosis *out);
 void rguard__crash_diagnose_with(rguard__diagnoser *diagnose);
 
+/* Has @blame look for the cause of each later fatal fault, as rguard__heap.blame_overrun() does. */
+typedef bool rguard__blamer(struct rguard_violation *v, bool everywhere);
+void rguard__fatal_blames_with(rguard__blamer *blame);
+
 /* Sets the path of the program's own crash file; "" means none. The path is copied. */
 void rguard__crash_path(const char *path);
 

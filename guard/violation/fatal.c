@@ -3,6 +3,7 @@
  *
  *     diagnosis   which block was misused, and how, so that the peers and the next image can tolerate that
  *     hooks       a leader's handover message leaves, before any file is written
+ *     search      the whole heap, for an overrun that has caused the fault; the handover cannot wait for it
  *     record      the backtrace, the violation ring and the crash files
  *     names       the functions of the backtrace, in the crash files and on standard error
  *     explanation what the finder has to add, such as the message of an exception
@@ -26,7 +27,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-enum step { DIAGNOSIS, HOOKS, RECORD, NAMES, EXPLANATION, REPORT, STEPS };
+enum step { DIAGNOSIS, HOOKS, SEARCH, RECORD, NAMES, EXPLANATION, REPORT, STEPS };
 
 /* This struct describes the fatal violation that a thread is handling. */
 struct ending
@@ -53,6 +54,8 @@ static _Atomic bool to_stderr;
 /* rguard__fatal_ends_with() has set this function, and its argument. */
 static rguard_violation_hook last_step;
 static void *last_step_user;
+/* rguard__fatal_blames_with() has set this function. */
+static rguard__blamer *blamer;
 
 static void run_step(struct ending *e, enum step step);
 
@@ -98,6 +101,11 @@ void rguard__fatal_ends_with(rguard_violation_hook hook, void *user)
 {
     last_step_user = user;
     last_step = hook;
+}
+
+void rguard__fatal_blames_with(rguard__blamer *blame)
+{
+    __atomic_store_n(&blamer, blame, __ATOMIC_RELEASE);
 }
 
 struct rguard__diagnosis rguard__fatal_diagnosis(void)
@@ -172,6 +180,13 @@ static void take_stack(const struct ending *e)
     }
 }
 
+/* Returns true if the fault has been put down to an overrun, which the violation now describes. */
+static bool blames_overrun(const struct ending *e, bool everywhere)
+{
+    rguard__blamer *const blame = __atomic_load_n(&blamer, __ATOMIC_ACQUIRE);
+    return blame != NULL && e->is_fault && !e->exits && blame(e->v, everywhere);
+}
+
 /* A leader's warning of a memory error names the functions that were running. */
 static void diagnose(struct ending *e)
 {
@@ -234,6 +249,9 @@ __attribute__((noinline)) static void run_step(struct ending *e, enum step step)
         skippable = step != HOOKS || e->restarts ? e : NULL;
         hooked = step == HOOKS ? e : NULL;
         if (step == DIAGNOSIS) {
+            (void)blames_overrun(e, false);
+            diagnose(e);
+        } else if (step == SEARCH && blames_overrun(e, true)) {
             diagnose(e);
         } else if (step == HOOKS && !e->exits) {
             rguard__detected(e->v);

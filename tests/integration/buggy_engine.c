@@ -265,6 +265,28 @@ __attribute__((noinline)) static bool add_records(size_t n, size_t len, size_t b
     return true;
 }
 
+/* Each of these blocks points to itself. */
+static char **links[100];
+
+__attribute__((noinline)) static void make_links(void)
+{
+    for (unsigned i = 0; i < 100; i++) {
+        links[i] = malloc(72);
+        *links[i] = (char *)links[i];
+    }
+}
+
+/* Writes 4 KiB behind one of those blocks, and then follows the pointers in all of them. */
+__attribute__((noinline)) static void break_links(void)
+{
+    for (size_t at = 72; at < 72 + 4096; at++) {
+        ((volatile char *)links[20])[at] = 1;
+    }
+    for (unsigned i = 0; i < 100; i++) {
+        (void)*(volatile char *)*links[i];
+    }
+}
+
 static char *header;
 
 /* Allocates so many blocks that 4 KiB of padding for each would exceed a budget of 64 MiB. */
@@ -422,6 +444,9 @@ static int strike(const char *bug)
     IF("map", memset(mmap(NULL, 100 << 20, 3, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0), 1, 100 << 20))
     IF("grow", memset(old_block = malloc(100 << 20), 1, 100 << 20))
     IF("header", header = xmalloc(forty, 4))
+    IF("links", make_links())
+    IF("break_links", break_links())
+    IF("break_new_links", make_links(); break_links())
     IF("keys", load_keys())
     IF("values", make_values(0, VALUES))
     IF("overrun_header", memset(header, 'x', forty + 3000))

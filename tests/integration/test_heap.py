@@ -290,6 +290,12 @@ class Mitigations(Probe):
         self.diagnoses("1 by 1 of 40 with 5", "mitigate-site=5 at-site=40 memcpy=105")
         self.diagnoses("4 by 0 of 40 with 20", "mitigate-site=20 at-site=40 free free")
 
+    def test_damage_that_begins_at_the_end_of_a_block_is_its_overrun_wherever_it_stops(self) -> None:
+        self.diagnoses("1 by 4096 of 3000 with 0", "malloc=3000 smear=7096 free")
+        # It passes a freed block, and stops at the start of a live one. Or it ends in the next slab.
+        self.diagnoses("1 by 3144 of 3000 with 0", "malloc=3000 keep malloc=3001 free malloc=3002 smear-kept=6144 free")
+        self.diagnoses(r"1 by \d+ of 100000 with 0", "malloc=100000 keep malloc=90000 smear-kept=400000 free")
+
     def test_each_bug_is_harmless_and_counted_at_the_end_of_its_apply(self):
         for mode in "default", "thorough":
             steps = [f"mitigate-site={self.ALL}"]

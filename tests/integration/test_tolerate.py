@@ -98,6 +98,18 @@ class Heap(Buggy):
         self.assertEqual(paddings(node), [4096, 32768, 65536])
         self.assertIn("is beyond the bounds of the mitigations: overrun", node.said())
 
+    def test_a_crash_on_the_damage_of_an_overrun_is_put_down_to_that(self) -> None:
+        for first, bug in ("nothing", "break_new_links"), ("links", "break_links"):
+            node = self.alone("", "heap_sample", env=HEAP)
+            self.put([node], first)
+            self.put([node], bug)
+            self.assertEqual({event["kind"] for event in events(node, "violation")}, {"canary"})
+            self.assertIn("72 bytes allocated in make_links ", await_event(node, "mitigation", error="overrun")["bug"])
+            self.assertEqual(paddings(node), [4096])
+        node = self.alone("", "heap_sample,heap_blames", env=HEAP)
+        self.propose([node], "break_new_links")
+        node.shows(state="blocked")
+
     def test_a_group_on_a_host_has_its_own_table(self):
         node = self.alone("host", env=HEAP)
         self.put([node], "behind 40")
