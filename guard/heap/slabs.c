@@ -10,6 +10,7 @@
  * Invariant: a slab changes its class only under the lock of the pool, and nothing is in it then.
  * Its slots that have never been used are zero. No thread holds two locks of this file at a time,
  * except in a fork. */
+#include "guard/heap/extent.h"
 #include "guard/heap/heap.h"
 
 #include <unistd.h>
@@ -340,6 +341,13 @@ static const uint8_t *first_damage(const uint8_t *start, size_t size, uint64_t t
     return p != NULL || has_contents ? p : start;
 }
 
+/* Returns the first byte of an overrun from the slot at @start into another live block, or NULL. */
+static const uint8_t *spreading_damage(const uint8_t *start)
+{
+    const uint8_t *const p = rguard__escaped_at(start);
+    return p != NULL && rguard__run_meets_block(p, 1) ? p : NULL;
+}
+
 /* Slots are read without a lock, so one may look damaged because it has just been handed out. Real
  * damage stays. A slot counts as damaged only if it is so according to a tag that is the same before
  * and after, many times in a row. For an intact slot to pass once, it must be handed out and come
@@ -349,11 +357,11 @@ static const uint8_t *confirmed_damage(const struct rguard__slab *s, const uint8
     struct rguard__heap_slot slot;
     const uint8_t *damage = NULL;
     const uint32_t class_ = rguard__slot_at(p, &slot), size = rguard__size_classes[class_].size;
-    bool lasts =
-        class_ != 0 && !RGUARD__LOAD(s->is_excused) && slot.tag < s->tags + RGUARD__LOAD(s->n_used);
+    bool lasts = class_ != 0 && slot.tag < s->tags + RGUARD__LOAD(s->n_used);
     for (int i = 0; i < CONFIRMATIONS && lasts; i++) {
         const uint64_t before = RGUARD__LOAD(*slot.tag);
-        damage = first_damage(slot.start, size, before);
+        damage = RGUARD__LOAD(s->is_excused) ? spreading_damage(slot.start)
+                                             : first_damage(slot.start, size, before);
         __atomic_thread_fence(__ATOMIC_ACQUIRE);
         lasts = damage != NULL && RGUARD__LOAD(*slot.tag) == before;
     }

@@ -45,7 +45,7 @@ struct rguard__slab
     /* The first n_used slots have been handed out at some time, and n_free of them are back. */
     uint32_t n_used, n_free;
     /* True once an overflow in this slab has been survived. Its traces would be blamed on each
-     * neighbour in turn, so the slab is not verified again until it is cleared. */
+     * neighbour in turn, so until the slab is cleared, only damage that reaches a live block counts. */
     bool is_excused;
     /* A bit is set for each slot that is back. None is set in the words before first_free. */
     uint32_t first_free;

@@ -4,7 +4,8 @@
  *     an overrun that the block can grow over          nothing, as with padding (grow.c)
  *     a bad read                                       the program goes on (survived.c)
  *     damage that is found by chance, at a site that   the same
- *       is excused because restarts have not cured it
+ *       is excused because restarts have not cured it,
+ *       unless it has reached another live block
  *     anything else, and everything if the heap stops  the process ends
  *
  * Under a replica a fatal violation goes to the replica, which hands over and restarts.
@@ -53,6 +54,7 @@ static struct block describe_copy(struct rguard_violation *v, const uint8_t *p, 
 static void locate(struct rguard_violation *v, const char *what, uintptr_t caller);
 static bool may_go_on(const struct rguard_violation *v, struct block b);
 static bool is_by_chance(const struct rguard_violation *v, struct block b);
+static bool has_spread(const struct rguard_violation *v, struct block b);
 __attribute__((noreturn)) static void die(struct rguard_violation *v);
 
 void rguard__heap_damaged(const uint8_t *p, uintptr_t caller)
@@ -292,6 +294,7 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
         out->affordable_step = affordable_step(b) & 15;
         out->is_old = !before && !rguard__apply_has_handled(b.start);
         out->was_expected = out->is_old && rguard__site_is_padded(out->site);
+        out->has_spread = has_spread(v, b);
         out->distance = distance_of(v, b);
     }
 }
@@ -309,6 +312,18 @@ static bool is_by_chance(const struct rguard_violation *v, struct block b)
         return false;
     }
     return v->access == RGUARD_ACCESS_READ || !is_beside || !rguard__apply_has_handled(b.start);
+}
+
+/* Returns true if @v is an overrun or underrun of @b that has reached another live block. A block has no
+ * pattern within it, so damage that ends right at one counts too, and so does any that leaves a span. */
+static bool has_spread(const struct rguard_violation *v, struct block b)
+{
+    const uint8_t *const p = (const uint8_t *)(uintptr_t)v->address;
+    if (v->kind != RGUARD_V_CANARY || !b.live) {
+        return false;
+    }
+    return b.span != NULL ? rguard__escaped_at(p) != NULL
+                          : rguard__run_meets_block(p, v->offset < 0 ? -1 : 1);
 }
 
 void rguard__heap_excuse(uintptr_t site)
@@ -331,7 +346,8 @@ static bool may_go_on(const struct rguard_violation *v, struct block b)
         is_excused |= excused[i] == (caller_of(b) & RGUARD__ADDRESS);
     }
     return !RGUARD__LOAD(rguard__heap_settings.stops) &&
-           (v->access == RGUARD_ACCESS_READ || (is_excused && is_by_chance(v, b)));
+           (v->access == RGUARD_ACCESS_READ ||
+            (is_excused && is_by_chance(v, b) && !has_spread(v, b)));
 }
 
 /* ---- which block ----------------------------------------------------------------------------- */

@@ -96,7 +96,7 @@ struct rguard__heap
     /* Adds what @user asks for to what earlier callers have, until attach(NULL). */
     void (*configure)(const struct rguard__heap_user *user);
     /* From now on the program goes on after damage that is found by chance in or beside the blocks
-     * of @site, unless every finding is to end it. One thread at a time may call this. */
+     * of @site, unless it has reached another live block, or every finding is to end it. One thread at a time may call this. */
     void (*excuse)(uintptr_t site);
     /* Returns how often the bug number @i, from 0, has been seen and survived, and stores its first
      * finding in @out. Returns 0 if there are no more bugs than @i. */

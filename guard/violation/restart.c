@@ -170,8 +170,10 @@ static struct rguard__site_count *count_of(struct rguard__history *h,
 
 void rguard__history_add_site(const struct rguard__diagnosis *d)
 {
-    if (d->by_chance) {
-        count_of(&next.history, rguard__locate_by_path(d->site))->count++;
+    if (d->by_chance &&
+        ++count_of(&next.history, rguard__locate_by_path(d->site))->count >= RGUARD__INCURABLE &&
+        d->has_spread) {
+        next.history.incurable = *d;
     }
 }
 
@@ -611,6 +613,7 @@ static bool read_history(int fd)
         rguard__carried.image++;
     }
     next.history = history;
+    next.history.incurable = (struct rguard__diagnosis){.site = 0};
     return true;
 }
 

@@ -17,7 +17,7 @@
 
 /* The history counts the findings by chance of this many allocation sites. */
 #define RGUARD__COUNTED_SITES 8u
-/* After this many, every mitigation of the site has been tried, and no restart will cure it. */
+/* After this many, no restart will cure the site, unless it brings a wider mitigation. */
 #define RGUARD__INCURABLE 5u
 
 /* The history is what each image of a process hands on to the next. */
@@ -45,6 +45,9 @@ struct rguard__history
         struct rguard__code_location site;
         uint32_t count;
     } by_chance[RGUARD__COUNTED_SITES];
+    /* The last image has ended with this finding, if its site is incurable and the damage had reached
+     * another block, which is never excused. Otherwise this is all zeros. */
+    struct rguard__diagnosis incurable;
 };
 
 /* Returns the history of the earlier images, which is all zero in the first. */

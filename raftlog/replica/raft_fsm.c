@@ -59,7 +59,7 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
            (ap->poison.index == 0 || index < ap->poison.index) && index != w->failed_elsewhere &&
            index != w->twice.index && w->trial.peer == 0 && index != w->padded_retry &&
            ap->guard.kills.index == 0 && rep->unconfirmed.planned == 0 &&
-           !rguard__tolerate_is_new_at(rep, index);
+           !rep->tolerance.incurable.has_spread && !rguard__tolerate_is_new_at(rep, index);
 }
 
 /* Applies the next committed command, or leaves it for later if the engine is blocked. */
@@ -88,6 +88,10 @@ static bool count_entry(rguard_replica *rep, uint64_t index)
 static bool apply_if_due(rguard_replica *rep, const struct rguard_command *c)
 {
     rguard__cluster_id_applied(&rep->peers);
+    if (rep->tolerance.incurable.has_spread && rep->node.engine_waits_at == 0) {
+        rep->node.engine_waits_at =
+            c->index; /* The replica is poisoned once libraft has started. */
+    }
     if (rep->node.engine_waits_at == 0) {
         rguard__snapshot_before_command(rep, c->index);
     }

@@ -140,6 +140,16 @@ static int drop_first_entry(rguard_replica *rep)
     return rv != 0 ? rv : rguard_wal_flush(rep->node.wal);
 }
 
+/* Poisons the replica if a replay would only damage its state again. */
+static void stop_if_incurable(rguard_replica *rep)
+{
+    char why[RGUARD_BUG_LINE];
+    rguard__incurable_text(rep, why);
+    if (why[0] != '\0') {
+        rguard__poison_replica(rep, why, "fix the engine or raise RGUARD_PADDING_MIB");
+    }
+}
+
 /* Starts libraft, after bootstrapping a new cluster if @new_cluster is true. If the directory is
  * damaged it begins the repair instead. */
 static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t errmsg_cap)
@@ -190,6 +200,7 @@ static int take_part(rguard_replica *rep, bool new_cluster, char *errmsg, size_t
     if (rguard__lacks_state(&rep->node)) {
         rguard__state_seek(rep);
     }
+    stop_if_incurable(rep);
     if (lone) {
         rguard__loop_tick(rep); /* A lone voter is the leader when this function returns. */
     }

@@ -240,6 +240,11 @@ class Reads(Probe):
         self.finds("canary", "malloc=40 excuse at-site=40 store=40 check-all")
         self.finds("canary", "malloc=40 excuse store=40 check-all", **STOP)
 
+    def test_damage_that_has_reached_another_live_block_is_never_excused(self) -> None:
+        self.finds("canary", "malloc=3000 excuse keep malloc=3000 smear-kept=3100 check-all")
+        done = probe("malloc=3000 excuse keep malloc=3000 smear-kept=3001 check-all smear-kept=3100 check-all")
+        self.assertEqual((done.returncode, done.stderr.count("the program goes on")), (-signal.SIGABRT, 1))
+
 
 class Checks(Probe):
     def test_the_end_of_an_apply_verifies_what_it_has_handled(self):

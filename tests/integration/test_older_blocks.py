@@ -9,6 +9,7 @@ from pathlib import Path
 from cluster import BIN, TREE, until
 from observe import await_event, events
 from test_restart import BUILD, HEAP, compiled
+from test_status import status
 from test_tolerate import paddings
 from test_warnings import Warned
 
@@ -205,6 +206,38 @@ class BeyondTheGap(Older):
         self.assertEqual((self.restarts(nodes), [paddings(node) for node in nodes]), ([1] * 3, [[128]] * 3))
         self.put(nodes, "value copy 190000 129")
         self.assertEqual((self.restarts(nodes), [paddings(node) for node in nodes]), ([2] * 3, [[128, 512]] * 3))
+
+    def test_damage_beyond_the_budget_stops_the_members_until_that_is_raised(self) -> None:
+        nodes = self.filled("values snapshots load", env={"RGUARD_PADDING_MIB": "9"})
+        count = nodes[0].info()["count"]
+        self.propose(nodes, "value store 190000 100")
+        # Once two have stopped, the third may never learn that the entry is committed.
+        until(lambda: sum(node.info()["state"] == "poisoned" for node in nodes) >= 2, "a majority that has stopped")
+        until(lambda: all(node.info()["count"] <= count for node in nodes), "no state with the damage")
+        self.assertEqual([events(node, "survived") for node in nodes], [[]] * 3)
+        stopped = next(node for node in nodes if node.info()["state"] == "poisoned")
+        troubles = status(stopped.peers.split(",")[stopped.id - 1])["troubles"]
+        trouble = next(each for each in troubles if each["code"] == "no_padding")
+        self.assertRegex(trouble["text"], "at least 128 bytes of padding; the budget for padding has run out")
+        self.assertIn("RGUARD_PADDING_MIB", str(trouble["remedy"]))
+        for node in nodes:
+            self.stop(node)
+        for node in nodes:
+            node.start("values snapshots load", "heap_sample", env=HEAP | {"RGUARD_PADDING_MIB": "64"})
+        for node in nodes:
+            node.shows(count=count + 1, state="serving")
+        self.put(nodes, "value check 190000 100")
+        self.await_sweeps(nodes)
+        self.assertEqual(self.restarts(nodes), [0] * 3)
+
+    def test_a_sole_voter_stops_for_such_damage_too_and_so_does_a_host(self) -> None:
+        nodes = [self.alone(words, "heap_sample", env=HEAP | {"RGUARD_PADDING_MIB": "0"}) for words in ("", "host")]
+        for node in nodes:
+            self.put([node], "values")
+            node.send("put value store 190000 100")
+        for node in nodes:
+            node.shows(state="poisoned", count=0)
+            self.assertIn("needs at least 128 bytes of padding", node.said())
 
     def test_a_grown_block_that_is_overrun_further_ends_the_process(self):
         nodes = self.filled()

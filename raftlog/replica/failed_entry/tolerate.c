@@ -14,6 +14,7 @@
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/testing.h"
+#include "guard/violation/restart.h"
 #include "guard/window/window.h"
 #include "wal/disk/data_dir.h"
 
@@ -102,6 +103,16 @@ static void say_over_budget(rguard_replica *rep)
     rep->tolerance.over_budget = true;
 }
 
+/* Appends how much padding the error @d needs, if any. */
+static void add_need(struct rguard_text *t, const struct rguard__diagnosis *d)
+{
+    if (d->error == RGUARD__OVERRUN || d->error == RGUARD__UNDERRUN) {
+        rguard__text_add(t, "; each such block needs at least %" PRIu64 " bytes of padding",
+                         rguard__padding_needed(d));
+    }
+    rguard__text_add(t, "%s", d->over_budget ? "; " OVER_BUDGET : "");
+}
+
 /* Returns the site of the bug @v, with its arena or its scope. */
 static struct rguard__mitigation blocks_of(const struct rguard_violation *v,
                                            const struct rguard__diagnosis *d)
@@ -148,17 +159,19 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
         say_over_budget(rep);
     }
     if (step == RGUARD__STEP_NONE) {
-        char what[32] = "a bug";
+        char what[32] = "a bug", need[128] = "";
+        add_need(&(struct rguard_text){need, sizeof need, 0}, &d);
         if (v->index != 0) {
             snprintf(what, sizeof what, "entry %" PRIu64, v->index);
         }
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "%s is beyond the bounds of the mitigations: %s %s%s", what,
-                    rguard__error_name(d.error), bug.place, d.over_budget ? "; " OVER_BUDGET : "");
+                    rguard__error_name(d.error), bug.place, need);
         return false;
     }
     if (step == RGUARD__STEP_WIDENED) {
         announce(rep, at, v->index, 0);
+        rep->tolerance.incurable = (struct rguard__diagnosis){.site = 0};
     } else {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "entry %" PRIu64 " has hit a block that lacks its mitigation: %s %s", v->index,
@@ -186,8 +199,27 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
         const struct rguard__diagnosis d = crash != NULL ? crash->diagnosis : diagnosis_of(rep, v);
         f->cannot_mitigate = !mitigate(rep, v, d, crash);
         f->needs_snapshot = !f->cannot_mitigate && d.is_old != 0;
+        if (f->cannot_mitigate && crash != NULL && d.has_spread && d.by_chance) {
+            rep->tolerance.incurable = d;
+        }
     }
-    return rguard__next_step(*f);
+    const enum rguard_next_step step = rguard__next_step(*f);
+    if (step == RGUARD_NEXT_BLOCK) { /* The replica stops before the entry that is to blame. */
+        rep->tolerance.incurable = (struct rguard__diagnosis){.site = 0};
+    }
+    return step;
+}
+
+void rguard__incurable_text(const rguard_replica *rep, char line[RGUARD_BUG_LINE])
+{
+    const struct rguard__diagnosis *d = &rep->tolerance.incurable;
+    struct rguard_text t = {line, RGUARD_BUG_LINE, 0};
+    line[0] = '\0';
+    if (d->has_spread) {
+        rguard__text_add(&t, "an %s of a block of %" PRIu64 " bytes keeps damaging other blocks",
+                         rguard__error_name(d->error), d->len);
+        add_need(&t, d);
+    }
 }
 
 bool rguard__mitigation_choose(rguard_replica *rep, const struct rguard_violation *v,
@@ -540,6 +572,7 @@ void rguard__tolerance_open(rguard_replica *rep)
         return;
     }
     rguard__crash_diagnose_with(rguard__diagnose);
+    t->incurable = rguard__history()->incurable; /* A group on a host may get no crash file. */
     const int rv =
         rguard__disk_read_file(disk, RGUARD_FILE_MITIGATIONS, sizeof stored, &bytes, &len);
     const bool intact = rv == 0 && rguard__mitigations_read(bytes, len, &stored);

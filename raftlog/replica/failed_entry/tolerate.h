@@ -36,6 +36,10 @@ struct rguard_tolerance
     uint64_t records_until;
     /* True once the log has said that the budget for padding has run out. */
     bool over_budget;
+    /* This overrun or underrun has ended the last process image, after it had damaged other blocks. No
+     * mitigation is left against it and no entry is to blame, so this image applies nothing. It is all
+     * zeros if there is none. */
+    struct rguard__diagnosis incurable;
 };
 
 /* Loads the stored mitigations and puts them into force. Call it once the data directory is open,
@@ -77,6 +81,8 @@ void rguard__mitigation_keep(rguard_replica *rep, const struct rguard_violation 
 void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitigation *m);
 /* Takes @m from its allocator again, as far as the table does not have it. No state may be loading. */
 void rguard__mitigation_withdraw(rguard_replica *rep, const struct rguard__mitigation *m);
+/* Writes to @line what the damage in `incurable` is, and how much padding it needs. It is "" if there is none. */
+void rguard__incurable_text(const rguard_replica *rep, char line[RGUARD_BUG_LINE]);
 /* Returns the number that identifies the program's build. */
 uint64_t rguard__own_build(rguard_replica *rep);
 /* Ends the padding in each arena that has just refused an allocation for its sake, and stores that.

@@ -165,6 +165,7 @@ static void fill_for_status(rguard_replica *rep, struct rguard_report *r)
     r->unlisted = rep->peers.query.unlisted;
     r->joining = rep->peers.query.joining;
     r->failing_index = rep->apply.poison.count > 0 ? rep->apply.poison.index : 0;
+    rguard__incurable_text(rep, r->incurable);
     r->lacks_version = rep->apply.lacks_version;
     r->engine_version = rep->apply.engine.version;
     r->disk_stalled_ms = rguard__disk_stalled_ms(rep);

@@ -58,6 +58,7 @@ struct rguard_report
     bool unlisted, joining, receiving;
     uint64_t lacks_version, engine_version;
     uint64_t failing_index, disk_stalled_ms, received_bytes, expected_bytes;
+    char incurable[RGUARD_BUG_LINE];
     char tolerated_bugs[RGUARD_NAMED_BUGS][RGUARD_BUG_LINE];
 
     /* These fields are filled for RGUARD_REPORT_METRICS. metrics.c has a HELP line for each. */

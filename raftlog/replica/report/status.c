@@ -76,6 +76,8 @@ static void of_recovery(const struct rguard_report *r, struct rguard_status_repl
                 "it has stopped: its log needs engine.version %" PRIu64
                 ", and it has version %" PRIu64,
                 r->lacks_version, r->engine_version);
+    } else if (poisoned && r->incurable[0] != '\0') {
+        TROUBLE("no_padding", "it has stopped: %s", r->incurable);
     } else if (poisoned && r->not_deterministic) {
         TROUBLE("poisoned", "it has stopped: its engine is not deterministic%s",
                 r->other_build_tolerates ? RGUARD_BUILDS_DIFFER : "");

@@ -141,6 +141,13 @@ static const struct
     {"poisoned",
      "Fix the engine, and restart the member; its log is intact. To get past a failing entry "
      "without a fix, restart the members with RGUARD_ON_REPEAT=tolerate, and ask again."},
+    {"no_padding",
+     "No entry is to blame, so none can be rejected. Fix the engine, and restart the member; its "
+     "log "
+     "is intact. If the budget has run out, it also helps to restart it with a larger "
+     "RGUARD_PADDING_MIB, by default 1024: enough for that padding, times the number of such "
+     "blocks. "
+     "No block gets more than 65536 bytes."},
     {"blocked",
      "Fix the engine and restart the members, or have the cluster apply the entry as nothing. That "
      "takes --force while a member is down or has lost its data, and after a crash on another "
