@@ -63,6 +63,10 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
                                         BY_POLICY, ONCE},
     [RGUARD_END_FILE_DAMAGED] = {"the engine has found a file of its own damaged", BY_POLICY,
                                  TWICE},
+    [RGUARD_END_LACKS_PADDING] =
+        {"an entry has overrun an older block on two members, and only a new "
+         "load gives that block padding",
+         BY_POLICY, FIVE_TIMES},
     [RGUARD_END_CONTAINS_REJECTED] = {"its state contains an entry that has been rejected",
                                       BY_POLICY, ONCE},
     [RGUARD_END_RESULT_GIVEN_UP] = {"a member needs its state without a result that was given up",

@@ -192,6 +192,17 @@ class BeyondTheGap(Older):
             self.put(nodes, "value copy 190000 8")
             self.assertEqual((nodes[0].info()["restarts"], self.each_restarts(nodes[1:])), (most, [1, 1]))
 
+    def test_the_last_member_reloads_while_the_others_are_away(self) -> None:
+        *others, last = self.filled()
+        last.process.send_signal(signal.SIGSTOP)  # Otherwise it might be the second to try the entry.
+        self.propose(others, "value copy 190000 100")
+        for node in others:
+            await_event(node, "restart")
+        for node in others:
+            node.process.kill()
+        last.process.send_signal(signal.SIGCONT)
+        last.shows(restarts=1, violations=0, mitigations=1)
+
     def test_each_member_reloads_once_for_a_plain_store(self):
         nodes = self.filled()
         self.propose(nodes, "value store 190000 8")

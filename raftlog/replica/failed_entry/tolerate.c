@@ -113,13 +113,16 @@ static void add_need(struct rguard_text *t, const struct rguard__diagnosis *d)
     rguard__text_add(t, "%s", d->over_budget ? "; " OVER_BUDGET : "");
 }
 
-/* Returns the site of the bug @v, with its arena or its scope. */
+/* Returns the site of the bug @v, with its arena or its scope. An older block that has missed its site's
+ * padding is about to be loaded anew, by other callers. So those are left open where that is affordable. */
 static struct rguard__mitigation blocks_of(const struct rguard_violation *v,
                                            const struct rguard__diagnosis *d)
 {
     struct rguard__mitigation m = {.site = rguard__locate_by_build(d->site), .in_heap = d->in_heap};
     if (d->in_heap) {
-        m.scope = rguard__scope_of(d, v->alloc_frames, v->n_alloc_frames);
+        const bool is_open = d->was_expected &&
+                             rguard__padding_needed(d) < rguard__padding_bytes(d->affordable_step);
+        m.scope = rguard__scope_of(d, v->alloc_frames, is_open ? 0 : v->n_alloc_frames);
     } else {
         memcpy(m.arena, v->arena, strnlen(v->arena, sizeof m.arena - 1));
     }

@@ -13,8 +13,12 @@
  * begins at once, and lasts until the sweep has been everywhere. The member that has restarted holds
  * one too, because it loads its state before it hears of its peers' findings.
  *
+ * If a second member fails in spite of its trial, the block cannot grow that far. The others then
+ * restart at once, so that all load their states at the same time.
+ *
  * Invariant: a mitigation that is on trial is neither stored nor sent. */
 #include "guard/support/testing.h"
+#include "guard/violation/restart.h"
 #include "raftlog/replica/replica.h"
 
 #include <signal.h>
@@ -131,6 +135,30 @@ static bool is_same_damage(const struct rguard_warning *a, const struct rguard_w
            a->site.module == b->site.module && a->site.offset == b->site.offset;
 }
 
+/* Returns true if @w shows that the trial @t will fail here, because it has on @peer. One warning is not
+ * enough, since a flipped bit must not restart every member. A member that has restarted has padding. */
+static bool is_doomed(const rguard_replica *rep, const struct rguard_trial *t, uint64_t peer,
+                      const struct rguard_warning *w)
+{
+    return t->peer != 0 && t->peer != peer && t->peer != rep->node.opt.id &&
+           is_same_damage(&t->warning, w) && w->diagnosis.was_expected && rep->node.restarts &&
+           rguard__restarts();
+}
+
+/* Keeps the mitigation against the overrun in @w, and restarts if that is done here, or is about to be.
+ * Damage that is done has to be found, because a durable state may have it too. */
+static void reload_at_once(rguard_replica *rep, struct rguard_warning w)
+{
+    const bool is_ahead = w.index > rguard__state_index(&rep->apply);
+    keep_between_entries(rep, &w, w.index);
+    if (!is_ahead || w.diagnosis.by_chance) {
+        rguard__heap(NULL)->check_all();
+    }
+    if (is_ahead) {
+        rguard__node_end(&rep->node, RGUARD_END_LACKS_PADDING);
+    }
+}
+
 void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w)
 {
     struct rguard_trial *t = &rep->warnings.trial;
@@ -143,6 +171,10 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
     const uint64_t applied = rguard__state_index(&rep->apply);
     if (has_grown(t)) {
         keep_between_entries(rep, &t->warning, 0);
+    }
+    if (is_doomed(rep, t, peer, w)) {
+        reload_at_once(rep, *w);
+        return;
     }
     if (t->is_in_force && is_same_damage(&t->warning, w)) {
         if (peer != t->peer) { /* Two members have found it, so it repeats. */

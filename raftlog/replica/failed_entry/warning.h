@@ -5,6 +5,7 @@
  *     the warning says                       the receiver
  *     an entry has made a memory error       tries a mitigation against that error         trial.c
  *     an older block has been overrun        tries it at once, for its sweep's sake        trial.c
+ *     a second member could not grow it      restarts at once, to load it with padding     trial.c
  *     an entry has failed in any way         counts its own failure as the second          warning.c
  *     an entry has failed on two members     gives it up untried, in the mode `reject`     warning.c
  *     the sender has passed the entry        ends the trial                                trial.c
