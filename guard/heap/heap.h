@@ -70,8 +70,9 @@ RGUARD__HOT size_t rguard__room_at(const void *p)
 
 /* ---- malloc.c, bad_alloc.c ------------------------------------------------------------------- */
 
-/* These two allocate and free a block without regard to mitigations. @align is a power of two. */
-void *rguard__block_alloc(size_t len, size_t align, bool grows, uintptr_t caller);
+/* These two allocate and free a block without regard to mitigations. @align is a power of two, and @caller has the frame @f. */
+void *rguard__block_alloc(size_t len, size_t align, bool grows, struct rguard__frame f,
+                          uintptr_t caller);
 void rguard__block_free(void *p, const char *what, uintptr_t caller);
 
 /* Calls the C++ library's new handler. If there is none, it throws std::bad_alloc for @caller. */

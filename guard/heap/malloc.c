@@ -210,9 +210,10 @@ RGUARD__HOT void *allocate_plainly(size_t len, bool grows, uintptr_t caller)
     return from_cache(c, rguard__class_for(len), len, o.site, caller);
 }
 
-void *rguard__block_alloc(size_t len, size_t align, bool grows, uintptr_t caller)
+void *rguard__block_alloc(size_t len, size_t align, bool grows, struct rguard__frame f,
+                          uintptr_t caller)
 {
-    return allocate_slowly(len, align, grows, RGUARD__CALLERS_FRAME, caller);
+    return allocate_slowly(len, align, grows, f, caller);
 }
 
 RGUARD__HOT bool mitigates(void)
@@ -228,8 +229,9 @@ RGUARD__HOT bool is_mitigated(size_t len, uintptr_t caller)
 
 RGUARD__HOT void *allocate(size_t len, uintptr_t caller)
 {
-    return is_mitigated(len, caller) ? rguard__mitigated_alloc(len, RGUARD__ALIGN, false, caller)
-                                     : allocate_plainly(len, false, caller);
+    return is_mitigated(len, caller)
+               ? rguard__mitigated_alloc(len, RGUARD__ALIGN, false, RGUARD__CALLERS_FRAME, caller)
+               : allocate_plainly(len, false, caller);
 }
 
 RGUARD_API void *malloc(size_t len)
@@ -252,7 +254,7 @@ RGUARD__HOT void *allocate_aligned(size_t len, size_t align, uintptr_t caller)
     }
     align = align <= RGUARD__ALIGN ? RGUARD__ALIGN : (size_t)1 << (64 - __builtin_clzl(align - 1));
     return is_mitigated(len, caller)
-               ? rguard__mitigated_alloc(len, align, false, caller)
+               ? rguard__mitigated_alloc(len, align, false, RGUARD__CALLERS_FRAME, caller)
                : allocate_slowly(len, align, false, RGUARD__CALLERS_FRAME, caller);
 }
 
@@ -458,7 +460,7 @@ RGUARD_API void *realloc(void *p, size_t len)
     void *moved = NULL;
     if (p == NULL || len > 0) {
         moved = has_rules && (inherited != 0 || rguard__may_mitigate(len, caller))
-                    ? rguard__mitigated_alloc(len, RGUARD__ALIGN, p != NULL,
+                    ? rguard__mitigated_alloc(len, RGUARD__ALIGN, p != NULL, RGUARD__CALLERS_FRAME,
                                               rguard__with_flags(caller, inherited))
                     : allocate_plainly(len, p != NULL, caller);
     }

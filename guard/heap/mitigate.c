@@ -203,6 +203,13 @@ static bool is_in_scope(uintptr_t caller, unsigned bit)
     return rule < RGUARD__RULES && rguard__scope_has(&scopes[rule], bit);
 }
 
+/* Returns true if the site of @caller has a rule whose scope leaves some callers out. */
+static bool depends_on_callers(uintptr_t caller)
+{
+    const uint32_t rule = rguard__rule_of(rules, caller & RGUARD__ADDRESS);
+    return rule < RGUARD__RULES && !rguard__scope_has_all_callers(&scopes[rule]);
+}
+
 static bool is_recorded(size_t len, uintptr_t caller)
 {
     return (caller & RGUARD__ADDRESS) == RGUARD__LOAD(recorded_site) &&
@@ -265,13 +272,14 @@ static void remember(const uint8_t *start, const uint64_t frames[RGUARD_SLOT_FRA
     }
 }
 
-/* The size class is tested first, which spares most blocks the walk of the stack. Callers that cannot
+/* The whole stack is walked only if it decides on the padding, or is to be recorded. Callers that cannot
  * be found count as in the scope. */
-void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, uintptr_t caller)
+void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, struct rguard__frame f,
+                              uintptr_t caller)
 {
     uint64_t frames[RGUARD_SLOT_FRAMES];
     const bool has_size = is_in_scope(caller, rguard__size_bit(len));
-    const uint32_t n = has_size || is_recorded(len, caller)
+    const uint32_t n = (has_size && depends_on_callers(caller)) || is_recorded(len, caller)
                            ? rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller, true)
                            : 0;
     const bool in_scope = has_size && (n <= RGUARD__SCOPE_CALLERS ||
@@ -280,7 +288,7 @@ void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, uintptr_t ca
     /* The pointer to an empty block must still lie inside the padded one. */
     const size_t total = len + (len == 0 && flags != 0) + rguard__padding(flags);
     frames[0] = rguard__with_flags(caller, flags);
-    uint8_t *start = rguard__block_alloc(total, align, grows && flags == 0, frames[0]);
+    uint8_t *start = rguard__block_alloc(total, align, grows && flags == 0, f, frames[0]);
     if (start == NULL) {
         return NULL;
     }

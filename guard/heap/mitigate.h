@@ -23,8 +23,10 @@ uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES]);
 uint16_t rguard__flags_for(size_t len, uintptr_t caller);
 /* Returns true if such a block may get flags, or is to remember its callers. */
 bool rguard__may_mitigate(size_t len, uintptr_t caller);
-/* Allocates such a block. It also gets the flags in @caller. */
-void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, uintptr_t caller);
+/* Allocates such a block for @caller, which has the frame @f. It also gets the flags in @caller. */
+struct rguard__frame;
+void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, struct rguard__frame f,
+                              uintptr_t caller);
 /* Frees or holds the block at @p. Returns false, and does nothing, if it has no mitigation. */
 bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller);
 /* Returns the flags of the block at @p. Unless they are 0, *@len gets its length without padding. */

@@ -90,8 +90,7 @@ static uint32_t learn_path(struct rguard__frame f, uintptr_t caller)
     return store_path(f, caller, &is_whole);
 }
 
-/* A mitigation passes a frame of the heap's own, which is not that of @caller. Before the heap has
- * its signal handler, the unwinder does not run. */
+/* Before the heap has its signal handler, the unwinder does not run. */
 uint32_t rguard__path_add(uint64_t hash, struct rguard__frame f, uintptr_t caller)
 {
     uint64_t entry, *const place = find(hash, &entry);
@@ -99,8 +98,8 @@ uint32_t rguard__path_add(uint64_t hash, struct rguard__frame f, uintptr_t calle
     if ((entry & ~RGUARD__PATH_KEY) >= ONE_USE) {
         RGUARD__STORE(*place, entry - ONE_USE);
         rguard__sample_renew();
-    } else if (entry == 0 && f.pc == (caller & RGUARD__ADDRESS) && rguard__cache != NULL &&
-               rguard__heap_settings.most_sampled != 0 && RGUARD__LOAD(n_stacks) < MOST_PATHS) {
+    } else if (entry == 0 && rguard__cache != NULL && rguard__heap_settings.most_sampled != 0 &&
+               RGUARD__LOAD(n_stacks) < MOST_PATHS) {
         site = learn_path(f, caller);
         rguard__sample_renew();
     }

@@ -49,6 +49,17 @@ static inline bool rguard__scope_has(const struct rguard__scope *s, unsigned bit
     return (__atomic_load_n(&s->left_out[bit / 8], __ATOMIC_RELAXED) >> bit % 8 & 1) == 0;
 }
 
+/* Returns true if @s includes every stack of callers. */
+static inline bool rguard__scope_has_all_callers(const struct rguard__scope *s)
+{
+    unsigned left_out = __atomic_load_n(&s->left_out[RGUARD__SCOPE_HASHES / 8], __ATOMIC_RELAXED) %
+                        (1u << RGUARD__SCOPE_HASHES % 8);
+    for (unsigned i = 0; i < RGUARD__SCOPE_HASHES / 8; i++) {
+        left_out |= __atomic_load_n(&s->left_out[i], __ATOMIC_RELAXED);
+    }
+    return left_out == 0;
+}
+
 /* Widens @s by @more. Returns true if that has changed it. */
 static inline bool rguard__scope_join(struct rguard__scope *s, const struct rguard__scope *more)
 {

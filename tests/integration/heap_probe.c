@@ -98,6 +98,13 @@ __attribute__((noinline)) static void allocate_at_the_site(long n)
     REQUIRE(block != NULL && malloc_usable_size(block) == length);
 }
 
+/* Does the same below so many @calls. */
+__attribute__((noinline)) static void allocate_deeply(long n, unsigned calls)
+{
+    calls > 0 ? allocate_deeply(n, calls - 1) : allocate_at_the_site(n);
+    sink = block;
+}
+
 /* Allocates and frees @n further blocks of the block's length at that site. */
 static void churn_at_the_site(long n)
 {
@@ -399,6 +406,9 @@ static void run(const char *name, long n)
     STEP("excuse", heap->excuse(site_of_the_block()))
     STEP("reads", REQUIRE(heap->n_survived(RGUARD_ACCESS_READ) == (uint64_t)n))
     STEP("writes", REQUIRE(heap->n_survived(RGUARD_ACCESS_WRITE) == (uint64_t)n))
+    STEP("deep-site", allocate_deeply(n, RGUARD_SLOT_FRAMES))
+    STEP("record", heap->record_callers(site_of_the_block(), length))
+    STEP("hit-frames", REQUIRE(heap->last_hit((uint64_t[RGUARD_SLOT_FRAMES]){0}) == n))
     STEP("hits", require_hits(n))
     STEP("zero", REQUIRE(block[n] == 0))
     STEP("stored", REQUIRE(block[n] == 'A'))

@@ -328,6 +328,10 @@ class Mitigations(Probe):
         self.passes(f"mitigate-site={self.BEHIND} at-site=40 store=40 store=103 resize=200 stored=40 stored=103 "
                     "zero=104 free hits=1000")
 
+    def test_a_padded_block_knows_no_more_callers_than_any_other_unless_they_are_recorded(self) -> None:
+        hit = "deep-site=40 store=40 free"
+        self.passes(f"mitigate-site={self.BEHIND} {hit} hit-frames=5 record {hit} hit-frames=8")
+
     def test_a_held_block_is_freed_in_the_end(self):
         self.passes(f"mitigate-site={self.IGNORE} at-site=40 free churn-site=8000 free hits=1")
         self.finds("double_free", f"mitigate-site={self.IGNORE} at-site={LARGE} free churn-site=345 free")

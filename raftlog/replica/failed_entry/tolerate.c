@@ -189,11 +189,6 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
                                        const struct rguard__crash *crash)
 {
     RGUARD_ASSERT(f->tolerates == rguard__tolerates(rep) && !f->cannot_mitigate);
-    /* Most blocks know too few callers for a scope. If the replay meets the bug again, it is to show all. */
-    if (crash != NULL && crash->diagnosis.in_heap && heap_of(rep) != NULL) {
-        heap_of(rep)->record_callers(crash->diagnosis.site, crash->diagnosis.len);
-        rep->tolerance.records_until = UINT64_MAX;
-    }
     if (rguard__next_step(*f) == RGUARD_NEXT_RETRY && rguard__mitigation_count(rep) > 0 &&
         (crash != NULL || f->kind == RGUARD_FAILURE_VIOLATION)) {
         recognize(rep, f, v, crash);
@@ -207,6 +202,12 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
         }
     }
     const enum rguard_next_step step = rguard__next_step(*f);
+    /* Most blocks know too few callers for a scope. If the replay meets the bug again, it is to show all. */
+    if (step == RGUARD_NEXT_RETRY && crash != NULL && crash->diagnosis.in_heap &&
+        heap_of(rep) != NULL) {
+        heap_of(rep)->record_callers(crash->diagnosis.site, crash->diagnosis.len);
+        rep->tolerance.records_until = UINT64_MAX;
+    }
     if (step == RGUARD_NEXT_BLOCK) { /* The replica stops before the entry that is to blame. */
         rep->tolerance.incurable = (struct rguard__diagnosis){.site = 0};
     }

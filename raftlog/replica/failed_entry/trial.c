@@ -63,11 +63,22 @@ static bool has_grown(const struct rguard_trial *t)
     return t->is_in_force && grown(t) != t->grown;
 }
 
+/* Has the heap record the callers of the blocks on trial, or with @site 0 of none, so that a hit can
+ * narrow the scope. An older block has its callers already, and a replay's recording goes first. */
+static void record_callers(const rguard_replica *rep, uintptr_t site)
+{
+    const struct rguard__diagnosis *d = &rep->warnings.trial.warning.diagnosis;
+    if (d->in_heap && !rguard__hits_older_block(d) && rep->tolerance.records_until == 0) {
+        rguard__heap(NULL)->record_callers(site, d->len);
+    }
+}
+
 static void enforce(rguard_replica *rep)
 {
     struct rguard_trial *t = &rep->warnings.trial;
     t->grown = grown(t);
     rguard__mitigation_enforce(rep, &t->mitigation);
+    record_callers(rep, rguard__code_address(t->warning.site, RGUARD__BY_PATH));
     t->is_in_force = true;
 }
 
@@ -99,6 +110,7 @@ static void end(rguard_replica *rep)
         !(rguard__hits_older_block(&t->warning.diagnosis) && is_in_table(rep, &t->mitigation))) {
         rguard__mitigation_withdraw(rep, &t->mitigation);
     }
+    record_callers(rep, 0);
     *t = (struct rguard_trial){.peer = 0};
 }
 
@@ -218,6 +230,8 @@ void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *
     const unsigned step = rguard__step_behind(rguard__flags_in(&m));
     if (d->distance <= SURE_GROWTH || (step > 1 && step >= d->affordable_step)) {
         memset(&m.scope, 0xff, sizeof m.scope);
+    } else {
+        rguard__heap(NULL)->record_callers(0, 0); /* The load need not walk each block's stack. */
     }
     w.site = rguard__locate_by_path(d->site);
     rep->warnings.trial = (struct rguard_trial){
