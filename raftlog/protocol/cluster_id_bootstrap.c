@@ -14,7 +14,8 @@
  * A peer is silent only if nothing at its address accepts a connection. One that refuses the TLS
  * handshake may have data under another key. One that hangs up does not know this node, which has
  * yet to be added there. No peer counts as silent once this node has seen a sign of an existing
- * cluster in this boot, or has met a node with data in any boot.
+ * cluster in this boot, or has met a node with data in any boot. A peer that has seen such a sign would
+ * not take part, and so does not count for the majority.
  *
  * A node does not bootstrap with RGUARD_FOUNDING_NEVER, or before listen_ms has passed. Nor does it
  * once a node with data that is not among its peers has connected: that cluster has grown since the
@@ -257,7 +258,8 @@ static enum rguard_bootstrap_decision poll_empty(struct rguard_peers *ps)
             }
             return RGUARD_BOOTSTRAP_UNDECIDED;
         }
-        fresh += c != NULL && (c->handshake.last == 0 || c->handshake.founder);
+        fresh +=
+            c != NULL && !c->handshake.saw_data && (c->handshake.last == 0 || c->handshake.founder);
         silent += c == NULL;
         if (c == NULL && answers(ps, ps->node->opt.peers[i].id)) {
             note_answer(ps, ps->node->opt.peers[i].id,

@@ -61,7 +61,9 @@ enum {
     HANDSHAKE_OFFERS_STATE = 16,
     /* The sender's metadata is damaged, so it may not know which cluster it belongs to. */
     HANDSHAKE_LOST_METADATA = 32,
-    HANDSHAKE_DIVERGED = 64 /* The sender has diverged, and no quorum has confirmed it since. */
+    HANDSHAKE_DIVERGED = 64, /* The sender has diverged, and no quorum has confirmed it since. */
+    /* The sender is empty, but has met a node with data, and so bootstraps with no mere majority. */
+    HANDSHAKE_SAW_DATA = 128
 };
 
 /* Returns the highest index that this node knows to be committed. Right after a start, that is the
@@ -229,15 +231,18 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
     uint8_t body[RGUARD_HANDSHAKE_BYTES + RGUARD_FIRST_MEMBERS_BYTES];
     uint8_t *p = rguard__put32(body, ++ps->handshakes_sent);
     p = rguard__put32(
-        p, (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
-               (ps->node->state.recovery == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
-                                                                   : 0u) |
-               (rguard__wal_has_lost_vote(ps->node->wal) ? (uint32_t)HANDSHAKE_LOST_METADATA : 0u) |
-               (ps->shows_divergence ? (uint32_t)HANDSHAKE_DIVERGED : 0u) |
-               (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
-               (rguard__offers_first_state(ps) ? (uint32_t)HANDSHAKE_OFFERS_STATE
-                : rguard__is_fresh(ps)         ? (uint32_t)HANDSHAKE_FRESH
-                                               : 0u));
+        p,
+        (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
+            (ps->node->state.recovery == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
+                                                                : 0u) |
+            (rguard__wal_has_lost_vote(ps->node->wal) ? (uint32_t)HANDSHAKE_LOST_METADATA : 0u) |
+            (ps->shows_divergence ? (uint32_t)HANDSHAKE_DIVERGED : 0u) |
+            (rguard__is_asking(ps->node) && ps->founding.cluster_seen ? (uint32_t)HANDSHAKE_SAW_DATA
+                                                                      : 0u) |
+            (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
+            (rguard__offers_first_state(ps) ? (uint32_t)HANDSHAKE_OFFERS_STATE
+             : rguard__is_fresh(ps)         ? (uint32_t)HANDSHAKE_FRESH
+                                            : 0u));
     p = rguard__put64(
         p, RGUARD_CAN_CLUSTER | RGUARD_CAN_REPAIR | RGUARD_CAN_DISK_FULL | RGUARD_CAN_CHUNKS |
                RGUARD_CAN_FIRST_STATE | RGUARD_CAN_REJECT | RGUARD_CAN_FORWARD |
@@ -318,6 +323,7 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
                                          .last = rguard__get64(p + 48),
                                          .heard = rguard__get64(p + 56)};
     handshake.offers_state = (rguard__get32(p + 4) & HANDSHAKE_OFFERS_STATE) != 0;
+    handshake.saw_data = (rguard__get32(p + 4) & HANDSHAKE_SAW_DATA) != 0;
     handshake.lost_metadata = (rguard__get32(p + 4) & HANDSHAKE_LOST_METADATA) != 0;
     handshake.diverged = (rguard__get32(p + 4) & HANDSHAKE_DIVERGED) != 0;
     handshake.first =

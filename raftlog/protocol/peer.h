@@ -99,6 +99,7 @@ struct rguard_handshake
     /* The sender has the first state of a cluster that nobody has led yet. While @cluster is 0, it
      * has yet to found that cluster. */
     bool offers_state;
+    bool saw_data;      /* The sender is empty, but has met a node with data or a first state. */
     bool lost_metadata; /* The sender's metadata is damaged, so a missing id proves nothing. */
     bool diverged;      /* The sender has diverged, and no quorum has confirmed it since. */
     struct rguard_first_members first;
@@ -159,6 +160,8 @@ struct rguard_peer_boot
     bool is_timed;
     /* True if the peer would, as the leader, leave out a member that this leader reaches (rank.h). */
     bool misses_member;
+    /* True if the peer has said, about the snapshot that waits for a confirmation, that it has no state. */
+    bool declines_digest;
     /* The peer has said that it is ready in this round of questions (replica/report/readiness.c). */
     uint64_t ready_round;
     /* A comparison of digests was last moved back to this index, because the peer lags. */
