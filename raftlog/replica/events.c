@@ -103,6 +103,11 @@ static void on_raft(rguard_replica *rep, const struct rguard_frame *f)
 static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
 {
     struct rguard_digest_reply heard;
+    if (f->type == RGUARD_FRAME_DIGEST_ASK && rguard__awaits_state(rep) &&
+        rguard__digest_at(&rep->apply.digests, rguard__get64(f->body)) == NULL) {
+        rguard__digest_decline(&rep->peers, f->from, rguard__get64(f->body));
+        return;
+    }
     if (!rguard__digest_frame(&rep->peers, f->from, f->type, f->body, &heard) ||
         !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return; /* A state that is being replaced needs no verdict, and cannot be reloaded. */

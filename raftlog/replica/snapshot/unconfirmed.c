@@ -4,7 +4,8 @@
  * Invariant: where digests are compared, a snapshot is sent only if its digest was computed twice at
  * its entry: here, and either by a peer (protocol/confirmation.c) or by a replay from a confirmed
  * snapshot. A snapshot of a founding, a restore, a sole voter or an earlier release counts as
- * confirmed unless it is withheld.
+ * confirmed unless it is withheld. So does that of the only member with a state, since nobody else could
+ * ever compute it, and a reload here could destroy it.
  *
  *     nobody confirms a snapshot, and      what follows
  *     as a rule                            it is given up, and the log stays
@@ -54,7 +55,8 @@ void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index)
     rguard__confirmation_begin(&rep->peers, (struct rguard_digest_at){index, digest});
 }
 
-/* A replay repeats an error that has a lasting cause, so it does not outweigh a peer that differs. */
+/* A replay repeats an error that has a lasting cause, so it does not outweigh a peer that differs. Nor does
+ * it help a disputed state that it is the only one. */
 static bool is_confirmed(const rguard_replica *rep)
 {
     const struct rguard_confirmation *v = &rep->peers.confirmation;
@@ -66,7 +68,8 @@ static bool is_confirmed(const rguard_replica *rep)
     const bool was_shown =
         rep->peers.agreement.shared_at == v->own.index && d != NULL && d->digest == v->own.digest;
     return v->state == RGUARD_CONFIRMATION_GIVEN || was_shown ||
-           (is_replayed && v->replies.other == 0 && !rguard__state_is_disputed(&rep->peers));
+           ((is_replayed || rguard__has_only_state(&rep->peers)) && v->replies.other == 0 &&
+            !rguard__state_is_disputed(&rep->peers));
 }
 
 /* Returns true if a snapshot must be stored although it is not confirmed. A replica with a full disk
