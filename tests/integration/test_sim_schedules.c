@@ -183,12 +183,18 @@ static void a_member_without_a_usable_state(void **state)
     passes("rebuild_is_deaf");
     passes("reload_is_deaf");
     passes("rejection_is_deaf");
+    passes("sole_voter_is_deaf");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/sole_voter_is_deaf.sched --refuse sole_voter");
     seeds_pass("slow_member_holds_up", 4);
     seeds_pass("slow_member_is_elected", 16);
     passes("slow_member_stores_late");
     passes("slow_member_is_unheard");
     passes("replay_begins_beyond_limit");
     passes("resync_ends_twice");
+    found("nobody_confirms_fill", "only_state", LIVENESS);
+    passes("confirmer_is_lost");
+    expect(LIVENESS, "", "--schedule tests/sim/schedules/confirmer_is_lost.sched --refuse no_peer");
 }
 
 static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
@@ -200,6 +206,16 @@ static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
     found("slow_leader", "slow_leader", LIVENESS);
     passes("preferred_waits_longer");
     passes("waiting_leader_gives_way");
+    passes("cut_off_from_leader");
+    passes("slow_leader_stays");
+    passes("dead_link_is_unnoticed");
+    /* These three rest on a stated limit. */
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/dead_link_is_unnoticed.sched --refuse unnoticed_cut");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/cut_off_from_leader.sched --refuse no_handover");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/slow_leader_stays.sched --refuse no_handover");
 }
 
 static void a_snapshot_is_due_by_what_it_costs(void **state)
@@ -227,6 +243,7 @@ static void founding(void **state)
     passes("founding_id_shown");
     passes("founding_token_kept");
     passes("tokens_agree");
+    passes("founder_counts_a_witness");
     passes("other_token_follows");
     seeds_pass("split_first_vote", 4);
     passes("foreign_no_metadata");

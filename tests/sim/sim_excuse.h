@@ -15,10 +15,8 @@
 #define EXCUSES(X)                                                                           \
     X(WRONG_READ, "wrong_read", "concepts/guarantees.md#wrong-results")                      \
     X(UNDECIDED, "undecided", "concepts/guarantees.md#what-needs-an-operator")               \
-    X(OWN_SNAPSHOT, "own_snapshot", "concepts/guarantees.md#wrong-results")                  \
-    X(UNCONFIRMED, "unconfirmed_snapshot", "concepts/guarantees.md#wrong-results")           \
-    X(WRONG_MAJORITY, "wrong_majority", "concepts/guarantees.md#wrong-results")              \
-    X(SECOND_ERROR, "second_error", "concepts/guarantees.md#wrong-results")                  \
+    X(WRONG_SNAPSHOT, "wrong_snapshot", "concepts/guarantees.md#wrong-results")              \
+    X(TWO_WRONG, "two_wrong", "concepts/guarantees.md#wrong-results")                        \
     X(NOTE_FAILED, "note_failed", "concepts/guarantees.md#wrong-results")                    \
     X(LATENT_DAMAGE, "latent_damage", "concepts/guarantees.md#damaged-memory")               \
     X(UNJUDGED_RESULT, "unjudged_result", "concepts/guarantees.md#wrong-results")            \
@@ -31,23 +29,32 @@
     X(NO_PEER, "no_peer", "concepts/guarantees.md#what-needs-an-operator")                   \
     X(OLD_RELEASE, "old_release", "concepts/guarantees.md#operators-and-upgrades")           \
     X(EMPTY_MAJORITY, "empty_majority", "concepts/guarantees.md#operators-and-upgrades")     \
-    X(BLOCKING_RELOAD, "blocking_reload", "concepts/guarantees.md#other-setups")             \
+    X(NO_POLL, "no_poll", "concepts/guarantees.md#other-setups")                             \
+    X(NO_HANDOVER, "no_handover", "concepts/guarantees.md#what-is-survived")                 \
     X(ENDS, "ends", "concepts/guarantees.md#what-is-survived")
 
-/* Two excuses are used under several conditions. These parts are counted with their whole, and each
+/* Some excuses are used under several conditions. These parts are counted with their whole, and each
  * can be refused alone. The columns are the constant, the name and the whole. */
-#define EXCUSE_PARTS(P)                            \
-    P(OLD_PEERS, "old_peers", OLD_RELEASE)         \
-    P(OLD_DIRECTORY, "old_directory", OLD_RELEASE) \
-    P(DOWNGRADE, "downgrade", OLD_RELEASE)         \
-    P(NO_CLUSTER_ID, "no_cluster_id", OLD_RELEASE) \
-    P(ENDS_DISK, "ends_on_disk_error", ENDS)       \
-    P(ENDS_FULL, "ends_on_full_disk", ENDS)        \
-    P(ENDS_DELETED, "ends_on_deleted_log", ENDS)   \
-    P(ENDS_RELOAD, "ends_on_failed_reload", ENDS)  \
-    P(ENDS_PROBATION, "ends_on_probation", ENDS)   \
-    P(ENDS_BUG, "ends_on_bug", ENDS)               \
-    P(ENDS_RESYNC, "ends_to_resync", ENDS)         \
+#define EXCUSE_PARTS(P)                                    \
+    P(OWN_SNAPSHOT, "own_snapshot", WRONG_SNAPSHOT)        \
+    P(UNCONFIRMED, "unconfirmed_snapshot", WRONG_SNAPSHOT) \
+    P(WRONG_MAJORITY, "wrong_majority", TWO_WRONG)         \
+    P(SECOND_ERROR, "second_error", TWO_WRONG)             \
+    P(BLOCKING_RELOAD, "blocking_reload", NO_POLL)         \
+    P(SOLE_VOTER, "sole_voter", NO_POLL)                   \
+    P(NO_NOTICE, "no_notice", NO_HANDOVER)                 \
+    P(UNNOTICED_CUT, "unnoticed_cut", NO_HANDOVER)         \
+    P(OLD_PEERS, "old_peers", OLD_RELEASE)                 \
+    P(OLD_DIRECTORY, "old_directory", OLD_RELEASE)         \
+    P(DOWNGRADE, "downgrade", OLD_RELEASE)                 \
+    P(NO_CLUSTER_ID, "no_cluster_id", OLD_RELEASE)         \
+    P(ENDS_DISK, "ends_on_disk_error", ENDS)               \
+    P(ENDS_FULL, "ends_on_full_disk", ENDS)                \
+    P(ENDS_DELETED, "ends_on_deleted_log", ENDS)           \
+    P(ENDS_RELOAD, "ends_on_failed_reload", ENDS)          \
+    P(ENDS_PROBATION, "ends_on_probation", ENDS)           \
+    P(ENDS_BUG, "ends_on_bug", ENDS)                       \
+    P(ENDS_RESYNC, "ends_to_resync", ENDS)                 \
     P(ENDS_TRUNCATION, "ends_to_truncate", ENDS)
 
 enum excuse {

@@ -63,6 +63,9 @@ uint64_t guarded_leader(const struct node *n);
 void guarded_check(struct node *n);
 /* Returns true if @n has reloaded its state since the last check, with defaults that do so in one piece. */
 bool guarded_has_blocked_to_reload(const struct node *n);
+/* Returns true if @n waits for a state, only one running member has one, and no confirmed snapshot of that
+ * member reaches the log of @n. */
+bool guarded_awaits_confirmation(const struct node *n);
 
 /* Returns true if the node may acknowledge operations now. */
 bool guarded_may_ack(const struct node *n);

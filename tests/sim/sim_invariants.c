@@ -161,8 +161,42 @@ static bool errs_again(const struct node *n)
     return again;
 }
 
-/* Notes when a wrong snapshot of this node may pass for confirmed: the node is the only voter, or
- * has made the same error in a replay. */
+/* Returns true if each other member of @n runs, and waits for a state from a peer. */
+static bool has_only_state(const struct node *n)
+{
+    const struct raft_configuration *members = &n->raft->configuration;
+    bool has = members->n > 1;
+    for (const struct raft_server *s = members->servers; s < members->servers + members->n; s++) {
+        const struct node *x = world_node(n->w, s->id);
+        has = has &&
+              (x == n || s->role == RAFT_SPARE ||
+               (x != NULL && node_up(x) && x->raft != NULL && rguard__awaits_state(replica_of(x))));
+    }
+    return has;
+}
+
+bool guarded_awaits_confirmation(const struct node *n)
+{
+    const rguard_replica *holder = NULL;
+    unsigned holders = 0;
+    if (!node_up(n) || n->raft == NULL || !rguard__awaits_state(replica_of(n))) {
+        return false;
+    }
+    FOR_EACH_NODE (x, n->w) {
+        if (node_up(x) && x->raft != NULL &&
+            rguard__conf_find(&n->raft->configuration, x->id) != NULL &&
+            !rguard__lacks_state(&replica_of(x)->node)) {
+            holder = replica_of(x);
+            holders++;
+        }
+    }
+    return holders == 1 &&
+           (holder->unconfirmed.withheld != 0 ||
+            rguard__snapshot_index(holder->raft) + 1 < rguard__log_begins(&replica_of(n)->node));
+}
+
+/* Notes when a wrong snapshot of this node may pass for confirmed: the node is the only voter, has the only
+ * state, or has made the same error in a replay. */
 static void note_unconfirmed(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
@@ -172,7 +206,8 @@ static void note_unconfirmed(struct node *n)
                        v->own.digest != w->model.v[v->own.index - 1].digest;
     const bool twice =
         wrong && rep->unconfirmed.is_replayed && v->replies.other == 0 && errs_again(n);
-    const bool lone = n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id);
+    const bool lone = n->wrong_since != 0 &&
+                      (rguard__conf_lone(&n->raft->configuration, n->id) || has_only_state(n));
     const uint64_t index = lone ? n->raft->last_applied : twice ? v->own.index : 0;
     w->unconfirmed = index > w->unconfirmed ? index : w->unconfirmed;
 }

@@ -151,6 +151,7 @@ struct lasting
 {
     bool is_lost;     /* Its machine is gone. */
     uint32_t severed; /* Its links to this bit set of nodes are cut. */
+    vtime noticed;    /* By this time both ends have noticed that the last of those is dead. */
     vtime lag;        /* Its engine takes this much longer for an entry. */
     uint64_t disk;    /* Its disk holds this many bytes, or any number if this is 0. */
 };
@@ -173,6 +174,12 @@ bool lasting_has_majority(const struct world *w);
 bool lasting_can_spare(const struct node *n);
 /* Returns true if the link between @a and @b is cut for good. */
 bool lasting_are_severed(const struct node *a, const struct node *b);
+/* With no_notice, a leader that is slow or cut off from @n keeps the lead. If that is so, this function counts
+ * the excuse, ends that one fault, and returns true. */
+bool lasting_relieve_leader(struct node *n);
+/* Returns true if @n is cut off from its leader, which may have got the lead before anybody could know that.
+ * @n has waited for it since the time @since. */
+bool lasting_cut_was_unnoticed(const struct node *n, vtime since);
 /* Returns true if @n is a member that is connected to the intact majority, and is fast enough. */
 bool lasting_must_serve(const struct node *n);
 

@@ -57,6 +57,7 @@ bool lasting_step(struct world *w, struct node *n, const struct step *s)
         }
     } else if (s->kind == STEP_SEVER && n != NULL && other != NULL && other != n) {
         n->lasting.severed |= 1u << other->id;
+        n->lasting.noticed = w->now + MAX(5000 * MS, 5 * w->election);
         net_path_dies(n, other);
     } else if (s->kind == STEP_LAG && n != NULL) {
         n->lasting.lag = cost_gap(w->schedule) * s->arg[1] / 100;
@@ -105,6 +106,33 @@ bool lasting_end(struct world *w)
         n->lasting = (struct lasting){.disk = n->lasting.disk};
     }
     return had;
+}
+
+bool lasting_relieve_leader(struct node *n)
+{
+    struct world *w = n->w;
+    struct node *leader = world_leader(w);
+    if (!w->schedule->setup.no_notice || leader == NULL ||
+        (leader->lasting.lag == 0 && !lasting_are_severed(n, leader)) ||
+        !excused(w, EXCUSE_NO_NOTICE)) {
+        return false;
+    }
+    if (lasting_are_severed(n, leader)) {
+        n->lasting.severed &= ~(1u << leader->id);
+        leader->lasting.severed &= ~(1u << n->id);
+        net_wire(w, n->id, leader->id)->cut = net_wire(w, leader->id, n->id)->cut = false;
+    } else {
+        leader->lasting.lag = 0;
+    }
+    return true;
+}
+
+/* A handover that was decided at the last moment takes up to an election timeout. */
+bool lasting_cut_was_unnoticed(const struct node *n, vtime since)
+{
+    const struct node *leader = world_leader(n->w);
+    return leader != NULL && lasting_are_severed(n, leader) &&
+           since < MAX(n->lasting.noticed, leader->lasting.noticed) + n->w->election;
 }
 
 /* ---- who must serve -------------------------------------------------------------------------- */

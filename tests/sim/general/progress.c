@@ -57,6 +57,9 @@ void progress_judge_loop(struct node *n)
     if (n->busy <= n->longest_call + 2 * entry + w->election / 2) {
         return;
     }
+    if (n->lasting.lag != 0 && world_is_sole_voter(n) && excused(n->w, EXCUSE_SOLE_VOTER)) {
+        return;
+    }
     if (guarded_has_blocked_to_reload(n) && excused(n->w, EXCUSE_BLOCKING_RELOAD)) {
         n->reload_ends = w->now + n->busy;
     } else {
@@ -97,6 +100,16 @@ static vtime majority_is_back(struct world *w)
     return at;
 }
 
+/* Returns true if @n, which has waited since the time @since, has missed a bound only for want of a handover.
+ * The rest of the trial then has only the bound of a recovery. */
+static bool lacks_handover(struct phase *p, struct node *n, vtime since)
+{
+    const bool lacks = lasting_relieve_leader(n) ||
+                       (lasting_cut_was_unnoticed(n, since) && excused(p->w, EXCUSE_UNNOTICED_CUT));
+    p->answer = lacks ? 0 : p->answer;
+    return lacks;
+}
+
 /* Lets a tenth of an election timeout pass. Returns false if the run is over. */
 static bool look(struct phase *p)
 {
@@ -113,7 +126,7 @@ static bool look(struct phase *p)
         const vtime since = n->caller.waits_since;
         if (p->answer != 0 && since != 0 &&
             w->now > MAX(since, majority_is_back(w)) + p->answer + bound_lag(w) &&
-            !n->caller.is_excused && lasting_must_serve(n)) {
+            !n->caller.is_excused && lasting_must_serve(n) && !lacks_handover(p, n, since)) {
             world_fail(w, RUN_LIVENESS, "node %u does not answer its caller within %llu ms",
                        (unsigned)n->id, IN_MS(p->answer));
         }
@@ -197,6 +210,17 @@ static void give_up(struct phase *p, vtime since, vtime bound)
     }
 }
 
+/* The operator brings the lost machines back, if @n can get no state without one. Returns true if so. */
+static bool start_confirmer(struct node *n)
+{
+    bool has_lost = false;
+    FOR_EACH_NODE (x, n->w) {
+        has_lost = has_lost || x->lasting.is_lost;
+    }
+    return has_lost && guarded_awaits_confirmation(n) && excused(n->w, EXCUSE_NO_PEER) &&
+           lasting_end(n->w);
+}
+
 /* Waits until the operator is done, and every member that must serve does. If no intact majority is
  * left, the lasting faults end. */
 static void recover(struct phase *p)
@@ -217,6 +241,10 @@ static void recover(struct phase *p)
         }
         if (w->now - began > w->election && !lasting_has_majority(w) && lasting_end(w)) {
             (void)excused(w, EXCUSE_NO_MAJORITY);
+            limit = w->now + bound;
+        }
+        struct node *late = w->now > limit ? straggler(p, since) : NULL;
+        if (late != NULL && (lasting_relieve_leader(late) || start_confirmer(late))) {
             limit = w->now + bound;
         }
         if (w->now > limit) {
@@ -353,7 +381,7 @@ static void await_member(struct phase *p, struct node *n, uint64_t own)
     const vtime began = w->now, bound = bound_catch_up(w->schedule, w->model.n - MAX(own, theirs));
     n->caller.is_excused = true;
     while (p->answer != 0 && look(p) && lack(p, n, began) != NULL && lasting_must_serve(n)) {
-        if (w->now - began > bound && p->answer != 0) {
+        if (w->now - began > bound && p->answer != 0 && !lacks_handover(p, n, began)) {
             world_fail(w, RUN_LIVENESS, "node %u is back, and does not catch up within %llu ms",
                        (unsigned)n->id, IN_MS(bound));
         }
@@ -429,7 +457,8 @@ static void try_replacement(struct phase *p, struct node *n)
     n->caller.is_excused = by->caller.is_excused = true;
     p->answer += p->answer != 0 && w->schedule->setup.no_notice ? 8 * w->election : 0;
     while (p->answer != 0 && w->task.stage != TASK_NONE && look(p)) {
-        if (w->now - began > bound + 8 * w->election && p->answer != 0) {
+        if (w->now - began > bound + 8 * w->election && p->answer != 0 &&
+            !lacks_handover(p, by, began)) {
             world_fail(w, RUN_LIVENESS, "node %u is new, and does not catch up within %llu ms",
                        (unsigned)by->id, IN_MS(bound));
         }
