@@ -363,16 +363,27 @@ static bool is_short(const struct rguard_storage *st)
     return rguard__disk_space(st) < rguard__compaction_needs(st, next_snapshot_bytes(st));
 }
 
+/* Tells whether the log's next segment would take space that a snapshot waits for. Once the log has
+ * written to that segment, only the snapshot could free it. */
+static bool needs_next_segment(const struct rguard_storage *st)
+{
+    const struct rguard_compaction *c = &st->compaction;
+    return c->yielded ? is_short(st)
+                      : c->is_due && !rguard__stores_snapshot(st->raft) &&
+                            rguard__space_beside_log(st) <
+                                next_snapshot_bytes(st) + rguard__log_reserve(st);
+}
+
 /* A full disk takes no commands, although a snapshot may be what frees space. Another attempt is
- * pointless while the state is unchanged. The log would preallocate again during the pause before it. */
+ * pointless while the state is unchanged. */
 bool rguard__compaction_tick(struct rguard_storage *st)
 {
     struct rguard_compaction *c = &st->compaction;
     const uint64_t applied = rguard__applied(st->raft);
-    if (c->yielded && rguard__may(st->node, RGUARD_MAY_STORE) && is_short(st)) {
+    c->is_due = c->is_due || (disk_bytes(st) >= interval(st) && is_short(st));
+    if (rguard__may(st->node, RGUARD_MAY_STORE) && needs_next_segment(st)) {
         rguard_wal_yield(st->node->wal);
     }
-    c->is_due = c->is_due || (disk_bytes(st) >= interval(st) && is_short(st));
     return c->is_due && rguard__log_admit(st, st->node->opt.max_entry_bytes) != 0 &&
            applied > c->failed_at && applied > rguard__snapshot_index(st->raft);
 }
