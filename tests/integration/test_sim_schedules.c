@@ -243,6 +243,7 @@ static void founding(void **state)
     passes("founding_id_shown");
     passes("founding_token_kept");
     passes("tokens_agree");
+    passes("wrong_address_and_loss");
     passes("founder_counts_a_witness");
     passes("other_token_follows");
     seeds_pass("split_first_vote", 4);
@@ -392,6 +393,7 @@ static void full_disks(void **state)
     passes("full_spare");
     passes("full_copy");
     passes("disk_stays_full");
+    passes("log_takes_snapshots_space");
 }
 
 static void a_node_starts_with_what_its_disk_has(void **state)

@@ -210,14 +210,19 @@ static void give_up(struct phase *p, vtime since, vtime bound)
     }
 }
 
-/* The operator brings the lost machines back, if @n can get no state without one. Returns true if so. */
-static bool start_confirmer(struct node *n)
+/* The operator brings the lost machines back, if @n can get no state without one, or if a stored wrong
+ * address keeps the remaining voters apart. Returns true if so. */
+static bool start_lost(struct node *n)
 {
     bool has_lost = false;
     FOR_EACH_NODE (x, n->w) {
         has_lost = has_lost || x->lasting.is_lost;
     }
-    return has_lost && guarded_awaits_confirmation(n) && excused(n->w, EXCUSE_NO_PEER) &&
+    const bool is_apart = world_leader(n->w) == NULL && !lasting_can_spare(n) &&
+                          operator_finds_wrong_address(n->w) != NULL;
+    return has_lost &&
+           (is_apart ? excused(n->w, EXCUSE_NO_MAJORITY)
+                     : guarded_awaits_confirmation(n) && excused(n->w, EXCUSE_NO_PEER)) &&
            lasting_end(n->w);
 }
 
@@ -244,7 +249,7 @@ static void recover(struct phase *p)
             limit = w->now + bound;
         }
         struct node *late = w->now > limit ? straggler(p, since) : NULL;
-        if (late != NULL && (lasting_relieve_leader(late) || start_confirmer(late))) {
+        if (late != NULL && (lasting_relieve_leader(late) || start_lost(late))) {
             limit = w->now + bound;
         }
         if (w->now > limit) {
