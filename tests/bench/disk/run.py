@@ -84,7 +84,11 @@ class Server:
 
     def order(self, verb: str) -> None:
         command = [self.command[0].with_name("rguard-member"), self.address, verb, str(self.node.id)]
-        until(lambda: subprocess.run(command, capture_output=True).returncode == 0, verb, PATIENCE)
+
+        def is_done() -> bool:
+            done = subprocess.run(command, capture_output=True)
+            return done.returncode == 0 or b"leads already" in done.stdout + done.stderr
+        until(is_done, verb, PATIENCE)
 
     def snapshot(self) -> None:
         if "ALONE" in self.env:
