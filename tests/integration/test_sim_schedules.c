@@ -211,7 +211,8 @@ static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
     passes("dead_link_is_unnoticed");
     /* These three rest on a stated limit. */
     expect(LIVENESS, "",
-           "--schedule tests/sim/schedules/dead_link_is_unnoticed.sched --refuse unnoticed_cut");
+           "--schedule tests/sim/schedules/dead_link_is_unnoticed.sched --seeds 40 --refuse "
+           "unnoticed_cut");
     expect(LIVENESS, "",
            "--schedule tests/sim/schedules/cut_off_from_leader.sched --refuse no_handover");
     expect(LIVENESS, "",
