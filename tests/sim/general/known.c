@@ -6,6 +6,8 @@
  * one, move its schedule to ../schedules/, and delete its row and its function. */
 #include "tests/sim/sim_guarded_internal.h"
 
+#include <string.h>
+
 /* This describes a failure: the node that its message begins with, or NULL, and the leader, or NULL. */
 struct failure
 {
@@ -13,12 +15,21 @@ struct failure
     struct node *n, *leader;
 };
 
+static bool cut_off_member_is_elected(const struct failure *f)
+{
+    return strstr(f->w->why, "its caller within") != NULL && f->n != NULL && f->leader != NULL &&
+           lasting_are_severed(f->n, f->leader) && schedule_has(f->w->schedule, STEP_THEN_KILL);
+}
+
 /* The last row has no name, and only ends the table. */
 static const struct
 {
     const char *name, *what;
     bool (*is)(const struct failure *f);
-} rows[] = {{NULL, NULL, NULL}};
+} rows[] = {{"cut_off_member_is_elected",
+             "an early election chooses a member that knows its link to another to be dead",
+             cut_off_member_is_elected},
+            {NULL, NULL, NULL}};
 #define ROWS (sizeof rows / sizeof rows[0] - 1)
 _Static_assert(ROWS <= MOST_KNOWN, "the summary counts the seeds of each row");
 
