@@ -5,6 +5,8 @@
 
 #include <dlfcn.h>
 #include <err.h>
+#include <errno.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -62,7 +64,8 @@ static void on_log(void *user, int level, const char *line)
 {
     (void)user;
     if (level >= RGUARD_LOG_WARN) {
-        warnx("%s", line);
+        /* warnx() writes in pieces, between which a report of another thread could begin. */
+        fprintf(stderr, "%s: %s\n", program_invocation_short_name, line);
     }
 }
 
