@@ -413,7 +413,8 @@ struct rguard_peer
  *     - A service on its own thread, whose engine has load(), votes and stores entries during each
  *       start. load() then runs on a worker, as for a leader's snapshot. That does not hold for a
  *       sole voter, for a replica that has diverged, or with RGUARD_REPAIR_OFF.
- *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying.
+ *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying, and
+ *       while the leader replays its log in slices.
  *     - A service that is far behind takes a member's state although commands of its own are open.
  *       Those end with RGUARD_ELOST.
  *     - A replica votes and stores entries during a long reload. Reads get RGUARD_ESTATE meanwhile.

@@ -197,9 +197,10 @@ static bool outruns_majority(rguard_replica *rep)
 bool rguard__is_overloaded(rguard_replica *rep, bool is_submitted)
 {
     const uint64_t ahead = rguard__backlog(rep);
-    if ((rep->catch_up.is_long && rep->blocked.why == RGUARD_BLOCK_NONE) ||
-        ((is_submitted || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6) &&
-         outruns_majority(rep))) {
+    const bool may_wait = is_submitted || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6;
+    const bool replays = rep->catch_up.is_long && rep->blocked.why == RGUARD_BLOCK_NONE;
+    if ((replays && (may_wait || rguard__behind_ms(rep) > 0)) ||
+        (may_wait && outruns_majority(rep))) {
         return true;
     }
     return ahead > 0 && (ahead + 1) * rep->catch_up.cost.entry_us / 1000 > BACKLOG_MS &&

@@ -195,6 +195,16 @@ static void only_the_new_defaults_refuse_a_proposal_on_an_old_estimate(void **st
     assert_true(rguard__is_overloaded(&s.rep, false));
 }
 
+static void only_the_newest_defaults_refuse_a_proposal_during_a_short_replay(void **state)
+{
+    (void)state;
+    s.rep.catch_up.is_long = true;
+    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
+    assert_false(rguard__is_overloaded(&s.rep, false));
+    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
+    assert_true(rguard__is_overloaded(&s.rep, false));
+}
+
 static void a_follower_forwards_a_full_queue_of_small_commands_at_once(void **state)
 {
     (void)state;
@@ -619,6 +629,7 @@ int main(void)
         TEST(rare_slow_entries_count_with_their_share),
         TEST(a_leader_takes_five_seconds_of_work),
         TEST(only_the_new_defaults_refuse_a_proposal_on_an_old_estimate),
+        TEST(only_the_newest_defaults_refuse_a_proposal_during_a_short_replay),
         TEST(a_command_that_would_be_late_stays_out_of_the_log),
         TEST(a_burst_that_just_fits_its_deadline_is_admitted),
         TEST(time_is_left_to_spare_for_a_while_after_a_command_was_late),
