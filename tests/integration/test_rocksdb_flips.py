@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """One bit flips in a file of examples/rocksdb. No client gets a wrong value, and no operator is needed.
 
-There are 72 cases. FLIPS says how many of them run, or is "all", or is a pattern for their names. SEED picks the
+There are 72 cases. FLIPS says how many of them run beside a fixed one, or is "all", or is a pattern for their names. SEED picks the
 sample, and the bit in each case.
 """
 import itertools
@@ -160,7 +160,9 @@ def method_for(case: Case) -> Callable[[Flips], None]:
 
 def picked() -> list[Case]:
     if FLIPS.isdigit():
-        return random.Random(SEED).sample(CASES, int(FLIPS))
+        # Only the query's own report heals this case, so every sample has it.
+        reported = next(case for case in CASES if "_".join(case) == "table_follower_before_query")
+        return [reported, *random.Random(SEED).sample(CASES, int(FLIPS))]
     return [case for case in CASES if FLIPS == "all" or re.search(FLIPS, "_".join(case))]
 
 

@@ -320,12 +320,13 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
 
 /* ---- the loop's side ------------------------------------------------------------------------- */
 
-/* The body's own return value is kept apart, so that none is taken for an error of the guard. */
+/* The body's own return value is kept apart, so that none is taken for an error of the guard. The
+ * replica has to see a report of damage, though. */
 static int run_body(void *user)
 {
     struct job *j = user;
     j->status = j->order.body(j->order.user, j->bytes, j->request.len);
-    return 0;
+    return j->status == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0;
 }
 
 static int run(struct rguard_request *r, void *result)
