@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """An engine reports a damaged file, and linked files are verified after a load. The engine is table_engine.c."""
+import os
 import shutil
+import signal
+from pathlib import Path
 
 from cluster import free_port, until
 from test_links import EVERY, LinksTest, Tables, flip_a_bit
@@ -13,8 +16,8 @@ STAYS_UNVERIFIED = "raftlog/link.verify=errno(ENOMEM)"
 class Cluster(LinksTest):
     def begin(self, words: str, off: str = "") -> list[Tables]:
         """Returns three members that have two snapshots each, the leader first."""
-        peers = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
-        self.nodes = [Tables(self, id, peers).start(f"{words} {EVERY}", off=off) for id in (1, 2, 3)]
+        self.peers = [f"127.0.0.1:{free_port()}" for _ in range(3)]
+        self.nodes = [Tables(self, id, ",".join(self.peers)).start(f"{words} {EVERY}", off=off) for id in (1, 2, 3)]
         self.renew(*self.nodes)
         until(lambda: len({node.info()["applied"] for node in self.nodes}) == 1)
         until(lambda: all(node.is_tidy() for node in self.nodes))
@@ -52,12 +55,23 @@ class Reports(Cluster):
 
     def hashed_as_good(self, off: str = "") -> Tables:
         """Returns a member whose newest snapshot has a damaged table, and a checksum that fits it."""
-        leader, member, _ = self.begin(REPORTS, off)
-        until(lambda: self.write(self.nodes, 1) or member.snapshots()[-1] < member.info()["applied"] and member.is_tidy())
-        count = leader.info()["count"]
-        member.shows(count=count)
-        flip_a_bit(table := member.home / f"db/{count}.sst")
-        until(lambda: table.stat().st_nlink > 1 and table in member.shared() or self.write(self.nodes, 1))
+        _, member, _ = self.begin(REPORTS, off)
+
+        def damaged_table() -> Path | None:
+            """The member is stopped meanwhile, so that no snapshot takes the table between the look and the flip."""
+            self.write(self.nodes, 1)
+            table = member.home / f"db/{member.info()['count']}.sst"
+            member.process.send_signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, member.process.pid, os.WSTOPPED)
+            if is_new := table.stat().st_nlink == 1:
+                flip_a_bit(table)
+            member.process.send_signal(signal.SIGCONT)
+            return table if is_new else None
+
+        table = until(damaged_table)
+        self.write(self.nodes, 1)
+        self.tool(f"rguard-member {self.peers[member.id - 1]} snapshot {member.id}")
+        self.assertIn(table, member.shared())
         until(member.is_tidy)
         return member
 
