@@ -183,6 +183,21 @@ uint32_t rguard__history_of_site(const struct rguard__diagnosis *d)
     return d->by_chance ? count_of(&copy, rguard__locate_by_path(d->site))->count : 0;
 }
 
+void rguard__history_drop_incurable(void)
+{
+    if (history.incurable.has_spread) {
+        history.incurable = (struct rguard__diagnosis){.site = 0};
+    }
+}
+
+void rguard__describe_incurable(const struct rguard__diagnosis *d,
+                                char line[RGUARD__INCURABLE_LINE])
+{
+    rguard__put(&(struct rguard__text){line, RGUARD__INCURABLE_LINE, 0},
+                "an %s of a block of %lu bytes keeps damaging other blocks",
+                d->error == RGUARD__UNDERRUN ? "underrun" : "overrun", (unsigned long)d->len);
+}
+
 int rguard__restart_enable(void)
 {
     if (start == NULL) {
@@ -516,6 +531,13 @@ void rguard__restart(void)
 {
     RGUARD_ASSERT(start != NULL);
     rguard__restart_claim();
+    /* The next image would begin just as this one has, and so meet the same damage. */
+    if (history.incurable.has_spread && next.history.incurable.has_spread) {
+        char why[RGUARD__INCURABLE_LINE];
+        rguard__describe_incurable(&next.history.incurable, why);
+        say("the process is not restarted after all: ", why);
+        return;
+    }
     count_restart();
     if (rguard__priority_set(usual_priority) || !delegate()) {
         replace_image();

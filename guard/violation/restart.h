@@ -46,7 +46,8 @@ struct rguard__history
         uint32_t count;
     } by_chance[RGUARD__COUNTED_SITES];
     /* The last image has ended with this finding, if its site is incurable and the damage had reached
-     * another block, which is never excused. Otherwise this is all zeros. */
+     * another block, which is never excused. Otherwise this is all zeros. While it stands, another such
+     * finding ends the process without a restart. */
     struct rguard__diagnosis incurable;
 };
 
@@ -68,6 +69,14 @@ void rguard__history_assume_timeouts(uint64_t index, uint32_t count);
 void rguard__history_add_site(const struct rguard__diagnosis *d);
 /* Returns how often the earlier images have made the finding @d by chance. */
 uint32_t rguard__history_of_site(const struct rguard__diagnosis *d);
+/* Withdraws the history's incurable finding, because this image has a remedy that the last one lacked.
+ * The caller must have only a bounded number of those. */
+void rguard__history_drop_incurable(void);
+
+/* Writes to @line what the incurable finding @d is. This is signal-safe. */
+#define RGUARD__INCURABLE_LINE 96u
+void rguard__describe_incurable(const struct rguard__diagnosis *d,
+                                char line[RGUARD__INCURABLE_LINE]);
 
 /* Makes faults restart the calling process, until a matching rguard__restart_disable(). Returns 0,
  * or -errno if the process could not find out how it was started, as without /proc. */
@@ -106,8 +115,8 @@ extern uint32_t rguard__restarting __attribute__((visibility("hidden")));
 /* Frees a descriptor that was set aside, so that the way to the new image can open files. */
 void rguard__restart_free_descriptor(void);
 
-/* Replaces the process. It returns only if that has failed, which it has said on standard error,
- * and the caller must then end the process. */
+/* Replaces the process. It returns only if that has failed, or if this image has both begun and ended
+ * with an incurable finding. It has then said so on standard error, and the caller must end the process. */
 void rguard__restart(void);
 
 /* Replaces the process if the thread that has met a fault asks for that. It does if it may not raise

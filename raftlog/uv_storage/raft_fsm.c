@@ -5,7 +5,8 @@
  *     libraft --> apply() here --> the program's apply() --> the heap's check --> libraft answers
  *
  * A fault or a finding replaces the process (guard/fault/apply_guard.h). The new image starts as
- * after any crash, and libraft replays the log.
+ * after any crash, and libraft replays the log. The adapter has no mitigations, so the start fails
+ * if the replay keeps damaging other blocks.
  *
  * Invariant: without the guarded heap nothing is changed, in the struct raft or in the process. */
 #include "guard/support/testing.h"
@@ -45,6 +46,13 @@ int rguard__uv_storage_guard(struct rguard_uv_storage *o)
     struct raft *r = rguard__heap(NULL) != NULL ? rguard__raft_of(o->io) : NULL;
     if (r == NULL || o->raft != NULL) {
         return 0;
+    }
+    if (rguard__history()->incurable.has_spread) {
+        char damage[RGUARD__INCURABLE_LINE];
+        rguard__describe_incurable(&rguard__history()->incurable, damage);
+        return rguard__fail(o->why, sizeof o->why, RGUARD_EVIOLATION,
+                            "%s; the log in %s is intact; fix the program, then start it again",
+                            damage, o->dir);
     }
     o->guard = (struct rguard__apply_guard){.dir = o->dir, .every_fault = true, .restarts = true};
     pthread_mutex_lock(&starting);

@@ -80,7 +80,8 @@ int rguard__uv_storage_fill(struct rguard_disk *d, struct raft_snapshot *s);
 
 /* Sleeps, if the process has been restarted several times in a row. */
 void rguard__uv_storage_back_off(struct rguard_uv_storage *o);
-/* Guards the applies from now on, and makes faults restart the process. */
+/* Guards the applies from now on, and makes faults restart the process. It fails with
+ * RGUARD_EVIOLATION if the last image has ended with an incurable finding (restart.h). */
 int rguard__uv_storage_guard(struct rguard_uv_storage *o);
 /* Undoes rguard__uv_storage_guard(). The program may have freed a struct raft that did not start,
  * so that gets its raft_fsm back only if @raft_exists. */

@@ -536,6 +536,10 @@ static int restore(void *user, const void *data, size_t len)
     if (has("values") && len > 0) {
         make_values(0, VALUES);
     }
+    if (has("load_overruns") && len > 0) {
+        make_values(1, 100);
+        use_value("store", 50, 100);
+    }
     if (has("keys")) {
         load_keys();
     }

@@ -6,7 +6,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from cluster import BIN, TREE, until
+from cluster import BIN, PATIENCE, TREE, until
 from observe import await_event, events
 from test_restart import BUILD, HEAP, compiled
 from test_status import status
@@ -249,6 +249,29 @@ class BeyondTheGap(Older):
         for node in nodes:
             node.shows(state="poisoned", count=0)
             self.assertIn("needs at least 128 bytes of padding", node.said())
+
+    def test_such_damage_in_every_load_ends_the_process(self) -> None:
+        node = self.alone("snapshots", env=HEAP)
+        self.await_snapshot(node)
+        self.stop(node)
+        node.start("load_overruns", "heap_sample", env=HEAP | {"RGUARD_PADDING_MIB": "0"}, ready=False)
+        until(lambda: node.process.poll() is not None or node.said().count("restarted in place") > 5, "six findings")
+        self.assertEqual(node.process.poll(), -signal.SIGABRT, node.said())
+        self.assertIn("not restarted after all: an overrun of a block of 24 bytes keeps damaging", node.said())
+
+    def test_such_damage_ends_a_program_without_a_replica_at_once(self) -> None:
+        Path("lone.c").write_text("""#include <stdlib.h>
+            int main(void) {
+                char *row[64];
+                for (int i = 0; i < 64; i++) row[i] = malloc(24);
+                for (int at = 24; at < 124; at++) row[32][at] = 1;
+                free(row[32]);
+            }""")
+        subprocess.run(["cc", "lone.c", f"-L{BUILD}", f"-Wl,-rpath,{BUILD},--no-as-needed", "-lraftguard",
+                        "-o", "lone"], check=True)
+        done = subprocess.run(["./lone"], env=os.environ | HEAP, capture_output=True, text=True, timeout=PATIENCE)
+        self.assertEqual(done.returncode, -signal.SIGABRT)
+        self.assertNotIn("restart", done.stderr)
 
     def test_a_grown_block_that_is_overrun_further_ends_the_process(self):
         nodes = self.filled()

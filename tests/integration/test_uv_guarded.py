@@ -66,6 +66,12 @@ class Guarded(unittest.TestCase):
             self.assertRegex(image, r"entry 12\b")
             self.assertNotRegex(image, r"bad: acknowledged 1[2-9]")
 
+    def test_an_overrun_that_keeps_reaching_other_blocks_fails_the_start(self) -> None:
+        self.start("spread", "always", RGUARD_TEST_OFF="heap_sample")
+        until(lambda: self.node.process.poll() is not None or self.said().count("bad: bug") > 5, "five findings")
+        self.assertEqual((self.said().count("bad: bug"), self.node.process.poll()), (5, 1), self.said())
+        self.said("raft_start.*an overrun of a block of 72 bytes keeps damaging other blocks")
+
     def test_a_replay_is_refused(self):
         self.start("apply", "once", RGUARD_REPLAY="bundle-1")
         self.assertEqual(self.node.process.wait(PATIENCE), 2)

@@ -32,7 +32,8 @@ struct member
     uv_loop_t loop;
     pthread_t thread;
     const char *dir, *address, *bug;
-    char *old; /* No apply allocates or frees this block. */
+    char *old;     /* No apply allocates or frees this block. */
+    char *row[64]; /* Nor does any apply touch these, which lie side by side. */
     bool waits, struck;
 };
 
@@ -59,6 +60,11 @@ static int apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **res
     *result = buf->base;
     if (*(const raft_index *)buf->base == GUILTY && strikes(m, "apply")) {
         overrun(malloc(len));
+    }
+    if (*(const raft_index *)buf->base == GUILTY && strikes(m, "spread")) {
+        for (size_t by = 0; by < 100; by++) {
+            overrun(m->row[32] + 2 * len + by);
+        }
     }
     return 0;
 }
@@ -111,6 +117,9 @@ static void *run(void *member)
     m->fsm =
         (struct raft_fsm){.version = 1, .apply = apply, .snapshot = snapshot, .restore = restore};
     m->old = malloc(len);
+    for (size_t i = 0; i < sizeof m->row / sizeof *m->row; i++) {
+        m->row[i] = malloc(3 * len);
+    }
 #ifdef RAFT_VERSION_NUMBER
     m->transport.version = 1;
 #endif
@@ -139,7 +148,7 @@ int main(int argc, char **argv)
     static struct member members[4];
     const int n = argc / 2 - 1;
     if (n < 1 || n > 4 || argc % 2 != 0) {
-        errx(64, "usage: apply|snapshot|none DIR ADDRESS [DIR ADDRESS]...");
+        errx(64, "usage: apply|spread|snapshot|none DIR ADDRESS [DIR ADDRESS]...");
     }
     struct rguard_fp_error error;
     if (rguard_fp_init_from_env(&error) != 0) {

@@ -145,6 +145,13 @@ static void recognize(rguard_replica *rep, struct rguard_failure *f,
     }
 }
 
+/* Lets the replica apply entries, and the process restart, in spite of the last image's damage. */
+static void drop_incurable(rguard_replica *rep)
+{
+    rep->tolerance.incurable = (struct rguard__diagnosis){.site = 0};
+    rguard__history_drop_incurable();
+}
+
 /* Adds or widens a mitigation. Returns true also if the table covers the error already, and only the
  * block was older; false if the error cannot be made harmless, or a bound is reached. */
 static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
@@ -174,7 +181,7 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
     }
     if (step == RGUARD__STEP_WIDENED) {
         announce(rep, at, v->index, 0);
-        rep->tolerance.incurable = (struct rguard__diagnosis){.site = 0};
+        drop_incurable(rep);
     } else {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "entry %" PRIu64 " has hit a block that lacks its mitigation: %s %s", v->index,
@@ -209,7 +216,7 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
         rep->tolerance.records_until = UINT64_MAX;
     }
     if (step == RGUARD_NEXT_BLOCK) { /* The replica stops before the entry that is to blame. */
-        rep->tolerance.incurable = (struct rguard__diagnosis){.site = 0};
+        drop_incurable(rep);
     }
     return step;
 }
@@ -217,12 +224,10 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
 void rguard__incurable_text(const rguard_replica *rep, char line[RGUARD_BUG_LINE])
 {
     const struct rguard__diagnosis *d = &rep->tolerance.incurable;
-    struct rguard_text t = {line, RGUARD_BUG_LINE, 0};
     line[0] = '\0';
     if (d->has_spread) {
-        rguard__text_add(&t, "an %s of a block of %" PRIu64 " bytes keeps damaging other blocks",
-                         rguard__error_name(d->error), d->len);
-        add_need(&t, d);
+        rguard__describe_incurable(d, line);
+        add_need(&(struct rguard_text){line, RGUARD_BUG_LINE, strlen(line)}, d);
     }
 }
 
