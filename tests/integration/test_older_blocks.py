@@ -273,6 +273,21 @@ class BeyondTheGap(Older):
         self.assertEqual(done.returncode, -signal.SIGABRT)
         self.assertNotIn("restart", done.stderr)
 
+    def test_the_padding_of_a_peer_cures_a_fifth_finding(self) -> None:
+        nodes = self.cluster("", off="heap_sample,warn,warn_of_damage", env=HEAP)
+        self.put(nodes, "few_values")
+        leader = self.leader(nodes)
+        member, peer = (node for node in nodes if node is not leader)
+        for deed in "store 50", "under 50", "store 50", "store 50 65":
+            self.damage(member, deed)
+        self.put(nodes, "few_values")  # Now the peer's blocks, too, have 512 bytes of padding.
+        self.damage(peer, "store 50 513")
+        until(lambda: 4096 in paddings(member), "the peer's padding")
+        self.damage(member, "store 50 1000")
+        self.assertIn("has hit a block that lacks its mitigation", member.said())
+        # The member has not given up on the site, so it also restarts for more padding.
+        self.damage(member, "store 50 6000")
+
     def test_a_grown_block_that_is_overrun_further_ends_the_process(self):
         nodes = self.filled()
         self.put(nodes, "value copy 190000")

@@ -181,12 +181,12 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
     }
     if (step == RGUARD__STEP_WIDENED) {
         announce(rep, at, v->index, 0);
-        drop_incurable(rep);
     } else {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "entry %" PRIu64 " has hit a block that lacks its mitigation: %s %s", v->index,
                     rguard__error_name(d.error), bug.place);
     }
+    drop_incurable(rep);
     changed(rep);
     return true;
 }
