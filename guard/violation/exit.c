@@ -14,7 +14,7 @@
 _Atomic enum rguard__exit_phase rguard__exit_phase;
 
 static RGUARD__PER_THREAD enum rguard__exit_part part;
-static atomic_uint jobs;
+static atomic_uint jobs, vouched_jobs;
 static atomic_bool is_claimed, has_failed;
 /* The workers are those of this process, or of the one that has forked it. */
 static _Atomic enum { NO_WORKERS, OWN_WORKERS, PARENTS_WORKERS } workers;
@@ -28,7 +28,14 @@ static RGUARD__PER_THREAD unsigned vouching_of_job;
 
 void rguard__exit_vouch(bool begins)
 {
-    vouching = (vouching | 1u) + (begins ? 2u : 1u);
+    unsigned seen = vouching;
+    while (seen % 2 != begins && !atomic_compare_exchange_weak(&vouching, &seen, seen + 1)) {
+    }
+}
+
+unsigned rguard__exit_vouched_jobs(void)
+{
+    return vouched_jobs;
 }
 
 bool rguard__exit_is_vouched_for(void)
@@ -50,12 +57,14 @@ void rguard__exit_job_begin(void)
 {
     part = RGUARD__PART_WORKER;
     vouching_of_job = vouching;
+    vouched_jobs += vouching_of_job % 2;
     workers = OWN_WORKERS;
     jobs++;
 }
 
 void rguard__exit_job_end(void)
 {
+    vouched_jobs -= vouching_of_job % 2;
     jobs--;
     part = RGUARD__PART_NONE;
 }
@@ -132,7 +141,7 @@ void rguard__exit_set_failed(void)
 
 void rguard__exit_after_fork(void)
 {
-    jobs = vouching = 0;
+    jobs = vouched_jobs = vouching = 0;
     workers = workers == NO_WORKERS ? NO_WORKERS : PARENTS_WORKERS;
     part = RGUARD__PART_NONE;
     is_claimed = has_failed = false;

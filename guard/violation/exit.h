@@ -31,11 +31,13 @@ static inline bool rguard__exiting(void)
     return __builtin_expect(rguard__exit_phase != RGUARD__EXIT_NOT, 0);
 }
 
-/* The exiting thread calls this before and after it waits for a request of its own. By that request
- * it vouches for the engine. */
+/* Begins or ends a wait of the exiting thread for a snapshot, which vouches for the engine. A repeated
+ * call changes nothing. */
 void rguard__exit_vouch(bool begins);
 /* Returns true on a worker whose job has begun during such a wait, as long as that wait lasts. */
 bool rguard__exit_is_vouched_for(void);
+/* Returns how many jobs that have begun during such a wait are still running. */
+unsigned rguard__exit_vouched_jobs(void);
 
 /* Returns true once the program's destructors may have destroyed the calling thread's engine. */
 static inline bool rguard__engine_is_dying(void)

@@ -5,6 +5,7 @@
 #include "raftlog/replica/replica.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <pthread.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
@@ -31,8 +32,8 @@ static struct watch
 } watch;
 /* True if the exiting thread has slept in the library since the watch last looked. */
 static atomic_bool has_awaited;
-/* True once the program's last handler has returned. */
-static atomic_bool is_over;
+/* The marks from 1 to this number have yet to be passed. exit() passes the newest first. */
+static atomic_uint marks;
 
 static uint64_t now_ms(void)
 {
@@ -53,7 +54,8 @@ static bool are_at_rest(bool is_last)
         return false;
     }
     for (struct rguard_exit *e = LIST_FIRST(&replicas); e != NULL; e = LIST_NEXT(e, link)) {
-        are &= e->hold != NULL ? e->hold(e->user, is_last) : runs_no_loop(e->tid);
+        are &= e->hold != NULL ? e->hold(e->user, is_last)
+                               : rguard__engine_is_dying() || runs_no_loop(e->tid);
     }
     pthread_mutex_unlock(&mutex);
     return are;
@@ -65,6 +67,7 @@ static void bring_to_rest(void)
     while (!are_at_rest(false) && rguard__exit_await(until_ms)) {
     }
     (void)are_at_rest(true);
+    rguard__exit_end_vouching();
 }
 
 /* The child of a fork has none of its parent's loops. */
@@ -138,6 +141,14 @@ bool rguard__exit_await(uint64_t until_ms)
     return rguard__exit_nap(until_ms);
 }
 
+void rguard__exit_end_vouching(void)
+{
+    const uint64_t until_ms = now_ms() + RGUARD__EXIT_WAIT_MS;
+    rguard__exit_vouch(false);
+    while (rguard__exit_vouched_jobs() > 0 && rguard__exit_await(until_ms)) {
+    }
+}
+
 /* A function that is registered during exit() runs as soon as the present handler has returned. */
 static void on_handler_end(void)
 {
@@ -158,10 +169,10 @@ static void begin_period(enum rguard_exit_pace pace, unsigned busy_periods)
 static enum rguard_exit_pace measure_pace(void)
 {
     const uint64_t ms = now_ms() - watch.since_ms;
-    if (watch.stage == UNWATCHED && !is_over && atexit(on_handler_end) == 0) {
-        watch.stage = WATCHED;
-        begin_period(RGUARD_EXIT_MOVES, 0);
-    } else if (watch.stage == UNWATCHED || is_over || atomic_exchange(&has_awaited, false)) {
+    if (watch.stage == UNWATCHED) {
+        watch.stage = atexit(on_handler_end) == 0 ? WATCHED : UNWATCHED;
+        begin_period(watch.stage == WATCHED ? RGUARD_EXIT_MOVES : RGUARD_EXIT_WORKS, 0);
+    } else if (atomic_exchange(&has_awaited, false)) {
         begin_period(RGUARD_EXIT_MOVES, 0);
     } else if (ms >= RGUARD_EXIT_STILL_MS) {
         const bool is_still = (rguard__exit_used_ns() - watch.used_ns) / 1000000u < ms / STILL_PART;
@@ -189,13 +200,23 @@ enum rguard_exit_pace rguard__exit_pace(void (*release)(void *user), void *user)
     return pace;
 }
 
-static void end_watch(void)
+static void pass_mark(void)
 {
-    is_over = true;
+    marks--;
+    if (rguard__exit_part() == RGUARD__PART_EXITS) {
+        bring_to_rest();
+    }
 }
 
-/* The library's wait for its workers follows the program's handlers, and must release no loop. */
-__attribute__((constructor(102))) static void end_watch_after_program(void)
+unsigned rguard__exit_mark(void)
 {
-    (void)atexit(end_watch);
+    pthread_mutex_lock(&mutex);
+    const unsigned mark = !rguard__exiting() && atexit(pass_mark) == 0 ? ++marks : UINT_MAX;
+    pthread_mutex_unlock(&mutex);
+    return mark;
+}
+
+bool rguard__exit_has_passed(unsigned mark)
+{
+    return marks < mark;
 }

@@ -55,6 +55,13 @@ bool rguard__exit_tick(rguard_replica *rep);
 /* Returns the pace of exit(); call it every few ms. With RGUARD_EXIT_WAITS it has called @release, and
  * the loops are brought to rest again before the next handler runs. */
 enum rguard_exit_pace rguard__exit_pace(void (*release)(void *user), void *user);
+/* Puts a mark among the handlers of exit(), and returns it. An engine that exists now is destroyed
+ * after exit() has passed the mark, and the loops are brought to rest there. */
+unsigned rguard__exit_mark(void);
+/* Returns true once exit() has passed @mark, or if that could not be put. */
+bool rguard__exit_has_passed(unsigned mark);
+/* Lets no further worker enter an engine, and waits for those that were vouched for. */
+void rguard__exit_end_vouching(void);
 /* Does what rguard__exit_nap() does. If the exiting thread sleeps here, it does not stand still. */
 bool rguard__exit_await(uint64_t until_ms);
 

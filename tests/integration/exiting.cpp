@@ -34,6 +34,8 @@ std::atomic<bool> is_dead, is_due, exit_is_called, is_in_call;
 /* This is true once a view was opened or written after the engine had begun to die. */
 std::atomic<bool> has_dead_view;
 std::atomic<long> acknowledged;
+/* With the first, a worker is slow to write a view. It then sets the second. */
+std::atomic<bool> is_view_slow, is_in_view;
 
 bool has(const char *word)
 {
@@ -122,6 +124,10 @@ int view_open(void *, uint64_t, void **view)
 int view_write(void *, void *view, rguard_stream *out)
 {
     const int rv = rguard_stream_write(out, view, sizeof(long));
+    if (is_view_slow) {
+        is_in_view = true;
+        usleep(200000);
+    }
     enter("worker");
     has_dead_view = is_dead.load();
     return rv;
@@ -215,6 +221,46 @@ void spin()
     say(rv == RGUARD_ECANCELED || rv == 0 ? "answered" : "BAD: the outcome");
 }
 
+/* Waits for a writer that has no deadline, on a member that has no quorum. */
+void drain_alone()
+{
+    std::thread([] {
+        for (int i = 0; i < 20; i++) {
+            count(rguard_submit(service, "goodbye", 7, 0, nullptr, nullptr));
+        }
+    }).join();
+    dprintf(STDOUT_FILENO, "stored: %ld\n", acknowledged.load());
+}
+
+/* Has another thread fill the queue, and may then add a command of its own. */
+void flood()
+{
+    std::thread([] {
+        const auto done = [](void *, int) {
+            if (is_dead) {
+                say("BAD: a callback runs after the destructors have begun");
+            }
+        };
+        while (rguard_submit_async(service, "a", 1, 0, nullptr, done, nullptr) == 0) {
+        }
+    }).join();
+    if (has("adds")) {
+        const auto done = [](void *, int status) { say(status == 0 ? "added" : "not added"); };
+        if (const int rv = rguard_submit_async(service, "goodbye", 7, 0, nullptr, done, nullptr)) {
+            done(nullptr, rv);
+        }
+    }
+}
+
+/* Submits enough for several ordinary snapshots, but stops as soon as a worker writes one. */
+void make_snapshot_due()
+{
+    is_view_slow = true;
+    for (int i = 0; i < 100 && !is_in_view; i++) {
+        count(rguard_submit(service, "a", 1, 0, nullptr, nullptr));
+    }
+}
+
 void save()
 {
     std::promise<int> saved;
@@ -231,14 +277,27 @@ void save()
 
 std::thread *clients[2], *loop_thread;
 
-void close_service()
+void join_clients()
 {
-    rguard_service_stop(service);
     for (std::thread *client : clients) {
         if (client != nullptr) {
             client->join();
         }
     }
+}
+
+/* This runs after all atexit() functions, also after those of a static libraftguard. */
+__attribute__((destructor)) void finish()
+{
+    if (has("fini")) {
+        join_clients();
+    }
+}
+
+void close_service()
+{
+    rguard_service_stop(service);
+    join_clients();
     rguard_service_close(service);
     say("closed");
 }
@@ -347,7 +406,7 @@ void fork_and_exit()
 
 int end()
 {
-    while (acknowledged < 50) {
+    while (acknowledged < 50 && !has("alone")) {
         usleep(1000);
     }
     if (has("fork")) {
@@ -416,7 +475,7 @@ int main(int argc, char **argv)
     o.address = peers[o.id - 1].address;
     o.election_ms = o.n_peers > 1 ? 500 : 200;
     o.heartbeat_ms = 20;
-    o.snapshot_threshold = has("saves") ? 1000000 : 20;
+    o.snapshot_threshold = has("rarely") ? 1000000 : 20;
     o.defaults = has("defaults") ? RGUARD_DEFAULTS_0_5 : 0;
     o.key_file = has("key") ? "key" : nullptr;
     o.watch = has("watch");
@@ -427,6 +486,9 @@ int main(int argc, char **argv)
     if (has("close")) {
         after_the_engine.run = has("replica") ? close_replica : close_service;
     }
+    if (has("pool")) {
+        after_the_engine.run = join_clients;
+    }
     if (has("replica") || has("shared")) {
         loop_thread = new std::thread(open_replica, o);
     } else if (rguard_service_open(&o, &service, why, sizeof why) != 0) {
@@ -435,8 +497,16 @@ int main(int argc, char **argv)
     if (has("goodbye")) {
         std::atexit(submit_goodbye);
     }
-    if (has("drains") || has("spins") || has("saves")) {
-        std::atexit(has("drains") ? drain : has("spins") ? spin : save);
+    /* These handlers run in the opposite order. */
+    const std::pair<const char *, void (*)()> handlers[] = {
+        {"drains", drain},         {"alone", drain_alone},
+        {"spins", spin},           {"floods", flood},
+        {"saves", save},           {"delegates", [] { std::thread(save).join(); }},
+        {"due", make_snapshot_due}};
+    for (const auto &handler : handlers) {
+        if (has(handler.first)) {
+            std::atexit(handler.second);
+        }
     }
     if (has("show")) {
         return rguard_query(service, nullptr, 0, 0, show_goodbyes, nullptr);

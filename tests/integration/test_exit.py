@@ -100,15 +100,31 @@ class Exit(ClusterTest):  # type: ignore[misc]
         self.exits("drains polls close", "stored: 20", "closed", link="static")
         self.exits("drains defaults", "stored: 0")
 
+    def test_a_destructor_joins_its_threads_after_the_engine_is_gone(self) -> None:
+        self.exits("pool")
+        self.exits("fini", link="static")
+
+    def test_a_handler_waits_for_a_writer_that_has_no_quorum(self) -> None:
+        self.addresses += [f"127.0.0.1:{free_port()}" for _ in range(2)]
+        self.exits("alone", "stored: 0")
+
+    def test_other_threads_fill_the_queue(self) -> None:
+        self.exits("floods adds", "added")
+        self.exits("floods close", "closed")
+
+    def test_the_last_command_of_a_handler_makes_a_snapshot_due(self) -> None:
+        for words in "due", "due defaults":
+            self.exits(words)
+
     def test_a_handler_that_spins_for_another_thread_ends(self) -> None:
         self.exits("spins", "answered")
 
     def test_a_slow_destructor_of_the_engine_is_not_taken_to_wait(self) -> None:
-        for words in "computes", "sleeps defaults":
+        for words in "computes", "sleeps", "sleeps defaults":
             self.exits(words)
 
     def test_a_handler_waits_for_a_snapshot(self) -> None:
-        for words in "saves", "saves defaults":
+        for words in "saves rarely", "saves rarely defaults", "delegates rarely", "due saves":
             self.exits(words, "goodbye: applied", "saved: success")
             self.assertTrue(list(Path("1").glob("snapshot-*")))
 

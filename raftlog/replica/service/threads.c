@@ -12,6 +12,8 @@
  * request of the exiting thread the loop runs while that thread waits, so no destructor runs
  * meanwhile. The requests of other threads are canceled with RGUARD_DEFAULTS_0_5 or later. Otherwise
  * they are put off, and the loop runs for them while a destructor seems to wait for them (exit.h).
+ * That ends before the objects that are older than the service are destroyed, because the engine
+ * may be one of them. It also ends if it does not help. From then on the requests are canceled.
  *
  * Invariant: every job that was queued is answered once, before the replica is gone. None of a
  * caller's callbacks runs after that caller has left. */
@@ -30,15 +32,18 @@
 /* The loop looks at the deadlines, and scrubs, every so many ms. */
 #define TIMER_MS 10u
 /* When exit() begins, the requests that are open get this many ms. A later request, or the closing,
- * gets the second number. */
+ * gets the second number, which counts anew whenever the loop makes progress. */
 #define EXIT_OPEN_MS 1000u
 #define EXIT_LATE_MS 5000u
-/* A callback that the exiting thread has asked for gets this many ms if a worker is busy. */
+/* Progress prolongs a wait of exit() to this many ms at most. */
 #define EXIT_WORK_MS 60000u
 
 /* A service's own thread RUNS until exit() has it HELD. It is LOST if it has not come to rest in
  * time, or has called exit() itself. Such a service is never freed. */
 enum hold { RUNS, HELD, LOST };
+
+/* This is what exit() does with the requests of other threads. It goes through these in this order. */
+enum others { PUT_OFF, TO_BE_CANCELED, CANCELED };
 
 /* A call can ask the replica for these kinds of callback. */
 enum callback { PROPOSAL, READ, CHANGE, SNAPSHOT, CALLBACKS };
@@ -50,7 +55,7 @@ struct rguard_service
 {
     /* These fields do not change once the service runs. */
     bool has_thread, scrubs;
-    bool puts_off;    /* True if exit() puts the requests of other threads off, and cancels none. */
+    bool puts_off;    /* True if exit() may put the requests of other threads off. */
     pthread_t thread; /* This is the loop's thread. */
     pid_t pid;        /* This process has opened the service. */
     size_t max_bytes, max_command;
@@ -66,6 +71,12 @@ struct rguard_service
     struct job *running; /* The loop is in a callback of this job, or NULL. */
 
     _Atomic enum hold hold;
+    _Atomic enum others others;
+    atomic_uint mark; /* No request is put off once exit() has passed this mark. */
+    /* During exit(), the loop has last made progress, or owed nothing, at this time. */
+    _Atomic uint64_t progress_ms;
+    /* The present handler has waited for the requests of other threads since this time, or it is 0. */
+    _Atomic uint64_t served_ms;
     /* During exit() the loop is held at @hold_ms, even if it owes answers, and cancels its requests
      * at @cancel_ms. Both are NEVER before, and only the exiting thread changes them. */
     _Atomic uint64_t hold_ms, cancel_ms;
@@ -223,7 +234,7 @@ static void take_up(rguard_service *svc)
 /* Queues @j behind all earlier jobs. Call it with the service's mutex. */
 static void insert(rguard_service *svc, struct job *j)
 {
-    if (svc->puts_off && is_overtaken(svc)) {
+    if (is_overtaken(svc)) {
         /* The wait for exit() to stand still must not use up the deadline. */
         j->deadline_ms += j->deadline_ms != NEVER ? 2 * RGUARD_EXIT_STILL_MS : 0;
         TAILQ_INSERT_TAIL(&svc->put_off, &j->request, link);
@@ -244,10 +255,13 @@ static void insert(rguard_service *svc, struct job *j)
 static int admit(const rguard_service *svc, const struct job *j)
 {
     const bool fits =
-        svc->jobs < RGUARD_MAX_REQUESTS && j->request.len <= svc->max_bytes - svc->bytes;
-    const bool is_late = is_overtaken(svc) && (!svc->puts_off || svc->hold == LOST);
+        svc->jobs < RGUARD_MAX_REQUESTS && svc->bytes + j->request.len <= svc->max_bytes;
+    /* The exiting thread has one job at a time, and nobody else would make room for that. */
+    const bool needs_no_room =
+        j->order.call != NULL || (svc->has_thread && rguard__exiting() && !is_overtaken(svc));
+    const bool is_late = is_overtaken(svc) && (svc->others != PUT_OFF || svc->hold == LOST);
     return svc->state >= STOPPING || is_late ? RGUARD_ECANCELED
-           : fits || j->order.call != NULL   ? 0
+           : fits || needs_no_room           ? 0
                                              : RGUARD_EBUSY;
 }
 
@@ -289,7 +303,7 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
         return RGUARD_ETOOBIG;
     }
     const bool at_exit = svc->has_thread && rguard__exiting();
-    if (at_exit && (is_gone(svc) || (is_overtaken(svc) && !svc->puts_off))) {
+    if (at_exit && (is_gone(svc) || (is_overtaken(svc) && svc->others != PUT_OFF))) {
         rguard__exit_note_canceled();
         return RGUARD_ECANCELED;
     }
@@ -354,6 +368,9 @@ static void on_done(struct rguard_request *r, int status)
     rguard_service *svc = j->svc;
     const struct order order = j->order;
     const bool is_spare = is_reusable(&order, j->room);
+    if (rguard__exiting() && status == 0) {
+        svc->progress_ms = now_ms();
+    }
     status = status != 0 ? status : j->status;
     pthread_mutex_lock(&svc->mutex);
     RGUARD_ASSERT(svc->jobs > 0 && svc->bytes >= r->len);
@@ -447,6 +464,9 @@ static void empty_inbox(rguard_service *svc)
             begin(svc, (struct job *)r, now, replica_ms);
         }
     }
+    if (stops) {
+        svc->others = CANCELED;
+    }
     if (!cancels && svc->rep->submits.n > 0) {
         rguard__arm(&svc->rep->node, RGUARD_TIMER_SOON, 0);
     }
@@ -483,6 +503,19 @@ static size_t unanswered(const rguard_replica *rep, enum callback kind)
                             : rep->snapshot_request.until_ms != 0;
 }
 
+static bool owes_snapshot(const rguard_service *svc)
+{
+    return (svc->owed & 1u << SNAPSHOT) != 0;
+}
+
+/* During exit(), workers enter the engine only while a snapshot is awaited. */
+static void vouch(const rguard_service *svc, bool begins)
+{
+    if (svc->has_thread && rguard__exiting()) {
+        rguard__exit_vouch(begins && svc->hold == RUNS);
+    }
+}
+
 /* Runs the call @j, and notes which callbacks it has asked for, if exit() is to serve them. */
 static int run_call(rguard_service *svc, const struct job *j)
 {
@@ -490,17 +523,30 @@ static int run_call(rguard_service *svc, const struct job *j)
     for (enum callback kind = 0; kind < CALLBACKS; kind++) {
         before[kind] = unanswered(svc->rep, kind);
     }
+    vouch(svc, true); /* A snapshot may begin within the call. */
     const int rv = j->order.call(j->order.user, svc->rep);
     for (enum callback kind = 0; kind < CALLBACKS && (svc->puts_off || rguard__exiting()); kind++) {
         svc->owed |= unanswered(svc->rep, kind) > before[kind] ? 1u << kind : 0;
+    }
+    vouch(svc, owes_snapshot(svc));
+    if (rguard__exiting() && unanswered(svc->rep, SNAPSHOT) > before[SNAPSHOT]) {
+        /* This reason does not wait for the end of pause_snapshots(). */
+        rguard__snapshot_want(&svc->rep->schedule, &svc->rep->node, RGUARD_SNAPSHOT_RETRY);
     }
     return rv;
 }
 
 static void forget_answered(rguard_service *svc)
 {
+    const bool owed_snapshot = owes_snapshot(svc);
     for (enum callback kind = 0; kind < CALLBACKS && svc->owed != 0; kind++) {
         svc->owed &= unanswered(svc->rep, kind) == 0 ? ~(1u << kind) : ~0u;
+    }
+    if (owed_snapshot && !owes_snapshot(svc)) {
+        vouch(svc, false);
+    }
+    if (svc->owed != 0 && rguard__exiting() && rguard__exit_jobs() > 0) {
+        svc->progress_ms = now_ms();
     }
 }
 
@@ -547,6 +593,22 @@ static void release(void *user)
 {
     rguard_service *svc = user;
     (void)atomic_compare_exchange_strong(&svc->hold, &(enum hold){HELD}, RUNS);
+    (void)atomic_compare_exchange_strong(&svc->served_ms, &(uint64_t){0}, now_ms());
+    if (owes_snapshot(svc)) {
+        vouch(svc, true);
+    }
+}
+
+/* Returns the time at which a wait of exit() that has begun at @began_ms is given up. */
+static uint64_t patience_ms(const rguard_service *svc, uint64_t began_ms)
+{
+    const uint64_t progress_ms = svc->progress_ms;
+    return MIN(MAX(progress_ms, began_ms) + EXIT_LATE_MS, began_ms + EXIT_WORK_MS);
+}
+
+static void stop_putting_off(rguard_service *svc)
+{
+    (void)atomic_compare_exchange_strong(&svc->others, &(enum others){PUT_OFF}, TO_BE_CANCELED);
 }
 
 /* Sleeps until the loop is to go on, and returns true if that is because exit() waits for it. Call it
@@ -554,19 +616,38 @@ static void release(void *user)
 static bool stay_held(rguard_service *svc)
 {
     while (svc->state == RUNNING && svc->hold != RUNS) {
-        const bool owes = svc->jobs > 0 || svc->owed != 0;
+        const uint64_t served_ms = svc->served_ms;
+        if (svc->hold == LOST || (served_ms != 0 && now_ms() >= patience_ms(svc, served_ms))) {
+            stop_putting_off(svc);
+        }
+        if (svc->others == TO_BE_CANCELED || (svc->others == CANCELED && svc->jobs > 0)) {
+            cancel_all(svc);
+            svc->others = CANCELED;
+            continue;
+        }
+        const bool owes = svc->others == PUT_OFF && (svc->jobs > 0 || svc->owed != 0);
         const enum rguard_exit_pace pace =
             owes ? rguard__exit_pace(release, svc) : RGUARD_EXIT_MOVES;
-        if (svc->jobs > 0 && (svc->hold == LOST || pace == RGUARD_EXIT_WORKS)) {
-            cancel_all(svc);
-        } else if (pace == RGUARD_EXIT_WAITS) {
+        if (pace == RGUARD_EXIT_WAITS) {
             take_up(svc);
             return true;
+        } else if (pace == RGUARD_EXIT_WORKS) {
+            stop_putting_off(svc);
         } else {
             (void)wait_until(&svc->changed, &svc->mutex, owes ? now_ms() + TIMER_MS : NEVER);
+            svc->progress_ms = owes ? svc->progress_ms : now_ms();
         }
     }
     return false;
+}
+
+/* Puts snapshots off for another election timeout. One that nobody awaits would be given up, and so
+ * make the next fail that is asked for. */
+static void pause_snapshots(rguard_replica *rep)
+{
+    if (unanswered(rep, SNAPSHOT) == 0) {
+        rguard__compaction_retry_soon(&rep->storage);
+    }
 }
 
 /* During exit(), this keeps the service's own thread from going on while nobody waits for it. */
@@ -581,6 +662,7 @@ static void hold_at_exit(rguard_service *svc)
         const bool holds = takes_hold(svc);
         is_awaited = holds && stay_held(svc);
         pthread_mutex_unlock(&svc->mutex);
+        pause_snapshots(svc->rep);
         if (!holds) {
             return;
         }
@@ -602,19 +684,17 @@ static void lose_unless_held(rguard_service *svc)
 static int enqueue_and_await_hold(rguard_service *svc, struct job *j, uint32_t timeout_ms)
 {
     const uint64_t began_ms = now_ms();
-    svc->cancel_ms = svc->hold_ms = began_ms + MAX(EXIT_LATE_MS, svc->puts_off ? timeout_ms : 0);
-    rguard__exit_vouch(true);
+    const uint64_t least_ms = began_ms + MAX(EXIT_LATE_MS, svc->puts_off ? timeout_ms : 0);
+    svc->cancel_ms = svc->hold_ms = least_ms;
     const int rv = enqueue(svc, j);
     while (rv == 0 && rguard__exit_await(svc->hold_ms + EXIT_OPEN_MS) && svc->hold == RUNS) {
-        if (svc->owed != 0 && rguard__exit_jobs() > 0) {
-            svc->hold_ms = MAX(svc->hold_ms, MIN(now_ms() + EXIT_LATE_MS, began_ms + EXIT_WORK_MS));
-        }
+        svc->cancel_ms = svc->hold_ms = MAX(least_ms, patience_ms(svc, began_ms));
     }
-    rguard__exit_vouch(false);
     if (rv == 0) {
         lose_unless_held(svc);
     }
-    svc->cancel_ms = svc->puts_off ? NEVER : 0;
+    rguard__exit_end_vouching();
+    svc->cancel_ms = svc->others == PUT_OFF ? NEVER : 0;
     svc->hold_ms = 0;
     return rv;
 }
@@ -641,17 +721,22 @@ static void cancel_from_callback(rguard_service *svc)
 static bool ask_to_hold(void *user, bool is_last)
 {
     rguard_service *svc = user;
+    svc->served_ms = 0;
+    if (rguard__exit_has_passed(svc->mark)) {
+        stop_putting_off(svc);
+        pthread_cond_broadcast(&svc->changed);
+    }
     if (is_on_loop(svc) && svc->hold == RUNS) {
         cancel_from_callback(svc);
     } else if (svc->hold_ms == NEVER) {
         svc->hold_ms = now_ms() + EXIT_OPEN_MS;
-        svc->cancel_ms = svc->puts_off ? NEVER : svc->hold_ms;
+        svc->cancel_ms = svc->others == PUT_OFF ? NEVER : svc->hold_ms;
         (void)uv_async_send(&svc->wake);
     }
     if (is_last) {
         lose_unless_held(svc);
     }
-    return svc->hold != RUNS;
+    return svc->hold == LOST || (svc->hold == HELD && svc->others != TO_BE_CANCELED);
 }
 
 /* ---- closing --------------------------------------------------------------------------------- */
@@ -802,6 +887,7 @@ static int start(struct opening *o)
     /* Otherwise a new leader's first command would wait for the commit of its session. */
     svc->rep->submits.session.is_early = opt->defaults >= RGUARD_DEFAULTS_0_5;
     svc->puts_off = opt->defaults < RGUARD_DEFAULTS_0_5;
+    svc->others = svc->puts_off ? PUT_OFF : CANCELED;
     if (svc->has_thread) {
         rguard__exit_holds(svc->rep, ask_to_hold, svc);
     }
@@ -809,6 +895,12 @@ static int start(struct opening *o)
     rv = svc->has_thread && opt->defaults >= RGUARD_DEFAULTS_0_6
              ? start_and_load(o)
              : rguard_replica_start(svc->rep, o->errmsg, o->cap);
+    if (rv == 0 && svc->has_thread && svc->puts_off) {
+        svc->mark = rguard__exit_mark();
+    }
+    if (rguard__exit_has_passed(svc->mark)) {
+        stop_putting_off(svc);
+    }
     advance(svc, rv == 0 ? RUNNING : STOPPING);
     return rv;
 }
