@@ -142,9 +142,7 @@ static int view_open(void *user, uint64_t index, void **view)
         tables_remove(e, VIEW_FOLDER);
         return rv == RGUARD_ECORRUPT ? RGUARD_ECHECKSUM : rv;
     }
-    for (unsigned key = 0; key < RECORDS && !e->setup->checks_snapshots; key++) {
-        e->n->w->damage.is_saved |= engine_is_damaged(e, key) && !damage_is_linked(e->n, key);
-    }
+    damage_before_checkpoint(e->n);
     const struct manifest m = saved_state(e);
     manifest_write(e, VIEW_FOLDER, &m);
     return 0;

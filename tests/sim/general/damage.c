@@ -80,9 +80,14 @@ static uint64_t inode_of(const struct node *n, unsigned key)
     return sim_file_inode(n->disk, name);
 }
 
-bool damage_is_linked(const struct node *n, unsigned key)
+void damage_before_checkpoint(struct node *n)
 {
-    return is_linked(n->disk, inode_of(n, key));
+    struct damage_to_state *d = &n->w->damage;
+    for (unsigned key = 0; key < RECORDS && !setup_of(n)->checks_snapshots; key++) {
+        d->is_saved |= engine_is_damaged(n->engine, key) && !is_linked(n->disk, inode_of(n, key));
+    }
+    d->is_hashed_anew |=
+        n == d->victim && d->linked_inode != 0 && !is_linked(n->disk, d->linked_inode);
 }
 
 enum place { ANYWHERE, IN_MEMORY, IN_NEW_TABLE, IN_LINKED_TABLE };
@@ -312,7 +317,7 @@ bool damage_awaits_scrub(const struct world *w)
         is_used =
             is_used || (w->damage.linked_inode != 0 && inode_of(n, key) == w->damage.linked_inode);
     }
-    return is_used && is_linked(n->disk, w->damage.linked_inode);
+    return is_used && is_linked(n->disk, w->damage.linked_inode) && !w->damage.is_hashed_anew;
 }
 
 bool damage_may_be_latent(const struct world *w)

@@ -81,10 +81,12 @@ struct damage_to_state
     unsigned wrong[WRONG_CALLS]; /* So many more of the victim's loads and saves are wrong. */
     uint64_t chance;             /* This decides which value such a call gets wrong. */
     uint64_t linked_inode;       /* This table has rotted while a snapshot linked it, or 0. */
+    bool is_hashed_anew;         /* That snapshot was given up, so no hash shows the rot. */
     bool has_spread;             /* Another node has had a wrong state that counts. */
-    bool is_saved;               /* An engine that verifies no file has saved a damaged one. */
-    uint32_t fatal_queries;      /* A query of each of these keys has had a memory bug. */
-    unsigned met;                /* An engine has met damage in each of these ways (enum met_by). */
+
+    bool is_saved;          /* An engine that verifies no file has saved a damaged one. */
+    uint32_t fatal_queries; /* A query of each of these keys has had a memory bug. */
+    unsigned met;           /* An engine has met damage in each of these ways (enum met_by). */
 };
 
 /* Runs a `flip_value`, `rot_table`, `wrong`, `finding` or `exdev` step. Returns false for any other. */
@@ -107,8 +109,8 @@ bool damage_leaves_no_source(const struct node *n);
 /* Tells whether a stated limit explains that the run makes no progress: the engine has met damage that it
  * has saved in a file without verifying that. */
 bool damage_is_beyond_repair(struct world *w);
-/* Tells whether a snapshot of @n links the table that has the value of @key. */
-bool damage_is_linked(const struct node *n, unsigned key);
+/* Notes which damage the checkpoint that @n is making will have hashed as good. */
+void damage_before_checkpoint(struct node *n);
 /* Returns true while the table that has rotted is in use, and a snapshot links it. */
 bool damage_awaits_scrub(const struct world *w);
 /* Returns true if some fault may show only now, or later: damage, a bug, or a request to re-sync. */
