@@ -21,6 +21,12 @@ static bool cut_off_member_is_elected(const struct failure *f)
            lasting_are_severed(f->n, f->leader) && schedule_has(f->w->schedule, STEP_THEN_KILL);
 }
 
+static bool no_room_to_recover(const struct failure *f)
+{
+    return strstr(f->w->why, "of recovery") != NULL && f->n != NULL && f->n->lasting.disk != 0 &&
+           sim_disk_room(f->n->disk) < 2 * SIM_SEGMENT_BYTES;
+}
+
 /* The last row has no name, and only ends the table. */
 static const struct
 {
@@ -29,6 +35,10 @@ static const struct
 } rows[] = {{"cut_off_member_is_elected",
              "an early election chooses a member that knows its link to another to be dead",
              cut_off_member_is_elected},
+            {"no_room_to_recover",
+             "the log of a blocked or damaged member fills a small disk, and its snapshot or "
+             "repair finds no room",
+             no_room_to_recover},
             {NULL, NULL, NULL}};
 #define ROWS (sizeof rows / sizeof rows[0] - 1)
 _Static_assert(ROWS <= MOST_KNOWN, "the summary counts the seeds of each row");
