@@ -229,20 +229,20 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
     const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     const struct rguard_identity *own = &ps->identity;
     uint8_t body[RGUARD_HANDSHAKE_BYTES + RGUARD_FIRST_MEMBERS_BYTES];
+    const bool saw_data =
+        rguard__is_asking(ps->node) && (ps->founding.cluster_seen || ps->node->member.company != 0);
     uint8_t *p = rguard__put32(body, ++ps->handshakes_sent);
     p = rguard__put32(
-        p,
-        (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
-            (ps->node->state.recovery == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
-                                                                : 0u) |
-            (rguard__wal_has_lost_vote(ps->node->wal) ? (uint32_t)HANDSHAKE_LOST_METADATA : 0u) |
-            (ps->shows_divergence ? (uint32_t)HANDSHAKE_DIVERGED : 0u) |
-            (rguard__is_asking(ps->node) && ps->founding.cluster_seen ? (uint32_t)HANDSHAKE_SAW_DATA
-                                                                      : 0u) |
-            (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
-            (rguard__offers_first_state(ps) ? (uint32_t)HANDSHAKE_OFFERS_STATE
-             : rguard__is_fresh(ps)         ? (uint32_t)HANDSHAKE_FRESH
-                                            : 0u));
+        p, (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
+               (ps->node->state.recovery == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
+                                                                   : 0u) |
+               (rguard__wal_has_lost_vote(ps->node->wal) ? (uint32_t)HANDSHAKE_LOST_METADATA : 0u) |
+               (ps->shows_divergence ? (uint32_t)HANDSHAKE_DIVERGED : 0u) |
+               (saw_data ? (uint32_t)HANDSHAKE_SAW_DATA : 0u) |
+               (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
+               (rguard__offers_first_state(ps) ? (uint32_t)HANDSHAKE_OFFERS_STATE
+                : rguard__is_fresh(ps)         ? (uint32_t)HANDSHAKE_FRESH
+                                               : 0u));
     p = rguard__put64(
         p, RGUARD_CAN_CLUSTER | RGUARD_CAN_REPAIR | RGUARD_CAN_DISK_FULL | RGUARD_CAN_CHUNKS |
                RGUARD_CAN_FIRST_STATE | RGUARD_CAN_REJECT | RGUARD_CAN_FORWARD |
