@@ -25,6 +25,8 @@
 #define SMALL 4096u
 /* Proposals that are staged together share one check for this many bytes. */
 #define SPARE (64u << 10)
+/* A disk with this many free bytes beyond the size of the state has room for any flush of the engine. */
+#define AMPLE (256u << 20)
 /* The log needs about this many bytes for an entry, beside the entry's own. */
 #define RECORD 64u
 /* Up to this many bytes at the end of a received snapshot may still be buffered. */
@@ -193,6 +195,13 @@ static void rely_on_verified(rguard_replica *rep)
         rguard__snapshot_make_room(&rep->storage, rep->full.verified);
         rep->full.verified = 0;
     }
+}
+
+bool rguard__disk_may_lack_space(const rguard_replica *rep)
+{
+    struct rguard_disk *d = rep->node.disk;
+    return d->ops->free_bytes == NULL ||
+           d->ops->free_bytes(d) < rep->storage.compaction.state_bytes + AMPLE;
 }
 
 void rguard__disk_full_make_room(rguard_replica *rep)

@@ -295,7 +295,7 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     if (rv != 0) {
         /* The next attempt may fail too, so it waits. */
         rguard__compaction_failed(&rep->storage);
-        if (rv == -ENOSPC) {
+        if (rv == -ENOSPC && rguard__disk_may_lack_space(rep)) {
             rguard__disk_full_make_room(rep);
         }
         rguard__monitor_snapshot(rep, RGUARD_NOT_STORED,

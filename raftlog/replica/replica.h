@@ -543,6 +543,8 @@ void rguard__disk_full_outgoing(rguard_replica *rep, struct raft_message *m);
 void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m);
 /* Frees what space this node can, after the engine or a leader's snapshot has found none. */
 void rguard__disk_full_make_room(rguard_replica *rep);
+/* Returns false if the data directory has so much space that the engine's -ENOSPC must be of another disk. */
+bool rguard__disk_may_lack_space(const rguard_replica *rep);
 /* Notes that a leader's snapshot of so many @bytes did not fit, and makes room. The disk counts as full until it
  * has space for that snapshot. */
 void rguard__disk_full_needs_snapshot(rguard_replica *rep, uint64_t bytes);

@@ -11,6 +11,7 @@
  *     ballast              snapshots also have the files a.blob and b.blob
  *     refuses              "put odd" fails in this process
  *     reports              it has RGUARD_DEFAULTS_0_6, and reports a bad table with RGUARD_ECORRUPT
+ *     other_disk_full      view_open() fails with -ENOSPC
  *     not_durable          it has no durable(), and starts empty
  *     verified_later       RGUARD_ENGINE_VERIFY_AFTER_LOAD
  *     snapshot_every=N     the entries between two snapshots
@@ -167,6 +168,9 @@ static int view_open(void *user, uint64_t index, void **view)
 {
     static uint64_t count;
     (void)user, (void)index;
+    if (has("other_disk_full")) {
+        return -ENOSPC;
+    }
     count = db.count;
     *view = &count;
     const int rv = empty_folder("view");

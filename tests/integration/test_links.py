@@ -100,6 +100,12 @@ class Alone(LinksTest):
             self.assertEqual((node.home / "db/CURRENT").stat().st_nlink, 1)
             self.assertLess(node.files("snapshot-*")[-1].stat().st_size, TABLE_BYTES)
 
+    def test_a_full_disk_of_the_engine_costs_no_older_snapshot(self) -> None:
+        node = self.filled()
+        before = node.start(f"{ALONE} other_disk_full").snapshots()
+        until(lambda: node.said().count("engine made no snapshot") > 1 or self.write([node], 1))
+        self.assertEqual(node.snapshots(), before)
+
     def test_a_sole_voter_copies_unless_it_asks(self) -> None:
         self.assertEqual(self.filled(EVERY).files("linked-*"), [])
         self.assertEqual(self.reloaded(self.filled(), "").shared(), [])
