@@ -183,9 +183,10 @@ RGUARD_API void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user)
  *
  * With RGUARD_DEFAULTS_0_6, an engine that has durable() or view_files() REPORTS A DAMAGED FILE by
  * returning RGUARD_ECORRUPT from apply(), put_seat(), get_seat(), a callback that saves a snapshot, or the
- * body of a read. commit() may do so under all defaults, also with RGUARD_ECHECKSUM. The process then
- * restarts or ends, by options.policy, and the state is built anew. After a second report it is taken
- * from another member. Only a third one counts against the entry or the query. */
+ * body of a read. commit() may do so with RGUARD_ECHECKSUM too, and under older defaults unless the member is
+ * a sole voter that links its files. The process then restarts or ends, by options.policy, and the state is
+ * built anew. After a second report it is taken from another member. Only a third one counts against the
+ * entry or the query. */
 struct rguard_engine
 {
     /* Set this to sizeof(struct rguard_engine). */

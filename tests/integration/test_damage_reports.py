@@ -53,6 +53,13 @@ class Reports(Cluster):
         until(lambda: "it had been given up" in member.said())
         self.is_whole(member, self.count + 1)
 
+    def test_older_defaults_keep_the_only_copy_of_a_state(self) -> None:
+        node = self.filled().start("links_alone")
+        self.write([node], 1)
+        (node.home / "compaction").touch()
+        self.assertEqual(node.ask("put +"), "")
+        self.assertIn("is kept", node.start("links_alone").said())
+
     def hashed_as_good(self, off: str = "") -> Tables:
         """Returns a member whose newest snapshot has a damaged table, and a checksum that fits it."""
         _, member, _ = self.begin(REPORTS, off)
