@@ -22,8 +22,8 @@
  * request while its engine lives. Either call, also an asynchronous one, then waits for its outcome,
  * about five seconds at most, and rguard_service_call() also for the callbacks that it asks for. The
  * requests of other threads get RGUARD_ECANCELED. With options.defaults = 0 they wait instead, and are
- * served while a destructor stands still (docs/guide/service.md#exiting). In a forked child, stopping
- * and closing such a service do nothing. */
+ * served while the destructor of an object that is newer than the service stands still
+ * (docs/guide/service.md#exiting). In a forked child, stopping and closing such a service do nothing. */
 
 #include <raftguard/raftlog.h>
 

@@ -25,9 +25,7 @@ class Interface(old_programs.TestsInC):
     if ALL:
         IN_PYTHON |= {"bundle": [], "tolerate": [], "reject": [], "donor": []}
         ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
-    LEFT_OUT = {"exit:Exit.test_a_thread_that_cannot_bear_its_canceled_request_leaves_the_status_alone":
-                "It demands that exit() cancels requests with defaults = 0, which lost older programs their writes.",
-                "loads:WrongLoad.test_the_leaders_snapshot_is_compared_and_kept": KEPT_A_WRONG_SNAPSHOT,
+    LEFT_OUT = {"loads:WrongLoad.test_the_leaders_snapshot_is_compared_and_kept": KEPT_A_WRONG_SNAPSHOT,
                 "loads:WrongLoad.test_a_members_snapshot_is_compared": KEPT_A_WRONG_SNAPSHOT,
                 "forked_snapshot:Child.test_it_has_no_socket_and_ends_with_its_parent":
                 "Release 0.5 freed the numbers of the child's descriptors, so a log line could land in the snapshot."}
