@@ -103,9 +103,10 @@ static void on_raft(rguard_replica *rep, const struct rguard_frame *f)
 static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
 {
     struct rguard_digest_reply heard;
-    /* A replica that has not tried its snapshots may still get a state that could contradict the asker's. */
+    /* A replica that has not tried its snapshots may still get a state that contradicts the asker's. If a
+     * member's snapshot has mismatched, all saves may be wrong, so the asker must keep its older ones. */
     if (f->type == RGUARD_FRAME_DIGEST_ASK && rguard__awaits_state(rep) &&
-        !rep->stateless.is_distrustful &&
+        !rep->stateless.is_distrustful && rep->blame.mismatch_sender == 0 &&
         rguard__digest_at(&rep->apply.digests, rguard__get64(f->body)) == NULL) {
         rguard__digest_decline(&rep->peers, f->from, rguard__get64(f->body));
         return;
