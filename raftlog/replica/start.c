@@ -41,10 +41,9 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
                     "first snapshot it cannot start again");
     }
     if (rguard__saves_unverified_files(&rep->apply) && rguard__is_first_group(&rep->node)) {
-        rguard__say(
-            &rep->node, RGUARD_LOG_WARN,
-            "the engine saves files, but has no digest_snapshot() to verify them: a damaged "
-            "one can reach every member");
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "the engine saves files, but has no digest_snapshot() to verify them: a bad "
+                    "block can reach every member");
     }
     const char *obstacle = rguard__is_first_group(&rep->node) ? rguard__restart_obstacle() : NULL;
     if (obstacle != NULL) {

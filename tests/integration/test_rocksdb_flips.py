@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """One bit flips in a file of examples/rocksdb. No client gets a wrong value, and no operator is needed.
 
-There are 72 cases. FLIPS says how many of them run beside a fixed one, or is "all", or is a pattern for their names. SEED picks the
-sample, and the bit in each case.
+There are 72 cases. FLIPS says how many of them run beside a fixed one, or is "all", or is a pattern for their names.
+SEED picks the sample, and the bit in each case.
 """
 import itertools
 import os
