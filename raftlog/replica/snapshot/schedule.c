@@ -115,6 +115,9 @@ static bool may_free_space(const rguard_replica *rep)
 
 void rguard__schedule_tick(rguard_replica *rep)
 {
+    if (rep->schedule.started_ms == 0) {
+        rep->schedule.started_ms = rguard__now(&rep->node);
+    }
     const bool is_short = rguard__compaction_tick(&rep->storage);
     want_if(rep, REASON(DISK_SHORT), is_short);
     want_if(rep, REASON(DISK_FULL), is_short && rep->full.now);
@@ -227,10 +230,13 @@ static bool takes_its_share(const rguard_replica *rep)
            rguard__now(&rep->node) - rep->saving.began_ms < MAX(SHARE_DIVISOR * ms, LEAST_GAP_MS);
 }
 
+/* The start stands in for a snapshot that this process has not taken. */
 static bool blocks_too_often(const rguard_replica *rep)
 {
-    return rep->saving.began_ms != 0 && rguard__in_one_piece(&rep->apply) &&
-           rguard__now(&rep->node) - rep->saving.began_ms < LATENCY_DIVISOR * rep->turn.blocked_ms;
+    const uint64_t last_ms =
+        rep->saving.began_ms != 0 ? rep->saving.began_ms : rep->schedule.started_ms;
+    return rguard__in_one_piece(&rep->apply) &&
+           rguard__now(&rep->node) - last_ms < LATENCY_DIVISOR * rguard__turn_expected_ms(rep);
 }
 
 static unsigned obstacles(rguard_replica *rep)

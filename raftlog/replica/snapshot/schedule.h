@@ -78,6 +78,7 @@ struct rguard_schedule
     /* While this runs, no further attempt is made for damage or to free space. */
     struct rguard_timeout repeat;
     uint64_t repeat_ms;
+    uint64_t started_ms; /* The first tick came at this time. */
 };
 
 /* Asks for a snapshot for @reason. It begins in a later loop step, so this may be called anywhere. */

@@ -48,7 +48,7 @@ void rguard__turn_measure(rguard_replica *rep, uint64_t ms, int status)
     }
 }
 
-static uint64_t expected_ms(const rguard_replica *rep)
+uint64_t rguard__turn_expected_ms(const rguard_replica *rep)
 {
     return rep->turn.blocked_ms != 0 ? rep->turn.blocked_ms
                                      : rep->storage.compaction.state_bytes / BYTES_A_MS;
@@ -67,7 +67,7 @@ static bool needs_turn(const rguard_replica *rep)
     }
     const uint64_t round_trip_ms =
         node->net->round_trip_ms != NULL ? node->net->round_trip_ms(node->channel) : 0;
-    return expected_ms(rep) > SLOW_MS + SLOW_ROUND_TRIPS * round_trip_ms;
+    return rguard__turn_expected_ms(rep) > SLOW_MS + SLOW_ROUND_TRIPS * round_trip_ms;
 }
 
 bool rguard__lacks_turn(const rguard_replica *rep)
@@ -87,9 +87,9 @@ void rguard__turn_ask(rguard_replica *rep)
         t->step = RGUARD_TURN_WAITS;
         t->has_handed_over = false;
         t->free_ticks = 0;
-        t->until_ms = rguard__now(&rep->node) +
-                      (uint64_t)WAIT_TIMEOUTS * rep->node.opt.election_ms +
-                      2 * expected_ms(rep) * rguard__conf_voters(rguard__members(rep->raft));
+        t->until_ms =
+            rguard__now(&rep->node) + (uint64_t)WAIT_TIMEOUTS * rep->node.opt.election_ms +
+            2 * rguard__turn_expected_ms(rep) * rguard__conf_voters(rguard__members(rep->raft));
     }
 }
 
@@ -176,7 +176,7 @@ static void lead_or_hand_over(rguard_replica *rep)
     t->has_handed_over = true;
     rguard__say(&rep->node, RGUARD_LOG_INFO,
                 "a snapshot will block the loop for about %llu ms: this leader hands over first",
-                (unsigned long long)expected_ms(rep));
+                (unsigned long long)rguard__turn_expected_ms(rep));
     rguard__hand_over(rep, RGUARD_HANDOVER_SLOW_SNAPSHOT, 0);
 }
 
@@ -199,7 +199,7 @@ void rguard__turn_tick(rguard_replica *rep)
     } else if (rguard__leads(rep->raft)) {
         lead_or_hand_over(rep);
     } else if (leader != 0) {
-        tell(rep, leader, ASK, expected_ms(rep));
+        tell(rep, leader, ASK, rguard__turn_expected_ms(rep));
     }
 }
 

@@ -40,5 +40,7 @@ void rguard__turn_measure(rguard_replica *rep, uint64_t ms, int status);
 void rguard__turn_tick(rguard_replica *rep);
 /* Handles the @body of a frame of the type RGUARD_FRAME_TURN. Call it inside a loop step. */
 void rguard__turn_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body);
+/* Returns for how many ms snapshot() is expected to block the loop. */
+uint64_t rguard__turn_expected_ms(const rguard_replica *rep);
 
 #endif
