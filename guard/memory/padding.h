@@ -82,7 +82,8 @@ static inline unsigned rguard__halvings_for(unsigned step)
     return rguard__step_of(rguard__level_for(step), 0) - step;
 }
 
-/* Returns @flags with the padding of the steps @behind and @before in place of their own. */
+/* Returns a mitigation's @flags with other sizes of padding: @behind for the end of a block, and @before
+ * for its start. Each is given as a step, which is a place in the series of sizes. */
 static inline uint16_t rguard__with_steps(unsigned flags, unsigned behind, unsigned before)
 {
     return (uint16_t)((flags & ~(unsigned)RGUARD__PADDED) | rguard__level_for(behind) |

@@ -16,7 +16,8 @@
 #include <stdatomic.h>
 #include <sys/queue.h>
 
-/* A held loop that owes an answer watches the handler or destructor that exit() is running. */
+/* During exit(), a service's loop is paused. If requests of other threads are open, it watches the
+ * running destructor or atexit() function, to tell whether that waits for them. */
 enum rguard_exit_pace {
     /* Nothing is known about this handler yet. */
     RGUARD_EXIT_MOVES,
@@ -62,7 +63,8 @@ unsigned rguard__exit_mark(void);
 bool rguard__exit_has_passed(unsigned mark);
 /* Lets no further worker enter an engine, and waits for those that were vouched for. */
 void rguard__exit_end_vouching(void);
-/* Does what rguard__exit_nap() does. If the exiting thread sleeps here, it does not stand still. */
+/* Sleeps as rguard__exit_nap() does. A destructor that sleeps here waits for the library itself, and so
+ * is not taken to wait for the request of another thread. */
 bool rguard__exit_await(uint64_t until_ms);
 
 #endif
