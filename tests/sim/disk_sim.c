@@ -227,17 +227,20 @@ static void apply_change(struct sim_disk *s, struct names *names, const struct n
     sim__put(s, in);
 }
 
+static void append_change(struct sim_disk *s, struct name_change *c)
+{
+    *(s->changes == NULL ? &s->changes : &s->newest_change->newer) = c;
+    s->newest_change = c;
+}
+
 void sim__change_names(struct sim_disk *s, const char *gone, const char *made, struct inode *in)
 {
-    struct name_change *c = sim__calloc(1, sizeof *c), **tail = &s->changes;
+    struct name_change *c = sim__calloc(1, sizeof *c);
     c->number = ++s->number;
     (void)snprintf(c->gone, sizeof c->gone, "%s", gone);
     (void)snprintf(c->made, sizeof c->made, "%s", made);
     c->inode = sim__get(in);
-    while (*tail != NULL) {
-        tail = &(*tail)->newer;
-    }
-    *tail = c;
+    append_change(s, c);
     apply_change(s, &s->visible, c);
 }
 
@@ -351,14 +354,12 @@ struct sim_disk *sim_disk_clone(const struct sim_disk *s, uint64_t seed)
     for (size_t i = 0; i < s->stable.n; i++) {
         sim__set(to, &to->stable, s->stable.v[i].name, inode_in_clone(to, s->stable.v[i].inode));
     }
-    struct name_change **tail = &to->changes;
     for (const struct name_change *c = s->changes; c != NULL; c = c->newer) {
         struct name_change *d = sim__calloc(1, sizeof *d);
         *d = *c;
         d->newer = NULL;
         d->inode = sim__get(inode_in_clone(to, c->inode));
-        *tail = d;
-        tail = &d->newer;
+        append_change(to, d);
     }
     return to;
 }

@@ -75,7 +75,8 @@ struct sim_disk
     unsigned latency;
     uint64_t capacity, used;
     struct names visible, stable;
-    struct name_change *changes; /* The pending name changes are listed oldest first. */
+    struct name_change *changes;       /* The pending name changes are listed oldest first. */
+    struct name_change *newest_change; /* This is the last of them, if there is any. */
     struct plan plans[SIM_PLANS];
     sim_watch watch;
     void *watch_user;
