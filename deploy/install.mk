@@ -50,7 +50,7 @@ install_filled = for f in $(1); do $(FILL) deploy/link/$$f.in | install -D -m 64
 
 installable: $(BUILD)/has-build $(if $(filter 1,$(MAN)),$(BUILD)/has-install)
 	+@$(PARALLEL) VARIANT= fp $(LIBEXEC:%=$(BUILD)/bin/%)
-	+@$(PARALLEL) VARIANT=$(RELEASE) lib $(INSTALLED:%=$(R)/bin/%)
+	+@$(PARALLEL) VARIANT=$(RELEASE) lib $(R)/libraftguard-main.a $(INSTALLED:%=$(R)/bin/%)
 
 # In `make -j all install`, no two makes may work on the same objects.
 installable: | $(filter all built lib tools,$(MAKECMDGOALS))

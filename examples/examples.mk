@@ -7,9 +7,10 @@ EXAMPLE_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
 $(call program,example-node,examples/node.c $(TEST_NODE_SRC),$(EXAMPLE_HEAP))
 $(call program,shards,examples/shards.c)
 $(call program,leaders,examples/leaders.c,$(EXAMPLE_HEAP))
-$(B)/bin/example-node $(B)/bin/leaders: $(EXAMPLE_HEAP)
+$(call program,example-tally,examples/tally.c $(MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
+$(B)/bin/example-node $(B)/bin/leaders $(B)/bin/example-tally: $(EXAMPLE_HEAP)
 
-tools: $(addprefix $(B)/bin/,example-node leaders shards)
+tools: $(addprefix $(B)/bin/,example-node example-tally leaders shards)
 
 ##
 ## The example on RocksDB

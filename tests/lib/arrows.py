@@ -22,9 +22,9 @@ ORDER = {
     "wal": ". disk log recovery repair shared",
     "raftlog": ". node libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage tool|bindings",
     "raftlog/bindings": "cpp|rust",
-    "raftlog/tool": "common|status|wal .|kv|test_node converge",
+    "raftlog/tool": "common|status|wal main .|kv|test_node converge",
     "raftlog/tool/converge": ".|baseline",
-    "raftlog/tool/kv": "data|support monitor|arena|lmdb|tool backend server .",
+    "raftlog/tool/kv": "data|support arena|lmdb|tool backend server .",
     "examples": ".|*",
     "deploy": "link",
 }

@@ -10,14 +10,13 @@
 
 #include "raftlog/tool/kv/arena/engine.h"
 #include "raftlog/tool/kv/backend/backend.h"
-#include "raftlog/tool/kv/monitor/monitor.h"
 #include "raftlog/tool/kv/server/server.h"
 #include "raftlog/tool/kv/support/log.h"
 #include "raftlog/tool/kv/support/options.h"
 #include "raftlog/tool/kv/tool/tools.h"
+#include "raftlog/tool/main/parts.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
 #include <signal.h>
@@ -27,11 +26,9 @@
 #include <sys/mman.h>
 #include <sys/param.h>
 #include <sys/resource.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
-#define TRACE_RECORDS (1u << 18)
-#define BOOTSTRAP_MS  200 /* Clients may have to wait this much longer than listen_ms(). */
+#define BOOTSTRAP_MS 200 /* Clients may have to wait this much longer than listen_ms(). */
 
 struct program
 {
@@ -57,51 +54,25 @@ struct program
     int code; /* This is the exit code. */
 };
 
-static int make_directory(const char *dir);
 static int run(struct program *p, const struct kv_settings *set);
 static void end(void *user);
 
-/* Fills any standard stream that was closed at the start. Otherwise a data file could get its
- * descriptor, and whatever is printed would go into that file. */
-static void open_streams(void)
-{
-    int fd;
-    do {
-        fd = open("/dev/null", O_RDWR);
-        fd = fd >= 0 ? fd : open("/", O_RDONLY); /* A chroot may have no /dev/null. */
-    } while (fd >= 0 && fd <= STDERR_FILENO);
-    if (fd >= 0) {
-        close(fd);
-    }
-}
-
-static void exit_for(int signum)
-{
-    _exit(128 + signum);
-}
-
-/* Does what the kernel leaves to process 1, as in a container without an init. Signals that would
- * end any other process are dropped unless they have a handler, and orphans become its children. */
+/* Does what the kernel leaves to process 1, as in a container without an init: orphans become its
+ * children. */
 static void act_as_process_1(void)
 {
-    static const int ending[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGABRT};
-    struct sigaction now;
-    if (getpid() != 1) {
-        return;
+    rguard__process_prepare();
+    if (getpid() == 1) {
+        sigaction(SIGCHLD, &(struct sigaction){.sa_handler = SIG_DFL, .sa_flags = SA_NOCLDWAIT},
+                  NULL);
     }
-    for (size_t i = 0; i < sizeof ending / sizeof ending[0]; i++) {
-        if (sigaction(ending[i], NULL, &now) == 0 && now.sa_handler == SIG_DFL) {
-            sigaction(ending[i], &(struct sigaction){.sa_handler = exit_for}, NULL);
-        }
-    }
-    sigaction(SIGCHLD, &(struct sigaction){.sa_handler = SIG_DFL, .sa_flags = SA_NOCLDWAIT}, NULL);
 }
 
 /* Returns whether SIGHUP reloads files. If not, it ends the process, as it does by default. */
 static bool reloads(const struct kv_settings *set)
 {
-    return set->key_file != NULL || set->cert != NULL || set->client_cert != NULL ||
-           set->users != NULL || getenv("NOTIFY_SOCKET") != NULL;
+    return set->shared.key_file != NULL || set->shared.cert_file != NULL ||
+           set->client_cert != NULL || set->users != NULL || getenv("NOTIFY_SOCKET") != NULL;
 }
 
 /* Makes @bytes more memory resident, for measurements: the kernel takes long to tear down a large
@@ -116,22 +87,9 @@ static bool take_ballast(size_t bytes)
 static int run_node(int argc, char **argv)
 {
     static struct program program;
-    struct kv_settings set = {.election_ms = 1000, .heartbeat_ms = 100, .image_every = 256};
-    struct rguard_fp_error error;
-    int rc = rguard_fp_init_from_env(&error);
-    if (rc == RGUARD_ENOTSUP && error.length > 0) {
-        return kv_complain(EXIT_SPEC, "failpoints", error.message);
-    }
-    /* A socket or a journal that this build lacks stops no start. The library has named it. */
-    if (rc != 0 && rc != RGUARD_ENOTSUP) {
-        if (rc != RGUARD_ESPEC && rc != RGUARD_EUNKNOWN && rc != RGUARD_EREFUSED) {
-            return kv_complain(EXIT_FAILURE, "failpoints", error.message);
-        }
-        fprintf(stderr, "rguard-kv: RGUARD_FAILPOINTS: offset %zu: %s\n", error.offset,
-                error.message);
-        return EXIT_SPEC;
-    }
-    rc = kv_options_parse(argc, argv, &set);
+    struct kv_settings set;
+    int rc = rguard__process_failpoints();
+    rc = rc >= 0 ? rc : kv_options_parse(argc, argv, &set);
     if (rc >= 0) {
         return rc;
     }
@@ -142,10 +100,8 @@ static int run_node(int argc, char **argv)
     if (RGUARD_FP_IF("kv/ballast", "at the start: 1 GiB more resident") && !take_ballast(1 << 30)) {
         return kv_complain(EXIT_FAILURE, "kv/ballast", strerror(errno));
     }
-    kv_log_node(set.id);
-    rc = set.trace != NULL ? rguard_trace_open(set.trace, TRACE_RECORDS) : 0;
-    if (rc != 0) {
-        return kv_complain(EXIT_FAILURE, set.trace, rguard_strerror(rc));
+    if ((rc = rguard__process_trace()) >= 0) {
+        return rc;
     }
     rc = run(&program, &set);
     while (program.disk_full) {
@@ -164,14 +120,13 @@ int main(int argc, char **argv)
     {
         const char *name;
         int (*run)(int argc, char **argv);
-    } tools[] = {{"keygen", kv_tool_keygen},
+    } tools[] = {{"keygen", rguard__process_keygen},
                  {"user", kv_tool_user},
                  {"member", kv_tool_member},
                  {"status", kv_tool_status},
                  {"reject", kv_tool_reject}};
-    open_streams();
+    kv_log_name("rguard-kv");
     act_as_process_1();
-    signal(SIGPIPE, SIG_IGN);
     for (size_t i = 0; argc > 1 && i < sizeof tools / sizeof tools[0]; i++) {
         if (strcmp(argv[1], tools[i].name) == 0) {
             int code = tools[i].run(argc - 1, argv + 1);
@@ -183,18 +138,6 @@ int main(int argc, char **argv)
 }
 
 /* ---- running --------------------------------------------------------------------------------- */
-
-static int make_directory(const char *dir)
-{
-    struct stat st;
-    if (mkdir(dir, 0700) != 0 && errno != EEXIST) {
-        return -errno;
-    }
-    if (stat(dir, &st) != 0) {
-        return -errno;
-    }
-    return S_ISDIR(st.st_mode) ? 0 : -ENOTDIR;
-}
 
 /* Logs the violations that the replica has not logged itself, so that the log has them all. The
  * replica logs those in a window (index != 0) and the findings of the scrubber. */
@@ -292,8 +235,8 @@ static void end(void *user)
     if (!p->ending) {
         p->ending = true;
         uv_timer_stop(&p->ready);
-        kv_systemd_stopping();
-        kv_http_close();
+        rguard__systemd_stopping();
+        rguard_port_close();
         kv_server_stop(p->server);
         p->ops->close(p->backend, on_backend_closed, p);
     }
@@ -337,48 +280,50 @@ static int open_store(const struct kv_settings *set, struct kv_store **store)
 static unsigned listen_ms(const struct kv_settings *set)
 {
     const bool may_bootstrap_alone =
-        set->n_peers == 1 && set->founding != RGUARD_FOUNDING_NEVER && !set->bare;
-    return may_bootstrap_alone ? MIN(set->election_ms, 1000) * 3 / 4 : 0;
+        set->shared.n_peers == 1 && set->shared.founding != RGUARD_FOUNDING_NEVER && !set->bare;
+    return may_bootstrap_alone ? MIN(set->shared.election_ms, 1000) * 3 / 4 : 0;
 }
 
 static int open_all(struct program *p, const struct kv_settings *set, char *errmsg, size_t cap)
 {
     struct kv_server_options server = {.loop = &p->loop,
-                                       .id = set->id,
+                                       .id = set->shared.id,
                                        .listen = set->listen,
                                        .files = {set->client_cert, set->client_key, set->users},
                                        .one_machine = !p->keyed,
                                        .shutdown = on_shutdown,
                                        .user = p};
+    const struct rguard_replica_options *o = &set->shared;
     struct kv_backend_options backend = {.loop = &p->loop,
-                                         .dir = set->dir,
-                                         .id = set->id,
-                                         .address = set->address,
-                                         .announce = set->announce,
-                                         .bind = set->bind[0] != '\0' ? set->bind : NULL,
-                                         .join = set->join[0] != '\0' ? set->join : NULL,
-                                         .key_file = set->key_file,
-                                         .cert = set->cert,
-                                         .cert_key = set->cert_key,
-                                         .ca = set->ca,
+                                         .dir = o->dir,
+                                         .id = o->id,
+                                         .address = o->address,
+                                         .announce = o->announce,
+                                         .bind = o->bind,
+                                         .join = o->join,
+                                         .key_file = o->key_file,
+                                         .cert = o->cert_file,
+                                         .cert_key = o->cert_key_file,
+                                         .ca = o->ca_file,
                                          .removed = set->exit_when_removed ? on_removed : NULL,
+                                         .event = set->events != NULL ? rguard__events_write : NULL,
                                          .user = p,
-                                         .peers = set->peers,
-                                         .n_peers = set->n_peers,
-                                         .election_ms = set->election_ms,
-                                         .heartbeat_ms = set->heartbeat_ms,
-                                         .snapshot_threshold = set->snapshot_threshold,
-                                         .digest_every = set->digest_every,
-                                         .image_every = (unsigned)set->image_every,
+                                         .peers = o->peers,
+                                         .n_peers = o->n_peers,
+                                         .election_ms = o->election_ms,
+                                         .heartbeat_ms = o->heartbeat_ms,
+                                         .snapshot_threshold = o->snapshot_threshold,
+                                         .digest_every = o->digest_every,
+                                         .image_every = o->image_every,
                                          .listen_ms = listen_ms(set),
-                                         .founding = set->founding,
-                                         .on_repeat = set->on_repeat,
-                                         .no_notice = set->no_notice,
-                                         .no_repair = set->no_repair,
-                                         .torn_waits = set->torn_waits,
-                                         .unwatched = set->unwatched,
-                                         .stall_ms = set->stall_ms,
-                                         .priority = set->priority,
+                                         .founding = o->founding,
+                                         .on_repeat = (int)o->on_repeat,
+                                         .no_notice = o->no_notice,
+                                         .no_repair = o->repair == RGUARD_REPAIR_OFF,
+                                         .torn_waits = o->torn_tail == RGUARD_TORN_WAIT,
+                                         .unwatched = !o->watch,
+                                         .stall_ms = o->stall_ms,
+                                         .priority = o->priority,
                                          .unguarded = set->unguarded};
     int rc = open_store(set, &p->store);
     if (rc != 0) {
@@ -390,9 +335,9 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
     if (rc != 0) {
         return rc;
     }
-    rc = make_directory(set->dir);
+    rc = rguard__process_directory(set->shared.dir);
     if (rc != 0) {
-        snprintf(errmsg, cap, "%s: %s", set->dir, rguard_strerror(rc));
+        snprintf(errmsg, cap, "%s: %s", set->shared.dir, rguard_strerror(rc));
     } else {
         rc = p->ops->open(&backend, &p->backend, errmsg, cap);
     }
@@ -402,19 +347,25 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
         return rc;
     }
     kv_server_attach(p->server, p->ops, p->backend);
-    kv_http_show_server(p->server, kv_server_metrics);
     return 0;
+}
+
+static size_t server_metrics(void *user, char *buf, size_t cap)
+{
+    const struct program *p = user;
+    return kv_server_metrics(p->server, buf, cap);
 }
 
 static int open_monitor(struct program *p, const struct kv_settings *set, char *errmsg, size_t cap)
 {
-    int rc = set->events != NULL ? kv_events_open(set->events) : 0;
+    int rc = set->events != NULL ? rguard__events_open(set->events) : 0;
     if (rc != 0) {
         snprintf(errmsg, cap, "--events %s: %s", set->events, rguard_strerror(rc));
         return -1;
     }
-    const char *wrong = set->metrics[0] != '\0' ? kv_http_open(&p->loop, set->metrics) : NULL;
-    if (wrong != NULL) {
+    char wrong[128];
+    if (set->metrics[0] != '\0' &&
+        rguard_port_open(&p->loop, set->metrics, server_metrics, p, wrong, sizeof wrong) != 0) {
         snprintf(errmsg, cap, "--metrics %s: %s", set->metrics, wrong);
         return -1;
     }
@@ -437,11 +388,13 @@ static void on_ready(uv_timer_t *timer)
         return;
     }
     kv_log(RGUARD_LOG_INFO, "%s node, RESP on %s, raft on %s, data in %s", p->ops->name,
-           set->listen, set->address, set->dir);
-    if (strncmp(set->announce, "0.0.0.0:", 8) == 0 || strncmp(set->announce, "[::]:", 5) == 0) {
-        kv_log(RGUARD_LOG_WARN, "clients are redirected to %s: give --announce", set->announce);
+           set->listen, set->address, set->shared.dir);
+    if (strncmp(set->shared.announce, "0.0.0.0:", 8) == 0 ||
+        strncmp(set->shared.announce, "[::]:", 5) == 0) {
+        kv_log(RGUARD_LOG_WARN, "clients are redirected to %s: give --announce",
+               set->shared.announce);
     }
-    kv_systemd_ready(&p->loop);
+    rguard__systemd_ready(&p->loop, NULL);
 }
 
 static void get_ready(struct program *p, const struct kv_settings *set)
@@ -479,14 +432,14 @@ static int run(struct program *p, const struct kv_settings *set)
 {
     char errmsg[512] = "unknown";
     p->ops = set->bare ? &kv_backend_bare : &kv_backend_guarded;
-    p->keyed = set->key_file != NULL || set->cert != NULL;
+    p->keyed = set->shared.key_file != NULL || set->shared.cert_file != NULL;
     uv_loop_init(&p->loop);
     int rc = open_monitor(p, set, errmsg, sizeof errmsg);
     if (rc != 0 || (rc = open_all(p, set, errmsg, sizeof errmsg)) != 0) {
         if (rc == -ENOMEM) {
             name_memory_limits(errmsg + strlen(errmsg), sizeof errmsg - strlen(errmsg));
         }
-        kv_http_close();
+        rguard_port_close();
         p->disk_full = rc == -ENOSPC || rc == -EDQUOT;
         if (!p->disk_full || !p->waited) {
             kv_log_plain("%s%s", errmsg, p->disk_full ? "; waiting for room" : "");

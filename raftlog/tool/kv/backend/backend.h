@@ -27,6 +27,7 @@ struct kv_backend_options
     /* This is called when the node is removed from the cluster. If it is NULL, the node waits to be
      * added again. */
     void (*removed)(void *user);
+    void (*event)(void *user, const char *json); /* This may be NULL. */
     void *user;
     const struct rguard_peer *peers;
     size_t n_peers;

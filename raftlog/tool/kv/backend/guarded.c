@@ -10,11 +10,11 @@
 
 #include "backend.h"
 #include "guard/support/testing.h"
-#include "raftlog/tool/kv/monitor/monitor.h"
 #include "raftlog/tool/kv/support/log.h"
 
 #include <errno.h>
 #include <inttypes.h>
+#include <raftguard/main.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -76,7 +76,7 @@ static void on_timer_closed(uv_handle_t *timer)
 
 static void guarded_close(struct kv_backend *b, void (*cb)(void *user), void *user)
 {
-    kv_http_show(NULL);
+    rguard_port_show(NULL, NULL);
     b->closed = cb;
     b->user = user;
     uv_close((uv_handle_t *)&b->scrub, on_timer_closed);
@@ -203,7 +203,7 @@ static struct rguard_replica_options options_of(const struct kv_backend_options 
         .ca_file = o->ca,
         .removed = o->removed,
         .log_user = o->user,
-        .event = kv_events_wanted() ? kv_events_write : NULL,
+        .event = o->event,
         .log = to_log};
     return options;
 }
@@ -257,7 +257,7 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
         }
         return rc;
     }
-    kv_http_show(b->replica);
+    rguard_port_show(NULL, b->replica);
     *out = b;
     return uv_timer_start(&b->scrub, on_scrub, SCRUB_MS, SCRUB_MS);
 }

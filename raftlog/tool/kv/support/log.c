@@ -1,64 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-
-/* The node's log. Each line is one write, so the lines of nodes that share a terminal do not mix.
- * A line is dropped and counted if the reader has stalled. */
-
 #include "log.h"
-
-#include <raftguard/raftlog.h>
-#include <stdarg.h>
-#include <stdio.h>
-#include <string.h>
-#include <time.h>
-
-static unsigned long long node;
-
-void kv_log_node(unsigned long long id)
-{
-    node = id;
-}
-
-/* Replaces the control characters of ASCII and UTF-8, by which a path or a name could forge a line
- * or drive a terminal. */
-static void mask_controls(char *line)
-{
-    for (unsigned char *c = (unsigned char *)line; *c != '\0'; c++) {
-        if (c[0] == 0xc2 && c[1] >= 0x80 && c[1] < 0xa0) {
-            c[0] = c[1] = '?';
-        } else if (*c < ' ' || *c == 0x7f) {
-            *c = '?';
-        }
-    }
-}
-
-void kv_log_plain(const char *fmt, ...)
-{
-    char line[4096] = "rguard-kv: ";
-    const size_t at = strlen(line);
-    va_list ap;
-    va_start(ap, fmt);
-    (void)vsnprintf(line + at, sizeof line - at, fmt, ap);
-    va_end(ap);
-    mask_controls(line);
-    rguard_log_stderr(NULL, RGUARD_LOG_ERROR, line);
-}
 
 void kv_log(int level, const char *fmt, ...)
 {
-    static const char *const names[] = {"debug", "info", "warning", "error"};
-    char line[1024];
-    struct timespec now;
-    struct tm tm;
-    clock_gettime(CLOCK_REALTIME, &now);
-    gmtime_r(&now.tv_sec, &tm);
-    size_t at = strftime(line, sizeof line, "%Y-%m-%dT%H:%M:%S", &tm);
-    at += (size_t)snprintf(line + at, sizeof line - at,
-                           ".%03ldZ rguard-kv[%llu] %s: ", now.tv_nsec / 1000000, node,
-                           names[level & 3]);
     va_list ap;
     va_start(ap, fmt);
-    (void)vsnprintf(line + at, sizeof line - at, fmt, ap); /* A longer line is cut. */
+    kv_vsay(level, fmt, ap);
     va_end(ap);
-    mask_controls(line);
-    rguard_log_stderr(NULL, level, line);
 }

@@ -2,15 +2,9 @@
 #ifndef KV_LOG_H
 #define KV_LOG_H
 
-/* The node's log: lines on stderr, each with the time, the node and a level. */
+#include "raftlog/tool/common/log.h"
 
-/* Sets the node id that each line shows. */
-void kv_log_node(unsigned long long id);
-
-/* Writes one line at @level, an enum rguard_log_level. A signal handler must not call it. */
+/* Works as kv_say(). A program that borrows a backend of rguard-kv may define it otherwise. */
 void kv_log(int level, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
-
-/* Writes one line that begins only with the program's name, as for a wrong option. */
-void kv_log_plain(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 
 #endif

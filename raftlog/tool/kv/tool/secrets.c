@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* rguard-kv keygen and rguard-kv user: a cluster key, and a line of the users file. No secret is
- * ever an argument, where every process could read it. */
+/* rguard-kv user makes a line of the users file. The password is never an argument,
+ * where every process could read it. */
 
 #include "raftlog/tool/kv/support/options.h"
 #include "raftlog/tool/kv/support/users.h"
@@ -19,18 +19,6 @@ static int show_usage(int argc, char **argv, const char *usage)
     bool asked = argc == 2 && (strcmp(argv[1], "-h") == 0 || strcmp(argv[1], "--help") == 0);
     fprintf(asked ? stdout : stderr, "usage: rguard-kv %s\n", usage);
     return asked ? EXIT_SUCCESS : EXIT_USAGE;
-}
-
-int kv_tool_keygen(int argc, char **argv)
-{
-    char errmsg[512] = "";
-    if (argc != 2 || argv[1][0] == '-') {
-        return show_usage(argc, argv, "keygen FILE\nMakes a new file with a key for --key-file.");
-    }
-    if (rguard_keygen(argv[1], errmsg, sizeof errmsg) != 0) {
-        return kv_complain(EXIT_FAILURE, "keygen", errmsg);
-    }
-    return EXIT_SUCCESS;
 }
 
 static const char *ask_twice(struct kv_password *password)

@@ -4,7 +4,6 @@
 
 /* The subcommands of rguard-kv. Each gets its own name as @argv[0], and returns the exit code. */
 
-int kv_tool_keygen(int argc, char **argv);
 int kv_tool_user(int argc, char **argv);
 int kv_tool_member(int argc, char **argv);
 

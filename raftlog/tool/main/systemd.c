@@ -5,10 +5,10 @@
  *
  * READY means that the directory is recovered and the ports are open. It does not wait for a
  * leader: the nodes that could elect one may be waiting for this start to end. The watchdog is fed
- * by a timer of the loop, so it starves when the loop hangs. */
+ * by a timer of the loop, which first waits for the service's loop, so it starves when either hangs. */
 
-#include "monitor.h"
-#include "raftlog/tool/kv/support/log.h"
+#include "parts.h"
+#include "raftlog/tool/common/log.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -26,6 +26,7 @@ static struct
     struct sockaddr_un address;
     socklen_t address_len;
     uv_timer_t timer;
+    rguard_service *svc;
 } manager;
 
 static bool notify(const char *text)
@@ -42,9 +43,18 @@ static uint64_t watchdog_ms(void)
     return ours ? strtoull(us, NULL, 10) / 1000 : 0;
 }
 
+static int answer(void *user, rguard_replica *rep)
+{
+    (void)user, (void)rep;
+    return 0;
+}
+
 static void feed(uv_timer_t *timer)
 {
     (void)timer;
+    if (manager.svc != NULL) {
+        (void)rguard_service_call(manager.svc, answer, NULL);
+    }
     (void)notify("WATCHDOG=1");
 }
 
@@ -57,11 +67,11 @@ static void say_ready(uv_timer_t *timer)
     } else if (errno == EAGAIN) {
         uv_timer_start(timer, say_ready, RETRY_MS, 0);
     } else {
-        kv_log(RGUARD_LOG_WARN, "NOTIFY_SOCKET: %s", strerror(errno));
+        kv_say(RGUARD_LOG_WARN, "NOTIFY_SOCKET: %s", strerror(errno));
     }
 }
 
-void kv_systemd_ready(uv_loop_t *loop)
+void rguard__systemd_ready(uv_loop_t *loop, rguard_service *svc)
 {
     const char *name = getenv("NOTIFY_SOCKET");
     if (name == NULL) {
@@ -69,7 +79,7 @@ void kv_systemd_ready(uv_loop_t *loop)
     }
     const size_t len = strlen(name);
     if ((name[0] != '/' && name[0] != '@') || len >= sizeof manager.address.sun_path) {
-        kv_log(RGUARD_LOG_WARN, "NOTIFY_SOCKET: not the name of a Unix socket");
+        kv_say(RGUARD_LOG_WARN, "NOTIFY_SOCKET: not the name of a Unix socket");
         return;
     }
     manager.address.sun_family = AF_UNIX;
@@ -80,15 +90,16 @@ void kv_systemd_ready(uv_loop_t *loop)
     manager.address_len = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + len);
     manager.fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (manager.fd < 0) {
-        kv_log(RGUARD_LOG_WARN, "NOTIFY_SOCKET: %s", strerror(errno));
+        kv_say(RGUARD_LOG_WARN, "NOTIFY_SOCKET: %s", strerror(errno));
         return;
     }
     manager.open = true;
+    manager.svc = svc;
     uv_timer_init(loop, &manager.timer);
     say_ready(&manager.timer);
 }
 
-void kv_systemd_stopping(void)
+void rguard__systemd_stopping(void)
 {
     if (manager.open) {
         manager.open = false;

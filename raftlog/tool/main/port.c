@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The HTTP port, with /metrics, /health, /ready and /stoppable. libmicrohttpd runs on the node's own
- * loop, so an answer proves that the loop runs.
+/* The HTTP port, with /metrics, /health, /ready and /stoppable. libmicrohttpd runs on a libuv loop.
+ * That is the replica's, or waits for the replica's, so an answer proves that the replica's loop runs.
  *
  * The cost of clients is bounded. One is accepted every ACCEPT_MS, for one request. At most SLOTS
  * are connected, with CLIENT_BYTES and one response each. A new client evicts the one that came
  * SLOTS connections earlier, so slow clients cannot keep a supervisor out. */
 
-#include "monitor.h"
+#include "parts.h"
 #include "raftlog/tool/common/address.h"
 
 #include <errno.h>
@@ -23,7 +23,9 @@
 #define ACCEPT_MS    4u
 #define IDLE_SECONDS 5u
 #define CLIENT_BYTES ((size_t)16 << 10)
-#define PAGE_BYTES   (32u << 10)
+/* The library's metrics need 32 KiB, and the program's may have 16. */
+#define OWN_BYTES  (16u << 10)
+#define PAGE_BYTES (OWN_BYTES + (32u << 10))
 /* The other voters have this long to say that they are ready, which is checked every POLL_MS. */
 #define ANSWER_MS 500u
 #define POLL_MS   10u
@@ -38,9 +40,11 @@ struct waiter
 static struct
 {
     struct MHD_Daemon *daemon;
+    /* The pages report on one of these two, or on none. */
+    rguard_service *service;
     rguard_replica *replica;
-    const struct kv_server *server;
-    kv_metrics_fn *server_metrics;
+    rguard_metrics_cb metrics;
+    void *user;
     uv_tcp_t listener;
     uv_timer_t accept, due, answers;
     uv_poll_t poll;
@@ -51,6 +55,75 @@ static struct
 
 static void serve(uv_timer_t *due);
 static void on_poll(uv_timer_t *timer);
+
+/* ---- questions to the replica ---------------------------------------------------------------- */
+
+static const char not_running[] = "not running";
+
+/* A question runs on the replica's thread, and returns NULL or a static text that says what is wrong. */
+typedef const char *question_fn(rguard_replica *rep, void *argument);
+
+struct question
+{
+    question_fn *put;
+    void *argument;
+    const char *objection;
+};
+
+static int put_question(void *question, rguard_replica *rep)
+{
+    struct question *q = question;
+    q->objection = q->put(rep, q->argument);
+    return 0;
+}
+
+static const char *ask(question_fn *put, void *argument)
+{
+    struct question q = {put, argument, not_running};
+    if (http.service != NULL) {
+        (void)rguard_service_call(http.service, put_question, &q);
+    } else if (http.replica != NULL) {
+        (void)put_question(&q, http.replica);
+    }
+    return q.objection;
+}
+
+static const char *is_healthy(rguard_replica *rep, void *unused)
+{
+    struct rguard_replica_info info = {.size = sizeof info};
+    (void)unused;
+    (void)rguard_replica_info(rep, &info);
+    return info.ladder == RGUARD_LADDER_POISONED ? "poisoned" : NULL;
+}
+
+static const char *is_ready(rguard_replica *rep, void *unused)
+{
+    (void)unused;
+    return rguard_replica_not_ready(rep);
+}
+
+static const char *is_stoppable(rguard_replica *rep, void *round)
+{
+    return rguard_replica_needed(rep, round);
+}
+
+/* Writes all metrics into the PAGE_BYTES at @buf. */
+static const char *write_metrics(rguard_replica *rep, void *buf)
+{
+    char *page = buf;
+    size_t at = http.metrics != NULL ? http.metrics(http.user, page, OWN_BYTES) : 0;
+    if (at >= OWN_BYTES) {
+        return "too long";
+    }
+    at +=
+        (size_t)snprintf(page + at, PAGE_BYTES - at,
+                         "# HELP raftguard_dropped_events_total Events that could not be written.\n"
+                         "# TYPE raftguard_dropped_events_total counter\n"
+                         "raftguard_dropped_events_total %" PRIu64 "\n",
+                         rguard__events_dropped());
+    const int n = rguard_replica_metrics(rep, page + at, PAGE_BYTES - at);
+    return n >= 0 && at + (size_t)n < PAGE_BYTES ? NULL : "too long";
+}
 
 /* ---- pages ----------------------------------------------------------------------------------- */
 
@@ -72,17 +145,7 @@ static enum MHD_Result reply(struct MHD_Connection *c, unsigned status, const ch
 static enum MHD_Result metrics(struct MHD_Connection *c)
 {
     static char page[PAGE_BYTES];
-    size_t at =
-        (size_t)snprintf(page, sizeof page,
-                         "# HELP raftguard_dropped_events_total Events that could not be written.\n"
-                         "# TYPE raftguard_dropped_events_total counter\n"
-                         "raftguard_dropped_events_total %" PRIu64 "\n",
-                         kv_events_dropped());
-    if (http.server != NULL) {
-        at += http.server_metrics(http.server, page + at, sizeof page - at);
-    }
-    int n = rguard_replica_metrics(http.replica, page + at, sizeof page - at);
-    if (n < 0 || at + (size_t)n >= sizeof page) {
+    if (ask(write_metrics, page) != NULL) {
         return reply(c, MHD_HTTP_INTERNAL_SERVER_ERROR, "no metrics\n");
     }
     return reply(c, MHD_HTTP_OK, page);
@@ -104,9 +167,9 @@ static void answer_waiters(void)
         if (w->connection == NULL) {
             continue;
         }
-        const char *objection =
-            http.replica != NULL ? rguard_replica_needed(http.replica, &w->round) : "not running";
-        if (objection != NULL && http.replica != NULL && uv_now(http.answers.loop) < w->until_ms) {
+        const char *objection = ask(is_stoppable, &w->round);
+        if (objection != NULL && objection != not_running &&
+            uv_now(http.answers.loop) < w->until_ms) {
             uv_timer_start(&http.answers, on_poll, POLL_MS, 0);
             continue;
         }
@@ -143,23 +206,21 @@ static enum MHD_Result on_request(void *user, struct MHD_Connection *c, const ch
                                   const char *method, const char *version, const char *body,
                                   size_t *body_len, void **state)
 {
-    struct rguard_replica_info info = {.size = sizeof info};
     (void)user, (void)version, (void)body, (void)body_len, (void)state;
     if (strcmp(method, "GET") != 0 && strcmp(method, "HEAD") != 0) {
         return reply(c, MHD_HTTP_METHOD_NOT_ALLOWED, "GET or HEAD\n");
     }
-    if (http.replica == NULL) {
-        return verdict(c, "not running");
+    if (http.service == NULL && http.replica == NULL) {
+        return verdict(c, not_running);
     }
     if (strcmp(path, "/metrics") == 0) {
         return metrics(c);
     }
-    (void)rguard_replica_info(http.replica, &info);
     if (strcmp(path, "/health") == 0) {
-        return verdict(c, info.ladder == RGUARD_LADDER_POISONED ? "poisoned" : NULL);
+        return verdict(c, ask(is_healthy, NULL));
     }
     if (strcmp(path, "/ready") == 0) {
-        return verdict(c, rguard_replica_not_ready(http.replica));
+        return verdict(c, ask(is_ready, NULL));
     }
     if (strcmp(path, "/stoppable") == 0) {
         return stoppable(c);
@@ -274,40 +335,42 @@ static int listen_at(uv_loop_t *loop, const struct sockaddr *address)
         rc = uv_listen((uv_stream_t *)&http.listener, BACKLOG, on_connection);
     }
     if (rc != 0) {
-        kv_http_close();
+        rguard_port_close();
     }
     return rc;
 }
 
-const char *kv_http_open(uv_loop_t *loop, const char *address)
+int rguard_port_open(uv_loop_t *loop, const char *address, rguard_metrics_cb own_metrics,
+                     void *user, char *errmsg, size_t errmsg_cap)
 {
     struct addrinfo *found;
-    const char *wrong = kv_address_resolve(address, &found);
-    if (wrong != NULL) {
-        return wrong;
+    const char *wrong = address != NULL ? kv_address_resolve(address, &found) : KV_NO_ADDRESS;
+    int rc = -EINVAL;
+    if (wrong == NULL) {
+        rc = http.daemon == NULL ? listen_at(loop, found->ai_addr) : -EBUSY;
+        freeaddrinfo(found);
     }
-    int rc = listen_at(loop, found->ai_addr);
-    freeaddrinfo(found);
-    return rc != 0 ? uv_strerror(rc) : NULL;
+    if (rc == 0) {
+        http.metrics = own_metrics;
+        http.user = user;
+    } else if (errmsg != NULL) {
+        snprintf(errmsg, errmsg_cap, "%s", wrong != NULL ? wrong : uv_strerror(rc));
+    }
+    return rc;
 }
 
-void kv_http_show(rguard_replica *replica)
+void rguard_port_show(rguard_service *svc, rguard_replica *rep)
 {
-    http.replica = replica;
+    http.service = svc;
+    http.replica = rep;
 }
 
-void kv_http_show_server(const struct kv_server *server, kv_metrics_fn *writer)
-{
-    http.server = server;
-    http.server_metrics = writer;
-}
-
-void kv_http_close(void)
+void rguard_port_close(void)
 {
     if (http.daemon == NULL) {
         return;
     }
-    http.replica = NULL;
+    rguard_port_show(NULL, NULL);
     answer_waiters(); /* The daemon cannot be stopped while a client is suspended. */
     uv_close((uv_handle_t *)&http.answers, NULL);
     uv_close((uv_handle_t *)&http.listener, NULL);

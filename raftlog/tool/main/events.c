@@ -5,8 +5,8 @@
  * A file that was renamed or removed is created again, so log rotation needs no signal. What a full
  * disk or pipe does not take is dropped and counted. */
 
-#include "monitor.h"
-#include "raftlog/tool/kv/support/log.h"
+#include "parts.h"
+#include "raftlog/tool/common/log.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -24,7 +24,7 @@ static struct
     uint64_t dropped;
 } events;
 
-int kv_events_open(const char *path)
+int rguard__events_open(const char *path)
 {
     int fd = open(path, O_WRONLY | O_CREAT | O_APPEND | O_NONBLOCK | O_NOCTTY | O_CLOEXEC, 0640);
     if (fd < 0) {
@@ -39,11 +39,6 @@ int kv_events_open(const char *path)
     return 0;
 }
 
-bool kv_events_wanted(void)
-{
-    return events.path != NULL;
-}
-
 static bool rotated(void)
 {
     struct stat named, held;
@@ -51,18 +46,18 @@ static bool rotated(void)
            named.st_ino != held.st_ino || named.st_dev != held.st_dev;
 }
 
-void kv_events_write(void *user, const char *json)
+void rguard__events_write(void *user, const char *json)
 {
     (void)user;
     if (rotated()) {
-        (void)kv_events_open(events.path); /* On failure the old file stays in use. */
+        (void)rguard__events_open(events.path); /* On failure the old file stays in use. */
     }
     const size_t lead = events.torn ? 1 : 0, len = strlen(json);
     const struct iovec line[] = {{"\n", lead}, {(void *)json, len}, {"\n", 1}};
     ssize_t n = writev(events.fd, line, 3);
     bool failed = n != (ssize_t)(lead + len + 1);
     if (failed && !events.failing) {
-        kv_log(RGUARD_LOG_WARN, "%s: events are dropped: %s", events.path,
+        kv_say(RGUARD_LOG_WARN, "%s: events are dropped: %s", events.path,
                strerror(n < 0 ? errno : ENOSPC));
     }
     if (n > 0) {
@@ -72,7 +67,7 @@ void kv_events_write(void *user, const char *json)
     events.dropped += failed;
 }
 
-uint64_t kv_events_dropped(void)
+uint64_t rguard__events_dropped(void)
 {
     return events.dropped;
 }

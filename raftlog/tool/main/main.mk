@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: Apache-2.0
+# The library of main.h. It is an archive beside the core, because it needs libmicrohttpd.
+
+# rguard-kv and the test library have these parts too.
+MAIN_PARTS := $(addprefix raftlog/tool/main/,flags.c process.c events.c systemd.c port.c)
+# The archive has its own copy of the parser of words, which the shared library does not export.
+MAIN_BODY  := $(MAIN_PARTS) $(addprefix raftlog/tool/,main/run.c main/signals.c common/address.c common/log.c) guard/support/words.c
+MAIN_SRC   := $(MAIN_BODY) raftlog/tool/main/entry.c
+MAIN_NAMES := rguard_main_run rguard_flag_value rguard_flags_parse rguard_port_* rguard_signals_*
+
+# $(call merge,NAMES) is the command that links the target's objects into one, in which all other names are private,
+# since a program may have the same.
+merge = $(call say,ld,$@) $(CC) -r -nostdlib $(FINISH_LTO) $(filter %.o,$^) -o $@ && \
+    $(OBJCOPY) --wildcard $(1:%=--keep-global-symbol='%') $@
+
+$(B)/obj/main.o: $(call objects,$(MAIN_SRC))
+	$(call merge,$(MAIN_NAMES))
+
+$(B)/libraftguard-main.a: $(B)/obj/main.o
+	@rm -f $@
+	$(AR) qcs $@ $<
+
+tools: $(B)/libraftguard-main.a $(B)/raftguard-main.pc
+
+# ---- installation
+
+.PHONY: install-main uninstall-main
+install-lib: install-main
+install-main: installable
+	install -D -m 644 -t '$(TO_LIB)' $(R)/libraftguard-main.a
+	$(call install_filled,raftguard-main.pc,pkgconfig)
+
+uninstall-lib: uninstall-main
+uninstall-main:
+	rm -f '$(TO_LIB)/libraftguard-main.a' '$(TO_LIB)/pkgconfig/raftguard-main.pc'
+
+# ---- tests
+
+MAIN_WRAP := -Xlinker --wrap=rguard_service_open -lmicrohttpd
+$(call program,main-program,tests/integration/main_program.c $(MAIN_SRC),$(MAIN_WRAP))
+$(B)/tests/integration/test_main: | $(B)/bin/main-program

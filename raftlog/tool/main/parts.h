@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_MAIN_PARTS_H
+#define RGUARD_MAIN_PARTS_H
+
+/* What the parts of main.h share with each other, with rguard-kv and with the test library. A
+ * process has one of each part, so they keep their state in static variables. */
+
+#include <raftguard/main.h>
+#include <uv.h>
+
+#define EXIT_REMOVED 3
+#define EXIT_USAGE   64
+#define EXIT_PROGRAM 70 /* The struct that describes the program is wrong. */
+#define EXIT_SPEC    78 /* RGUARD_FAILPOINTS is malformed or refused. */
+
+/* ---- run.c: the life of a node --------------------------------------------------------------- */
+
+/* Does the work of rguard_main_run(). @last_check may be NULL. It runs on the replica's thread when
+ * the node is told to end, and makes the exit status 1 unless it returns 0. */
+int rguard__main(const struct rguard_program *program, rguard_call_cb last_check, int argc,
+                 char **argv);
+
+/* ---- flags.c: the command line --------------------------------------------------------------- */
+
+/* Copies @given, which may be that of an older release, to @program. Returns false if it is wrong,
+ * and has then said so. */
+bool rguard__program_copy(struct rguard_program *program, const struct rguard_program *given);
+
+/* Returns whether the program has a flag @name of its own. */
+bool rguard__flag_is_own(const char *name);
+
+/* Works as rguard_flags_parse(). With @listens, --listen is needed although the program has no
+ * serve(). */
+int rguard__flags_parse(const struct rguard_program *program, bool listens, int argc, char **argv,
+                        struct rguard_replica_options *options);
+
+/* ---- process.c: what comes before a replica -------------------------------------------------- */
+
+/* Fills the standard streams that were closed at the start, and ignores SIGPIPE. In process 1 it
+ * lets the signals that end any other process end this one too. */
+void rguard__process_prepare(void);
+
+/* Arms the failpoints of the environment. Returns -1, or the exit status after it has said why. */
+int rguard__process_failpoints(void);
+
+/* Opens the trace of --trace, if that is given. Returns -1, or the exit status after it has said
+ * why. */
+int rguard__process_trace(void);
+
+/* Creates the directory @dir unless it exists. Returns 0 or -errno. */
+int rguard__process_directory(const char *dir);
+
+/* Runs `PROGRAM keygen FILE`, whose @argv begins at "keygen", and returns the exit status. */
+int rguard__process_keygen(int argc, char **argv);
+
+/* ---- events.c: JSON lines in a file ---------------------------------------------------------- */
+
+/* Opens the event file for the rest of the process, which @path must outlive. Returns 0 or
+ * -errno. */
+int rguard__events_open(const char *path);
+
+/* Appends one event. This is the callback for rguard_replica_options.event. */
+void rguard__events_write(void *user, const char *json);
+
+/* Returns how many events could not be written. */
+uint64_t rguard__events_dropped(void);
+
+/* ---- systemd.c: nothing happens without NOTIFY_SOCKET ---------------------------------------- */
+
+/* Tells systemd that the node has started, and begins to feed systemd's watchdog. If @svc is not
+ * NULL, each feeding waits for its loop. */
+void rguard__systemd_ready(uv_loop_t *loop, rguard_service *svc);
+
+/* Tells systemd that the node is shutting down. */
+void rguard__systemd_stopping(void);
+
+#endif

@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The signals of a node. A handler only wakes the loop, which does the rest. It is not libuv's,
+ * because a second SIGTERM must end the process also while that loop waits for a replica that hangs. */
+#include "parts.h"
+#include "raftlog/tool/common/log.h"
+
+#include <errno.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <unistd.h>
+
+static struct
+{
+    _Atomic enum { UNUSED, OPEN, CLOSED } state;
+    uv_async_t wake;
+    rguard_service *svc;
+    void (*cb)(void *user, int signum);
+    void *user;
+    /* This many handlers are running, on any thread. */
+    atomic_int handlers;
+    /* This is the first SIGTERM or SIGINT, or 0. */
+    atomic_int ending;
+    /* This has a bit for each signal that the loop has yet to pass on. */
+    atomic_uint pending;
+} signals;
+
+static void on_signal(int signum)
+{
+    const int saved = errno;
+    if (signum != SIGHUP &&
+        (atomic_exchange(&signals.ending, signum) != 0 || signals.state == CLOSED)) {
+        _exit(128 + signum);
+    }
+    signals.handlers++;
+    if (signals.state == OPEN) {
+        signals.pending |= 1u << signum;
+        (void)uv_async_send(&signals.wake);
+    }
+    signals.handlers--;
+    errno = saved;
+}
+
+static int reload_keys(void *user, rguard_replica *rep)
+{
+    char errmsg[512] = "";
+    (void)user;
+    if (rguard_replica_reload_keys(rep, errmsg, sizeof errmsg) != 0) {
+        kv_say(RGUARD_LOG_ERROR, "SIGHUP: %s; what was read before stays in use", errmsg);
+    } else {
+        kv_say(RGUARD_LOG_INFO, "SIGHUP: any keys and certificates were read again");
+    }
+    return 0;
+}
+
+static void on_wake(uv_async_t *wake)
+{
+    const unsigned pending = atomic_exchange(&signals.pending, 0);
+    (void)wake;
+    if (pending & 1u << SIGHUP) {
+        if (signals.svc != NULL) {
+            (void)rguard_service_call(signals.svc, reload_keys, NULL);
+        }
+        signals.cb(signals.user, SIGHUP);
+    }
+    if ((pending & ~(1u << SIGHUP)) != 0 && signals.state == OPEN) {
+        kv_say(RGUARD_LOG_INFO, "signal %d: closing", signals.ending);
+        signals.cb(signals.user, signals.ending);
+    }
+}
+
+int rguard_signals_open(uv_loop_t *loop, rguard_service *svc, void (*cb)(void *user, int signum),
+                        void *user)
+{
+    const struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART | SA_ONSTACK};
+    if (loop == NULL || cb == NULL) {
+        return -EINVAL;
+    }
+    const int rc = signals.state == UNUSED ? uv_async_init(loop, &signals.wake, on_wake) : -EBUSY;
+    if (rc != 0) {
+        return rc;
+    }
+    signals.svc = svc;
+    signals.cb = cb;
+    signals.user = user;
+    signals.state = OPEN;
+    sigaction(SIGTERM, &action, NULL);
+    sigaction(SIGINT, &action, NULL);
+    sigaction(SIGHUP, &action, NULL);
+    rguard__systemd_ready(loop, svc);
+    return 0;
+}
+
+void rguard_signals_close(void)
+{
+    if (signals.state != OPEN) {
+        return;
+    }
+    signals.state = CLOSED;
+    while (signals.handlers > 0) {
+        sched_yield(); /* A handler on another thread may still use the handle. */
+    }
+    rguard__systemd_stopping();
+    uv_close((uv_handle_t *)&signals.wake, NULL);
+}

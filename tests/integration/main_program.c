@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The example tally.c with every hook of main.h, for test_main.py. The words in $PROGRAM choose what
+ * it does. It is linked so that rguard_service_open() passes through the function below. */
+#undef _GNU_SOURCE
+#define main tally_main
+int main(int argc, char **argv);
+#include "examples/tally.c"
+#undef main
+
+#include <signal.h>
+#include <uv.h>
+
+static bool is(const char *word)
+{
+    return getenv("PROGRAM") != NULL && strstr(getenv("PROGRAM"), word) != NULL;
+}
+
+static void say(const char *text)
+{
+    dprintf(STDERR_FILENO, "hook: %s\n", text);
+}
+
+/* Prints every byte of the options. A pointer counts by its text, or by whether it is set. */
+static void show(struct rguard_replica_options o)
+{
+#define TEXT(field) (printf(#field "=%s\n", o.field != NULL ? o.field : "-"), o.field = NULL)
+#define SET(field)  (printf(#field "=%d\n", o.field != NULL), o.field = NULL)
+    TEXT(dir), TEXT(address), TEXT(announce), TEXT(bind), TEXT(join), TEXT(key_file);
+    SET(peers), SET(log), SET(removed), SET(event), SET(loop);
+    printf("flags=%" PRIu64 "\ndefaults=%" PRIu64 "\nwatch=%d\ndigest_every=%u\n", o.engine->flags,
+           o.defaults, o.watch, o.digest_every);
+    o.engine = NULL;
+    for (size_t i = 0; i < sizeof o; i++) {
+        printf("%02x", ((unsigned char *)&o)[i]);
+    }
+    exit(0);
+}
+
+__typeof__(rguard_service_open) __wrap_rguard_service_open, __real_rguard_service_open;
+
+int __wrap_rguard_service_open(const struct rguard_replica_options *o, rguard_service **out,
+                               char *errmsg, size_t cap)
+{
+    if (is("shows")) {
+        show(*o);
+    }
+    return __real_rguard_service_open(o, out, errmsg, cap);
+}
+
+/* ---- the hooks ------------------------------------------------------------------------------- */
+
+static const char *take_colour(void *user, const char *value)
+{
+    (void)user;
+    return strcmp(value, "red") == 0 ? NULL : "not red";
+}
+
+static int configure(void *user, struct rguard_replica_options *options)
+{
+    (void)user;
+    options->digest_every = rguard_flag_value("eager") != NULL ? 7 : options->digest_every;
+    options->loop = is("shares-loop") ? uv_default_loop() : NULL;
+    return 0;
+}
+
+static int serve_or_fail(void *user, rguard_service *svc, int listener)
+{
+    say("serve");
+    return is("fails") ? -EIO : is("shares-loop") ? 0 : serve(user, svc, listener);
+}
+
+static int apply_or_hang(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    if (is("hangs")) {
+        say("apply");
+        for (;;) {
+            pause();
+        }
+    }
+    return apply(user, index, cmd, len, result);
+}
+
+static void on_stop(void *user)
+{
+    (void)user;
+    say("stop");
+}
+
+static void on_close(void *user)
+{
+    (void)user;
+    say("close");
+}
+
+static void on_reload(void *user)
+{
+    (void)user;
+    say("reload");
+}
+
+static size_t metrics(void *user, char *buf, size_t cap)
+{
+    (void)user;
+    return (size_t)snprintf(buf, cap, "tally_sum %" PRIu64 "\n", sum);
+}
+
+/* ---- the parts alone ------------------------------------------------------------------------- */
+
+static void on_signal(void *user, int signum)
+{
+    if (signum == SIGHUP) {
+        on_reload(user);
+        return;
+    }
+    rguard_signals_close();
+    rguard_port_close();
+}
+
+static int use_parts(const struct rguard_program *program, int argc, char **argv)
+{
+    struct rguard_replica_options o = {.size = sizeof o};
+    uv_loop_t *loop = uv_default_loop();
+    const int code = rguard_flags_parse(program, argc, argv, &o);
+    if (code >= 0) {
+        return code;
+    }
+    if (rguard_service_open(&o, &service, NULL, 0) != 0 ||
+        rguard_port_open(loop, rguard_flag_value("metrics"), metrics, NULL, NULL, 0) != 0 ||
+        rguard_signals_open(loop, service, on_signal, NULL) != 0) {
+        return 1;
+    }
+    rguard_port_show(service, NULL);
+    (void)uv_run(loop, UV_RUN_DEFAULT);
+    rguard_service_close(service);
+    return 0;
+}
+
+int main(int argc, char **argv)
+{
+    static const struct rguard_flag flags[] = {
+        {"colour", "NAME", "the colour\nof the sum", take_colour},
+        {"eager", NULL, "compares often", NULL}};
+    const struct rguard_engine engine = {.size = sizeof engine,
+                                         .apply = apply_or_hang,
+                                         .snapshot = snapshot,
+                                         .restore = restore,
+                                         .digest = is("no-digest") ? NULL : digest};
+    const struct rguard_program program = {.size = sizeof program,
+                                           .engine = is("no-engine") ? NULL : &engine,
+                                           .serve = serve_or_fail,
+                                           .command = is("no-command") ? NULL : command,
+                                           .check = is("no-c") ? NULL : check,
+                                           .flags = flags,
+                                           .n_flags = 2,
+                                           .configure = configure,
+                                           .stop = on_stop,
+                                           .close = on_close,
+                                           .reload = on_reload,
+                                           .metrics = metrics};
+    return is("parts") ? use_parts(&program, argc, argv) : rguard_main(&program, argc, argv);
+}

@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The library of main.h, on the example tally.c as main_program.c wraps it."""
+import contextlib
+import http.client
+import re
+import signal
+import socket
+import subprocess
+from pathlib import Path
+
+from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, peers, until
+
+
+class Tally(KvNode):
+    program = "main-program"
+
+    def __init__(self, test: ClusterTest, id: int = 1) -> None:
+        super().__init__(test, id)
+        self.http = free_port()
+
+    def line(self, flags: str, members: str | None = None) -> str:
+        return (f"{self.program} --id {self.id} --dir {self.port} --listen {self.at} --election 300 --heartbeat 20 "
+                f"--metrics 127.0.0.1:{self.http} {flags} {members or peers([self])}")
+
+    def send(self, line: str) -> str:
+        with self.socket() as sock, sock.makefile() as reply:
+            sock.sendall(f"{line}\n".encode())
+            return str(reply.readline().strip())
+
+    def get(self, path: str) -> tuple[int, str]:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.http, timeout=PATIENCE)) as c:
+            c.request("GET", path)
+            with c.getresponse() as reply:
+                return reply.status, reply.read().decode()
+
+    def hooks(self) -> list[str]:
+        return re.findall(r"^hook: (.*)", self.log.read_text(), re.M)
+
+
+class Production(ClusterTest):
+    def manager(self) -> socket.socket:
+        manager = self.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        manager.bind(str(Path("notify").resolve()))
+        manager.settimeout(PATIENCE)
+        return manager
+
+    def test_a_cluster_serves_and_a_removed_member_ends(self) -> None:
+        self.expect(0, "^$", "main-program keygen key")
+        nodes = [Tally(self, id) for id in (1, 2, 3)]
+        for node in nodes:
+            node.start(f"--key-file key --when-removed exit --events {node.port}.jsonl", peers(nodes))
+        self.assertEqual([node.send("2") for node in nodes], ["2", "4", "6"])
+        self.assertEqual(nodes[0].send("?"), "6")
+        until(lambda: [nodes[0].get(page) for page in ("/health", "/ready", "/stoppable")] == [(200, "ok\n")] * 3)
+        self.assertRegex(nodes[0].get("/metrics")[1], r"(?s)^tally_sum 6\n.*\nraftguard_dropped_events_total 0\n.*term")
+        self.assertIn('"event"', Path(f"{nodes[0].port}.jsonl").read_text())
+        self.shell(f"rguard-member --key-file key {nodes[0].address} remove 3")
+        self.assertEqual(nodes[2].process.wait(PATIENCE), 3)
+        self.assertEqual(nodes[2].hooks(), ["serve", "stop", "close"])
+
+    def test_signals_and_notices_in_each_way_to_run(self) -> None:
+        for way, hooks in [("", ["serve", "reload", "stop", "close"]), ("parts", ["reload"]),
+                           ("shares-loop", ["serve", "reload", "stop", "close"])]:
+            with self.subTest(way), self.manager() as manager:
+                node = Tally(self)
+                Path(str(node.port)).mkdir()
+                node.start(PROGRAM=way, NOTIFY_SOCKET=manager.getsockname(), WATCHDOG_USEC="400000")
+                self.assertEqual([manager.recv(99), manager.recv(99)], [b"READY=1", b"WATCHDOG=1"])
+                until(lambda: node.get("/ready") == (200, "ok\n") and node.hooks() == hooks[:hooks.index("reload")])
+                self.assertIn("read again", node.hang_up())
+                self.assertEqual(node.end(), 0)
+                until(lambda: manager.recv(99) == b"STOPPING=1")
+                self.assertEqual(node.hooks(), hooks)
+            Path("notify").unlink()
+
+    def test_a_replica_that_hangs_starves_the_watchdog_and_ends_at_a_second_signal(self) -> None:
+        manager = self.manager()
+        node = Tally(self).start(PROGRAM="hangs", NOTIFY_SOCKET=manager.getsockname(), WATCHDOG_USEC="40000")
+        self.assertEqual(manager.recv(99), b"READY=1")
+        node.socket().sendall(b"1\n")
+        until(lambda: "apply" in node.hooks())
+        manager.settimeout(0.3)
+        with self.assertRaises(TimeoutError):
+            for _ in range(100):  # Fewer than these can be under way.
+                manager.recv(99)
+        until(lambda: node.process.terminate() or not node.runs())
+        self.assertEqual(node.process.returncode, 128 + signal.SIGTERM)
+
+    def test_a_failure_is_named_and_has_its_status(self) -> None:
+        for way, code, hooks, why in [("fails", 1, ["serve", "stop", "close"], r"serve\(\): Input/output error"),
+                                      ("no-engine", 70, [], "engine is missing")]:
+            node = Tally(self).start(PROGRAM=way, NOTIFY_SOCKET=None)
+            self.assertEqual((node.process.wait(PATIENCE), node.hooks()), (code, hooks))
+            self.assertRegex(node.log.read_text(), why)
+        node = Tally(self)
+        self.expect(78, "RGUARD_FAILPOINTS", f"env RGUARD_FAILPOINTS=( {node.line('')}")
+        with socket.create_server(("127.0.0.1", node.port)):
+            self.expect(1, "--listen .*: address already in use", node.line(""))
+        self.assertFalse(Path(str(node.port)).exists())
+        with socket.create_server(("127.0.0.1", node.http)):
+            self.expect(1, "--metrics .*: address already in use\nhook: close", node.line(""))
+        self.expect(1, "missing.*\nhook: close", node.line("--key-file missing"))
+
+    def test_the_program_has_flags_of_its_own(self) -> None:
+        self.expect(0, r"(?s)--metrics HOST.*\n  --colour NAME {9}the colour\n {24}of the sum\n  --eager  ",
+                    "main-program --help")
+        line = Tally(self).line
+        self.expect(64, "--colour blue: not red", line("--colour blue"))
+        self.expect(64, "--guilty: no such option", line("--guilty x"))
+        self.expect(64, "--listen, --peers and --dir are needed", "main-program --id 1 --dir d --peers 1=localhost:1")
+        self.expect(0, "(?s)address=localhost:1\n.*defaults=600\nwatch=1\ndigest_every=7\n",
+                    "env PROGRAM=shows " + line("--colour=red --eager", "--peers 1=localhost:1"))
+
+    def test_the_header_is_for_cpp_too(self) -> None:
+        needs("g++")
+        subprocess.run(["g++", "-std=c++17", "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-xc++",
+                        f"-I{BIN.parents[1]}/include", TREE / "raftlog/main.h"], check=True)
