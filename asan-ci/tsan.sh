@@ -10,7 +10,8 @@ begin "${1:-build}"
 # The workers of log, snapshots and channel; the watcher; hosts; services; the lock-free parts of guard and failpoints.
 THREADS='unit/test_groups integration/test_shards integration/test_durable unit/test_wal_prealloc unit/test_watch
     unit/test_snapshot unit/test_channel_uv unit/test_channel_network unit/test_trace unit/test_trap unit/test_violation_sources
-    unit/test_violation unit/test_failpoint_control unit/test_failpoint_hazard integration/test_service'
+    unit/test_violation unit/test_failpoint_control unit/test_failpoint_hazard integration/test_service
+    unit/test_tsan_descriptors'
 tools=
 case ${2:-} in
     threads) tests=$THREADS; tools=$build/tsan/bin/shards ;;
