@@ -8,9 +8,10 @@ $(call program,example-node,examples/node.c $(TEST_NODE_SRC),$(EXAMPLE_HEAP))
 $(call program,shards,examples/shards.c)
 $(call program,leaders,examples/leaders.c,$(EXAMPLE_HEAP))
 $(call program,example-tally,examples/tally.c $(MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
-$(B)/bin/example-node $(B)/bin/leaders $(B)/bin/example-tally: $(EXAMPLE_HEAP)
+$(call program,example-tally-test,examples/tally.c $(TEST_MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
+$(B)/bin/example-node $(B)/bin/leaders $(B)/bin/example-tally $(B)/bin/example-tally-test: $(EXAMPLE_HEAP)
 
-tools: $(addprefix $(B)/bin/,example-node example-tally leaders shards)
+tools: $(addprefix $(B)/bin/,example-node example-tally example-tally-test leaders shards)
 
 ##
 ## The example on RocksDB

@@ -22,7 +22,11 @@
  * The library adds the command line, the replica, the socket for clients, and the failpoints that
  * commit memory errors after the engine's apply(). It is an archive of its own, which pkg-config
  * knows as raftguard-test-node. It is for tests only: it has no passwords, serves only loopback
- * addresses, and ends the process when memory runs out. */
+ * addresses, and ends the process when memory runs out.
+ *
+ * This node drives a replica without a service, with options.watch and with options.defaults = 0, and
+ * not RGUARD_DEFAULTS_0_5 or later. To test a program as it ships, give command() and check() to
+ * rguard_main() instead (main.h). */
 
 #ifdef __cplusplus
 extern "C" {
@@ -37,8 +41,8 @@ struct rguard_test_node
 {
     /* Set this to sizeof(struct rguard_test_node). */
     size_t size;
-    /* The engine must have digest(). It may have arenas, be durable, and save its snapshots in any
-     * way. */
+    /* The engine may have arenas, be durable, and save its snapshots in any way. Without digest(),
+     * replicas are compared only by check(). */
     const struct rguard_engine *engine;
 
     /* Writes command number @n into the @cap bytes at @buf, and returns its length. @cap is 1 MiB.

@@ -7,6 +7,8 @@ int main(int argc, char **argv);
 #include "examples/tally.c"
 #undef main
 
+#include <fcntl.h>
+#include <limits.h>
 #include <signal.h>
 #include <uv.h>
 
@@ -77,7 +79,56 @@ static int apply_or_hang(void *user, uint64_t index, const void *cmd, size_t len
             pause();
         }
     }
+    if (is("doubles")) {
+        (void)apply(user, index, cmd, len, result);
+    }
     return apply(user, index, cmd, len, result);
+}
+
+/* A durable engine keeps this in a file. It has only the first few seats. */
+static struct
+{
+    struct rguard_mark mark;
+    uint64_t sum;
+    char seats[8][RGUARD_SEAT_BYTES];
+} stored;
+static int stored_fd;
+
+static int commit(void *user, const struct rguard_mark *mark)
+{
+    (void)user;
+    stored.mark = *mark;
+    stored.sum = sum;
+    return pwrite(stored_fd, &stored, sizeof stored, 0) == sizeof stored ? 0 : -EIO;
+}
+
+static int durable(void *user, struct rguard_mark *mark)
+{
+    char path[PATH_MAX];
+    (void)user;
+    snprintf(path, sizeof path, "%s/tally", rguard_flag_value("dir"));
+    stored_fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    const bool failed = pread(stored_fd, &stored, sizeof stored, 0) < 0;
+    *mark = stored.mark;
+    sum = stored.sum;
+    return failed ? -EIO : 0;
+}
+
+static int put_seat(void *user, uint32_t seat, const void *record)
+{
+    (void)user;
+    return seat < 8 ? (memcpy(stored.seats[seat], record, RGUARD_SEAT_BYTES), 0) : -ENOSPC;
+}
+
+static int get_seat(void *user, uint32_t seat, void *record)
+{
+    static const char empty[RGUARD_SEAT_BYTES];
+    (void)user;
+    if (seat >= 8 || memcmp(stored.seats[seat], empty, sizeof empty) == 0) {
+        return -ENOENT;
+    }
+    memcpy(record, stored.seats[seat], sizeof empty);
+    return 0;
 }
 
 static void on_stop(void *user)
@@ -144,7 +195,11 @@ int main(int argc, char **argv)
                                          .apply = apply_or_hang,
                                          .snapshot = snapshot,
                                          .restore = restore,
-                                         .digest = is("no-digest") ? NULL : digest};
+                                         .digest = is("no-digest") ? NULL : digest,
+                                         .commit = is("durable") ? commit : NULL,
+                                         .durable = is("durable") ? durable : NULL,
+                                         .put_seat = is("durable") ? put_seat : NULL,
+                                         .get_seat = is("durable") ? get_seat : NULL};
     const struct rguard_program program = {.size = sizeof program,
                                            .engine = is("no-engine") ? NULL : &engine,
                                            .serve = serve_or_fail,

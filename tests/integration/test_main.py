@@ -115,3 +115,46 @@ class Production(ClusterTest):
         needs("g++")
         subprocess.run(["g++", "-std=c++17", "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-xc++",
                         f"-I{BIN.parents[1]}/include", TREE / "raftlog/main.h"], check=True)
+
+
+class Tested(Tally):
+    program = "main-program-test"
+
+
+class TestBuild(ClusterTest):
+    def test_both_builds_have_equal_options(self) -> None:
+        line = Tally(self).line("--eager --snapshot-threshold 300 --when-removed exit --events events")
+        shipped = self.expect(0, "defaults=600\nwatch=1\ndigest_every=7\n[0-9a-f]{400}", f"env PROGRAM=shows {line}")
+        tested = self.expect(0, "^", "env PROGRAM=shows " + line.replace(Tally.program, Tested.program))
+        self.assertEqual(tested, shipped)
+
+    def test_only_the_test_build_serves_the_tools(self) -> None:
+        for way in "", "shares-loop", "no-digest":
+            with self.subTest(way):
+                node = Tested(self).start(PROGRAM=way)
+                replies = node.client().all("SET a 1", "SET b 2", "GET a", "GET c", "INFO")
+                self.assertEqual(replies[:4], ["+OK", "+OK", "1", "$-1"])
+                self.assertIn("tally_sum 3\n", node.get("/metrics")[1])
+                self.assertEqual((node.end(), node.hooks()), (0, ["close"]))
+        self.assertEqual(Tally(self).start().send("INFO"), "ERR Invalid argument")
+        self.assertNotIn(b"fails its check", (BIN / Tally.program).read_bytes())
+        self.assertEqual(Tested(self).start(PROGRAM="no-command").send("5"), "5")
+        self.expect(70, r"both command\(\) and check", "env PROGRAM=no-check " + Tested(self).line(""))
+        self.expect(1, "not a loopback address", Tested(self).line(f"--listen 0.0.0.0:{free_port()}"))
+
+    def test_the_check_at_the_end_finds_a_wrong_state(self) -> None:
+        node = Tested(self).start(PROGRAM="doubles")
+        self.assertEqual((node.ask("SET a 1"), node.end()), ("+OK", 1))
+        self.assertIn("command 0 fails its check", node.log.read_text())
+
+    def test_a_durable_engine_keeps_its_writes(self) -> None:
+        node = Tested(self).start(PROGRAM="durable")
+        self.assertEqual(node.client().all("SET a 1", "SET b 2"), ["+OK", "+OK"])
+        node.kill()
+        node.start(PROGRAM="durable")
+        self.assertEqual(node.client().all("GET a", "GET b"), ["1", "2"])
+        self.assertIn("is kept", node.log.read_text())
+
+    def test_the_example_recovers_under_rguard_converge(self) -> None:
+        self.expect(0, "1/1 raftguard runs correct",
+                    "rguard-converge --node example-tally-test --fault oob_write --runs 1 --out out")

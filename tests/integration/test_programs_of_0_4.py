@@ -3,7 +3,7 @@
 these tests, so CI runs only some of them in both forms."""
 import old_programs
 from old_programs import ALL
-from test_examples_of_0_5 import SWITCHES
+from test_examples_of_0_5 import REFUSALS, SWITCHES
 
 
 class Programs(old_programs.Examples, old_programs.TestsInC):
@@ -26,4 +26,4 @@ class Programs(old_programs.Examples, old_programs.TestsInC):
         IN_PYTHON |= {"restart": [], "ordinary_server": [], "bundle": [], "tolerate": [], "reject": []}
         ON_CLUSTERS += ["integration/test_replica", "integration/test_learner", "integration/test_bad_snapshot",
                         "integration/test_blocked", "unit/test_engine_from_fsm"]
-    LEFT_OUT = SWITCHES
+    LEFT_OUT = SWITCHES | REFUSALS

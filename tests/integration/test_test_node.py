@@ -118,11 +118,16 @@ class Alone(ClusterTest):
                 self.assertRegex(node.log.read_text(), "violation=.* arena=planted")
 
     def test_a_wrong_description_is_named(self):
-        for engine, why in ("no-check", r"either command\(\) and check"), ("no-digest", r"needs apply\(\) and digest"):
-            node = Counter(self).start(engine)
-            self.assertEqual(node.process.wait(), 70)
-            self.assertRegex(node.log.read_text(), why)
-        self.expect(64, "'maybe' is neither auto nor off", node.line("--repair maybe"))
+        node = Counter(self).start("no-check")
+        self.assertEqual(node.process.wait(), 70)
+        self.assertRegex(node.log.read_text(), r"either command\(\) and check")
+        self.expect(64, "--repair maybe: auto or off", node.line("--repair maybe"))
+        self.expect(64, r"only a program with rguard_main\(\)", node.line("--metrics 127.0.0.1:1"))
+
+    def test_an_engine_needs_no_digest(self):
+        node = Counter(self).start("no-digest")
+        node.write(range(3))
+        self.assertEqual(node.get("k2"), "v2")
 
     def test_the_header_is_for_cpp_too(self):
         needs("g++")

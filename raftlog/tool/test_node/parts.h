@@ -4,18 +4,56 @@
 
 /* The parts of the test library (test_node.h). Two of them wrap the engine's callbacks:
  *
- *     client -> server.c -> replica -> numbered.c -> faults.c -> the author's engine
+ *     client -> server.c -> replica or service -> numbered.c -> faults.c -> the author's engine
  *
- * main.c reads the flags and puts them together. A node with verbs of its own has no numbered.c.
- * A process has one node, so each part keeps its state in static variables. */
+ * main.c puts them together for rguard_test_node_main(), and service.c for rguard_main(). A node with
+ * verbs of its own has no numbered.c. A process has one node, so each part keeps its state in static
+ * variables. */
 
 #define RGUARD_TEST_NODE_ITSELF_
+#include <raftguard/service.h>
 #include <raftguard/test_node.h>
+#include <uv.h>
 
-/* Serves INFO and the verbs of @node at @address, on the default loop. @guard is the word that
- * INFO shows for it. Returns NULL, or a text that says why it cannot. */
-const char *rguard__test_listen(const char *address, rguard_replica *replica,
-                                const struct rguard_test_node *node, const char *guard);
+/* This initialises the struct rguard_flag that only a test node has. */
+#define RGUARD__TEST_GUILTY_FLAG \
+    {"guilty", "TEXT", "only commands that contain TEXT reach the engine's failpoints", NULL}
+
+/* This struct describes the front end. It has either a replica on its loop, or a service. */
+struct rguard__test_front
+{
+    uv_loop_t *loop;
+    /* It accepts clients on the socket @listener, or at @address if that is -1. */
+    const char *address;
+    int listener;
+    rguard_replica *replica;
+    rguard_service *service;
+    uint32_t deadline_ms; /* A request to the service has this long. */
+    const struct rguard_test_node *node;
+    const char *guard; /* INFO shows this word. */
+};
+
+/* Returns NULL if a test node may serve at @address, and otherwise a text that says why not. */
+const char *rguard__test_check_address(const char *address);
+
+/* Serves INFO and the verbs of @front->node. Returns 0 or a negative error. */
+int rguard__test_listen(const struct rguard__test_front *front);
+
+/* Closes all connections, and makes no further request to the service, so that their loop can end. */
+void rguard__test_leave_loop(void);
+
+/* Copies a struct that begins with its size. Fields that its caller does not know are left alone.
+ * Returns false if that size is wrong. */
+bool rguard__test_copy_sized(void *to, size_t size, const void *from);
+
+/* Calls @node->configure with @user, and puts a wrapped copy of the engine into @o and @node. Returns
+ * that copy. After an error it prints the reason and ends the process. */
+struct rguard_engine *rguard__test_wrap(struct rguard_test_node *node, void *user,
+                                        struct rguard_replica_options *o, void (*plant)(void));
+
+/* Returns the word for what guards the blocks on which the failpoints err. "heap" also promises
+ * that the process restarts in place. */
+const char *rguard__test_guard_of(const struct rguard_replica_options *o);
 
 /* Wraps @engine so that the failpoints kv/apply and kv/stray, and @plant, follow each apply() of a
  * command that contains the text @guilty, which may be empty. Returns 0 or a negative error. */

@@ -4,14 +4,21 @@
  *     a write   rguard_propose() -> the log -> apply() on every replica -> on_applied()
  *     a read    rguard_read_barrier() -> on_readable() -> the verb's read()
  *
+ * With a service they go to rguard_submit_async() and rguard_query_async(), whose callbacks run on the
+ * service's thread. They leave the answer in the request, and on_done() passes that back to this loop.
+ *
  * A client's requests take effect and are answered in order: consecutive writes run together, and so
  * do consecutive reads. There are no passwords, so only loopback addresses are served. The process
  * exits when memory runs out. */
 #include <err.h>
+#include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <poll.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/queue.h>
 #include <sysexits.h>
 #include <uv.h>
 
@@ -35,11 +42,16 @@ struct request
     struct resp_out command;
     struct resp_out reply; /* This is empty until the request has finished. */
     void *result;
+    /* The service's thread sets these, while the request is with the service. */
+    rguard_test_reply answer;
+    int status;
+    struct request *next_done;
 };
 
 struct client
 {
     uv_tcp_t tcp;
+    LIST_ENTRY(client) link;
     struct resp_parser parser;
     /* The queue has @waiting requests. Those from @unstarted on wait for the @running ones, which
      * @kind has started. */
@@ -52,9 +64,12 @@ struct client
     struct resp_out sending; /* This is empty unless a write is under way. */
 };
 
-static rguard_replica *replica;
-static const struct rguard_test_node *served;
-static const char *guard_word;
+static struct rguard__test_front front;
+static uv_tcp_t server;
+static LIST_HEAD(, client) clients;
+/* The service has finished these requests, the newest first, and has signalled @wake. */
+static struct request *_Atomic done;
+static uv_async_t wake;
 /* A verb's read() is running for this client, or it is NULL. */
 static struct client *reader;
 
@@ -111,8 +126,9 @@ static void reply_status(struct resp_out *out, int status)
     struct rguard_replica_info i = {.size = sizeof i};
     char host[KV_HOST_CAP];
     uint16_t port;
-    if (status == RGUARD_ENOTLEADER && rguard_replica_info(replica, &i) == 0 &&
-        i.leader_announce != NULL && kv_address_split(i.leader_announce, host, &port)) {
+    if (status == RGUARD_ENOTLEADER && front.replica != NULL &&
+        rguard_replica_info(front.replica, &i) == 0 && i.leader_announce != NULL &&
+        kv_address_split(i.leader_announce, host, &port)) {
         resp_error(out, "MOVED 0 %s:%u", host, port); /* An IPv6 host has no brackets here. */
     } else {
         const bool lost = status == RGUARD_ELOST || status == RGUARD_ECANCELED;
@@ -127,18 +143,26 @@ static void forget(struct request *r)
 {
     resp_out_free(&r->command);
     resp_out_free(&r->reply);
+    resp_out_free(&r->answer.resp);
     free(r);
 }
 
-/* Finishes @r with an error of raftguard, or else with the engine's answer. */
-static void finish(struct request *r, int status, const void *result)
+/* Writes the answer of @request for the engine's @result, in place of any earlier one. */
+static void write_answer(void *request, void *result)
+{
+    struct request *r = request;
+    r->answer.resp.len = 0;
+    r->verb->answer(result, &r->answer);
+}
+
+/* Finishes @r with an error of raftguard, or else with the answer that it has. */
+static void finish(struct request *r, int status)
 {
     if (status != 0) {
         reply_status(&r->reply, status);
     } else {
-        rguard_test_reply out = {{0}};
-        r->verb->answer(result, &out);
-        r->reply = out.resp;
+        r->reply = r->answer.resp;
+        r->answer.resp = (struct resp_out){0};
     }
     if (r->reply.len == 0 && !r->reply.failed) {
         errx(EX_SOFTWARE, "the answer() of %s has written nothing", r->verb->name);
@@ -155,23 +179,51 @@ static void finish(struct request *r, int status, const void *result)
 static void on_applied(void *request, int status, void *result, uint64_t index)
 {
     (void)index;
-    finish(request, status, result);
+    if (status == 0) {
+        write_answer(request, result);
+    }
+    finish(request, status);
+}
+
+static void on_done(void *request, int status)
+{
+    struct request *r = request;
+    r->status = status;
+    r->next_done = done;
+    while (!atomic_compare_exchange_weak(&done, &r->next_done, r)) {
+    }
+    (void)uv_async_send(&wake);
+}
+
+/* The order does not matter here, because a client's queue keeps that of its replies. */
+static void on_wake(uv_async_t *handle)
+{
+    (void)handle;
+    for (struct request *r = atomic_exchange(&done, NULL), *next; r != NULL; r = next) {
+        next = r->next_done;
+        finish(r, r->status);
+    }
 }
 
 static int start_write(struct request *r)
 {
     const size_t len = r->command.len;
-    if (served->version_suffix != NULL) {
-        const struct rguard_once once = {.size = sizeof once, .version = served->engine->version};
-        resp_raw(&r->command, served->version_suffix, strlen(served->version_suffix));
+    if (front.replica == NULL) {
+        return rguard_submit_async(front.service, r->command.data, len, front.deadline_ms,
+                                   write_answer, on_done, r);
+    }
+    if (front.node->version_suffix != NULL) {
+        const struct rguard_once once = {.size = sizeof once,
+                                         .version = front.node->engine->version};
+        resp_raw(&r->command, front.node->version_suffix, strlen(front.node->version_suffix));
         need_memory(!r->command.failed);
-        const int rc =
-            rguard_propose_once(replica, &once, r->command.data, r->command.len, on_applied, r);
+        const int rc = rguard_propose_once(front.replica, &once, r->command.data, r->command.len,
+                                           on_applied, r);
         if (rc != RGUARD_EOLDMEMBER) {
             return rc;
         }
     }
-    return rguard_propose(replica, r->command.data, len, on_applied, r);
+    return rguard_propose(front.replica, r->command.data, len, on_applied, r);
 }
 
 bool rguard_test_client_gone(void)
@@ -187,7 +239,7 @@ bool rguard_test_client_gone(void)
 static int query(void *request)
 {
     struct request *r = request;
-    return r->verb->read(served->engine->user, r->command.data, r->command.len, &r->result);
+    return r->verb->read(front.node->engine->user, r->command.data, r->command.len, &r->result);
 }
 
 static void on_readable(void *request, int status)
@@ -197,25 +249,49 @@ static void on_readable(void *request, int status)
         status = RGUARD_ECANCELED;
     } else if (status == 0) {
         reader = r->client;
-        status = rguard_replica_query(replica, r->command.data, r->command.len, query, r);
+        status = rguard_replica_query(front.replica, r->command.data, r->command.len, query, r);
         reader = NULL;
     }
-    finish(r, status, r->result);
+    on_applied(r, status, r->result, 0);
+}
+
+static int query_and_answer(void *request, const void *command, size_t len)
+{
+    struct request *r = request;
+    (void)command, (void)len;
+    const int rc = query(r);
+    if (rc == 0) {
+        write_answer(r, r->result);
+    }
+    return rc;
 }
 
 static int start_read(struct request *r)
 {
-    return rguard_read_barrier(replica, on_readable, r);
+    if (front.replica == NULL) {
+        return rguard_query_async(front.service, r->command.data, r->command.len, front.deadline_ms,
+                                  query_and_answer, on_done, r);
+    }
+    return rguard_read_barrier(front.replica, on_readable, r);
+}
+
+static int describe(void *info, rguard_replica *rep)
+{
+    return rguard_replica_info(rep, info);
 }
 
 static int info(struct request *r)
 {
     struct resp_out text = {0};
     struct rguard_replica_info i = {.size = sizeof i};
-    (void)rguard_replica_info(replica, &i);
+    const int rc = front.replica != NULL ? describe(&i, front.replica)
+                                         : rguard_service_call(front.service, describe, &i);
+    if (rc != 0) {
+        return rc;
+    }
     resp_print(&text, "# Replica\r\nrole:%s\r\nstanding:%s\r\nladder:%s\r\nguard:%s\r\n",
                rguard_role_name(i.role), rguard_standing_name(i.standing),
-               rguard_ladder_state_name(i.ladder), guard_word);
+               rguard_ladder_state_name(i.ladder), front.guard);
     resp_print(&text, "digest:%016" PRIx64 "\r\n", i.digest);
 #define SHOW(field) resp_print(&text, #field ":%" PRIu64 "\r\n", (uint64_t)i.field)
     SHOW(term);
@@ -244,8 +320,8 @@ static bool is_word(struct resp_arg word, const char *text)
 static void refuse_verb(struct resp_out *out)
 {
     struct resp_out names = {0};
-    for (size_t i = 0; i < served->n_verbs; i++) {
-        resp_print(&names, "%s, ", served->verbs[i].name);
+    for (size_t i = 0; i < front.node->n_verbs; i++) {
+        resp_print(&names, "%s, ", front.node->verbs[i].name);
     }
     need_memory(!names.failed);
     resp_error(out, "ERR unknown command: there are %.*sINFO", (int)names.len, names.data);
@@ -258,7 +334,7 @@ static void translate(struct request *r, struct resp_request q)
     if (is_word(q.argv[0], "INFO")) {
         return;
     }
-    const struct rguard_test_verb *v = served->verbs, *end = v + served->n_verbs;
+    const struct rguard_test_verb *v = front.node->verbs, *end = v + front.node->n_verbs;
     while (v < end && !is_word(q.argv[0], v->name)) {
         v++;
     }
@@ -322,6 +398,7 @@ static void on_gone(uv_handle_t *tcp)
             forget(r);
         }
     }
+    LIST_REMOVE(c, link);
     resp_free(&c->parser);
     resp_out_free(&c->sending);
     free(c);
@@ -418,8 +495,12 @@ static void advance(struct client *c)
     }
 }
 
-static void on_client(uv_stream_t *server, int status)
+static void on_client(uv_stream_t *listener, int status)
 {
+    if (status == UV_EINVAL) { /* The node ends, and has shut the socket down. */
+        uv_close((uv_handle_t *)listener, NULL);
+        return;
+    }
     if (status != 0) {
         char line[128];
         snprintf(line, sizeof line, "a client cannot be accepted: %s", uv_strerror(status));
@@ -428,34 +509,59 @@ static void on_client(uv_stream_t *server, int status)
     }
     struct client *c = zeroed(sizeof *c);
     resp_init(&c->parser);
-    uv_tcp_init(server->loop, &c->tcp);
+    uv_tcp_init(listener->loop, &c->tcp);
     c->tcp.data = c;
-    if (uv_accept(server, (uv_stream_t *)&c->tcp) != 0 || uv_tcp_nodelay(&c->tcp, 1) != 0 ||
+    LIST_INSERT_HEAD(&clients, c, link);
+    if (uv_accept(listener, (uv_stream_t *)&c->tcp) != 0 || uv_tcp_nodelay(&c->tcp, 1) != 0 ||
         uv_read_start((uv_stream_t *)&c->tcp, on_room, on_bytes) != 0) {
         disconnect(c);
     }
 }
 
-const char *rguard__test_listen(const char *address, rguard_replica *rep,
-                                const struct rguard_test_node *node, const char *guard)
+static const char *resolve(const char *address, struct sockaddr_storage *at)
 {
-    static uv_tcp_t server;
-    struct sockaddr_storage at = {0};
     struct addrinfo *found;
-    const char *wrong = kv_address_resolve(address, &found);
-    if (wrong != NULL) {
-        return wrong;
+    const char *wrong = address != NULL ? kv_address_resolve(address, &found) : KV_NO_ADDRESS;
+    if (wrong == NULL) {
+        memcpy(at, found->ai_addr, found->ai_addrlen);
+        freeaddrinfo(found);
     }
-    memcpy(&at, found->ai_addr, found->ai_addrlen);
-    freeaddrinfo(found);
-    if (!kv_address_is_loopback(&at)) {
-        return "not a loopback address, and a test node has no passwords";
+    return wrong;
+}
+
+const char *rguard__test_check_address(const char *address)
+{
+    struct sockaddr_storage at = {0};
+    const char *wrong = resolve(address, &at);
+    return wrong != NULL || kv_address_is_loopback(&at)
+               ? wrong
+               : "not a loopback address, and a test node has no passwords";
+}
+
+int rguard__test_listen(const struct rguard__test_front *given)
+{
+    struct sockaddr_storage at = {0};
+    front = *given;
+    uv_tcp_init(front.loop, &server);
+    int rc = front.service != NULL ? uv_async_init(front.loop, &wake, on_wake) : 0;
+    if (rc == 0 && front.listener >= 0) {
+        const int copy = fcntl(front.listener, F_DUPFD_CLOEXEC, 0);
+        rc = copy >= 0 ? uv_tcp_open(&server, copy) : -errno;
+    } else if (rc == 0) {
+        rc = resolve(front.address, &at) == NULL ? uv_tcp_bind(&server, (struct sockaddr *)&at, 0)
+                                                 : -EINVAL;
     }
-    replica = rep;
-    served = node;
-    guard_word = guard;
-    uv_tcp_init(uv_default_loop(), &server);
-    int rc = uv_tcp_bind(&server, (struct sockaddr *)&at, 0);
-    rc = rc == 0 ? uv_listen((uv_stream_t *)&server, SOMAXCONN, on_client) : rc;
-    return rc == 0 ? NULL : uv_strerror(rc);
+    return rc == 0 ? uv_listen((uv_stream_t *)&server, SOMAXCONN, on_client) : rc;
+}
+
+void rguard__test_leave_loop(void)
+{
+    front.service = NULL;
+    uv_unref((uv_handle_t *)&wake); /* The service still finishes the requests that it has. */
+    uv_close((uv_handle_t *)&server, NULL);
+    struct client *c;
+    LIST_FOREACH(c, &clients, link)
+    {
+        disconnect(c);
+    }
 }

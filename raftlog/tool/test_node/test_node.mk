@@ -1,16 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
 # The libraries for an author's tests: the test library of test_node.h, and raftguard under ASan and UBSan.
 
-# The test library borrows the RESP parser and the address parser of rguard-kv. It has its own copy of the parser of
-# words, which the shared library does not export.
-TEST_NODE_SRC := raftlog/tool/test_node/*.c raftlog/tool/common/resp.c raftlog/tool/common/address.c guard/support/words.c
+# The test library borrows the parsers of RESP, of addresses and of flags. It has its own copy of the parser of words,
+# which the shared library does not export. A program has one of these lists: the first for rguard_test_node_main(), or
+# the second, with libmicrohttpd, for rguard_main().
+TEST_PARTS    := $(addprefix raftlog/tool/test_node/,faults.c numbered.c server.c wrap.c) raftlog/tool/common/resp.c
+TEST_NODE_SRC := $(TEST_PARTS) raftlog/tool/test_node/main.c guard/support/words.c \
+    $(addprefix raftlog/tool/,main/flags.c main/process.c common/address.c common/log.c)
+TEST_MAIN_SRC := $(TEST_PARTS) raftlog/tool/test_node/service.c $(MAIN_BODY)
 
-# The archive has one object, in which all other names are private, since an author's engine may have the same.
-$(B)/libraftguard-test-node.a: $(call objects,$(TEST_NODE_SRC))
-	$(call say,ld,$@) $(CC) -r -nostdlib $^ -o $(B)/obj/test-node.o
-	$(OBJCOPY) --wildcard --keep-global-symbol='rguard_test_*' $(B)/obj/test-node.o
+$(B)/obj/test-node.o: $(call objects,$(TEST_NODE_SRC))
+	$(call merge,rguard_test_*)
+
+$(B)/obj/test-main.o: $(call objects,$(TEST_MAIN_SRC))
+	$(call merge,$(MAIN_NAMES))
+
+# The linker takes only the object that a program uses. Without libmicrohttpd, `make lib` leaves the second one out.
+$(B)/libraftguard-test-node.a: $(B)/obj/test-node.o $(if $(call have,microhttpd.h,1)$(wildcard $(BUILD)/has-build),$(B)/obj/test-main.o)
 	@rm -f $@
-	$(AR) qcs $@ $(B)/obj/test-node.o
+	$(AR) qcs $@ $^
 
 # Under a sanitizer the archive has no test switches, since the shared library does not export their function.
 $(B)/obj/raftlog/tool/test_node/%.o: CPPFLAGS += $(if $(SANITIZE),-URGUARD_TESTING)
@@ -33,7 +41,7 @@ TEST_PC  := raftguard-test-node.pc $(if $(filter 1,$(INSTALL_ASAN)),raftguard-as
 
 .PHONY: test-libraries install-test-libraries uninstall-test-libraries
 installable: test-libraries
-test-libraries: | $(filter all built lib tools,$(MAKECMDGOALS))
+test-libraries: $(BUILD)/has-build | $(filter all built lib tools,$(MAKECMDGOALS))
 	+@$(PARALLEL) VARIANT= $(BUILD)/libraftguard-test-node.a
 	+@$(if $(filter 1,$(INSTALL_ASAN)),$(PARALLEL) VARIANT=asan $(BUILD)/asan/libraftguard-asan.a)
 
@@ -50,4 +58,6 @@ uninstall-test-libraries:
 # ---- tests
 
 $(call program,test-node-engine,tests/integration/node_engine.c $(TEST_NODE_SRC))
+$(call program,main-program-test,tests/integration/main_program.c $(TEST_MAIN_SRC),$(MAIN_WRAP))
+$(B)/tests/integration/test_main: | $(B)/bin/main-program-test $(B)/bin/example-tally-test
 $(B)/tests/integration/test_test_node $(B)/tests/integration/test_chaos_tool: | $(B)/bin/test-node-engine
