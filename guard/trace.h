@@ -111,7 +111,7 @@ extern "C" {
 /* Maps the file at @path as this process's trace ring, and closes any earlier one. Do not call it
  * from a signal handler.
  *
- * @capacity: the number of records, if the file is missing or empty and has to be created.
+ * @capacity: the number of records, if the file has to be created; 0 for 262,144, which take 16 MiB.
  * Errors:    -errno; RGUARD_EUNSUPPORTED when the file is not a ring. */
 RGUARD_API int rguard_trace_open(const char *path, uint64_t capacity);
 

@@ -14,8 +14,9 @@
 #include <time.h>
 #include <unistd.h>
 
-#define HEADER_BYTES 4096u
-#define MAX_CAPACITY (1u << 24)
+#define HEADER_BYTES     4096u
+#define MAX_CAPACITY     (1u << 24)
+#define DEFAULT_CAPACITY (1u << 18)
 
 _Static_assert(sizeof(struct rguard_trace_record) == 64, "record size is part of the format");
 
@@ -62,7 +63,7 @@ static int check_or_format(int fd, uint64_t capacity, struct rguard_trace_header
 
 int rguard_trace_open(const char *path, uint64_t capacity)
 {
-    if (path == NULL || capacity == 0 || capacity > MAX_CAPACITY) {
+    if (path == NULL || capacity > MAX_CAPACITY) {
         return -EINVAL;
     }
     int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
@@ -70,7 +71,7 @@ int rguard_trace_open(const char *path, uint64_t capacity)
         return -errno;
     }
     struct rguard_trace_header h;
-    int rv = check_or_format(fd, capacity, &h);
+    int rv = check_or_format(fd, capacity != 0 ? capacity : DEFAULT_CAPACITY, &h);
     if (rv != 0) {
         goto out;
     }

@@ -146,11 +146,22 @@ static void test_concurrent_writers_lose_nothing(void **state)
     rguard_trace_close();
 }
 
+static void test_a_capacity_of_0_takes_the_default(void **state)
+{
+    static struct rguard_trace_record records[262144];
+    (void)state;
+    unlink(path);
+    assert_int_equal(rguard_trace_open(path, 0), 0);
+    rguard_trace(RGUARD_TRACE_START, 1, 2, 3, 4);
+    rguard_trace_close();
+    assert_int_equal(read_ring(records, sizeof records / sizeof records[0]), 1);
+    assert_int_equal(records[0].index, 2);
+}
+
 static void test_bad_arguments_and_foreign_files(void **state)
 {
     (void)state;
     assert_int_equal(rguard_trace_open(NULL, 8), -EINVAL);
-    assert_int_equal(rguard_trace_open(path, 0), -EINVAL);
     assert_int_equal(rguard_trace_open(path, UINT64_MAX), -EINVAL);
     assert_int_equal(rguard_trace_open("/nonexistent/ring", 8), -ENOENT);
 
@@ -190,6 +201,7 @@ int main(void)
         cmocka_unit_test(test_the_ring_wraps_and_is_continued_by_a_second_process),
         cmocka_unit_test(test_records_survive_sigkill),
         cmocka_unit_test(test_concurrent_writers_lose_nothing),
+        cmocka_unit_test(test_a_capacity_of_0_takes_the_default),
         cmocka_unit_test(test_bad_arguments_and_foreign_files),
         cmocka_unit_test(test_event_names),
     };
