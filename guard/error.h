@@ -15,7 +15,7 @@
     X(RGUARD_EWRONGARENA, -20003, "address is not the start of a live slot of this arena")         \
     X(RGUARD_ECANARY, -20004, "canary of a slot or magic word of an arena was overwritten")        \
     X(RGUARD_EARENAFULL, -20005, "arena has no room for another slot")                             \
-    X(RGUARD_ECORRUPT, -20006, "damage below the acknowledged end of the log; nothing was cut")    \
+    X(RGUARD_ECORRUPT, -20006, "stored data is damaged: the log, a snapshot or an engine's file")  \
     X(RGUARD_ESUSPECT, -20007,                                                                     \
       "last batch is damaged but not torn; it may have been acknowledged")                         \
     X(RGUARD_EFOREIGN, -20008, "directory belongs to another node or is not a raftguard one")      \
