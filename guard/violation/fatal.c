@@ -86,7 +86,6 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
     }
     if (e.restarts) {
         rguard__history_add(v);
-        rguard__history_add_site(&e.diagnosis);
         rguard__restart();
     }
     if (parks) {
@@ -205,6 +204,7 @@ static void record(const struct ending *e)
     struct rguard_violation *v = e->v;
     if (e->restarts) {
         rguard__restart_free_descriptor();
+        rguard__history_add_site(&e->diagnosis);
     }
     take_stack(e);
     rguard_trace(RGUARD_TRACE_DIED, v->term, v->index, (uint64_t)e->signo, 0);
@@ -224,11 +224,12 @@ static void name_functions(const struct ending *e)
     if (!e->exits) {
         rguard__crash_append(e->v, names, &e->diagnosis);
     }
+    const bool restarts = e->restarts && !rguard__restart_is_futile();
     const char *const words[] = {"fatal fault (", rguard_violation_kind_name(e->v->kind), ") in ",
                                  names,
-                                 e->restarts ? "; the process restarts"
-                                 : e->exits  ? ", during exit()"
-                                             : ""};
+                                 restarts   ? "; the process restarts"
+                                 : e->exits ? ", during exit()"
+                                            : ""};
     if (is_reported(e)) {
         rguard__say_on_stderr(words, sizeof words / sizeof words[0]);
     }

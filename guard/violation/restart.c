@@ -527,15 +527,19 @@ void rguard__restart_if_asked(void)
     }
 }
 
+bool rguard__restart_is_futile(void)
+{
+    return history.incurable.has_spread && next.history.incurable.has_spread;
+}
+
 void rguard__restart(void)
 {
     RGUARD_ASSERT(start != NULL);
     rguard__restart_claim();
-    /* The next image would begin just as this one has, and so meet the same damage. */
-    if (history.incurable.has_spread && next.history.incurable.has_spread) {
+    if (rguard__restart_is_futile()) {
         char why[RGUARD__INCURABLE_LINE];
         rguard__describe_incurable(&next.history.incurable, why);
-        say("the process is not restarted after all: ", why);
+        say("the process is not restarted: ", why);
         return;
     }
     count_restart();

@@ -115,8 +115,12 @@ extern uint32_t rguard__restarting __attribute__((visibility("hidden")));
 /* Frees a descriptor that was set aside, so that the way to the new image can open files. */
 void rguard__restart_free_descriptor(void);
 
-/* Replaces the process. It returns only if that has failed, or if this image has both begun and ended
- * with an incurable finding. It has then said so on standard error, and the caller must end the process. */
+/* Returns true if this image has both begun and ended with an incurable finding. The next one would
+ * begin in the same way, and so meet the same damage. Call rguard__history_add_site() first. */
+bool rguard__restart_is_futile(void);
+
+/* Replaces the process. It returns only if that has failed, or if rguard__restart_is_futile() is
+ * true. It has then said so on standard error, and the caller must end the process. */
 void rguard__restart(void);
 
 /* Replaces the process if the thread that has met a fault asks for that. It does if it may not raise

@@ -257,7 +257,9 @@ class BeyondTheGap(Older):
         node.start("load_overruns", "heap_sample", env=HEAP | {"RGUARD_PADDING_MIB": "0"}, ready=False)
         until(lambda: node.process.poll() is not None or node.said().count("restarted in place") > 5, "six findings")
         self.assertEqual(node.process.poll(), -signal.SIGABRT, node.said())
-        self.assertIn("not restarted after all: an overrun of a block of 24 bytes keeps damaging", node.said())
+        last_image = node.said().rpartition("restarted in place")[2]
+        self.assertIn("is not restarted: an overrun of a block of 24 bytes keeps damaging", last_image)
+        self.assertNotIn("the process restarts", last_image)
 
     def test_such_damage_ends_a_program_without_a_replica_at_once(self) -> None:
         Path("lone.c").write_text("""#include <stdlib.h>
