@@ -12,6 +12,9 @@
  *     static Engine restore(std::string_view snapshot); also runs on a worker, to check a snapshot
  *     static constexpr std::uint64_t engine_version;    is optional: see submit_versioned()
  *
+ * A snapshot is one string in memory. So a database does not use this wrapper: it fills in struct
+ * rguard_engine, which also has streams, files and a durable state, and calls rguard_service_open().
+ *
  * An engine is used by one thread at a time, so it needs no lock. It must not call its service.
  * Result and Answer go to another thread, so they must not point into the engine.
  *
