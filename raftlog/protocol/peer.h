@@ -25,7 +25,7 @@
 #define RGUARD_CAN_SESSIONS 64u
 /* The node's answer to a RequestVote names the process that has asked (election.h). */
 #define RGUARD_CAN_VOTE_NONCE 1048576u
-/* The node takes tables of mitigations (replica/failed_entry/tolerate.c). */
+/* The node takes tables of mitigations (replica/failed_entry/mitigation_table.c). */
 #define RGUARD_CAN_TOLERATE 8192u
 /* The node can be asked whether it is ready (replica/report/readiness.c). */
 #define RGUARD_CAN_READY 131072u

@@ -40,7 +40,7 @@
 #define RGUARD_FILE_POISON "poison"
 /* "rejected-<index>" begins with the program's bytes of a command that the cluster has rejected. */
 #define RGUARD_PREFIX_REJECTED "rejected-"
-/* This file holds the mitigations against bugs of the engine (raftlog/replica/failed_entry/tolerate.c). */
+/* This file holds the mitigations against bugs of the engine (raftlog/replica/failed_entry/tolerate.h). */
 #define RGUARD_FILE_MITIGATIONS "mitigations"
 /* This file holds the report of the last fatal fault. */
 #define RGUARD_FILE_CRASH "crash"

@@ -8,7 +8,7 @@
  *
  *     decision.c                 chooses the step and the rollback, without I/O: begin here
  *     failed_entry.c             applies an entry, and carries those choices out
- *     tolerate.c                 the mitigations (tolerate.h)
+ *     tolerate.c                 the mitigations (tolerate.h), with mitigation_table.c and bug_place.c
  *     warning.c, trial.c         a member warns the others, so that they need not fail (warning.h)
  *     blocked.c and the rest     how a blocked replica gets past the entry (blocked.h)
  *     apply/failed_entry.c       the record that counts an entry's failures across restarts
