@@ -170,10 +170,12 @@ static int free_port(int *held)
     return -1;
 }
 
+/* An error is always printed. It may be the only word on why a replica ends the process, which it does
+ * by abort(), so that cmocka reports nothing. */
 static void on_log(void *user, int level, const char *line)
 {
     struct test_node *node = user;
-    if (node->cluster->verbose || (level >= RGUARD_LOG_ERROR && getenv("RGUARD_TEST_VERBOSE"))) {
+    if (node->cluster->verbose || level >= RGUARD_LOG_ERROR) {
         fprintf(stderr, "# node %u: %s\n", (unsigned)(node - node->cluster->nodes) + 1, line);
     }
 }
