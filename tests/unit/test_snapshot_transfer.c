@@ -186,6 +186,18 @@ static void next_snapshot(void)
           !rguard__stores_snapshot(rep(leader)->raft))
 }
 
+/* Tells whether the intended node leads. It hands over if it stalls during the setup, and the lead is
+ * then asked back. */
+static bool has_intended_leader(void)
+{
+    const struct rguard_change lead = {sizeof lead, RGUARD_CHANGE_LEAD, leader + 1, 0, NULL};
+    const int present = cluster_leader(&c);
+    if (present >= 0 && present != (int)leader) {
+        (void)rguard_members_change(rep((unsigned)present), &lead, NULL, NULL, NULL, 0);
+    }
+    return present == (int)leader;
+}
+
 /* One member is down, and the log has left it behind. However slow the machine, the leader
  * stays. */
 static int setup(void **state)
@@ -200,7 +212,7 @@ static int setup(void **state)
     for (unsigned i = 0; i < c.n; i++) {
         up(i);
     }
-    UNTIL(cluster_has_converged(&c) && cluster_info(&c, away).cluster != 0)
+    UNTIL(cluster_has_converged(&c) && cluster_info(&c, away).cluster != 0 && has_intended_leader())
     raft_set_election_timeout(rep(leader)->raft, 60000);
     rep(leader)->node.opt.election_ms = 60000;
     cluster_down(&c, away);
