@@ -186,6 +186,12 @@ struct transport
     /* Row 0 has the recent warnings about peers, and row 1 those about unidentified incoming
      * connections. */
     struct warning warnings[2][MAX_WARNINGS];
+    /* These nodes have called without being peers, first at that time of the loop. The id of a free
+     * slot is 0. */
+    struct early_caller
+    {
+        uint64_t id, since_ms;
+    } early_callers[RGUARD_MAX_MEMBERS];
     uint64_t bad_frames, rng, cluster;
     /* The TLS handshakes of incoming connections have taken this many ns of the loop's time since
      * they were last paused to let other work run. */

@@ -311,7 +311,8 @@ static void answer_query(struct connection *conn, const struct rguard_frame *ask
 
 /* A frame is delivered if and only if it is valid, its receiver is this node, and its sender and
  * nonce are those of the HELLO that opened the connection. Anything else ends the connection and is
- * counted. A newer connection from the same peer replaces the older one, so that a restarted peer
+ * counted, except for the first calls of a node that may be a new member.
+ * A newer connection from the same peer replaces the older one, so that a restarted peer
  * is heard at once. That does not hold while another process answers at the peer's address
  * (probe.c).
  *
@@ -319,6 +320,9 @@ static void answer_query(struct connection *conn, const struct rguard_frame *ask
  * of slots, and a new connection always gets a slot. */
 
 #define MAX_STRANGERS 64u
+/* The nodes learn of a new member one after the other, so one may call another that does not know it
+ * yet. Such calls are no fault until they have gone on for this many ms. */
+#define EARLY_MS 3000u
 /* The listener pauses for this long when a connection cannot be accepted, as for lack of
  * descriptors. */
 #define LISTEN_PAUSE_MS 500u
@@ -363,12 +367,27 @@ static void on_incoming_ended(struct connection *conn)
     }
 }
 
+/* Returns the slot of node @id among the early callers, a free one if @id is 0, or NULL. */
+static struct early_caller *early_caller(struct transport *c, uint64_t id)
+{
+    for (size_t i = 0; i < sizeof c->early_callers / sizeof c->early_callers[0]; i++) {
+        if (c->early_callers[i].id == id) {
+            return &c->early_callers[i];
+        }
+    }
+    return NULL;
+}
+
 /* Makes @conn the incoming connection of peer @p, whose HELLO had the boot @nonce. */
 static void welcome(struct connection *conn, struct peer *p, uint64_t nonce)
 {
     static const struct connection_role receiving = {.frame = on_frame, .ended = on_incoming_ended};
     bool restarted = p->nonce != nonce && p->probe.replied_by != nonce;
     const bool replaces = p->nonce != 0 && p->nonce != nonce;
+    struct early_caller *early = early_caller(conn->c, p->id);
+    if (early != NULL) {
+        early->id = 0;
+    }
     p->refused = false;
     rguard__connection_end(p->in);
     RGUARD_ASSERT(p->in == NULL && conn->peer == NULL);
@@ -386,6 +405,23 @@ static void welcome(struct connection *conn, struct peer *p, uint64_t nonce)
 
 /* ---- strangers ------------------------------------------------------------------------------- */
 
+/* Notes a call of node @id, and tells whether that may be a member of which this node has yet to
+ * learn. A peer with a malformed HELLO is none, and neither is a caller for which no slot is free. */
+static bool may_be_early(struct transport *c, uint64_t id)
+{
+    if (id == 0 || id == c->cfg.id || rguard__transport_find_peer(c, id) != NULL) {
+        return false;
+    }
+    struct early_caller *e = early_caller(c, id);
+    if (e == NULL && (e = early_caller(c, 0)) != NULL) {
+        *e = (struct early_caller){id, uv_now(c->loop)};
+        rguard__transport_say(c, RGUARD_LOG_INFO,
+                              "node %llu calls, and is not known here as a member yet",
+                              (unsigned long long)id);
+    }
+    return e != NULL && uv_now(c->loop) - e->since_ms < EARLY_MS;
+}
+
 /* Refuses a node that is not a peer, after showing its frame to the channel's owner. If the owner
  * wants the next frame too, the connection stays open until the deadline that it got when it was
  * accepted. */
@@ -401,6 +437,10 @@ static void refuse_stranger(struct connection *conn, const struct rguard_frame *
     if (events->stranger_frame != NULL &&
         events->stranger_frame(events->user, id, f->type, f->body, f->len)) {
         conn->role = &observed;
+        return;
+    }
+    if (may_be_early(conn->c, id)) {
+        rguard__connection_end(conn);
         return;
     }
     snprintf(why, sizeof why, "HELLO from node %llu, which is not a member as known here",

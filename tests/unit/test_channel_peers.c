@@ -4,6 +4,8 @@
  * on. Frames are composed here from the documented layout, not by the code under test. */
 #include "channel_world.h"
 
+#include "raftlog/net/transport.h"
+
 #include <raftguard/crc32c.h>
 
 /* ---- node 3: anything goes ------------------------------------------------------------------- */
@@ -105,6 +107,23 @@ static void test_raw_peer_can_talk(void **state)
     assert_int_equal(w->b.c->ops->nonce(w->b.c, 3), 0); /* gone with its connection */
 }
 
+static void test_a_stranger_is_counted_only_if_it_keeps_calling(void **state)
+{
+    struct world *w = *state;
+    struct raw r = {.len = 0};
+    raw_frame(&r, HELLO, 4, NONCE(4), 0);
+    raw_frame(&r, SOME_TYPE, 4, NONCE(4), 10);
+    const int fd = raw_connect(w->b.address);
+    assert_true(raw_dropped(w, fd, r.bytes, r.len));
+    close(fd);
+    assert_int_equal(w->b.frames, 0);
+    assert_int_equal(w->b.c->ops->bad_frames(w->b.c), 0);
+    struct early_caller *first = &transport_of(w->b.c)->early_callers[0];
+    assert_int_equal(first->id, 4);
+    first->since_ms -= 3000;
+    assert_rejected(w, &r, "HELLO of a stranger that has called for three seconds");
+}
+
 static void test_before_hello(void **state)
 {
     struct world *w = *state;
@@ -116,9 +135,6 @@ static void test_before_hello(void **state)
     assert_rejected(w, &r, "a HELLO of a length that none has");
     r.len = HEAD;
     assert_rejected(w, &r, "the head of such a HELLO: nothing is waited for");
-    r.len = 0;
-    raw_frame(&r, HELLO, 4, NONCE(4), 0);
-    assert_rejected(w, &r, "HELLO of a stranger");
     r.len = 0;
     raw_frame(&r, HELLO, 2, NONCE(2), 0);
     assert_rejected(w, &r, "HELLO in the receiver's own name");
@@ -312,6 +328,7 @@ int main(void)
 #define CHANNEL_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
         CHANNEL_TEST(test_raw_peer_can_talk),
+        CHANNEL_TEST(test_a_stranger_is_counted_only_if_it_keeps_calling),
         CHANNEL_TEST(test_before_hello),
         CHANNEL_TEST(test_after_hello),
         CHANNEL_TEST(test_second_hello),

@@ -110,8 +110,7 @@ static void watch_symptoms(rguard_replica *rep)
     const uint64_t bad_frames = node->net->bad_frames(node->channel);
     if (bad_frames != s->bad_frames) {
         s->bad_frames = bad_frames;
-        /* A node that joins refuses the members which call it before it has learned of them. */
-        s->bad_frame_ms = rep->peers.query.joining ? s->bad_frame_ms : rguard__system_ms();
+        s->bad_frame_ms = rguard__system_ms();
     }
 }
 
