@@ -1100,7 +1100,7 @@ struct rguard_member
     /* True if the member is recovering lost entries (RGUARD_STANDING_LEARNER). */
     bool learns;
     /* The member has not acknowledged this many committed entries. Only the leader knows; elsewhere
-     * it is 0. */
+     * it is 0. For a member that has been down since the election, only the later entries count. */
     uint64_t lag;
 };
 

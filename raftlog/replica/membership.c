@@ -416,7 +416,11 @@ struct rguard_member rguard__member(rguard_replica *rep, const struct raft_serve
             m.alive = c->boot.status == RGUARD_PEER_SAME_CLUSTER && c->answered_ms != 0 &&
                       rguard__now(node) - c->answered_ms < node->opt.election_ms;
         }
-        m.lag = p.has < rguard__committed(rep->raft) ? rguard__committed(rep->raft) - p.has : 0;
+        /* Of an absent member that has never answered this leader, it is only known that it lacks
+         * the entries of this term. */
+        const uint64_t earlier = MAX(rep->libraft.barrier_index, 1) - 1;
+        const uint64_t has = p.has == 0 && !m.alive ? earlier : p.has;
+        m.lag = has < rguard__committed(rep->raft) ? rguard__committed(rep->raft) - has : 0;
     }
     return m;
 }
