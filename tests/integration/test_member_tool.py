@@ -2,10 +2,11 @@
 """rguard-member, over the peer port."""
 import json
 import shlex
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import NO_WATCHDOG, PATIENCE, ClusterTest, KvCluster, KvNode, free_port, run, until
+from cluster import BIN, NO_WATCHDOG, PATIENCE, ClusterTest, KvCluster, KvNode, free_port, run, until
 
 
 def roles(tool):
@@ -41,6 +42,34 @@ class Changes(ClusterTest):
         self.change(tool, "replace 1 2")  # The only node that the tool was given exits.
         self.assertEqual(first.process.wait(PATIENCE), 3)
         self.assertEqual(until(lambda: roles(f"rguard-member --key-file key {second.address}")), {2: "leader"})
+
+    def test_a_dead_leader_is_replaced_by_a_node_that_starts_late(self) -> None:
+        dead, *others = self.settled_cluster(NO_WATCHDOG)
+        for _ in range(100):
+            dead.ask("SET a 1")
+        dead.kill()
+        tool = f"rguard-member {others[0].address}"
+        until(lambda: roles(tool).get(dead.id) == "voter", "a new leader")
+        lag, = (m["lag"] for m in json.loads(run(f"{tool} list --json")[1])["members"] if m["id"] == dead.id)
+        self.assertIn(lag, range(1, 50))
+        self.expect(2, "9 is no member", f"{tool} replace 9 4")
+        self.expect(4, "nothing has changed: node 4 has not joined", f"{tool} --timeout 0.3 replace {dead.id} 4")
+        words = [BIN / "rguard-member", others[0].address, "--timeout", str(PATIENCE), "replace", str(dead.id), "4"]
+        with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as replace:
+            assert replace.stdout is not None
+            self.assertIn("waiting: node 4 has not joined", replace.stdout.readline())
+            new = KvNode(self, 4)
+            new.start(NO_WATCHDOG, f"--address {new.address} --join {others[0].address}")
+            self.assertIn(f"replace {dead.id} 4: done", replace.stdout.read())
+        logs = "".join(node.log.read_text() for node in (new, *others))
+        self.assertNotIn("HELLO", logs)
+        self.assertIn(f"on request of rguard-member: a change of member {dead.id} begins", logs)
+        self.assertNotIn("bad_frames", run(f"rguard-status {new.address}")[1])
+
+    def test_a_node_that_finds_nobody_to_join_has_lost_nothing(self) -> None:
+        new = KvNode(self, 4)
+        new.start(NO_WATCHDOG, f"--address {new.address} --join 127.0.0.1:{free_port()}")
+        until(lambda: "TROUBLE joining: member 4" in run(f"rguard-status {new.address}")[1], "the trouble")
 
     def test_a_remedy_can_be_pasted_into_a_shell(self):
         self.expect(0, "^$", "rguard-kv keygen key")

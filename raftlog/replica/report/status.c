@@ -134,10 +134,11 @@ static void of_standing(const struct rguard_report *r, struct rguard_status_repl
         TROUBLE("asking", "its directory is empty, and it waits for its peers");
     } else if (r->info.standing == RGUARD_STANDING_REMOVED) {
         TROUBLE("removed", "it has been removed from the cluster");
-    } else if (r->info.standing == RGUARD_STANDING_LEARNER) {
-        TROUBLE("recovering", "it has lost entries, and has not got them back");
     } else if (r->joining && r->info.leader_id == 0) {
         TROUBLE("joining", "it has asked to join, and has not been added yet");
+    } else if (r->info.standing == RGUARD_STANDING_LEARNER) {
+        /* A node cannot tell whether it is new, or has lost its directory. */
+        TROUBLE("recovering", "it lacks entries, and has no vote until it has caught up");
     } else if (r->info.leader_id == 0 && !r->muted) {
         TROUBLE("no_leader", "it hears no leader");
     }
@@ -374,9 +375,12 @@ static void act(rguard_replica *rep, uint64_t from, const struct rguard_status_r
                        ? take_snapshot(rep, request->index, said, sizeof said)
                        : change_members(rep, request, said, sizeof said);
     if (rv == 0) {
+        char whose[64] = ""; /* Only a certificate says who the caller is. */
+        if (from != 0) {
+            snprintf(whose, sizeof whose, " with the certificate of node %" PRIu64, from);
+        }
         rguard__say(&rep->node, rejects ? RGUARD_LOG_WARN : RGUARD_LOG_INFO,
-                    "rguard-%s, with the id %" PRIu64 ": %s", rejects ? "reject" : "member", from,
-                    said);
+                    "on request of rguard-%s%s: %s", rejects ? "reject" : "member", whose, said);
     }
     LINE("result %d", -rv);
     LINE("said %s", said);

@@ -50,7 +50,7 @@ static const char member_help[] =
     "  promote ID            gives a standby a vote, when it has caught up\n"
     "  demote ID             makes a voter a standby\n"
     "  remove ID             takes a member out of the cluster; its data stays\n"
-    "  replace OLD NEW       promotes standby NEW, then removes OLD\n"
+    "  replace OLD NEW       promotes NEW when it has joined and caught up, then removes OLD\n"
     "  move ID HOST:PORT     changes a peer address\n"
     "  lead ID               hands leadership to a voter\n"
     "  snapshot [ID]         has that member take a snapshot now, or each in turn\n"

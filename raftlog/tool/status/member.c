@@ -12,7 +12,12 @@
 
 #include "raftlog/tool/status/change.h"
 
+#include <errno.h>
+#include <inttypes.h>
+#include <string.h>
+
 static int send_change(struct st_operation *op, const struct st_reply *leader);
+static int await_join(struct st_operation *op);
 static int explain_failure(struct st_operation *op, const struct st_reply *leader);
 static bool is_shown(const struct st_operation *op, const struct st_reply *leader);
 static int conclude(const struct st_operation *op, int code, const char *outcome);
@@ -64,8 +69,23 @@ static int send_change(struct st_operation *op, const struct st_reply *leader)
     if (rv == 0 || rv == RGUARD_EBUSY) {
         return st_wait_for(op, rv == 0 ? "the change has not been committed yet" : said);
     }
+    /* If the old member is known, the new one is missing. It may have been started just now. */
+    if (rv == -ENOENT && c->kind == RGUARD_CHANGE_REPLACE && st_listed(leader, c->id) != NULL) {
+        return await_join(op);
+    }
     /* An earlier request that got no answer may be what this one has run into. */
     return op->sent ? st_wait_for(op, said) : st_complain(op->o, ST_EXIT_REFUSED, "refused", said);
+}
+
+/* Waits for the node that is to replace a member, and says so once, since its id may be mistyped. */
+static int await_join(struct st_operation *op)
+{
+    char what[64];
+    snprintf(what, sizeof what, "node %" PRIu64 " has not joined", op->o->change.by);
+    if (strcmp(what, op->waits_for) != 0) {
+        st_complain(op->o, 0, "waiting", what);
+    }
+    return st_wait_for(op, what);
 }
 
 /* Explains why the @leader, which has no change under way, does not show the one that was sent. */

@@ -47,7 +47,8 @@ static int send_request(struct st_operation *op, const struct st_reply *leader)
     if (rv == RGUARD_EREFUSED && !o->force) {
         st_complain(o, 0, "advice",
                     "wait for a member that reloads its state, and start any other that has not "
-                    "answered; or fix the engine, or accept the risk with --force");
+                    "answered; or fix the engine, or accept the risk with --force, which a crash "
+                    "on another thread always needs");
     }
     return op->sent ? ST_EXIT_UNKNOWN : ST_EXIT_REFUSED;
 }

@@ -87,7 +87,9 @@ static const struct
      "kill -CONT, or kill it and start it again."},
     {"refused",
      "Give it the cluster's key or a valid certificate, and check that this command has the same "
-     "(--key-file, or --cert, --cert-key and --ca). It reads changed files without a restart."},
+     "(--key-file, or --cert, --cert-key and --ca). It reads changed files without a restart. "
+     "To add a key or certificates to a running cluster, restart every member with them. Writes "
+     "stop while no majority runs with the same kind."},
     {"foreign",
      "Stop that node, and keep its directory. Start member {id} there on its own directory. If "
      "that "
@@ -208,8 +210,8 @@ static const struct
     {"lost_messages", "Check the network between them, and the load on both machines."},
     {"repeated_messages", "Check the network between them."},
     {"bad_frames",
-     "Its log says why. A few are normal while a node joins. Otherwise the cause may be a wrong "
-     "key, or a network that flips bits."},
+     "Its log says why. The cause may be a wrong key, a node that is no member, or a network that "
+     "flips bits."},
 };
 
 static void add_quoted(struct rguard_text *out, const char *text)
