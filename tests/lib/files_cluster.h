@@ -71,8 +71,7 @@ static inline int watch_send(struct rguard_channel *ch, uint64_t peer, uint16_t 
 
 static inline void say(void *user, int level, const char *line)
 {
-    (void)level;
-    if (c.verbose) {
+    if (c.verbose || level >= RGUARD_LOG_ERROR) {
         fprintf(stderr, "# node %u: %s\n", ((const struct member *)user)->files.id, line);
     }
 }
