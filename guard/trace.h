@@ -60,13 +60,20 @@
     /* A command was applied; a = digest of the state after it. */                              \
     X(RGUARD_TRACE_APPLIED, 18, "applied")                                                      \
     /* The snapshot that a failpoint has asked for is stored; or a = minus its error. */        \
-    X(RGUARD_TRACE_SNAPSHOT, 19, "snapshot")
+    X(RGUARD_TRACE_SNAPSHOT, 19, "snapshot")                                                    \
+    /* Index, a and b hold the next 24 bytes of the text on the options: see below. */          \
+    X(RGUARD_TRACE_OPTIONS, 20, "options")
 
 enum rguard_trace_event {
 #define RGUARD_TRACE_ENUM(name, value, text) name = value,
     RGUARD_TRACE_EVENTS(RGUARD_TRACE_ENUM)
 #undef RGUARD_TRACE_ENUM
 };
+
+/* The records RGUARD_TRACE_OPTIONS that follow a RGUARD_TRACE_START spell a line of text, if their
+ * NULs are dropped. It has a word NAME=VALUE for the defaults, for the timeouts, and for each option
+ * that is set, such as "defaults=600 watch=1". The word "service=1" stands for a service, and
+ * "engine.digest=NULL" for an engine without digest(). Releases before 0.6 write no such record. */
 
 /* RGUARD_TRACE_START says whether the engine saves snapshots. Releases before 0.5 do not say. */
 enum rguard_trace_saves {

@@ -53,7 +53,7 @@ int rguard_replica_open(const struct rguard_replica_options *options, rguard_rep
 }
 
 /* Takes the steps of opening that cannot fail. */
-static void finish_opening(rguard_replica *rep)
+static void finish_opening(rguard_replica *rep, const struct rguard_replica_options *given)
 {
     rep->raft->data = rep;
     rguard__watchdog_open(&rep->node, rguard__loop_stalled, rep);
@@ -71,6 +71,7 @@ static void finish_opening(rguard_replica *rep)
     const bool saves = rep->apply.engine.snapshot != NULL || rep->apply.engine.view_open != NULL;
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id,
                  saves ? RGUARD_TRACE_SAVES_YES : RGUARD_TRACE_SAVES_NO);
+    rguard__options_trace(rep, given);
 }
 
 int rguard__replica_open(const struct rguard_replica_options *given,
@@ -124,7 +125,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
         rep->node.net->close(rep->node.channel, NULL, NULL);
         goto err_after_handover;
     }
-    finish_opening(rep);
+    finish_opening(rep, given);
     *out = rep;
     return 0;
 

@@ -7,8 +7,13 @@
 #include "raftlog/node/defaults.h"
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/trace.h>
+
 #include <errno.h>
+#include <inttypes.h>
 #include <limits.h>
+#include <stdarg.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -231,4 +236,71 @@ int rguard__options_take(rguard_replica *rep, const struct rguard_replica_option
         copy_options(rep, &o);
     }
     return rv;
+}
+
+/* ---- the options in the trace ---------------------------------------------------------------- */
+
+void rguard__options_trace_words(const char *format, ...)
+{
+    uint64_t text[4 * 3] = {0}; /* A record takes three of these words. */
+    va_list ap;
+    va_start(ap, format);
+    vsnprintf((char *)text, sizeof text, format, ap);
+    va_end(ap);
+    for (size_t i = 0; i < sizeof text / sizeof *text && text[i] != 0; i += 3) {
+        rguard_trace(RGUARD_TRACE_OPTIONS, 0, text[i], text[i + 1], text[i + 2]);
+    }
+}
+
+static void trace_if_set(const char *name, int64_t value)
+{
+    if (value != 0) {
+        rguard__options_trace_words(" %s=%" PRId64, name, value);
+    }
+}
+
+/* Paths, addresses and callbacks are left out, because they differ from node to node. */
+void rguard__options_trace(const rguard_replica *rep, const struct rguard_replica_options *given)
+{
+    static const char *const repeats[] = {"default", "stop", "tolerate", "reject"};
+    static const char *const policies[] = {"abort", "rewind", "restart", "always_abort"};
+    const struct rguard_replica_options *in_effect = &rep->node.opt;
+    struct rguard_replica_options o = {0};
+    (void)rguard__take_struct(&o, sizeof o, given, FIRST_OPTIONS);
+    rguard__options_trace_words("defaults=%" PRIu64 " election_ms=%u heartbeat_ms=%u on_repeat=%s",
+                                in_effect->defaults, in_effect->election_ms,
+                                in_effect->heartbeat_ms, repeats[in_effect->on_repeat]);
+    if (o.policy != 0) {
+        rguard__options_trace_words(" policy=%s", policies[o.policy]);
+    }
+    if (o.wal_backend != NULL) {
+        rguard__options_trace_words(" wal_backend=%.20s", o.wal_backend);
+    }
+#define TRACE(field) trace_if_set(#field, (int64_t)o.field)
+    TRACE(watch);
+    TRACE(stall_ms);
+    TRACE(no_notice);
+    TRACE(priority);
+    TRACE(snapshot_threshold);
+    TRACE(snapshot_trailing);
+    TRACE(digest_every);
+    TRACE(image_every);
+    TRACE(max_inflight_bytes);
+    TRACE(max_entry_bytes);
+    TRACE(keep_signals);
+    TRACE(keep_sigpipe);
+    TRACE(wal_segment_bytes);
+    TRACE(transfer_bytes_per_second);
+    TRACE(repair);
+    TRACE(torn_tail);
+    TRACE(scrub_bytes_per_second);
+    TRACE(founding);
+    TRACE(listen_ms);
+    TRACE(apply_timeout_ms);
+    TRACE(read_timeout_ms);
+#undef TRACE
+    trace_if_set("tls", o.key_file != NULL || o.cert_file != NULL);
+    if (rep->apply.engine.digest == NULL) {
+        rguard__options_trace_words(" engine.digest=NULL");
+    }
 }

@@ -315,6 +315,10 @@ bool rguard__can_load_meanwhile(const struct rguard_replica_options *o);
 /* Checks the options @given, and copies them into @rep with their defaults. */
 int rguard__options_take(rguard_replica *rep, const struct rguard_replica_options *given,
                          char *errmsg, size_t cap);
+/* Tells the trace with which options @rep runs. It was opened with the options @given. */
+void rguard__options_trace(const rguard_replica *rep, const struct rguard_replica_options *given);
+/* Appends a few words, as printf() would print them, to the trace's text on the options. */
+void rguard__options_trace_words(const char *format, ...) __attribute__((format(printf, 1, 2)));
 /* Starts libraft after a delayed start: an empty node has heard from its peers, or a damaged one is
  * repaired. @begin says whether to bootstrap a new cluster, to join one, or to do nothing yet. The
  * process ends if the start fails. */

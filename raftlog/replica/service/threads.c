@@ -869,6 +869,7 @@ static int start(struct opening *o)
         advance(svc, CLOSED);
         return rv;
     }
+    rguard__options_trace_words(" service=1");
     const struct rguard_replica_options *opt = &svc->rep->node.opt;
     rv = uv_async_init(opt->loop, &svc->wake, on_wake);
     if (rv != 0) {
