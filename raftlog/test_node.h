@@ -41,8 +41,8 @@ struct rguard_test_node
 {
     /* Set this to sizeof(struct rguard_test_node). */
     size_t size;
-    /* The engine may have arenas, be durable, and save its snapshots in any way. Without digest(),
-     * replicas are compared only by check(). */
+    /* The engine may have arenas, be durable, and save its snapshots in any way. Without digest()
+     * the replicas are compared only by check(), so an engine with verbs needs one. */
     const struct rguard_engine *engine;
 
     /* Writes command number @n into the @cap bytes at @buf, and returns its length. @cap is 1 MiB.
@@ -147,7 +147,9 @@ static __attribute__((unused)) void rguard_test_node_plant_(void)
     RGUARD_FP_PLANT();
 }
 
-/* Runs @node with the flags in @argv, as rguard_test_node_run() describes. */
+/* Runs @node with the flags in @argv, as rguard_test_node_run() describes. The node is a bare replica
+ * and no service. It has watch, and defaults of 0 instead of RGUARD_DEFAULTS_0_5 or
+ * RGUARD_DEFAULTS_0_6, unless configure() sets what the program ships with. */
 static inline int rguard_test_node_main(const struct rguard_test_node *node, int argc, char **argv)
 {
     return rguard_test_node_run(node, rguard_test_node_plant_, argc, argv);

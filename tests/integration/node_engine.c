@@ -19,6 +19,7 @@ struct state
 static struct state outside, pinned, *state = &outside;
 static rguard_arena *arena;
 static int durable_fd = -1;
+static uint64_t own_id;
 
 static bool is(const char *word)
 {
@@ -50,7 +51,11 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     if (is("aborts")) {
         abort();
     }
+    if (is("plods")) {
+        usleep(6000);
+    }
     state->count++;
+    state->sum += is("strays") && own_id == 3 && amount == 50;
     state->sum += is("loses") && amount == 50 ? 0 : amount;
     return 0;
 }
@@ -218,6 +223,7 @@ static void say_nothing(void *user, int level, const char *line)
 
 static int configure(void *user, struct rguard_replica_options *options)
 {
+    own_id = options->id;
     options->log = is("silent") ? say_nothing : options->log;
     options->snapshot_threshold = is("rarely") ? 1000000 : options->snapshot_threshold;
     if (is("stream") || is("files")) {
@@ -260,6 +266,9 @@ static bool check(void *user, uint64_t n, uint64_t count)
     (void)user, (void)n;
     if (is("checks-slowly")) {
         sleep(1);
+    }
+    if (is("plods")) {
+        usleep(3000);
     }
     if (is("check-faults")) {
         return *(volatile bool *)(uintptr_t)(16 + (n & 7));

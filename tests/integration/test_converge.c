@@ -168,7 +168,9 @@ static void bad_usage_exits_with_64(void **state)
     sh_exited(run("", "--engine sqlite --state 1GiB"), 64);
     sh_printed("'1GiB' is more than 1000MiB");
     sh_exited(run("", "--engine sqlite,lmdb --state 1MB"), 64);
-    sh_printed("only --engine sqlite can be filled, and not lmdb");
+    sh_printed("only --engine sqlite and --node can be filled, and not lmdb");
+    sh_exited(run("", "--node x --state 1MB --baseline libraft"), 64);
+    sh_exited(run("", "--rate 0"), 64);
     sh_exited(run("", "--engine sqlite --state 1MB --baseline all"), 64);
     sh_printed("etcd cannot be filled");
     sh_exited(run("", "--defaults"), 64);

@@ -170,9 +170,43 @@ class Measured(ClusterTest):
         self.converge(4, "its trace shows a start from the empty state", "durable cannot-load silent",
                       "snapshot_restart")
 
-    def test_an_engine_need_not_have_snapshots(self):
-        self.converge(0, "1/1 raftguard runs correct", "no-snapshots", "kill")
+    def test_an_engine_needs_neither_snapshots_nor_a_digest(self):
+        self.converge(0, "1/1 raftguard runs correct", "no-snapshots no-digest", "kill")
         self.check_is_in_every_report("The engine has no snapshots to check.", "skipped", "skipped")
+        for name in "report.txt", "report.html", "table.md", "summary.svg", "junit.xml":
+            self.assertRegex(Path("out", name).read_text(), "Options of your node: defaults=0 election_ms=150")
+            self.assertIn("replicas were compared only by check()", Path("out", name).read_text())
+        run = json.loads(Path("out/run.json").read_text())
+        self.assertRegex(run["rows"][0]["node_options"], r"^defaults=0 .* watch=1 engine.digest=NULL$")
+        self.assertEqual((run["rows"][0]["compared_by"], run["config"]["offered_per_node_per_s"]), ("check", 1000))
+
+    def test_a_replica_that_differs_is_found_without_a_digest(self):
+        """A node that leads at the end gives wrong answers. Any other fails its last check."""
+        done = subprocess.run([BIN / "rguard-converge", "--node", BIN / "test-node-engine", "--fault", "kill", "--runs",
+                               "1", "--out", "out"], env={**os.environ, "ENGINE": "no-snapshots no-digest strays"},
+                              capture_output=True, text=True)
+        self.assertIn(done.returncode, (3, 5), done.stderr)
+        self.assertIn("node 3 ended with status 1 instead of 0", done.stderr)
+
+    def test_a_slow_engine_gets_a_load_that_it_carries(self):
+        self.converge(0, "1/1 raftguard runs correct", "no-snapshots plods", "kill")
+        config = json.loads(Path("out/run.json").read_text())["config"]
+        self.assertGreaterEqual(config["write_us"], 6000)
+        self.assertGreaterEqual(config["read_us"], 3000)
+        self.assertLessEqual(config["offered_per_node_per_s"], 50)
+
+    def test_a_node_is_filled_with_state_of_its_engine(self):
+        """Each command adds 8 bytes to the ledger, and three times as many to the table of the test library."""
+        self.converge(0, "with 40kB of state.* 1/1 raftguard runs correct", "", "kill --state 40kB --rate 500 --keep",
+                      "example-node")
+        self.assertEqual(json.loads(Path("out/run.json").read_text())["config"]["offered_per_node_per_s"], 500)
+        for node in Path("out").glob("run-*/n?"):
+            self.assertGreater(max(file.stat().st_size for file in node.glob("snapshot-*")), 3 * 40000)
+        self.assertEqual(len(list(Path("out").glob("run-*/n?"))), 6)
+
+    def test_a_state_that_cannot_be_filled_is_named(self):
+        self.converge(1, "snapshots do not grow", "", "kill --state 1MB")
+        self.converge(1, "no snapshots to start from", "no-snapshots", "kill --state 1MB")
 
     def test_a_memory_error_of_the_engine_makes_the_run_unsafe(self):
         self.converge(5, "an error that was not injected: violation=double_free", "arena frees-twice", "stop")

@@ -90,6 +90,7 @@ static int make_report(void **state)
     options = (struct cv_options){.roles = {true, false},
                                   .runs = 12,
                                   .nodes = 3,
+                                  .rate = 1000,
                                   .election_ms = 150,
                                   .heartbeat_ms = 15,
                                   .seed = 0x5eed,
@@ -665,6 +666,40 @@ static void faults_and_names(void **state)
 
 #define RUN(f) cmocka_unit_test_setup_teardown(f, make_report, free_report)
 
+static void the_load_and_the_timeouts_follow_the_engine(void **state)
+{
+    (void)state;
+    static const unsigned cases[][4] = {/* write_us, read_us, rate, election_ms */
+                                        {0, 0, 1000, 150},       {500, 3000, 1000, 150},
+                                        {501, 0, 500, 150},      {6500, 3000, 50, 300},
+                                        {29000, 3000, 10, 1000}, {9000000, 0, 1, 1000}};
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        struct cv_options o = {
+            .rate = 1000, .election_ms = 150, .write_us = cases[i][0], .read_us = cases[i][1]};
+        struct cv_options given = o;
+        given.is_rate_given = given.are_timeouts_given = true;
+        cv_pace_choose(&o);
+        cv_pace_choose(&given);
+        assert_int_equal(o.rate, cases[i][2]);
+        assert_int_equal(o.election_ms, cases[i][3]);
+        assert_int_equal(cv_pace_extra_ms(&o, 300) == 0, o.rate == 1000);
+        assert_true(given.rate == 1000 && given.election_ms == 150);
+    }
+}
+
+static void rows_with_other_options_are_named(void **state)
+{
+    (void)state;
+    struct cv_text said = {0};
+    strcpy(rows[0].runs->node_options.text, "defaults=600");
+    cv_say_node_options(&report, CV_ENGINES, &said);
+    assert_string_equal(
+        said.data,
+        "Options of rguard-kv for oob_write: defaults=600\n"
+        "Options of rguard-kv for double_free, kill: unknown; a release before 0.6 does not say\n");
+    cv_text_free(&said);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -690,6 +725,8 @@ int main(void)
         RUN(html_is_self_contained_and_escaped),
         RUN(html_of_failures_only),
         RUN(exit_codes),
+        RUN(rows_with_other_options_are_named),
+        cmocka_unit_test(the_load_and_the_timeouts_follow_the_engine),
         RUN(a_run_that_did_not_fire_is_redone),
         RUN(fast_means_a_handover_before_the_timeout),
         cmocka_unit_test(labels_never_overlap),

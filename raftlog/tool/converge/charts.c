@@ -273,6 +273,23 @@ void cv_svg_summary(const struct cv_report *r, struct cv_text *out)
     cv_text_free(&body);
 }
 
+/* Draws the options of the program of --node, in lines that fit. Returns the y of the last. */
+static int draw_own_options(const struct cv_report *r, int y, struct cv_text *out)
+{
+    const size_t fits = 60;
+    struct cv_text said = {0};
+    cv_say_node_options(r, CV_OWN, &said);
+    for (size_t at = 0, len; at < said.len; at += len + 1) {
+        const char *line = said.data + at, *blank = NULL;
+        len = strcspn(line, "\n");
+        len =
+            len > fits && (blank = memrchr(line, ' ', fits)) != NULL ? (size_t)(blank - line) : len;
+        cv_text_add(out, "<text class='dim' y='%d'>%.*s</text>\n", y += LINE, (int)len, line);
+    }
+    cv_text_free(&said);
+    return y;
+}
+
 /* Draws the legend and the settings, which summary.svg needs because it is shown without the
  * page. */
 static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
@@ -311,9 +328,10 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
     cv_text_add(out,
                 "<text class='dim' y='%d'>%u nodes on one machine, election timeout %u ms,</text>\n"
                 "<text class='dim' y='%d'>a fixed %u writes/s offered to each%s.</text>\n",
-                y + LINE, o->nodes, o->election_ms, y + 2 * LINE, CV_RATE_PER_NODE,
+                y + LINE, o->nodes, o->election_ms, y + 2 * LINE, o->rate,
                 o->baseline_etcd ? "; fewer to etcd" : "");
     y += 2 * LINE;
+    y = draw_own_options(r, y, out);
     if (r->snapshots != CV_CHECK_UNASKED) {
         const char *sentence = cv_checks[r->snapshots].sentence;
         cv_text_add(out, "<text class='%s' y='%d'>%.*s.</text>\n",

@@ -21,6 +21,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/prctl.h>
 #include <sys/random.h>
 #include <sys/resource.h>
@@ -224,9 +225,12 @@ int cv_cluster_start_all(struct cv_cluster *c)
     return 0;
 }
 
-unsigned cv_state_ms(const struct cv_cluster *c)
+unsigned cv_extra_ms(const struct cv_cluster *c)
 {
-    return (unsigned)(c->options->state_bytes / STATE_BYTES_PER_MS);
+    /* A node may have to replay every entry, and a script may wait for the guilty one. */
+    const uint64_t entries = c->applied_index - MIN(c->filled_index, c->applied_index);
+    return (unsigned)(c->options->state_bytes / STATE_BYTES_PER_MS) +
+           cv_pace_extra_ms(c->options, entries + CV_GUILTY_INDEX);
 }
 
 /* Copies the last line that node @id printed to @buf, for an error message. */
@@ -276,6 +280,7 @@ int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status 
     s->counts = cv_info_uint(info, "tolerated", 10, &s->tolerated) &&
                 cv_info_uint(info, "rejected", 10, &s->rejected);
     (void)cv_info_text(info, "guard", s->guard, sizeof s->guard);
+    (void)cv_info_uint(info, "table_bytes", 10, &s->table_bytes);
     s->misses_a_peer = peers + 1 < c->n;
     s->leads = strcmp(role, "leader") == 0;
     s->serving = (s->leads || strcmp(role, "follower") == 0) &&
@@ -316,7 +321,7 @@ static int readiness(const struct cv_cluster *c, unsigned *leader, uint64_t *ter
 int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term)
 {
     char why[400] = "";
-    uint64_t deadline = cv_now() + (READY_MS + cv_state_ms(c) + 5ull * c->election_ms) * 1000000u;
+    uint64_t deadline = cv_now() + (READY_MS + cv_extra_ms(c) + 5ull * c->election_ms) * 1000000u;
     for (int rv = 0; rv != -EPROTO && cv_now() < deadline;) {
         if (cv_interrupted) {
             return CV_INTERRUPTED;
@@ -354,7 +359,12 @@ void cv_cluster_next_run(struct cv_cluster *c)
 void cv_cluster_trace(struct cv_cluster *c, struct cv_events *ev)
 {
     for (unsigned i = 0; i < c->n; i++) {
-        cv_ring_read(&c->nodes[i].ring, &ev[i]);
+        size_t k = ev[i].n;
+        for (cv_ring_read(&c->nodes[i].ring, &ev[i]); k < ev[i].n; k++) {
+            if (ev[i].v[k].event == RGUARD_TRACE_APPLIED) {
+                c->applied_index = MAX(c->applied_index, ev[i].v[k].index);
+            }
+        }
     }
 }
 

@@ -45,6 +45,9 @@ struct cv_status
     /* A node of the test library says what guards its memory: "heap", "arena" or "none". For any
      * other node this is empty. */
     char guard[8];
+    /* The test library's table of writes adds this many bytes to a snapshot. It is 0 for a node that
+     * keeps the keys and values in its engine. */
+    uint64_t table_bytes;
     /* After -EPROTO, this text names what the node's answer lacked. */
     const char *wrong;
 };
@@ -58,11 +61,15 @@ struct cv_cluster
     /* Every process of every node starts with these failpoints, if the text is not empty. */
     char bug[120];
     unsigned election_ms, heartbeat_ms;
-    /* While the cluster is being filled for --state, its nodes take a snapshot after this many
+    /* While a cluster of SQLite is being filled for --state, its nodes take a snapshot after this many
      * entries. At any other time it is 0. */
     unsigned fill_entries;
     /* The entries up to this index belong to that fill. It is 0 without --state. */
     uint64_t filled_index;
+    /* No node has applied an entry beyond this index, as far as the traces have been read. */
+    uint64_t applied_index;
+    /* Node 1 has said this about its options, at the first start after the fill. */
+    struct cv_node_options node_options;
     /* The relay has this process id, or 0 if there is none. @relay_fd carries its commands. */
     pid_t relay;
     int relay_fd;
@@ -93,11 +100,17 @@ int cv_fill(struct cv_cluster *c);
 bool cv_port_is_free(unsigned port);
 
 /* Returns how many ms are added to a time limit because the nodes have to load the state of
- * --state, perhaps several times. */
-unsigned cv_state_ms(const struct cv_cluster *c);
+ * --state, perhaps several times, and because their engine is slow or their load is low. */
+unsigned cv_extra_ms(const struct cv_cluster *c);
+
+/* Sets o->write_us and o->read_us to what the engine of the running cluster @c takes. */
+void cv_pace_measure(struct cv_cluster *c, struct cv_options *o);
 
 /* Returns the size of the largest snapshot file of node @id, or 0 if it has none. */
 uint64_t cv_snapshot_bytes(const struct cv_cluster *c, unsigned id);
+
+/* Returns the size of the newest snapshot of node @id with the files that it links, or 0. */
+uint64_t cv_snapshot_whole_bytes(const struct cv_cluster *c, unsigned id);
 
 /* Waits until one node leads, all others follow it, and all are connected. Returns 0,
  * CV_INTERRUPTED, or -1 after a message. */

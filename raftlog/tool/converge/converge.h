@@ -134,7 +134,7 @@ const char *cv_role_name(int role);
 #define CV_ETCD_PATH  "/usr/bin/etcd"
 #define CV_MAX_FAULTS 64
 
-/* Holds the parsed command line. */
+/* Holds the parsed command line, as the preflight has adapted it to the program of --node. */
 struct cv_options
 {
     const struct cv_fault *faults[CV_MAX_FAULTS];
@@ -145,6 +145,12 @@ struct cv_options
     /* For each enum cv_role, this is true if faults are to hit a node in that role. */
     bool roles[2];
     unsigned runs, nodes, election_ms, heartbeat_ms;
+    /* Each node is offered this many writes a second. */
+    unsigned rate;
+    /* True if the command line has set the rate, and a timeout. Otherwise pace.c may change them. */
+    bool is_rate_given, are_timeouts_given;
+    /* The engine of --node takes this long for a write and for a read. They are 0 without it. */
+    unsigned write_us, read_us;
     /* One cluster is used for at most this many runs. */
     unsigned strikes;
     /* A soak, which injects random faults one after another, lasts this many seconds. It is 0
@@ -181,10 +187,17 @@ struct cv_phases
     double detect, contain, verify, rollback, handover, election;
 };
 
+/* Holds a node's own words on its options (RGUARD_TRACE_OPTIONS). The text is "" if it has none. */
+struct cv_node_options
+{
+    char text[640];
+};
+
 /* Holds the result of one run. A duration is NaN if its end never came. */
 struct cv_run
 {
     unsigned number;
+    struct cv_node_options node_options;
     struct cv_times times;
     struct cv_judgement judgement;
     /* These run from the fault until a new write is acknowledged, and until all replicas agree. */
@@ -364,13 +377,26 @@ void cv_commit(char *buf, size_t cap);
 
 /* Parses the command line. Exits on bad usage, and after --help, --list and --version. */
 void cv_options_parse(struct cv_options *o, int argc, char **argv);
+/* Sets o->command to the command line that repeats this invocation, with its seed. */
+void cv_options_replay(struct cv_options *o);
+
+/* ---- pace.c ---------------------------------------------------------------------------------- */
+
+/* Lowers the rate, and raises the timeouts, as far as o->write_us and o->read_us call for. */
+void cv_pace_choose(struct cv_options *o);
+/* Returns how many requests of @request_us each may be sent at once, from 1 to @most. */
+unsigned cv_pace_at_once(unsigned request_us, unsigned most);
+/* Returns how many times a second the probe may read. */
+unsigned cv_pace_probe_rate(const struct cv_options *o);
+/* Returns how many ms longer so many @writes may take than with a fast engine at the usual rate. */
+unsigned cv_pace_extra_ms(const struct cv_options *o, uint64_t writes);
 
 /* ---- plan.c, run.c, journal.c, preflight.c, fill.c ----------------------------------------------
  * Unless noted, these return 0 whatever the verdicts, CV_INTERRUPTED, or -1 after a message on
  * stderr. */
 
-/* Creates the report's rows and performs all their runs. */
-int cv_plan_and_run(struct cv_report *r);
+/* Creates the report's rows and performs all their runs. @o is r->options, which it may adapt. */
+int cv_plan_and_run(struct cv_report *r, struct cv_options *o);
 
 /* Describes one planned run on a cluster, and receives its outcome. */
 struct cv_strike
@@ -416,9 +442,9 @@ struct cv_own
     enum rguard_trace_saves saves;
 };
 
-/* Checks that the program of --node answers as the runs require, and fills @own. Returns 0,
- * CV_INTERRUPTED, or -1 after a message. */
-int cv_preflight(const struct cv_options *o, struct cv_own *own);
+/* Checks that the program of --node answers as the runs require, fills @own, and adapts the load
+ * and the timeouts in @o. Returns 0, CV_INTERRUPTED, or -1 after a message. */
+int cv_preflight(struct cv_options *o, struct cv_own *own);
 
 /* Removes the directories that fill.c has kept for further clusters. */
 void cv_fill_forget(void);
@@ -430,6 +456,10 @@ void cv_history_text(const struct cv_trial *t, unsigned run, struct cv_text *out
 
 /* ---- rows.c ---------------------------------------------------------------------------------- */
 
+/* Returns what the first start among the events @e says about its options. */
+struct cv_node_options cv_node_options(const struct cv_events *e);
+/* Returns true if those options are of an engine without a digest. */
+bool cv_lacks_digest(const struct cv_node_options *said);
 /* Computes the durations and phases of @run from its times and its judgement. */
 void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv_options *o);
 /* Adds @run to @row, and returns true if it is the row's worst so far. row->worst then gets its
@@ -488,6 +518,11 @@ void cv_say_state(const struct cv_options *o, struct cv_text *out);
 const char *cv_row_option(const struct cv_options *o, const struct cv_row *row);
 /* Appends the options of raftguard's nodes under --defaults, such as "RGUARD_DEFAULTS_0_5 alone". */
 void cv_say_defaults(const struct cv_options *o, struct cv_text *out);
+/* Appends a line for each set of options with which raftguard's nodes of @engine ran, or those of
+ * every engine for CV_ENGINES. */
+void cv_say_node_options(const struct cv_report *r, int engine, struct cv_text *out);
+/* Appends a line on what the engine of --node carries and is offered, or nothing without --node. */
+void cv_say_pace(const struct cv_options *o, struct cv_text *out);
 /* Appends a few sentences on the report's first fault and role: what happened, how long clients
  * waited, and when the faulty node had caught up. */
 void cv_say_story(const struct cv_report *r, struct cv_text *out);
@@ -503,7 +538,7 @@ void cv_say_runs(const struct cv_report *r, struct cv_text *out);
 /* Appends what a reader must know beside the two times of @row, in a line of a chart, or nothing. */
 void cv_say_remark(const struct cv_options *o, const struct cv_row *row, struct cv_text *out);
 /* Appends the warning that the count of acknowledged writes does not measure throughput. */
-void cv_say_load(struct cv_text *out);
+void cv_say_load(const struct cv_options *o, struct cv_text *out);
 /* Appends the verdict on @run, its reasons and where its files are, in several lines. */
 void cv_say_run(const struct cv_row *row, const struct cv_run *run, struct cv_text *out);
 /* Appends a heading and all failed runs of raftguard, or with @baselines the first failed run of

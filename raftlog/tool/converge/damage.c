@@ -5,12 +5,14 @@
 #include <fcntl.h>
 #include <glob.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include "supervisor.h"
+#include "wal/disk/data_dir.h"
 
 #define SECTOR    512u
 #define SNAPSHOTS "snapshot-*[0-9]"
@@ -73,23 +75,50 @@ static void hit_file(struct target *a, const char *path)
 
 static glob_t files(const struct cv_cluster *c, unsigned id, const char *names)
 {
-    char pattern[96];
+    char pattern[128];
     glob_t found = {0};
     snprintf(pattern, sizeof pattern, "/proc/self/fd/%d/n%u/%s", c->dir_fd, id, names);
     (void)glob(pattern, 0, NULL, &found);
     return found;
 }
 
+static uint64_t bytes_of(const char *path)
+{
+    struct stat st;
+    return stat(path, &st) == 0 ? (uint64_t)st.st_size : 0;
+}
+
 uint64_t cv_snapshot_bytes(const struct cv_cluster *c, unsigned id)
 {
     glob_t found = files(c, id, SNAPSHOTS);
-    off_t most = 0;
+    uint64_t most = 0;
     for (size_t i = 0; i < found.gl_pathc; i++) {
-        struct stat st;
-        most = stat(found.gl_pathv[i], &st) == 0 && st.st_size > most ? st.st_size : most;
+        const uint64_t bytes = bytes_of(found.gl_pathv[i]);
+        most = bytes > most ? bytes : most;
     }
     globfree(&found);
-    return (uint64_t)most;
+    return most;
+}
+
+uint64_t cv_snapshot_whole_bytes(const struct cv_cluster *c, unsigned id)
+{
+    glob_t snapshots = files(c, id, SNAPSHOTS);
+    uint64_t bytes = 0;
+    if (snapshots.gl_pathc != 0) {
+        /* The names are sorted, and begin with the index in 20 digits. */
+        const char *newest = snapshots.gl_pathv[snapshots.gl_pathc - 1];
+        char names[64];
+        snprintf(names, sizeof names, RGUARD_PREFIX_LINKED "%llu-*",
+                 strtoull(strchr(strrchr(newest, '/'), '-') + 1, NULL, 10));
+        glob_t linked = files(c, id, names);
+        bytes = bytes_of(newest);
+        for (size_t i = 0; i < linked.gl_pathc; i++) {
+            bytes += bytes_of(linked.gl_pathv[i]);
+        }
+        globfree(&linked);
+    }
+    globfree(&snapshots);
+    return bytes;
 }
 
 bool cv_damage(const struct cv_supervisor *s, unsigned id, int what, size_t from)

@@ -15,6 +15,7 @@
 #include "load.h"
 #include "reply.h"
 
+/* The writes are read back in batches of at most this many. */
 #define BATCH 128u
 
 /* ---- final status ---------------------------------------------------------------------------- */
@@ -64,11 +65,12 @@ static int take_value(struct cv_conn *conn, unsigned run, int64_t *seq)
     return 0;
 }
 
-static int read_batch(struct cv_conn *conn, unsigned run, struct cv_trial *t, size_t *next)
+static int read_batch(struct cv_conn *conn, unsigned batch, unsigned run, struct cv_trial *t,
+                      size_t *next)
 {
     uint32_t asked[BATCH];
     unsigned n = 0;
-    for (; *next < t->ops.n && n < BATCH; (*next)++) {
+    for (; *next < t->ops.n && n < batch; (*next)++) {
         const struct cv_op *op = &t->ops.v[*next];
         char key[40];
         if (op->kind == CV_SET && op->outcome != CV_MOVED && op->outcome != CV_DOWN) {
@@ -93,12 +95,12 @@ static int read_batch(struct cv_conn *conn, unsigned run, struct cv_trial *t, si
     return 0;
 }
 
-static int read_all(unsigned port, unsigned run, struct cv_trial *t)
+static int read_all(unsigned port, unsigned batch, unsigned run, struct cv_trial *t)
 {
     struct cv_conn conn;
     int rv = cv_conn_open(&conn, port);
     for (size_t next = 0; rv == 0 && next < t->ops.n;) {
-        rv = read_batch(&conn, run, t, &next);
+        rv = read_batch(&conn, batch, run, t, &next);
     }
     char key[40];
     cv_load_register(key, sizeof key, run);
@@ -116,13 +118,14 @@ void cv_evidence_state(const struct cv_cluster *c, unsigned leader, unsigned run
                        struct cv_trial *t)
 {
     unsigned port = c->nodes[leader - 1].port;
+    const unsigned batch = cv_pace_at_once(c->options->read_us, BATCH);
     struct cv_trial now = *t;
     now.in_state = (struct cv_bits){0};
     now.final_register = -1; /* It stays so for etcd, whose load does not write the register. */
     now.final_read_ns = cv_now();
     now.read_at = t->state_read ? t->read_at : leader;
     now.state_read = (t->untraced ? cv_etcd_read(port, run, &t->ops, &now.in_state)
-                                  : read_all(port, run, &now)) == 0;
+                                  : read_all(port, batch, run, &now)) == 0;
     free(now.state_read ? t->in_state.words : now.in_state.words);
     if (now.state_read) {
         *t = now;

@@ -140,10 +140,10 @@ int cv_journal_open(struct cv_report *r, rguard_wal **w)
     struct rguard_wal_report found = {.size = sizeof found};
     char dir[600], settings[1200];
     snprintf(dir, sizeof dir, "%s/journal", o->out);
-    snprintf(settings, sizeof settings, "%x %x %x %u %u %u %d %d %d %" PRIu64 " %s",
+    snprintf(settings, sizeof settings, "%x %x %x %u %u %u %u %d %d %d %" PRIu64 " %s",
              checksum_of("/proc/self/exe"), checksum_of(o->kv),
-             checksum_of(o->sqlite[CV_RAFTGUARD]), o->nodes, o->election_ms, o->heartbeat_ms,
-             o->timeout_handover, o->key_file != NULL, o->defaults, o->state_bytes,
+             checksum_of(o->sqlite[CV_RAFTGUARD]), o->nodes, o->rate, o->election_ms,
+             o->heartbeat_ms, o->timeout_handover, o->key_file != NULL, o->defaults, o->state_bytes,
              o->node != NULL ? o->node : "");
     (void)mkdir(dir, 0755);
     int rv = rguard_wal_open(dir, &how, w, &found);

@@ -18,6 +18,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "converge.h"
 #include "etcd.h"
 #include "guard/support/testing.h"
 #include "reply.h"
@@ -29,7 +30,7 @@
  * CV_DOWN. */
 #define MAX_OUT     (1u << 20)
 #define VALUE_BYTES 64
-/* A load that hurries keeps this many writes in flight. */
+/* A load that hurries keeps at most this many writes in flight. */
 #define HURRY_WRITES 32u
 
 enum state { CLOSED, CONNECTING, OPEN };
@@ -61,7 +62,7 @@ struct conn
 
 struct cv_load
 {
-    unsigned nodes, clients, run;
+    unsigned nodes, clients, run, hurry_writes;
     bool etcd, stopped, spares_register, hurries;
     uint64_t acked;
     struct cv_history *history;
@@ -329,21 +330,23 @@ static uint64_t gap(struct conn *c)
     return c->period_ns / 2 + cv_random(&c->rng) % c->period_ns;
 }
 
-struct cv_load *cv_load_open(unsigned nodes, const unsigned *ports, bool etcd, unsigned run,
-                             uint64_t seed, struct cv_history *history)
+struct cv_load *cv_load_open(const struct cv_options *o, const unsigned *ports, bool etcd,
+                             unsigned run, uint64_t seed, struct cv_history *history)
 {
+    const unsigned nodes = o->nodes;
     struct cv_load *l = cv_grow(NULL, sizeof *l);
     *l = (struct cv_load){.nodes = nodes, .etcd = etcd, .run = run, .history = history};
     l->clients = nodes * (etcd ? CV_ETCD_CLIENTS : 2);
     RGUARD_ASSERT(l->clients <= CV_MAX_CLIENTS);
-    unsigned rate = etcd ? CV_ETCD_RATE / CV_ETCD_CLIENTS : CV_RATE_PER_NODE;
+    unsigned rate = etcd ? CV_ETCD_RATE / CV_ETCD_CLIENTS : o->rate;
+    l->hurry_writes = cv_pace_at_once(o->write_us, HURRY_WRITES);
     uint64_t now = cv_now();
     for (unsigned n = 0; n < l->clients; n++) {
         struct conn *c = &l->conns[n];
         *c = (struct conn){
             .node = n % nodes + 1, .port = ports[n % nodes], .fd = -1, .rng = seed + n};
         c->probe = !etcd && n >= nodes;
-        c->period_ns = 1000000000u / (c->probe ? CV_PROBE_RATE : rate);
+        c->period_ns = 1000000000u / (c->probe ? cv_pace_probe_rate(o) : rate);
         c->next_ns = c->probe ? UINT64_MAX : now + gap(c) - c->period_ns / 2;
         c->retry_ns = c->probe || etcd ? UINT64_MAX : now;
     }
@@ -396,7 +399,7 @@ size_t cv_load_step(struct cv_load *l, struct pollfd *p)
             c->next_ns += gap(c);
         }
         for (size_t n = c->tail - c->head;
-             l->hurries && c->accepts && !c->probe && n < HURRY_WRITES; n++) {
+             l->hurries && c->accepts && !c->probe && n < l->hurry_writes; n++) {
             arrive(l, c, now);
         }
         conn_flush(l, c, now);

@@ -13,7 +13,7 @@
  * etcd's gateway serves one request of a connection at a time, and every etcd node accepts writes.
  * So each of them gets many slow clients, which abandon a write when their next one is due. */
 
-/* Each node is offered this many writes a second. */
+/* Each node is offered this many writes a second, unless its engine is slow or --rate is given. */
 #define CV_RATE_PER_NODE 1000u
 /* The client that looks for stale reads, the probe, reads the register key at most this many times
  * a second. */
@@ -25,11 +25,12 @@
 #define CV_MAX_CLIENTS  (CV_ETCD_CLIENTS * CV_MAX_NODES)
 
 struct cv_load;
+struct cv_options;
 
-/* Starts the load on the client ports @ports. Every operation is recorded in @history, which must
+/* Starts the load of @o on the client ports @ports. Every operation is recorded in @history, which must
  * outlive the load. @run is part of every key, and @seed decides the jitter of the arrivals. */
-struct cv_load *cv_load_open(unsigned nodes, const unsigned *ports, bool etcd, unsigned run,
-                             uint64_t seed, struct cv_history *history);
+struct cv_load *cv_load_open(const struct cv_options *o, const unsigned *ports, bool etcd,
+                             unsigned run, uint64_t seed, struct cv_history *history);
 
 /* Starts a client that keeps reading the register, the one key that is overwritten again and again,
  * at @node to find stale reads. */

@@ -179,10 +179,7 @@ static int converge(struct cv_options *o)
         return 1;
     }
     cv_commit(report.commit, sizeof report.commit);
-    if (o->soak_s != 0) {
-        fprintf(stderr, "replay: %s\n", o->command);
-    }
-    rv = cv_plan_and_run(&report);
+    rv = cv_plan_and_run(&report, o);
     int code = rv == 0 ? cv_exit_code(&report) : rv == CV_INTERRUPTED ? CV_INTERRUPTED : 1;
     if (code == CV_INTERRUPTED) {
         say_interrupted(&report);

@@ -14,6 +14,7 @@
 
 #include "converge.h"
 #include "guard/support/words.h"
+#include "load.h"
 #include "raftlog/tool/converge/usage.h"
 
 #define MAX_STATE_MIB 1000u
@@ -44,11 +45,13 @@ static const char help[] =
     "                              default arena, with --node none\n"
     "  --node CMD                  your own program, see docs/testing/measuring-recovery.md\n"
     "  --state SIZE                fill each cluster with so much state first, such as 1GB or\n"
-    "                              64MiB; for --engine sqlite, without etcd\n"
+    "                              64MiB; for --engine sqlite and --node, without etcd\n"
+    "  --rate N                    writes a second for each node; default 1000, or with --node\n"
+    "                              at most half of what its engine is measured to carry\n"
     "  --defaults                  give SQLite no option but RGUARD_DEFAULTS_0_5, and so timeouts\n"
     "                              of 1000 and 100; a row that needs an option names it\n"
-    "  --election MS               election timeout, default 150\n"
-    "  --heartbeat MS              default 15\n"
+    "  --election MS               election timeout, default 150; more for a slow engine\n"
+    "  --heartbeat MS              default 15; more for a slow engine\n"
     "  --seed S                    decides keys, jitter, victims and order; default random\n"
     "  --baseline none|libraft|etcd|all  interleaved: SQLite or the arena engine on libraft\n"
     "                              without raftguard; Debian's etcd-server\n"
@@ -263,6 +266,10 @@ static void parse_one(struct cv_options *o, int which, const char *arg)
         case 'd':
             o->defaults = true;
             break;
+        case 'w':
+            o->rate = (unsigned)parse_number("rate", arg, 10, 1, 100000);
+            o->is_rate_given = true;
+            break;
         case 'E':
             o->election_ms = (unsigned)parse_number("election", arg, 10, 20, 60000);
             break;
@@ -302,6 +309,7 @@ static const struct option long_options[] = {{"fault", required_argument, NULL, 
                                              {"engine", required_argument, NULL, LONG('e')},
                                              {"node", required_argument, NULL, LONG('c')},
                                              {"state", required_argument, NULL, LONG('z')},
+                                             {"rate", required_argument, NULL, LONG('w')},
                                              {"defaults", no_argument, NULL, LONG('d')},
                                              {"election", required_argument, NULL, LONG('E')},
                                              {"heartbeat", required_argument, NULL, LONG('H')},
@@ -367,12 +375,15 @@ static void check_etcd(struct cv_options *o)
 static void check_state(const struct cv_options *o)
 {
     for (int engine = CV_ARENA; engine <= CV_OWN && (o->state != NULL || o->defaults); engine++) {
-        if (o->engines[engine]) {
-            usage_error(o->state != NULL
-                            ? "--state: only --engine sqlite can be filled, and not %s"
+        if (o->engines[engine] && (o->defaults || engine != CV_OWN)) {
+            usage_error(o->state != NULL && engine != CV_OWN
+                            ? "--state: only --engine sqlite and --node can be filled, and not %s"
                             : "--defaults: only --engine sqlite takes them, and not %s",
                         engine == CV_OWN ? "a program of --node" : cv_engine_name(engine));
         }
+    }
+    if (o->state != NULL && o->node != NULL && o->baseline_libraft) {
+        usage_error("--state: the baseline of --node is rguard-kv, which cannot be filled");
     }
     if (o->state != NULL && o->baseline_etcd) {
         usage_error("--state: etcd cannot be filled; choose --baseline libraft");
@@ -398,6 +409,7 @@ static void resolve(struct cv_options *o)
                         o->faults[i]->name);
         }
     }
+    o->are_timeouts_given = o->election_ms != 0 || o->heartbeat_ms != 0;
     if (o->election_ms == 0) {
         o->election_ms = o->defaults ? CV_DEFAULT_ELECTION_MS : 150;
     }
@@ -433,8 +445,7 @@ static void replay_option(struct cv_text *t, const char *name, const char *value
     cv_text_add(t, "%s", quote);
 }
 
-/* Builds the command line that repeats this invocation, with its seed. */
-static void replay_line(struct cv_options *o)
+void cv_options_replay(struct cv_options *o)
 {
     static const char *const baselines[] = {"none", "libraft", "etcd", "all"};
     struct cv_text t = {0};
@@ -450,6 +461,9 @@ static void replay_line(struct cv_options *o)
     replay_option(&t, "engine", strcmp(o->engine, "own") != 0 ? o->engine : NULL);
     replay_option(&t, "node", o->node);
     replay_option(&t, "state", o->state);
+    if (o->is_rate_given || o->rate != CV_RATE_PER_NODE) {
+        cv_text_add(&t, " --rate %u", o->rate);
+    }
     cv_text_add(&t, "%s --election %u --heartbeat %u", o->defaults ? " --defaults" : "",
                 o->election_ms, o->heartbeat_ms);
     replay_option(&t, "baseline", baselines[o->baseline_libraft + 2 * o->baseline_etcd]);
@@ -463,8 +477,11 @@ static void replay_line(struct cv_options *o)
 
 void cv_options_parse(struct cv_options *o, int argc, char **argv)
 {
-    *o = (struct cv_options){
-        .roles = {true, false}, .runs = 12, .nodes = 3, .out = "build/converge"};
+    *o = (struct cv_options){.roles = {true, false},
+                             .runs = 12,
+                             .nodes = 3,
+                             .rate = CV_RATE_PER_NODE,
+                             .out = "build/converge"};
     parse_faults(o, "all");
     if (getrandom(&o->seed, sizeof o->seed, 0) != (ssize_t)sizeof o->seed) {
         o->seed = (uint64_t)getpid();
@@ -473,5 +490,5 @@ void cv_options_parse(struct cv_options *o, int argc, char **argv)
     o->seed &= 0xffffffffu;
     parse(o, argc, argv);
     resolve(o);
-    replay_line(o);
+    cv_options_replay(o);
 }

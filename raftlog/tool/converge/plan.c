@@ -79,9 +79,8 @@ static bool is_wanted(const struct cv_options *o, const struct cv_fault *f, int 
                                f->repeat == CV_ONCE && !f->alone));
 }
 
-static int make_rows(struct cv_report *r, struct cv_own *own)
+static int make_rows(struct cv_report *r, struct cv_options *o, struct cv_own *own)
 {
-    const struct cv_options *o = r->options;
     int rv = o->node != NULL ? cv_preflight(o, own) : 0;
     r->rows = cv_grow(NULL, (o->n_faults * 2 * (CV_ENGINES + 3) + 1) * sizeof *r->rows);
     for (size_t f = 0; f < o->n_faults; f++) {
@@ -327,8 +326,8 @@ static int run_soak(struct plan *p)
         warn("%s", path);
         return -1;
     }
-    fprintf(stderr, "seed 0x%llx; a cluster's runs are listed when it ends\n",
-            (unsigned long long)o->seed);
+    fprintf(stderr, "replay: %s\nseed 0x%llx; a cluster's runs are listed when it ends\n",
+            o->command, (unsigned long long)o->seed);
     int rv = 0;
     p->until = cv_now() + o->soak_s * 1000000000ull;
     while (rv == 0 && p->failed < MAX_FAILED &&
@@ -343,12 +342,11 @@ static int run_soak(struct plan *p)
     return rv;
 }
 
-int cv_plan_and_run(struct cv_report *r)
+int cv_plan_and_run(struct cv_report *r, struct cv_options *o)
 {
-    const struct cv_options *o = r->options;
     struct plan p = {.report = r, .until = UINT64_MAX};
     r->snapshots = o->node != NULL ? CV_CHECK_NOT_RUN : CV_CHECK_UNASKED;
-    int rv = make_rows(r, &p.own);
+    int rv = make_rows(r, o, &p.own);
     if (rv == 0 && o->resume) {
         rv = cv_journal_open(r, &p.journal);
     }

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <poll.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -73,9 +74,14 @@ static int ask(struct cv_cluster *c, const struct question *q)
 static int check_trace(struct cv_cluster *c, struct cv_own *own)
 {
     struct cv_events ev[CV_MAX_NODES] = {0};
+    struct cv_status s;
     bool traced = false, digested = false;
     cv_cluster_trace(c, ev);
     own->saves = cv_saves(&ev[0]);
+    c->node_options = cv_node_options(&ev[0]);
+    /* The test library runs the author's check on every replica, which can stand in for a digest. */
+    const bool is_checked =
+        cv_lacks_digest(&c->node_options) && cv_cluster_status(c, 1, &s) == 0 && s.guard[0] != '\0';
     for (unsigned n = 0; n < c->n; n++) {
         for (size_t i = 0; i < ev[n].n; i++) {
             traced = true;
@@ -83,12 +89,12 @@ static int check_trace(struct cv_cluster *c, struct cv_own *own)
         }
         cv_events_free(&ev[n]);
     }
-    if (!digested) {
+    if (!digested && !is_checked) {
         fprintf(stderr, "rguard-converge: --node: %s\n",
                 traced ? "a SET left no digest in the trace: the engine needs digest()"
                        : "its trace is empty: pass the value of --trace to rguard_trace_open()");
     }
-    return digested ? 0 : -1;
+    return digested || is_checked ? 0 : -1;
 }
 
 /* Returns 1 if the node's failpoint accepts the fault's program, 0 if not, or -1 after a message.
@@ -156,15 +162,47 @@ static int check_sites(struct cv_cluster *c, struct cv_own *own)
     return 0;
 }
 
-int cv_preflight(const struct cv_options *o, struct cv_own *own)
+/* Returns the number after @name in @said, or else @passed. */
+static unsigned said_ms(const struct cv_node_options *said, const char *name, unsigned passed)
+{
+    const char *at = strstr(said->text, name);
+    return at != NULL ? (unsigned)strtoul(at + strlen(name), NULL, 10) : passed;
+}
+
+/* Adapts the load and the timeouts to the program. It may also insist on timeouts of its own, by
+ * which the runs must then wait, and which the reports must give. */
+static void adapt(struct cv_cluster *c, struct cv_options *o)
+{
+    struct cv_text line = {0};
+    o->election_ms = said_ms(&c->node_options, " election_ms=", c->election_ms);
+    o->heartbeat_ms = said_ms(&c->node_options, " heartbeat_ms=", c->heartbeat_ms);
+    o->are_timeouts_given |= o->election_ms != c->election_ms;
+    cv_pace_measure(c, o);
+    cv_pace_choose(o);
+    cv_options_replay(o);
+    cv_say_pace(o, &line);
+    fputs(line.data, stderr);
+    cv_text_free(&line);
+}
+
+int cv_preflight(struct cv_options *o, struct cv_own *own)
 {
     struct cv_cluster c;
-    int rv = cv_cluster_open(&c, o, CV_RAFTGUARD, CV_OWN, 0, NULL);
+    struct cv_options unfilled = *o;
+    unfilled.state_bytes = 0;
+    int rv = cv_cluster_open(&c, &unfilled, CV_RAFTGUARD, CV_OWN, 0, NULL);
     for (size_t i = 0; rv == 0 && i < sizeof questions / sizeof *questions; i++) {
         rv = ask(&c, &questions[i]);
     }
     rv = rv == 0 ? check_trace(&c, own) : rv;
     rv = rv == 0 ? check_sites(&c, own) : rv;
+    if (rv == 0 && o->state != NULL && own->saves == RGUARD_TRACE_SAVES_NO) {
+        fputs("rguard-converge: --state: the engine has no snapshots to start from\n", stderr);
+        rv = -1;
+    }
+    if (rv == 0) {
+        adapt(&c, o);
+    }
     cv_cluster_close(&c, false);
     if (rv < 0) {
         fputs("rguard-converge: docs/testing/measuring-recovery.md says what a node must do\n",

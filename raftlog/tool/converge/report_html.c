@@ -245,7 +245,7 @@ static void load_note(const struct cv_report *r, struct cv_text *out)
         redone += r->rows[i].redone;
     }
     cv_text_add(out, "<p class='note'>All runs together acknowledged %" PRIu64 " writes. ", acked);
-    cv_say_load(out);
+    cv_say_load(r->options, out);
     if (redone != 0) {
         cv_text_add(out, " Runs repeated because the fault missed its target: %u.", redone);
     }

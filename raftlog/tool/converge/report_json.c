@@ -6,7 +6,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "converge.h"
-#include "load.h"
 
 static json_object *json_samples(const struct cv_samples *s)
 {
@@ -66,6 +65,7 @@ static json_object *json_run(const struct cv_run *k)
 
 static json_object *json_row(const struct cv_options *o, const struct cv_row *row)
 {
+    const struct cv_node_options *said = &row->runs->node_options;
     json_object *details = json_array();
     for (size_t i = 0; i < row->n_runs; i++) {
         json_append(details, json_run(&row->runs[i]));
@@ -75,10 +75,13 @@ static json_object *json_row(const struct cv_options *o, const struct cv_row *ro
         {"engine", json_text(cv_engine_name(row->engine))}, {"fault", json_text(row->fault->name)},
         {"role", json_text(cv_role_name(row->role))},
         {"every_node", json_flag(cv_hits_all(row->fault))},
-        {"option", json_text(cv_row_option(o, row))}, {"runs", json_uint(row->n_runs)},
-        {"correct", json_uint(row->correct)}, {"unavailable", json_uint(row->unavailable)},
-        {"unsafe", json_uint(row->unsafe)}, {"acked", json_uint(row->acked)},
-        {"lost", json_uint(row->lost)}, {"write_recovery_ms", json_samples(&row->write_recovery)},
+        {"option", json_text(cv_row_option(o, row))},
+        {"node_options", json_text(said->text[0] != '\0' ? said->text : NULL)},
+        {"compared_by", json_text(cv_lacks_digest(said) ? "check" : "digest")},
+        {"runs", json_uint(row->n_runs)}, {"correct", json_uint(row->correct)},
+        {"unavailable", json_uint(row->unavailable)}, {"unsafe", json_uint(row->unsafe)},
+        {"acked", json_uint(row->acked)}, {"lost", json_uint(row->lost)},
+        {"write_recovery_ms", json_samples(&row->write_recovery)},
         {"convergence_ms", json_samples(&row->convergence)},
         {"caught_up_ms", json_samples(&row->caught_up)},
         {"longest_gap_ms", json_samples(&row->longest_gap)},
@@ -130,14 +133,17 @@ void cv_report_json(const struct cv_report *r, struct cv_text *out)
                      {"load1", json_number(r->machine->load1, 2)})},
         {"calibration", JSON_OBJECT({"fsync_us", json_quantiles(&r->machine->fsync_us)},
                                     {"rtt_us", json_quantiles(&r->machine->rtt_us)})},
-        {"config", JSON_OBJECT({"nodes", json_uint(o->nodes)}, {"engine", json_text(o->engine)},
-                               {"node", json_text(o->node)}, {"strikes", json_uint(o->strikes)},
-                               {"state_bytes", json_uint(o->state_bytes)},
-                               {"defaults", json_flag(o->defaults)},
-                               {"election_ms", json_uint(o->election_ms)},
-                               {"heartbeat_ms", json_uint(o->heartbeat_ms)},
-                               {"offered_per_node_per_s", json_uint(CV_RATE_PER_NODE)},
-                               {"handover", json_text(o->timeout_handover ? "timeout" : "gasp")})},
+        {"config",
+         JSON_OBJECT({"nodes", json_uint(o->nodes)}, {"engine", json_text(o->engine)},
+                     {"node", json_text(o->node)}, {"strikes", json_uint(o->strikes)},
+                     {"state_bytes", json_uint(o->state_bytes)},
+                     {"defaults", json_flag(o->defaults)},
+                     {"election_ms", json_uint(o->election_ms)},
+                     {"heartbeat_ms", json_uint(o->heartbeat_ms)},
+                     {"offered_per_node_per_s", json_uint(o->rate)},
+                     {"write_us", o->node != NULL ? json_uint(o->write_us) : json_text(NULL)},
+                     {"read_us", o->node != NULL ? json_uint(o->read_us) : json_text(NULL)},
+                     {"handover", json_text(o->timeout_handover ? "timeout" : "gasp")})},
         {"published_ms", JSON_OBJECT({"etcd_out_of_bounds", json_number(CV_PUBLISHED_ETCD_MS, 0)},
                                      {"tikv_double_free", json_number(CV_PUBLISHED_TIKV_MS, 0)})},
         {"rows", rows});

@@ -155,6 +155,8 @@ void cv_report_markdown(const struct cv_report *r, struct cv_text *out)
         out,
         ", with an election timeout of %u ms, a heartbeat of %u ms and a load average of %.1f.\n",
         r->options->election_ms, r->options->heartbeat_ms, r->machine->load1);
+    cv_say_pace(r->options, out);
+    cv_say_node_options(r, CV_OWN, out);
     cv_say_totals(r, " ", out);
     cv_text_add(out, "\n");
 }

@@ -8,7 +8,6 @@
 #include <string.h>
 
 #include "converge.h"
-#include "load.h"
 
 const struct cv_check_words cv_checks[] = {
     [CV_CHECK_PASSED] = {"passed", NULL, "A restart from snapshots was correct."},
@@ -162,6 +161,55 @@ void cv_say_defaults(const struct cv_options *o, struct cv_text *out)
     cv_text_free(&more);
 }
 
+static bool ran_alike(const struct cv_row *a, const struct cv_row *b)
+{
+    return a->system == b->system && a->engine == b->engine &&
+           strcmp(a->runs->node_options.text, b->runs->node_options.text) == 0;
+}
+
+/* Appends the line for the options of @row, unless an earlier row has had the same. The line names
+ * its faults if other rows of the engine have had other options. */
+static void say_options_of(const struct cv_report *r, const struct cv_row *row, struct cv_text *out)
+{
+    const char *said = row->runs->node_options.text;
+    const struct cv_fault *last = NULL;
+    struct cv_text faults = {0};
+    bool is_first = true, is_only = true;
+    for (const struct cv_row *other = r->rows; other < r->rows + r->n_rows; other++) {
+        const bool alike = ran_alike(other, row);
+        is_first &= !alike || other >= row;
+        is_only &= alike || other->system != row->system || other->engine != row->engine;
+        if (alike && other->fault != last) {
+            cv_text_add(&faults, "%s %s", last == NULL ? " for" : ",", other->fault->name);
+            last = other->fault;
+        }
+    }
+    if (is_first) {
+        cv_text_add(out, "Options of %s%s: %s\n", cv_row_engine(row), is_only ? "" : faults.data,
+                    said[0] != '\0' ? said : "unknown; a release before 0.6 does not say");
+    }
+    cv_text_free(&faults);
+}
+
+void cv_say_node_options(const struct cv_report *r, int engine, struct cv_text *out)
+{
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        if (row->system == CV_RAFTGUARD && (engine == CV_ENGINES || engine == row->engine)) {
+            say_options_of(r, row, out);
+        }
+    }
+}
+
+void cv_say_pace(const struct cv_options *o, struct cv_text *out)
+{
+    if (o->node != NULL) {
+        cv_text_add(out,
+                    "Your engine takes %s ms for a write and %s ms for a read. It is offered %u "
+                    "writes/s.\n",
+                    cv_figure(o->write_us / 1e3).text, cv_figure(o->read_us / 1e3).text, o->rate);
+    }
+}
+
 void cv_say_remark(const struct cv_options *o, const struct cv_row *row, struct cv_text *out)
 {
     if (cv_row_option(o, row) != NULL) {
@@ -222,6 +270,7 @@ void cv_say_totals(const struct cv_report *r, const char *between, struct cv_tex
 {
     size_t n = 0, correct = 0, unsafe = 0, quiet = 0, spoilt = 0;
     uint64_t lost = 0;
+    bool lacks_digest = false;
     for (size_t i = 0; i < r->n_rows; i++) {
         const struct cv_row *row = &r->rows[i];
         if (row->system == CV_RAFTGUARD) {
@@ -231,6 +280,7 @@ void cv_say_totals(const struct cv_report *r, const char *between, struct cv_tex
             unsafe += row->unsafe;
             spoilt += row->spoilt;
             lost += row->lost;
+            lacks_digest |= cv_lacks_digest(&row->runs->node_options);
         }
     }
     cv_text_add(out, "In all, %zu/%zu raftguard runs correct, ", correct, n);
@@ -243,6 +293,10 @@ void cv_say_totals(const struct cv_report *r, const char *between, struct cv_tex
     cv_text_add(out, "%" PRIu64 " acked writes lost.", lost);
     if (spoilt != 0) {
         cv_text_add(out, "%sRuns repeated because the machine stalled: %zu.", between, spoilt);
+    }
+    if (lacks_digest) {
+        cv_text_add(out, "%sThe engine has no digest, so replicas were compared only by check().",
+                    between);
     }
     if (r->snapshots != CV_CHECK_UNASKED) {
         cv_text_add(out, "%s%s", between, cv_checks[r->snapshots].sentence);
@@ -274,14 +328,14 @@ void cv_say_runs(const struct cv_report *r, struct cv_text *out)
     cv_text_add(out, "%zu run%s", most, most == 1 ? "" : "s");
 }
 
-void cv_say_load(struct cv_text *out)
+void cv_say_load(const struct cv_options *o, struct cv_text *out)
 {
     cv_text_add(out,
                 "The count of acknowledged writes is no measure of speed. Load is offered at a "
                 "fixed rate, %u writes/s\nto each node, and only the leader takes it. A run ends "
                 "soon after recovery, so a slower recovery counts\nmore writes. "
                 "Lost is \"?\" where they could not be read back.",
-                CV_RATE_PER_NODE);
+                o->rate);
 }
 
 void cv_say_run(const struct cv_row *row, const struct cv_run *run, struct cv_text *out)
@@ -323,7 +377,9 @@ void cv_say_settings(const struct cv_report *r, struct cv_text *out)
         "%u nodes, engine: %s, election %u ms, heartbeat %u ms, handover by %s, %u writes/s "
         "offered to each node\n",
         o->nodes, o->engine, o->election_ms, o->heartbeat_ms,
-        o->timeout_handover ? "timeout" : "message", CV_RATE_PER_NODE);
+        o->timeout_handover ? "timeout" : "message", o->rate);
+    cv_say_pace(o, out);
+    cv_say_node_options(r, CV_ENGINES, out);
     if (o->defaults) {
         cv_text_add(out, "options: ");
         cv_say_defaults(o, out);
@@ -503,7 +559,7 @@ void cv_report_text(const struct cv_report *r, struct cv_text *out)
         "before any election timeout could end. gap: longest time without any "
         "acknowledged write, from the fault to the end of the load. level: from the end of the "
         "fault until convergence.\n");
-    cv_say_load(out);
+    cv_say_load(r->options, out);
     cv_text_add(out, "\n");
     text_phases(r, out);
     cv_say_problems(r, false, out);

@@ -92,6 +92,7 @@ void cv_report_screen(const struct cv_report *r, struct cv_text *out)
         cv_say_defaults(r->options, out);
         cv_text_add(out, "\n");
     }
+    cv_say_node_options(r, CV_OWN, out);
     for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
         if (cv_begins_engine(r->rows, row)) {
             engine_table(r, row, out);
@@ -161,6 +162,12 @@ void cv_report_junit(const struct cv_report *r, struct cv_text *out)
                     "  <testcase classname=\"converge\" name=\"complete\"><error message=\"it "
                     "ended after %zu runs\"/></testcase>\n",
                     cv_runs_done(r));
+    }
+    if (r->n_rows != 0) {
+        cv_text_add(&cases, "  <system-out>");
+        cv_say_node_options(r, CV_ENGINES, &cases);
+        cv_say_totals(r, "\n", &cases);
+        cv_text_add(&cases, "</system-out>\n");
     }
     cv_text_add(&cases, "</testsuite>");
     cv_text_add(out,

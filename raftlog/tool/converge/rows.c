@@ -2,6 +2,7 @@
 /* Derives the figures of one run, and sums runs up in rows. */
 #include <math.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/param.h>
 
 #include "converge.h"
@@ -125,6 +126,31 @@ static void count_aftermath(struct cv_run *run, const struct cv_trial *t)
     }
 }
 
+struct cv_node_options cv_node_options(const struct cv_events *e)
+{
+    struct cv_node_options said = {""};
+    size_t len = 0;
+    for (size_t i = 0, starts = 0; i < e->n && starts < 2; i++) {
+        const struct rguard_trace_record *r = &e->v[i];
+        const uint64_t piece[] = {r->index, r->a, r->b};
+        starts += r->event == RGUARD_TRACE_START;
+        for (size_t k = 0; k < sizeof piece && r->event == RGUARD_TRACE_OPTIONS; k++) {
+            /* What is kept needs no escaping in any report. */
+            const char c = ((const char *)piece)[k];
+            if (c >= ' ' && c <= 'z' && strchr("<>&\"'`", c) == NULL &&
+                len + 1 < sizeof said.text) {
+                said.text[len++] = c;
+            }
+        }
+    }
+    return said;
+}
+
+bool cv_lacks_digest(const struct cv_node_options *said)
+{
+    return strstr(said->text, " engine.digest=NULL") != NULL;
+}
+
 void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv_options *o)
 {
     const struct cv_times *m = &run->times;
@@ -171,7 +197,8 @@ static void keep_events(struct cv_timeline *k, const struct cv_trial *t, unsigne
     for (size_t i = 0; i < t->ev[n].n; i++) {
         const struct rguard_trace_record *r = &t->ev[n].v[i];
         if (r->ns < k->times.fault || r->ns > k->end_ns || r->event == RGUARD_TRACE_APPLIED ||
-            r->event == RGUARD_TRACE_ACK || (r->event == RGUARD_TRACE_DETECTED && !t->guarded)) {
+            r->event == RGUARD_TRACE_ACK || r->event == RGUARD_TRACE_OPTIONS ||
+            (r->event == RGUARD_TRACE_DETECTED && !t->guarded)) {
             continue;
         }
         if (r->event == RGUARD_TRACE_FAULT && r->ns > k->times.fault && t->lifted_ns != 0) {

@@ -48,8 +48,8 @@ static void warm_up(struct cv_supervisor *s, bool first, uint64_t *rng)
     for (unsigned i = 0; i < c->n; i++) {
         ports[i] = c->nodes[i].port;
     }
-    s->load =
-        cv_load_open(c->n, ports, c->system == CV_ETCD, s->number, cv_random(rng), &s->t->ops);
+    s->load = cv_load_open(c->options, ports, c->system == CV_ETCD, s->number, cv_random(rng),
+                           &s->t->ops);
     cv_load_use_register(s->load, s->t->repeat == CV_ONCE);
     for (unsigned id = 1; id <= c->n && c->options->soak_s != 0; id++) {
         cv_load_probe(s->load, id);
@@ -83,7 +83,7 @@ static void watch(struct cv_supervisor *s, bool last)
              cv_recovery_timeout_ms(s));
     if (has_recovered(s)) {
         CV_AWAIT(s, s->times.caught_up != 0 || is_hopeless(s),
-                 CATCH_UP_MS + cv_state_ms(s->cluster));
+                 CATCH_UP_MS + cv_extra_ms(s->cluster));
     }
     if (has_recovered(s) && (s->t->guarded || !cv_keeps_crashing(s))) {
         cv_await_acks(s, WARM_ACKS);
@@ -92,7 +92,8 @@ static void watch(struct cv_supervisor *s, bool last)
     cv_load_stop(s->load);
     /* After an unnoticed fault, the answer to the last write shows whether the leader serves on. */
     const bool drains = !s->t->untraced && (s->times.unnoticed || !is_hopeless(s));
-    CV_AWAIT(s, cv_load_pending(s->load) == 0 || !drains, DRAIN_MS);
+    CV_AWAIT(s, cv_load_pending(s->load) == 0 || !drains,
+             DRAIN_MS + cv_pace_extra_ms(s->cluster->options, WARM_ACKS));
 }
 
 /* Returns true if a node has won a term after t->term0, before the time @before_ns. */
@@ -166,6 +167,7 @@ static void judge(struct cv_cluster *c, struct cv_strike *k)
     out->stall = stall != NULL ? *stall : (struct cv_stall){0};
     out->fired &= stall == NULL || !k->repeats_if_spoilt;
     out->victim = t->victim;
+    out->node_options = c->node_options;
     out->trace_lost = t->lost_records;
     out->logs_checked = 0;
     for (unsigned i = 0; i < t->nodes; i++) {
@@ -230,6 +232,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
     if (s.error == 0) {
         k->missed = s.missed;
         collect(&s);
+        c->node_options = before == NULL ? cv_node_options(&t->ev[0]) : c->node_options;
         judge(c, k);
     }
     return s.error;
@@ -252,7 +255,7 @@ static void collect_at_end(struct cv_cluster *c, struct cv_strike *strikes, size
         return;
     }
     char complaint[120];
-    unsigned bad = cv_cluster_end(c, END_MS + cv_state_ms(c), complaint, sizeof complaint);
+    unsigned bad = cv_cluster_end(c, END_MS + cv_extra_ms(c), complaint, sizeof complaint);
     if (bad != 0 && last->died_wrongly == 0) {
         snprintf(last->death, sizeof last->death, "%s", complaint);
     }

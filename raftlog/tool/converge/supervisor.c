@@ -27,7 +27,7 @@ unsigned cv_recovery_timeout_ms(const struct cv_supervisor *s)
 {
     unsigned least = s->t->guarded ? RECOVERY_MS : BASELINE_MS,
              elections = 10 * s->cluster->election_ms;
-    return (elections > least ? elections : least) + cv_state_ms(s->cluster);
+    return (elections > least ? elections : least) + cv_extra_ms(s->cluster);
 }
 
 bool cv_keeps_crashing(const struct cv_supervisor *s)
@@ -113,7 +113,8 @@ bool cv_step(struct cv_supervisor *s, uint64_t deadline)
 bool cv_await_acks(struct cv_supervisor *s, unsigned n)
 {
     uint64_t goal = cv_load_acked(s->load) + n;
-    CV_AWAIT(s, cv_load_acked(s->load) >= goal, cv_recovery_timeout_ms(s));
+    CV_AWAIT(s, cv_load_acked(s->load) >= goal,
+             cv_recovery_timeout_ms(s) + cv_pace_extra_ms(s->cluster->options, n));
     return cv_load_acked(s->load) >= goal;
 }
 

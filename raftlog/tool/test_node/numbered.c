@@ -105,11 +105,16 @@ static bool keep_records(uint64_t end, uint64_t index)
         }
         last_index = r->index;
     }
-    table->end = at;
+    __atomic_store_n(&table->end, at, __ATOMIC_RELAXED); /* INFO may read it during a load. */
     if (searchable > at) {
         forget_keys();
     }
     return intact;
+}
+
+uint64_t rguard__test_table_bytes(void)
+{
+    return sizeof *table + __atomic_load_n(&table->end, __ATOMIC_RELAXED);
 }
 
 static int by_text(const void *a, const void *b)

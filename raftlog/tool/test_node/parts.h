@@ -68,6 +68,9 @@ int rguard__test_add_numbers(struct rguard_engine *engine, struct rguard_test_no
  * the replica and its start. Returns 0 or a negative error. */
 int rguard__test_open_numbers(const char *dir);
 
+/* Returns how many bytes the table of writes adds to each snapshot of the engine. */
+uint64_t rguard__test_table_bytes(void);
+
 /* Runs the author's check on the commands that this replica has applied, unless it is recovering.
  * Returns true if one fails or faults, and sets *@n to its number. Clients read only at the leader,
  * so nothing else checks the state of a follower. */

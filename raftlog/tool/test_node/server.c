@@ -308,6 +308,9 @@ static int info(struct request *r)
     SHOW(tolerated);
     SHOW(rejected);
 #undef SHOW
+    if (front.node->check != NULL) {
+        resp_print(&text, "table_bytes:%" PRIu64 "\r\n", rguard__test_table_bytes());
+    }
     resp_text(&r->reply, false, &text);
     return 0;
 }
