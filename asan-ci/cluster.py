@@ -16,6 +16,7 @@ from node import Node, Trouble, Unfit
 
 NUMBERS = 1, 2, 3
 KEYS, BATCH, LONGEST_VALUE = 499, 50, 64
+MEASURED_BATCH = 10  # The time of a smaller batch is mostly that of the disk and of finding the leader.
 
 
 def free_ports():
@@ -38,6 +39,9 @@ class Cluster:
         self.has_failpoints = False
         self.snapshot_threshold = 300
         self.saves = None  # what the trace says about the engine's snapshots, once the cluster is founded
+        self.node_options = ""  # what it says about the options of node 1
+        self.election_ms = 1000 if tool is tools.VALGRIND else 300
+        self.write_seconds = 0.0  # what a write has taken in the fastest batch, or 0 before the first
 
     def __enter__(self):
         ports = free_ports()
@@ -53,15 +57,19 @@ class Cluster:
         os.close(self.dir_fd)
         shutil.rmtree(self.dir)
 
+    def patience(self) -> int:
+        """Returns the seconds for one step, in which a node may have to apply every write again."""
+        return self.options.timeout + int(2 * self.writes * self.write_seconds)
+
     def until(self, what, condition):
-        deadline = time.monotonic() + self.options.timeout
+        deadline = time.monotonic() + self.patience()
         self.last_error = ""
         while not (result := condition()):
             for node in self.nodes.values():
                 if node.status() and not node.may_end:
                     raise Trouble(node.obituary())
             if time.monotonic() > deadline:
-                raise Trouble(f"waited {self.options.timeout} s for {what}{self.last_error}")
+                raise Trouble(f"waited {self.patience()} s for {what}{self.last_error}")
             time.sleep(0.02)
         return result
 
@@ -72,7 +80,7 @@ class Cluster:
         data = f"{self.dir}/{number}"
         os.makedirs(data, exist_ok=True)
         flags = {"--id": number, "--listen": f"127.0.0.1:{self.ports[number]}", "--peers": self.peers, "--dir": data,
-                 "--election": 1000 if slow else 300, "--heartbeat": 100 if slow else 30,
+                 "--election": self.election_ms, "--heartbeat": self.election_ms // 10,
                  "--trace": f"{data}.trace", "--snapshot-threshold": self.snapshot_threshold}
         env = tools.environment()
         env.setdefault("RGUARD_ON_REPEAT", "stop")  # A mitigation would hide a bug from the sanitizer.
@@ -82,7 +90,7 @@ class Cluster:
             env["RGUARD_FAILPOINTS_SOCK"] = f"/proc/{os.getpid()}/fd/{self.dir_fd}/{number}.fp"
         life = 1 + sum(node.number == number for node in self.all_nodes)
         log = self.options.out / self.tool.name / f"{self.run}.node{number}.{life}.log"
-        node = Node(number, self.ports[number], log, self.options.timeout)
+        node = Node(number, self.ports[number], log, self.patience())
         node.start(tools.launcher(self.tool) if launcher is None else launcher,
                    self.options.programs[self.tool.name], [str(word) for flag in flags.items() for word in flag], env)
         self.nodes[number] = node
@@ -98,6 +106,7 @@ class Cluster:
     def found(self):
         self.await_start(*map(self.start, NUMBERS))
         self.saves = snapshots.traced_saves(f"{self.dir}/1.trace")
+        self.node_options = snapshots.traced_options(f"{self.dir}/1.trace")
         self.write(1)
         self.until("equal digests on three members", self.is_level)
 
@@ -132,12 +141,26 @@ class Cluster:
 
         self.until("a leader that serves", attempt)
 
+    def batch_size(self) -> int:
+        """A slow engine gets only as many writes at once as it applies within an election timeout."""
+        carried = self.election_ms / 1000 / self.write_seconds if self.write_seconds else BATCH
+        return max(1, int(min(BATCH, carried, self.options.rate or BATCH)))
+
+    def write_batch(self, batch: dict[str, str]) -> None:
+        began = time.monotonic()
+        self.expect({("SET", key, value): "+OK" for key, value in batch.items()})
+        each = (time.monotonic() - began) / len(batch)
+        if len(batch) >= MEASURED_BATCH:
+            self.write_seconds = min(each, self.write_seconds or each)
+        if self.options.rate:
+            time.sleep(len(batch) * max(0, 1 / self.options.rate - each))
+
     def write(self, count):
         """New keys and old ones, with values of every length. Each batch is read back, and each node is asked."""
         numbers = iter(range(self.writes, self.writes + count))
         while batch := {f"key{i % KEYS}": (f"{i}." * LONGEST_VALUE)[:LONGEST_VALUE - i % LONGEST_VALUE]
-                        for i in itertools.islice(numbers, BATCH)}:
-            self.expect({("SET", key, value): "+OK" for key, value in batch.items()})
+                        for i in itertools.islice(numbers, self.batch_size())}:
+            self.write_batch(batch)
             self.acknowledged.update(batch)
             self.read(batch)
             for node in self.nodes.values():

@@ -39,7 +39,9 @@ def parse():
         help="for junit.xml, report.sarif, report.txt and the logs; default: %(default)s")
     add("--source", metavar="DIR", type=Path, default=".", help="the top of your sources; default: here")
     add("--writes", metavar="N", type=positive, default=1500, help="in a clean run; default: %(default)s")
-    add("--timeout", metavar="SECONDS", type=positive, default=120, help="for each step; default: %(default)s")
+    add("--timeout", metavar="SECONDS", type=positive, default=120,
+        help="for each step, and more by what the writes so far have taken; default: %(default)s")
+    add("--rate", metavar="N", type=positive, help="at most so many writes a second; default: what the engine carries")
     options = parser.parse_args()
 
     given = {name: options.node if vars(options)[name] is None else vars(options)[name] for name in TOOLS}

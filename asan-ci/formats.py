@@ -7,7 +7,7 @@ import re
 import urllib.parse
 import xml.etree.ElementTree as xml
 
-from runs import FAILED, SKIPPED, UNFIT
+from runs import CLEAN, FAILED, SKIPPED, UNFIT, Row
 
 COLUMNS = "{:9} {:15} {:8} {}"
 HEADING = COLUMNS.format("tool", "run", "verdict", "what was seen")
@@ -35,6 +35,16 @@ def count(rows, *verdicts):
     return sum(row.verdict in verdicts for row in rows)
 
 
+def settings(rows: list[Row]) -> list[str]:
+    """Returns the lines that say with which options the nodes of the clean runs ran."""
+    clean = [row for row in rows if row.run == CLEAN and row.node_options]
+    lines = [plain(f"Options under {', '.join(row.tool.name for row in clean if row.node_options == said)}: {said}")
+             for said in dict.fromkeys(row.node_options for row in clean)]
+    if any("engine.digest=NULL" in row.node_options for row in clean):
+        lines.append("The engine has no digest, so replicas were compared only by check().")
+    return lines
+
+
 # ---- the table
 
 def line(row):
@@ -45,7 +55,8 @@ def ending(rows):
     reports = [f"\n{row.tool.name}, {row.run}: see {plain(row.logs)}\n{quoted(row.bugs)}".rstrip() + "\n"
                for row in rows if row.verdict == FAILED]
     skipped = f", {count(rows, SKIPPED)} skipped" if count(rows, SKIPPED) else ""
-    return f"{''.join(reports)}{sum(row.passed for row in rows)} passed, {count(rows, FAILED, UNFIT)} failed{skipped}"
+    verdicts = f"{sum(row.passed for row in rows)} passed, {count(rows, FAILED, UNFIT)} failed{skipped}"
+    return "".join(reports) + "\n".join([*settings(rows), verdicts])
 
 
 def table(rows):
@@ -76,6 +87,8 @@ def junit(rows):
     for tool, own in by_tool(rows):
         suite = xml.SubElement(top, "testsuite", totals(own), name=tool.name, skipped=str(count(own, SKIPPED)))
         suite.extend([test_case(row) for row in own])
+        if lines := settings(own):
+            xml.SubElement(suite, "system-out").text = "\n".join(lines)
     xml.indent(top)
     return xml.tostring(top, encoding="utf-8", xml_declaration=True).decode()
 
@@ -115,6 +128,7 @@ def sarif_run(tool, rows):
              for kind in sorted({bug.kind for bug in bugs})]
     complete = all(row.passed or row.place or row.verdict == SKIPPED for row in rows)
     return {"tool": {"driver": {"name": tool.title, "rules": rules}},
+            "properties": {"settings": settings(rows)},
             "invocations": [{"executionSuccessful": complete,
                              "toolExecutionNotifications": [notification(row) for row in rows]}],
             "results": [result(bug) for bug in bugs]}

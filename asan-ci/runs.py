@@ -35,6 +35,7 @@ class Row:
     bugs: list = field(default_factory=list)  # the findings that nobody planted
     logs: str = ""
     saves: int = None  # what the trace says about the engine's snapshots
+    node_options: str = ""  # what it says about the options, if the cluster was founded
 
     @property
     def passed(self):
@@ -170,7 +171,7 @@ def judge(tool, options, run, fault=None):
     except Trouble as trouble:
         row.verdict, row.why = UNFIT if isinstance(trouble, Unfit) else FAILED, str(trouble)
     row.seconds, row.logs = time.monotonic() - began, f"{options.out / tool.name / row.run}.*.log"
-    row.saves = cluster.saves
+    row.saves, row.node_options = cluster.saves, cluster.node_options
     sort_findings(row, cluster, fault)
     if row.bugs:
         row.verdict, row.why, row.place = FAILED, row.bugs[0].summary, row.bugs[0].place()

@@ -1,33 +1,45 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a node's trace, files and log say about its snapshots. Every release prints the words that are looked for."""
+"""What a node's trace says about its options, and what its trace, files and log say about its snapshots. Every release
+prints the words that are looked for."""
 import re
 import struct
 from pathlib import Path
 
 UNKNOWN, NO = 0, 1  # These are values of enum rguard_trace_saves.
 SAVE_TRIES = 3  # An engine may answer "not now", so a node cannot save only when it has failed this often.
-# These describe the trace file of trace.h. Of a record, only the event, the index, b and the sequence number are read.
-HEADER_BYTES, RECORD, START, ROLLED_BACK, BY_A_START = 4096, struct.Struct("=8xI12xQ8xQ8xQ"), 1, 8, 3
+# These describe the trace file of trace.h. Of a record, only the event, the index, a, b and seq are read.
+HEADER_BYTES, RECORD = 4096, struct.Struct("=8xI12xQQQ8xQ")
+START, ROLLED_BACK, BY_A_START, OPTIONS = 1, 8, 3, 20
 
 
-def first_records(trace: str) -> list[tuple[int, int, int]]:
-    """Returns the event, the index and the field b of each complete record at the beginning of the trace."""
+def first_records(trace: str) -> list[tuple[int, int, int, int]]:
+    """Returns the event, the index, a and b of each complete record at the beginning of the trace."""
     try:
         with open(trace, "rb") as file:
             records = file.read(HEADER_BYTES + 1024 * RECORD.size)[HEADER_BYTES:]
-        return [(event, index, b) for event, index, b, seq in RECORD.iter_unpack(records) if seq]
+        return [(event, index, a, b) for event, index, a, b, seq in RECORD.iter_unpack(records) if seq]
     except (OSError, struct.error):
         return []
 
 
 def traced_saves(trace: str) -> int:
     """Returns what the first start in the trace says about the engine's snapshots."""
-    return next((b for event, _, b in first_records(trace) if event == START), UNKNOWN)
+    return next((b for event, _, _, b in first_records(trace) if event == START), UNKNOWN)
 
 
 def traced_load(trace: str) -> int | None:
     """Returns the index of the state that the first start has loaded, which is at most 1 for the empty state."""
-    return next((index for event, index, b in first_records(trace) if (event, b) == (ROLLED_BACK, BY_A_START)), None)
+    loads = (index for event, index, _, b in first_records(trace) if (event, b) == (ROLLED_BACK, BY_A_START))
+    return next(loads, None)
+
+
+def traced_options(trace: str) -> str:
+    """Returns what the first start in the trace says about its options."""
+    text, starts = b"", 0
+    for event, *piece in first_records(trace):
+        starts += event == START
+        text += struct.pack("=QQQ", *piece) if (event, starts) == (OPTIONS, 1) else b""
+    return text.replace(b"\0", b"").decode(errors="replace") or "unknown; a release before 0.6 does not say"
 
 
 def is_stored(data: str) -> bool:

@@ -96,6 +96,16 @@ traced_terms() {
     grep . <<<"$terms"
 }
 
+# Prints what the first start of node 1 has said about its options, in the records RGUARD_TRACE_OPTIONS (20) that follow
+# its RGUARD_TRACE_START (1). rguard-chaos copies these lines into its report.
+say_options() {
+    local said=''
+    [[ ! -s n1.trace ]] || said=$(od -An -v -w64 -tu1 -j 4096 -N 65536 n1.trace | awk '
+        { event = $9 + $12; starts += event == 1 }
+        event == 20 && starts == 1 { for (i = 25; i <= 48; i++) if ($i >= 32 && $i < 127) printf "%c", $i + 0 }')
+    echo "$NAME: options: ${said:-unknown; a release before 0.6 does not say}"
+}
+
 check_terms() {
     local twice terms
     terms=$(grep -aHo 'leader of term [0-9]*' n[0-9].log || traced_terms) ||
@@ -104,24 +114,30 @@ check_terms() {
     [[ -z $twice ]] || fail "two leaders in term $twice"
 }
 
-# read_back FILE: asks the leader for the writes in that file, 100 at a time. It sorts their keys into the caller's
-# variables there and missing, and those with another value into different as well.
+# read_back FILE: asks the leader for the writes in that file, at most 100 at a time, and fewer if those would keep it
+# busy for more than 16 ms. It sorts their keys into the caller's variables there and missing, and those with another
+# value into different as well.
 read_back() {
-    local fd ids id requests request LINE BULK
+    local fd ids id requests request LINE BULK batch=5 carried began
     there='' missing='' different=''
     find_leader && connect "$LEADER" || return 1
-    while mapfile -t -n 100 ids && ((${#ids[@]} > 0)); do
+    while mapfile -t -n "$batch" ids && ((${#ids[@]} > 0)); do
         requests=''
         for id in "${ids[@]}"; do
             printf -v request '*2\r\n$3\r\nGET\r\n$%d\r\nk%s\r\n' $((${#id} + 1)) "$id"
             requests+=$request
         done
+        clock_us
+        began=$NOW_US
         printf %s "$requests" >&"$fd"
         for id in "${ids[@]}"; do
             { read_reply 5 && [[ $LINE == \$* ]]; } || break 2
             if [[ $LINE == '$-1' ]]; then missing+=" k$id"; else there+=" k$id"; fi
             [[ $LINE == '$-1' || $BULK == "v$id-$SEED" ]] || different+=" k$id is '$BULK'"
         done
+        clock_us
+        carried=$((16000 * ${#ids[@]} / (NOW_US > began ? NOW_US - began : 1)))
+        batch=$((carried > 100 ? 100 : carried > batch ? carried : batch))
     done <"$1"
     exec {fd}>&-
     ((${#ids[@]} == 0))

@@ -28,6 +28,7 @@ ELECTION_MS=300
 HEARTBEAT_MS=30
 SNAPSHOT_THRESHOLD=''
 PATIENCE=${RGUARD_CHAOS_PATIENCE:-40} # seconds, of one await
+LOAD_PAUSE_US=10000                   # after each answer, before the next write
 LOAD_MAX=16000                        # writes; below what rguard-kv's INFO digests from memory
 
 declare -A INFO=()                # of the node that was asked last
@@ -51,8 +52,9 @@ usage() {
     awk 'NR > 2 && /^#/ { sub(/^# ?/, ""); print; next } NR > 2 { exit }' "$0"
     cat <<TEXT
 
-usage: ${0##*/} [--node CMD] [--seed N] [--keep] [--out DIR] [--bin DIR]
+usage: ${0##*/} [--node CMD] [--rate N] [--seed N] [--keep] [--out DIR] [--bin DIR]
   --node CMD the program of the nodes, as for rguard-converge --node; default: rguard-kv
+  --rate N   at most so many writes a second; default: 100, or what the engine carries
   --seed N   of every choice the script and the failpoints make; default: random, and printed
   --keep     leave the directory with logs, journals and data, even if the script passes
   --out DIR  where to make that directory; default \$TMPDIR, else /tmp
@@ -76,11 +78,15 @@ default_bin() {
 }
 
 take_options() {
-    SEED='' KEEP='' OUT=${TMPDIR:-/tmp} BIN=${RGUARD_BIN:-$(default_bin)}
+    SEED='' LOAD_RATE='' KEEP='' OUT=${TMPDIR:-/tmp} BIN=${RGUARD_BIN:-$(default_bin)}
     while (($# > 0)); do
         case $1 in
         --help | -h) usage; exit 0 ;;
         --keep) KEEP=1 ;;
+        --rate)
+            [[ ${2:-} =~ ^[1-9][0-9]{0,5}$ ]] || bad_usage "--rate: ${2:-}: not a number of writes a second"
+            LOAD_RATE=$2 LOAD_PAUSE_US=$((1000000 / $2))
+            shift ;;
         --seed | --bin | --node | --out)
             [[ -n ${2:-} ]] || bad_usage "$1: needs a value"
             case $1 in --seed) SEED=$2 ;; --bin) BIN=$2 ;; --node) NODE_COMMAND=$2 ;; --out) OUT=$2 ;; esac
@@ -147,7 +153,7 @@ finish() {
 
 report() {
     local n j schedule
-    echo "$NAME: replay: ${CHAOS_COMMAND:-$0} --seed $SEED${NODE_COMMAND:+ --node ${NODE_COMMAND@Q}}"
+    echo "$NAME: replay: ${CHAOS_COMMAND:-$0} --seed $SEED${LOAD_RATE:+ --rate $LOAD_RATE}${NODE_COMMAND:+ --node ${NODE_COMMAND@Q}}"
     for j in n[0-9].journal; do
         schedule=$([[ -e $j ]] && "$BIN/rguard-fp" replay "$j" 2>/dev/null | grep -v '^#' | paste -sd';')
         [[ -z $schedule ]] || echo "$NAME: replay: ${j%.journal} had fired: $schedule"
@@ -194,15 +200,28 @@ pick() { PICK=$((RANDOM % $1 + 1)); }
 
 tick() { read -r -t "$1" -u "$TICK" _ || :; }
 
+clock_us() { NOW_US=${EPOCHREALTIME/./}; }
+
+# Sets EXTRA_PATIENCE to the seconds by which a slow engine or a low rate can prolong a wait. A node may have to apply
+# every write again, and a script may wait for a hundred more, or for AWAITED_ACKS. The load has timed its fastest write.
+set_extra_patience() {
+    local writes=0 write_us=0 more=$((100 + ${AWAITED_ACKS:-0}))
+    [[ ! -s $DIR/load.pace ]] || read -r writes write_us <"$DIR/load.pace" || :
+    EXTRA_PATIENCE=$(((2 * writes * write_us + more * (write_us + LOAD_PAUSE_US - 10000)) / 1000000))
+    ((EXTRA_PATIENCE > 0)) || EXTRA_PATIENCE=0
+}
+
 # await WHAT COMMAND...: until COMMAND succeeds.
 await() {
-    local until=$((SECONDS + PATIENCE)) what=$1
+    set_extra_patience
+    local patience=$((PATIENCE + EXTRA_PATIENCE)) what=$1
+    local until=$((SECONDS + patience))
     shift
     (($# > 0)) || fail 'await needs a description and a command'
     until "$@"; do
         check_shell || abort_script
         [[ ! -e $DIR/load.spent ]] || what="${what%% (the load *} (the load has sent all its LOAD_MAX writes)"
-        ((SECONDS < until)) || fail "$what: not within $PATIENCE s$(own_error | sed 's/^/; /')"
+        ((SECONDS < until)) || fail "$what: not within $patience s$(own_error | sed 's/^/; /')"
         everyone_lives
         tick 0.03
     done
@@ -326,6 +345,7 @@ start_cluster() {
         await 'a cluster whose nodes answer INFO and agree' settled_or_dead
         if all_alive; then
             UP=([1]=1 [2]=1 [3]=1) DEATHS=0
+            say_options
             return
         fi
         for n in "${NODES[@]}"; do
@@ -522,7 +542,8 @@ thaw() {
 # One client: SET with a key of its own for every attempt, the next when the last is answered. An attempt ends
 # in acked, refused (the answer says that it was not carried out) or unknown. Only rguard-kv promises that of -ERR.
 load_run() {
-    local id=0 node=1 port='' fd='' line key value
+    local id=0 node=1 port='' fd='' line key value sent pause fastest=1000000
+    printf -v pause '%d.%06d' $((LOAD_PAUSE_US / 1000000)) $((LOAD_PAUSE_US % 1000000))
     trap '' PIPE
     while [[ ! -e load.stop ]] && ((id < LOAD_MAX)); do
         if [[ -z $fd ]]; then
@@ -532,12 +553,17 @@ load_run() {
             [[ -n $fd ]] || { tick 0.02; continue; }
         fi
         id=$((id + 1)) key=k$id value=v$id-$SEED line=
+        clock_us
+        sent=$NOW_US
         send_command SET "$key" "$value" || :
         IFS= read -r -t 1 -u "$fd" line || :
         line=${line%$'\r'}
         if [[ $line == +OK* ]]; then
+            clock_us
+            ((NOW_US < sent || NOW_US - sent >= fastest)) || fastest=$((NOW_US - sent))
+            printf '%9d %9d\n' "$id" "$fastest" 1<>load.pace # The line is overwritten in place, and so is never empty.
             echo "$id" >>acked
-            tick 0.01
+            tick "$pause"
             continue
         elif [[ $line =~ ^-(MOVED|CLUSTERDOWN|BUSY|OOM) ]] || { is_rguard_kv && [[ $line == -ERR* ]]; }; then
             echo "$id" >>refused
@@ -593,6 +619,7 @@ check_number() { [[ ${1:-} =~ ^(0|[1-9][0-9]{0,8})$ ]] || fail "'${1:-}' is not 
 await_acks() {
     check_number "${1:-}"
     [[ -n $LOADER ]] || fail 'there is no load: call load_start first'
+    local AWAITED_ACKS=$1
     count acked
     await "$1 more writes acknowledged" counts_beyond $((COUNT + $1)) acked
 }

@@ -26,6 +26,7 @@ functions that a script can call.
 
   --node CMD         the program of the nodes, as for rguard-converge --node; default: rguard-kv
   --plan FILE        run this schedule of rguard-fp plan
+  --rate N           at most so many writes a second; default: 100, or what the engine carries
   --seed N           for every script; default: random, and printed
   --out DIR          for junit.xml, a log of each script, and all files of a failed one;
                      default: chaos-reports, or build/chaos for run.sh in a checkout
@@ -71,7 +72,7 @@ while (($# > 0)); do
         echo "These scripts are in $here."
         exit 0 ;;
     --keep) options+=("$1") ;;
-    --seed | --out | --bin | --node | --plan | --timeout)
+    --seed | --out | --bin | --node | --plan | --rate | --timeout)
         [[ -n ${2:-} ]] || bad_usage "$1: needs a value"
         case $1 in
         --seed) seed=$2 ;; --out) out=$2 ;; --plan) plan=$2 ;; --timeout) limit=$2 ;; *) options+=("$1" "$2") ;;
@@ -162,7 +163,7 @@ test_case() {
 echo "chaos: seed $seed, ${#scripts[@]} scripts, logs in $out"
 printf '%-18s %-8s %6s  %s\n' script result s what
 declare -A total=([passed]=0 [FAILED]=0 [skipped]=0) seen=()
-began=$(now_ms) cases='' unmet=0
+began=$(now_ms) cases='' settings='' unmet=0
 for script in "${scripts[@]}"; do
     name=${script##*/} name=${name%.sh}
     while [[ -n ${seen[/$name]:-} ]]; do name+=+; done # Two folders may have scripts of one name.
@@ -176,15 +177,20 @@ for script in "${scripts[@]}"; do
     [[ $result != skipped || $script == "$added" ]] || unmet=$named
     s=$(seconds $(($(now_ms) - start))) total[$result]=$((total[$result] + 1))
     printf '%-18s %-8s %6.1f  %s\n' "$name" "$result" "$s" "${what:0:160}"
+    said=$(grep -am 1 ': options: ' "$log" | tr -d '\0') said=${said##*: options: }
+    [[ -z $said || $settings == *"Options: $said"$'\n'* ]] || settings+="Options: $said"$'\n'
     cases+=$(test_case)$'\n'
     [[ $result != FAILED ]] || sed -n '/FAILED/,$s/^/    /p' "$log"
 done
 ms=$(($(now_ms) - began))
+[[ $settings != *engine.digest=NULL* ]] || settings+=$'The engine has no digest, so replicas were compared only by check().\n'
+printf %s "$settings"
 {
     echo '<?xml version="1.0" encoding="UTF-8"?>'
     printf '<testsuite name="chaos" tests="%d" failures="%d" skipped="%d" time="%s">\n' \
         ${#scripts[@]} "${total[FAILED]}" "${total[skipped]}" "$(seconds $ms)"
-    printf '  <properties><property name="seed" value="%s"/></properties>\n%s</testsuite>\n' "$seed" "$cases"
+    printf '  <properties><property name="seed" value="%s"/></properties>\n%s' "$seed" "$cases"
+    printf '  <system-out>%s</system-out>\n</testsuite>\n' "$(printf %s "$settings" | xml)"
 } >"$out/junit.xml" || cannot_write
 skipped=''
 ((total[skipped] == 0)) || skipped=", ${total[skipped]} skipped"

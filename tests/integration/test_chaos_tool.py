@@ -143,6 +143,14 @@ class Nodes(ChaosTest):
         self.chaos(0, {"s": script}, "--node", NODE)
         self.assertEqual(set(os.listdir(self.home / "chaos-reports")), {"junit.xml", "s.log", "snapshot-restart.log"})
         self.assertRegex(self.said, "snapshot-restart +passed")
+        for report in self.said, (self.home / "chaos-reports/junit.xml").read_text():
+            self.assertIn("Options: defaults=0 election_ms=300 heartbeat_ms=30 on_repeat=tolerate watch=1", report)
+
+    def test_a_low_rate_prolongs_the_waits(self):
+        """The load begins with twenty writes, which take two seconds."""
+        script = """start_cluster; PATIENCE=1 began=$SECONDS; load_start; ((SECONDS > began))
+                    count acked; ((COUNT <= 10 * (SECONDS - began + 1))); skip done"""
+        self.assertEqual(self.chaos(2, {"s": script}, "--rate", "10")["s"][0].get("message"), "done")
 
     def test_a_script_without_a_fault_fails(self):
         self.assertIn("no fault was armed", self.failures({"s": "start_cluster"}, "--node", NODE)["s"])
@@ -215,7 +223,8 @@ class Snapshots(ChaosTest):
         self.assertIn("has not loaded its snapshot: engine refused", cases["snapshot-restart"][0].get("message"))
 
     def test_the_load_of_a_node_that_logs_nothing_is_judged_by_its_trace(self):
-        self.chaos(0, {}, "snapshot-restart", "--node", ENGINE, ENGINE="silent")
+        self.chaos(0, {}, "snapshot-restart", "--node", ENGINE, ENGINE="silent no-digest")
+        self.assertIn("replicas were compared only by check()", self.said)
         case = self.chaos(1, {}, "snapshot-restart", "--node", ENGINE, ENGINE="durable cannot-load silent")
         self.assertIn("its trace shows a start from the empty state", case["snapshot-restart"][0].get("message"))
 
@@ -225,6 +234,7 @@ class Snapshots(ChaosTest):
 
     def test_a_program_of_an_earlier_release_is_checked_too(self):
         self.chaos(0, {}, "snapshot-restart", "--node", shlex.quote(str(release("0.3") / "bin/rguard-kv")))
+        self.assertIn("Options: unknown", self.said)
 
 
 class Plans(ChaosTest):

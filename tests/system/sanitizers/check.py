@@ -109,7 +109,10 @@ class Quick(Case):
 
     def test_the_load_of_a_node_that_logs_nothing_is_judged_by_its_trace(self):
         self.build("ubsan", source="tests/integration/node_engine.c")
-        self.run_it(0, "--ubsan", "env ENGINE=silent ./notes-ubsan")
+        self.run_it(0, "--ubsan", "env 'ENGINE=silent no-digest' ./notes-ubsan", "--rate", "200")
+        for name in "report.txt", "junit.xml", "report.sarif":
+            self.assertRegex((self.home / "out" / name).read_text(),
+                             r"(?s)Options under ubsan: defaults=0 .*watch=1.*compared only by check\(\)")
         self.run_it(1, "--ubsan", "env 'ENGINE=durable cannot-load silent' ./notes-ubsan")
         self.assertIn("its trace shows a start from the empty state", self.printed)
 
