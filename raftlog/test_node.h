@@ -147,9 +147,7 @@ static __attribute__((unused)) void rguard_test_node_plant_(void)
     RGUARD_FP_PLANT();
 }
 
-/* Runs @node with the flags in @argv, as rguard_test_node_run() describes. The node is a bare replica
- * and no service. It has watch, and defaults of 0 instead of RGUARD_DEFAULTS_0_5 or
- * RGUARD_DEFAULTS_0_6, unless configure() sets what the program ships with. */
+/* Runs @node with the flags in @argv, as rguard_test_node_run() describes. */
 static inline int rguard_test_node_main(const struct rguard_test_node *node, int argc, char **argv)
 {
     return rguard_test_node_run(node, rguard_test_node_plant_, argc, argv);

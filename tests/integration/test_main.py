@@ -158,3 +158,4 @@ class TestBuild(ClusterTest):
     def test_the_example_recovers_under_rguard_converge(self) -> None:
         self.expect(0, "1/1 raftguard runs correct",
                     "rguard-converge --node example-tally-test --fault oob_write --runs 1 --out out")
+        self.expect(0, "defaults=600 election_ms=1000 heartbeat_ms=100 .*watch=1 .*service=1", "cat out/report.txt")

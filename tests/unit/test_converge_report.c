@@ -677,7 +677,8 @@ static void the_load_and_the_timeouts_follow_the_engine(void **state)
         struct cv_options o = {
             .rate = 1000, .election_ms = 150, .write_us = cases[i][0], .read_us = cases[i][1]};
         struct cv_options given = o;
-        given.is_rate_given = given.are_timeouts_given = true;
+        given.is_rate_given = true;
+        given.timeouts = CV_TIMEOUTS_GIVEN;
         cv_pace_choose(&o);
         cv_pace_choose(&given);
         assert_int_equal(o.rate, cases[i][2]);
@@ -685,6 +686,10 @@ static void the_load_and_the_timeouts_follow_the_engine(void **state)
         assert_int_equal(cv_pace_extra_ms(&o, 300) == 0, o.rate == 1000);
         assert_true(given.rate == 1000 && given.election_ms == 150);
     }
+    struct cv_options service = {
+        .nodes = 3, .followers_forward = true, .write_us = 500, .election_ms = 150};
+    cv_pace_choose(&service);
+    assert_int_equal(service.rate, 200);
 }
 
 static void rows_with_other_options_are_named(void **state)

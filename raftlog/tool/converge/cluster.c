@@ -594,6 +594,22 @@ static void etcd_command(const struct cv_cluster *c, const struct cv_node *node)
     flag("--heartbeat-interval", "%u", c->heartbeat_ms);
 }
 
+/* Passes the timeouts, except where the node is to show that it has them by itself. */
+static void timeout_flags(const struct cv_cluster *c)
+{
+    const struct cv_options *o = c->options;
+    if (c->engine == CV_OWN && o->timeouts == CV_TIMEOUTS_SHIPPED &&
+        c->election_ms == o->election_ms && c->heartbeat_ms == o->heartbeat_ms) {
+        return;
+    }
+    if (!o->defaults || c->election_ms != CV_DEFAULT_ELECTION_MS) {
+        flag("--election", "%u", c->election_ms);
+    }
+    if (!o->defaults || c->heartbeat_ms != CV_DEFAULT_HEARTBEAT_MS) {
+        flag("--heartbeat", "%u", c->heartbeat_ms);
+    }
+}
+
 static void node_command(const struct cv_cluster *c, const struct cv_node *node, pid_t supervisor)
 {
     const struct cv_options *o = c->options;
@@ -611,12 +627,7 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
     flag("--listen", "127.0.0.1:%u", node->port);
     peers_flag(c, "--peers", "");
     flag("--dir", "%s/n%u", c->dir, node->id);
-    if (!o->defaults || c->election_ms != CV_DEFAULT_ELECTION_MS) {
-        flag("--election", "%u", c->election_ms);
-    }
-    if (!o->defaults || c->heartbeat_ms != CV_DEFAULT_HEARTBEAT_MS) {
-        flag("--heartbeat", "%u", c->heartbeat_ms);
-    }
+    timeout_flags(c);
     if (o->defaults) {
         flag("--defaults", "library");
     }

@@ -134,6 +134,16 @@ const char *cv_role_name(int role);
 #define CV_ETCD_PATH  "/usr/bin/etcd"
 #define CV_MAX_FAULTS 64
 
+/* Says where the election timeout and the heartbeat come from. */
+enum cv_timeouts {
+    /* The tool chooses them: short ones, unless the engine is slow. */
+    CV_TIMEOUTS_CHOSEN = 0,
+    /* The command line has set one, or the program of --node overrules its flags. */
+    CV_TIMEOUTS_GIVEN,
+    /* The program of --node gets no flag for them, and runs with those that it ships with. */
+    CV_TIMEOUTS_SHIPPED
+};
+
 /* Holds the parsed command line, as the preflight has adapted it to the program of --node. */
 struct cv_options
 {
@@ -147,8 +157,11 @@ struct cv_options
     unsigned runs, nodes, election_ms, heartbeat_ms;
     /* Each node is offered this many writes a second. */
     unsigned rate;
-    /* True if the command line has set the rate, and a timeout. Otherwise pace.c may change them. */
-    bool is_rate_given, are_timeouts_given;
+    /* True if the command line has set the rate. Otherwise pace.c may lower it. */
+    bool is_rate_given;
+    enum cv_timeouts timeouts;
+    /* True if the followers of --node take writes too, as those of a service do. */
+    bool followers_forward;
     /* The engine of --node takes this long for a write and for a read. They are 0 without it. */
     unsigned write_us, read_us;
     /* One cluster is used for at most this many runs. */

@@ -8,9 +8,9 @@
  * ports, since the directories name them.
  *
  * The nodes of the fill have a long election timeout. Those of SQLite also have a snapshot threshold
- * and no handover. The
- * nodes that are measured start from their directories, and have none of these settings. Every
- * command can be sent twice without harm, so an election during the fill only costs time. */
+ * and no handover. The nodes that are measured start from their directories, and have none of these
+ * settings. Every command can be sent twice without harm, so an election during the fill only costs
+ * time. */
 #include <dirent.h>
 #include <err.h>
 #include <errno.h>
@@ -28,7 +28,6 @@
 #include <unistd.h>
 
 #include "cluster.h"
-#include "evidence.h"
 #include "load.h"
 #include "reply.h"
 
@@ -226,13 +225,16 @@ static bool take_snapshot(struct fill *f, unsigned id)
 static int weigh(struct fill *f, uint64_t *bytes, bool *has_table)
 {
     struct cv_cluster *c = f->cluster;
-    struct cv_trial level = {0};
-    (void)cv_evidence_final(c, FILL_MS + cv_extra_ms(c), &level);
+    struct cv_status s;
+    (void)cv_cluster_status(c, f->leader, &s);
+    const uint64_t last = s.applied;
     *bytes = UINT64_MAX;
     for (unsigned id = 1; id <= c->n; id++) {
-        struct cv_status s;
-        (void)cv_cluster_status(c, id, &s);
         renew_deadline(f);
+        while ((cv_cluster_status(c, id, &s) != 0 || s.applied < last) && !cv_interrupted &&
+               cv_now() < f->deadline) {
+            poll(NULL, 0, 2);
+        }
         if (!take_snapshot(f, id)) {
             return cv_interrupted ? CV_INTERRUPTED : -1;
         }

@@ -50,8 +50,9 @@ static const char help[] =
     "                              at most half of what its engine is measured to carry\n"
     "  --defaults                  give SQLite no option but RGUARD_DEFAULTS_0_5, and so timeouts\n"
     "                              of 1000 and 100; a row that needs an option names it\n"
-    "  --election MS               election timeout, default 150; more for a slow engine\n"
-    "  --heartbeat MS              default 15; more for a slow engine\n"
+    "  --election MS               election timeout, default 150, or more for a slow engine; a\n"
+    "                              service with RGUARD_DEFAULTS_0_6 keeps its own\n"
+    "  --heartbeat MS              default 15, with the same exceptions\n"
     "  --seed S                    decides keys, jitter, victims and order; default random\n"
     "  --baseline none|libraft|etcd|all  interleaved: SQLite or the arena engine on libraft\n"
     "                              without raftguard; Debian's etcd-server\n"
@@ -409,7 +410,8 @@ static void resolve(struct cv_options *o)
                         o->faults[i]->name);
         }
     }
-    o->are_timeouts_given = o->election_ms != 0 || o->heartbeat_ms != 0;
+    o->timeouts =
+        o->election_ms != 0 || o->heartbeat_ms != 0 ? CV_TIMEOUTS_GIVEN : CV_TIMEOUTS_CHOSEN;
     if (o->election_ms == 0) {
         o->election_ms = o->defaults ? CV_DEFAULT_ELECTION_MS : 150;
     }
@@ -464,8 +466,10 @@ void cv_options_replay(struct cv_options *o)
     if (o->is_rate_given || o->rate != CV_RATE_PER_NODE) {
         cv_text_add(&t, " --rate %u", o->rate);
     }
-    cv_text_add(&t, "%s --election %u --heartbeat %u", o->defaults ? " --defaults" : "",
-                o->election_ms, o->heartbeat_ms);
+    if (o->timeouts != CV_TIMEOUTS_SHIPPED) {
+        cv_text_add(&t, "%s --election %u --heartbeat %u", o->defaults ? " --defaults" : "",
+                    o->election_ms, o->heartbeat_ms);
+    }
     replay_option(&t, "baseline", baselines[o->baseline_libraft + 2 * o->baseline_etcd]);
     replay_option(&t, "handover", o->timeout_handover ? "timeout" : "gasp");
     cv_text_add(&t, " --seed 0x%" PRIx64, o->seed);

@@ -4,6 +4,7 @@
  * write or a slow recovery. */
 #include <errno.h>
 #include <poll.h>
+#include <raftguard/raftlog.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -78,10 +79,9 @@ static int check_trace(struct cv_cluster *c, struct cv_own *own)
     bool traced = false, digested = false;
     cv_cluster_trace(c, ev);
     own->saves = cv_saves(&ev[0]);
-    c->node_options = cv_node_options(&ev[0]);
     /* The test library runs the author's check on every replica, which can stand in for a digest. */
     const bool is_checked =
-        cv_lacks_digest(&c->node_options) && cv_cluster_status(c, 1, &s) == 0 && s.guard[0] != '\0';
+        cv_lacks_digest(&c->node_options) && cv_cluster_status(c, 1, &s) == 0 && s.table_bytes != 0;
     for (unsigned n = 0; n < c->n; n++) {
         for (size_t i = 0; i < ev[n].n; i++) {
             traced = true;
@@ -162,22 +162,50 @@ static int check_sites(struct cv_cluster *c, struct cv_own *own)
     return 0;
 }
 
-/* Returns the number after @name in @said, or else @passed. */
-static unsigned said_ms(const struct cv_node_options *said, const char *name, unsigned passed)
+/* Returns the number after @name in @said, or else @otherwise. */
+static unsigned said_number(const struct cv_node_options *said, const char *name,
+                            unsigned otherwise)
 {
     const char *at = strstr(said->text, name);
-    return at != NULL ? (unsigned)strtoul(at + strlen(name), NULL, 10) : passed;
+    return at != NULL ? (unsigned)strtoul(at + strlen(name), NULL, 10) : otherwise;
 }
 
-/* Adapts the load and the timeouts to the program. It may also insist on timeouts of its own, by
- * which the runs must then wait, and which the reports must give. */
+/* Starts a cluster without the state of --state, and reads what it says about its options. */
+static int open_cluster(struct cv_cluster *c, const struct cv_options *unfilled)
+{
+    struct cv_events ev = {0};
+    unsigned leader;
+    uint64_t term;
+    int rv = cv_cluster_open(c, unfilled, CV_RAFTGUARD, CV_OWN, 0, NULL);
+    rv = rv == 0 ? cv_cluster_ready(c, &leader, &term) : rv;
+    if (rv == 0) {
+        struct cv_ring unread = c->nodes[0].ring;
+        cv_ring_read(&unread, &ev);
+        c->node_options = cv_node_options(&ev);
+    }
+    cv_events_free(&ev);
+    return rv;
+}
+
+/* Returns true if the program is tested with its own timeouts. Earlier programs keep the short ones,
+ * so that their figures stay comparable. */
+static bool ships_timeouts(const struct cv_node_options *said)
+{
+    return said_number(said, " service=", 0) != 0 &&
+           said_number(said, "defaults=", 0) >= RGUARD_DEFAULTS_0_6;
+}
+
+/* Adapts the load and the timeouts to the program. It may also overrule the flags with timeouts of
+ * its own, by which the runs must then wait, and which the reports must give. */
 static void adapt(struct cv_cluster *c, struct cv_options *o)
 {
     struct cv_text line = {0};
-    o->election_ms = said_ms(&c->node_options, " election_ms=", c->election_ms);
-    o->heartbeat_ms = said_ms(&c->node_options, " heartbeat_ms=", c->heartbeat_ms);
-    o->are_timeouts_given |= o->election_ms != c->election_ms;
-    cv_pace_measure(c, o);
+    o->election_ms = said_number(&c->node_options, " election_ms=", c->election_ms);
+    o->heartbeat_ms = said_number(&c->node_options, " heartbeat_ms=", c->heartbeat_ms);
+    if (o->timeouts == CV_TIMEOUTS_CHOSEN && o->election_ms != c->election_ms) {
+        o->timeouts = CV_TIMEOUTS_GIVEN;
+    }
+    cv_capacity_measure(c, o);
     cv_pace_choose(o);
     cv_options_replay(o);
     cv_say_pace(o, &line);
@@ -190,7 +218,12 @@ int cv_preflight(struct cv_options *o, struct cv_own *own)
     struct cv_cluster c;
     struct cv_options unfilled = *o;
     unfilled.state_bytes = 0;
-    int rv = cv_cluster_open(&c, &unfilled, CV_RAFTGUARD, CV_OWN, 0, NULL);
+    int rv = open_cluster(&c, &unfilled);
+    if (rv == 0 && o->timeouts == CV_TIMEOUTS_CHOSEN && ships_timeouts(&c.node_options)) {
+        cv_cluster_close(&c, false);
+        o->timeouts = unfilled.timeouts = CV_TIMEOUTS_SHIPPED;
+        rv = open_cluster(&c, &unfilled);
+    }
     for (size_t i = 0; rv == 0 && i < sizeof questions / sizeof *questions; i++) {
         rv = ask(&c, &questions[i]);
     }

@@ -204,8 +204,8 @@ void cv_say_pace(const struct cv_options *o, struct cv_text *out)
 {
     if (o->node != NULL) {
         cv_text_add(out,
-                    "Your engine takes %s ms for a write and %s ms for a read. It is offered %u "
-                    "writes/s.\n",
+                    "Your engine takes %s ms for a write and %s ms for a read. Each node is "
+                    "offered %u writes/s.\n",
                     cv_figure(o->write_us / 1e3).text, cv_figure(o->read_us / 1e3).text, o->rate);
     }
 }
@@ -332,10 +332,11 @@ void cv_say_load(const struct cv_options *o, struct cv_text *out)
 {
     cv_text_add(out,
                 "The count of acknowledged writes is no measure of speed. Load is offered at a "
-                "fixed rate, %u writes/s\nto each node, and only the leader takes it. A run ends "
+                "fixed rate, %u writes/s\nto each node, and %s. A run ends "
                 "soon after recovery, so a slower recovery counts\nmore writes. "
                 "Lost is \"?\" where they could not be read back.",
-                o->rate);
+                o->rate,
+                o->followers_forward ? "followers pass it on" : "only the leader takes it");
 }
 
 void cv_say_run(const struct cv_row *row, const struct cv_run *run, struct cv_text *out)

@@ -79,15 +79,15 @@ static uint64_t end_of_load(const struct cv_trial *t)
 }
 
 /* Returns by how many percent the acknowledgements between @from and @to fall short of the writes
- * offered to the leader. Returns NaN for fewer than 20 writes, since those in flight at either end
- * would distort it. */
-static double fall_percent(const struct cv_trial *t, uint64_t from, uint64_t to)
+ * offered to the leader, or with @to_all to any node. Returns NaN for fewer than 20 writes, since
+ * those in flight at either end would distort it. */
+static double fall_percent(const struct cv_trial *t, bool to_all, uint64_t from, uint64_t to)
 {
     unsigned offered = 0, acked = 0;
     for (size_t i = 0; i < t->ops.n; i++) {
         const struct cv_op *op = &t->ops.v[i];
         if (op->kind != CV_GET_REGISTER) {
-            offered += op->node == t->read_at && op->invoke >= from && op->invoke < to;
+            offered += (to_all || op->node == t->read_at) && op->invoke >= from && op->invoke < to;
             acked += op->outcome == CV_OK && op->reply >= from && op->reply < to;
         }
     }
@@ -165,7 +165,8 @@ void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv
     run->caught_up_ms = safe && !m->unnoticed ? cv_ms(m->fault, m->caught_up) : (double)NAN;
     uint64_t over = t->lifted_ns != 0 ? t->lifted_ns : m->fault;
     run->level_ms = safe ? cv_ms(over, m->converged) : (double)NAN;
-    run->fall_percent = t->lifted_ns != 0 ? fall_percent(t, over, m->converged) : (double)NAN;
+    run->fall_percent =
+        t->lifted_ns != 0 ? fall_percent(t, o->followers_forward, over, m->converged) : (double)NAN;
     run->after_notice_ms = cv_ms(notice_at(m), m->first_ack);
     run->load_s = t->ops.n != 0 ? cv_ms(t->ops.v[0].invoke, end_of_load(t)) / 1e3 : 0;
     run->phases = phases_of(t, m);

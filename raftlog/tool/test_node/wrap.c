@@ -42,6 +42,9 @@ struct rguard_engine *rguard__test_wrap(struct rguard_test_node *node, void *use
     if (!rguard__test_copy_sized(&engine, sizeof engine, o->engine) || engine.apply == NULL) {
         errx(EX_SOFTWARE, "struct rguard_engine: its size is wrong, or it has no apply()");
     }
+    if (engine.digest == NULL && node->check == NULL) {
+        errx(EX_SOFTWARE, "struct rguard_engine: with verbs, it needs digest()");
+    }
     o->engine = node->engine = &engine;
     o->policy = o->policy == 0 && engine.n_arenas > 0 ? RGUARD_POLICY_REWIND : o->policy;
     must(rguard__test_add_faults(&engine, node, plant, guilty != NULL ? guilty : ""),
