@@ -4,7 +4,7 @@
  *
  *     the leader                     the follower                      after
  *     still replays its log          has applied more                  a quarter of an election timeout
- *     does not hear some member      hears that one too                5 election timeouts
+ *     does not hear some member      hears that one too                2 election timeouts
  *     is slower than the load        applies at least twice as fast    5 election timeouts
  *     has the lower priority         has the higher one                5 election timeouts
  *
@@ -21,9 +21,11 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
-/* A leader gives way to a member that has been the better one for so many election timeouts. A link that was
- * only reset, or a member that has yet to learn of this leader, is back by then. */
+/* A leader gives way to a member that has been the better one for so many election timeouts. */
 #define BETTER_TIMEOUTS 5u
+/* It waits less for one that hears more, because some member's callers get no answer meanwhile. A link that
+ * was only reset is dialled again within half an election timeout. */
+#define CUT_OFF_TIMEOUTS 2u
 /* The wait for a better leader doubles up to MOST_DOUBLINGS times. It is reset when that member has not been
  * given the lead for RESET_TIMEOUTS election timeouts, which is twice the longest wait. */
 #define MOST_DOUBLINGS 6u
@@ -185,11 +187,14 @@ static const struct advantage
 {
     enum rguard_handover_reason reason;
     bool (*holds)(const rguard_replica *rep, uint64_t id);
+    unsigned timeouts; /* It has to hold for so many election timeouts. */
     const char *text;
 } advantages[] = {
-    {RGUARD_HANDOVER_CUT_OFF, hears_more, "hears a member that this leader does not"},
-    {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, "applies much faster than this leader"},
-    {RGUARD_HANDOVER_PRIORITY, is_preferred, "has a higher priority"},
+    {RGUARD_HANDOVER_CUT_OFF, hears_more, CUT_OFF_TIMEOUTS,
+     "hears a member that this leader does not"},
+    {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, BETTER_TIMEOUTS,
+     "applies much faster than this leader"},
+    {RGUARD_HANDOVER_PRIORITY, is_preferred, BETTER_TIMEOUTS, "has a higher priority"},
 };
 
 /* Returns the voter with the highest score that has the advantage @a and may get the lead, or 0. */
@@ -260,7 +265,7 @@ static void give_way_to_better(rguard_replica *rep)
         c->may_yield = false;
     }
     s->better_ms += passed_ms;
-    if (s->better_ms < (uint64_t)BETTER_TIMEOUTS * o->election_ms << c->doublings ||
+    if (s->better_ms < (uint64_t)a->timeouts * o->election_ms << c->doublings ||
         !rguard__transfer_lead(rep, a->reason, successor)) {
         return;
     }

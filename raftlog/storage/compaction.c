@@ -155,13 +155,23 @@ uint64_t rguard__disk_space(const struct rguard_storage *st)
     return d->ops->free_bytes != NULL ? d->ops->free_bytes(d) : UINT64_MAX;
 }
 
+/* Tells whether a snapshot will be due once the engine has applied what is stored. The log of a blocked
+ * or slow member must leave room for that one, since nothing else can free the log. */
+static bool backlog_needs_snapshot(const struct rguard_storage *st)
+{
+    const uint64_t stored = rguard__stored(st->raft);
+    return counts_padding(st) && !st->compaction.is_due && rguard__applied(st->raft) < stored &&
+           rguard__wal_distance(st->node->wal, rguard__snapshot_index(st->raft), stored) >=
+               interval(st);
+}
+
 /* Returns true if a snapshot is being stored or is about to be, after which the log is trimmed. The
  * pause after a failure counts only if space has been freed for the next attempt. */
 static bool expects_snapshot(const struct rguard_storage *st)
 {
     const struct rguard_compaction *c = &st->compaction;
     const bool has_freed = c->failed_at == 0;
-    return rguard__stores_snapshot(st->raft) ||
+    return rguard__stores_snapshot(st->raft) || backlog_needs_snapshot(st) ||
            (c->is_due && rguard__applied(st->raft) > c->failed_at &&
             (has_freed || !rguard__compaction_pauses(st)));
 }

@@ -207,6 +207,8 @@ static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
     passes("preferred_waits_longer");
     passes("waiting_leader_gives_way");
     passes("cut_off_from_leader");
+    passes("cut_off_member_is_elected");
+    passes("blocked_log_leaves_room");
     passes("slow_leader_stays");
     passes("dead_link_is_unnoticed");
     /* These three rest on a stated limit. */

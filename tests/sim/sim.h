@@ -434,6 +434,7 @@ struct wire /* A wire is the one-way path between two nodes. */
     /* The following fields describe the connection, as its sender and its receiver see it. */
     uint64_t number; /* This numbers the sender's latest attempt to connect. */
     bool up;
+    vtime up_since, pause; /* The last quick redial has waited for @pause. */
     bool refused;      /* The last attempt was refused, and the receiver has not called since. */
     uint64_t accepted; /* This is the number of the last attempt that the receiver accepted. */
     uint32_t in_boot;  /* The receiver accepted it in this boot; 0 means that it is closed. */

@@ -17,10 +17,12 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
 #define RECONNECT       (20 * MS)
+#define STEADY          (1000 * MS)
 #define QUICK_RECONNECT MS /* After a `refusals` step, the first redial waits only this long. */
 #define CONNECT_TIMEOUT (200 * MS)
 
@@ -209,6 +211,18 @@ void on_connect(struct world *w, struct event *e)
     accept_from(e->node, e->a, e->b);
 }
 
+/* As in the real transport, the pause doubles while connections end soon after they were made. */
+static vtime pause_before_redial(const struct world *w, struct wire *x)
+{
+    const vtime longest = scaled(w, RECONNECT);
+    if (!x->up || !w->refusals) {
+        return longest;
+    }
+    const bool was_steady = x->pause == 0 || w->now - x->up_since >= STEADY;
+    x->pause = was_steady ? QUICK_RECONNECT : MIN(2 * x->pause, longest);
+    return x->pause;
+}
+
 void on_link(struct world *w, struct event *e)
 {
     struct node *n = e->node;
@@ -219,8 +233,7 @@ void on_link(struct world *w, struct event *e)
     }
     x->refused = e->c == LINK_REFUSED;
     if (!up) {
-        retry_at(w, w->now + (x->up && w->refusals ? QUICK_RECONNECT : scaled(w, RECONNECT)), n->id,
-                 e->a);
+        retry_at(w, w->now + pause_before_redial(w, x), n->id, e->a);
     }
     if (!up && !x->up) {
         if (x->refused && net_wire(w, e->a, n->id)->nonce == 0) {
@@ -229,6 +242,7 @@ void on_link(struct world *w, struct event *e)
         return;
     }
     x->up = up;
+    x->up_since = w->now;
     channel_link(n, e->a, x->up);
 }
 

@@ -15,12 +15,6 @@ struct failure
     struct node *n, *leader;
 };
 
-static bool cut_off_member_is_elected(const struct failure *f)
-{
-    return strstr(f->w->why, "its caller within") != NULL && f->n != NULL && f->leader != NULL &&
-           lasting_are_severed(f->n, f->leader) && schedule_has(f->w->schedule, STEP_THEN_KILL);
-}
-
 static bool no_room_to_recover(const struct failure *f)
 {
     return strstr(f->w->why, "of recovery") != NULL && f->n != NULL && f->n->lasting.disk != 0 &&
@@ -32,10 +26,7 @@ static const struct
 {
     const char *name, *what;
     bool (*is)(const struct failure *f);
-} rows[] = {{"cut_off_member_is_elected",
-             "an early election chooses a member that knows its link to another to be dead",
-             cut_off_member_is_elected},
-            {"no_room_to_recover",
+} rows[] = {{"no_room_to_recover",
              "the log of a blocked or damaged member fills a small disk, and its snapshot or "
              "repair finds no room",
              no_room_to_recover},
