@@ -49,12 +49,13 @@ static void follow_commit(rguard_replica *rep);
 static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
                           uint64_t committed);
 
-/* Tells whether this follower has a leader that needs nothing of it in order to serve. */
+/* Tells whether this follower has a leader that needs nothing of it in order to serve, or only what it has
+ * to apply entries for. */
 static bool leader_is_settled(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
     return rguard__followed(r) != 0 && rguard__nonce_of(&rep->node, rguard__followed(r)) != 0 &&
-           !rep->peers.handover.wanted && rguard__log_term(r, rguard__stored(r)) == rguard__term(r);
+           !rep->peers.handover.wanted && (rguard__log_term(r, rguard__stored(r)) == rguard__term(r) || rep->catch_up.full_at != 0);
 }
 
 /* Tells whether this follower has slow entries to apply, and its leader is being replaced. Each step of
@@ -92,9 +93,11 @@ static void detach_engine(rguard_replica *rep)
 /* A member's snapshot may end after this log, which then has to get there. */
 void rguard__catch_up_limit(rguard_replica *rep, struct raft_message *m)
 {
-    if (m->type == RAFT_IO_APPEND_ENTRIES && rep->catch_up.is_full &&
+    const struct raft_append_entries *a = &m->append_entries;
+    if (m->type == RAFT_IO_APPEND_ENTRIES && rep->catch_up.full_at != 0 &&
         rep->transfers.receiver == NULL) {
-        rguard__rpc_keep_entries(m, 0);
+        const uint64_t last = rguard__engine_index(&rep->node, rep->raft) + rep->catch_up.full_at;
+        rguard__rpc_keep_entries(m, (unsigned)MIN(a->n_entries, last - MIN(last, a->prev_log_index)));
     }
 }
 
@@ -166,6 +169,13 @@ struct raft_entry rguard__catch_up_read(rguard_replica *rep, uint64_t index)
     return rguard__log_read(&rep->libraft, index, &rep->catch_up.command);
 }
 
+/* A leader that has removed itself is no member, though the configuration may have only one. */
+static bool is_only_member(const rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    return members->n == 1 && members->servers[0].id == rep->node.opt.id;
+}
+
 void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
 {
     const uint64_t committed = rguard__committed(rep->raft);
@@ -189,7 +199,7 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
         rguard__leads(rep->raft) ? rguard__log_term(rep->raft, index) < rguard__term(rep->raft)
                                  : rguard__rejection_across(&rep->node.rejections, index) != NULL;
     if (!ends && index < committed && rep->node.engine_waits_at == 0 && has_no_proposer &&
-        rguard__members(rep->raft)->n > 1 && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
+        !is_only_member(rep) && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
         rep->node.engine_waits_at = index + 1;
     }
     /* A leader that closes sends no heartbeats here, because it could not put off what they commit. */
@@ -272,9 +282,7 @@ static void watch_limit(rguard_replica *rep)
     }
     /* A replay may begin far beyond the limit. The backlog must not grow then, but a majority that needs
      * this follower cannot wait until it has shrunk. */
-    const uint64_t entries = rguard__unapplied(rep), most = rep->catch_up.full_at;
-    rep->catch_up.full_at = !is_full ? 0 : most != 0 ? most : entries;
-    rep->catch_up.is_full = is_full && entries >= rep->catch_up.full_at;
+    rep->catch_up.full_at = is_full ? MAX(rep->catch_up.full_at, rguard__log_last(rep->raft) - index) : 0;
 }
 
 /* Begins a pause if the applies that have just ended have used up the engine's time. A leader does not
@@ -328,7 +336,11 @@ static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_en
     const size_t most =
         rep->node.seams.apply_bytes != 0 ? rep->node.seams.apply_bytes : SLICE_BYTES;
     uint64_t index = rguard__committed(rep->raft);
-    for (size_t bytes = 0; bytes < most && index < committed;) {
+    /* Appends that complete together each commit their own entries, and that cannot be cut short. */
+    const uint64_t slice_us = UINT64_C(100) * rep->node.opt.election_ms;
+    const uint64_t last =
+        MIN(committed, index + 1 + slice_us / MAX(rep->catch_up.cost.entry_us, 1));
+    for (size_t bytes = 0; bytes < most && index < last;) {
         index++;
         const struct raft_entry *e =
             a != NULL && index > a->prev_log_index && index - a->prev_log_index <= a->n_entries

@@ -27,12 +27,11 @@ struct rguard_catch_up
     /* True once the engine has had to pause on its way through entries that libraft has passed. A leader
      * then takes no commands until it is through, or it might never be. */
     bool is_long;
-    /* True while so many entries are unapplied that this follower stores no more. That was last logged
-     * when the index of its snapshot was one less than @said_full. */
-    bool is_full;
-    uint64_t said_full;
-    /* So many entries were unapplied when the backlog was found at or beyond its limit; 0 below that. */
+    /* While the backlog is at or beyond its limit, the log may be this many entries ahead of the engine.
+     * Below the limit it is 0. */
     uint64_t full_at;
+    /* A full backlog was last logged when the index of the snapshot was one less than this. */
+    uint64_t said_full;
     /* The last command that was read from the disk is in this buffer, since its result may point into
      * it; otherwise it is NULL. */
     void *command;

@@ -427,6 +427,23 @@ static void damaged_files_of_an_engine(void **state)
     found("second_report", "damage_count", LIVENESS);
 }
 
+/* Each of these has two faults whose cures once got in each other's way. */
+static void faults_that_meet(void **state)
+{
+    (void)state;
+    /* A member without a state gets the leader's snapshot once, though it has asked the others too. */
+    passes("fill_gives_way");
+    assert_non_null(strstr(sh_output, " 3 snapshots sent"));
+    passes("appends_complete_together");
+    passes("load_fails_once");
+    passes("damage_before_founding");
+    passes("full_backlog_new_leader");
+    passes("removed_leader_has_backlog");
+    passes("slow_leader_fills");
+    passes("knows_no_reachable_voter");
+    /* END OF CAMPAIGN */
+}
+
 static void wrong_content(void **state)
 {
     (void)state;
@@ -747,6 +764,7 @@ int main(void)
         cmocka_unit_test(a_node_starts_with_what_its_disk_has),
         cmocka_unit_test(a_member_goes_back_to_the_first_release),
         cmocka_unit_test(damaged_files_of_an_engine),
+        cmocka_unit_test(faults_that_meet),
         cmocka_unit_test(wrong_content),
         cmocka_unit_test(a_blocked_replica_disputes_a_snapshot),
         cmocka_unit_test(probation_ends),

@@ -258,13 +258,16 @@ struct node
              * time on its own clock. */
             permitted_until;
     } repair;
-    bool damaged;       /* Faults have damaged the disk, so the node may refuse to start. */
-    bool lied;          /* The disk may have lost durable data without leaving a trace. */
-    unsigned lies;      /* This counts the disk's silent faults. An ignored sync counts as two. */
-    bool unlinked;      /* A segment has been deleted under the present process. */
-    bool links_fail;    /* A hard link fails with EXDEV. */
-    uint32_t rotted_in; /* A step has last damaged the disk in this boot, while the process ran. */
-    bool is_scrubbed;   /* That process has then run for as long as a repair may take. */
+    bool damaged; /* Faults have damaged the disk, so the node may refuse to start. */
+    uint64_t
+        filled_in_term; /* It has begun to receive a snapshot in this term, and has not caught up. */
+    bool lost_snapshots; /* The headers of all its snapshots have once been spoiled. */
+    bool lied;           /* The disk may have lost durable data without leaving a trace. */
+    unsigned lies;       /* This counts the disk's silent faults. An ignored sync counts as two. */
+    bool unlinked;       /* A segment has been deleted under the present process. */
+    bool links_fail;     /* A hard link fails with EXDEV. */
+    uint32_t rotted_in;  /* A step has last damaged the disk in this boot, while the process ran. */
+    bool is_scrubbed;    /* That process has then run for as long as a repair may take. */
     uint64_t copied_bytes; /* The engine has copied so many bytes of tables. */
     char verdict[160];     /* This says why the node is NODE_BROKEN. */
 
@@ -338,9 +341,6 @@ struct node
     uint64_t wrong_since;     /* The state has been wrong since this entry; 0 means it is right. */
     vtime wrong_from;         /* A majority has been able to see the error since this time, or 0. */
     vtime wrong_at;           /* The state became wrong at this time. */
-    /* The end of all faults has cut short a pause or a slow apply that would have lasted until this
-     * time. The timers and frames that it has delayed still wait until then. */
-    vtime held_until;
     /* This lists the node's digests since a wrong result was first injected anywhere. */
     struct digest_seen *digests;
     size_t n_digests, digests_capacity;
@@ -672,6 +672,8 @@ struct world
 
 /* Runs one schedule. The result is in w->outcome, w->why and w->trace.digest. */
 void world_run(struct world *w, const struct schedule *s, bool verbose, bool notes);
+/* Ends the pause of @n early. The events that have waited for its end happen now. */
+void world_resume(struct node *n);
 /* Runs the events up to the time @end. */
 void world_run_until(struct world *w, vtime end);
 /* Runs until every accepted operation is answered, and fails the run if that takes past @limit. */

@@ -355,7 +355,7 @@ static vtime follow_call(struct node *home, struct client *c, const struct op *o
         c->target = op->hint != 0 && op->hint != op->node->id ? op->hint : c->target % w->n + 1;
         return w->election / (lasting_must_serve(home) ? 10 : 1);
     }
-    home->caller.waits_since = home->caller.transfers = 0;
+    home->caller.waits_since = 0;
     home->caller.wrote = op->kind == OP_SET ? op->invoked : home->caller.wrote;
     home->caller.unread &= ~((uint32_t)(op->kind == OP_GET) << op->key);
     return home->caller.unread != 0 ? 0 : sim_below(&c->random, 2 * mean);

@@ -16,6 +16,7 @@
 #include "raftlog/node/end.h"
 
 #include <string.h>
+#include <sys/param.h>
 
 /* ---- whether a cause is present -------------------------------------------------------------- */
 
@@ -98,6 +99,14 @@ static bool has_damaged_state(const struct node *n)
     return has;
 }
 
+/* With older defaults, a sole voter that links keeps a state in which a commit has met damage. */
+static bool keeps_only_copy(const struct node *n)
+{
+    const struct schedule *s = n->w->schedule;
+    return s->defaults < RGUARD_DEFAULTS_0_6 && s->setup.link_alone && world_is_sole_voter(n) &&
+           has_damaged_state(n);
+}
+
 static bool has_damaged_link(const struct node *n)
 {
     return n->damaged || n->failed.io ||
@@ -171,6 +180,8 @@ static bool cannot_truncate(const struct node *n)
 /* ---- how many faults there have been --------------------------------------------------------- */
 
 #define MAX_ROWS 48u
+/* A pause between two ends doubles up to this many election timeouts. */
+#define LONGEST_PAUSE 64u
 
 /* A history covers all processes of a node. */
 struct history
@@ -330,6 +341,7 @@ static const struct row
     {RGUARD_END_POLICY_RESTART, must_roll_back, state_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_ENGINE_STORAGE, keeps_only_copy, processes, EXCUSE_ENDS_DISK},
     {RGUARD_END_FILE_DAMAGED, has_damaged_state, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_LINKED_FILE_DAMAGED, has_damaged_link, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_NOT_LOADED, has_damaged_state, own_faults, EXCUSE_ENDS_RELOAD},
@@ -358,8 +370,8 @@ static unsigned most_for(const struct node *n, enum rguard_end cause)
         (cause == RGUARD_END_RECEIVED_NOT_LOADED && n->w->damage.n_spoiled > 0) ||
         cause == RGUARD_END_DISPUTED || cause == RGUARD_END_UNCONFIRMED;
     unsigned most = rule->most;
-    for (vtime pause = 2 * n->w->election; rule->backs_off && stays_wrong && pause < n->w->now;
-         pause *= 2) {
+    for (vtime at = 2 * n->w->election; rule->backs_off && stays_wrong && at < n->w->now;
+         at += MIN(at, LONGEST_PAUSE * n->w->election)) {
         most++;
     }
     return most;

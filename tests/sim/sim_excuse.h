@@ -44,6 +44,8 @@
     P(SOLE_VOTER, "sole_voter", NO_POLL)                   \
     P(NO_NOTICE, "no_notice", NO_HANDOVER)                 \
     P(UNNOTICED_CUT, "unnoticed_cut", NO_HANDOVER)         \
+    P(FILLING, "filling", NO_HANDOVER)                     \
+    P(UNKNOWN_MEMBERS, "unknown_members", NO_HANDOVER)     \
     P(OLD_PEERS, "old_peers", OLD_RELEASE)                 \
     P(OLD_DIRECTORY, "old_directory", OLD_RELEASE)         \
     P(DOWNGRADE, "downgrade", OLD_RELEASE)                 \

@@ -590,8 +590,7 @@ static void end_node_faults(struct node *n)
     n->crash_ops = 0;
     n->failpoint = NULL;
     n->always_errs = false;
-    n->held_until = node_free(n);
-    n->paused_until = 0; /* A busy node stays so, or its clock would run backwards. */
+    world_resume(n);
     n->boot_failures = 0;
     node_set_rate(n, 0);
     if (n->old) { /* Finish the upgrade. */

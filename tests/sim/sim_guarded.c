@@ -92,8 +92,7 @@ static void on_log(void *user, int level, const char *line)
     }
     n->unjudged_result = n->unjudged_result || strstr(line, "a member has gone beyond it") != NULL;
     if (strstr(line, "receiving the snapshot at") != NULL && n->raft != NULL) {
-        n->caller.transfers += n->raft->current_term != n->caller.transfer_term;
-        n->caller.transfer_term = n->raft->current_term;
+        n->filled_in_term = n->raft->current_term;
     }
     w->preferences += strstr(line, "has a higher priority") != NULL;
     w->alarms += level >= RGUARD_LOG_ERROR;

@@ -297,7 +297,7 @@ static uint64_t compared_at(const struct world *w, uint64_t index)
 
 static bool is_held_up(const struct node *n)
 {
-    return node_free(n) > n->w->now || n->held_until > n->w->now;
+    return node_free(n) > n->w->now;
 }
 
 static bool reaches(const struct node *from, const struct node *to)

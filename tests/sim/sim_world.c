@@ -137,6 +137,20 @@ static void happen(struct world *w, struct event *e)
     trace_event(w, e);
 }
 
+void world_resume(struct node *n)
+{
+    struct world *w = n->w;
+    const vtime until = n->paused_until;
+    n->paused_until = 0; /* A busy node stays so, or its clock would run backwards. */
+    const size_t count = w->n_events;
+    w->n_events = 0;
+    for (size_t i = 0; i < count; i++) {
+        struct event e = w->heap[i];
+        e.at = e.node == n && e.at == until ? w->now : e.at;
+        heap_push(w, &e);
+    }
+}
+
 void world_run_until(struct world *w, vtime end)
 {
     while (!w->over && w->n_events > 0 && w->heap[0].at <= end) {

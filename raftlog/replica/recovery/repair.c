@@ -489,6 +489,10 @@ static bool has_no_cluster_id(const rguard_replica *rep)
     bool has_none = m->cluster == 0 && m->proposed == 0 && m->returning == 0;
     if (has_none && rguard__wal_has_lost_vote(rep->node.wal)) {
         (void)rguard__cluster_id_in_log(&rep->peers, &has_none);
+    } else if (has_none) {
+        uint64_t term, vote;
+        rguard_wal_meta_get(rep->node.wal, &term, &vote);
+        has_none = term > 1; /* In the first term no leader has written anything. */
     }
     return has_none;
 }

@@ -262,7 +262,7 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
         .serves_mismatch = rep->blame.serves_mismatch,
         .is_stateless = rguard__lacks_state(node),
         .asks_peers = rguard__awaits_state(rep),
-        .stores_no_more = rep->catch_up.is_full,
+        .stores_no_more = rep->catch_up.full_at != 0,
         .behind_ms = rguard__behind_ms(rep),
         .tie_index = rep->peers.agreement.tie,
         .records_fetched = rep->repair.fetch.fetched};

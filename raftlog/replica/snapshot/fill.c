@@ -179,6 +179,16 @@ void rguard__fill_tick(rguard_replica *rep, uint64_t sender)
     }
 }
 
+void rguard__fill_give_way(rguard_replica *rep)
+{
+    struct rguard_fill *f = &rep->fill;
+    const uint64_t now = rguard__now(&rep->node), ms = rep->node.opt.election_ms;
+    if (rguard__awaits_state(rep) && f->pause.until_ms < now + ms) {
+        rguard__timeout_start(&f->pause, now, ms);
+        f->source = 0;
+    }
+}
+
 void rguard__fill_on_connect(rguard_replica *rep)
 {
     if (rguard__awaits_state(rep) && rep->fill.failed == 0) {

@@ -52,6 +52,9 @@ bool rguard__fill_has_source(const rguard_replica *rep);
 /* Asks a member for a stored snapshot, if this replica needs one. Call it at every tick.
  * A snapshot of @sender is arriving, unless that is 0. */
 void rguard__fill_tick(rguard_replica *rep, uint64_t sender);
+/* Stops asking for a state while the leader offers its own snapshot. This log continues no newer one,
+ * and the two transfers would keep ending each other. */
+void rguard__fill_give_way(rguard_replica *rep);
 /* Ends the pause of a replica whose last requests have brought nothing, because a peer has connected. */
 void rguard__fill_on_connect(rguard_replica *rep);
 /* Handles a frame of the type RGUARD_FRAME_FILL. Call it inside a loop step. */

@@ -233,10 +233,11 @@ static int load_best(rguard_replica *rep, struct raft_snapshot **out)
     struct rguard_storage *st = &rep->storage;
     unsigned malformed = 0;
     int refusal = 0;
-    bool has_damaged_link = false;
+    bool has_damaged_link = false, has_retried = false;
     for (bool at_once = reads_once(&rep->apply.engine);; at_once = false) {
         struct raft_snapshot *s;
         bool unreadable = false;
+        const uint64_t unloadable = st->unloadable;
         st->unread = at_once ? rguard__snapshot_in_log(st) : rguard__durable_covers(&rep->apply);
         at_once = at_once && st->unread != 0;
         const uint64_t covered = rguard__durable_covers(&rep->apply);
@@ -271,6 +272,11 @@ static int load_best(rguard_replica *rep, struct raft_snapshot **out)
         rguard__snapshot_free(s);
         if (!damaged) {
             return rv;
+        }
+        /* A read error may be transient, so that snapshot is tried once more. */
+        if (rv == -EIO && !unreadable && !has_retried) {
+            has_retried = true;
+            st->unloadable = unloadable;
         }
         refusal =
             !unreadable && !has_mismatched && is_wrong_engine(&rep->apply.engine, rv, &malformed)

@@ -480,6 +480,7 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
         rguard__deliver(rep, &m);
         return;
     }
+    rguard__fill_give_way(rep);
     if (!rguard__blame_offer(rep, peer, offer)) {
         take_offer(rep, peer, offer, &m.install_snapshot, &extras);
     }

@@ -287,13 +287,25 @@ void damage_judge_refusal(struct node *n, unsigned key)
     }
 }
 
-/* An engine that reports damage gets a member's state, so it needs the excuse only if there is none. */
+/* Counts the members that are to apply entries. */
+static unsigned applying_members(const struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    unsigned n = 0;
+    for (unsigned i = 0; members != NULL && i < members->n; i++) {
+        n += members->servers[i].role != RAFT_SPARE;
+    }
+    return members != NULL ? n : w->n;
+}
+
+/* An engine that reports damage gets a member's state, which a third member has to confirm. It needs
+ * the excuse only if there is no such state. */
 bool damage_is_beyond_repair(struct world *w)
 {
     const struct setup *s = &w->schedule->setup;
     const bool is_healed = s->reports && w->schedule->defaults >= RGUARD_DEFAULTS_0_6 &&
                            !s->no_repair && !w->damage.has_spread && w->damage.victim != NULL &&
-                           !world_is_sole_voter(w->damage.victim);
+                           !world_is_sole_voter(w->damage.victim) && applying_members(w) >= 3;
     return w->damage.is_saved && w->damage.met != 0 && !is_healed &&
            excused(w, EXCUSE_LATENT_DAMAGE);
 }
@@ -304,6 +316,11 @@ bool damage_leaves_no_source(const struct node *n)
     const bool is_alone = world_is_sole_voter(n);
     if (n->damaged && !n->is_scrubbed) {
         return is_alone || setup_of(n)->no_repair;
+    }
+    /* A sole voter that does not verify its snapshots has none that loads rightly on a new member. */
+    if (d->victim != NULL && n != d->victim && world_is_sole_voter(d->victim) && d->n_spoiled > 0 &&
+        !setup_of(n)->checks_snapshots && load_shows_damage(n->w)) {
+        return true;
     }
     return n == d->victim && d->strikes > 0 &&
            (setup_of(n)->no_repair || (is_alone && n->has_trimmed_log));

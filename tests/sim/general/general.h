@@ -176,9 +176,12 @@ bool lasting_has_majority(const struct world *w);
 bool lasting_can_spare(const struct node *n);
 /* Returns true if the link between @a and @b is cut for good. */
 bool lasting_are_severed(const struct node *a, const struct node *b);
-/* With no_notice, a leader that is slow or cut off from @n keeps the lead. If that is so, this function counts
- * the excuse, ends that one fault, and returns true. */
+/* A leader that is slow or cut off from @n keeps the lead with no_notice, and while it fills another member. If
+ * that is so, this function counts the excuse, ends that one fault, and returns true. */
 bool lasting_relieve_leader(struct node *n);
+/* If @n is cut off from all voters that it knows, and has missed the addition of others, this function counts
+ * the excuse, mends one link, and returns true. */
+bool lasting_reconnect(struct node *n);
 /* Returns true if @n is cut off from its leader, which may have got the lead before anybody could know that.
  * @n has waited for it since the time @since. */
 bool lasting_cut_was_unnoticed(const struct node *n, vtime since);
@@ -192,11 +195,8 @@ struct caller
 {
     vtime waits_since; /* Its present call was first made at this time; 0 if it has none. */
     vtime wrote;       /* Its last write that has succeeded was made at this time. */
-    unsigned
-        transfers; /* Its member has been sent a snapshot in so many terms since the last success. */
-    uint64_t transfer_term; /* This was the last of those terms. */
-    uint32_t unread;        /* It has yet to read this bit set of keys. */
-    bool is_excused;        /* Its member is away or catches up, so its calls may take any time. */
+    uint32_t unread;   /* It has yet to read this bit set of keys. */
+    bool is_excused;   /* Its member is away or catches up, so its calls may take any time. */
 };
 
 /* Ends the faults of a majority, and checks that the cluster recovers and stays up under load. */

@@ -108,22 +108,64 @@ bool lasting_end(struct world *w)
     return had;
 }
 
+/* Tells whether a member other than @n has been offered a snapshot by @leader, and has yet to catch up. */
+static bool fills_another(const struct node *leader, const struct node *n)
+{
+    bool fills = false;
+    FOR_EACH_NODE (x, n->w) {
+        fills = fills || (x != n && node_up(x) && x->filled_in_term == leader->raft->current_term);
+    }
+    return fills;
+}
+
+static void mend_link(struct node *a, struct node *b)
+{
+    a->lasting.severed &= ~(1u << b->id);
+    b->lasting.severed &= ~(1u << a->id);
+    net_wire(a->w, a->id, b->id)->cut = net_wire(a->w, b->id, a->id)->cut = false;
+}
+
 bool lasting_relieve_leader(struct node *n)
 {
     struct world *w = n->w;
     struct node *leader = world_leader(w);
-    if (!w->schedule->setup.no_notice || leader == NULL ||
-        (leader->lasting.lag == 0 && !lasting_are_severed(n, leader)) ||
-        !excused(w, EXCUSE_NO_NOTICE)) {
+    if (leader == NULL || (leader->lasting.lag == 0 && !lasting_are_severed(n, leader)) ||
+        !(w->schedule->setup.no_notice ? excused(w, EXCUSE_NO_NOTICE)
+                                       : fills_another(leader, n) && excused(w, EXCUSE_FILLING))) {
         return false;
     }
     if (lasting_are_severed(n, leader)) {
-        n->lasting.severed &= ~(1u << leader->id);
-        leader->lasting.severed &= ~(1u << n->id);
-        net_wire(w, n->id, leader->id)->cut = net_wire(w, leader->id, n->id)->cut = false;
+        mend_link(n, leader);
     } else {
         leader->lasting.lag = 0;
     }
+    return true;
+}
+
+/* A member accepts only those that its own log names. */
+bool lasting_reconnect(struct node *n)
+{
+    struct node *cut = NULL;
+    FOR_EACH_NODE (x, n->w) {
+        if (x == n || n->raft == NULL || x->is_retired || x->lasting.is_lost ||
+            !rguard__conf_votes(&n->raft->configuration, x->id)) {
+            continue;
+        }
+        if (!lasting_are_severed(n, x)) {
+            return false;
+        }
+        cut = x;
+    }
+    const struct raft_configuration *members = world_members(n->w);
+    bool has_stranger = false;
+    for (unsigned i = 0; cut != NULL && members != NULL && i < members->n; i++) {
+        has_stranger = has_stranger ||
+                       rguard__conf_find(&n->raft->configuration, members->servers[i].id) == NULL;
+    }
+    if (!has_stranger || !excused(n->w, EXCUSE_UNKNOWN_MEMBERS)) {
+        return false;
+    }
+    mend_link(n, cut);
     return true;
 }
 
@@ -143,6 +185,7 @@ void lasting_observe(struct node *n)
         node_is_repairing(n)) {
         return;
     }
+    n->filled_in_term = log_last(n->raft) >= n->w->model.n ? 0 : n->filled_in_term;
     n->was_sole_voter = rguard__conf_lone(&n->raft->configuration, n->id);
     n->has_trimmed_log |=
         rguard__snapshot_index(n->raft) != 0 && rguard_wal_first_index(guarded_log(n)) != 1;
@@ -191,8 +234,8 @@ static bool is_hit(const struct node *n)
            (w->count.elections > 0 && !n->has_had_vote);
 }
 
-/* A node that lacks only a state has lost nothing: its log is what the others need of it. The
- * replica is asked only whether it has yet to recover from a fault that has really hit it. */
+/* A node that lacks only a state has lost nothing: its log is what the others need of it, with
+ * the header of a snapshot. The replica is asked only whether it has yet to recover from a fault that has really hit it. */
 static bool has_lost_data(const struct node *n)
 {
     if (!node_up(n) || n->raft == NULL) {
@@ -201,8 +244,9 @@ static bool has_lost_data(const struct node *n)
     if (!is_hit(n)) {
         return false;
     }
-    return node_is_repairing(n) ? !guarded_has_log(n) || n->repair.discarded || may_be_torn(n)
-                                : !guarded_votes(n);
+    return node_is_repairing(n)
+               ? !guarded_has_log(n) || n->lost_snapshots || n->repair.discarded || may_be_torn(n)
+               : !guarded_votes(n);
 }
 
 /* The others cannot tell that a replica has diverged unless a majority has the right digest. */

@@ -270,6 +270,13 @@ static void replace_in_node(struct node *leader, void *arg)
     const bool is_promoted = rguard__conf_votes(&leader->raft->configuration, t->by);
     const bool is_gone = !rguard__conf_votes(&leader->raft->configuration, t->id);
     (void)arg;
+    /* The refusal says that a spare must first be made a non-voter. */
+    if (rguard__conf_find(&leader->raft->configuration, t->by)->role == RAFT_SPARE) {
+        (void)ask(leader,
+                  (struct rguard_status_request){
+                      .kind = RGUARD_STATUS_CHANGE, .change = RGUARD_CHANGE_DEMOTE, .id = t->by});
+        return;
+    }
     (void)ask(leader, (struct rguard_status_request){.kind = RGUARD_STATUS_CHANGE,
                                                      .change = is_promoted ? RGUARD_CHANGE_REMOVE
                                                                : is_gone   ? RGUARD_CHANGE_PROMOTE

@@ -104,7 +104,7 @@ static vtime majority_is_back(struct world *w)
  * The rest of the trial then has only the bound of a recovery. */
 static bool lacks_handover(struct phase *p, struct node *n, vtime since)
 {
-    const bool lacks = lasting_relieve_leader(n) ||
+    const bool lacks = lasting_relieve_leader(n) || lasting_reconnect(n) ||
                        (lasting_cut_was_unnoticed(n, since) && excused(p->w, EXCUSE_UNNOTICED_CUT));
     p->answer = lacks ? 0 : p->answer;
     return lacks;
@@ -249,7 +249,8 @@ static void recover(struct phase *p)
             limit = w->now + bound;
         }
         struct node *late = w->now > limit ? straggler(p, since) : NULL;
-        if (late != NULL && (lasting_relieve_leader(late) || start_lost(late))) {
+        if (late != NULL &&
+            (lasting_relieve_leader(late) || lasting_reconnect(late) || start_lost(late))) {
             limit = w->now + bound;
         }
         if (w->now > limit) {
@@ -386,9 +387,14 @@ static void await_member(struct phase *p, struct node *n, uint64_t own)
     const vtime began = w->now, bound = bound_catch_up(w->schedule, w->model.n - MAX(own, theirs));
     n->caller.is_excused = true;
     while (p->answer != 0 && look(p) && lack(p, n, began) != NULL && lasting_must_serve(n)) {
-        if (w->now - began > bound && p->answer != 0 && !lacks_handover(p, n, began)) {
-            world_fail(w, RUN_LIVENESS, "node %u is back, and does not catch up within %llu ms",
-                       (unsigned)n->id, IN_MS(bound));
+        /* The pauses that the caller makes between its calls are not held against the member. */
+        const vtime since = n->caller.waits_since;
+        const char *lacks =
+            since != 0 && since + p->answer < w->now ? lack(p, n, began) : lack(p, n, 0);
+        if (w->now - began > bound && p->answer != 0 && lacks != NULL &&
+            !lacks_handover(p, n, began)) {
+            world_fail(w, RUN_LIVENESS, "node %u is back, and does not %s within %llu ms",
+                       (unsigned)n->id, lacks, IN_MS(bound));
         }
     }
 }
