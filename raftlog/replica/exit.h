@@ -5,7 +5,7 @@
  *     the exiting thread,     nothing, because that loop runs only if the program runs it again
  *       or one that has ended
  *     a service's own         the loop is held, and goes on only for a request of the exiting
- *                             thread, to close, or while exit() waits for it (service/threads.c)
+ *                             thread, to close, or while exit() waits for it (service/at_exit.c)
  *     another of the program  the replica closes at its next tick, while the loop goes on. It stays
  *                             allocated, and refuses every request, until the program closes it. */
 #ifndef RGUARD_RAFTLOG_REPLICA_EXIT_H

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A job carries one request from its caller to the loop's thread. Only threads.c uses this header. */
+/* A job carries one request from its caller to the loop's thread. Only threads.c and at_exit.c use this header. */
 #ifndef RGUARD_RAFTLOG_REPLICA_JOB_H
 #define RGUARD_RAFTLOG_REPLICA_JOB_H
 

@@ -1,25 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file has the public calls of a service. They pass jobs to the loop's thread:
  *
- *     any thread   enqueue() ---- the inbox ---->  on_wake() --> submit.c   the loop's thread
- *                  job.c     <-------------------  on_done()
+ *     any thread   request() ---- the inbox ---->  on_wake() --> submit.c   the loop's thread
+ *                  job.c     <-------------------  rguard__service_answer()
  *
  * A job has a copy of its bytes, and a blocked caller no longer needs the service. So a
  * caller can leave at its deadline although the engine holds the loop, and a service can be freed
  * while its last callers are still waking up.
  *
- * During exit() a service's own thread is held, so that the program can destroy its engine. For a
- * request of the exiting thread the loop runs while that thread waits, so no destructor runs
- * meanwhile. The requests of other threads are canceled with RGUARD_DEFAULTS_0_5 or later. Otherwise
- * they are put off, and the loop runs for them while a destructor seems to wait for them (exit.h).
- * That ends before the objects that are older than the service are destroyed, because the engine
- * may be one of them. It also ends if it does not help. From then on the requests are canceled.
+ * at_exit.c has what becomes of the jobs and the thread during exit().
  *
  * Invariant: every job that was queued is answered once, before the replica is gone. None of a
  * caller's callbacks runs after that caller has left. */
+#include "raftlog/replica/service/threads.h"
+
 #include "guard/fault/exit_handler.h"
 #include "guard/support/testing.h"
-#include "raftlog/replica/service/job.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -29,85 +25,10 @@
 #include <unistd.h>
 #include <uv.h>
 
-/* The loop looks at the deadlines, and scrubs, every so many ms. */
-#define TIMER_MS 10u
-/* When exit() begins, the requests that are open get this many ms. A later request, or the closing,
- * gets the second number, which counts anew whenever the loop makes progress. */
-#define EXIT_OPEN_MS 1000u
-#define EXIT_LATE_MS 5000u
-/* Progress prolongs a wait of exit() to this many ms at most. */
-#define EXIT_WORK_MS 60000u
-
-/* A service's own thread RUNS until exit() has it HELD. It is LOST if it has not come to rest in
- * time, or has called exit() itself. Such a service is never freed. */
-enum hold { RUNS, HELD, LOST };
-
-/* This is what exit() does with the requests of other threads. It goes through these in this order. */
-enum others { PUT_OFF, TO_BE_CANCELED, CANCELED };
-
-/* A call can ask the replica for these kinds of callback. */
-enum callback { PROPOSAL, READ, CHANGE, SNAPSHOT, CALLBACKS };
-
-/* A service goes through these states in this order, and may skip some. */
-enum state { OPENING, RUNNING, STOPPING, CLOSED };
-
-struct rguard_service
-{
-    /* These fields do not change once the service runs. */
-    bool has_thread, scrubs;
-    bool puts_off;    /* True if exit() may put the requests of other threads off. */
-    pthread_t thread; /* This is the loop's thread. */
-    pid_t pid;        /* This process has opened the service. */
-    size_t max_bytes, max_command;
-    uint64_t version; /* This is engine.version. */
-
-    /* Only the loop's thread uses these fields, except that any thread may signal @wake. */
-    rguard_replica *rep;
-    uv_loop_t own_loop;
-    uv_async_t wake;
-    uv_timer_t timer;
-    uint32_t answered;   /* The callers with these bits are to be woken. */
-    bool frees_itself;   /* True if the service was closed from the loop's thread. */
-    struct job *running; /* The loop is in a callback of this job, or NULL. */
-
-    _Atomic enum hold hold;
-    _Atomic enum others others;
-    atomic_uint mark; /* No request is put off once exit() has passed this mark. */
-    /* During exit(), the loop has last made progress, or owed nothing, at this time. */
-    _Atomic uint64_t progress_ms;
-    /* The present handler has waited for the requests of other threads since this time, or it is 0. */
-    _Atomic uint64_t served_ms;
-    /* During exit() the loop is held at @hold_ms, even if it owes answers, and cancels its requests
-     * at @cancel_ms. Both are NEVER before, and only the exiting thread changes them. */
-    _Atomic uint64_t hold_ms, cancel_ms;
-    /* This has a bit for each enum callback that a call has asked for, and that has yet to run. */
-    atomic_uint owed;
-
-    /* The mutex protects the remaining fields, and @changed tells of any change in them. */
-    pthread_mutex_t mutex;
-    pthread_cond_t changed;
-    enum state state;
-    struct rguard_request_list inbox;
-    /* These @n_put_off jobs have come from other threads during exit(). They count in @jobs. */
-    struct rguard_request_list put_off;
-    size_t n_put_off;
-    unsigned batches;       /* The inbox has been emptied this many times. */
-    size_t jobs, bytes;     /* This many jobs are unanswered, and they have this many bytes. */
-    unsigned wait_for_room; /* This many callers wait because the queue is full. */
-    /* These jobs have been answered. They are freed when the loop has no request left. */
-    struct rguard_request_list spares;
-};
-
 static int request(rguard_service *svc, const void *data, size_t len, uint32_t timeout_ms,
                    const struct order *order);
 static int run(struct rguard_request *r, void *result);
-static void on_done(struct rguard_request *r, int status);
 static void on_replica_closed(void *user);
-static bool is_gone(const rguard_service *svc);
-static int enqueue_and_await_hold(rguard_service *svc, struct job *j, uint32_t timeout_ms);
-static int run_call(rguard_service *svc, const struct job *j);
-static void forget_answered(rguard_service *svc);
-static void hold_at_exit(rguard_service *svc);
 
 int rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
                   rguard_result_cb copy, void *user)
@@ -150,11 +71,6 @@ int rguard_query_async(rguard_service *svc, const void *query, size_t len, uint3
     return body != NULL ? request(svc, query, len, timeout_ms, &order) : -EINVAL;
 }
 
-static bool is_on_loop(const rguard_service *svc)
-{
-    return pthread_equal(pthread_self(), svc->thread);
-}
-
 int rguard_service_call(rguard_service *svc, rguard_call_cb call, void *user)
 {
     if (svc == NULL || call == NULL) {
@@ -193,21 +109,6 @@ static void free_spares(rguard_service *svc)
 
 /* ---- the caller's side ----------------------------------------------------------------------- */
 
-static uint64_t now_ms(void)
-{
-    struct timespec now;
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
-}
-
-/* Waits for @cond once. Returns false if the time @until_ms has come. */
-static bool wait_until(pthread_cond_t *cond, pthread_mutex_t *mutex, uint64_t until_ms)
-{
-    const struct timespec at = timespec_of(until_ms);
-    return (until_ms == NEVER ? pthread_cond_wait(cond, mutex)
-                              : pthread_cond_timedwait(cond, mutex, &at)) == 0;
-}
-
 static void init_lock(pthread_cond_t *cond, pthread_mutex_t *mutex)
 {
     pthread_condattr_t attr;
@@ -222,13 +123,6 @@ static void init_lock(pthread_cond_t *cond, pthread_mutex_t *mutex)
 static bool is_overtaken(const rguard_service *svc)
 {
     return svc->has_thread && rguard__exiting() && rguard__exit_part() != RGUARD__PART_EXITS;
-}
-
-/* Moves the jobs that were put off into the inbox. Call it with the service's mutex. */
-static void take_up(rguard_service *svc)
-{
-    TAILQ_CONCAT(&svc->inbox, &svc->put_off, link);
-    svc->n_put_off = 0;
 }
 
 /* Queues @j behind all earlier jobs. Call it with the service's mutex. */
@@ -265,7 +159,7 @@ static int admit(const rguard_service *svc, const struct job *j)
                                              : RGUARD_EBUSY;
 }
 
-static int enqueue(rguard_service *svc, struct job *j)
+int rguard__service_enqueue(rguard_service *svc, struct job *j)
 {
     pthread_mutex_lock(&svc->mutex);
     int rv = admit(svc, j);
@@ -303,7 +197,8 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
         return RGUARD_ETOOBIG;
     }
     const bool at_exit = svc->has_thread && rguard__exiting();
-    if (at_exit && (is_gone(svc) || (is_overtaken(svc) && svc->others != PUT_OFF))) {
+    if (at_exit &&
+        (rguard__service_is_gone(svc) || (is_overtaken(svc) && svc->others != PUT_OFF))) {
         rguard__exit_note_canceled();
         return RGUARD_ECANCELED;
     }
@@ -314,12 +209,12 @@ static int request(rguard_service *svc, const void *data, size_t len, uint32_t t
     }
     j->svc = svc;
     j->request.run = run;
-    j->request.done = on_done;
+    j->request.done = rguard__service_answer;
     if (timeout_ms != 0) {
         j->deadline_ms = now_ms() + timeout_ms;
     }
-    int rv = at_exit && !is_overtaken(svc) ? enqueue_and_await_hold(svc, j, timeout_ms)
-                                           : enqueue(svc, j);
+    int rv = at_exit && !is_overtaken(svc) ? rguard__service_enqueue_at_exit(svc, j, timeout_ms)
+                                           : rguard__service_enqueue(svc, j);
     if (rv == 0 && order->blocks) {
         rv = rguard__job_await(j);
     }
@@ -362,7 +257,7 @@ static int run(struct rguard_request *r, void *result)
     return rv;
 }
 
-static void on_done(struct rguard_request *r, int status)
+void rguard__service_answer(struct rguard_request *r, int status)
 {
     struct job *j = (struct job *)r;
     rguard_service *svc = j->svc;
@@ -412,9 +307,9 @@ static void begin(rguard_service *svc, struct job *j, uint64_t now, uint64_t rep
     j->stage = is_late ? j->stage : TAKEN;
     unlock_job(j);
     if (is_late) {
-        on_done(&j->request, -ETIMEDOUT);
+        rguard__service_answer(&j->request, -ETIMEDOUT);
     } else if (j->order.call != NULL) {
-        on_done(&j->request, run_call(svc, j));
+        rguard__service_answer(&j->request, rguard__service_run_call(svc, j));
     } else {
         rguard__submit_at(svc->rep, &j->request, replica_ms,
                           j->deadline_ms == NEVER ? 0 : (uint32_t)MAX(j->deadline_ms - now, 1));
@@ -429,7 +324,7 @@ static void on_timer(uv_timer_t *timer)
         return;
     }
     rguard__submits_expire(svc->rep);
-    forget_answered(svc);
+    rguard__service_forget_answered(svc);
     if (svc->rep->submits.n == 0) {
         free_spares(svc);
     }
@@ -438,11 +333,10 @@ static void on_timer(uv_timer_t *timer)
     } else if (svc->rep->submits.n == 0 && svc->owed == 0 && !rguard__exiting()) {
         uv_timer_stop(timer);
     }
-    hold_at_exit(svc);
+    rguard__service_hold_at_exit(svc);
 }
 
-/* Begins the jobs in the inbox, or the closing. */
-static void empty_inbox(rguard_service *svc)
+void rguard__service_empty_inbox(rguard_service *svc)
 {
     struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
     pthread_mutex_lock(&svc->mutex);
@@ -459,7 +353,7 @@ static void empty_inbox(rguard_service *svc)
     for (struct rguard_request *r = TAILQ_FIRST(&jobs), *next; r != NULL; r = next) {
         next = TAILQ_NEXT(r, link);
         if (cancels) {
-            on_done(r, RGUARD_ECANCELED);
+            rguard__service_answer(r, RGUARD_ECANCELED);
         } else {
             begin(svc, (struct job *)r, now, replica_ms);
         }
@@ -482,261 +376,8 @@ static void empty_inbox(rguard_service *svc)
 
 static void on_wake(uv_async_t *wake)
 {
-    empty_inbox(wake->data);
-    hold_at_exit(wake->data);
-}
-
-/* ---- exit() ---------------------------------------------------------------------------------- */
-
-/* Tells whether the thread of @svc will never answer: it is LOST, or was left behind by a fork. */
-static bool is_gone(const rguard_service *svc)
-{
-    return svc->has_thread && (svc->hold == LOST || svc->pid != getpid());
-}
-
-/* Returns a number that grows with each request of this @kind, and is 0 once all have been answered. */
-static size_t unanswered(const rguard_replica *rep, enum callback kind)
-{
-    return kind == PROPOSAL ? rep->requests.inflight_bytes + !TAILQ_EMPTY(&rep->requests.pending)
-           : kind == READ   ? rep->reads.n
-           : kind == CHANGE ? rep->changes.step != RGUARD_CHANGE_NONE
-                            : rep->snapshot_request.until_ms != 0;
-}
-
-static bool owes_snapshot(const rguard_service *svc)
-{
-    return (svc->owed & 1u << SNAPSHOT) != 0;
-}
-
-/* During exit(), workers enter the engine only while a snapshot is awaited. */
-static void vouch(const rguard_service *svc, bool begins)
-{
-    if (svc->has_thread && rguard__exiting()) {
-        rguard__exit_vouch(begins && svc->hold == RUNS);
-    }
-}
-
-/* Runs the call @j, and notes which callbacks it has asked for, if exit() is to serve them. */
-static int run_call(rguard_service *svc, const struct job *j)
-{
-    size_t before[CALLBACKS];
-    for (enum callback kind = 0; kind < CALLBACKS; kind++) {
-        before[kind] = unanswered(svc->rep, kind);
-    }
-    vouch(svc, true); /* A snapshot may begin within the call. */
-    const int rv = j->order.call(j->order.user, svc->rep);
-    for (enum callback kind = 0; kind < CALLBACKS && (svc->puts_off || rguard__exiting()); kind++) {
-        svc->owed |= unanswered(svc->rep, kind) > before[kind] ? 1u << kind : 0;
-    }
-    vouch(svc, owes_snapshot(svc));
-    if (rguard__exiting() && unanswered(svc->rep, SNAPSHOT) > before[SNAPSHOT]) {
-        /* This reason does not wait for the end of pause_snapshots(). */
-        rguard__snapshot_want(&svc->rep->schedule, &svc->rep->node, RGUARD_SNAPSHOT_RETRY);
-    }
-    return rv;
-}
-
-static void forget_answered(rguard_service *svc)
-{
-    const bool owed_snapshot = owes_snapshot(svc);
-    for (enum callback kind = 0; kind < CALLBACKS && svc->owed != 0; kind++) {
-        svc->owed &= unanswered(svc->rep, kind) == 0 ? ~(1u << kind) : ~0u;
-    }
-    if (owed_snapshot && !owes_snapshot(svc)) {
-        vouch(svc, false);
-    }
-    if (svc->owed != 0 && rguard__exiting() && rguard__exit_jobs() > 0) {
-        svc->progress_ms = now_ms();
-    }
-}
-
-/* Cancels @jobs, and all that the loop has begun. */
-static void cancel(rguard_service *svc, struct rguard_request_list *jobs)
-{
-    for (struct rguard_request *r = TAILQ_FIRST(jobs), *next; r != NULL; r = next) {
-        next = TAILQ_NEXT(r, link);
-        on_done(r, RGUARD_ECANCELED);
-    }
-    if (svc->rep != NULL) {
-        rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
-    }
-}
-
-/* Cancels all jobs of a loop that is to stay held or LOST. Call it with the service's mutex. */
-static void cancel_all(rguard_service *svc)
-{
-    struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
-    take_up(svc);
-    TAILQ_CONCAT(&jobs, &svc->inbox, link);
-    pthread_mutex_unlock(&svc->mutex);
-    cancel(svc, &jobs);
-    pthread_mutex_lock(&svc->mutex);
-}
-
-/* Holds the loop unless it has work, and time for it. Call it with the service's mutex. */
-static bool takes_hold(rguard_service *svc)
-{
-    const uint64_t now = now_ms();
-    const bool has_jobs = svc->jobs > svc->n_put_off;
-    forget_answered(svc);
-    if (svc->state != RUNNING || (has_jobs && now >= svc->cancel_ms) ||
-        ((has_jobs || svc->owed != 0) && now < svc->hold_ms && svc->hold != LOST)) {
-        return false;
-    }
-    if (atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, HELD)) {
-        rguard__exit_take_part(RGUARD__PART_ON_REQUEST);
-    }
-    return true;
-}
-
-static void release(void *user)
-{
-    rguard_service *svc = user;
-    (void)atomic_compare_exchange_strong(&svc->hold, &(enum hold){HELD}, RUNS);
-    (void)atomic_compare_exchange_strong(&svc->served_ms, &(uint64_t){0}, now_ms());
-    if (owes_snapshot(svc)) {
-        vouch(svc, true);
-    }
-}
-
-/* Returns the time at which a wait of exit() that has begun at @began_ms is given up. */
-static uint64_t patience_ms(const rguard_service *svc, uint64_t began_ms)
-{
-    const uint64_t progress_ms = svc->progress_ms;
-    return MIN(MAX(progress_ms, began_ms) + EXIT_LATE_MS, began_ms + EXIT_WORK_MS);
-}
-
-static void stop_putting_off(rguard_service *svc)
-{
-    (void)atomic_compare_exchange_strong(&svc->others, &(enum others){PUT_OFF}, TO_BE_CANCELED);
-}
-
-/* Sleeps until the loop is to go on, and returns true if that is because exit() waits for it. Call it
- * with the service's mutex. */
-static bool stay_held(rguard_service *svc)
-{
-    while (svc->state == RUNNING && svc->hold != RUNS) {
-        const uint64_t served_ms = svc->served_ms;
-        if (svc->hold == LOST || (served_ms != 0 && now_ms() >= patience_ms(svc, served_ms))) {
-            stop_putting_off(svc);
-        }
-        if (svc->others == TO_BE_CANCELED || (svc->others == CANCELED && svc->jobs > 0)) {
-            cancel_all(svc);
-            svc->others = CANCELED;
-            continue;
-        }
-        const bool owes = svc->others == PUT_OFF && (svc->jobs > 0 || svc->owed != 0);
-        const enum rguard_exit_pace pace =
-            owes ? rguard__exit_pace(release, svc) : RGUARD_EXIT_MOVES;
-        if (pace == RGUARD_EXIT_WAITS) {
-            take_up(svc);
-            return true;
-        } else if (pace == RGUARD_EXIT_WORKS) {
-            stop_putting_off(svc);
-        } else {
-            (void)wait_until(&svc->changed, &svc->mutex, owes ? now_ms() + TIMER_MS : NEVER);
-            svc->progress_ms = owes ? svc->progress_ms : now_ms();
-        }
-    }
-    return false;
-}
-
-/* Puts snapshots off for another election timeout. One that nobody awaits would be given up, and so
- * make the next fail that is asked for. */
-static void pause_snapshots(rguard_replica *rep)
-{
-    if (unanswered(rep, SNAPSHOT) == 0) {
-        rguard__compaction_retry_soon(&rep->storage);
-    }
-}
-
-/* During exit(), this keeps the service's own thread from going on while nobody waits for it. */
-static void hold_at_exit(rguard_service *svc)
-{
-    for (bool is_awaited = false;
-         !is_awaited && svc->has_thread && svc->rep != NULL && rguard__exiting();) {
-        if (now_ms() >= svc->cancel_ms) {
-            rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
-        }
-        pthread_mutex_lock(&svc->mutex);
-        const bool holds = takes_hold(svc);
-        is_awaited = holds && stay_held(svc);
-        pthread_mutex_unlock(&svc->mutex);
-        pause_snapshots(svc->rep);
-        if (!holds) {
-            return;
-        }
-        empty_inbox(svc); /* A closing must begin before the loop handles any other event. */
-    }
-}
-
-/* Gives up the loop unless it is HELD, and lets all blocked callers go. */
-static void lose_unless_held(rguard_service *svc)
-{
-    if (atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, LOST)) {
-        rguard__jobs_abandon();
-        pthread_cond_broadcast(&svc->changed);
-    }
-}
-
-/* The loop is held again when it has answered all that it has taken, and has run the callbacks that a
- * call has asked for. */
-static int enqueue_and_await_hold(rguard_service *svc, struct job *j, uint32_t timeout_ms)
-{
-    const uint64_t began_ms = now_ms();
-    const uint64_t least_ms = began_ms + MAX(EXIT_LATE_MS, svc->puts_off ? timeout_ms : 0);
-    svc->cancel_ms = svc->hold_ms = least_ms;
-    const int rv = enqueue(svc, j);
-    while (rv == 0 && rguard__exit_await(svc->hold_ms + EXIT_OPEN_MS) && svc->hold == RUNS) {
-        svc->cancel_ms = svc->hold_ms = MAX(least_ms, patience_ms(svc, began_ms));
-    }
-    if (rv == 0) {
-        lose_unless_held(svc);
-    }
-    rguard__exit_end_vouching();
-    svc->cancel_ms = svc->others == PUT_OFF ? NEVER : 0;
-    svc->hold_ms = 0;
-    return rv;
-}
-
-/* A callback has called exit(), and will not return. So this answers the jobs, for which a
- * destructor may wait. It takes no mutex that the thread may hold, as in a signal handler. */
-static void cancel_from_callback(rguard_service *svc)
-{
-    struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
-    if (pthread_mutex_trylock(&svc->mutex) != 0) {
-        return;
-    }
-    take_up(svc);
-    TAILQ_CONCAT(&jobs, &svc->inbox, link);
-    pthread_mutex_unlock(&svc->mutex);
-    if (svc->running != NULL) {
-        unlock_job(svc->running);
-    }
-    lose_unless_held(svc);
-    cancel(svc, &jobs);
-}
-
-/* This is rguard_exit.hold. The replica is still open, and so is the handle that wakes the loop. */
-static bool ask_to_hold(void *user, bool is_last)
-{
-    rguard_service *svc = user;
-    svc->served_ms = 0;
-    if (rguard__exit_has_passed(svc->mark)) {
-        stop_putting_off(svc);
-        pthread_cond_broadcast(&svc->changed);
-    }
-    if (is_on_loop(svc) && svc->hold == RUNS) {
-        cancel_from_callback(svc);
-    } else if (svc->hold_ms == NEVER) {
-        svc->hold_ms = now_ms() + EXIT_OPEN_MS;
-        svc->cancel_ms = svc->others == PUT_OFF ? NEVER : svc->hold_ms;
-        (void)uv_async_send(&svc->wake);
-    }
-    if (is_last) {
-        lose_unless_held(svc);
-    }
-    return svc->hold == LOST || (svc->hold == HELD && svc->others != TO_BE_CANCELED);
+    rguard__service_empty_inbox(wake->data);
+    rguard__service_hold_at_exit(wake->data);
 }
 
 /* ---- closing --------------------------------------------------------------------------------- */
@@ -792,7 +433,7 @@ static void on_replica_closed(void *user)
 
 void rguard_service_stop(rguard_service *svc)
 {
-    if (svc != NULL && !is_gone(svc)) {
+    if (svc != NULL && !rguard__service_is_gone(svc)) {
         advance(svc, STOPPING);
     }
 }
@@ -807,7 +448,7 @@ static bool is_closed(rguard_service *svc)
 
 void rguard_service_close(rguard_service *svc)
 {
-    if (svc == NULL || is_gone(svc)) {
+    if (svc == NULL || rguard__service_is_gone(svc)) {
         return;
     }
     advance(svc, STOPPING);
@@ -890,7 +531,7 @@ static int start(struct opening *o)
     svc->puts_off = opt->defaults < RGUARD_DEFAULTS_0_5;
     svc->others = svc->puts_off ? PUT_OFF : CANCELED;
     if (svc->has_thread) {
-        rguard__exit_holds(svc->rep, ask_to_hold, svc);
+        rguard__exit_holds(svc->rep, rguard__service_ask_to_hold, svc);
     }
     *o->out = svc;
     rv = svc->has_thread && opt->defaults >= RGUARD_DEFAULTS_0_6
@@ -900,7 +541,7 @@ static int start(struct opening *o)
         svc->mark = rguard__exit_mark();
     }
     if (rguard__exit_has_passed(svc->mark)) {
-        stop_putting_off(svc);
+        rguard__service_stop_putting_off(svc);
     }
     advance(svc, rv == 0 ? RUNNING : STOPPING);
     return rv;

@@ -1,0 +1,266 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* During exit() a service's own thread is held, so that the program can destroy its engine. For a
+ * request of the exiting thread the loop runs while that thread waits, so no destructor runs
+ * meanwhile. The requests of other threads are canceled with RGUARD_DEFAULTS_0_5 or later. Otherwise
+ * they are put off, and the loop runs for them while a destructor seems to wait for them (exit.h).
+ * That ends before the objects that are older than the service are destroyed, because the engine
+ * may be one of them. It also ends if it does not help. From then on the requests are canceled.
+ *
+ * Tests: tests/integration/test_exit.py. */
+#include "raftlog/replica/service/threads.h"
+
+#include "guard/fault/exit_handler.h"
+
+#include <sys/param.h>
+#include <unistd.h>
+
+/* Progress prolongs a wait of exit() to this many ms at most. */
+#define EXIT_WORK_MS 60000u
+
+bool rguard__service_is_gone(const rguard_service *svc)
+{
+    return svc->has_thread && (svc->hold == LOST || svc->pid != getpid());
+}
+
+/* Returns a number that grows with each request of this @kind, and is 0 once all have been answered. */
+static size_t unanswered(const rguard_replica *rep, enum callback kind)
+{
+    return kind == PROPOSAL ? rep->requests.inflight_bytes + !TAILQ_EMPTY(&rep->requests.pending)
+           : kind == READ   ? rep->reads.n
+           : kind == CHANGE ? rep->changes.step != RGUARD_CHANGE_NONE
+                            : rep->snapshot_request.until_ms != 0;
+}
+
+static bool owes_snapshot(const rguard_service *svc)
+{
+    return (svc->owed & 1u << SNAPSHOT) != 0;
+}
+
+/* During exit(), workers enter the engine only while a snapshot is awaited. */
+static void vouch(const rguard_service *svc, bool begins)
+{
+    if (svc->has_thread && rguard__exiting()) {
+        rguard__exit_vouch(begins && svc->hold == RUNS);
+    }
+}
+
+int rguard__service_run_call(rguard_service *svc, const struct job *j)
+{
+    size_t before[CALLBACKS];
+    for (enum callback kind = 0; kind < CALLBACKS; kind++) {
+        before[kind] = unanswered(svc->rep, kind);
+    }
+    vouch(svc, true); /* A snapshot may begin within the call. */
+    const int rv = j->order.call(j->order.user, svc->rep);
+    for (enum callback kind = 0; kind < CALLBACKS && (svc->puts_off || rguard__exiting()); kind++) {
+        svc->owed |= unanswered(svc->rep, kind) > before[kind] ? 1u << kind : 0;
+    }
+    vouch(svc, owes_snapshot(svc));
+    if (rguard__exiting() && unanswered(svc->rep, SNAPSHOT) > before[SNAPSHOT]) {
+        /* This reason does not wait for the end of pause_snapshots(). */
+        rguard__snapshot_want(&svc->rep->schedule, &svc->rep->node, RGUARD_SNAPSHOT_RETRY);
+    }
+    return rv;
+}
+
+void rguard__service_forget_answered(rguard_service *svc)
+{
+    const bool owed_snapshot = owes_snapshot(svc);
+    for (enum callback kind = 0; kind < CALLBACKS && svc->owed != 0; kind++) {
+        svc->owed &= unanswered(svc->rep, kind) == 0 ? ~(1u << kind) : ~0u;
+    }
+    if (owed_snapshot && !owes_snapshot(svc)) {
+        vouch(svc, false);
+    }
+    if (svc->owed != 0 && rguard__exiting() && rguard__exit_jobs() > 0) {
+        svc->progress_ms = now_ms();
+    }
+}
+
+/* Cancels @jobs, and all that the loop has begun. */
+static void cancel(rguard_service *svc, struct rguard_request_list *jobs)
+{
+    for (struct rguard_request *r = TAILQ_FIRST(jobs), *next; r != NULL; r = next) {
+        next = TAILQ_NEXT(r, link);
+        rguard__service_answer(r, RGUARD_ECANCELED);
+    }
+    if (svc->rep != NULL) {
+        rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
+    }
+}
+
+/* Cancels all jobs of a loop that is to stay held or LOST. Call it with the service's mutex. */
+static void cancel_all(rguard_service *svc)
+{
+    struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
+    take_up(svc);
+    TAILQ_CONCAT(&jobs, &svc->inbox, link);
+    pthread_mutex_unlock(&svc->mutex);
+    cancel(svc, &jobs);
+    pthread_mutex_lock(&svc->mutex);
+}
+
+/* Holds the loop unless it has work, and time for it. Call it with the service's mutex. */
+static bool takes_hold(rguard_service *svc)
+{
+    const uint64_t now = now_ms();
+    const bool has_jobs = svc->jobs > svc->n_put_off;
+    rguard__service_forget_answered(svc);
+    if (svc->state != RUNNING || (has_jobs && now >= svc->cancel_ms) ||
+        ((has_jobs || svc->owed != 0) && now < svc->hold_ms && svc->hold != LOST)) {
+        return false;
+    }
+    if (atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, HELD)) {
+        rguard__exit_take_part(RGUARD__PART_ON_REQUEST);
+    }
+    return true;
+}
+
+static void release(void *user)
+{
+    rguard_service *svc = user;
+    (void)atomic_compare_exchange_strong(&svc->hold, &(enum hold){HELD}, RUNS);
+    (void)atomic_compare_exchange_strong(&svc->served_ms, &(uint64_t){0}, now_ms());
+    if (owes_snapshot(svc)) {
+        vouch(svc, true);
+    }
+}
+
+/* Returns the time at which a wait of exit() that has begun at @began_ms is given up. */
+static uint64_t patience_ms(const rguard_service *svc, uint64_t began_ms)
+{
+    const uint64_t progress_ms = svc->progress_ms;
+    return MIN(MAX(progress_ms, began_ms) + EXIT_LATE_MS, began_ms + EXIT_WORK_MS);
+}
+
+void rguard__service_stop_putting_off(rguard_service *svc)
+{
+    (void)atomic_compare_exchange_strong(&svc->others, &(enum others){PUT_OFF}, TO_BE_CANCELED);
+}
+
+/* Sleeps until the loop is to go on, and returns true if that is because exit() waits for it. Call it
+ * with the service's mutex. */
+static bool stay_held(rguard_service *svc)
+{
+    while (svc->state == RUNNING && svc->hold != RUNS) {
+        const uint64_t served_ms = svc->served_ms;
+        if (svc->hold == LOST || (served_ms != 0 && now_ms() >= patience_ms(svc, served_ms))) {
+            rguard__service_stop_putting_off(svc);
+        }
+        if (svc->others == TO_BE_CANCELED || (svc->others == CANCELED && svc->jobs > 0)) {
+            cancel_all(svc);
+            svc->others = CANCELED;
+            continue;
+        }
+        const bool owes = svc->others == PUT_OFF && (svc->jobs > 0 || svc->owed != 0);
+        const enum rguard_exit_pace pace =
+            owes ? rguard__exit_pace(release, svc) : RGUARD_EXIT_MOVES;
+        if (pace == RGUARD_EXIT_WAITS) {
+            take_up(svc);
+            return true;
+        } else if (pace == RGUARD_EXIT_WORKS) {
+            rguard__service_stop_putting_off(svc);
+        } else {
+            (void)wait_until(&svc->changed, &svc->mutex, owes ? now_ms() + TIMER_MS : NEVER);
+            svc->progress_ms = owes ? svc->progress_ms : now_ms();
+        }
+    }
+    return false;
+}
+
+/* Puts snapshots off for another election timeout. One that nobody awaits would be given up, and so
+ * make the next fail that is asked for. */
+static void pause_snapshots(rguard_replica *rep)
+{
+    if (unanswered(rep, SNAPSHOT) == 0) {
+        rguard__compaction_retry_soon(&rep->storage);
+    }
+}
+
+void rguard__service_hold_at_exit(rguard_service *svc)
+{
+    for (bool is_awaited = false;
+         !is_awaited && svc->has_thread && svc->rep != NULL && rguard__exiting();) {
+        if (now_ms() >= svc->cancel_ms) {
+            rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
+        }
+        pthread_mutex_lock(&svc->mutex);
+        const bool holds = takes_hold(svc);
+        is_awaited = holds && stay_held(svc);
+        pthread_mutex_unlock(&svc->mutex);
+        pause_snapshots(svc->rep);
+        if (!holds) {
+            return;
+        }
+        rguard__service_empty_inbox(
+            svc); /* A closing must begin before the loop handles any other event. */
+    }
+}
+
+/* Gives up the loop unless it is HELD, and lets all blocked callers go. */
+static void lose_unless_held(rguard_service *svc)
+{
+    if (atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, LOST)) {
+        rguard__jobs_abandon();
+        pthread_cond_broadcast(&svc->changed);
+    }
+}
+
+/* The loop is held again when it has answered all that it has taken, and has run the callbacks that a
+ * call has asked for. */
+int rguard__service_enqueue_at_exit(rguard_service *svc, struct job *j, uint32_t timeout_ms)
+{
+    const uint64_t began_ms = now_ms();
+    const uint64_t least_ms = began_ms + MAX(EXIT_LATE_MS, svc->puts_off ? timeout_ms : 0);
+    svc->cancel_ms = svc->hold_ms = least_ms;
+    const int rv = rguard__service_enqueue(svc, j);
+    while (rv == 0 && rguard__exit_await(svc->hold_ms + EXIT_OPEN_MS) && svc->hold == RUNS) {
+        svc->cancel_ms = svc->hold_ms = MAX(least_ms, patience_ms(svc, began_ms));
+    }
+    if (rv == 0) {
+        lose_unless_held(svc);
+    }
+    rguard__exit_end_vouching();
+    svc->cancel_ms = svc->others == PUT_OFF ? NEVER : 0;
+    svc->hold_ms = 0;
+    return rv;
+}
+
+/* A callback has called exit(), and will not return. So this answers the jobs, for which a
+ * destructor may wait. It takes no mutex that the thread may hold, as in a signal handler. */
+static void cancel_from_callback(rguard_service *svc)
+{
+    struct rguard_request_list jobs = TAILQ_HEAD_INITIALIZER(jobs);
+    if (pthread_mutex_trylock(&svc->mutex) != 0) {
+        return;
+    }
+    take_up(svc);
+    TAILQ_CONCAT(&jobs, &svc->inbox, link);
+    pthread_mutex_unlock(&svc->mutex);
+    if (svc->running != NULL) {
+        unlock_job(svc->running);
+    }
+    lose_unless_held(svc);
+    cancel(svc, &jobs);
+}
+
+bool rguard__service_ask_to_hold(void *user, bool is_last)
+{
+    rguard_service *svc = user;
+    svc->served_ms = 0;
+    if (rguard__exit_has_passed(svc->mark)) {
+        rguard__service_stop_putting_off(svc);
+        pthread_cond_broadcast(&svc->changed);
+    }
+    if (is_on_loop(svc) && svc->hold == RUNS) {
+        cancel_from_callback(svc);
+    } else if (svc->hold_ms == NEVER) {
+        svc->hold_ms = now_ms() + EXIT_OPEN_MS;
+        svc->cancel_ms = svc->others == PUT_OFF ? NEVER : svc->hold_ms;
+        (void)uv_async_send(&svc->wake);
+    }
+    if (is_last) {
+        lose_unless_held(svc);
+    }
+    return svc->hold == LOST || (svc->hold == HELD && svc->others != TO_BE_CANCELED);
+}
