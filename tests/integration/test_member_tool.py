@@ -53,7 +53,7 @@ class Changes(ClusterTest):
         lag, = (m["lag"] for m in json.loads(run(f"{tool} list --json")[1])["members"] if m["id"] == dead.id)
         self.assertIn(lag, range(1, 50))
         self.expect(2, "9 is no member", f"{tool} replace 9 4")
-        self.expect(4, "nothing has changed: node 4 has not joined", f"{tool} --timeout 0.3 replace {dead.id} 4")
+        self.expect(2, "refused: node 4 has not joined", f"{tool} --timeout 0.3 replace {dead.id} 4")
         words = [BIN / "rguard-member", others[0].address, "--timeout", str(PATIENCE), "replace", str(dead.id), "4"]
         with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as replace:
             assert replace.stdout is not None

@@ -85,7 +85,9 @@ static int await_join(struct st_operation *op)
     if (strcmp(what, op->waits_for) != 0) {
         st_complain(op->o, 0, "waiting", what);
     }
-    return st_wait_for(op, what);
+    const int code = st_wait_for(op, what);
+    op->is_refusal = true;
+    return code;
 }
 
 /* Explains why the @leader, which has no change under way, does not show the one that was sent. */

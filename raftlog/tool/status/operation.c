@@ -26,6 +26,9 @@ int st_operate(const struct st_options *o, st_step *step)
     if (code != ST_GO_ON) {
         return code;
     }
+    if (op.is_refusal && !op.sent) {
+        return st_complain(o, ST_EXIT_REFUSED, "refused", op.waits_for);
+    }
     return op.sent ? st_complain(o, ST_EXIT_UNKNOWN, "the outcome is not known", op.waits_for)
                    : st_complain(o, ST_EXIT_TIMEOUT, "timed out, and nothing has changed",
                                  op.waits_for);
@@ -34,6 +37,7 @@ int st_operate(const struct st_options *o, st_step *step)
 int st_wait_for(struct st_operation *op, const char *what)
 {
     snprintf(op->waits_for, sizeof op->waits_for, "%s", what);
+    op->is_refusal = false;
     return ST_GO_ON;
 }
 

@@ -231,6 +231,7 @@ struct st_operation
     bool sent;
     uint64_t term;
     char waits_for[RGUARD_STATUS_LINE_BYTES]; /* This is the last reason to try again. */
+    bool is_refusal; /* That reason counts as a refusal if it lasts until the timeout. */
 };
 
 /* A step acts on a new op->diagnosis, and returns an exit code or ST_GO_ON. */
