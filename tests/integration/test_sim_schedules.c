@@ -441,6 +441,8 @@ static void faults_that_meet(void **state)
     passes("removed_leader_has_backlog");
     passes("slow_leader_fills");
     passes("knows_no_reachable_voter");
+    passes("repair_needs_next_segment");
+    passes("founder_has_damaged_state");
     /* END OF CAMPAIGN */
 }
 

@@ -99,6 +99,12 @@ static bool has_damaged_state(const struct node *n)
     return has;
 }
 
+/* No cluster is founded from a state whose first snapshot does not match its digest. */
+static bool cannot_found(const struct node *n)
+{
+    return n->w->count.elections == 0 && n == n->w->damage.victim && has_damaged_state(n);
+}
+
 /* With older defaults, a sole voter that links keeps a state in which a commit has met damage. */
 static bool keeps_only_copy(const struct node *n)
 {
@@ -342,6 +348,7 @@ static const struct row
     {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_ENGINE_STORAGE, keeps_only_copy, processes, EXCUSE_ENDS_DISK},
+    {RGUARD_END_START_FAILED, cannot_found, own_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_FILE_DAMAGED, has_damaged_state, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_LINKED_FILE_DAMAGED, has_damaged_link, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_NOT_LOADED, has_damaged_state, own_faults, EXCUSE_ENDS_RELOAD},

@@ -20,7 +20,7 @@
 #include <errno.h>
 #include <sys/param.h>
 
-/* A repair needs at least this many free bytes on the disk. */
+/* A repair needs at least this many free bytes on the disk, or half a segment if that is less. */
 #define LEAST_SPACE (64u << 10)
 /* A replica that waits to be repaired repeats a log message about that every so many ms. */
 #define REMINDER_MS 10000u
@@ -46,7 +46,8 @@ static bool resync_now(rguard_replica *rep, uint64_t term);
  * written before anything is freed. */
 static bool has_space_to_repair(const rguard_replica *rep)
 {
-    return rguard__space_beside_log(&rep->storage) >= LEAST_SPACE;
+    const struct rguard_storage *st = &rep->storage;
+    return rguard__space_beside_log(st) >= MIN(LEAST_SPACE, rguard__segment_bytes(st) / 2);
 }
 
 /* Returns true while the pause after a failed repair lasts. Each attempt that the disk spoils makes
@@ -70,6 +71,10 @@ static void repair_offered(rguard_replica *rep, struct rguard_damage_summary bef
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "log: a repair has failed: %s",
                     rguard_strerror(rv));
+    }
+    /* A log that waits for its repair takes no entries, so it does not need its next segment. */
+    if (rv == -ENOSPC && rguard__is_repairing(&rep->node)) {
+        rguard_wal_yield(rep->node.wal);
     }
     const struct rguard_damage_summary now = rguard__wal_damage(rep->node.wal);
     if (rv == 0 && now.records < before.records) {

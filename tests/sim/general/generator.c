@@ -375,5 +375,9 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_lasting(&m);
         draw_trials(&m);
     }
+    /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
+    for (struct step *step = s->steps; step < s->steps + s->n; step++) {
+        step->at = MIN(step->at, s->end);
+    }
     schedule_sort(s);
 }

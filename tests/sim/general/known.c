@@ -15,10 +15,14 @@ struct failure
     struct node *n, *leader;
 };
 
-static bool no_room_to_recover(const struct failure *f)
+static bool snapshot_waits_for_commit(const struct failure *f)
 {
-    return strstr(f->w->why, "of recovery") != NULL && f->n != NULL && f->n->lasting.disk != 0 &&
-           sim_disk_room(f->n->disk) < 2 * SIM_SEGMENT_BYTES;
+    bool waits = false;
+    FOR_EACH_NODE (n, f->w) {
+        waits = waits || (f->leader != NULL && n->raft != NULL && n->lasting.disk != 0 &&
+                          n->raft->last_applied > f->leader->raft->commit_index);
+    }
+    return waits && strstr(f->w->why, "of recovery") != NULL;
 }
 
 /* The last row has no name, and only ends the table. */
@@ -26,10 +30,10 @@ static const struct
 {
     const char *name, *what;
     bool (*is)(const struct failure *f);
-} rows[] = {{"no_room_to_recover",
-             "the log of a blocked or damaged member fills a small disk, and its snapshot or "
-             "repair finds no room",
-             no_room_to_recover},
+} rows[] = {{"snapshot_waits_for_commit",
+             "a nearly full member keeps its last space for a snapshot, which the leader could "
+             "confirm only if that member stored one more entry",
+             snapshot_waits_for_commit},
             {NULL, NULL, NULL}};
 #define ROWS (sizeof rows / sizeof rows[0] - 1)
 _Static_assert(ROWS <= MOST_KNOWN, "the summary counts the seeds of each row");

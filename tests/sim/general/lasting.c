@@ -214,8 +214,9 @@ const struct raft_configuration *world_members(const struct world *w)
 bool world_is_sole_voter(const struct node *n)
 {
     const struct raft_configuration *members = world_members(n->w);
-    return members != NULL ? rguard__conf_lone(members, n->id)
-                           : n->w->schedule->nodes == 1 || n->was_sole_voter;
+    /* While it is down, the others may not know yet that it has removed them. */
+    const bool was = n->was_sole_voter && (members == NULL || !node_up(n) || n->raft == NULL);
+    return was || (members != NULL ? rguard__conf_lone(members, n->id) : n->w->schedule->nodes == 1);
 }
 
 /* With RGUARD_TORN_WAIT, a node that has been restarted waits as if it had lost the end of its log. */

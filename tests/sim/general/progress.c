@@ -248,13 +248,14 @@ static void recover(struct phase *p)
             (void)excused(w, EXCUSE_NO_MAJORITY);
             limit = w->now + bound;
         }
-        struct node *late = w->now > limit ? straggler(p, since) : NULL;
+        const vtime judged = w->task.stage != TASK_NONE ? limit - bound / 2 : since;
+        struct node *late = w->now > limit ? straggler(p, judged) : NULL;
         if (late != NULL &&
             (lasting_relieve_leader(late) || lasting_reconnect(late) || start_lost(late))) {
             limit = w->now + bound;
         }
         if (w->now > limit) {
-            give_up(p, w->task.stage != TASK_NONE ? limit - bound / 2 : since, bound);
+            give_up(p, judged, bound);
         }
     }
     FOR_EACH_NODE (n, w) {
