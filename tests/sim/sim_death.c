@@ -273,14 +273,16 @@ static unsigned resync_faults(const struct node *n)
 }
 
 /* The process after an end for a re-sync needs a grant of its own. A further fault can keep that
- * from it. It then starts as it is, and ends again when the grant comes. */
+ * from it. It then starts as it is, and ends again when the grant comes. A leader takes an election
+ * timeout to notice that it has lost its majority. */
 static void note_resync(const struct node *n)
 {
     const struct schedule *all = n->w->schedule;
     struct history *h = history_of(n);
     bool hindered = false;
     for (const struct step *s = all->steps; s < all->steps + all->n; s++) {
-        hindered = hindered || (s->at > h->resync_at && s->at <= n->w->now);
+        const vtime shows = s->at + (s->kind != STEP_RESYNC ? n->w->election : 0);
+        hindered = hindered || (shows > h->resync_at && s->at <= n->w->now);
     }
     h->hindered_resyncs += h->resync_at != 0 && hindered;
     h->resync_at = n->w->now;

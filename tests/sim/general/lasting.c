@@ -216,7 +216,8 @@ bool world_is_sole_voter(const struct node *n)
     const struct raft_configuration *members = world_members(n->w);
     /* While it is down, the others may not know yet that it has removed them. */
     const bool was = n->was_sole_voter && (members == NULL || !node_up(n) || n->raft == NULL);
-    return was || (members != NULL ? rguard__conf_lone(members, n->id) : n->w->schedule->nodes == 1);
+    return was ||
+           (members != NULL ? rguard__conf_lone(members, n->id) : n->w->schedule->nodes == 1);
 }
 
 /* With RGUARD_TORN_WAIT, a node that has been restarted waits as if it had lost the end of its log. */
@@ -275,7 +276,8 @@ bool lasting_can_spare(const struct node *n)
     unsigned others = 0;
     for (const struct node *x = n->w->nodes; members != NULL && x < n->w->nodes + n->w->n; x++) {
         others += x != n && node_up(x) && x->lasting.severed == 0 && !has_lost_data(x) &&
-                  x->wrong_since == 0 && rguard__conf_votes(members, x->id);
+                  x->wrong_since == 0 && !(x->resync_asked && node_is_repairing(x)) &&
+                  rguard__conf_votes(members, x->id);
     }
     return members != NULL && rguard__is_majority(members, others);
 }
