@@ -28,7 +28,8 @@ DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LA
     $(wildcard $(foreach f,*.[ch] *.[ch]pp *.go go.mod *.rs Cargo.toml README.md,examples/$f examples/*/$f examples/*/src/$f))
 # A document that has moved leaves a link where an earlier release installed it. Each word is OLD:NEW.
 MOVED    := examples/cpp/raftguard.hpp:raftlog/bindings/cpp/raftguard.hpp \
-    $(foreach f,README.md lmdb/store.c,examples/kv/$f:raftlog/tool/kv/$f)
+    $(foreach f,README.md lmdb/store.c,examples/kv/$f:raftlog/tool/kv/$f) \
+    $(foreach m,node.c:server.cpp server.c:server.cpp store.c:store.cpp store.h:store.hpp,examples/rocksdb/$(subst :,:examples/rocksdb/,$m))
 
 # ---- the files by which pkg-config and CMake find the library
 

@@ -10,6 +10,7 @@ $(call program,leaders,examples/leaders.c,$(EXAMPLE_HEAP))
 $(call program,example-tally,examples/tally.c $(MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
 $(call program,example-tally-test,examples/tally.c $(TEST_MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
 $(B)/bin/example-node $(B)/bin/leaders $(B)/bin/example-tally $(B)/bin/example-tally-test: $(EXAMPLE_HEAP)
+$(B)/tests/integration/test_statefulset $(B)/tests/integration/test_system_service: | $(B)/bin/example-tally
 
 tools: $(addprefix $(B)/bin/,example-node example-tally example-tally-test leaders shards)
 
@@ -27,13 +28,11 @@ $(B)/obj/%.cpp.o: %.cpp $(HEADERS_SEEN) $$(call if_changed,$$@.flags,$$(RECORDED
 	@$(call record,$@.flags,$(RECORDED))
 
 ROCKSDB_OBJ  := $(B)/obj/examples/rocksdb
-ROCKSDB_LIBS := -lrocksdb -lstdc++ -lm
-$(call program,example-rocksdb,,$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
-$(call program,example-rocksdb-node,$(TEST_NODE_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
-$(B)/bin/example-rocksdb: $(ROCKSDB_OBJ)/server.cpp.o $(ROCKSDB_OBJ)/store.cpp.o
-$(B)/bin/example-rocksdb-node: $(ROCKSDB_OBJ)/node.cpp.o $(ROCKSDB_OBJ)/store.cpp.o
+ROCKSDB_LIBS := -lrocksdb -lstdc++ -lm -lmicrohttpd
+$(call program,example-rocksdb,$(MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
+$(call program,example-rocksdb-node,$(TEST_MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 ROCKSDB_EXAMPLES := $(B)/bin/example-rocksdb $(B)/bin/example-rocksdb-node
-$(ROCKSDB_EXAMPLES): $(EXAMPLE_HEAP)
+$(ROCKSDB_EXAMPLES): $(ROCKSDB_OBJ)/server.cpp.o $(ROCKSDB_OBJ)/store.cpp.o $(EXAMPLE_HEAP)
 $(B)/tests/integration/test_rocksdb $(B)/tests/integration/test_rocksdb_flips: | $(call have,rocksdb/c.h,$(ROCKSDB_EXAMPLES))
 
 rocksdb: $(BUILD)/has-rocksdb built

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replicated RocksDB. Any node takes the lines "SET key value [key value ...]" and "GET key".
+ * Linked with the test library, it is a node for rguard-converge, rguard-chaos and rguard-sanitize.
  *
- *     c++ -std=c++17 -g -O2 server.cpp store.cpp $(pkg-config --cflags --libs raftguard raftguard-heap) -lrocksdb -o server */
+ *     c++ -std=c++17 -g -O2 server.cpp store.cpp $(pkg-config --cflags --libs raftguard-main raftguard-heap) -lrocksdb -o server
+ *     c++ -std=c++17 -g server.cpp store.cpp $(pkg-config --cflags --libs raftguard-test-node raftguard-heap) -lrocksdb -o node */
 #include "store.hpp"
 
-#include <raftguard/service.h>
+#include <raftguard/main.h>
 
-#include <err.h>
-#include <netinet/in.h>
+#include <sys/socket.h>
 #include <unistd.h>
 #include <cerrno>
+#include <cinttypes>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -46,7 +48,7 @@ std::string answer(std::string_view line)
 }
 
 /* A thread serves each client. A line that the end of the connection has cut short is dropped. */
-void serve(FILE *client)
+void talk(FILE *client)
 {
     char *line = nullptr;
     size_t capacity = 0;
@@ -60,74 +62,95 @@ void serve(FILE *client)
     std::fclose(client);
 }
 
-void accept_client(int listener)
+void start_thread(int fd)
 {
-    const int fd = accept4(listener, nullptr, nullptr, SOCK_CLOEXEC);
-    if (fd < 0) {
-        return;
-    }
     FILE *client = fdopen(fd, "r");
     if (client == nullptr) {
         close(fd);
         return;
     }
     try {
-        std::thread(serve, client).detach();
+        std::thread(talk, client).detach();
     } catch (const std::system_error &) {
         std::fclose(client);
     }
 }
 
-/* ---- the start ------------------------------------------------------------------------------- */
-
-int listen_on(uint16_t port)
+int serve(void *, rguard_service *svc, int listener)
 {
-    const sockaddr_in address = {AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}, {}};
-    const int on = 1;
-    const int listener = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-    if (bind(listener, reinterpret_cast<const sockaddr *>(&address), sizeof address) != 0 ||
-        listen(listener, 128) != 0) {
-        err(1, "port %d", port);
+    service = svc;
+    for (int fd;
+         (fd = accept4(listener, nullptr, nullptr, SOCK_CLOEXEC)) >= 0 || errno != EINVAL;) {
+        if (fd >= 0) {
+            start_thread(fd);
+        } else {
+            usleep(10000); /* Descriptors or memory have run out for now. */
+        }
     }
-    return listener;
+    return 0;
 }
 
-void open_service(const char *directory, uint64_t id, const std::vector<rguard_peer> &peers)
+/* ---- the test -------------------------------------------------------------------------------- */
+
+/* Each command adds a key of its own, and overwrites one that all have in common. */
+size_t command(void *, uint64_t n, void *buf, size_t cap)
 {
-    store::set_directory(directory);
-    rguard_replica_options options = {};
-    options.size = sizeof options;
-    options.defaults = RGUARD_DEFAULTS_0_6;
-    options.dir = directory;
-    options.id = id;
-    options.address = peers[id - 1].address;
-    options.peers = peers.data();
-    options.n_peers = peers.size();
-    options.engine = store::engine();
-    options.watch = true;
-    char why[512];
-    if (rguard_service_open(&options, &service, why, sizeof why) != 0) {
-        errx(1, "%s", why);
+    return static_cast<size_t>(std::snprintf(
+        static_cast<char *>(buf), cap, "k%" PRIu64 " %" PRIu64 " count %" PRIu64, n, n, n + 1));
+}
+
+bool holds(const std::string &key, uint64_t number)
+{
+    std::optional<std::string> value;
+    if (store::get(key, value) != 0) {
+        std::abort(); /* A check cannot return an error. The replica restarts, and rebuilds. */
     }
+    return value == std::to_string(number);
+}
+
+bool check(void *, uint64_t n, uint64_t count)
+{
+    return holds("k" + std::to_string(n), n) && holds("count", count);
+}
+
+/* ---- the node -------------------------------------------------------------------------------- */
+
+int configure(void *, rguard_replica_options *options)
+{
+    store::set_directory(options->dir);
+    return 0;
+}
+
+/* Release 0.5 took "DIR ID CLIENT_PORT ADDRESS_OF_1 ...", which this function turns into flags. A new
+ * program leaves it out. */
+void translate_old_arguments(int &argc, char **&argv)
+{
+    if (argc < 5 || argv[1][0] == '-') {
+        return;
+    }
+    static std::string listen = std::string("--listen=127.0.0.1:") + argv[3],
+                       peers = "--peers=", dir = std::string("--dir=") + argv[1],
+                       id = std::string("--id=") + argv[2];
+    for (int i = 4; i < argc; i++) {
+        peers += std::to_string(i - 3) + "=" + argv[i] + ",";
+    }
+    static char *flags[] = {argv[0], dir.data(), id.data(), listen.data(), peers.data(), nullptr};
+    argc = 5;
+    argv = flags;
 }
 
 }  // namespace
 
 int main(int argc, char **argv)
 {
-    std::vector<rguard_peer> peers;
-    for (int i = 4; i < argc; i++) {
-        peers.push_back({peers.size() + 1, argv[i]});
-    }
-    const uint64_t id = peers.empty() ? 0 : std::strtoull(argv[2], nullptr, 10);
-    const long port = peers.empty() ? 0 : std::strtol(argv[3], nullptr, 10);
-    if (id == 0 || id > peers.size() || port < 1 || port > 65535) {
-        errx(64, "usage: server DIR ID CLIENT_PORT ADDRESS_OF_1 [ADDRESS_OF_2 ...]");
-    }
-    const int listener = listen_on(static_cast<uint16_t>(port));
-    open_service(argv[1], id, peers);
-    for (;;) {
-        accept_client(listener);
-    }
+    rguard_program program = {};
+    program.size = sizeof program;
+    program.engine = store::engine();
+    program.serve = serve;
+    program.command = command;
+    program.check = check;
+    program.configure = configure;
+    program.close = [](void *) { store::close(); };
+    translate_old_arguments(argc, argv);
+    return rguard_main(&program, argc, argv);
 }

@@ -4,6 +4,9 @@
 #define _GNU_SOURCE 1
 #include "server.h"
 
+#include <err.h>
+#include <errno.h>
+#include <fcntl.h>
 #include <poll.h>
 #include <stdlib.h>
 #include <string.h>
@@ -239,44 +242,26 @@ static bool is_loopback(const struct sockaddr_storage *at)
                      (IN6_IS_ADDR_V4MAPPED(six) && six->s6_addr[12] == 127);
 }
 
-const char *server_bind(const char *address)
+int server_start(void *user, rguard_service *svc, int socket)
 {
-    const struct addrinfo hints = {.ai_flags = AI_NUMERICSERV, .ai_socktype = SOCK_STREAM};
-    struct addrinfo *found;
     struct sockaddr_storage at = {0};
-    char host[256], port[6], rest;
-    if ((sscanf(address, "[%255[^]]]:%5[0-9]%c", host, port, &rest) != 2 &&
-         sscanf(address, "%255[^:]:%5[0-9]%c", host, port, &rest) != 2) ||
-        atoi(port) < 1 || atoi(port) > 65535) {
-        return "expected HOST:PORT";
-    }
-    int rc = getaddrinfo(host, port, &hints, &found);
-    if (rc != 0 && strcmp(host, "localhost") == 0) { /* A chroot may have no /etc/hosts. */
-        rc = getaddrinfo("127.0.0.1", port, &hints, &found);
-    }
-    if (rc != 0) {
-        return gai_strerror(rc);
-    }
-    memcpy(&at, found->ai_addr, found->ai_addrlen);
-    freeaddrinfo(found);
-    if (!is_loopback(&at)) {
-        return "not a loopback address, and this program has no passwords";
-    }
+    (void)user;
+    service = svc;
     uv_tcp_init(uv_default_loop(), &listener);
-    rc = uv_tcp_bind(&listener, (struct sockaddr *)&at, 0);
-    /* libuv tells only at the next call that the port is in use. */
-    rc = rc == 0 ? uv_tcp_getsockname(&listener, (struct sockaddr *)&at, &(int){sizeof at}) : rc;
-    return rc == 0 ? NULL : uv_strerror(rc);
+    if (getsockname(socket, (struct sockaddr *)&at, &(socklen_t){sizeof at}) != 0 ||
+        !is_loopback(&at)) {
+        warnx("--listen: not a loopback address, and this program has no passwords");
+        return -EACCES;
+    }
+    /* The socket belongs to the library, and libuv closes the descriptor that it is given. */
+    const int copy = fcntl(socket, F_DUPFD_CLOEXEC, 0);
+    const int rc = copy >= 0 ? uv_tcp_open(&listener, copy) : -errno;
+    return rc == 0 ? uv_listen((uv_stream_t *)&listener, SOMAXCONN, on_client) : rc;
 }
 
-const char *server_start(void)
+void server_stop(void *user)
 {
-    const int rc = uv_listen((uv_stream_t *)&listener, SOMAXCONN, on_client);
-    return rc == 0 ? NULL : uv_strerror(rc);
-}
-
-void server_stop(void)
-{
+    (void)user;
     uv_close((uv_handle_t *)&listener, NULL);
     for (struct client *c = LIST_FIRST(&clients); c != NULL; c = LIST_NEXT(c, link)) {
         disconnect(c);

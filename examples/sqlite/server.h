@@ -21,18 +21,16 @@ struct request
     bool runs_alone;
 };
 
-/* main() sets these two. A request that has waited for @deadline_ms ends with an error. */
+/* Both are set before the first client. A request that has waited for @deadline_ms ends with an error. */
 extern rguard_service *service;
 extern uint32_t deadline_ms;
 
 /* ---- server.c -------------------------------------------------------------------------------- */
 
-/* Takes the loopback address @address for clients. Returns NULL, or the reason why it cannot. */
-const char *server_bind(const char *address);
-/* Begins to accept clients. Returns NULL, or the reason why it cannot. */
-const char *server_start(void);
+/* Begins to accept clients at the listening @socket, which must be on loopback. Returns 0 or -errno. */
+int server_start(void *user, rguard_service *svc, int socket);
 /* Closes all connections. */
-void server_stop(void);
+void server_stop(void *user);
 /* Sends the reply of @r, which was running, in its turn. */
 void server_finish(struct request *r);
 /* Has the next request of @c started again when any other one has finished. */

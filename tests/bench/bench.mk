@@ -33,7 +33,7 @@ $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 $(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
 $(call program,rguard-bench-floor,tests/bench/cluster/floor.c)
 $(call program,rguard-bench-table,tests/bench/cluster/table.c tests/bench/cluster/submit.c raftlog/tool/common/resp.c raftlog/tool/common/address.c,$(EXAMPLE_HEAP))
-$(call program,rguard-bench-sqlite,examples/sqlite/*.c tests/bench/cluster/newest_defaults.c,$(EXAMPLE_HEAP) -lsqlite3 -Xlinker --wrap=rguard_service_open)
+$(call program,rguard-bench-sqlite,$(SQLITE_SRC) tests/bench/cluster/newest_defaults.c,$(EXAMPLE_HEAP) $(SQLITE_LIBS) -Xlinker --wrap=rguard_service_open)
 $(B)/bin/rguard-bench-table $(B)/bin/rguard-bench-sqlite: $(EXAMPLE_HEAP)
 benchmarks: $(B)/bin/rguard-bench-sqlite
 
@@ -81,8 +81,8 @@ bench-heap: $(BUILD)/has-heaploads
 	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan bin/heap-workloads-checked)
 	python3 -B tests/bench/heap/run.py $(B) $(BENCH)
 
-DISK_WRAPPED := rguard_service_open rguard_submit rguard_query
-$(call program,rguard-bench-disk,,$(ROCKSDB_LIBS))
+DISK_WRAPPED := rguard_service_open rguard_service_call rguard_submit rguard_query
+$(call program,rguard-bench-disk,$(MAIN_SRC),$(ROCKSDB_LIBS))
 $(B)/bin/rguard-bench-disk: $(B)/obj/tests/bench/disk/bench.cpp.o $(ROCKSDB_OBJ)/server.cpp.o
 $(B)/bin/rguard-bench-disk: private override LDFLAGS += $(DISK_WRAPPED:%=-Wl,--wrap=%)
 benchmarks: $(call have,rocksdb/c.h,$(B)/bin/rguard-bench-disk)

@@ -41,7 +41,9 @@ class Server(Node):
         test.addCleanup(self.kill)
 
     def start(self, env=()):
-        self.spawn([BIN / "example-rocksdb", self.dir, self.id, self.port, *self.addresses], env)
+        members = ",".join(f"{i + 1}={address}" for i, address in enumerate(self.addresses))
+        self.spawn([BIN / "example-rocksdb", "--id", self.id, "--dir", self.dir, "--listen", f"127.0.0.1:{self.port}",
+                    "--peers", members], env)
 
     def ask(self, line):
         with socket.create_connection(("127.0.0.1", self.port), PATIENCE) as sock, sock.makefile() as replies:
@@ -61,13 +63,21 @@ class Service(ClusterTest):
         return [Server(self, id + 1, addresses) for id in range(count)]
 
     def test_bad_input_is_refused(self):
-        self.expect(64, "usage", "example-rocksdb data 2 7201 127.0.0.1:7101")
+        self.expect(64, "--id is not among them", "example-rocksdb data 2 7201 127.0.0.1:7101")
         node, = self.servers(1)
         node.answers("SET a 1  b 2 a 3 ")
         for line in "", "SET a", "SET a 4 b", "GET  position", "DEL a":
             self.assertRegex(node.ask(line), "^ERR ", line)
         node.answers("GET a", "OK 3")
         node.answers("GET c", "OK")
+
+    def test_sigterm_closes_it_and_the_command_line_of_0_5_opens_it(self) -> None:
+        node, = self.servers(1)
+        node.answers("SET a 1")
+        node.process.terminate()
+        self.assertEqual(node.process.wait(PATIENCE), 0, node.log.read_text())
+        node.spawn([BIN / "example-rocksdb", node.dir, 1, node.port, *node.addresses])
+        node.answers("GET a", "OK 1")
 
     def test_a_database_that_is_damaged_or_half_loaded_is_rebuilt(self):
         node, = self.servers(1)

@@ -73,8 +73,8 @@ static void end(void)
     }
     if (has_thread) {
         rguard_service_stop(node.svc);
-        (void)shutdown(node.listener, SHUT_RDWR);
     }
+    (void)shutdown(node.listener, SHUT_RDWR);
     if (has_served && node.program.stop != NULL) {
         node.program.stop(node.user);
     }

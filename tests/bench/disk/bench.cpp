@@ -17,6 +17,7 @@
     extern "C" decltype(name) real_##name __asm__("__real_" #name); \
     extern "C" decltype(name) wrapped_##name __asm__("__wrap_" #name)
 WRAPPED(rguard_service_open);
+WRAPPED(rguard_service_call);
 WRAPPED(rguard_submit);
 WRAPPED(rguard_query);
 
@@ -46,6 +47,11 @@ int wrapped_rguard_service_open(const rguard_replica_options *options, rguard_se
     changed.engine = &engine;
     changed.event = print_event;
     return real_rguard_service_open(&changed, out, errmsg, errmsg_cap);
+}
+
+int wrapped_rguard_service_call(rguard_service *svc, rguard_call_cb call, void *user)
+{
+    return is_alone ? 0 : real_rguard_service_call(svc, call, user);
 }
 
 int wrapped_rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,

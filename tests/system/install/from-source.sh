@@ -17,7 +17,9 @@ make --no-print-directory install "${places[@]}"
 [ "$prefix" != /usr/local ] || ldconfig
 prints "" dead_links
 test -f "$prefix/share/doc/raftguard/examples/node.c"
-for moved in cpp/raftguard.hpp kv/README.md kv/lmdb/store.c; do test -f "$prefix/share/doc/raftguard/examples/$moved"; done
+for moved in cpp/raftguard.hpp kv/README.md kv/lmdb/store.c rocksdb/{node.c,server.c,store.c,store.h}; do
+    test -f "$prefix/share/doc/raftguard/examples/$moved"
+done
 bash "$here/use.sh" "$prefix"
 bash "$here/parts.sh" "$prefix"
 make --no-print-directory uninstall "${places[@]}"

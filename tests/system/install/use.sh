@@ -118,7 +118,7 @@ examples() {
         (cd "examples/$name" && RUSTFLAGS=-Dwarnings CARGO_NET_OFFLINE=true CARGO_TARGET_DIR=target CARGO_TERM_QUIET=true \
             GOCACHE=$work/go-cache sh -c "$command")
     done
-    (cd examples/rocksdb && sh -c "$(command_of server.cpp) && $(command_of node.cpp)")
+    (cd examples/rocksdb && sh -c "$(command_of <(grep raftguard-test-node server.cpp))")
     has_heap examples/rocksdb/server
     serves examples/cpp/map 7102
     serves examples/rust/target/release/map 7103

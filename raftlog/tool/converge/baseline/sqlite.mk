@@ -5,14 +5,15 @@
 #     example-sqlite-glibc     raftguard and glibc's heap
 #     example-sqlite-libraft   stock libraft and glibc's heap
 
-SQLITE_SRC  := examples/sqlite/*.c
+SQLITE_SRC  := examples/sqlite/*.c $(MAIN_SRC)
+SQLITE_LIBS := -lsqlite3 -lmicrohttpd
 SQLITE_WRAP := $(patsubst %,-Xlinker --wrap=rguard_%,service_open service_close service_call submit_versioned_async \
     query_async replica_info replica_metrics replica_read stream_read)
 
-$(call program,example-sqlite,$(SQLITE_SRC),$(EXAMPLE_HEAP) -lsqlite3)
+$(call program,example-sqlite,$(SQLITE_SRC),$(EXAMPLE_HEAP) $(SQLITE_LIBS))
 $(B)/bin/example-sqlite: $(EXAMPLE_HEAP)
-$(call program,example-sqlite-glibc,$(SQLITE_SRC),-lsqlite3)
-$(call program,example-sqlite-libraft,$(SQLITE_SRC) raftlog/tool/converge/baseline/sqlite.c raftlog/tool/kv/backend/bare.c,$(SQLITE_WRAP) -lsqlite3)
+$(call program,example-sqlite-glibc,$(SQLITE_SRC),$(SQLITE_LIBS))
+$(call program,example-sqlite-libraft,$(SQLITE_SRC) raftlog/tool/converge/baseline/sqlite.c raftlog/tool/kv/backend/bare.c,$(SQLITE_WRAP) $(SQLITE_LIBS))
 
 tools: $(B)/bin/example-sqlite $(B)/bin/example-sqlite-libraft
 
