@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Three nodes of rguard-kv, for Kubernetes 1.28 or newer (docs/operate/containers.md).
+# For a program of rguard_main(), put in its name, and its own flags for the three marked ones.
 # No Kubernetes has run this file. A test runs its command and its probes in Linux namespaces.
 apiVersion: v1
 kind: ConfigMap
@@ -102,9 +103,9 @@ spec:
             - --key-file=/secret/cluster.key
             - --listen=0.0.0.0:7201
             - --announce=rguard-kv-$(ID).rguard-kv.$(NAMESPACE).svc:7201
-            - --client-cert=/secret/tls.pem
-            - --client-key=/secret/tls.key
-            - --users=/secret/users
+            - --client-cert=/secret/tls.pem # own flag
+            - --client-key=/secret/tls.key # own flag
+            - --users=/secret/users # own flag
             - --metrics=0.0.0.0:7301
           ports:
             - {name: peers, containerPort: 7101}

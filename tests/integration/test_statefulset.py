@@ -26,7 +26,9 @@ except ImportError:
     raise unittest.SkipTest("needs python3-yaml")
 needs("unshare", "nsenter", "setpriv", "ip", "ldd")
 
-OBJECTS = list(yaml.safe_load_all(Path(TREE, "deploy/statefulset.yml").read_text()))
+TEXT = Path(TREE, "deploy/statefulset.yml").read_text()
+OBJECTS = list(yaml.safe_load_all(TEXT))
+OWN_FLAGS = re.findall(r"- (\S+) # own flag", TEXT)
 SET, = [o["spec"] for o in OBJECTS if o["kind"] == "StatefulSet"]
 POD = SET["template"]["spec"]
 CONTAINER, = POD["containers"]
@@ -42,10 +44,10 @@ def must(line):
     assert code == 0, said
 
 
-def build_image():
+def build_image(program: Path) -> None:
     assert RECIPE["FROM"] == "scratch"
-    files = {name: name for name in re.findall(r"/\S+(?= \(0x)", run(f"ldd {PROGRAM}")[1])}
-    files[RECIPE["COPY"].split()[1]] = PROGRAM
+    files = {name: name for name in re.findall(r"/\S+(?= \(0x)", run(f"ldd {program}")[1])}
+    files[RECIPE["COPY"].split()[1]] = program
     for inside, outside in files.items():
         Path(f"image{inside}").parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(outside, f"image{inside}")
@@ -74,14 +76,14 @@ class Pod(Node):
         os.chown(f"data{self.id}", 0, POD["securityContext"]["fsGroup"])
         os.chmod(f"data{self.id}", 0o2775)
 
-    def start(self, **config_maps):
+    def start(self, without=(), **config_maps):
         maps = {o["metadata"]["name"]: o["data"] for o in OBJECTS if o["kind"] == "ConfigMap"} | config_maps
         fields = {"metadata.labels['apps.kubernetes.io/pod-index']": str(self.id), "metadata.namespace": NAMESPACE}
         env = {}
         for ref in (source["configMapRef"] for source in CONTAINER["envFrom"]):
             env |= maps.get(ref["name"], {}) if ref.get("optional") else maps[ref["name"]]
         env |= {e["name"]: fields[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in CONTAINER["env"]}
-        args = [re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], arg) for arg in CONTAINER["args"]]
+        args = [re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], arg) for arg in CONTAINER["args"] if arg not in without]
         user, group = RECIPE["USER"].split(":")
         self.test.assertEqual(int(group), POD["securityContext"]["fsGroup"])
         script = (f"mount --bind -o ro image image; mount -t proc proc image/proc; "
@@ -129,12 +131,14 @@ class StatefulSet(ClusterTest):
             self.skipTest("needs root, network namespaces and bridges")
         must("ip addr add 192.0.2.254/24 dev pods")
         os.umask(0o022)
-        build_image()
+
+    def prepare(self, program: Path, *secrets: str) -> None:
+        """Builds the image of the program, and a secret with a key that it has made and these files."""
+        build_image(program)
         Path("secret").mkdir()
-        certify("tls", f"DNS:*.rguard-kv.{NAMESPACE}.svc")
-        must("rguard-kv keygen cluster.key")
+        must(f"{program} keygen cluster.key")
         volume, = POD["volumes"]
-        for name in "cluster.key", "tls.pem", "tls.key", "users":
+        for name in "cluster.key", *secrets:
             shutil.move(name, "secret")
             os.chown(f"secret/{name}", 0, POD["securityContext"]["fsGroup"])
             os.chmod(f"secret/{name}", volume["secret"]["defaultMode"])
@@ -146,6 +150,8 @@ class StatefulSet(ClusterTest):
         def leader_says(line, answer):
             until(lambda: any(pod.ask(line) == answer for pod in pods), line)
 
+        certify("tls", f"DNS:*.rguard-kv.{NAMESPACE}.svc")
+        self.prepare(PROGRAM, "tls.pem", "tls.key", "users")
         pods = [Pod(self, id) for id in IDS]
         for pod in pods:
             pod.start(**{"rguard-kv-first-start": {"FOUNDING": "auto"}})
@@ -170,3 +176,16 @@ class StatefulSet(ClusterTest):
             ready()
         self.assertIn("\nkeys:1\r", pods[0].ask("INFO"))
         leader_says("GET a", "1")
+
+    @unittest.skipIf("RGUARD_STATIC" in os.environ, "only rguard-kv is linked statically")
+    def test_it_runs_a_program_of_rguard_main(self) -> None:
+        self.prepare(BIN / "example-tally")
+        pods = [Pod(self, id) for id in IDS]
+        for pod in pods:
+            pod.start(OWN_FLAGS, **{"rguard-kv-first-start": {"FOUNDING": "auto"}})
+        for count, pod in enumerate(pods, 1):
+            until(lambda: pod.probe("readinessProbe") == "ok")
+            with create_connection((pod.host, 7201), PATIENCE) as client, client.makefile() as replies:
+                client.sendall(b"1\n")
+                self.assertEqual(replies.readline(), f"{count}\n")
+        self.assertEqual([pod.delete() for pod in pods], [0, 0, 0])

@@ -4,11 +4,13 @@ import ctypes
 import json
 import re
 import signal
+import socket
 import struct
 import subprocess
 import sys
+from pathlib import Path
 
-from cluster import BIN, TREE, ClusterTest, KvNode, needs, peers, until
+from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, Node, free_port, needs, peers, until
 from test_restart import HEAP, Test
 
 needs("systemd-analyze", "cc")
@@ -76,6 +78,26 @@ class Tools(ClusterTest):
         leader.kill()
         until(lambda: any(node.ask("GET a") == "1" for node in nodes if node is not leader))
         self.assertEqual(confined(BIN / "rguard-wal", "verify", str(leader.port)).returncode, 0)
+
+    def test_the_unit_runs_a_program_of_rguard_main_once_the_manual_has_renamed_it(self) -> None:
+        page = (TREE / "docs/operate/containers.md").read_text()
+        unit, conf = (subprocess.check_output(line, shell=True, cwd=TREE, text=True)
+                      for line in re.findall(r"^(sed '.*' deploy/\S+\.(?:service|conf)) ", page, re.M))
+        line, = re.findall(r"^ExecStart=/usr/local/bin/(.*)", unit, re.M)
+        line = line.replace("$OPTIONS", conf.split('"')[1]).replace("%i", "1").replace("%S", ".").replace("/var/log", ".")
+        program, *flags = re.sub(r":7\d01", lambda _: f":{free_port()}", line).split()
+        self.assertIn("\nStateDirectory=tally/%i\n", unit)
+        Path("tally").mkdir()
+        manager = self.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        manager.bind("notify")
+        manager.settimeout(PATIENCE)
+        node = Node(1, "1.log")
+        node.spawn([BIN / f"example-{program}", *flags], {"NOTIFY_SOCKET": Path("notify").resolve()}, preexec_fn=confine)
+        self.addCleanup(node.kill)
+        self.assertIn(b"READY=1", manager.recv(100))
+        until(lambda: '"leader"' in Path("tally/1.jsonl").read_text())
+        node.process.terminate()
+        self.assertEqual(node.process.wait(PATIENCE), 0, node.log.read_text())
 
 
 class Heap(Test):
