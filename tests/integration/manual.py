@@ -3,7 +3,7 @@
 
 names: the links, source paths, make targets and rguard_ names of every page exist. The index of functions is
 current, and the page of guarantees names every excuse of the simulator, in a comment beside the limit that it states.
-The tutorial shows its example as it is, and that is as short as it says. The pages that the source cites exist.
+The tutorial shows its examples as they are, and they stay short. The pages that the source cites exist.
 
 functions: writes the index of functions anew, from the public headers.
 
@@ -41,7 +41,8 @@ import header  # noqa: E402
 FOLDERS = "asan-ci docs examples failpoints guard raftlog tests wal".split()
 FILES = [file for folder in FOLDERS for file in sorted(Path(folder).rglob("*"))]
 PAGES = [Path("README.md"), Path("CHANGELOG.md"), *(file for file in FILES if file.suffix == ".md")]
-INSTALLED = [Path(f"docs/testing/{name}.md") for name in ("failpoints", "chaos", "measuring-recovery", "sanitizers")]
+INSTALLED = [Path("docs/start/first-program.md"),
+             *(Path(f"docs/testing/{name}.md") for name in ("failpoints", "chaos", "measuring-recovery", "sanitizers"))]
 DQLITE = Path("docs/guide/raft-uv.md")
 BLOCK = re.compile(r"^```(.*?)\n(.*?)^```\n", re.M | re.S)
 MAKE = re.compile(r"(?:\n|`|&& )make ([a-z][\w-]*(?:\.\d+)?)")
@@ -50,6 +51,7 @@ FUNCTIONS = Path("docs/reference/functions.md")
 REGENERATE = "python3 tests/integration/manual.py functions"
 GUARANTEES = Path("docs/concepts/guarantees.md")
 TUTORIAL, EXAMPLE, EXAMPLE_LINES = Path("docs/start/first-program.md"), Path("examples/leaders.c"), 80
+NODE, MAIN_LINES = Path("examples/tally.c"), 24
 PATIENCE = 60  # seconds for a page
 END = "-- end of block --"
 PRELUDE = 'make() { :; }\nalias apt-get=:\ncc() { command cc -Wall -Werror "$@"; }\n'
@@ -104,6 +106,11 @@ def tutorial_faults() -> Iterator[str]:
         yield f"{TUTORIAL}: its C blocks are not {EXAMPLE}"
     if len(source.splitlines()) > EXAMPLE_LINES:
         yield f"{EXAMPLE}: has more than {EXAMPLE_LINES} lines"
+    end, = (body for kind, body in BLOCK.findall(TUTORIAL.read_text()) if kind == "c")
+    if not NODE.read_text().endswith(end):
+        yield f"{TUTORIAL}: its last C block is not the end of {NODE}"
+    if len(end[end.index("int main("):].splitlines()) > MAIN_LINES:
+        yield f"{NODE}: its main() has more than {MAIN_LINES} lines"
 
 
 def dead_citations() -> Iterator[str]:

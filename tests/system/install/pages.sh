@@ -1,11 +1,11 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs the installed pages on testing as their reader does, who has no checkout: an empty folder is mounted over it.
+# Runs the installed pages on testing and the first program as their reader does, who has no checkout: an empty folder is mounted over it.
 # usage: pages.sh PREFIX [PAGE...]      such as: pages.sh /usr/local chaos
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 prefix=$(realpath "$1"); shift
-[ $# -gt 0 ] || set -- failpoints chaos measuring-recovery sanitizers
+[ $# -gt 0 ] || set -- first-program failpoints chaos measuring-recovery sanitizers
 tree=${here%/tests/system/install}
 look_in "$prefix"
 unset "${!RGUARD_@}"
@@ -24,7 +24,7 @@ fi
 # The pages mostly wait, so they run side by side.
 declare -A runs
 for page; do
-    "${apart[@]}" python3 -B manual.py page "$prefix/share/doc/raftguard/docs/testing/$page.md" >"$page.log" 2>&1 &
+    "${apart[@]}" python3 -B manual.py page "$prefix/share/doc/raftguard/docs/"*"/$page.md" >"$page.log" 2>&1 &
     runs[$page]=$!
 done
 failed=0
