@@ -13,6 +13,7 @@ import signal
 import ssl
 import subprocess
 import unittest
+from collections.abc import Sequence
 from pathlib import Path
 from socket import create_connection
 
@@ -76,14 +77,15 @@ class Pod(Node):
         os.chown(f"data{self.id}", 0, POD["securityContext"]["fsGroup"])
         os.chmod(f"data{self.id}", 0o2775)
 
-    def start(self, without=(), **config_maps):
+    def start(self, without: Sequence[str] = (), **config_maps: dict[str, str]) -> None:
         maps = {o["metadata"]["name"]: o["data"] for o in OBJECTS if o["kind"] == "ConfigMap"} | config_maps
         fields = {"metadata.labels['apps.kubernetes.io/pod-index']": str(self.id), "metadata.namespace": NAMESPACE}
         env = {}
         for ref in (source["configMapRef"] for source in CONTAINER["envFrom"]):
             env |= maps.get(ref["name"], {}) if ref.get("optional") else maps[ref["name"]]
         env |= {e["name"]: fields[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in CONTAINER["env"]}
-        args = [re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], arg) for arg in CONTAINER["args"] if arg not in without]
+        args = [re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], arg)
+                for arg in CONTAINER["args"] if arg not in without]
         user, group = RECIPE["USER"].split(":")
         self.test.assertEqual(int(group), POD["securityContext"]["fsGroup"])
         script = (f"mount --bind -o ro image image; mount -t proc proc image/proc; "
