@@ -52,7 +52,7 @@ REGENERATE = "python3 tests/integration/manual.py functions"
 GUARANTEES = Path("docs/concepts/guarantees.md")
 TUTORIAL, EXAMPLE, EXAMPLE_LINES = Path("docs/start/first-program.md"), Path("examples/leaders.c"), 80
 NODE, MAIN_LINES = Path("examples/tally.c"), 24
-PATIENCE = 60  # seconds for a page
+PATIENCE = 60 if Path("Makefile").exists() else 150  # seconds for a page; the installed ones run side by side
 END = "-- end of block --"
 PRELUDE = 'make() { :; }\nalias apt-get=:\ncc() { command cc -Wall -Werror "$@"; }\n'
 
