@@ -3,7 +3,7 @@
 #define RGUARD_TESTS_ENGINES_ENGINE_H
 
 /* This is the interface of a store of strings on somebody else's library, which declares nothing
- * and uses no arena. A program is linked with one of map.cpp, sqlite.c and rocksdb.c. An error of
+ * and uses no arena. A program is linked with one of map.cpp, sqlite.c and rocksdb.cpp. An error of
  * that library ends the process with a message, unless a callback can return it. */
 #include <raftguard/raftlog.h>
 

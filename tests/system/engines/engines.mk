@@ -39,7 +39,7 @@ $(DETECT:%=%-asan): $(B)/bin/detect-%-asan: $(addprefix $(ENGINES_OBJ)/asan/,det
 $(DETECT:%=%-checked): $(B)/bin/detect-%-checked: $(addprefix $(ENGINES_OBJ)/checked/,detect.o solo.o bug.o %.o) \
     $(B)/libraftguard.a | $(HEAP:%=$(B)/%)
 	$(call link,$(ENGINE_LIBS_$*) -lstdc++ $(CHECKS_LIBS))
-$(B)/bin/detect-rocksdb $(B)/bin/detect-rocksdb-asan $(B)/bin/detect-rocksdb-checked: $(B)/obj/examples/rocksdb/store.o
+$(B)/bin/detect-rocksdb $(B)/bin/detect-rocksdb-asan $(B)/bin/detect-rocksdb-checked: $(B)/obj/examples/rocksdb/store.cpp.o
 
 # The census stores nothing in its std::map. An optimiser would remove its bugs, and merge or split its call paths.
 CENSUS   := $(B)/bin/census $(B)/bin/census-asan $(B)/bin/census-checked
