@@ -4,7 +4,8 @@
  *
  *     the leader                     the follower                      after
  *     still replays its log          has applied more                  a quarter of an election timeout
- *     does not hear some member      hears that one too                2 election timeouts
+ *     does not hear some member      hears that one too                5 election timeouts, or 2 if that
+ *                                                                      link was down before the election
  *     is slower than the load        applies at least twice as fast    5 election timeouts
  *     has the lower priority         has the higher one                5 election timeouts
  *
@@ -23,8 +24,8 @@
 
 /* A leader gives way to a member that has been the better one for so many election timeouts. */
 #define BETTER_TIMEOUTS 5u
-/* It waits less for one that hears more, because some member's callers get no answer meanwhile. A link that
- * was only reset is dialled again within half an election timeout. */
+/* A leader that was elected with a dead link waits only so many, because that member's callers have had no
+ * answer since the last leader. A link that was only reset is dialled again within half a timeout. */
 #define CUT_OFF_TIMEOUTS 2u
 /* The wait for a better leader doubles up to MOST_DOUBLINGS times. It is reset when that member has not been
  * given the lead for RESET_TIMEOUTS election timeouts, which is twice the longest wait. */
@@ -76,7 +77,9 @@ void rguard__succession_tick(rguard_replica *rep)
         give_way_if_replaying(rep);
     } else {
         s->replay_ticks = s->overload_ms = s->better_ms = 0;
+        s->never_heard = UINT32_MAX;
     }
+    s->never_heard &= rep->peers.fitness.unheard;
     s->ticked_ms = rguard__now(&rep->node);
     s->engine_ms = rep->catch_up.cost.total_ms;
     s->applied = rep->peers.fitness.applied;
@@ -164,6 +167,12 @@ static bool hears_more(const rguard_replica *rep, uint64_t id)
     return rguard__hears_more(&rep->peers, id) && !RGUARD_TEST_OFF("hears_more");
 }
 
+static bool has_always_heard_more(const rguard_replica *rep, uint64_t id)
+{
+    return hears_more(rep, id) &&
+           (rep->succession.never_heard & ~rguard__fitness_of(&rep->peers, id)->unheard) != 0;
+}
+
 /* Both engines get the same entries. So a follower that has applied all that this leader had at the last
  * tick is faster if it has needed less time for it. Release 0.5 does not say. */
 static bool is_faster(const rguard_replica *rep, uint64_t id)
@@ -190,7 +199,9 @@ static const struct advantage
     unsigned timeouts; /* It has to hold for so many election timeouts. */
     const char *text;
 } advantages[] = {
-    {RGUARD_HANDOVER_CUT_OFF, hears_more, CUT_OFF_TIMEOUTS,
+    {RGUARD_HANDOVER_CUT_OFF, has_always_heard_more, CUT_OFF_TIMEOUTS,
+     "hears a member that this leader does not"},
+    {RGUARD_HANDOVER_CUT_OFF, hears_more, BETTER_TIMEOUTS,
      "hears a member that this leader does not"},
     {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, BETTER_TIMEOUTS,
      "applies much faster than this leader"},

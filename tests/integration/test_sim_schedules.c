@@ -443,6 +443,8 @@ static void faults_that_meet(void **state)
     passes("knows_no_reachable_voter");
     passes("repair_needs_next_segment");
     passes("founder_has_damaged_state");
+    passes("fill_after_shortage");
+    passes("third_report");
     /* END OF CAMPAIGN */
 }
 

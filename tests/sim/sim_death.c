@@ -194,6 +194,7 @@ struct history
 {
     unsigned by_row[MAX_ROWS]; /* So many have ended by each row of the table. */
     unsigned failed_applies;   /* So many have ended because the engine has failed. */
+    unsigned reports;          /* So many have ended because the engine has reported damage. */
     unsigned failed_processes; /* So many have done that after their disk had failed. */
     /* A series is the failures of one entry in a row. A start for any other reason begins a new
      * one, because it tries the entry again. */
@@ -222,6 +223,12 @@ static unsigned steps(const struct world *w, enum step_kind kind, uint64_t id)
             s->kind == kind && s->at <= w->now && (id == 0 || s->arg[0] == 0 || s->arg[0] == id);
     }
     return count;
+}
+
+/* The third report of a damaged file counts against the entry. */
+static bool has_reported_twice(const struct node *n)
+{
+    return history_of(n)->reports >= 2 && has_damaged_state(n);
 }
 
 /* A process whose disk has returned errors counts as one fault, and so does each lasting damage. */
@@ -351,6 +358,7 @@ static const struct row
     {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_ENGINE_STORAGE, keeps_only_copy, processes, EXCUSE_ENDS_DISK},
     {RGUARD_END_START_FAILED, cannot_found, own_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_APPLY_ERROR, has_reported_twice, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_FILE_DAMAGED, has_damaged_state, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_LINKED_FILE_DAMAGED, has_damaged_link, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_NOT_LOADED, has_damaged_state, own_faults, EXCUSE_ENDS_RELOAD},
@@ -390,6 +398,7 @@ void oracle_death(struct node *n)
 {
     struct history *h = history_of(n);
     h->failed_processes += n->failed.io || n->failed.full || n->failed.lack || n->unlinked;
+    h->reports += is_named(n, RGUARD_END_FILE_DAMAGED);
     if (is_named(n, RGUARD_END_RESYNC)) {
         note_resync(n);
     }

@@ -466,7 +466,10 @@ uint64_t guarded_leader(const struct node *n)
 
 bool guarded_may_ack(const struct node *n)
 {
-    return !rguard__is_muted(&replica_of(n)->node) && takes_part(replica_of(n));
+    const struct rguard_node *node = &replica_of(n)->node;
+    /* A service still delivers the results that it had before its disk failed. They are committed. */
+    const bool delivers = n->w->submits && node->state.storage == RGUARD_STORAGE_FAILED;
+    return delivers || (!rguard__is_muted(node) && takes_part(replica_of(n)));
 }
 
 uint64_t guarded_committed(const struct node *n)

@@ -257,7 +257,10 @@ static void loaded(rguard_replica *rep, int status)
     if (!is_blocked) {
         back_off(rep, l->had_state && status == 0 ? BEHIND_FACTOR : 1);
     }
-    rep->fill.failed = status != 0 ? MAX(rep->fill.failed, l->index) : 0;
+    /* After a shortage the same snapshot will do, and a new one might find nobody to confirm it. */
+    if (status == 0 || rguard__blames_snapshot(status)) {
+        rep->fill.failed = status != 0 ? MAX(rep->fill.failed, l->index) : 0;
+    }
     if (status != 0) {
         if (l->had_state && rguard__lacks_state(&rep->node)) {
             rguard__state_lost(rep);
