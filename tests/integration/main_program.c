@@ -65,8 +65,11 @@ static int configure(void *user, struct rguard_replica_options *options)
     return 0;
 }
 
+static int given_listener = -1;
+
 static int serve_or_fail(void *user, rguard_service *svc, int listener)
 {
+    given_listener = listener;
     say("serve");
     return is("fails") ? -EIO : is("shares-loop") ? 0 : serve(user, svc, listener);
 }
@@ -134,7 +137,10 @@ static int get_seat(void *user, uint32_t seat, void *record)
 static void on_stop(void *user)
 {
     (void)user;
-    say("stop");
+    int listens = 0;
+    (void)getsockopt(given_listener, SOL_SOCKET, SO_ACCEPTCONN, &listens,
+                     &(socklen_t){sizeof(int)});
+    say(listens ? "stop, but still listening" : "stop");
 }
 
 static void on_close(void *user)

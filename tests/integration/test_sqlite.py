@@ -489,6 +489,10 @@ class Three(ClusterTest):
 
 
 class Usage(ClusterTest):
+    def test_the_flags_of_0_5_are_taken(self) -> None:
+        node = SqlNode(self).start("--repair never --defaults library --watch 1 --guilty x --handover gasp")
+        until(lambda: node.ask("SET", "a", "1") == "+OK")
+
     def test_bad_flags_are_named(self):
         node = SqlNode(self)
         self.expect(0, "^usage", "example-sqlite --help")

@@ -217,7 +217,9 @@ static const char *take_choice(const struct shared *f, const char *text,
 {
     static const int foundings[] = {RGUARD_FOUNDING_ALL_EMPTY, RGUARD_FOUNDING_AUTO,
                                     RGUARD_FOUNDING_NEVER};
-    const int choice = rguard__choice(text, f->choices);
+    /* The SQLite example has always taken two further words for --repair off. */
+    const bool is_off = f->field == FIELD(repair) && rguard__choice(text, "never or none") >= 0;
+    const int choice = rguard__choice(is_off ? "off" : text, f->choices);
     if (choice < 0) {
         return f->choices;
     }
