@@ -3,11 +3,11 @@
 # ctrl: a follower's disk has lost a write of its log, the other follower lags, the leader is down: acknowledged writes are whole only there.
 # Expected: the damaged one refuses to start, the lagging one does not lead, no write is acknowledged: unavailable, nothing lost.
 # When the old leader is back, all that was acknowledged is.
-# It needs rguard-kv, whose repair can be switched off.
+# It needs rguard-kv or a program of main.h, whose repair can be switched off.
 # shellcheck source=lib.sh
 . "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
-needs_rguard_kv 'its flag --repair off'
+needs_flags 'its flag --repair off'
 REPAIR=off # or the scrub mends the log before the kill; rguard-converge has this fault with repair
 start_cluster
 load_start

@@ -30,6 +30,7 @@ SNAPSHOT_THRESHOLD=''
 PATIENCE=${RGUARD_CHAOS_PATIENCE:-40} # seconds, of one await
 LOAD_PAUSE_US=10000                   # after each answer, before the next write
 LOAD_MAX=16000                        # writes; below what rguard-kv's INFO digests from memory
+WAIT_WEIGHT=30                        # refusals, as which a write counts that has waited its whole second
 
 declare -A INFO=()                # of the node that was asked last
 declare -a PID=() PORT=() RAFT=() # by node
@@ -118,7 +119,7 @@ begin() {
     mkfifo tick
     # shellcheck disable=SC2094 # check_shell() reads what the shell writes.
     exec 2>>shell.log {SHELL_LOG}<shell.log {TICK}<>tick {DIR_FD}<.
-    touch acked refused unknown
+    touch acked refused unknown waits
 }
 
 # The EXIT trap ends whatever is left, and prints the verdict. It may have come in the middle of anything: of
@@ -179,6 +180,11 @@ skip() {
 
 is_rguard_kv() { [[ -z $NODE_COMMAND ]]; }
 needs_rguard_kv() { is_rguard_kv || skip "it needs rguard-kv, for $*; run it without --node"; }
+# needs_flags WHAT: the same, but a program of main.h will do too, since it has the flags of rguard-kv.
+needs_flags() {
+    is_rguard_kv || [[ $(env -C "$ORIGIN" timeout 10 sh -c "exec $NODE_COMMAND --help" 2>&1 </dev/null || :) == *--repair*--metrics* ]] ||
+        needs_rguard_kv "$@"
+}
 
 # needs_failpoint SITE PROGRAM: skips the script unless the nodes accept that. No node has the id 99, so nothing fires.
 needs_failpoint() {
@@ -234,11 +240,16 @@ check_node() {
     [[ ${1:-} =~ ^[1-9]$ && -n ${PORT[$1]:-} ]] || fail "'${1:-}' is not a node"
 }
 
-# A zombie is not alive, and neither is somebody else's process with that number.
+# A zombie is not alive, and neither is somebody else's process with that number. But while a service's thread restarts
+# the process in place, the main thread is a zombie beside that thread, and may then be shown once as gone.
 is_alive() {
     local stat
-    [[ -n ${PID[$1]:-} ]] && read -r -a stat 2>/dev/null <"/proc/${PID[$1]}/stat" &&
-        [[ ${stat[3]} == "$$" && ${stat[2]} != Z ]]
+    while [[ -n ${PID[$1]:-} ]] && read -r -a stat 2>/dev/null <"/proc/${PID[$1]}/stat"; do
+        [[ ${stat[2]} == X || ${stat[19]} == 0 ]] && continue
+        [[ ${stat[3]} == "$$" && (${stat[2]} != Z || ${stat[19]} != 1) ]] && return 0
+        return 1
+    done
+    return 1
 }
 is_dead() { ! is_alive "$1"; }
 
@@ -270,10 +281,10 @@ free_ports() {
 start() {
     check_node "${1:-}"
     is_dead "$1" || fail "node $1 is running already"
-    [[ -z ${REPAIR:-} ]] || needs_rguard_kv 'its flag --repair'
+    [[ -z ${REPAIR:-} ]] || needs_flags 'its flag --repair'
     local n=$1 peers='' p program=(env -C "$ORIGIN" sh -c "exec $NODE_COMMAND \"\$@\"" sh)
     shift
-    ! is_rguard_kv || program=("$BIN/rguard-kv" --engine "${RGUARD_TEST_ENGINE:-arena}" ${REPAIR:+--repair "$REPAIR"})
+    ! is_rguard_kv || program=("$BIN/rguard-kv" --engine "${RGUARD_TEST_ENGINE:-arena}")
     for p in "${NODES[@]}"; do peers+=",$p=127.0.0.1:${RAFT[p]}"; done
     rm -f "n$n.sock"
     [[ -d n$n ]] || mkdir -m 700 "n$n"
@@ -282,7 +293,7 @@ start() {
         RGUARD_FAILPOINTS_NODE="n$n" RGUARD_FAILPOINTS_SEED="$SEED" "$@" setpriv --pdeathsig KILL \
         "${program[@]}" --id "$n" --listen "127.0.0.1:${PORT[n]}" --peers "${peers#,}" --dir "$DIR/n$n" \
         --election "$ELECTION_MS" --heartbeat "$HEARTBEAT_MS" --trace "$DIR/n$n.trace" \
-        ${SNAPSHOT_THRESHOLD:+--snapshot-threshold "$SNAPSHOT_THRESHOLD"} \
+        ${SNAPSHOT_THRESHOLD:+--snapshot-threshold "$SNAPSHOT_THRESHOLD"} ${REPAIR:+--repair "$REPAIR"} \
         {TICK}<&- {REPORT}>&- {SHELL_LOG}<&- 3>&- >>"n$n.log" 2>&1 &
     PID[n]=$! UP[n]=1 MUTE[n]=0
 }
@@ -556,7 +567,7 @@ load_run() {
         clock_us
         sent=$NOW_US
         send_command SET "$key" "$value" || :
-        IFS= read -r -t 1 -u "$fd" line || :
+        IFS= read -r -t 1 -u "$fd" line || (($? <= 128)) || seq "$WAIT_WEIGHT" >>waits
         line=${line%$'\r'}
         if [[ $line == +OK* ]]; then
             clock_us
@@ -623,11 +634,13 @@ await_acks() {
     count acked
     await "$1 more writes acknowledged" counts_beyond $((COUNT + $1)) acked
 }
+# A service does not refuse a write while it has no leader, but holds it. That tests it for longer than WAIT_WEIGHT
+# refusals would, so the file waits has that many lines for each such write.
 await_failures() {
+    local f sum=0
     check_number "${1:-}"
-    count refused; local sum=$COUNT
-    count unknown
-    await "$1 more writes not acknowledged" counts_beyond $((sum + COUNT + $1)) refused unknown
+    for f in refused unknown waits; do count "$f"; sum=$((sum + COUNT)); done
+    await "$1 more writes not acknowledged" counts_beyond $((sum + $1)) refused unknown waits
 }
 
 load_stop() {

@@ -159,3 +159,17 @@ class TestBuild(ClusterTest):
         self.expect(0, "1/1 raftguard runs correct",
                     "rguard-converge --node example-tally-test --fault oob_write --runs 1 --out out")
         self.expect(0, "defaults=600 election_ms=1000 heartbeat_ms=100 .*watch=1 .*service=1", "cat out/report.txt")
+
+    def test_rguard_chaos_puts_up_with_the_ways_of_a_service(self) -> None:
+        """It holds writes while it has no leader, and its main thread is a zombie while it restarts in place."""
+        Path("script").write_text("""
+            python3 -c 'import ctypes, threading, time
+threading.Thread(target=time.sleep, args=[60]).start(); ctypes.CDLL(None).pthread_exit(0)' &
+            PID[9]=$!
+            await 'a zombie' grep -q zombie "/proc/$!/status"
+            is_alive 9 || fail 'a process with a thread is taken for dead'
+            start_cluster; load_start; kill_node 1; kill_node 2
+            await_failures 60
+            skip 'all is well'""")
+        self.shell(f"timeout 50 $TREE/failpoints/chaos/run.sh script --bin {BIN} --node {BIN}/example-tally-test "
+                   "--out out", 2, "script +skipped .*all is well")

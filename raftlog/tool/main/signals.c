@@ -71,7 +71,7 @@ static void on_wake(uv_async_t *wake)
 int rguard_signals_open(uv_loop_t *loop, rguard_service *svc, void (*cb)(void *user, int signum),
                         void *user)
 {
-    const struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART | SA_ONSTACK};
+    const struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
     if (loop == NULL || cb == NULL) {
         return -EINVAL;
     }
