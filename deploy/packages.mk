@@ -7,8 +7,10 @@ NEEDED_guard := gcc libc6-dev
 NEEDED_wal   := $(NEEDED_guard) liburing-dev
 NEEDED_lib   := $(NEEDED_wal) $(if $(LIBRAFT),,libraft-dev) libuv1-dev libssl-dev
 WANTED_lib   := libisal-dev systemtap-sdt-dev
+# The library of main.h has an HTTP port.
+NEEDED_main  := $(NEEDED_lib) libmicrohttpd-dev
 # The tools link these, and the example on SQLite the last.
-NEEDED_build := $(NEEDED_lib) libmicrohttpd-dev liblmdb-dev libjson-c-dev liblz4-dev libsqlite3-dev
+NEEDED_build := $(NEEDED_main) liblmdb-dev libjson-c-dev liblz4-dev libsqlite3-dev
 # The job "tests" is what plain `make test` runs, and "check" all other unit and integration tests.
 NEEDED_tests := libcmocka-dev openssl g++
 WANTED_tests := python3 iproute2
@@ -76,7 +78,8 @@ GROUP_ci     := $(GROUP_common) languages kernels clients installed install mode
 JOB_NAMES    := $(sort $(patsubst WANTED_%,%,$(patsubst NEEDED_%,%,$(filter NEEDED_% WANTED_%,$(.VARIABLES)))))
 
 # $(call job_of,SOURCE) is the job whose packages it takes to compile that source.
-job_of = $(firstword $(if $(filter raftlog/tool/test_node/% raftlog/tool/common/% raftlog/tool/main/%,$(filter-out %/port,$(1))),lib) \
+job_of = $(firstword $(if $(filter raftlog/tool/main/port,$(1)),main) \
+    $(if $(filter raftlog/tool/test_node/% raftlog/tool/common/% raftlog/tool/main/%,$(1)),lib) \
     $(if $(findstring /tool/,$(1))$(filter examples/sqlite/%,$(1)),build) \
     $(if $(filter guard/% failpoints/%,$(1)),guard) $(if $(filter wal/%,$(1)),wal) lib)
 

@@ -78,8 +78,9 @@ struct rguard_program
 
     /* configure() runs when the flags are in @options and options->dir exists, and may change any
      * option, the engine too. It must create no file there before the engine's first callback.
-     * Afterwards a policy of 0 stands for RGUARD_POLICY_REWIND if the engine has arenas. It returns 0
-     * or a negative error, and may also call exit(). */
+     * Afterwards a policy of 0 stands for RGUARD_POLICY_REWIND if the engine has arenas. A test build
+     * lets it only lower a --snapshot-threshold, by which the tools force a snapshot. It returns 0 or a
+     * negative error, and may also call exit(). */
     int (*configure)(void *user, struct rguard_replica_options *options);
 
     /* stop() runs when a node that has begun to serve ends. It joins the program's threads, if they

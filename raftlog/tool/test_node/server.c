@@ -66,7 +66,8 @@ struct client
 
 static struct rguard__test_front front;
 static uv_tcp_t server;
-static LIST_HEAD(, client) clients;
+LIST_HEAD(client_list, client);
+static struct client_list clients;
 /* The service has finished these requests, the newest first, and has signalled @wake. */
 static struct request *_Atomic done;
 static uv_async_t wake;

@@ -10,6 +10,7 @@ look_in "$prefix"
 unset MAKEFLAGS
 cd "$work"
 cp "$here"/{CMakeLists.txt,user.c} .; cp user.c user.cpp
+cp "$here"/../../../examples/{tally,node}.c .
 
 main_job() {
     prints "$prefix/libexec/raftguard/rguard-kv" grep -l rguard_fp_sites "$prefix"/{bin,libexec/raftguard}/rguard-kv
@@ -54,6 +55,13 @@ never_in_silence() {
     prints '*has no effect*init_from_env*exit 0' try failpoints-static RGUARD_FAILPOINTS=wal/append=kill
 }
 
+# are_tallies SHIPPED TESTED: two builds of tally.c, of which only the second serves the tools.
+are_tallies() {
+    prints '*--metrics*' "./$1" --help
+    prints "$2" grep -l 'fails its check' "$1" "$2"
+    prints '*--guilty*' "./$2" --help
+}
+
 by_pkg_config() {
     for header in "$prefix"/include/raftguard/*.h; do
         cc -std=c11 -Wall -Werror -fsyntax-only $(pkg-config --cflags raftguard) "$header"
@@ -68,6 +76,11 @@ by_pkg_config() {
     c++ user.cpp $(pkg-config --cflags --libs raftguard raftguard-checks) -o checks-shared
     runs {c,cpp}-{shared,static} failpoints-static {heap,checks}-shared
     has_heap ./heap-shared
+    cc tally.c $(pkg-config --cflags --libs raftguard-main) -o tally
+    cc tally.c $(pkg-config --cflags --libs raftguard-test-node) -o tally-test
+    are_tallies tally tally-test
+    cc node.c $(pkg-config --cflags --libs raftguard-test-node) -o ledger
+    prints tally grep -l libmicrohttpd tally ledger "$(pkg-config --variable=libdir raftguard)/libraftguard.so.0"
     prints failpoints-static grep -l rguard_fp_sites {c,failpoints}-static
     never_in_silence
     for preload in "$(pkg-config --variable=libdir raftguard)"/librguard-{foreign,heap,storage}.so; do
@@ -80,6 +93,7 @@ by_cmake() {
     cmake --build cmake >/dev/null
     runs cmake/{c,cpp}-{shared,static} cmake/failpoints-static cmake/heap-shared
     has_heap cmake/heap-shared
+    are_tallies cmake/tally cmake/tally-test
 }
 
 # serves PROGRAM PEER_PORT: a map of one node takes a write, on the guarded heap.
