@@ -670,8 +670,8 @@ static void the_load_and_the_timeouts_follow_the_engine(void **state)
 {
     (void)state;
     static const unsigned cases[][4] = {/* write_us, read_us, rate, election_ms */
-                                        {0, 0, 1000, 150},       {500, 3000, 1000, 150},
-                                        {501, 0, 500, 150},      {6500, 3000, 50, 300},
+                                        {0, 0, 1000, 150},       {300, 3000, 1000, 150},
+                                        {301, 0, 500, 150},      {6500, 3000, 50, 300},
                                         {29000, 3000, 10, 1000}, {9000000, 0, 1, 1000}};
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         struct cv_options o = {

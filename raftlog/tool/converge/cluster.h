@@ -104,7 +104,7 @@ bool cv_port_is_free(unsigned port);
 unsigned cv_extra_ms(const struct cv_cluster *c);
 
 /* Sets o->write_us, o->read_us and o->followers_forward, by trying the running cluster @c. */
-void cv_capacity_measure(struct cv_cluster *c, struct cv_options *o);
+void cv_capacity_measure(const struct cv_cluster *c, struct cv_options *o);
 
 /* Returns the size of the largest snapshot file of node @id, or 0 if it has none. */
 uint64_t cv_snapshot_bytes(const struct cv_cluster *c, unsigned id);

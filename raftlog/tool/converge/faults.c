@@ -619,7 +619,8 @@ static void damage_all_but_leader(struct cv_supervisor *s)
         kill_and_keep_down(s, (leader + k) % n + 1);
     }
     size_t unseen = s->t->ops.n;
-    cv_await_acks(s, 2 * SOME_WRITES);
+    /* The writes that are under way are older, and may already be with the lagging nodes. */
+    cv_await_acks(s, (unsigned)cv_load_pending(s->load) + 2 * SOME_WRITES);
     begin(s);
     for (unsigned k = lagging; k < n; k++) {
         kill_and_keep_down(s, (leader + k) % n + 1);

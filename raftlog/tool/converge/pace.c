@@ -9,6 +9,8 @@
 #include "converge.h"
 #include "load.h"
 
+/* A write that comes alone is taken to cost this much more than one in a burst. */
+#define ALONE_US 200u
 /* A node's loop spends at most this long on the requests that the tool sends it at once. */
 #define BUSY_US 16000u
 /* The election timeout is at least this many requests long. The stall timeout is a sixth of it. */
@@ -18,9 +20,11 @@ void cv_pace_choose(struct cv_options *o)
 {
     /* With round rates, a second measurement mostly leads to the same load. */
     static const unsigned rates[] = {CV_RATE_PER_NODE, 500, 200, 100, 50, 20, 10, 5, 2, 1};
+    const uint64_t each_us =
+        (uint64_t)o->write_us * (o->followers_forward ? o->nodes : 1) + ALONE_US;
     for (size_t i = 0; i < sizeof rates / sizeof *rates && !o->is_rate_given; i++) {
         o->rate = rates[i];
-        if (2ull * o->rate * (o->followers_forward ? o->nodes : 1) * o->write_us <= 1000000) {
+        if (2 * each_us * o->rate <= 1000000) {
             break;
         }
     }

@@ -301,10 +301,11 @@ int cv_run_series(const struct cv_options *o, struct cv_strike *strikes, size_t 
     /* After an interruption the evidence is incomplete, so no run gets a verdict. */
     rv = cv_interrupted ? CV_INTERRUPTED : rv;
     *n = rv == 0 ? done : 0;
-    bool keep = rv < 0 && done > 1;
+    bool keep = rv < 0 && done > (o->keep ? 0 : 1);
     if (keep) {
+        keep_files(&c, &strikes[done - 1], true);
         fprintf(stderr, "rguard-converge: that was after %s; kept: %s\n",
-                strikes[done - 2].row->fault->name, c.dir);
+                done > 1 ? strikes[done - 2].row->fault->name : "the start", c.dir);
     }
     for (struct cv_strike *k = strikes; k < strikes + *n; k++) {
         judge(&c, k);

@@ -38,6 +38,10 @@ void cv_await_snapshots(struct cv_supervisor *s)
         if (s->cannot_save && !cv_cluster_said(c, id, NOT_MADE, false, why, sizeof why)) {
             (void)cv_cluster_said(c, id, "snapshot at index ", false, why, sizeof why);
         }
+        if (!s->cannot_save && cv_cluster_count(c, id, "no peer has the entry") != 0) {
+            snprintf(why, sizeof why,
+                     "its peers lag too far to confirm one; lower --rate, or raise --election");
+        }
         warnx("%s: node %u has stored no snapshot: %s", s->fault->name, id, why);
         s->error = -1;
     }
