@@ -563,9 +563,7 @@ void rguard__test_leave_loop(void)
     front.service = NULL;
     uv_unref((uv_handle_t *)&wake); /* The service still finishes the requests that it has. */
     uv_close((uv_handle_t *)&server, NULL);
-    struct client *c;
-    LIST_FOREACH(c, &clients, link)
-    {
+    for (struct client *c = LIST_FIRST(&clients); c != NULL; c = LIST_NEXT(c, link)) {
         disconnect(c);
     }
 }
