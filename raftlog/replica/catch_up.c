@@ -55,12 +55,20 @@ static bool leader_is_settled(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
     return rguard__followed(r) != 0 && rguard__nonce_of(&rep->node, rguard__followed(r)) != 0 &&
-           !rep->peers.handover.wanted && (rguard__log_term(r, rguard__stored(r)) == rguard__term(r) || rep->catch_up.full_at != 0);
+           !rep->peers.handover.wanted &&
+           (rguard__log_term(r, rguard__stored(r)) == rguard__term(r) ||
+            rep->catch_up.full_at != 0);
 }
 
-/* Tells whether this follower has slow entries to apply, and its leader is being replaced. Each step of
- * the election would wait for one of them, and its own campaign would come out of turn. */
-static bool awaits_election(const rguard_replica *rep)
+static void let_election_go_first(rguard_replica *rep)
+{
+    rguard__timeout_start(&rep->catch_up.elects_first, rguard__now(&rep->node),
+                          (uint64_t)ELECTION_TIMEOUTS * rep->node.opt.election_ms);
+}
+
+/* Each step of the election would wait for a slow entry, and this follower's own campaign would come out
+ * of turn. */
+bool rguard__awaits_election(const rguard_replica *rep)
 {
     const struct rguard_catch_up *c = &rep->catch_up;
     return c->pace != RGUARD_PACE_KEEPS_UP &&
@@ -77,7 +85,7 @@ static bool holds_commit(const rguard_replica *rep)
     if (rep->node.engine_waits_at != 0) {
         return rep->blocked.why == RGUARD_BLOCK_NONE && !rguard__awaits_state(rep);
     }
-    return awaits_election(rep) ||
+    return rguard__awaits_election(rep) ||
            (c->pace == RGUARD_PACE_FAR_BEHIND &&
             rguard__timeout_runs(&c->stores_first, rguard__now(&rep->node)) &&
             (rep->storage.appends_in_flight > 0 ||
@@ -97,7 +105,8 @@ void rguard__catch_up_limit(rguard_replica *rep, struct raft_message *m)
     if (m->type == RAFT_IO_APPEND_ENTRIES && rep->catch_up.full_at != 0 &&
         rep->transfers.receiver == NULL) {
         const uint64_t last = rguard__engine_index(&rep->node, rep->raft) + rep->catch_up.full_at;
-        rguard__rpc_keep_entries(m, (unsigned)MIN(a->n_entries, last - MIN(last, a->prev_log_index)));
+        rguard__rpc_keep_entries(m,
+                                 (unsigned)MIN(a->n_entries, last - MIN(last, a->prev_log_index)));
     }
 }
 
@@ -185,6 +194,9 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
     rguard__cost_count(&rep->catch_up.cost);
     rguard__cost_spent(rep, rep->slow.last.ms);
     rep->catch_up.applying_ms += rep->slow.last.ms;
+    if (rep->slow.last.ms > rep->node.opt.election_ms / 2) {
+        let_election_go_first(rep); /* A candidate gives up before two such entries are over. */
+    }
     if (!rguard__must_yield(rep)) {
         return;
     }
@@ -237,8 +249,7 @@ void rguard__catch_up_tick(rguard_replica *rep)
     }
     c->pauses = c->pauses && now - c->paused_ms < rep->loop.tick_ms;
     if (leader_is_settled(rep)) {
-        rguard__timeout_start(&c->elects_first, now,
-                              (uint64_t)ELECTION_TIMEOUTS * rep->node.opt.election_ms);
+        let_election_go_first(rep);
     }
     watch_pace(rep);
     watch_limit(rep);
@@ -282,7 +293,8 @@ static void watch_limit(rguard_replica *rep)
     }
     /* A replay may begin far beyond the limit. The backlog must not grow then, but a majority that needs
      * this follower cannot wait until it has shrunk. */
-    rep->catch_up.full_at = is_full ? MAX(rep->catch_up.full_at, rguard__log_last(rep->raft) - index) : 0;
+    rep->catch_up.full_at =
+        is_full ? MAX(rep->catch_up.full_at, rguard__log_last(rep->raft) - index) : 0;
 }
 
 /* Begins a pause if the applies that have just ended have used up the engine's time. A leader does not

@@ -74,6 +74,8 @@ void rguard__catch_up_to(rguard_replica *rep, uint64_t index);
 /* Counts the time of the entry @index, and ends the slice if the engine has used up its time.
  * Call it after rguard__apply_next(). */
 void rguard__catch_up_applied(rguard_replica *rep, uint64_t index);
+/* Tells whether this follower has slow entries to apply, and leaves them while its leader is being replaced. */
+bool rguard__awaits_election(const rguard_replica *rep);
 /* Tells whether the engine has used up its time, so that the loop has to do its other work first. */
 bool rguard__must_yield(const rguard_replica *rep);
 /* Gives the engine new time. Call it at every tick. */

@@ -19,7 +19,7 @@ static bool must_pause(rguard_replica *rep)
         rguard__catch_up_pause(rep);
     }
     c->is_long = c->is_long || c->pauses;
-    return c->pauses;
+    return c->pauses || rguard__awaits_election(rep);
 }
 
 static void attach_engine(rguard_replica *rep)

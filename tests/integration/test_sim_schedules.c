@@ -445,6 +445,8 @@ static void faults_that_meet(void **state)
     passes("founder_has_damaged_state");
     passes("fill_after_shortage");
     passes("third_report");
+    passes("slow_replay_lets_elect");
+    passes("short_disk_loads_wrongly");
     /* END OF CAMPAIGN */
 }
 

@@ -41,6 +41,7 @@
     P(WRONG_MAJORITY, "wrong_majority", TWO_WRONG)         \
     P(SECOND_ERROR, "second_error", TWO_WRONG)             \
     P(BLOCKING_RELOAD, "blocking_reload", NO_POLL)         \
+    P(CLOSING_LEADER, "closing_leader", NO_POLL)           \
     P(SOLE_VOTER, "sole_voter", NO_POLL)                   \
     P(NO_NOTICE, "no_notice", NO_HANDOVER)                 \
     P(UNNOTICED_CUT, "unnoticed_cut", NO_HANDOVER)         \

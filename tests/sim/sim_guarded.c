@@ -207,6 +207,14 @@ static void note_repair(struct node *n, const struct guarded *g, int rv)
     struct world *w = n->w;
     /* A disk that fails the second try too cannot be told from a damaged one. */
     n->damaged = n->damaged || g->failed_opens > 1;
+    /* On a small disk, an engine on disk gives its own snapshots up for the load of the leader's, which
+     * may have the victim's damage. */
+    if (rv == 0 && node_is_repairing(n) && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT &&
+        w->schedule->setup.on_disk && n->lasting.disk != 0 &&
+        rguard__marker(&g->rep->node, RGUARD_MARKER_REFUSED) != 0 && w->damage.n_spoiled > 0 &&
+        excused(w, EXCUSE_LATENT_DAMAGE)) {
+        n->damaged = n->lost_snapshots = true;
+    }
     if (rv == 0 && node_is_repairing(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE &&
         !n->damaged && n != w->damage.victim && !w->damage.has_spread) {
         world_fail(w, RUN_SAFETY, "node %u repairs a disk that no fault has damaged",

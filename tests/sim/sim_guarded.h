@@ -63,6 +63,8 @@ uint64_t guarded_leader(const struct node *n);
 void guarded_check(struct node *n);
 /* Returns true if @n has reloaded its state since the last check, with defaults that do so in one piece. */
 bool guarded_has_blocked_to_reload(const struct node *n);
+/* Returns true if the replica of @n is being closed. */
+bool guarded_is_closing(const struct node *n);
 /* Returns true if @n waits for a state, only one running member has one, and no confirmed snapshot of that
  * member reaches the log of @n. */
 bool guarded_awaits_confirmation(const struct node *n);

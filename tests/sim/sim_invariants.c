@@ -25,6 +25,11 @@ static void check_handover(struct node *n)
     }
 }
 
+bool guarded_is_closing(const struct node *n)
+{
+    return node_up(n) && n->raft != NULL && rguard__is_closing(&replica_of(n)->node);
+}
+
 bool guarded_has_blocked_to_reload(const struct node *n)
 {
     const rguard_replica *rep = node_up(n) && n->raft != NULL ? replica_of(n) : NULL;

@@ -303,7 +303,9 @@ static unsigned applying_members(const struct world *w)
 bool damage_is_beyond_repair(struct world *w)
 {
     const struct setup *s = &w->schedule->setup;
-    const bool is_healed = s->reports && w->schedule->defaults >= RGUARD_DEFAULTS_0_6 &&
+    const bool reports =
+        s->reports && (s->commit_fails || (w->damage.met & 1u << MET_BY_COMPACTION) == 0);
+    const bool is_healed = reports && w->schedule->defaults >= RGUARD_DEFAULTS_0_6 &&
                            !s->no_repair && !w->damage.has_spread && w->damage.victim != NULL &&
                            !world_is_sole_voter(w->damage.victim) && applying_members(w) >= 3;
     return w->damage.is_saved && w->damage.met != 0 && !is_healed &&

@@ -27,6 +27,9 @@
 #define PRIORITY_TIMEOUTS 5u
 #define MOST_DOUBLINGS    6u
 
+/* A leader that closes applies its backlog for up to this long. */
+#define CLOSING (5000 * MS)
+
 struct phase
 {
     struct world *w;
@@ -58,6 +61,10 @@ void progress_judge_loop(struct node *n)
         return;
     }
     if (n->lasting.lag != 0 && world_is_sole_voter(n) && excused(n->w, EXCUSE_SOLE_VOTER)) {
+        return;
+    }
+    if (guarded_is_closing(n) && n->busy <= n->longest_call + CLOSING &&
+        excused(n->w, EXCUSE_CLOSING_LEADER)) {
         return;
     }
     if (guarded_has_blocked_to_reload(n) && excused(n->w, EXCUSE_BLOCKING_RELOAD)) {
