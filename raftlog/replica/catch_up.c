@@ -49,15 +49,19 @@ static void follow_commit(rguard_replica *rep);
 static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
                           uint64_t committed);
 
+static bool hears_leader(const rguard_replica *rep)
+{
+    const uint64_t leader = rguard__followed(rep->raft);
+    return leader != 0 && rguard__nonce_of(&rep->node, leader) != 0 && !rep->peers.handover.wanted;
+}
+
 /* Tells whether this follower has a leader that needs nothing of it in order to serve, or only what it has
  * to apply entries for. */
 static bool leader_is_settled(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
-    return rguard__followed(r) != 0 && rguard__nonce_of(&rep->node, rguard__followed(r)) != 0 &&
-           !rep->peers.handover.wanted &&
-           (rguard__log_term(r, rguard__stored(r)) == rguard__term(r) ||
-            rep->catch_up.full_at != 0);
+    return hears_leader(rep) && (rguard__log_term(r, rguard__stored(r)) == rguard__term(r) ||
+                                 rep->catch_up.full_at != 0);
 }
 
 static void let_election_go_first(rguard_replica *rep)
@@ -98,13 +102,16 @@ static void detach_engine(rguard_replica *rep)
     rep->node.engine_waits_at = rguard__engine_index(&rep->node, rep->raft) + 1;
 }
 
-/* A member's snapshot may end after this log, which then has to get there. */
+/* A member's snapshot may end after this log, which then has to get there. And an engine that may apply
+ * nothing more frees no room, since a new leader commits only with an entry of its own term. */
 void rguard__catch_up_limit(rguard_replica *rep, struct raft_message *m)
 {
     const struct raft_append_entries *a = &m->append_entries;
+    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
     if (m->type == RAFT_IO_APPEND_ENTRIES && rep->catch_up.full_at != 0 &&
-        rep->transfers.receiver == NULL) {
-        const uint64_t last = rguard__engine_index(&rep->node, rep->raft) + rep->catch_up.full_at;
+        rep->transfers.receiver == NULL &&
+        index < MAX(rguard__committed(rep->raft), rep->catch_up.withheld)) {
+        const uint64_t last = index + rep->catch_up.full_at;
         rguard__rpc_keep_entries(m,
                                  (unsigned)MIN(a->n_entries, last - MIN(last, a->prev_log_index)));
     }
@@ -194,7 +201,7 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
     rguard__cost_count(&rep->catch_up.cost);
     rguard__cost_spent(rep, rep->slow.last.ms);
     rep->catch_up.applying_ms += rep->slow.last.ms;
-    if (rep->slow.last.ms > rep->node.opt.election_ms / 2) {
+    if (rep->slow.last.ms > rep->node.opt.election_ms / 2 && !hears_leader(rep)) {
         let_election_go_first(rep); /* A candidate gives up before two such entries are over. */
     }
     if (!rguard__must_yield(rep)) {

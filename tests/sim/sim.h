@@ -261,13 +261,15 @@ struct node
     bool damaged; /* Faults have damaged the disk, so the node may refuse to start. */
     uint64_t
         filled_in_term; /* It has begun to receive a snapshot in this term, and has not caught up. */
-    bool lost_snapshots; /* The headers of all its snapshots have once been spoiled. */
-    bool lied;           /* The disk may have lost durable data without leaving a trace. */
-    unsigned lies;       /* This counts the disk's silent faults. An ignored sync counts as two. */
-    bool unlinked;       /* A segment has been deleted under the present process. */
-    bool links_fail;     /* A hard link fails with EXDEV. */
-    uint32_t rotted_in;  /* A step has last damaged the disk in this boot, while the process ran. */
-    bool is_scrubbed;    /* That process has then run for as long as a repair may take. */
+    vtime filled_at;    /* That transfer began at this time. */
+    /* It has lost its snapshots in this boot, and has not run without a repair since; or this is 0. */
+    uint32_t lost_snapshots_in;
+    bool lied;          /* The disk may have lost durable data without leaving a trace. */
+    unsigned lies;      /* This counts the disk's silent faults. An ignored sync counts as two. */
+    bool unlinked;      /* A segment has been deleted under the present process. */
+    bool links_fail;    /* A hard link fails with EXDEV. */
+    uint32_t rotted_in; /* A step has last damaged the disk in this boot, while the process ran. */
+    bool is_scrubbed;   /* That process has then run for as long as a repair may take. */
     uint64_t copied_bytes; /* The engine has copied so many bytes of tables. */
     char verdict[160];     /* This says why the node is NODE_BROKEN. */
 

@@ -93,6 +93,7 @@ static void on_log(void *user, int level, const char *line)
     n->unjudged_result = n->unjudged_result || strstr(line, "a member has gone beyond it") != NULL;
     if (strstr(line, "receiving the snapshot at") != NULL && n->raft != NULL) {
         n->filled_in_term = n->raft->current_term;
+        n->filled_at = w->now;
     }
     w->preferences += strstr(line, "has a higher priority") != NULL;
     w->alarms += level >= RGUARD_LOG_ERROR;
@@ -213,7 +214,8 @@ static void note_repair(struct node *n, const struct guarded *g, int rv)
         w->schedule->setup.on_disk && n->lasting.disk != 0 &&
         rguard__marker(&g->rep->node, RGUARD_MARKER_REFUSED) != 0 && w->damage.n_spoiled > 0 &&
         excused(w, EXCUSE_LATENT_DAMAGE)) {
-        n->damaged = n->lost_snapshots = true;
+        n->damaged = true;
+        n->lost_snapshots_in = n->boot;
     }
     if (rv == 0 && node_is_repairing(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE &&
         !n->damaged && n != w->damage.victim && !w->damage.has_spread) {
@@ -474,10 +476,12 @@ uint64_t guarded_leader(const struct node *n)
 
 bool guarded_may_ack(const struct node *n)
 {
-    const struct rguard_node *node = &replica_of(n)->node;
-    /* A service still delivers the results that it had before its disk failed. They are committed. */
-    const bool delivers = n->w->submits && node->state.storage == RGUARD_STORAGE_FAILED;
-    return delivers || (!rguard__is_muted(node) && takes_part(replica_of(n)));
+    return !rguard__is_muted(&replica_of(n)->node) && takes_part(replica_of(n));
+}
+
+bool guarded_disk_has_failed(const struct node *n)
+{
+    return replica_of(n)->node.state.storage == RGUARD_STORAGE_FAILED;
 }
 
 uint64_t guarded_committed(const struct node *n)

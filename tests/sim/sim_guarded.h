@@ -69,6 +69,9 @@ bool guarded_is_closing(const struct node *n);
  * member reaches the log of @n. */
 bool guarded_awaits_confirmation(const struct node *n);
 
+/* Returns true if a write to the disk of @n has failed, so that its process is about to end. */
+bool guarded_disk_has_failed(const struct node *n);
+
 /* Returns true if the node may acknowledge operations now. */
 bool guarded_may_ack(const struct node *n);
 

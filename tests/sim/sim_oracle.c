@@ -684,7 +684,9 @@ void oracle_op(struct op *op)
     /* A query that has met damage is answered from the state that was rebuilt for it. */
     const bool is_rebuilt = op->kind == OP_GET && w->schedule->setup.is_drawn &&
                             strcmp(guarded_state(n), "rolled_back") == 0;
-    if (!guarded_may_ack(n) && !is_rebuilt) {
+    /* A service still delivers the results of writes that it had applied before its disk failed. */
+    const bool is_delivered = op->kind == OP_SET && w->submits && guarded_disk_has_failed(n);
+    if (!guarded_may_ack(n) && !is_rebuilt && !is_delivered) {
         world_fail(w, RUN_SAFETY, "node %u acknowledges op %llu and is %s", (unsigned)n->id,
                    UINT(op->id), guarded_state(n));
     }

@@ -152,7 +152,7 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
             break;
         case DAMAGE_SNAPSHOTS:
             spoil_files(n, "snapshot-", 100);
-            n->lost_snapshots = true;
+            n->lost_snapshots_in = n->boot;
             break;
         case DAMAGE_END:
             lose_end(n, some, last, chance % 3);

@@ -72,10 +72,6 @@ static void repair_offered(rguard_replica *rep, struct rguard_damage_summary bef
         rguard__say(&rep->node, RGUARD_LOG_WARN, "log: a repair has failed: %s",
                     rguard_strerror(rv));
     }
-    /* A log that waits for its repair takes no entries, so it does not need its next segment. */
-    if (rv == -ENOSPC && rguard__is_repairing(&rep->node)) {
-        rguard_wal_yield(rep->node.wal);
-    }
     const struct rguard_damage_summary now = rguard__wal_damage(rep->node.wal);
     if (rv == 0 && now.records < before.records) {
         rguard__fetch_restart_sweeps(&rep->peers);
@@ -497,7 +493,9 @@ static bool has_no_cluster_id(const rguard_replica *rep)
     } else if (has_none) {
         uint64_t term, vote;
         rguard_wal_meta_get(rep->node.wal, &term, &vote);
-        has_none = term > 1; /* In the first term no leader has written anything. */
+        /* A directory that has never had more than the first entry has nothing to lose. */
+        has_none = term > 1 || rguard_wal_last_index(rep->node.wal) > 1 ||
+                   rguard__wal_damage(rep->node.wal).last > 1;
     }
     return has_none;
 }

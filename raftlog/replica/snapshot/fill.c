@@ -11,6 +11,7 @@
 #include "raftlog/storage/snapshot.h"
 #include "wal/repair/member.h"
 
+#include <errno.h>
 #include <inttypes.h>
 #include <sys/param.h>
 
@@ -257,8 +258,8 @@ static void loaded(rguard_replica *rep, int status)
     if (!is_blocked) {
         back_off(rep, l->had_state && status == 0 ? BEHIND_FACTOR : 1);
     }
-    /* After a shortage the same snapshot will do, and a new one might find nobody to confirm it. */
-    if (status == 0 || rguard__blames_snapshot(status)) {
+    /* No newer snapshot would help against these errors, and it might find nobody to confirm it. */
+    if (status != -EXDEV && status != -EMFILE && status != -ENFILE) {
         rep->fill.failed = status != 0 ? MAX(rep->fill.failed, l->index) : 0;
     }
     if (status != 0) {

@@ -108,12 +108,14 @@ bool lasting_end(struct world *w)
     return had;
 }
 
-/* Tells whether a member other than @n has been offered a snapshot by @leader, and has yet to catch up. */
+/* Tells whether a member other than @n has been offered a snapshot by @leader, and is not overdue in catching up. */
 static bool fills_another(const struct node *leader, const struct node *n)
 {
     bool fills = false;
     FOR_EACH_NODE (x, n->w) {
-        fills = fills || (x != n && node_up(x) && x->filled_in_term == leader->raft->current_term);
+        fills = fills || (x != n && node_up(x) && x->filled_in_term == leader->raft->current_term &&
+                          n->w->now - x->filled_at <
+                              bound_catch_up(n->w->schedule, n->w->model.n) + bound_lag(n->w));
     }
     return fills;
 }
@@ -186,6 +188,7 @@ void lasting_observe(struct node *n)
         return;
     }
     n->filled_in_term = log_last(n->raft) >= n->w->model.n ? 0 : n->filled_in_term;
+    n->lost_snapshots_in = n->boot > n->lost_snapshots_in ? 0 : n->lost_snapshots_in;
     n->was_sole_voter = rguard__conf_lone(&n->raft->configuration, n->id);
     n->has_trimmed_log |=
         rguard__snapshot_index(n->raft) != 0 && rguard_wal_first_index(guarded_log(n)) != 1;
@@ -246,9 +249,9 @@ static bool has_lost_data(const struct node *n)
     if (!is_hit(n)) {
         return false;
     }
-    return node_is_repairing(n)
-               ? !guarded_has_log(n) || n->lost_snapshots || n->repair.discarded || may_be_torn(n)
-               : !guarded_votes(n);
+    return node_is_repairing(n) ? !guarded_has_log(n) || n->lost_snapshots_in != 0 ||
+                                      n->repair.discarded || may_be_torn(n)
+                                : !guarded_votes(n);
 }
 
 /* The others cannot tell that a replica has diverged unless a majority has the right digest. */

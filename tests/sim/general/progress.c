@@ -63,8 +63,8 @@ void progress_judge_loop(struct node *n)
     if (n->lasting.lag != 0 && world_is_sole_voter(n) && excused(n->w, EXCUSE_SOLE_VOTER)) {
         return;
     }
-    if (guarded_is_closing(n) && n->busy <= n->longest_call + CLOSING &&
-        excused(n->w, EXCUSE_CLOSING_LEADER)) {
+    if (guarded_is_closing(n) && n->raft->state == RAFT_LEADER &&
+        n->busy <= n->longest_call + CLOSING && excused(n->w, EXCUSE_CLOSING_LEADER)) {
         return;
     }
     if (guarded_has_blocked_to_reload(n) && excused(n->w, EXCUSE_BLOCKING_RELOAD)) {
