@@ -70,6 +70,7 @@ void rguard__succession_tick(rguard_replica *rep)
     rguard__handover_rank(&rep->peers);
     rguard__filling_tick(rep);
     struct rguard_succession *s = &rep->succession;
+    s->first_tick_ms = s->ticked_ms == 0 ? rguard__now(&rep->node) : s->first_tick_ms;
     forgive_willing_leader(rep);
     if (rguard__takes_proposals(rep->raft) &&
         rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
@@ -77,7 +78,10 @@ void rguard__succession_tick(rguard_replica *rep)
         give_way_if_replaying(rep);
     } else {
         s->replay_ticks = s->overload_ms = s->better_ms = 0;
-        s->never_heard = UINT32_MAX;
+        /* The others may still hear a machine that was lost just before this process began. */
+        const uint64_t age_ms = rguard__now(&rep->node) - s->first_tick_ms;
+        s->never_heard =
+            age_ms >= (uint64_t)BETTER_TIMEOUTS * rep->node.opt.election_ms ? UINT32_MAX : 0;
     }
     s->never_heard &= rep->peers.fitness.unheard;
     s->ticked_ms = rguard__now(&rep->node);

@@ -9,6 +9,7 @@ struct rguard_succession
 {
     /* These bits of fitness.unheard have been set ever since before this node began to lead. */
     uint32_t never_heard;
+    uint64_t first_tick_ms; /* The first tick of this process came at this time. */
     /* The entry at the index @due has been known to be committed for this many ticks. */
     uint64_t due, due_ticks;
     /* For this many ticks this node has led without having applied the first entry of its term. */

@@ -447,6 +447,7 @@ static void faults_that_meet(void **state)
     passes("third_report");
     passes("slow_replay_lets_elect");
     passes("short_disk_loads_wrongly");
+    passes("lost_machine_is_still_heard");
     /* END OF CAMPAIGN */
 }
 

@@ -217,6 +217,12 @@ void node_break(struct node *n, const char *why)
         gone(n);
     }
     n->state = NODE_BROKEN;
+    for (struct node *x = n->w->nodes; x < n->w->nodes + n->w->n && n->w->schedule->setup.is_drawn;
+         x++) {
+        if (x != n) {
+            net_path_dies(n, x); /* Its machine may have lost power without closing a connection. */
+        }
+    }
     n->w->count.broken++;
     trace_note(n->w, "broken: %s", why);
     snprintf(n->verdict, sizeof n->verdict, "%s", why);

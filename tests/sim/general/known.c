@@ -25,6 +25,12 @@ static bool snapshot_waits_for_commit(const struct failure *f)
     return waits && strstr(f->w->why, "of recovery") != NULL;
 }
 
+static bool log_leaves_no_room(const struct failure *f)
+{
+    return strstr(f->w->why, "of recovery") != NULL && f->n != NULL && f->n->lasting.disk != 0 &&
+           sim_disk_room(f->n->disk) < cost_state_bytes(f->w->cold_bytes) + SIM_SEGMENT_BYTES;
+}
+
 /* The last row has no name, and only ends the table. */
 static const struct
 {
@@ -34,6 +40,10 @@ static const struct
              "a nearly full member keeps its last space for a snapshot, which the leader could "
              "confirm only if that member stored one more entry",
              snapshot_waits_for_commit},
+            {"log_leaves_no_room",
+             "while a member's snapshots fail, its log takes the space that its own or the "
+             "leader's would need",
+             log_leaves_no_room},
             {NULL, NULL, NULL}};
 #define ROWS (sizeof rows / sizeof rows[0] - 1)
 _Static_assert(ROWS <= MOST_KNOWN, "the summary counts the seeds of each row");

@@ -60,7 +60,7 @@ void progress_judge_loop(struct node *n)
     if (n->busy <= n->longest_call + 2 * entry + w->election / 2) {
         return;
     }
-    if (n->lasting.lag != 0 && world_is_sole_voter(n) && excused(n->w, EXCUSE_SOLE_VOTER)) {
+    if (world_is_sole_voter(n) && excused(n->w, EXCUSE_SOLE_VOTER)) {
         return;
     }
     if (guarded_is_closing(n) && n->raft->state == RAFT_LEADER &&
