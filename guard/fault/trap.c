@@ -26,7 +26,7 @@
  *     calls: pthread_getcpuclockid pthread_self pthread_sigmask sigaction sigaddset sigismember
  *     calls: _setjmp abort mprotect sigemptyset strcmp syscall timerfd_settime unlink write
  *
- * As process 1, or during exit():
+ * As process 1, during exit(), or in place of a restart:
  *
  *     calls: _exit
  *

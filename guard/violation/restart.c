@@ -22,6 +22,7 @@
 #include "guard/support/output.h"
 #include "guard/support/proc.h"
 #include "guard/support/support.h"
+#include "guard/violation/ending.h"
 #include "guard/violation/exit.h"
 #include "guard/violation/old_image.h"
 #include "guard/violation/stack.h"
@@ -111,6 +112,9 @@ static uint64_t loaded_ns;
 static pid_t enabled_by;
 static unsigned enabled;
 static int spare_fd = -1;
+/* This is the status of rguard_restart_forgo(), or REPLACING once it is too late for that, or 0. */
+static int ending_status;
+#define REPLACING (-1)
 /* The thread that has enabled restarts had this priority, and blocked these signals. */
 static struct rguard__priority usual_priority;
 static sigset_t usually_blocked;
@@ -242,6 +246,16 @@ void rguard__restart_reaps(pid_t pid, bool reaps)
                                         __ATOMIC_ACQ_REL, __ATOMIC_RELAXED)) {
             return;
         }
+    }
+}
+
+void rguard_restart_forgo(int status)
+{
+    int was = 0;
+    if (!__atomic_compare_exchange_n(&ending_status, &was, status, false, __ATOMIC_ACQ_REL,
+                                     __ATOMIC_ACQUIRE) &&
+        was == REPLACING) {
+        _exit(status);
     }
 }
 
@@ -463,11 +477,22 @@ static void yield_to_exit(void)
     }
 }
 
+/* Exits if the process has been asked to end. A later request exits by itself. */
+static void yield_to_ending(void)
+{
+    const int status = __atomic_exchange_n(&ending_status, REPLACING, __ATOMIC_ACQ_REL);
+    if (status > 0) {
+        say("the process is not restarted: ", "it has been asked to end");
+        _exit(status);
+    }
+}
+
 /* An obstacle does not stop the attempt, because many programs can start in spite of one. The old
  * libraries cannot be loaded again, so after an upgrade only the new program fits. */
 static void replace_image(void)
 {
     yield_to_exit();
+    yield_to_ending();
     const char *obstacle = rguard__start_obstacle(start);
     if (obstacle != NULL) {
         say(RGUARD__RESTART_IN_DOUBT, obstacle);

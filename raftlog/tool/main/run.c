@@ -8,6 +8,7 @@
  * Invariant: nothing is opened after a wrong flag, and the directory is not touched when the
  * clients' port is taken. */
 #include "guard/support/words.h"
+#include "guard/violation/ending.h"
 #include "parts.h"
 #include "raftlog/tool/common/address.h"
 #include "raftlog/tool/common/log.h"
@@ -89,6 +90,7 @@ static void end(void)
 /* Has the main thread end the node with the exit status @code, unless it is ending. */
 static void ask_to_end(int code, const char *what, const char *why)
 {
+    rguard_restart_forgo(code);
     pthread_mutex_lock(&node.mutex);
     if (node.state != ENDING && node.code == 0) {
         kv_say(code == EXIT_FAILURE ? RGUARD_LOG_ERROR : RGUARD_LOG_INFO, "%s: %s", what, why);

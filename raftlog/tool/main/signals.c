@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The signals of a node. A handler only wakes the loop, which does the rest. It is not libuv's,
  * because a second SIGTERM must end the process also while that loop waits for a replica that hangs. */
+#include "guard/violation/ending.h"
 #include "parts.h"
 #include "raftlog/tool/common/log.h"
 
 #include <errno.h>
 #include <signal.h>
 #include <stdatomic.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 static struct
@@ -30,6 +32,9 @@ static void on_signal(int signum)
     if (signum != SIGHUP &&
         (atomic_exchange(&signals.ending, signum) != 0 || signals.state == CLOSED)) {
         _exit(128 + signum);
+    }
+    if (signum != SIGHUP) {
+        rguard_restart_forgo(EXIT_FAILURE);
     }
     signals.handlers++;
     if (signals.state == OPEN) {

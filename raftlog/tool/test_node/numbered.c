@@ -29,6 +29,7 @@
 #include <uv.h>
 
 #include "guard/support/testing.h"
+#include "guard/violation/ending.h"
 #include "parts.h"
 
 /* The table reserves this much address space, which is enough for ten million writes. */
@@ -212,22 +213,26 @@ enum { PASSES, FAILS, NOTHING_TO_CHECK };
 
 struct last_check
 {
-    uint64_t applied_index, n;
+    /* So many commands have @passed, and number @n is being checked. */
+    uint64_t applied_index, passed, n;
 };
 
-/* Runs as a guarded read, so no worker is loading the table meanwhile. */
+/* Runs as a guarded read, so no worker is loading the table meanwhile. It takes the oldest and the
+ * newest commands in turn, because there may be no time for all. */
 static int check_one(void *what)
 {
-    const struct last_check *c = what;
-    if (c->n >= count || c->applied_index < last_index) {
+    struct last_check *c = what;
+    if (c->passed >= count || c->applied_index < last_index) {
         return NOTHING_TO_CHECK;
     }
+    c->n = c->passed % 2 == 0 ? c->passed / 2 : count - 1 - c->passed / 2;
     return author.check(inner.user, c->n, count) ? PASSES : FAILS;
 }
 
 bool rguard__test_find_wrong_command(rguard_replica *replica, uint64_t *n)
 {
     struct rguard_replica_info info = {.size = sizeof info};
+    rguard_restart_forgo(EXIT_FAILURE);
     if (rguard_replica_info(replica, &info) != 0 || info.ladder != RGUARD_LADDER_SERVING ||
         RGUARD_TEST_OFF("test_node_last_check")) {
         return false;
@@ -235,8 +240,15 @@ bool rguard__test_find_wrong_command(rguard_replica *replica, uint64_t *n)
     const uint64_t deadline = uv_hrtime() + LAST_CHECK_NS;
     struct last_check c = {.applied_index = info.applied_index};
     int rc;
-    while ((rc = rguard_replica_read(replica, check_one, &c)) == PASSES && uv_hrtime() < deadline) {
-        c.n++;
+    while ((rc = rguard_replica_read(replica, check_one, &c)) == PASSES && ++c.passed < count) {
+        if (uv_hrtime() >= deadline) {
+            char line[120];
+            snprintf(line, sizeof line,
+                     "the last check had time for only %" PRIu64 " of %" PRIu64 " commands",
+                     c.passed, count);
+            rguard_log_stderr(NULL, RGUARD_LOG_WARN, line);
+            break;
+        }
     }
     *n = c.n;
     return rc == FAILS || rc == RGUARD_EVIOLATION;

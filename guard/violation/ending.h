@@ -1,0 +1,13 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_GUARD_ENDING_H
+#define RGUARD_GUARD_ENDING_H
+
+#include <raftguard/version.h>
+
+/* Says that the process has been asked to end. Where it would restart in place, which forgets that,
+ * it exits with @status instead. The first call counts, and @status is not 0. This is signal-safe.
+ *
+ * It is no part of the API, and is exported only for the archives of main.h and test_node.h. */
+RGUARD_API void rguard_restart_forgo(int status);
+
+#endif
