@@ -2,7 +2,7 @@
 
 /* Parses and compares network addresses.
  *
- *     address = ( name | IPv4 | "[" IPv6 "]" ) ":" port
+ *     address = ( name | IPv4 | "[" IPv6 [ "%" zone ] "]" ) ":" port
  *
  * An accepted address has no blank, quote or control character, so it can be printed anywhere. */
 
@@ -29,11 +29,22 @@ bool kv_number(const char *text, uint64_t min, uint64_t max, uint64_t *out)
     return true;
 }
 
-static bool is_host(const char *host, bool bracketed)
+static bool is_ipv6(const char *host)
 {
     struct in6_addr unused;
-    if (bracketed || host[strspn(host, NUMERIC)] == '\0') {
-        return inet_pton(bracketed ? AF_INET6 : AF_INET, host, &unused) == 1;
+    char bare[KV_HOST_CAP];
+    const char *zone = strchr(host, '%');
+    snprintf(bare, sizeof bare, "%.*s", (int)strcspn(host, "%"), host);
+    return inet_pton(AF_INET6, bare, &unused) == 1 &&
+           (zone == NULL ||
+            (zone[1] != '\0' && zone[1 + strspn(zone + 1, NUMERIC LETTERS)] == '\0'));
+}
+
+static bool is_host(const char *host)
+{
+    struct in_addr unused;
+    if (host[strspn(host, NUMERIC)] == '\0') {
+        return inet_pton(AF_INET, host, &unused) == 1;
     }
     return host[0] != '.' && host[0] != '-' && host[strspn(host, NUMERIC LETTERS)] == '\0';
 }
@@ -49,7 +60,7 @@ bool kv_address_split(const char *text, char host[KV_HOST_CAP], uint16_t *port)
     int skip = bracketed ? 1 : 0;
     snprintf(host, KV_HOST_CAP, "%.*s", (int)(colon - text) - 2 * skip, text + skip);
     *port = (uint16_t)number;
-    return is_host(host, bracketed);
+    return bracketed ? is_ipv6(host) : is_host(host);
 }
 
 bool kv_address(const char *text, char out[KV_ADDRESS_CAP])

@@ -38,7 +38,8 @@ static const struct shared
     {"founding", "auto|all-empty|never", CHOICE, FIELD(founding), "all-empty, auto or never",
      "never: an empty directory waits for a leader. Use it for\n"
      "every start after the cluster's first. all-empty: it founds a cluster\n"
-     "only if all peers answer that they are empty"},
+     "only if all peers answer that they are empty. auto: if a majority does.\n"
+     "Default all-empty, unless the program chooses (rguard-kv: auto)"},
     {"address", "HOST:PORT", ADDRESS, FIELD(address), NULL,
      "instead of --peers: this node's raft address"},
     {"join", "HOST:PORT", ADDRESS, FIELD(join), NULL,
@@ -215,7 +216,7 @@ static const char *take_peers(const char *text, struct rguard_replica_options *o
 static const char *take_choice(const struct shared *f, const char *text,
                                struct rguard_replica_options *o)
 {
-    static const int foundings[] = {RGUARD_FOUNDING_ALL_EMPTY, RGUARD_FOUNDING_AUTO,
+    static const int foundings[] = {RGUARD_FOUNDING_ALL_EMPTY, RGUARD_FOUNDING_MAJORITY,
                                     RGUARD_FOUNDING_NEVER};
     /* The SQLite example has always taken two further words for --repair off. */
     const bool is_off = f->field == FIELD(repair) && rguard__choice(text, "never or none") >= 0;
@@ -357,7 +358,9 @@ static int complete(struct rguard_replica_options *o)
     if (o->announce == NULL && !rguard__flag_is_own("listen")) {
         o->announce = rguard_flag_value("listen");
     }
-    o->watch = o->watch && !o->no_notice;
+    if (o->no_notice && (rguard_flag_value("watch") == NULL || rguard__flag_is_own("watch"))) {
+        o->watch = false;
+    }
     return -1;
 }
 
