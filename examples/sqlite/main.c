@@ -84,6 +84,7 @@ static int configure(void *user, struct rguard_replica_options *o)
 {
     const char *watch = rguard_flag_value("watch");
     (void)user;
+    server_check_address(rguard_flag_value("listen"));
     o->loop = uv_default_loop(); /* The clients share the replica's loop. */
     if (is_measured) {
         o->defaults = RGUARD_DEFAULTS_0_5;

@@ -7,6 +7,7 @@
 #include <err.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <netdb.h>
 #include <poll.h>
 #include <stdlib.h>
 #include <string.h>
@@ -242,6 +243,26 @@ static bool is_loopback(const struct sockaddr_storage *at)
                      (IN6_IS_ADDR_V4MAPPED(six) && six->s6_addr[12] == 127);
 }
 
+#define NOT_LOOPBACK "--listen: not a loopback address, and this program has no passwords"
+
+void server_check_address(const char *address)
+{
+    char host[256];
+    struct addrinfo *found;
+    const int brackets = address[0] == '[';
+    snprintf(host, sizeof host, "%.*s", (int)(strrchr(address, ':') - address) - 2 * brackets,
+             address + brackets);
+    if (getaddrinfo(host, NULL, NULL, &found) == 0) {
+        struct sockaddr_storage at = {0};
+        memcpy(&at, found->ai_addr, found->ai_addrlen);
+        freeaddrinfo(found);
+        if (!is_loopback(&at)) {
+            errx(1, NOT_LOOPBACK);
+        }
+    }
+}
+
+/* The socket is checked too, because a name may have been resolved to another address for it. */
 int server_start(void *user, rguard_service *svc, int socket)
 {
     struct sockaddr_storage at = {0};
@@ -250,7 +271,7 @@ int server_start(void *user, rguard_service *svc, int socket)
     uv_tcp_init(uv_default_loop(), &listener);
     if (getsockname(socket, (struct sockaddr *)&at, &(socklen_t){sizeof at}) != 0 ||
         !is_loopback(&at)) {
-        warnx("--listen: not a loopback address, and this program has no passwords");
+        warnx(NOT_LOOPBACK);
         return -EACCES;
     }
     /* The socket belongs to the library, and libuv closes the descriptor that it is given. */

@@ -27,6 +27,8 @@ extern uint32_t deadline_ms;
 
 /* ---- server.c -------------------------------------------------------------------------------- */
 
+/* Exits if the well-formed "host:port" @address is not on loopback. */
+void server_check_address(const char *address);
 /* Begins to accept clients at the listening @socket, which must be on loopback. Returns 0 or -errno. */
 int server_start(void *user, rguard_service *svc, int socket);
 /* Closes all connections. */

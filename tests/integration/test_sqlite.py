@@ -501,4 +501,4 @@ class Usage(ClusterTest):
         self.expect(64, "--election x: not a number", node.line("--election x"))
         self.expect(64, "expected ID=HOST:PORT", node.line("", "--peers 1"))
         self.expect(64, "example or library", node.line("--defaults none"))
-        self.expect(1, "not a loopback address", node.line(f"--listen 0.0.0.0:{node.port}"))
+        self.expect(1, r"\A.*not a loopback address.*\n?\Z", node.line(f"--listen 0.0.0.0:{node.port}"))
