@@ -3,7 +3,7 @@
  * is added, or the line "?", and gets the sum.
  *
  *     cc tally.c $(pkg-config --cflags --libs raftguard-main raftguard-heap) -o tally
- *     cc tally.c $(pkg-config --cflags --libs raftguard-test-node raftguard-heap) -o tally-test */
+ *     cc tally.c $(pkg-config --cflags --libs raftguard-test-node raftguard-heap libmicrohttpd) -o tally-test */
 #define _GNU_SOURCE 1
 #include <errno.h>
 #include <inttypes.h>
@@ -71,10 +71,23 @@ static int read_sum(void *answer, const void *query, size_t len)
     return 0;
 }
 
-/* A thread serves each client, until a line is too long or cut short. */
+/* Returns false if the line is too long or cut short. A FILE would hold up exit() (main.h). */
+static bool read_line(int fd, char *line, size_t cap)
+{
+    for (size_t n = 0; n < cap && read(fd, &line[n], 1) == 1; n++) {
+        if (line[n] == '\n') {
+            line[n] = '\0';
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A thread serves each client. */
 static void *talk(void *client)
 {
-    for (char line[32], *end; fgets(line, sizeof line, client) != NULL && strchr(line, '\n');) {
+    const int fd = (int)(intptr_t)client;
+    for (char line[32], *end; read_line(fd, line, sizeof line);) {
         uint64_t answer = 0, amount = strtoull(line, &end, 10);
         int rc = -EINVAL;
         if (line[0] == '?') {
@@ -83,12 +96,12 @@ static void *talk(void *client)
             rc = rguard_submit(service, &amount, sizeof amount, TIMEOUT_MS, copy_sum, &answer);
         }
         if (rc == 0) {
-            dprintf(fileno(client), "%" PRIu64 "\n", answer);
+            dprintf(fd, "%" PRIu64 "\n", answer);
         } else {
-            dprintf(fileno(client), "ERR %s\n", rguard_strerror(rc));
+            dprintf(fd, "ERR %s\n", rguard_strerror(rc));
         }
     }
-    fclose(client);
+    close(fd);
     return NULL;
 }
 
@@ -97,13 +110,12 @@ static int serve(void *user, rguard_service *svc, int listener)
     (void)user;
     service = svc;
     for (int fd; (fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC)) >= 0 || errno != EINVAL;) {
-        FILE *client = fd >= 0 ? fdopen(fd, "r") : NULL;
         pthread_t thread;
-        if (client != NULL && pthread_create(&thread, NULL, talk, client) == 0) {
+        if (fd >= 0 && pthread_create(&thread, NULL, talk, (void *)(intptr_t)fd) == 0) {
             pthread_detach(thread);
             continue;
         }
-        (void)(client != NULL ? fclose(client) : close(fd));
+        close(fd);
         usleep(10000); /* Descriptors or memory have run out for now. */
     }
     return 0;

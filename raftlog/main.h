@@ -15,8 +15,8 @@
  * HTTP port of --metrics, SIGTERM and SIGHUP, and systemd's notices (docs/reference/main.md).
  *
  * This is an archive beside the library, which pkg-config knows as raftguard-main. Linked with
- * raftguard-test-node or raftguard-asan instead, a program that has command() and check() is a node
- * for rguard-converge, rguard-chaos and rguard-sanitize, with the same options.
+ * raftguard-test-node or raftguard-asan instead, and libmicrohttpd, a program that has command() and
+ * check() is a node for rguard-converge, rguard-chaos and rguard-sanitize, with the same options.
  *
  * A process has one command line, one port and one set of signals, so there are no handles. */
 
@@ -58,8 +58,9 @@ struct rguard_program
      * flag "listen" of its own, and gets -1.
      *
      * serve() runs ON A THREAD OF ITS OWN, and need not return. If configure() has set options.loop,
-     * the main thread runs that loop, and calls serve(), which must then return. It returns 0, or a negative error, which ends
-     * the node. */
+     * the main thread runs that loop, and calls serve(), which must then return. It returns 0, or a
+     * negative error, which ends the node. Do not wait for a client in fgets() or another call that
+     * locks a FILE, because from glibc 2.38 on exit() waits for that lock. */
     int (*serve)(void *user, rguard_service *svc, int listener);
 
     /* These two are as in struct rguard_test_node (test_node.h): command() writes command number @n
@@ -165,7 +166,8 @@ RGUARD_API void rguard_port_close(void);
 /* Takes SIGTERM, SIGINT and SIGHUP, tells systemd that the node is ready, and feeds systemd's watchdog
  * from @loop for as long as the loop of @svc answers. SIGHUP has the keys of @svc read again. Each
  * signal is then passed to @cb, with @user, on @loop. After SIGTERM or SIGINT, @cb should call
- * rguard_signals_close() and close the service. A second one ends the process at once.
+ * rguard_signals_close() and close the service. A second one ends the process at once, and
+ * a fault that would restart it in place ends it with status 1.
  *
  * @svc:    may be NULL.
  * Errors:  -EBUSY if it has been called before; -EINVAL; those of libuv.

@@ -32,11 +32,11 @@ jobs:
           submodules: true
       - name: Build
         run: |
-          make -C raftguard deps FOR=lib
+          make -C raftguard deps FOR=main
           make -C raftguard -j"$(nproc)" VARIANT="$KIND" lib
           lib=$PWD/raftguard/build/$KIND
           cc -g -O1 -fno-omit-frame-pointer "$FLAGS" -Iraftguard/build/include src/*.c \
-            -L"$lib" -Wl,-rpath,"$lib" -lraftguard-test-node -lraftguard -luv -o node
+            -L"$lib" -Wl,-rpath,"$lib" -lraftguard-test-node -lraftguard -luv -lmicrohttpd -o node
       - run: raftguard/asan-ci/run --node ./node --tools "$TOOLS"
       - uses: actions/upload-artifact@v6
         if: ${{ !cancelled() }}

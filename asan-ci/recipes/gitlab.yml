@@ -13,12 +13,12 @@ sanitizers:
       - {TOOLS: valgrind, KIND: plain, FLAGS: -gdwarf-4}
   before_script:
     - apt-get update && apt-get install -y make python3
-    - make -C raftguard deps FOR=lib
+    - make -C raftguard deps FOR=main
   script:
     - make -C raftguard -j"$(nproc)" VARIANT="$KIND" lib
     - lib=$PWD/raftguard/build/$KIND
     - cc -g -O1 -fno-omit-frame-pointer "$FLAGS" -Iraftguard/build/include src/*.c
-      -L"$lib" -Wl,-rpath,"$lib" -lraftguard-test-node -lraftguard -luv -o node
+      -L"$lib" -Wl,-rpath,"$lib" -lraftguard-test-node -lraftguard -luv -lmicrohttpd -o node
     - raftguard/asan-ci/run --node ./node --tools "$TOOLS"
   artifacts:
     when: always

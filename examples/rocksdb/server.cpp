@@ -3,7 +3,7 @@
  * Linked with the test library, it is a node for rguard-converge, rguard-chaos and rguard-sanitize.
  *
  *     c++ -std=c++17 -g -O2 server.cpp store.cpp $(pkg-config --cflags --libs raftguard-main raftguard-heap) -lrocksdb -o server
- *     c++ -std=c++17 -g server.cpp store.cpp $(pkg-config --cflags --libs raftguard-test-node raftguard-heap) -lrocksdb -o node */
+ *     c++ -std=c++17 -g server.cpp store.cpp $(pkg-config --cflags --libs raftguard-test-node raftguard-heap libmicrohttpd) -lrocksdb -o node */
 #include "store.hpp"
 
 #include <raftguard/main.h>
@@ -14,7 +14,7 @@
 #include <cinttypes>
 #include <cstdio>
 #include <cstdlib>
-#include <cstring>
+#include <new>
 #include <system_error>
 #include <thread>
 
@@ -47,32 +47,46 @@ std::string answer(std::string_view line)
     return value ? "OK " + *value : "OK";
 }
 
-/* A thread serves each client. A line that the end of the connection has cut short is dropped. */
-void talk(FILE *client)
+/* Answers each line, until the connection ends. A line that is cut short or has a NUL is dropped. */
+void answer_lines(int fd)
 {
-    char *line = nullptr;
-    size_t capacity = 0;
-    while (getline(&line, &capacity, client) > 0 && std::strchr(line, '\n') != nullptr) {
-        const std::string reply = answer({line, std::strcspn(line, "\r\n")}) + '\n';
-        if (send(fileno(client), reply.data(), reply.size(), MSG_NOSIGNAL) < 0) {
-            break;
+    std::string line;
+    char bytes[4096];
+    for (ssize_t n; (n = read(fd, bytes, sizeof bytes)) > 0;) {
+        for (const char byte : std::string_view(bytes, static_cast<size_t>(n))) {
+            if (byte == '\0') {
+                return;
+            }
+            if (byte != '\n') {
+                line += byte;
+                continue;
+            }
+            const std::string reply = answer(line.substr(0, line.find('\r'))) + '\n';
+            if (send(fd, reply.data(), reply.size(), MSG_NOSIGNAL) < 0) {
+                return;
+            }
+            line.clear();
         }
     }
-    std::free(line);
-    std::fclose(client);
+}
+
+/* A thread serves each client. */
+void talk(int fd)
+{
+    try {
+        answer_lines(fd);
+    } catch (const std::bad_alloc &) {
+        /* A line that does not fit into memory ends only its connection. */
+    }
+    close(fd);
 }
 
 void start_thread(int fd)
 {
-    FILE *client = fdopen(fd, "r");
-    if (client == nullptr) {
-        close(fd);
-        return;
-    }
     try {
-        std::thread(talk, client).detach();
+        std::thread(talk, fd).detach();
     } catch (const std::system_error &) {
-        std::fclose(client);
+        close(fd);
     }
 }
 

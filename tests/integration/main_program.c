@@ -31,6 +31,7 @@ static void show(struct rguard_replica_options o)
     SET(peers), SET(log), SET(removed), SET(event), SET(loop);
     printf("flags=%" PRIu64 "\ndefaults=%" PRIu64 "\nwatch=%d\ndigest_every=%u\n", o.engine->flags,
            o.defaults, o.watch, o.digest_every);
+    printf("founding=%d\n", (int)o.founding);
     o.engine = NULL;
     for (size_t i = 0; i < sizeof o; i++) {
         printf("%02x", ((unsigned char *)&o)[i]);
@@ -62,6 +63,7 @@ static int configure(void *user, struct rguard_replica_options *options)
     (void)user;
     options->digest_every = rguard_flag_value("eager") != NULL ? 7 : options->digest_every;
     options->loop = is("shares-loop") ? uv_default_loop() : NULL;
+    options->policy = is("restarts") ? RGUARD_POLICY_RESTART : options->policy;
     return 0;
 }
 
@@ -78,14 +80,26 @@ static int apply_or_hang(void *user, uint64_t index, const void *cmd, size_t len
 {
     if (is("hangs")) {
         say("apply");
-        for (;;) {
-            pause();
+        while (access("fault", F_OK) != 0) {
+            usleep(10000);
         }
+        abort();
     }
     if (is("doubles")) {
         (void)apply(user, index, cmd, len, result);
     }
     return apply(user, index, cmd, len, result);
+}
+
+static bool check_slowly(void *user, uint64_t n, uint64_t count)
+{
+    if (is("aborts")) {
+        abort();
+    }
+    if (is("slow")) {
+        usleep(700000);
+    }
+    return check(user, n, count) && !(is("loses-newest") && n == count - 1);
 }
 
 /* A durable engine keeps this in a file. It has only the first few seats. */
@@ -141,11 +155,15 @@ static void on_stop(void *user)
     (void)getsockopt(given_listener, SOL_SOCKET, SO_ACCEPTCONN, &listens,
                      &(socklen_t){sizeof(int)});
     say(listens ? "stop, but still listening" : "stop");
+    if (is("aborts")) {
+        abort();
+    }
 }
 
 static void on_close(void *user)
 {
     (void)user;
+    fflush(NULL); /* This locks every FILE, as exit() does from glibc 2.38 on. */
     say("close");
 }
 
@@ -210,7 +228,7 @@ int main(int argc, char **argv)
                                            .engine = is("no-engine") ? NULL : &engine,
                                            .serve = serve_or_fail,
                                            .command = is("no-command") ? NULL : command,
-                                           .check = is("no-c") ? NULL : check,
+                                           .check = is("no-c") ? NULL : check_slowly,
                                            .flags = flags,
                                            .n_flags = 2,
                                            .configure = configure,

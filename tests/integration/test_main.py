@@ -86,6 +86,44 @@ class Production(ClusterTest):
         until(lambda: node.process.terminate() or not node.runs())
         self.assertEqual(node.process.returncode, 128 + signal.SIGTERM)
 
+    def test_an_idle_client_does_not_hold_up_the_exit(self) -> None:
+        node = Tally(self).start()
+        with node.socket() as idle:
+            idle.sendall(b"1\n2\n")
+            with idle.makefile() as replies:
+                self.assertEqual([replies.readline(), replies.readline()], ["1\n", "3\n"])
+            self.assertEqual((node.send("?"), node.end()), ("3", 0))
+
+    def test_a_fault_after_sigterm_ends_the_node(self) -> None:
+        node = Tally(self).start(PROGRAM="hangs restarts")
+        node.socket().sendall(b"1\n")
+        until(lambda: "apply" in node.hooks())
+        node.process.terminate()
+        until(lambda: "stop" in node.hooks())
+        Path("fault").touch()
+        self.assertEqual(node.process.wait(PATIENCE), 1)
+        self.assertIn("not restarted: it has been asked to end", node.log.read_text())
+
+    def test_a_fault_after_a_removal_keeps_its_status(self) -> None:
+        nodes = [Tally(self, id) for id in (1, 2)]
+        for node in nodes:
+            node.start("--when-removed exit", peers(nodes), PROGRAM="restarts aborts" if node.id == 2 else "")
+        self.assertEqual([node.send("1") for node in nodes], ["1", "2"])
+        self.shell(f"rguard-member {nodes[0].address} remove 2")
+        self.assertEqual((nodes[1].process.wait(PATIENCE), nodes[1].hooks()), (3, ["serve", "stop"]))
+
+    def test_flags_mean_what_they_did_in_0_5(self) -> None:
+        """The program prints its options and exits, so it connects nowhere."""
+        def shows(code: int, text: str, flags: str, members: str | None = None) -> None:
+            self.expect(code, text, "env PROGRAM=shows " + Tally(self).line(flags, members))
+        shows(0, "founding=4", "--founding auto")  # This is RGUARD_FOUNDING_MAJORITY.
+        shows(0, "watch=0", "--handover timeout")
+        shows(0, "watch=1", "--handover timeout --watch on")
+        zoned = "[fe80::1%eth0]:7101"
+        shows(0, "(?s)address={0}.*bind={0}".format(re.escape(zoned)), f"--bind {zoned}", f"--peers 1={zoned}")
+        for wrong in "[fe80::1%]:7101", "[fe80::1%a%b]:7101", "[%eth0]:7101", "127.0.0.1%lo:7101":
+            shows(64, "not HOST:PORT", f"--bind {wrong}")
+
     def test_a_failure_is_named_and_has_its_status(self) -> None:
         for way, code, hooks, why in [("fails", 1, ["serve", "stop", "close"], r"serve\(\): Input/output error"),
                                       ("no-engine", 70, [], "engine is missing")]:
@@ -124,7 +162,8 @@ class Tested(Tally):
 class TestBuild(ClusterTest):
     def test_both_builds_have_equal_options(self) -> None:
         line = Tally(self).line("--eager --snapshot-threshold 300 --when-removed exit --events events")
-        shipped = self.expect(0, "defaults=600\nwatch=1\ndigest_every=7\n[0-9a-f]{400}", f"env PROGRAM=shows {line}")
+        shipped = self.expect(0, "defaults=600\nwatch=1\ndigest_every=7\nfounding=0\n[0-9a-f]{400}",
+                              f"env PROGRAM=shows {line}")
         tested = self.expect(0, "^", "env PROGRAM=shows " + line.replace(Tally.program, Tested.program))
         self.assertEqual(tested, shipped)
 
@@ -146,6 +185,28 @@ class TestBuild(ClusterTest):
         node = Tested(self).start(PROGRAM="doubles")
         self.assertEqual((node.ask("SET a 1"), node.end()), ("+OK", 1))
         self.assertIn("command 0 fails its check", node.log.read_text())
+
+    def test_a_fault_in_the_check_at_the_end_fails_the_node(self) -> None:
+        node = Tested(self).start(PROGRAM="restarts aborts")
+        self.assertEqual((node.ask("SET a 1"), node.end()), ("+OK", 1))
+
+    def test_a_slow_check_at_the_end_reaches_the_newest_command(self) -> None:
+        for way, code, why in [("slow loses-newest", 1, "command 8 fails its check"),
+                               ("slow", 0, "had time for only [1-3] of 9 commands")]:
+            node = Tested(self).start(PROGRAM=way)
+            self.assertEqual((node.client().all(*["SET a 1"] * 9), node.end()), (["+OK"] * 9, code))
+            self.assertRegex(node.log.read_text(), why)
+
+    def test_only_a_program_of_main_h_links_libmicrohttpd(self) -> None:
+        for name in "test-node", "asan":
+            self.assertNotIn("microhttpd", (TREE / f"deploy/link/raftguard-{name}.pc.in").read_text())
+        for name in "github", "gitlab":
+            recipe = (TREE / f"asan-ci/recipes/{name}.yml").read_text()
+            self.assertIn("deps FOR=main", recipe)
+            libraries, = re.findall(r"-lraftguard-test-node.* -o node", recipe)
+            build = BIN.parents[1]
+            self.shell(f"cc -I{build}/include $TREE/examples/tally.c -L{build} -Wl,-rpath,{build} {libraries}")
+            self.expect(0, "--metrics", "./node --help")
 
     def test_a_durable_engine_keeps_its_writes(self) -> None:
         node = Tested(self).start(PROGRAM="durable")

@@ -79,6 +79,20 @@ class Service(ClusterTest):
         node.spawn([BIN / "example-rocksdb", node.dir, 1, node.port, *node.addresses])
         node.answers("GET a", "OK 1")
 
+    def test_an_idle_client_does_not_hold_up_the_exit(self) -> None:
+        """The preloaded library locks every FILE at exit(), as glibc does from 2.38 on."""
+        Path("flush.c").write_text("#include <stdio.h>\n__attribute__((destructor)) void end(void) { fflush(NULL); }")
+        self.shell("cc -shared -fPIC flush.c -o flush.so")
+        node, = self.servers(1)
+        node.kill()
+        node.start({"LD_PRELOAD": str(Path("flush.so").resolve())})
+        node.answers("SET a 1")
+        with socket.create_connection(("127.0.0.1", node.port), PATIENCE) as idle, idle.makefile() as replies:
+            idle.sendall(b"SET a 2\r\nGET a\nGET")
+            self.assertEqual([replies.readline(), replies.readline()], ["OK\n", "OK 2\n"])
+            node.answers("GET a", "OK 2")
+            self.assertEqual(node.end(), 0)
+
     def test_a_database_that_is_damaged_or_half_loaded_is_rebuilt(self):
         node, = self.servers(1)
         for number, lost in enumerate(("*.sst", "CURRENT", "MANIFEST-*")):

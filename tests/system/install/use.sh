@@ -77,7 +77,7 @@ by_pkg_config() {
     runs {c,cpp}-{shared,static} failpoints-static {heap,checks}-shared
     has_heap ./heap-shared
     cc tally.c $(pkg-config --cflags --libs raftguard-main) -o tally
-    cc tally.c $(pkg-config --cflags --libs raftguard-test-node) -o tally-test
+    cc tally.c $(pkg-config --cflags --libs raftguard-test-node libmicrohttpd) -o tally-test
     are_tallies tally tally-test
     cc node.c $(pkg-config --cflags --libs raftguard-test-node) -o ledger
     prints tally grep -l libmicrohttpd tally ledger "$(pkg-config --variable=libdir raftguard)/libraftguard.so.0"
