@@ -135,8 +135,10 @@ static int drop_first_entry(rguard_replica *rep)
     }
     rguard__snapshot_drop_after(&rep->storage, 0);
     rep->storage.dropped = 0;
-    const int rv = rguard_wal_truncate_suffix(rep->node.wal, 1);
-    return rv != 0 ? rv : rguard_wal_flush(rep->node.wal);
+    int rv = rguard_wal_truncate_suffix(rep->node.wal, 1);
+    rv = rv != 0 ? rv : rguard_wal_flush(rep->node.wal);
+    return rv == RGUARD_EPOISONED ? -EIO
+                                  : rv; /* The next start opens the log anew, and may succeed. */
 }
 
 /* Poisons the replica if a replay would only damage its state again. */

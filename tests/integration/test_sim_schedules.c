@@ -448,6 +448,7 @@ static void faults_that_meet(void **state)
     passes("slow_replay_lets_elect");
     passes("short_disk_loads_wrongly");
     passes("lost_machine_is_still_heard");
+    passes("first_entry_is_not_dropped");
     /* END OF CAMPAIGN */
 }
 

@@ -31,6 +31,12 @@ static bool log_leaves_no_room(const struct failure *f)
            sim_disk_room(f->n->disk) < cost_state_bytes(f->w->cold_bytes) + SIM_SEGMENT_BYTES;
 }
 
+static bool first_slow_entries_block(const struct failure *f)
+{
+    return strstr(f->w->why, "is deaf") != NULL && f->n != NULL && f->n != f->leader &&
+           f->n->lasting.lag != 0;
+}
+
 /* The last row has no name, and only ends the table. */
 static const struct
 {
@@ -44,6 +50,10 @@ static const struct
              "while a member's snapshots fail, its log takes the space that its own or the "
              "leader's would need",
              log_leaves_no_room},
+            {"first_slow_entries_block",
+             "a follower whose engine has just become slow applies the entries of several appends "
+             "without a poll",
+             first_slow_entries_block},
             {NULL, NULL, NULL}};
 #define ROWS (sizeof rows / sizeof rows[0] - 1)
 _Static_assert(ROWS <= MOST_KNOWN, "the summary counts the seeds of each row");

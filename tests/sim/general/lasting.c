@@ -217,8 +217,9 @@ const struct raft_configuration *world_members(const struct world *w)
 bool world_is_sole_voter(const struct node *n)
 {
     const struct raft_configuration *members = world_members(n->w);
-    /* While it is down, the others may not know yet that it has removed them. */
-    const bool was = n->was_sole_voter && (members == NULL || !node_up(n) || n->raft == NULL);
+    /* While it is down or in repair, the others may not know yet that it has removed them. */
+    const bool was = n->was_sole_voter &&
+                     (members == NULL || !node_up(n) || n->raft == NULL || node_is_repairing(n));
     return was ||
            (members != NULL ? rguard__conf_lone(members, n->id) : n->w->schedule->nodes == 1);
 }
