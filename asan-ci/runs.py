@@ -181,8 +181,11 @@ def judge(tool, options, run, fault=None):
         row.why = f"no report in {cluster.writes} writes"
     elif row.passed and row.planted:
         row.why, row.place = row.planted.kind, row.planted.place(above=fault.site.function)
+        # On a service's thread all callers of a planted bug are raftguard's, wherever the bug was compiled.
+        if "service=1" in row.node_options and not (row.place and row.place.own):
+            row.why, row.place = f"{row.why} in {fault.site.owner}", None
     elif row.passed:
-        row.verdict = FAILED
+        row.verdict = UNFIT if fault.proves_engine else FAILED
         row.why = f"not reported: is {fault.site.owner} compiled with {tool.build}, and nothing suppressed?"
     return row
 
@@ -197,8 +200,9 @@ def under(tool, options):
         others = [*(fault.name for fault in tool.faults), SNAPSHOT]
         return [clean, *(Row(tool, run, SKIPPED, "needs a clean run") for run in others)]
     rows = [judge(tool, options, fault.name, fault) for fault in tool.faults]
-    if not any(row.planted for row, fault in zip(rows, tool.faults) if fault.site is tools.PLANT):
+    if not any(row.planted for row, fault in zip(rows, tool.faults) if fault.proves_engine):
         clean.verdict, clean.why = UNFIT, f"{clean.why}, but nothing shows that the tool sees the engine"
+        return [clean, *rows, Row(tool, SNAPSHOT, SKIPPED, "needs a clean run")]
     if clean.saves == snapshots.NO:
         return [clean, *rows, Row(tool, SNAPSHOT, SKIPPED, "the engine has no snapshots")]
     return [clean, *rows, judge(tool, options, SNAPSHOT)]

@@ -26,6 +26,11 @@ class Fault(NamedTuple):
     program: str
     kinds: str  # of report that count, as a regular expression
 
+    @property
+    def proves_engine(self) -> bool:
+        """A leak proves nothing, because the runtime finds it in code that is not instrumented too."""
+        return self.site is PLANT and self.name != "leak"
+
     def explains(self, finding):
         return re.fullmatch(self.kinds, finding.kind) and any(self.site.function in f.function for f in finding.frames)
 

@@ -124,7 +124,7 @@ class Quick(Case):
     def test_a_runtime_that_does_not_see_the_engine(self):
         self.build("ubsan", HEADER, '#include <stdlib.h>\n#include <raftguard/failpoint.h>\n'
                    '#define noinline no_sanitize("undefined")\n#include <raftguard/plant.h>\n' + HEADER)
-        self.refuses(1, "not reported", "--ubsan", "./notes-ubsan")
+        self.refuses(2, "not reported", "--ubsan", "./notes-ubsan")
 
     def test_no_failpoint(self):
         self.build("ubsan", HEADER, NO_PLANT)
@@ -202,6 +202,15 @@ class Bugs(Case):
         line = "strcpy(n->key, c->key);"
         self.build("asan", line, line + 'char *raw = memcpy(malloc(4), "abcd", 4); free(strndup(raw, 4)); free(raw);')
         self.run_it(0, "--asan", "./notes-asan")
+
+    def test_only_the_library_of_a_service_is_instrumented(self) -> None:
+        library = BUILDS["asan"][1]
+        subprocess.run(["cc", "-g", "-I../include", "-c", TREE / "examples/tally.c"], cwd=self.home, check=True)
+        subprocess.run(["cc", "tally.o", BUILDS["asan"][0], f"-L{library}", f"-L{BUILD}", f"-Wl,-rpath,{library}",
+                        "-lraftguard-test-node", "-lraftguard", "-luv", "-lmicrohttpd"], cwd=self.home, check=True)
+        self.run_it(2, "--asan", "./a.out")
+        self.assertRegex(self.printed, "(?s)clean +UNFIT.*overflow in libraftguard\n.*use_after_free +UNFIT.*"
+                                       "leak in the engine\n")
 
 
 class Planted(Case):
