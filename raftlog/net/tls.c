@@ -249,8 +249,8 @@ static const char *in_plain_words(const struct rguard_session *s, int reason)
 {
     switch (reason) {
         case SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE:
-            return s->tls->keys.n > 0 ? "wrong key: it does not have this node's cluster key, or "
-                                        "allows none of its algorithms"
+            return s->tls->keys.n > 0 ? "wrong key: it does not have the offered cluster key, or "
+                                        "allows none of the offered algorithms"
                                       : NULL;
         case SSL_R_NO_SUITABLE_KEY_SHARE:
         case SSL_R_NO_SHARED_GROUPS:

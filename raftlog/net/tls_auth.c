@@ -122,6 +122,14 @@ int rguard__keys_read(const char *path, struct rguard_keys *out, char *errmsg, s
     return rv;
 }
 
+int rguard__channel_check_key(const char *path, char *errmsg, size_t cap)
+{
+    struct rguard_keys keys = {0};
+    const int rv = rguard__keys_read(path, &keys, errmsg, cap);
+    OPENSSL_cleanse(&keys, sizeof keys);
+    return rv;
+}
+
 /* ---- making a key file ----------------------------------------------------------------------- */
 
 static int write_key(int fd)

@@ -237,6 +237,9 @@ struct rguard_channel_config
 
 struct uv_loop_s;
 
+/* Returns 0 if @path is a usable key file, and otherwise a negative error with a text in @errmsg. */
+int rguard__channel_check_key(const char *path, char *errmsg, size_t cap);
+
 /* Opens a channel on a libuv loop: reads the keys, and binds the TCP and UDP ports. Returns 0 or a
  * negative error, which is RGUARD_EREFUSED for an address outside loopback without TLS. */
 int rguard__channel_uv(struct uv_loop_s *loop, const struct rguard_channel_config *config,

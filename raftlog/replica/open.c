@@ -176,6 +176,10 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
         rguard__replay_prepare(rep);
     }
     rv = rguard__libraft_check(errmsg, cap);
+    /* A start that fails for its key must not claim an empty directory for this id. */
+    if (rv == 0 && rep->node.seams.open_channel == real_channel && rep->node.opt.key_file != NULL) {
+        rv = rguard__channel_check_key(rep->node.opt.key_file, errmsg, cap);
+    }
     if (rv != 0) {
         return rv;
     }
