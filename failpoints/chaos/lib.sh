@@ -181,9 +181,9 @@ skip() {
 is_rguard_kv() { [[ -z $NODE_COMMAND ]]; }
 needs_rguard_kv() { is_rguard_kv || skip "it needs rguard-kv, for $*; run it without --node"; }
 # needs_flags WHAT: the same, but a program of main.h will do too, since it has the flags of rguard-kv.
-needs_flags() {
-    is_rguard_kv || [[ $(env -C "$ORIGIN" timeout 10 sh -c "exec $NODE_COMMAND --help" 2>&1 </dev/null || :) == *--repair*--metrics* ]] ||
-        needs_rguard_kv "$@"
+needs_flags() { is_rguard_kv || has_flags || needs_rguard_kv "$@"; }
+has_flags() {
+    [[ $(env -C "$ORIGIN" timeout 10 sh -c "exec $NODE_COMMAND --help" 2>&1 </dev/null || :) == *--repair*--metrics* ]]
 }
 
 # needs_failpoint SITE PROGRAM: skips the script unless the nodes accept that. No node has the id 99, so nothing fires.
@@ -345,14 +345,29 @@ continue_node() {
 all_alive() { is_alive 1 && is_alive 2 && is_alive 3; }
 settled_or_dead() { ! all_alive || converged; }
 
+# Skips the script if node 1 serves clients of its own, as a production build does. Another protocol shows that at once.
+# Silence or an error shows it only in a program of main.h, which listens when it can answer. The caller has `listens`.
+answers_or_dead() {
+    local fd LINE='' BULK
+    all_alive || return 0
+    connect 1 || return 1
+    { send_command INFO && read_reply 1; } || :
+    exec {fd}>&-
+    [[ $LINE != \$* ]] && all_alive || return 0
+    listens=${listens:-$SECONDS}
+    [[ $LINE == [!-]* ]] || { ((SECONDS - listens > PATIENCE / 8)) && has_flags; } || return 1
+    skip 'it does not answer INFO as a test node does: link the program with raftguard-test-node'
+}
+
 # Another process may take a port before a node has bound it, so there are three attempts.
 start_cluster() {
-    local n try
+    local n try listens
     [[ -n $DIR ]] || fail 'call begin first'
     for try in 1 2 3; do
         free_ports
         for n in "${NODES[@]}"; do start "$n"; done
-        UP=()
+        UP=() listens=''
+        is_rguard_kv || await 'a cluster whose nodes answer INFO and agree' answers_or_dead
         await 'a cluster whose nodes answer INFO and agree' settled_or_dead
         if all_alive; then
             UP=([1]=1 [2]=1 [3]=1) DEATHS=0

@@ -210,6 +210,7 @@ static bool is_own(const json_object *site)
     }
     return strcmp(name, "kv/plant") != 0 && strcmp(name, "kv/stray") != 0 &&
            strcmp(name, "kv/stale") != 0 && strcmp(name, "kv/older") != 0 &&
+           strcmp(name, "kv/keep") != 0 &&
            !(starts_with_any(name, areas) && starts_with_any(file, folders));
 }
 

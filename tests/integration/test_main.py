@@ -138,6 +138,7 @@ class Production(ClusterTest):
         with socket.create_server(("127.0.0.1", node.http)):
             self.expect(1, "--metrics .*: address already in use\nhook: close", node.line(""))
         self.expect(1, "missing.*\nhook: close", node.line("--key-file missing"))
+        self.assertEqual(list(Path(str(node.port)).iterdir()), [])
 
     def test_the_program_has_flags_of_its_own(self) -> None:
         self.expect(0, r"(?s)--metrics HOST.*\n  --colour NAME {9}the colour\n {24}of the sum\n  --eager  ",
@@ -145,7 +146,8 @@ class Production(ClusterTest):
         line = Tally(self).line
         self.expect(64, "--colour blue: not red", line("--colour blue"))
         self.expect(64, "--guilty: no such option", line("--guilty x"))
-        self.expect(64, "--listen, --peers and --dir are needed", "main-program --id 1 --dir d --peers 1=localhost:1")
+        self.expect(64, r"missing --listen \(", "main-program --id 1 --dir d --peers 1=localhost:1")
+        self.expect(64, "--election 1s: not a number of milliseconds", line("--election 1s"))
         self.expect(0, "(?s)address=localhost:1\n.*defaults=600\nwatch=1\ndigest_every=7\n",
                     "env PROGRAM=shows " + line("--colour=red --eager", "--peers 1=localhost:1"))
 
@@ -218,8 +220,14 @@ class TestBuild(ClusterTest):
 
     def test_the_example_recovers_under_rguard_converge(self) -> None:
         self.expect(0, "1/1 raftguard runs correct",
-                    "rguard-converge --node example-tally-test --fault oob_write --runs 1 --out out")
+                    "rguard-converge --node example-tally-test --fault old_off_by_one --runs 1 --out out")
         self.expect(0, "defaults=600 election_ms=1000 heartbeat_ms=100 .*watch=1 .*service=1", "cat out/report.txt")
+
+    def test_the_tools_ask_for_the_test_build(self) -> None:
+        advice = "link the program with raftguard-test-node"
+        self.expect(1, advice, "rguard-converge --node main-program --fault kill --out out")
+        self.shell(f"$TREE/failpoints/chaos/run.sh double-free --bin {BIN} --node {BIN}/main-program --out out",
+                   2, f"double-free +skipped .*{advice}")
 
     def test_rguard_chaos_puts_up_with_the_ways_of_a_service(self) -> None:
         """It holds writes while it has no leader, and its main thread is a zombie while it restarts in place."""

@@ -496,7 +496,7 @@ class Usage(ClusterTest):
     def test_bad_flags_are_named(self):
         node = SqlNode(self)
         self.expect(0, "^usage", "example-sqlite --help")
-        self.expect(64, "are needed", "example-sqlite --id 1")
+        self.expect(64, "missing --dir, .*--peers or --address", "example-sqlite --id 1")
         self.expect(64, "--colour: no such option", node.line("--colour red"))
         self.expect(64, "--election x: not a number", node.line("--election x"))
         self.expect(64, "expected ID=HOST:PORT", node.line("", "--peers 1"))

@@ -120,9 +120,13 @@ static int has_site(const struct cv_cluster *c, const struct cv_fault *f)
 }
 
 /* Returns true if a node of the test library, with the guard @guard, cannot have the fault. Its
- * failpoint kv/stray takes any text, but commits only the errors that the heap can have too. */
+ * failpoint kv/stray takes any text, but commits only the errors that the heap can have too. Only
+ * the guarded heap is searched for the overrun of an older block. */
 static bool library_lacks(const char *guard, const struct cv_fault *f)
 {
+    if (f->older_block) {
+        return guard[0] != '\0' && strcmp(guard, "heap") != 0;
+    }
     return guard[0] != '\0' && !cv_heap_can_have(f) &&
            (strcmp(guard, "heap") == 0 || strcmp(f->failpoint, "kv/stray") == 0);
 }
@@ -144,9 +148,9 @@ static int check_sites(struct cv_cluster *c, struct cv_own *own)
                     "rguard-converge: --node: no %s: it has no failpoint %s that takes %s\n",
                     f->name, f->failpoint, f->program);
         } else if (takes == 1 && library_lacks(s.guard, f)) {
-            fprintf(stderr,
-                    "rguard-converge: --node: no %s: the test library cannot inject it here\n",
-                    f->name);
+            fprintf(stderr, "rguard-converge: --node: no %s: %s\n", f->name,
+                    f->older_block ? "it is for an engine on raftguard-heap, without arenas"
+                                   : "the test library cannot inject it here");
             takes = 0;
         } else if (takes == 1 && own->saves == RGUARD_TRACE_SAVES_NO &&
                    (f->takes_snapshot || (f->needs & CV_NEEDS_SNAPSHOTS) != 0)) {
@@ -170,6 +174,14 @@ static unsigned said_number(const struct cv_node_options *said, const char *name
     return at != NULL ? (unsigned)strtoul(at + strlen(name), NULL, 10) : otherwise;
 }
 
+/* Returns true if node 1 takes clients, but gives them no text for INFO, as a production build. */
+static bool serves_own_clients(const struct cv_cluster *c)
+{
+    char info[8];
+    const int rv = cv_info(c->nodes[0].port, 1000, info, sizeof info);
+    return rv != 0 && rv != -ECONNREFUSED;
+}
+
 /* Starts a cluster without the state of --state, and reads what it says about its options. */
 static int open_cluster(struct cv_cluster *c, const struct cv_options *unfilled)
 {
@@ -177,7 +189,12 @@ static int open_cluster(struct cv_cluster *c, const struct cv_options *unfilled)
     unsigned leader;
     uint64_t term;
     int rv = cv_cluster_open(c, unfilled, CV_RAFTGUARD, CV_OWN, 0, NULL);
-    rv = rv == 0 ? cv_cluster_ready(c, &leader, &term) : rv;
+    if (rv == 0 && (rv = cv_cluster_ready(c, &leader, &term)) == -1 && serves_own_clients(c)) {
+        fputs(
+            "rguard-converge: --node: it does not answer INFO as a test node does: link the "
+            "program with raftguard-test-node\n",
+            stderr);
+    }
     if (rv == 0) {
         struct cv_ring unread = c->nodes[0].ring;
         cv_ring_read(&unread, &ev);

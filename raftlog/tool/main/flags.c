@@ -56,8 +56,8 @@ static const struct shared
     {"when-removed", "wait|exit", CHOICE, 0, "wait or exit",
      "when this node is no member any more; default wait"},
     {"dir", "D", PATH, FIELD(dir), NULL,
-     "log, metadata and snapshots of this node; created if it is missing, else\n"
-     "empty or this node's"},
+     "log, metadata and snapshots of this node; empty or this node's. It is\n"
+     "created if it is missing, but its parent must exist"},
     {"election", "MS", NUMBER, FIELD(election_ms), NULL, "election timeout, default 1000"},
     {"heartbeat", "MS", NUMBER, FIELD(heartbeat_ms), NULL,
      "default 100, at most half of the election timeout"},
@@ -265,7 +265,8 @@ static const char *take(const struct shared *f, const char *text, struct rguard_
             return kv_number(text, 1, UINT64_MAX, &o->id) ? NULL : "not a number from 1 on";
         case NUMBER:
             if (!kv_number(text, 1, INT32_MAX, &n)) {
-                return "not a number from 1 on";
+                return strcmp(f->value, "MS") == 0 ? "not a number of milliseconds from 1 on"
+                                                   : "not a number from 1 on";
             }
             *(unsigned *)field = (unsigned)n;
             return NULL;
@@ -323,11 +324,12 @@ static int print_help(const struct rguard_program *p)
 static int complete(struct rguard_replica_options *o)
 {
     const bool certified = o->cert_file != NULL;
-    if (o->id == 0 || o->dir == NULL || (o->n_peers == 0 && o->address == NULL) ||
-        (needs_listen && rguard_flag_value("listen") == NULL)) {
-        kv_log_plain(
-            "usage: --id, %s--peers and --dir are needed, or --address for --peers (--help)",
-            needs_listen ? "--listen, " : "");
+    char missing[64];
+    if (snprintf(missing, sizeof missing, "%s%s%s%s", o->id == 0 ? ", --id" : "",
+                 o->dir == NULL ? ", --dir" : "",
+                 needs_listen && rguard_flag_value("listen") == NULL ? ", --listen" : "",
+                 o->n_peers == 0 && o->address == NULL ? ", --peers or --address" : "") > 0) {
+        kv_log_plain("usage: missing %s (--help)", missing + strlen(", "));
         return EXIT_USAGE;
     }
     if (o->n_peers > 0) {

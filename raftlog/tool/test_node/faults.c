@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The failpoints that commit memory errors. They follow the engine's apply(), so that the recovery
- * has that entry's writes to undo. The errors themselves are those of plant.h. */
+ * has that entry's writes to undo. Most of the errors are those of plant.h. */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "parts.h"
 
@@ -18,6 +19,28 @@ static void (*release)(void *block) = free;
 /* The blocks come from this arena, unless it is NULL. It holds nothing between two entries. */
 static rguard_arena *arena;
 
+/* The failpoint kv/keep has a command allocate a block and keep it. kv/older has a later command
+ * write past the end of that block with plain stores, as many bytes as its return() says. */
+static void err_on_older_block(void)
+{
+    enum { BYTES = 64 };
+    static volatile char *kept;
+    if (RGUARD_FP_IF("kv/keep", "the engine keeps a block for later commands") && arena == NULL) {
+        /* The first blocks of a call path get guard pages, which most blocks of a store lack. */
+        for (int i = 0; i < 1000; i++) {
+            if (kept != NULL) {
+                release((void *)(uintptr_t)kept);
+            }
+            kept = allocate(BYTES);
+        }
+    }
+    const char *text = RGUARD_FP_TEXT("kv/older", "the engine overruns the block that it has kept");
+    const long excess = text != NULL && kept != NULL ? MIN(strtol(text, NULL, 10), 4096) : 0;
+    for (long i = 0; i < excess; i++) {
+        kept[BYTES + i] = 'x';
+    }
+}
+
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     const int rc = inner.apply(user, index, cmd, len, result);
@@ -25,6 +48,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     if (rc == 0 && (n == 0 || memmem(cmd, len, guilty_text, n) != NULL)) {
         RGUARD_FP_PLANT_HEAP(allocate, release);
         plant_in_program();
+        err_on_older_block();
     }
     return rc;
 }
