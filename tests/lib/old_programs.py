@@ -142,6 +142,8 @@ class TestsInC(Tests):
     IN_C: list[str]
     # These do too, but their fixture sets private fields. So it needs today's headers, and there is no old way.
     ON_CLUSTERS: list[str]
+    # This line of the old tests is left out. The capacity 0 was refused, and now stands for the default.
+    REFUSAL = "assert_int_equal(rguard_trace_open(path, 0), -EINVAL);"
 
     def test_its_tests_in_c(self) -> None:
         """Their fixtures include private headers, which must be of the same tree as the public ones."""
@@ -150,8 +152,10 @@ class TestsInC(Tests):
                 for file in share:
                     with self.subTest(file=file, way=build.way):
                         out, private = self.here / "test", self.src if build.way == "old" else TREE
-                        build.compile(f"-O0 -iquote {private} -Itests/lib tests/{file}.c tests/lib/sh.c {fixture} "
-                                      "-lcmocka -lm", out)
+                        source, copy = self.src / f"tests/{file}.c", self.here / "test.c"
+                        copy.write_text(source.read_text().replace(self.REFUSAL, ""))
+                        build.compile(f"-O0 -iquote {source.parent} -iquote {private} -Itests/lib {copy} "
+                                      f"tests/lib/sh.c {fixture} -lcmocka -lm", out)
                         shell(str(out), self.src, build.env | {"RGUARD_TEST_TAP": os.devnull})
 
 
