@@ -20,8 +20,8 @@
 #include <string.h>
 #include <unistd.h>
 
-/* A node goes through these states in this order. It is OPEN once it has a service. */
-enum state { STARTING, OPEN, SERVING, ENDING };
+/* A node goes through these stages in this order. It is OPEN once it has a service. */
+enum stage { STARTING, OPEN, SERVING, ENDING };
 
 static struct
 {
@@ -35,7 +35,7 @@ static struct
     int listener;
     /* Any thread may ask for the end by @wake, while it holds the mutex and the node is not ENDING. */
     pthread_mutex_t mutex;
-    enum state state;
+    enum stage stage;
     uv_async_t wake;
     int code; /* This is the exit status. */
 } node = {.listener = -1, .mutex = PTHREAD_MUTEX_INITIALIZER};
@@ -46,12 +46,12 @@ static const char *shared(const char *name)
     return rguard__flag_is_own(name) ? NULL : rguard_flag_value(name);
 }
 
-/* Moves the node on to the state @to, and returns the one before. */
-static enum state advance(enum state to)
+/* Moves the node on to the stage @to, and returns the one before. */
+static enum stage advance(enum stage to)
 {
     pthread_mutex_lock(&node.mutex);
-    const enum state before = node.state;
-    node.state = to;
+    const enum stage before = node.stage;
+    node.stage = to;
     pthread_mutex_unlock(&node.mutex);
     return before;
 }
@@ -60,7 +60,7 @@ static enum state advance(enum state to)
 
 static void end(void)
 {
-    const enum state before = advance(ENDING);
+    const enum stage before = advance(ENDING);
     const bool has_served = before == SERVING, has_thread = node.loop == &node.own_loop;
     uv_close((uv_handle_t *)&node.wake, NULL);
     rguard_signals_close();
@@ -92,7 +92,7 @@ static void ask_to_end(int code, const char *what, const char *why)
 {
     rguard_restart_forgo(code);
     pthread_mutex_lock(&node.mutex);
-    if (node.state != ENDING && node.code == 0) {
+    if (node.stage != ENDING && node.code == 0) {
         kv_say(code == EXIT_FAILURE ? RGUARD_LOG_ERROR : RGUARD_LOG_INFO, "%s: %s", what, why);
         node.code = code;
         (void)uv_async_send(&node.wake);
@@ -241,7 +241,7 @@ static int run(const struct rguard_replica_options *o)
     }
     const int code = start(o);
     /* Without a service there is nothing to wait for, and the program's handles may stay active. */
-    const uv_run_mode mode = node.state == STARTING ? UV_RUN_NOWAIT : UV_RUN_DEFAULT;
+    const uv_run_mode mode = node.stage == STARTING ? UV_RUN_NOWAIT : UV_RUN_DEFAULT;
     if (code >= 0) {
         end();
     }
