@@ -385,6 +385,13 @@ static void test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot(void **state)
     assert_int_equal(cluster_info(&c, 0).digest, digest);
 }
 
+static void await_snapshot(void)
+{
+    while (rguard__stores_snapshot(rep(0)->raft)) {
+        cluster_run(&c, 1);
+    }
+}
+
 /* Commits small commands one by one, so that the log is mostly padding, and returns how many bytes of the
  * disk it then takes at the most. The last snapshot is a minute old, and has blocked for @blocked_ms. */
 static uint64_t disk_bytes_of_lone_writes(uint64_t defaults, uint64_t blocked_ms)
@@ -397,14 +404,14 @@ static uint64_t disk_bytes_of_lone_writes(uint64_t defaults, uint64_t blocked_ms
     rep(0)->node.opt.defaults = defaults;
     for (unsigned i = 0; i < 300; i++) {
         cluster_commit(&c, 1, 1);
+        /* A tick may have begun a snapshot, which would seem to take a minute if it were backdated. */
+        await_snapshot();
         rep(0)->saving.began_ms = rguard__now(&rep(0)->node) - 60000;
         rep(0)->turn.blocked_ms = blocked_ms;
         rguard__loop_step_begin(rep(0));
         rguard__schedule_tick(rep(0));
         rguard__loop_step_end(rep(0));
-        while (rguard__stores_snapshot(rep(0)->raft)) {
-            cluster_run(&c, 1);
-        }
+        await_snapshot();
         most = MAX(most, rguard__wal_distance(rep(0)->node.wal, 1, rguard__stored(rep(0)->raft)));
     }
     return most;
