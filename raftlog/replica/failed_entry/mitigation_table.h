@@ -23,7 +23,7 @@ static inline const struct rguard__heap *rguard__heap_of(const rguard_replica *r
 
 /* Returns the table of mitigations, which it creates if need be, or NULL without memory. */
 struct rguard__mitigations *rguard__tolerance_table(rguard_replica *rep);
-/* Puts the table into force after a change, stores it, and notes that the peers lack it. */
+/* Puts the changed table of mitigations into force, stores it, and notes that the peers lack it. */
 void rguard__tolerance_changed(rguard_replica *rep);
 /* Sends the table to the peers that lack it, unless the replica is muted. */
 void rguard__tolerance_spread(rguard_replica *rep);
@@ -36,7 +36,7 @@ void rguard__say_over_budget(rguard_replica *rep);
 
 /* ---- bug_place.c ----------------------------------------------------------------------------- */
 
-/* Returns the site of the bug @v with the diagnosis @d, and its arena or its scope. */
+/* Returns which blocks a mitigation must cover for the memory error @v with the diagnosis @d. */
 struct rguard__mitigation rguard__blocks_of_bug(const struct rguard_violation *v,
                                                 const struct rguard__diagnosis *d);
 
