@@ -204,6 +204,8 @@ $(B)/obj/raftlog/watchdog/process.o: override CFLAGS := $(filter-out --coverage 
 
 # The process that prints a report unmaps the loader's tables, and so cannot bind a function at its first call.
 $(B)/obj/guard/violation/%.o $(B)/obj/guard/support/output.o: override CFLAGS += -fno-plt
+# Only assembly names the routine in this file, so link-time optimisation would leave it out.
+$(B)/obj/guard/fault/exception.o: override CFLAGS += -fno-lto
 
 # ---- libraries
 

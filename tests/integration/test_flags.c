@@ -55,6 +55,17 @@ static void the_users_flags_follow_ours(void **state)
     sh_printed("-Wl,-z,now -shared");
 }
 
+/* The linker takes no code for link-time optimisation from an archive for a name in assembly. */
+static void a_routine_that_only_assembly_names_is_machine_code(void **state)
+{
+    (void)state;
+    sh_exited(
+        sh_run("mkdir %s/guard/fault && echo 'int two;' >%s/guard/fault/exception.c", dir, dir), 0);
+    sh_exited(make("", "CFLAGS=-flto"), 0);
+    sh_exited(sh_run("readelf -S %s/build/obj/guard/one.o | grep lto_", dir), 0);
+    sh_exited(sh_run("readelf -S %s/build/obj/guard/fault/exception.o | grep lto_", dir), 1);
+}
+
 static void failpoints_can_be_left_out(void **state)
 {
     (void)state;
@@ -103,6 +114,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(the_users_flags_follow_ours, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(a_routine_that_only_assembly_names_is_machine_code, set_up,
+                                        tear_down),
         cmocka_unit_test_setup_teardown(failpoints_can_be_left_out, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_warning_is_an_error_only_on_request, set_up, tear_down),
         cmocka_unit_test_setup_teardown(an_edit_rebuilds_only_if_it_changes_a_flag, set_up,
