@@ -221,6 +221,12 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
         !is_only_member(rep) && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
         rep->node.engine_waits_at = index + 1;
     }
+    /* Each append that is in flight commits what its message has allowed, before the loop polls again. */
+    if (!rguard__leads(rep->raft) && rep->storage.appends_in_flight > 0 &&
+        rep->catch_up.applying_ms > rep->node.opt.election_ms / 2 &&
+        rep->node.engine_waits_at == 0 && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
+        rep->node.engine_waits_at = index + 1;
+    }
     /* A leader that closes sends no heartbeats here, because it could not put off what they commit. */
     if (!ends && !rguard__is_closing(&rep->node)) {
         yield_if_due(rep); /* More entries may follow before the pause, so heartbeats go now. */
@@ -355,7 +361,7 @@ static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_en
     const size_t most =
         rep->node.seams.apply_bytes != 0 ? rep->node.seams.apply_bytes : SLICE_BYTES;
     uint64_t index = rguard__committed(rep->raft);
-    /* Appends that complete together each commit their own entries, and that cannot be cut short. */
+    /* Appends that complete together each commit their own entries, so each gets no more than a slice. */
     const uint64_t slice_us = UINT64_C(100) * rep->node.opt.election_ms;
     const uint64_t last =
         MIN(committed, index + 1 + slice_us / MAX(rep->catch_up.cost.entry_us, 1));

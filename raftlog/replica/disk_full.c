@@ -76,7 +76,9 @@ static void change(rguard_replica *rep, bool full)
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 full ? "the disk is full: this node takes only what fits, until there is space"
                      : "the disk has free space again");
-    if (!full) {
+    if (full) {
+        rguard__disk_full_make_room(rep);
+    } else {
         f->wanted = f->file = 0;
     }
     tell_leader(rep);

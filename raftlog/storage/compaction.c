@@ -176,6 +176,17 @@ static bool expects_snapshot(const struct rguard_storage *st)
             (has_freed || !rguard__compaction_pauses(st)));
 }
 
+/* Returns how much free space the log leaves to a snapshot that is expected. With the defaults of 0.6
+ * the state is taken to have grown by the entries since the last one, of which a backlog counts in part. */
+static uint64_t snapshot_reserve(const struct rguard_storage *st)
+{
+    const uint64_t applied = rguard__applied(st->raft), stored = rguard__stored(st->raft);
+    const uint64_t backlog =
+        applied < stored ? rguard__wal_distance(st->node->wal, applied, stored) : 0;
+    const uint64_t growth = st->compaction.bytes + MIN(backlog, base_budget(st) / 4);
+    return next_snapshot_bytes(st) + (st->node->opt.defaults >= RGUARD_DEFAULTS_0_6 ? growth : 0);
+}
+
 /* Bytes beyond the log's allocated space come from the disk's free space. One more segment is
  * set aside from that, and the size of a snapshot if one is expected. */
 uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
@@ -187,7 +198,7 @@ uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
     if (most <= allocated) {
         return most;
     }
-    const uint64_t rest = expects_snapshot(st) ? next_snapshot_bytes(st) : linking_reserve(st);
+    const uint64_t rest = expects_snapshot(st) ? snapshot_reserve(st) : linking_reserve(st);
     const uint64_t free = rguard__disk_space(st), needed = rguard__segment_bytes(st) + rest;
     return allocated + MIN(free - MIN(free, needed), most - allocated);
 }
@@ -379,9 +390,8 @@ static bool needs_next_segment(const struct rguard_storage *st)
 {
     const struct rguard_compaction *c = &st->compaction;
     return c->yielded ? is_short(st)
-                      : c->is_due && !rguard__stores_snapshot(st->raft) &&
-                            rguard__space_beside_log(st) <
-                                next_snapshot_bytes(st) + rguard__log_reserve(st);
+                      : expects_snapshot(st) && rguard__space_beside_log(st) <
+                                                    snapshot_reserve(st) + rguard__log_reserve(st);
 }
 
 /* A full disk takes no commands, although a snapshot may be what frees space. Another attempt is

@@ -40,7 +40,7 @@ static void green(const char *command)
 static void seeds(void **state)
 {
     (void)state;
-    green("$SIM --pass-known --seeds 600");
+    green("$SIM --seeds 600");
     green("$SIM --profile arenas --seeds 200");
 }
 
@@ -48,10 +48,10 @@ static void seeds(void **state)
 static void same_seed_same_trace(void **state)
 {
     (void)state;
-    green("$SIM --pass-known --seed 500 --seeds 30 --twice");
+    green("$SIM --seed 500 --seeds 30 --twice");
     green(
-        "a=$($SIM --pass-known --seed 41 | grep ^trace); "
-        "b=$($SIM --pass-known --seed 41 --verbose | grep ^trace); "
+        "a=$($SIM --seed 41 | grep ^trace); "
+        "b=$($SIM --seed 41 --verbose | grep ^trace); "
         "test -n \"$a\" && test \"$a\" = \"$b\"");
 }
 
@@ -59,8 +59,8 @@ static void printed_schedule_is_the_schedule(void **state)
 {
     (void)state;
     green(
-        "for seed in $(seq 24); do a=$($SIM --pass-known --seed $seed | grep ^trace); "
-        "b=$($SIM --seed $seed --print | $SIM --pass-known --schedule - | grep ^trace); "
+        "for seed in $(seq 24); do a=$($SIM --seed $seed | grep ^trace); "
+        "b=$($SIM --seed $seed --print | $SIM --schedule - | grep ^trace); "
         "test -n \"$a\" && test \"$a\" = \"$b\" || exit 1; done");
 }
 
@@ -106,30 +106,6 @@ static void every_setting_is_drawn(void **state)
         "sed -n '/need a setup/,$s/^ *X([A-Z_]*, \"\\([a-z_]*\\)\".*/\\1/p' "
         "tests/sim/sim_schedule.h); "
         "test $(echo $names | wc -w) -gt 50 && ! echo \"$names\" | grep -vxF \"$drawn\"");
-}
-
-/* The list of known failures and the schedules in tests/sim/known/ have the same names, and each
- * schedule fails in the way of its name. */
-static void known_failures_are_red(void **state)
-{
-    (void)state;
-    ONLY_WITH_0_15(); /* Another libraft makes another run of a schedule. */
-    green(
-        "names=$($SIM --list-known | cut -d ' ' -f 1 | sort); "
-        "test \"$names\" = \"$(ls tests/sim/known | sed 's/.sched$//' | sort)\" || exit 1; "
-        "for name in $names; do "
-        "$SIM --shrink 0 --schedule tests/sim/known/$name.sched | grep \"(known failure: $name)\" "
-        "|| { echo \"$name is mended, or fails in another way\"; exit 1; }; done");
-}
-
-static void known_failure_passes_only_if_asked(void **state)
-{
-    (void)state;
-    ONLY_WITH_0_15();
-    green(
-        "for file in $(find tests/sim/known -name '*.sched' | sort | head -n 1); do "
-        "! $SIM --shrink 0 --schedule $file >/dev/null && "
-        "$SIM --pass-known --json --schedule $file | grep '\"known_failures\":1,' || exit 1; done");
 }
 
 /* The README's table has the same excuses, each with the same link to its limit in the manual. */
@@ -284,8 +260,8 @@ static void interrupted(void **state)
 {
     static const char *const shrinks_long[] = {"rguard-sim", "--profile", "churn", "--seeds",
                                                "100",        "--shrink",  "3000",  NULL};
-    static const char *const runs_long[] = {
-        "rguard-sim", "--pass-known", "--seeds", "1000000", "--jobs", "3", NULL};
+    static const char *const runs_long[] = {"rguard-sim", "--seeds", "1000000",
+                                            "--jobs",     "3",       NULL};
     time_t began = time(NULL);
     (void)state;
     ONLY_WITH_0_15(); /* by D23 */
@@ -312,8 +288,8 @@ static void same_trace_everywhere(void **state)
                       "OTHER=${SIM%/bin/*}/../asan/bin/rguard-sim; "
                       "v=$($SIM --version); case $v in *dirty*) exit 77;; esac; "
                       "test \"$v\" = \"$($OTHER --version)\" || exit 77; "
-                      "a=$($SIM --pass-known --seeds 12 | grep ^traces); "
-                      "b=$($OTHER --pass-known --seeds 12 | grep ^traces); "
+                      "a=$($SIM --seeds 12 | grep ^traces); "
+                      "b=$($OTHER --seeds 12 | grep ^traces); "
                       "echo $a, $b; test -n \"$a\" && test \"$a\" = \"$b\"");
     if (rc == 77) {
         skip();
@@ -387,8 +363,8 @@ static struct bug bugs[] = {
     {"linked_crc", STORED("rot_in_linked_table"), LIVENESS},
     {"linked_damage", STORED("rot_in_linked_table"), LIVENESS},
     {"snapshot_content,load_digest", STORED("flipped_value"), SAFETY},
-    {"from_disk", "--pass-known --seeds 200", LIVENESS},
-    {"fill", "--pass-known --seeds 200", LIVENESS},
+    {"from_disk", "--seeds 200", LIVENESS},
+    {"fill", "--seeds 200", LIVENESS},
 };
 
 #define N(array) (sizeof array / sizeof array[0])
@@ -402,8 +378,6 @@ int main(void)
         cmocka_unit_test(bad_usage),
         cmocka_unit_test(bad_setup),
         cmocka_unit_test(every_setting_is_drawn),
-        cmocka_unit_test(known_failures_are_red),
-        cmocka_unit_test(known_failure_passes_only_if_asked),
         cmocka_unit_test(every_excuse_is_in_the_manual),
         cmocka_unit_test(excuses_are_counted),
         cmocka_unit_test(one_fault_ends_few_processes),

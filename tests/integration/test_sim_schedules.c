@@ -449,6 +449,12 @@ static void faults_that_meet(void **state)
     passes("short_disk_loads_wrongly");
     passes("lost_machine_is_still_heard");
     passes("first_entry_is_not_dropped");
+    passes("log_leaves_no_room");
+    passes("snapshot_waits_for_commit");
+    passes("first_slow_entries_block");
+    passes("full_before_snapshot_is_due");
+    passes("next_segment_beside_snapshot");
+    passes("backlog_before_first_snapshot");
     /* END OF CAMPAIGN */
 }
 

@@ -13,7 +13,7 @@ $make OPT=-O0 CC=clang BUILD="$clang" "$clang/bin/rguard-sim" >/dev/null || exit
 
 first=; same=0; other=0
 for bin in "$build/testing/bin" "$build/asan/bin" "$clang/bin"; do
-    traces=$("$bin/rguard-sim" --pass-known --seeds "$seeds" | sed -n 's/^traces //p')
+    traces=$("$bin/rguard-sim" --seeds "$seeds" | sed -n 's/^traces //p')
     echo "$bin: ${traces:-failed}"
     first=${first:-$traces}
     if [ -n "$traces" ] && [ "$traces" = "$first" ]; then same=$((same + 1)); else other=$((other + 1)); fi

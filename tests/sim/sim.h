@@ -667,7 +667,6 @@ struct world
     bool notes;           /* Events describe themselves in the trace, which is slower. */
     bool verbose;
     enum outcome outcome;
-    unsigned known; /* This is the result of known_failure(). */
     char why[400];
     bool over;
 };
@@ -701,7 +700,6 @@ struct result
 {
     bool done, interrupted;
     enum outcome outcome;
-    unsigned known; /* This is the result of known_failure(). */
     uint64_t digest, events;
     vtime ended;
     struct counters count;

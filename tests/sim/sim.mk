@@ -36,12 +36,12 @@ $(call program,rguard-wal-oracle,$(filter-out $(SIM_SRC),$(wildcard tests/sim/*.
 
 sim:
 	+@$(PARALLEL) VARIANT=testing $(BUILD)/testing/bin/rguard-sim
-	$(BUILD)/testing/bin/rguard-sim --pass-known --seed $(SEED) --seeds $(SEEDS)
+	$(BUILD)/testing/bin/rguard-sim --seed $(SEED) --seeds $(SEEDS)
 
 sim-coverage:
 	+@$(PARALLEL) VARIANT=coverage $(BUILD)/coverage/bin/rguard-sim
 	@find $(BUILD)/coverage -name '*.gcda' -delete
-	$(BUILD)/coverage/bin/rguard-sim --pass-known --seed $(SEED) --seeds $(SEEDS) >$(BUILD)/coverage/summary || \
+	$(BUILD)/coverage/bin/rguard-sim --seed $(SEED) --seeds $(SEEDS) >$(BUILD)/coverage/summary || \
 	    { cat $(BUILD)/coverage/summary; exit 1; }
 	@python3 tests/sim/coverage.py $(BUILD)/coverage/obj $(if $(UNREACHED),--unreached '$(UNREACHED)')
 
@@ -60,7 +60,7 @@ soak:
 	    $(addprefix $(BUILD)/testing/bin/,rguard-wal-oracle rguard-sim)
 	$(BUILD)/testing/bin/rguard-wal-oracle $(SOAK)
 ifeq ($(SOAK),)
-	$(BUILD)/testing/bin/rguard-sim --pass-known --seed $(SEED) \
+	$(BUILD)/testing/bin/rguard-sim --seed $(SEED) \
 	    $(if $(filter file,$(origin SEEDS)),--seconds $(SOAK_SECONDS),--seeds $(SEEDS))
 endif
 endif

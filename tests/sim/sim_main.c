@@ -31,7 +31,6 @@ struct options
     struct schedule given; /* This schedule was read from the file of --schedule. */
     bool seeded;           /* --seed or --seeds was given. */
     bool verbose, json, print, keep_going, twice, calm;
-    bool passes_known; /* A known failure is counted apart, and does not fail the run. */
 };
 
 struct slot
@@ -44,11 +43,6 @@ struct totals
 {
     struct counters count;
     uint64_t seeds, events, failures;
-    /* So many seeds have had each known failure, and this was the lowest. */
-    struct
-    {
-        uint64_t seeds, first;
-    } known[MOST_KNOWN + 1];
     uint64_t traces;  /* This combines the digests of all runs, whatever their order. */
     uint64_t slowest; /* The longest liveness phase took this many ms. */
     enum outcome outcome;
@@ -80,9 +74,6 @@ static void usage(FILE *to)
         "                  (default: 60 when one seed is run, else 0: no); an interrupt ends it\n"
         "  --save F        write the schedule that fails to the file F\n"
         "  --refuse E      do without the excuse E; --refuse list names them all\n"
-        "  --pass-known    count the failures that are known and not mended, and fail only for "
-        "others\n"
-        "  --list-known    name those failures\n"
         "  --keep-going    name every seed that fails, and go on\n"
         "  --verbose       every event\n"
         "  --json          the summary as JSON\n"
@@ -169,9 +160,6 @@ static void print_commands(const struct options *o, uint64_t seed)
 static void print_failure(uint64_t seed, const struct result *r)
 {
     printf("seed %llu: %s: %s", (unsigned long long)seed, outcome_name(r->outcome), r->why);
-    if (r->known != 0) {
-        printf(" (known failure: %s)", known_name(r->known));
-    }
     printf("\n");
 }
 
@@ -229,35 +217,6 @@ static void add(struct totals *t, const struct result *r)
     t->traces += sim_fork(r->digest, 1);
 }
 
-/* Counts the failure @r if it is known. Returns true if the run is to pass over it. */
-static bool add_known(const struct options *o, struct totals *t, uint64_t seed,
-                      const struct result *r)
-{
-    if (r->known != 0 && (t->known[r->known].seeds++ == 0 || seed < t->known[r->known].first)) {
-        t->known[r->known].first = seed;
-    }
-    return r->known != 0 && o->passes_known;
-}
-
-static void report_known(const struct totals *t, bool json)
-{
-    uint64_t all = 0;
-    for (unsigned i = 1; known_name(i) != NULL; i++) {
-        all += t->known[i].seeds;
-    }
-    if (json) {
-        printf(",\"known_failures\":%llu", (unsigned long long)all);
-    } else if (all > 0) {
-        printf("%llu seeds ended in a known failure\n", (unsigned long long)all);
-    }
-    for (unsigned i = 1; known_name(i) != NULL && !json; i++) {
-        if (t->known[i].seeds > 0) {
-            printf("%8llu %-28sfirst in seed %llu\n", (unsigned long long)t->known[i].seeds,
-                   known_name(i), (unsigned long long)t->known[i].first);
-        }
-    }
-}
-
 static void summary(const struct options *o, const struct totals *t)
 {
     const struct counters *c = &t->count;
@@ -278,7 +237,6 @@ static void summary(const struct options *o, const struct totals *t)
                (unsigned long long)t->traces, N(acked), N(reads), N(unknown), N(elections),
                N(crashes), N(deaths), N(refused), N(broken), N(frames), N(dropped), N(flipped),
                N(handovers), N(forged), N(changes), N(unavailable), N(excused));
-        report_known(t, true);
         printf(",\"excuses\":");
         excuse_report(c->excuses, true, stdout);
         printf("}\n");
@@ -308,7 +266,6 @@ static void summary(const struct options *o, const struct totals *t)
            N(rejected), N(fills));
     printf("%llu seeds used an excuse\n", N(excused));
     excuse_report(c->excuses, false, stdout);
-    report_known(t, false);
     printf("traces %016llx\n", (unsigned long long)t->traces);
 #undef N
 }
@@ -363,8 +320,7 @@ static void compare(struct pool *p, unsigned i)
     struct schedule s;
     struct result *again = &p->shared[MAX_JOBS], *r = &p->shared[i];
     const struct run_options run = run_options(false, false);
-    if (!p->o->twice || (r->outcome != RUN_OK && r->known == 0) ||
-        make_schedule(p->o, p->slots[i].seed, &s) != 0) {
+    if (!p->o->twice || r->outcome != RUN_OK || make_schedule(p->o, p->slots[i].seed, &s) != 0) {
         return;
     }
     bool ran = run_wait(run_launch(&s, &run, again), again);
@@ -372,7 +328,6 @@ static void compare(struct pool *p, unsigned i)
     p->interrupted = p->interrupted || again->interrupted;
     if (ran && again->digest != r->digest) {
         r->outcome = RUN_CRASH;
-        r->known = 0;
         snprintf(r->why, sizeof r->why, "two runs differ: trace %016llx, then %016llx",
                  (unsigned long long)r->digest, (unsigned long long)again->digest);
     }
@@ -386,7 +341,7 @@ static void finish(struct pool *p, unsigned i, int status)
     slot->pid = 0;
     compare(p, i);
     add(&p->total, r);
-    if (r->outcome == RUN_OK || add_known(p->o, &p->total, slot->seed, r)) {
+    if (r->outcome == RUN_OK) {
         return;
     }
     p->total.failures++;
@@ -473,7 +428,7 @@ static int run_one(const struct options *o, struct pool *p)
         return r->interrupted ? INTERRUPTED : 1;
     }
     add(&p->total, r);
-    if (r->outcome != RUN_OK && !add_known(o, &p->total, seed, r)) {
+    if (r->outcome != RUN_OK) {
         struct result copy = *r;
         p->total.failures++;
         p->total.outcome = r->outcome;
@@ -536,12 +491,6 @@ static void flag(struct options *o, int option)
         case 'g':
             o->keep_going = true;
             break;
-        case 'K':
-            o->passes_known = true;
-            break;
-        case 'L':
-            known_list(stdout);
-            exit(0);
         case 't':
             o->twice = true;
             break;
@@ -562,13 +511,13 @@ static void refuse(const char *name)
 static bool parse(int argc, char **argv, struct options *o)
 {
     static const struct option longs[] = {
-        {"seeds", 1, NULL, 'S'},      {"seed", 1, NULL, 's'},       {"nodes", 1, NULL, 'n'},
-        {"jobs", 1, NULL, 'j'},       {"schedule", 1, NULL, 'F'},   {"verbose", 0, NULL, 'v'},
-        {"json", 0, NULL, 'J'},       {"print", 0, NULL, 'p'},      {"keep-going", 0, NULL, 'g'},
-        {"twice", 0, NULL, 't'},      {"shrink", 1, NULL, 'k'},     {"seconds", 1, NULL, 'T'},
-        {"save", 1, NULL, 'o'},       {"calm", 0, NULL, 'c'},       {"profile", 1, NULL, 'P'},
-        {"help", 0, NULL, 'h'},       {"version", 0, NULL, 'V'},    {"refuse", 1, NULL, 'R'},
-        {"pass-known", 0, NULL, 'K'}, {"list-known", 0, NULL, 'L'}, {NULL, 0, NULL, 0}};
+        {"seeds", 1, NULL, 'S'}, {"seed", 1, NULL, 's'},     {"nodes", 1, NULL, 'n'},
+        {"jobs", 1, NULL, 'j'},  {"schedule", 1, NULL, 'F'}, {"verbose", 0, NULL, 'v'},
+        {"json", 0, NULL, 'J'},  {"print", 0, NULL, 'p'},    {"keep-going", 0, NULL, 'g'},
+        {"twice", 0, NULL, 't'}, {"shrink", 1, NULL, 'k'},   {"seconds", 1, NULL, 'T'},
+        {"save", 1, NULL, 'o'},  {"calm", 0, NULL, 'c'},     {"profile", 1, NULL, 'P'},
+        {"help", 0, NULL, 'h'},  {"version", 0, NULL, 'V'},  {"refuse", 1, NULL, 'R'},
+        {NULL, 0, NULL, 0}};
     int option;
     uint64_t n = 0;
     while ((option = getopt_long(argc, argv, "h", longs, NULL)) != -1) {

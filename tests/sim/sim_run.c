@@ -77,7 +77,6 @@ static void run(const struct schedule *s, const struct run_options *o, struct re
     shorten_environment();
     world_run(w, s, o->verbose, o->report);
     out->outcome = w->outcome;
-    out->known = w->known;
     out->digest = w->trace.digest;
     out->events = w->trace.events;
     out->ended = w->now;

@@ -29,7 +29,6 @@ struct shrinker
     struct run_options options;
     struct result *shared;
     enum outcome outcome;
-    unsigned known;
     char words[400]; /* This is the failure's message without its digits. */
     vtime failed_at; /* The best schedule fails at this time. */
     unsigned runs;
@@ -79,7 +78,7 @@ static bool fails(struct shrinker *k, const struct schedule *s)
     tell(k, false);
     bool ran = run_wait(run_launch(s, &k->options, k->shared), k->shared);
     k->interrupted = k->shared->interrupted;
-    if (!ran || k->shared->outcome != k->outcome || k->shared->known != k->known) {
+    if (!ran || k->shared->outcome != k->outcome) {
         return false;
     }
     words_of(words, k->shared->why);
@@ -299,7 +298,6 @@ bool schedule_shrink(struct schedule *s, const struct run_options *o, const stru
                          .options = *o,
                          .shared = run_results(1),
                          .outcome = failure->outcome,
-                         .known = failure->known,
                          .failed_at = failure->done ? failure->ended : 0,
                          .until = now() + seconds};
     size_t steps = s->n;

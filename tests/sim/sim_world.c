@@ -198,7 +198,6 @@ void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     vsnprintf(w->why, sizeof w->why, fmt, args);
     va_end(args);
     w->outcome = outcome;
-    w->known = known_failure(w);
     w->over = true;
 }
 

@@ -12,7 +12,6 @@
  *     operator.c    mistypes, corrects, restarts and replaces, as the manual says
  *     lasting.c     has the faults that stay for good, and says who must serve despite them
  *     progress.c    runs the progress phase
- *     known.c       names the failures that are known and not mended
  *
  * sim.h includes this file. */
 
@@ -203,16 +202,5 @@ struct caller
 void progress_run(struct world *w);
 /* Judges for how long the event that has just ended has kept the loop of @n from polling. */
 void progress_judge_loop(struct node *n);
-
-/* ---- known.c --------------------------------------------------------------------------------- */
-
-#define MOST_KNOWN 48u
-
-/* Returns the number of the known failure that has ended the run, from 1, or 0 if it is a new one. */
-unsigned known_failure(struct world *w);
-/* Returns the name of the known failure @number, or NULL if there is no such number. */
-const char *known_name(unsigned number);
-/* Prints the name and the description of every known failure. */
-void known_list(FILE *to);
 
 #endif
