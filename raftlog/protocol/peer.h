@@ -155,8 +155,10 @@ struct rguard_peer_boot
      * data; 0 if it has not. */
     uint64_t announced_at;
     struct rguard_filling filling;
-    /* With @is_timed, fitness.engine_ms had this value when this leader's engine became overloaded. */
+    /* With @is_timed, the peer's engine and this leader's had spent these times when the leader became
+     * overloaded, or when it first heard of the peer's engine after that. */
     uint32_t engine_ms_before;
+    uint64_t own_ms_before;
     bool is_timed;
     /* True if the peer would, as the leader, leave out a member that this leader reaches (rank.h). */
     bool misses_member;

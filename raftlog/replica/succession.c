@@ -78,10 +78,7 @@ void rguard__succession_tick(rguard_replica *rep)
         give_way_if_replaying(rep);
     } else {
         s->replay_ticks = s->overload_ms = s->better_ms = 0;
-        /* The others may still hear a machine that was lost just before this process began. */
-        const uint64_t age_ms = rguard__now(&rep->node) - s->first_tick_ms;
-        s->never_heard =
-            age_ms >= (uint64_t)BETTER_TIMEOUTS * rep->node.opt.election_ms ? UINT32_MAX : 0;
+        s->never_heard = UINT32_MAX;
     }
     s->never_heard &= rep->peers.fitness.unheard;
     s->ticked_ms = rguard__now(&rep->node);
@@ -173,7 +170,9 @@ static bool hears_more(const rguard_replica *rep, uint64_t id)
 
 static bool has_always_heard_more(const rguard_replica *rep, uint64_t id)
 {
-    return hears_more(rep, id) &&
+    /* The others may still hear a machine that was lost just before this process began. */
+    const uint64_t age_ms = rguard__now(&rep->node) - rep->succession.first_tick_ms;
+    return hears_more(rep, id) && age_ms >= (uint64_t)BETTER_TIMEOUTS * rep->node.opt.election_ms &&
            (rep->succession.never_heard & ~rguard__fitness_of(&rep->peers, id)->unheard) != 0;
 }
 
@@ -184,10 +183,10 @@ static bool is_faster(const rguard_replica *rep, uint64_t id)
     const struct rguard_succession *s = &rep->succession;
     const struct rguard_peer_boot *b = &rguard__peer_state(&rep->peers, id)->boot;
     const uint32_t its_ms = b->fitness.engine_ms - b->engine_ms_before;
+    const uint64_t own_ms = s->engine_ms - b->own_ms_before;
     return s->overload_ms > rep->node.opt.election_ms && b->is_timed &&
-           b->fitness.applied >= s->applied &&
-           UINT64_C(2) * its_ms < s->engine_ms - s->engine_ms_before &&
-           !RGUARD_TEST_OFF("slow_leader");
+           b->fitness.applied >= s->applied && own_ms > rep->node.opt.election_ms / 2 &&
+           UINT64_C(2) * its_ms < own_ms && !RGUARD_TEST_OFF("slow_leader");
 }
 
 static bool is_preferred(const rguard_replica *rep, uint64_t id)
@@ -212,10 +211,12 @@ static const struct advantage
     {RGUARD_HANDOVER_PRIORITY, is_preferred, BETTER_TIMEOUTS, "has a higher priority"},
 };
 
-/* Returns the voter with the highest score that has the advantage @a and may get the lead, or 0. */
+/* Returns the voter with the highest score that has the advantage @a and may get the lead, or 0. Unless
+ * priorities decide, those that are waited for the shortest come first. */
 static uint64_t best_with(const rguard_replica *rep, const struct advantage *a)
 {
     uint64_t best = 0, highest = 0;
+    unsigned fewest = MOST_DOUBLINGS;
     FOR_EACH_PEER (c, &rep->peers) {
         if (rguard__fitness_of(&rep->peers, c->peer) == NULL || !a->holds(rep, c->peer) ||
             !rguard__conf_votes(rguard__members(rep->raft), c->peer) ||
@@ -224,8 +225,11 @@ static uint64_t best_with(const rguard_replica *rep, const struct advantage *a)
         }
         const uint64_t score =
             rguard__score_of(&rep->peers, c->peer, rguard__progress(rep->raft, c->peer).has);
-        if (score > highest || (score == highest && c->peer < best)) {
+        const unsigned doublings = a->reason == RGUARD_HANDOVER_PRIORITY ? 0 : c->doublings;
+        if (doublings != fewest ? doublings < fewest
+                                : score > highest || (score == highest && c->peer < best)) {
             best = c->peer;
+            fewest = doublings;
             highest = score;
         }
     }
@@ -234,7 +238,8 @@ static uint64_t best_with(const rguard_replica *rep, const struct advantage *a)
 
 /* Returns for how many ms this tick counts. A slow engine makes ticks rare, so its time counts too, but a
  * single entry proves little. The engine is overloaded if it takes most of the time, and a new entry would
- * wait long for it. All engines are timed from the start of that. */
+ * wait long for it. All engines are timed from the start of that, and that of a restarted
+ * member from its first report. */
 static uint64_t time_engine(rguard_replica *rep)
 {
     struct rguard_succession *s = &rep->succession;
@@ -245,9 +250,9 @@ static uint64_t time_engine(rguard_replica *rep)
     const bool is_overloaded =
         4 * spent_ms > 3 * (rguard__now(&rep->node) - s->ticked_ms) &&
         MAX(spent_ms, rguard__backlog(rep) * c->entry_us / 1000) > o->election_ms / 4;
-    if (s->overload_ms == 0) {
-        s->engine_ms_before = s->engine_ms;
-        FOR_EACH_PEER (peer, &rep->peers) {
+    FOR_EACH_PEER (peer, &rep->peers) {
+        if (s->overload_ms == 0 || !peer->boot.is_timed) {
+            peer->boot.own_ms_before = s->engine_ms;
             peer->boot.engine_ms_before = peer->boot.fitness.engine_ms;
             peer->boot.is_timed = peer->boot.fitness.is_whole;
         }

@@ -15,8 +15,8 @@ struct rguard_succession
     /* For this many ticks this node has led without having applied the first entry of its term. */
     uint64_t replay_ticks;
     /* At the last tick the time was @ticked_ms, and the engine had spent @engine_ms on commands up to the
-     * entry @applied. It had spent @engine_ms_before when its overload began. */
-    uint64_t ticked_ms, engine_ms, applied, engine_ms_before;
+     * entry @applied. */
+    uint64_t ticked_ms, engine_ms, applied;
     /* This sum (ms) grows while the leader's state machine cannot keep up with the writes, and shrinks
      * otherwise. Above an election timeout, the leader looks for a faster follower. */
     uint64_t overload_ms;
