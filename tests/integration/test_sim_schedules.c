@@ -455,6 +455,14 @@ static void faults_that_meet(void **state)
     passes("full_before_snapshot_is_due");
     passes("next_segment_beside_snapshot");
     passes("backlog_before_first_snapshot");
+    passes("followers_restart_under_slow_leader");
+    passes("young_leader_is_cut_off");
+    passes("untried_successor_first");
+    passes("slow_stop_before_return");
+    passes("blocked_before_trial");
+    passes("load_before_trial");
+    passes("kill_beside_wrong_address");
+    passes("empty_nodes_pass_founder");
     /* END OF CAMPAIGN */
 }
 

@@ -494,6 +494,12 @@ uint64_t guarded_applied(const struct node *n)
     return rguard__engine_index(&replica_of(n)->node, replica_of(n)->raft);
 }
 
+bool guarded_receives(const struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    return rep->transfers.receiver != NULL || rguard__installing(rep->raft);
+}
+
 bool guarded_provisional(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);

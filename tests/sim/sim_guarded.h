@@ -103,6 +103,9 @@ uint64_t guarded_committed(const struct node *n);
 /* Returns true while the engine has a state that does not count, and that nobody can read. */
 bool guarded_provisional(const struct node *n);
 
+/* Returns true while the node receives or installs another member's snapshot. */
+bool guarded_receives(const struct node *n);
+
 /* Calls rguard_reject() for the entry that blocks the node, which goes to *@index. Returns
  * -ENOENT if there is none. */
 int guarded_reject(struct node *n, bool force, uint64_t *index, char *answer, size_t cap);

@@ -107,11 +107,19 @@ static vtime majority_is_back(struct world *w)
     return at;
 }
 
+/* Tells whether a stored wrong address keeps @n from the voters with which it could elect a leader. */
+static bool is_kept_apart(struct node *n)
+{
+    return world_leader(n->w) == NULL && !lasting_can_spare(n) &&
+           operator_finds_wrong_address(n->w) != NULL;
+}
+
 /* Returns true if @n, which has waited since the time @since, has missed a bound only for want of a handover.
  * The rest of the trial then has only the bound of a recovery. */
 static bool lacks_handover(struct phase *p, struct node *n, vtime since)
 {
     const bool lacks = lasting_relieve_leader(n) || lasting_reconnect(n) ||
+                       (is_kept_apart(n) && excused(p->w, EXCUSE_NO_MAJORITY)) ||
                        (lasting_cut_was_unnoticed(n, since) && excused(p->w, EXCUSE_UNNOTICED_CUT));
     p->answer = lacks ? 0 : p->answer;
     return lacks;
@@ -170,6 +178,19 @@ static struct node *straggler(const struct phase *p, vtime since)
     return NULL;
 }
 
+/* A member's caller may have had its answer just before that member was blocked, or began to take a snapshot
+ * from a peer. A trial must not be held to its bounds for that. */
+static bool has_busy_member(struct world *w)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, w) {
+        has = has || (node_up(n) && n->raft != NULL && lasting_must_serve(n) &&
+                      (guarded_receives(n) || node_free(n) > w->now + w->election / 2 ||
+                       strcmp(guarded_state(n), "blocked") == 0));
+    }
+    return has;
+}
+
 static bool has_no_member(struct world *w)
 {
     bool none = true;
@@ -213,7 +234,11 @@ static void give_up(struct phase *p, vtime since, vtime bound)
         world_fail(w, RUN_LIVENESS, "node %u does not %s in %llu ms of recovery",
                    (unsigned)late->id, lack(p, late, since), IN_MS(bound));
     } else {
-        world_fail(w, RUN_LIVENESS, "the operator's task is not done in %llu ms", IN_MS(bound));
+        world_fail(w, RUN_LIVENESS, "%s in %llu ms",
+                   w->task.stage == TASK_NONE && has_busy_member(w)
+                       ? "the members do not come to rest"
+                       : "the operator's task is not done",
+                   IN_MS(bound));
     }
 }
 
@@ -225,11 +250,9 @@ static bool start_lost(struct node *n)
     FOR_EACH_NODE (x, n->w) {
         has_lost = has_lost || x->lasting.is_lost;
     }
-    const bool is_apart = world_leader(n->w) == NULL && !lasting_can_spare(n) &&
-                          operator_finds_wrong_address(n->w) != NULL;
     return has_lost &&
-           (is_apart ? excused(n->w, EXCUSE_NO_MAJORITY)
-                     : guarded_awaits_confirmation(n) && excused(n->w, EXCUSE_NO_PEER)) &&
+           (is_kept_apart(n) ? excused(n->w, EXCUSE_NO_MAJORITY)
+                             : guarded_awaits_confirmation(n) && excused(n->w, EXCUSE_NO_PEER)) &&
            lasting_end(n->w);
 }
 
@@ -247,7 +270,7 @@ static void recover(struct phase *p)
             w->task.stage != TASK_NONE ||
             (!w->schedule->setup.no_notice && operator_finds_wrong_address(w) != NULL);
         since = has_task ? w->now : since;
-        if (!has_task && straggler(p, since) == NULL && !has_no_member(w)) {
+        if (!has_task && straggler(p, since) == NULL && !has_no_member(w) && !has_busy_member(w)) {
             w->count.liveness_ms = MAX(w->count.liveness_ms, (w->now - began) / MS);
             break;
         }
@@ -453,6 +476,11 @@ static void try_absence(struct phase *p, struct node *n, vtime time, bool is_emp
     p->answer += answer != 0 && w->schedule->setup.no_notice ? 8 * w->election : 0;
     node_stop(n, NEVER);
     pass(p, time + w->election);
+    for (const vtime limit = w->now + bound_recovery(w); node_up(n) && look(p);) {
+        if (w->now > limit) {
+            world_fail(w, RUN_LIVENESS, "node %u does not stop", (unsigned)n->id);
+        }
+    }
     if (w->over) {
         return;
     }
