@@ -25,6 +25,9 @@ struct uv_loop_s;
  *
  * A failed write to the log ends the process by abort().
  *
+ * An entry may have 256 MiB. The cluster may have 64 members, and each address 263 bytes. With more
+ * members or a longer address, no snapshot can be stored.
+ *
  * If the program has the guarded heap, raft_start() installs the signal handlers of
  * rguard_guard_init(), and points raft.fsm at a struct that calls the program's. The heap then
  * checks each apply before libraft answers, and a fault on any thread replaces the process in place.

@@ -3,6 +3,7 @@
 #define RGUARD_GUARD_ENVIRONMENT_H
 
 /* The libraries read every environment variable through this header, which `make lint` enforces.
+ * The callers treat an empty setting as one that is not set.
  *
  * A program has raised privileges if it is set-user-ID or set-group-ID, or has file capabilities
  * (AT_SECURE). Its caller then has fewer rights than it has, and chooses its environment. */

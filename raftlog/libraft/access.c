@@ -139,7 +139,10 @@ bool rguard__log_evict(struct raft *r, raft_index index)
 /* An entry may be truncated while it is being written or sent, and then come back from a later
  * leader with the same index and term. libraft then counts the end of the old write for the new
  * entry, and frees it. So such a message is dropped until the old copy is no longer in use; the
- * leader sends it again. */
+ * leader sends it again.
+ *
+ * The symptom depends on the version. libraft 0.15 takes the entry that has come back for stored.
+ * 0.18 puts it one slot too far in its log. 0.22 keeps two logs, and has it in only one of them. */
 
 /* Tells whether an entry of @index and @term is still in use, whether or not it is in the log. */
 static bool is_referenced(const struct raft_log *l, raft_index index, raft_term term)

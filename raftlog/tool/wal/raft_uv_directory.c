@@ -33,7 +33,8 @@ static bool file_chown(const struct migration *m, const char *name, const struct
 
 /* Returns true if some process has the file open for writing. raft_uv takes no lock, but the kernel
  * refuses a read lease on such a file, whichever container the writer is in. Only the file's owner
- * and root may ask for a lease; for others the answer is false. */
+ * and root may ask for a lease; for others the answer is false. A running node goes unnoticed if it
+ * has not written since its start, because it has no such file yet. */
 static bool is_being_written(const struct migration *m, const char *name)
 {
     const int fd = openat(m->source, name, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
