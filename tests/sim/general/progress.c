@@ -474,9 +474,11 @@ static void try_absence(struct phase *p, struct node *n, vtime time, bool is_emp
     const vtime answer = p->answer;
     n->caller.is_excused = true;
     p->answer += answer != 0 && w->schedule->setup.no_notice ? 8 * w->election : 0;
+    const uint32_t boot = n->boot;
     node_stop(n, NEVER);
     pass(p, time + w->election);
-    for (const vtime limit = w->now + bound_recovery(w); node_up(n) && look(p);) {
+    for (const vtime limit = w->now + bound_recovery(w);
+         node_up(n) && n->boot == boot && look(p);) {
         if (w->now > limit) {
             world_fail(w, RUN_LIVENESS, "node %u does not stop", (unsigned)n->id);
         }
