@@ -435,6 +435,8 @@ static void agree_on_token(struct rguard_peers *ps)
         bootstrap_token(ps) != ps->node->member.proposed) {
         rguard__cluster_id_propose(ps, bootstrap_token(ps));
     }
+    /* Nobody sends anything else before the first election, so a lost connection would stay unused. */
+    rguard__handshake_send(ps, 0, true);
     say_absent(ps, absent(ps, has_own_token), AWAITS_BOOTSTRAP);
 }
 
