@@ -76,10 +76,11 @@ static void change(rguard_replica *rep, bool full)
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 full ? "the disk is full: this node takes only what fits, until there is space"
                      : "the disk has free space again");
-    if (full) {
+    if (!full) {
+        f->wanted = f->file = f->leader_commit = 0;
+    } else if (rep->unconfirmed.withheld == 0) {
+        /* Otherwise the older snapshot may be the last that can be sent. */
         rguard__disk_full_make_room(rep);
-    } else {
-        f->wanted = f->file = 0;
     }
     tell_leader(rep);
 }
@@ -297,6 +298,7 @@ void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
         return;
     }
     const uint64_t space = rguard__log_space(&rep->storage, UINT32_MAX);
+    rep->full.leader_commit = a->leader_commit;
     rguard__rpc_keep_entries(m, that_fit(rep, a, space));
     rguard__free_space_report(&rep->peers, m->server_id, space);
 }

@@ -170,8 +170,14 @@ void rguard__on_join_request(rguard_replica *rep, uint64_t id, const char *addre
 {
     const struct rguard_change add = {sizeof add, RGUARD_CHANGE_ADD, id, 0, address};
     char why[128];
-    if (!may_change(rep) || rep->changes.to_remove != 0 ||
-        rguard__conf_find(rguard__members(rep->raft), id) != NULL) {
+    if (!may_change(rep) || rguard__conf_find(rguard__members(rep->raft), id) != NULL) {
+        return;
+    }
+    if (rep->changes.to_remove != 0) {
+        rguard__say_once(&rep->node, &rep->changes.not_admitted, id, RGUARD_LOG_WARN,
+                         "node %" PRIu64 " cannot join before the replacement of member %" PRIu64
+                         " is finished: start the members that are down, or run rguard-member add",
+                         id, rep->changes.to_remove);
         return;
     }
     int rv = rguard_members_change(rep, &add, NULL, NULL, why, sizeof why);

@@ -184,6 +184,8 @@ struct rguard_disk_full
     /* To make room, a worker was last given the snapshot at the index @tried. It has found the one at
      * @verified intact, and what that covers has yet to be removed; 0 if there is none. */
     uint64_t tried, verified;
+    /* A leader has last named this commit index since the disk became full; 0 if none has. */
+    uint64_t leader_commit;
     /* These count how often the disk became full, and the calls to propose that were refused. */
     uint64_t times, refused;
     /* Until the waiting proposals are appended to the Raft log, further ones of this many bytes in

@@ -463,6 +463,10 @@ static void faults_that_meet(void **state)
     passes("load_before_trial");
     passes("kill_beside_wrong_address");
     passes("empty_nodes_pass_founder");
+    passes("founders_lose_a_connection");
+    passes("join_during_replacement");
+    passes("dies_while_it_stores");
+    passes("full_beside_blocked_members");
     /* END OF CAMPAIGN */
 }
 

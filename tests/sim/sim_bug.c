@@ -120,6 +120,8 @@ void bug_observe(struct node *n)
 void bug_boot(struct node *n)
 {
     n->w->bugs.in_doubt = n->w->bugs.longest;
+    n->was_recovering =
+        true; /* The last process may have died in the event that stored an entry. */
     const uint64_t bit = UINT64_C(1) << n->id;
     n->met_bug = n->met_damage = n->unjudged_result = false;
     for (struct bug *b = n->w->bugs.each; b < n->w->bugs.each + n->w->bugs.n; b++) {

@@ -500,6 +500,11 @@ bool guarded_receives(const struct node *n)
     return rep->transfers.receiver != NULL || rguard__installing(rep->raft);
 }
 
+bool guarded_refuses_join(const struct node *leader, uint64_t id)
+{
+    return replica_of(leader)->changes.not_admitted == id;
+}
+
 bool guarded_provisional(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);

@@ -72,9 +72,16 @@ static bool is_confirmed(const rguard_replica *rep)
             !rguard__state_is_disputed(&rep->peers));
 }
 
+/* A new leader learns that the snapshot's entry is committed only once a majority has stored a further
+ * one, for which it may need this replica. */
+static bool leader_is_behind(const rguard_replica *rep)
+{
+    return rguard__followed(rep->raft) != 0 && rep->full.leader_commit != 0 &&
+           rep->full.leader_commit < rep->peers.confirmation.own.index;
+}
+
 /* Returns true if a snapshot must be stored although it is not confirmed. A replica with a full disk
- * cannot advance to an entry whose digest the peers still remember, and the peers may need it to commit
- * the entry of the snapshot. A full disk is no reason while
+ * cannot advance to an entry whose digest the peers still remember. A full disk is no reason while
  * digests are disputed, because the log is what decides the dispute. If a follower waits although it
  * may have an older snapshot, this replica has none from which it could start itself. */
 static bool must_be_stored(const rguard_replica *rep)
@@ -83,7 +90,8 @@ static bool must_be_stored(const rguard_replica *rep)
     const struct rguard_unconfirmed *c = &rep->unconfirmed;
     return rguard__compaction_overdue(&rep->storage) ||
            (v->replies.other == 0 &&
-            (rep->full.now || (c->sends_older && rep->transfers.awaited != 0 && c->withheld == 0)));
+            ((rep->full.now && (v->replies.unknown > 0 || leader_is_behind(rep))) ||
+             (c->sends_older && rep->transfers.awaited != 0 && c->withheld == 0)));
 }
 
 /* Arranges another way for whoever needs the snapshot that nobody has confirmed. */

@@ -285,7 +285,8 @@ static void replace_in_node(struct node *leader, void *arg)
                                                      .by = t->by});
 }
 
-/* A node that has entries does not ask to join, though a later leader may have dropped its addition. */
+/* A node that has entries does not ask to join, though a later leader may have dropped its addition.
+ * The leader's log may also say that the operator has to add the node. */
 static void add_in_node(struct node *leader, void *arg)
 {
     const struct node *by = arg;
@@ -308,7 +309,8 @@ static void replace(struct node *old, struct node *by)
     }
     const struct raft *r = leader->raft;
     if (rguard__conf_find(&r->configuration, by->id) == NULL) {
-        if (has_waited(w) && runs(by) && log_last(by->raft) > 0) {
+        if (has_waited(w) && runs(by) &&
+            (log_last(by->raft) > 0 || guarded_refuses_join(leader, by->id))) {
             node_enter(leader, add_in_node, by);
         } else if (has_waited(w)) {
             w->task.since = w->now;
