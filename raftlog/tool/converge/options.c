@@ -48,7 +48,7 @@ static const char help[] =
     "                              64MiB; for --engine sqlite and --node, without etcd\n"
     "  --rate N                    writes a second for each node; default 1000, or with --node\n"
     "                              at most half of what its engine is measured to carry\n"
-    "  --defaults                  give SQLite no option but RGUARD_DEFAULTS_0_5, and so timeouts\n"
+    "  --defaults                  give SQLite no option but RGUARD_DEFAULTS_0_6, and so timeouts\n"
     "                              of 1000 and 100; a row that needs an option names it\n"
     "  --election MS               election timeout, default 150, or more for a slow engine; a\n"
     "                              service with RGUARD_DEFAULTS_0_6 keeps its own\n"
