@@ -27,6 +27,7 @@ include raftlog/tool/test_node/test_node.mk
 
 # Progress and the summary go to standard error. The long table on standard output is also in report.txt.
 # One run of each fault takes a minute and a half. RUNS=5 gives medians.
+# The order matters, because outage.svg shows the first four that hit the leader alone.
 FIRST_FAULTS := oob_write,double_free,use_after_free,repeated_overrun,old_off_by_one,old_overrun,kill,hang
 # Only SQLite can be filled and run on the library's defaults, so with another system there is neither.
 DEFAULT_PATH = $(if $(filter --engine --engine=% --node --node=% --baseline=etcd --baseline=all,$(subst --baseline ,--baseline=,$(CONVERGE))),,--defaults --state 100MB)

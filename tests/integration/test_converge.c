@@ -415,6 +415,9 @@ static void the_default_path_has_two_times_and_names_its_options(void **state)
     sh_printed("\"option\": null");
     sh_printed("violation=");
     sh_exited(sh_run("grep -c '>caught up <' %s/summary.svg | grep -x 2", out), 0);
+    sh_read(out, "outage.svg");
+    sh_printed(">Engine: SQLite with 1MiB of state, 3 nodes ");
+    sh_printed(">with the option watch, not the default<");
     sh_exited(sh_run("ls -d %s/*-filled", out), 2);
     assert_int_equal(processes(), 0);
 }

@@ -26,8 +26,7 @@ const char cv_svg_style[] =
     ".tick{stroke:#a5afba}.dim,.legend{fill:#a5afba}.alarm{fill:#ff7b80}"
     ".raftguard{color:#6cb0ff}.libraft{color:#ff9d4d}.rival{color:#f08fd2}}\n";
 
-/* Returns the CSS class that gives the colour of the row's system. */
-static const char *row_color(const struct cv_row *row)
+const char *cv_row_color(const struct cv_row *row)
 {
     return row->system == CV_ETCD ? "rival" : cv_system_name(row->system);
 }
@@ -92,7 +91,7 @@ static void svg_bar(struct cv_scale s, double from_ms, double to_ms, const char 
     }
 }
 
-static void svg_axis(struct cv_scale s, int y, struct cv_text *out)
+int cv_svg_axis(struct cv_scale s, int y, struct cv_text *out)
 {
     int steps = (int)lround(s.end / s.step);
     cv_text_add(out, "<line class='tick' x2='100%%' y1='%d' y2='%d'/>\n", y, y);
@@ -104,6 +103,43 @@ static void svg_axis(struct cv_scale s, int y, struct cv_text *out)
                     "<text class='dim' x='%.2f%%' y='%d' text-anchor='%s'>%g%s</text>\n",
                     x, x, y, y + 4, x, y + 18, anchor, i * s.step, i == 0 ? " ms" : "");
     }
+    return y + AXIS_HEIGHT;
+}
+
+void cv_svg_file(struct cv_sheet sheet, const char *title, const char *body, struct cv_text *out)
+{
+    cv_text_add(out,
+                "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' "
+                "viewBox='0 0 %d %d' role='img'>\n<title>%s</title>\n<style>\n%s</style>\n"
+                "<rect class='paper' width='100%%' height='100%%' rx='6'/>\n"
+                "<svg x='%d' width='%d' overflow='visible'>\n%s</svg>\n</svg>\n",
+                sheet.width * sheet.zoom / 100, sheet.height * sheet.zoom / 100, sheet.width,
+                sheet.height, title, cv_svg_style, sheet.margin, sheet.width - 2 * sheet.margin,
+                body);
+}
+
+struct cv_row_result cv_result_of(const struct cv_row *row)
+{
+    if (row->write_recovery.n == 0 && row->crash.n == row->n_runs) {
+        return (struct cv_row_result){
+            .troubles = {{(unsigned)row->crash.n, "keeps crashing"}, {row->unsafe, "wrong data"}}};
+    }
+    if (row->correct == row->n_runs && row->survived + row->unnoticed == row->n_runs) {
+        return (struct cv_row_result){.goes_on = row->survived != 0 ? "reported" : "not noticed"};
+    }
+    return (struct cv_row_result){
+        .has_time = row->write_recovery.n != 0 && row->unnoticed < row->n_runs,
+        .troubles = {{row->unnoticed, "not noticed"},
+                     {row->diverged, "replicas differ"},
+                     {row->unsafe - row->diverged, "unsafe"},
+                     {row->quiet, "stopped as required"},
+                     {row->unavailable - row->quiet, "unavailable"}}};
+}
+
+void cv_say_trouble(const struct cv_row *row, struct cv_trouble trouble, struct cv_text *out)
+{
+    cv_text_add(out, row->n_runs > 1 ? "%s in %u/%zu runs" : "%s", trouble.words, trouble.runs,
+                row->n_runs);
 }
 
 /* Opens a path whose x runs from 0 to 100, since SVG paths know no percentages. The caller
@@ -146,15 +182,16 @@ static void svg_path_end(struct cv_text *out)
 
 /* Each function below draws from @y downwards, and returns the y coordinate at which it ended. */
 
-static int alarm_line(unsigned n, const char *what, const struct cv_row *row, int y,
+static int alarm_line(const struct cv_row *row, struct cv_trouble trouble, int y,
                       struct cv_text *out)
 {
-    if (n == 0) {
+    if (trouble.runs == 0) {
         return y;
     }
-    cv_text_add(out, "<text class='%s' x='%s' y='%d'>%s",
-                row->system == CV_RAFTGUARD ? "alarm" : row_color(row), FIGURE, y + LINE, what);
-    cv_text_add(out, row->n_runs > 1 ? " in %u/%zu runs</text>\n" : "</text>\n", n, row->n_runs);
+    cv_text_add(out, "<text class='%s' x='%s' y='%d'>",
+                row->system == CV_RAFTGUARD ? "alarm" : cv_row_color(row), FIGURE, y + LINE);
+    cv_say_trouble(row, trouble, out);
+    cv_text_add(out, "</text>\n");
     return y + LINE;
 }
 
@@ -177,7 +214,7 @@ static int two_times(const struct cv_options *o, struct cv_scale s, const struct
 {
     static const char figure[] =
         "<text x='%s' y='%d'>%s <tspan class='strong %s'>%s ms</tspan></text>\n";
-    const char *color = row_color(row);
+    const char *color = cv_row_color(row);
     y += LINE;
     cv_text_add(out, figure, FIGURE, y, row->fault->older_block ? "paused" : "writes", color,
                 cv_figure(cv_summarise(&row->write_recovery).p50).text);
@@ -203,25 +240,19 @@ static int two_times(const struct cv_options *o, struct cv_scale s, const struct
 static int draw_row(const struct cv_options *o, struct cv_scale s, const struct cv_row *row, int y,
                     struct cv_text *out)
 {
+    const struct cv_row_result result = cv_result_of(row);
     cv_text_add(out, "<text y='%d'>%s</text>\n", y + LINE, cv_row_side(row));
-    if (row->write_recovery.n == 0 && row->crash.n == row->n_runs) {
-        y = alarm_line((unsigned)row->crash.n, "keeps crashing", row, y, out);
-        return alarm_line(row->unsafe, "wrong data", row, y, out);
-    }
-    if (row->correct == row->n_runs && row->survived + row->unnoticed == row->n_runs) {
+    if (result.goes_on != NULL) {
         cv_text_add(out, "<text class='strong %s' x='%s' y='%d'>%s, goes on</text>\n",
-                    row_color(row), FIGURE, y + LINE,
-                    row->survived != 0 ? "reported" : "not noticed");
-        return y + LINE;
+                    cv_row_color(row), FIGURE, y += LINE, result.goes_on);
     }
-    if (row->write_recovery.n != 0 && row->unnoticed < row->n_runs) {
+    if (result.has_time) {
         y = two_times(o, s, row, y, out);
     }
-    y = alarm_line(row->unnoticed, "not noticed", row, y, out);
-    y = alarm_line(row->diverged, "replicas differ", row, y, out);
-    y = alarm_line(row->unsafe - row->diverged, "unsafe", row, y, out);
-    y = alarm_line(row->quiet, "stopped as required", row, y, out);
-    return alarm_line(row->unavailable - row->quiet, "unavailable", row, y, out);
+    for (size_t i = 0; i < CV_TROUBLES; i++) {
+        y = alarm_line(row, result.troubles[i], y, out);
+    }
+    return y;
 }
 
 /* Draws all rows that have the engine of the row @first. */
@@ -243,8 +274,7 @@ static int draw_engine(const struct cv_report *r, const struct cv_row *first, st
         }
         y = draw_row(r->options, s, last = row, y + 1, out);
     }
-    svg_axis(s, y + 10, out);
-    return y + 10 + AXIS_HEIGHT;
+    return cv_svg_axis(s, y + 10, out);
 }
 
 static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct cv_text *out)
@@ -343,21 +373,15 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
 
 void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 {
-    struct cv_text body = {0};
-    int height = draw_footer(r, draw_rows(r, scale_of_summary(r), 32, &body), &body) + MARGIN;
-    cv_text_add(out,
-                "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' "
-                "viewBox='0 0 %d %d' role='img'>\n<title>",
-                WIDTH * 5 / 4, height * 5 / 4, WIDTH, height);
-    cv_report_headline(r, out);
-    cv_text_add(out,
-                "</title>\n<style>\n%s</style>\n"
-                "<rect class='paper' width='100%%' height='100%%' rx='6'/>\n"
-                "<svg x='%d' width='%d' overflow='visible'>\n"
+    struct cv_text title = {0}, body = {0};
+    cv_report_headline(r, &title);
+    cv_text_add(&body,
                 "<text class='strong' style='font-size:16px' y='27'>"
                 "Time to recover from a fault</text>\n<text class='dim' x='100%%' y='27' "
-                "text-anchor='end'>Shorter is better.</text>\n%s</svg>\n</svg>\n",
-                cv_svg_style, MARGIN, WIDTH - 2 * MARGIN, body.data);
+                "text-anchor='end'>Shorter is better.</text>\n");
+    int height = draw_footer(r, draw_rows(r, scale_of_summary(r), 32, &body), &body) + MARGIN;
+    cv_svg_file((struct cv_sheet){WIDTH, height, MARGIN, 125}, title.data, body.data, out);
+    cv_text_free(&title);
     cv_text_free(&body);
 }
 
@@ -379,7 +403,7 @@ void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 static void name_curve(const struct cv_row *row, int y, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
-    cv_text_add(out, "<text class='%s' y='%d'>%s: ", row_color(row), y, cv_row_words(row).text);
+    cv_text_add(out, "<text class='%s' y='%d'>%s: ", cv_row_color(row), y, cv_row_words(row).text);
     if (w.n == 0 || row->unnoticed == row->n_runs) {
         cv_text_add(out, "%s</text>\n", row->unnoticed == row->n_runs ? "not noticed" : "never");
     } else {
@@ -394,7 +418,7 @@ static void curve(struct cv_scale s, const struct cv_row *row, int y, struct cv_
         return;
     }
     char style[32];
-    snprintf(style, sizeof style, "curve %s", row_color(row));
+    snprintf(style, sizeof style, "curve %s", cv_row_color(row));
     svg_path_begin(style, y, PLOT, out);
     cv_text_add(out, "M%.2f %d", percent(s, v[0]), PLOT);
     for (size_t i = 0; i < row->write_recovery.n; i++) {
@@ -426,7 +450,7 @@ void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
         name_curve(pair[i], (i + 1) * LINE, out);
         curve(s, pair[i], top, out);
     }
-    svg_axis(s, top + PLOT, out);
+    cv_svg_axis(s, top + PLOT, out);
     cv_text_add(out, "</svg>\n");
 }
 
@@ -553,7 +577,7 @@ static void draw_lanes(const struct cv_timeline *k, struct cv_scale s, struct cv
     }
     cv_text_add(out, "<text y='%d'>acknowledged writes</text>\n", y + BAR_AT - 4);
     draw_acks(k, s, y + BAR_AT, out);
-    svg_axis(s, y + LANE + 4, out);
+    cv_svg_axis(s, y + LANE + 4, out);
     cv_text_add(out, "</svg>\n<p class='note'>");
     for (unsigned i = 0; i < STATES; i++) {
         if (seen >> i & 1) {
@@ -670,9 +694,9 @@ void cv_svg_phases(const struct cv_report *r, const struct cv_row *row, struct c
                                    {"verify log", &row->verify}, {"roll back", &row->rollback},
                                    {"catch up", &row->rejoin},   {0}};
     if (row->role == CV_LEADER && !row->fault->older_block) {
-        draw_phases(cv_scale_of(r), row_color(row), "Until the first write", writes, out);
+        draw_phases(cv_scale_of(r), cv_row_color(row), "Until the first write", writes, out);
     }
-    draw_phases(cv_scale_of(r), row_color(row),
+    draw_phases(cv_scale_of(r), cv_row_color(row),
                 row->fault->older_block         ? "At the node that found it first"
                 : row->fault->repeat != CV_ONCE ? "At the node that was hit first"
                                                 : "At the node that was hit",

@@ -26,8 +26,43 @@ struct cv_scale cv_scale_of(const struct cv_report *r);
 /* Returns the election timeout that @row was measured with. */
 unsigned cv_election_ms(const struct cv_report *r, const struct cv_row *row);
 
-/* summary.svg and report.html share this CSS, which has a light and a dark theme. */
+/* All charts share this CSS, which has a light and a dark theme. */
 extern const char cv_svg_style[];
+/* Returns the CSS class that gives the colour of the row's system. */
+const char *cv_row_color(const struct cv_row *row);
+/* Appends the time axis at the height @y. Returns the y coordinate below its numbers. */
+int cv_svg_axis(struct cv_scale s, int y, struct cv_text *out);
+
+/* Gives the size of a picture and its side margins in pixels. It is shown at @zoom percent. */
+struct cv_sheet
+{
+    int width, height, margin, zoom;
+};
+/* Appends a whole SVG file, which has the drawing @body between its margins. */
+void cv_svg_file(struct cv_sheet sheet, const char *title, const char *body, struct cv_text *out);
+
+/* Says what went wrong in a row, and in how many of its runs. */
+struct cv_trouble
+{
+    unsigned runs;
+    const char *words;
+};
+#define CV_TROUBLES 5
+
+/* Holds what a bar chart has to say about a row. */
+struct cv_row_result
+{
+    /* True if the row has a time to draw. */
+    bool has_time;
+    /* This is "reported" or "not noticed" if the node went on in every run, and NULL otherwise. */
+    const char *goes_on;
+    /* An entry with no runs is to be skipped. */
+    struct cv_trouble troubles[CV_TROUBLES];
+};
+/* Returns what the bar charts say about @row. */
+struct cv_row_result cv_result_of(const struct cv_row *row);
+/* Appends the words for a @trouble of @row, such as "unsafe in 1/13 runs". */
+void cv_say_trouble(const struct cv_row *row, struct cv_trouble trouble, struct cv_text *out);
 
 /* Appends the bar chart that shows, for each row of the report, the time from the fault to the next
  * acknowledged write, and the time until the faulty node has caught up. */

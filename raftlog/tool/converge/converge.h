@@ -562,10 +562,12 @@ void cv_say_settings(const struct cv_report *r, struct cv_text *out);
 /* Appends the footnote with the figures that others have published. */
 void cv_say_published(struct cv_text *out);
 
-/* ---- report_*.c, charts.c: the files. The report must have a row, and each row a run. -------- */
+/* ---- report_*.c, charts.c, outage.c: the files. The report must have a row, each row a run. --- */
 
 /* Appends the content of summary.svg to @out. */
 void cv_report_svg(const struct cv_report *r, struct cv_text *out);
+/* Appends the content of outage.svg to @out. */
+void cv_report_outage(const struct cv_report *r, struct cv_text *out);
 /* Appends the content of table.md to @out. */
 void cv_report_markdown(const struct cv_report *r, struct cv_text *out);
 /* Appends the HTML table that replaces the summary chart when there are many rows. */

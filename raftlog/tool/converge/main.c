@@ -156,6 +156,7 @@ static bool write_report(const struct cv_report *r)
         !save(r, "report.txt", cv_report_text, !json && !isatty(STDOUT_FILENO)) ||
         !save(r, "report.html", cv_report_html, false) ||
         !save(r, "summary.svg", cv_report_svg, false) ||
+        !save(r, "outage.svg", cv_report_outage, false) ||
         !save(r, "table.md", cv_report_markdown, false)) {
         return false;
     }

@@ -59,7 +59,7 @@ static const char help[] =
     "  --handover gasp|timeout     timeout: a failing leader tells nobody\n"
     "  --key-file F                TLS among raftguard's nodes (rguard-kv keygen F)\n"
     "  --out DIR                   report.html, report.txt, run.json, summary.svg, table.md,\n"
-    "                              junit.xml; default build/converge\n"
+    "                              outage.svg, junit.xml; default build/converge\n"
     "  --keep                      keep the data of every run, not only of failed ones\n"
     "  --json                      print run.json instead of the table\n"
     "  --list                      print the faults (with --json as JSON) and stop\n"
