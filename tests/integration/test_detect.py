@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """The guarded heap under a replica, on a slice of `make detect`: the census, and bugs in std::map and SQLite."""
 import csv
+import json
 import sys
+import tempfile
 import unittest
 from collections import Counter
 from functools import partial
+from pathlib import Path
 
 from cluster import BIN, TREE
+from scripts import ScriptTest
 
 sys.path.insert(1, str(TREE / "tests/system/engines"))
 from census import MISUSES, NO_BUG, PLACES, SHAPES, Trial, judge, reported, worse_than_glibc  # noqa: E402
@@ -55,6 +59,15 @@ class Census(unittest.TestCase):
     def test_no_bug_is_no_finding(self):
         self.assertEqual({(v.right, v.report, v.end) for v in self.verdicts if v.trial.shape is NO_BUG},
                          {(True, "", "exit 0")})
+
+
+class Command(ScriptTest):
+    def test_several_runs_give_a_mean_and_a_range(self):
+        out = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-")))
+        said = self.script(TREE / "tests/system/engines/detect.py", "--build", BUILD, "--out", out, "--runs", 2,
+                           *"--allocators ours --shapes double_free --executions 1 --records 0 --engines".split())
+        self.assertIn("| reported at a busy site, of all 6 | 6 (6 to 6) |", said)
+        self.assertEqual(Counter(v["seed"] for v in json.loads((out / "census.json").read_text())), {0: 12, 1: 12})
 
 
 class Planted(unittest.TestCase):

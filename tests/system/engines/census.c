@@ -387,16 +387,18 @@ static void *background(void *user)
 
 int main(int argc, char **argv)
 {
-    for (size_t i = 0; argc == 7 && i < sizeof shapes / sizeof shapes[0]; i++) {
+    for (size_t i = 0; argc == 8 && i < sizeof shapes / sizeof shapes[0]; i++) {
         shape = strcmp(shapes[i].name, argv[2]) == 0 ? &shapes[i] : shape;
     }
     if (shape == NULL) {
-        errx(64, "usage: census ADDRESS SHAPE apply|read|background rare|busy EXECUTIONS RECORDS");
+        errx(64,
+             "usage: census ADDRESS SHAPE apply|read|background rare|busy EXECUTIONS RECORDS SEED");
     }
     const bool in_read = strcmp(argv[3], "read") == 0;
     in_apply = strcmp(argv[3], "apply") == 0;
     rare = strcmp(argv[4], "rare") == 0;
     records = (unsigned)atoi(argv[6]);
+    seed = (unsigned)atoi(argv[7]);
     rounds = WARM_UP + (unsigned)atoi(argv[5]) + (shape->second != NULL);
     file = memfd_create("census", 0);
     must(file >= 0 ? 0 : -errno, "memfd_create");

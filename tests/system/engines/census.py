@@ -56,11 +56,13 @@ MISUSES = tuple(shape for shape in SHAPES if shape.kind in ("overflow", "use aft
 
 @dataclass(frozen=True)
 class Trial:
+    """`seed` draws the lengths of the blocks, and the amount of traffic between the executions."""
     shape: Shape
     place: str
     site: str
     executions: int
     records: int = RECORDS
+    seed: int = 0
 
 
 @dataclass(frozen=True)
@@ -80,7 +82,7 @@ class Verdict:
 
 
 def judge(build: Path, trial: Trial, allocator: str) -> Verdict:
-    words = trial.shape.name, trial.place, trial.site, trial.executions, trial.records
+    words = trial.shape.name, trial.place, trial.site, trial.executions, trial.records, trial.seed
     _, end, said = start(build, "census", words, allocator)
     report = REPORT.search(said)
     begun = re.findall(r"execution (\d+) at (\d+)", said[:report.start()] if report else said)

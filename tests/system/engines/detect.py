@@ -12,6 +12,7 @@ import sys
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
+from statistics import mean
 
 from census import (MISUSES, NO_BUG, PLACES, RECORDS, SHAPES, SITES, Shape, Trial, Verdict, judge, reported,
                     worse_than_glibc)
@@ -44,6 +45,10 @@ def number(weight: float) -> str:
     return f"{round(weight, 1):g}"
 
 
+def mean_and_range(counts: list[float]) -> str:
+    return number(mean(counts)) + (f" ({number(min(counts))} to {number(max(counts))})" if len(counts) > 1 else "")
+
+
 def in_words(places: list[Verdict]) -> str:
     """Describes the runs of one shape at one site. It tells the worst that happened in any place."""
     found = sum(bool(v.report) for v in places)
@@ -70,17 +75,19 @@ def census_table(verdicts: list[Verdict], allocators: list[str]) -> str:
     return f"{markdown(['the bug', 'real bugs'], allocators, rows)}\n\n{note}"
 
 
-def sums_table(verdicts: list[Verdict], allocators: list[str]) -> str:
-    shapes = shapes_of(verdicts)
+def sums_table(runs: list[list[Verdict]], allocators: list[str]) -> str:
+    shapes = shapes_of(runs[0])
     groups = {"the {} that overflow a block, use it after its free or free it wrongly":
               tuple(shape for shape in shapes if shape in MISUSES), "all {}": shapes}
     sums = [[f"reported at a {site} site, of {title.format(sum(shape.weight for shape in group))}",
-             *(number(reported(verdicts, a, site, group)) for a in allocators)]
+             *(mean_and_range([reported(verdicts, a, site, group) for verdicts in runs]) for a in allocators)]
             for title, group in groups.items() for site in SITES]
     if "glibc" in allocators:
-        worse = ({v.trial.shape for v in worse_than_glibc(verdicts, a)} for a in allocators)
-        sums.append(["worse than on glibc in some run", *(str(sum(s.weight for s in some)) for some in worse)])
-    return f"{markdown(['real bugs'], allocators, sums)}\n\n{SUMS_NOTE}"
+        worse = ([{v.trial.shape for v in worse_than_glibc(verdicts, a)} for verdicts in runs] for a in allocators)
+        sums.append(["worse than on glibc in some place",
+                     *(mean_and_range([sum(s.weight for s in some) for some in by_run]) for by_run in worse)])
+    note = f"\nEach count is the mean of {len(runs)} runs, with the lowest and the highest." if len(runs) > 1 else ""
+    return f"{markdown(['real bugs'], allocators, sums)}\n\n{SUMS_NOTE}{note}"
 
 
 def planted_table(results: list[Result], allocators: list[str]) -> str:
@@ -105,6 +112,8 @@ def arguments() -> argparse.Namespace:
     names = [shape.name for shape in SHAPES if shape is not NO_BUG]
     parser.add_argument("--shapes", nargs="*", choices=names, default=names, help="with none, the census is left out")
     parser.add_argument("--executions", type=int, default=1000, help="of a shape in one process")
+    parser.add_argument("--runs", type=int, default=1,
+                        help="of the census, each with another seed; sums.md has their means, and table.md the first")
     parser.add_argument("--records", type=int, default=RECORDS, help="that the store holds before a shape runs")
     parser.add_argument("--engines", nargs="*", choices=ENGINES, default=list(ENGINES),
                         help="with none, the planted bugs are left out")
@@ -112,8 +121,8 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--bugs", default="", metavar="TEXT", help="only the planted bugs whose names contain this")
     parser.add_argument("--jobs", type=int, default=2 * len(os.sched_getaffinity(0)))
     args = parser.parse_args()
-    if min(args.jobs, args.executions) < 1:
-        parser.error("--jobs and --executions are at least 1")
+    if min(args.jobs, args.executions, args.runs) < 1:
+        parser.error("--jobs, --executions and --runs are at least 1")
     if not 0 <= args.records <= 10**8:
         parser.error("--records is from 0 to 100,000,000")
     if not any(args.bugs in bug.name for bug in BUGS):
@@ -124,8 +133,8 @@ def arguments() -> argparse.Namespace:
 def main() -> str | None:
     args = arguments()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    trials = [Trial(shape, place, site, args.executions, args.records)
-              for shape in SHAPES for place in PLACES for site in SITES
+    trials = [Trial(shape, place, site, args.executions, args.records, seed)
+              for seed in range(args.runs) for shape in SHAPES for place in PLACES for site in SITES
               if shape.name in args.shapes or (args.shapes and shape is NO_BUG)]
     cases = [Case(bug, engine, age, length) for bug in BUGS if args.bugs in bug.name or bug is CONTROL
              for engine in args.engines for age in AGES for length in args.lengths]
@@ -135,15 +144,17 @@ def main() -> str | None:
         results = run_all(partial(run, args.build.resolve()), cases, args.allocators, args.jobs)
     except (Broken, OSError) as error:
         return f"detect: {error}"
-    page = "\n\n".join(([census_table(verdicts, args.allocators)] if verdicts else [])
+    runs = [[v for v in verdicts if v.trial.seed == seed] for seed in range(args.runs)]
+    page = "\n\n".join(([census_table(runs[0], args.allocators)] if verdicts else [])
                        + ([planted_table(results, args.allocators)] if results else [])) + "\n"
-    sums = sums_table(verdicts, args.allocators) + "\n" if verdicts else ""
+    sums = sums_table(runs, args.allocators) + "\n" if verdicts else ""
     args.out.mkdir(parents=True, exist_ok=True)
     (args.out / "table.md").write_text(page)
     (args.out / "sums.md").write_text(sums)
     write_json(args.out / "census.json", (
         {"shape": v.trial.shape.name, "place": v.trial.place, "site": v.trial.site, "allocator": v.allocator,
-         "right": v.right, "reported_by": v.reported_by, "went_on": v.went_on, "end": v.end, "report": v.report}
+         "seed": v.trial.seed, "right": v.right, "reported_by": v.reported_by, "went_on": v.went_on, "end": v.end,
+         "report": v.report}
         for v in verdicts))
     write_json(args.out / "detect.json", (
         {"bug": r.case.bug.name, "engine": r.case.engine, "allocator": r.allocator, "age": r.case.age,

@@ -4,6 +4,7 @@
 ##
 ## Testing the guarded heap
 ## make detect        what six allocators make of real engines' bugs, and of planted ones (RUN=--help, MANUAL=PAGE)
+##                    with RUNS=5: the mean and the range of each sum
 .PHONY: detect
 
 ENGINES_SRC := tests/system/engines
@@ -56,5 +57,5 @@ $(B)/tests/integration/test_detect: | $(addprefix $(B)/bin/,census detect-map de
 # MANUAL=tests/bench/README.md puts the tables between that page's markers.
 detect: $(BUILD)/has-engines
 	+@$(PARALLEL) $(CENSUS) $(DETECT) $(DETECT:%=%-asan) $(DETECT:%=%-checked) $(B)/librguard-heap.so
-	python3 -B $(ENGINES_SRC)/detect.py --build $(B) --out $(BUILD)/$@ $(RUN)
+	python3 -B $(ENGINES_SRC)/detect.py --build $(B) --out $(BUILD)/$@ $(RUNS:%=--runs %) $(RUN)
 	$(into_manual)
