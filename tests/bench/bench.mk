@@ -8,6 +8,8 @@
 ##                    with OTHER=COMMIT: in turns with that commit; bench-sqlite takes it too
 ## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
+##                    with SIZE=50M: writes a second and CPU in a store of that size (2 to 3 minutes)
+## make bench-etcd    failover, writes a second and latency of a service, beside the etcd on PATH (SIZE=100M; 3 minutes)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3)
 ## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes),
@@ -15,7 +17,7 @@
 ## make bench-submit  the section service of bench-cluster alone: a filled store, leader and follower, a slow link (90 seconds)
 ## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
 ## make benchmarks    build the programs of the benchmarks without running them
-.PHONY: benchmarks bench bench-cluster bench-disk bench-heap bench-pauses bench-submit compare
+.PHONY: benchmarks bench bench-cluster bench-disk bench-etcd bench-heap bench-pauses bench-submit compare
 
 BENCH_TOOLS := $(B)/bin/rguard-bench-counter $(B)/bin/rguard-bench-delay $(B)/bin/rguard-bench-floor $(B)/bin/rguard-bench-table
 benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(BENCH_TOOLS)
@@ -33,9 +35,7 @@ $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 $(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
 $(call program,rguard-bench-floor,tests/bench/cluster/floor.c)
 $(call program,rguard-bench-table,tests/bench/cluster/table.c tests/bench/cluster/submit.c raftlog/tool/common/resp.c raftlog/tool/common/address.c,$(EXAMPLE_HEAP))
-$(call program,rguard-bench-sqlite,$(SQLITE_SRC) tests/bench/cluster/newest_defaults.c,$(EXAMPLE_HEAP) $(SQLITE_LIBS) -Xlinker --wrap=rguard_service_open)
-$(B)/bin/rguard-bench-table $(B)/bin/rguard-bench-sqlite: $(EXAMPLE_HEAP)
-benchmarks: $(B)/bin/rguard-bench-sqlite
+$(B)/bin/rguard-bench-table: $(EXAMPLE_HEAP)
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
@@ -66,8 +66,15 @@ bench-cluster: $(BUILD)/has-cluster
 	    $(SECOND_COUNTER:%=--second-counter %) $(if $(SIZE),--size $(SIZE)) $(BENCH)
 
 bench-pauses: $(BUILD)/has-cluster
-	+@$(PARALLEL) $(addprefix $(B)/bin/rguard-,bench-table bench-sqlite member fp)
+	+@$(PARALLEL) $(addprefix $(B)/bin/rguard-,bench-table member fp) $(B)/bin/example-sqlite
 	python3 -B tests/bench/cluster --pauses --size $(or $(SIZE),267M) --seconds 8 --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
+
+bench-etcd:
+	+@$(PARALLEL) $(B)/bin/rguard-bench-table
+	python3 -B tests/bench/cluster --etcd --size $(or $(SIZE),100M) --rounds 5 --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
+
+# The recipe is in raftlog/tool/converge/baseline/sqlite.mk. A filled store gets longer rounds, which include snapshots.
+bench-sqlite: override BENCH := $(if $(SIZE),--size $(SIZE) --seconds 4) $(BENCH)
 
 $(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads.cpp $(BUILD)/has-heapbench | $(STAGED)
 	@mkdir -p $(@D)

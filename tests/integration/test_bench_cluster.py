@@ -4,6 +4,7 @@ import json
 import os
 import tempfile
 from pathlib import Path
+from unittest import mock
 
 from cluster import TREE, needs
 from scripts import ScriptTest
@@ -81,6 +82,15 @@ class BenchCluster(ScriptTest):
         self.assertAlmostEqual(found["snapshot_bytes"], 1e6, delta=5e4)
         self.assertLess(found["kills"][0]["from_close_ms"], found["kills"][0]["from_kill_ms"])
         self.assertEqual(sorted(os.listdir(self.out)), ["pauses.json", "pauses.txt"])
+
+    def test_the_table_is_measured_beside_etcd(self):
+        with mock.patch.dict(os.environ, PATH=str(self.out)):
+            self.assertIn("PATH has no etcd", self.bench(1, "--etcd", "--size", "1M"))
+        needs("etcd", "etcdctl")
+        said = self.bench(0, "--etcd", "--size", "1M", "--seconds", 0.02, "--kv-options", "--election 300")
+        found = json.loads((self.out / "etcd.json").read_text())
+        self.assertIn(f"| etcd {found['etcd']} ", said)
+        self.assertEqual([len(runs) for row in found["rows"].values() for runs in row.values()], [1] * 10)
 
     def test_the_worst_restart_is_at_the_end_of_a_cycle(self):
         said = self.bench(0, "--pauses", "--rows", "restarts", "--size", "1M", "--seconds", 0.2,

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "lib"))
+import beside_etcd  # noqa: E402
 import deadly  # noqa: E402
 import devices  # noqa: E402
 import large  # noqa: E402
@@ -60,7 +61,7 @@ def arguments() -> argparse.Namespace:
                         help="a second rguard-kv, which takes turns with the first and gets no --kv-options; "
                              "so do the rguard-bench-counter and the example-sqlite in its folder")
     parser.add_argument("--tools", type=Path, default="build/bin",
-                        help="has rguard-bench-counter, -floor, -delay, -table and -sqlite (%(default)s)")
+                        help="has rguard-bench-counter, -floor, -delay, -table, and example-sqlite (%(default)s)")
     parser.add_argument("--second-counter", type=Path, metavar="PROGRAM",
                         help="an rguard-bench-counter that is built on another libraft, for the section libraft")
     parser.add_argument("--out", type=Path, default="build/bench-cluster",
@@ -69,13 +70,17 @@ def arguments() -> argparse.Namespace:
                         help="measure snapshots of such a state instead, into large-BYTES.{json,txt}")
     parser.add_argument("--engines", nargs="+", choices=large.ENGINES, default=large.ENGINES, help="for --size")
     parser.add_argument("--sqlite", type=Path, metavar="build/bin/example-sqlite",
-                        help="measure this program beside its two baselines instead, into sqlite.{json,txt}")
+                        help="measure this program beside its two baselines instead, into sqlite.{json,txt}; "
+                             "with --size: beside glibc's heap alone, in a store that is filled to that size")
     parser.add_argument("--deadly", action="store_true",
                         help="with --sqlite: send a deadly command every second instead, for --seconds, and measure "
                              "how long other clients can write, into deadly.{json,txt}; the nodes get --kv-options")
     parser.add_argument("--pauses", action="store_true",
                         help="with --size: measure kills, snapshots and --seconds of overload in rguard-bench-table "
                              "instead, into pauses.{json,txt}; the nodes get --kv-options")
+    parser.add_argument("--etcd", action="store_true",
+                        help="with --size: measure rguard-bench-table beside the etcd on PATH instead, into "
+                             "etcd.{json,txt}; the table gets --kv-options")
     parser.add_argument("--rows", choices=["stops", "restarts"],
                         help="with --pauses: only what stops the writes, or only the restarts of a member (both)")
     parser.add_argument("--limit", type=float, default=420, metavar="SECONDS",
@@ -85,6 +90,9 @@ def arguments() -> argparse.Namespace:
         parser.error("--rows needs --pauses")
     if args.pauses and (not args.size or args.sqlite or args.only or args.other or args.engines != large.ENGINES):
         parser.error("--pauses needs --size, and takes no --sqlite, --only, --other or --engines")
+    if args.etcd and (not args.size or args.pauses or args.sqlite or args.only or args.other
+                      or args.engines != large.ENGINES):
+        parser.error("--etcd needs --size, and takes no --pauses, --sqlite, --only, --other or --engines")
     if args.deadly and (not args.sqlite or args.size or args.only or args.other or args.seconds % 1):
         parser.error("--deadly needs --sqlite and whole --seconds, and takes no --size, --only or --other")
     if args.rounds < 1 or not 0 < args.seconds <= 30:
@@ -163,12 +171,14 @@ def main() -> int:
     args.out.mkdir(parents=True, exist_ok=True)
     if args.pauses:
         run_pauses(args, machine)
-    elif args.size:
-        large.main(args, machine)
+    elif args.etcd:
+        beside_etcd.main(args, machine)
     elif args.deadly:
         deadly.main(args.sqlite, args.kv_options, args.out, args.rounds, int(args.seconds), machine)
     elif args.sqlite:
-        sqlite.main(args.sqlite, args.other, args.out, args.rounds, args.seconds, machine)
+        sqlite.main(args.sqlite, args.other, args.out, args.rounds, args.seconds, args.size, machine)
+    elif args.size:
+        large.main(args, machine)
     else:
         return run_sections(args, machine)
     return 0

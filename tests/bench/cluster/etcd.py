@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A client for etcd's Put. Its own `check perf` has a rate limit and no choice of keys, and a gRPC library would take
-the processors that etcd needs. One call of one shape is a few frames. @source RFC 9113, RFC 7541."""
+"""A client for etcd's Put and Txn. Its own `check perf` has a rate limit and no choice of keys, and a gRPC library
+would take the processors that etcd needs. One call of one shape is a few frames. @source RFC 9113, RFC 7541."""
 import contextlib
 import random
 import select
@@ -8,19 +8,30 @@ import selectors
 import socket
 import struct
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
 from loads import TIMEOUT, Failure, Figures, Load, connect, figures, receive
 
 DATA, HEADERS, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 4, 6, 8
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
-PUT = b"\x83\x86" + b"".join(
-    bytes([0, len(name), *name, len(value), *value]) for name, value in [
-        (b":path", b"/etcdserverpb.KV/Put"), (b"content-type", b"application/grpc"), (b"te", b"trailers")])
+PUT, TXN = (b"\x83\x86" + b"".join(bytes([0, len(name), *name, len(value), *value]) for name, value in [
+    (b":path", b"/etcdserverpb.KV/" + method), (b"content-type", b"application/grpc"), (b"te", b"trailers")])
+    for method in (b"Put", b"Txn"))
+FRAME_BYTES, MOST_PUTS_A_TXN, TXNS_IN_FLIGHT = 16384, 128, 16
 
 
 def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
     return struct.pack(">IBI", len(body) << 8 | kind, flags, stream) + body
+
+
+def field(number: int, body: bytes) -> bytes:
+    """Returns a field of a protocol buffer. Its length always takes two bytes."""
+    return b"%c%c%c" % (number << 3 | 2, len(body) & 127 | 128, len(body) >> 7) + body
+
+
+def put_request(key: int, size: int) -> bytes:
+    return b"\x0a\x10key:%012d" % key + field(2, b"v" * size)
 
 
 class Client:
@@ -31,11 +42,13 @@ class Client:
                   + frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30)))
 
     def put(self, keys: list[int], size: int) -> None:
+        self.call(PUT, [put_request(key, size) for key in keys])
+
+    def call(self, method: bytes, requests: Iterable[bytes]) -> None:
         out = b""
-        for key in keys:
-            put = b"\x0a\x10key:%012d\x12%c%c" % (key, size & 127 | 128, size >> 7) + b"v" * size
-            out += frame(HEADERS, END_HEADERS, self.stream, PUT)
-            out += frame(DATA, END_STREAM, self.stream, struct.pack(">BI", 0, len(put)) + put)
+        for request in requests:
+            out += frame(HEADERS, END_HEADERS, self.stream, method)
+            out += frame(DATA, END_STREAM, self.stream, struct.pack(">BI", 0, len(request)) + request)
             self.sent_at[self.stream] = time.monotonic()
             self.stream += 2
         self.socket.sendall(out)
@@ -52,13 +65,35 @@ class Client:
                 yield time.monotonic() - self.sent_at.pop(stream)
 
 
+def fill(port: int, keys: int, size: int) -> int:
+    """Sets each key, in transactions that fit into a frame. Returns their number, since each makes one revision."""
+    def operation(key: int) -> bytes:
+        return field(2, field(2, put_request(key, size)))  # These are TxnRequest.success and RequestOp.request_put.
+
+    step = min(MOST_PUTS_A_TXN, (FRAME_BYTES - 5) // len(operation(0)))
+    firsts = range(0, keys, step)
+    with connect(port) as s:
+        client = Client(s)
+        for first in firsts:
+            client.call(TXN, [b"".join(map(operation, range(first, min(first + step, keys))))])
+            while len(client.sent_at) > (0 if first == firsts[-1] else TXNS_IN_FLIGHT):
+                list(client.answers())
+    return len(firsts)
+
+
 def puts(port: int, load: Load, keys: int, n: int) -> Figures:
     order = [i % keys for i in range(n)]
     random.shuffle(order)
+    return drive(Client, port, load, order)
+
+
+def drive(make_client: Callable[[socket.socket], Any], port: int, load: Load, order: list[int]) -> Figures:
+    """Writes the keys in that order. A client sends its next pipeline when all of the last one has been answered."""
+    n = len(order)
     pipelines = (order[i:i + load.pipeline] for i in range(0, n, load.pipeline))
     latencies: list[float] = []
     with contextlib.ExitStack() as held, selectors.DefaultSelector() as selector:
-        idle = [Client(held.enter_context(connect(port))) for _ in range(load.clients)]
+        idle = [make_client(held.enter_context(connect(port))) for _ in range(load.clients)]
         for client in idle:
             selector.register(client.socket, selectors.EVENT_READ, client)
         start = time.monotonic()
@@ -67,7 +102,7 @@ def puts(port: int, load: Load, keys: int, n: int) -> Figures:
                 client.put(pipeline, load.bytes)
             ready = [key.data for key, _ in selector.select(TIMEOUT)]
             if not ready:
-                raise Failure("etcd does not answer")
+                raise Failure("the leader does not answer")
             for client in ready:
                 latencies.extend(client.answers())
             idle = [client for client in ready if not client.sent_at]

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This is one member of a service as a user first writes it: a hash table from malloc() on the
  * guarded heap, snapshot() and restore(), and the recommended defaults. pauses.py, service.py,
- * restart.py and worst.py measure it. Every member takes these requests, in RESP:
+ * restart.py, worst.py and beside_etcd.py measure it. Every member takes these requests, in RESP:
  *
  *     SET key value          the key has 16 bytes
  *     FILL first count len   one command makes the keys that loads.py has for these numbers
@@ -464,7 +464,7 @@ int main(int argc, char **argv)
                                    .restore = restore,
                                    .digest = digest};
     struct rguard_replica_options o = {
-        .size = sizeof o, .engine = &engine, .defaults = RGUARD_DEFAULTS_0_5};
+        .size = sizeof o, .engine = &engine, .defaults = RGUARD_DEFAULTS_0_6};
     char why[512];
     take_options(&o, &engine, argc, argv);
     if (rguard_fp_init_from_env(NULL) != 0) {

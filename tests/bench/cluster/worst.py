@@ -24,7 +24,7 @@ from loads import HOST, Failure
 
 SHARE = 0.2  # The load is this share of what the cluster can carry.
 GOAL_TIMES, GOAL_MORE = 2, 3  # The worst restart may take so many times the best, and so many seconds more.
-SQLITE_SHARE, SQLITE_ROW_BYTES = 100 / 267, 258  # SQLite's state is this share of the table's size.
+SQLITE_SHARE = 100 / 267  # SQLite's state is this share of the table's size.
 LEVEL = 0.1  # A member has caught up once it is no more than so many seconds behind.
 POLL = 0.005  # seconds
 
@@ -118,7 +118,7 @@ class Table(Members):
     name = "the table"
 
     def __init__(self, args: Namespace) -> None:
-        super().__init__(args, "rguard-bench-table", ["--defaults", "600"], args.size // pauses.KEY_BYTES)
+        super().__init__(args, "rguard-bench-table", [], args.size // pauses.KEY_BYTES)
 
     def fill(self, keys: int) -> None:
         self.command_all(pauses.fills(keys))
@@ -128,14 +128,11 @@ class Sqlite(Members):
     name = "SQLite"
 
     def __init__(self, args: Namespace) -> None:
-        super().__init__(args, "rguard-bench-sqlite", ["--defaults", "library"],
-                         int(args.size * SQLITE_SHARE / SQLITE_ROW_BYTES))
+        super().__init__(args, "example-sqlite", ["--defaults", "library"],
+                         int(args.size * SQLITE_SHARE / sqlite.ROW_BYTES))
 
     def fill(self, keys: int) -> None:
-        script = ("WITH RECURSIVE n(i) AS (SELECT {} UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {}) "
-                  f"REPLACE INTO kv SELECT printf('key:%012d', i), printf('%.{pauses.SMALL}c', 'v') FROM n")
-        self.command_all([f'EXECUTE "{script.format(first, min(first + pauses.KEYS_A_FILL, keys))}"'
-                          for first in range(0, keys, pauses.KEYS_A_FILL)])
+        self.command_all(sqlite.fills(keys))
 
 
 class Writers:
