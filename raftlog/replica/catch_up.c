@@ -221,8 +221,10 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
         !is_only_member(rep) && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
         rep->node.engine_waits_at = index + 1;
     }
-    /* Each append that is in flight commits what its message has allowed, before the loop polls again. */
-    if (!rguard__leads(rep->raft) && rep->storage.appends_in_flight > 0 &&
+    /* A follower would go on without a poll for each append that is in flight, and for what it has
+     * committed as a leader that then left the voters. */
+    const bool has_more = rep->storage.appends_in_flight > 0 || (!ends && index < committed);
+    if (!rguard__leads(rep->raft) && has_more &&
         rep->catch_up.applying_ms > rep->node.opt.election_ms / 2 &&
         rep->node.engine_waits_at == 0 && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
         rep->node.engine_waits_at = index + 1;
