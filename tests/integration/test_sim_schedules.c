@@ -467,6 +467,12 @@ static void faults_that_meet(void **state)
     passes("join_during_replacement");
     passes("dies_while_it_stores");
     passes("full_beside_blocked_members");
+    passes("overruled_by_spread_damage");
+    passes("spread_damage_poisons");
+    passes("small_disk_trims_at_start");
+    passes("closing_leader_is_deposed");
+    passes("demoted_leader_has_backlog");
+    passes("handover_before_save");
     /* END OF CAMPAIGN */
 }
 

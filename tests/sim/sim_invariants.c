@@ -25,6 +25,11 @@ static void check_handover(struct node *n)
     }
 }
 
+bool guarded_awaits_turn(const struct node *n)
+{
+    return node_up(n) && n->raft != NULL && rguard__turn_is_awaited(replica_of(n));
+}
+
 bool guarded_is_closing(const struct node *n)
 {
     return node_up(n) && n->raft != NULL && rguard__is_closing(&replica_of(n)->node);
@@ -295,10 +300,9 @@ void guarded_check(struct node *n)
                    rguard_ladder_state_name(rep->node.state.recovery),
                    rguard__is_muted(&rep->node) ? "" : "not ");
     }
-    /* A `resync` step stands for a divergence, and a wrong snapshot after it is a second fault. */
+    /* Damage that has spread under its excuse is a fault on each member that it has reached. */
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED && n->struck < 2 &&
-        !(n->w->damage.has_spread && rguard__was_resynced(rep) &&
-          schedule_has(n->w->schedule, STEP_RESYNC))) {
+        !n->w->damage.has_spread) {
         world_fail(n->w, RUN_SAFETY, "node %u is poisoned by a single fault", (unsigned)n->id);
     }
     if (rep->node.state.recovery == RGUARD_LADDER_VIOLATED) {

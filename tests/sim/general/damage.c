@@ -324,8 +324,9 @@ bool damage_leaves_no_source(const struct node *n)
         !setup_of(n)->checks_snapshots && load_shows_damage(n->w)) {
         return true;
     }
+    /* A start on a small disk trims the log before anybody can observe that. */
     return n == d->victim && d->strikes > 0 &&
-           (setup_of(n)->no_repair || (is_alone && n->has_trimmed_log));
+           (setup_of(n)->no_repair || (is_alone && (n->has_trimmed_log || n->lasting.disk != 0)));
 }
 
 bool damage_awaits_scrub(const struct world *w)

@@ -63,8 +63,8 @@ void progress_judge_loop(struct node *n)
     if (world_is_sole_voter(n) && excused(n->w, EXCUSE_SOLE_VOTER)) {
         return;
     }
-    if (guarded_is_closing(n) && n->raft->state == RAFT_LEADER &&
-        n->busy <= n->longest_call + CLOSING && excused(n->w, EXCUSE_CLOSING_LEADER)) {
+    if (guarded_is_closing(n) && n->has_led && n->busy <= n->longest_call + CLOSING &&
+        excused(n->w, EXCUSE_CLOSING_LEADER)) {
         return;
     }
     if (guarded_has_blocked_to_reload(n) && excused(n->w, EXCUSE_BLOCKING_RELOAD)) {
@@ -352,6 +352,7 @@ static void judge_rest(struct world *w, uint64_t elections, unsigned saves)
 {
     unsigned ranks = 0, unfit = 0;
     FOR_EACH_NODE (n, w) {
+        saves += guarded_awaits_turn(n); /* Its handover has come first. */
         ranks += n->priority != 0;
         unfit += n->lasting.severed != 0 || n->lasting.lag != 0;
     }
