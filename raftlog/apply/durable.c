@@ -166,8 +166,8 @@ static int refuse_foreign(const struct rguard_apply *ap, int file_status, char *
                         damaged ? ", or its file " RGUARD_FILE_DURABLE " is damaged" : "");
 }
 
-int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char *errmsg,
-                          size_t cap)
+int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start,
+                          struct rguard_mark newest, char *errmsg, size_t cap)
 {
     struct rguard_durable *d = &ap->durable;
     if (ap->engine.durable == NULL) {
@@ -195,7 +195,10 @@ int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char
     const bool foreign = d->found.index != 0 && d->found.origin != d->origin;
     if (start != RGUARD_START_FROM_STATE) {
         const struct loaded l = start == RGUARD_START_AGAIN ? read_loaded(ap) : (struct loaded){0};
-        if (foreign && !was_loaded(&l, d->found.index, d->found.term)) {
+        /* The snapshot itself explains the position too, if the disk has lost the file "loaded". */
+        const bool is_newest = start == RGUARD_START_AGAIN && d->found.index == newest.index &&
+                               d->found.term == newest.term;
+        if (foreign && !is_newest && !was_loaded(&l, d->found.index, d->found.term)) {
             return refuse_foreign(ap, rv, errmsg, cap);
         }
         /* Before the first start only an interrupted founding can have stored a position after

@@ -12,9 +12,10 @@
 enum rguard_start { RGUARD_START_AGAIN, RGUARD_START_FIRST, RGUARD_START_FROM_STATE };
 
 /* Asks the engine for its applied position. Returns RGUARD_EFOREIGN if its state belongs to another
- * data directory, or has content that the first start would destroy. */
-int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start, char *errmsg,
-                          size_t cap);
+ * data directory, or has content that the first start would destroy. @newest has the index and the term of the
+ * directory's newest snapshot, or zeros. */
+int rguard__durable_start(struct rguard_apply *ap, enum rguard_start start,
+                          struct rguard_mark newest, char *errmsg, size_t cap);
 /* Writes into @errmsg why a state with content is not emptied, and returns RGUARD_EFOREIGN. */
 int rguard__refuse_content(const struct rguard_apply *ap, char *errmsg, size_t cap);
 /* Makes the engine's present state this directory's, as of the entry @index of @term. */

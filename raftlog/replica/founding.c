@@ -42,6 +42,15 @@ static bool is_kept(const rguard_replica *rep);
 static int put_back(rguard_replica *rep, char *errmsg, size_t cap);
 static int save(rguard_replica *rep, struct raft_snapshot s, uint64_t cluster);
 
+static struct rguard_mark newest_snapshot(const rguard_replica *rep)
+{
+    struct listing l;
+    const bool has = rep->apply.engine.durable != NULL &&
+                     rguard__snapshots_list(rep->node.disk, &l) == 0 && l.n > 0;
+    return has ? (struct rguard_mark){.index = l.files[0].index, .term = l.files[0].term}
+               : (struct rguard_mark){.index = 0};
+}
+
 int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
 {
     bool empty;
@@ -58,8 +67,8 @@ int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
                                         : RGUARD_START_AGAIN;
     /* After an interrupted comparison with the empty state, the data is in the directory. */
     const bool interrupted = rep->apply.engine.durable != NULL && empty && is_kept(rep);
-    rv = rguard__durable_start(&rep->apply, interrupted ? RGUARD_START_FROM_STATE : start, errmsg,
-                               cap);
+    rv = rguard__durable_start(&rep->apply, interrupted ? RGUARD_START_FROM_STATE : start,
+                               newest_snapshot(rep), errmsg, cap);
     if (rv == 0 && interrupted) {
         rv = rep->apply.durable.found.index == 0 ? put_back(rep, errmsg, cap)
                                                  : rguard__refuse_content(&rep->apply, errmsg, cap);

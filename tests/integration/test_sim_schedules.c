@@ -473,6 +473,7 @@ static void faults_that_meet(void **state)
     passes("closing_leader_is_deposed");
     passes("demoted_leader_has_backlog");
     passes("handover_before_save");
+    passes("loses_note_of_loaded_snapshot");
     /* END OF CAMPAIGN */
 }
 
