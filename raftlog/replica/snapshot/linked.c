@@ -100,6 +100,10 @@ bool rguard__links_condemn(rguard_replica *rep)
     rguard__event(&rep->node, "damage", "\"in\":\"state\"");
     rguard__damage_verify_first(&rep->apply);
     (void)rguard__durable_distrust(&rep->apply);
+    /* The damage may be why an entry has just failed twice. A third failure counts whatever is found. */
+    if (rep->apply.poison.count <= 2) {
+        rguard__poison_limit(&rep->apply, RGUARD_GIVEN_UP_NOT);
+    }
     return true;
 }
 
