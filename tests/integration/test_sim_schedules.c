@@ -474,6 +474,8 @@ static void faults_that_meet(void **state)
     passes("demoted_leader_has_backlog");
     passes("handover_before_save");
     passes("loses_note_of_loaded_snapshot");
+    passes("foreign_directory_shows_nothing");
+    passes("damaged_link_fails_an_entry");
     /* END OF CAMPAIGN */
 }
 

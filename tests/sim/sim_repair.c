@@ -242,6 +242,13 @@ bool repair_needs_no_leader(const struct node *n)
 
 void repair_discards_log(struct node *n, bool lost_vote)
 {
+    /* Without its metadata and some records, a directory cannot show that it never had a cluster id. */
+    const struct schedule *all = n->w->schedule;
+    const bool may_lack_records = schedule_has(all, STEP_UNREADABLE) || schedule_has(all, STEP_ROT);
+    if (n->foreign != 0 && lost_vote && may_lack_records && excused(n->w, EXCUSE_OLD_DIRECTORY)) {
+        n->w->over = true;
+        return;
+    }
     if ((n->w->model.n == n->repair.committed && !repair_needs_no_leader(n)) || n->foreign != 0) {
         world_fail(n->w, RUN_SAFETY, "node %u gives up its log, and nobody is known to have it all",
                    (unsigned)n->id);
