@@ -320,15 +320,17 @@ bool rguard__disk_full_may_receive(rguard_replica *rep, uint64_t bytes)
 
 /* An install cannot be taken back. It needs space for the unwritten end of the file, for the reset
  * of the log, and for the growth of a durable engine's state, which is counted twice for its
- * pages. */
+ * pages. It may take the space that is kept for a snapshot of this replica, which it makes needless. */
 bool rguard__disk_full_may_install(rguard_replica *rep, const struct raft_install_snapshot *s)
 {
     const uint64_t growth = s->data.len - MIN(s->data.len, rep->storage.compaction.state_bytes);
     const uint64_t unwritten = s->data.base != NULL ? s->data.len : MIN(s->data.len, FILE_END);
     const uint64_t bytes = unwritten + (rep->apply.engine.durable != NULL ? 2 * growth : 0);
-    const bool log_takes =
-        !lacks(rep, SMALL) && !(rep->full.now && rep->storage.appends_in_flight > 0);
-    if (log_takes && rguard__disk_space(&rep->storage) >= bytes + reserve(rep)) {
+    const uint64_t segment =
+        rguard_wal_room(rep->node.wal) < SMALL ? rguard__segment_bytes(&rep->storage) : 0;
+    const bool log_takes = !rguard_wal_is_full(rep->node.wal) &&
+                           !(rep->full.now && rep->storage.appends_in_flight > 0);
+    if (log_takes && rguard__disk_space(&rep->storage) >= bytes + segment + reserve(rep)) {
         return true;
     }
     rguard__disk_full_needs_snapshot(rep, bytes);

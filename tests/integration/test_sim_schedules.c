@@ -476,7 +476,8 @@ static void faults_that_meet(void **state)
     passes("loses_note_of_loaded_snapshot");
     passes("foreign_directory_shows_nothing");
     passes("damaged_link_fails_an_entry");
-    /* END OF CAMPAIGN */
+    passes("leaders_snapshot_takes_kept_space");
+    passes("start_on_full_disk");
 }
 
 static void wrong_content(void **state)

@@ -31,16 +31,17 @@ static bool log_failed(const struct node *n)
     return n->failed.io || (n->failed.lack && n->repair.unjudged);
 }
 
+/* The library does not even try to write a small file to a disk that lacks a block for it. */
 static bool disk_was_full(const struct node *n)
 {
-    return n->failed.full;
+    return n->failed.full || sim_disk_room(n->disk) < BLOCK_BYTES;
 }
 
 /* A node that first asks its peers finishes its start later, and that can fail like any start.
  * It reads back its first entry, which a disk that lies may have lost. */
 static bool cannot_start(const struct node *n)
 {
-    return n->failed.io || n->failed.full || n->failed.lack || n->lied;
+    return n->failed.io || disk_was_full(n) || n->failed.lack || n->lied;
 }
 
 static bool cannot_read(const struct node *n)
@@ -397,7 +398,7 @@ static unsigned most_for(const struct node *n, enum rguard_end cause)
 void oracle_death(struct node *n)
 {
     struct history *h = history_of(n);
-    h->failed_processes += n->failed.io || n->failed.full || n->failed.lack || n->unlinked;
+    h->failed_processes += n->failed.io || disk_was_full(n) || n->failed.lack || n->unlinked;
     h->reports += is_named(n, RGUARD_END_FILE_DAMAGED);
     if (is_named(n, RGUARD_END_RESYNC)) {
         note_resync(n);
