@@ -34,6 +34,7 @@
 /* A node with a full disk campaigns only after this many election timeouts without a leader. */
 #define CAMPAIGN_DELAY 3u
 
+static void verify_newest(rguard_replica *rep);
 static void rely_on_verified(rguard_replica *rep);
 
 static uint64_t reserve(const rguard_replica *rep)
@@ -80,7 +81,9 @@ static void change(rguard_replica *rep, bool full)
         f->wanted = f->file = f->leader_commit = 0;
     } else if (rep->unconfirmed.withheld == 0) {
         /* Otherwise the older snapshot may be the last that can be sent. */
-        rguard__disk_full_make_room(rep);
+        rguard__snapshot_keep_least(&rep->storage, 0);
+        verify_newest(rep);
+        rguard__compaction_protect(&rep->storage);
     }
     tell_leader(rep);
 }
@@ -194,9 +197,13 @@ static void verify_done(void *user)
 
 static void rely_on_verified(rguard_replica *rep)
 {
-    if (rep->storage.compaction.yielded && may_rely_on(rep, rep->full.verified)) {
-        rguard__snapshot_make_room(&rep->storage, rep->full.verified);
+    const bool has_yielded = rep->storage.compaction.yielded;
+    if ((has_yielded || rep->full.now) && may_rely_on(rep, rep->full.verified)) {
+        rguard__snapshot_keep_least(&rep->storage, rep->full.verified);
         rep->full.verified = 0;
+        if (has_yielded) {
+            rguard_wal_yield(rep->node.wal);
+        }
     }
 }
 
@@ -209,10 +216,15 @@ bool rguard__disk_may_lack_space(const rguard_replica *rep)
 
 void rguard__disk_full_make_room(rguard_replica *rep)
 {
-    const uint64_t index = rguard__snapshot_index(rep->raft);
     if (rguard__may(&rep->node, RGUARD_MAY_STORE)) {
         rguard__snapshot_make_room(&rep->storage, 0);
     }
+    verify_newest(rep);
+}
+
+static void verify_newest(rguard_replica *rep)
+{
+    const uint64_t index = rguard__snapshot_index(rep->raft);
     struct verification *v =
         index != rep->full.tried && may_rely_on(rep, index) ? malloc(sizeof *v) : NULL;
     if (v == NULL) {

@@ -42,11 +42,13 @@ static bool is_kept(const rguard_replica *rep);
 static int put_back(rguard_replica *rep, char *errmsg, size_t cap);
 static int save(rguard_replica *rep, struct raft_snapshot s, uint64_t cluster);
 
+/* The first state of every cluster has the same index and term, and so tells nothing. */
 static struct rguard_mark newest_snapshot(const rguard_replica *rep)
 {
     struct listing l;
     const bool has = rep->apply.engine.durable != NULL &&
-                     rguard__snapshots_list(rep->node.disk, &l) == 0 && l.n > 0;
+                     rguard__snapshots_list(rep->node.disk, &l) == 0 && l.n > 0 &&
+                     l.files[0].index > RGUARD_FIRST_STATE_INDEX;
     return has ? (struct rguard_mark){.index = l.files[0].index, .term = l.files[0].term}
                : (struct rguard_mark){.index = 0};
 }

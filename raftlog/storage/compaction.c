@@ -160,7 +160,7 @@ uint64_t rguard__disk_space(const struct rguard_storage *st)
 static bool backlog_needs_snapshot(const struct rguard_storage *st)
 {
     const uint64_t stored = rguard__stored(st->raft);
-    return counts_padding(st) && !st->compaction.is_due && rguard__applied(st->raft) < stored &&
+    return counts_padding(st) && !st->compaction.is_due &&
            rguard__wal_distance(st->node->wal, rguard__snapshot_index(st->raft), stored) >=
                interval(st);
 }
@@ -384,14 +384,47 @@ static bool is_short(const struct rguard_storage *st)
     return rguard__disk_space(st) < rguard__compaction_needs(st, next_snapshot_bytes(st));
 }
 
+void rguard__compaction_begins(struct rguard_storage *st)
+{
+    struct rguard_compaction *c = &st->compaction;
+    c->begun_at = rguard__stored(st->raft);
+    c->log_share = 0;
+    if (st->node->opt.defaults >= RGUARD_DEFAULTS_0_6 && st->node->wal != NULL) {
+        const uint64_t space =
+            MIN(rguard__disk_space(st), UINT64_MAX / 2) + rguard_wal_room(st->node->wal);
+        c->log_share = 1 + space - MIN(space, snapshot_reserve(st) + rguard__log_reserve(st));
+    }
+}
+
+/* Returns how much space the log will have taken since the snapshot began, once it has its next segment. */
+static uint64_t log_claim(const struct rguard_storage *st)
+{
+    const uint64_t stored = rguard__stored(st->raft), from = MIN(st->compaction.begun_at, stored);
+    const uint64_t room = rguard_wal_room(st->node->wal), segment = rguard__segment_bytes(st);
+    return rguard__wal_distance(st->node->wal, from, stored) + room +
+           (room < segment ? segment : 0);
+}
+
 /* Tells whether the log's next segment would take space that a snapshot waits for. Once the log has
  * written to that segment, only the snapshot could free it. */
 static bool needs_next_segment(const struct rguard_storage *st)
 {
     const struct rguard_compaction *c = &st->compaction;
-    return c->yielded ? is_short(st)
-                      : expects_snapshot(st) && rguard__space_beside_log(st) <
-                                                    snapshot_reserve(st) + rguard__log_reserve(st);
+    if (c->yielded) {
+        return is_short(st);
+    }
+    if (rguard__stores_snapshot(st->raft)) {
+        return c->log_share != 0 && log_claim(st) >= c->log_share;
+    }
+    return (c->is_due || backlog_needs_snapshot(st)) &&
+           rguard__space_beside_log(st) < snapshot_reserve(st) + rguard__log_reserve(st);
+}
+
+void rguard__compaction_protect(struct rguard_storage *st)
+{
+    if (rguard__may(st->node, RGUARD_MAY_STORE) && needs_next_segment(st)) {
+        rguard_wal_yield(st->node->wal);
+    }
 }
 
 /* A full disk takes no commands, although a snapshot may be what frees space. Another attempt is
@@ -401,9 +434,7 @@ bool rguard__compaction_tick(struct rguard_storage *st)
     struct rguard_compaction *c = &st->compaction;
     const uint64_t applied = rguard__applied(st->raft);
     c->is_due = c->is_due || (disk_bytes(st) >= interval(st) && is_short(st));
-    if (rguard__may(st->node, RGUARD_MAY_STORE) && needs_next_segment(st)) {
-        rguard_wal_yield(st->node->wal);
-    }
+    rguard__compaction_protect(st);
     return c->is_due && rguard__log_admit(st, st->node->opt.max_entry_bytes) != 0 &&
            applied > c->failed_at && applied > rguard__snapshot_index(st->raft);
 }

@@ -94,14 +94,19 @@ bool rguard__snapshot_reclaim_space(struct rguard_storage *st, uint64_t index, u
            (rguard__snapshots_list(d, &l) == 0 && l.n < files);
 }
 
-/* After the first such failure the next attempt needs no new entry. */
-void rguard__snapshot_make_room(struct rguard_storage *st, uint64_t good)
+void rguard__snapshot_keep_least(struct rguard_storage *st, uint64_t good)
 {
     st->compaction.tight = MOST_TIGHT;
     if (good != 0) {
         rguard__snapshot_drop_before(st, good);
         rely_on(st, good);
     }
+}
+
+/* After the first such failure the next attempt needs no new entry. */
+void rguard__snapshot_make_room(struct rguard_storage *st, uint64_t good)
+{
+    rguard__snapshot_keep_least(st, good);
     rguard_wal_yield(st->node->wal);
     if (!st->compaction.yielded) {
         st->compaction.yielded = true;

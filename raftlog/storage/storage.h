@@ -41,6 +41,10 @@ struct rguard_compaction
     /* True if a snapshot has found no space since the last one was stored. The log then preallocates
      * nothing while space is short. */
     bool yielded;
+    /* The last snapshot began when the log ended at @begun_at. The log has to take less than @log_share
+     * bytes beside it, unless that is 0. The free space cannot say so later, because what the snapshot has
+     * written would count twice. */
+    uint64_t begun_at, log_share;
     /* True once a snapshot was stored since the start. The first one comes early, by an amount that
      * depends on the node's id, so that the members do not all take theirs at once. */
     bool staggered;
@@ -420,6 +424,9 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
 /* Frees space after a snapshot has found none: the log's next segment, the snapshots before the one at
  * @good, and most of the log that this one covers. It must have been verified, or @good must be 0. */
 void rguard__snapshot_make_room(struct rguard_storage *st, uint64_t good);
+/* Makes snapshots due sooner. Unless @good is 0, it also removes the snapshots and most of the log before
+ * the verified snapshot at that index. */
+void rguard__snapshot_keep_least(struct rguard_storage *st, uint64_t good);
 /* If disk space is short, removes the snapshots before the one at @index and @term, and most of the log
  * that it covers. That snapshot is read first, unless it @is_verified. Returns true if anything was
  * removed, which it never is for the @index 0. */
@@ -442,6 +449,10 @@ bool rguard__snapshot_may_free_space(const struct rguard_storage *st);
 void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Notes that a snapshot has been stored, and the log trimmed for it. */
 void rguard__compaction_stored(struct rguard_storage *st);
+/* Keeps the log from preparing its next segment, if a snapshot needs that space. */
+void rguard__compaction_protect(struct rguard_storage *st);
+/* Notes that a snapshot begins to be stored. */
+void rguard__compaction_begins(struct rguard_storage *st);
 /* Returns how short disk space is, from 0 (enough) to 2, after a snapshot of @state bytes. One that
  * @links its files has had to copy only @copied of them. It may run on any thread. */
 unsigned rguard__compaction_tightness(const struct rguard_storage *st, uint64_t state, bool links,
