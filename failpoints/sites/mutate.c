@@ -25,12 +25,13 @@ static void flip_bits(uint64_t stream, uint32_t wanted, unsigned char *buf, size
 }
 
 /* Writes @n bytes past the end of the buffer, in ascending order. The pointer is volatile so that
- * the compiler cannot use wider stores, the first of which might go elsewhere. */
+ * the compiler cannot use wider stores, the first of which might go elsewhere. The first byte is even,
+ * and so always changes the canary of an arena, which begins with an odd one. */
 static void write_past_end(unsigned char *buf, size_t len, uint32_t n)
 {
     volatile unsigned char *p = buf + len;
     for (uint32_t i = 0; i < n; i++) {
-        p[i] = (unsigned char)(0xa5u ^ i);
+        p[i] = (unsigned char)(0xa4u ^ i);
     }
 }
 

@@ -223,6 +223,7 @@ static void mutations_mutate(void **state)
     for (size_t i = 32; i < 48; i++) {
         assert_int_not_equal(buf[i], 0);
     }
+    assert_int_equal(buf[32] % 2, 0); /* The first byte of a slot's canary is odd. */
     assert_memory_equal(buf + 48, was + 48, 16);
     assert_int_equal(site_mutate(buf, 32), RGUARD_FP_DOUBLE_FREE);
     assert_int_equal(site_mutate(buf, 32), RGUARD_FP_NONE);
