@@ -18,6 +18,7 @@ import systems
 from resp import Client
 
 KEYS = 10_000
+REPEATS = 5  # A round in which the leader changes is repeated so many times at most.
 ROW_BYTES = 258  # A row of a filled store takes so much of the database, on average.
 # Each suffix of the program's name has this label.
 PROGRAMS = {"": "raftguard, guarded heap", "-glibc": "raftguard, glibc", "-libraft": "stock libraft, glibc"}
@@ -60,6 +61,19 @@ class Sqlite(systems.Kv):
         return int(self.infos()[self.ports.index(self.port)]["applied_index"])
 
     def count(self, load: loads.Load, n: int) -> dict[str, float]:
+        """The leader of a filled store hands over before its snapshot, and redis-benchmark does not follow it.
+        Such a round is repeated, so only the snapshots of followers count."""
+        for _ in range(REPEATS):
+            try:
+                return self.count_once(load, n)
+            except loads.Failure as failure:
+                if "MOVED" not in str(failure) and "CLUSTERDOWN" not in str(failure):
+                    raise
+                self.level()
+                self.find_leader()
+        return self.count_once(load, n)
+
+    def count_once(self, load: loads.Load, n: int) -> dict[str, float]:
         """A figure counts only if every replica has applied all that was written."""
         def write() -> loads.Figures:
             figures = loads.redis_benchmark(self.port, load, self.keys, n)
