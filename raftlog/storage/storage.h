@@ -451,7 +451,7 @@ void rguard__compaction_restart(struct rguard_storage *st, const struct raft_sna
 void rguard__compaction_stored(struct rguard_storage *st);
 /* Keeps the log from preparing its next segment, if a snapshot needs that space. */
 void rguard__compaction_protect(struct rguard_storage *st);
-/* Notes that a snapshot begins to be stored. */
+/* Notes how much disk space the log may take while the snapshot that now begins is stored. */
 void rguard__compaction_begins(struct rguard_storage *st);
 /* Returns how short disk space is, from 0 (enough) to 2, after a snapshot of @state bytes. One that
  * @links its files has had to copy only @copied of them. It may run on any thread. */

@@ -109,7 +109,8 @@ bool guarded_receives(const struct node *n);
 /* Returns true if the leader has logged why the node @id cannot join. */
 bool guarded_refuses_join(const struct node *leader, uint64_t id);
 
-/* Returns true while a snapshot that will block the loop waits for its turn. */
+/* Returns true while the node puts off a snapshot that would block its event loop, until the leader
+ * allows it. */
 bool guarded_awaits_turn(const struct node *n);
 
 /* Calls rguard_reject() for the entry that blocks the node, which goes to *@index. Returns

@@ -59,9 +59,9 @@ struct cv_row_result
     /* An entry with no runs is to be skipped. */
     struct cv_trouble troubles[CV_TROUBLES];
 };
-/* Returns what the bar charts say about @row. */
+/* Sums up the runs of one fault, which @row holds, for the bar charts. */
 struct cv_row_result cv_result_of(const struct cv_row *row);
-/* Appends the words for a @trouble of @row, such as "unsafe in 1/13 runs". */
+/* Appends to @out how many of the runs in @row went wrong, and how: "unsafe in 1/13 runs". */
 void cv_say_trouble(const struct cv_row *row, struct cv_trouble trouble, struct cv_text *out);
 
 /* Appends the bar chart that shows, for each row of the report, the time from the fault to the next
