@@ -54,6 +54,12 @@ class Probed(KvNode):
         until(lambda: self.ask("SET a 1") == "+OK")
         return self
 
+    def strike(self, failpoint, program):
+        """Sends a write to the armed node. An idle log writes a mark, which may end the node before that."""
+        self.test.arm(self, failpoint, program)
+        with contextlib.suppress(ConnectionError):
+            self.socket().sendall(b"SET a 2\r\n")
+
 
 class Process1(ClusterTest):
     UNSHARE = "unshare --pid --fork --mount-proc --kill-child".split()
@@ -68,20 +74,16 @@ class Process1(ClusterTest):
         node.pid, = children(node.process.pid)
         return node
 
-    def strike(self, node, failpoint, program):
-        self.arm(node, failpoint, program)
-        node.socket().sendall(b"SET a 2\r\n")
-
     def test_a_disk_error_is_not_recorded_as_a_wild_pointer(self):
         node = self.first()
-        self.strike(node, "wal/write", "1*errno(EIO)")
+        node.strike("wal/write", "1*errno(EIO)")
         self.assertEqual(node.process.wait(PATIENCE), 128 + signal.SIGABRT)
         self.assertIn("ended by: violation=signal", node.launch().serving().log.read_text())
 
     def test_failpoints_end_it(self):
         for action, how in ("panic", signal.SIGABRT), ("kill", signal.SIGKILL):
             node = self.first()
-            self.strike(node, "kv/apply", action)
+            node.strike("kv/apply", action)
             self.assertEqual(node.process.wait(PATIENCE), 128 + how)
 
     def test_signals_end_it(self):
@@ -180,10 +182,9 @@ class StalledReader(ClusterTest):
         """Ends a node while its pipe is full. With `reads`, the reader comes back when the node waits for it."""
         reader, writer = self.pipe()
         node = Probed(self).launch(stderr=writer).serving()
-        self.arm(node, "wal/write", "1*errno(EIO)")
         self.drain(reader)
         os.write(writer, b"\n" * 4096)
-        node.socket().sendall(b"SET a 2\r\n")
+        node.strike("wal/write", "1*errno(EIO)")
         until(lambda: not node.runs() or reads and re.search("sys_poll|poll_sched", node.proc("wchan").read_text()))
         text = self.drain(reader)
         self.assertEqual(node.process.wait(PATIENCE), -signal.SIGABRT)
