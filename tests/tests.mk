@@ -96,8 +96,9 @@ ifndef SUITE_$(SUITE)
 $(error SUITE is quick, rest or all, not '$(SUITE)')
 endif
 
-# T picks the test programs whose paths contain it.
+# T picks the test programs whose paths contain it. WITHOUT has patterns of unit tests that are left out.
 PICKED   := $(call in_order,$(foreach t,$(SUITE_$(SUITE)),$(if $(T),$(if $(findstring $(T),$(t)),$(t)),$(t))))
+PICKED   := $(filter-out $(addprefix $(B)/tests/unit/test_,$(WITHOUT)),$(PICKED))
 
 # $(call needed_by,TESTS,FILES) is FILES if one of these integration tests is picked.
 needed_by = $(if $(strip $(foreach t,$(1),$(filter %/integration/$(t),$(PICKED)))),$(2))

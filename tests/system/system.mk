@@ -10,12 +10,13 @@
 ## make dqlite        Debian's dqlite (12) or cowsql (13) on our storage and on raft_uv: a flipped bit, conversion, KILLS=100
 ## make heap-programs git, Python, SQLite, Redis, Go and the build of this tree, with and without the guarded heap
 ## make hardened      the library and the README's program with dpkg-buildflags and LTO; arm64's signed return addresses
-## make check-0.22    the quick tests and 400 seeds on libraft 0.22 from Debian 12's backports, in build/0.22
+## make check-0.22    the quick tests of raftlog and 400 seeds on libraft 0.22 from Debian 12's backports, in build/0.22
 ## make kernels       Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)
 ## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal
 ## make bare          the README's two commands, lint and deb on a bare Debian in build/bare (DEBIAN=12 or 13; root; 30 minutes)
 ##                    with SUDO=1: as a user who has sudo; with ONLY=readme: without lint and deb
-.PHONY: chaos hosts clients groups dqlite heap-programs hardened libraft-0.22 check-0.22 guest kernels arm64 bare
+.PHONY: chaos hosts clients groups dqlite heap-programs hardened guest kernels arm64 bare
+.PHONY: libraft-0.22 build-0.22 check-0.22 converge-0.22
 
 # ---- clusters
 
@@ -75,22 +76,32 @@ hardened: $(BUILD)/has-hardened
 
 # ---- the libraft of newer distributions
 
+# These are the unit tests of guard, failpoints and wal, which do not use libraft.
+LOWER_LAYERS := arena crc32c error guard_% image image_% seal% slots% trace trap% violation% window% \
+    failpoint_% wal%
+
 # With these variables, make builds on that libraft.
-ON_0_22  := BUILD=$(BUILD)/0.22 LIBRAFT=$(BUILD)/libraft-0.22/usr
+ON_0_22  := BUILD=$(BUILD)/0.22 LIBRAFT=$(BUILD)/libraft-0.22/usr OPT='-O1 -g1' SUITE=quick WITHOUT='$(LOWER_LAYERS)'
 libraft-0.22:
 	@bash tests/lib/backport.sh $(BUILD)/$@
 
+build-0.22: libraft-0.22
+	+@$(PARALLEL) $(ON_0_22) all
+	+@$(PARALLEL) $(ON_0_22) VARIANT=testing tests
+
 check-0.22: libraft-0.22
 	+@$(MAKE) --no-print-directory $(ON_0_22) sim SEEDS=400
-	+@$(MAKE) --no-print-directory $(ON_0_22) check SUITE=quick
+	+@$(MAKE) --no-print-directory $(ON_0_22) check
+
+converge-0.22: libraft-0.22
+	+@$(MAKE) --no-print-directory $(ON_0_22) converge CONVERGE='--baseline none'
 
 # ---- emulated machines, which need neither KVM nor root
 
 # These unit tests run in the guest: on amd64 those that depend on kernel or processor, on arm64 all of guard,
 # failpoints and wal. T=pattern picks some.
 GUEST_amd64 := wal_platform arena slots seal seal_keys trap trap_repair
-GUEST_arm64 := arena crc32c error guard_% image image_% seal% slots% trace trap% violation% window% \
-    failpoint_% wal%
+GUEST_arm64 := $(LOWER_LAYERS)
 guest_tests = $(filter $(addprefix test_,$(GUEST_$(1))),$(notdir $(filter $(B)/tests/unit/%,$(PICKED))))
 
 $(B)/bin/without-uring: $(B)/obj/tests/system/kernels/without-uring.o
