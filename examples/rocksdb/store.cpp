@@ -9,6 +9,7 @@
 #include <raftguard/crc32c.h>
 
 #include <rocksdb/db.h>
+#include <rocksdb/filter_policy.h>
 #include <rocksdb/sst_file_reader.h>
 #include <rocksdb/table.h>
 #include <rocksdb/utilities/write_batch_with_index.h>
@@ -323,11 +324,22 @@ int digest_snapshot(void *, const rguard_load *what, uint64_t *digest)
 
 /* ---- opening and loading --------------------------------------------------------------------- */
 
+/* A rollback opens the database, so opening must read little of each table. With a partitioned index
+ * that is the top level and the Bloom filter. */
+rocksdb::TableFactory *new_table_factory()
+{
+    rocksdb::BlockBasedTableOptions tables;
+    tables.index_type = rocksdb::BlockBasedTableOptions::kTwoLevelIndexSearch;
+    tables.filter_policy.reset(rocksdb::NewBloomFilterPolicy(10));
+    return rocksdb::NewBlockBasedTableFactory(tables);
+}
+
 int open_database()
 {
     rocksdb::Options options;
     options.create_if_missing = true;
-    options.OptimizeForPointLookup(8);              /* This adds Bloom filters. */
+    options.table_factory.reset(new_table_factory());
+    options.skip_stats_update_on_db_open = true;
     options.level0_file_num_compaction_trigger = 8; /* A snapshot adds two tables. */
     options.max_manifest_file_size = 256 << 10;     /* Each snapshot copies the manifest. */
 

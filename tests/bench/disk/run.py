@@ -14,6 +14,7 @@ import resource
 import shutil
 import signal
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -28,6 +29,7 @@ from cluster import Node, free_port, until  # noqa: E402
 MB = 10**6
 VALUE, PAIRS = 4000, 50
 REPLAYED = 5 * MB  # rollback() stores this much between the snapshot and the fault.
+FAULTS = 5  # The time of a rollback is the median of this many.
 PATIENCE = 600  # seconds
 SILENCE = 11  # A leader keeps its log in memory for a follower that it has heard within ten seconds.
 
@@ -179,14 +181,24 @@ class Run:
         return time.monotonic() - began
 
     def rollback(self) -> float:
-        """Times a follower's fault with as much log to replay at any size, so that only the size differs."""
+        """Times a follower's fault with as much log to replay at any size, so that only the size differs.
+
+        The process is new, because one that has just had a fault pauses before it restarts again."""
         server = self.servers[-1]
-        self.servers[0].order("lead")
         server.snapshot()
+        assert server.node.end() == 0, server.node.log.read_text()
+        server.start()
+        self.await_state(server)
+        self.servers[0].order("lead")
         self.fill(REPLAYED)
         self.await_state(server)
         self.settle()
         return self.seconds_after_fault(server)
+
+    def rollbacks(self, size: int) -> float:
+        seconds = [self.rollback() for _ in range(FAULTS)]
+        print(f"seconds after each fault at {size // MB} MB:", *(f"{each:.2f}" for each in seconds), file=sys.stderr)
+        return statistics.median(seconds)
 
     def fault(self) -> None:
         server = self.servers[-1]
@@ -254,13 +266,13 @@ def main() -> None:
     with running(program, build, args.voters) as tenth:
         tenth.servers[0].await_answer("GET counter")
         tenth.fill(args.size // 10)
-        small = tenth.rollback()
+        small = tenth.rollbacks(args.size // 10)
     with running(program, build, args.voters) as guarded:
         guarded.store(args.size)
         # The snapshots that small_snapshot() has asked for are made by RocksDB alone too.
         snapshots = guarded.servers[0].snapshots()
         guarded.fault()
-        large = guarded.rollback()
+        large = guarded.rollbacks(args.size)
         guarded.rows[f"a memory fault {REPLAYED // MB} MB after a snapshot: until the node serves, "
                      f"at {args.size // 10 // MB} MB and at {args.size // MB} MB"] = \
             f"{small:.2f} s, {large:.2f} s: {large / small:.1f} times"
