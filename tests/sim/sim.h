@@ -339,10 +339,12 @@ struct node
     uint64_t seen_commit, seen_applied, seen_term, seen_last;
     unsigned seen_rejections; /* The model had so many when the state was last compared. */
     bool has_led;             /* The node has led since its last start. */
-    uint64_t skipped_to;      /* This is the index of the last snapshot that the node has loaded. */
-    uint64_t wrong_since;     /* The state has been wrong since this entry; 0 means it is right. */
-    vtime wrong_from;         /* A majority has been able to see the error since this time, or 0. */
-    vtime wrong_at;           /* The state became wrong at this time. */
+    bool
+        has_heard_founder; /* A frame of node 1 has reached it in this run, while its log was empty. */
+    uint64_t skipped_to;  /* This is the index of the last snapshot that the node has loaded. */
+    uint64_t wrong_since; /* The state has been wrong since this entry; 0 means it is right. */
+    vtime wrong_from;     /* A majority has been able to see the error since this time, or 0. */
+    vtime wrong_at;       /* The state became wrong at this time. */
     /* This lists the node's digests since a wrong result was first injected anywhere. */
     struct digest_seen *digests;
     size_t n_digests, digests_capacity;

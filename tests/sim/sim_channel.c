@@ -283,6 +283,7 @@ void channel_frame(struct node *n, struct packet *p)
         reject(n, p, "against its HELLO");
     } else if (!c->old || !is_unknown_to_it(f.type, f.len)) {
         describe(n->w, &f);
+        n->has_heard_founder |= f.from == 1 && n->promise.last == 0;
         node_enter(n, frame_in_node, &f);
     }
 }

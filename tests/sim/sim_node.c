@@ -298,7 +298,7 @@ void node_boot(struct node *n)
     n->state = NODE_UP;
     n->seen_commit = n->seen_applied = n->seen_term = n->seen_last = n->wrong_since = 0;
     n->skipped_to = 0;
-    n->erred = n->on_probation = n->unlinked = n->has_led = false;
+    n->erred = n->on_probation = n->unlinked = n->has_led = n->has_heard_founder = false;
     memset(&n->failed, 0, sizeof n->failed);
     n->seen_state = 0;
     n->handovers_seen = n->handover_elections_seen = n->rewinds_seen = n->reloads_seen = 0;
