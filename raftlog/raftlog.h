@@ -472,7 +472,8 @@ struct rguard_replica_options
     unsigned snapshot_threshold;
     /* The log on disk keeps this many of the entries that a snapshot covers, and sends them to
      * followers that lag. With 0 it keeps 16 MiB and half of the state, up to 128 MiB, and
-     * sends what is cheaper than the snapshot. Memory has only the last 16 MiB in either case. */
+     * sends what is cheaper than the snapshot. It also keeps the 8 MiB before the older snapshot
+     * then. Memory has only the last 16 MiB in either case. */
     unsigned snapshot_trailing;
     /* The replicas compare engine.digest every so many entries; 0 means 1024, and UINT_MAX never.
      * If entries come more slowly, they compare every ten election timeouts. A replica that differs
