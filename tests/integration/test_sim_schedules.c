@@ -1,138 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Each defect of libraft 0.15 that raftlog takes away, as a schedule in tests/sim/schedules/: red on stock
- * libraft, green on a replica, red again on a replica whose cure for it is switched off. A schedule
- * fixes the faults and a seed the rest; a few seeds are tried, because what the rest is changes with
- * every change of the simulator. Then the same from generated schedules that aim at the defect. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-#include <stdint.h>
+/* This runs the schedules in tests/sim/schedules/ that show the rules of a replica and the faults that
+ * were found in it. Each passes, and one that has a switch fails when its rule is switched off. */
+#include "sim_run.h"
 
-#include <cmocka.h>
-#include <stdbool.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/wait.h>
-
-#include "sh.h"
-#include "versions.h"
-
-enum { GREEN = 0, CRASH = 127, LIVENESS = 128, SAFETY = 129, ANY = -1 };
-
-#define GREEN_SEEDS 12u
 /* Some schedules were found with a member that catches up slowly. These switches make it do so. */
 #define LAGS "d43,connect_heartbeat,answer_lost"
-
-static int simulate(const char *off, const char *arguments)
-{
-    return sh_run("RGUARD_TEST_OFF=%s %s/rguard-sim --shrink 0 %s", off, sh_testing_bin(),
-                  arguments);
-}
-
-static void expect(int code, const char *off, const char *arguments)
-{
-    if (code != GREEN && shows_0_15_only(off)) {
-        return;
-    }
-    int got = simulate(off, arguments);
-    if (code == ANY ? got < CRASH : got != code) {
-        fail_msg("exit code %d, off '%s': %s\n%s", got, off, arguments, sh_output);
-    }
-    if (code != GREEN && off[0] != '\0') { /* The very seed that failed passes with the rule on. */
-        char again[320];
-        (void)snprintf(again, sizeof again, "%s --seed %lu --seeds 1", arguments, sh_failed_seed());
-        expect(GREEN, "", again);
-    }
-}
-
-/* ---- named schedules --------------------------------------------------------------------------- */
-
-/* The schedule passes, and ends with the verdict @cut once the cure @off is switched off. GREEN
- * means that only a profile of found_by_chance() shows the defect without the cure. */
-static void schedule(const char *name, unsigned seed, const char *off, int cut)
-{
-    char red[256], green[256];
-    if (sh_is_out_of_focus(off)) {
-        return;
-    }
-    (void)snprintf(red, sizeof red, "--schedule tests/sim/schedules/%s.sched --seed %u --seeds 40",
-                   name, seed);
-    (void)snprintf(green, sizeof green,
-                   "--schedule tests/sim/schedules/%s.sched --seed %u --seeds %u", name, seed,
-                   GREEN_SEEDS);
-    expect(GREEN, "", green);
-    if (cut != GREEN) {
-        expect(cut, off, red);
-    }
-}
-
-static void d1(void **state)
-{
-    (void)state;
-    schedule("d1", 1, "d1", ANY);
-}
-
-static void d2(void **state)
-{
-    (void)state;
-    schedule("d2", 63, "", GREEN);
-}
-
-static void d8(void **state)
-{
-    (void)state;
-    schedule("d8", 9, "d8", LIVENESS);
-}
-
-static void d11(void **state)
-{
-    (void)state;
-    schedule("figure8", 73, "", GREEN);
-    schedule("d11", 1, "d11", SAFETY);
-}
-
-static void d13(void **state)
-{
-    (void)state;
-    schedule("d13", 5, "d13", SAFETY);
-}
-
-static void d14(void **state)
-{
-    (void)state;
-    schedule("d14", 1, "", GREEN);
-}
-
-static void d15(void **state)
-{
-    (void)state;
-    schedule("d15-restart", 67, "d15", SAFETY);
-    schedule("d15-snapshot", 2, "d15", CRASH);
-}
-
-static void d16(void **state)
-{
-    (void)state;
-    schedule("d16", 1, "d16", SAFETY);
-}
-
-static void d20(void **state)
-{
-    (void)state;
-    schedule("d20", 1, "d20", SAFETY);
-}
-
-/* From a leader's death to the first write there are three syncs in a row, and each overlap saves
- * one. The first batch of a segment costs another. The simulator's segments are so small that this
- * would hit one seed in five, so the count leaves that sync out. */
-static void three_syncs(void **state)
-{
-    (void)state;
-    const char *run = "--schedule tests/sim/schedules/three_syncs.sched --seed 1 --seeds 4";
-    expect(GREEN, "newest_segment", run);
-    assert_int_equal(simulate("vote_first", run), SAFETY);
-}
 
 /* The schedule's own seed is green. It is the one with which a fault was found. */
 static void passes(const char *name)
@@ -740,52 +612,9 @@ static void bugs_that_repeat(void **state)
     assert_true(tolerated > 0 && rejected > 0 && filled > 0);
 }
 
-/* ---- by chance --------------------------------------------------------------------------------- */
-
-static void profile(const char *name, const char *off)
-{
-    char arguments[128];
-    if (sh_is_out_of_focus(off)) {
-        return;
-    }
-    (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds 40", name);
-    expect(GREEN, "", arguments);
-    if (off != NULL) {
-        (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds 200", name);
-        expect(ANY, off, arguments);
-    }
-}
-
-static void found_by_chance(void **state)
-{
-    (void)state;
-    profile("append", "d1");
-    profile("follower", "d2");
-    profile("failover", "d8");
-    profile("figure8", "d11");
-    profile("leftovers", "d13");
-    profile("transfer", NULL);
-    profile("handover", "d14,second_vote");
-    profile("members", "d15");
-    profile("early", "d20");
-    profile("churn", "d23");
-    profile("roles", "last_voter");
-    profile("probation", NULL);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(d1),
-        cmocka_unit_test(d2),
-        cmocka_unit_test(d8),
-        cmocka_unit_test(d11),
-        cmocka_unit_test(d13),
-        cmocka_unit_test(d14),
-        cmocka_unit_test(d15),
-        cmocka_unit_test(d16),
-        cmocka_unit_test(d20),
-        cmocka_unit_test(three_syncs),
         cmocka_unit_test(founding),
         cmocka_unit_test(a_member_without_a_usable_state),
         cmocka_unit_test(a_snapshot_is_due_by_what_it_costs),
@@ -822,7 +651,6 @@ int main(void)
         cmocka_unit_test(a_retry_is_no_copy_of_a_rejected_command),
         cmocka_unit_test(a_tie_over_a_tolerated_result_ends_by_itself),
         cmocka_unit_test(bugs_that_repeat),
-        cmocka_unit_test(found_by_chance),
     };
     return cmocka_run_group_tests_name("sim_schedules", tests, NULL, NULL);
 }

@@ -1,141 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The files that rguard-converge writes, made from hand-made runs. */
-#include <math.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stdint.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
-#include <cmocka.h>
-
-#include "charts.h"
-#include "converge.h"
-
-#define T0 1000000000ull
-
-static struct cv_options options;
-static struct cv_machine machine;
-static struct cv_report report;
-static struct cv_row rows[6];
-
-static void event(struct cv_trial *t, unsigned node, double ms, uint32_t what, uint64_t a)
-{
-    struct rguard_trace_record r = {.ns = (uint64_t)((double)T0 + ms * 1e6), .event = what, .a = a};
-    cv_events_add(&t->ev[node - 1], &r);
-}
-
-/* One run of @row whose writes came back after @ms. */
-static void add_run(struct cv_row *row, unsigned number, double ms, int verdict)
-{
-    bool memory = row->fault->fault_class == CV_FAULT_MEMORY && row->system == CV_RAFTGUARD;
-    struct cv_trial t = {.nodes = 3,
-                         .victim = 1,
-                         .leader0 = 1,
-                         .leader_fault = true,
-                         .guarded = row->system == CV_RAFTGUARD};
-    struct cv_run run = {.number = number, .fired = true, .victim = 1};
-    struct cv_times *m = &run.times;
-    *m = (struct cv_times){.fault = T0,
-                           .leader = T0 + (uint64_t)(ms * 0.7e6),
-                           .first_ack = T0 + (uint64_t)(ms * 1e6),
-                           .converged = T0 + (uint64_t)(ms * 1.4e6),
-                           .winner = 2,
-                           .by_notice = memory};
-    if (memory) {
-        m->detected = T0 + 20000;
-        m->contained = T0 + 35000;
-        m->rolled_back = T0 + 900000;
-        event(&t, 1, 0, RGUARD_TRACE_FAULT, 0);
-        event(&t, 1, 0.02, RGUARD_TRACE_DETECTED, 1);
-        event(&t, 1, 0.035, RGUARD_TRACE_CONTAINED, 0);
-        event(&t, 1, 0.06, RGUARD_TRACE_NOTICE_SENT, 2);
-        event(&t, 1, 0.8, RGUARD_TRACE_WAL_VERIFIED, 0);
-        event(&t, 1, 0.9, RGUARD_TRACE_ROLLED_BACK, 0);
-        event(&t, 2, 0.3, RGUARD_TRACE_NOTICE_RECV, 1);
-        event(&t, 3, 0.31, RGUARD_TRACE_NOTICE_RECV, 1);
-    } else {
-        m->restarted = T0 + (uint64_t)(ms * 0.1e6);
-        event(&t, 1, ms * 0.1, RGUARD_TRACE_START, 1);
-    }
-    event(&t, 2, ms * 0.4, RGUARD_TRACE_CANDIDATE, memory);
-    event(&t, 2, ms * 0.7, RGUARD_TRACE_LEADER, 0);
-    event(&t, 1, ms * 1.2, RGUARD_TRACE_FOLLOWER, 2);
-    event(&t, 1, ms * 1.2, RGUARD_TRACE_FOLLOWER, 2);
-    event(&t, 1, ms * 1.21, RGUARD_TRACE_SERVING, 0);
-    for (int i = -30; i < 3000; i++) {
-        if (i < 0 || i > 20) {
-            t.ops.v = cv_reserve(t.ops.v, t.ops.n, &t.ops.cap, sizeof *t.ops.v);
-            uint64_t ns = (uint64_t)((double)T0 + (i < 0 ? i * 0.1 : ms + (i - 20) * 0.05) * 1e6);
-            t.ops.v[t.ops.n] = (struct cv_op){
-                .invoke = ns, .reply = ns, .seq = (uint32_t)t.ops.n, .outcome = CV_OK};
-            t.ops.n++;
-        }
-    }
-    run.judgement = (struct cv_judgement){.verdict = verdict, .acked = 900};
-    if (verdict != CV_CORRECT) {
-        run.judgement.n_reasons = 1;
-        run.judgement.lost = 2;
-        snprintf(run.judgement.reasons[0], sizeof run.judgement.reasons[0], "planted <reason>");
-    }
-    cv_run_derive(&run, &t, &options);
-    cv_row_add(row, &run, &t);
-    cv_trial_free(&t);
-}
-
-static int make_report(void **state)
-{
-    (void)state;
-    options = (struct cv_options){.roles = {true, false},
-                                  .runs = 12,
-                                  .nodes = 3,
-                                  .rate = 1000,
-                                  .election_ms = 150,
-                                  .heartbeat_ms = 15,
-                                  .seed = 0x5eed,
-                                  .baseline_libraft = true,
-                                  .engine = "arena",
-                                  .out = "x",
-                                  .command = "rguard-converge --seed 0x5eed"};
-    machine = (struct cv_machine){.cpu = "A <cpu>", .kernel = "6.1", .fs = "ext4", .cpus = 2};
-    memset(rows, 0, sizeof rows);
-    for (size_t f = 0; f < 3 && cv_faults[f].name != NULL; f++) {
-        options.faults[options.n_faults++] = &cv_faults[f];
-        for (int system = 0; system < 2; system++) {
-            struct cv_row *row = &rows[2 * f + (size_t)system];
-            *row = (struct cv_row){.system = system, .fault = &cv_faults[f]};
-            for (unsigned i = 0; i < 12; i++) {
-                bool quick = system == CV_RAFTGUARD && cv_faults[f].failpoint != NULL;
-                double spread = (double)(i * i % 12) * 0.09;
-                add_run(row, i, (quick ? 2.4 + (double)f * 0.3 : 380) * (1 + spread), CV_CORRECT);
-            }
-        }
-    }
-    report = (struct cv_report){
-        .options = &options, .machine = &machine, .commit = "0123abc", .rows = rows, .n_rows = 6};
-    cv_samples_add(&machine.fsync_us, 300);
-    cv_samples_add(&machine.rtt_us, 20);
-    return 0;
-}
-
-static int free_report(void **state)
-{
-    (void)state;
-    for (size_t i = 0; i < 6; i++) {
-        cv_row_free(&rows[i]);
-    }
-    cv_samples_free(&machine.fsync_us);
-    cv_samples_free(&machine.rtt_us);
-    return 0;
-}
-
-static void has(const struct cv_text *t, const char *words)
-{
-    if (strstr(t->data, words) == NULL) {
-        fail_msg("'%s' is missing", words);
-    }
-}
+#include "converge_report.h"
 
 static void the_first_line_gives_the_result(void **state)
 {
@@ -248,15 +113,6 @@ static void columns_stand_below_each_other(void **state)
         assert_int_equal(strcspn(line, "\n"), width);
     }
     cv_text_free(&t);
-}
-
-static size_t count(const char *text, const char *words)
-{
-    size_t n = 0;
-    for (const char *p = text; (p = strstr(p, words)) != NULL; p++) {
-        n++;
-    }
-    return n;
 }
 
 /* No colour has to be looked up. */
@@ -390,80 +246,6 @@ static void the_summary_stands_alone(void **state)
     assert_int_equal(count(t.data, ">without raftguard<"), 3);
     assert_int_equal(count(t.data, "<svg"), count(t.data, "</svg>"));
     assert_int_equal(count(t.data, "var(") + count(t.data, "href") + count(t.data, "&"), 0);
-    cv_text_free(&t);
-}
-
-static void the_outage_picture_has_two_bars_for_each_fault(void **state)
-{
-    (void)state;
-    struct cv_text t = {0};
-    cv_report_outage(&report, &t);
-    has(&t, ">How long clients cannot write after a fault in the leader</text>");
-    has(&t, ">Engine: rguard-kv, 3 nodes on one machine, election timeout 150 ms<");
-    has(&t, ">2.6 ms<");
-    has(&t, "<rect class='libraft' width='82.84%'"); /* This is 414 ms on an axis of 500. */
-    has(&t, "'end'>500</text>");
-    has(&t, "median of 12 runs");
-    assert_int_equal(count(t.data, "<rect"), 1 + report.n_rows);
-    assert_int_equal(count(t.data, "<svg"), count(t.data, "</svg>"));
-    cv_text_free(&t);
-}
-
-static void the_outage_picture_takes_the_first_four_faults_in_the_leader(void **state)
-{
-    (void)state;
-    static const char *const names[] = {"old_overrun", "abort", "stop",
-                                        "kill",        "hang",  "oob_write"};
-    struct cv_row pairs[2 * 6];
-    struct cv_text t = {0};
-    for (size_t i = 0; i < 2 * 6; i++) {
-        pairs[i] = rows[i < 10 ? 4 + i % 2 : i % 2]; /* The last fault has the best result. */
-        pairs[i].fault = cv_fault_find(names[i / 2], strlen(names[i / 2]));
-    }
-    report.rows = pairs;
-    report.n_rows = 2 * 6;
-    cv_report_outage(&report, &t);
-    assert_int_equal(count(t.data, ">Leader hit by "), 4);
-    assert_int_equal(count(t.data, "All nodes") + count(t.data, "out-of-bounds"), 0);
-    has(&t, "The full report has all 6 faults.");
-    assert_in_range(strtol(strstr(t.data, "width='860' height='") + 20, NULL, 10), 300, 420);
-    cv_text_free(&t);
-    /* This report has no baseline, and no fault in the leader alone. */
-    report.n_rows = 1;
-    options.baseline_libraft = false;
-    cv_report_outage(&report, &t);
-    has(&t, "after a fault</text>");
-    has(&t, ">All nodes overrun");
-    assert_int_equal(count(t.data, "ithout raftguard"), 0);
-    cv_text_free(&t);
-}
-
-static void the_outage_picture_says_in_words_what_has_no_time(void **state)
-{
-    (void)state;
-    struct cv_text t = {0};
-    rows[1].unnoticed = rows[3].unnoticed = rows[3].unsafe = rows[3].diverged = 12;
-    rows[3].correct = 0;
-    add_run(&rows[4], 12, 400, CV_UNSAFE);
-    cv_report_outage(&report, &t);
-    has(&t, ">the fault is not noticed, and the node keeps running<");
-    has(&t, ">not noticed in 12/12 runs; replicas differ in 12/12 runs<");
-    has(&t, ">unsafe in 1/13 runs<");
-    assert_int_equal(count(t.data, "class='alarm'"), 1);
-    assert_int_equal(count(t.data, "<rect class='libraft'"), 1);
-    cv_text_free(&t);
-}
-
-static void the_outage_picture_draws_only_the_pause_of_a_late_crash(void **state)
-{
-    (void)state;
-    struct cv_text t = {0};
-    for (size_t i = 0; i < rows[1].n_runs; i++) {
-        cv_samples_add(&rows[1].crash, 300);
-        rows[1].longest_gap.v[i] = 123;
-    }
-    cv_report_outage(&report, &t);
-    has(&t, ">123 ms<");
     cv_text_free(&t);
 }
 
@@ -738,8 +520,6 @@ static void faults_and_names(void **state)
     assert_null(cv_fault_find("oob_writ", 8));
 }
 
-#define RUN(f) cmocka_unit_test_setup_teardown(f, make_report, free_report)
-
 static void the_load_and_the_timeouts_follow_the_engine(void **state)
 {
     (void)state;
@@ -795,10 +575,6 @@ int main(void)
         RUN(failures_of_a_baseline_are_listed_apart),
         RUN(only_raftguard_gets_a_verdict),
         RUN(the_summary_stands_alone),
-        RUN(the_outage_picture_has_two_bars_for_each_fault),
-        RUN(the_outage_picture_takes_the_first_four_faults_in_the_leader),
-        RUN(the_outage_picture_says_in_words_what_has_no_time),
-        RUN(the_outage_picture_draws_only_the_pause_of_a_late_crash),
         RUN(each_report_has_both_times_and_names_an_option),
         RUN(what_libraft_never_noticed_is_not_detected),
         RUN(a_late_crash_of_plain_sqlite_is_no_outage),

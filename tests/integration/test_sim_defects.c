@@ -1,0 +1,126 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Each defect of libraft 0.15 that raftlog takes away, as a schedule in tests/sim/schedules/: red on stock
+ * libraft, green on a replica, red again on a replica whose cure for it is switched off. A schedule
+ * fixes the faults and a seed the rest; a few seeds are tried, because what the rest is changes with
+ * every change of the simulator. Then the same from generated schedules that aim at the defect. */
+#include "sim_run.h"
+
+/* ---- named schedules ------------------------------------------------------------------------- */
+
+static void d1(void **state)
+{
+    (void)state;
+    schedule("d1", 1, "d1", ANY);
+}
+
+static void d2(void **state)
+{
+    (void)state;
+    schedule("d2", 63, "", GREEN);
+}
+
+static void d8(void **state)
+{
+    (void)state;
+    schedule("d8", 9, "d8", LIVENESS);
+}
+
+static void d11(void **state)
+{
+    (void)state;
+    schedule("figure8", 73, "", GREEN);
+    schedule("d11", 1, "d11", SAFETY);
+}
+
+static void d13(void **state)
+{
+    (void)state;
+    schedule("d13", 5, "d13", SAFETY);
+}
+
+static void d14(void **state)
+{
+    (void)state;
+    schedule("d14", 1, "", GREEN);
+}
+
+static void d15(void **state)
+{
+    (void)state;
+    schedule("d15-restart", 67, "d15", SAFETY);
+    schedule("d15-snapshot", 2, "d15", CRASH);
+}
+
+static void d16(void **state)
+{
+    (void)state;
+    schedule("d16", 1, "d16", SAFETY);
+}
+
+static void d20(void **state)
+{
+    (void)state;
+    schedule("d20", 1, "d20", SAFETY);
+}
+
+/* From a leader's death to the first write there are three syncs in a row, and each overlap saves
+ * one. The first batch of a segment costs another. The simulator's segments are so small that this
+ * would hit one seed in five, so the count leaves that sync out. */
+static void three_syncs(void **state)
+{
+    (void)state;
+    const char *run = "--schedule tests/sim/schedules/three_syncs.sched --seed 1 --seeds 4";
+    expect(GREEN, "newest_segment", run);
+    assert_int_equal(simulate("vote_first", run), SAFETY);
+}
+
+/* ---- by chance --------------------------------------------------------------------------------- */
+
+static void profile(const char *name, const char *off)
+{
+    char arguments[128];
+    if (sh_is_out_of_focus(off)) {
+        return;
+    }
+    (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds 40", name);
+    expect(GREEN, "", arguments);
+    if (off != NULL) {
+        (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds 200", name);
+        expect(ANY, off, arguments);
+    }
+}
+
+static void found_by_chance(void **state)
+{
+    (void)state;
+    profile("append", "d1");
+    profile("follower", "d2");
+    profile("failover", "d8");
+    profile("figure8", "d11");
+    profile("leftovers", "d13");
+    profile("transfer", NULL);
+    profile("handover", "d14,second_vote");
+    profile("members", "d15");
+    profile("early", "d20");
+    profile("churn", "d23");
+    profile("roles", "last_voter");
+    profile("probation", NULL);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(d1),
+        cmocka_unit_test(d2),
+        cmocka_unit_test(d8),
+        cmocka_unit_test(d11),
+        cmocka_unit_test(d13),
+        cmocka_unit_test(d14),
+        cmocka_unit_test(d15),
+        cmocka_unit_test(d16),
+        cmocka_unit_test(d20),
+        cmocka_unit_test(three_syncs),
+        cmocka_unit_test(found_by_chance),
+    };
+    return cmocka_run_group_tests_name("sim_defects", tests, NULL, NULL);
+}

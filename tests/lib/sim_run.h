@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These functions run the simulator, and require a verdict. */
+#ifndef TESTS_SIM_RUN_H
+#define TESTS_SIM_RUN_H
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <cmocka.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/wait.h>
+
+#include "sh.h"
+#include "versions.h"
+
+enum { GREEN = 0, CRASH = 127, LIVENESS = 128, SAFETY = 129, ANY = -1 };
+
+#define GREEN_SEEDS 12u
+
+static inline int simulate(const char *off, const char *arguments)
+{
+    return sh_run("RGUARD_TEST_OFF=%s %s/rguard-sim --shrink 0 %s", off, sh_testing_bin(),
+                  arguments);
+}
+
+static inline void expect(int code, const char *off, const char *arguments)
+{
+    if (code != GREEN && shows_0_15_only(off)) {
+        return;
+    }
+    int got = simulate(off, arguments);
+    if (code == ANY ? got < CRASH : got != code) {
+        fail_msg("exit code %d, off '%s': %s\n%s", got, off, arguments, sh_output);
+    }
+    if (code != GREEN && off[0] != '\0') { /* The very seed that failed passes with the rule on. */
+        char again[320];
+        (void)snprintf(again, sizeof again, "%s --seed %lu --seeds 1", arguments, sh_failed_seed());
+        expect(GREEN, "", again);
+    }
+}
+
+/* The schedule passes, and ends with the verdict @cut once the cure @off is switched off. GREEN
+ * means that only a profile of test_sim_defects.c shows the defect without the cure. */
+static inline void schedule(const char *name, unsigned seed, const char *off, int cut)
+{
+    char red[256], green[256];
+    if (sh_is_out_of_focus(off)) {
+        return;
+    }
+    (void)snprintf(red, sizeof red, "--schedule tests/sim/schedules/%s.sched --seed %u --seeds 40",
+                   name, seed);
+    (void)snprintf(green, sizeof green,
+                   "--schedule tests/sim/schedules/%s.sched --seed %u --seeds %u", name, seed,
+                   GREEN_SEEDS);
+    expect(GREEN, "", green);
+    if (cut != GREEN) {
+        expect(cut, off, red);
+    }
+}
+
+#endif
