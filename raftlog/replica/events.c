@@ -28,7 +28,6 @@ static void send_again(rguard_replica *rep, uint64_t peer)
 {
     const struct rguard_node *node = &rep->node;
     rguard__warnings_relay(rep, peer);
-    rguard__submits_on_connect(rep, peer);
     rguard__fill_on_connect(rep);
     if (rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__may(node, RGUARD_MAY_STEP)) {
         rep->blocked.reported_term = 0;
@@ -66,6 +65,7 @@ static void on_handshake(rguard_replica *rep, const struct rguard_frame *f)
     rguard__warning_prepare(&rep->warnings.sender, &rep->peers);
     follow_handshake(rep);
     if (!RGUARD_TEST_OFF("answer_lost")) {
+        rguard__submits_on_handshake(rep, f->from);
         send_again(rep, f->from);
     }
 }
@@ -393,6 +393,7 @@ void rguard__on_connection(void *user, uint64_t peer, bool up)
     rguard__handshake_on_connect(&rep->peers, peer);
     rguard__warning_prepare(&rep->warnings.sender, &rep->peers);
     rguard__tolerance_on_connect(rep, peer);
+    rguard__submits_on_connect(rep, peer);
     send_again(rep, peer);
 }
 

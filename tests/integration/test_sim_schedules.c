@@ -303,6 +303,7 @@ static void damaged_files_of_an_engine(void **state)
 static void faults_that_meet(void **state)
 {
     (void)state;
+    passes("handshakes_behind_commands");
     /* A member without a state gets the leader's snapshot once, though it has asked the others too. */
     passes("fill_gives_way");
     assert_non_null(strstr(sh_output, " 3 snapshots sent"));
