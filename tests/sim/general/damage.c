@@ -241,11 +241,27 @@ static void check_last_copy(struct world *w, unsigned key, uint64_t op)
     }
 }
 
+/* Tells whether @n has the damaged value of @key from a peer whose disk has lied, in a snapshot that
+ * the engine has not verified. */
+static bool has_damage_of_lying_peer(struct node *n, unsigned key)
+{
+    bool has_source = false;
+    FOR_EACH_NODE (x, n->w) {
+        has_source = has_source || (x->lied && has_state(x) && engine_is_damaged(x->engine, key));
+    }
+    return has_source && engine_is_damaged(n->engine, key) && !setup_of(n)->checks_snapshots &&
+           !load_shows_damage(n->w);
+}
+
 bool damage_explains_value(struct node *n, unsigned key, uint64_t op)
 {
     /* A disk that lies may hit any table, and the engine has checksums for that. */
     if (n->lied && engine_is_damaged(n->engine, key)) {
         return excused(n->w, EXCUSE_LATENT_DAMAGE);
+    }
+    if (has_damage_of_lying_peer(n, key) && excused(n->w, EXCUSE_LATENT_DAMAGE)) {
+        n->w->over = true; /* The model does not know which values such a disk has damaged. */
+        return true;
     }
     if (!is_spoiled(n->w, key, op) || !may_have_damage(n)) {
         return false;
