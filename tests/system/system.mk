@@ -81,20 +81,22 @@ LOWER_LAYERS := arena crc32c error guard_% image image_% seal% slots% trace trap
     failpoint_% wal%
 
 # With these variables, make builds on that libraft.
-ON_0_22  := BUILD=$(BUILD)/0.22 LIBRAFT=$(BUILD)/libraft-0.22/usr OPT='-O1 -g1' SUITE=quick WITHOUT='$(LOWER_LAYERS)'
+ON_0_22  := BUILD=$(BUILD)/0.22 LIBRAFT=$(BUILD)/libraft-0.22/usr
+# The checks on it need little optimisation, which saves time.
+CHECKS_ON_0_22 := $(ON_0_22) OPT='-O1 -g1' SUITE=quick WITHOUT='$(LOWER_LAYERS)'
 libraft-0.22:
 	@bash tests/lib/backport.sh $(BUILD)/$@
 
 build-0.22: libraft-0.22
-	+@$(PARALLEL) $(ON_0_22) all
-	+@$(PARALLEL) $(ON_0_22) VARIANT=testing tests
+	+@$(PARALLEL) $(CHECKS_ON_0_22) all
+	+@$(PARALLEL) $(CHECKS_ON_0_22) VARIANT=testing tests
 
 check-0.22: libraft-0.22
-	+@$(MAKE) --no-print-directory $(ON_0_22) sim SEEDS=400
-	+@$(MAKE) --no-print-directory $(ON_0_22) check
+	+@$(MAKE) --no-print-directory $(CHECKS_ON_0_22) sim SEEDS=400
+	+@$(MAKE) --no-print-directory $(CHECKS_ON_0_22) check
 
 converge-0.22: libraft-0.22
-	+@$(MAKE) --no-print-directory $(ON_0_22) converge CONVERGE='--baseline none'
+	+@$(MAKE) --no-print-directory $(CHECKS_ON_0_22) converge CONVERGE='--baseline none'
 
 # ---- emulated machines, which need neither KVM nor root
 
