@@ -325,7 +325,7 @@ int digest_snapshot(void *, const rguard_load *what, uint64_t *digest)
 /* ---- opening and loading --------------------------------------------------------------------- */
 
 /* A rollback opens the database, so opening must read little of each table. With a partitioned index
- * that is the top level and the Bloom filter. */
+ * that is the top level and the Bloom filter, except for the few tables of level 0. */
 rocksdb::TableFactory *new_table_factory()
 {
     rocksdb::BlockBasedTableOptions tables;

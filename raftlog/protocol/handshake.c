@@ -63,7 +63,9 @@ enum {
     HANDSHAKE_LOST_METADATA = 32,
     HANDSHAKE_DIVERGED = 64, /* The sender has diverged, and no quorum has confirmed it since. */
     /* The sender is empty, but has met a node with data, and so bootstraps with no mere majority. */
-    HANDSHAKE_SAW_DATA = 128
+    HANDSHAKE_SAW_DATA = 128,
+    /* This is a reply or a repetition, and so no sign of a new connection. Release 0.5 never sets it. */
+    HANDSHAKE_FOLLOWS_UP = 256
 };
 
 /* Returns the highest index that this node knows to be committed. Right after a start, that is the
@@ -224,7 +226,7 @@ void rguard__peers_reevaluate(struct rguard_peers *ps)
 
 /* ---- sending and receiving handshakes -------------------------------------------------------- */
 
-static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
+static void send_handshake(struct rguard_peers *ps, uint64_t peer, uint32_t flags)
 {
     const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     const struct rguard_identity *own = &ps->identity;
@@ -233,7 +235,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
         rguard__is_asking(ps->node) && (ps->founding.cluster_seen || ps->node->member.company != 0);
     uint8_t *p = rguard__put32(body, ++ps->handshakes_sent);
     p = rguard__put32(
-        p, (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
+        p, flags |
                (ps->node->state.recovery == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
                                                                    : 0u) |
                (rguard__wal_has_lost_vote(ps->node->wal) ? (uint32_t)HANDSHAKE_LOST_METADATA : 0u) |
@@ -264,7 +266,8 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
     rguard__tell(ps->node, peer, RGUARD_FRAME_HANDSHAKE, body, (size_t)(p - body));
 }
 
-void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks)
+/* Sends the handshake with these @flags to @peer, or to all members if @peer is 0. */
+static void greet(struct rguard_peers *ps, uint64_t peer, uint32_t flags)
 {
     const struct raft *r = ps->raft;
     if (!rguard__may(ps->node, RGUARD_MAY_GREET) || ps->node->wal == NULL) {
@@ -272,25 +275,30 @@ void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks)
     }
     rguard__first_members_review(ps);
     if (peer != 0) {
-        send_handshake(ps, peer, asks);
+        send_handshake(ps, peer, flags);
         return;
     }
     for (unsigned i = 0; i < rguard__members(r)->n; i++) {
         if (rguard__members(r)->servers[i].id != ps->node->opt.id) {
-            send_handshake(ps, rguard__members(r)->servers[i].id, asks);
+            send_handshake(ps, rguard__members(r)->servers[i].id, flags);
         }
     }
     for (size_t i = 0; i < ps->node->opt.n_peers && rguard__members(r)->n == 0; i++) {
         if (ps->node->opt.peers[i].id != ps->node->opt.id) {
-            send_handshake(ps, ps->node->opt.peers[i].id, asks);
+            send_handshake(ps, ps->node->opt.peers[i].id, flags);
         }
     }
+}
+
+void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks)
+{
+    greet(ps, peer, asks ? HANDSHAKE_ASKS : 0);
 }
 
 void rguard__announce_stopped(struct rguard_peers *ps)
 {
     FOR_EACH_PEER (c, ps) {
-        send_handshake(ps, c->peer, false);
+        send_handshake(ps, c->peer, 0);
     }
 }
 
@@ -500,8 +508,13 @@ void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8
 {
     on_handshake(ps, peer, body, len);
     if ((rguard__get32(body + 4) & HANDSHAKE_ASKS) != 0) {
-        rguard__handshake_send(ps, peer, false);
+        greet(ps, peer, HANDSHAKE_FOLLOWS_UP);
     }
+}
+
+bool rguard__handshake_follows_up(const uint8_t *body)
+{
+    return (rguard__get32(body + 4) & HANDSHAKE_FOLLOWS_UP) != 0;
 }
 
 void rguard__range_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type, const uint8_t *body)
@@ -570,7 +583,7 @@ void rguard__handshake_tick(struct rguard_peers *ps)
             continue;
         }
         if (c->handshake.heard < ps->changed_in) {
-            rguard__handshake_send(ps, c->peer, true);
+            greet(ps, c->peer, HANDSHAKE_ASKS | HANDSHAKE_FOLLOWS_UP);
         }
         if (c->boot.status == RGUARD_PEER_COMPARING) {
             compare_on(ps, c);

@@ -393,6 +393,8 @@ bool rguard__accept_first_state(struct rguard_peers *ps);
 void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks);
 /* Sends the handshake on a connection to @peer that has just come up. */
 void rguard__handshake_on_connect(struct rguard_peers *ps, uint64_t peer);
+/* Tells whether the handshake @body is known to be a reply or a repetition, which opens no connection. */
+bool rguard__handshake_follows_up(const uint8_t *body);
 /* Stores the handshake @body of @peer, unless a newer one is known, evaluates the peer, and replies
  * if it asks for that. */
 void rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,

@@ -64,10 +64,15 @@ static void on_handshake(rguard_replica *rep, const struct rguard_frame *f)
     rguard__handover_renew(&rep->peers); /* The peer may take a warning in it. */
     rguard__warning_prepare(&rep->warnings.sender, &rep->peers);
     follow_handshake(rep);
-    if (!RGUARD_TEST_OFF("answer_lost")) {
-        rguard__submits_on_handshake(rep, f->from);
-        send_again(rep, f->from);
+    if (RGUARD_TEST_OFF("answer_lost")) {
+        return;
     }
+    /* Handshakes are repeated while they wait behind commands on a slow link. If each reply had those
+     * commands sent again, the link would never drain. */
+    if (!rguard__handshake_follows_up(f->body)) {
+        rguard__submits_on_connect(rep, f->from);
+    }
+    send_again(rep, f->from);
 }
 
 static void on_range(rguard_replica *rep, const struct rguard_frame *f)

@@ -76,7 +76,7 @@ hardened: $(BUILD)/has-hardened
 
 # ---- the libraft of newer distributions
 
-# These are the unit tests of guard, failpoints and wal, which do not use libraft.
+# These are the unit tests of guard, failpoints and wal, the layers that do not use libraft.
 LOWER_LAYERS := arena crc32c error guard_% image image_% seal% slots% trace trap% violation% window% \
     failpoint_% wal%
 

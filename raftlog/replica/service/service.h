@@ -202,10 +202,8 @@ void rguard__submits_process(rguard_replica *rep);
 void rguard__submits_applied(rguard_replica *rep, bool counts);
 /* Handles a leader's refusal or confirmation. */
 void rguard__submits_frame(rguard_replica *rep, const struct rguard_frame *f);
-/* Sends the open commands again if @peer leads, because the connection to it is new. */
+/* Sends the open commands again if @peer leads, because a connection with it is new. */
 void rguard__submits_on_connect(rguard_replica *rep, uint64_t peer);
-/* Asks @peer about the commands that it was sent, because its refusal may have found no connection. */
-void rguard__submits_on_handshake(rguard_replica *rep, uint64_t peer);
 /* Repeats what has been refused, and asks about what may have been lost. Call it at every tick. */
 void rguard__submits_tick(rguard_replica *rep);
 /* Answers the requests whose deadlines have passed. It works in any state, outside libraft. */

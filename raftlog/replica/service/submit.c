@@ -465,13 +465,11 @@ static void send_open(rguard_replica *rep)
     }
 }
 
-/* Asks the leader whether it has proposed the oldest open command. A registration is repeated instead,
- * because it is no larger than a question, and a snapshot may have hidden its entry. */
+/* Asks the leader whether it has proposed the oldest open command. */
 static void ask_leader(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
     struct rguard_request *r = TAILQ_FIRST(&s->open);
-    s->session.is_asked = false;
     if (r == NULL || !r->is_sent || s->leader == rep->node.opt.id || may_send(rep) != 0) {
         return;
     }
@@ -483,17 +481,6 @@ static void ask_leader(rguard_replica *rep)
     uint8_t body[RGUARD_TRY_HEAD];
     (void)rguard__try_put(body, &t);
     r->asks += forward(rep, body, sizeof body) == 0;
-}
-
-/* Handshakes are repeated while they wait behind commands on a slow link. If each had the commands
- * sent again, that link would never drain. */
-void rguard__submits_on_handshake(rguard_replica *rep, uint64_t peer)
-{
-    const struct rguard_submits *s = &rep->submits;
-    if (s->n > 0 && peer == s->sent_to && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
-        ask_leader(rep);
-        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
-    }
 }
 
 /* Counts a refusal of @r with @error. Returns true if that ends the command. A refusal that may be
@@ -750,6 +737,8 @@ void rguard__submits_tick(rguard_replica *rep)
     } else if (!rguard__timeout_runs(&s->silence, now_ms)) {
         rguard__timeout_back_off(&s->silence, &s->backoff_ms, now_ms, election_ms,
                                  SILENCE_TIMEOUTS * election_ms);
+        /* A registration is no larger than a question, and a snapshot may have hidden its entry. */
+        s->session.is_asked = false;
         ask_leader(rep);
     }
     s->has_moved = false;
