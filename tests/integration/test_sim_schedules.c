@@ -315,7 +315,7 @@ static void faults_that_meet(void **state)
     passes("removed_leader_has_backlog");
     passes("slow_leader_fills");
     passes("knows_no_reachable_voter");
-    passes("repair_with_half_a_segment");
+    passes("repair_needs_next_segment");
     passes("founder_has_damaged_state");
     passes("fill_after_shortage");
     passes("third_report");
