@@ -96,7 +96,7 @@ ifndef SUITE_$(SUITE)
 $(error SUITE is quick, rest or all, not '$(SUITE)')
 endif
 
-# T picks the test programs whose paths contain it. WITHOUT has patterns of unit tests that are left out.
+# T picks the test programs whose paths contain it. WITHOUT names unit tests that are left out.
 PICKED   := $(call in_order,$(foreach t,$(SUITE_$(SUITE)),$(if $(T),$(if $(findstring $(T),$(t)),$(t)),$(t))))
 PICKED   := $(filter-out $(addprefix $(B)/tests/unit/test_,$(WITHOUT)),$(PICKED))
 

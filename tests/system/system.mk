@@ -76,14 +76,15 @@ hardened: $(BUILD)/has-hardened
 
 # ---- the libraft of newer distributions
 
-# These are the unit tests of guard, failpoints and wal, the layers that do not use libraft.
+# These are the unit tests of guard, failpoints and wal. Of these, only test_wal_platform uses libraft.
 LOWER_LAYERS := arena crc32c error guard_% image image_% seal% slots% trace trap% violation% window% \
     failpoint_% wal%
+NO_LIBRAFT := $(filter-out wal_platform,$(filter $(LOWER_LAYERS),$(patsubst tests/unit/test_%.c,%,$(wildcard tests/unit/test_*.c))))
 
 # With these variables, make builds on that libraft.
 ON_0_22  := BUILD=$(BUILD)/0.22 LIBRAFT=$(BUILD)/libraft-0.22/usr
 # The checks on it need little optimisation, which saves time.
-CHECKS_ON_0_22 := $(ON_0_22) OPT='-O1 -g1' SUITE=quick WITHOUT='$(LOWER_LAYERS)'
+CHECKS_ON_0_22 := $(ON_0_22) OPT='-O1 -g1' SUITE=quick WITHOUT='$(NO_LIBRAFT)'
 libraft-0.22:
 	@bash tests/lib/backport.sh $(BUILD)/$@
 
