@@ -8,6 +8,7 @@
  *     the network   a tick         10, or an election timeout        libraft, in 1 or 2 timeouts
  *
  * A leader whose majority depends on a recovering voter does not hand over, but fails its requests.
+ * One that is no longer a voter steps down when it has committed nothing for 3 election timeouts.
  *
  * handover.h lists the other reasons for a handover. */
 #include "guard/support/testing.h"
@@ -168,7 +169,10 @@ bool rguard__quorum_stall_tick(rguard_replica *rep)
     const bool waits =
         rguard__leads(rep->raft) && (rguard__committed(rep->raft) < rguard__log_last(rep->raft) ||
                                      rguard__read_index_is_open(&rep->peers));
-    if (!waits || f->progress != progress(rep) || !rguard__any_voter_is_recovering(&rep->peers) ||
+    const bool must_stay = waits && rguard__any_voter_is_recovering(&rep->peers);
+    const bool is_leaving =
+        waits && !rguard__conf_votes(rguard__members(rep->raft), rep->node.opt.id);
+    if ((!must_stay && !is_leaving) || f->progress != progress(rep) ||
         RGUARD_TEST_OFF("quorum_stall")) {
         f->quorum_ticks = 0;
         f->progress = progress(rep);
@@ -178,6 +182,14 @@ bool rguard__quorum_stall_tick(rguard_replica *rep)
     const bool was_reported = rguard__lacks_quorum(rep);
     f->quorum_ticks++;
     if (!rguard__lacks_quorum(rep)) {
+        return false;
+    }
+    /* libraft counts a leader that has demoted itself towards the majority that it must hear. */
+    if (!must_stay) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "this leader is no longer a voter, and no majority answers: stepping down");
+        f->quorum_ticks = 0;
+        rguard__step_down(&rep->libraft);
         return false;
     }
     if (!was_reported) {
