@@ -490,7 +490,8 @@ static void hung_up(struct connection *conn, ssize_t error)
     if (error != UV_EOF && error != UV_ECONNRESET && error != UV_EPIPE) {
         rguard__connection_fail(conn, uv_strerror((int)error));
     } else if (conn->state == CONN_HANDSHAKING && conn->session.is_client) {
-        rguard__connection_fail(conn, "it hangs up in the TLS handshake: it may have no key");
+        rguard__connection_fail(
+            conn, "it hangs up in the TLS handshake: it may have no key, or may just have ended");
     } else {
         rguard__connection_end(conn);
     }
