@@ -129,7 +129,9 @@ class WithoutAState(Mixed):
         self.fill(nodes)
         self.break_every_load(nodes)
         await_event(self.again(victim, STRICT, empty=True), "wrong_load", refused=True)
-        until(lambda: self.put(senders) and all(events(node, "damage") for node in senders), "both to fail", pause=0.2)
+        # A sender hears of the failure only if it offers the same snapshot again, which these writes may prevent.
+        failures = [f"since it loaded a snapshot of member {node.id}:" for node in senders]
+        until(lambda: self.put(senders) and all(text in victim.said() for text in failures), "both to fail", pause=0.2)
         self.keep_their_state(senders)
         for node in nodes:
             (node.home / "load_errs").unlink()
