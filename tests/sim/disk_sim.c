@@ -602,8 +602,9 @@ void sim_file_resize(struct sim_disk *s, const char *file, size_t size)
 
 void sim_file_remove(struct sim_disk *s, const char *file)
 {
-    sim__unset(s, &s->visible, file);
+    /* The name may be the one in the visible directory, so that entry goes last. */
     sim__unset(s, &s->stable, file);
+    sim__unset(s, &s->visible, file);
 }
 
 void sim_disk_bad_sectors(struct sim_disk *s, const char *file, uint64_t offset, uint64_t len)
