@@ -85,6 +85,10 @@ uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepal
     return k->commits && rguard__follower_learns_commit(&rep->libraft, k->index) ? k->index : 0;
 }
 
+/* A frame of up to this many bytes holds up no heartbeat. It may be the refusal of a peer that no longer
+ * leads, and so must not put off an election. */
+#define SMALL_FRAME_BYTES 256u
+
 /* Acts on a frame from the peer @c that is still arriving. */
 static void hear_slow_frame(rguard_replica *rep, struct rguard_peer_state *c)
 {
@@ -113,7 +117,7 @@ void rguard__slow_frames_tick(rguard_replica *rep)
         struct rguard_peer_state *c = rguard__peer_state(&rep->peers, members->servers[i].id);
         const size_t before = rep->slow.arrived[i];
         rep->slow.arrived[i] = node->net->arriving(node->channel, members->servers[i].id);
-        if (rep->slow.arrived[i] > before && c != NULL &&
+        if (rep->slow.arrived[i] > MAX(before, SMALL_FRAME_BYTES) && c != NULL &&
             c->boot.status == RGUARD_PEER_SAME_CLUSTER &&
             rguard__now(node) - c->heard_ms > node->opt.heartbeat_ms) {
             hear_slow_frame(rep, c);

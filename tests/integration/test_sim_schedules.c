@@ -306,6 +306,8 @@ static void faults_that_meet(void **state)
     passes("handshakes_behind_commands");
     passes("unverified_table_of_lying_disk");
     passes("demoted_leader_loses_link");
+    passes("refusals_put_off_election");
+    passes("segment_deleted_before_power_failure");
     /* A member without a state gets the leader's snapshot once, though it has asked the others too. */
     passes("fill_gives_way");
     assert_non_null(strstr(sh_output, " 3 snapshots sent"));
