@@ -29,7 +29,7 @@ static void event(struct cv_trial *t, unsigned node, double ms, uint32_t what, u
     cv_events_add(&t->ev[node - 1], &r);
 }
 
-/* One run of @row whose writes came back after @ms. */
+/* Adds an invented run to @row, in which clients could write again @ms milliseconds after the fault. */
 static void add_run(struct cv_row *row, unsigned number, double ms, int verdict)
 {
     bool memory = row->fault->fault_class == CV_FAULT_MEMORY && row->system == CV_RAFTGUARD;
