@@ -271,7 +271,8 @@ class BeyondTheGap(Older):
             }""")
         subprocess.run(["cc", "lone.c", f"-L{BUILD}", f"-Wl,-rpath,{BUILD},--no-as-needed", "-lraftguard",
                         "-o", "lone"], check=True)
-        done = subprocess.run(["./lone"], env=os.environ | HEAP, capture_output=True, text=True, timeout=PATIENCE)
+        env = os.environ | HEAP | {"RGUARD_TEST_OFF": "heap_sample"}  # A guard page would stop the overrun itself.
+        done = subprocess.run(["./lone"], env=env, capture_output=True, text=True, timeout=PATIENCE)
         self.assertEqual(done.returncode, -signal.SIGABRT)
         self.assertNotIn("restart", done.stderr)
 
