@@ -65,12 +65,16 @@ void rguard__engine_review(rguard_replica *rep)
 }
 
 /* A replica without a right state serves no client as the leader. But if it has the longest log, nobody
- * else may be electable. No peer can confirm the state of one that is blocked and has diverged. */
+ * else may be electable. No peer can confirm the state of one that is blocked and has diverged. A leader
+ * whose snapshots a follower cannot use has stepped down so that another member sends one. */
 static bool leaves_lead_to_others(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
     if (rguard__lacks_state(&rep->node)) {
         return !rguard__is_last_resort(rep, rep->stateless.since_ms);
+    }
+    if (rguard__timeout_runs(&rep->blame.campaign_pause, rguard__now(&rep->node))) {
+        return true;
     }
     if (rguard__links_are_unverified(rep) &&
         !rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id) &&

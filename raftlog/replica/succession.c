@@ -168,6 +168,17 @@ static bool hears_more(const rguard_replica *rep, uint64_t id)
     return rguard__hears_more(&rep->peers, id) && !RGUARD_TEST_OFF("hears_more");
 }
 
+static bool some_voter_hears_more(const rguard_replica *rep)
+{
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (hears_more(rep, c->peer) && rguard__nonce_of(&rep->node, c->peer) != 0 &&
+            rguard__conf_votes(rguard__members(rep->raft), c->peer)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool has_always_heard_more(const rguard_replica *rep, uint64_t id)
 {
     /* The others may still hear a machine that was lost just before this process began. */
@@ -271,6 +282,9 @@ static void give_way_to_better(rguard_replica *rep)
     uint64_t successor = 0;
     while (a < end && (successor = best_with(rep, a)) == 0) {
         a++;
+    }
+    if (successor == 0 && some_voter_hears_more(rep)) {
+        return; /* The dead link is still there, so the wait goes on when that voter is ready again. */
     }
     if (successor == 0) {
         /* The reports of the followers reach an overloaded leader late. */

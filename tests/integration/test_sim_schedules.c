@@ -303,6 +303,8 @@ static void damaged_files_of_an_engine(void **state)
 static void faults_that_meet(void **state)
 {
     (void)state;
+    passes("better_follower_is_often_busy");
+    passes("bad_sender_is_elected_again");
     passes("handshakes_behind_commands");
     passes("unverified_table_of_lying_disk");
     passes("demoted_leader_loses_link");

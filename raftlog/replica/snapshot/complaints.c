@@ -11,6 +11,9 @@
  * many election timeouts apart at first. The pause doubles each time, up to LONGEST_PAUSE. */
 #define PAUSE         4u
 #define LONGEST_PAUSE 4096u
+/* Followers that get no notice of the handover campaign within two election timeouts. The leader then
+ * waits for this many, because libraft lets a follower keep a long timeout from term to term. */
+#define CAMPAIGN_PAUSE 3u
 
 /* Returns true if a connected voter other than @follower has a state and all committed entries. */
 static bool has_successor(rguard_replica *rep, uint64_t follower)
@@ -40,7 +43,9 @@ void rguard__let_another_send(rguard_replica *rep, uint64_t follower)
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "member %" PRIu64 " needs another member's snapshot: this leader hands over",
                 follower);
-    rguard__hand_over(rep, RGUARD_HANDOVER_COMPLAINT, 0);
+    if (rguard__hand_over(rep, RGUARD_HANDOVER_COMPLAINT, 0) == 0) {
+        rguard__timeout_start(&rep->blame.campaign_pause, now, CAMPAIGN_PAUSE * ms);
+    }
 }
 
 bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
