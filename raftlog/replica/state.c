@@ -73,7 +73,8 @@ static bool leaves_lead_to_others(const rguard_replica *rep)
     if (rguard__lacks_state(&rep->node)) {
         return !rguard__is_last_resort(rep, rep->stateless.since_ms);
     }
-    if (rguard__timeout_runs(&rep->blame.campaign_pause, rguard__now(&rep->node))) {
+    if (rguard__timeout_runs(&rep->blame.campaign_pause, rguard__now(&rep->node)) &&
+        rguard__known_leader(rep) == 0) {
         return true;
     }
     if (rguard__links_are_unverified(rep) &&

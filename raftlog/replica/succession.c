@@ -77,7 +77,7 @@ void rguard__succession_tick(rguard_replica *rep)
         give_way_to_better(rep);
         give_way_if_replaying(rep);
     } else {
-        s->replay_ticks = s->overload_ms = s->better_ms = 0;
+        s->replay_ticks = s->overload_ms = s->better_ms = s->cut_off_ms = 0;
         s->never_heard = UINT32_MAX;
     }
     s->never_heard &= rep->peers.fitness.unheard;
@@ -283,9 +283,7 @@ static void give_way_to_better(rguard_replica *rep)
     while (a < end && (successor = best_with(rep, a)) == 0) {
         a++;
     }
-    if (successor == 0 && some_voter_hears_more(rep)) {
-        return; /* The dead link is still there, so the wait goes on when that voter is ready again. */
-    }
+    s->cut_off_ms = some_voter_hears_more(rep) ? s->cut_off_ms : 0;
     if (successor == 0) {
         /* The reports of the followers reach an overloaded leader late. */
         s->better_ms -=
@@ -298,14 +296,17 @@ static void give_way_to_better(rguard_replica *rep)
         c->doublings = 0;
         c->may_yield = false;
     }
+    const bool is_cut_off = a->reason == RGUARD_HANDOVER_CUT_OFF;
     s->better_ms += passed_ms;
-    if (s->better_ms < (uint64_t)a->timeouts * o->election_ms << c->doublings ||
+    s->cut_off_ms += is_cut_off ? passed_ms : 0;
+    const uint64_t waited_ms = is_cut_off ? s->cut_off_ms : s->better_ms;
+    if (waited_ms < (uint64_t)a->timeouts * o->election_ms << c->doublings ||
         !rguard__transfer_lead(rep, a->reason, successor)) {
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_INFO, "member %" PRIu64 " %s, and is ready: handing over",
                 successor, a->text);
-    s->better_ms = 0;
+    s->better_ms = s->cut_off_ms = 0;
     c->doublings = MIN(c->doublings + 1, MOST_DOUBLINGS);
     c->handed_over_ms = now;
     c->may_yield = true;

@@ -22,6 +22,9 @@ struct rguard_succession
     uint64_t overload_ms;
     /* For this many ms this leader has had a follower that would be a better leader. */
     uint64_t better_ms;
+    /* For this many ms a voter that hears more members than this leader has been ready to lead. The count
+     * only pauses while that voter is busy, because the dead link is still there. */
+    uint64_t cut_off_ms;
 };
 
 /* Brings this node's fitness up to date, and advances an early election. Call it in each pass of a

@@ -43,7 +43,8 @@ void rguard__let_another_send(rguard_replica *rep, uint64_t follower)
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "member %" PRIu64 " needs another member's snapshot: this leader hands over",
                 follower);
-    if (rguard__hand_over(rep, RGUARD_HANDOVER_COMPLAINT, 0) == 0) {
+    const bool another_can_win = rguard__ready_successor(&rep->peers) != 0;
+    if (rguard__hand_over(rep, RGUARD_HANDOVER_COMPLAINT, 0) == 0 && another_can_win) {
         rguard__timeout_start(&rep->blame.campaign_pause, now, CAMPAIGN_PAUSE * ms);
     }
 }
