@@ -192,14 +192,14 @@ void submit_goodbye()
     say(rv == 0 && async == 0 ? "goodbye: applied" : "goodbye: not applied");
 }
 
-/* Waits for a writer whose deadline is shorter than the time for which exit() must stand still. */
+/* Waits for a writer whose first deadline is shorter than the time for which exit() must stand still. */
 void drain()
 {
     std::atomic<int> stored{0};
     std::atomic<bool> is_done{false};
     std::thread writer([&] {
         for (int i = 0; i < 20; i++) {
-            stored += rguard_submit(service, "goodbye", 7, 900, nullptr, nullptr) == 0;
+            stored += rguard_submit(service, "goodbye", 7, i == 0 ? 900 : 0, nullptr, nullptr) == 0;
         }
         is_done = true;
     });

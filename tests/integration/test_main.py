@@ -3,12 +3,13 @@
 import contextlib
 import http.client
 import re
+import select
 import signal
 import socket
 import subprocess
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, peers, until
+from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, peers, run, until
 
 
 class Tally(KvNode):
@@ -37,6 +38,16 @@ class Tally(KvNode):
         return re.findall(r"^hook: (.*)", self.log.read_text(), re.M)
 
 
+def discard_notices(manager: socket.socket) -> None:
+    while select.select([manager], [], [], 0)[0]:
+        manager.recv(99)
+
+
+def remove(node: Tally, tool: str) -> None:
+    """On a busy machine an election can undo the change, which is then asked for again."""
+    until(lambda: not node.runs() or run(f"{tool} remove {node.id}")[0] == 0, "the removal")
+
+
 class Production(ClusterTest):
     def manager(self) -> socket.socket:
         manager = self.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
@@ -54,7 +65,7 @@ class Production(ClusterTest):
         until(lambda: [nodes[0].get(page) for page in ("/health", "/ready", "/stoppable")] == [(200, "ok\n")] * 3)
         self.assertRegex(nodes[0].get("/metrics")[1], r"(?s)^tally_sum 6\n.*\nraftguard_dropped_events_total 0\n.*term")
         self.assertIn('"event"', Path(f"{nodes[0].port}.jsonl").read_text())
-        self.shell(f"rguard-member --key-file key {nodes[0].address} remove 3")
+        remove(nodes[2], f"rguard-member --key-file key {nodes[0].address}")
         self.assertEqual(nodes[2].process.wait(PATIENCE), 3)
         self.assertEqual(nodes[2].hooks(), ["serve", "stop", "close"])
 
@@ -68,8 +79,10 @@ class Production(ClusterTest):
                 self.assertEqual([manager.recv(99), manager.recv(99)], [b"READY=1", b"WATCHDOG=1"])
                 until(lambda: node.get("/ready") == (200, "ok\n") and node.hooks() == hooks[:hooks.index("reload")])
                 self.assertIn("read again", node.hang_up())
-                self.assertEqual(node.end(), 0)
+                discard_notices(manager)  # A full queue would drop the next notice.
+                node.process.terminate()
                 until(lambda: manager.recv(99) == b"STOPPING=1")
+                self.assertEqual(node.process.wait(PATIENCE), 0)
                 self.assertEqual(node.hooks(), hooks)
             Path("notify").unlink()
 
@@ -79,6 +92,7 @@ class Production(ClusterTest):
         self.assertEqual(manager.recv(99), b"READY=1")
         node.socket().sendall(b"1\n")
         until(lambda: "apply" in node.hooks())
+        discard_notices(manager)
         manager.settimeout(0.3)
         with self.assertRaises(TimeoutError):
             for _ in range(100):  # Fewer than these can be under way.
@@ -109,7 +123,7 @@ class Production(ClusterTest):
         for node in nodes:
             node.start("--when-removed exit", peers(nodes), PROGRAM="restarts aborts" if node.id == 2 else "")
         self.assertEqual([node.send("1") for node in nodes], ["1", "2"])
-        self.shell(f"rguard-member {nodes[0].address} remove 2")
+        remove(nodes[1], f"rguard-member {nodes[0].address}")
         self.assertEqual((nodes[1].process.wait(PATIENCE), nodes[1].hooks()), (3, ["serve", "stop"]))
 
     def test_flags_mean_what_they_did_in_0_5(self) -> None:

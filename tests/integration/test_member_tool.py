@@ -44,7 +44,8 @@ class Changes(ClusterTest):
         self.assertEqual(until(lambda: roles(f"rguard-member --key-file key {second.address}")), {2: "leader"})
 
     def test_a_dead_leader_is_replaced_by_a_node_that_starts_late(self) -> None:
-        dead, *others = self.settled_cluster(NO_WATCHDOG)
+        flags = NO_WATCHDOG + "--election 2000"  # A short stall of either survivor must not undo the change.
+        dead, *others = self.settled_cluster(flags)
         for _ in range(100):
             dead.ask("SET a 1")
         dead.kill()
@@ -59,7 +60,7 @@ class Changes(ClusterTest):
             assert replace.stdout is not None
             self.assertIn("waiting: node 4 has not joined", replace.stdout.readline())
             new = KvNode(self, 4)
-            new.start(NO_WATCHDOG, f"--address {new.address} --join {others[0].address}")
+            new.start(flags, f"--address {new.address} --join {others[0].address}")
             self.assertIn(f"replace {dead.id} 4: done", replace.stdout.read())
         logs = "".join(node.log.read_text() for node in (new, *others))
         self.assertNotIn("HELLO", logs)

@@ -72,11 +72,21 @@ class Flips(ClusterTest):
         self.store(self.victim, ["a", "z"])
         self.order(self.victim, "snapshot")
 
+    def compacted_table(self, n_compacted: int = 0) -> Path:
+        """Returns the output of a compaction, which is in no snapshot yet.
+
+        A quick compaction can get its output into the very snapshot that has caused it. Then another one is caused.
+        """
+        before: set[Path] = set()
+        while before <= (now := set(self.tables())) and len(now) < n_compacted + TABLES_PER_COMPACTION:
+            before = now
+            self.add_table()
+        table, = until(lambda: len(found := self.tables()) == 1 and found, "a compaction")
+        return table if table.stat().st_nlink == 1 else self.compacted_table(1)
+
     def flip(self, case: Case) -> None:
         """The live manifest is always ahead of its snapshot, so "after" damages the snapshot's copy of it."""
-        for _ in range(TABLES_PER_COMPACTION):
-            self.add_table()
-        table, = until(lambda: len(self.tables()) == 1 and self.tables(), "a compaction")
+        table = self.compacted_table()
         if case.when == "after":
             self.add_table()
         self.assertEqual(table.stat().st_nlink > 1, case.when == "after")
