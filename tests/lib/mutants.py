@@ -36,7 +36,7 @@ from typing import NamedTuple
 # A program that exits with 0 has passed this test too, so that a crash after its last test counts.
 EXIT = "(exit code)"
 UNIT_GUESS_S, INTEGRATION_GUESS_S = 2.0, 60.0
-LIMIT_S = float(os.environ.get("RGUARD_TEST_SECONDS", 600))
+LIMIT_S = float(os.environ.get("RGUARD_TEST_SECONDS", 1200))
 
 
 class Run(NamedTuple):

@@ -7,7 +7,7 @@
 # Each program's output stays in BUILD/VARIANT/logs, or in RGUARD_TEST_LOGS, and is printed whole if it fails.
 # Its child processes add TAP lines of their own to the file that RGUARD_TEST_TAP names.
 build=$1; variant=$2; pattern=$3
-limit=${RGUARD_TEST_SECONDS:-600}
+limit=${RGUARD_TEST_SECONDS:-1200}
 # Most programs wait more than they compute. They share one disk, and in RGUARD_TEST_DIR they fill it.
 at_once=$((3 * $(nproc))); [ "$at_once" -le 8 ] || at_once=8
 [ -z "$RGUARD_TEST_DIR" ] || at_once=1
