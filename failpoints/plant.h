@@ -135,9 +135,10 @@ static __attribute__((unused, noinline)) void rguard_plant_stray_(const char *fa
     if (strcmp(fault, "canary_smash") == 0) {
         ((volatile char *)words)[RGUARD_PLANT_BYTES_] = 0; /* A string's end was forgotten. */
     } else if (strcmp(fault, "underrun") == 0) {
-        /* The stores reach past a header that the engine's allocator may add, as SQLite's does. */
+        /* The stores reach past a header that the engine's allocator may add, as SQLite's does.
+         * Their byte is even, because an arena fills the space before a slot with a random odd one. */
         for (int i = 1; i <= 16; i++) {
-            ((volatile char *)words)[-i] = '\r';
+            ((volatile char *)words)[-i] = '\n';
         }
     } else if (strcmp(fault, "wild_pointer") == 0) {
         *rguard_plant_hide_((void *)16) = 1;
