@@ -16,7 +16,7 @@
  *     access.c      an entry is freed while in use; the loop stalls
  *     log_memory.c  the whole log since the last snapshot stays in memory
  *
- * docs/internals/libraft.md numbers the defects. Each workaround has a test switch, such as "d11"
+ * raftlog/libraft/README.md numbers the defects. Each workaround has a test switch, such as "d11"
  * for D11, and a test that fails when it is switched off. */
 #ifndef RGUARD_RAFTLOG_LIBRAFT_H
 #define RGUARD_RAFTLOG_LIBRAFT_H

@@ -33,7 +33,7 @@ static int io_set_vote(struct raft_io *io, raft_id id)
 /* ---- entries --------------------------------------------------------------------------------- */
 
 /* Returns true in a test that switches off the workaround for libraft's defect D1 or D2
- * (docs/internals/libraft.md). libraft then hears of a failed append, and the replica goes on. */
+ * (raftlog/libraft/README.md). libraft then hears of a failed append, and the replica goes on. */
 static bool goes_on(void)
 {
     return RGUARD_TEST_OFF("d1") || RGUARD_TEST_OFF("d2");

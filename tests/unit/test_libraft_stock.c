@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Which defects the libraft of this build has. Each is a short story, told to one stock server, that
- * returns whether it went wrong. The outcome must be what the tables of docs/internals/libraft.md
+ * returns whether it went wrong. The outcome must be what the tables of raftlog/libraft/README.md
  * say, where the symptoms are. */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -405,7 +405,7 @@ static void is_as_the_manual_says(void **state)
     const char *has = outcome(s->goes_wrong, false);
     const int column = 3 + (RGUARD_LIBRAFT > 15) + (RGUARD_LIBRAFT > 18);
     print_message("# %s in " RGUARD_LIBRAFT_NAME ": %s\n", s->name, has);
-    sh_exited(sh_run("grep '^| %s |' docs/internals/libraft.md | cut -d'|' -f%d | tr -d ' \\n'",
+    sh_exited(sh_run("grep '^| %s |' raftlog/libraft/README.md | cut -d'|' -f%d | tr -d ' \\n'",
                      s->name, column),
               0);
     assert_string_equal(sh_output, has);
