@@ -21,7 +21,8 @@ struct rguard_blame
     /* While this runs, the leader does not hand over again for a follower that cannot use its snapshots. */
     struct rguard_timeout handover_pause;
     uint64_t backoff_ms; /* The last pause after a failure was this long. */
-    /* While this runs, a leader that has stepped down for such a follower lets the others campaign first. */
+    /* This starts when a leader steps down because a follower cannot use its snapshots. Until it expires,
+     * the former leader lets the other voters campaign first. */
     struct rguard_timeout campaign_pause;
     /* True if a follower has reported that this replica's snapshot gave it a wrong state, and
      * another member's the right one. This replica then reloads its own state. */
