@@ -2,24 +2,23 @@
 /* The guarded call: this file gives a committed entry to the engine's apply().
  *
  *     rguard__apply()
- *       guarded()                the apply guard notes the entry, and the heap its blocks
- *         rguard__run_window()   rguard_window_run() arms the fault trap and the undo log
- *           apply_in_window()    verifies the command's checksum
- *             call_engine()      engine.apply()
- *                                the window checks what was touched, and undoes it after a fault
- *         engine.commit()        the heap checks its blocks before this, and again after it
+ *       guarded()              the apply guard notes the entry, and the heap its blocks
+ *         check_and_call()     verifies the command's checksum
+ *           call_engine()      engine.apply()
+ *         engine.commit()      the heap checks its blocks before this, and again after it
  *
- * A fault that a rollback may cure makes rguard__apply() return RGUARD_EVIOLATION, and
- * replica/failed_entry/decision.c decides what follows. Any other ends the process image on the spot
- * (replica/recovery/restart.c). The last section sets up the guards.
+ * A memory fault ends the process image on the spot (replica/recovery/restart.c). An error of the
+ * engine or a damaged command is returned, and replica/failed_entry/decision.c decides what follows.
+ * An engine with arenas or rollback() is called inside a window, which returns its memory faults too
+ * (arenas.h).
  *
  * Invariant: the engine gets no command with a wrong checksum, and neither its transaction nor the
- * session table is committed before the window and the heap have found nothing. */
+ * session table is committed before the guards have found nothing. */
 #include "raftlog/apply/apply.h"
 
 #include "guard/support/testing.h"
 #include "guard/violation/exit.h"
-#include "guard/window/window.h"
+#include "raftlog/apply/arenas.h"
 #include "raftlog/apply/damage.h"
 
 #include <raftguard/failpoint.h>
@@ -32,11 +31,9 @@
 /* engine.prefetch() is shown the command that comes this many entries after the present one. */
 #define PREFETCH_DISTANCE 6u
 
-static int guarded(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
-static int apply_in_window(void *user);
-static int call_engine(void *user);
-static int apply_bare(struct rguard_apply *ap, struct rguard_violation *v);
-static bool is_intact(const struct rguard_command *c);
+static int guarded(struct rguard_apply *ap, struct rguard_violation *v);
+static int check_and_call(struct rguard_apply *ap, struct rguard_violation *v);
+static int call_engine(struct rguard_apply *ap);
 
 /* Applies one committed entry under guard. Every write of the program comes through here. */
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
@@ -46,19 +43,19 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
     ap->command = *c;
     ap->applied_bytes += c->buf.len;
     ap->applying = true;
-    return guarded(ap, apply_in_window, v);
+    return guarded(ap, v);
 }
 
-/* Applies ap->command under the apply guard, by @body if there is a window, and commits it. */
-__attribute__((noinline)) static int guarded(struct rguard_apply *ap, int (*body)(void *ap),
-                                             struct rguard_violation *v)
+/* Applies ap->command under the apply guard, and commits it. */
+__attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rguard_violation *v)
 {
     const uint64_t term = ap->command.term, index = ap->command.index;
     RGUARD__STOP_EXCEPTIONS();
     ap->guard.entry.never_applied = rguard__never_applied(ap, term, index);
     rguard__entry_begin(&ap->guard, term, index);
     const uint64_t serial = ap->guard.serial;
-    int rv = ap->window != NULL ? rguard__run_window(ap, body, v) : apply_bare(ap, v);
+    int rv =
+        rguard__has_window(ap) ? rguard__run_window(ap, call_engine, v) : check_and_call(ap, v);
     ap->applying = false;
     if (rv != 0 && rguard__engine_is_dying()) {
         rguard__exit_park(); /* The entry is not to blame. */
@@ -85,17 +82,16 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, int (*body
     return rv;
 }
 
-/* This is the body of the window. A command that was damaged in memory raises a violation. */
-static int apply_in_window(void *user)
+/* Calls the engine, unless ap->command was damaged in memory. */
+static int check_and_call(struct rguard_apply *ap, struct rguard_violation *v)
 {
-    struct rguard_apply *ap = user;
-    if (RGUARD_FP_IF("raftlog/rollback",
-                     "roll back to last_applied as after a precise violation")) {
-        rguard_window_raise(RGUARD_V_INJECTED);
-    }
-    if (!is_intact(&ap->command)) {
+    if (!rguard__command_is_intact(&ap->command)) {
         ap->bad_envelopes++;
-        rguard_window_raise(RGUARD_V_ENVELOPE);
+        *v = (struct rguard_violation){.kind = RGUARD_V_ENVELOPE,
+                                       .class_ = RGUARD_CLASS_PRECISE,
+                                       .term = ap->command.term,
+                                       .index = ap->command.index};
+        return RGUARD_EVIOLATION;
     }
     return call_engine(ap);
 }
@@ -136,9 +132,8 @@ static void prefetch(const struct rguard_apply *ap)
 
 /* Calls engine.apply() with the program's bytes, unless the entry needs a newer engine or the
  * session table says that it is not to be applied. */
-static int call_engine(void *user)
+static int call_engine(struct rguard_apply *ap)
 {
-    struct rguard_apply *ap = user;
     const struct rguard_command *c = &ap->command;
     struct rguard_request_id t = {.client = 0};
     const bool has_id = rguard__has_request_id(&c->buf) && rguard__request_id_read(&c->buf, &t);
@@ -165,31 +160,10 @@ void rguard__abandon(struct rguard_apply *ap, const struct rguard_violation *v)
     }
 }
 
-/* Applies ap->command for an engine that has no window. There is nothing to roll back, so a damaged
- * command is reported, and a fault is fatal. */
-static int apply_bare(struct rguard_apply *ap, struct rguard_violation *v)
-{
-    RGUARD_ASSERT(ap->window == NULL);
-    if (!is_intact(&ap->command)) {
-        ap->bad_envelopes++;
-        *v = (struct rguard_violation){.kind = RGUARD_V_ENVELOPE,
-                                       .class_ = RGUARD_CLASS_PRECISE,
-                                       .term = ap->command.term,
-                                       .index = ap->command.index};
-        return RGUARD_EVIOLATION;
-    }
-    return call_engine(ap);
-}
-
-static bool is_intact(const struct rguard_command *c)
-{
-    return rguard__envelope_check(c->buf.base, c->buf.len) == 0;
-}
-
 int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
 {
     struct rguard_violation v;
-    if (!is_intact(c)) {
+    if (!rguard__command_is_intact(c)) {
         return RGUARD_ECHECKSUM;
     }
     if (rguard__is_rejected(ap, c->index)) {
@@ -199,7 +173,7 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
     }
     ap->command = *c;
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c->index);
-    const int rv = guarded(ap, call_engine, &v);
+    const int rv = guarded(ap, &v);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c->index + 1); /* A retry may follow the replay. */
     if (rv == 0) {
         rguard__digest_remember(ap, c->index);
@@ -248,7 +222,7 @@ int rguard__rejection_note(struct rguard_apply *ap, uint64_t index, uint64_t at)
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy)
 {
     struct rguard_wal_record rec;
-    if (is_intact(c)) {
+    if (rguard__command_is_intact(c)) {
         return 0;
     }
     int rv = rguard_wal_stat(ap->node->wal, c->index, &rec);
@@ -261,27 +235,10 @@ int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command 
     }
     c->buf = (struct raft_buffer){*copy, rec.len};
     rv = rguard_wal_read(ap->node->wal, c->index, &rec, *copy, rec.len);
-    return rv == 0 && !is_intact(c) ? RGUARD_ECHECKSUM : rv;
+    return rv == 0 && !rguard__command_is_intact(c) ? RGUARD_ECHECKSUM : rv;
 }
 
 /* ---- the guards and the digest of the whole state -------------------------------------------- */
-
-static int open_window(struct rguard_apply *ap)
-{
-    struct rguard_window_options window = {
-        .size = sizeof window, .arenas = ap->engine.arenas, .n_arenas = ap->engine.n_arenas};
-    if (window.n_arenas == 0 && ap->engine.rollback != NULL) {
-        const struct rguard_arena_options empty = {
-            .size = sizeof empty, .name = "none", .bytes = 1};
-        int rv = rguard_arena_create(&empty, &ap->stand_in);
-        if (rv != 0) {
-            return rv;
-        }
-        window.arenas = &ap->stand_in;
-        window.n_arenas = 1;
-    }
-    return window.n_arenas > 0 ? rguard_window_create(&window, &ap->window) : 0;
-}
 
 int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 {
@@ -294,38 +251,14 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
         return rguard__fail(errmsg, cap, rv, "fault trap: %s", rguard_strerror(rv));
     }
     ap->view.in_use = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
-    rv = open_window(ap);
+    rv = rguard__arenas_open(ap, errmsg, cap);
+    if (rv == 0) {
+        rv = rguard__images_open(ap, errmsg, cap);
+    }
     if (rv != 0) {
         rguard__apply_close(ap);
-        return rguard__fail(errmsg, cap, rv, "window over the engine's arenas: %s",
-                            rguard_strerror(rv));
     }
-    if (ap->window != NULL && ap->window->audits && !rguard__declares(ap)) {
-        rguard__apply_close(ap);
-        return rguard__fail(errmsg, cap, -EINVAL,
-                            "option missing or wrong: RGUARD_ENGINE_UNDECLARED does not go with "
-                            "RGUARD_SEAL_AUDIT");
-    }
-    rv = rguard__fork_check(ap, errmsg, cap);
-    if (rv != 0) {
-        rguard__apply_close(ap);
-        return rv;
-    }
-    rv = rguard__images_open(ap);
-    if (rv != 0) {
-        rguard__apply_close(ap);
-        return rguard__fail(errmsg, cap, rv, "images of the engine's arenas: %s",
-                            rguard_strerror(rv));
-    }
-    return 0;
-}
-
-void rguard__apply_limit_jumps(struct rguard_apply *ap)
-{
-    if (ap->window != NULL) {
-        const bool never = ap->node->opt.policy == RGUARD_POLICY_RESTART && ap->node->restarts;
-        ap->window->jumps = never ? RGUARD__JUMP_NEVER : RGUARD__JUMP_IF_SAFE;
-    }
+    return rv;
 }
 
 void rguard__apply_close(struct rguard_apply *ap)
@@ -334,8 +267,7 @@ void rguard__apply_close(struct rguard_apply *ap)
     rguard__images_close(ap);
     rguard__sessions_free(ap);
     rguard__rejections_free(&ap->node->rejections);
-    rguard_window_destroy(ap->window);
-    rguard_arena_destroy(ap->stand_in);
+    rguard__arenas_close(ap);
     rguard_guard_fini();
 }
 
@@ -361,16 +293,6 @@ void rguard__digest_catch_up(struct rguard_apply *ap)
         ap->node->engine_waits_at == 0 && rguard__digest_at(&ap->digests, applied) == NULL) {
         rguard__digest_remember(ap, applied);
     }
-}
-
-bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violation *v)
-{
-    for (size_t i = 0; i < ap->engine.n_arenas; i++) {
-        if (rguard_check(ap->engine.arenas[i], RGUARD_CHECK_FULL, v) != 0) {
-            return false;
-        }
-    }
-    return true;
 }
 
 bool rguard__snapshot_failed(struct rguard_apply *ap, int why, struct rguard_violation *v)

@@ -1,15 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This module is the only one that calls the engine. It applies entries under guard, takes
- * snapshots of the engine's state, and rebuilds that state after damage.
+/* This module is the only one that calls the engine. It applies entries under guard, and saves
+ * and loads snapshots of the engine's state.
  *
  *     apply.c         the guarded call of engine.apply(): begin here
  *     failed_entry.c  how often an entry has failed, and whether it was ever applied
- *     undeclared.c    engines that write to their arenas without rguard_touch()
- *     rollback.c      rebuilding the state from an image or a snapshot, and the log
  *     snapshot.c      saving and loading snapshots through the engine's callbacks
  *     fork.c          a forked child runs engine.snapshot()
  *     sessions.c      client sessions, which make a retried write apply only once
  *     durable.c       engines whose state outlives the process
+ *     arenas.h        only for arenas or a rollback without a restart: arenas.c, images.c, reload.c
  *
  * A function that finds memory damage returns RGUARD_EVIOLATION and describes it in @v. What
  * follows is decided in replica/. All functions run on the loop's thread, unless their
@@ -318,9 +317,9 @@ struct rguard_apply
 
 /* ---- apply.c: the guarded call --------------------------------------------------------------- */
 
-/* Applies the command @c inside the guard window. Returns 0, with the engine's answer in
- * ap->result; or RGUARD_EVIOLATION, after the window has undone what it could; or the engine's own
- * error. After an error the caller logs it, and calls rguard__abandon(). */
+/* Applies the command @c under guard. Returns 0, with the engine's answer in ap->result; or the
+ * engine's own error; or RGUARD_EVIOLATION, for a damaged command or a fault that a window has caught.
+ * After an error the caller logs it, and calls rguard__abandon(). */
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v);
 /* Has the engine roll back the transaction of the apply that has failed, with the violation @v or,
@@ -338,6 +337,11 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c);
  * which the caller frees, and points @c at that. Returns 0 if @c is intact afterwards. */
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy);
 
+/* Returns true if the checksum of the command @c matches its bytes. */
+static inline bool rguard__command_is_intact(const struct rguard_command *c)
+{
+    return rguard__envelope_check(c->buf.base, c->buf.len) == 0;
+}
 /* Returns the program's bytes in the buffer @buf of a command. */
 struct iovec rguard__command_bytes(const struct raft_buffer *buf);
 /* Returns true if a committed entry says that the entry @index is applied as nothing. */
@@ -349,9 +353,6 @@ int rguard__rejection_note(struct rguard_apply *ap, uint64_t index, uint64_t at)
 /* Installs the fault trap, and creates the window and the images for the engine's arenas. After an
  * error nothing is left open, and @errmsg has the reason. */
 int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap);
-/* Keeps a fault from jumping out of the engine where the policy has no use for that. Call it once
- * the policy is settled. */
-void rguard__apply_limit_jumps(struct rguard_apply *ap);
 /* Undoes rguard__apply_open(), closes the guard, and frees the session table. */
 void rguard__apply_close(struct rguard_apply *ap);
 /* Returns true if the engine can load a snapshot, with load() or with restore(). */
@@ -372,8 +373,6 @@ void rguard__digest_remember(struct rguard_apply *ap, uint64_t index);
 /* Records the digest at last_applied if that is missing, as it is after a snapshot, a barrier or a
  * configuration entry. Call it at the end of a loop step. */
 void rguard__digest_catch_up(struct rguard_apply *ap);
-/* Checks every slot of the engine's arenas. Returns false, and fills @v, if it finds damage. */
-bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violation *v);
 /* Logs that the engine made no snapshot because of the error @why. Returns true if that error means
  * that the state is damaged; @v then describes the violation. */
 bool rguard__snapshot_failed(struct rguard_apply *ap, int why, struct rguard_violation *v);
@@ -407,45 +406,6 @@ bool rguard__history_has_led(const struct rguard_apply *ap, uint64_t term);
 /* Returns true if it is certain that this member has never applied the entry with this @term and
  * @index, with a result that counted. */
 bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_t index);
-
-/* ---- undeclared.c: writes without rguard_touch() --------------------------------------------- */
-
-/* Returns false if the engine is taken to declare none of its writes, so that neither a rewind nor
- * an image is of use. */
-bool rguard__declares(const struct rguard_apply *ap);
-/* Runs @body for ap->command inside the window. A retry after a rollback, and an entry that is
- * suspected of undeclared writes, run with every store trapped and checked. */
-int rguard__run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
-/* After a failed apply was undone from the undo log (a rewind), returns a text that says why the
- * state may still differ from that before the entry, or NULL if it can be trusted. @digest is the
- * engine's digest after the rewind. */
-const char *rguard__rewind_doubt(struct rguard_apply *ap, uint64_t digest);
-/* Scrubs the next part of the engine's arena number @i, as rguard_replica_scrub() describes.
- * Returns 0, RGUARD_EVIOLATION, or another error of rguard_scrub_step(). */
-int rguard__scrub(struct rguard_apply *ap, size_t i, size_t max_bytes, struct rguard_violation *v);
-
-/* ---- rollback.c: rebuilding the state -------------------------------------------------------- */
-
-/* Returns true if rebuilding the state (a reload) can cure the violation @v, because the damage is
- * confined to the engine's state. */
-bool rguard__reload_helps(const struct rguard_violation *v);
-/* Copies the in-memory copies of the arenas (images) back. Returns 0 if the state is now that as of
- * entry *@index. After an error the arenas may hold anything. */
-int rguard__images_restore(struct rguard_apply *ap, uint64_t *index);
-/* Reads the entry @index from the log, and applies it again. The state must be that before it. */
-int rguard__replay_entry(struct rguard_apply *ap, uint64_t index);
-
-/* Creates an image, an in-memory copy, for each arena, if the options ask for images and the engine
- * has no transactions of its own. */
-int rguard__images_open(struct rguard_apply *ap);
-/* Destroys the images. It does nothing if there are none. */
-void rguard__images_close(struct rguard_apply *ap);
-/* Copies some changed pages into the images, if new images are due. Returns 0, or RGUARD_EVIOLATION
- * if it has met damage in the arenas. */
-int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v);
-/* Marks the images as unusable, because the state has been replaced or they may share its
- * damage. */
-void rguard__images_invalidate(struct rguard_apply *ap);
 
 /* ---- snapshot.c: saving and loading ---------------------------------------------------------- */
 

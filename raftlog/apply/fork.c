@@ -69,20 +69,6 @@ static atomic_uint n_children;
 static _Noreturn void run_child(const struct rguard_apply *ap, pid_t parent, const int ends[2]);
 static void count_failure(struct rguard_apply *ap);
 
-int rguard__fork_check(const struct rguard_apply *ap, char *errmsg, size_t cap)
-{
-    for (size_t i = 0; i < ap->engine.n_arenas && rguard__forks(ap); i++) {
-        struct rguard_arena_stats stats = {.size = sizeof stats};
-        if (rguard_arena_stats(ap->engine.arenas[i], &stats) == 0 &&
-            stats.seal == RGUARD_SEAL_ALIAS) {
-            return rguard__fail(errmsg, cap, -EINVAL,
-                                "option missing or wrong: RGUARD_ENGINE_FORK does not go with "
-                                "RGUARD_SEAL_ALIAS, whose arena is empty in a child");
-        }
-    }
-    return 0;
-}
-
 bool rguard__forks(const struct rguard_apply *ap)
 {
     return (ap->engine.flags & RGUARD_ENGINE_FORK) != 0 && ap->child.on_loop == 0;

@@ -42,8 +42,6 @@ struct rguard_child
  * progress for long. */
 enum rguard_child_pace { RGUARD_CHILD_TIMELY, RGUARD_CHILD_SLOW, RGUARD_CHILD_HANGS };
 
-/* Returns 0 if the engine's arenas allow its flags, and otherwise -EINVAL with the reason in @errmsg. */
-int rguard__fork_check(const struct rguard_apply *ap, char *errmsg, size_t cap);
 /* Returns true if a child is to take the next snapshot. */
 bool rguard__forks(const struct rguard_apply *ap);
 /* Returns true if the next snapshot must wait, because too many forked children are saving one. */

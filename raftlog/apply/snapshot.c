@@ -13,7 +13,7 @@
  * violation in between. Any violation thaws the state before the rollback, and the snapshot is
  * abandoned. */
 #include "guard/support/testing.h"
-#include "raftlog/apply/apply.h"
+#include "raftlog/apply/arenas.h"
 #include "raftlog/watchdog/watchdog.h"
 
 #include <errno.h>
@@ -26,8 +26,6 @@
 /* The next slice of a snapshot grows by this many bytes for each byte of commands applied since the
  * last slice. */
 #define PACE 8u
-/* After a snapshot's last slice the arenas are checked for damage, this many bytes at a time. */
-#define CHECK_BYTES (2u << 20)
 /* A second thread has the pages of a buffer provided, STEP_BYTES at a time, if it has LARGE_BYTES. */
 #define STEP_BYTES  ((uintptr_t)2 << 20)
 #define LARGE_BYTES (32u << 20)
@@ -86,30 +84,6 @@ int rguard__serialise(struct rguard_apply *ap, uint64_t last_bytes, struct raft_
     return rv;
 }
 
-/* Checks the next part of the arenas, and returns false if it finds damage. An arena is checked as
- * far as it was in use when its check began, because it may grow faster than the check advances. */
-static bool check_part(struct rguard_apply *ap, struct rguard_violation *v)
-{
-    struct rguard_frozen *f = &ap->frozen;
-    for (size_t budget = CHECK_BYTES; budget > 0 && f->arena < ap->engine.n_arenas;) {
-        const rguard_arena *a = ap->engine.arenas[f->arena];
-        if (f->unchecked == 0) {
-            struct rguard_arena_stats stats = {.size = sizeof stats};
-            (void)rguard_arena_stats(a, &stats);
-            /* Even an empty arena has magic words to check. */
-            f->unchecked = stats.used_bytes > 0 ? stats.used_bytes : 1;
-        }
-        size_t len = f->unchecked < budget ? f->unchecked : budget;
-        f->unchecked -= len;
-        f->arena += f->unchecked == 0;
-        budget -= len;
-        if (!RGUARD_TEST_OFF("frozen_check") && rguard_check_range(a, f->unchecked, len, v) != 0) {
-            return false;
-        }
-    }
-    return true;
-}
-
 /* Returns the size of the next slice. It is small while the loop is nearly idle, so that no write
  * waits long. It grows with the load, because the log grows in memory until the snapshot is
  * done. */
@@ -136,7 +110,7 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
     if (rv != 0) {
         return rguard__snapshot_failed(ap, rv, v) ? RGUARD_EVIOLATION : RGUARD_ECANCELED;
     }
-    if (f->left == 0 && !check_part(ap, v)) {
+    if (f->left == 0 && !rguard__arenas_check_part(ap, v)) {
         return RGUARD_EVIOLATION;
     }
     *last = f->left == 0 && f->arena == ap->engine.n_arenas;

@@ -57,7 +57,7 @@ void rguard__catch_up_pass(rguard_replica *rep, uint64_t index);
 /* Gives the engine a slice of the commands that libraft has passed, unless it is blocked. Call it inside
  * a loop step, outside libraft. */
 void rguard__catch_up_passed(rguard_replica *rep);
-/* Goes on with an unfinished reload (recovery/rollback.c) after each pause. Call it inside a loop step,
+/* Goes on with an unfinished reload (rewind/reload.c) after each pause. Call it inside a loop step,
  * outside libraft. */
 void rguard__catch_up_reload(rguard_replica *rep);
 /* Begins a pause, which ends when the loop has polled. */

@@ -125,7 +125,7 @@ static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
     rguard__follow_verdict(rep, rguard__probation_on_reply(&rep->peers, heard));
     const enum rguard_verdict verdict = rguard__agreement_on_reply(&rep->peers, heard);
     rguard__follow_verdict(rep, verdict);
-    if (rep->recovery.suspect || confirms || verdict == RGUARD_VERDICT_DEFERRED) {
+    if (rep->rewind.suspect || confirms || verdict == RGUARD_VERDICT_DEFERRED) {
         rguard__loop_step_begin(rep);
         rguard__snapshot_resume(rep);
         rguard__loop_step_end(rep);

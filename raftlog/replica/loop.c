@@ -106,7 +106,7 @@ static void process_pending_work(rguard_replica *rep)
         before = after;
         process_once(rep);
         after = fingerprint(rep);
-    } while ((rep->recovery.suspect || !same(&before, &after)) && ++passes < MOST_PASSES);
+    } while ((rep->rewind.suspect || !same(&before, &after)) && ++passes < MOST_PASSES);
     end_if_failed(rep);
 
     rguard__blocked_step(rep);

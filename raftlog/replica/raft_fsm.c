@@ -52,7 +52,7 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
     const struct rguard_node *node = &rep->node;
     const struct rguard_apply *ap = &rep->apply;
     const struct rguard_warnings *w = &rep->warnings;
-    return node->state.recovery == RGUARD_LADDER_SERVING && !rep->recovery.suspect &&
+    return node->state.recovery == RGUARD_LADDER_SERVING && !rep->rewind.suspect &&
            node->engine_waits_at == 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
            rep->requests.waiting == NULL && node->rejections.n == 0 && node->member.cluster != 0 &&
            index > ap->durable.kept && index != ap->killed_in &&
@@ -117,7 +117,7 @@ INLINE void begin_entry(rguard_replica *rep, uint64_t index, bool goes_on)
 
 INLINE void remember_state(rguard_replica *rep, uint64_t index)
 {
-    RGUARD_TEST_ASSERT(!rep->recovery.suspect);
+    RGUARD_TEST_ASSERT(!rep->rewind.suspect);
     RGUARD_FP_POINT("raftlog/applied", "a command was applied, nobody has been answered yet");
     rguard__digest_remember(&rep->apply, index);
 }

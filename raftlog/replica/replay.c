@@ -77,9 +77,7 @@ void rguard__catch_up_reload(rguard_replica *rep)
         rguard__is_closing(&rep->node)) {
         return;
     }
-    if (c->paused_ms > rep->recovery.reload.began_ms) {
-        rguard__reload_resume(rep);
-    }
+    rguard__reload_resume(rep, c->paused_ms);
     if (rguard__is_reloading(rep)) {
         rguard__catch_up_pause(rep);
     }

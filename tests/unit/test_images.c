@@ -30,7 +30,7 @@ static uint64_t time_to_an_image(bool restores)
         .restore = restores ? restore : NULL, .arenas = &arena, .n_arenas = 1};
     s.rep.node.opt.image_every = 1;
     s.raft.last_applied = 1;
-    assert_int_equal(rguard__images_open(&s.rep.apply), 0);
+    assert_int_equal(rguard__images_open(&s.rep.apply, NULL, 0), 0);
     for (rguard__images_take(&s.rep.apply, &(struct rguard_violation){0});
          s.rep.apply.images.index == 0 && ms < 10000; ms++) {
         s.net.now_ms++;

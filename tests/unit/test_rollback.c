@@ -566,7 +566,7 @@ static void image_of_last(struct node *n)
 {
     rguard_replica *rep = &n->s.rep;
     rep->node.opt.image_every = 4;
-    assert_int_equal(rguard__images_open(&rep->apply), 0);
+    assert_int_equal(rguard__images_open(&rep->apply, NULL, 0), 0);
     rguard__images_take(&rep->apply, &(struct rguard_violation){0});
     assert_int_equal(rep->apply.images.index, ENTRIES);
     assert_int_equal(apply(n), 0); /* not in the log: from libraft's memory */
@@ -658,7 +658,7 @@ static void test_an_entry_meets_a_value_that_an_image_has(void **state)
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
     rep->node.opt.image_every = 4;
-    assert_int_equal(rguard__images_open(&rep->apply), 0);
+    assert_int_equal(rguard__images_open(&rep->apply, NULL, 0), 0);
     (void)rguard_touch(n->sum, sizeof *n->sum);
     *n->sum ^= 1u << 20;
     rguard__images_take(&rep->apply, &(struct rguard_violation){0});

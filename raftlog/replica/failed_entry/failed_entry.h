@@ -81,6 +81,15 @@ struct rguard_failure
     bool can_restart;
 };
 
+/* This is the latest attempt to apply an entry. */
+struct rguard_attempt
+{
+    struct rguard_command c;
+    struct rguard_violation v;
+    /* The command is in this buffer if it had to be read from the disk; otherwise it is NULL. */
+    void *copy;
+};
+
 /* One of these steps follows a failure. After the last two the entry is given up. */
 enum rguard_next_step {
     RGUARD_NEXT_RETRY,

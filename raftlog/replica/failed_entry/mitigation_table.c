@@ -74,14 +74,8 @@ void rguard__tolerance_changed(rguard_replica *rep)
     store(rep);
 }
 
-static uint16_t bit_of_arena(size_t i)
-{
-    return (uint16_t)(1u << i % 16);
-}
-
 void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitigation *m)
 {
-    const struct rguard_engine *engine = &rep->apply.engine;
     const uintptr_t site =
         m->site.module != 0 ? rguard__code_address(m->site, RGUARD__BY_BUILD) : 0;
     if (m->site.module != 0 && site == 0) {
@@ -89,14 +83,8 @@ void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitiga
     }
     if (m->in_heap && rguard__heap_of(rep) != NULL) {
         rguard__heap_of(rep)->mitigate_finely(site, rguard__flags_in(m), &m->scope);
-    }
-    for (size_t i = 0;
-         i < engine->n_arenas && !m->in_heap && rguard__may(&rep->node, RGUARD_MAY_CHANGE); i++) {
-        if (strcmp(engine->arenas[i]->name, m->arena) == 0) {
-            rguard__arena_mitigate(engine->arenas[i], site, m->flags);
-            engine->arenas[i]->unpadded = rep->tolerance.table != NULL &&
-                                          (rep->tolerance.table->unpadded & bit_of_arena(i)) != 0;
-        }
+    } else if (!m->in_heap && rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+        rguard__arenas_mitigate(rep, m, site);
     }
 }
 
@@ -132,9 +120,8 @@ void rguard__mitigation_withdraw(rguard_replica *rep, const struct rguard__mitig
     if (m->in_heap) {
         rguard__heap_of(rep)->forget(rguard__code_address(m->site, RGUARD__BY_BUILD));
         rguard__each_other_group(&rep->node, restore_in_heap); /* All groups share the heap. */
-    }
-    for (size_t i = 0; i < rep->apply.engine.n_arenas && !m->in_heap; i++) {
-        rguard__rules_clear(&rep->apply.engine.arenas[i]->rules);
+    } else {
+        rguard__arenas_withdraw(rep);
     }
     if (rep->tolerance.table != NULL) {
         put_into_force(rep);
@@ -154,22 +141,6 @@ static void store(rguard_replica *rep)
     t->unstored = rv != 0;
 }
 
-static void say_unpadded(const rguard_replica *rep, const rguard_arena *a)
-{
-    rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "arena %s has no room for padding, so its overruns and underruns are not "
-                "tolerated; fix the engine",
-                a->name);
-}
-
-/* Forgets that the arenas have refused allocations. */
-static void forget_crowding(rguard_replica *rep)
-{
-    for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
-        rep->apply.engine.arenas[i]->crowded = false;
-    }
-}
-
 /* Notes the present entry if padding has absorbed a write since the last call. */
 static void date_padding_hits(rguard_replica *rep)
 {
@@ -186,25 +157,14 @@ void rguard__padding_protects_log(rguard_replica *rep)
 {
     date_padding_hits(rep);
     if (rep->tolerance.padding_hit_index > rguard__snapshot_index(rep->raft)) {
-        forget_crowding(rep);
+        rguard__arenas_forget_crowding(rep);
     }
 }
 
 bool rguard__padding_gives_way(rguard_replica *rep)
 {
-    struct rguard__mitigations *table = rep->tolerance.table;
-    const struct rguard_engine *engine = &rep->apply.engine;
-    bool any = false;
-    if (table == NULL || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
-        return false;
-    }
-    for (size_t i = 0; i < engine->n_arenas; i++) {
-        if (engine->arenas[i]->crowded && !engine->arenas[i]->unpadded) {
-            say_unpadded(rep, engine->arenas[i]);
-            engine->arenas[i]->unpadded = any = true;
-            table->unpadded |= bit_of_arena(i);
-        }
-    }
+    const bool any = rep->tolerance.table != NULL && rguard__may(&rep->node, RGUARD_MAY_CHANGE) &&
+                     rguard__arenas_unpad(rep);
     if (any) {
         store(rep);
     }
@@ -299,22 +259,14 @@ void rguard__tolerance_open(rguard_replica *rep)
         t->table->unpadded = stored.unpadded;
         t->unsent = true;
         put_into_force(rep);
-        for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
-            if (rep->apply.engine.arenas[i]->unpadded) {
-                say_unpadded(rep, rep->apply.engine.arenas[i]);
-            }
-        }
+        rguard__arenas_say_unpadded(rep);
     }
 }
 
 void rguard__tolerance_close(rguard_replica *rep)
 {
-    const bool has_rules = rep->tolerance.table != NULL || rep->warnings.trial.is_in_force;
-    for (size_t i = 0; has_rules && i < rep->apply.engine.n_arenas; i++) {
-        rguard_arena *a = rep->apply.engine.arenas[i];
-        rguard__rules_clear(&a->rules);
-        a->crowded = a->unpadded = false;
-        a->over_budget = 0;
+    if (rep->tolerance.table != NULL || rep->warnings.trial.is_in_force) {
+        rguard__arenas_reset(rep);
     }
     free(rep->tolerance.table);
     rep->tolerance.table = NULL;
@@ -406,11 +358,8 @@ static void limit_recording(rguard_replica *rep)
 
 static bool is_over_budget(const rguard_replica *rep)
 {
-    uint64_t blocks = rguard__heap_of(rep) != NULL ? rguard__heap_of(rep)->over_budget() : 0;
-    for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
-        blocks += __atomic_load_n(&rep->apply.engine.arenas[i]->over_budget, __ATOMIC_RELAXED);
-    }
-    return blocks > 0;
+    return (rguard__heap_of(rep) != NULL && rguard__heap_of(rep)->over_budget() > 0) ||
+           rguard__arenas_over_budget(rep);
 }
 
 /* Takes a snapshot some time after an entry has needed a mitigation, because a fixed build would replay
@@ -452,7 +401,8 @@ void rguard__tolerance_tick(rguard_replica *rep)
         put_into_force(rep);
     }
     if (rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
-        forget_crowding(rep); /* An engine that has got as far as this tick has coped with it. */
+        rguard__arenas_forget_crowding(
+            rep); /* An engine that has got as far as this tick has coped with it. */
     }
     date_padding_hits(rep);
     rguard__tolerance_spread(rep);
@@ -481,17 +431,13 @@ unsigned rguard__mitigation_count(const rguard_replica *rep)
 
 uint64_t rguard__hits(const rguard_replica *rep, bool counts_heap, unsigned error)
 {
-    const struct rguard_engine *engine = &rep->apply.engine;
     uint64_t in_heap[RGUARD__ERRORS] = {0}, hits = 0;
     if (counts_heap && rguard__heap_of(rep) != NULL) {
         rguard__heap_of(rep)->hits(in_heap);
     }
     for (unsigned e = 0; e < RGUARD__ERRORS; e++) {
         if (error == e || error == RGUARD__ERRORS) {
-            hits += in_heap[e];
-            for (size_t i = 0; i < engine->n_arenas; i++) {
-                hits += __atomic_load_n(&engine->arenas[i]->hits[e], __ATOMIC_RELAXED);
-            }
+            hits += in_heap[e] + rguard__arenas_hits(rep, e);
         }
     }
     return hits;

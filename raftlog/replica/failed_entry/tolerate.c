@@ -16,15 +16,13 @@ bool rguard__tolerates(const rguard_replica *rep)
     return rep->node.opt.on_repeat >= RGUARD_REPEAT_TOLERATE;
 }
 
-/* A window diagnoses its violation before the rewind wipes out the traces. */
 static struct rguard__diagnosis diagnosis_of(const rguard_replica *rep,
                                              const struct rguard_violation *v)
 {
-    const rguard_window *w = rep->apply.window;
+    const struct rguard__diagnosis *known = rguard__window_diagnosis(&rep->apply, v);
     struct rguard__diagnosis d;
-    if (w != NULL && w->violation.monotonic_ns == v->monotonic_ns &&
-        w->violation.address == v->address && w->violation.kind == v->kind) {
-        return w->diagnosis;
+    if (known != NULL) {
+        return *known;
     }
     rguard__diagnose(v, &d);
     return d;

@@ -14,7 +14,6 @@
 
 #include "guard/violation/report.h"
 #include "guard/violation/violation.h"
-#include "guard/window/window.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/net/transport_null.h"
 #include "raftlog/storage/bundle.h"
@@ -189,9 +188,7 @@ static int expect_faults(struct replay *r)
 {
     struct rguard_apply *ap = &r->rep->apply;
     const struct rguard_bundle_record *record = &r->bundle.record;
-    if (ap->window != NULL) {
-        ap->window->jumps = RGUARD__JUMP_NEVER;
-    }
+    rguard__window_allow_jumps(ap, false);
     if (record->v.kind == RGUARD_V_UNDECLARED_WRITE || record->v.kind == RGUARD_V_PAGE_DIGEST) {
         ap->undeclared.last_suspect = record->index;
     }

@@ -187,12 +187,11 @@ static void fill_memory(const struct rguard_apply *ap, struct rguard_report *r)
 {
     /* During a load a worker may be using the arenas. UINT64_MAX stands for an unknown age. */
     r->has_arena_stats = rguard__may(ap->node, RGUARD_MAY_CHANGE);
-    r->scrub_age_ns = r->has_arena_stats && ap->engine.n_arenas > 0 ? 0 : UINT64_MAX;
-    for (size_t i = 0; r->has_arena_stats && i < ap->engine.n_arenas; i++) {
-        struct rguard_arena_stats s = {.size = sizeof s};
-        (void)rguard_arena_stats(ap->engine.arenas[i], &s);
-        r->scrub_age_ns = MAX(r->scrub_age_ns, s.scrub_age_ns);
-        r->arena_bytes += s.live_bytes;
+    r->scrub_age_ns = UINT64_MAX;
+    if (r->has_arena_stats) {
+        const struct rguard_memory_use use = rguard__arenas_use(ap);
+        r->scrub_age_ns = use.scrub_age_ns;
+        r->arena_bytes = use.live_bytes;
     }
     r->has_heap = ap->guard.heap != NULL;
     if (r->has_heap) {

@@ -1,76 +1,4 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A reload rebuilds the engine's state, and uses nothing of what is in the arenas:
- *
- *     an image (below)           ->  the entries up to last_applied  ->  the state of last_applied
- *     or else a snapshot             (read from disk, checked, each in a window)
- *
- * It cures damage that the undo log knows nothing of (class IMPRECISE). It does not rebuild
- * libraft's memory or the library's, so a fault that may have hit those ends the process.
- *
- * Invariant: a state goes into use only when every entry up to last_applied was applied to a valid
- * image or snapshot. */
-#include "guard/support/testing.h"
-#include "raftlog/apply/apply.h"
-
-#include <errno.h>
-#include <stdlib.h>
-
-struct entry
-{
-    struct rguard_wal_record rec;
-    void *buf;
-};
-
-/* After a wild address, a stack overflow, a signal or a report by ASan, the engine may have written
- * anywhere in the process. */
-bool rguard__reload_helps(const struct rguard_violation *v)
-{
-    return v->class_ <= RGUARD_CLASS_IMPRECISE && v->kind != RGUARD_V_WILD &&
-           v->kind != RGUARD_V_SIGNAL && v->kind != RGUARD_V_STACK_OVERFLOW &&
-           v->kind != RGUARD_V_ASAN;
-}
-
-/* Reads entry @index from the log on disk. A leader may have applied an entry that only the others
- * have stored so far. Such an entry is taken from libraft's memory, where its checksum protects
- * it. */
-static int read_entry(struct rguard_apply *ap, uint64_t index, struct entry *e)
-{
-    int rv = rguard_wal_stat(ap->node->wal, index, &e->rec);
-    const struct raft_entry *m = rguard__log_entry(ap->raft, index);
-    if (rv == -ENOENT && m != NULL && index > rguard__stored(ap->raft)) {
-        e->rec = (struct rguard_wal_record){.index = index,
-                                            .term = m->term,
-                                            .type = m->type,
-                                            .len = (uint32_t)m->buf.len,
-                                            .data = m->buf.base};
-        return 0;
-    }
-    if (rv != 0 || e->rec.type != RAFT_COMMAND) {
-        return rv;
-    }
-    e->buf = malloc(e->rec.len);
-    if (e->buf == NULL && e->rec.len > 0) {
-        return -ENOMEM;
-    }
-    rv = rguard_wal_read(ap->node->wal, index, &e->rec, e->buf, e->rec.len);
-    e->rec.data = e->buf;
-    return rv;
-}
-
-int rguard__replay_entry(struct rguard_apply *ap, uint64_t index)
-{
-    struct entry e = {.buf = NULL};
-    int rv = read_entry(ap, index, &e);
-    if (rv == 0 && e.rec.type == RAFT_COMMAND && !RGUARD_TEST_OFF("replay")) {
-        struct rguard_command c = {e.rec.term, index, {(void *)(uintptr_t)e.rec.data, e.rec.len}};
-        rv = rguard__apply_again(ap, &c);
-    }
-    free(e.buf);
-    return rv;
-}
-
-/* ---- images ---------------------------------------------------------------------------------- */
-
 /* Images are copies of the engine's arenas (guard.h), and a reload starts from them if it can. That
  * costs the pages that differ and the entries since, instead of a whole snapshot and all entries
  * after it.
@@ -85,13 +13,18 @@ int rguard__replay_entry(struct rguard_apply *ap, uint64_t index)
  *
  * An image has what the arenas held. So it does not help a replica that has diverged or has read a
  * wrong value, and it shares any damage that no check can see. */
+#include "guard/support/testing.h"
+#include "raftlog/apply/arenas.h"
+
+#include <errno.h>
+#include <stdlib.h>
 
 /* One step of taking images copies at most this many pages of each arena. */
 #define STEP_PAGES 1024u
 /* After a step of taking images, the next waits one millisecond for every so many pages copied. */
 #define PAGES_PER_MS 4u
 
-int rguard__images_open(struct rguard_apply *ap)
+int rguard__images_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 {
     size_t n = ap->engine.n_arenas;
     if (ap->node->opt.image_every == 0 || n == 0 || ap->engine.commit != NULL ||
@@ -110,8 +43,10 @@ int rguard__images_open(struct rguard_apply *ap)
     }
     if (rv != 0) {
         rguard__images_close(ap);
+        return rguard__fail(errmsg, cap, rv, "images of the engine's arenas: %s",
+                            rguard_strerror(rv));
     }
-    return rv;
+    return 0;
 }
 
 void rguard__images_close(struct rguard_apply *ap)
