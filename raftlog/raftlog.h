@@ -400,30 +400,51 @@ struct rguard_peer
  * It keeps its meaning in all later releases. These differ from the defaults of 0:
  *
  *     - A cluster is founded only by all its first members (RGUARD_FOUNDING_ALL_EMPTY).
+ *     - The first election waits for all first members if the mode is RGUARD_FOUNDING_ALL_EMPTY. A
+ *       node that waits for first members says so in a warning.
  *     - Without options.log, warnings and errors go to standard error.
- *     - Voters whose snapshot() blocks the loop for over 40 ms call it in turn, and a leader hands over
- *       first. The groups of a multi-Raft host do not.
- *     - A proposal gets RGUARD_EBUSY as soon as five seconds of work are expected, and not only once the
- *       engine is behind.
+ *     - Voters take slow snapshots in turn, and a leader hands over first. That needs three voters,
+ *       and a snapshot() that blocks the loop for over 40 ms.
+ *     - A proposal gets RGUARD_EBUSY as soon as five seconds of work are expected, and not only
+ *       once the engine is behind.
+ *     - A follower whose engine is far behind loads a member's snapshot instead of replaying its
+ *       log.
  *     - A service registers its client session at the start, and not at its first command.
  *     - During exit(), a service cancels the requests of other threads.
- *     - A state is not served if its load gives another digest than its snapshot has recorded.
- *     - Backups and bundles have that record too, so releases before 0.5 cannot read them. */
+ *     - A state is not served if its load gives another digest than its snapshot has recorded. That
+ *       holds for a snapshot of the same engine.version.
+ *     - Backups and bundles record the engine's digest, so releases before 0.5 cannot read them. */
 #define RGUARD_DEFAULTS_0_5 500
 /* With this number in options.defaults, a program gets those of RGUARD_DEFAULTS_0_5, and these too:
- *     - A service on its own thread, whose engine has load(), votes and stores entries during each
- *       start. load() then runs on a worker, as for a leader's snapshot. That does not hold for a
- *       sole voter, for a replica that has diverged, or with RGUARD_REPAIR_OFF.
- *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying, and
- *       while the leader replays its log in slices.
+ *
+ *     - A service votes and stores entries while its start loads the state, if it has its own
+ *       thread and its engine has load(). load() then runs on a worker, as for a leader's snapshot.
+ *       That does not hold for a sole voter, for a replica that has diverged, or with
+ *       RGUARD_REPAIR_OFF.
+ *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying,
+ *       and while the leader replays its log in slices.
  *     - A service that is far behind takes a member's state although commands of its own are open.
  *       Those end with RGUARD_ELOST.
  *     - A replica votes and stores entries during a long reload. Reads get RGUARD_ESTATE meanwhile.
- *     - Without snapshot_threshold, a snapshot is also due by what the log takes on the disk, and
- *       when a replay would take longer than a load and than 3 s. The latter does not hold with
- *       durable(). These snapshots take at most a tenth of the member's time.
+ *     - A snapshot is also due by what the log takes on the disk, unless snapshot_threshold is set.
+ *     - A snapshot is also due when a replay would take longer than a load and than 3 s, unless
+ *       snapshot_threshold is set or the engine has durable(). The snapshots for these two reasons
+ *       take at most a tenth of the member's time.
+ *     - The log leaves room for the next snapshot, also if the state has grown or the snapshot
+ *       links files. So a nearly full disk refuses writes sooner.
  *     - RGUARD_ECORRUPT from an engine with files reports damage (struct rguard_engine).
- *     - The log leaves room for a snapshot that links, so a nearly full disk refuses writes sooner. */
+ *     - A sole voter with RGUARD_ENGINE_LINK_ALONE rebuilds its state when commit() reports damage.
+ *       Older defaults end the process, and keep that state.
+ *     - Two crashes in a row in durable() fail the start, also if a supervisor has restarted the
+ *       process. Older defaults count only restarts in place.
+ *     - At a start on a nearly full disk, older snapshots are kept until the load has matched or
+ *       needs their space. It says the latter by -ENOSPC, -EDQUOT or -EIO. Older defaults take any
+ *       error for that, and make the space before the load of an engine with durable().
+ *     - A member whose snapshots are all damaged starts without a state, also if it cannot restart
+ *       in place. It votes and asks for a member's snapshot, and may end its process later for a
+ *       re-sync. Under older defaults it re-syncs before it starts.
+ *     - A leader that is no longer a voter steps down when no majority answers. It waits three
+ *       election timeouts for that. */
 #define RGUARD_DEFAULTS_0_6 600
 
 /* This is the highest options.priority. */

@@ -5,7 +5,6 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/multiraft/replay.h"
-#include "raftlog/node/defaults.h"
 #include "raftlog/storage/group.h"
 #include "wal/disk/data_dir.h"
 

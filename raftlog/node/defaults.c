@@ -8,12 +8,21 @@
 #include <errno.h>
 #include <inttypes.h>
 
+/* Returns true if the defaults with this @number have the behaviour @what. */
+static bool has(uint64_t number, enum rguard_behaviour what)
+{
+    return number >= (what > RGUARD_SINCE_0_6 ? RGUARD_DEFAULTS_0_6 : RGUARD_DEFAULTS_0_5);
+}
+
+bool rguard__does(const struct rguard_node *node, enum rguard_behaviour what)
+{
+    return has(node->opt.defaults, what);
+}
+
 int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_t cap)
 {
-    if (o->defaults == 0) {
-        return 0;
-    }
-    if (o->defaults != RGUARD_DEFAULTS_0_5 && o->defaults != RGUARD_DEFAULTS_0_6) {
+    if (o->defaults != 0 && o->defaults != RGUARD_DEFAULTS_0_5 &&
+        o->defaults != RGUARD_DEFAULTS_0_6) {
         return rguard__fail(errmsg, cap, -EINVAL,
                             "option missing or wrong: defaults is %" PRIu64
                             ", but release %s knows "
@@ -21,7 +30,7 @@ int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_
                             o->defaults, RGUARD_VERSION_STRING, RGUARD_DEFAULTS_0_5,
                             RGUARD_DEFAULTS_0_6);
     }
-    if (o->founding == RGUARD_FOUNDING_AUTO) {
+    if (o->founding == RGUARD_FOUNDING_AUTO && has(o->defaults, RGUARD_FOUNDS_WITH_ALL)) {
         o->founding = RGUARD_FOUNDING_ALL_EMPTY;
     }
     return 0;

@@ -4,7 +4,6 @@
 #include "guard/support/environment.h"
 #include "guard/support/words.h"
 #include "raftlog/multiraft/admit.h"
-#include "raftlog/node/defaults.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/trace.h>
