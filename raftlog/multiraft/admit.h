@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The interface between a replica and its multi-Raft host. replica/ knows nothing else of hosts. */
+/* This is the interface between a replica and its multi-Raft host. A group differs from a lone replica
+ * in three ways. It lacks some behaviours (node/defaults.h), which admit.c lists with their reasons. It
+ * has other seams for its log and its network. And it shares what the functions here name. */
 #ifndef RGUARD_RAFTLOG_ADMIT_H
 #define RGUARD_RAFTLOG_ADMIT_H
 
@@ -16,8 +18,6 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
  * snapshot is kept at @bytes. */
 void rguard__group_scrubs_with(const struct rguard_node *node,
                                bool (*step)(void *user, size_t *budget), const uint64_t *bytes);
-/* Copies the group's log into a new quarantine folder, for rguard__group_discard(). */
-int rguard__group_quarantine(const struct rguard_node *node);
 /* Does for a group what rguard__discard_log() does for a lone replica. */
 int rguard__group_discard(struct rguard_node *node, bool all);
 
@@ -30,13 +30,19 @@ struct rguard_bundle_share
     uint64_t needs;
 };
 
-/* Returns what the groups of @h share for their bundles. */
-struct rguard_bundle_share *rguard__host_bundles(struct rguard_host *h);
-/* Returns the directory that the program has named for @h, which a replay does not open. */
-const char *rguard__host_given_dir(const struct rguard_host *h);
-
 /* The functions below work for any replica, on a host or not. */
 
+/* Returns what this replica shares with other groups for its bundles, or @own if it is on no host. */
+struct rguard_bundle_share *rguard__shared_bundles(const struct rguard_node *node,
+                                                   struct rguard_bundle_share *own);
+/* Returns the data directory of the whole process, which is the host's if there is one. It is written
+ * into @path, which has PATH_MAX bytes. */
+const char *rguard__top_dir(const struct rguard_node *node, char *path);
+/* Returns the data directory that the program has named, which a replay does not open. */
+const char *rguard__given_dir(const struct rguard_node *node);
+/* Prepares the quarantine of a re-sync. A lone replica moves its files there later, and needs nothing. A
+ * group copies its part of the shared log into a new folder, for rguard__group_discard(). */
+int rguard__quarantine_prepare(const struct rguard_node *node);
 /* Tells whether no other group is open on this replica's host. What concerns the whole process is
  * logged only then. */
 bool rguard__is_first_group(const struct rguard_node *node);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Opens and closes a multi-Raft host, admits replicas to it, and keeps its directory. After a
- * failed open nothing is left open. */
+/* This file opens and closes a multi-Raft host, and keeps its directory. After a failed open nothing
+ * is left open. */
 #include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/multiraft/multiraft.h"
@@ -27,9 +27,6 @@
 
 static void directory_close(rguard_host *h);
 static int directory_open(rguard_host *h, char *errmsg, size_t cap);
-static int finish_deletion(rguard_host *h, uint64_t group);
-static char *group_dir(const rguard_host *h, uint64_t group);
-static int make_group_dir(const rguard_host *h, uint64_t group);
 
 /* ---- options --------------------------------------------------------------------------------- */
 
@@ -245,230 +242,6 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
     return 0;
 }
 
-/* ---- admitting a replica: its options and its seams ------------------------------------------ */
-
-#define DIGEST_RING        512u /* Each group remembers this many recent digests of its state. */
-#define MAX_SNAPSHOT_SENDS 8u   /* This many groups may send a snapshot to one peer at a time. */
-
-/* Refuses the folder @dir if a restore has not finished there, or has made it a lone replica's. */
-static int check_folder(const char *dir, struct rguard_wal_report *report)
-{
-    char meta[PATH_MAX];
-    snprintf(meta, sizeof meta, "%s/" RGUARD_FILE_META, dir);
-    if (rguard__half_restored(dir)) {
-        return rguard__fail(report->message, sizeof report->message, RGUARD_EREFUSED,
-                            RGUARD_HALF_RESTORED);
-    }
-    if (eaccess(meta, F_OK) == 0) {
-        return rguard__fail(
-            report->message, sizeof report->message, RGUARD_EFOREIGN,
-            "this is a lone replica's directory: to restore a group, make the host's "
-            "folder " RGUARD_FOLDER_LOG " first");
-    }
-    return 0;
-}
-
-/* Opens the group's log like rguard_wal_open(): one that lacks entries counts as corrupt. */
-static int open_log(void *user, const char *dir, const struct rguard_wal_options *options,
-                    rguard_wal **out, struct rguard_wal_report *report)
-{
-    struct group *g = user;
-    struct rguard_want first;
-    int rv = finish_deletion(g->host, g->id);
-    rv = rv != 0 ? rv : check_folder(dir, report);
-    rv = rv != 0 ? rv : make_group_dir(g->host, g->id);
-    rv = rv != 0 ? rv : rguard__group_log_open(g->host->shared, g->id, g, &g->log);
-    if (rv != 0) {
-        return rv;
-    }
-    report->last_index = rguard_wal_last_index(g->log);
-    if (rguard__wal_wants(g->log, 0, &first, 1) > 0) {
-        report->verdict = RGUARD_WAL_CORRUPT;
-        snprintf(report->message, sizeof report->message,
-                 "the shared log has lost %zu of this group's entries, from %" PRIu64
-                 " on; nothing was changed. " RGUARD_GROUP_WAY_OUT,
-                 rguard__wal_damage(g->log).records, first.index);
-        if (!options->open_damaged) {
-            (void)rguard_wal_close(g->log);
-            return RGUARD_ECORRUPT;
-        }
-    }
-    rguard__group_log_set_read_only(g->log, options->read_only);
-    *out = g->log;
-    return 0;
-}
-
-static int open_unrepairable(void *user, const char *dir, const struct rguard_wal_options *options,
-                             rguard_wal **out)
-{
-    struct rguard_wal_report report = {.size = sizeof report};
-    struct rguard_wal_options look = *options;
-    look.open_damaged = look.read_only = true;
-    return open_log(user, dir, &look, out, &report);
-}
-
-static int open_disk(void *user, const char *dir, struct rguard_disk **out)
-{
-    (void)user;
-    int rv = rguard__disk_folder(dir, out);
-    if (rv == 0) {
-        rguard__remove_temp_files(*out);
-    }
-    return rv;
-}
-
-static int group_channel(void *user, const struct rguard_channel_config *config,
-                         struct rguard_channel **out)
-{
-    struct group *g = user;
-    g->nonce = config->nonce;
-    g->events = config->events;
-    *out = &g->base;
-    return 0;
-}
-
-static void release(void *user)
-{
-    struct group *g = user;
-    RGUARD_ASSERT(g->works == 0 && g->host->n_groups > 0);
-    FOR_EACH_NEIGHBOUR (n, g->host) {
-        rguard__peer_drop(g, n);
-    }
-    rguard__ready_remove(g);
-    TAILQ_REMOVE(&g->host->groups, g, all);
-    g->host->n_groups--;
-    free(g->dir);
-    free(g);
-}
-
-/* Overwrites the replica's options that the host decides. */
-static void impose(const struct group *g, struct rguard_replica_options *o)
-{
-    const struct rguard_host_options *host = &g->host->opt;
-    o->loop = host->loop;
-    o->dir = g->dir;
-    o->id = host->id;
-    o->address = host->address;
-    o->announce = host->announce;
-    o->election_ms = host->election_ms;
-    o->heartbeat_ms = host->heartbeat_ms;
-    o->watch = false;
-    o->repair = host->repair != RGUARD_REPAIR_AUTO ? host->repair : o->repair;
-    o->max_entry_bytes = host->max_entry_bytes;
-    o->wal_segment_bytes = host->wal_segment_bytes;
-    o->defaults = o->defaults != 0 ? o->defaults : host->defaults;
-}
-
-static int check_replica(const struct rguard_replica_options *o, char *errmsg, size_t cap)
-{
-    if (o->host == NULL || o->group == 0) {
-        return rguard__fail(errmsg, cap, -EINVAL,
-                            "option missing or wrong: host and group go together");
-    }
-    if (o->dir != NULL || o->key_file != NULL || o->cert_file != NULL) {
-        return rguard__fail(errmsg, cap, -EINVAL,
-                            "option missing or wrong: directory and keys are the host's");
-    }
-    if (o->torn_tail == RGUARD_TORN_WAIT) {
-        return rguard__fail(errmsg, cap, RGUARD_ENOTSUP, "RGUARD_TORN_WAIT needs a log of its own");
-    }
-    if (o->watch && !o->host->opt.watch) {
-        return rguard__fail(errmsg, cap, -EINVAL, "option missing or wrong: watch is the host's");
-    }
-    if (rguard__is_closing(&o->host->node)) {
-        return rguard__fail(errmsg, cap, RGUARD_ESTATE, "the host is closing");
-    }
-    if (rguard__group_log_owner(o->host->shared, o->group) != NULL) {
-        return rguard__fail(errmsg, cap, RGUARD_ELOCKED, "group %" PRIu64 " is open already",
-                            o->group);
-    }
-    return 0;
-}
-
-int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *seams, char *errmsg,
-                       size_t cap)
-{
-    int rv = check_replica(o, errmsg, cap);
-    if (rv != 0) {
-        return rv;
-    }
-    char *dir = group_dir(o->host, o->group);
-    struct group *g = dir != NULL ? malloc(sizeof *g) : NULL;
-    if (g == NULL) {
-        free(dir);
-        return rguard__fail(errmsg, cap, -ENOMEM, "out of memory");
-    }
-    *g = (struct group){.base = {&rguard__group_ops}, .host = o->host, .id = o->group, .dir = dir};
-    TAILQ_INSERT_TAIL(&g->host->groups, g, all);
-    g->host->n_groups++;
-    impose(g, o);
-    seams->user = g;
-    seams->open_log = open_log;
-    seams->open_unrepairable = open_unrepairable;
-    seams->open_disk = open_disk;
-    seams->open_channel = group_channel;
-    seams->release = release;
-    seams->watchdog = g->host->node.seams.watchdog;
-    seams->log_budget = g->host->opt.group_log_bytes;
-    seams->digest_ring = DIGEST_RING;
-    return 0;
-}
-
-/* ---- what replicas share --------------------------------------------------------------------- */
-
-struct rguard_bundle_share *rguard__host_bundles(rguard_host *h)
-{
-    return &h->bundles;
-}
-
-const char *rguard__host_given_dir(const rguard_host *h)
-{
-    return h->given_dir;
-}
-
-bool rguard__is_first_group(const struct rguard_node *node)
-{
-    return node->opt.host == NULL || node->opt.host->n_groups == 1;
-}
-
-void rguard__host_ending(const struct rguard_node *node)
-{
-    if (node->opt.host != NULL) {
-        rguard__host_handover_send(node->opt.host);
-    }
-}
-
-void rguard__each_other_group(const struct rguard_node *node, void (*visit)(void *replica))
-{
-    if (node->opt.host == NULL) {
-        return;
-    }
-    FOR_EACH_GROUP (g, node->opt.host) {
-        if (g != node->seams.user && g->events.user != NULL && !g->closing) {
-            visit(g->events.user);
-        }
-    }
-}
-
-static struct neighbour *neighbour_of(const struct rguard_node *node, uint64_t peer)
-{
-    return node->opt.host != NULL ? rguard__peer_of(node->seams.user, peer) : NULL;
-}
-
-bool rguard__may_send_snapshot(const struct rguard_node *node, uint64_t peer)
-{
-    const struct neighbour *n = neighbour_of(node, peer);
-    return n == NULL || n->snapshot_sends < MAX_SNAPSHOT_SENDS;
-}
-
-void rguard__count_snapshot_send(const struct rguard_node *node, uint64_t peer, bool begins)
-{
-    struct neighbour *n = neighbour_of(node, peer);
-    if (n != NULL) {
-        rguard__peer_set_sending(node->seams.user, n, begins);
-    }
-}
-
 /* ---- the directory --------------------------------------------------------------------------- */
 
 /* A host's directory has:
@@ -504,7 +277,7 @@ static int make_dir(const char *path)
 
 /* Makes the folder of @group durable before its log begins. A salvage takes a group without a
  * folder for a deleted one. */
-static int make_group_dir(const rguard_host *h, uint64_t group)
+int rguard__make_group_dir(const rguard_host *h, uint64_t group)
 {
     char path[PATH_MAX];
     const bool has_log = rguard__shared_next(h->shared, group - 1) == group;
@@ -512,8 +285,7 @@ static int make_group_dir(const rguard_host *h, uint64_t group)
     return rv != 0 || has_log ? rv : rguard__sync_dir_at(AT_FDCWD, groups_of(h, path));
 }
 
-/* Returns the path of the folder of @group, from malloc(), or NULL. */
-static char *group_dir(const rguard_host *h, uint64_t group)
+char *rguard__group_dir(const rguard_host *h, uint64_t group)
 {
     char path[PATH_MAX];
     return strdup(path_of(h, group, "", path));
@@ -529,8 +301,7 @@ uint64_t rguard_host_next_group(const rguard_host *h, uint64_t after)
 
 /* ---- deleting a group ------------------------------------------------------------------------ */
 
-/* Finishes the deletion of @group, if one was begun. */
-static int finish_deletion(rguard_host *h, uint64_t group)
+int rguard__finish_deletion(rguard_host *h, uint64_t group)
 {
     char path[PATH_MAX], groups[PATH_MAX];
     if (eaccess(path_of(h, group, DELETED, path), F_OK) != 0) {
@@ -557,7 +328,7 @@ int rguard_host_delete_group(rguard_host *h, uint64_t group)
     int rv = rename(path_of(h, group, "", from), path_of(h, group, DELETED, to)) == 0 ? 0 : -errno;
     rv = rv == -ENOENT ? make_dir(to) : rv;
     rguard__host_schedule(h); /* Message batches may be waiting for what is flushed here. */
-    return rv != 0 ? rv : finish_deletion(h, group);
+    return rv != 0 ? rv : rguard__finish_deletion(h, group);
 }
 
 static int open_groups(rguard_host *h)
@@ -571,7 +342,7 @@ static int open_groups(rguard_host *h)
     for (const struct dirent *e; rv == 0 && (e = readdir(d)) != NULL;) {
         char *suffix;
         uint64_t group = strtoull(e->d_name, &suffix, 10);
-        rv = strcmp(suffix, DELETED) == 0 ? finish_deletion(h, group) : 0;
+        rv = strcmp(suffix, DELETED) == 0 ? rguard__finish_deletion(h, group) : 0;
     }
     closedir(d);
     rv = rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, path); /* No deleted folder may come back. */

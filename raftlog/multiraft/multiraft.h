@@ -3,7 +3,8 @@
  * the log is the group's share of one shared log (wal/shared/interface.h), and the channel is a struct group.
  * The host knows nothing of replica/.
  *
- *     host.c        opens and closes the host, admits replicas, and keeps the directory
+ *     host.c        opens and closes the host, and keeps the directory
+ *     admit.c       makes a replica a group, and lists what a group does without
  *     loop.c        runs the groups in each loop step and at each heartbeat: begin here
  *     group.c       is the channel that a replica calls
  *     transport.c   tracks the other hosts, and sends and receives batches of messages
@@ -156,6 +157,15 @@ static inline bool takes_events(const struct group *g)
 {
     return g != NULL && g->started && !g->closing;
 }
+
+/* ---- host.c: the folders of the groups ------------------------------------------------------- */
+
+/* Returns the path of the folder of @group, in memory from malloc(), or NULL if there is no memory. */
+char *rguard__group_dir(const rguard_host *h, uint64_t group);
+/* Creates the folder of @group, unless it exists. */
+int rguard__make_group_dir(const rguard_host *h, uint64_t group);
+/* Finishes the deletion of @group, if an earlier one was interrupted. */
+int rguard__finish_deletion(rguard_host *h, uint64_t group);
 
 /* ---- transport.c: neighbours, and the ready list --------------------------------------------- */
 

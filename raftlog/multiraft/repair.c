@@ -193,8 +193,11 @@ int rguard__host_salvage_resume(const rguard_host *h)
 
 /* ---- a group's re-sync ----------------------------------------------------------------------- */
 
-int rguard__group_quarantine(const struct rguard_node *node)
+int rguard__quarantine_prepare(const struct rguard_node *node)
 {
+    if (node->opt.host == NULL) {
+        return 0;
+    }
     struct group *g = node->seams.user;
     struct rguard_wal_options options = rguard__log_options(&g->host->node);
     char aside[PATH_MAX];

@@ -158,7 +158,7 @@ static void of_credentials(struct rguard_status_reply *out, const struct rguard_
 void rguard__status_of_node(struct rguard_status_reply *out, const struct rguard_node *node)
 {
     const struct rguard_channel_ops *net = node->net;
-    const bool measures = net->round_trip_ms != NULL && node->opt.host == NULL;
+    const bool measures = net->round_trip_ms != NULL && rguard__does(node, RGUARD_NOTES_SLOWNESS);
     const unsigned round_trip_ms = measures ? net->round_trip_ms(node->channel) : 0;
     if (node->last_violation.text[0] != '\0') {
         const int64_t ago = time(NULL) - node->last_violation.time;

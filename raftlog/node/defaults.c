@@ -11,12 +11,14 @@
 /* Returns true if the defaults with this @number have the behaviour @what. */
 static bool has(uint64_t number, enum rguard_behaviour what)
 {
-    return number >= (what > RGUARD_SINCE_0_6 ? RGUARD_DEFAULTS_0_6 : RGUARD_DEFAULTS_0_5);
+    return number >= (what > RGUARD_SINCE_0_6   ? RGUARD_DEFAULTS_0_6
+                      : what > RGUARD_SINCE_0_5 ? RGUARD_DEFAULTS_0_5
+                                                : 0u);
 }
 
 bool rguard__does(const struct rguard_node *node, enum rguard_behaviour what)
 {
-    return has(node->opt.defaults, what);
+    return has(node->opt.defaults, what) && (node->seams.lacks & RGUARD_BEHAVIOUR_BIT(what)) == 0;
 }
 
 int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_t cap)

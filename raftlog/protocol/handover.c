@@ -620,7 +620,7 @@ int rguard__handover_open(struct rguard_peers *ps)
     if (g == NULL) {
         return -ENOMEM;
     }
-    g->bytes = ps->node->opt.host == NULL ? 4096 : 0;
+    g->bytes = rguard__does(ps->node, RGUARD_HANDS_OVER_IN_HANDLER) ? 4096 : 0;
     _Static_assert(sizeof(struct message_page) <= 4096, "the message fits one page");
     g->page = g->bytes == 0 ? malloc(sizeof *g->page)
                             : mmap(NULL, g->bytes, PROT_READ | PROT_WRITE,

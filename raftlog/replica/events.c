@@ -22,8 +22,8 @@ static void begin_if(rguard_replica *rep, bool repaired)
 
 /* Repeats what waits for an answer of @peer, because a connection to it or from it has come up: the
  * last request, or its answer, may have found none. A blocked replica repeats its question, and a
- * candidate its RequestVote, which is idempotent. A leader sends a heartbeat, since the next commit may need a peer that has just
- * restarted; on a host it does not, because its group may be quiescent. */
+ * candidate its RequestVote, which is idempotent. A leader sends a heartbeat, since the next
+ * commit may need a peer that has just restarted. */
 static void send_again(rguard_replica *rep, uint64_t peer)
 {
     const struct rguard_node *node = &rep->node;
@@ -37,8 +37,9 @@ static void send_again(rguard_replica *rep, uint64_t peer)
         rguard__store_vote(rep) == 0) {
         rguard__ask_vote_again(&rep->peers, peer);
     }
-    if (rguard__may(node, RGUARD_MAY_STEP | RGUARD_MAY_TALK) && node->opt.host == NULL &&
-        rguard__leads(rep->raft) && !RGUARD_TEST_OFF("connect_heartbeat")) {
+    if (rguard__may(node, RGUARD_MAY_STEP | RGUARD_MAY_TALK) &&
+        rguard__does(node, RGUARD_HEARTBEAT_ON_CONNECT) && rguard__leads(rep->raft) &&
+        !RGUARD_TEST_OFF("connect_heartbeat")) {
         rguard__loop_step_begin(rep);
         rguard__libraft_send_to(&rep->libraft, peer);
         rguard__loop_step_end(rep);

@@ -3,6 +3,7 @@
  *
  * Opening sets up the guards, the data directory, the sockets and libraft, in this order. After a
  * failure nothing is left open. */
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/recovery/bundle.h"
 
 #include "failpoints/control/env.h"
@@ -205,7 +206,7 @@ static int open_directory(rguard_replica *rep, const struct rguard_seams *seams,
     int rv = rguard__storage_open(&rep->node, errmsg, cap);
     if (rv == -ENOSPC && is_real(seams)) {
         char dir[PATH_MAX];
-        rguard__bundles_clear(rguard__bundles_dir(rep, dir)); /* The next attempt may succeed. */
+        rguard__bundles_clear(rguard__top_dir(&rep->node, dir)); /* The next attempt may succeed. */
     }
     if (rv != 0) {
         return rv;

@@ -148,7 +148,6 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     }
     NEEDED("repair", o->repair == RGUARD_REPAIR_AUTO || o->repair == RGUARD_REPAIR_OFF)
     NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
-    NEEDED("torn_tail: not on a host", o->torn_tail == RGUARD_TORN_VOTE || o->host == NULL)
     NEEDED("founding",
            o->founding >= RGUARD_FOUNDING_AUTO && o->founding <= RGUARD_FOUNDING_MAJORITY)
     NEEDED("RGUARD_FOUNDING_FROM_STATE needs peers, and an engine that saves and loads snapshots",

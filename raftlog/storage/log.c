@@ -554,10 +554,9 @@ int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_en
     if (n > 0 && entries == NULL) {
         return -ENOMEM;
     }
-    /* A host has read the data of all its groups into memory already, since the records of one
-     * lie far apart on the disk (wal/shared/load.c). */
-    const uint64_t resident =
-        st->node->opt.host == NULL ? rguard__compaction_resident(st, first) : first;
+    const uint64_t resident = rguard__does(st->node, RGUARD_LEAVES_LOG_ON_DISK)
+                                  ? rguard__compaction_resident(st, first)
+                                  : first;
     int rv = load_entries(st, first, resident, entries, n);
     if (rv != 0) {
         rguard__loaded_free(entries, n);

@@ -33,7 +33,6 @@
 #include <fcntl.h>
 #include <fnmatch.h>
 #include <inttypes.h>
-#include <libgen.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
@@ -102,13 +101,6 @@ static const char *final_path(const rguard_replica *rep, uint64_t index, char pa
     }
     rguard__text_add(&t, "%" PRIu64, index);
     return path;
-}
-
-const char *rguard__bundles_dir(const rguard_replica *rep, char *path)
-{
-    snprintf(path, PATH_MAX, "%s", rep->node.opt.dir);
-    /* A group's directory is groups/ID in the host's. */
-    return rep->node.opt.host != NULL ? dirname(dirname(path)) : path;
 }
 
 /* ---- reports --------------------------------------------------------------------------------- */
@@ -735,7 +727,7 @@ static int resume(void *replica, const char *name)
 
 /* Orders the bundle for the fault that has ended the last process image. That of a fault on another thread
  * ends with the entry that was being applied. If there was none, nobody knows how far the engine has got,
- * so it has the whole log. On a host, a fault outside an apply is of no group. */
+ * so it has the whole log. */
 static void note_crash(rguard_replica *rep)
 {
     struct rguard__crash crash;
@@ -746,7 +738,8 @@ static void note_crash(rguard_replica *rep)
     }
     if ((crash.flags & RGUARD__CRASH_IN_ENTRY) != 0) {
         rguard__bundle_note(rep, &crash.v);
-    } else if ((crash.flags & RGUARD__CRASH_FAULT) != 0 && rep->node.opt.host == NULL) {
+    } else if ((crash.flags & RGUARD__CRASH_FAULT) != 0 &&
+               rguard__does(&rep->node, RGUARD_COUNTS_ALL_FAULTS)) {
         const uint64_t index = (crash.flags & RGUARD__CRASH_BESIDE_ENTRY) != 0
                                    ? crash.v.index
                                    : rguard_wal_last_index(rep->node.wal);
@@ -761,10 +754,10 @@ int rguard__bundles_open(rguard_replica *rep, char *errmsg, size_t cap)
     if (all == NULL) {
         return rguard__fail(errmsg, cap, -ENOMEM, "out of memory");
     }
-    all->share = rep->node.opt.host != NULL ? rguard__host_bundles(rep->node.opt.host) : &all->own;
+    all->share = rguard__shared_bundles(&rep->node, &all->own);
     /* The folders of a host may be links, so neither path follows from the other. */
     if ((all->drafts = realpath(rep->node.opt.dir, NULL)) == NULL ||
-        (all->dir = realpath(rguard__bundles_dir(rep, path), NULL)) == NULL) {
+        (all->dir = realpath(rguard__top_dir(&rep->node, path), NULL)) == NULL) {
         return rguard__fail(errmsg, cap, -errno, "%s: %s", rep->node.opt.dir,
                             rguard_strerror(-errno));
     }

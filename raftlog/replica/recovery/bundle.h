@@ -22,9 +22,6 @@ void rguard__bundle_note(rguard_replica *rep, const struct rguard_violation *v);
 void rguard__bundle_note_between(rguard_replica *rep, const struct rguard_violation *v);
 /* Orders a bundle likewise for the @error that the apply of @c has returned. */
 void rguard__bundle_note_error(rguard_replica *rep, const struct rguard_command *c, int error);
-/* Writes the directory of finished bundles, the replica's or its host's, into @path, which has
- * PATH_MAX bytes, and returns it. */
-const char *rguard__bundles_dir(const rguard_replica *rep, char *path);
 /* Begins a bundle that is due, and removes all if the disk is getting full. Call it at every
  * tick. */
 void rguard__bundles_tick(rguard_replica *rep);

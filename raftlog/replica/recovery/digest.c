@@ -151,8 +151,7 @@ bool rguard__recomputation_record(rguard_replica *rep, struct rguard_recomputati
 }
 
 /* Repeats the reload of a diverged replica when its pause is over. The cause may have been a
- * passing fault, which hit the last reload too. A replica that cannot reload in place restarts,
- * unless that would cost a host all its groups. */
+ * passing fault, which hit the last reload too. A replica that cannot reload in place restarts. */
 static void reload_again(rguard_replica *rep)
 {
     const struct rguard_probation *p = &rep->peers.probation;
@@ -164,7 +163,7 @@ static void reload_again(rguard_replica *rep)
         return;
     }
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND &&
-        (rep->node.opt.host != NULL ||
+        (!rguard__does(&rep->node, RGUARD_RESTARTS_TO_REBUILD) ||
          !rguard__recomputation_record(rep, rguard__recomputation_due(rep, index, pauses)))) {
         return;
     }

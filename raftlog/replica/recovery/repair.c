@@ -258,7 +258,7 @@ void rguard__disk_repair_tick(rguard_replica *rep)
     rguard__end_if_link_is_damaged(rep);
     if (rguard__repairs_itself(&rep->node) && !backs_off(rep)) {
         /* Without a state, the snapshots are being read anyway, or are known to be bad. */
-        if (rep->node.opt.host == NULL && !rguard__lacks_state(&rep->node) &&
+        if (rguard__does(&rep->node, RGUARD_SCRUBS_ITSELF) && !rguard__lacks_state(&rep->node) &&
             !rguard__scrub_tick(&rep->storage, &rep->repair.scrub)) {
             rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
             return;
@@ -392,7 +392,7 @@ void rguard__disk_repair_open(rguard_replica *rep)
     if (rep->node.seams.open_unrepairable == NULL) {
         return;
     }
-    if (rep->node.opt.host != NULL) {
+    if (!rguard__does(&rep->node, RGUARD_SCRUBS_ITSELF)) {
         rguard__group_scrubs_with(&rep->node, scrub_for_host, &rep->storage.compaction.state_bytes);
     }
     rguard__notes_load(&rep->node, &h->notes);
@@ -417,8 +417,8 @@ void rguard__disk_repair_open(rguard_replica *rep)
 
 bool rguard__resync(rguard_replica *rep)
 {
-    /* The re-sync of a running replica ends its process, which would cost a host all its groups. */
-    const bool can = rguard__repairs_itself(&rep->node) && rep->node.opt.host == NULL;
+    const bool can = rguard__repairs_itself(&rep->node) &&
+                     rguard__does(&rep->node, RGUARD_RESYNCS_WHILE_RUNNING);
     if (can && rep->node.divergence.step == RGUARD_DIVERGENCE_RELOAD) {
         rep->node.divergence.step = RGUARD_DIVERGENCE_RESYNC;
     }
@@ -429,9 +429,9 @@ bool rguard__resync(rguard_replica *rep)
 void rguard__resync_at_next_start(rguard_replica *rep, bool expects_grant)
 {
     struct rguard_notes *notes = &rep->repair.notes;
-    if (!rguard__repairs_itself(&rep->node) || rep->node.opt.host != NULL ||
-        has_no_cluster_id(rep) || !has_space_to_repair(rep) ||
-        !(expects_grant || fits_beside_quarantine(rep))) {
+    if (!rguard__repairs_itself(&rep->node) ||
+        !rguard__does(&rep->node, RGUARD_RESYNCS_WHILE_RUNNING) || has_no_cluster_id(rep) ||
+        !has_space_to_repair(rep) || !(expects_grant || fits_beside_quarantine(rep))) {
         return;
     }
     notes->flags |= RGUARD_NOTE_NO_STATE;
@@ -565,8 +565,7 @@ static void resync_tick(rguard_replica *rep)
 
 /* ---- carrying out a re-sync ------------------------------------------------------------------ */
 
-/* Stores the members, the count of re-syncs and the vote floor, before anything is discarded. A
- * group on a host also makes the copy of its log for the quarantine. */
+/* Stores the members, the count of re-syncs and the vote floor, before anything is discarded. */
 static int note_attempt(rguard_replica *rep)
 {
     struct rguard_notes *notes = &rep->repair.notes;
@@ -577,9 +576,7 @@ static int note_attempt(rguard_replica *rep)
     }
     notes->resyncs = MIN(notes->resyncs + 1, MOST_RECENT);
     int rv = rguard__notes_store(&rep->node, notes);
-    if (rv == 0 && rep->node.opt.host != NULL) {
-        rv = rguard__group_quarantine(&rep->node);
-    }
+    rv = rv != 0 ? rv : rguard__quarantine_prepare(&rep->node);
     return rv != 0 ? rv : rguard__floor_raise(&rep->node);
 }
 

@@ -78,10 +78,10 @@ static void refuse_node_directory(const rguard_replica *rep)
 {
     const struct rguard_engine *e = &rep->apply.engine;
     const struct rguard_replica_options *o = &rep->node.opt;
-    const char *dir = o->host != NULL ? rguard__host_given_dir(o->host) : o->dir;
+    const char *dir = rguard__given_dir(&rep->node);
     char scratch[PATH_MAX];
     if ((e->commit != NULL || e->view_files != NULL) && belongs_to_node(dir)) {
-        rguard__replay_end(o->host != NULL ? rguard__bundles_dir(rep, scratch) : NULL,
+        rguard__replay_end(o->host != NULL ? rguard__top_dir(&rep->node, scratch) : NULL,
                            RGUARD_REPLAY_IMPOSSIBLE,
                            "%s belongs to a node, and this engine keeps files of its own, which a "
                            "replay would replace: give the program another directory",
@@ -317,7 +317,7 @@ void rguard__replay_run(rguard_replica *rep)
     if (rep->node.opt.host != NULL && group != rep->node.opt.group) {
         return;
     }
-    (void)rguard__bundles_dir(rep, r.scratch);
+    (void)rguard__top_dir(&rep->node, r.scratch);
     refuse_node_state(&r);
     if (rguard__backup_read_file(&r.bundle, rguard__replay_file(), &sink, why, sizeof why) != 0) {
         rguard__replay_end(r.scratch, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);

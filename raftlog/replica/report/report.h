@@ -30,6 +30,8 @@ struct rguard_report
 {
     struct rguard_replica_info info;
     const struct rguard_replica_options *options;
+    /* True if the status is to note a slow disk. */
+    bool notes_slowness;
     const struct rguard_monitor *monitor;
     const struct rguard_slow_entry *slow;
     bool leads, muted, repairing, disk_full, not_deterministic;

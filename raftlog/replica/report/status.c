@@ -168,7 +168,7 @@ static void of_symptoms(const struct rguard_report *r, struct rguard_status_repl
 {
     const struct rguard_symptoms *s = &r->monitor->symptoms;
     const uint64_t ago_ms = rguard__system_ms() - s->bad_frame_ms;
-    if (s->slow_writes >= SLOW_WRITES && r->options->host == NULL) {
+    if (s->slow_writes >= SLOW_WRITES && r->notes_slowness) {
         NOTE("slow_disk", "its last %" PRIu64 " writes were slow; the latest took %" PRIu64 " ms",
              s->slow_writes, s->write_ms);
     }
