@@ -3,8 +3,8 @@
  * is left open. */
 #include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
+#include "raftlog/multiraft/bundle_replay.h"
 #include "raftlog/multiraft/multiraft.h"
-#include "raftlog/multiraft/replay.h"
 #include "raftlog/storage/group.h"
 #include "wal/disk/data_dir.h"
 

@@ -15,7 +15,7 @@
  *
  * libraft may also pass entries without the engine, which then waits at node.engine_waits_at. It does
  * so while the replica is blocked or has no state, before a member's snapshot is loaded, and when a
- * leader with a backlog is deposed. The engine catches up in slices (replay.c), and libraft is
+ * leader with a backlog is deposed. The engine catches up in slices (backlog.c), and libraft is
  * shown no new commit index meanwhile.
  *
  * A slow engine holds nothing up by itself. Its entries leave memory (libraft/log_memory.c), it takes a

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Each violation leaves a bundle: one file with its record, a snapshot, and the entries up to the
- * guilty one (docs/testing/replay.md). bundle.c makes bundles, and replay.c applies one. The
- * functions of bundle.c do nothing for a replica that makes none, such as a simulated one. */
+ * guilty one (docs/testing/replay.md). bundle.c makes bundles, and bundle_replay.c applies one.
+ * The functions of bundle.c do nothing for a replica that makes none, such as a simulated one. */
 #ifndef RGUARD_RAFTLOG_BUNDLE_H
 #define RGUARD_RAFTLOG_BUNDLE_H
 
@@ -36,7 +36,7 @@ void rguard__bundles_retain(rguard_replica *rep, struct rguard_put *put);
  * tick. */
 void rguard__bundles_finish(rguard_replica *rep);
 
-/* ---- replay.c -------------------------------------------------------------------------------- */
+/* ---- bundle_replay.c ------------------------------------------------------------------------- */
 
 /* Changes the options and seams of a replica that is being opened for a replay, so that it has no
  * network and a scratch directory. It ends the process if the replay would be unsafe. */

@@ -2,7 +2,7 @@
 /* In a replay a host has a scratch directory and no network. Its groups open as usual. The start of
  * the bundle's group applies the bundle and ends the process, and the start of any other does
  * nothing. */
-#include "raftlog/multiraft/replay.h"
+#include "raftlog/multiraft/bundle_replay.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

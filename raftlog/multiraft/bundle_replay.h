@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A host in a replay (replica/recovery/replay.c). */
-#ifndef RGUARD_RAFTLOG_MULTIRAFT_REPLAY_H
-#define RGUARD_RAFTLOG_MULTIRAFT_REPLAY_H
+/* A host in a replay (replica/recovery/bundle_replay.c). */
+#ifndef RGUARD_RAFTLOG_MULTIRAFT_BUNDLE_REPLAY_H
+#define RGUARD_RAFTLOG_MULTIRAFT_BUNDLE_REPLAY_H
 
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/net/transport_null.h"
