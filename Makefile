@@ -171,8 +171,10 @@ FOREIGN  := $(wildcard $(LAYERS:%=%/*/foreign.c))
 PRELOAD  := raftlog/uv_storage/preload.c
 PRELOADS := librguard-foreign.so librguard-storage.so
 
-# The library is every other file of every module but tool/ and heap/, and the files for the installed version of libraft.
-LIB_SRC  := $(filter-out $(LAYERS:%=%/tool/%) guard/heap/% $(FOREIGN) $(PRELOAD),$(wildcard $(LAYERS:%=%/*.c) $(LAYERS:%=%/*/*.c)))
+# These folders have the tools, and the libraries that are installed beside the core.
+NOT_CORE := $(LAYERS:%=%/tool) guard/heap $(addprefix raftlog/,main test_node resp)
+# The library is every other file of every other module, and the files for the installed version of libraft.
+LIB_SRC  := $(filter-out $(NOT_CORE:%=%/%) $(FOREIGN) $(PRELOAD),$(wildcard $(LAYERS:%=%/*.c) $(LAYERS:%=%/*/*.c)))
 LIB_SRC  += $(wildcard raftlog/replica/*/*.c $(LIBRAFT_VERSION:%=raftlog/libraft/%/*.c))
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 
@@ -276,7 +278,8 @@ uninstall-lib:
 built:
 	+@$(PARALLEL) all
 
-RULES    := guard/heap/heap.mk deploy/parts.mk failpoints/tool/tool.mk raftlog/tool/tools.mk examples/examples.mk \
+RULES    := guard/heap/heap.mk deploy/parts.mk failpoints/tool/tool.mk \
+    raftlog/main/main.mk raftlog/test_node/test_node.mk raftlog/tool/tools.mk examples/examples.mk \
     tests/tests.mk tests/system/system.mk tests/system/engines/engines.mk \
     tests/sim/sim.mk tests/fuzz/fuzz.mk tests/bench/bench.mk deploy/install.mk
 include $(RULES)

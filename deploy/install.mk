@@ -22,12 +22,13 @@ LIBEXEC := rguard-converge rguard-kv example-node example-sqlite example-sqlite-
 COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
-    $(addsuffix /README.md,guard/heap raftlog/libraft raftlog/replica raftlog/tool/converge raftlog/tool/kv raftlog/tool/main tests/sim tests/bench tests/bench/*) \
+    $(addsuffix /README.md,guard/heap raftlog/libraft raftlog/replica raftlog/tool/converge raftlog/tool/kv raftlog/main tests/sim tests/bench tests/bench/*) \
     deploy/manuals/*.txt asan-ci/recipes/* raftlog/bindings/cpp/*.hpp $(addprefix raftlog/bindings/rust/,Cargo.toml *.rs src/*.rs) \
     raftlog/tool/kv/lmdb/store.c raftlog/tool/wal/tool.h raftlog/tool/status/status.h \
     $(wildcard $(foreach f,*.[ch] *.[ch]pp *.go go.mod *.rs Cargo.toml README.md,examples/$f examples/*/$f examples/*/src/$f))
 # A document that has moved leaves a link where an earlier release installed it. Each word is OLD:NEW.
-MOVED    := examples/cpp/raftguard.hpp:raftlog/bindings/cpp/raftguard.hpp \
+MOVED    := raftlog/tool/main/README.md:raftlog/main/README.md \
+    examples/cpp/raftguard.hpp:raftlog/bindings/cpp/raftguard.hpp \
     $(foreach f,README.md lmdb/store.c,examples/kv/$f:raftlog/tool/kv/$f) \
     $(foreach m,node.c:server.cpp server.c:server.cpp store.c:store.cpp store.h:store.hpp,examples/rocksdb/$(subst :,:examples/rocksdb/,$m))
 

@@ -78,8 +78,8 @@ GROUP_ci     := $(GROUP_common) languages kernels clients installed install mode
 JOB_NAMES    := $(sort $(patsubst WANTED_%,%,$(patsubst NEEDED_%,%,$(filter NEEDED_% WANTED_%,$(.VARIABLES)))))
 
 # $(call job_of,SOURCE) is the job whose packages it takes to compile that source.
-job_of = $(firstword $(if $(filter raftlog/tool/main/port,$(1)),main) \
-    $(if $(filter raftlog/tool/test_node/% raftlog/tool/common/% raftlog/tool/main/%,$(1)),lib) \
+job_of = $(firstword $(if $(filter raftlog/main/port,$(1)),main) \
+    $(if $(filter raftlog/test_node/% raftlog/resp/% raftlog/main/%,$(1)),lib) \
     $(if $(findstring /tool/,$(1))$(filter examples/sqlite/%,$(1)),build) \
     $(if $(filter guard/% failpoints/%,$(1)),guard) $(if $(filter wal/%,$(1)),wal) lib)
 

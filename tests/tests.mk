@@ -39,7 +39,7 @@ $(B)/tests/unit/test_wal_shared: $(call objects,tests/unit/test_wal_shared.c $(S
 
 # The tests of rguard-converge are linked with all of it but its main(). The rule names its targets, because make 4.4
 # would prefer the pattern rule above.
-CONVERGE_OBJ := $(filter-out %/main.o,$(call objects,raftlog/tool/converge/*.c raftlog/tool/common/resp.c guard/tool/json.c))
+CONVERGE_OBJ := $(filter-out %/main.o,$(call objects,raftlog/tool/converge/*.c raftlog/resp/resp.c guard/tool/json.c))
 $(B)/obj/tests/unit/test_converge_%.o: CPPFLAGS += -Iraftlog/tool/converge
 $(filter $(B)/tests/unit/test_converge_%,$(C_TESTS)): $(B)/%: $(B)/obj/%.o $(CONVERGE_OBJ) $(B)/libraftguard.a
 	$(call link,-lcmocka -ljson-c -lm)

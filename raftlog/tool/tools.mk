@@ -6,16 +6,12 @@ SMALL_TOOLS := $(basename $(notdir $(wildcard raftlog/tool/rguard-*.c)))
 $(foreach name,$(SMALL_TOOLS),$(call program,$(name),raftlog/tool/$(name).c guard/tool/json.c,-ljson-c))
 $(addprefix $(B)/bin/rguard-,status member reject): $(call objects,raftlog/tool/status/*.c)
 
-include raftlog/tool/main/main.mk
-
-KV_SRC   := $(MAIN_PARTS) $(wildcard raftlog/tool/kv/*.c raftlog/tool/kv/*/*.c raftlog/tool/common/*.c raftlog/tool/status/*.c guard/tool/json.c)
+KV_SRC   := $(MAIN_PARTS) $(wildcard raftlog/tool/kv/*.c raftlog/tool/kv/*/*.c raftlog/resp/resp.c raftlog/tool/status/*.c guard/tool/json.c)
 $(call program,rguard-kv,$(KV_SRC),-ljson-c -lmicrohttpd -llmdb)
 $(call program,rguard-wal,raftlog/tool/wal/*.c guard/tool/json.c,-ljson-c -llz4)
-$(call program,rguard-converge,raftlog/tool/converge/*.c raftlog/tool/common/resp.c guard/tool/json.c,-ljson-c -lm)
+$(call program,rguard-converge,raftlog/tool/converge/*.c raftlog/resp/resp.c guard/tool/json.c,-ljson-c -lm)
 
 tools: $(addprefix $(B)/bin/,$(SMALL_TOOLS) rguard-kv rguard-wal rguard-converge)
-
-include raftlog/tool/test_node/test_node.mk
 
 # ---- measuring recovery
 

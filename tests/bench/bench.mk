@@ -26,7 +26,7 @@ benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare $(BENCH_TOOLS)
 HAVE_FIU := $(call have,fiu-control.h,1)
 $(B)/obj/tests/bench/%.o: CPPFLAGS += -Iguard -Iwal $(if $(HAVE_FIU),-DRGUARD_HAVE_FIU)
 # It shares the description of the machine and the statistics with rguard-converge.
-BENCH_SRC := tests/bench/*.c raftlog/tool/common/resp.c guard/tool/json.c \
+BENCH_SRC := tests/bench/*.c raftlog/resp/resp.c guard/tool/json.c \
     $(patsubst %,raftlog/tool/converge/%.c,machine reply stats text)
 $(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -ljson-c -lm)
 
@@ -34,7 +34,7 @@ $(call program,rguard-wal-compare,tests/bench/compare/*.c guard/tool/json.c,-ljs
 $(call program,rguard-bench-counter,tests/bench/cluster/counter.c)
 $(call program,rguard-bench-delay,tests/bench/cluster/delay.c)
 $(call program,rguard-bench-floor,tests/bench/cluster/floor.c)
-$(call program,rguard-bench-table,tests/bench/cluster/table.c tests/bench/cluster/submit.c raftlog/tool/common/resp.c raftlog/tool/common/address.c,$(EXAMPLE_HEAP))
+$(call program,rguard-bench-table,tests/bench/cluster/table.c tests/bench/cluster/submit.c raftlog/resp/resp.c raftlog/main/address.c,$(EXAMPLE_HEAP))
 $(B)/bin/rguard-bench-table: $(EXAMPLE_HEAP)
 
 bench: $(BUILD)/has-bench

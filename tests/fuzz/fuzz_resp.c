@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Requests from clients, arriving in pieces whose size byte 0 decides, and replies from servers. */
 #include "fuzz.h"
-#include "raftlog/tool/common/resp.h"
+#include "raftlog/resp/resp.h"
 
 #include <string.h>
 

@@ -4,7 +4,7 @@
 
 /* The target includes the reader's source, so that it can give it a stream and see its table. */
 #define rguard_stream_read read_input
-#include "raftlog/tool/test_node/numbered.c"
+#include "raftlog/test_node/numbered.c"
 
 static const uint8_t *input;
 static size_t unread;

@@ -20,9 +20,10 @@ ORDER = {
     "guard/heap": "checks .",
     "failpoints": ". language sites control tool|chaos",
     "wal": ". disk log recovery repair shared",
-    "raftlog": ". node libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage tool|bindings",
+    "raftlog": ". node libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage "
+               "main|resp test_node|tool|bindings",
     "raftlog/bindings": "cpp|rust",
-    "raftlog/tool": "common|status|wal main .|kv|test_node converge",
+    "raftlog/tool": "status|wal .|kv converge",
     "raftlog/tool/converge": ".|baseline",
     "raftlog/tool/kv": "data|support arena|lmdb|tool backend server .",
     "examples": ".|*",

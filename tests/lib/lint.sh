@@ -71,11 +71,12 @@ if grep -rnP 'node(\.|->)state(\.\w+)? = ' raftlog --exclude=state.c; then
     complain "only node/state.c changes the state of a node"
 fi
 
-# only_in PATTERN FILES...: no other C file of raftlog, but those of its tools, has a match of PATTERN
+not_core='--exclude-dir=tool --exclude-dir=main --exclude-dir=test_node'
+# only_in PATTERN FILES...: no other C file of the core of raftlog has a match of PATTERN
 only_in() {
     pattern=$1
     shift
-    matches=$(grep -rlP "$pattern" raftlog --include='*.c' --exclude-dir=tool)
+    matches=$(grep -rlP "$pattern" raftlog --include='*.c' $not_core)
     for f in $matches; do
         case " $* " in
             *" ${f#raftlog/} "*) ;;
@@ -92,7 +93,7 @@ only_in 'rguard__handover_(send|planned)\(' protocol/handover.c replica/handover
 only_in 'rguard__handover_warn\(' protocol/handover.c replica/failed_entry/warning.c
 
 if grep -rnP '\b(secure_|uv_os_)?getenv *\(' guard failpoints wal raftlog --include='*.[ch]' --include='*.hpp' \
-    --exclude-dir=tool --exclude=environment.h; then
+    $not_core --exclude=environment.h; then
     complain "the libraries read variables with rguard__getenv(), which a program with raised privileges can trust"
 fi
 

@@ -29,7 +29,7 @@ $(B)/obj/tests/sim/sim_main.o: CPPFLAGS += -DRGUARD_SIM_COMMIT='"$(COMMIT)"'
 ifeq ($(VARIANT),coverage)
 $(B)/obj/tests/sim/sim_run.o: CPPFLAGS += -DSIM_COVERAGE
 endif
-$(call program,rguard-sim,$(SIM_SRC) $(SIM_DISK) $(addprefix raftlog/tool/kv/,arena/*.c data/*.c) raftlog/tool/common/resp.c,$$(SIM_WRAPS))
+$(call program,rguard-sim,$(SIM_SRC) $(SIM_DISK) $(addprefix raftlog/tool/kv/,arena/*.c data/*.c) raftlog/resp/resp.c,$$(SIM_WRAPS))
 
 # rguard-wal-oracle runs the log alone on the simulated disk.
 $(call program,rguard-wal-oracle,$(filter-out $(SIM_SRC),$(wildcard tests/sim/*.c)))

@@ -2,7 +2,7 @@
 
 /* The request parser: whole, byte by byte, with every cap, and against seeded garbage. */
 
-#include "raftlog/tool/common/resp.h"
+#include "raftlog/resp/resp.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

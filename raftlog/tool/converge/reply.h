@@ -7,7 +7,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "raftlog/tool/common/resp.h"
+#include "raftlog/resp/resp.h"
 
 /* A client for the codec of resp.h, and helpers for sockets on 127.0.0.1. */
 

@@ -8,13 +8,13 @@
  * Invariant: whatever can be refused is refused before the step that could do damage: nothing is
  * opened on a bad option, and the directory is not touched when the RESP port is taken. */
 
+#include "raftlog/main/parts.h"
 #include "raftlog/tool/kv/arena/engine.h"
 #include "raftlog/tool/kv/backend/backend.h"
 #include "raftlog/tool/kv/server/server.h"
 #include "raftlog/tool/kv/support/log.h"
 #include "raftlog/tool/kv/support/options.h"
 #include "raftlog/tool/kv/tool/tools.h"
-#include "raftlog/tool/main/parts.h"
 
 #include <errno.h>
 #include <raftguard/failpoint.h>
@@ -98,7 +98,7 @@ static int run_node(int argc, char **argv)
     }
     signal(SIGXFSZ, SIG_IGN); /* Standard error may be a file at its size limit. */
     if (RGUARD_FP_IF("kv/ballast", "at the start: 1 GiB more resident") && !take_ballast(1 << 30)) {
-        return kv_complain(EXIT_FAILURE, "kv/ballast", strerror(errno));
+        return log_complain(EXIT_FAILURE, "kv/ballast", strerror(errno));
     }
     if ((rc = rguard__process_trace()) >= 0) {
         return rc;
@@ -125,13 +125,13 @@ int main(int argc, char **argv)
                  {"member", kv_tool_member},
                  {"status", kv_tool_status},
                  {"reject", kv_tool_reject}};
-    kv_log_name("rguard-kv");
+    log_set_program("rguard-kv");
     act_as_process_1();
     for (size_t i = 0; argc > 1 && i < sizeof tools / sizeof tools[0]; i++) {
         if (strcmp(argv[1], tools[i].name) == 0) {
             int code = tools[i].run(argc - 1, argv + 1);
             return fflush(stdout) == 0 ? code
-                                       : kv_complain(EXIT_FAILURE, "output", strerror(errno));
+                                       : log_complain(EXIT_FAILURE, "output", strerror(errno));
         }
     }
     return run_node(argc, argv);
@@ -442,7 +442,7 @@ static int run(struct program *p, const struct kv_settings *set)
         rguard_port_close();
         p->disk_full = rc == -ENOSPC || rc == -EDQUOT;
         if (!p->disk_full || !p->waited) {
-            kv_log_plain("%s%s", errmsg, p->disk_full ? "; waiting for room" : "");
+            log_plain("%s%s", errmsg, p->disk_full ? "; waiting for room" : "");
         }
         p->code = EXIT_FAILURE;
     } else {

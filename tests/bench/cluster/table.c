@@ -33,8 +33,8 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "raftlog/tool/common/address.h"
-#include "raftlog/tool/common/resp.h"
+#include "raftlog/main/address.h"
+#include "raftlog/resp/resp.h"
 #include "submit.h"
 
 #define KEY_BYTES  16u
@@ -373,7 +373,7 @@ static void *serve(void *client)
 static unsigned positive(const char *text)
 {
     uint64_t n;
-    if (text == NULL || !kv_number(text, 1, INT32_MAX, &n)) {
+    if (text == NULL || !decimal_parse(text, 1, INT32_MAX, &n)) {
         errx(EX_USAGE, "%s", usage);
     }
     return (unsigned)n;
@@ -442,8 +442,8 @@ static int listen_at(const char *address)
 {
     struct addrinfo *a;
     struct sockaddr_storage at = {0};
-    const char *wrong = kv_address_resolve(address, &a);
-    if (wrong != NULL || !kv_address_is_loopback(memcpy(&at, a->ai_addr, a->ai_addrlen))) {
+    const char *wrong = address_resolve(address, &a);
+    if (wrong != NULL || !address_is_loopback(memcpy(&at, a->ai_addr, a->ai_addrlen))) {
         errx(EX_USAGE, "--listen %s: %s", address, wrong != NULL ? wrong : "not on loopback");
     }
     const int fd = socket(a->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0), on = 1;

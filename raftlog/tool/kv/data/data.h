@@ -2,7 +2,7 @@
 #ifndef KV_DATA_H
 #define KV_DATA_H
 
-#include "raftlog/tool/common/resp.h"
+#include "raftlog/resp/resp.h"
 #include "store.h"
 
 /* The commands on keys: their table, and how an entry or a read is run on any store. */

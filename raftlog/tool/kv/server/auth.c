@@ -104,7 +104,7 @@ void kv_auth_cancel(struct client *c)
 /* Returns where the serial number of the last failed login from the host of @c is kept. */
 static uint64_t *last_failure(const struct client *c)
 {
-    return &c->server->auth.last_failure[kv_address_hash(&c->from) % AUTH_HOSTS];
+    return &c->server->auth.last_failure[address_hash(&c->from) % AUTH_HOSTS];
 }
 
 /* Logs the client in or counts a failure, and writes the reply. */

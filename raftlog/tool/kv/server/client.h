@@ -3,7 +3,7 @@
 #define KV_CLIENT_H
 
 #include "context.h"
-#include "raftlog/tool/common/address.h"
+#include "raftlog/main/address.h"
 #include "raftlog/tool/kv/support/tls.h"
 #include "raftlog/tool/kv/support/users.h"
 #include "server.h"

@@ -55,7 +55,7 @@ unsigned kv_slot_of_entry(const struct client *c, const void *entry)
 struct node
 {
     uint64_t id;
-    char name[ID_CAP], host[KV_HOST_CAP];
+    char name[ID_CAP], host[HOST_CAP];
     uint16_t port;
 };
 
@@ -70,7 +70,7 @@ static void add_node(struct shard *shard, uint64_t id, const char *announce)
 {
     struct node *node = &shard->nodes[shard->n];
     if (shard->n <= RGUARD_MAX_MEMBERS && announce != NULL &&
-        kv_address_split(announce, node->host, &node->port)) {
+        address_split(announce, node->host, &node->port)) {
         node->id = id;
         snprintf(node->name, sizeof node->name, ID, id);
         shard->n++;

@@ -14,7 +14,7 @@
 #include "context.h"
 
 #include "guard/support/testing.h"
-#include "raftlog/tool/common/address.h"
+#include "raftlog/main/address.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -169,9 +169,9 @@ int kv_propose_reap(struct kv_context *ctx, struct kv_workspace *workspace, int6
 
 static void reply_moved(const char *leader, struct kv_failure f, struct resp_out *out)
 {
-    char host[KV_HOST_CAP];
+    char host[HOST_CAP];
     uint16_t port;
-    if (!f.brackets && kv_address_split(leader, host, &port)) {
+    if (!f.brackets && address_split(leader, host, &port)) {
         resp_error(out, "MOVED %u %s:%u", f.slot, host, port);
     } else {
         resp_error(out, "MOVED %u %s", f.slot, leader);

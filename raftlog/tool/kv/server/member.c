@@ -103,9 +103,9 @@ void kv_serve_member(struct call *call)
     struct client *c = call->client;
     const struct kv_slice *argv = call->argv;
     const unsigned argc = call->argc;
-    char text[KV_CHANGE_WORDS][KV_ADDRESS_CAP] = {""}, *words[] = {text[0], text[1], text[2]};
+    char text[KV_CHANGE_WORDS][ADDRESS_CAP] = {""}, *words[] = {text[0], text[1], text[2]};
     for (unsigned i = 1; i < argc && i <= KV_CHANGE_WORDS; i++) {
-        if (argv[i].len < KV_ADDRESS_CAP && memchr(argv[i].data, '\0', argv[i].len) == NULL) {
+        if (argv[i].len < ADDRESS_CAP && memchr(argv[i].data, '\0', argv[i].len) == NULL) {
             /* A bad word stays empty, and is refused. */
             memcpy(text[i - 1], argv[i].data, argv[i].len);
         }

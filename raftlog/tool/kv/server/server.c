@@ -78,14 +78,14 @@ static int choose_address(struct kv_server *s, const struct kv_server_options *o
                           size_t cap)
 {
     struct addrinfo *found = NULL;
-    const char *wrong = kv_address_resolve(o->listen, &found);
+    const char *wrong = address_resolve(o->listen, &found);
     if (wrong != NULL) {
         snprintf(errmsg, cap, "%s: %s", o->listen, wrong);
         return -EINVAL;
     }
     memcpy(&s->address, found->ai_addr, found->ai_addrlen);
     freeaddrinfo(found);
-    if (kv_address_is_loopback(&s->address) || (o->files.cert != NULL && o->files.users != NULL)) {
+    if (address_is_loopback(&s->address) || (o->files.cert != NULL && o->files.users != NULL)) {
         return 0;
     }
     if (!o->one_machine || o->files.cert != NULL || o->files.users != NULL) {
@@ -268,9 +268,9 @@ static bool is_local(const struct client *c)
 {
     struct sockaddr_storage to;
     int len = sizeof to;
-    return kv_address_is_loopback(&c->from) ||
+    return address_is_loopback(&c->from) ||
            (uv_tcp_getsockname(&c->tcp, (struct sockaddr *)&to, &len) == 0 &&
-            kv_address_same_host(&c->from, &to));
+            address_same_host(&c->from, &to));
 }
 
 /* Returns the error with which the new connection @c is refused, or NULL if it may stay. */

@@ -5,6 +5,6 @@ void kv_log(int level, const char *fmt, ...)
 {
     va_list ap;
     va_start(ap, fmt);
-    kv_vsay(level, fmt, ap);
+    log_vsay(level, fmt, ap);
     va_end(ap);
 }

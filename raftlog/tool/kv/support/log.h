@@ -2,9 +2,9 @@
 #ifndef KV_LOG_H
 #define KV_LOG_H
 
-#include "raftlog/tool/common/log.h"
+#include "raftlog/main/log_lines.h"
 
-/* Works as kv_say(). A program that borrows a backend of rguard-kv may define it otherwise. */
+/* Works as log_say(). A program that borrows a backend of rguard-kv may define it otherwise. */
 void kv_log(int level, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
 
 #endif

@@ -21,8 +21,8 @@ const char *kv_change_parse(char *const *words, unsigned n, struct kv_change *ch
         return wrong;
     }
     if (what->address != NULL) {
-        if (!kv_address(what->address, change->address)) {
-            return KV_NO_ADDRESS;
+        if (!address_normalize(what->address, change->address)) {
+            return MALFORMED_ADDRESS;
         }
         what->address = change->address;
     }
@@ -32,14 +32,14 @@ const char *kv_change_parse(char *const *words, unsigned n, struct kv_change *ch
 
 static const char *printable(const char *address)
 {
-    char unused[KV_ADDRESS_CAP];
-    bool fits = address != NULL && strlen(address) < KV_ADDRESS_CAP;
-    return fits && kv_address(address, unused) ? address : "-";
+    char unused[ADDRESS_CAP];
+    bool fits = address != NULL && strlen(address) < ADDRESS_CAP;
+    return fits && address_normalize(address, unused) ? address : "-";
 }
 
 void kv_member_list_line(void *out, const struct rguard_member *m)
 {
-    char line[2 * KV_ADDRESS_CAP + 128];
+    char line[2 * ADDRESS_CAP + 128];
     snprintf(line, sizeof line,
              "id=%" PRIu64
              " address=%s announce=%s votes=%d leads=%d alive=%d learns=%d "
@@ -66,7 +66,7 @@ static bool take_flag(char **line, const char *key, bool *flag)
 
 static bool parse_line(char *line, struct kv_member *m)
 {
-    if (!kv_number(take(&line, "id="), 1, UINT64_MAX, &m->id)) {
+    if (!decimal_parse(take(&line, "id="), 1, UINT64_MAX, &m->id)) {
         return false;
     }
     m->state[0] = '\0';
@@ -74,7 +74,7 @@ static bool parse_line(char *line, struct kv_member *m)
     snprintf(m->announce, sizeof m->announce, "%s", printable(take(&line, "announce=")));
     return take_flag(&line, "votes=", &m->votes) && take_flag(&line, "leads=", &m->leads) &&
            take_flag(&line, "alive=", &m->alive) && take_flag(&line, "learns=", &m->learns) &&
-           kv_number(take(&line, "lag="), 0, UINT64_MAX, &m->lag);
+           decimal_parse(take(&line, "lag="), 0, UINT64_MAX, &m->lag);
 }
 
 bool kv_member_list_parse(char *text, struct kv_member_list *list)

@@ -2,8 +2,8 @@
 #ifndef KV_MEMBER_LIST_H
 #define KV_MEMBER_LIST_H
 
-#include "raftlog/tool/common/address.h"
-#include "raftlog/tool/common/resp.h"
+#include "raftlog/main/address.h"
+#include "raftlog/resp/resp.h"
 
 #include <raftguard/raftlog.h>
 
@@ -16,15 +16,15 @@
 struct kv_change
 {
     struct rguard_change what; /* what.address points to the field below. */
-    char address[KV_ADDRESS_CAP];
-    char text[KV_ADDRESS_CAP + 64]; /* This is the change in words, such as "replace 2 4". */
+    char address[ADDRESS_CAP];
+    char text[ADDRESS_CAP + 64]; /* This is the change in words, such as "replace 2 4". */
 };
 
 struct kv_member
 {
     uint64_t id, lag;
     /* An address that is not known is "-". */
-    char address[KV_ADDRESS_CAP], announce[KV_ADDRESS_CAP];
+    char address[ADDRESS_CAP], announce[ADDRESS_CAP];
     bool votes, leads, alive, learns; /* learns is true for a recovering member. */
     char state[16];                   /* This is the member's reply to MEMBER STATE, or is empty. */
 };

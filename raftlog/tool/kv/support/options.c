@@ -37,7 +37,7 @@ static const char *take_path(void *user, const char *text)
 static const char *take_count(void *user, const char *text)
 {
     (void)user;
-    return kv_number(text, 0, 1u << 30, &(uint64_t){0}) ? NULL : "not a number";
+    return decimal_parse(text, 0, 1u << 30, &(uint64_t){0}) ? NULL : "not a number";
 }
 
 static const char *among(const char *text, const char *choices)
@@ -87,9 +87,9 @@ static bool is_given(const char *flag, const char *choice)
 }
 
 /* Returns @address, which may be NULL, in the spelling that a cluster of rguard-kv stores. */
-static const char *respell(const char *address, char out[KV_ADDRESS_CAP])
+static const char *respell(const char *address, char out[ADDRESS_CAP])
 {
-    return address != NULL && kv_address(address, out) ? out : NULL;
+    return address != NULL && address_normalize(address, out) ? out : NULL;
 }
 
 /* Earlier releases ran with any value in these variables, so a wrong one gets only a warning. */
@@ -99,8 +99,8 @@ static void read_environment(struct kv_settings *set)
     uint64_t us = 0;
     if (stretch.len > 0 && rguard__word_choice(stretch, "off") < 0 &&
         !rguard__word_number(stretch, INT64_MAX, &us)) {
-        kv_log_plain("RGUARD_KV_STRETCH: '%s' is no number of microseconds, and ignored",
-                     stretch.text);
+        log_plain("RGUARD_KV_STRETCH: '%s' is no number of microseconds, and ignored",
+                  stretch.text);
     }
     set->stretch_us = (int64_t)us;
     rguard__warn_of_unknown("RGUARD_KV_DETECT", "quarantine audit seal on off");
@@ -112,7 +112,7 @@ static void complete(struct kv_settings *set)
     struct rguard_replica_options *o = &set->shared;
     uint64_t image_every = 256;
     if (rguard_flag_value("image-every") != NULL) {
-        (void)kv_number(rguard_flag_value("image-every"), 0, UINT32_MAX, &image_every);
+        (void)decimal_parse(rguard_flag_value("image-every"), 0, UINT32_MAX, &image_every);
     }
     o->image_every = (unsigned)image_every;
     o->election_ms = o->election_ms != 0 ? o->election_ms : 1000;
@@ -173,7 +173,7 @@ static int check(const struct kv_settings *set)
     };
     for (size_t i = 0; i < sizeof rules / sizeof *rules; i++) {
         if (rules[i].is_wrong) {
-            return kv_complain(EXIT_USAGE, rules[i].what, rules[i].why);
+            return log_complain(EXIT_USAGE, rules[i].what, rules[i].why);
         }
     }
     return -1;

@@ -2,9 +2,9 @@
 #ifndef KV_OPTIONS_H
 #define KV_OPTIONS_H
 
-#include "raftlog/tool/common/address.h"
-#include "raftlog/tool/common/log.h"
-#include "raftlog/tool/main/parts.h"
+#include "raftlog/main/address.h"
+#include "raftlog/main/log_lines.h"
+#include "raftlog/main/parts.h"
 
 /* A node's command line. */
 
@@ -14,9 +14,9 @@ struct kv_settings
     /* This has the flags that all nodes share. Its addresses point to the fields below. */
     struct rguard_replica_options shared;
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
-    char listen[KV_ADDRESS_CAP], peer_address[RGUARD_MAX_MEMBERS][KV_ADDRESS_CAP];
-    char address[KV_ADDRESS_CAP], bind[KV_ADDRESS_CAP], join[KV_ADDRESS_CAP];
-    char metrics[KV_ADDRESS_CAP];
+    char listen[ADDRESS_CAP], peer_address[RGUARD_MAX_MEMBERS][ADDRESS_CAP];
+    char address[ADDRESS_CAP], bind[ADDRESS_CAP], join[ADDRESS_CAP];
+    char metrics[ADDRESS_CAP];
     const char *events, *client_cert, *client_key, *users;
     int64_t stretch_us; /* This is from RGUARD_KV_STRETCH. */
     bool bare, lmdb, unguarded, exit_when_removed;

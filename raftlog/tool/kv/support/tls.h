@@ -2,7 +2,7 @@
 #ifndef KV_TLS_H
 #define KV_TLS_H
 
-#include "raftlog/tool/common/resp.h"
+#include "raftlog/resp/resp.h"
 
 #include <openssl/ssl.h>
 #include <raftguard/credentials.h>

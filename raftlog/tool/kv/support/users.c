@@ -10,7 +10,7 @@
 #include "log.h"
 
 #include "guard/support/words.h"
-#include "raftlog/tool/common/address.h"
+#include "raftlog/main/address.h"
 
 #include <ctype.h>
 #include <errno.h>
@@ -73,7 +73,7 @@ static const char *take_line(char *line, struct kv_users *users)
     if (wrong != NULL) {
         return wrong;
     }
-    if (!kv_number(field[3], 1000, 10000000, &rounds)) {
+    if (!decimal_parse(field[3], 1000, 10000000, &rounds)) {
         return "not 1000 to 10000000 rounds";
     }
     if (!from_hex(field[4], user.salt, sizeof user.salt) ||
@@ -192,7 +192,7 @@ const char *kv_password_read(FILE *file, struct kv_password *password)
 void kv_password_warn(const struct kv_password *password, const char *from)
 {
     if (isblank((unsigned char)password->text[password->len - 1])) {
-        kv_log_plain("%s:1: the blank at the end is part of the password", from);
+        log_plain("%s:1: the blank at the end is part of the password", from);
     }
 }
 

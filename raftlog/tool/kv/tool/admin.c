@@ -25,14 +25,14 @@
 
 int kv_admin_add_node(struct kv_admin *e, const char *address)
 {
-    char unused[KV_ADDRESS_CAP];
+    char unused[ADDRESS_CAP];
     for (unsigned i = 0; i < e->n_nodes; i++) {
         if (strcmp(e->nodes[i], address) == 0) {
             return (int)i;
         }
     }
-    if (e->n_nodes == KV_MAX_NODES || strlen(address) >= KV_ADDRESS_CAP ||
-        !kv_address(address, unused)) {
+    if (e->n_nodes == KV_MAX_NODES || strlen(address) >= ADDRESS_CAP ||
+        !address_normalize(address, unused)) {
         return -1;
     }
     memmove(e->nodes[e->n_nodes], address, strlen(address) + 1);
@@ -53,7 +53,7 @@ static void note_error(struct kv_admin *e, const char *what)
 {
     char text[sizeof e->last_error];
     if (e->last_error[0] == '\0' || kv_now_ms() < e->conn.deadline_ms) {
-        snprintf(text, sizeof text, "%.*s: %.500s", KV_ADDRESS_CAP, e->nodes[e->at], what);
+        snprintf(text, sizeof text, "%.*s: %.500s", ADDRESS_CAP, e->nodes[e->at], what);
         memcpy(e->last_error, text, sizeof text);
     }
 }
@@ -67,7 +67,7 @@ static bool pause_before_retry(struct kv_admin *e, const char *last_error)
     if (kv_now_ms() + PAUSE_MS < e->conn.deadline_ms) {
         return true;
     }
-    (void)kv_complain(EXIT_TIMEOUT, "timed out", e->last_error);
+    (void)log_complain(EXIT_TIMEOUT, "timed out", e->last_error);
     return false;
 }
 
@@ -83,7 +83,7 @@ static void try_next_node(struct kv_admin *e)
 static int take_member_list(struct kv_admin *e)
 {
     if (!kv_member_list_parse(e->conn.text, &e->members)) {
-        return kv_complain(EXIT_FAILURE, e->nodes[e->at], "its reply is no list of members");
+        return log_complain(EXIT_FAILURE, e->nodes[e->at], "its reply is no list of members");
     }
     for (unsigned i = 0; i < e->members.n; i++) {
         (void)kv_admin_add_node(e, e->members.all[i].announce);
@@ -104,7 +104,7 @@ int kv_admin_list(struct kv_admin *e, bool local)
             return take_member_list(e);
         }
         if (reply != KV_REPLY_NONE && !is_transient(conn)) {
-            return kv_complain(EXIT_FAILURE, e->nodes[e->at], conn->text);
+            return log_complain(EXIT_FAILURE, e->nodes[e->at], conn->text);
         }
         if (!pause_before_retry(e, conn->text)) {
             return EXIT_TIMEOUT;
@@ -202,8 +202,8 @@ static int submit(struct kv_admin *e, const char *words)
             return EXIT_UNKNOWN;
         }
         if (!is_transient(conn)) {
-            return kv_complain(EXIT_REFUSED, "refused",
-                               conn->text + (kv_conn_reply_starts(conn, "ERR ") ? 4 : 0));
+            return log_complain(EXIT_REFUSED, "refused",
+                                conn->text + (kv_conn_reply_starts(conn, "ERR ") ? 4 : 0));
         }
     } while (pause_before_retry(e, conn->text));
     return EXIT_TIMEOUT;
@@ -227,14 +227,15 @@ static bool await_no_change(struct kv_admin *e)
 
 static int find_outcome(struct kv_admin *e, const struct kv_change *change)
 {
-    (void)kv_complain(0, change->text, "the leader has not confirmed it; asking the next one");
+    (void)log_complain(0, change->text, "the leader has not confirmed it; asking the next one");
     if (!await_no_change(e)) {
-        return kv_complain(EXIT_UNKNOWN, change->text, "the outcome is not known; see the list");
+        return log_complain(EXIT_UNKNOWN, change->text, "the outcome is not known; see the list");
     }
     if (kv_member_list_shows(&e->members, &change->what)) {
         return 0;
     }
-    return kv_complain(EXIT_UNDONE, change->text, "undone by the next leader; nothing has changed");
+    return log_complain(EXIT_UNDONE, change->text,
+                        "undone by the next leader; nothing has changed");
 }
 
 int kv_admin_change(struct kv_admin *e, const struct kv_change *change)

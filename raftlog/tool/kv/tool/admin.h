@@ -16,12 +16,12 @@ struct kv_admin
     struct kv_conn conn;
     /* These are the known client addresses: from --at, from a member list, or from a
      * redirection. */
-    char nodes[KV_MAX_NODES][KV_ADDRESS_CAP];
+    char nodes[KV_MAX_NODES][ADDRESS_CAP];
     unsigned n_nodes;
     unsigned at;   /* The node with this index is being asked. */
     unsigned turn; /* This counter picks the next node when no redirection names one. */
     /* This is the last reason to retry, which is shown after a timeout. */
-    char last_error[KV_ADDRESS_CAP + 512];
+    char last_error[ADDRESS_CAP + 512];
     struct kv_member_list members;
     /* If this is not NULL, it is called once when a list has been awaited for two seconds. */
     void (*on_delay)(struct kv_admin *e);

@@ -123,7 +123,7 @@ static enum kv_reply connect_to(struct kv_conn *conn, const struct addrinfo *to)
 {
     struct sockaddr_storage address = {0};
     memcpy(&address, to->ai_addr, to->ai_addrlen);
-    if (conn->user != NULL && conn->tls == NULL && !kv_address_is_loopback(&address)) {
+    if (conn->user != NULL && conn->tls == NULL && !address_is_loopback(&address)) {
         return fail(conn, KV_REPLY_FATAL, "off loopback, a password needs --tls-ca");
     }
     int fd = socket(to->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
@@ -145,9 +145,9 @@ static enum kv_reply connect_to(struct kv_conn *conn, const struct addrinfo *to)
 
 static bool expect_host(SSL *ssl, const char *address)
 {
-    char host[KV_HOST_CAP];
+    char host[HOST_CAP];
     uint16_t port = 0;
-    return kv_address_split(address, host, &port) &&
+    return address_split(address, host, &port) &&
            (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), host) == 1 ||
             (SSL_set1_host(ssl, host) == 1 && SSL_set_tlsext_host_name(ssl, host) == 1));
 }
@@ -191,7 +191,7 @@ enum kv_reply kv_conn_open(struct kv_conn *conn, const char *address)
 {
     struct addrinfo *found = NULL;
     enum kv_reply reply = KV_REPLY_NONE;
-    const char *wrong = kv_address_resolve(address, &found);
+    const char *wrong = address_resolve(address, &found);
     if (wrong != NULL) {
         return fail(conn, KV_REPLY_NONE, wrong);
     }

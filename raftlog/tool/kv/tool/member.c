@@ -64,18 +64,18 @@ struct arguments
 static int parse_command(char **words, unsigned n, struct arguments *w)
 {
     if (w->at == NULL || n == 0) {
-        return kv_complain(EXIT_USAGE, "member", "--at and a command are needed (--help)");
+        return log_complain(EXIT_USAGE, "member", "--at and a command are needed (--help)");
     }
     if ((w->user == NULL) != (w->password_file == NULL)) {
-        return kv_complain(EXIT_USAGE, "member", "--user and --password-file go together");
+        return log_complain(EXIT_USAGE, "member", "--user and --password-file go together");
     }
     w->list = strcasecmp(words[0], "list") == 0;
     if (w->list) {
-        return n == 1 ? -1 : kv_complain(EXIT_USAGE, words[1], "unexpected argument");
+        return n == 1 ? -1 : log_complain(EXIT_USAGE, words[1], "unexpected argument");
     }
     const char *wrong = w->json || w->local ? "--json and --local are for list"
                                             : kv_change_parse(words, n, &w->change);
-    return wrong == NULL ? -1 : kv_complain(EXIT_USAGE, words[0], wrong);
+    return wrong == NULL ? -1 : log_complain(EXIT_USAGE, words[0], wrong);
 }
 
 static int parse(int argc, char **argv, struct arguments *w)
@@ -109,9 +109,9 @@ static int parse(int argc, char **argv, struct arguments *w)
             case 'h':
                 return fputs(usage, stdout) < 0 ? EXIT_FAILURE : 0;
             case ':':
-                return kv_complain(EXIT_USAGE, argv[optind - 1], "needs a value");
+                return log_complain(EXIT_USAGE, argv[optind - 1], "needs a value");
             default:
-                return kv_complain(EXIT_USAGE, argv[optind - 1], "no such option (--help)");
+                return log_complain(EXIT_USAGE, argv[optind - 1], "no such option (--help)");
         }
     }
 }
@@ -134,20 +134,20 @@ static int prepare(struct arguments *w, struct kv_admin *e)
 {
     char errmsg[256];
     uint64_t seconds = 0;
-    if (!kv_number(w->timeout, 1, 86400, &seconds)) {
-        return kv_complain(EXIT_USAGE, "--timeout", "not 1 to 86400 seconds");
+    if (!decimal_parse(w->timeout, 1, 86400, &seconds)) {
+        return log_complain(EXIT_USAGE, "--timeout", "not 1 to 86400 seconds");
     }
     while (w->at != NULL) {
         if (kv_admin_add_node(e, rguard__trim(strsep(&w->at, ","))) < 0) {
-            return kv_complain(EXIT_USAGE, "--at", KV_NO_ADDRESS);
+            return log_complain(EXIT_USAGE, "--at", MALFORMED_ADDRESS);
         }
     }
     const char *wrong = w->user != NULL ? load_password(w->password_file, &e->conn.password) : NULL;
     if (wrong != NULL) {
-        return kv_complain(EXIT_FAILURE, w->password_file, wrong);
+        return log_complain(EXIT_FAILURE, w->password_file, wrong);
     }
     if (w->ca != NULL && (e->conn.tls = kv_tls_client(w->ca, errmsg, sizeof errmsg)) == NULL) {
-        return kv_complain(EXIT_FAILURE, w->ca, errmsg);
+        return log_complain(EXIT_FAILURE, w->ca, errmsg);
     }
     e->conn.user = w->user;
     e->conn.deadline_ms = kv_now_ms() + 1000 * seconds;
@@ -190,7 +190,7 @@ static void print_table(FILE *to, const struct kv_member_list *members)
 /* Says on standard error why the command waits, and what the first node that answers knows. */
 static void explain_delay(struct kv_admin *e)
 {
-    (void)kv_complain(0, "waiting for a leader (rguard-kv status says more)", e->last_error);
+    (void)log_complain(0, "waiting for a leader (rguard-kv status says more)", e->last_error);
     if (kv_admin_glance(e)) {
         kv_admin_ask_states(e);
         print_table(stderr, &e->members);
@@ -225,7 +225,7 @@ static int print_json(const struct kv_member_list *members)
                put(one, "state", json_object_new_string(state_of(m)));
     }
     const char *text = good ? json_object_to_json_string_ext(list, JSON_C_TO_STRING_PLAIN) : NULL;
-    const int code = text != NULL ? 0 : kv_complain(EXIT_FAILURE, "member", "out of memory");
+    const int code = text != NULL ? 0 : log_complain(EXIT_FAILURE, "member", "out of memory");
     if (text != NULL) {
         puts(text);
     }

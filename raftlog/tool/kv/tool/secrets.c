@@ -41,16 +41,16 @@ int kv_tool_user(int argc, char **argv)
     }
     const char *wrong = kv_user_init(&user, argv[1], argv[2]);
     if (wrong != NULL) {
-        return kv_complain(EXIT_USAGE, "user", wrong);
+        return log_complain(EXIT_USAGE, "user", wrong);
     }
     wrong = isatty(STDIN_FILENO) ? ask_twice(&password) : kv_password_read(stdin, &password);
     if (wrong != NULL) {
-        return kv_complain(EXIT_FAILURE, "standard input", wrong);
+        return log_complain(EXIT_FAILURE, "standard input", wrong);
     }
     kv_password_warn(&password, "standard input");
     if (RAND_bytes(user.salt, sizeof user.salt) != 1 ||
         !kv_user_hash(&user, &password, user.rounds, user.hash)) {
-        return kv_complain(EXIT_FAILURE, "user", "OpenSSL cannot make the hash");
+        return log_complain(EXIT_FAILURE, "user", "OpenSSL cannot make the hash");
     }
     kv_user_print(&user, stdout);
     return EXIT_SUCCESS;

@@ -3,7 +3,7 @@
 /* The node's log. Each line is one write, so the lines of nodes that share a terminal do not mix.
  * A line is dropped and counted if the reader has stalled. */
 
-#include "log.h"
+#include "log_lines.h"
 
 #include <errno.h>
 #include <raftguard/raftlog.h>
@@ -15,17 +15,17 @@
 static const char *program;
 static unsigned long long node;
 
-void kv_log_name(const char *name)
+void log_set_program(const char *name)
 {
     program = name;
 }
 
-const char *kv_log_program(void)
+const char *log_program(void)
 {
     return program != NULL ? program : program_invocation_short_name;
 }
 
-void kv_log_node(unsigned long long id)
+void log_set_node(unsigned long long id)
 {
     node = id;
 }
@@ -43,10 +43,10 @@ static void mask_controls(char *line)
     }
 }
 
-void kv_log_plain(const char *fmt, ...)
+void log_plain(const char *fmt, ...)
 {
     char line[4096];
-    const size_t at = (size_t)snprintf(line, sizeof line, "%.64s: ", kv_log_program());
+    const size_t at = (size_t)snprintf(line, sizeof line, "%.64s: ", log_program());
     va_list ap;
     va_start(ap, fmt);
     (void)vsnprintf(line + at, sizeof line - at, fmt, ap);
@@ -55,21 +55,21 @@ void kv_log_plain(const char *fmt, ...)
     rguard_log_stderr(NULL, RGUARD_LOG_ERROR, line);
 }
 
-int kv_complain(int code, const char *what, const char *why)
+int log_complain(int code, const char *what, const char *why)
 {
-    kv_log_plain("%s: %s", what, why);
+    log_plain("%s: %s", what, why);
     return code;
 }
 
-void kv_say(int level, const char *fmt, ...)
+void log_say(int level, const char *fmt, ...)
 {
     va_list ap;
     va_start(ap, fmt);
-    kv_vsay(level, fmt, ap);
+    log_vsay(level, fmt, ap);
     va_end(ap);
 }
 
-void kv_vsay(int level, const char *fmt, va_list ap)
+void log_vsay(int level, const char *fmt, va_list ap)
 {
     static const char *const names[] = {"debug", "info", "warning", "error"};
     char line[1024];
@@ -79,8 +79,8 @@ void kv_vsay(int level, const char *fmt, va_list ap)
     gmtime_r(&now.tv_sec, &tm);
     size_t at = strftime(line, sizeof line, "%Y-%m-%dT%H:%M:%S", &tm);
     at += (size_t)snprintf(line + at, sizeof line - at,
-                           ".%03ldZ %.64s[%llu] %s: ", now.tv_nsec / 1000000, kv_log_program(),
-                           node, names[level & 3]);
+                           ".%03ldZ %.64s[%llu] %s: ", now.tv_nsec / 1000000, log_program(), node,
+                           names[level & 3]);
     (void)vsnprintf(line + at, sizeof line - at, fmt, ap); /* A longer line is cut. */
     mask_controls(line);
     rguard_log_stderr(NULL, level, line);

@@ -3,7 +3,7 @@
  * because a second SIGTERM must end the process also while that loop waits for a replica that hangs. */
 #include "guard/violation/ending.h"
 #include "parts.h"
-#include "raftlog/tool/common/log.h"
+#include "raftlog/main/log_lines.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -50,9 +50,9 @@ static int reload_keys(void *user, rguard_replica *rep)
     char errmsg[512] = "";
     (void)user;
     if (rguard_replica_reload_keys(rep, errmsg, sizeof errmsg) != 0) {
-        kv_say(RGUARD_LOG_ERROR, "SIGHUP: %s; what was read before stays in use", errmsg);
+        log_say(RGUARD_LOG_ERROR, "SIGHUP: %s; what was read before stays in use", errmsg);
     } else {
-        kv_say(RGUARD_LOG_INFO, "SIGHUP: any keys and certificates were read again");
+        log_say(RGUARD_LOG_INFO, "SIGHUP: any keys and certificates were read again");
     }
     return 0;
 }
@@ -68,7 +68,7 @@ static void on_wake(uv_async_t *wake)
         signals.cb(signals.user, SIGHUP);
     }
     if ((pending & ~(1u << SIGHUP)) != 0 && signals.state == OPEN) {
-        kv_say(RGUARD_LOG_INFO, "signal %d: closing", signals.ending);
+        log_say(RGUARD_LOG_INFO, "signal %d: closing", signals.ending);
         signals.cb(signals.user, signals.ending);
     }
 }

@@ -17,7 +17,7 @@
 #define NUMERIC "0123456789."
 #define LETTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-_"
 
-bool kv_number(const char *text, uint64_t min, uint64_t max, uint64_t *out)
+bool decimal_parse(const char *text, uint64_t min, uint64_t max, uint64_t *out)
 {
     char *end = NULL;
     errno = 0;
@@ -32,7 +32,7 @@ bool kv_number(const char *text, uint64_t min, uint64_t max, uint64_t *out)
 static bool is_ipv6(const char *host)
 {
     struct in6_addr unused;
-    char bare[KV_HOST_CAP];
+    char bare[HOST_CAP];
     const char *zone = strchr(host, '%');
     snprintf(bare, sizeof bare, "%.*s", (int)strcspn(host, "%"), host);
     return inet_pton(AF_INET6, bare, &unused) == 1 &&
@@ -49,43 +49,43 @@ static bool is_host(const char *host)
     return host[0] != '.' && host[0] != '-' && host[strspn(host, NUMERIC LETTERS)] == '\0';
 }
 
-bool kv_address_split(const char *text, char host[KV_HOST_CAP], uint16_t *port)
+bool address_split(const char *text, char host[HOST_CAP], uint16_t *port)
 {
     uint64_t number = 0;
     const char *colon = strrchr(text, ':');
-    if (colon == NULL || colon - text >= KV_HOST_CAP || !kv_number(colon + 1, 1, 65535, &number)) {
+    if (colon == NULL || colon - text >= HOST_CAP || !decimal_parse(colon + 1, 1, 65535, &number)) {
         return false;
     }
     bool bracketed = text[0] == '[' && colon[-1] == ']';
     int skip = bracketed ? 1 : 0;
-    snprintf(host, KV_HOST_CAP, "%.*s", (int)(colon - text) - 2 * skip, text + skip);
+    snprintf(host, HOST_CAP, "%.*s", (int)(colon - text) - 2 * skip, text + skip);
     *port = (uint16_t)number;
     return bracketed ? is_ipv6(host) : is_host(host);
 }
 
-bool kv_address(const char *text, char out[KV_ADDRESS_CAP])
+bool address_normalize(const char *text, char out[ADDRESS_CAP])
 {
-    char host[KV_HOST_CAP];
+    char host[HOST_CAP];
     uint16_t port = 0;
-    if (!kv_address_split(text, host, &port)) {
+    if (!address_split(text, host, &port)) {
         return false;
     }
-    snprintf(out, KV_ADDRESS_CAP, text[0] == '[' ? "[%s]:%u" : "%s:%u",
+    snprintf(out, ADDRESS_CAP, text[0] == '[' ? "[%s]:%u" : "%s:%u",
              strcmp(host, "localhost") == 0 ? "127.0.0.1" : host, (unsigned)port);
     return true;
 }
 
-const char *kv_address_resolve(const char *text, struct addrinfo **out)
+const char *address_resolve(const char *text, struct addrinfo **out)
 {
     const struct addrinfo hints = {.ai_flags = AI_NUMERICSERV, .ai_socktype = SOCK_STREAM};
-    char host[KV_HOST_CAP];
+    char host[HOST_CAP];
     uint16_t port = 0;
-    if (!kv_address_split(text, host, &port)) {
-        return KV_NO_ADDRESS;
+    if (!address_split(text, host, &port)) {
+        return MALFORMED_ADDRESS;
     }
     int rc = getaddrinfo(host, strrchr(text, ':') + 1, &hints, out);
     /* A chroot may have no /etc/hosts. There, too, localhost means 127.0.0.1, as in
-     * kv_address(). */
+     * address_normalize(). */
     if (rc != 0 && strcmp(host, "localhost") == 0) {
         rc = getaddrinfo("127.0.0.1", strrchr(text, ':') + 1, &hints, out);
     }
@@ -103,19 +103,19 @@ static struct in6_addr host_of(const struct sockaddr_storage *address)
     return mapped;
 }
 
-bool kv_address_is_loopback(const struct sockaddr_storage *address)
+bool address_is_loopback(const struct sockaddr_storage *address)
 {
     const struct in6_addr host = host_of(address);
     return IN6_IS_ADDR_LOOPBACK(&host) || (IN6_IS_ADDR_V4MAPPED(&host) && host.s6_addr[12] == 127);
 }
 
-bool kv_address_same_host(const struct sockaddr_storage *a, const struct sockaddr_storage *b)
+bool address_same_host(const struct sockaddr_storage *a, const struct sockaddr_storage *b)
 {
     const struct in6_addr one = host_of(a), other = host_of(b);
     return IN6_ARE_ADDR_EQUAL(&one, &other);
 }
 
-unsigned kv_address_hash(const struct sockaddr_storage *address)
+unsigned address_hash(const struct sockaddr_storage *address)
 {
     const struct in6_addr host = host_of(address);
     unsigned hash = 0;

@@ -8,7 +8,7 @@
  * by a timer of the loop, which first waits for the service's loop, so it starves when either hangs. */
 
 #include "parts.h"
-#include "raftlog/tool/common/log.h"
+#include "raftlog/main/log_lines.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -67,7 +67,7 @@ static void say_ready(uv_timer_t *timer)
     } else if (errno == EAGAIN) {
         uv_timer_start(timer, say_ready, RETRY_MS, 0);
     } else {
-        kv_say(RGUARD_LOG_WARN, "NOTIFY_SOCKET: %s", strerror(errno));
+        log_say(RGUARD_LOG_WARN, "NOTIFY_SOCKET: %s", strerror(errno));
     }
 }
 
@@ -79,7 +79,7 @@ void rguard__systemd_ready(uv_loop_t *loop, rguard_service *svc)
     }
     const size_t len = strlen(name);
     if ((name[0] != '/' && name[0] != '@') || len >= sizeof manager.address.sun_path) {
-        kv_say(RGUARD_LOG_WARN, "NOTIFY_SOCKET: not the name of a Unix socket");
+        log_say(RGUARD_LOG_WARN, "NOTIFY_SOCKET: not the name of a Unix socket");
         return;
     }
     manager.address.sun_family = AF_UNIX;
@@ -90,7 +90,7 @@ void rguard__systemd_ready(uv_loop_t *loop, rguard_service *svc)
     manager.address_len = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + len);
     manager.fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (manager.fd < 0) {
-        kv_say(RGUARD_LOG_WARN, "NOTIFY_SOCKET: %s", strerror(errno));
+        log_say(RGUARD_LOG_WARN, "NOTIFY_SOCKET: %s", strerror(errno));
         return;
     }
     manager.open = true;

@@ -10,8 +10,8 @@
 #include "guard/support/words.h"
 #include "guard/violation/ending.h"
 #include "parts.h"
-#include "raftlog/tool/common/address.h"
-#include "raftlog/tool/common/log.h"
+#include "raftlog/main/address.h"
+#include "raftlog/main/log_lines.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -93,7 +93,7 @@ static void ask_to_end(int code, const char *what, const char *why)
     rguard_restart_forgo(code);
     pthread_mutex_lock(&node.mutex);
     if (node.stage != ENDING && node.code == 0) {
-        kv_say(code == EXIT_FAILURE ? RGUARD_LOG_ERROR : RGUARD_LOG_INFO, "%s: %s", what, why);
+        log_say(code == EXIT_FAILURE ? RGUARD_LOG_ERROR : RGUARD_LOG_INFO, "%s: %s", what, why);
         node.code = code;
         (void)uv_async_send(&node.wake);
     }
@@ -125,7 +125,7 @@ static void on_signal(void *user, int signum)
 
 static int fail(const char *flag, const char *why)
 {
-    kv_log_plain("--%s %s: %s", flag, rguard_flag_value(flag), why);
+    log_plain("--%s %s: %s", flag, rguard_flag_value(flag), why);
     return EXIT_FAILURE;
 }
 
@@ -134,7 +134,7 @@ static int fail(const char *flag, const char *why)
 static const char *bind_listener(const char *address)
 {
     struct addrinfo *found;
-    const char *wrong = kv_address_resolve(address, &found);
+    const char *wrong = address_resolve(address, &found);
     if (wrong != NULL) {
         return wrong;
     }
@@ -175,12 +175,12 @@ static int start(const struct rguard_replica_options *o)
         return fail("metrics", why);
     }
     if (rguard_service_open(o, &node.svc, why, sizeof why) != 0) {
-        kv_log_plain("%s", why);
+        log_plain("%s", why);
         return EXIT_FAILURE;
     }
     int rc = rguard_service_call(node.svc, note_thread, NULL);
     if (rc != 0) {
-        return kv_complain(EXIT_FAILURE, "the service", rguard_strerror(rc));
+        return log_complain(EXIT_FAILURE, "the service", rguard_strerror(rc));
     }
     advance(OPEN);
     if (node.listener >= 0 && listen(node.listener, SOMAXCONN) != 0) {
@@ -189,7 +189,7 @@ static int start(const struct rguard_replica_options *o)
     rguard_port_show(node.svc, NULL);
     rc = rguard_signals_open(node.loop, node.svc, on_signal, node.user);
     if (rc != 0) {
-        return kv_complain(EXIT_FAILURE, "signals", rguard_strerror(rc));
+        return log_complain(EXIT_FAILURE, "signals", rguard_strerror(rc));
     }
     advance(SERVING);
     if (node.program.serve != NULL && o->loop != NULL) {
@@ -198,7 +198,7 @@ static int start(const struct rguard_replica_options *o)
         rc = pthread_create(&server, NULL, serve, NULL);
         rc = rc == 0 ? pthread_detach(server) : rc;
     }
-    return rc == 0 ? -1 : kv_complain(EXIT_FAILURE, "a thread for serve()", strerror(rc));
+    return rc == 0 ? -1 : log_complain(EXIT_FAILURE, "a thread for serve()", strerror(rc));
 }
 
 /* Takes what the flags name, and lets the program change @o. Returns -1 or the exit status. */
@@ -212,7 +212,7 @@ static int configure(struct rguard_replica_options *o)
     }
     int rc = rguard__process_directory(o->dir);
     if (rc != 0) {
-        return kv_complain(EXIT_FAILURE, o->dir, rguard_strerror(rc));
+        return log_complain(EXIT_FAILURE, o->dir, rguard_strerror(rc));
     }
     if (shared("events") != NULL && (rc = rguard__events_open(shared("events"))) != 0) {
         return fail("events", rguard_strerror(rc));
@@ -221,7 +221,7 @@ static int configure(struct rguard_replica_options *o)
     o->removed = rguard__choice(shared("when-removed"), "exit") == 0 ? on_removed : NULL;
     rc = node.program.configure != NULL ? node.program.configure(node.user, o) : 0;
     if (rc != 0) {
-        return kv_complain(EXIT_FAILURE, "configure()", rguard_strerror(rc));
+        return log_complain(EXIT_FAILURE, "configure()", rguard_strerror(rc));
     }
     if (o->engine != NULL) {
         node.user = o->engine->user;
@@ -237,7 +237,7 @@ static int run(const struct rguard_replica_options *o)
     int rc = o->loop != NULL ? 0 : uv_loop_init(node.loop);
     rc = rc == 0 ? uv_async_init(node.loop, &node.wake, on_wake) : rc;
     if (rc != 0) {
-        return kv_complain(EXIT_FAILURE, "event loop", uv_strerror(rc));
+        return log_complain(EXIT_FAILURE, "event loop", uv_strerror(rc));
     }
     const int code = start(o);
     /* Without a service there is nothing to wait for, and the program's handles may stay active. */
@@ -258,7 +258,7 @@ int rguard__main(const struct rguard_program *program, rguard_call_cb last_check
         return EXIT_PROGRAM;
     }
     if (node.program.engine == NULL) {
-        return kv_complain(EXIT_PROGRAM, "struct rguard_program", "engine is missing");
+        return log_complain(EXIT_PROGRAM, "struct rguard_program", "engine is missing");
     }
     if (argc > 1 && strcmp(argv[1], "keygen") == 0) {
         return rguard__process_keygen(argc - 1, argv + 1);

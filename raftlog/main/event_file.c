@@ -6,7 +6,7 @@
  * disk or pipe does not take is dropped and counted. */
 
 #include "parts.h"
-#include "raftlog/tool/common/log.h"
+#include "raftlog/main/log_lines.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -57,8 +57,8 @@ void rguard__events_write(void *user, const char *json)
     ssize_t n = writev(events.fd, line, 3);
     bool failed = n != (ssize_t)(lead + len + 1);
     if (failed && !events.failing) {
-        kv_say(RGUARD_LOG_WARN, "%s: events are dropped: %s", events.path,
-               strerror(n < 0 ? errno : ENOSPC));
+        log_say(RGUARD_LOG_WARN, "%s: events are dropped: %s", events.path,
+                strerror(n < 0 ? errno : ENOSPC));
     }
     if (n > 0) {
         events.torn = failed && (size_t)n > lead;

@@ -12,8 +12,8 @@
 #include <uv.h>
 
 #include "parts.h"
-#include "raftlog/tool/common/log.h"
-#include "raftlog/tool/main/parts.h"
+#include "raftlog/main/log_lines.h"
+#include "raftlog/main/parts.h"
 
 static struct rguard_test_node described;
 static rguard_replica *replica;
@@ -38,7 +38,7 @@ static void take_flags(struct rguard_replica_options *o, int argc, char **argv)
              "usage: %.64s --id N --dir D --listen HOST:PORT --peers 1=HOST:PORT,... [options]\n"
              "One node for rguard-converge, rguard-sanitize and rguard-chaos. It serves Redis "
              "clients.\n",
-             kv_log_program());
+             log_program());
     const struct rguard_program program = {.size = sizeof program,
                                            .engine = described.engine,
                                            .usage = usage,

@@ -23,8 +23,8 @@
 #include <uv.h>
 
 #include "parts.h"
-#include "raftlog/tool/common/address.h"
-#include "raftlog/tool/common/resp.h"
+#include "raftlog/main/address.h"
+#include "raftlog/resp/resp.h"
 
 /* A client's socket is not read while this many of its requests wait for their replies. */
 #define MAX_WAITING 1024u
@@ -125,11 +125,11 @@ void rguard_test_reply_array(rguard_test_reply *out, size_t n)
 static void reply_status(struct resp_out *out, int status)
 {
     struct rguard_replica_info i = {.size = sizeof i};
-    char host[KV_HOST_CAP];
+    char host[HOST_CAP];
     uint16_t port;
     if (status == RGUARD_ENOTLEADER && front.replica != NULL &&
         rguard_replica_info(front.replica, &i) == 0 && i.leader_announce != NULL &&
-        kv_address_split(i.leader_announce, host, &port)) {
+        address_split(i.leader_announce, host, &port)) {
         resp_error(out, "MOVED 0 %s:%u", host, port); /* An IPv6 host has no brackets here. */
     } else {
         const bool lost = status == RGUARD_ELOST || status == RGUARD_ECANCELED;
@@ -525,7 +525,7 @@ static void on_client(uv_stream_t *listener, int status)
 static const char *resolve(const char *address, struct sockaddr_storage *at)
 {
     struct addrinfo *found;
-    const char *wrong = address != NULL ? kv_address_resolve(address, &found) : KV_NO_ADDRESS;
+    const char *wrong = address != NULL ? address_resolve(address, &found) : MALFORMED_ADDRESS;
     if (wrong == NULL) {
         memcpy(at, found->ai_addr, found->ai_addrlen);
         freeaddrinfo(found);
@@ -537,7 +537,7 @@ const char *rguard__test_check_address(const char *address)
 {
     struct sockaddr_storage at = {0};
     const char *wrong = resolve(address, &at);
-    return wrong != NULL || kv_address_is_loopback(&at)
+    return wrong != NULL || address_is_loopback(&at)
                ? wrong
                : "not a loopback address, and a test node has no passwords";
 }

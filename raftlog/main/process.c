@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The steps that a node's process takes before it opens a replica. */
 #include "parts.h"
-#include "raftlog/tool/common/log.h"
+#include "raftlog/main/log_lines.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -54,16 +54,16 @@ int rguard__process_failpoints(void)
     struct rguard_fp_error error = {0};
     const int rc = rguard_fp_init_from_env(&error);
     if (rc == RGUARD_ENOTSUP && error.length > 0) {
-        return kv_complain(EXIT_SPEC, "failpoints", error.message);
+        return log_complain(EXIT_SPEC, "failpoints", error.message);
     }
     /* A socket or a journal that this build lacks stops no start. The library has named it. */
     if (rc == 0 || rc == RGUARD_ENOTSUP) {
         return -1;
     }
     if (rc != RGUARD_ESPEC && rc != RGUARD_EUNKNOWN && rc != RGUARD_EREFUSED) {
-        return kv_complain(EXIT_FAILURE, "failpoints", error.message);
+        return log_complain(EXIT_FAILURE, "failpoints", error.message);
     }
-    kv_log_plain("RGUARD_FAILPOINTS: offset %zu: %s", error.offset, error.message);
+    log_plain("RGUARD_FAILPOINTS: offset %zu: %s", error.offset, error.message);
     return EXIT_SPEC;
 }
 
@@ -71,7 +71,7 @@ int rguard__process_trace(void)
 {
     const char *path = rguard__flag_is_own("trace") ? NULL : rguard_flag_value("trace");
     const int rc = path != NULL ? rguard_trace_open(path, TRACE_RECORDS) : 0;
-    return rc == 0 ? -1 : kv_complain(EXIT_FAILURE, path, rguard_strerror(rc));
+    return rc == 0 ? -1 : log_complain(EXIT_FAILURE, path, rguard_strerror(rc));
 }
 
 int rguard__process_directory(const char *dir)
@@ -94,11 +94,11 @@ int rguard__process_keygen(int argc, char **argv)
             argc == 2 && (strcmp(argv[1], "-h") == 0 || strcmp(argv[1], "--help") == 0);
         fprintf(asked ? stdout : stderr,
                 "usage: %s keygen FILE\nMakes a new file with a key for --key-file.\n",
-                kv_log_program());
+                log_program());
         return asked ? EXIT_SUCCESS : EXIT_USAGE;
     }
     if (rguard_keygen(argv[1], errmsg, sizeof errmsg) != 0) {
-        return kv_complain(EXIT_FAILURE, "keygen", errmsg);
+        return log_complain(EXIT_FAILURE, "keygen", errmsg);
     }
     return EXIT_SUCCESS;
 }

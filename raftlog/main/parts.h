@@ -53,7 +53,7 @@ int rguard__process_directory(const char *dir);
 /* Runs `PROGRAM keygen FILE`, whose @argv begins at "keygen", and returns the exit status. */
 int rguard__process_keygen(int argc, char **argv);
 
-/* ---- events.c: JSON lines in a file ---------------------------------------------------------- */
+/* ---- event_file.c: JSON lines in a file ---------------------------------------------------------- */
 
 /* Opens the event file for the rest of the process, which @path must outlive. Returns 0 or
  * -errno. */

@@ -3,8 +3,8 @@
  * is opened and no name is looked up here. An address keeps its spelling, which a cluster stores. */
 #include "guard/support/words.h"
 #include "parts.h"
-#include "raftlog/tool/common/address.h"
-#include "raftlog/tool/common/log.h"
+#include "raftlog/main/address.h"
+#include "raftlog/main/log_lines.h"
 
 #include <getopt.h>
 #include <stdio.h>
@@ -114,7 +114,7 @@ static size_t n_known;
 static bool needs_listen;
 
 static struct rguard_peer peers[RGUARD_MAX_MEMBERS];
-static char peer_addresses[RGUARD_MAX_MEMBERS][KV_ADDRESS_CAP];
+static char peer_addresses[RGUARD_MAX_MEMBERS][ADDRESS_CAP];
 
 static struct known *find(const char *name)
 {
@@ -155,28 +155,28 @@ bool rguard__program_copy(struct rguard_program *program, const struct rguard_pr
             wrong = "each flag needs a name, without dashes in front";
         }
     }
-    return wrong == NULL || kv_complain(0, "struct rguard_program", wrong) != 0;
+    return wrong == NULL || log_complain(0, "struct rguard_program", wrong) != 0;
 }
 
 /* ---- one flag -------------------------------------------------------------------------------- */
 
 static bool is_same_address(const char *a, const char *b)
 {
-    char one[KV_ADDRESS_CAP], other[KV_ADDRESS_CAP];
-    return kv_address(a, one) && kv_address(b, other) && strcmp(one, other) == 0;
+    char one[ADDRESS_CAP], other[ADDRESS_CAP];
+    return address_normalize(a, one) && address_normalize(b, other) && strcmp(one, other) == 0;
 }
 
 /* Adds to the peers of earlier --peers, which @text may repeat. Returns NULL, or what is wrong. */
 static const char *take_peers(const char *text, struct rguard_replica_options *o)
 {
-    char copy[RGUARD_MAX_MEMBERS * (KV_ADDRESS_CAP + 24)], *save = NULL;
+    char copy[RGUARD_MAX_MEMBERS * (ADDRESS_CAP + 24)], *save = NULL;
     if (strlen(text) >= sizeof copy) {
         return "too long";
     }
     strcpy(copy, text);
     const size_t before = o->n_peers;
     for (char *one = strtok_r(copy, ",", &save); one != NULL; one = strtok_r(NULL, ",", &save)) {
-        char unused[KV_ADDRESS_CAP], *equals = strchr(one, '=');
+        char unused[ADDRESS_CAP], *equals = strchr(one, '=');
         uint64_t id = 0;
         if (rguard__word(one).len == 0) {
             continue;
@@ -185,12 +185,12 @@ static const char *take_peers(const char *text, struct rguard_replica_options *o
             return "expected ID=HOST:PORT,ID=HOST:PORT,...";
         }
         *equals = '\0';
-        if (!kv_number(rguard__trim(one), 1, UINT64_MAX, &id)) {
+        if (!decimal_parse(rguard__trim(one), 1, UINT64_MAX, &id)) {
             return "an id is a number from 1 on";
         }
         const char *address = rguard__trim(equals + 1);
-        if (!kv_address(address, unused) || strlen(address) >= KV_ADDRESS_CAP) {
-            return "an address is " KV_NO_ADDRESS;
+        if (!address_normalize(address, unused) || strlen(address) >= ADDRESS_CAP) {
+            return "an address is " MALFORMED_ADDRESS;
         }
         bool is_known = false;
         for (size_t i = 0; i < o->n_peers; i++) {
@@ -248,7 +248,7 @@ static const char *take_choice(const struct shared *f, const char *text,
 static const char *take_watch(const char *text, struct rguard_replica_options *o)
 {
     uint64_t ms = 0;
-    const int choice = kv_number(text, 1, 600000, &ms) ? 0 : rguard__choice(text, "on or off");
+    const int choice = decimal_parse(text, 1, 600000, &ms) ? 0 : rguard__choice(text, "on or off");
     o->watch = choice == 0;
     o->stall_ms = (unsigned)ms;
     return choice >= 0 ? NULL : "on, off, or 1 to 600000 ms";
@@ -257,21 +257,21 @@ static const char *take_watch(const char *text, struct rguard_replica_options *o
 /* Stores the value @text of the flag @f in @o. Returns NULL, or a text that says what is wrong. */
 static const char *take(const struct shared *f, const char *text, struct rguard_replica_options *o)
 {
-    char unused[KV_ADDRESS_CAP];
+    char unused[ADDRESS_CAP];
     void *field = (char *)o + f->field;
     uint64_t n = 0;
     switch (f->kind) {
         case ID:
-            return kv_number(text, 1, UINT64_MAX, &o->id) ? NULL : "not a number from 1 on";
+            return decimal_parse(text, 1, UINT64_MAX, &o->id) ? NULL : "not a number from 1 on";
         case NUMBER:
-            if (!kv_number(text, 1, INT32_MAX, &n)) {
+            if (!decimal_parse(text, 1, INT32_MAX, &n)) {
                 return strcmp(f->value, "MS") == 0 ? "not a number of milliseconds from 1 on"
                                                    : "not a number from 1 on";
             }
             *(unsigned *)field = (unsigned)n;
             return NULL;
         case PRIORITY:
-            if (!kv_number(text + (text[0] == '-'), 0, RGUARD_MAX_PRIORITY, &n)) {
+            if (!decimal_parse(text + (text[0] == '-'), 0, RGUARD_MAX_PRIORITY, &n)) {
                 return "not -100 to 100";
             }
             o->priority = text[0] == '-' ? -(int64_t)n : (int64_t)n;
@@ -287,7 +287,7 @@ static const char *take(const struct shared *f, const char *text, struct rguard_
                 *(const char **)field = text;
             }
             if (f->kind == ADDRESS) {
-                return kv_address(text, unused) ? NULL : KV_NO_ADDRESS;
+                return address_normalize(text, unused) ? NULL : MALFORMED_ADDRESS;
             }
             return text[0] != '\0' ? NULL : "empty";
     }
@@ -300,7 +300,7 @@ static int print_help(const struct rguard_program *p)
     if (p->usage != NULL) {
         printf("%s\n", p->usage);
     } else {
-        const char *name = kv_log_program(), *listen = needs_listen ? " --listen HOST:PORT" : "";
+        const char *name = log_program(), *listen = needs_listen ? " --listen HOST:PORT" : "";
         printf(usage, name, listen, name, listen, name);
     }
     for (const struct known *k = known; k < known + n_known; k++) {
@@ -329,7 +329,7 @@ static int complete(struct rguard_replica_options *o)
                  o->dir == NULL ? ", --dir" : "",
                  needs_listen && rguard_flag_value("listen") == NULL ? ", --listen" : "",
                  o->n_peers == 0 && o->address == NULL ? ", --peers or --address" : "") > 0) {
-        kv_log_plain("usage: missing %s (--help)", missing + strlen(", "));
+        log_plain("usage: missing %s (--help)", missing + strlen(", "));
         return EXIT_USAGE;
     }
     if (o->n_peers > 0) {
@@ -338,24 +338,24 @@ static int complete(struct rguard_replica_options *o)
             own++;
         }
         if (own == o->n_peers) {
-            return kv_complain(EXIT_USAGE, "--peers", "this node's --id is not among them");
+            return log_complain(EXIT_USAGE, "--peers", "this node's --id is not among them");
         }
         if (o->address != NULL || o->join != NULL) {
-            return kv_complain(EXIT_USAGE, "--peers", "either this or --address and --join");
+            return log_complain(EXIT_USAGE, "--peers", "either this or --address and --join");
         }
         o->address = peers[own].address;
     }
     if (o->join != NULL && is_same_address(o->address, o->join)) {
-        return kv_complain(EXIT_USAGE, "--join", "must be the address of another node");
+        return log_complain(EXIT_USAGE, "--join", "must be the address of another node");
     }
     if (certified != (o->cert_key_file != NULL) || certified != (o->ca_file != NULL)) {
-        return kv_complain(EXIT_USAGE, "usage", "--cert, --cert-key and --ca go together");
+        return log_complain(EXIT_USAGE, "usage", "--cert, --cert-key and --ca go together");
     }
     if (certified && o->key_file != NULL) {
-        return kv_complain(EXIT_USAGE, "--key-file", "either this or --cert");
+        return log_complain(EXIT_USAGE, "--key-file", "either this or --cert");
     }
     if (o->priority != 0 && o->no_notice) {
-        return kv_complain(EXIT_USAGE, "--priority", "not with --handover timeout");
+        return log_complain(EXIT_USAGE, "--priority", "not with --handover timeout");
     }
     if (o->announce == NULL && !rguard__flag_is_own("listen")) {
         o->announce = rguard_flag_value("listen");
@@ -401,16 +401,16 @@ static int take_all(const struct rguard_program *p, const struct option *list, i
             return print_help(p);
         }
         if (c == FIRST_LONG - 1) {
-            printf("%s %s\n", kv_log_program(), rguard_version());
+            printf("%s %s\n", log_program(), rguard_version());
             return 0;
         }
         if (c == '?' || c == ':') {
             const char letter[3] = {'-', (char)optopt, '\0'};
             const char *what = optopt > 0 && optopt < FIRST_LONG - 1 ? letter : argv[optind - 1];
             if (c == ':') {
-                return kv_complain(EXIT_USAGE, what, "needs a value");
+                return log_complain(EXIT_USAGE, what, "needs a value");
             }
-            kv_log_plain("%s: no such option (see %s --help)", what, kv_log_program());
+            log_plain("%s: no such option (see %s --help)", what, log_program());
             return EXIT_USAGE;
         }
         struct known *k = &known[c - FIRST_LONG];
@@ -420,12 +420,12 @@ static int take_all(const struct rguard_program *p, const struct option *list, i
                             : k->flag.take != NULL ? k->flag.take(user, k->given)
                                                    : NULL;
         if (wrong != NULL) {
-            kv_log_plain("--%s %.230s: %s", k->flag.name, k->given, wrong);
+            log_plain("--%s %.230s: %s", k->flag.name, k->given, wrong);
             return EXIT_USAGE;
         }
     }
     if (optind < argc) {
-        return kv_complain(EXIT_USAGE, argv[optind], "unexpected argument");
+        return log_complain(EXIT_USAGE, argv[optind], "unexpected argument");
     }
     return complete(o);
 }
@@ -433,7 +433,7 @@ static int take_all(const struct rguard_program *p, const struct option *list, i
 static void to_log(void *user, int level, const char *line)
 {
     (void)user;
-    kv_say(level, "%s", line);
+    log_say(level, "%s", line);
 }
 
 int rguard_flags_parse(const struct rguard_program *program, int argc, char **argv,
@@ -451,7 +451,7 @@ int rguard__flags_parse(const struct rguard_program *program, bool listens, int 
     }
     if (options == NULL || options->size < FIELD(priority) + sizeof options->priority ||
         options->size > sizeof *options) {
-        return kv_complain(EXIT_PROGRAM, "struct rguard_replica_options", "size is wrong");
+        return log_complain(EXIT_PROGRAM, "struct rguard_replica_options", "size is wrong");
     }
     struct rguard_replica_options o = {.size = options->size,
                                        .defaults = RGUARD_DEFAULTS_0_6,
@@ -461,10 +461,10 @@ int rguard__flags_parse(const struct rguard_program *program, bool listens, int 
     struct option *list = list_flags(&p);
     needs_listen = (listens || p.serve != NULL) && !rguard__flag_is_own("listen");
     const int code = list != NULL ? take_all(&p, list, argc, argv, &o)
-                                  : kv_complain(EXIT_FAILURE, "flags", "out of memory");
+                                  : log_complain(EXIT_FAILURE, "flags", "out of memory");
     free(list);
     if (code < 0) {
-        kv_log_node(o.id);
+        log_set_node(o.id);
         memcpy(options, &o, options->size);
     }
     return code;

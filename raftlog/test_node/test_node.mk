@@ -4,10 +4,10 @@
 # The test library borrows the parsers of RESP, of addresses and of flags. It has its own copy of the parser of words,
 # which the shared library does not export. A program has one of these lists: the first for rguard_test_node_main(), or
 # the second, with libmicrohttpd, for rguard_main().
-TEST_PARTS    := $(addprefix raftlog/tool/test_node/,faults.c numbered.c server.c wrap.c) raftlog/tool/common/resp.c
-TEST_NODE_SRC := $(TEST_PARTS) raftlog/tool/test_node/main.c guard/support/words.c \
-    $(addprefix raftlog/tool/,main/flags.c main/process.c common/address.c common/log.c)
-TEST_MAIN_SRC := $(TEST_PARTS) raftlog/tool/test_node/service.c $(MAIN_BODY)
+TEST_PARTS    := $(addprefix raftlog/test_node/,faults.c numbered.c server.c wrap.c) raftlog/resp/resp.c
+TEST_NODE_SRC := $(TEST_PARTS) raftlog/test_node/main.c guard/support/words.c \
+    $(addprefix raftlog/main/,flags.c process.c address.c log_lines.c)
+TEST_MAIN_SRC := $(TEST_PARTS) raftlog/test_node/service.c $(MAIN_BODY)
 
 $(B)/obj/test-node.o: $(call objects,$(TEST_NODE_SRC))
 	$(call merge,rguard_test_*)
@@ -21,7 +21,7 @@ $(B)/libraftguard-test-node.a: $(B)/obj/test-node.o $(if $(call have,microhttpd.
 	$(AR) qcs $@ $^
 
 # Under a sanitizer the archive has no test switches, since the shared library does not export their function.
-$(B)/obj/raftlog/tool/test_node/%.o: CPPFLAGS += $(if $(SANITIZE),-URGUARD_TESTING)
+$(B)/obj/raftlog/test_node/%.o: CPPFLAGS += $(if $(SANITIZE),-URGUARD_TESTING)
 
 lib: $(if $(filter release testing,$(VARIANT)),,$(B)/libraftguard-test-node.a)
 

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 # The library of main.h. It is an archive beside the core, because it needs libmicrohttpd.
 
-# rguard-kv and the test library have these parts too.
-MAIN_PARTS := $(addprefix raftlog/tool/main/,flags.c process.c events.c systemd.c port.c)
+# rguard-kv has these parts too.
+MAIN_PARTS := $(addprefix raftlog/main/,flags.c process.c event_file.c systemd.c port.c address.c log_lines.c)
 # The archive has its own copy of the parser of words, which the shared library does not export.
-MAIN_BODY  := $(MAIN_PARTS) $(addprefix raftlog/tool/,main/run.c main/signals.c common/address.c common/log.c) guard/support/words.c
-MAIN_SRC   := $(MAIN_BODY) raftlog/tool/main/entry.c
+MAIN_BODY  := $(MAIN_PARTS) $(addprefix raftlog/main/,run.c signals.c) guard/support/words.c
+MAIN_SRC   := $(MAIN_BODY) raftlog/main/entry.c
 MAIN_NAMES := rguard_main_run rguard_flag_value rguard_flags_parse rguard_port_* rguard_signals_*
 
 # $(call merge,NAMES) is the command that links the target's objects into one, in which all other names are private,

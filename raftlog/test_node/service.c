@@ -8,8 +8,8 @@
 #include <sys/param.h>
 
 #include "parts.h"
-#include "raftlog/tool/common/log.h"
-#include "raftlog/tool/main/parts.h"
+#include "raftlog/main/log_lines.h"
+#include "raftlog/main/parts.h"
 
 static struct rguard_program author;
 static struct rguard_test_node node = {.size = sizeof node};
@@ -37,7 +37,7 @@ static int configure(void *user, struct rguard_replica_options *o)
 {
     const char *wrong = rguard__test_check_address(rguard_flag_value("listen"));
     if (wrong != NULL) {
-        exit(kv_complain(EXIT_FAILURE, "--listen", wrong));
+        exit(log_complain(EXIT_FAILURE, "--listen", wrong));
     }
     node.configure = author.configure;
     struct rguard_engine *engine = rguard__test_wrap(&node, user, o, plant);
@@ -83,7 +83,7 @@ static int last_check(void *user, rguard_replica *rep)
     (void)user;
     const bool failed = rguard__test_find_wrong_command(rep, &n);
     if (failed) {
-        kv_log_plain("command %" PRIu64 " fails its check", n);
+        log_plain("command %" PRIu64 " fails its check", n);
     }
     return failed;
 }
@@ -96,15 +96,15 @@ int rguard_main_run(const struct rguard_program *given, void (*plant_bug)(const 
         return EXIT_PROGRAM;
     }
     if (author.command == NULL && author.check == NULL) {
-        kv_log_plain("without command() and check(), the program serves --listen itself");
+        log_plain("without command() and check(), the program serves --listen itself");
         return rguard__main(&author, NULL, argc, argv);
     }
     if (author.command == NULL || author.check == NULL) {
-        return kv_complain(EXIT_PROGRAM, "struct rguard_program",
-                           "give both command() and check()");
+        return log_complain(EXIT_PROGRAM, "struct rguard_program",
+                            "give both command() and check()");
     }
     if ((flags = calloc(1 + author.n_flags, sizeof *flags)) == NULL) {
-        return kv_complain(EXIT_FAILURE, "flags", "out of memory");
+        return log_complain(EXIT_FAILURE, "flags", "out of memory");
     }
     flags[0] = (struct rguard_flag)RGUARD__TEST_GUILTY_FLAG;
     for (size_t i = 0; i < author.n_flags; i++) {

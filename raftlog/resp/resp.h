@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef KV_RESP_H
-#define KV_RESP_H
+#ifndef RGUARD_RAFTLOG_RESP_H
+#define RGUARD_RAFTLOG_RESP_H
 
 #include <stdbool.h>
 #include <stddef.h>

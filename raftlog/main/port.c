@@ -8,7 +8,7 @@
  * SLOTS connections earlier, so slow clients cannot keep a supervisor out. */
 
 #include "parts.h"
-#include "raftlog/tool/common/address.h"
+#include "raftlog/main/address.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -344,7 +344,7 @@ int rguard_port_open(uv_loop_t *loop, const char *address, rguard_metrics_cb own
                      void *user, char *errmsg, size_t errmsg_cap)
 {
     struct addrinfo *found;
-    const char *wrong = address != NULL ? kv_address_resolve(address, &found) : KV_NO_ADDRESS;
+    const char *wrong = address != NULL ? address_resolve(address, &found) : MALFORMED_ADDRESS;
     int rc = -EINVAL;
     if (wrong == NULL) {
         rc = http.daemon == NULL ? listen_at(loop, found->ai_addr) : -EBUSY;
