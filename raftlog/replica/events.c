@@ -461,23 +461,6 @@ static bool on_overhear(void *user, uint64_t id, uint16_t type, const uint8_t *b
 
 /* ---- from this machine ----------------------------------------------------------------------- */
 
-static void trace_snapshot(void *replica, int status, uint64_t index)
-{
-    const rguard_replica *rep = replica;
-    rguard_trace(RGUARD_TRACE_SNAPSHOT, rguard__term(rep->raft), index, (uint64_t)-status, 0);
-}
-
-/* Takes a snapshot if a failpoint asks for one. The trace gets the outcome. */
-static void snapshot_for_failpoint(rguard_replica *rep)
-{
-    if (RGUARD_FP_IF("raftlog/snapshot.request", "the node takes a snapshot, at its next tick")) {
-        const int rv = rguard_replica_snapshot(rep, trace_snapshot, rep);
-        if (rv != 0) {
-            trace_snapshot(rep, rv, 0);
-        }
-    }
-}
-
 static void on_timer(void *user, enum rguard_timer which)
 {
     rguard_replica *rep = user;
@@ -495,27 +478,7 @@ static void on_timer(void *user, enum rguard_timer which)
     rguard__loop_step_begin(rep);
     switch (which) {
         case RGUARD_TIMER_TICK:
-            rguard__senders_tick(rep);
-            rguard__receiver_tick(rep);
-            if (rguard__quorum_stall_tick(rep)) {
-                rguard__proposers_time_out(rep);
-                rguard__reads_fail(rep, RGUARD_ENOTLEADER);
-            }
-            rguard__loop_tick(rep);
-            if (rguard__has_started(&rep->node)) {
-                rguard__stateless_tick(rep, rguard__receiver_source(rep));
-                rguard__fill_tick(rep, rguard__receiver_source(rep));
-                rguard__links_verify(rep);
-            }
-            rguard__untried_tick(rep);
-            rguard__blocked_tick(rep);
-            rguard__reads_tick(rep);
-            rguard__submits_tick(rep);
-            rguard__snapshot_resume(rep);
-            snapshot_for_failpoint(rep);
-            rguard__snapshot_request_process(rep);
-            rguard__schedule_tick(rep);
-            rguard__turn_tick(rep);
+            rguard__tick(rep, false);
             break;
         case RGUARD_TIMER_PROBE:
             rguard__probe_digests(rep);

@@ -37,7 +37,6 @@ static void process_pending_work(rguard_replica *rep);
 static void process_once(rguard_replica *rep);
 static struct fingerprint fingerprint(const rguard_replica *rep);
 static bool same(const struct fingerprint *a, const struct fingerprint *b);
-static void run_wal(rguard_replica *rep);
 static void arm_wal(rguard_replica *rep);
 static void follow_role(rguard_replica *rep);
 static void end_if_failed(rguard_replica *rep);
@@ -151,7 +150,7 @@ static void process_once(rguard_replica *rep)
     /* Writes go to the disk, and those that are durable come back. libraft commits entries, applies
      * them and answers their proposers in here. */
     rguard__batch_send_if_due(rep);
-    run_wal(rep);
+    rguard__loop_run_wal(rep);
     rguard__catch_up_process(rep);
     rguard__latency_record(&rep->monitor.latency);
     rguard__reads_process(rep);
@@ -220,7 +219,7 @@ static bool same(const struct fingerprint *a, const struct fingerprint *b)
            a->wanted == b->wanted;
 }
 
-static void run_wal(rguard_replica *rep)
+void rguard__loop_run_wal(rguard_replica *rep)
 {
     if (rep->node.wal != NULL && rguard_wal_process(rep->node.wal) != 0 &&
         rguard__may(&rep->node, RGUARD_MAY_STORE)) {
@@ -336,52 +335,5 @@ static void end_if_failed(rguard_replica *rep)
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "libraft became unavailable: %s",
                     raft_errmsg(rep->raft)[0] != '\0' ? raft_errmsg(rep->raft) : "no message");
         rguard__node_end(&rep->node, RGUARD_END_LIBRAFT);
-    }
-}
-
-/* ---- a tick ---------------------------------------------------------------------------------- */
-
-void rguard__loop_tick(rguard_replica *rep)
-{
-    RGUARD_TEST_ASSERT(rep->loop.depth > 0);
-    rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->loop.tick_ms);
-    rguard__catch_up_tick(rep);
-    rguard__keepalive_prepare(&rep->slow.sender, &rep->peers);
-    rguard__handshake_tick(&rep->peers);
-    rguard__identity_tick(&rep->peers);
-    rguard__membership_query_tick(&rep->peers);
-    rguard__addresses_tick(&rep->peers);
-    rguard__changes_tick(rep);
-    rguard__disk_repair_tick(rep);
-    rguard__say_shortage(&rep->storage);
-    rguard__bundles_tick(rep);
-    rguard__disk_full_tick(rep);
-    rguard__divergence_tick(rep);
-    rguard__tolerance_tick(rep);
-    rguard__trial_expire(rep);
-    rguard__heap_tick(rep);
-    rguard__agreement_tick(&rep->peers);
-    RGUARD_FP_POINT("raftlog/tick",
-                    "the loop's tick: what waits here stops heartbeats and elections");
-    if (rguard__leads(rep->raft) &&
-        RGUARD_FP_IF("raftlog/reelect", "the leader hands over and steps down, at its next tick")) {
-        rguard__hand_over(rep, RGUARD_HANDOVER_FAILPOINT, 0);
-    }
-    if (rguard__disk_hangs(rep)) {
-        run_wal(rep); /* The disk may have answered while the loop was busy. */
-    }
-    if (rguard__disk_hangs(rep)) {
-        rguard__hand_over(rep, RGUARD_HANDOVER_DISK_STALL, 0);
-        rguard__disk_stalled(rep);
-    }
-    rguard__network_stall_tick(rep);
-    rguard__succession_tick(rep);
-    if (rguard__disk_entries_tick(&rep->libraft)) {
-        rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_PEER_WAITS);
-    }
-    /* A follower's tick does nothing but start elections. */
-    if (rguard__may(&rep->node, RGUARD_MAY_TALK) &&
-        (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
-        rguard__libraft_tick(&rep->libraft, rep->storage.appends_in_flight > 0);
     }
 }

@@ -22,7 +22,7 @@ static void campaign(rguard_replica *rep)
         rguard__campaign_again(&rep->libraft);
     } else {
         rguard__campaign_after(&rep->libraft, 0);
-        rguard__loop_tick(rep);
+        rguard__tick(rep, true);
     }
     rguard__loop_step_end(rep);
 }
