@@ -7,11 +7,12 @@
  *     int main(int argc, char **argv)
  *     {
  *         const struct rguard_program program = {
- *             .size = sizeof program, .engine = &engine, .serve = serve};
+ *             .size = sizeof program, .defaults = RGUARD_DEFAULTS_0_7, .engine = &engine,
+ *             .serve = serve};
  *         return rguard_main(&program, argc, argv);
  *     }
  *
- * It gets the flags that the manual uses, a service with the newest defaults and options.watch, the
+ * It gets the flags that the manual uses, a service with those defaults and options.watch, the
  * HTTP port of --metrics, SIGTERM and SIGHUP, and systemd's notices (docs/reference/main.md).
  *
  * This is an archive beside the library, which pkg-config knows as raftguard-main. Linked with
@@ -96,6 +97,11 @@ struct rguard_program
     void (*reload)(void *user);
     /* /metrics begins with what this callback writes. */
     rguard_metrics_cb metrics;
+
+    /* This number becomes options.defaults, unless configure() changes that. A new program sets it to
+     * RGUARD_DEFAULTS_0_7. 0 stands for RGUARD_DEFAULTS_0_6, in all later releases too, so that an
+     * upgrade changes no program's defaults. */
+    uint64_t defaults;
 };
 
 /* Runs a node until it ends, and returns the status for exit(). Call it through rguard_main(). With
@@ -128,7 +134,7 @@ RGUARD_API const char *rguard_flag_value(const char *name);
 
 /* ---- the parts, for a main() of the program's own -------------------------------------------- */
 
-/* Sets all of @options, whose size must be set, from the flags in @argv, with the newest defaults,
+/* Sets all of @options, whose size must be set, from the flags in @argv, with @program's defaults,
  * options.watch and a log on standard error. It opens nothing: the flags --listen, --metrics,
  * --events, --trace and --when-removed are only checked, and left to rguard_flag_value(). Of @program
  * it calls only the flags' take(), and the engine may be NULL.

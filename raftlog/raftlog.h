@@ -181,7 +181,7 @@ RGUARD_API void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user)
  *
  * The other two ways, freeze() and view_files(), are for special cases.
  *
- * With RGUARD_DEFAULTS_0_6, an engine that has durable() or view_files() REPORTS A DAMAGED FILE by
+ * From RGUARD_DEFAULTS_0_6 on, an engine that has durable() or view_files() REPORTS A DAMAGED FILE by
  * returning RGUARD_ECORRUPT from apply(), put_seat(), get_seat(), a callback that saves a snapshot, or the
  * body of a read. commit() may do so with RGUARD_ECHECKSUM too, and under older defaults unless the member is
  * a sole voter that links its files. The process then restarts or ends, by options.policy, and the state is
@@ -446,6 +446,9 @@ struct rguard_peer
  *     - A leader that is no longer a voter steps down when no majority answers. It waits three
  *       election timeouts for that. */
 #define RGUARD_DEFAULTS_0_6 600
+/* With this number in options.defaults, a program gets those of RGUARD_DEFAULTS_0_6, and those that
+ * release 0.7 adds. A new program should ask for it. */
+#define RGUARD_DEFAULTS_0_7 700
 
 /* This is the highest options.priority. */
 #define RGUARD_MAX_PRIORITY 100
@@ -620,7 +623,7 @@ struct rguard_replica_options
     void (*role_changed)(void *user, int role, uint64_t leader_id);
     void *role_user;
 
-    /* This number chooses the defaults: RGUARD_DEFAULTS_0_6, an older one, or 0 for those up to 0.4.
+    /* This number chooses the defaults: RGUARD_DEFAULTS_0_7, an older one, or 0 for those up to 0.4.
      * Any other is refused. A field that the program sets still wins. In a group of a multi-Raft
      * host, 0 means the host's number. */
     uint64_t defaults;

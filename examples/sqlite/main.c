@@ -74,7 +74,7 @@ static const char *take_defaults(void *user, const char *word)
 
 static const struct rguard_flag flags[] = {
     {"defaults", "example|library",
-     "library: RGUARD_DEFAULTS_0_6 alone, for rguard-converge --defaults;\n"
+     "library: RGUARD_DEFAULTS_0_7 alone, for rguard-converge --defaults;\n"
      "example, as without the flag: also --watch on and --founding auto",
      take_defaults},
     {"guilty", "TEXT", "only commands that contain TEXT reach the engine's failpoints",
@@ -87,7 +87,6 @@ static int configure(void *user, struct rguard_replica_options *o)
     server_check_address(rguard_flag_value("listen"));
     o->loop = uv_default_loop(); /* The clients share the replica's loop. */
     if (is_measured) {
-        o->defaults = RGUARD_DEFAULTS_0_6;
         o->watch = o->watch && watch != NULL;
     } else if (rguard_flag_value("founding") == NULL) {
         o->founding = RGUARD_FOUNDING_MAJORITY;
@@ -109,6 +108,7 @@ int main(int argc, char **argv)
     struct rguard_engine engine = sql_engine;
     engine.apply = apply_and_err;
     const struct rguard_program program = {.size = sizeof program,
+                                           .defaults = RGUARD_DEFAULTS_0_7,
                                            .engine = &engine,
                                            .serve = server_start,
                                            .stop = server_stop,

@@ -5,6 +5,7 @@
 #include "parts.h"
 #include "raftlog/main/address.h"
 #include "raftlog/main/log_lines.h"
+#include "raftlog/node/defaults.h"
 
 #include <getopt.h>
 #include <stdio.h>
@@ -148,6 +149,9 @@ bool rguard__program_copy(struct rguard_program *program, const struct rguard_pr
     } else {
         memcpy(program, given, given->size);
         program->size = sizeof *program;
+    }
+    if (!rguard__defaults_are_known(program->defaults)) {
+        wrong = "defaults must be " RGUARD_KNOWN_DEFAULTS;
     }
     for (size_t i = 0; i < program->n_flags; i++) {
         if (program->flags == NULL || program->flags[i].name == NULL ||
@@ -453,11 +457,12 @@ int rguard__flags_parse(const struct rguard_program *program, bool listens, int 
         options->size > sizeof *options) {
         return log_complain(EXIT_PROGRAM, "struct rguard_replica_options", "size is wrong");
     }
-    struct rguard_replica_options o = {.size = options->size,
-                                       .defaults = RGUARD_DEFAULTS_0_6,
-                                       .engine = p.engine,
-                                       .watch = true,
-                                       .log = to_log};
+    struct rguard_replica_options o = {
+        .size = options->size,
+        .defaults = p.defaults != 0 ? p.defaults : RGUARD_DEFAULTS_0_6,
+        .engine = p.engine,
+        .watch = true,
+        .log = to_log};
     struct option *list = list_flags(&p);
     needs_listen = (listens || p.serve != NULL) && !rguard__flag_is_own("listen");
     const int code = list != NULL ? take_all(&p, list, argc, argv, &o)

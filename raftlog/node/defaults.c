@@ -11,9 +11,11 @@
 /* Returns true if the defaults with this @number have the behaviour @what. */
 static bool has(uint64_t number, enum rguard_behaviour what)
 {
-    return number >= (what > RGUARD_SINCE_0_6   ? RGUARD_DEFAULTS_0_6
-                      : what > RGUARD_SINCE_0_5 ? RGUARD_DEFAULTS_0_5
-                                                : 0u);
+    const unsigned since = what > RGUARD_SINCE_0_7   ? RGUARD_DEFAULTS_0_7
+                           : what > RGUARD_SINCE_0_6 ? RGUARD_DEFAULTS_0_6
+                           : what > RGUARD_SINCE_0_5 ? RGUARD_DEFAULTS_0_5
+                                                     : 0u;
+    return number >= since;
 }
 
 bool rguard__does(const struct rguard_node *node, enum rguard_behaviour what)
@@ -23,14 +25,12 @@ bool rguard__does(const struct rguard_node *node, enum rguard_behaviour what)
 
 int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_t cap)
 {
-    if (o->defaults != 0 && o->defaults != RGUARD_DEFAULTS_0_5 &&
-        o->defaults != RGUARD_DEFAULTS_0_6) {
+    if (!rguard__defaults_are_known(o->defaults)) {
         return rguard__fail(errmsg, cap, -EINVAL,
                             "option missing or wrong: defaults is %" PRIu64
-                            ", but release %s knows "
-                            "only 0, RGUARD_DEFAULTS_0_5 (%d) and RGUARD_DEFAULTS_0_6 (%d)",
-                            o->defaults, RGUARD_VERSION_STRING, RGUARD_DEFAULTS_0_5,
-                            RGUARD_DEFAULTS_0_6);
+                            ", but release " RGUARD_VERSION_STRING
+                            " knows only " RGUARD_KNOWN_DEFAULTS,
+                            o->defaults);
     }
     if (o->founding == RGUARD_FOUNDING_AUTO && has(o->defaults, RGUARD_FOUNDS_WITH_ALL)) {
         o->founding = RGUARD_FOUNDING_ALL_EMPTY;

@@ -58,10 +58,18 @@ static const char *take_colour(void *user, const char *value)
     return strcmp(value, "red") == 0 ? NULL : "not red";
 }
 
+/* Returns the number in the variable @name, or @otherwise if that is not set. */
+static uint64_t number_in(const char *name, uint64_t otherwise)
+{
+    const char *number = getenv(name);
+    return number != NULL ? strtoull(number, NULL, 10) : otherwise;
+}
+
 static int configure(void *user, struct rguard_replica_options *options)
 {
     (void)user;
     options->digest_every = rguard_flag_value("eager") != NULL ? 7 : options->digest_every;
+    options->defaults = number_in("CONFIGURED_DEFAULTS", options->defaults);
     options->loop = is("shares-loop") ? uv_default_loop() : NULL;
     options->policy = is("restarts") ? RGUARD_POLICY_RESTART : options->policy;
     return 0;
@@ -225,6 +233,7 @@ int main(int argc, char **argv)
                                          .put_seat = is("durable") ? put_seat : NULL,
                                          .get_seat = is("durable") ? get_seat : NULL};
     const struct rguard_program program = {.size = sizeof program,
+                                           .defaults = number_in("DEFAULTS", 0),
                                            .engine = is("no-engine") ? NULL : &engine,
                                            .serve = serve_or_fail,
                                            .command = is("no-command") ? NULL : command,

@@ -406,8 +406,8 @@ static void the_default_path_has_two_times_and_names_its_options(void **state)
                   out),
               0);
     sh_printed(" --defaults --election 1000 --heartbeat 100 ");
-    sh_printed("Options: RGUARD_DEFAULTS_0_6 alone\n");
-    sh_printed("defaults=600 ");
+    sh_printed("Options: RGUARD_DEFAULTS_0_7 alone\n");
+    sh_printed("defaults=700 ");
     sh_printed("\n  (with the option watch, not the default)\n");
     sh_printed(" of 3 nodes restarted)\n");
     sh_read(out, "run.json");

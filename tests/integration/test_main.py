@@ -165,6 +165,14 @@ class Production(ClusterTest):
         self.expect(0, "(?s)address=localhost:1\n.*defaults=600\nwatch=1\ndigest_every=7\n",
                     "env PROGRAM=shows " + line("--colour=red --eager", "--peers 1=localhost:1"))
 
+    def test_a_program_gets_the_defaults_that_it_asks_for(self) -> None:
+        line = Tally(self).line("")
+        for asked, got in (0, 600), (500, 500), (600, 600), (700, 700):
+            self.expect(0, f"\ndefaults={got}\n", f"env PROGRAM=shows DEFAULTS={asked} {line}")
+        self.expect(0, "\ndefaults=500\n", f"env PROGRAM=shows DEFAULTS=700 CONFIGURED_DEFAULTS=500 {line}")
+        for way in "shows", "parts":
+            self.expect(70, "defaults must be 0, .*RGUARD_DEFAULTS_0_7", f"env PROGRAM={way} DEFAULTS=7 {line}")
+
     def test_the_header_is_for_cpp_too(self) -> None:
         needs("g++")
         subprocess.run(["g++", "-std=c++17", "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-xc++",
@@ -235,7 +243,7 @@ class TestBuild(ClusterTest):
     def test_the_example_recovers_under_rguard_converge(self) -> None:
         self.expect(0, "1/1 raftguard runs correct",
                     "rguard-converge --node example-tally-test --fault old_off_by_one --runs 1 --out out")
-        self.expect(0, "defaults=600 election_ms=1000 heartbeat_ms=100 .*watch=1 .*service=1", "cat out/report.txt")
+        self.expect(0, "defaults=700 election_ms=1000 heartbeat_ms=100 .*watch=1 .*service=1", "cat out/report.txt")
 
     def test_the_tools_ask_for_the_test_build(self) -> None:
         advice = "link the program with raftguard-test-node"

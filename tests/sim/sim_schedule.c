@@ -11,6 +11,8 @@
  * setup (general/setup.h). */
 #include "sim.h"
 
+#include "raftlog/node/defaults.h"
+
 #include <raftguard/raftlog.h>
 
 #include <errno.h>
@@ -277,11 +279,9 @@ static const char *read_settings(struct schedule *s, const char *line)
         !is_time(end, &s->end)) {
         return "expected seed, nodes and the other settings";
     }
-    if (line[all > 0 ? all : used] != '\0' ||
-        (s->defaults != 0 && s->defaults != RGUARD_DEFAULTS_0_5 &&
-         s->defaults != RGUARD_DEFAULTS_0_6)) {
-        return "only \"defaults 0\" or \"defaults 500\" may follow the digests, and then \"memory "
-               "N\"";
+    if (line[all > 0 ? all : used] != '\0' || !rguard__defaults_are_known(s->defaults)) {
+        return "only \"defaults N\" and then \"memory N\" may follow the digests, and the defaults "
+               "must be " RGUARD_KNOWN_DEFAULTS;
     }
     s->seed = seed;
     s->beyond = beyond != 0;

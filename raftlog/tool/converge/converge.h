@@ -174,7 +174,7 @@ struct cv_options
      * @state. They are 0 and NULL without --state. */
     uint64_t state_bytes;
     const char *state;
-    /* True if SQLite gets no option but RGUARD_DEFAULTS_0_6, and those that a fault needs. */
+    /* True if SQLite gets no option but RGUARD_DEFAULTS_0_7, and those that a fault needs. */
     bool defaults;
     bool baseline_libraft, baseline_etcd, resume, timeout_handover, keep, json;
     const char *engine, *out;
@@ -529,7 +529,7 @@ void cv_say_case(const struct cv_row *row, struct cv_text *out);
 void cv_say_state(const struct cv_options *o, struct cv_text *out);
 /* Returns the option that @row has needed besides those of --defaults, such as "watch", or NULL. */
 const char *cv_row_option(const struct cv_options *o, const struct cv_row *row);
-/* Appends the options of raftguard's nodes under --defaults, such as "RGUARD_DEFAULTS_0_6 alone". */
+/* Appends the options of raftguard's nodes under --defaults, such as "RGUARD_DEFAULTS_0_7 alone". */
 void cv_say_defaults(const struct cv_options *o, struct cv_text *out);
 /* Appends a line for each set of options with which raftguard's nodes of @engine ran, or those of
  * every engine for CV_ENGINES. */

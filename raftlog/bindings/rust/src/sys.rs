@@ -15,6 +15,7 @@ pub const RGUARD_EOLDMEMBER: c_int = -20027;
 pub const RGUARD_POLICY_RESTART: c_int = 2;
 pub const RGUARD_DEFAULTS_0_5: u64 = 500;
 pub const RGUARD_DEFAULTS_0_6: u64 = 600;
+pub const RGUARD_DEFAULTS_0_7: u64 = 700;
 
 pub type Ptr = *mut c_void;
 
