@@ -459,7 +459,7 @@ int rguard__flags_parse(const struct rguard_program *program, bool listens, int 
     }
     struct rguard_replica_options o = {
         .size = options->size,
-        .defaults = p.defaults != 0 ? p.defaults : RGUARD_DEFAULTS_0_6,
+        .defaults = rguard__defaults_or(p.defaults, RGUARD_DEFAULTS_0_6),
         .engine = p.engine,
         .watch = true,
         .log = to_log};
