@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # This file builds and installs the library. The rules for everything else lie beside their sources, in the files that
-# it includes at its end. Only the targets that install files or Debian packages write outside build/.
+# it includes at its end. Only format, model and the targets that install write outside build/.
 # `make help` prints the lines that begin with ##.
 
 ## make               the library, the tools and the examples, into build/

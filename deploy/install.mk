@@ -8,9 +8,10 @@
 ## make deb           Debian packages into build/deb/
 ## make dist          the sources of the last commit as build/raftguard-VERSION.tar.gz
 ## make static        build/static/rguard-kv, which needs no other file
-## make install-check install into a temporary folder, use that as the manual says, remove it; try the parts and the static rguard-kv
+## make install-check install into a temporary folder, use that as the manual says, remove it; try the parts
+## make static-check  clusters of the static rguard-kv, in an empty root and as the StatefulSet
 ## make bare-install  the same on a bare Debian of this machine's release, from the packages, a git URL and the tarball (root)
-.PHONY: installable deb dist static install-check bare-install
+.PHONY: installable deb dist static install-check static-check bare-install
 
 UNITDIR  ?= $(PREFIX)/lib/systemd/system
 ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
@@ -129,9 +130,11 @@ $(B)/bin/rguard-kv-static: deploy/static.sh $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libr
 
 # ---- checks
 
-install-check: $(BUILD)/has-installed static
+install-check: $(BUILD)/has-installed
 	+@bash tests/system/install/from-source.sh
 	@bash tests/system/install/parts.sh
+
+static-check: $(BUILD)/has-installed static
 	@bash tests/system/install/static.sh $(BUILD)/static/rguard-kv
 	@RGUARD_STATIC=$(BUILD)/static/rguard-kv RGUARD_TESTING_BIN=$(BUILD)/static \
 	    python3 -B tests/lib/suite.py tests/integration/test_statefulset.py

@@ -31,12 +31,16 @@ loopback='ip link set lo up'
 apart=(unshare --net sh -c "$loopback"' && exec "$@"' sh)
 "${apart[@]}" true 2>/dev/null || apart=()
 
+# This shell notes the processor time of a program. It outlives SIGTERM, so that timeout goes on to SIGKILL.
+# shellcheck disable=SC2016 # That shell expands it.
+timed='trap : TERM; "$@"; rc=$?; times >"$0"; exit $rc'
+
 # With the usual signals, not with those of a background job.
 start() { # NAME
     local log=$scratch/${1/\//-}.log
     : >"$log.tap"
-    RGUARD_TEST_TAP=$log.tap timeout -k 5 "$limit" env --default-signal=INT,QUIT "${apart[@]}" \
-        "$build/$variant/tests/$1" >"$log" 2>&1 &
+    RGUARD_TEST_TAP=$log.tap timeout -k 5 "$limit" sh -c "$timed" "$log.times" \
+        env --default-signal=INT,QUIT "${apart[@]}" "$build/$variant/tests/$1" >"$log" 2>&1 &
     running[$!]=$1; began[$1]=$SECONDS
 }
 
@@ -52,7 +56,8 @@ count() { # NAME EXIT-CODE
     if [ "$bad" -gt 0 ]; then
         echo "FAIL $build/$variant/tests/$name (exit $rc)"; cat "$log"
     else
-        echo "ok   $name: $ok tests, $((SECONDS - began[$name])) s"
+        echo "ok   $name: $ok tests, $((SECONDS - began[$name])) s," \
+            "$(awk -F '[ms ]+' 'END { printf "%.0f", 60 * ($1 + $3) + $2 + $4 }' "$log.times") processor s"
     fi
     # What a test says right before it is skipped is why. A test in Python names its file itself.
     awk -v program="${name#*/}" '

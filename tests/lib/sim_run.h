@@ -45,7 +45,7 @@ static inline void expect(int code, const char *off, const char *arguments)
 }
 
 /* The schedule passes, and ends with the verdict @cut once the cure @off is switched off. GREEN
- * means that only a profile of test_sim_defects.c shows the defect without the cure. */
+ * means that only a profile in the table of test_sim.c shows the defect without the cure. */
 static inline void schedule(const char *name, unsigned seed, const char *off, int cut)
 {
     char red[256], green[256];

@@ -2,6 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # make model: searches every state of a model in each case below. The models explain the settings.
 # usage: check.sh [PATTERN]     With a pattern, only the cases that contain it. Ends with "N passed, N failed".
+#        check.sh --if-changed  All cases, unless the file "passed" shows that these very models have passed them.
+# The models read no C. So a run of all cases that passes writes their checksum into that file, which is committed.
 models=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d) || exit 1
 trap 'rm -rf "$work"' EXIT
@@ -166,9 +168,16 @@ if [ "${1:-}" = --case ]; then
     exit 0
 fi
 
+checksum=$(cat "$models"/*.pml "$models/check.sh" | sha256sum | cut -d ' ' -f 1)
+if [ "${1:-}" = --if-changed ]; then
+    shift
+    if grep -qsxF "$checksum" "$models/passed"; then echo "The models have not changed since they passed."; exit 0; fi
+fi
+
 cases | grep '^safe\|^unsafe' | grep -F -e "${1:-}" >"$work/cases"
 xargs -r -L 1 -P "$(nproc)" sh "$0" --case <"$work/cases" | tee "$work/results"
 passed=$(grep -c '^ok ' "$work/results")
 failed=$(($(wc -l <"$work/cases") - passed))
 echo "$passed passed, $failed failed"
-[ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]
+if [ "$failed" -gt 0 ] || [ "$passed" -eq 0 ]; then exit 1; fi
+[ -n "${1:-}" ] || grep -qsxF "$checksum" "$models/passed" || echo "$checksum" >"$models/passed"

@@ -9,7 +9,7 @@
 ## make soak          the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or SEEDS=N, SEED=1)
 ##                    with SOAK='--seed N ...': only the log, with these options
 ##                    with DURATION=30m: random faults in real clusters instead (SEED=N)
-.PHONY: sim sim-coverage model soak
+.PHONY: sim sim-coverage model model-if-changed soak
 
 SEEDS    ?= 1000
 SEED     ?= 1
@@ -47,6 +47,8 @@ sim-coverage:
 
 model: $(BUILD)/has-model
 	@sh tests/model/check.sh '$(T)'
+model-if-changed: $(BUILD)/has-model
+	@sh tests/model/check.sh --if-changed
 
 # The log's part is a million single faults, 100,000 double faults, and 10,000 traces with a power failure at every
 # operation. It takes 3 minutes on two processors.

@@ -83,18 +83,17 @@ NO_LIBRAFT := $(filter-out wal_platform,$(filter $(LOWER_LAYERS),$(patsubst test
 
 # With these variables, make builds on that libraft.
 ON_0_22  := BUILD=$(BUILD)/0.22 LIBRAFT=$(BUILD)/libraft-0.22/usr
-# The checks on it need little optimisation, which saves time.
-CHECKS_ON_0_22 := $(ON_0_22) OPT='-O1 -g1' SUITE=quick WITHOUT='$(NO_LIBRAFT)'
+# The checks on it need little optimisation, and take all programs from the testing variant. So there is one build.
+CHECKS_ON_0_22 := $(ON_0_22) VARIANT=testing OPT='-O1 -g1' SUITE=quick WITHOUT='$(NO_LIBRAFT)'
 libraft-0.22:
 	@bash tests/lib/backport.sh $(BUILD)/$@
 
 build-0.22: libraft-0.22
-	+@$(PARALLEL) $(CHECKS_ON_0_22) all
-	+@$(PARALLEL) $(CHECKS_ON_0_22) VARIANT=testing tests
+	+@$(PARALLEL) $(CHECKS_ON_0_22) all tests $(BUILD)/0.22/testing/bin/rguard-sim
 
 check-0.22: libraft-0.22
 	+@$(MAKE) --no-print-directory $(CHECKS_ON_0_22) sim SEEDS=400
-	+@$(MAKE) --no-print-directory $(CHECKS_ON_0_22) check
+	+@RGUARD_BIN=$(abspath $(BUILD))/0.22/testing/bin $(MAKE) --no-print-directory $(CHECKS_ON_0_22) check
 
 converge-0.22: libraft-0.22
 	+@$(MAKE) --no-print-directory $(CHECKS_ON_0_22) converge CONVERGE='--baseline none'
