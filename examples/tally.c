@@ -145,10 +145,10 @@ int main(int argc, char **argv)
                                          .restore = restore,
                                          .digest = digest};
     const struct rguard_program program = {.size = sizeof program,
-                                           .defaults = RGUARD_DEFAULTS_0_7,
                                            .engine = &engine,
                                            .serve = serve,
                                            .command = command,
-                                           .check = check};
+                                           .check = check,
+                                           .defaults = RGUARD_DEFAULTS_0_7};
     return rguard_main(&program, argc, argv);
 }

@@ -7,13 +7,13 @@
  *     int main(int argc, char **argv)
  *     {
  *         const struct rguard_program program = {
- *             .size = sizeof program, .defaults = RGUARD_DEFAULTS_0_7, .engine = &engine,
- *             .serve = serve};
+ *             .size = sizeof program, .engine = &engine, .serve = serve,
+ *             .defaults = RGUARD_DEFAULTS_0_7};
  *         return rguard_main(&program, argc, argv);
  *     }
  *
- * It gets the flags that the manual uses, a service with those defaults and options.watch, the
- * HTTP port of --metrics, SIGTERM and SIGHUP, and systemd's notices (docs/reference/main.md).
+ * It gets the flags that the manual uses, a service with those defaults and options.watch, the HTTP
+ * port of --metrics, SIGTERM and SIGHUP, and systemd's notices (docs/reference/main.md).
  *
  * This is an archive beside the library, which pkg-config knows as raftguard-main. Linked with
  * raftguard-test-node or raftguard-asan instead, and libmicrohttpd, a program that has command() and

@@ -397,7 +397,8 @@ struct rguard_peer
 };
 
 /* With this value in options.defaults, a program asks for the defaults that release 0.5 recommends.
- * It keeps its meaning in all later releases. These differ from the defaults of 0:
+ * Each such value keeps its meaning in all later releases. The groups of a multi-Raft host do without a
+ * few of the items (docs/guide/multi-raft.md). These differ from the defaults of 0:
  *
  *     - A cluster is founded only by all its first members (RGUARD_FOUNDING_ALL_EMPTY).
  *     - The first election waits for all first members if the mode is RGUARD_FOUNDING_ALL_EMPTY. A
@@ -423,7 +424,7 @@ struct rguard_peer
  *       RGUARD_REPAIR_OFF.
  *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying,
  *       and while the leader replays its log in slices.
- *     - A service that is far behind takes a member's state although commands of its own are open.
+ *     - A service that is far behind takes a member's state although its callers wait for commands.
  *       Those end with RGUARD_ELOST.
  *     - A replica votes and stores entries during a long reload. Reads get RGUARD_ESTATE meanwhile.
  *     - A snapshot is also due by what the log takes on the disk, unless snapshot_threshold is set.
@@ -437,12 +438,14 @@ struct rguard_peer
  *       Older defaults end the process, and keep that state.
  *     - Two crashes in a row in durable() fail the start, also if a supervisor has restarted the
  *       process. Older defaults count only restarts in place.
- *     - At a start on a nearly full disk, older snapshots are kept until the load has matched or
- *       needs their space. It says the latter by -ENOSPC, -EDQUOT or -EIO. Older defaults take any
- *       error for that, and make the space before the load of an engine with durable().
+ *     - At a start on a nearly full disk, older snapshots are kept until the load has given the
+ *       right digest or needs their space. It says the latter by -ENOSPC, -EDQUOT or -EIO. Older
+ *       defaults take any error for that, and make the space before the load of an engine with
+ *       durable().
  *     - A member whose snapshots are all damaged starts without a state, also if it cannot restart
  *       in place. It votes and asks for a member's snapshot, and may end its process later for a
- *       re-sync. Under older defaults it re-syncs before it starts.
+ *       re-sync. Under older defaults, one that cannot restart in place re-syncs before it starts.
+ *       None of this holds for a sole voter, or with RGUARD_REPAIR_OFF.
  *     - A leader that is no longer a voter steps down when no majority answers. It waits three
  *       election timeouts for that. */
 #define RGUARD_DEFAULTS_0_6 600

@@ -108,12 +108,12 @@ int main(int argc, char **argv)
     struct rguard_engine engine = sql_engine;
     engine.apply = apply_and_err;
     const struct rguard_program program = {.size = sizeof program,
-                                           .defaults = RGUARD_DEFAULTS_0_7,
                                            .engine = &engine,
                                            .serve = server_start,
                                            .stop = server_stop,
                                            .configure = configure,
                                            .flags = flags,
-                                           .n_flags = sizeof flags / sizeof *flags};
+                                           .n_flags = sizeof flags / sizeof *flags,
+                                           .defaults = RGUARD_DEFAULTS_0_7};
     return rguard_main(&program, argc, argv);
 }

@@ -5,15 +5,16 @@
  *       guarded()              the apply guard notes the entry, and the heap its blocks
  *         check_and_call()     verifies the command's checksum
  *           call_engine()      engine.apply()
- *         engine.commit()      the heap checks its blocks before this, and again after it
+ *         engine.commit()      if there is one; the heap checks the apply's blocks before it
+ *         rguard__entry_end()  the heap checks the apply's blocks
  *
  * A memory fault ends the process image on the spot (replica/recovery/restart.c). An error of the
  * engine or a damaged command is returned, and replica/failed_entry/decision.c decides what follows.
  * An engine with arenas or rollback() is called inside a window, which returns its memory faults too
  * (arenas.h).
  *
- * Invariant: the engine gets no command with a wrong checksum, and neither its transaction nor the
- * session table is committed before the guards have found nothing. */
+ * Invariant: the engine gets no command with a wrong checksum, and neither is its transaction
+ * committed nor does rguard__apply() succeed before the guards have found nothing. */
 #include "raftlog/apply/apply.h"
 
 #include "guard/support/testing.h"

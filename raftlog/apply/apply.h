@@ -531,7 +531,7 @@ void rguard__durable_catch_up(struct rguard_apply *ap);
  * replaced, or when it is distrusted. Returns the error of the disk, which it has logged. */
 int rguard__durable_invalidate(struct rguard_apply *ap);
 /* Does the same for the state that an earlier process has left. Call it before
- * rguard__durable_open(). */
+ * rguard__durable_start(). */
 int rguard__durable_distrust(struct rguard_apply *ap);
 
 #endif

@@ -36,14 +36,14 @@ static inline bool rguard__has_window(const struct rguard_apply *ap)
 int rguard__arenas_open(struct rguard_apply *ap, char *errmsg, size_t cap);
 /* Destroys the window. */
 void rguard__arenas_close(struct rguard_apply *ap);
-/* Says whether a fault may jump out of the engine to the end of the window. If not, it ends the process
- * image on the spot. */
+/* Says whether the signal handler may end the window after a fault, so that rguard__apply() returns. If it
+ * may not, the fault ends or restarts the process. */
 void rguard__window_allow_jumps(struct rguard_apply *ap, bool allows);
 /* Returns what the window has found out about the violation @v, or NULL if it has not caught that. */
 const struct rguard__diagnosis *rguard__window_diagnosis(const struct rguard_apply *ap,
                                                          const struct rguard_violation *v);
-/* Returns false if the engine is taken to declare none of its writes, so that neither a rewind nor
- * an image is of use. */
+/* Returns false if the engine writes to its arenas without ever calling rguard_touch(), so that neither an
+ * undo log nor a copy of an arena is of use. It is true for an engine without arenas. */
 bool rguard__declares(const struct rguard_apply *ap);
 /* Has @engine apply ap->command inside the window. A retry after a rollback, and an entry that is
  * suspected of undeclared writes, run with every store trapped and checked. */

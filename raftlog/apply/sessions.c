@@ -19,8 +19,8 @@
  *     session   {crc32c of the rest u32, kind u32, id u64, number u64, index u64, answer}
  *     section   table, and in a snapshot between an entry and its rejection also {obeyed u64}
  *
- * Invariant: the table follows from the log alone, and changes only after an entry's window has
- * closed without a violation. So a rewind has nothing to undo here.
+ * Invariant: the table follows from the log alone, and changes only after the engine has applied an
+ * entry, and any window has closed without a violation. So a rewind has nothing to undo here.
  *
  * @source Ongaro 2014, section 6.3 */
 #include "guard/support/testing.h"

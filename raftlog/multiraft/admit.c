@@ -19,30 +19,30 @@
 static const enum rguard_behaviour groups_lack[] = {
     /* A group's handover message is not async-signal-safe, so it leaves from the loop. */
     RGUARD_HANDS_OVER_IN_HANDLER,
-    /* A keepalive speaks for one group, and that apply stops them all. */
+    /* A keepalive speaks for one group, and a long apply stops all groups. */
     RGUARD_SENDS_KEEPALIVES,
     /* A group goes on while its vote is being written (protocol/election.h). */
     RGUARD_ASKS_BEFORE_OWN_VOTE,
-    /* That would wake each quiescent group. */
+    /* A heartbeat for each new connection would wake every quiescent group. */
     RGUARD_HEARTBEAT_ON_CONNECT,
-    /* Such a fault belongs to no group, and is left to the host. */
+    /* A fault outside an apply belongs to no group, and is left to the host. */
     RGUARD_COUNTS_ALL_FAULTS,
-    /* Two groups could then get the process ended in turn for ever. */
-    RGUARD_RETRIES_AT_EACH_START,
-    /* These two would cost the host all its groups. */
-    RGUARD_RESTARTS_TO_REBUILD,
+    /* Two groups with failing entries would restart the process in turn for ever. */
+    RGUARD_RETRIES_AT_START,
+    /* The end of the process would cost the host all its groups. */
+    RGUARD_RESTARTS_TO_REBUILD_AGAIN,
     RGUARD_RESYNCS_WHILE_RUNNING,
     /* The host scrubs for all groups, at one rate. */
     RGUARD_SCRUBS_ITSELF,
     /* A host has read the data of all groups already, since the records of one lie far apart
      * (wal/shared/load.c). */
     RGUARD_LEAVES_LOG_ON_DISK,
-    /* These two would be said once for each group. */
+    /* What concerns the whole host would be reported once for each group. */
     RGUARD_LOGS_LEADERS_END,
     RGUARD_NOTES_SLOWNESS,
     /* The groups share one loop, so the handover of one of them would not help. */
     RGUARD_TAKES_TURNS,
-    /* The groups share their writes, and so their padding. */
+    /* The groups share the writes of the log, and so the padding of those writes. */
     RGUARD_COUNTS_PADDING,
 };
 

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This is the interface between a replica and its multi-Raft host. A group differs from a lone replica
- * in three ways. It lacks some behaviours (node/defaults.h), which admit.c lists with their reasons. It
- * has other seams for its log and its network. And it shares what the functions here name. */
+/* This is the interface between a replica and its multi-Raft host. A group differs from a lone
+ * replica in three ways. It lacks some behaviours (node/defaults.h), which admit.c lists with their
+ * reasons. It has other I/O functions for its log and its network. And it shares what the functions
+ * here name. */
 #ifndef RGUARD_RAFTLOG_ADMIT_H
 #define RGUARD_RAFTLOG_ADMIT_H
 
@@ -14,7 +15,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
                        size_t cap);
 
 /* Has the host call @step when its scrub reaches this group, until that returns true. @step gets
- * the user of the channel's events, and takes what it reads off *@budget. The size of the group's
+ * the replica, and takes what it reads off *@budget. The size of the group's
  * snapshot is kept at @bytes. */
 void rguard__group_scrubs_with(const struct rguard_node *node,
                                bool (*step)(void *user, size_t *budget), const uint64_t *bytes);
@@ -38,7 +39,7 @@ struct rguard_bundle_share *rguard__shared_bundles(const struct rguard_node *nod
 /* Returns the data directory of the whole process, which is the host's if there is one. It is written
  * into @path, which has PATH_MAX bytes. */
 const char *rguard__top_dir(const struct rguard_node *node, char *path);
-/* Returns the data directory that the program has named, which a replay does not open. */
+/* Returns the data directory that the program has named, which the replay of a bundle does not open. */
 const char *rguard__given_dir(const struct rguard_node *node);
 /* Prepares the quarantine of a re-sync. A lone replica moves its files there later, and needs nothing. A
  * group copies its part of the shared log into a new folder, for rguard__group_discard(). */

@@ -95,7 +95,8 @@ struct message_page
 struct rguard_handover_message
 {
     struct message_page *page;
-    /* This is the size of the page's mapping. It is 0 on a multi-Raft host, which uses the heap. */
+    /* This is the size of the page's mapping. It is 0 if no handler needs the page, which is then
+     * from malloc(). */
     size_t bytes;
     /* The hints give each voter's score. They change with every acknowledgement, so
      * they lie outside the read-only page, and receivers do not rely on them. */
@@ -177,7 +178,10 @@ static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX]
     const struct message_page *p = g->page;
     const uint32_t n = MIN(rguard__get32(bytes + 12), g->n_hints);
     unsigned reached = 0;
-    for (uint32_t i = 0; i < n && g->bytes == 0 && ps->node->channel != NULL; i++) {
+    /* A message that no handler sends needs no prepared sockets, and goes through the channel. */
+    const bool uses_channel =
+        !rguard__does(ps->node, RGUARD_HANDS_OVER_IN_HANDLER) && ps->node->channel != NULL;
+    for (uint32_t i = 0; i < n && uses_channel; i++) {
         reached += ps->node->net->handover(ps->node->channel, g->hint_id[i], bytes, len) == 0;
     }
     for (int round = 0; round < 2; round++) {
@@ -227,8 +231,8 @@ static unsigned send_everywhere(struct rguard_peers *ps, bool is_willing)
         iov.iov_len += HINT_BYTES;
     }
     const unsigned reached = send_message(ps, bytes, iov.iov_len, NULL);
-    /* A group on a multi-Raft host has used the connections already. */
-    if (g->bytes == 0 || !rguard__may(node, RGUARD_MAY_TALK)) {
+    /* A message that has gone through the channel has used the connections already. */
+    if (!rguard__does(node, RGUARD_HANDS_OVER_IN_HANDLER) || !rguard__may(node, RGUARD_MAY_TALK)) {
         return reached;
     }
     unsigned queued = 0;
@@ -263,7 +267,7 @@ static void arm(struct rguard_peers *ps, struct message_page *page)
     RGUARD_TEST_ASSERT(page->armed);
     page->n = page->warned = 0;
     memset(page->keys, 0, sizeof page->keys);
-    for (uint32_t i = 0; i < g->n_hints && g->bytes != 0; i++) {
+    for (uint32_t i = 0; i < g->n_hints && rguard__does(node, RGUARD_HANDS_OVER_IN_HANDLER); i++) {
         struct rguard_receiver to = {.fd = node->net->handover_fd(node->channel, g->hint_id[i])};
         if (to.fd < 0) {
             continue;

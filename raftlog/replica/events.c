@@ -22,8 +22,8 @@ static void begin_if(rguard_replica *rep, bool repaired)
 
 /* Repeats what waits for an answer of @peer, because a connection to it or from it has come up: the
  * last request, or its answer, may have found none. A blocked replica repeats its question, and a
- * candidate its RequestVote, which is idempotent. A leader sends a heartbeat, since the next
- * commit may need a peer that has just restarted. */
+ * candidate its RequestVote, which is idempotent. A leader sends a heartbeat, since the next commit
+ * may need a peer that has just restarted. */
 static void send_again(rguard_replica *rep, uint64_t peer)
 {
     const struct rguard_node *node = &rep->node;
@@ -126,7 +126,7 @@ static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
     rguard__follow_verdict(rep, rguard__probation_on_reply(&rep->peers, heard));
     const enum rguard_verdict verdict = rguard__agreement_on_reply(&rep->peers, heard);
     rguard__follow_verdict(rep, verdict);
-    if (rep->rewind.suspect || confirms || verdict == RGUARD_VERDICT_DEFERRED) {
+    if (rguard__reload_is_due(rep) || confirms || verdict == RGUARD_VERDICT_DEFERRED) {
         rguard__loop_step_begin(rep);
         rguard__snapshot_resume(rep);
         rguard__loop_step_end(rep);

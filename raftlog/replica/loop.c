@@ -105,7 +105,7 @@ static void process_pending_work(rguard_replica *rep)
         before = after;
         process_once(rep);
         after = fingerprint(rep);
-    } while ((rep->rewind.suspect || !same(&before, &after)) && ++passes < MOST_PASSES);
+    } while ((rguard__reload_is_due(rep) || !same(&before, &after)) && ++passes < MOST_PASSES);
     end_if_failed(rep);
 
     rguard__blocked_step(rep);
@@ -155,7 +155,7 @@ static void process_once(rguard_replica *rep)
     rguard__latency_record(&rep->monitor.latency);
     rguard__reads_process(rep);
 
-    /* Damage is handled first, because a reload steps down, and the rest of this pass depends on
+    /* Damage is handled first, because a leader then steps down, and the rest of this pass depends on
      * the role. */
     if (rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         rguard__follow_verdict(rep, rguard__agreement_resume(&rep->peers));

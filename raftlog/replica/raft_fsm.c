@@ -2,13 +2,13 @@
 /* This file implements struct raft_fsm, through which libraft applies a committed entry, takes a
  * snapshot of the state, or replaces it.
  *
- * An entry that fails is rolled back and applied again inside the same call (failed_entry/), so
- * libraft never notices. The proposer is answered only when that call has returned. A leader would
- * swallow an error from it, so it returns none unless the replica is POISONED and muted already.
- * If the replica is blocked (blocked.h), libraft is told that its entries are applied.
+ * libraft never notices that an entry has failed (failed_entry/). Either the process restarts, or a
+ * rollback and the retry happen inside the same call. A leader would swallow an error from that
+ * call, so it returns none unless the replica is POISONED and muted already. If the replica is
+ * blocked (blocked.h), libraft is told that its entries are applied.
  *
  * Ordinary entries that follow each other form a run, which is timed and counted as a whole. Each still
- * has its own window and its own check, so a fault names its entry, nothing before it is undone, and a
+ * has its own guarded call and its own check, so a fault names its entry, nothing before it is undone, and a
  * proposer sees the state just after its own entry. */
 #include "guard/support/support.h"
 #include "guard/support/testing.h"
@@ -52,7 +52,7 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
     const struct rguard_node *node = &rep->node;
     const struct rguard_apply *ap = &rep->apply;
     const struct rguard_warnings *w = &rep->warnings;
-    return node->state.recovery == RGUARD_LADDER_SERVING && !rep->rewind.suspect &&
+    return node->state.recovery == RGUARD_LADDER_SERVING && !rguard__reload_is_due(rep) &&
            node->engine_waits_at == 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
            rep->requests.waiting == NULL && node->rejections.n == 0 && node->member.cluster != 0 &&
            index > ap->durable.kept && index != ap->killed_in &&
@@ -117,7 +117,7 @@ INLINE void begin_entry(rguard_replica *rep, uint64_t index, bool goes_on)
 
 INLINE void remember_state(rguard_replica *rep, uint64_t index)
 {
-    RGUARD_TEST_ASSERT(!rep->rewind.suspect);
+    RGUARD_TEST_ASSERT(!rguard__reload_is_due(rep));
     RGUARD_FP_POINT("raftlog/applied", "a command was applied, nobody has been answered yet");
     rguard__digest_remember(&rep->apply, index);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The tick is the periodic work of a replica, once in each heartbeat interval. Each module has a
- * function for it, and this file gives their order. */
+ * function for it, and this file gives their order. A lone voter also ticks once within its start,
+ * where only the middle part runs. */
 #include "guard/support/testing.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/replica.h"
@@ -56,7 +57,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     if (rguard__disk_entries_tick(&rep->libraft)) {
         rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_PEER_WAITS);
     }
-    /* A follower's tick does nothing but start elections. */
+    /* On a follower, libraft's tick does nothing but start elections. */
     if (rguard__may(&rep->node, RGUARD_MAY_TALK) &&
         (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
         rguard__libraft_tick(&rep->libraft, rep->storage.appends_in_flight > 0);

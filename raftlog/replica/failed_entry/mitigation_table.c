@@ -153,7 +153,7 @@ static void date_padding_hits(rguard_replica *rep)
     }
 }
 
-void rguard__padding_protects_log(rguard_replica *rep)
+void rguard__arena_padding_protects_log(rguard_replica *rep)
 {
     date_padding_hits(rep);
     if (rep->tolerance.padding_hit_index > rguard__snapshot_index(rep->raft)) {
@@ -161,7 +161,7 @@ void rguard__padding_protects_log(rguard_replica *rep)
     }
 }
 
-bool rguard__padding_gives_way(rguard_replica *rep)
+bool rguard__arena_padding_gives_way(rguard_replica *rep)
 {
     const bool any = rep->tolerance.table != NULL && rguard__may(&rep->node, RGUARD_MAY_CHANGE) &&
                      rguard__arenas_unpad(rep);

@@ -87,11 +87,11 @@ void rguard__incurable_text(const rguard_replica *rep, char line[RGUARD_BUG_LINE
 uint64_t rguard__own_build(rguard_replica *rep);
 /* Ends the padding in each arena that has just refused an allocation for its sake, and stores that.
  * Call it when a load or an apply has failed. Returns true if another load may succeed now. */
-bool rguard__padding_gives_way(rguard_replica *rep);
+bool rguard__arena_padding_gives_way(rguard_replica *rep);
 /* Keeps the padding from giving way if an entry since the newest snapshot has needed it. Call it
  * when the apply of an entry that was never applied has failed: that entry can be rejected without
  * loss, and the earlier one cannot. */
-void rguard__padding_protects_log(rguard_replica *rep);
+void rguard__arena_padding_protects_log(rguard_replica *rep);
 /* Returns true if the entry @index has needed a mitigation, here or on a peer. */
 bool rguard__tolerate_is_new_at(const rguard_replica *rep, uint64_t index);
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Each violation leaves a bundle: one file with its record, a snapshot, and the entries up to the
- * guilty one (docs/testing/replay.md). bundle.c makes bundles, and bundle_replay.c applies one.
- * The functions of bundle.c do nothing for a replica that makes none, such as a simulated one. */
+ * guilty one (docs/testing/replay.md). bundle.c makes bundles, and bundle_replay.c applies one. The
+ * functions of bundle.c do nothing for a replica that makes none, such as a simulated one. */
 #ifndef RGUARD_RAFTLOG_BUNDLE_H
 #define RGUARD_RAFTLOG_BUNDLE_H
 

@@ -151,7 +151,7 @@ struct rguard_submits
         uint64_t loads;
         /* The tries to register have had @asked consecutive numbers, from @first on. */
         uint64_t first, asked;
-        bool is_asked; /* True if one of them has been sent since the last rewind. */
+        bool is_asked; /* True if one of them has been sent since resend_open() last ran. */
         bool is_early; /* True if the first session is registered before a command needs it. */
     } session;
 

@@ -175,7 +175,7 @@ static void answer(struct rguard_submits *s)
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* Has all open commands sent again. */
-static void rewind_open(struct rguard_submits *s)
+static void resend_open(struct rguard_submits *s)
 {
     s->next = TAILQ_FIRST(&s->open);
     for (struct rguard_request *r = s->next; r != NULL && r->is_sent; r = TAILQ_NEXT(r, link)) {
@@ -202,7 +202,7 @@ static void follow_leader(rguard_replica *rep)
     /* A leader that was only silent for a while still has what it was sent. */
     if (rguard__term(r) != s->term || (leader != 0 && leader != s->sent_to)) {
         s->sent_to = leader;
-        rewind_open(s);
+        resend_open(s);
     }
     s->leader = leader;
     s->term = rguard__term(r);
@@ -215,7 +215,7 @@ void rguard__submits_on_connect(rguard_replica *rep, uint64_t peer)
 {
     struct rguard_submits *s = &rep->submits;
     if (s->n > 0 && peer == s->sent_to && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
-        rewind_open(s);
+        resend_open(s);
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
 }
@@ -628,7 +628,7 @@ static void check_session(rguard_replica *rep)
         }
     }
     s->session.client = 0;
-    rewind_open(s);
+    resend_open(s);
 }
 
 /* ---- confirmations --------------------------------------------------------------------------- */
@@ -731,7 +731,7 @@ void rguard__submits_tick(rguard_replica *rep)
     const uint64_t now_ms = rguard__now(&rep->node), election_ms = rep->node.opt.election_ms;
     rguard__submits_expire(rep);
     if (s->is_refused) {
-        rewind_open(s);
+        resend_open(s);
     } else if (s->has_moved) {
         rguard__timeout_start(&s->silence, now_ms, election_ms / 2);
     } else if (!rguard__timeout_runs(&s->silence, now_ms)) {

@@ -44,7 +44,7 @@
 static const char usage[] =
     "usage: rguard-bench-table --id N --dir D --listen HOST:PORT --peers 1=HOST:PORT,...\n"
     "       [--bind HOST:PORT] [--fork] [--timed] [--election MS] [--snapshot-threshold N]\n"
-    "       [--defaults 500|600]";
+    "       [--defaults 500|600|700]";
 
 static rguard_service *service;
 
