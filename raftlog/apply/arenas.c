@@ -101,6 +101,15 @@ void rguard__window_allow_jumps(struct rguard_apply *ap, bool allows)
     }
 }
 
+/* After a wild address, a stack overflow, a signal or a report by ASan, the engine may have written
+ * anywhere in the process. */
+bool rguard__reload_helps(const struct rguard_violation *v)
+{
+    return v->class_ <= RGUARD_CLASS_IMPRECISE && v->kind != RGUARD_V_WILD &&
+           v->kind != RGUARD_V_SIGNAL && v->kind != RGUARD_V_STACK_OVERFLOW &&
+           v->kind != RGUARD_V_ASAN;
+}
+
 /* A window diagnoses its violation before the rewind wipes out the traces. */
 const struct rguard__diagnosis *rguard__window_diagnosis(const struct rguard_apply *ap,
                                                          const struct rguard_violation *v)

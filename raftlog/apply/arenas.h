@@ -42,6 +42,9 @@ void rguard__window_allow_jumps(struct rguard_apply *ap, bool allows);
 /* Returns what the window has found out about the violation @v, or NULL if it has not caught that. */
 const struct rguard__diagnosis *rguard__window_diagnosis(const struct rguard_apply *ap,
                                                          const struct rguard_violation *v);
+/* Returns true if rebuilding the state (a reload) can cure the violation @v, because the damage is
+ * confined to the engine's state. */
+bool rguard__reload_helps(const struct rguard_violation *v);
 /* Returns false if the engine writes to its arenas without ever calling rguard_touch(), so that neither an
  * undo log nor a copy of an arena is of use. It is true for an engine without arenas. */
 bool rguard__declares(const struct rguard_apply *ap);
@@ -83,9 +86,6 @@ int rguard__images_restore(struct rguard_apply *ap, uint64_t *index);
 
 /* ---- reload.c -------------------------------------------------------------------------------- */
 
-/* Returns true if rebuilding the state (a reload) can cure the violation @v, because the damage is
- * confined to the engine's state. */
-bool rguard__reload_helps(const struct rguard_violation *v);
 /* Reads the entry @index from the log, and applies it again. The state must be that before it. */
 int rguard__replay_entry(struct rguard_apply *ap, uint64_t index);
 

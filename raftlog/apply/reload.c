@@ -21,15 +21,6 @@ struct entry
     void *buf;
 };
 
-/* After a wild address, a stack overflow, a signal or a report by ASan, the engine may have written
- * anywhere in the process. */
-bool rguard__reload_helps(const struct rguard_violation *v)
-{
-    return v->class_ <= RGUARD_CLASS_IMPRECISE && v->kind != RGUARD_V_WILD &&
-           v->kind != RGUARD_V_SIGNAL && v->kind != RGUARD_V_STACK_OVERFLOW &&
-           v->kind != RGUARD_V_ASAN;
-}
-
 /* Reads entry @index from the log on disk. A leader may have applied an entry that only the others
  * have stored so far. Such an entry is taken from libraft's memory, where its checksum protects
  * it. */
