@@ -33,7 +33,7 @@ $(call program,example-rocksdb,$(MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 $(call program,example-rocksdb-node,$(TEST_MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 ROCKSDB_EXAMPLES := $(B)/bin/example-rocksdb $(B)/bin/example-rocksdb-node
 $(ROCKSDB_EXAMPLES): $(ROCKSDB_OBJ)/server.cpp.o $(ROCKSDB_OBJ)/store.cpp.o $(EXAMPLE_HEAP)
-$(B)/tests/integration/test_rocksdb $(B)/tests/integration/test_rocksdb_flips: | $(call have,rocksdb/c.h,$(ROCKSDB_EXAMPLES))
+$(patsubst %,$(B)/tests/integration/test_%,rocksdb rocksdb_flips release): | $(call have,rocksdb/c.h,$(ROCKSDB_EXAMPLES))
 
 rocksdb: $(BUILD)/has-rocksdb built
 	+@$(PARALLEL) $(B)/bin/example-rocksdb-node

@@ -15,6 +15,7 @@ from test_warnings import Warned
 
 RELEASE_4 = Path(os.environ.get("RGUARD_RELEASES", BIN.parents[1]), "91e05c13")
 RELEASE_5 = RELEASE_4.with_name("e69a474c")
+RELEASE_6 = RELEASE_4.with_name("7d4577fd")
 
 
 def linked(name, library, *more, flags=""):
@@ -332,6 +333,18 @@ class Releases(Older):
             self.stop(node)
             node.start("", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
             self.assertEqual(paddings(node), [padding])
+
+    def test_release_6_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
+        if not (RELEASE_6 / "librguard-heap.so").exists():
+            self.skipTest("release 0.6 is not built")
+        path = linked("shared", BUILD / "libraftguard.so")
+        new, old = ({"LD_LIBRARY_PATH": str(of), "LD_PRELOAD": f"{of}/librguard-heap.so"} for of in (BUILD, RELEASE_6))
+        for first, then in (old, new), (new, old):
+            node = self.alone("", path=path, env=first)
+            self.put([node], "behind 40 100")
+            self.stop(node)
+            node.start("", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
+            self.assertEqual(paddings(node), [128])
 
     def test_a_member_with_the_heap_of_release_4_restarts_as_before(self):
         nodes = self.with_an_old_member(False)

@@ -5,8 +5,14 @@ import shutil
 import socket
 from pathlib import Path
 
-from cluster import BIN, PLAIN_BIN, ClusterTest, KvCluster, KvNode, free_port, libraft, release, until
+import test_restart
+import test_service_faults
+from cluster import BIN, PLAIN_BIN, ClusterTest, KvCluster, KvNode, free_port, libraft, peers, release, run, until
+from observe import await_event
 from test_links import Tables
+from test_main import Tally
+from test_restart import HEAP, Engine
+from test_service_faults import Service
 from test_sqlite import SqlNode
 
 LOG = "$TREE/tests/integration/release_log.c"
@@ -70,14 +76,20 @@ class Programs05(Programs03):
     VERSION = "0.5"
 
 
+class Programs06(Programs03):
+    VERSION = "0.6"
+
+
 def await_address(host):
     until(lambda: not socket.create_server((host, 7101)).close(), "another run to end", ignoring=OSError)
 
 
-class Data(ClusterTest):
+class Fixtures(ClusterTest):
     def unpack(self, fixture):
         self.shell(f"rm -rf 1; tar -xzf $TREE/tests/fixtures/{fixture}.tar.gz")
 
+
+class Data(Fixtures):
     def goes_on(self, host, keys, engine="arena", has=None):
         """The node has all acknowledged keys, takes more, and starts again. Its address is part of the data.
         `has` maps further requests to their replies after the first start. Returns what the node has logged."""
@@ -106,10 +118,11 @@ class Data(ClusterTest):
                 self.shell("rguard-wal verify 1")
                 self.goes_on(f"127.20.1.{n}", *content)
 
-    def test_directories_of_0_4_and_0_5(self):
-        """The snapshots of 0.4 record no digest, and those of 0.5 do."""
+    def test_directories_of_0_4_and_later(self):
+        """The snapshots of 0.4 record no digest, and the later ones do."""
         for fixture, host, *content in [("91e05c13-killed", 11, 322), ("91e05c13-lmdb", 12, 300, "lmdb"),
-                                        ("e69a474c-killed", 15, 320), ("e69a474c-lmdb", 16, 300, "lmdb")]:
+                                        ("e69a474c-killed", 15, 320), ("e69a474c-lmdb", 16, 300, "lmdb"),
+                                        ("7d4577fd-killed", 20, 330), ("7d4577fd-lmdb", 21, 300, "lmdb")]:
             with self.subTest(fixture):
                 self.unpack(fixture)
                 self.shell("rguard-wal verify 1")
@@ -207,6 +220,7 @@ class Data(ClusterTest):
         self.groups_go_on("206130a-groups", "127.20.1.6")
         self.groups_go_on("91e05c13-groups", "127.20.1.14")
         self.groups_go_on("e69a474c-groups", "127.20.1.17")
+        self.groups_go_on("7d4577fd-groups", "127.20.1.22")
 
     def groups_go_on(self, fixture, host):
         """Group g has added up 1 to 15 g. Each start adds 1000 to every group, as soon as it has a leader."""
@@ -226,3 +240,104 @@ class Data(ClusterTest):
         self.shell(f"{counter} 150 100 >out && grep -v ^sum out | cksum && grep ^sum out | sed -n '1p;$p'", 0,
                    "2855282747 11688\nsum 607\nsum 757\n")
         self.shell(f"{counter} 0 100 >out && grep ^sum out", 0, "sum 757\n")
+
+
+class DataOf06(Fixtures):
+    """These directories have what release 0.6 was the first to store."""
+
+    def at_home(self, kind, folder, *hosts, id=1):
+        """Returns a node of this kind that works in `folder`. The members' addresses are 127.20.1.HOST:7101."""
+        await_address(f"127.20.1.{hosts[id - 1]}")
+        node = kind(self, id, ",".join(f"127.20.1.{host}:7101" for host in hosts))
+        node.home = Path(folder).resolve()
+        return node
+
+    def test_a_node_of_rguard_main(self):
+        """It has added up 1 to 50. Each start adds 1000."""
+        self.unpack("7d4577fd-tally")
+        node = Tally(self)
+        node.program, node.address = "example-tally", "127.20.1.23:7101"
+        for total in 2275, 3275:
+            await_address("127.20.1.23")
+            self.assertEqual(node.start("--dir 1").send("1000"), str(total))
+            node.stop()
+            self.assertRegex(node.log.read_text(), "recovered in .* snapshot at 40,")
+            self.assertNotRegex(node.log.read_text(), "damaged|is wrong")
+
+    def test_a_mitigation_with_steps_is_read_and_lapses(self):
+        """Only a table that is read as intact is said to lapse. It belongs to another build."""
+        self.unpack("7d4577fd-sqlite")
+        self.shell("rguard-backup check 1/bundle-23", 0, "violation=slot_guard")
+        node = SqlNode(self)
+        node.address = "127.20.1.24:7101"
+        await_address("127.20.1.24")
+        node.start("--dir 1")
+        rows = until(lambda: isinstance(reply := node.ask("QUERY", "SELECT n FROM t"), list) and reply)
+        self.assertEqual(rows, [[n] for n in range(1, 21)])
+        self.assertRegex(node.log.read_text(), "mitigations lapse.* were 1")
+
+    def test_a_snapshot_of_rocksdb_that_shares_no_file(self):
+        """Neither member has its database. The next snapshot shares its tables, and so ends the marker."""
+        if not (BIN / "example-rocksdb").exists():
+            self.skipTest("needs librocksdb-dev")
+        self.unpack("7d4577fd-rocksdb")
+        nodes = [Tally(self, id) for id in (1, 2)]
+        for node, host in zip(nodes, ("127.20.1.25", "127.20.1.31")):
+            await_address(host)
+            node.program, node.address = "example-rocksdb", f"{host}:7101"
+        for node in nodes:
+            node.start(f"--dir 1/{node.id} --election 1000", peers(nodes))
+        for node in nodes:
+            until(lambda: [node.send("GET saved"), node.send("GET logged")] == ["OK 1", "OK 2"], "both keys")
+            self.assertNotRegex(node.log.read_text(), "damaged|is wrong|not loaded|receiving the snapshot")
+        self.assertTrue(Path("1/1/unshared-8").exists())
+        until(lambda: run(f"rguard-member {nodes[0].address} snapshot 1")[0] == 0, "a snapshot")
+        until(lambda: not Path("1/1/unshared-8").exists(), "the marker to go")
+
+    def test_a_report_of_damage_is_counted_and_the_linked_files_are_verified(self):
+        self.unpack("7d4577fd-damaged")
+        node = self.at_home(Tables, "1", 26).start("links_alone reports verified_later")
+        node.shows(count=8)
+        until(lambda: node.takes("read check") and not node.files("unverified-*"), "verified tables")
+        self.assertIn("are verified", node.said())
+        self.assertEqual(node.ask("read wrong"), "ready")
+        self.assertIn("reports a damaged file: it has done so before", node.said())
+
+    def unpack_crashes(self):
+        """A program that is newer than a crash record may have been mended, and gets another try. So the records are
+        made newer than the programs."""
+        test_restart.program()
+        test_service_faults.program()
+        self.unpack("7d4577fd-crashes")
+        self.shell("touch 1/*/data/crash")
+
+    def test_a_crash_beside_an_entry(self):
+        """That was the first of the entry's two tries."""
+        self.unpack_crashes()
+        node = self.at_home(Service, "1/beside", 27)
+        self.assertNotEqual(node.start("durable supervised", ready=False).exit_code(), 0)
+        self.assertIn("another thread has ended the last process while entry 5 ", node.said())
+        node.start("durable supervised").shows(state="blocked", count=1)
+
+    def test_two_crashes_in_durable_fail_the_next_start(self):
+        self.unpack_crashes()
+        node = self.at_home(Service, "1/opening", 27)
+        self.assertEqual(node.start("durable supervised", ready=False).line(), "RGUARD_ECORRUPT", node.said())
+        self.assertEqual(node.exit_code(), 3)
+        self.assertIn("the engine crashes in durable() each time", node.said())
+        self.assertEqual(node.start("durable supervised").put(), 2)
+
+    def test_a_crash_with_the_diagnosis_of_an_overrun(self):
+        self.unpack_crashes()
+        node = self.at_home(Engine, "1/overrun", 27).start("", env=HEAP)
+        node.shows(count=1, state="serving", mitigations=1)
+        self.assertEqual(await_event(node, "violation")["index"], 3)
+
+    def test_a_member_that_found_no_state_resyncs(self):
+        """Its snapshots would load now, so only the note in the file "healing" makes it give them up."""
+        self.unpack("7d4577fd-healing")
+        nodes = [self.at_home(Service, f"1/{id}", 28, 29, 30, id=id).start(ready=id < 3) for id in (1, 2, 3)]
+        await_event(nodes[2], "resync")
+        self.assertEqual(nodes[2].line(), "ready", nodes[2].said())
+        for node in nodes:
+            node.shows(count=9, standing="member")

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """From each earlier release to this one, node by node, while a client writes; back to release 0.1, as long as one
-member runs it; and back to release 0.4 or 0.5 at any time. The program is rguard-kv."""
+member runs it; and back to release 0.4 or a later one at any time. The program is rguard-kv."""
 import contextlib
 import itertools
 import re
@@ -223,7 +223,7 @@ class From04(Upgrade):
         self.have_no_alarm()
 
     def test_both_releases_found_a_cluster(self):
-        """The older founders send no list of peers, whether they are a majority or not."""
+        """The older founders are a minority, and then a majority. Before 0.6 they send no list of peers."""
         for old in 1, 2:
             self.cluster = KvCluster(self, "--founding all-empty")
             for node in self.cluster.nodes[:old]:
@@ -246,3 +246,11 @@ class From05(From04):
 
 class From05OnLmdb(From04OnLmdb):
     VERSION = "0.5"
+
+
+class From06(From04):
+    VERSION = "0.6"
+
+
+class From06OnLmdb(From04OnLmdb):
+    VERSION = "0.6"

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Members of release 0.5 beside members of this one, with programs that ask for the recommended defaults."""
+"""Members of release 0.5 or 0.6 beside members of this one, with programs that ask for the recommended defaults."""
 import functools
+import itertools
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -18,9 +19,9 @@ from test_tolerate import TOLERATE
 
 
 @functools.cache
-def of_0_5(*arguments: str) -> Path:
+def built_on(version: str, *arguments: str) -> Path:
     """Compiles in the folder of that release's tests. The last argument is a source, and names the program."""
-    old, out = release("0.5"), SCRATCH / f"old-{Path(arguments[-1]).stem}"
+    old, out = release(version), SCRATCH / f"{version}-{Path(arguments[-1]).stem}"
     subprocess.run(["cc", "-w", "-D_GNU_SOURCE", f"-I{old}/include", *arguments, f"-L{old}", f"-Wl,-rpath,{old}",
                     "-lraftguard", "-luv", "-lstdc++", "-o", out], cwd=old / "src/tests/integration", check=True)
     return out
@@ -30,15 +31,18 @@ class Counter(Engine):
     is_old = False
 
     def start(self, words: str, **how: Any) -> "Counter":
-        path = of_0_5("front_end.c", "buggy_engine_cpp.cpp", "buggy_engine.c") if self.is_old else None
+        sources = "front_end.c", "buggy_engine_cpp.cpp", "buggy_engine.c"
+        path = built_on(self.test.VERSION, *sources) if self.is_old else None
         super().start(words, path=path, **how)
         return self
 
 
 class Mixed(test_loads.Test):
+    VERSION = "0.5"
+
     def found(self, words: str, old: int, long_logs: bool = False) -> list[Counter]:
-        """Returns three members, of which the first `old` run release 0.5. With `long_logs` the first two keep their
-        entries, so that the third is never sent a snapshot for being behind."""
+        """Returns three members, of which the first `old` run the older release. With `long_logs` the first two keep
+        their entries, so that the third is never sent a snapshot for being behind."""
         addresses = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
         nodes = [Counter(self, id, addresses) for id in (1, 2, 3)]
         for node in nodes:
@@ -53,6 +57,15 @@ class Mixed(test_loads.Test):
         self.put(nodes)
         until(lambda: len({(info["count"], info["state"]) for info in map(Counter.info, nodes)}) == 1, "one state")
         self.assertLess(nodes[0].info()["count"], 1000)  # A wrong load adds that much.
+
+    def damage_snapshots(self, node: Counter) -> None:
+        """Flips a bit in the state, which follows the last member's address."""
+        node.kill()
+        address = node.peers.split(",")[-1].encode()
+        for file in node.home.glob("data/snapshot-*"):
+            data = bytearray(file.read_bytes())
+            data[data.index(address) + len(address)] ^= 1
+            file.write_bytes(data)
 
 
 class Snapshots(Mixed):
@@ -70,7 +83,25 @@ class Snapshots(Mixed):
                 node.kill()
 
 
+class Snapshots06(Snapshots):
+    VERSION = "0.6"
+
+    def test_each_release_fills_a_member_of_the_other(self) -> None:
+        for old in 2, 0:
+            *_, victim = nodes = self.found(STRICT, old, long_logs=True)
+            self.fill(nodes)
+            self.damage_snapshots(victim)
+            victim.is_old = not old
+            await_event(victim.start(STRICT), "filled")
+            self.have_one_state(nodes)
+            self.assertFalse(events(victim, "resync"))
+            for node in nodes:
+                node.kill()
+
+
 class WithoutAState(Mixed):
+    """A member of 0.5 does not send its snapshot to one that asks for it."""
+
     def keep_their_state(self, senders: list[Counter], seconds: float = 3) -> None:
         def has_kept_it(node: Counter) -> bool:
             info = node.info()
@@ -82,15 +113,6 @@ class WithoutAState(Mixed):
     def break_every_load(self, nodes: list[Counter]) -> None:
         for node in nodes:
             (node.home / "load_errs").touch()
-
-    def damage_snapshots(self, node: Counter) -> None:
-        """Flips a bit in the state, which follows the last member's address."""
-        node.kill()
-        address = node.peers.split(",")[-1].encode()
-        for file in node.home.glob("data/snapshot-*"):
-            data = bytearray(file.read_bytes())
-            data[data.index(address) + len(address)] ^= 1
-            file.write_bytes(data)
 
     def test_a_blocked_member_does_make_a_lone_sender_reload(self) -> None:
         """This shows that the other tests would see a reload. No peer confirms the sender's state."""
@@ -162,11 +184,12 @@ class WithoutAState(Mixed):
 
 
 class Links(LinksTest):
+    VERSION = "0.5"
     members = test_links_transfer.Transfers.members
     leave_behind = test_links_transfer.Transfers.leave_behind
 
     def test_linked_snapshots_travel_both_ways_and_the_receiver_changes_its_release(self) -> None:
-        old, new = of_0_5("front_end.c", "table_engine.c"), Tables.path
+        old, new = built_on(self.VERSION, "front_end.c", "table_engine.c"), Tables.path
         for theirs, own in (old, new), (new, old):
             node, *others = nodes = self.members()
             for member in nodes:
@@ -184,10 +207,14 @@ class Links(LinksTest):
                 member.kill()
 
 
+class Links06(Links):
+    VERSION = "0.6"
+
+
 class Services(test_service_starts.Test):
     def go_back(self, node: Service) -> None:
         """Release 0.5 has no threaded_engine.c, so today's is compiled against it."""
-        path = of_0_5("-DRGUARD_DEFAULTS_0_6=0", str(TREE / "tests/integration/threaded_engine.c"))
+        path = built_on("0.5", "-DRGUARD_DEFAULTS_0_6=0", str(TREE / "tests/integration/threaded_engine.c"))
         Engine.start(node.close(), "of_0_5", path=path)
 
     def test_a_member_that_loads_under_the_defaults_of_0_6_votes_for_one_of_0_5(self) -> None:
@@ -203,3 +230,20 @@ class Services(test_service_starts.Test):
         self.assertEqual(loader.put(), count + 1)
         self.go_back(loader)
         self.assertEqual(loader.put(), count + 2)
+
+
+class Services06(test_service_starts.Test):
+    def test_the_members_go_back_one_by_one_and_return(self) -> None:
+        nodes = self.services()
+        count = 1
+        for goes_back, node in itertools.product((True, False), nodes):
+            self.save(*nodes)
+            if goes_back:
+                Engine.start(node.close(), "", path=built_on("0.6", "threaded_engine.c"))
+            else:
+                node.close().start()
+            count += 2  # save() has written once too.
+            self.assertEqual(node.put(), count)
+            for member in nodes:
+                member.shows(count=count)
+            self.assertNotRegex(node.said(), "damaged|is wrong|re-sync")

@@ -37,7 +37,8 @@ BIN = Path(os.environ.get("RGUARD_TESTING_BIN", "build/testing/bin")).resolve()
 # The programs in this one are built as users get them.
 PLAIN_BIN = Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve()
 RELEASES = Path(os.environ.get("RGUARD_RELEASES", "build")).resolve()
-COMMITS = {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323", "0.4": "91e05c13", "0.5": "e69a474c"}
+COMMITS = {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323", "0.4": "91e05c13", "0.5": "e69a474c",
+           "0.6": "7d4577fd"}
 PATIENCE = 30  # seconds
 # These ports lie below those that the kernel gives to outgoing connections, so a node that restarts finds its own free.
 PORTS = itertools.cycle(random.sample(range(20000, 30000), 10000))

@@ -1,9 +1,10 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
 # make releases: builds an earlier release from the history, into BUILD/COMMIT: include/, libraftguard.*, bin/rguard-kv,
-# its guarded heap and bin/example-sqlite if it has them, and its sources in src/. The tests of run-tests.sh find these
-# folders in RGUARD_RELEASES. Without the history (a tarball, a shallow clone) nothing is built, and the tests that need
-# it are skipped. A release is built on the same libraft as this tree, except the first, which knows only the system's 0.15.
+# its guarded heap, bin/example-sqlite and the two archives of rguard_main() if it has them, and its sources in src/.
+# The tests of run-tests.sh find these folders in RGUARD_RELEASES. Without the history (a tarball, a shallow clone)
+# nothing is built, and the tests that need it are skipped. A release is built on the same libraft as this tree, except
+# the first, which knows only the system's 0.15.
 # usage: release.sh BUILD COMMIT
 set -eu
 commit=$2; to=$1/$commit
@@ -28,7 +29,9 @@ cp "$1/config.mk" "$to/"
 echo "  cc  release $commit, for tests against it"
 heap=; [ ! -d "$to/src/guard/heap" ] || heap=../librguard-heap.so
 sqlite=; [ ! -d "$to/src/examples/sqlite" ] || sqlite=../bin/example-sqlite
+main=; [ ! -e "$to/src/raftlog/main.h" ] || main=yes
 # The optimiser would take most of the time, and a release cannot heed the warnings of a later compiler.
 ${MAKE:-make} --no-print-directory -C "$to/src" BUILD=.. VARIANT= OPT='-O0 -w' \
-    ../libraftguard.a ../libraftguard.so.0 ../bin/rguard-kv ${heap:+"$heap"} ${sqlite:+"$sqlite"} >"$to/log"
+    ../libraftguard.a ../libraftguard.so.0 ../bin/rguard-kv ${heap:+"$heap"} ${sqlite:+"$sqlite"} \
+    ${main:+../libraftguard-main.a ../libraftguard-test-node.a} >"$to/log"
 touch "$to/complete"
