@@ -70,7 +70,7 @@ $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librgua
 $(B)/tests/integration/test_release: | $(B)/librguard-heap.so
 
 # The programs of earlier releases load the shared library that has the test switches.
-OLD_PROGRAMS := test_programs_of_0_4 test_examples_of_0_5 test_interface_of_0_5
+OLD_PROGRAMS := test_programs_of_0_4 test_examples_of_0_5 test_interface_of_0_5 test_examples_of_0_6 test_interface_of_0_6
 $(OLD_PROGRAMS:%=$(B)/tests/integration/%): | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
 
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.

@@ -9,8 +9,14 @@ libraries and tools, and the old programs in place of today's:
     lto          the same with link-time optimisation
 
 The cases of an old test file take turns, so that each runs in one way. With RGUARD_TEST_ALL=1 each runs in all
-three, and the files run too for which CI has no time.
+three, and the files and cases run too for which CI has no time.
+
+When a release's programs are added, the release before it keeps only the cases that the newer one has changed or
+dropped. A case counts as changed if its example has another source. Some of each release's programs still run in the
+old way, because only they have the smaller structs and the archives of that release.
 """
+import ast
+import fnmatch
 import functools
 import os
 import re
@@ -27,8 +33,15 @@ from pathlib import Path
 from cluster import BIN, PLAIN_BIN, TREE, Cluster, Node, needs, release, until
 
 WAYS = "old", "recompiled", "lto"
+# This further way compiles against the release's headers, and links with today's archives. Only then does today's
+# rguard_main() get the structs of that release.
+RELINKED = "relinked"
 ALL = bool(os.environ.get("RGUARD_TEST_ALL"))
 LIB = PLAIN_BIN.parent
+HAS_NO_SWITCHES = {
+    f"test_node:Alone.test_{name}": "It needs a switch of the test library, and the installed one has none."
+    for name in ("a_check_that_cannot_fail_is_found", "a_lost_command_is_a_wrong_answer",
+                 "a_wrong_state_that_nobody_reads_is_found_at_the_end")}
 LIST_CASES = """import sys, unittest
 sys.path[:0] = "tests/integration", "tests/lib"
 for group in unittest.TestLoader().loadTestsFromName(sys.argv[1]):
@@ -49,9 +62,18 @@ def mirror(source: Path, to: Path, but: Sequence[str] = ()) -> None:
             (to / file.name).symlink_to(file)
 
 
+def cases_in(version: str, name: str) -> set[tuple[str, str]]:
+    """Returns the name and the syntax tree of each method that the classes of a release's test file define."""
+    file = ast.parse((release(version) / f"src/tests/integration/test_{name}.py").read_text())
+    return {(f"{group.name}.{case.name}", ast.dump(case))
+            for group in file.body if isinstance(group, ast.ClassDef)
+            for case in group.body if isinstance(case, ast.FunctionDef)}
+
+
 class Build:
     """This is the folder of one way. `programs` maps each name to its sources and further libraries, among which the
-    words HEAP and TEST_LIBRARY may stand."""
+    words HEAP and TEST_LIBRARY may stand. An archive, such as -lraftguard-main, is that of the release in the old way,
+    and today's in any other."""
 
     def __init__(self, root: Path, old: Path, way: str, programs: dict[str, str], test_library: str) -> None:
         self.root, self.old, self.src, self.way = root, old, old / "src", way
@@ -60,7 +82,7 @@ class Build:
         mirror(BIN.parent, root / "testing", but=["bin"])
         mirror(PLAIN_BIN, root / "bin", but=list(programs))
         mirror(BIN, root / "testing/bin", but=list(programs))
-        (root / "include").symlink_to((old if way == "old" else LIB) / "include")
+        (root / "include").symlink_to((old if way in ("old", RELINKED) else LIB) / "include")
         (root / "path").mkdir()
         for compiler in filter(shutil.which, ["cc", "c++", "g++", "clang++"] if way == "lto" else []):
             # The script leaves its own folder out of PATH, or ccache would take it for the compiler.
@@ -91,13 +113,22 @@ class Build:
 
 class Tests(unittest.TestCase):
     VERSION: str
-    # These are the sources of the release's test library, which an old program has in it.
-    TEST_LIBRARY: str
+    # An old program has the release's test library in it. A release before 0.6 names that library's sources here.
+    TEST_LIBRARY = "-lraftguard-test-node"
     PROGRAMS: dict[str, str]
     # These files of tests/integration are run, each with the programs that it needs.
     IN_PYTHON: dict[str, list[str]]
-    # These cases are left out. Each has the wrong result that it expects, or what it uses that is not public.
+    # These cases are left out. Each has the wrong result that it expects, what it uses that is not public, or the later
+    # release that runs it.
     LEFT_OUT: dict[str, str]
+    # Unless RGUARD_TEST_ALL is set, the cases that match one of these patterns do not run, and the files of
+    # SLOW_TO_COMPILE run only in the old way.
+    COSTLY: Sequence[str] = ()
+    SLOW_TO_COMPILE: Sequence[str] = ()
+    # The release NEXT runs the files of INHERITED too, on programs that are the same or have only gained features. Of
+    # those files, only the cases run here whose code NEXT has changed or dropped.
+    NEXT: str
+    INHERITED: Sequence[str] = ()
 
     @classmethod
     @functools.cache
@@ -115,21 +146,35 @@ class Tests(unittest.TestCase):
             if share := cases if ALL else cases[n::len(ways)]:
                 yield self.build(way), share
 
+    def cases(self, name: str) -> list[str]:
+        """Returns the cases of an old file in Python that are to run."""
+        for program in self.IN_PYTHON[name]:
+            self.build("old").program(program)  # A file may look for its programs when it is imported.
+        listed = subprocess.check_output([sys.executable, "-Bc", LIST_CASES, f"test_{name}"], cwd=self.src,
+                                         env=os.environ | self.build("old").env, text=True).split()
+        left_out = {case.partition(":")[2] for case in self.LEFT_OUT if case.startswith(f"{name}:")}
+        self.assertLess(left_out, set(listed))
+        for pattern in self.COSTLY:
+            file, _, costly = pattern.partition(":")
+            if file == name and not ALL:
+                self.assertTrue(found := fnmatch.filter(listed, costly), pattern)
+                left_out.update(found)
+        if name in self.INHERITED:
+            left_out |= {case for case, _ in cases_in(self.VERSION, name) & cases_in(self.NEXT, name)}
+        return [case for case in listed if case not in left_out]
+
+    def run_cases(self, name: str, build: Build, cases: Sequence[str]) -> None:
+        with self.subTest(file=name, way=build.way):
+            for program in self.IN_PYTHON[name]:
+                build.program(program)
+            self.pass_skips_on(shell(f"{sys.executable} -Bu tests/lib/suite.py tests/integration/test_{name}.py "
+                                     + " ".join(cases), self.src, build.env))
+
     def test_its_tests_in_python(self) -> None:
-        for name, programs in self.IN_PYTHON.items():
-            for program in programs:
-                self.build("old").program(program)  # A file may look for its programs when it is imported.
-            listed = subprocess.check_output([sys.executable, "-Bc", LIST_CASES, f"test_{name}"], cwd=self.src,
-                                             env=os.environ | self.build("old").env, text=True).split()
-            left_out = {case.partition(":")[2] for case in self.LEFT_OUT if case.startswith(f"{name}:")}
-            self.assertLess(left_out, set(listed))
-            for build, cases in self.turns([case for case in listed if case not in left_out]):
-                with self.subTest(file=name, way=build.way):
-                    for program in programs:
-                        build.program(program)
-                    said = shell(f"{sys.executable} -Bu tests/lib/suite.py tests/integration/test_{name}.py "
-                                 + " ".join(cases), self.src, build.env)
-                    self.pass_skips_on(said)
+        for name in self.IN_PYTHON:
+            ways = WAYS[:1] if name in self.SLOW_TO_COMPILE and not ALL else WAYS
+            for build, cases in self.turns(self.cases(name), ways):
+                self.run_cases(name, build, cases)
 
     def pass_skips_on(self, said: str) -> None:
         for why, case in re.findall(r"^# (.*)\nok \d+ # SKIP (.*)", said, re.M):
@@ -142,19 +187,19 @@ class TestsInC(Tests):
     IN_C: list[str]
     # These do too, but their fixture sets private fields. So it needs today's headers, and there is no old way.
     ON_CLUSTERS: list[str]
-    # This line of the old tests is left out. The capacity 0 was refused, and now stands for the default.
-    REFUSAL = "assert_int_equal(rguard_trace_open(path, 0), -EINVAL);"
+    # This function of that fixture is left out. It calls private functions, and none of these tests uses it.
+    PRIVATE = re.compile(r"^void cluster_snapshot_now\(.*?^}", re.M | re.S)
 
     def test_its_tests_in_c(self) -> None:
         """Their fixtures include private headers, which must be of the same tree as the public ones."""
-        for files, ways, fixture in (self.IN_C, WAYS, ""), (self.ON_CLUSTERS, WAYS[1:], "tests/lib/cluster.c"):
+        cluster = self.here / "cluster.c"
+        cluster.write_text(self.PRIVATE.sub("", (self.src / "tests/lib/cluster.c").read_text()))
+        for files, ways, fixture in (self.IN_C, WAYS, ""), (self.ON_CLUSTERS, WAYS[1:], str(cluster)):
             for build, share in self.turns(files, ways):
                 for file in share:
                     with self.subTest(file=file, way=build.way):
                         out, private = self.here / "test", self.src if build.way == "old" else TREE
-                        source, copy = self.src / f"tests/{file}.c", self.here / "test.c"
-                        copy.write_text(source.read_text().replace(self.REFUSAL, ""))
-                        build.compile(f"-O0 -iquote {source.parent} -iquote {private} -Itests/lib {copy} "
+                        build.compile(f"-O0 -iquote {private} -Itests/lib tests/{file}.c "
                                       f"tests/lib/sh.c {fixture} -lcmocka -lm", out)
                         shell(str(out), self.src, build.env | {"RGUARD_TEST_TAP": os.devnull})
 
@@ -181,3 +226,13 @@ class Examples(Tests):
                 said = shell(f"{PLAIN_BIN}/rguard-converge --node {self.build(way).program('example-node')} "
                              f"--fault oob_write --runs 1 --out {way}", self.here)
                 self.assertIn("1/1 raftguard runs correct", said)
+
+
+class RustExample(Tests):
+    def test_the_rust_example_compiles_with_todays_crate(self) -> None:
+        """The old test of the languages runs it with the crate of its release."""
+        needs("cargo")
+        for tree, folder in (self.src, "examples/rust"), (TREE, "raftlog/bindings/rust"):
+            shutil.copytree(tree / folder, self.here / folder, ignore=shutil.ignore_patterns("target", "Cargo.lock"))
+        shell(f"mkdir src/bin && cp {self.src}/tests/integration/wrapper.rs src/bin && "
+              f"RAFTGUARD_LIB_DIR={LIB} cargo check --offline --target-dir target", self.here / "examples/rust")
