@@ -3,7 +3,7 @@
 
 ##
 ## Checking a change
-## make check         all unit and integration tests (T=pattern picks some)
+## make check         all unit and integration tests (T=pattern picks some; SUITE=quick, rest or older picks a part)
 ## make lint          format, dependencies between modules, the ABI, function length, cppcheck, shellcheck, flake8, mypy
 ## make format        clang-format the sources in place
 ## make mutants       name the test switches that no test notices; resumes (SWITCHES='d1 tie' SAMPLE=4 T=pattern)
@@ -70,7 +70,9 @@ $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librgua
 $(B)/tests/integration/test_release: | $(B)/librguard-heap.so
 
 # The programs of earlier releases load the shared library that has the test switches.
-OLD_PROGRAMS := test_programs_of_0_4 test_examples_of_0_5 test_interface_of_0_5 test_examples_of_0_6 test_interface_of_0_6
+# OLDER names the programs of all releases but the last.
+OLDER    := examples_of_0_5 interface_of_0_5 programs_of_0_4
+OLD_PROGRAMS := $(addprefix test_,examples_of_0_6 interface_of_0_6 $(OLDER))
 $(OLD_PROGRAMS:%=$(B)/tests/integration/%): | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
 
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
@@ -85,16 +87,17 @@ $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 QUICK    := replica linear restart tolerate reject warnings disk_repair members kv_watchdog
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := sim_schedules sim sim_defects wal_oracle chaos_tool heap interface_of_0_5 examples_of_0_5 programs_of_0_4 manual converge guard_tools kv_cluster languages
+LONG     := sim_schedules sim sim_defects wal_oracle chaos_tool heap interface_of_0_6 examples_of_0_6 $(OLDER) manual converge guard_tools kv_cluster languages
 
 integration = $(1:%=$(B)/tests/integration/test_%)
 in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))
 SUITE_all   := $(filter $(B)/tests/integration/%,$(TESTS)) $(filter $(B)/tests/unit/%,$(TESTS))
 SUITE_quick := $(call integration,$(QUICK)) $(filter $(B)/tests/unit/%,$(TESTS))
-SUITE_rest  := $(filter-out $(SUITE_quick),$(SUITE_all))
+SUITE_older := $(call integration,$(OLDER))
+SUITE_rest  := $(filter-out $(SUITE_quick) $(SUITE_older),$(SUITE_all))
 SUITE    := $(if $(T),all,$(if $(filter check,$(MAKECMDGOALS)),all,$(if $(filter test,$(MAKECMDGOALS)),quick,all)))
 ifndef SUITE_$(SUITE)
-$(error SUITE is quick, rest or all, not '$(SUITE)')
+$(error SUITE is quick, rest, older or all, not '$(SUITE)')
 endif
 
 # T picks the test programs whose paths contain it. WITHOUT names unit tests that are left out.
@@ -134,7 +137,7 @@ BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,
 # ---- running them
 
 # The tests beyond the quick ones use many more packages.
-TEST_JOBS := lib build tests $(if $(filter $(SUITE_rest),$(PICKED)),check)
+TEST_JOBS := lib build tests $(if $(filter-out $(SUITE_quick),$(PICKED)),check)
 test:
 	@$(call install_packages,$(TEST_JOBS))
 	+@$(MAKE) --no-print-directory check SUITE=$(SUITE)
