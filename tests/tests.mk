@@ -28,6 +28,9 @@ $(B)/obj/tests/unit/test_%.o $(B)/obj/tests/integration/test_%.o: CFLAGS += -O0 
 TESTLIB_OBJ := $(call objects,tests/lib/*.c)
 $(TESTLIB_OBJ) $(C_TESTS:$(B)/%=$(B)/obj/%.o): | $(BUILD)/has-tests
 
+# gold links a test program in half the time.
+$(C_TESTS): private LDFLAGS += $(if $(SYSROOT),,$(if $(wildcard /usr/bin/ld.gold),-fuse-ld=gold))
+
 # A test is linked with tests/lib, and with all of rguard-kv but its main().
 $(B)/tests/%: $(B)/obj/tests/%.o $(TESTLIB_OBJ) $(call objects,$(filter-out %/main.c,$(KV_SRC))) $(B)/libraftguard.a
 	$(call link,-lcmocka -ljson-c -lmicrohttpd -llmdb -lm)
