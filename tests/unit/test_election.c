@@ -41,6 +41,7 @@ static enum rguard_send_order order(unsigned short type, uint64_t to, bool pre_v
 
 static void only_a_request_for_a_voter_of_this_release_leaves_early(void **state)
 {
+    (void)state;
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AT_ONCE);
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 3, false), RGUARD_SEND_AFTER_VOTE);
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, true), RGUARD_SEND_AFTER_VOTE);
