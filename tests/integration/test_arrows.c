@@ -88,7 +88,7 @@ static void a_call_sideways_without_a_header(void **state)
     (void)state;
     plant_call("raftlog/protocol", "planted", "rguard__images_invalidate");
     sh_exited(lint(), 1);
-    sh_printed("raftlog/protocol/planted.c: must not know raftlog/apply/reload.c");
+    sh_printed("raftlog/protocol/planted.c: must not know raftlog/apply/images.c");
 }
 
 static void a_circle_of_four(void **state)
