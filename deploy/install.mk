@@ -8,10 +8,11 @@
 ## make deb           Debian packages into build/deb/
 ## make dist          the sources of the last commit as build/raftguard-VERSION.tar.gz
 ## make static        build/static/rguard-kv, which needs no other file
-## make install-check install into a temporary folder, use that as the manual says, remove it; try the parts
+## make install-check install into a temporary folder, use that as the manual says, remove it
+## make parts-check   build and use the parts that stand alone, without libraft, and by FetchContent
 ## make static-check  clusters of the static rguard-kv, in an empty root and as the StatefulSet
-## make bare-install  the same on a bare Debian of this machine's release, from the packages, a git URL and the tarball (root)
-.PHONY: installable deb dist static install-check static-check bare-install
+## make bare-install  an installation on a bare Debian of this machine's release, from the packages, a git URL and the tarball (root)
+.PHONY: installable deb dist static install-check parts-check static-check bare-install
 
 UNITDIR  ?= $(PREFIX)/lib/systemd/system
 ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
@@ -132,6 +133,8 @@ $(B)/bin/rguard-kv-static: deploy/static.sh $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libr
 
 install-check: $(BUILD)/has-installed
 	+@bash tests/system/install/from-source.sh
+
+parts-check: $(BUILD)/has-installed
 	@bash tests/system/install/parts.sh
 
 static-check: $(BUILD)/has-installed static

@@ -24,9 +24,8 @@ shell=$(scripts sh '(ba|da)?sh')
 python=$(scripts py 'python3?')
 
 if has clang-format-19; then
-    for f in $files $cpp; do
-        clang-format-19 --dry-run -Werror "$f" >/dev/null 2>&1 || complain "$f: not formatted (make format)"
-    done
+    findings=$(clang-format-19 --dry-run -Werror --ferror-limit=1 $files $cpp 2>&1) || bad=1
+    for f in $(echo "$findings" | sed -n 's/:[0-9]*:[0-9]*: error: .*//p'); do complain "$f: not formatted (make format)"; done
 fi
 
 for f in $files $cpp $others; do
