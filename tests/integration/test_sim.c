@@ -75,6 +75,32 @@ static void bad_usage(void **state)
     assert_int_equal(simulate("", "echo nonsense | $SIM --schedule -"), 1);
 }
 
+/* A flag that would have no effect is refused, with the reason. */
+static void flags_that_contradict_each_other(void **state)
+{
+    static const char *const lines[][2] = {
+        {"--schedule - --nodes 5", "goes without --profile, --nodes and --calm"},
+        {"--schedule - --profile rot", "goes without --profile, --nodes and --calm"},
+        {"--schedule - --calm", "goes without --profile, --nodes and --calm"},
+        {"--profile rot --calm", "goes without --calm"},
+        {"--seeds 2 --print", "the schedule of one seed"},
+        {"--seed 2 --print --json", "no flag for a run"},
+        {"--seeds 2 --verbose", "one run of one seed"},
+        {"--seed 2 --verbose --twice", "one run of one seed"},
+        {"--seeds 2 --keep-going --save file", "goes without --shrink and --save"},
+        {"--seeds 2 --keep-going --shrink 5", "goes without --shrink and --save"},
+        {"--jobs 0", "usage: "},
+        {"--jobs 65", "usage: "}};
+    char command[96];
+    (void)state;
+    for (size_t i = 0; i < sizeof lines / sizeof lines[0]; i++) {
+        (void)snprintf(command, sizeof command, "$SIM %s </dev/null", lines[i][0]);
+        sh_exited(simulate("", command), 64);
+        sh_printed(lines[i][1]);
+    }
+    green("$SIM --seeds 1 --seconds 1000 | grep '^1 seeds'");
+}
+
 /* Each line follows the first two of a stored schedule, and is refused with these words. */
 static void bad_setup(void **state)
 {
@@ -376,6 +402,7 @@ int main(void)
         cmocka_unit_test(same_seed_same_trace),
         cmocka_unit_test(printed_schedule_is_the_schedule),
         cmocka_unit_test(bad_usage),
+        cmocka_unit_test(flags_that_contradict_each_other),
         cmocka_unit_test(bad_setup),
         cmocka_unit_test(every_setting_is_drawn),
         cmocka_unit_test(every_excuse_is_in_the_manual),

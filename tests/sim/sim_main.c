@@ -29,7 +29,7 @@ struct options
     unsigned seconds; /* No seed is started after this many seconds; 0 means no limit. */
     const char *schedule, *save, *profile;
     struct schedule given; /* This schedule was read from the file of --schedule. */
-    bool seeded;           /* --seed or --seeds was given. */
+    bool seeded;           /* --seed, --seeds or --seconds was given. */
     bool verbose, json, print, keep_going, twice, calm;
 };
 
@@ -62,7 +62,7 @@ static void usage(FILE *to)
         "  --seeds N       how many from there on (default: 100, or 1 when --seed is given)\n"
         "  --seconds T     as many as T seconds allow\n"
         "  --nodes N       1 to 7 voters (default: the seed decides)\n"
-        "  --jobs J        processes (default: one per processor)\n"
+        "  --jobs J        1 to 64 processes (default: one per processor)\n"
         "  --calm          no faults\n"
         "  --profile P     schedules that aim at one kind of defect; --profile list names them\n"
         "  --twice         every seed twice: the same trace?\n"
@@ -454,7 +454,6 @@ static bool numeric(struct options *o, int option, uint64_t n)
         case 's':
             o->seed = n;
             o->seeded = true;
-            o->seeds = o->seeds == 0 ? 1 : o->seeds;
             return true;
         case 'S':
             o->seeds = n;
@@ -462,17 +461,17 @@ static bool numeric(struct options *o, int option, uint64_t n)
             return n > 0;
         case 'T':
             o->seconds = n < UINT_MAX ? (unsigned)n : UINT_MAX;
-            o->seeds = o->seeds <= 1 ? UINT64_MAX : o->seeds;
+            o->seeded = true;
             return n > 0;
         case 'k':
-            o->shrink = n < 86400 ? (unsigned)n : 86400;
-            return true;
+            o->shrink = (unsigned)n;
+            return n < UINT_MAX;
         case 'n':
             o->nodes = (unsigned)n;
             return n >= 1 && n <= MAX_FOUNDERS;
         default:
-            o->jobs = n > 0 && n <= MAX_JOBS ? (unsigned)n : 1;
-            return true;
+            o->jobs = (unsigned)n;
+            return n >= 1 && n <= MAX_JOBS;
     }
 }
 
@@ -553,6 +552,41 @@ static bool parse(int argc, char **argv, struct options *o)
     return optind == argc;
 }
 
+/* Returns how many seeds are run if --seeds does not say. */
+static uint64_t usual_seeds(const struct options *o)
+{
+    return o->seconds != 0 ? UINT64_MAX : o->seeded || o->schedule != NULL || o->print ? 1 : 100;
+}
+
+/* Returns why a flag in @o would have no effect beside the others, or NULL. */
+static const char *contradiction(const struct options *o)
+{
+    const bool shrinks = o->shrink != 0 && o->shrink != UINT_MAX;
+    const bool runs = o->verbose || o->json || o->twice || o->keep_going || shrinks ||
+                      o->save != NULL || excuse_refusals()[0] != '\0';
+    if (o->schedule != NULL && (o->profile != NULL || o->nodes != 0 || o->calm)) {
+        return "--schedule gives the nodes and the faults, so it goes without --profile, --nodes "
+               "and --calm";
+    }
+    if (o->profile != NULL && o->calm) {
+        return "a profile has faults, so it goes without --calm";
+    }
+    if (o->profile != NULL && (o->nodes == 1 || o->nodes == 2)) {
+        return "a profile needs at least 3 voters";
+    }
+    if (o->print && (o->seeds != 1 || runs)) {
+        return "--print shows the schedule of one seed, and takes no flag for a run";
+    }
+    if (o->verbose && (o->seeds != 1 || o->twice || o->keep_going)) {
+        return "--verbose shows one run of one seed, so it goes without --twice and --keep-going";
+    }
+    if (o->keep_going && (shrinks || o->save != NULL)) {
+        return "--keep-going only names the seeds that fail, so it goes without --shrink and "
+               "--save";
+    }
+    return NULL;
+}
+
 /* Does the once-per-process initialization before the first fork, so that no run repeats it. */
 static int warm_up(void)
 {
@@ -595,14 +629,14 @@ int main(int argc, char **argv)
         return strcmp(o.profile, "list") == 0 ? 0 : 64;
     }
     schedule_free(&none);
-    if (o.profile != NULL && (o.nodes == 1 || o.nodes == 2)) {
-        fprintf(stderr, "rguard-sim: a profile needs at least 3 voters\n");
+    o.seeds = o.seeds != 0 ? o.seeds : usual_seeds(&o);
+    if (contradiction(&o) != NULL) {
+        fprintf(stderr, "rguard-sim: %s\n", contradiction(&o));
         return 64;
     }
     if (o.schedule != NULL && read_schedule(&o) != 0) {
         return 1;
     }
-    o.seeds = o.seeds != 0 ? o.seeds : o.schedule != NULL ? 1 : 100;
     if (o.shrink == UINT_MAX) {
         o.shrink = o.seeds == 1 ? SHRINK_SECONDS : 0;
     }
@@ -614,7 +648,7 @@ int main(int argc, char **argv)
         return 1;
     }
     clock_gettime(CLOCK_MONOTONIC, &start);
-    if (o.seeds == 1 && !o.twice) {
+    if (o.seeds == 1 && !o.twice && !o.keep_going) {
         rv = run_one(&o, &p);
     } else {
         run_all(&p);
