@@ -197,6 +197,30 @@ void model_append(struct world *w, const struct raft_entry *e, uint64_t term)
     }
 }
 
+/* A SET can be repeated without a trace in the state that follows. But each value names its write, so the
+ * state before it shows whether this entry, or a later one, has been applied already. */
+void oracle_applying(struct node *n, uint64_t index, const void *cmd)
+{
+    const struct world *w = n->w;
+    size_t cursor = KV_COMMAND_HEADER;
+    struct kv_slice old;
+    const struct kv_slice key = kv_command_next(cmd, &cursor);
+    const uint64_t op = model_id_of(kv_command_next(cmd, &cursor));
+    if (n->foreign != 0 || op == 0 || op > w->n_history || !engine_get(n->engine, key, &old)) {
+        return;
+    }
+    const uint64_t present = model_id_of(old);
+    const unsigned k = w->history[op - 1]->key;
+    bool has = present == op;
+    for (size_t i = w->model.keys[k].n; i > 0 && w->model.keys[k].v[i - 1].index > index; i--) {
+        has = has || w->model.keys[k].v[i - 1].op == present;
+    }
+    if (has) {
+        world_fail(n->w, RUN_SAFETY, "node %u applies entry %llu to a state that has it already",
+                   (unsigned)n->id, (unsigned long long)index);
+    }
+}
+
 void model_learn_first(struct world *w, const struct raft_entry *e)
 {
     struct model_entry *x = w->model.v;

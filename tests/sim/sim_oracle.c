@@ -11,6 +11,7 @@
  *                            invoked, and a read sees all those entries
  *     content                a GET at a node returns what the client has sent, and the node's
  *                            digest is the model's at the same index
+ *     exactly once           no engine is given an entry that its state has (sim_model.c)
  *     log matching           an index and a term identify one entry (sim_matching.c)
  *     membership             a node's configuration is the last one in its log, compacted or not
  *
