@@ -314,6 +314,7 @@ struct node
 
     /* The following fields serve only runs with a setup. */
     struct lasting lasting;
+    struct following following;
     struct caller caller;
     enum typo typo;       /* The operator has mistyped this in the node's options. */
     bool was_mistyped;    /* The operator has corrected such a mistake. */

@@ -157,12 +157,26 @@ struct lasting
     uint64_t disk;    /* Its disk holds this many bytes, or any number if this is 0. */
 };
 
+/* A node that does not vote has caught up so many @rounds with the leader of @term, in this @boot. A round
+ * takes at least an election timeout. The present one began @at this time, when @index was committed, and ends
+ * once the node has applied a later entry. */
+struct following
+{
+    uint32_t boot;
+    uint64_t term, index;
+    vtime at;
+    unsigned rounds;
+};
+
 /* Runs a `lost`, `sever`, `lag` or `small_disks` step. Returns false for any other step. */
 bool lasting_step(struct world *w, struct node *n, const struct step *s);
 /* Puts the lasting faults into force again, after a step that may have ended some. */
 void lasting_enforce(struct world *w);
 /* Ends the lasting faults, as an operator would. Returns false if there were none. */
 bool lasting_end(struct world *w);
+/* Fails the run if a node does not vote although it keeps up with a leader that commits. Call it often, once
+ * only the lasting faults are left. */
+void lasting_judge_votes(struct world *w);
 /* Notes, after an event at @n, what the questions below must know of it when it is down. */
 void lasting_observe(struct node *n);
 /* Returns the configuration of the longest log among the running nodes, or NULL. */

@@ -10,6 +10,10 @@
 
 #include "raftlog/libraft/libraft.h"
 
+/* A node that has lost data votes again once it has caught up with its leader so many times. The leader
+ * has to notice it, to announce its return, and to commit that. */
+#define ROUNDS_TO_VOTE 4u
+
 /* ---- the faults ------------------------------------------------------------------------------ */
 
 /* Returns how large the state is, or is about to be, with two of the largest values. */
@@ -235,19 +239,19 @@ static bool may_be_torn(const struct node *n)
 static bool is_hit(const struct node *n)
 {
     const struct world *w = n->w;
-    return n->damaged || n->emptied || n->lied || may_be_torn(n) || w->damage.n_spoiled > 0 ||
-           w->bugs.n > 0 || schedule_has(w->schedule, STEP_RESYNC) ||
-           (w->count.elections > 0 && !n->has_had_vote);
+    return n->damaged || n->emptied || n->lied || w->damage.n_spoiled > 0 || w->bugs.n > 0 ||
+           schedule_has(w->schedule, STEP_RESYNC) || (w->count.elections > 0 && !n->has_had_vote);
 }
 
 /* A node that lacks only a state has lost nothing: its log is what the others need of it, with
- * the header of a snapshot. The replica is asked only whether it has yet to recover from a fault that has really hit it. */
+ * the header of a snapshot. The replica is asked only whether it has yet to recover from a fault that has
+ * really hit it, and lasting_judge_votes() limits how long it may say so. */
 static bool has_lost_data(const struct node *n)
 {
     if (!node_up(n) || n->raft == NULL) {
         return n->state == NODE_BROKEN;
     }
-    if (!is_hit(n)) {
+    if (!is_hit(n) && !may_be_torn(n)) {
         return false;
     }
     return node_is_repairing(n) ? !guarded_has_log(n) || n->lost_snapshots_in != 0 ||
@@ -255,11 +259,51 @@ static bool has_lost_data(const struct node *n)
                                 : !guarded_votes(n);
 }
 
+/* Tells whether each voter but @n runs, has no lasting fault, and has lost nothing. */
+static bool has_all_other_voters(const struct node *n)
+{
+    const struct raft_configuration *members = world_members(n->w);
+    for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
+        const bool votes = members == NULL || rguard__conf_votes(members, x->id);
+        if (x != n && votes && (!node_up(x) || has_lasting_fault(x) || is_hit(x))) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* A node that only may have lost the end of its log learns from the other voters that it has not. */
+static bool needs_majority_to_vote(const struct node *n)
+{
+    return has_lost_data(n) && (n->state == NODE_BROKEN || is_hit(n) || !has_all_other_voters(n));
+}
+
 /* The others cannot tell that a replica has diverged unless a majority has the right digest. */
 static bool is_intact(const struct node *n)
 {
-    return !has_lasting_fault(n) && !has_lost_data(n) &&
+    return !has_lasting_fault(n) && !needs_majority_to_vote(n) &&
            (n->wrong_since == 0 || !world_compares_digests(n->w)) && n->diverged_at == 0;
+}
+
+void lasting_judge_votes(struct world *w)
+{
+    const struct node *leader = world_leader(w);
+    FOR_EACH_NODE (n, w) {
+        struct following *f = &n->following;
+        const uint64_t term = leader != NULL ? leader->raft->current_term : 0;
+        const bool follows = leader != NULL && node_up(n) && n->raft != NULL &&
+                             !node_is_repairing(n) && lasting_must_serve(n) && !guarded_votes(n);
+        if (!follows || f->boot != n->boot || f->term != term) {
+            *f = (struct following){.boot = n->boot, .term = term};
+        } else if (f->rounds == 0 ||
+                   (guarded_applied(n) > f->index && w->now - f->at >= w->election)) {
+            *f = (struct following){n->boot, term, w->model.n, w->now, f->rounds + 1};
+        }
+        if (f->rounds > ROUNDS_TO_VOTE) {
+            world_fail(w, RUN_LIVENESS, "node %u keeps up with its leader, and still does not vote",
+                       (unsigned)n->id);
+        }
+    }
 }
 
 /* Until some node knows the members, a cluster needs all of them: to be founded, or to say who they

@@ -131,6 +131,7 @@ static bool look(struct phase *p)
     struct world *w = p->w;
     world_run_until(w, w->now + w->election / 10);
     world_restart_poisoned(w);
+    lasting_judge_votes(w);
     p->answer = p->has_latent_damage && w->alarms != p->alarms ? 0 : p->answer;
     if (w->now - p->sampled >= w->election) {
         p->acked_before = p->acked_lately;
