@@ -400,6 +400,10 @@ void oracle_death(struct node *n)
     struct history *h = history_of(n);
     h->failed_processes += n->failed.io || disk_was_full(n) || n->failed.lack || n->unlinked;
     h->reports += is_named(n, RGUARD_END_FILE_DAMAGED);
+    if (is_named(n, RGUARD_END_FATAL_FAULT) || is_named(n, RGUARD_END_POLICY_RESTART) ||
+        is_named(n, RGUARD_END_POLICY_ABORT) || is_named(n, RGUARD_END_FILE_DAMAGED)) {
+        damage_reported(n);
+    }
     if (is_named(n, RGUARD_END_RESYNC)) {
         note_resync(n);
     }

@@ -47,6 +47,7 @@ static struct manifest saved_state(struct engine *e)
     struct manifest m = e->state;
     const int key = damage_strikes(e->n, WRONG_SAVE);
     RGUARD_ASSERT(!e->is_loading && e->n_undo == 0);
+    damage_saving(e->n);
     if (key >= 0) {
         shorten(&m, (unsigned)key, engine_value(e, (unsigned)key));
     }

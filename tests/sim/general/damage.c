@@ -2,8 +2,8 @@
 /* This file damages the state of an engine, and judges a state that is wrong.
  *
  * Each fault spoils the value that one write has given to one key. The oracles accept that value
- * wrong, and no other: on the victim, because nothing shows such damage at once, and on another node
- * only if the setup lacks each check that would have stopped it. progress.c demands that damage is
+ * wrong, and no other: on the victim, until it has reported the damage and restarted, and on another
+ * node only if the setup lacks each check that would have stopped it. progress.c demands that damage is
  * repaired once a digest or a checksum can show it.
  *
  * Invariant: a value's first bytes, which name its write, are never damaged. */
@@ -57,6 +57,7 @@ static void spoil(struct node *n, unsigned key)
     if (!is_spoiled(n->w, key, op)) {
         d->spoiled[d->n_spoiled++] = (struct spoiled){key, op};
     }
+    d->extent = d->extent == DAMAGE_IS_GONE ? DAMAGE_IS_IN_STATE : d->extent;
     n->w->errs = true;
     n->struck += 2;
     trace_note(n->w, "k%u of op %llu", key, (unsigned long long)op);
@@ -88,6 +89,29 @@ void damage_before_checkpoint(struct node *n)
     }
     d->is_hashed_anew |=
         n == d->victim && d->linked_inode != 0 && !is_linked(n->disk, d->linked_inode);
+}
+
+/* An engine that checks its snapshots lets none through that fails its checksums. */
+void damage_saving(struct node *n)
+{
+    struct damage_to_state *d = &n->w->damage;
+    bool is_refused = false;
+    for (unsigned key = 0; key < RECORDS && setup_of(n)->checks_snapshots; key++) {
+        is_refused = is_refused || engine_is_damaged(n->engine, key);
+    }
+    if (n == d->victim && d->extent == DAMAGE_IS_IN_STATE && !is_refused) {
+        d->extent = DAMAGE_MAY_BE_IN_SNAPSHOT;
+    }
+}
+
+/* A disk that fails or lies may not keep the note that the state is given up. A full one must. */
+void damage_reported(struct node *n)
+{
+    struct damage_to_state *d = &n->w->damage;
+    if (n == d->victim && d->extent == DAMAGE_IS_IN_STATE && !n->failed.io && !n->failed.lack &&
+        !n->lied) {
+        d->extent = DAMAGE_IS_GONE;
+    }
 }
 
 enum place { ANYWHERE, IN_MEMORY, IN_NEW_TABLE, IN_LINKED_TABLE };
@@ -132,6 +156,7 @@ static void flip(struct node *n, uint64_t chance, enum place place)
     n->w->damage.strikes++;
     if (place == IN_LINKED_TABLE) {
         n->w->damage.linked_inode = inode_of(n, key);
+        n->w->damage.extent = DAMAGE_MAY_BE_IN_SNAPSHOT;
     }
 }
 
@@ -216,7 +241,7 @@ static bool may_have_damage(struct node *n)
 {
     struct world *w = n->w;
     if (n == w->damage.victim) {
-        return excused(w, EXCUSE_LATENT_DAMAGE);
+        return w->damage.extent != DAMAGE_IS_GONE && excused(w, EXCUSE_LATENT_DAMAGE);
     }
     const bool is_unchecked =
         !world_compares_digests(w) || (!setup_of(n)->checks_snapshots && !load_shows_damage(w));

@@ -83,6 +83,10 @@ struct damage_to_state
     bool is_hashed_anew;         /* That snapshot was given up, so no hash shows the rot. */
     bool has_spread;             /* Another node has had a wrong state that counts. */
 
+    /* The victim's damage is in its state alone, or may be in one of its snapshots too. It is gone once the
+     * victim has ended its process for it, and has no such snapshot. */
+    enum { DAMAGE_IS_GONE, DAMAGE_IS_IN_STATE, DAMAGE_MAY_BE_IN_SNAPSHOT } extent;
+
     bool is_saved;          /* An engine that verifies no file has saved a damaged one. */
     uint32_t fatal_queries; /* A query of each of these keys has had a memory bug. */
     unsigned met;           /* An engine has met damage in each of these ways (enum met_by). */
@@ -92,6 +96,10 @@ struct damage_to_state
 bool damage_step(struct world *w, struct node *n, const struct step *s);
 /* Returns the key whose value the present load or save of @n gets wrong, or -1. */
 int damage_strikes(struct node *n, enum wrong_call call);
+/* Notes that the engine of @n saves its state. */
+void damage_saving(struct node *n);
+/* Notes that @n has ended its process for a fault in its state, which the next one must not keep. */
+void damage_reported(struct node *n);
 /* Notes that the engine of @n has found damage, and that it was right to. */
 void damage_met(struct node *n, enum met_by how);
 /* Lets the heap of @n find a bug if one is due at this place. It then does not return. */
