@@ -356,6 +356,7 @@ static const struct row
     {RGUARD_END_FATAL_FAULT, has_damaged_state, own_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_POLICY_RESTART, must_roll_back, state_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_POLICY_ABORT, has_damaged_state, state_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_ENGINE_STORAGE, keeps_only_copy, processes, EXCUSE_ENDS_DISK},
     {RGUARD_END_START_FAILED, cannot_found, own_faults, EXCUSE_ENDS_RELOAD},
