@@ -226,6 +226,8 @@ int rguard__floor_lift(struct rguard_node *node)
     if (node->opt.torn_tail == RGUARD_TORN_WAIT) {
         rguard__marker_drop(node, RGUARD_MARKER_TORN);
     }
-    node->floor.end = (struct rguard_log_end){0, 0};
+    if (!RGUARD_TEST_OFF("floor_ends")) {
+        node->floor.end = (struct rguard_log_end){0, 0};
+    }
     return rguard__floor_forget(node);
 }

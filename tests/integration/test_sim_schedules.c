@@ -69,6 +69,17 @@ static void a_member_without_a_usable_state(void **state)
     expect(LIVENESS, "", "--schedule tests/sim/schedules/confirmer_is_lost.sched --refuse no_peer");
 }
 
+/* Each planted bug would pass if an oracle believed the replica, or looked only at the last state. */
+static void an_excuse_rests_on_what_was_injected(void **state)
+{
+    (void)state;
+    found("floor_stays", "floor_ends", LIVENESS);
+    found("floor_stays_on_follower", "floor_ends", LIVENESS);
+    found("reload_applies_twice", "reload_once", SAFETY);
+    found("full_disk_keeps_state", "durable_removal", SAFETY);
+    passes("abort_after_misdirected_write");
+}
+
 static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
 {
     (void)state;
@@ -625,6 +636,7 @@ int main(void)
         cmocka_unit_test(founding),
         cmocka_unit_test(a_member_without_a_usable_state),
         cmocka_unit_test(a_snapshot_is_due_by_what_it_costs),
+        cmocka_unit_test(an_excuse_rests_on_what_was_injected),
         cmocka_unit_test(a_handover_by_choice_leaves_nobody_worse_off),
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
