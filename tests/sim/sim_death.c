@@ -130,6 +130,11 @@ static bool met_bug(const struct node *n)
     return n->met_bug;
 }
 
+static bool met_damage(const struct node *n)
+{
+    return n->met_damage;
+}
+
 static bool must_roll_back(const struct node *n)
 {
     return n->met_bug || n->struck > 0 || n->w->errs || has_rejected_entry(n);
@@ -356,7 +361,7 @@ static const struct row
     {RGUARD_END_FATAL_FAULT, has_damaged_state, own_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_POLICY_RESTART, must_roll_back, state_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_POLICY_ABORT, has_damaged_state, state_faults, EXCUSE_ENDS_BUG},
+    {RGUARD_END_POLICY_ABORT, met_damage, own_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_ENGINE_STORAGE, keeps_only_copy, processes, EXCUSE_ENDS_DISK},
     {RGUARD_END_START_FAILED, cannot_found, own_faults, EXCUSE_ENDS_RELOAD},
