@@ -83,6 +83,7 @@ static void flags_that_contradict_each_other(void **state)
         {"--schedule - --profile rot", "goes without --profile, --nodes and --calm"},
         {"--schedule - --calm", "goes without --profile, --nodes and --calm"},
         {"--profile rot --calm", "goes without --calm"},
+        {"--profile transfer --nodes 7", "a fixed number of nodes"},
         {"--seeds 2 --print", "the schedule of one seed"},
         {"--seed 2 --print --json", "no flag for a run"},
         {"--seeds 2 --verbose", "one run of one seed"},

@@ -301,10 +301,10 @@ struct pool
 static void begin(struct pool *p, unsigned i)
 {
     struct schedule s;
-    p->slots[i].seed = p->o->seed + p->next++;
-    if (make_schedule(p->o, p->slots[i].seed, &s) != 0) {
+    if (make_schedule(p->o, p->o->seed + p->next++, &s) != 0) {
         exit(1);
     }
+    p->slots[i].seed = s.seed;
     const struct run_options run = run_options(false, false);
     p->slots[i].pid = run_launch(&s, &run, &p->shared[i]);
     if (p->slots[i].pid < 0) {
@@ -558,6 +558,15 @@ static uint64_t usual_seeds(const struct options *o)
     return o->seconds != 0 ? UINT64_MAX : o->seeded || o->schedule != NULL || o->print ? 1 : 100;
 }
 
+static unsigned nodes_of_profile(const struct options *o)
+{
+    struct schedule s = {0};
+    (void)schedule_profile(&s, o->profile, o->seed, o->nodes);
+    const unsigned nodes = s.nodes;
+    schedule_free(&s);
+    return nodes;
+}
+
 /* Returns why a flag in @o would have no effect beside the others, or NULL. */
 static const char *contradiction(const struct options *o)
 {
@@ -574,11 +583,15 @@ static const char *contradiction(const struct options *o)
     if (o->profile != NULL && (o->nodes == 1 || o->nodes == 2)) {
         return "a profile needs at least 3 voters";
     }
+    if (o->profile != NULL && o->nodes != 0 && nodes_of_profile(o) != o->nodes) {
+        return "this profile has a fixed number of nodes, so it goes without --nodes";
+    }
     if (o->print && (o->seeds != 1 || runs)) {
         return "--print shows the schedule of one seed, and takes no flag for a run";
     }
     if (o->verbose && (o->seeds != 1 || o->twice || o->keep_going)) {
-        return "--verbose shows one run of one seed, so it goes without --twice and --keep-going";
+        return "--verbose shows one run of one seed, so it goes without --seeds, --seconds, "
+               "--twice and --keep-going";
     }
     if (o->keep_going && (shrinks || o->save != NULL)) {
         return "--keep-going only names the seeds that fail, so it goes without --shrink and "
