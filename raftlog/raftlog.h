@@ -449,8 +449,8 @@ struct rguard_peer
  *     - A leader that is no longer a voter steps down when no majority answers. It waits three
  *       election timeouts for that. */
 #define RGUARD_DEFAULTS_0_6 600
-/* With this number in options.defaults, a program gets those of RGUARD_DEFAULTS_0_6, and those that
- * release 0.7 adds. A new program should ask for it. */
+/* With this number in options.defaults, a program gets those of RGUARD_DEFAULTS_0_6, to which
+ * this set adds nothing. A new program should ask for it. */
 #define RGUARD_DEFAULTS_0_7 700
 
 /* This is the highest options.priority. */
