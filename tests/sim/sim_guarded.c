@@ -117,7 +117,7 @@ static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void
     g->in_entry = true;
     watchdog_apply(n, index);
     damage_find(n, FINDING_IN_APPLY, 0);
-    oracle_applying(n, index, cmd);
+    oracle_applying(n, index, cmd, len);
     const uint64_t double_frees = node_double_frees(n);
     const int rv = bug_apply(n, index, cmd, len, !replica_of(n)->apply.applying, result);
     g->in_entry = false;

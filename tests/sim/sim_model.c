@@ -199,11 +199,17 @@ void model_append(struct world *w, const struct raft_entry *e, uint64_t term)
 
 /* A SET can be repeated without a trace in the state that follows. But each value names its write, so the
  * state before it shows whether this entry, or a later one, has been applied already. */
-void oracle_applying(struct node *n, uint64_t index, const void *cmd)
+void oracle_applying(struct node *n, uint64_t index, const void *cmd, size_t len)
 {
     const struct world *w = n->w;
     size_t cursor = KV_COMMAND_HEADER;
     struct kv_slice old;
+    enum kv_op kind;
+    unsigned n_arguments;
+    /* The log of another cluster has commands that no client has sent. */
+    if (kv_command_check(cmd, len, &kind, &n_arguments) != 0 || kind != KV_OP_SET) {
+        return;
+    }
     const struct kv_slice key = kv_command_next(cmd, &cursor);
     const uint64_t op = model_id_of(kv_command_next(cmd, &cursor));
     if (n->foreign != 0 || op == 0 || op > w->n_history || !engine_get(n->engine, key, &old)) {

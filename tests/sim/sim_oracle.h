@@ -111,7 +111,7 @@ void oracle_end(struct world *w);
 /* Judges a process that is ending itself, for the reason in n->why. */
 void oracle_death(struct node *n);
 /* Checks that the node's state does not have the write @cmd yet, which its engine gets as entry @index. */
-void oracle_applying(struct node *n, uint64_t index, const void *cmd);
+void oracle_applying(struct node *n, uint64_t index, const void *cmd, size_t len);
 /* Records the digest of the node's engine, which has just applied the entry @index. */
 void oracle_applied(struct node *n, uint64_t index);
 /* Notes that the node's engine has just loaded the state after the entry @index. */
