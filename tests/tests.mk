@@ -124,8 +124,9 @@ tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/l
 
 # Programs built against an earlier release, and data that it wrote, must go on working. Each has its ABI on file.
 RELEASES := $(patsubst tests/fixtures/%.abi,release-%,$(wildcard tests/fixtures/*.abi))
+FIRST_AND_LAST := release-4f00214 release-7d4577fd
 .PHONY: $(RELEASES)
-releases: $(RELEASES)
+releases: $(if $(RGUARD_TEST_BRIEF),$(FIRST_AND_LAST),$(RELEASES))
 $(RELEASES): MAKEOVERRIDES :=
 $(RELEASES): release-%: $(BUILD)/has-check
 	+@sh tests/lib/release.sh $(BUILD) $*

@@ -39,9 +39,11 @@ static void green(const char *command)
 
 static void seeds(void **state)
 {
+    char command[96];
     (void)state;
-    green("$SIM --seeds 600");
-    green("$SIM --profile arenas --seeds 200");
+    (void)snprintf(command, sizeof command, "$SIM --seeds %lu && $SIM --profile arenas --seeds %lu",
+                   sh_share_of(600), sh_share_of(200));
+    green(command);
 }
 
 /* Alone, after others, and twice. */

@@ -512,8 +512,8 @@ static void decides(const char *name, unsigned tolerated, unsigned rejected)
                    "--schedule tests/sim/schedules/%s.sched --seeds %u --refuse maybe_applied",
                    name, GREEN_SEEDS);
     expect(GREEN, "", text);
-    (void)snprintf(text, sizeof text, "\n%u entries tolerated, %u rejected",
-                   tolerated * GREEN_SEEDS, rejected * GREEN_SEEDS);
+    (void)snprintf(text, sizeof text, "\n%lu entries tolerated, %lu rejected",
+                   tolerated * sh_share_of(GREEN_SEEDS), rejected * sh_share_of(GREEN_SEEDS));
     assert_non_null(strstr(sh_output, text));
 }
 

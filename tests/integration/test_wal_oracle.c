@@ -29,11 +29,11 @@ static void green(const char *classes, unsigned long seed)
     sh_exited(oracle("", arguments), 0);
 }
 
-static unsigned long factor(void)
+static unsigned long cases(unsigned long usual)
 {
     const char *text = getenv("RGUARD_ORACLE_FACTOR");
     unsigned long n = text != NULL ? strtoul(text, NULL, 10) : 1;
-    return n > 0 ? n : 1;
+    return sh_share_of(usual * (n > 0 ? n : 1));
 }
 
 static void power_failures(void **state)
@@ -41,7 +41,7 @@ static void power_failures(void **state)
     char classes[128];
     (void)state;
     (void)snprintf(classes, sizeof classes, "--crash %lu --single 0 --double 0 --stale 0 --scrub 0",
-                   500 * factor());
+                   cases(500));
     for (unsigned long seed = 1; seed <= 3; seed++) {
         green(classes, seed);
     }
@@ -52,8 +52,8 @@ static void faults_at_rest(void **state)
     char classes[128];
     (void)state;
     (void)snprintf(classes, sizeof classes,
-                   "--crash 0 --stale 0 --scrub 0 --single %lu --double %lu", 40000 * factor(),
-                   20000 * factor());
+                   "--crash 0 --stale 0 --scrub 0 --single %lu --double %lu", cases(40000),
+                   cases(20000));
     green(classes, 1);
 }
 
@@ -62,7 +62,7 @@ static void earlier_epochs(void **state)
     char classes[128];
     (void)state;
     (void)snprintf(classes, sizeof classes, "--crash 0 --single 0 --double 0 --scrub 0 --stale %lu",
-                   500 * factor());
+                   cases(500));
     green(classes, 1);
 }
 
@@ -71,7 +71,7 @@ static void rot_in_use(void **state)
     char classes[128];
     (void)state;
     (void)snprintf(classes, sizeof classes, "--crash 0 --single 0 --double 0 --stale 0 --scrub %lu",
-                   20000 * factor());
+                   cases(20000));
     green(classes, 1);
 }
 

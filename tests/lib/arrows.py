@@ -5,6 +5,7 @@ An arrow is an #include, or a symbol that one object file takes from another. Ar
 files call each other in a circle. The top of a layer holds only installed headers, and examples and bindings include
 no others. Exit code 1, with a line for each finding, where that is not so.
 """
+import functools
 import os
 import re
 import subprocess
@@ -37,6 +38,7 @@ SOURCES = ".c", ".h", ".cpp", ".hpp", ".rs", ".go"
 LARGEST_CIRCLE = 3
 
 
+@functools.cache
 def place(file):
     """Returns the level and the name of each part on the way to the file's module, or None if it lies in none."""
     folder, way = Path(), []

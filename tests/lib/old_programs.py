@@ -9,7 +9,8 @@ libraries and tools, and the old programs in place of today's:
     lto          the same with link-time optimisation
 
 The cases of an old test file take turns, so that each runs in one way. With RGUARD_TEST_ALL=1 each runs in all
-three, and the files and cases run too for which CI has no time.
+three, and the files and cases run too for which CI has no time. With RGUARD_TEST_BRIEF=1 the cases whose
+turn is lto do not run.
 
 When a release's programs are added, the release before it keeps only the cases that the newer one has changed or
 dropped. A case counts as changed if its example has another source. Some of each release's programs still run in the
@@ -37,6 +38,7 @@ WAYS = "old", "recompiled", "lto"
 # rguard_main() get the structs of that release.
 RELINKED = "relinked"
 ALL = bool(os.environ.get("RGUARD_TEST_ALL"))
+BRIEF = bool(os.environ.get("RGUARD_TEST_BRIEF")) and not ALL
 LIB = PLAIN_BIN.parent
 HAS_NO_SWITCHES = {
     f"test_node:Alone.test_{name}": "It needs a switch of the test library, and the installed one has none."
@@ -143,7 +145,7 @@ class Tests(unittest.TestCase):
 
     def turns(self, cases: Sequence[str], ways: Sequence[str] = WAYS) -> Iterator[tuple[Build, Sequence[str]]]:
         for n, way in enumerate(ways):
-            if share := cases if ALL else cases[n::len(ways)]:
+            if (share := cases if ALL else cases[n::len(ways)]) and not (BRIEF and way == "lto"):
                 yield self.build(way), share
 
     def cases(self, name: str) -> list[str]:

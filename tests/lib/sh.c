@@ -129,6 +129,12 @@ void sh_exited(int got, int expected)
     }
 }
 
+unsigned long sh_share_of(unsigned long n)
+{
+    const char *brief = getenv("RGUARD_TEST_BRIEF");
+    return brief != NULL && brief[0] != '\0' ? (n + 3) / 4 : n;
+}
+
 bool sh_is_out_of_focus(const char *off)
 {
     const char *focus = getenv("RGUARD_TEST_FOCUS");

@@ -35,6 +35,9 @@ void sh_exited(int got, int expected);
  * mutants` sets RGUARD_TEST_FOCUS to one switch, and needs only the cases that name it. */
 bool sh_is_out_of_focus(const char *off);
 
+/* Returns how many of @n random cases a test is to run: all, or a quarter with RGUARD_TEST_BRIEF. */
+unsigned long sh_share_of(unsigned long n);
+
 /* Returns the seed that rguard-sim has reported as failed in sh_output. */
 unsigned long sh_failed_seed(void);
 

@@ -33,6 +33,14 @@ static inline void expect(int code, const char *off, const char *arguments)
     if (code != GREEN && shows_0_15_only(off)) {
         return;
     }
+    char fewer[280];
+    const char *seeds = strstr(arguments, "--seeds ");
+    /* A brief run appends a smaller --seeds, which wins. A search for a failure needs all its seeds. */
+    if (code == GREEN && seeds != NULL && strstr(seeds + 1, "--seeds ") == NULL) {
+        (void)snprintf(fewer, sizeof fewer, "%s --seeds %lu", arguments,
+                       sh_share_of(strtoul(seeds + strlen("--seeds "), NULL, 10)));
+        arguments = fewer;
+    }
     int got = simulate(off, arguments);
     if (code == ANY ? got < CRASH : got != code) {
         fail_msg("exit code %d, off '%s': %s\n%s", got, off, arguments, sh_output);

@@ -92,7 +92,7 @@ build-0.22: libraft-0.22
 	+@$(PARALLEL) $(CHECKS_ON_0_22) all tests $(BUILD)/0.22/testing/bin/rguard-sim
 
 check-0.22: libraft-0.22
-	+@$(MAKE) --no-print-directory $(CHECKS_ON_0_22) sim SEEDS=400
+	+@$(MAKE) --no-print-directory $(CHECKS_ON_0_22) sim SEEDS=$(if $(RGUARD_TEST_BRIEF),100,400)
 	+@RGUARD_BIN=$(abspath $(BUILD))/0.22/testing/bin $(MAKE) --no-print-directory $(CHECKS_ON_0_22) check
 
 converge-0.22: libraft-0.22
