@@ -313,6 +313,7 @@ struct node
     uint64_t foreign; /* The directory holds this many entries of another cluster, or 0. */
 
     /* The following fields serve only runs with a setup. */
+    struct victim victim;
     struct lasting lasting;
     struct following following;
     struct caller caller;

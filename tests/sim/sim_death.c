@@ -86,7 +86,7 @@ static bool needs_resync(const struct node *n)
 /* A member without a state re-syncs only if its own files are damaged. */
 static bool has_damaged_snapshots(const struct node *n)
 {
-    return n->damaged || (n == n->w->damage.victim && n->w->damage.linked_inode != 0);
+    return n->damaged || n->victim.linked_inode != 0;
 }
 
 /* An engine may have met damage by its own checksums, or a load or a snapshot by its digest. A disk
@@ -103,7 +103,7 @@ static bool has_damaged_state(const struct node *n)
 /* No cluster is founded from a state whose first snapshot does not match its digest. */
 static bool cannot_found(const struct node *n)
 {
-    return n->w->count.elections == 0 && n == n->w->damage.victim && has_damaged_state(n);
+    return n->w->count.elections == 0 && n->victim.is_chosen && has_damaged_state(n);
 }
 
 /* With older defaults, a sole voter that links keeps a state in which a commit has met damage. */
@@ -116,8 +116,7 @@ static bool keeps_only_copy(const struct node *n)
 
 static bool has_damaged_link(const struct node *n)
 {
-    return n->damaged || n->failed.io ||
-           (n == n->w->damage.victim && n->w->damage.linked_inode != 0);
+    return n->damaged || n->failed.io || n->victim.linked_inode != 0;
 }
 
 static bool cannot_link(const struct node *n)

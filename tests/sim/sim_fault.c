@@ -564,9 +564,8 @@ void step_do(struct world *w, const struct step *s)
         w->submits = true;
         return;
     }
-    if (watchdog_step(w, n, s) || bug_step(w, s) || election_step(w, n, s) ||
-        damage_step(w, n, s) || operator_step(w, n, s) || lasting_step(w, n, s) ||
-        s->kind >= STEP_THEN_REST) {
+    if (watchdog_step(w, n, s) || bug_step(w, s) || election_step(w, n, s) || damage_step(n, s) ||
+        operator_step(w, n, s) || lasting_step(w, n, s) || s->kind >= STEP_THEN_REST) {
         return;
     }
     if (n == NULL && names_a_node(s->kind)) {
@@ -587,6 +586,7 @@ static void end_node_faults(struct node *n)
     n->slow = n->blocks = n->apply_ms = 0;
     n->shortage = n->links_fail = false;
     n->findings = 0;
+    memset(n->victim.wrong, 0, sizeof n->victim.wrong);
     n->crash_ops = 0;
     n->failpoint = NULL;
     n->always_errs = false;
@@ -629,7 +629,6 @@ void world_end_faults(struct world *w)
     }
     world_restart_poisoned(w);
     bug_end_faults(w);
-    memset(w->damage.wrong, 0, sizeof w->damage.wrong);
     lasting_enforce(w);
     clients_start_liveness(w);
 }

@@ -219,7 +219,7 @@ static void note_repair(struct node *n, const struct guarded *g, int rv)
         n->lost_snapshots_in = n->boot;
     }
     if (rv == 0 && node_is_repairing(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE &&
-        !n->damaged && n != w->damage.victim && !w->damage.has_spread) {
+        !n->damaged && !n->victim.is_chosen && !w->damage.has_spread) {
         world_fail(w, RUN_SAFETY, "node %u repairs a disk that no fault has damaged",
                    (unsigned)n->id);
     }

@@ -164,7 +164,7 @@ static void check_cluster_id(struct node *n)
 static bool errs_again(const struct node *n)
 {
     const struct bugs *all = &n->w->bugs;
-    bool again = n->always_errs || n == n->w->damage.victim;
+    bool again = n->always_errs || n->victim.is_chosen;
     for (const struct bug *b = all->each; b < all->each + all->n; b++) {
         again = again || (b->kind == BUG_DIFFERS && ((b->chosen & b->running) >> n->id & 1) != 0);
     }

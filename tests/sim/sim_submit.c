@@ -53,7 +53,7 @@ static void check_result(const struct submitted *s)
     struct node *n = s->op->node;
     const struct model_entry *x = model_at(n->w, s->index);
     const bool may_err = n->w->schedule->setup.is_drawn
-                             ? n == n->w->damage.victim || n->w->damage.has_spread
+                             ? n->victim.is_chosen || n->w->damage.has_spread
                              : n->w->errs;
     if (x != NULL && x->digest != s->digest && rejection_unknown_to(n, s->index) == NULL &&
         !(n->unjudged_result && excused(n->w, EXCUSE_UNJUDGED_RESULT)) &&

@@ -2,7 +2,7 @@
 /* This file damages the state of an engine, and judges a state that is wrong.
  *
  * Each fault spoils the value that one write has given to one key. The oracles accept that value
- * wrong, and no other: on the victim, until it has reported the damage and restarted, and on another
+ * wrong, and no other: on its victim, until it has reported the damage and restarted, and on another
  * node only if the setup lacks each check that would have stopped it. progress.c demands that damage is
  * repaired once a digest or a checksum can show it.
  *
@@ -28,36 +28,47 @@ static bool has_state(const struct node *n)
 
 /* ---- making a state wrong -------------------------------------------------------------------- */
 
-/* Returns true if @n may be damaged. Two wrong replicas could confirm each other. */
+/* Returns true if @n may be damaged. Wrong replicas could confirm each other. */
 static bool becomes_victim(struct node *n)
 {
     struct damage_to_state *d = &n->w->damage;
-    if (d->victim != NULL && d->victim != n && excused(n->w, EXCUSE_SECOND_ERROR)) {
+    if (!n->victim.is_chosen && d->victims > setup_of(n)->more_victims &&
+        excused(n->w, EXCUSE_SECOND_ERROR)) {
         return false;
     }
-    d->victim = n;
+    d->victims += !n->victim.is_chosen;
+    n->victim.is_chosen = true;
     return true;
 }
 
-static bool is_spoiled(const struct world *w, unsigned key, uint64_t op)
+/* Returns the node on which a step has damaged what the write @op has given to @key, or NULL. */
+static const struct node *spoiled_on(const struct world *w, unsigned key, uint64_t op)
 {
     for (unsigned i = 0; i < w->damage.n_spoiled; i++) {
         if (w->damage.spoiled[i].key == key && w->damage.spoiled[i].op == op) {
-            return true;
+            return w->damage.spoiled[i].on;
         }
     }
-    return false;
+    return NULL;
+}
+
+static uint64_t op_in(const struct node *n, unsigned key)
+{
+    return model_id_of((struct kv_slice){engine_value(n->engine, key), ID_BYTES});
 }
 
 /* Notes that the present value of @key on @n is about to be damaged. */
 static void spoil(struct node *n, unsigned key)
 {
     struct damage_to_state *d = &n->w->damage;
-    const uint64_t op = model_id_of((struct kv_slice){engine_value(n->engine, key), ID_BYTES});
-    if (!is_spoiled(n->w, key, op)) {
-        d->spoiled[d->n_spoiled++] = (struct spoiled){key, op};
+    struct victim *v = &n->victim;
+    const uint64_t op = op_in(n, key);
+    if (spoiled_on(n->w, key, op) == NULL) {
+        d->spoiled[d->n_spoiled++] = (struct spoiled){key, op, n};
     }
-    d->extent = d->extent == DAMAGE_IS_GONE ? DAMAGE_IS_IN_STATE : d->extent;
+    v->extent = v->extent == DAMAGE_IS_GONE ? DAMAGE_IS_IN_STATE : v->extent;
+    v->strikes++;
+    d->strikes++;
     n->w->errs = true;
     n->struck += 2;
     trace_note(n->w, "k%u of op %llu", key, (unsigned long long)op);
@@ -87,30 +98,27 @@ void damage_before_checkpoint(struct node *n)
     for (unsigned key = 0; key < RECORDS && !setup_of(n)->checks_snapshots; key++) {
         d->is_saved |= engine_is_damaged(n->engine, key) && !is_linked(n->disk, inode_of(n, key));
     }
-    d->is_hashed_anew |=
-        n == d->victim && d->linked_inode != 0 && !is_linked(n->disk, d->linked_inode);
+    n->victim.is_hashed_anew |=
+        n->victim.linked_inode != 0 && !is_linked(n->disk, n->victim.linked_inode);
 }
 
 /* An engine that checks its snapshots lets none through that fails its checksums. */
 void damage_saving(struct node *n)
 {
-    struct damage_to_state *d = &n->w->damage;
     bool is_refused = false;
     for (unsigned key = 0; key < RECORDS && setup_of(n)->checks_snapshots; key++) {
         is_refused = is_refused || engine_is_damaged(n->engine, key);
     }
-    if (n == d->victim && d->extent == DAMAGE_IS_IN_STATE && !is_refused) {
-        d->extent = DAMAGE_MAY_BE_IN_SNAPSHOT;
+    if (n->victim.extent == DAMAGE_IS_IN_STATE && !is_refused) {
+        n->victim.extent = DAMAGE_MAY_BE_IN_SNAPSHOT;
     }
 }
 
 /* A disk that fails or lies may not keep the note that the state is given up. A full one must. */
 void damage_reported(struct node *n)
 {
-    struct damage_to_state *d = &n->w->damage;
-    if (n == d->victim && d->extent == DAMAGE_IS_IN_STATE && !n->failed.io && !n->failed.lack &&
-        !n->lied) {
-        d->extent = DAMAGE_IS_GONE;
+    if (n->victim.extent == DAMAGE_IS_IN_STATE && !n->failed.io && !n->failed.lack && !n->lied) {
+        n->victim.extent = DAMAGE_IS_GONE;
     }
 }
 
@@ -124,14 +132,18 @@ static bool lies_in(const struct node *n, unsigned key, enum place place)
                                                                (place == IN_LINKED_TABLE);
 }
 
-/* Picks a key by @chance whose value lies in @place, and can be damaged. Returns -1 if there is
- * none. */
+/* Picks a key by @chance whose value lies in @place, and can be damaged. Two victims never get the same
+ * error. Returns -1 if there is no such key. */
 static int pick(const struct node *n, uint64_t chance, enum place place)
 {
     for (unsigned i = 0; i < MOST_KEYS && n->w->damage.n_spoiled < MOST_SPOILED; i++) {
         const unsigned key = (unsigned)((chance + i) % MOST_KEYS);
-        if (n->engine->state.records[key].len > ID_BYTES + 1 &&
-            !engine_is_damaged(n->engine, key) && lies_in(n, key, place)) {
+        if (n->engine->state.records[key].len <= ID_BYTES + 1 ||
+            engine_is_damaged(n->engine, key) || !lies_in(n, key, place)) {
+            continue;
+        }
+        const struct node *on = spoiled_on(n->w, key, op_in(n, key));
+        if (on == NULL || on == n) {
             return (int)key;
         }
     }
@@ -153,20 +165,18 @@ static void flip(struct node *n, uint64_t chance, enum place place)
     }
     spoil(n, key);
     value[ID_BYTES + chance / MOST_KEYS % (r->len - ID_BYTES)] ^= (uint8_t)(1u << chance % 7);
-    n->w->damage.strikes++;
     if (place == IN_LINKED_TABLE) {
-        n->w->damage.linked_inode = inode_of(n, key);
-        n->w->damage.extent = DAMAGE_MAY_BE_IN_SNAPSHOT;
+        n->victim.linked_inode = inode_of(n, key);
+        n->victim.extent = DAMAGE_MAY_BE_IN_SNAPSHOT;
     }
 }
 
 int damage_strikes(struct node *n, enum wrong_call call)
 {
-    struct damage_to_state *d = &n->w->damage;
-    const int key = n == d->victim && d->wrong[call] > 0 ? pick(n, d->chance, ANYWHERE) : -1;
+    struct victim *v = &n->victim;
+    const int key = v->wrong[call] > 0 ? pick(n, v->chance, ANYWHERE) : -1;
     if (key >= 0) {
-        d->wrong[call]--;
-        d->strikes++;
+        v->wrong[call]--;
         spoil(n, (unsigned)key);
     }
     return key;
@@ -203,7 +213,7 @@ static void step_finding(struct node *n, enum finding where)
     }
 }
 
-bool damage_step(struct world *w, struct node *n, const struct step *s)
+bool damage_step(struct node *n, const struct step *s)
 {
     if (s->kind < STEP_FLIP_VALUE || s->kind > STEP_EXDEV) {
         return false;
@@ -216,8 +226,8 @@ bool damage_step(struct world *w, struct node *n, const struct step *s)
     } else if (s->kind == STEP_ROT_TABLE) {
         flip(n, s->arg[2], s->arg[1] != 0 ? IN_LINKED_TABLE : IN_NEW_TABLE);
     } else if (s->kind == STEP_WRONG && becomes_victim(n)) {
-        w->damage.wrong[s->arg[1]] = 1 + (unsigned)s->arg[2];
-        w->damage.chance = s->arg[3];
+        n->victim.wrong[s->arg[1]] = 1 + (unsigned)s->arg[2];
+        n->victim.chance = s->arg[3];
     } else if (s->kind == STEP_FINDING) {
         step_finding(n, (enum finding)s->arg[1]);
     } else if (s->kind == STEP_EXDEV) {
@@ -236,12 +246,13 @@ static bool load_shows_damage(const struct world *w)
     return reads_values && world_compares_digests(w) && w->schedule->defaults != 0;
 }
 
-/* Returns true if a stated limit lets the victim's damage be in the state of @n. */
-static bool may_have_damage(struct node *n)
+/* Returns true if a stated limit lets damage be in the state of @n: its own if it @is_own, and otherwise
+ * that of a peer. */
+static bool may_have_damage(struct node *n, bool is_own)
 {
     struct world *w = n->w;
-    if (n == w->damage.victim) {
-        return w->damage.extent != DAMAGE_IS_GONE && excused(w, EXCUSE_LATENT_DAMAGE);
+    if (is_own) {
+        return n->victim.extent != DAMAGE_IS_GONE && excused(w, EXCUSE_LATENT_DAMAGE);
     }
     const bool is_unchecked =
         !world_compares_digests(w) || (!setup_of(n)->checks_snapshots && !load_shows_damage(w));
@@ -288,7 +299,8 @@ bool damage_explains_value(struct node *n, unsigned key, uint64_t op)
         n->w->over = true; /* The model does not know which values such a disk has damaged. */
         return true;
     }
-    if (!is_spoiled(n->w, key, op) || !may_have_damage(n)) {
+    const struct node *on = spoiled_on(n->w, key, op);
+    if (on == NULL || !may_have_damage(n, on == n)) {
         return false;
     }
     check_last_copy(n->w, key, op);
@@ -298,9 +310,11 @@ bool damage_explains_value(struct node *n, unsigned key, uint64_t op)
 /* progress.c demands that a wrong digest is replaced, and the values are checked in any case. */
 void damage_judge_digest(struct node *n, bool is_right)
 {
+    const bool is_own =
+        n->victim.is_chosen && (n->victim.extent != DAMAGE_IS_GONE || n->w->damage.victims == 1);
     if (is_right) {
         n->wrong_since = 0;
-    } else if (n->w->damage.n_spoiled > 0 && may_have_damage(n)) {
+    } else if (n->w->damage.n_spoiled > 0 && may_have_damage(n, is_own)) {
         oracle_applied(n, guarded_applied(n));
         n->wrong_since = n->wrong_since != 0 ? n->wrong_since : guarded_applied(n);
     } else {
@@ -339,6 +353,17 @@ static unsigned applying_members(const struct world *w)
     return members != NULL ? n : w->n;
 }
 
+/* Returns a victim that is the only voter, or NULL. */
+static const struct node *lone_victim(struct world *w)
+{
+    FOR_EACH_NODE (n, w) {
+        if (n->victim.is_chosen && world_is_sole_voter(n)) {
+            return n;
+        }
+    }
+    return NULL;
+}
+
 /* An engine that reports damage gets a member's state, which a third member has to confirm. It needs
  * the excuse only if there is no such state. */
 bool damage_is_beyond_repair(struct world *w)
@@ -347,8 +372,8 @@ bool damage_is_beyond_repair(struct world *w)
     const bool reports =
         s->reports && (s->commit_fails || (w->damage.met & 1u << MET_BY_COMPACTION) == 0);
     const bool is_healed = reports && w->schedule->defaults >= RGUARD_DEFAULTS_0_6 &&
-                           !s->no_repair && !w->damage.has_spread && w->damage.victim != NULL &&
-                           !world_is_sole_voter(w->damage.victim) && applying_members(w) >= 3;
+                           !s->no_repair && !w->damage.has_spread && w->damage.victims > 0 &&
+                           lone_victim(w) == NULL && applying_members(w) >= 2 + w->damage.victims;
     return w->damage.is_saved && w->damage.met != 0 && !is_healed &&
            excused(w, EXCUSE_LATENT_DAMAGE);
 }
@@ -361,24 +386,23 @@ bool damage_leaves_no_source(const struct node *n)
         return is_alone || setup_of(n)->no_repair;
     }
     /* A sole voter that does not verify its snapshots has none that loads rightly on a new member. */
-    if (d->victim != NULL && n != d->victim && world_is_sole_voter(d->victim) && d->n_spoiled > 0 &&
+    if (lone_victim(n->w) != NULL && !is_alone && d->n_spoiled > 0 &&
         !setup_of(n)->checks_snapshots && load_shows_damage(n->w)) {
         return true;
     }
     /* A start on a small disk trims the log before anybody can observe that. */
-    return n == d->victim && d->strikes > 0 &&
+    return n->victim.strikes > 0 &&
            (setup_of(n)->no_repair || (is_alone && (n->has_trimmed_log || n->lasting.disk != 0)));
 }
 
-bool damage_awaits_scrub(const struct world *w)
+bool damage_awaits_scrub(const struct node *n)
 {
-    const struct node *n = w->damage.victim;
+    const struct victim *v = &n->victim;
     bool is_used = false;
-    for (unsigned key = 0; n != NULL && has_state(n) && key < MOST_KEYS; key++) {
-        is_used =
-            is_used || (w->damage.linked_inode != 0 && inode_of(n, key) == w->damage.linked_inode);
+    for (unsigned key = 0; v->linked_inode != 0 && has_state(n) && key < MOST_KEYS; key++) {
+        is_used = is_used || inode_of(n, key) == v->linked_inode;
     }
-    return is_used && is_linked(n->disk, w->damage.linked_inode) && !w->damage.is_hashed_anew;
+    return is_used && is_linked(n->disk, v->linked_inode) && !v->is_hashed_anew;
 }
 
 bool damage_may_be_latent(const struct world *w)

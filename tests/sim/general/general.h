@@ -65,35 +65,41 @@ enum finding { FINDING_IN_APPLY, FINDING_IN_QUERY, FINDING_BY_SWEEP };
 /* An engine's own checksums can show damage to each of these. */
 enum met_by { MET_BY_ACCESS, MET_BY_SAVE, MET_BY_COMPACTION };
 
+/* This is the damage that steps have done to the state of one node. */
+struct victim
+{
+    bool is_chosen;              /* A step has damaged this node's state, or is about to. */
+    unsigned strikes;            /* So many faults have hit that state. */
+    unsigned wrong[WRONG_CALLS]; /* So many more of the node's loads and saves are wrong. */
+    uint64_t chance;             /* This decides which value such a call gets wrong. */
+    uint64_t linked_inode;       /* This table has rotted while a snapshot linked it, or 0. */
+    bool is_hashed_anew;         /* That snapshot was given up, so no hash shows the rot. */
+
+    /* The damage is in the node's state alone, or may be in one of its snapshots too. It is gone once the
+     * node has ended its process for it, and has no such snapshot. */
+    enum { DAMAGE_IS_GONE, DAMAGE_IS_IN_STATE, DAMAGE_MAY_BE_IN_SNAPSHOT } extent;
+};
+
 struct damage_to_state
 {
-    /* Only the state of this node is damaged in a run. It is NULL until that has happened. */
-    struct node *victim;
-    /* Somewhere, the value that the write @op has given to @key may be wrong. */
+    unsigned victims; /* So many nodes have been chosen to be damaged. */
+    /* The value that the write @op has given to @key was damaged on the node @on, and may have spread. */
     struct spoiled
     {
         unsigned key;
         uint64_t op;
+        const struct node *on;
     } spoiled[MOST_SPOILED];
     unsigned n_spoiled;
-    unsigned strikes;            /* So many faults have hit the victim's state. */
-    unsigned wrong[WRONG_CALLS]; /* So many more of the victim's loads and saves are wrong. */
-    uint64_t chance;             /* This decides which value such a call gets wrong. */
-    uint64_t linked_inode;       /* This table has rotted while a snapshot linked it, or 0. */
-    bool is_hashed_anew;         /* That snapshot was given up, so no hash shows the rot. */
-    bool has_spread;             /* Another node has had a wrong state that counts. */
-
-    /* The victim's damage is in its state alone, or may be in one of its snapshots too. It is gone once the
-     * victim has ended its process for it, and has no such snapshot. */
-    enum { DAMAGE_IS_GONE, DAMAGE_IS_IN_STATE, DAMAGE_MAY_BE_IN_SNAPSHOT } extent;
-
+    unsigned strikes;       /* So many faults have hit the states of all victims. */
+    bool has_spread;        /* Another node has had a wrong state that counts. */
     bool is_saved;          /* An engine that verifies no file has saved a damaged one. */
     uint32_t fatal_queries; /* A query of each of these keys has had a memory bug. */
     unsigned met;           /* An engine has met damage in each of these ways (enum met_by). */
 };
 
 /* Runs a `flip_value`, `rot_table`, `wrong`, `finding` or `exdev` step. Returns false for any other. */
-bool damage_step(struct world *w, struct node *n, const struct step *s);
+bool damage_step(struct node *n, const struct step *s);
 /* Returns the key whose value the present load or save of @n gets wrong, or -1. */
 int damage_strikes(struct node *n, enum wrong_call call);
 /* Notes that the engine of @n saves its state. */
@@ -118,8 +124,8 @@ bool damage_leaves_no_source(const struct node *n);
 bool damage_is_beyond_repair(struct world *w);
 /* Notes which damage the checkpoint that @n is making will have hashed as good. */
 void damage_before_checkpoint(struct node *n);
-/* Returns true while the table that has rotted is in use, and a snapshot links it. */
-bool damage_awaits_scrub(const struct world *w);
+/* Returns true while the table that has rotted on @n is in use, and a snapshot links it. */
+bool damage_awaits_scrub(const struct node *n);
 /* Returns true if some fault may show only now, or later: damage, a bug, or a request to re-sync. */
 bool damage_may_be_latent(const struct world *w);
 

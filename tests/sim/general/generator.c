@@ -290,12 +290,36 @@ static void sometimes(struct maker *m, unsigned percent, enum step_kind kind, ui
     }
 }
 
+static void draw_typo(struct maker *m, uint64_t id, enum typo typo)
+{
+    put(m, 0, STEP_MISTYPE, id, typo, 0);
+    put(m, some_time(m), STEP_CORRECT, id, 0, 0);
+}
+
+/* A second member suffers what one has, or two founders get lists that are too short, and equally long. */
+static void draw_second_victim(struct maker *m)
+{
+    struct schedule *s = m->s;
+    const bool has_damage = schedule_has(s, STEP_FLIP_VALUE) || schedule_has(s, STEP_WRONG) ||
+                            schedule_has(s, STEP_ROT_TABLE);
+    if (has_damage && s->nodes > 1 && one_in(m, 4)) {
+        s->setup.more_victims = 1;
+        draw_damage(m);
+    }
+    const bool has_typo = schedule_has(s, STEP_MISTYPE);
+    if (s->nodes > 2 && one_in(m, has_typo ? 3 : 40)) {
+        for (unsigned left = has_typo ? 1 : 2; left > 0; left--) {
+            const uint64_t id = any_node(m);
+            draw_typo(m, id, has_typo ? 1 + below(m, TYPO_OWN_PORT) : TYPO_SHORT_LIST);
+        }
+    }
+}
+
 static void draw_operator(struct maker *m)
 {
     if (one_in(m, 24) && m->s->nodes > 1) {
-        const uint64_t id = any_node(m), typo = 1 + below(m, TYPO_OWN_PORT);
-        put(m, 0, STEP_MISTYPE, id, typo, 0);
-        put(m, some_time(m), STEP_CORRECT, id, 0, 0);
+        const uint64_t id = any_node(m);
+        draw_typo(m, id, 1 + below(m, TYPO_OWN_PORT));
     }
     if (one_in(m, 8)) {
         put(m, some_time(m), STEP_RESTART_ALL, 0, 0, 0);
@@ -374,6 +398,7 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_operator(&m);
         draw_lasting(&m);
         draw_trials(&m);
+        draw_second_victim(&m);
     }
     /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
     for (struct step *step = s->steps; step < s->steps + s->n; step++) {

@@ -545,15 +545,14 @@ static bool scrubs(const struct phase *p)
     return !schedule_of(p)->setup.no_scrub && !schedule_of(p)->setup.no_repair;
 }
 
-static void await_scrub(struct phase *p)
+static void await_scrub(struct phase *p, struct node *n)
 {
     struct world *w = p->w;
-    struct node *n = w->damage.victim;
-    if (!scrubs(p) || !damage_awaits_scrub(w) || !lasting_must_serve(n)) {
+    if (!scrubs(p) || !damage_awaits_scrub(n) || !lasting_must_serve(n)) {
         return;
     }
     const vtime began = w->now, bound = bound_scrub(n);
-    while (look(p) && damage_awaits_scrub(w)) {
+    while (look(p) && damage_awaits_scrub(n)) {
         if (w->now - began > bound) {
             world_fail(w, RUN_LIVENESS, "node %u does not find rot in a linked file within %llu ms",
                        (unsigned)n->id, IN_MS(bound));
@@ -567,7 +566,7 @@ static void await_lone_repair(struct phase *p)
     struct node *n = p->w->nodes;
     const uint32_t boot = n->boot;
     if (p->w->n > 1 || !scrubs(p) || !node_up(n) || n->rotted_in != boot || n->lied ||
-        p->w->damage.victim != NULL) {
+        p->w->damage.victims > 0) {
         return;
     }
     pass(p, bound_scrub(n));
@@ -589,7 +588,9 @@ void progress_run(struct world *w)
             recover(&p);
         }
     }
-    await_scrub(&p);
+    FOR_EACH_NODE (n, w) {
+        await_scrub(&p, n);
+    }
     FOR_EACH_NODE (n, w) {
         n->caller.unread = w->damage.n_spoiled > 0 || n->lied ? UINT32_MAX : 0;
     }

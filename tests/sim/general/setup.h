@@ -49,6 +49,8 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     X(load_ms, 10000)    /* Loading one takes this long. */                                      \
     X(link_kb, 1000000)  /* A link carries so many kB a second; 0: any number. */                \
     X(load, 50)          /* The callers use this percentage of the capacity, beyond 25. */       \
+    /* ---- the faults */                                                                        \
+    X(more_victims, 1) /* The states of so many members more than one may be damaged. */         \
     /* ---- the program */                                                                       \
     X(proposes, 1)  /* It has no service, and calls rguard_propose(). */                         \
     X(meanwhile, 1) /* Without a service, it sets RGUARD_ENGINE_LOAD_MEANWHILE. */               \
