@@ -213,7 +213,7 @@ static int open_directory(rguard_replica *rep, const struct rguard_seams *seams,
     }
     rguard__tolerance_open(rep);
     if (rep->replays || seams->open_disk != rguard__real_disk) {
-        return seams->crash != NULL ? rguard__follow_crash_file(rep, seams->crash, false) : 0;
+        return seams->crash != NULL ? rguard__follow_crash_file(rep, seams->crash) : 0;
     }
     rv = is_real(seams) ? rguard__bundles_open(rep, errmsg, cap) : 0;
     return rv != 0 ? rv : rguard__expect_faults(rep, is_real(seams), errmsg, cap);

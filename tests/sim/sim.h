@@ -68,6 +68,7 @@
 #define LEAST_COLD_BYTES 40u
 
 #define VALUE_BYTES 20000u
+#define ID_BYTES    20u /* A value begins with so many digits, which name its write. */
 
 #define US UINT64_C(1000)
 #define MS UINT64_C(1000000)
@@ -87,12 +88,19 @@
 #include "guard/violation/crash.h"
 #include "sim_bug.h"
 
+/* Declares a function that the linker replaces (sim.mk), and begins the definition of its replacement. */
+#define WRAP(type, name, ...)        \
+    type __real_##name(__VA_ARGS__); \
+    type __wrap_##name(__VA_ARGS__); \
+    type __wrap_##name(__VA_ARGS__)
+
 typedef uint64_t vtime; /* A vtime is a virtual time in nanoseconds. */
 #define NEVER UINT64_MAX
 
 #include "engine/engine.h"
 #include "general/general.h"
 #include "general/setup.h"
+#include "general/shared.h"
 
 struct world;
 struct node;
@@ -150,7 +158,9 @@ struct node;
     /* The operator looks whether an entry blocks the leader. */                             \
     X(OPERATOR, operator)                                                                    \
     /* The operator goes on with a task, at the stage a for the node b. */                   \
-    X(TASK, task)
+    X(TASK, task)                                                                            \
+    /* A client sends node a the request that crashes a thread outside the engine. */        \
+    X(BAD_REQUEST, bad_request)
 
 enum event_kind {
 #define EVENT_ENUM(name, text) EV_##name,
@@ -298,6 +308,7 @@ struct node
     /* The last process has left this record of its fault, unless its magic is 0. */
     struct rguard__crash crash;
     bool met_bug;      /* A bug that repeats has struck the present process. */
+    bool ends_outside; /* A thread outside the engine has crashed in the present process. */
     bool met_damage;   /* The engine of the present process has found a damaged value. */
     unsigned findings; /* The heap is to find a bug at each of these places (enum finding). */
     /* The process was last restarted in place at this time, and so often in a row. */
@@ -314,6 +325,9 @@ struct node
 
     /* The following fields serve only runs with a setup. */
     struct victim victim;
+    struct sharing sharing;
+    struct image image;
+    struct remedies remedies;
     struct lasting lasting;
     struct following following;
     struct caller caller;
@@ -341,6 +355,7 @@ struct node
     uint64_t seen_commit, seen_applied, seen_term, seen_last;
     unsigned seen_rejections; /* The model had so many when the state was last compared. */
     bool has_led;             /* The node has led since its last start. */
+    vtime leads_since;        /* It has last been elected at this time. */
     bool
         has_heard_founder; /* A frame of node 1 has reached it in this run, while its log was empty. */
     uint64_t skipped_to;  /* This is the index of the last snapshot that the node has loaded. */
@@ -610,8 +625,12 @@ struct counters
     uint64_t frames, dropped, flipped, handovers, crashes, deaths, boots, refused, broken, acked,
         reads, unknown, elections, rewinds, reloads, installs, changes, forged, unavailable;
     uint64_t tolerated, rejected, fills;
+    uint64_t shared_restarts; /* Bugs that all members share have ended so many processes. */
     uint64_t virtual_ms, liveness_ms;
-    uint64_t excused, excuses[EXCUSE_KINDS]; /* Each is 0 or 1 in one run. */
+    /* Each of the following is 0 or 1 in one run. It has a setup, its calls were held to their bound for
+     * a while, that bound was waived for each reason, or it has ended in a known failure. */
+    uint64_t drawn, bounded, waivers[WAIVERS], known[MOST_KNOWN];
+    uint64_t excused, excuses[EXCUSE_KINDS]; /* These are 0 or 1 in one run too. */
 };
 
 struct world
@@ -644,6 +663,7 @@ struct world
     struct op *last_ok; /* This is the write of that client that has succeeded, or NULL. */
 
     struct bugs bugs;
+    struct shared_bugs shared;
     struct damage_to_state damage;
     struct task task;
     struct model model;

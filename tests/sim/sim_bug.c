@@ -19,6 +19,9 @@
 /* A tie gets so many looks, because the members first try to end it by rebuilding their states. */
 #define TIE_PATIENCE 50u
 
+/* A member tries an entry so often that has failed twice, and that no unforced rejection can pass. */
+#define TRIES 5u
+
 #define ALL_NODES (~UINT64_C(0))
 
 /* ---- steps ----------------------------------------------------------------------------------- */
@@ -232,6 +235,7 @@ int bug_apply(struct node *n, uint64_t index, const void *cmd, size_t len, bool 
     }
     const bool strikes = (b->running & bit) != 0 && sim_below(&all->random, 100) < b->percent;
     oracle_bug_tried(n, index, strikes);
+    b->failures[n->id - 1] = strikes ? b->failures[n->id - 1] + 1 : 0;
     const bool differs = strikes && b->kind == BUG_DIFFERS && (b->chosen & bit) != 0;
     int rv = differs ? apply_differently(n, index, cmd, result)
                      : bug_engine_apply(n->w, n->engine, index, cmd, len, result);
@@ -294,6 +298,15 @@ static bool may_need_force(const struct node *leader)
     return may;
 }
 
+/* Returns true if the entry that blocks @leader has succeeded before, and may at another try, which @leader
+ * still owes it. */
+static bool owes_another_try(const struct node *leader)
+{
+    const struct bug *b = bug_at(&leader->w->bugs, leader->w->bugs.blocking);
+    return leader->w->schedule->setup.is_drawn && b != NULL && b->counts && b->percent < 100 &&
+           b->failures[leader->id - 1] >= 2 && b->failures[leader->id - 1] < TRIES;
+}
+
 /* Returns true if no voter has got past the entry that blocks @leader, and two non-voters that have
  * are in a tie. The manual then says to fix the engine. */
 static bool is_blocked_by_tie(const struct node *leader)
@@ -351,7 +364,7 @@ void on_operator(struct world *w, struct event *e)
         return;
     }
     all->refusals = 0;
-    if (!may_need_force(leader) || !excused(w, EXCUSE_MAYBE_APPLIED)) {
+    if (!may_need_force(leader) || owes_another_try(leader) || !excused(w, EXCUSE_MAYBE_APPLIED)) {
         return;
     }
     if (sim_below(&all->random, 2) == 0) {

@@ -44,9 +44,10 @@ struct bug
     /* The processes of the first set have the bug, and those of the second will from their next
      * start on. */
     uint64_t running, installed;
-    uint64_t tolerated; /* The last result of these nodes has needed a mitigation. */
-    uint64_t right;     /* These nodes have had the right result at some time. */
-    bool counts;        /* Some node has had the result in a state that clients may see. */
+    uint64_t tolerated;           /* The last result of these nodes has needed a mitigation. */
+    uint64_t right;               /* These nodes have had the right result at some time. */
+    unsigned failures[MAX_NODES]; /* It has struck each node so often in a row. */
+    bool counts; /* Some node has had the result in a state that clients may see. */
 };
 
 /* The committed entry @at rejects the entry @index. */

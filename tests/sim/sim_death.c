@@ -124,6 +124,18 @@ static bool cannot_link(const struct node *n)
     return n->failed.link;
 }
 
+static bool load_has_erred(const struct node *n)
+{
+    return n->sharing.load_has_erred;
+}
+
+/* With the defaults of 0.7, the library leaves an engine on disk the space that it needs. */
+static bool engine_lacks_space(const struct node *n)
+{
+    return n->engine != NULL && n->engine->lacks_space &&
+           !(n->remedies.starved_engine && n->w->schedule->defaults >= RGUARD_DEFAULTS_0_7);
+}
+
 static bool met_bug(const struct node *n)
 {
     return n->met_bug;
@@ -141,7 +153,7 @@ static bool must_roll_back(const struct node *n)
 
 static bool has_bugs(const struct node *n)
 {
-    return n->w->bugs.n > 0;
+    return n->w->bugs.n > 0 || n->w->shared.slow_entry != 0 || n->w->shared.misuse != MISUSE_NONE;
 }
 
 /* Two findings of the heap in one entry block a member, as a bug that repeats does. */
@@ -190,7 +202,7 @@ static bool cannot_truncate(const struct node *n)
 
 /* ---- how many faults there have been --------------------------------------------------------- */
 
-#define MAX_ROWS 48u
+#define MAX_ROWS 56u
 /* A pause between two ends doubles up to this many election timeouts. */
 #define LONGEST_PAUSE 64u
 
@@ -251,7 +263,8 @@ static unsigned own_faults(const struct node *n)
     const struct world *w = n->w;
     return history_of(n)->bug_series + steps(w, STEP_MEMORY, n->id) + steps(w, STEP_FLIP, n->id) +
            disk_faults(n) + steps(w, STEP_EMPTY, n->id) + steps(w, STEP_CUT_LOG, n->id) +
-           steps(w, STEP_LOSE, 0) + steps(w, STEP_FINDING, n->id) + w->damage.strikes;
+           steps(w, STEP_LOSE, 0) + steps(w, STEP_FINDING, n->id) + w->damage.strikes +
+           n->sharing.strikes;
 }
 
 /* A wrong result on any node can put this node's state in dispute, and a rejection can undo it. */
@@ -259,7 +272,7 @@ static unsigned state_faults(const struct node *n)
 {
     const struct world *w = n->w;
     return own_faults(n) + steps(w, STEP_MEMORY, 0) - steps(w, STEP_MEMORY, n->id) + w->bugs.n +
-           w->bugs.n_rejections;
+           w->bugs.n_rejections + steps(w, STEP_BAD_REQUEST, 0) + steps(w, STEP_MISUSE, 0);
 }
 
 static unsigned findings(const struct node *n)
@@ -373,6 +386,10 @@ static const struct row
     {RGUARD_END_NOT_LOADED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
     {RGUARD_END_LOAD_SHORTAGE, cannot_link, processes, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_NOT_LOADED, cannot_link, processes, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_NOT_LOADED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_RECEIVED_NOT_LOADED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_START_FAILED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_ENGINE_STORAGE, engine_lacks_space, processes, EXCUSE_ENDS_FULL},
 };
 
 #define ROWS (sizeof rows / sizeof rows[0])
@@ -405,8 +422,9 @@ void oracle_death(struct node *n)
     struct history *h = history_of(n);
     h->failed_processes += n->failed.io || disk_was_full(n) || n->failed.lack || n->unlinked;
     h->reports += is_named(n, RGUARD_END_FILE_DAMAGED);
-    if (is_named(n, RGUARD_END_FATAL_FAULT) || is_named(n, RGUARD_END_POLICY_RESTART) ||
-        is_named(n, RGUARD_END_POLICY_ABORT) || is_named(n, RGUARD_END_FILE_DAMAGED)) {
+    if ((is_named(n, RGUARD_END_FATAL_FAULT) && !n->ends_outside) ||
+        is_named(n, RGUARD_END_POLICY_RESTART) || is_named(n, RGUARD_END_POLICY_ABORT) ||
+        is_named(n, RGUARD_END_FILE_DAMAGED)) {
         damage_reported(n);
     }
     if (is_named(n, RGUARD_END_RESYNC)) {

@@ -17,6 +17,8 @@ static const struct
 };
 
 static bool refused[EXCUSE_NAMES];
+/* These command-line options repeat the refusals. */
+static char refusals[(EXCUSE_NAMES + MOST_KNOWN + 1) * 40];
 
 /* Returns true if a step so far has brought in release 0.1, or a directory that it has written. */
 static bool has_old_release(const struct world *w)
@@ -45,26 +47,20 @@ bool excused(struct world *w, enum excuse which)
 
 bool excuse_refuse(const char *name)
 {
+    const size_t used = strlen(refusals);
+    bool exists = known_refuse(name);
     for (size_t i = 0; i < EXCUSE_NAMES; i++) {
         if (i != EXCUSE_KINDS && strcmp(name, excuses[i].name) == 0) {
-            refused[i] = true;
-            return true;
+            refused[i] = exists = true;
         }
     }
-    return false;
+    snprintf(refusals + used, sizeof refusals - used, " --refuse %s", name);
+    return exists;
 }
 
 const char *excuse_refusals(void)
 {
-    static char text[EXCUSE_NAMES * 40];
-    size_t used = 0;
-    for (size_t i = 0; i < EXCUSE_NAMES; i++) {
-        if (refused[i]) {
-            used +=
-                (size_t)snprintf(text + used, sizeof text - used, " --refuse %s", excuses[i].name);
-        }
-    }
-    return text;
+    return refusals;
 }
 
 void excuse_list(FILE *to)

@@ -78,7 +78,8 @@ struct world;
  * if it is for an old release and the schedule has none. */
 bool excused(struct world *w, enum excuse which);
 
-/* Refuses the excuse or part @name in all later runs. Returns false if there is no such excuse. */
+/* Refuses the excuse, the part or the known failure @name in all later runs. Returns false if there is
+ * none of that name. */
 bool excuse_refuse(const char *name);
 
 /* Returns the command-line options that repeat the refusals, each after a space. */

@@ -565,7 +565,8 @@ void step_do(struct world *w, const struct step *s)
         return;
     }
     if (watchdog_step(w, n, s) || bug_step(w, s) || election_step(w, n, s) || damage_step(n, s) ||
-        operator_step(w, n, s) || lasting_step(w, n, s) || s->kind >= STEP_THEN_REST) {
+        shared_step(w, s) || operator_step(w, n, s) || lasting_step(w, n, s) ||
+        s->kind >= STEP_THEN_REST) {
         return;
     }
     if (n == NULL && names_a_node(s->kind)) {

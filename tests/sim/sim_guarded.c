@@ -6,6 +6,7 @@
 #include <errno.h>
 #include <raftguard/guard.h>
 #include <raftguard/raftlog.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -59,6 +60,7 @@ static int open_unrepairable(void *user, const char *dir, const struct rguard_wa
          * damaged. */
         struct node *n = user;
         n->repair.log_is_intact = replica_of(n)->node.damage == RGUARD_DAMAGE_SNAPSHOT;
+        remedy_judge_resync(n);
         repair_discards_log(user, rguard__wal_has_lost_vote(*out));
     }
     return rv;
@@ -95,6 +97,9 @@ static void on_log(void *user, int level, const char *line)
         n->filled_in_term = n->raft->current_term;
         n->filled_at = w->now;
     }
+    if (strstr(line, "needs another member's snapshot") != NULL) {
+        remedy_judge_complaint(world_node(w, strtoull(strstr(line, "member ") + 7, NULL, 10)));
+    }
     w->preferences += strstr(line, "has a higher priority") != NULL;
     w->alarms += level >= RGUARD_LOG_ERROR;
     w->count.fills += strstr(line, "has a member's state") != NULL;
@@ -117,6 +122,9 @@ static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void
     g->in_entry = true;
     watchdog_apply(n, index);
     damage_find(n, FINDING_IN_APPLY, 0);
+    if (world->schedule->setup.is_drawn) {
+        shared_apply(n, index, engine_key_of(cmd));
+    }
     oracle_applying(n, index, cmd, len);
     const uint64_t double_frees = node_double_frees(n);
     const int rv = bug_apply(n, index, cmd, len, !replica_of(n)->apply.applying, result);
@@ -144,22 +152,28 @@ static int commit(void *engine, const struct rguard_mark *mark)
 }
 
 /* Does what guard/violation/fatal.c does before a restart in place: the node warns its peers, and the
- * next process gets a record of the fault. A window is left as it is. */
-static _Noreturn void end_by_fault(struct node *n, const struct rguard_violation *v)
+ * next process gets a record of the fault, with these @flags. A window is left as it is. */
+static _Noreturn void end_with_record(struct node *n, const struct rguard_violation *v,
+                                      uint32_t flags)
 {
-    rguard_replica *rep = replica_of(n);
     struct rguard__thread *t = rguard__self();
-    rguard__warn(rep, v);
-    n->crash = (struct rguard__crash){.magic = RGUARD__CRASH_MAGIC,
-                                      .v = *v,
-                                      .flags = rep->apply.applying
-                                                   ? rguard__crash_flags_in(&rep->apply.guard.entry)
-                                                   : RGUARD__CRASH_FAULT};
-    rguard__diagnose(v, &n->crash.diagnosis);
+    rguard__warn(replica_of(n), v);
+    n->crash = (struct rguard__crash){.magic = RGUARD__CRASH_MAGIC, .v = *v, .flags = flags};
+    n->crash.diagnosis = n->image.diagnosis;
+    if (v->arena_id != RGUARD_HEAP_ARENA_ID) {
+        rguard__diagnose(v, &n->crash.diagnosis);
+    }
     t->window = NULL;
     t->in_handler = t->in_library = 0;
     snprintf(n->why, sizeof n->why, "a fault restarts it in place");
     node_die(n);
+}
+
+static _Noreturn void end_by_fault(struct node *n, const struct rguard_violation *v)
+{
+    const struct rguard_apply *ap = &replica_of(n)->apply;
+    end_with_record(n, v,
+                    ap->applying ? rguard__crash_flags_in(&ap->guard.entry) : RGUARD__CRASH_FAULT);
 }
 
 static void on_violation(void *user, const struct rguard_violation *v)
@@ -180,12 +194,43 @@ void guarded_fault(struct node *n, uint32_t kind)
         rep->node.opt.policy == RGUARD_POLICY_REWIND) {
         (void)rguard_window_raise(kind == RGUARD_V_VALUE ? kind : RGUARD_V_INJECTED);
     }
-    rep->apply.applying = g->in_entry;
-    end_by_fault(n,
-                 &(struct rguard_violation){.kind = kind == RGUARD_V_VALUE ? RGUARD_V_SIGNAL : kind,
-                                            .class_ = RGUARD_CLASS_FATAL,
-                                            .term = g->in_entry ? rep->apply.command.term : 0,
-                                            .index = g->in_entry ? rep->apply.command.index : 0});
+    guarded_finding(
+        n, &(struct rguard_violation){.kind = kind == RGUARD_V_VALUE ? RGUARD_V_SIGNAL : kind});
+}
+
+/* A query is not blamed for what the heap has found by chance. */
+void guarded_finding(struct node *n, struct rguard_violation *v)
+{
+    const struct guarded *g = n->sut;
+    struct rguard_apply *ap = &g->rep->apply;
+    ap->applying = g->in_entry;
+    v->class_ = RGUARD_CLASS_FATAL;
+    v->term = g->in_entry ? ap->command.term : 0;
+    v->index = g->in_entry ? ap->command.index : 0;
+    rguard__self()->query = n->image.diagnosis.by_chance ? 0 : rguard__self()->query;
+    end_by_fault(n, v);
+}
+
+void guarded_fault_outside(struct node *n, uint64_t index)
+{
+    struct rguard_apply *ap = &replica_of(n)->apply;
+    const struct rguard_violation v = {.kind = RGUARD_V_SIGNAL,
+                                       .class_ = RGUARD_CLASS_FATAL,
+                                       .signo = SIGABRT,
+                                       .term = index != 0 ? ap->command.term : 0,
+                                       .index = index};
+    ap->applying = false;
+    n->ends_outside = true;
+    end_with_record(n, &v, RGUARD__CRASH_FAULT | (index != 0 ? RGUARD__CRASH_BESIDE_ENTRY : 0));
+}
+
+void guarded_fault_in_load(struct node *n, uint64_t index)
+{
+    const struct rguard_violation v = {
+        .kind = RGUARD_V_SIGNAL, .class_ = RGUARD_CLASS_FATAL, .signo = SIGABRT};
+    (void)index;
+    replica_of(n)->apply.applying = false;
+    end_with_record(n, &v, RGUARD__CRASH_FAULT);
 }
 
 static void open_engine(struct node *n, struct guarded *g)
@@ -297,6 +342,7 @@ int guarded_boot(struct node *n)
     n->crash.magic = 0;
     const struct rguard_seams seams = {.user = n,
                                        .crash = crash.magic != 0 ? &crash : NULL,
+                                       .heap = is_drawn ? &heap_model : NULL,
                                        .open_log = open_log,
                                        .open_disk = open_disk,
                                        .open_unrepairable = open_unrepairable,
@@ -389,6 +435,7 @@ static int read_value(void *user)
 {
     const struct op *op = user;
     damage_find(op->node, FINDING_IN_QUERY, op->key);
+    shared_query(op->node, op->key);
     /* A query in which the engine aborts is refused for a while, whatever has made it abort. */
     struct engine *e = op->node->engine;
     if (engine_is_damaged(e, op->key) && !engine_reports_damage(e)) {
@@ -499,6 +546,25 @@ bool guarded_receives(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     return rep->transfers.receiver != NULL || rguard__installing(rep->raft);
+}
+
+bool guarded_loads_from_member(const struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    return rep->apply.loading.what.reason == RGUARD_LOAD_LEADER &&
+           rep->transfers.loader.source == RGUARD_SOURCE_MEMBER;
+}
+
+bool guarded_loads_from_leader(const struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    return rep->apply.loading.what.reason == RGUARD_LOAD_LEADER &&
+           rep->transfers.loader.source == RGUARD_SOURCE_LEADER;
+}
+
+bool guarded_tolerates(const struct node *n)
+{
+    return replica_of(n)->node.opt.on_repeat != RGUARD_REPEAT_STOP;
 }
 
 bool guarded_refuses_join(const struct node *leader, uint64_t id)

@@ -11,6 +11,7 @@
 
 struct node;
 struct op;
+struct rguard_violation;
 
 /* A promise is the durable state that a node must still have after a restart. */
 struct promise
@@ -41,6 +42,13 @@ int guarded_read(struct node *n, struct op *op);
 int guarded_query(struct node *n, const struct op *op);
 /* Does what a fault of this @kind in the running call of the engine does. It does not return. */
 _Noreturn void guarded_fault(struct node *n, uint32_t kind);
+/* Does the same for the fault @v, of which only the kind and the block are filled in. */
+_Noreturn void guarded_finding(struct node *n, struct rguard_violation *v);
+/* Does what an abort() on a thread outside the engine does, while the entry @index is applied unless that
+ * is 0. */
+_Noreturn void guarded_fault_outside(struct node *n, uint64_t index);
+/* Does what an abort() in the load of the snapshot at @index does. */
+_Noreturn void guarded_fault_in_load(struct node *n, uint64_t index);
 /* Starts a planned handover of the leadership. */
 int guarded_handover(struct node *n);
 
@@ -105,6 +113,14 @@ bool guarded_provisional(const struct node *n);
 
 /* Returns true while the node receives or installs another member's snapshot. */
 bool guarded_receives(const struct node *n);
+
+/* These two tell whether the load under way is of a snapshot that the node has asked a member for, or of one
+ * that replaces its log. */
+bool guarded_loads_from_member(const struct node *n);
+bool guarded_loads_from_leader(const struct node *n);
+
+/* Returns true unless the node has RGUARD_REPEAT_STOP. */
+bool guarded_tolerates(const struct node *n);
 
 /* Returns true if the leader has logged why the node @id cannot join. */
 bool guarded_refuses_join(const struct node *leader, uint64_t id);

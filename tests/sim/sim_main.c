@@ -73,7 +73,9 @@ static void usage(FILE *to)
         "  --shrink T      look for a shorter schedule that fails in the same way, for T seconds\n"
         "                  (default: 60 when one seed is run, else 0: no); an interrupt ends it\n"
         "  --save F        write the schedule that fails to the file F\n"
-        "  --refuse E      do without the excuse E; --refuse list names them all\n"
+        "  --refuse E      do without the excuse E; --refuse list names them all, and --refuse "
+        "known\n"
+        "                  lets the known failures fail\n"
         "  --keep-going    name every seed that fails, and go on\n"
         "  --verbose       every event\n"
         "  --json          the summary as JSON\n"
@@ -237,7 +239,13 @@ static void summary(const struct options *o, const struct totals *t)
                (unsigned long long)t->traces, N(acked), N(reads), N(unknown), N(elections),
                N(crashes), N(deaths), N(refused), N(broken), N(frames), N(dropped), N(flipped),
                N(handovers), N(forged), N(changes), N(unavailable), N(excused));
-        printf(",\"excuses\":");
+        printf(
+            ",\"shared_restarts\":%llu,\"with_setup\":%llu,\"bounded\":%llu,\"waived\":{"
+            "\"latent_fault\":%llu,\"no_majority\":%llu,\"no_handover\":%llu},\"known\":{",
+            N(shared_restarts), N(drawn), N(bounded), N(waivers[WAIVER_LATENT_FAULT]),
+            N(waivers[WAIVER_NO_MAJORITY]), N(waivers[WAIVER_NO_HANDOVER]));
+        known_report(c->known, true, stdout);
+        printf("},\"excuses\":");
         excuse_report(c->excuses, true, stdout);
         printf("}\n");
         return;
@@ -264,8 +272,16 @@ static void summary(const struct options *o, const struct totals *t)
         t->seeds > 0 ? (double)c->liveness_ms / (double)t->seeds : 0);
     printf("%llu entries tolerated, %llu rejected, %llu replicas filled by a peer\n", N(tolerated),
            N(rejected), N(fills));
+    printf("%llu processes ended by a bug that all members share\n", N(shared_restarts));
+    printf(
+        "%llu of %llu seeds with a setup held their calls to a bound; it was waived in %llu for a "
+        "latent "
+        "fault, in %llu for want of a majority, in %llu for want of a handover\n",
+        N(bounded), N(drawn), N(waivers[WAIVER_LATENT_FAULT]), N(waivers[WAIVER_NO_MAJORITY]),
+        N(waivers[WAIVER_NO_HANDOVER]));
     printf("%llu seeds used an excuse\n", N(excused));
     excuse_report(c->excuses, false, stdout);
+    known_report(c->known, false, stdout);
     printf("traces %016llx\n", (unsigned long long)t->traces);
 #undef N
 }

@@ -10,6 +10,7 @@
 #include "sim_death.h"
 
 #include "guard/support/testing.h"
+#include "guard/support/thread.h"
 
 #include <errno.h>
 #include <raftguard/failpoint.h>
@@ -143,8 +144,16 @@ bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg
         w->count.deaths++;
         w->alarms++;
         trace_note(w, "ends: %s", n->why);
+        const bool in_place = restarts_in_place(n);
+        const struct rguard__thread *t = rguard__self();
         oracle_death(n);
-        node_crash(n, DEATH_END, SIM_CRASH_ALL, restarts_in_place(n) ? restart_pause(n) : after);
+        remedy_process_ends(n, n->ends_outside);
+        after = in_place ? restart_pause(n) : after;
+        n->image.query = t->reading ? t->query : 0;
+        heap_next_image(n, in_place);
+        const struct image next = n->image;
+        node_crash(n, DEATH_END, SIM_CRASH_ALL, after);
+        n->image = next;
     }
     return false;
 }
@@ -166,8 +175,15 @@ void node_disk_operation(struct node *n)
 
 static void on_disk_operation(void *user, const struct sim_event *e)
 {
-    node_disk_status(user, e->done ? e->status : 0);
-    node_disk_operation(user);
+    struct node *n = user;
+    /* An engine on disk is always writing something, so it notices when a snapshot has filled the disk. */
+    if (e->done && e->status == -ENOSPC && n->plans == 0 && n->engine != NULL && n->raft != NULL &&
+        strstr(e->file, "snapshot-") != NULL && !guarded_receives(n)) {
+        n->remedies.starved_engine |= !n->engine->lacks_space;
+        n->engine->lacks_space = true;
+    }
+    node_disk_status(n, e->done ? e->status : 0);
+    node_disk_operation(n);
 }
 
 /* ---- start and stop
@@ -184,6 +200,7 @@ static void gone(struct node *n)
     n->sut = NULL;
     n->channel = NULL;
     n->paused_until = n->busy_until = 0;
+    heap_next_image(n, false);
     n->crash_ops = 0;
 }
 
@@ -276,7 +293,9 @@ static void refused(struct node *n, int rc)
     gone(n);
     bool passing = rc == -EIO || rc == -ENOSPC || rc == -EMFILE || rc == -ENOMEM ||
                    (rc == -EXDEV && n->links_fail);
-    if (passing && (n->boot_failures < BOOT_TRIES || !may_stay_down(n))) {
+    if (n->sharing.load_has_erred) {
+        world_at(w, w->now + w->election, EV_BOOT, n); /* No program starts without its state. */
+    } else if (passing && (n->boot_failures < BOOT_TRIES || !may_stay_down(n))) {
         vtime after = 20 * MS + sim_below(&n->supervisor_random, 100 * MS);
         world_at(w, w->now + after, EV_BOOT, n);
     } else if (may_stay_down(n)) {
@@ -303,7 +322,9 @@ void node_boot(struct node *n)
     n->seen_state = 0;
     n->handovers_seen = n->handover_elections_seen = n->rewinds_seen = n->reloads_seen = 0;
     n->why[0] = '\0';
+    n->ends_outside = n->remedies.has_state = n->remedies.starved_engine = false;
     bug_boot(n);
+    shared_boot(n);
     release_prepare(n);
     sim_disk_watch(n->disk, on_disk_operation, n);
     n->booting = true;
@@ -349,6 +370,7 @@ void node_closed(struct node *n)
     n->sut = NULL;
     n->channel = NULL;
     n->crash_ops = 0;
+    heap_next_image(n, false);
     if (n->restart_after == NEVER) {
         return;
     }

@@ -179,6 +179,7 @@ static void check_leader(struct node *n)
     if (m->leaders[term] == 0) {
         m->leaders[term] = n->id;
         w->count.elections++;
+        n->leads_since = w->now;
         if (w->early != 0) {
             world_at(w, w->now, EV_EARLY, NULL)->a = w->early;
             w->early = 0;
@@ -543,6 +544,7 @@ void oracle_node(struct node *n)
 {
     struct world *w = n->w;
     lasting_observe(n);
+    remedy_observe(n);
     if (n->repair.unjudged && !node_is_repairing(n)) {
         oracle_boot(n);
     }
@@ -695,6 +697,7 @@ void oracle_op(struct op *op)
                    UINT(op->id), guarded_state(n));
     }
     oracle_committed(n);
+    n->remedies.served_in = n->boot;
     const struct rejection *undone = rejection_unknown_to(n, op->index);
     oracle_tolerated(n, op->index);
     if (undone != NULL) {

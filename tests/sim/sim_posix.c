@@ -27,12 +27,6 @@
 #define MOST_LOCKS  8
 #define NAME_BYTES  128
 
-/* Declares the C library's function, and begins the definition of the one that replaces it. */
-#define WRAP(type, name, ...)        \
-    type __real_##name(__VA_ARGS__); \
-    type __wrap_##name(__VA_ARGS__); \
-    type __wrap_##name(__VA_ARGS__)
-
 static struct descriptor
 {
     struct node *n;           /* The slot is free if this is NULL. */

@@ -124,6 +124,14 @@ static bool is_sane_with_setup(const struct schedule *s, const struct step *x)
             return names_node && x->arg[1] < WRONG_CALLS && x->arg[2] < MOST_SPOILED;
         case STEP_FINDING:
             return names_node && x->arg[1] <= FINDING_BY_SWEEP;
+        case STEP_LOAD_BUG:
+            return x->arg[0] <= LOAD_ERRS && x->arg[2] <= UINT32_MAX;
+        case STEP_BAD_REQUEST:
+            return x->arg[1] <= 100 && x->arg[2] <= UINT32_MAX;
+        case STEP_DEADLY_QUERIES:
+            return x->arg[0] <= 1000;
+        case STEP_MISUSE:
+            return x->arg[0] <= MISUSE_SKIPS && x->arg[1] <= FINDING_IN_QUERY;
         case STEP_SEVER:
             return names_node && x->arg[1] <= s->nodes;
         case STEP_LAG:

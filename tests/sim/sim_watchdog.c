@@ -32,11 +32,22 @@ void watchdog_fire(struct node *n)
     }
 }
 
+/* Does the same because the loop has stood still for the stall timeout. */
+static void fire_for_stall(struct node *n)
+{
+    const rguard_replica *rep = watched(n);
+    const uint64_t sent = rep != NULL ? rep->peers.handover.notices_sent : 0;
+    watchdog_fire(n);
+    if (rep != NULL && rep->peers.handover.notices_sent != sent) {
+        remedy_judge_stall(n);
+    }
+}
+
 void on_stall(struct world *w, struct event *e)
 {
     struct node *n = world_node(w, e->a);
     if (n->boot == e->b) {
-        watchdog_fire(n);
+        fire_for_stall(n);
     }
 }
 
@@ -81,7 +92,7 @@ void watchdog_busy(struct node *n, uint64_t busy_ms)
     for (uint64_t ms = 1; ms <= busy_ms; ms++) {
         n->busy += MS;
         if (ms == stall_ms) {
-            watchdog_fire(n);
+            fire_for_stall(n);
         }
         if (ms % nap_ms == 0) {
             rguard__slow_entry_watch(rep, nap_ms);

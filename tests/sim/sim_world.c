@@ -187,7 +187,7 @@ struct node *world_leader(struct world *w)
 void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
 {
     va_list args;
-    if (w->outcome != RUN_OK) {
+    if (w->outcome != RUN_OK || w->why[0] != '\0') {
         return;
     }
     if (outcome == RUN_LIVENESS && damage_is_beyond_repair(w)) {
@@ -197,7 +197,7 @@ void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     va_start(args, fmt);
     vsnprintf(w->why, sizeof w->why, fmt, args);
     va_end(args);
-    w->outcome = outcome;
+    w->outcome = outcome == RUN_LIVENESS && known_failure(w, w->why) ? RUN_OK : outcome;
     w->over = true;
 }
 
@@ -370,6 +370,7 @@ void world_run(struct world *w, const struct schedule *s, bool verbose, bool not
     w->refusals = s->setup.is_drawn;
     w->submits = s->setup.is_drawn && !s->setup.proposes;
     posix_init(w);
+    heap_init(w);
     w->trace.ring = world_calloc(TRACE_LINES, sizeof *w->trace.ring);
     w->trace.digest = s->seed;
     oracle_init(w);
@@ -388,6 +389,7 @@ void world_run(struct world *w, const struct schedule *s, bool verbose, bool not
     if (!w->over) {
         oracle_end(w);
     }
+    w->count.drawn = s->setup.is_drawn;
     w->count.virtual_ms = w->now / MS;
 }
 

@@ -16,7 +16,7 @@ static inline bool rguard__is_simulated(const rguard_replica *rep)
 /* Returns the guarded heap, or NULL. A simulated replica has none of its own. */
 static inline const struct rguard__heap *rguard__heap_of(const rguard_replica *rep)
 {
-    return rguard__is_simulated(rep) ? NULL : rguard__heap(NULL);
+    return rguard__is_simulated(rep) ? rep->node.seams.heap : rguard__heap(NULL);
 }
 
 /* ---- mitigation_table.c ---------------------------------------------------------------------- */

@@ -19,7 +19,7 @@
  * Invariant: a mitigation that is on trial is neither stored nor sent. */
 #include "guard/support/testing.h"
 #include "guard/violation/restart.h"
-#include "raftlog/replica/replica.h"
+#include "raftlog/replica/failed_entry/mitigation_table.h"
 
 #include <signal.h>
 #include <string.h>
@@ -51,16 +51,18 @@ static void translate(const struct rguard_warning *w, struct rguard__crash *cras
     v->signo = SIGSEGV;
 }
 
-/* Returns the guarded heap's count of the blocks that have grown under the trial @t. */
-static uint64_t grown(const struct rguard_trial *t)
+/* Returns the guarded heap's count of the blocks that have grown under the trial. */
+static uint64_t grown(const rguard_replica *rep)
 {
+    const struct rguard_trial *t = &rep->warnings.trial;
     const uintptr_t site = rguard__code_address(t->mitigation.site, RGUARD__BY_BUILD);
-    return t->mitigation.in_heap && site != 0 ? rguard__heap(NULL)->grown(site) : 0;
+    return t->mitigation.in_heap && site != 0 ? rguard__heap_of(rep)->grown(site) : 0;
 }
 
-static bool has_grown(const struct rguard_trial *t)
+static bool has_grown(const rguard_replica *rep)
 {
-    return t->is_in_force && grown(t) != t->grown;
+    const struct rguard_trial *t = &rep->warnings.trial;
+    return t->is_in_force && grown(rep) != t->grown;
 }
 
 /* Has the heap record the callers of the blocks on trial, or with @site 0 of none, so that a hit can
@@ -69,14 +71,14 @@ static void record_callers(const rguard_replica *rep, uintptr_t site)
 {
     const struct rguard__diagnosis *d = &rep->warnings.trial.warning.diagnosis;
     if (d->in_heap && !rguard__hits_older_block(d) && rep->tolerance.records_until == 0) {
-        rguard__heap(NULL)->record_callers(site, d->len);
+        rguard__heap_of(rep)->record_callers(site, d->len);
     }
 }
 
 static void enforce(rguard_replica *rep)
 {
     struct rguard_trial *t = &rep->warnings.trial;
-    t->grown = grown(t);
+    t->grown = grown(rep);
     rguard__mitigation_enforce(rep, &t->mitigation);
     record_callers(rep, rguard__code_address(t->warning.site, RGUARD__BY_PATH));
     t->is_in_force = true;
@@ -121,8 +123,8 @@ static void keep(rguard_replica *rep, const struct rguard_warning *w, uint64_t i
     struct rguard__crash crash;
     uint64_t hit[RGUARD_SLOT_FRAMES] = {0};
     translate(w, &crash);
-    const bool was_padded = w->diagnosis.in_heap && !has_grown(&rep->warnings.trial);
-    const uint32_t n = was_padded ? rguard__heap(NULL)->last_hit(hit) : 0;
+    const bool was_padded = w->diagnosis.in_heap && !has_grown(rep);
+    const uint32_t n = was_padded ? rguard__heap_of(rep)->last_hit(hit) : 0;
     if (n > 1 && hit[0] == crash.diagnosis.site) {
         memcpy(crash.v.alloc_frames, hit, sizeof hit);
         crash.v.n_alloc_frames = n;
@@ -164,7 +166,7 @@ static void reload_at_once(rguard_replica *rep, struct rguard_warning w)
     const bool is_ahead = w.index > rguard__state_index(&rep->apply);
     keep_between_entries(rep, &w, w.index);
     if (!is_ahead || w.diagnosis.by_chance) {
-        rguard__heap(NULL)->check_all();
+        rguard__heap_of(rep)->check_all();
     }
     if (is_ahead) {
         rguard__node_end(&rep->node, RGUARD_END_LACKS_PADDING);
@@ -181,7 +183,7 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
         return;
     }
     const uint64_t applied = rguard__state_index(&rep->apply);
-    if (has_grown(t)) {
+    if (has_grown(rep)) {
         keep_between_entries(rep, &t->warning, 0);
     }
     if (is_doomed(rep, t, peer, w)) {
@@ -200,7 +202,7 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
     }
     end(rep);
     if (m.in_heap) {
-        rguard__heap(NULL)->pause_sample(SAMPLE_PAUSE_MS);
+        rguard__heap_of(rep)->pause_sample(SAMPLE_PAUSE_MS);
     }
     *t = (struct rguard_trial){.peer = peer, .warning = *w, .mitigation = m};
     rguard__trial_start_clock(rep);
@@ -231,7 +233,7 @@ void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *
     if (d->distance <= SURE_GROWTH || (step > 1 && step >= d->affordable_step)) {
         memset(&m.scope, 0xff, sizeof m.scope);
     } else {
-        rguard__heap(NULL)->record_callers(0, 0); /* The load need not walk each block's stack. */
+        rguard__heap_of(rep)->record_callers(0, 0); /* The load need not walk each block's stack. */
     }
     w.site = rguard__locate_by_path(d->site);
     rep->warnings.trial = (struct rguard_trial){
@@ -266,7 +268,7 @@ bool rguard__trial_after(rguard_replica *rep, uint64_t index)
 {
     struct rguard_trial *t = &rep->warnings.trial;
     const bool is_needed =
-        has_grown(t) ||
+        has_grown(rep) ||
         (t->is_in_force && (index == t->warning.index || !shares_count(rep, &t->mitigation)) &&
          t->hits != rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error));
     if (is_needed) {
@@ -275,16 +277,17 @@ bool rguard__trial_after(rguard_replica *rep, uint64_t index)
     return is_needed;
 }
 
-/* Returns true if the heap may have damage that the trial @t is for, and that its sweep has yet to come
+/* Returns true if the heap may have damage that the trial is for, and that its sweep has yet to come
  * to. That ends with the first whole pass after the first call. */
-static bool awaits_sweep(struct rguard_trial *t, uint64_t now)
+static bool awaits_sweep(rguard_replica *rep, uint64_t now)
 {
+    struct rguard_trial *t = &rep->warnings.trial;
     struct rguard__heap_stats stats;
     if (!t->is_in_force || !rguard__hits_older_block(&t->warning.diagnosis)) {
         return false;
     }
     t->sweep_awaited_ms = t->sweep_awaited_ms != 0 ? t->sweep_awaited_ms : now;
-    rguard__heap(NULL)->stats(&stats);
+    rguard__heap_of(rep)->stats(&stats);
     return stats.sweeps == 0 || stats.sweep_age_ns / 1000000 >= now - t->sweep_awaited_ms;
 }
 
@@ -295,8 +298,8 @@ void rguard__trial_expire(rguard_replica *rep)
         return;
     }
     const uint64_t now = rguard__now(&rep->node);
-    const bool is_over = !rguard__timeout_runs(&t->lasts, now) && !awaits_sweep(t, now);
-    if (has_grown(t)) {
+    const bool is_over = !rguard__timeout_runs(&t->lasts, now) && !awaits_sweep(rep, now);
+    if (has_grown(rep)) {
         keep_between_entries(rep, &t->warning, 0);
     } else if (is_over) {
         end(rep);

@@ -75,6 +75,11 @@ static unsigned record_of(struct kv_slice key)
     return text[0] == 'k' ? number : MOST_KEYS;
 }
 
+unsigned engine_key_of(const void *cmd)
+{
+    return record_of(kv_command_next(cmd, &(size_t){KV_COMMAND_HEADER}));
+}
+
 uint8_t *engine_value(const struct engine *e, unsigned key)
 {
     const struct record *r = &e->state.records[key];
@@ -224,6 +229,9 @@ static int commit(void *user, const struct rguard_mark *mark)
     forget_undo(e);
     e->state.mark = *mark;
     const int rv = tables_after_entry(e);
+    if (e->lacks_space && e->setup->needs_space && e->setup->on_disk) {
+        return -ENOSPC;
+    }
     if (rv != 0 && !e->setup->commit_fails) {
         guarded_fault(e->n, RGUARD_V_VALUE);
     }

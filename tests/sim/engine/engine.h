@@ -69,7 +69,8 @@ struct engine
         uint8_t *bytes;
         size_t len, read;
     } pinned;
-    bool is_loading; /* True between load_begin() and load_end(). */
+    bool lacks_space; /* True once a write has found the disk full. */
+    bool is_loading;  /* True between load_begin() and load_end(). */
 };
 
 /* ---- engine.c -------------------------------------------------------------------------------- */
@@ -82,6 +83,8 @@ void engine_close(struct engine *e);
 struct rguard_engine engine_callbacks(struct engine *e);
 /* Applies a SET of rguard-kv. */
 int engine_apply(struct engine *e, uint64_t index, const void *cmd, size_t len, void **result);
+/* Returns the number of the record that the SET @cmd writes. */
+unsigned engine_key_of(const void *cmd);
 /* Shows an oracle the value of @key as it is, whatever its checksum. Returns false if it has none. */
 bool engine_get(const struct engine *e, struct kv_slice key, struct kv_slice *value);
 /* Reads the value of the key "k<@key>" as a query does, which may end the process. */

@@ -48,6 +48,7 @@ static struct manifest saved_state(struct engine *e)
     const int key = damage_strikes(e->n, WRONG_SAVE);
     RGUARD_ASSERT(!e->is_loading && e->n_undo == 0);
     damage_saving(e->n);
+    e->n->lasting.saved = MAX(e->n->lasting.saved, guarded_applied(e->n));
     if (key >= 0) {
         shorten(&m, (unsigned)key, engine_value(e, (unsigned)key));
     }
@@ -267,7 +268,9 @@ static int digest_snapshot(void *user, const struct rguard_load *what, uint64_t 
 static int replace(struct engine *e, const struct contents *c, const char *folder)
 {
     const bool in_memory = folder == NULL || !e->setup->on_disk;
+    int dropped = -1;
     RGUARD_ASSERT(e->pinned.bytes == NULL);
+    remedy_judge_load(e->n, c->index);
     tables_remove(e, TABLES_FOLDER);
     node_disk_operation(e->n);
     for (unsigned key = 0; key < RECORDS; key++) {
@@ -279,7 +282,8 @@ static int replace(struct engine *e, const struct contents *c, const char *folde
     e->n_seats = 0;
     e->state = c->state;
     int rv = folder != NULL ? tables_share(e, &e->state, folder, TABLES_FOLDER, copies(e)) : 0;
-    const int key = rv == 0 ? damage_strikes(e->n, WRONG_LOAD) : -1;
+    rv = rv != 0 ? rv : shared_load(e->n, c->index, &dropped);
+    const int key = rv != 0 ? -1 : dropped >= 0 ? dropped : damage_strikes(e->n, WRONG_LOAD);
     if (key >= 0) {
         shorten(&e->state, (unsigned)key, engine_value(e, (unsigned)key));
     }
@@ -292,7 +296,7 @@ static int replace(struct engine *e, const struct contents *c, const char *folde
 /* Returns @rv, the result of a load. An error of the disk blames the snapshot, as raftlog.h says. */
 static int loaded(struct engine *e, int rv)
 {
-    e->n->damaged = e->n->damaged || rv == -EIO;
+    e->n->damaged = e->n->damaged || (rv == -EIO && !e->n->sharing.load_has_erred);
     return rv;
 }
 

@@ -202,6 +202,7 @@ int tables_flush(struct engine *e)
     }
     if (sim_disk_room(e->n->disk) < bytes) {
         node_disk_status(e->n, -ENOSPC);
+        e->lacks_space = true;
         return -ENOSPC;
     }
     while (write_table(e)) {

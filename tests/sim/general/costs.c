@@ -18,11 +18,8 @@
 /* The callers use at least this percentage of what the cluster can carry. */
 #define LEAST_LOAD 25u
 
-/* There are at most so many writes in an election timeout, so that a run stays short. */
+/* As a rule there are at most so many writes in an election timeout, so that a run stays short. */
 #define MOST_WRITES 12u
-
-/* The pauses that double after a failure, as before a re-sync, end within so many election timeouts. */
-#define RECOVERY_TIMEOUTS 140u
 
 static vtime election(const struct schedule *s)
 {
@@ -101,17 +98,19 @@ vtime cost_gap(const struct schedule *s)
                               ? MIN(entries / 8, s->trailing * 512 / (2 * BLOCK_BYTES))
                               : 2 * entries;
     const vtime filled = s->threshold == 0 ? install_time(s) / MAX(kept, 1) : 0;
-    return MAX(MAX(carried, filled), election(s) / MOST_WRITES);
+    return MAX(MAX(carried, filled), election(s) / (MOST_WRITES + s->setup.writes));
 }
 
 /* A call may wait for a save on the leader, on its own member and on the one that completes the
- * majority. A save that outlasts the election timeout may cost an election too. */
+ * majority. A save that outlasts the election timeout may cost an election too. On a small disk, writes wait
+ * for the snapshot that frees the log. */
 vtime bound_answer(const struct schedule *s)
 {
     const vtime save = cost_blocking_save(s);
     const vtime others = s->nodes * slowest(s->setup.apply_us * US);
     return (save >= election(s) / 2 ? 6 : 2) * election(s) + 3 * save + 2 * others +
-           at_rate(4 * VALUE_BYTES, s->setup.link_kb);
+           at_rate(4 * VALUE_BYTES, s->setup.link_kb) +
+           (schedule_has(s, STEP_SMALL_DISKS) ? 4 * election(s) + 2 * save_time(s) : 0);
 }
 
 /* Returns how long a member takes for a backlog of @entries while further ones come in. */
@@ -130,11 +129,73 @@ vtime bound_catch_up(const struct schedule *s, uint64_t entries)
            replay_time(s, entries + filled / cost_gap(s));
 }
 
-/* A state may be rebuilt from the whole log, and several times. Each caller has to write once more. */
-vtime bound_recovery(const struct world *w)
+/* A recovery takes longer for each of these kinds of fault that has struck. */
+enum trouble { NO_TROUBLE, SHORTAGE, LOSS, WRONG_STATE, BUG, MEMBERS, DEAD_LINK, TROUBLES };
+
+static const enum trouble troubles[STEP_KINDS] = {[STEP_FULL] = SHORTAGE,
+                                                  [STEP_LACK] = SHORTAGE,
+                                                  [STEP_EXDEV] = SHORTAGE,
+                                                  [STEP_SMALL_DISKS] = SHORTAGE,
+                                                  [STEP_DISK] = LOSS,
+                                                  [STEP_ROT] = LOSS,
+                                                  [STEP_UNREADABLE] = LOSS,
+                                                  [STEP_STALE] = LOSS,
+                                                  [STEP_DAMAGE] = LOSS,
+                                                  [STEP_EMPTY] = LOSS,
+                                                  [STEP_RESYNC] = LOSS,
+                                                  [STEP_FLIP_VALUE] = WRONG_STATE,
+                                                  [STEP_ROT_TABLE] = WRONG_STATE,
+                                                  [STEP_WRONG] = WRONG_STATE,
+                                                  [STEP_LOAD_BUG] = WRONG_STATE,
+                                                  [STEP_OLD_BUILD] = WRONG_STATE,
+                                                  [STEP_BUG] = BUG,
+                                                  [STEP_FINDING] = BUG,
+                                                  [STEP_BAD_REQUEST] = BUG,
+                                                  [STEP_DEADLY_QUERIES] = BUG,
+                                                  [STEP_MISUSE] = BUG,
+                                                  [STEP_MEMBER] = MEMBERS,
+                                                  [STEP_REMOVE] = MEMBERS,
+                                                  [STEP_ADD] = MEMBERS,
+                                                  [STEP_ROLE] = MEMBERS,
+                                                  [STEP_EARLY] = MEMBERS,
+                                                  [STEP_REPLACE] = MEMBERS,
+                                                  [STEP_MISTYPE] = MEMBERS,
+                                                  [STEP_SEVER] = DEAD_LINK,
+                                                  [STEP_LOST] = DEAD_LINK,
+                                                  [STEP_LAG] = DEAD_LINK};
+
+/* Each row gives the election timeouts that the manual's pauses may take, and how often a member may have
+ * to catch up. */
+static const struct
+{
+    unsigned timeouts, catch_ups;
+} allowances[TROUBLES] = {
+    [NO_TROUBLE] = {4, 1}, /* The members elect a leader, and split their votes once. */
+    [SHORTAGE] = {20,
+                  1}, /* The pause after a failed snapshot is no longer than the shortage was. */
+    [LOSS] = {40, 1}, /* A member asks for records, then for a snapshot, and then re-syncs. */
+    [WRONG_STATE] =
+        {100, 2},    /* The pause between two tries grows to 64 timeouts, and a dispute is slow. */
+    [BUG] = {70, 2}, /* A query is refused for 60 timeouts. */
+    [MEMBERS] = {30, 1},   /* A founder expects a late voter for 30 timeouts. */
+    [DEAD_LINK] = {20, 0}, /* The members notice the fault, and hand over. */
+};
+
+/* Each caller has to write once more. */
+vtime bound_recovery(const struct world *w, bool after_faults)
 {
     const struct schedule *s = w->schedule;
-    return RECOVERY_TIMEOUTS * election(s) + 16 * cost_gap(s) + 3 * bound_catch_up(s, w->model.n);
+    bool has[TROUBLES] = {[NO_TROUBLE] = true};
+    for (const struct step *x = s->steps; x < s->steps + s->n; x++) {
+        const bool lasts = x->kind >= STEP_LOST && x->kind <= STEP_SMALL_DISKS;
+        has[troubles[x->kind]] |= after_faults || lasts;
+    }
+    vtime bound = 4 * s->nodes * cost_gap(s) + bound_lag(w);
+    for (enum trouble t = NO_TROUBLE; t < TROUBLES; t++) {
+        bound += has[t] * (allowances[t].timeouts * election(s) +
+                           allowances[t].catch_ups * bound_catch_up(s, w->model.n));
+    }
+    return bound;
 }
 
 /* The damage may lie just behind the scrub, and a pass has a step more for each file. */

@@ -14,8 +14,6 @@
 #include "guard/support/testing.h"
 #include "raftlog/libraft/libraft.h"
 
-#define ID_BYTES 20u
-
 static const struct setup *setup_of(const struct node *n)
 {
     return &n->w->schedule->setup;
@@ -335,6 +333,7 @@ void damage_met(struct node *n, enum met_by how)
 
 void damage_judge_refusal(struct node *n, unsigned key)
 {
+    n->w->alarms++; /* The fault behind the refusal has come to light again. */
     if ((n->w->damage.fatal_queries >> key & 1) == 0 && has_state(n) &&
         !engine_is_damaged(n->engine, key)) {
         world_fail(n->w, RUN_LIVENESS, "node %u refuses a correct query of an intact value",
@@ -407,7 +406,7 @@ bool damage_awaits_scrub(const struct node *n)
 
 bool damage_may_be_latent(const struct world *w)
 {
-    bool may = w->damage.n_spoiled > 0 || w->bugs.n > 0;
+    bool may = w->damage.n_spoiled > 0 || w->bugs.n > 0 || w->damage.fatal_queries != 0;
     for (const struct node *n = w->nodes; n < w->nodes + w->n; n++) {
         may = may || n->damaged || n->resync_asked;
     }

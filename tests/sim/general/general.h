@@ -51,8 +51,8 @@ vtime bound_answer(const struct schedule *s);
 vtime bound_lag(const struct world *w);
 /* Returns within what time a member catches up that needs a snapshot, and then @entries entries. */
 vtime bound_catch_up(const struct schedule *s, uint64_t entries);
-/* Returns within what time a cluster has recovered from any faults. */
-vtime bound_recovery(const struct world *w);
+/* Returns within what time a cluster has recovered from a trial, or @after_faults from those of its schedule. */
+vtime bound_recovery(const struct world *w, bool after_faults);
 /* Returns within what time the scrub of @n has read all that its disk has now. */
 vtime bound_scrub(const struct node *n);
 
@@ -164,11 +164,14 @@ struct node *operator_finds_wrong_address(struct world *w);
 /* These faults of a node outlast the fault phase. */
 struct lasting
 {
-    bool is_lost;     /* Its machine is gone. */
-    uint32_t severed; /* Its links to this bit set of nodes are cut. */
-    vtime noticed;    /* By this time both ends have noticed that the last of those is dead. */
-    vtime lag;        /* Its engine takes this much longer for an entry. */
-    uint64_t disk;    /* Its disk holds this many bytes, or any number if this is 0. */
+    bool is_lost;       /* Its machine is gone. */
+    uint32_t severed;   /* Its links to this bit set of nodes are cut. */
+    vtime noticed;      /* By this time both ends have noticed that the last of those is dead. */
+    vtime lag;          /* Its engine takes this much longer for an entry. */
+    vtime lagged_until; /* An earlier such lag has ended at this time. */
+    uint64_t disk;      /* Its disk holds this many bytes, or any number if this is 0. */
+    /* Unless this is 0, its build reads only the snapshots before this entry, and up to the last that it has saved. */
+    uint64_t old_since, saved;
 };
 
 /* A node that does not vote has caught up so many @rounds with the leader of @term, in this @boot. A round
@@ -182,8 +185,10 @@ struct following
     unsigned rounds;
 };
 
-/* Runs a `lost`, `sever`, `lag` or `small_disks` step. Returns false for any other step. */
+/* Runs a `lost`, `sever`, `lag`, `old_build` or `small_disks` step. Returns false for any other step. */
 bool lasting_step(struct world *w, struct node *n, const struct step *s);
+/* Tells whether the build of @n can read the snapshot at @index. */
+bool lasting_can_read(const struct node *n, uint64_t index);
 /* Puts the lasting faults into force again, after a step that may have ended some. */
 void lasting_enforce(struct world *w);
 /* Ends the lasting faults, as an operator would. Returns false if there were none. */
@@ -216,6 +221,14 @@ bool lasting_cut_was_unnoticed(const struct node *n, vtime since);
 bool lasting_must_serve(const struct node *n);
 
 /* ---- progress.c ------------------------------------------------------------------------------ */
+
+/* The bound on calls is waived for these reasons, until the cluster has recovered. */
+enum waiver {
+    WAIVER_LATENT_FAULT, /* An earlier fault has come to light. */
+    WAIVER_NO_MAJORITY,  /* The trial takes down a member that the majority needs. */
+    WAIVER_NO_HANDOVER,  /* A stated limit keeps the lead with a member that is slow or cut off. */
+    WAIVERS
+};
 
 /* In the progress phase each member has one caller, who repeats a call until it succeeds. */
 struct caller

@@ -131,7 +131,8 @@ static void draw_options(struct maker *m, struct setup *s)
     s->entry_kb = maybe(m, 1, 64);
     m->s->defaults = is_set(m)                           ? 0
                      : sim_fork(m->s->seed, 73) % 4 == 0 ? RGUARD_DEFAULTS_0_5
-                                                         : RGUARD_DEFAULTS_0_6;
+                     : sim_fork(m->s->seed, 74) % 4 == 0 ? RGUARD_DEFAULTS_0_6
+                                                         : RGUARD_DEFAULTS_0_7;
     m->s->digests = !is_set(m) ? 0 : one_in(m, 4) ? UINT_MAX : spread(m, 8, 64);
 }
 
@@ -378,6 +379,125 @@ static void draw_trials(struct maker *m)
     }
 }
 
+/* ---- bugs that all members share, and loads near the capacity -------------------------------- */
+
+/* A member loads after a restart, and after it has been slow or away. */
+static void draw_load_bug(struct maker *m, vtime at)
+{
+    const uint64_t bug = LOAD_REFUSES + below(m, LOAD_ERRS), key = below(m, MOST_KEYS);
+    const uint64_t lasts = bug == LOAD_ERRS && one_in(m, 2) ? spread(m, m->ms, 8 * m->ms) : 0;
+    const bool restarts_all = one_in(m, 2);
+    put(m, at, STEP_LOAD_BUG, bug, key, lasts);
+    for (uint64_t id = 1; id <= m->s->nodes; id++) {
+        if (restarts_all || one_in(m, 3)) {
+            put(m, restarts_all ? at : some_time(m), STEP_KILL, id, m->ms / 10, 0);
+        }
+    }
+    m->s->end += one_in(m, 3) ? spread(m, 8, 48) * m->ms * MS : 0;
+}
+
+static void draw_slow_members(struct maker *m)
+{
+    const vtime at = some_time(m), lasts = spread(m, 4000, 16000) * MS;
+    for (unsigned left = 1 + below(m, m->s->nodes); left > 0; left--) {
+        const uint64_t id = any_node(m);
+        put(m, at, STEP_LAG, id, spread(m, 300, 1000), 0);
+        put(m, at + lasts, STEP_LAG, id, 0, 0);
+    }
+    m->s->end = MAX(m->s->end, at + lasts) / MS * MS + MS;
+}
+
+static void draw_shared_bug(struct maker *m)
+{
+    const vtime at = some_time(m);
+    const unsigned which = below(m, 10), count = 1 + below(m, 4), key = below(m, KEYS);
+    if (which < 4) {
+        draw_load_bug(m, at);
+    } else if (which < 7) {
+        const bool is_slow = which == 6 && !m->s->setup.stops;
+        put(m, at, STEP_BAD_REQUEST, is_slow, count, spread(m, 1, 2 * m->ms));
+    } else if (which == 7) {
+        put(m, at, STEP_DEADLY_QUERIES, spread(m, 1, 16), 0, 0);
+    } else if (!m->s->setup.stops) {
+        const uint64_t how = MISUSE_SAMPLED + below(m, MISUSE_SKIPS);
+        put(m, at, STEP_MISUSE, how, below(m, FINDING_IN_QUERY + 1), key);
+    }
+    if (one_in(m, 3)) {
+        put(m, at + sim_below(&m->random, m->s->end - at), STEP_DEPLOY, 0, 0, 0);
+    }
+}
+
+/* A command may fail in only some of its tries, as a race would, even after it has been applied. Or it
+ * is the first of several. */
+static void vary_bugs(struct maker *m)
+{
+    for (size_t i = m->s->n; i-- > 0;) {
+        struct step *x = &m->s->steps[i];
+        if (x->kind == STEP_BUG && one_in(m, 2)) {
+            x->arg[2] = 20 + below(m, 50);
+            x->arg[3] = one_in(m, 2) ? 1 + below(m, 4) : 0;
+            const struct step bug = *x;
+            for (uint64_t id = 1; bug.arg[3] != 0 && id <= m->s->nodes; id++) {
+                put(m, bug.at, STEP_KILL, id, m->ms / 10, 0);
+            }
+        } else if (x->kind == STEP_BUG && one_in(m, 3)) {
+            put(m, x->at, STEP_BUG, x->arg[0], x->arg[1], 0);
+        }
+    }
+}
+
+/* A disk often fills up while its member recovers from damage, or while a snapshot is due. */
+static void draw_full_disk(struct maker *m)
+{
+    for (size_t i = m->s->n; i-- > 0;) {
+        const struct step x = m->s->steps[i];
+        if ((x.kind == STEP_ROT_TABLE || x.kind == STEP_FLIP_VALUE) && x.arg[0] != 0 &&
+            one_in(m, 4)) {
+            put(m, x.at, STEP_FULL, x.arg[0], 1, 0);
+        }
+    }
+    if (m->s->setup.needs_space && one_in(m, 2)) {
+        const uint64_t id = any_node(m), state = cost_state_bytes(m->s->setup.cold_bytes);
+        const vtime at = some_time(m);
+        put(m, at, STEP_FULL, id, state / 4 + below(m, 2 * state), 0);
+        put(m, at, STEP_SNAPSHOT, id, 0, 0);
+    }
+}
+
+static void draw_shared(struct maker *m)
+{
+    struct setup *s = &m->s->setup;
+    s->asserts = !s->checksums && one_in(m, 3);
+    s->needs_space = s->on_disk && one_in(m, 3);
+    vary_bugs(m);
+    draw_full_disk(m);
+    if (!schedule_has(m->s, STEP_BUG) && one_in(m, 4)) {
+        draw_shared_bug(m);
+    }
+    const bool has_lasting = schedule_has(m->s, STEP_LOST) || schedule_has(m->s, STEP_SEVER) ||
+                             schedule_has(m->s, STEP_LAG);
+    if (!schedule_has(m->s, STEP_LAG) && one_in(m, schedule_has(m->s, STEP_LOAD_BUG) ? 3 : 24)) {
+        draw_slow_members(m);
+    } else if (!has_lasting && m->s->nodes >= 3 && one_in(m, 24)) {
+        const vtime at = some_time(m);
+        const uint64_t id = any_node(m);
+        put(m, at, STEP_OLD_BUILD, id, 0, 0);
+        put(m, at, STEP_STOP, id, 8 * m->ms, 0);
+    }
+}
+
+/* A run with many writes takes long, so few seeds have one. */
+static void draw_high_load(struct maker *m)
+{
+    struct setup *s = &m->s->setup;
+    if (one_in(m, 24)) {
+        s->apply_us = MAX(s->apply_us, 8 * (unsigned)m->ms);
+        s->load = 55 + below(m, 16);
+        s->writes = 100;
+        m->s->think_us = (unsigned)(CLIENTS * cost_gap(m->s) / US);
+    }
+}
+
 void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 80)};
@@ -399,6 +519,8 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_lasting(&m);
         draw_trials(&m);
         draw_second_victim(&m);
+        draw_shared(&m);
+        draw_high_load(&m);
     }
     /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
     for (struct step *step = s->steps; step < s->steps + s->n; step++) {

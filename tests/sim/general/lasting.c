@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file has the faults that stay for good: a lost machine, a cut link, a slow engine and small
+/* This file has the faults that stay for good: a lost machine, a cut link, a slow engine, an old build and small
  * disks. It also says, from those faults and the members' logs alone, who must serve despite them.
  *
  * A cut link counts as a fault of the node that its step names first. */
@@ -65,8 +65,17 @@ bool lasting_step(struct world *w, struct node *n, const struct step *s)
         net_path_dies(n, other);
     } else if (s->kind == STEP_LAG && n != NULL) {
         n->lasting.lag = cost_gap(w->schedule) * s->arg[1] / 100;
+        n->lasting.lagged_until = w->now;
+    } else if (s->kind == STEP_OLD_BUILD && n != NULL) {
+        n->lasting.old_since = w->model.n + 1;
     }
     return s->kind >= STEP_LOST && s->kind <= STEP_SMALL_DISKS;
+}
+
+/* A node cannot have received a snapshot that is no newer than one which it has saved afterwards. */
+bool lasting_can_read(const struct node *n, uint64_t index)
+{
+    return n->lasting.old_since == 0 || index < n->lasting.old_since || index <= n->lasting.saved;
 }
 
 bool lasting_are_severed(const struct node *a, const struct node *b)
@@ -95,7 +104,8 @@ void lasting_enforce(struct world *w)
 
 static bool has_lasting_fault(const struct node *n)
 {
-    return n->lasting.is_lost || n->lasting.severed != 0 || n->lasting.lag != 0;
+    return n->lasting.is_lost || n->lasting.severed != 0 || n->lasting.lag != 0 ||
+           n->lasting.old_since != 0;
 }
 
 bool lasting_end(struct world *w)
@@ -107,7 +117,7 @@ bool lasting_end(struct world *w)
         if (n->lasting.is_lost) {
             world_at(w, w->now + MS, EV_BOOT, n);
         }
-        n->lasting = (struct lasting){.disk = n->lasting.disk};
+        n->lasting = (struct lasting){.disk = n->lasting.disk, .lagged_until = w->now};
     }
     return had;
 }
@@ -323,9 +333,9 @@ bool lasting_can_spare(const struct node *n)
     const struct raft_configuration *members = world_members(n->w);
     unsigned others = 0;
     for (const struct node *x = n->w->nodes; members != NULL && x < n->w->nodes + n->w->n; x++) {
-        others += x != n && node_up(x) && x->lasting.severed == 0 && !has_lost_data(x) &&
-                  x->wrong_since == 0 && !(x->resync_asked && node_is_repairing(x)) &&
-                  rguard__conf_votes(members, x->id);
+        others += x != n && node_up(x) && x->lasting.severed == 0 && x->lasting.old_since == 0 &&
+                  !has_lost_data(x) && x->wrong_since == 0 &&
+                  !(x->resync_asked && node_is_repairing(x)) && rguard__conf_votes(members, x->id);
     }
     return members != NULL && rguard__is_majority(members, others);
 }
@@ -335,6 +345,7 @@ bool lasting_must_serve(const struct node *n)
     const struct raft_configuration *members = world_members(n->w);
     const struct raft_server *own = members != NULL ? rguard__conf_find(members, n->id) : NULL;
     if (n->state == NODE_BROKEN || n->lasting.is_lost || n->lasting.lag != 0 ||
+        n->lasting.old_since != 0 ||
         (members != NULL && (own == NULL || own->role == RAFT_SPARE))) {
         return false;
     }

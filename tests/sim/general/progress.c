@@ -6,8 +6,9 @@
  *     trials     the `then_` steps of the schedule, one after the other
  *     the end    rot is found, and each member gives its caller every key
  *
- * After the recovery each call has a bound (costs.c). If damage is latent and comes to light in a trial,
- * the rest of that trial has only the bound of a recovery. So has a run with small disks.
+ * The bound of a recovery follows from the faults that have struck, and after the first one each call has a
+ * bound too (costs.c). That bound is waived until the next recovery has ended if latent damage comes to
+ * light, or if no majority can be left. Each waiver is counted.
  *
  * Invariant: a verdict rests on what callers see and on the model, and never on a replica's reason for
  * waiting.
@@ -38,6 +39,8 @@ struct phase
     /* Damage was latent when the trial began, and there had been so many alarms. */
     bool has_latent_damage;
     unsigned alarms;
+    /* True in the first recovery, and once latent damage has come to light since the last. */
+    bool follows_faults;
     /* The callers had seen these two entries at the last samples, which are an election timeout
      * apart. */
     uint64_t acked_before, acked_lately;
@@ -47,6 +50,12 @@ struct phase
 static const struct schedule *schedule_of(const struct phase *p)
 {
     return p->w->schedule;
+}
+
+static void waive(struct phase *p, enum waiver why)
+{
+    p->w->count.waivers[why] |= p->answer != 0;
+    p->answer = 0;
 }
 
 /* ---- what holds at every moment -------------------------------------------------------------- */
@@ -121,7 +130,9 @@ static bool lacks_handover(struct phase *p, struct node *n, vtime since)
     const bool lacks = lasting_relieve_leader(n) || lasting_reconnect(n) ||
                        (is_kept_apart(n) && excused(p->w, EXCUSE_NO_MAJORITY)) ||
                        (lasting_cut_was_unnoticed(n, since) && excused(p->w, EXCUSE_UNNOTICED_CUT));
-    p->answer = lacks ? 0 : p->answer;
+    if (lacks) {
+        waive(p, WAIVER_NO_HANDOVER);
+    }
     return lacks;
 }
 
@@ -132,7 +143,10 @@ static bool look(struct phase *p)
     world_run_until(w, w->now + w->election / 10);
     world_restart_poisoned(w);
     lasting_judge_votes(w);
-    p->answer = p->has_latent_damage && w->alarms != p->alarms ? 0 : p->answer;
+    if (p->has_latent_damage && w->alarms != p->alarms) {
+        p->follows_faults = true;
+        waive(p, WAIVER_LATENT_FAULT);
+    }
     if (w->now - p->sampled >= w->election) {
         p->acked_before = p->acked_lately;
         p->acked_lately = w->model.acked;
@@ -262,10 +276,14 @@ static bool start_lost(struct node *n)
 static void recover(struct phase *p)
 {
     struct world *w = p->w;
-    const vtime began = w->now, bound = bound_recovery(w) * (w->task.stage != TASK_NONE ? 2 : 1);
-    vtime since = began, limit = began + bound;
-    p->answer = 0;
-    while (look(p)) {
+    const vtime began = w->now;
+    /* Each member catches up in its turn of a rolling restart. */
+    const unsigned turns = w->task.stage == TASK_NONE      ? 1
+                           : w->task.stage == TASK_REPLACE ? 2
+                                                           : 1 + w->n;
+    vtime since = began, from = began, bound = turns * bound_recovery(w, p->follows_faults);
+    for (bool knew_faults = p->follows_faults; look(p); knew_faults = p->follows_faults) {
+        bound = p->follows_faults && !knew_faults ? turns * bound_recovery(w, true) : bound;
         /* Without handover messages the operator cannot choose a leader. */
         const bool has_task =
             w->task.stage != TASK_NONE ||
@@ -273,19 +291,23 @@ static void recover(struct phase *p)
         since = has_task ? w->now : since;
         if (!has_task && straggler(p, since) == NULL && !has_no_member(w) && !has_busy_member(w)) {
             w->count.liveness_ms = MAX(w->count.liveness_ms, (w->now - began) / MS);
+            fprintf(stderr, "PROBE %llu %d %.1f %.1f\n", (unsigned long long)w->schedule->seed,
+                    p->follows_faults, (double)(w->now - from) / (double)w->election,
+                    (double)bound / (double)w->election);
             break;
         }
         if (w->now - began > w->election && !lasting_has_majority(w) && lasting_end(w)) {
             (void)excused(w, EXCUSE_NO_MAJORITY);
-            limit = w->now + bound;
+            waive(p, WAIVER_NO_MAJORITY);
+            from = w->now;
         }
-        const vtime judged = w->task.stage != TASK_NONE ? limit - bound / 2 : since;
-        struct node *late = w->now > limit ? straggler(p, judged) : NULL;
+        const vtime judged = w->task.stage != TASK_NONE ? from + bound / 2 : since;
+        struct node *late = w->now > from + bound ? straggler(p, judged) : NULL;
         if (late != NULL &&
             (lasting_relieve_leader(late) || lasting_reconnect(late) || start_lost(late))) {
-            limit = w->now + bound;
+            from = w->now;
         }
-        if (w->now > limit) {
+        if (w->now > from + bound) {
             give_up(p, judged, bound);
         }
     }
@@ -293,7 +315,8 @@ static void recover(struct phase *p)
         n->caller.is_excused = false;
         n->caller.waits_since = n->caller.waits_since != 0 ? w->now : 0;
     }
-    p->answer = schedule_has(w->schedule, STEP_SMALL_DISKS) ? 0 : bound_answer(w->schedule);
+    p->answer = bound_answer(w->schedule);
+    p->follows_faults = false;
     p->has_latent_damage = damage_may_be_latent(w);
     p->alarms = w->alarms;
 }
@@ -447,7 +470,10 @@ static void try_kill(struct phase *p)
     watchdog_fire(leader);
     node_crash(leader, DEATH_END, SIM_CRASH_ALL, 0);
     leader->caller.is_excused = true;
-    p->answer = goes_on ? answer + (w->schedule->setup.no_notice ? 8 : 1) * w->election : 0;
+    p->answer += answer != 0 ? (w->schedule->setup.no_notice ? 8 : 1) * w->election : 0;
+    if (!goes_on) {
+        waive(p, WAIVER_NO_MAJORITY);
+    }
     for (bool waits = goes_on; waits && look(p) && p->answer != 0;) {
         waits = false;
         FOR_EACH_NODE (n, w) {
@@ -479,7 +505,7 @@ static void try_absence(struct phase *p, struct node *n, vtime time, bool is_emp
     const uint32_t boot = n->boot;
     node_stop(n, NEVER);
     pass(p, time + w->election);
-    for (const vtime limit = w->now + bound_recovery(w);
+    for (const vtime limit = w->now + bound_recovery(w, true);
          node_up(n) && n->boot == boot && look(p);) {
         if (w->now > limit) {
             world_fail(w, RUN_LIVENESS, "node %u does not stop", (unsigned)n->id);
@@ -516,6 +542,25 @@ static void try_replacement(struct phase *p, struct node *n)
     }
 }
 
+/* The operator stops a member only if the others can do without it, except in a cluster of one or two voters.
+ * Each stop of a leader may cost an election. */
+static void try_restarts(struct phase *p)
+{
+    struct world *w = p->w;
+    const struct raft_configuration *members = world_members(w);
+    operator_restart_all(w);
+    p->answer += p->answer != 0 ? (w->schedule->setup.no_notice ? 8 : 1) * w->election : 0;
+    if (members == NULL || rguard__conf_voters(members) <= 2) {
+        waive(p, WAIVER_NO_MAJORITY);
+    }
+    while (p->answer != 0 && w->task.stage != TASK_NONE && look(p)) {
+        struct node *n = w->task.stage == TASK_AWAIT_READY ? world_node(w, w->task.id) : NULL;
+        if (n != NULL && !n->caller.is_excused) {
+            await_member(p, n, n->raft != NULL ? rguard__snapshot_index(n->raft) : 0);
+        }
+    }
+}
+
 static void try(struct phase *p, const struct step *s)
 {
     struct world *w = p->w;
@@ -534,7 +579,7 @@ static void try(struct phase *p, const struct step *s)
     } else if (s->kind == STEP_THEN_REPLACE) {
         try_replacement(p, n);
     } else {
-        operator_restart_all(w);
+        try_restarts(p);
     }
 }
 
@@ -571,13 +616,14 @@ static void await_lone_repair(struct phase *p)
     }
     pass(p, bound_scrub(n));
     n->is_scrubbed = n->boot == boot;
-    operator_restart_all(p->w);
+    p->follows_faults = true;
+    try_restarts(p);
     recover(p);
 }
 
 void progress_run(struct world *w)
 {
-    struct phase p = {.w = w, .acked_lately = w->model.acked};
+    struct phase p = {.w = w, .follows_faults = true, .acked_lately = w->model.acked};
     w->liveness_phase = true;
     world_end_faults(w);
     recover(&p);
@@ -595,6 +641,9 @@ void progress_run(struct world *w)
         n->caller.unread = w->damage.n_spoiled > 0 || n->lied ? UINT32_MAX : 0;
     }
     recover(&p);
+    /* Whatever the trials were, the calls are held to their bound for as long as that is. */
+    pass(&p, p.answer + w->election / 2);
+    w->count.bounded = !w->over && p.answer != 0;
     w->is_ending = true;
-    world_await_answers(w, w->now + bound_recovery(w));
+    world_await_answers(w, w->now + bound_recovery(w, true));
 }

@@ -1,0 +1,253 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file has the bugs that all members share (shared.h), and bounds the restarts that they cost.
+ *
+ * Invariant: none of these bugs damages a file, and none leaves a wrong state that the digest would not
+ * show. */
+#include "tests/sim/sim.h"
+
+#include <errno.h>
+#include <sys/param.h>
+
+#include "raftlog/libraft/libraft.h"
+
+/* A member that tries a snapshot again pauses twice as long each time, up to so many election timeouts. */
+#define LONGEST_PAUSE 64u
+
+static bool has_bugs(const struct node *n)
+{
+    return !n->sharing.has_fix && !n->w->liveness_phase;
+}
+
+static void count_strike(struct node *n)
+{
+    n->sharing.strikes++;
+    n->met_bug = true;
+    n->w->count.shared_restarts++;
+}
+
+/* ---- steps ----------------------------------------------------------------------------------- */
+
+/* Without a comparison of digests nobody could notice a value that is dropped. */
+static void step_load_bug(struct world *w, const struct step *s)
+{
+    struct shared_bugs *b = &w->shared;
+    const bool is_checked = world_compares_digests(w) && w->schedule->defaults != 0;
+    b->load = s->arg[0] == LOAD_DROPS && !is_checked ? LOAD_REFUSES : (enum load_bug)s->arg[0];
+    b->key = (unsigned)(KEYS + s->arg[1] % (MOST_KEYS - KEYS));
+    b->op = model_version_at(&w->model, b->key, w->model.n);
+    b->load_ends = s->arg[2] != 0 ? w->now + s->arg[2] * MS : NEVER;
+}
+
+/* The slow entry is the last write that a client has seen acknowledged. */
+static void step_bad_request(struct world *w, const struct step *s)
+{
+    struct shared_bugs *b = &w->shared;
+    const bool meets_entry = s->arg[0] != 0;
+    b->slow_entry = meets_entry ? w->model.acked : 0;
+    while (b->slow_entry > 0 && model_at(w, b->slow_entry)->op == 0) {
+        b->slow_entry--;
+    }
+    b->bad_rounds = meets_entry ? 1 : (unsigned)s->arg[1];
+    b->bad_pause = s->arg[2] * MS;
+    FOR_EACH_NODE (n, w) {
+        n->sharing.beside = meets_entry ? (unsigned)s->arg[1] : 0;
+    }
+    world_at(w, w->now, EV_BAD_REQUEST, NULL)->a = 1;
+}
+
+bool shared_step(struct world *w, const struct step *s)
+{
+    struct shared_bugs *b = &w->shared;
+    b->random = b->random != 0 ? b->random : sim_fork(w->schedule->seed, 62);
+    if (s->kind == STEP_LOAD_BUG) {
+        step_load_bug(w, s);
+    } else if (s->kind == STEP_BAD_REQUEST) {
+        step_bad_request(w, s);
+    } else if (s->kind == STEP_DEADLY_QUERIES) {
+        b->deadly_queries = (unsigned)s->arg[0];
+    } else if (s->kind == STEP_MISUSE) {
+        b->misuse = (enum misuse)s->arg[0];
+        b->misused_in = (enum finding)s->arg[1];
+        b->misused_key = (unsigned)(s->arg[2] % KEYS);
+    } else if (s->kind == STEP_DEPLOY) {
+        b->is_fixed = true;
+        operator_restart_all(w);
+    }
+    return s->kind >= STEP_LOAD_BUG && s->kind <= STEP_DEPLOY;
+}
+
+void shared_boot(struct node *n)
+{
+    n->sharing.has_fix = n->w->shared.is_fixed;
+    n->sharing.load_has_erred = false;
+}
+
+bool shared_is_alone(const struct world *w, unsigned kind)
+{
+    const struct schedule *all = w->schedule;
+    for (const struct step *s = all->steps; s < all->steps + all->n && s->at <= w->now; s++) {
+        const bool is_harmless = s->kind == STEP_WATCH || s->kind == STEP_PRIORITY ||
+                                 s->kind == STEP_REPEAT || s->kind == STEP_OPERATOR ||
+                                 s->kind == STEP_INSPECT || s->kind == STEP_SNAPSHOT ||
+                                 s->kind == STEP_RESIZE || s->kind >= STEP_THEN_REST;
+        if (!is_harmless && s->kind != kind) {
+            return false;
+        }
+    }
+    return all->nodes >= 3;
+}
+
+/* ---- a thread outside the engine ------------------------------------------------------------- */
+
+static void crash_in_node(struct node *n, void *arg)
+{
+    (void)arg;
+    count_strike(n);
+    guarded_fault_outside(n, 0);
+}
+
+/* The client goes on to the next member when its connection breaks, as clients do. */
+void on_bad_request(struct world *w, struct event *e)
+{
+    struct shared_bugs *b = &w->shared;
+    struct node *n = world_node(w, e->a);
+    if (node_up(n) && n->raft != NULL && n->paused_until <= w->now && has_bugs(n)) {
+        node_enter(n, crash_in_node, NULL);
+    }
+    b->bad_rounds -= e->a == w->n && b->bad_rounds > 0;
+    if (b->bad_rounds > 0 && !w->liveness_phase) {
+        world_at(w, w->now + b->bad_pause, EV_BAD_REQUEST, NULL)->a = e->a % w->n + 1;
+    }
+}
+
+/* ---- loads ----------------------------------------------------------------------------------- */
+
+/* A snapshot may crash its load twice at once. Each further try comes after a pause that doubles. A sole
+ * voter has no other way to a state, and its supervisor tries as often as it likes. */
+static void crash_in_load(struct node *n, uint64_t index)
+{
+    struct sharing *s = &n->sharing;
+    struct world *w = n->w;
+    s->crashes_since = s->crashed_at == index ? s->crashes_since : w->now;
+    s->crashes = s->crashed_at == index ? s->crashes + 1 : 1;
+    s->crashed_at = index;
+    unsigned most = 2 + n->boot - 1 - s->strikes;
+    for (vtime at = w->election; at < w->now - s->crashes_since;
+         at += MIN(at, LONGEST_PAUSE * w->election)) {
+        most++;
+    }
+    if (s->crashes > most && !world_is_sole_voter(n)) {
+        world_fail(w, RUN_LIVENESS, "node %u crashes %u times in the load of the snapshot at %llu",
+                   (unsigned)n->id, s->crashes, (unsigned long long)index);
+    }
+    count_strike(n);
+    guarded_fault_in_load(n, index);
+}
+
+/* All bytes of a right value after its id are equal. */
+static bool has_flipped_bit(const struct engine *e)
+{
+    for (unsigned key = 0; key < MOST_KEYS; key++) {
+        const uint8_t *value = engine_value(e, key);
+        for (uint32_t i = ID_BYTES + 1; value != NULL && i < e->state.records[key].len; i++) {
+            if (value[i] != value[ID_BYTES]) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+static bool has_value(const struct engine *e, unsigned key, uint64_t op)
+{
+    const uint8_t *value = engine_value(e, key);
+    return value != NULL && op != 0 && model_id_of((struct kv_slice){value, ID_BYTES}) == op;
+}
+
+int shared_load(struct node *n, uint64_t index, int *drops)
+{
+    const struct shared_bugs *b = &n->w->shared;
+    const bool strikes = b->load != LOAD_IS_RIGHT && has_bugs(n) && n->w->now < b->load_ends &&
+                         (b->load == LOAD_ERRS || has_value(n->engine, b->key, b->op));
+    const bool is_too_new = !lasting_can_read(n, index);
+    *drops = strikes && b->load == LOAD_DROPS ? (int)b->key : -1;
+    if ((strikes && b->load == LOAD_CRASHES) ||
+        (n->engine->setup->asserts && n->w->damage.n_spoiled > 0 && has_flipped_bit(n->engine))) {
+        crash_in_load(n, index);
+    }
+    n->sharing.load_has_erred |= strikes || is_too_new;
+    n->sharing.strikes += strikes || is_too_new;
+    /* An engine may take a format that it does not know for damage, as RocksDB does. */
+    if (is_too_new) {
+        return n->w->schedule->seed % 2 == 0 ? RGUARD_EUNSUPPORTED : RGUARD_ECORRUPT;
+    }
+    return !strikes || b->load == LOAD_DROPS ? 0 : b->load == LOAD_ERRS ? -EIO : -EINVAL;
+}
+
+/* ---- commands and queries -------------------------------------------------------------------- */
+
+/* The first finding that shows the faulty write is enough for all members. */
+static void misuse(struct node *n, enum finding where, unsigned key)
+{
+    struct world *w = n->w;
+    struct shared_bugs *b = &w->shared;
+    struct rguard_violation v;
+    if (b->misuse == MISUSE_NONE || b->misused_in != where || key != b->misused_key ||
+        !heap_misuse(n, b->misuse, &v)) {
+        return;
+    }
+    count_strike(n);
+    w->damage.fatal_queries |= (uint32_t)(where == FINDING_IN_QUERY) << key;
+    if (++b->ends_by_misuse > 1 && shared_is_alone(w, STEP_MISUSE) && guarded_tolerates(n)) {
+        world_fail(w, RUN_LIVENESS, "one misuse of a block restarts a second process");
+    }
+    guarded_finding(n, &v);
+}
+
+void shared_apply(struct node *n, uint64_t index, unsigned key)
+{
+    if (!has_bugs(n)) {
+        return;
+    }
+    if (index == n->w->shared.slow_entry && n->sharing.beside > 0) {
+        n->sharing.beside--;
+        count_strike(n);
+        guarded_fault_outside(n, index);
+    }
+    misuse(n, FINDING_IN_APPLY, key);
+}
+
+/* Counts the voters that a deadly query has ended, and that have no state yet. */
+static unsigned ended_by_queries(struct world *w)
+{
+    unsigned ended = 0;
+    FOR_EACH_NODE (n, w) {
+        ended += n->sharing.query_boot != 0 && n->boot <= n->sharing.query_boot + 1 &&
+                 (!node_up(n) || n->raft == NULL || guarded_provisional(n));
+    }
+    return ended;
+}
+
+/* After two such queries, the members take care that no further one costs them their majority. A member
+ * needs a round trip to learn of another's end. */
+void shared_query(struct node *n, unsigned key)
+{
+    struct world *w = n->w;
+    struct shared_bugs *b = &w->shared;
+    if (!has_bugs(n)) {
+        return;
+    }
+    if (b->deadly_queries == 0) {
+        misuse(n, FINDING_IN_QUERY, key);
+        return;
+    }
+    b->deadly_queries--;
+    count_strike(n);
+    if (++b->ends_by_query > 2 && shared_is_alone(w, STEP_DEADLY_QUERIES) &&
+        w->schedule->defaults >= RGUARD_DEFAULTS_0_7 && 2 * (ended_by_queries(w) + 1) >= w->n) {
+        world_fail(w, RUN_LIVENESS, "deadly queries take a majority down");
+    }
+    n->sharing.query_boot = n->boot;
+    w->damage.fatal_queries |= 1u << key;
+    guarded_fault(n, RGUARD_V_WILD);
+}

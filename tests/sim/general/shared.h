@@ -1,0 +1,167 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_SIM_SHARED_H
+#define RGUARD_SIM_SHARED_H
+
+/* All members of a cluster run one program, and so share its bugs. Such a bug strikes from its step on,
+ * until the operator deploys a fix, or until it comes to rest with the end of the faults. The cluster
+ * must then serve again, although nobody restarts a member.
+ *
+ *     shared.c   has the bugs, and bounds the restarts that they cost
+ *     heap.c     stands in for the guarded heap, and for what one process image tells the next
+ *     remedy.c   judges what a member gives up in order to recover
+ *     known.c    lists the failures that are known, and are yet to be mended
+ *
+ * sim.h includes this file. */
+
+#include "guard/memory/heap.h"
+#include "guard/violation/restart.h"
+
+/* ---- shared.c -------------------------------------------------------------------------------- */
+
+enum load_bug {
+    LOAD_IS_RIGHT,
+    LOAD_REFUSES, /* A load fails with -EINVAL if its snapshot has a certain value. */
+    LOAD_DROPS,   /* It drops the last byte of that value instead, which shows in the digest. */
+    LOAD_CRASHES, /* It crashes on that value. */
+    LOAD_ERRS     /* Every load fails with -EIO. */
+};
+
+enum misuse {
+    MISUSE_NONE,
+    /* The engine writes to a freed block. The heap sees that only if it has sampled the block. */
+    MISUSE_SAMPLED,
+    /* The heap sees that write each time. */
+    MISUSE_SEEN,
+    /* The engine writes far behind a block, and the heap blames another neighbour each time. */
+    MISUSE_SKIPS
+};
+
+struct shared_bugs
+{
+    uint64_t random;
+    bool is_fixed; /* The processes that start from now on have none of these bugs. */
+
+    /* load() has this bug until the time @load_ends. It concerns what the write @op has given to @key. */
+    enum load_bug load;
+    vtime load_ends;
+    unsigned key;
+    uint64_t op;
+
+    /* A client sends its bad request to each member so many more times, with this pause between two members. */
+    unsigned bad_rounds;
+    vtime bad_pause;
+    /* This entry is so slow that a bad request comes while it is replayed; 0 if there is none. */
+    uint64_t slow_entry;
+
+    unsigned deadly_queries; /* So many more queries crash the member that runs them. */
+
+    /* Each command or query of the key @misused_key misuses a block in this way. */
+    enum misuse misuse;
+    enum finding misused_in;
+    unsigned misused_key;
+
+    /* Misuse and deadly queries have ended so many processes. */
+    unsigned ends_by_misuse, ends_by_query;
+};
+
+/* This is a node's part in the bugs that all share. */
+struct sharing
+{
+    bool has_fix;        /* Its process runs the fixed build. */
+    bool load_has_erred; /* A bug has made a load of its process fail. */
+    unsigned strikes;    /* Such bugs have struck the node so often. */
+    unsigned beside;     /* So many more bad requests come while it applies the slow entry. */
+    uint32_t query_boot; /* A deadly query has ended the process of this boot. */
+    /* The load of the snapshot at this index has crashed so often in a row, first at this time. */
+    uint64_t crashed_at;
+    unsigned crashes;
+    vtime crashes_since;
+};
+
+/* Runs a `load_bug`, `bad_request`, `deadly_queries`, `misuse` or `deploy` step. Returns false for any
+ * other step. */
+bool shared_step(struct world *w, const struct step *s);
+/* Gives the new process of @n the build that is installed. */
+void shared_boot(struct node *n);
+/* Lets a bug strike in the load of the snapshot at @index, which has just replaced the state of @n. Returns
+ * the load's error, and sets *@drops to the key whose value is to lose a byte, or to -1. */
+int shared_load(struct node *n, uint64_t index, int *drops);
+/* Lets a bug strike while @n applies the entry @index, which writes @key. */
+void shared_apply(struct node *n, uint64_t index, unsigned key);
+/* Lets a bug strike while @n reads @key. */
+void shared_query(struct node *n, unsigned key);
+/* Returns true if no fault has struck so far but steps of the @kind, and there are three voters or more. */
+bool shared_is_alone(const struct world *w, unsigned kind);
+
+/* ---- heap.c ---------------------------------------------------------------------------------- */
+
+#define HEAP_SITES 8u
+
+/* This is what the guard and the heap know in one process image of a node. */
+struct image
+{
+    struct rguard__history history;
+    unsigned findings
+        [HEAP_SITES]; /* Its earlier images have made so many findings by chance at each site. */
+    uint16_t flags[HEAP_SITES]; /* Each site has these mitigations (guard/memory/padding.h). */
+    uint64_t hits[RGUARD__ERRORS];
+    struct rguard__diagnosis diagnosis; /* This explains the finding that ends the image. */
+    uint64_t query; /* That image ends in the query with this fingerprint, or 0. */
+};
+
+/* This is the guarded heap of whichever node is running. */
+extern const struct rguard__heap heap_model;
+
+/* Lets the library find the heap of whichever node of @w is running. */
+void heap_init(struct world *w);
+/* Prepares the next image of @n, which inherits a history if the last one has restarted @in_place. */
+void heap_next_image(struct node *n, bool in_place);
+/* Lets the engine of @n misuse a block. Returns false if the heap tolerates that or overlooks it. After true
+ * the caller has to end the process, with the violation @v. */
+bool heap_misuse(struct node *n, enum misuse how, struct rguard_violation *v);
+
+/* ---- remedy.c -------------------------------------------------------------------------------- */
+
+/* The oracle of remedies remembers this of each node. */
+struct remedies
+{
+    vtime ran_at;       /* The node last ran, and had a path to another node, at this time. */
+    vtime ready_at;     /* It last had a state at this time; 0 once it has given that up. */
+    uint32_t served_in; /* It has answered a client in this boot. */
+    bool has_state;     /* It had a right state after its last event. */
+    uint64_t applied;   /* That state was at this entry. */
+    char snapshot[64];  /* This file was its newest snapshot when it last had a state, or "". */
+    /* Its database was intact when so many faults outside the engine had ended its last processes. */
+    unsigned outside_faults;
+    bool keeps_database; /* The next process has no reason to give that database up. */
+    unsigned
+        complaints; /* So many leaders have handed over because it could not load their snapshots. */
+    bool starved_engine; /* A snapshot of its process has taken the last free space of its disk. */
+};
+
+/* Notes what @n has after an event, and checks that it has lost no file for nothing. */
+void remedy_observe(struct node *n);
+/* Judges that the engine of @n is about to replace its state by the snapshot at @index. */
+void remedy_judge_load(struct node *n, uint64_t index);
+/* Judges that @n discards a log that is intact. */
+void remedy_judge_resync(struct node *n);
+/* Judges that the watchdog of @n has sent its handover message, because its loop stands still. */
+void remedy_judge_stall(struct node *n);
+/* Judges that a leader hands over because @follower cannot use its snapshots. */
+void remedy_judge_complaint(struct node *follower);
+/* Notes that the process of @n ends, and whether the cause is a fault that @is_outside the engine. */
+void remedy_process_ends(struct node *n, bool is_outside);
+
+/* ---- known.c --------------------------------------------------------------------------------- */
+
+#define MOST_KNOWN 16u
+
+/* Returns true if the failure with the text @why is of a known kind, which is then counted. */
+bool known_failure(struct world *w, const char *why);
+/* Lets the known kind @name fail in all later runs, or all kinds for "known". Returns false if there is no
+ * such kind. */
+bool known_refuse(const char *name);
+/* Prints how many seeds have ended in each known kind: a line for each that has occurred, or a JSON object. */
+void known_report(const uint64_t seeds[MOST_KNOWN], bool json, FILE *to);
+
+#endif
