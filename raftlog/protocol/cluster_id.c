@@ -90,7 +90,9 @@ static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buff
         i->proposed_at = index;
         i->proposed = a;
     } else if ((kind == RGUARD_CONTROL_RETURNED || kind == RGUARD_CONTROL_RETURNED_OF_TWO) &&
-               a == ps->node->opt.id && b == ps->node->member.returning) {
+               a == ps->node->opt.id && b == ps->node->member.returning &&
+               (i->return_at == 0 || kind == RGUARD_CONTROL_RETURNED_OF_TWO)) {
+        /* The first announcement counts, since a member with a backlog would never reach the last. */
         i->return_at = index;
         i->return_counts_stored = kind == RGUARD_CONTROL_RETURNED_OF_TWO;
     } else if (kind == RGUARD_CONTROL_REJECT && a < index &&

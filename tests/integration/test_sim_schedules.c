@@ -124,6 +124,7 @@ static void founding(void **state)
     found("missed_founding_loss", "all_founders", LIVENESS);
     found("missed_founding_remove", "all_founders", LIVENESS);
     passes("source_has_short_list");
+    passes("dropped_first_entry_returns");
     passes("state_awaited_with_short_list");
     passes("shortage_ends_founder");
     passes("founding_id_shown");

@@ -548,6 +548,11 @@ bool guarded_receives(const struct node *n)
     return rep->transfers.receiver != NULL || rguard__installing(rep->raft);
 }
 
+bool guarded_saves(const struct node *n)
+{
+    return n->raft != NULL && rguard__stores_snapshot(n->raft) && !guarded_receives(n);
+}
+
 bool guarded_loads_from_member(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);

@@ -114,6 +114,9 @@ bool guarded_provisional(const struct node *n);
 /* Returns true while the node receives or installs another member's snapshot. */
 bool guarded_receives(const struct node *n);
 
+/* Returns true while the node stores a snapshot of its own state. */
+bool guarded_saves(const struct node *n);
+
 /* These two tell whether the load under way is of a snapshot that the node has asked a member for, or of one
  * that replaces its log. */
 bool guarded_loads_from_member(const struct node *n);

@@ -49,9 +49,15 @@ void node_disk_status(struct node *n, int64_t status)
     n->failed.lack |= status == -EMFILE || status == -ENOMEM;
 }
 
+/* An engine on disk is always writing something, so it notices when a snapshot has filled the disk. */
 static int noted(struct rguard_disk *d, int status)
 {
-    node_disk_status(mount_of(d)->n, status);
+    struct node *n = mount_of(d)->n;
+    if (status == -ENOSPC && n->plans == 0 && n->worker != NULL && guarded_saves(n)) {
+        n->remedies.starved_engine |= !n->engine->lacks_space;
+        n->engine->lacks_space = true;
+    }
+    node_disk_status(n, status);
     return status;
 }
 

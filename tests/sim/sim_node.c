@@ -175,15 +175,8 @@ void node_disk_operation(struct node *n)
 
 static void on_disk_operation(void *user, const struct sim_event *e)
 {
-    struct node *n = user;
-    /* An engine on disk is always writing something, so it notices when a snapshot has filled the disk. */
-    if (e->done && e->status == -ENOSPC && n->plans == 0 && n->engine != NULL && n->raft != NULL &&
-        strstr(e->file, "snapshot-") != NULL && !guarded_receives(n)) {
-        n->remedies.starved_engine |= !n->engine->lacks_space;
-        n->engine->lacks_space = true;
-    }
-    node_disk_status(n, e->done ? e->status : 0);
-    node_disk_operation(n);
+    node_disk_status(user, e->done ? e->status : 0);
+    node_disk_operation(user);
 }
 
 /* ---- start and stop

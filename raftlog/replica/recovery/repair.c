@@ -594,6 +594,13 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
     if (rv == 0) {
         rv = rguard__storage_open(&rep->node, why, sizeof why);
     }
+    /* First entries may differ in spite of their equal terms. One that this node has dropped for a corrected
+     * list of peers comes back if the truncation is lost, so the leader sends its own. */
+    if (rv == 0 && !all && rep->node.opt.host == NULL &&
+        rguard_wal_last_index(rep->node.wal) == 1 && rguard_wal_first_index(rep->node.wal) == 1) {
+        rv = rguard_wal_truncate_suffix(rep->node.wal, 1);
+        rv = rv != 0 ? rv : rguard_wal_flush(rep->node.wal);
+    }
     if (rv == 0) {
         rv = rguard__identity_open(&rep->peers);
     }

@@ -164,12 +164,11 @@ struct node *operator_finds_wrong_address(struct world *w);
 /* These faults of a node outlast the fault phase. */
 struct lasting
 {
-    bool is_lost;       /* Its machine is gone. */
-    uint32_t severed;   /* Its links to this bit set of nodes are cut. */
-    vtime noticed;      /* By this time both ends have noticed that the last of those is dead. */
-    vtime lag;          /* Its engine takes this much longer for an entry. */
-    vtime lagged_until; /* An earlier such lag has ended at this time. */
-    uint64_t disk;      /* Its disk holds this many bytes, or any number if this is 0. */
+    bool is_lost;     /* Its machine is gone. */
+    uint32_t severed; /* Its links to this bit set of nodes are cut. */
+    vtime noticed;    /* By this time both ends have noticed that the last of those is dead. */
+    vtime lag;        /* Its engine takes this much longer for an entry. */
+    uint64_t disk;    /* Its disk holds this many bytes, or any number if this is 0. */
     /* Unless this is 0, its build reads only the snapshots before this entry, and up to the last that it has saved. */
     uint64_t old_since, saved;
 };

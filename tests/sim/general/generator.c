@@ -396,15 +396,20 @@ static void draw_load_bug(struct maker *m, vtime at)
     m->s->end += one_in(m, 3) ? spread(m, 8, 48) * m->ms * MS : 0;
 }
 
+/* Some members cannot keep up for a while, and another may be stopped meanwhile. */
 static void draw_slow_members(struct maker *m)
 {
-    const vtime at = some_time(m), lasts = spread(m, 4000, 16000) * MS;
-    for (unsigned left = 1 + below(m, m->s->nodes); left > 0; left--) {
+    const vtime at = some_time(m), lasts = spread(m, 6000, 24000) * MS;
+    m->s->end = MAX(m->s->end, at + lasts) / MS * MS + MS;
+    for (unsigned left = one_in(m, 2) ? 1 : 1 + below(m, m->s->nodes); left > 0; left--) {
         const uint64_t id = any_node(m);
         put(m, at, STEP_LAG, id, spread(m, 300, 1000), 0);
         put(m, at + lasts, STEP_LAG, id, 0, 0);
     }
-    m->s->end = MAX(m->s->end, at + lasts) / MS * MS + MS;
+    if (one_in(m, 2)) {
+        const vtime stops = at + sim_below(&m->random, lasts / 2);
+        put(m, stops, STEP_STOP, any_node(m), lasts / MS, 0);
+    }
 }
 
 static void draw_shared_bug(struct maker *m)

@@ -65,7 +65,6 @@ bool lasting_step(struct world *w, struct node *n, const struct step *s)
         net_path_dies(n, other);
     } else if (s->kind == STEP_LAG && n != NULL) {
         n->lasting.lag = cost_gap(w->schedule) * s->arg[1] / 100;
-        n->lasting.lagged_until = w->now;
     } else if (s->kind == STEP_OLD_BUILD && n != NULL) {
         n->lasting.old_since = w->model.n + 1;
     }
@@ -117,7 +116,7 @@ bool lasting_end(struct world *w)
         if (n->lasting.is_lost) {
             world_at(w, w->now + MS, EV_BOOT, n);
         }
-        n->lasting = (struct lasting){.disk = n->lasting.disk, .lagged_until = w->now};
+        n->lasting = (struct lasting){.disk = n->lasting.disk};
     }
     return had;
 }

@@ -291,9 +291,6 @@ static void recover(struct phase *p)
         since = has_task ? w->now : since;
         if (!has_task && straggler(p, since) == NULL && !has_no_member(w) && !has_busy_member(w)) {
             w->count.liveness_ms = MAX(w->count.liveness_ms, (w->now - began) / MS);
-            fprintf(stderr, "PROBE %llu %d %.1f %.1f\n", (unsigned long long)w->schedule->seed,
-                    p->follows_faults, (double)(w->now - from) / (double)w->election,
-                    (double)bound / (double)w->election);
             break;
         }
         if (w->now - began > w->election && !lasting_has_majority(w) && lasting_end(w)) {

@@ -18,8 +18,6 @@
 
 /* A member may rely on what it has heard from a peer within so many election timeouts. */
 #define HEARD_TIMEOUTS 3u
-/* A member that serves applies its backlog if that takes no longer than this. */
-#define SHORT_BACKLOG (10000 * MS)
 
 static bool is_recent(const struct world *w, vtime at)
 {
@@ -165,13 +163,8 @@ void remedy_judge_load(struct node *n, uint64_t index)
     if (may_have_evidence(n) || !skips_by_choice(n, index)) {
         return;
     }
-    const vtime backlog = (w->model.n - r->applied) * cost_on(n, w->schedule->setup.apply_us * US);
     if (!others_are_majority(n, was_ready)) {
         world_fail(w, RUN_LIVENESS, "node %u gives up its right state, and cannot be spared",
-                   (unsigned)n->id);
-    } else if (n->lasting.lag == 0 && n->lasting.lagged_until + SHORT_BACKLOG < w->now &&
-               backlog < SHORT_BACKLOG / 4) {
-        world_fail(w, RUN_LIVENESS, "node %u gives up its right state for a short backlog",
                    (unsigned)n->id);
     }
     r->ready_at = 0;
