@@ -424,8 +424,9 @@ struct rguard_peer
  *       RGUARD_REPAIR_OFF.
  *     - A proposal gets RGUARD_EBUSY while a majority of the members is far behind with applying,
  *       and while the leader replays its log in slices.
- *     - A service that is far behind takes a member's state although its callers wait for commands.
- *       Those end with RGUARD_ELOST.
+ *     - A follower that is far behind may take a member's state although it has served, or its
+ *       callers wait for commands. Those end with RGUARD_ELOST. One that has served does so only if
+ *       it will not be level within half a minute, and a majority is ready without it.
  *     - A replica votes and stores entries during a long reload. Reads get RGUARD_ESTATE meanwhile.
  *     - A snapshot is also due by what the log takes on the disk, unless snapshot_threshold is set.
  *     - A snapshot is also due when a replay would take longer than a load and than 3 s, unless
@@ -449,8 +450,16 @@ struct rguard_peer
  *     - A leader that is no longer a voter steps down when no majority answers. It waits three
  *       election timeouts for that. */
 #define RGUARD_DEFAULTS_0_6 600
-/* With this number in options.defaults, a program gets those of RGUARD_DEFAULTS_0_6, to which
- * this set adds nothing. A new program should ask for it. */
+/* With this number in options.defaults, a program gets those of RGUARD_DEFAULTS_0_6, and these too.
+ * A new program should ask for it.
+ *
+ *     - An engine with durable() keeps its state after a fault outside the engine. That is an
+ *       abort, an exception or a null pointer on a thread that is in none of its callbacks, if the
+ *       guarded heap is linked and shows no damage. After a second one the state is rebuilt, as
+ *       soon as a majority is ready without this member.
+ *     - The log and the snapshots leave free space to an engine with durable(). That is an eighth
+ *       of the state's size, at least 1 MiB and at most 64 MiB. So a nearly full disk refuses
+ *       writes sooner. */
 #define RGUARD_DEFAULTS_0_7 700
 
 /* This is the highest options.priority. */

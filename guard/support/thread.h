@@ -30,6 +30,13 @@ struct rguard__entry
     /* This is 0, except while the engine is asked what its state on disk has, before any entry. Then it
      * is 1, or 2 if that question has ended the last process. */
     uint8_t opening;
+    /* The engine is loading the snapshot at this index, or none for 0. It has come from the member with the id
+     * @sender, unless that is 0. */
+    uint64_t snapshot, sender;
+    /* True if a load has ended an earlier process, and none has succeeded since. */
+    bool load_has_crashed;
+    /* True if the owner keeps its engine's files after a fault outside the engine. */
+    bool keeps_files;
 };
 
 struct rguard__thread
@@ -38,6 +45,8 @@ struct rguard__thread
     const struct rguard__entry *volatile applying;
     /* True while this thread reads the engine's state for the program, or acts on a fault in that. */
     volatile bool reading;
+    /* This thread is in this many other callbacks of an engine. */
+    volatile uint32_t in_engine;
     /* This apply guard surrounds the read that this thread runs. It is NULL outside one. */
     const struct rguard__apply_guard *volatile reader;
     /* This is the fingerprint of the query that this thread answers, or 0 if that is not known. */
@@ -78,6 +87,17 @@ static inline struct rguard__thread *rguard__self(void)
     __asm__("" : "+r"(t));
     return t;
 }
+
+static inline void rguard__leave_engine(struct rguard__thread *const *t)
+{
+    (*t)->in_engine--;
+}
+
+/* Marks the rest of the enclosing block as a callback of an engine, outside an apply or a read. */
+#define RGUARD__IN_ENGINE()                                                                  \
+    __attribute__((cleanup(rguard__leave_engine))) struct rguard__thread *const in_engine_ = \
+        rguard__self();                                                                      \
+    in_engine_->in_engine++
 
 /* Marks the start of the library's own work on an arena. A fault before rguard__leave() is fatal,
  * because jumping out would leave that work half done. */

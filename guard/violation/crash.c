@@ -182,6 +182,12 @@ uint32_t rguard__crash_flags_in(const struct rguard__entry *e)
            (e->erred_elsewhere ? RGUARD__CRASH_ERRED_ELSEWHERE : 0u);
 }
 
+uint32_t rguard__crash_flags_loading(const struct rguard__entry *e)
+{
+    return RGUARD__CRASH_FAULT | RGUARD__CRASH_LOADING |
+           (e->load_has_crashed ? RGUARD__CRASH_LOADING_AGAIN : 0u);
+}
+
 /* Writes the fault @v of this thread to @f, whose owner may be busy on another. The record is there before
  * the owner's memory is read, which the fault may have damaged. */
 static void put_beside(const struct rguard__crash_file *f, const struct rguard_violation *v)
@@ -198,6 +204,12 @@ static void put_beside(const struct rguard__crash_file *f, const struct rguard_v
         beside.index = __atomic_load_n(&e->index, __ATOMIC_RELAXED);
         beside.term = __atomic_load_n(&e->term, __ATOMIC_RELAXED);
         put_record(f->path, &beside, RGUARD__CRASH_FAULT | RGUARD__CRASH_BESIDE_ENTRY);
+    } else if (e != NULL && rguard__self()->applying == NULL &&
+               __atomic_load_n(&e->snapshot, __ATOMIC_ACQUIRE) != 0) {
+        struct rguard_violation loading = *v;
+        loading.index = e->snapshot;
+        loading.term = e->sender;
+        put_record(f->path, &loading, rguard__crash_flags_loading(e));
     }
 }
 
@@ -228,6 +240,40 @@ void rguard__crash_write(const struct rguard_violation *v, bool is_fault)
 void rguard__crash_note(const struct rguard_violation *v)
 {
     put_records(v, true);
+}
+
+/* Returns @f, or the next item after it, whose owner keeps its engine's files. */
+static const struct rguard__crash_file *keeper(const struct rguard__crash_file *f)
+{
+    for (f = other_file(f); f != NULL; f = other_file(f->next)) {
+        const struct rguard__entry *e = __atomic_load_n(&f->entry, __ATOMIC_ACQUIRE);
+        if (e != NULL && e->keeps_files) {
+            return f;
+        }
+    }
+    return NULL;
+}
+
+bool rguard__crash_asks_if_outside(void)
+{
+    return keeper(first_file()) != NULL;
+}
+
+void rguard__crash_mark_outside(void)
+{
+    const off_t at = offsetof(struct rguard__crash, flags);
+    for (const struct rguard__crash_file *f = keeper(first_file()); f != NULL;
+         f = keeper(f->next)) {
+        const int fd = open(f->path, O_RDWR | O_CLOEXEC);
+        uint32_t flags;
+        if (fd >= 0 && pread(fd, &flags, sizeof flags, at) == (ssize_t)sizeof flags) {
+            flags |= RGUARD__CRASH_OUTSIDE;
+            (void)!pwrite(fd, &flags, sizeof flags, at);
+        }
+        if (fd >= 0) {
+            close(fd);
+        }
+    }
 }
 
 bool rguard__crash_takes_names(void)
@@ -317,6 +363,11 @@ int rguard__crash_load(const char *path, struct rguard__crash *out)
         crash.version != RGUARD__CRASH_VERSION || crash.size != RGUARD__CRASH_BYTES ||
         crash.crc != rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc))) {
         return RGUARD_ECHECKSUM;
+    }
+    if ((crash.flags & RGUARD__CRASH_LOADING) != 0) {
+        crash.snapshot = crash.v.index;
+        crash.sender = crash.v.term;
+        crash.v.index = crash.v.term = 0;
     }
     *out = crash;
     return 0;

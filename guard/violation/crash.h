@@ -46,7 +46,15 @@ enum rguard__crash_flag {
     /* The fault came while the owner's engine was asked what its state on disk has. */
     RGUARD__CRASH_OPENING = 32,
     /* The process before that one had ended in the same question. */
-    RGUARD__CRASH_OPENING_AGAIN = 64
+    RGUARD__CRASH_OPENING_AGAIN = 64,
+    /* The fault came while the owner's engine loaded a snapshot. In the file, the violation has that
+     * snapshot's index, and its sender in place of a term. */
+    RGUARD__CRASH_LOADING = 128,
+    /* A load had ended an earlier process too, and none had succeeded since. */
+    RGUARD__CRASH_LOADING_AGAIN = 256,
+    /* The fault was an abort, an exception or a null pointer, on a thread in no callback of an engine. The
+     * guarded heap was then verified, and showed no damage. */
+    RGUARD__CRASH_OUTSIDE = 512
 };
 
 /* A crash file starts with the first RGUARD__CRASH_BYTES of this record. */
@@ -66,6 +74,8 @@ struct rguard__crash
     struct rguard__diagnosis diagnosis;
     char names[RGUARD__SYMBOLS_BYTES];
     uint64_t allocated[RGUARD_SLOT_FRAMES];
+    /* With RGUARD__CRASH_LOADING, these are the fields of struct rguard__entry that have the same names. */
+    uint64_t snapshot, sender;
 };
 #define RGUARD__CRASH_BYTES offsetof(struct rguard__crash, diagnosis)
 
@@ -77,6 +87,10 @@ void rguard__crash_diagnose_with(rguard__diagnoser *diagnose);
 /* Has @blame look for the cause of each later fatal fault, as rguard__heap.blame_overrun() does. */
 typedef bool rguard__blamer(struct rguard_violation *v, bool everywhere);
 void rguard__fatal_blames_with(rguard__blamer *blame);
+
+/* Has @check verify the whole heap after each later fault outside the engine, as rguard__heap.check_all()
+ * does. Without it no crash file gets RGUARD__CRASH_OUTSIDE. */
+void rguard__fatal_checks_with(void (*check)(void));
 
 /* Sets the path of the program's own crash file; "" means none. The path is copied. */
 void rguard__crash_path(const char *path);
@@ -108,10 +122,16 @@ void rguard__fatal_ends_with(rguard_violation_hook hook, void *user);
 
 /* Returns the flags for a fault in the apply of the entry @e. */
 uint32_t rguard__crash_flags_in(const struct rguard__entry *e);
+/* Returns the flags for a fault while the owner of @e loads a snapshot. */
+uint32_t rguard__crash_flags_loading(const struct rguard__entry *e);
 /* Writes the fatal violation @v to all crash files. @is_fault stands for RGUARD__CRASH_FAULT. */
 void rguard__crash_write(const struct rguard_violation *v, bool is_fault);
 /* Writes the fault @v, which the process may survive, to all crash files but the program's. */
 void rguard__crash_note(const struct rguard_violation *v);
+/* Returns true if the owner of some crash file would act on RGUARD__CRASH_OUTSIDE. */
+bool rguard__crash_asks_if_outside(void);
+/* Adds RGUARD__CRASH_OUTSIDE to the records that have been written for those owners. */
+void rguard__crash_mark_outside(void);
 /* Returns true if there is a crash file to which rguard__crash_append() would add anything. */
 bool rguard__crash_takes_names(void);
 /* Adds the function @names and the diagnosis @d of @v to all crash files but the program's. */

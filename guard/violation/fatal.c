@@ -8,6 +8,7 @@
  *     names       the functions of the backtrace, in the crash files and on standard error
  *     explanation what the finder has to add, such as the message of an exception
  *     report      for a person to read (report.c)
+ *     check       the whole heap, if a database may be kept after this fault; damage is a fault of its own
  *     restart     if it is enabled (restart.c); otherwise the caller ends the process
  *
  * A fault during exit() is only reported (exit.h).
@@ -24,10 +25,14 @@
 #include <raftguard/trace.h>
 
 #include <setjmp.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <unistd.h>
 
-enum step { DIAGNOSIS, HOOKS, SEARCH, RECORD, NAMES, EXPLANATION, REPORT, STEPS };
+enum step { DIAGNOSIS, HOOKS, SEARCH, RECORD, NAMES, EXPLANATION, REPORT, CHECK, STEPS };
+
+/* An access below this address has gone through a null pointer. */
+#define NULL_PAGES 65536u
 
 /* This struct describes the fatal violation that a thread is handling. */
 struct ending
@@ -56,6 +61,8 @@ static rguard_violation_hook last_step;
 static void *last_step_user;
 /* rguard__fatal_blames_with() has set this function. */
 static rguard__blamer *blamer;
+/* rguard__fatal_checks_with() has set this function. */
+static void (*checker)(void);
 
 static void run_step(struct ending *e, enum step step);
 
@@ -105,6 +112,11 @@ void rguard__fatal_ends_with(rguard_violation_hook hook, void *user)
 void rguard__fatal_blames_with(rguard__blamer *blame)
 {
     __atomic_store_n(&blamer, blame, __ATOMIC_RELEASE);
+}
+
+void rguard__fatal_checks_with(void (*check)(void))
+{
+    __atomic_store_n(&checker, check, __ATOMIC_RELEASE);
 }
 
 struct rguard__diagnosis rguard__fatal_diagnosis(void)
@@ -243,6 +255,29 @@ static void report(const struct ending *e)
     }
 }
 
+/* Tells whether the fault is no sign of damaged memory by itself, and has come from outside the engine. */
+static bool is_outside(const struct ending *e)
+{
+    const struct rguard_violation *v = e->v;
+    const struct rguard__thread *t = rguard__self();
+    const bool is_null = v->kind == RGUARD_V_WILD && v->signo == SIGSEGV &&
+                         v->si_code == SEGV_MAPERR && v->address < NULL_PAGES;
+    const bool is_abort = v->kind == RGUARD_V_SIGNAL && v->signo == SIGABRT;
+    return e->is_fault && !e->exits && v->arena_id == 0 &&
+           (is_null || is_abort || v->kind == RGUARD_V_EXCEPTION) && t->applying == NULL &&
+           !t->reading && t->in_engine == 0 && t->in_library == 0 && t->window == NULL;
+}
+
+/* The check does not return if it finds damage. */
+static void check_if_outside(const struct ending *e)
+{
+    void (*const check)(void) = __atomic_load_n(&checker, __ATOMIC_ACQUIRE);
+    if (check != NULL && is_outside(e) && rguard__crash_asks_if_outside()) {
+        check();
+        rguard__crash_mark_outside();
+    }
+}
+
 /* Without a restart, a fault in a hook ends the process at once, as guard.h says. */
 __attribute__((noinline)) static void run_step(struct ending *e, enum step step)
 {
@@ -264,6 +299,8 @@ __attribute__((noinline)) static void run_step(struct ending *e, enum step step)
             rguard__thread.explain();
         } else if (step == REPORT) {
             report(e);
+        } else if (step == CHECK) {
+            check_if_outside(e);
         }
     }
     skippable = NULL;

@@ -274,6 +274,7 @@ void rguard__apply_close(struct rguard_apply *ap)
 
 uint64_t rguard__engine_digest(const struct rguard_apply *ap)
 {
+    RGUARD__IN_ENGINE();
     if (!rguard__may(ap->node, RGUARD_MAY_INSPECT)) {
         return ap->digests.present;
     }

@@ -193,6 +193,8 @@ struct rguard_durable
     /* The state that was kept at the start has the entries up to this index; 0 if it was
      * replaced. */
     uint64_t kept;
+    /* True if the only failure on record is a fault outside the engine, which has left the state intact. */
+    bool excuses_failure;
     /* engine.commit() last stored an applied position with this index. */
     uint64_t committed;
 };
@@ -244,6 +246,8 @@ struct rguard_loading
     bool keeps;
     /* The status is 0, or the first error of this load. */
     int status;
+    /* True if that error is the engine's own, although it was given intact bytes. */
+    bool is_refused;
     /* The library's section of the snapshot waits here until the load ends. */
     struct raft_buffer section;
     /* For an engine with restore() instead of load(), the buffer holds all of its bytes. */
@@ -309,6 +313,9 @@ struct rguard_apply
     /* The last snapshot that was to be loaded, or an entry, needs this engine.version, which is
      * above the engine's. Otherwise this is 0. */
     uint64_t lacks_version;
+    /* The engine has last refused intact bytes with this error, or has crashed on them if that is
+     * RGUARD_EVIOLATION. It is 0 once the search for a state has ended. */
+    int load_refusal;
     struct rguard_loading loading;
     struct rguard_check check;
     /* The digests of recent states are kept here, for comparisons with the peers. */
@@ -382,6 +389,8 @@ bool rguard__snapshot_failed(struct rguard_apply *ap, int why, struct rguard_vio
 /* Reads which entry has failed in the engine in an earlier process, and how often, if the data
  * directory has a valid record of that. */
 void rguard__poison_load(struct rguard_apply *ap);
+/* Returns true if the directory has such a record, or may have one. It changes nothing. */
+bool rguard__poison_is_stored(const struct rguard_apply *ap);
 /* Counts a failure of entry @index, and returns how often it has failed, this time included.
  * @never_applied is what rguard__never_applied() has said in the run that failed. */
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t index,
@@ -457,6 +466,8 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
 /* Ends the load of a snapshot, by engine.load_end() or engine.restore(). Returns 0 or the first
  * error of the load, which may be one that the caller has put into ap->loading.status. */
 int rguard__loading_end(struct rguard_apply *ap);
+/* Forgets the refusals and the crashes of earlier loads, because the engine has a state. */
+void rguard__refusals_forget(struct rguard_apply *ap);
 
 /* ---- sessions.c: client sessions ------------------------------------------------------------- */
 

@@ -55,6 +55,16 @@ void rguard__poison_load(struct rguard_apply *ap)
     free(data);
 }
 
+bool rguard__poison_is_stored(const struct rguard_apply *ap)
+{
+    void *data = NULL;
+    size_t len;
+    const int rv =
+        rguard__disk_read_file(ap->node->disk, RGUARD_FILE_POISON, POISON_BYTES, &data, &len);
+    free(rv == 0 ? data : NULL);
+    return rv != -ENOENT;
+}
+
 bool rguard__poison_store(struct rguard_apply *ap)
 {
     const enum rguard_given_up given_up = ap->poison.given_up;

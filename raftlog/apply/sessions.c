@@ -360,6 +360,7 @@ void rguard__sessions_applied(struct rguard_apply *ap)
  * The replay reaches that later write before any proposer can ask. */
 void rguard__sessions_skipped(struct rguard_apply *ap)
 {
+    RGUARD__IN_ENGINE();
     struct rguard_request_id t;
     uint8_t *session = advance(ap, &t), kept[RGUARD_SEAT_BYTES];
     if (session == NULL) {

@@ -70,6 +70,7 @@ bool rguard__in_one_piece(const struct rguard_apply *ap)
 
 int rguard__serialise(struct rguard_apply *ap, uint64_t last_bytes, struct raft_buffer *out)
 {
+    RGUARD__IN_ENGINE();
     struct raft_buffer state = {.base = NULL};
     int rv;
     if (rguard__in_one_piece(ap)) {
@@ -97,6 +98,7 @@ static size_t next_bytes(const struct rguard_apply *ap)
 
 int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_violation *v)
 {
+    RGUARD__IN_ENGINE();
     struct rguard_frozen *f = &ap->frozen;
     if (!f->held || !rguard__may(ap->node, RGUARD_MAY_APPLY)) {
         return RGUARD_ECANCELED;
@@ -122,6 +124,7 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
 
 void rguard__frozen_thaw(struct rguard_apply *ap)
 {
+    RGUARD__IN_ENGINE();
     if (!ap->frozen.held) {
         return;
     }
@@ -160,6 +163,7 @@ bool rguard__view_flushes(const struct rguard_apply *ap)
 
 void rguard__view_prepare(struct rguard_apply *ap)
 {
+    RGUARD__IN_ENGINE();
     pthread_mutex_lock(&ap->view.in_use);
     if (ap->view.preparation == RGUARD_PREPARING) {
         ap->engine.view_prepare(ap->engine.user);
@@ -210,6 +214,7 @@ static int check_files(void *user, const char *dir, const char *const *new_files
 
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
 {
+    RGUARD__IN_ENGINE();
     out->canceled = &ap->view.canceled;
     pthread_mutex_lock(&ap->view.in_use);
     /* An empty write fails if the snapshot has been canceled. */
@@ -229,6 +234,7 @@ int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
 /* Cancels the worker, waits for it, and has the engine close the view, if one is open. */
 static void close_view(struct rguard_apply *ap)
 {
+    RGUARD__IN_ENGINE();
     if (!ap->view.open) {
         return;
     }
@@ -268,6 +274,7 @@ void rguard__check_begin(struct rguard_apply *ap, uint64_t index)
 
 int rguard__check_content(struct rguard_apply *ap, struct rguard_load what)
 {
+    RGUARD__IN_ENGINE();
     uint64_t digest = 0;
     if (ap->engine.digest_snapshot == NULL || RGUARD_TEST_OFF("snapshot_content")) {
         return 0;
@@ -324,6 +331,7 @@ bool rguard__blames_snapshot(int error)
 
 int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes)
 {
+    RGUARD__IN_ENGINE();
     const struct rguard_load what = {
         .size = sizeof what, .index = index, .bytes = bytes, .reason = reason};
     RGUARD_ASSERT(reason != 0);
@@ -340,6 +348,7 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
         return rv;
     }
     ap->loading.what = what;
+    __atomic_store_n(&ap->guard.entry.snapshot, ap->loading.keeps ? 0 : index, __ATOMIC_RELEASE);
     if (!rguard__lacks_state(ap->node)) {
         const bool stays_intact =
             ap->engine.load == NULL && ap->node->state.engine == RGUARD_ENGINE_CURRENT;
@@ -358,7 +367,9 @@ static int load_files(void *user, const char *dir)
     struct rguard_apply *ap = user;
     struct rguard_load what = ap->loading.what;
     what.dir = dir;
-    return ap->engine.load(ap->engine.user, &what);
+    const int rv = ap->engine.load(ap->engine.user, &what);
+    ap->loading.is_refused = rv != 0;
+    return rv;
 }
 
 /* Has the kernel provide the pages of @range, from the top down. Those that the reader has
@@ -416,6 +427,7 @@ static uint64_t lacking_version(const struct rguard_apply *ap)
 
 int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
 {
+    RGUARD__IN_ENGINE();
     struct rguard_load what = ap->loading.what;
     in->canceled = &ap->canceled;
     if (lacking_version(ap) != 0) {
@@ -431,6 +443,7 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
     }
     what.stream = in;
     int rv = ap->engine.load(ap->engine.user, &what);
+    ap->loading.is_refused = rv != 0 && (in->status == 0 || in->status == RGUARD_EPROTO);
     return in->status != 0 ? in->status : rv;
 }
 
@@ -444,13 +457,16 @@ static int tell_engine(struct rguard_apply *ap, int status)
     if (status != 0 || ap->engine.load != NULL) {
         return status;
     }
-    return ap->engine.restore != NULL
-               ? ap->engine.restore(ap->engine.user, buffer->base, buffer->len)
-               : RGUARD_ENOTSUP;
+    status = ap->engine.restore != NULL
+                 ? ap->engine.restore(ap->engine.user, buffer->base, buffer->len)
+                 : RGUARD_ENOTSUP;
+    ap->loading.is_refused = status != 0;
+    return status;
 }
 
 int rguard__loading_end(struct rguard_apply *ap)
 {
+    RGUARD__IN_ENGINE();
     struct rguard_loading *l = &ap->loading;
     const bool kept = l->keeps;
     const bool is_untouched = l->status != 0 && ap->node->state.engine == RGUARD_ENGINE_BUFFERING;
@@ -462,6 +478,7 @@ int rguard__loading_end(struct rguard_apply *ap)
     rguard__set_engine_state(
         ap->node, rv == 0 || is_untouched ? RGUARD_ENGINE_CURRENT : RGUARD_ENGINE_UNUSABLE);
     ap->lacks_version = rv == RGUARD_EUNSUPPORTED ? lacking_version(ap) : 0;
+    ap->load_refusal = l->is_refused && index != 0 ? rv : ap->load_refusal;
     free(l->buffer.base);
     free(l->section.base);
     *l = (struct rguard_loading){.status = 0};
@@ -471,5 +488,13 @@ int rguard__loading_end(struct rguard_apply *ap)
         /* The new state must not confirm the digests of the old one. */
         rguard__digests_forget(&ap->digests);
     }
+    __atomic_store_n(&ap->guard.entry.snapshot, 0, __ATOMIC_RELEASE);
+    ap->guard.entry.sender = 0;
     return rv;
+}
+
+void rguard__refusals_forget(struct rguard_apply *ap)
+{
+    ap->guard.entry.load_has_crashed = false;
+    ap->load_refusal = 0;
 }

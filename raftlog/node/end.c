@@ -12,7 +12,7 @@
 #define DAMAGED   RGUARD_END_BY_POLICY_WITHOUT_STATE
 
 /* Each of these gives the last two columns. An entry can fail five times: twice as it is, and then
- * once with each of an arena's three sizes of padding. The heap, which no simulator has, may try five. */
+ * once with each of an arena's three sizes of padding, or in the tries of an uncertain block. The heap, which no simulator has, may try five. */
 #define ONCE                 1, false
 #define TWICE                2, false
 #define FIVE_TIMES           5, false
@@ -47,7 +47,8 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
                                 ONCE},
 
     [RGUARD_END_FATAL_FAULT] = {"a fault restarts it in place", BY_POLICY, FIVE_TIMES},
-    [RGUARD_END_APPLY_ERROR] = {"a replica that skips an entry has diverged", BY_POLICY, TWICE},
+    [RGUARD_END_APPLY_ERROR] = {"a replica that skips an entry has diverged", BY_POLICY,
+                                FIVE_TIMES},
     [RGUARD_END_EXTENT_UNKNOWN] = {"what else was hit is not known", BY_POLICY, FIVE_TIMES},
     [RGUARD_END_POLICY_RESTART] = {"policy is restart", BY_POLICY, FIVE_TIMES_AND_LATER},
     [RGUARD_END_POLICY_ABORT] = {"policy is abort", BY_POLICY, FIVE_TIMES_AND_LATER},
@@ -63,6 +64,8 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
                                         BY_POLICY, ONCE},
     [RGUARD_END_FILE_DAMAGED] = {"the engine has found a file of its own damaged", BY_POLICY,
                                  TWICE},
+    [RGUARD_END_DATABASE_IN_DOUBT] = {"its state has been kept over two faults, and is built anew",
+                                      BY_POLICY, ONCE},
     [RGUARD_END_LACKS_PADDING] =
         {"an entry has overrun an older block on two members, and only a new "
          "load gives that block padding",

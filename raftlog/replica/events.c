@@ -210,7 +210,7 @@ static void on_warning(rguard_replica *rep, const struct rguard_frame *f)
 
 static void on_ready(rguard_replica *rep, const struct rguard_frame *f)
 {
-    rguard__readiness_frame(rep, f->from, f->body);
+    rguard__question_frame(rep, f->from, f->body, rguard__is_ready(rep));
 }
 
 static void on_turn(rguard_replica *rep, const struct rguard_frame *f)
@@ -288,6 +288,7 @@ static const struct row rows[] = {
     {FRAME(HANDOVER),     0, ANY, CAN(PROBE),      MEMBER,  0,                       on_handover,    NULL},
     {FRAME(LEADER_GONE), 28, ANY, CAN(RANK),       MEMBER,  0,                       on_leader_gone, NULL},
     {FRAME(WARNING),    304, ANY, CAN(WARN),       MEMBER,  0,                       on_warning,     NULL},
+    {FRAME(READY),       16, ANY, CAN(READY),      ANYBODY, 0,                       on_ready,       rguard__is_ready_reply},
     {FRAME(READY),       16, ANY, CAN(READY),      MEMBER,  0,                       on_ready,       NULL},
     {FRAME(TURN),        16, ANY, CAN(TURN),       MEMBER,  MAY(TALK) | MAY(BEGIN),  on_turn,        NULL},
     {FRAME(READ_QUERY),  32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},

@@ -52,6 +52,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
         rguard__hand_over(rep, RGUARD_HANDOVER_DISK_STALL, 0);
         rguard__disk_stalled(rep);
     }
+    rguard__stall_review(rep);
     rguard__network_stall_tick(rep);
     rguard__succession_tick(rep);
     if (rguard__disk_entries_tick(&rep->libraft)) {
@@ -66,11 +67,15 @@ void rguard__tick(rguard_replica *rep, bool at_start)
         return;
     }
     if (rguard__has_started(&rep->node)) {
+        rep->question.is_ready = rguard_replica_not_ready(rep) == NULL;
+        rep->question.has_served |= rep->question.is_ready;
         rguard__stateless_tick(rep, rguard__receiver_source(rep));
         rguard__fill_tick(rep, rguard__receiver_source(rep));
         rguard__links_verify(rep);
+        rguard__database_tick(rep);
     }
     rguard__untried_tick(rep);
+    rguard__retry_tick(rep);
     rguard__blocked_tick(rep);
     rguard__reads_tick(rep);
     rguard__submits_tick(rep);

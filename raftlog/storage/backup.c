@@ -119,6 +119,29 @@ static void avoid_withheld(struct source *s, struct rguard_disk *disk,
     s->snapshot = reaches ? older : s->snapshot;
 }
 
+/* Tells whether the node has found that the snapshot @s loads with a wrong digest. */
+static bool has_mismatched(const char *dir, const struct raft_snapshot *s)
+{
+    char name[64];
+    snprintf(name, sizeof name, RGUARD_MARKER_MISMATCHED "-%llu", s != NULL ? s->index : 0);
+    return s != NULL && !is_removed(dir, name);
+}
+
+/* Takes the newest snapshot that has not mismatched, if any, and returns the index of the last one that has,
+ * or 0. */
+static unsigned long long avoid_mismatched(struct source *s, const char *dir,
+                                           struct rguard_disk *disk,
+                                           const struct rguard_wal_member *member)
+{
+    unsigned long long index = 0;
+    while (has_mismatched(dir, s->snapshot)) {
+        index = s->snapshot->index;
+        rguard__snapshot_free(s->snapshot);
+        s->snapshot = rguard__snapshot_before(disk, member, index, true);
+    }
+    return index;
+}
+
 /* Opens the log and the newest snapshot in @dir. Close the source even after an error. */
 static int source_open(struct source *s, const char *dir, char *errmsg, size_t cap)
 {
@@ -150,6 +173,13 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
         s->info.damaged_snapshot = strtoull(note.bad + strlen(RGUARD_PREFIX_SNAPSHOT), NULL, 10);
     }
     avoid_withheld(s, disk, &member, first_withheld(dir), report.base_index);
+    const unsigned long long mismatched = avoid_mismatched(s, dir, disk, &member);
+    if (mismatched != 0 && (s->snapshot != NULL ? s->snapshot->index : 0) < report.base_index) {
+        return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
+                            "%s: its snapshot at %llu loads with another digest than it was saved "
+                            "with; back up another member",
+                            dir, mismatched);
+    }
     if (s->snapshot != NULL) {
         rv = rguard__reader_open(&s->reader, disk, s->snapshot->index, s->snapshot->term);
     }

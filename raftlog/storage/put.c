@@ -123,6 +123,7 @@ struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struc
                                .installs = installs,
                                .bufs = s->bufs,
                                .last = true,
+                               .reserve = rguard__snapshot_leaves(st),
                                .disk = st->node->disk,
                                .own = st->node->member,
                                .spared = UINT64_MAX,
@@ -138,6 +139,9 @@ static int begin_file(struct rguard_put *p)
     int rv = len <= RGUARD_MAX_SECTION
                  ? rguard__writer_begin(&p->writer, p->disk, p->snapshot, p->own.cluster, form)
                  : -EFBIG;
+    rv = rv != 0 ? rv
+                 : rguard__draft_leave_free(p->writer.draft, p->reserve,
+                                            rguard__snapshot_bytes(p->snapshot));
     p->writer.head.recorded = p->recorded;
     if (rv != 0 || len == 0) {
         return rv;
@@ -171,7 +175,7 @@ static int store(struct rguard_put *p, int rv)
     if (rv == 0 && p->last && p->check != NULL) {
         rv = check_file(p);
     }
-    return rv != 0 || p->last ? rguard__writer_end(&p->writer, rv) : 0;
+    return rv != 0 || (p->last && !p->awaits_load) ? rguard__writer_end(&p->writer, rv) : 0;
 }
 
 static void leave_out(struct listing *l, uint64_t index)
@@ -190,7 +194,7 @@ static void leave_out(struct listing *l, uint64_t index)
 static void drop_unloadable(const struct rguard_put *p)
 {
     struct listing l;
-    if (p->unloadable == 0 || p->spares_older || rguard__snapshots_list(p->disk, &l) != 0) {
+    if (p->unloadable == 0 || rguard__snapshots_list(p->disk, &l) != 0) {
         return;
     }
     while (l.n > 0 && l.files[l.n - 1].index < p->unloadable) {
@@ -212,8 +216,15 @@ static void keep_two(const struct rguard_put *p)
     }
 }
 
+static unsigned tightness(const struct rguard_put *p)
+{
+    const struct rguard_snapshot_head *h = &p->writer.head;
+    const uint64_t copied = p->installs ? 0 : h->bytes - p->writer.shared_bytes;
+    return rguard__compaction_tightness(p->storage, h->bytes, h->list_bytes != 0, copied);
+}
+
 /* Removes the snapshots that are no longer needed. A reader that has one open can still finish
- * it. The leader's snapshot has yet to be loaded, and may mismatch. */
+ * it. */
 static void drop_older(struct rguard_put *p)
 {
     struct rguard_disk *d = p->disk;
@@ -222,9 +233,7 @@ static void drop_older(struct rguard_put *p)
     if (rguard__snapshots_list(d, &l) != 0) {
         return;
     }
-    const struct rguard_snapshot_head *h = &p->writer.head;
-    const uint64_t copied = p->installs ? 0 : h->bytes - p->writer.shared_bytes;
-    unsigned tight = rguard__compaction_tightness(p->storage, h->bytes, h->list_bytes != 0, copied);
+    unsigned tight = tightness(p);
     tight += p->alone && tight == 0;
     if (tight > 0 && rguard__snapshot_read(d, &stored, &p->own, true, NULL) == 0) {
         p->tight = tight;
@@ -232,7 +241,7 @@ static void drop_older(struct rguard_put *p)
         if (!p->alone && rguard__disk_space(p->storage) >= rguard__segment_bytes(p->storage)) {
             rguard__leave_out_pinned(d, &l);
         }
-        drop(d, &l, p->spares_older ? 0 : stored.index, false);
+        drop(d, &l, stored.index, false);
     } else if (!p->installs) {
         keep_two(p);
     }
@@ -252,7 +261,7 @@ void rguard__put_write(struct rguard_put *p)
         p->kept_snapshot = rguard__snapshot_keep_one(d, &p->own);
         p->status = p->kept_snapshot != 0 && first ? store(p, 0) : p->status;
     }
-    if (p->status == 0 && p->last) {
+    if (p->status == 0 && p->last && !p->awaits_load) {
         drop_unloadable(p);
         drop_older(p);
     }
@@ -317,10 +326,11 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
 {
     const struct raft_snapshot *s = p->snapshot;
     if (p->status == 0) {
+        p->tight = p->awaits_load ? tightness(p) : p->tight;
         rguard__compaction_restart(st, s); /* This comes first: the budget follows from its size. */
         st->compaction.tight = p->tight;
         note_sharing(st, p);
-        if (p->spares_older && (p->tight != 0 || p->unloadable != 0)) {
+        if (p->awaits_load && (p->tight != 0 || p->unloadable != 0)) {
             rguard__snapshot_drop_before(st, s->index);
         } else if (p->installs) {
             keep_two(p);

@@ -85,6 +85,8 @@ struct rguard_storage
     size_t records_cap;
 
     struct rguard_compaction compaction;
+    /* This many free bytes of the disk are left to an engine with durable(). Any thread may read it. */
+    _Atomic uint64_t engine_reserve;
     /* The last snapshot of this replica's own state took this many ms, from the call of the engine
      * until it was stored. It is 0 before the first. */
     uint64_t save_ms;
@@ -360,7 +362,8 @@ struct rguard_put
     /* This is raftguard's own state, which precedes the engine's data in the snapshot file. */
     struct raft_buffer section;
     struct rguard_recorded recorded;
-    bool files; /* True if the engine's data is a bundle of files. */
+    bool files;       /* True if the engine's data is a bundle of files. */
+    uint64_t reserve; /* The file leaves this many bytes of the disk free. */
     /* The older snapshot at this index is being sent to a peer, so it is kept if disk space allows.
      * It is UINT64_MAX if there is none. */
     uint64_t spared;
@@ -373,9 +376,8 @@ struct rguard_put
     /* True if all older snapshots are to be removed once this one is stored. Afterwards @tight is
      * nonzero if they were. */
     bool alone;
-    /* True if the older snapshots stay until this one is loaded, since they may be all that is left if it
-     * mismatches. */
-    bool spares_older;
+    /* True if the caller gives the file its name, once it has loaded. The older snapshots stay until then. */
+    bool awaits_load;
     /* If set, this function reads the complete file before it gets its name. If it fails, the
      * file is deleted. */
     int (*check)(void *user, struct rguard_snapshot_reader *r);
@@ -493,15 +495,28 @@ uint64_t rguard__compaction_resident(const struct rguard_storage *st, uint64_t f
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);
 /* Returns the size of a segment of the log, in bytes. */
 uint64_t rguard__segment_bytes(const struct rguard_storage *st);
-/* Returns the free bytes on the disk, or UINT64_MAX if that is unknown. */
+/* Returns the free bytes on the disk beyond the engine's reserve, on any thread. That is nearly UINT64_MAX if
+ * it is unknown. */
 uint64_t rguard__disk_space(const struct rguard_storage *st);
 /* Returns how many more bytes the log can take, up to @most. */
 uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most);
 /* Returns how many of the log's last free bytes are kept for small commands, which may delete data,
  * and for what Raft itself must write. Other commands are refused sooner. */
 uint64_t rguard__log_reserve(const struct rguard_storage *st);
-/* Returns the disk's free bytes, less one log segment if the log may still preallocate its next. */
-uint64_t rguard__space_beside_log(const struct rguard_storage *st);
+/* The budget says how many of the disk's free bytes each use may take. The uses compete for the same bytes. */
+struct rguard_disk_budget
+{
+    /* The record of a repair may take all but the log's next segment. */
+    uint64_t repair;
+    /* A snapshot or another file also leaves the engine's reserve. */
+    uint64_t snapshot;
+    /* The log also leaves the space of a snapshot that is expected, and then grows by this much. */
+    uint64_t log;
+};
+struct rguard_disk_budget rguard__disk_budget(const struct rguard_storage *st);
+/* Returns how many bytes the next snapshot of this replica has to leave free. That is nothing if it links
+ * its files, since it then takes next to nothing, and may free those that the engine has dropped. */
+uint64_t rguard__snapshot_leaves(const struct rguard_storage *st);
 /* Returns the size in bytes of the largest snapshot file in the directory, damaged or not. */
 uint64_t rguard__largest_snapshot_file(const struct rguard_storage *st);
 /* Returns 0 if the log has space for @bytes more, RGUARD_EBUSY if a snapshot or the log's

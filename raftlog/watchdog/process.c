@@ -196,10 +196,12 @@ static void send_datagram(const struct process *v, uint32_t slot)
     }
 }
 
-static void send_datagrams(const struct process *v)
+static void send_datagrams(const struct process *v, bool has_died)
 {
     for (uint32_t slot = 0; slot < MAX_SLOTS && slot < v->shared_page->n_slots; slot++) {
-        send_datagram(v, slot);
+        if (has_died || !v->shared_page->slots[slot].outlasts_stall) {
+            send_datagram(v, slot);
+        }
     }
 }
 
@@ -304,7 +306,7 @@ static uint64_t sample(struct process *v, uint64_t planned)
     const uint64_t age = now.at - MIN(pulse, now.at);
     const bool overdue = v->shared_page->n_datagrams > 0 && age >= FIRST_SAMPLE && pulse != v->told;
     if (overdue && has_stalled(v, &now) && v->shared_page->pulse_ns == pulse) {
-        send_datagrams(v);
+        send_datagrams(v, false);
         v->told = pulse;
     }
     fill(&v->last, &now, sizeof now);
@@ -338,6 +340,6 @@ int rguard__watchdog_main(void *process_args)
         const struct timespec pause = {0, (long)(next - v.last.at)};
         call(SYS_futex, (long)FUTEX_OF(v.shared_page), FUTEX_WAIT, word, (long)&pause);
     }
-    send_datagrams(&v);
+    send_datagrams(&v, true);
     return (int)call(SYS_exit_group, 0, 0, 0, 0);
 }

@@ -74,6 +74,8 @@ struct shared_page
         uint8_t hints[RGUARD_CHANNEL_MAX_PEERS][HINT_BYTES];
         /* The watchdog sets this when it has sent the datagram, and the loop clears it. */
         _Atomic bool sent;
+        /* True if the datagram is sent only when the process has died, and not for a stall. */
+        _Atomic bool outlasts_stall;
     } slots[MAX_SLOTS];
 };
 

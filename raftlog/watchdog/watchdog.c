@@ -216,6 +216,14 @@ void rguard__watchdog_set_hint(const struct rguard_node *node, uint32_t i, uint6
     }
 }
 
+void rguard__watchdog_outlast_stall(const struct rguard_node *node, bool outlasts)
+{
+    if (node->watchdog_slot != NULL) {
+        struct shared_page *b = node->seams.watchdog->starter.shared_page;
+        b->slots[node->watchdog_slot->number].outlasts_stall = outlasts;
+    }
+}
+
 /* ---- opening and closing --------------------------------------------------------------------- */
 
 /* Finds, as a callback of uv_walk(), a watchdog of this loop that has a free slot. */

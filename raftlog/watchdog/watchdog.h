@@ -70,6 +70,8 @@ void rguard__watchdog_set_datagram(const struct rguard_node *node, const uint8_t
 /* Sets hint number @i of the node's handover message: voter @id has acknowledged index @acked. */
 void rguard__watchdog_set_hint(const struct rguard_node *node, uint32_t i, uint64_t id,
                                uint64_t acked);
+/* Says whether the node is to keep the lead through a stall. The message is then sent only if it dies. */
+void rguard__watchdog_outlast_stall(const struct rguard_node *node, bool outlasts);
 /* Tells the watchdog that the loop is making progress. */
 void rguard__watchdog_pulse(const struct rguard_node *node);
 /* Is like rguard__watchdog_pulse(), and cheap enough for every command. It may leave a pulse standing

@@ -27,6 +27,9 @@ void throw_exception(void);
 void overrun_vector(size_t len);
 int run_catching(uv_loop_t *loop);
 
+/* This is RGUARD_DEFAULTS_0_7, which the headers of older releases lack. */
+#define NEWEST_DEFAULTS 700
+
 static rguard_arena *arena;
 static volatile size_t forty = 40;
 static char *volatile old_block;
@@ -109,6 +112,19 @@ static void fault_in_threads(void)
         pthread_create(&threads[i], NULL, store_wildly, NULL);
     }
     pthread_join(threads[0], NULL);
+}
+
+static void *throw_here(void *unused)
+{
+    throw_exception();
+    return unused;
+}
+
+static void throw_in_thread(void)
+{
+    pthread_t thread;
+    pthread_create(&thread, NULL, throw_here, NULL);
+    pthread_join(thread, NULL);
 }
 
 static void fault_in_child(void)
@@ -422,6 +438,9 @@ static int strike(const char *bug)
     IF("wait", wait_for_go())
     IF("fault_once_and_wait", strike("once wild"); wait_for_go())
     IF("threads", fault_in_threads())
+    IF("threads_if_told", if (faccessat(home, "threads_fault", F_OK, 0) == 0) fault_in_threads())
+    IF("throw_in_thread", throw_in_thread())
+    IF("overrun_and_abort", overrun(); abort())
     IF("linger", fault_and_linger())
     IF("child", fault_in_child())
     IF("hook", rguard_guard_hook_add(fault_in_hook, NULL))
@@ -513,6 +532,18 @@ static int snapshot(void *user, void **data, size_t *len)
     return *data != NULL ? (memcpy(*data, count, *len), 0) : -ENOMEM;
 }
 
+/* While the file "newest_load_crashes" exists, its size notes the first count that is loaded. That one
+ * aborts. */
+static void crash_if_newest(void)
+{
+    const int fd = openat(home, "newest_load_crashes", O_RDWR | O_CLOEXEC);
+    const off_t noted = fd >= 0 ? lseek(fd, 0, SEEK_END) : -1;
+    if (noted == (off_t)*count || (noted == 0 && ftruncate(fd, (off_t)*count) == 0)) {
+        abort();
+    }
+    close(fd);
+}
+
 static int restore(void *user, const void *data, size_t len)
 {
     void *slot = count;
@@ -527,9 +558,10 @@ static int restore(void *user, const void *data, size_t len)
         memcpy(count, data, sizeof *count);
         /* These files make every load give a wrong state, or the next one fail. */
         *count += faccessat(home, "load_errs", F_OK, 0) == 0 ? 1000 : 0;
-        if (unlinkat(home, "load_fails", 0) == 0) {
+        if (unlinkat(home, "load_fails", 0) == 0 || faccessat(home, "load_refuses", F_OK, 0) == 0) {
             return -EINVAL;
         }
+        crash_if_newest();
         if (unlinkat(home, "load_runs_short", 0) == 0) {
             return -ENOMEM;
         }
@@ -605,7 +637,7 @@ static void configure(struct rguard_replica_options *o)
     o->snapshot_threshold = has("snapshots") ? 1 : 0;
     o->snapshot_trailing = has("short_log");
     o->digest_every = has("uncompared") ? UINT_MAX : 0;
-    o->defaults = has("defaults") ? RGUARD_DEFAULTS_0_5 : 0;
+    o->defaults = has("newest") ? NEWEST_DEFAULTS : has("defaults") ? RGUARD_DEFAULTS_0_5 : 0;
     o->image_every = has("images");
     o->max_entry_bytes = 1 << 16;
     o->policy = has("restart")  ? RGUARD_POLICY_RESTART

@@ -5,7 +5,7 @@ import shutil
 import signal
 from pathlib import Path
 
-from cluster import free_port, until
+from cluster import free_port, run, stays, until
 from test_links import EVERY, LinksTest, Tables, flip_a_bit
 
 REPORTS = "reports no_scrub"
@@ -123,15 +123,15 @@ class Reports(Cluster):
         self.is_whole(node.start("links_alone"), self.count)
         self.assertIn("it had been given up", node.said())
 
-    def test_a_third_report_counts_against_the_query(self) -> None:
+    def test_a_third_report_counts_against_the_query_on_that_member_only(self) -> None:
         leader, member, _ = self.begin(REPORTS)
         for _ in range(3):
-            self.assertNotIn("refused for", leader.said())
             self.reports(member, "query wrong")
-        until(lambda: "refused for" in leader.said())
-        for node in leader, member:
-            self.assertEqual(node.ask("query wrong").split()[0], "RGUARD_EREFUSED")
+        self.assertEqual(member.ask("query wrong").split()[0], "RGUARD_EREFUSED")
+        member.shows(peers=2)
+        stays(lambda: "refused for" not in leader.said(), "the leader to answer the query")
         self.assertEqual(leader.info()["restarts"], 0)
+        self.assertIn("reported a damaged file more than once", run(f"rguard-status {member.peers.split(',')[0]}")[1])
 
     def test_an_entry_that_is_wrong_everywhere_blocks(self) -> None:
         leader, *_ = self.begin(REPORTS)

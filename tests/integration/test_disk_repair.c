@@ -476,7 +476,7 @@ static bool pauses_longer_than_a_turn(struct cluster *c)
     if (rguard__leads(&c->nodes[asker].raft)) {
         (void)rguard_handover(rep); /* Only another member can grant its request. */
     }
-    return rguard__resync_pause(rep) > UINT64_C(4) * rep->node.opt.election_ms;
+    return rguard__remedy_pause(rep) > UINT64_C(4) * rep->node.opt.election_ms;
 }
 
 static void test_an_unused_resync_grant_goes_to_another_node(void **state)

@@ -28,7 +28,8 @@ class Interface(old_programs.TestsInC):
     if ALL:
         IN_PYTHON |= {"bundle": [], "tolerate": [], "reject": [], "donor": []}
         ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
-    LEFT_OUT = {}
+    LEFT_OUT = {"damage_reports:Reports.test_a_third_report_counts_against_the_query":
+                "It expects all members to refuse a right query, because one member's files are damaged."}
 
     def test_todays_rguard_main_takes_its_structs(self) -> None:
         """Together the listed cases use each callback of struct rguard_program, and its flags."""

@@ -192,7 +192,7 @@ static void one_fault_ends_few_processes(void **state)
     sh_exited(simulate("failure_count",
                        "$SIM --shrink 0 --schedule tests/sim/schedules/ends_twice.sched"),
               LIVENESS);
-    sh_printed("ends 3 times for 1 faults");
+    sh_printed("ends 6 times for 1 faults");
 }
 
 /* What is switched off, within how many seeds that must show, and as what: some times as many as it

@@ -69,6 +69,33 @@ static void a_member_without_a_usable_state(void **state)
     expect(LIVENESS, "", "--schedule tests/sim/schedules/confirmer_is_lost.sched --refuse no_peer");
 }
 
+static void a_remedy_does_no_more_harm_than_its_fault(void **state)
+{
+    (void)state;
+    found("load_bug_costs_log", "load_again", LIVENESS);
+    found("load_crashes", "load_crashes", LIVENESS);
+    found("skips_unspared", "spared", LIVENESS);
+    found("stall_deposes_only_leader", "spared", LIVENESS);
+    found("bad_request_keeps_database", "keeps_database", LIVENESS);
+    found("uncertain_innocent_entry", "retries_block", LIVENESS);
+    found("uncertain_flaky_entry", "retries_block", LIVENESS);
+    found("old_build_complains", "one_handover", LIVENESS);
+    found("snapshot_starves_engine", "engine_reserve", LIVENESS);
+    passes("follower_loads_wrongly");
+}
+
+/* A kind that no longer fails must leave the list in general/known.c. */
+static void each_known_failure_still_fails(void **state)
+{
+    (void)state;
+    passes("known_misuse_repeats");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/known_misuse_repeats.sched --refuse misuse_repeats");
+    passes("known_deadly_queries");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/known_deadly_queries.sched --refuse deadly_queries");
+}
+
 /* Each planted bug would pass if an oracle believed the replica, or looked only at the last state. */
 static void an_excuse_rests_on_what_was_injected(void **state)
 {
@@ -636,6 +663,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(founding),
         cmocka_unit_test(a_member_without_a_usable_state),
+        cmocka_unit_test(a_remedy_does_no_more_harm_than_its_fault),
+        cmocka_unit_test(each_known_failure_still_fails),
         cmocka_unit_test(a_snapshot_is_due_by_what_it_costs),
         cmocka_unit_test(an_excuse_rests_on_what_was_injected),
         cmocka_unit_test(a_handover_by_choice_leaves_nobody_worse_off),

@@ -126,7 +126,8 @@ static unsigned unfilled_key(const struct world *w, unsigned from, unsigned othe
     return otherwise;
 }
 
-/* Lets @op concern a cold key if one is due, and a caller's @op be the call that it has to make. */
+/* Lets @op concern a cold key if one is due, and a caller's @op be the call that it has to make. A caller
+ * writes after each read, since the bounds count on that. */
 static void choose_for_setup(struct world *w, struct client *c, struct op *op)
 {
     struct node *home = home_of(w, op->client);
@@ -135,6 +136,7 @@ static void choose_for_setup(struct world *w, struct client *c, struct op *op)
     if (home != NULL) {
         op->kind = home->caller.waits_since != 0 ? c->last_kind
                    : home->caller.unread != 0    ? OP_GET
+                   : c->last_kind == OP_GET      ? OP_SET
                                                  : op->kind;
         home->caller.waits_since =
             home->caller.waits_since != 0 ? home->caller.waits_since : w->now;

@@ -129,6 +129,17 @@ static bool load_has_erred(const struct node *n)
     return n->sharing.load_has_erred;
 }
 
+/* The peer cannot tell its own bug from damage in this member's state. */
+static bool peer_has_loaded_wrongly(const struct node *n)
+{
+    return n->w->shared.load == LOAD_DROPS && remedy_can_spare(n);
+}
+
+static bool has_crashed_outside_twice(const struct node *n)
+{
+    return n->remedies.outside_faults > 1 && remedy_can_spare(n);
+}
+
 /* With the defaults of 0.7, the library leaves an engine on disk the space that it needs. */
 static bool engine_lacks_space(const struct node *n)
 {
@@ -280,6 +291,11 @@ static unsigned findings(const struct node *n)
     return steps(n->w, STEP_FINDING, 0);
 }
 
+static unsigned load_bugs(const struct node *n)
+{
+    return steps(n->w, STEP_LOAD_BUG, 0);
+}
+
 /* A supervisor starts a process again and again while its load fails for want of links. */
 static unsigned processes(const struct node *n)
 {
@@ -389,6 +405,9 @@ static const struct row
     {RGUARD_END_NOT_LOADED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_RECEIVED_NOT_LOADED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_START_FAILED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_POLICY_RESTART, peer_has_loaded_wrongly, load_bugs, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_POLICY_ABORT, peer_has_loaded_wrongly, load_bugs, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_DATABASE_IN_DOUBT, has_crashed_outside_twice, own_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_ENGINE_STORAGE, engine_lacks_space, processes, EXCUSE_ENDS_FULL},
 };
 

@@ -160,6 +160,8 @@ static _Noreturn void end_with_record(struct node *n, const struct rguard_violat
     rguard__warn(replica_of(n), v);
     n->crash = (struct rguard__crash){.magic = RGUARD__CRASH_MAGIC, .v = *v, .flags = flags};
     n->crash.diagnosis = n->image.diagnosis;
+    n->crash.snapshot = replica_of(n)->apply.guard.entry.snapshot;
+    n->crash.sender = replica_of(n)->apply.guard.entry.sender;
     if (v->arena_id != RGUARD_HEAP_ARENA_ID) {
         rguard__diagnose(v, &n->crash.diagnosis);
     }
@@ -169,11 +171,17 @@ static _Noreturn void end_with_record(struct node *n, const struct rguard_violat
     node_die(n);
 }
 
+static uint32_t flags_outside_entry(const struct rguard_apply *ap)
+{
+    return ap->guard.entry.snapshot != 0 ? rguard__crash_flags_loading(&ap->guard.entry)
+                                         : RGUARD__CRASH_FAULT;
+}
+
 static _Noreturn void end_by_fault(struct node *n, const struct rguard_violation *v)
 {
     const struct rguard_apply *ap = &replica_of(n)->apply;
-    end_with_record(n, v,
-                    ap->applying ? rguard__crash_flags_in(&ap->guard.entry) : RGUARD__CRASH_FAULT);
+    end_with_record(
+        n, v, ap->applying ? rguard__crash_flags_in(&ap->guard.entry) : flags_outside_entry(ap));
 }
 
 static void on_violation(void *user, const struct rguard_violation *v)
@@ -221,16 +229,18 @@ void guarded_fault_outside(struct node *n, uint64_t index)
                                        .index = index};
     ap->applying = false;
     n->ends_outside = true;
-    end_with_record(n, &v, RGUARD__CRASH_FAULT | (index != 0 ? RGUARD__CRASH_BESIDE_ENTRY : 0));
+    const uint32_t flags =
+        index != 0 ? RGUARD__CRASH_FAULT | RGUARD__CRASH_BESIDE_ENTRY : flags_outside_entry(ap);
+    end_with_record(n, &v, flags | RGUARD__CRASH_OUTSIDE);
 }
 
-void guarded_fault_in_load(struct node *n, uint64_t index)
+void guarded_fault_in_load(struct node *n)
 {
     const struct rguard_violation v = {
         .kind = RGUARD_V_SIGNAL, .class_ = RGUARD_CLASS_FATAL, .signo = SIGABRT};
-    (void)index;
-    replica_of(n)->apply.applying = false;
-    end_with_record(n, &v, RGUARD__CRASH_FAULT);
+    struct rguard_apply *ap = &replica_of(n)->apply;
+    ap->applying = false;
+    end_with_record(n, &v, flags_outside_entry(ap));
 }
 
 static void open_engine(struct node *n, struct guarded *g)
@@ -263,8 +273,11 @@ static void note_repair(struct node *n, const struct guarded *g, int rv)
         n->damaged = true;
         n->lost_snapshots_in = n->boot;
     }
+    /* A node whose engine refuses its snapshots may only wait. remedy.c judges what it gives up. */
+    const bool has_refused =
+        rv == 0 && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT && n->sharing.strikes > 0;
     if (rv == 0 && node_is_repairing(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE &&
-        !n->damaged && !n->victim.is_chosen && !w->damage.has_spread) {
+        !n->damaged && !n->victim.is_chosen && !w->damage.has_spread && !has_refused) {
         world_fail(w, RUN_SAFETY, "node %u repairs a disk that no fault has damaged",
                    (unsigned)n->id);
     }

@@ -47,8 +47,8 @@ _Noreturn void guarded_finding(struct node *n, struct rguard_violation *v);
 /* Does what an abort() on a thread outside the engine does, while the entry @index is applied unless that
  * is 0. */
 _Noreturn void guarded_fault_outside(struct node *n, uint64_t index);
-/* Does what an abort() in the load of the snapshot at @index does. */
-_Noreturn void guarded_fault_in_load(struct node *n, uint64_t index);
+/* Does what an abort() in the load of a snapshot does. */
+_Noreturn void guarded_fault_in_load(struct node *n);
 /* Starts a planned handover of the leadership. */
 int guarded_handover(struct node *n);
 

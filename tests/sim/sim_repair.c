@@ -217,7 +217,9 @@ bool repair_may_send(struct node *n, uint64_t to, uint16_t type, const struct io
         n->repair.permitted_in = n->boot;
         n->repair.permitted_until = node_clock(n) + n->w->election;
     }
-    return (type == RGUARD_FRAME_REPAIR || type == RGUARD_FRAME_HANDSHAKE) && node_is_repairing(n);
+    const bool asks_if_spared = type == RGUARD_FRAME_READY && rguard__get64(iov->iov_base) == 0;
+    return (type == RGUARD_FRAME_REPAIR || type == RGUARD_FRAME_HANDSHAKE || asks_if_spared) &&
+           node_is_repairing(n);
 }
 
 /* Tells whether a running peer has a log that is as up to date as the one that @n has promised. */

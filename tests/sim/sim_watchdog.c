@@ -37,7 +37,9 @@ static void fire_for_stall(struct node *n)
 {
     const rguard_replica *rep = watched(n);
     const uint64_t sent = rep != NULL ? rep->peers.handover.notices_sent : 0;
-    watchdog_fire(n);
+    if (rep != NULL && !rep->stall.is_needed) {
+        watchdog_fire(n);
+    }
     if (rep != NULL && rep->peers.handover.notices_sent != sent) {
         remedy_judge_stall(n);
     }

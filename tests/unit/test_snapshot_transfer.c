@@ -433,6 +433,7 @@ static void test_refused(void **state)
 
 static void test_answers_while_it_loads(void **state)
 {
+    char path[256];
     (void)state;
     t.loads_wait = true;
     come_back();
@@ -442,10 +443,11 @@ static void test_answers_while_it_loads(void **state)
     assert_int_equal(rguard_replica_read(rep(away), nothing, NULL), RGUARD_ESTATE);
     assert_int_equal(rguard_replica_scrub(rep(away), 0), RGUARD_ESTATE);
     cluster_down(&c, away); /* which cuts the load short */
+    assert_int_equal(files(away, "snapshot-*", path), 0);
     t.loads_wait = false;
     come_back();
     finish();
-    assert_int_equal(t.sent, BYTES);
+    assert_int_equal(t.sent, 2 * BYTES);
 }
 
 static void test_view_is_abandoned(void **state)

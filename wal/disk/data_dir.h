@@ -110,8 +110,17 @@
 /* "unshared-<index>" says that since the snapshot at this index, the engine's immutable files have
  * been copied instead of linked. */
 #define RGUARD_MARKER_UNSHARED "unshared"
+/* "mismatched-<index>" says that the own snapshot at this index loads with a wrong digest, so that no
+ * backup takes it. */
+#define RGUARD_MARKER_MISMATCHED "mismatched"
+/* "complained-<id>" names the leader that was told that its snapshot does not load here. The highest
+ * number stands for several (raftlog/replica/snapshot/blame.c). */
+#define RGUARD_MARKER_COMPLAINED "complained"
+/* "kept-<step>" says that the engine's state on disk was kept after a fault outside the engine
+ * (raftlog/replica/recovery/database.c). */
+#define RGUARD_MARKER_KEPT "kept"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 14u
+#define RGUARD_MARKERS 17u
 
 /* ---- temporary files ---- */
 

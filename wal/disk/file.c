@@ -63,6 +63,8 @@ struct rguard_draft
     bool has_note;
     /* True once the file is complete and synced, and only has to be renamed. */
     bool durable;
+    /* The file leaves this many bytes of the disk free. */
+    uint64_t reserve;
 };
 
 /* The address that malloc() has returned is kept just before the buffer. ASan is told that the rest
@@ -136,6 +138,12 @@ int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
     return 0;
 }
 
+int rguard__draft_leave_free(struct rguard_draft *w, uint64_t reserve, uint64_t bytes)
+{
+    w->reserve = reserve;
+    return reserve == 0 || fits(w->disk, reserve + bytes) ? 0 : -ENOSPC;
+}
+
 static int write_blocks(struct rguard_draft *w, uint8_t *blocks, size_t bytes, uint64_t offset)
 {
     RGUARD_ASSERT(bytes % DISK_BLOCK == 0 && offset % DISK_BLOCK == 0);
@@ -169,7 +177,9 @@ static int write_gathered(struct rguard_draft *w)
         memcpy(w->first, w->bounce, DISK_BLOCK);
     }
     w->fill = 0;
-    return write_blocks(w, w->bounce, bytes, offset);
+    return w->reserve == 0 || fits(w->disk, w->reserve + bytes)
+               ? write_blocks(w, w->bounce, bytes, offset)
+               : -ENOSPC;
 }
 
 int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)

@@ -155,6 +155,9 @@ struct rguard_draft;
  * if the disk does not have @bytes free. */
 int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
                         struct rguard_draft **out);
+/* Has the draft fail with -ENOSPC before it takes the last @reserve bytes of the disk. Returns that error at
+ * once if its expected @bytes would. */
+int rguard__draft_leave_free(struct rguard_draft *w, uint64_t reserve, uint64_t bytes);
 /* Appends @len bytes to the draft. */
 int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len);
 /* Replaces the first @len bytes of the draft, at most 4096, by @head. */

@@ -8,6 +8,7 @@
  *     keeps failing                           a member that has applied it has sent
  *                                             its state                              snapshot/fill.c
  *                                             or the cluster has rejected it         reject.c
+ *                                             or a further try succeeds              retry.c
  *     is rejected by an uncommitted entry     that is committed or truncated         reject.c
  *     is in the state, and has been rejected  the state is rebuilt, or replaced      reject.c
  *     follows a state that has diverged, and  another voter has this replica's log,
@@ -69,6 +70,9 @@ struct rguard_blocked
     uint64_t undisputed_ms;
     bool had_disputer; /* True if a connected member disputed the state at the last tick. */
 
+    /* The log has last said of the entry at this index that its rejection needs force. */
+    uint64_t said_uncertain;
+
     /* This many entries have been applied as nothing, the last one at this time (ms). */
     uint64_t rejected, rejected_ms;
 };
@@ -115,6 +119,24 @@ void rguard__rejections_process(rguard_replica *rep);
 /* Has the replica try an entry that it has given up untried (warning.h), if no rejection has come in
  * time. Call it at every tick. */
 void rguard__untried_tick(rguard_replica *rep);
+
+/* ---- retry.c --------------------------------------------------------------------------------- */
+
+/* A block that cannot be rejected without force is tried again a few times, and then stays. */
+enum rguard_block_outlook {
+    RGUARD_BLOCK_IS_CERTAIN,
+    RGUARD_BLOCK_IS_RETRIED,
+    RGUARD_BLOCK_NEEDS_FORCE
+};
+/* The log and the status say this of an entry whose block stays. */
+#define RGUARD_NEEDS_FORCE                                                                       \
+    "is not rejected without force, because a member may have applied it before, or has failed " \
+    "only by a crash of another thread"
+
+/* Returns RGUARD_BLOCK_IS_CERTAIN also for a replica that no failing entry blocks. */
+enum rguard_block_outlook rguard__block_outlook(const rguard_replica *rep);
+/* Ends such a block for a further try, when its pause is over. Call it at every tick. */
+void rguard__retry_tick(rguard_replica *rep);
 
 /* ---- rejected.c ------------------------------------------------------------------------------ */
 

@@ -51,7 +51,7 @@ static bool keep(rguard_replica *rep, uint64_t index, struct iovec bytes, const 
         snprintf(oldest, sizeof oldest, RGUARD_PREFIX_REJECTED "%" PRIu64, k.oldest);
         (void)d->ops->unlink(d, oldest);
     }
-    return rguard__space_beside_log(&rep->storage) / 4 > bytes.iov_len &&
+    return rguard__disk_budget(&rep->storage).snapshot / 4 > bytes.iov_len &&
            rguard__disk_write_file(d, name, &bytes, 1) == 0;
 }
 

@@ -10,6 +10,8 @@
 #include "guard/support/testing.h"
 #include "guard/violation/restart.h"
 #include "guard/window/window.h"
+#include "raftlog/apply/damage.h"
+#include "wal/disk/data_dir.h"
 
 #include <raftguard/crc32c.h>
 
@@ -223,7 +225,9 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
 void rguard__warnings_start(rguard_replica *rep)
 {
     rep->warnings.failed = rep->apply.poison.count > 0 ? rep->apply.poison.index : 0;
-    refuse_query(rep, rguard__history()->query, true);
+    const bool follows_report =
+        rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) == RGUARD_REPORTS_WANT_PEER;
+    refuse_query(rep, rguard__history()->query, !follows_report);
     if (rep->warnings.trial.peer != 0) {
         rguard__trial_start_clock(rep);
     }

@@ -45,6 +45,16 @@ void rguard__poison_resume(rguard_replica *rep);
 /* Logs the policy for memory faults that is in effect, and whether there is a guarded heap. */
 void rguard__say_policy(const rguard_replica *rep);
 
+/* ---- database.c: an engine's state on disk, after a fault ------------------------------------ */
+
+/* Tells whether this replica keeps that state after a fault outside the engine. */
+bool rguard__may_keep_database(const rguard_replica *rep);
+/* Gives that state up or keeps it, after the fault with the record @crash. Returns 0, or the disk's error if
+ * it is to be given up, and that is not stored. */
+int rguard__database_follow_fault(rguard_replica *rep, const struct rguard__crash *crash);
+/* Rebuilds a state that was kept twice, when the cluster can spare this replica. Call it at every tick. */
+void rguard__database_tick(rguard_replica *rep);
+
 /* ---- rollback.c: the state is damaged -------------------------------------------------------- */
 
 /* Prepares the leader's handover message, and has the guard's signal handler send it at once on a

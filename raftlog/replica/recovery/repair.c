@@ -47,7 +47,7 @@ static bool resync_now(rguard_replica *rep, uint64_t term);
 static bool has_space_to_repair(const rguard_replica *rep)
 {
     const struct rguard_storage *st = &rep->storage;
-    return rguard__space_beside_log(st) >= MIN(LEAST_SPACE, rguard__segment_bytes(st) / 2);
+    return rguard__disk_budget(st).repair >= MIN(LEAST_SPACE, rguard__segment_bytes(st) / 2);
 }
 
 /* Returns true while the pause after a failed repair lasts. Each attempt that the disk spoils makes
@@ -88,12 +88,21 @@ static void repair_offered(rguard_replica *rep, struct rguard_damage_summary bef
 
 /* ---- before libraft starts ------------------------------------------------------------------- */
 
+/* Tells whether the damage is in the log, or is a failed checksum in the snapshots that a start needs. */
+static bool has_evidence(const rguard_replica *rep)
+{
+    return rep->node.damage == RGUARD_DAMAGE_LOG ||
+           (rep->node.damage == RGUARD_DAMAGE_SNAPSHOT && rep->repair.grounds == 0 &&
+            (rep->apply.load_refusal == 0 || rguard__snapshot_in_log(&rep->storage) == 0));
+}
+
 int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
 {
     RGUARD_ASSERT(rep->node.damage != RGUARD_DAMAGE_NONE && !rguard__has_started(&rep->node));
     static const char *const names[] = {"", "log", "snapshot", "state"};
     struct rguard_disk_repair *h = &rep->repair;
     h->since_ms = h->reminded_ms = rguard__now(&rep->node);
+    h->grounds |= has_evidence(rep) ? RGUARD_HAS_EVIDENCE : 0;
     h->uncovered = rguard__wal_damage(rep->node.wal).records;
     rguard__say(
         &rep->node, RGUARD_LOG_WARN,
@@ -113,6 +122,7 @@ int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
 
 static bool end_repair(rguard_replica *rep)
 {
+    rep->repair.grounds = 0;
     rguard__set_recovery_state(rep, RGUARD_LADDER_SERVING);
     rguard__say_backend(&rep->node);
     rep->peers.identity.changed = true;
@@ -129,10 +139,9 @@ static bool log_is_intact(const rguard_replica *rep)
  * log is intact, and the others may need its vote to elect a leader at all. */
 static bool has_waited_enough(const rguard_replica *rep)
 {
-    return (rep->node.damage == RGUARD_DAMAGE_STATE ||
-            (rep->node.damage == RGUARD_DAMAGE_SNAPSHOT && rep->repair.may_start_anyway)) &&
+    return (rep->repair.grounds & RGUARD_HAS_EVIDENCE) == 0 &&
            rguard__now(&rep->node) - rep->repair.since_ms >
-               rguard__resync_pause(rep) + (uint64_t)RESYNC_WAIT * rep->node.opt.election_ms;
+               rguard__remedy_pause(rep) + (uint64_t)RESYNC_WAIT * rep->node.opt.election_ms;
 }
 
 /* A re-sync without a grant keeps the old log and snapshots, so new ones must fit beside them. */
@@ -194,8 +203,10 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
         if (rep->node.damage == RGUARD_DAMAGE_STATE) {
             rep->node.divergence.step = RGUARD_DIVERGENCE_RESYNC;
         }
+        if (rep->apply.load_refusal != 0) {
+            rguard__remedy_count(rep);
+        }
         rep->node.damage = RGUARD_DAMAGE_NONE;
-        h->may_start_anyway = false;
         return end_repair(rep);
     }
     rguard__fetch_ask(&rep->peers, &h->fetch);
@@ -340,7 +351,7 @@ bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t
 /* In a re-sync a member discards what cannot be repaired, and a leader sends it all again.
  *
  *     1. it waits, the longer the more re-syncs it has had lately;
- *     2. the leader grants it (protocol/repair.c);
+ *     2. the leader grants it (protocol/repair.c), and an intact log must also be spared (remedy.h);
  *     3. it notes its vote floor (node/vote_floor.h);
  *     4. the log is cut before its damage, or goes as a whole with the snapshots
  *        (storage/repair.c); term and vote stay;
@@ -403,10 +414,11 @@ void rguard__disk_repair_open(rguard_replica *rep)
     }
     if ((h->notes.flags & RGUARD_NOTE_NO_STATE) != 0) {
         h->notes.flags &= ~(uint32_t)RGUARD_NOTE_NO_STATE;
-        h->may_start_anyway = rguard__notes_store(&rep->node, &h->notes) == 0 &&
-                              rguard__repairs_itself(&rep->node) &&
-                              rep->node.damage == RGUARD_DAMAGE_NONE;
-        rep->node.damage = h->may_start_anyway ? RGUARD_DAMAGE_SNAPSHOT : rep->node.damage;
+        if (rguard__notes_store(&rep->node, &h->notes) == 0 && rguard__repairs_itself(&rep->node) &&
+            rep->node.damage == RGUARD_DAMAGE_NONE) {
+            rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
+            h->grounds = RGUARD_CANNOT_BE_FILLED;
+        }
     }
     if (h->notes.members.n > 0 && rguard_wal_last_index(rep->node.wal) == 0) {
         recall_members(rep);
@@ -461,13 +473,13 @@ bool rguard__was_resynced(const rguard_replica *rep)
     return (rep->repair.notes.flags & RGUARD_NOTE_RESYNCED) != 0;
 }
 
-uint64_t rguard__resync_pause(const rguard_replica *rep)
+uint64_t rguard__remedy_pause(const rguard_replica *rep)
 {
     const uint32_t recent = MIN(rep->repair.notes.resyncs, MOST_RECENT);
     return recent == 0 ? 0 : (uint64_t)rep->node.opt.election_ms << (recent - 1);
 }
 
-void rguard__resync_count(rguard_replica *rep)
+void rguard__remedy_count(rguard_replica *rep)
 {
     struct rguard_notes *notes = &rep->repair.notes;
     notes->resyncs = MIN(notes->resyncs + 1, MOST_RECENT);
@@ -504,11 +516,14 @@ static bool has_no_cluster_id(const rguard_replica *rep)
 static void resync_ask(rguard_replica *rep)
 {
     if (has_no_cluster_id(rep) || !has_space_to_repair(rep) ||
-        rguard__now(&rep->node) - rep->repair.since_ms < rguard__resync_pause(rep)) {
+        rguard__now(&rep->node) - rep->repair.since_ms < rguard__remedy_pause(rep)) {
         return;
     }
     if (rep->node.state.recovery == RGUARD_LADDER_REPAIRING) {
         rguard__set_recovery_state(rep, RGUARD_LADDER_RESYNCING);
+    }
+    if (!rguard__may_remedy(rep, RGUARD_REMEDY_RESYNC, rep->repair.grounds)) {
+        return;
     }
     if (!rguard__has_started(&rep->node)) {
         rguard__log_ends_ask(&rep->peers);
@@ -539,7 +554,7 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
         return false;
     }
     const struct rguard_log_end own = rguard__log_end(node), theirs = {a->term, a->index};
-    const uint64_t wait = rguard__resync_pause(rep) + (uint64_t)GRANT_WAIT * node->opt.election_ms;
+    const uint64_t wait = rguard__remedy_pause(rep) + (uint64_t)GRANT_WAIT * node->opt.election_ms;
     return rguard__now(node) - rep->repair.since_ms >= wait && own.term != 0 &&
            rguard__conf_votes(rguard__newest_members(&rep->peers), peer) &&
            rguard__floor_is_reached(node, theirs) && rguard__log_reaches(theirs, own) &&
@@ -622,11 +637,14 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
 }
 
 /* Carries out the re-sync. @term is the leader's, or 0 without a grant. A running replica records
- * the decision and ends its process. Returns false if the disk takes no record of it, and nothing
- * has happened. */
+ * the decision and ends its process. Returns false if the cluster can no longer spare it, or the disk
+ * takes no record, and nothing has happened. */
 static bool resync_now(rguard_replica *rep, uint64_t term)
 {
     struct rguard_disk_repair *h = &rep->repair;
+    if (!rguard__may_remedy(rep, RGUARD_REMEDY_RESYNC, h->grounds)) {
+        return false;
+    }
     if (rguard__has_started(&rep->node)) {
         h->notes.flags |= RGUARD_NOTE_DIVERGED;
         if (rguard__notes_store(&rep->node, &h->notes) == 0) {

@@ -10,8 +10,9 @@
 /* This is the state of disk repair, both of this node and of the peers that it helps. */
 struct rguard_disk_repair
 {
-    /* True if the node waits for a re-sync only for a while, and then starts without a state. */
-    bool may_start_anyway;
+    /* These bits of enum rguard_ground speak for a re-sync. Without evidence the node waits for one only for a
+     * while, and then tries to start again. */
+    unsigned grounds;
     /* These facts about earlier re-syncs are stored in the data directory. */
     struct rguard_notes notes;
     /* This struct tracks the requests to the peers for missing records. */
@@ -66,13 +67,13 @@ void rguard__resync_cancel(rguard_replica *rep);
  * That is forgotten once a process has run for an hour. To diverge again before then shows that the
  * engine is not deterministic. */
 bool rguard__was_resynced(const rguard_replica *rep);
-/* Returns how many milliseconds this process waits before it asks for a re-sync: 0 without a recent
- * one, and otherwise an election timeout, doubled for each further recent one. */
-uint64_t rguard__resync_pause(const rguard_replica *rep);
+/* Returns how many milliseconds this process waits before it asks for a re-sync, or repeats a load that has
+ * failed: 0 without a recent attempt, and otherwise an election timeout, doubled for each further one. */
+uint64_t rguard__remedy_pause(const rguard_replica *rep);
 /* Ends the process of a replica whose snapshots are damaged, so that the next one asks for a re-sync. It
  * returns if none can be had. */
 void rguard__resync_at_next_start(rguard_replica *rep, bool expects_grant);
-/* Doubles that pause, also for the next process, as a re-sync does. */
-void rguard__resync_count(rguard_replica *rep);
+/* Doubles rguard__remedy_pause(), also for the next process, as a re-sync does. */
+void rguard__remedy_count(rguard_replica *rep);
 
 #endif

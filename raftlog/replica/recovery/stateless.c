@@ -19,8 +19,8 @@
 /* A replica with damaged snapshots asks for a re-sync when no member has offered one for this many
  * election timeouts. */
 #define RESYNC_TIMEOUTS 20u
-/* One that only distrusts its snapshots loads them after this many. */
-#define DISTRUST_TIMEOUTS 10u
+/* It tries its own snapshots this many later than otherwise if a member may send one. */
+#define HELP_TIMEOUTS 10u
 /* The engine's reports of damage are forgotten when a state has served for this many. It is longer than
  * the refusal of a query, so that the same query does not cost three restarts again. */
 #define FORGET_TIMEOUTS 300u
@@ -33,7 +33,8 @@ void rguard__state_seek(rguard_replica *rep)
     RGUARD_ASSERT(rguard__lacks_state(node) && rep->blocked.why == RGUARD_BLOCK_NONE);
     node->engine_waits_at = rguard__engine_index(node, rep->raft) + 1;
     rep->stateless.step = RGUARD_STATE_LOADS;
-    rep->stateless.since_ms = rguard__now(node);
+    rep->stateless.since_ms =
+        rep->stateless.is_repeated ? rep->stateless.since_ms : rguard__now(node);
     load_next(rep);
 }
 
@@ -52,6 +53,10 @@ static void begin_asking(rguard_replica *rep)
         rguard__node_end(&rep->node, RGUARD_END_NOT_LOADED);
     }
     rep->stateless.step = RGUARD_STATE_ASKS;
+    rep->stateless.paused_ms = 0;
+    if (rep->stateless.is_repeated) {
+        return;
+    }
     rep->stateless.since_ms = rguard__now(&rep->node);
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "%s: it keeps them and its log, votes and stores entries, and asks the other "
@@ -75,7 +80,16 @@ static void own_loaded(rguard_replica *rep, int status)
                      rep->apply.digests.present, 3);
         rep->node.engine_waits_at = index != rguard__applied(rep->raft) ? index + 1 : 0;
         rguard__state_found(rep, index);
-    } else if (rguard__blames_snapshot(status) || (index == 0 && status == RGUARD_ENOTSUP)) {
+        return;
+    }
+    const enum rguard_load_step step = rguard__load_next(
+        (struct rguard_load_outcome){.error = status,
+                                     .blames_snapshot = rguard__blames_snapshot(status) ||
+                                                        (index == 0 && status == RGUARD_ENOTSUP),
+                                     .is_second_try = s->is_second_try});
+    s->is_second_try = step == RGUARD_LOAD_AGAIN;
+    s->tried += s->is_second_try;
+    if (step != RGUARD_LOAD_FAILS) {
         load_next(rep);
     } else if (s->is_awaited) {
         s->error = status;
@@ -90,8 +104,7 @@ static void load_next(rguard_replica *rep)
     struct raft_snapshot *next = rguard__snapshot_below(&rep->storage, s->tried);
     const struct rguard_loader what = {.source = RGUARD_SOURCE_OWN,
                                        .index = next != NULL ? next->index : 0,
-                                       .term = next != NULL ? next->term : 0,
-                                       .keeps_file = true};
+                                       .term = next != NULL ? next->term : 0};
     rguard__snapshot_free(next);
     if (what.index == 0 && (s->tried == 0 || rguard__log_begins(&rep->node) > 1)) {
         begin_asking(rep);
@@ -120,35 +133,23 @@ void rguard__state_found(rguard_replica *rep, uint64_t index)
     st->unloadable = index < newest ? newest : 0;
     atomic_store(&rep->node.disk->has_damaged_link, false);
     s->step = RGUARD_STATE_IS_THERE;
-    s->is_distrustful = false;
+    s->is_distrustful = s->is_repeated = s->is_second_try = false;
+    s->unhelped_ms = 0;
+    rguard__refusals_forget(&rep->apply);
     rguard__divergence_resume(rep);
     rguard__tolerance_process(rep);
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
-/* Notes what has become of the state after the engine's second or third report of damage. Returns true
- * while the replica asks for a member's state only because of those. */
-static bool follow_reports(rguard_replica *rep, uint64_t sender)
+/* Notes what has become of the state after the engine's second or third report of damage. */
+static void follow_reports(rguard_replica *rep)
 {
     struct rguard_stateless *s = &rep->stateless;
     struct rguard_node *node = &rep->node;
     const uint64_t reports = rguard__marker(node, RGUARD_MARKER_DAMAGED);
     if (reports < RGUARD_REPORTS_WANT_PEER ||
         !rguard__may(node, RGUARD_MAY_BEGIN | RGUARD_MAY_STORE)) {
-        return false;
-    }
-    if (reports == RGUARD_REPORTS_WANT_PEER && s->step == RGUARD_STATE_ASKS && s->is_distrustful) {
-        const bool is_helped = !rguard__may_load(rep) || sender != 0;
-        s->unhelped_ms = is_helped ? 0 : s->unhelped_ms + node->opt.heartbeat_ms;
-        if (s->unhelped_ms >= (uint64_t)DISTRUST_TIMEOUTS * node->opt.election_ms) {
-            rguard__say(node, RGUARD_LOG_WARN,
-                        "no member sends its state: this replica loads its own snapshots");
-            s->unhelped_ms = 0;
-            s->is_distrustful = false;
-            s->tried = UINT64_MAX;
-            rguard__state_seek(rep);
-        }
-        return true;
+        return;
     }
     if (reports == RGUARD_REPORTS_WANT_PEER && !rguard__lacks_state(node)) {
         (void)rguard__marker_make(node, RGUARD_MARKER_DAMAGED, RGUARD_REPORTS_SPENT);
@@ -160,30 +161,74 @@ static bool follow_reports(rguard_replica *rep, uint64_t sender)
     if (now - s->served_ms >= (uint64_t)FORGET_TIMEOUTS * node->opt.election_ms) {
         rguard__marker_drop(node, RGUARD_MARKER_DAMAGED);
     }
-    return false;
+}
+
+/* Returns how many ms without an offer precede the next round of the own snapshots. The count behind that
+ * pause is on the disk, since a round may end the process. */
+static uint64_t pause_ms(const rguard_replica *rep)
+{
+    const uint64_t ms = rep->node.opt.election_ms;
+    bool may_get_help = rep->stateless.is_distrustful;
+    FOR_EACH_PEER (c, &rep->peers) {
+        may_get_help = may_get_help || (rguard__nonce_of(&rep->node, c->peer) != 0 &&
+                                        rguard__peer_has_state(&rep->peers, c->peer));
+    }
+    return MAX(rguard__remedy_pause(rep), ms) + (may_get_help ? HELP_TIMEOUTS * ms : 0);
+}
+
+static void load_again(rguard_replica *rep)
+{
+    struct rguard_stateless *s = &rep->stateless;
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "no member sends its state: this replica loads its own snapshots%s",
+                s->is_distrustful ? "" : " again");
+    if (!s->is_distrustful) {
+        rguard__remedy_count(rep);
+    }
+    s->unhelped_ms = s->is_distrustful ? 0 : s->unhelped_ms;
+    s->is_repeated = !s->is_distrustful;
+    s->is_distrustful = false;
+    s->tried = UINT64_MAX;
+    rguard__state_seek(rep);
 }
 
 /* A re-sync helps where no fill does: the members may be of release 0.5, or have no confirmed snapshot
- * that this log continues, or the damaged files may fill the disk. A mismatch is no reason for one, since
- * the files may be right. */
+ * that this log continues, or the damaged files may fill the disk. It does not help if the engine's load may be
+ * wrong, unless a fill cannot even be tried. */
+static void resync_if_unhelped(rguard_replica *rep)
+{
+    struct rguard_stateless *s = &rep->stateless;
+    const bool has_source = rguard__fill_has_source(rep);
+    const uint64_t patience = has_source ? RESYNC_TIMEOUTS : 1;
+    const bool may_help = rep->blame.mismatch == 0 && rep->fill.failed == 0 &&
+                          (rep->apply.load_refusal == 0 || !has_source || rep->full.file != 0);
+    if (may_help && !s->is_distrustful && s->unhelped_ms >= patience * rep->node.opt.election_ms &&
+        rguard__may_remedy(rep, RGUARD_REMEDY_RESYNC, has_source ? 0 : RGUARD_CANNOT_BE_FILLED)) {
+        s->unhelped_ms = 0;
+        rguard__resync_at_next_start(rep, rguard__others_are_a_majority(rep));
+    }
+}
+
 void rguard__stateless_tick(rguard_replica *rep, uint64_t sender)
 {
     struct rguard_stateless *s = &rep->stateless;
-    const uint64_t now = rguard__now(&rep->node), leader = rguard__known_leader(rep);
+    const struct rguard_replica_options *o = &rep->node.opt;
+    const uint64_t leader = rguard__known_leader(rep);
     if (rguard__leads(rep->raft)) {
-        s->led_ms = now;
+        s->led_ms = rguard__now(&rep->node);
     }
-    if (follow_reports(rep, sender) || !rguard__awaits_state(rep) ||
-        !rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
+    follow_reports(rep);
+    if (!rguard__awaits_state(rep) ||
+        !rguard__may(&rep->node, RGUARD_MAY_BEGIN | RGUARD_MAY_TALK)) {
         return;
     }
     const bool is_helped = !rguard__may_load(rep) || sender != 0;
-    s->unhelped_ms = is_helped || leader == 0 || leader == rep->node.opt.id
-                         ? 0
-                         : s->unhelped_ms + rep->node.opt.heartbeat_ms;
-    const uint64_t patience = rguard__fill_has_source(rep) ? RESYNC_TIMEOUTS : 1;
-    if (rep->blame.mismatch == 0 && s->unhelped_ms >= patience * rep->node.opt.election_ms) {
-        s->unhelped_ms = 0;
-        rguard__resync_at_next_start(rep, rguard__others_are_a_majority(rep));
+    s->paused_ms = is_helped ? 0 : s->paused_ms + o->heartbeat_ms;
+    s->unhelped_ms =
+        is_helped || leader == 0 || leader == o->id ? 0 : s->unhelped_ms + o->heartbeat_ms;
+    resync_if_unhelped(rep);
+    if (s->paused_ms >= pause_ms(rep) && !rguard__installing(rep->raft) &&
+        (s->is_distrustful || !RGUARD_TEST_OFF("load_again"))) {
+        load_again(rep);
     }
 }

@@ -7,7 +7,9 @@
  *             log begins at entry 1
  *     ASKS    it asks the other members for a snapshot (snapshot/fill.h)
  *
- * After the engine's second report of damage (apply/damage.h) it asks first, and loads if nobody helps.
+ * While nobody helps it returns to LOADS, after pauses that double, since a load may fail only for a while.
+ * After the engine's second report of damage (apply/damage.h) it begins with ASKS. A second crash in a load
+ * counts as a refusal of that snapshot, and the next process goes on from there.
  *
  * The engine waits at node.engine_waits_at meanwhile, as that of a blocked replica does, and catches up
  * from there afterwards (catch_up.c).
@@ -28,12 +30,19 @@ struct rguard_stateless
     enum { RGUARD_STATE_IS_THERE, RGUARD_STATE_LOADS, RGUARD_STATE_ASKS } step;
     /* The own snapshots from this index on have been tried. */
     uint64_t tried;
+    /* True if the load of the one at @tried is its second in a row. */
+    bool is_second_try;
+    /* The next start leaves out the own snapshots from this index on, whose load has crashed; otherwise 0. */
+    uint64_t crashed;
     /* True if they are left out untried, because the engine has reported damage twice. */
     bool is_distrustful;
-    /* The step began at this time (ms). */
+    /* The search began at this time (ms), or its first round came to ASKS. */
     uint64_t since_ms;
-    /* It has followed a leader for this many ms, while no member has offered a snapshot. */
-    uint64_t unhelped_ms;
+    /* No member has offered a snapshot for this many ms since the last own load, and for this many in all
+     * while this replica followed a leader. */
+    uint64_t paused_ms, unhelped_ms;
+    /* True once the own snapshots have had a further round. */
+    bool is_repeated;
     /* After the engine's second report of damage, the state has served without a break since this time (ms). */
     uint64_t served_ms;
     /* This node last led at this time (ms), and last refused a candidate for its shorter log. */
@@ -71,7 +80,7 @@ bool rguard__is_needed_to_lead(const rguard_replica *rep, uint64_t since_ms);
 void rguard__last_resort_observe(rguard_replica *rep, const struct raft_request_vote *v);
 /* Has a leader without a state hand over, if it can. Call it in each pass of a loop step. */
 void rguard__stateless_process(rguard_replica *rep);
-/* Asks for a re-sync if no member sends a snapshot in place of damaged ones. Call it at every tick.
+/* Tries the own snapshots again, or asks for a re-sync, if no member sends one. Call it at every tick.
  * A snapshot of @sender is arriving, unless that is 0. */
 void rguard__stateless_tick(rguard_replica *rep, uint64_t sender);
 

@@ -41,14 +41,12 @@ struct rguard_symptoms
     uint64_t bad_frames, bad_frame_ms;
 };
 
-/* This is the state behind rguard_replica_not_ready() and rguard_replica_needed(). */
+/* This is the state behind rguard_replica_not_ready(). */
 struct rguard_readiness
 {
     /* A ready follower has applied the entry at `due`. The leader's commit index was `noted` when
      * the leader was heard at noted_ms, and becomes due an election timeout later. */
     uint64_t due, noted, noted_ms;
-    /* This node has asked its peers this many times whether they are ready. */
-    uint64_t round;
 };
 
 /* A node stands for election after a timeout, after a handover message, or as the only voter. */
@@ -107,8 +105,8 @@ void rguard__symptoms_count(rguard_replica *rep, const struct raft_message *m, b
 uint64_t rguard__disk_stalled_ms(const rguard_replica *rep);
 /* Returns the time in ms of the clock by which symptoms are measured. */
 uint64_t rguard__system_ms(void);
-/* Answers a peer that asks whether this replica is ready to serve, or records a peer's answer. */
-void rguard__readiness_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body);
+/* Tells whether this replica is ready to serve, and its disk has space. */
+bool rguard__is_ready(rguard_replica *rep);
 
 /* Counts a proposal and returns its time, to be passed to rguard__latency_acknowledged(). */
 uint64_t rguard__latency_proposed(struct rguard_latency *l);

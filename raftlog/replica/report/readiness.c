@@ -1,36 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file answers a supervisor's question whether this node may be stopped now.
- *
- * A node may be stopped if a majority of the voters is ready without it. Only each voter itself
- * knows whether it is, so they are asked. Both messages are two u64:
- *
- *     {ASK, round}    Are you ready?
- *     {READY, round}  I am, and my disk has space. A voter that is not ready does not reply.
- *
- * Invariant: a reply counts only for a question that was put no later than its round. */
+/* This file answers a supervisor's question whether this node may be stopped now. As a rule it may if the
+ * cluster can spare it (recovery/spared.c). */
 #include "raftlog/replica/report/report.h"
-
-enum { ASK, READY, BODY_BYTES = 16 };
-
-static void tell(rguard_replica *rep, uint64_t peer, uint64_t kind, uint64_t round)
-{
-    uint8_t body[BODY_BYTES];
-    if (rguard__peer_can(&rep->peers, peer, RGUARD_CAN_READY)) {
-        rguard__put64(rguard__put64(body, kind), round);
-        rguard__tell(&rep->node, peer, RGUARD_FRAME_READY, body, sizeof body);
-    }
-}
-
-/* Of a member whose release cannot be asked, only the connection and the standing are known. */
-static bool is_ready(rguard_replica *rep, const struct raft_server *s, uint64_t round)
-{
-    const struct rguard_peer_state *c = rguard__peer_find(&rep->peers, s->id);
-    const struct rguard_member m = rguard__member(rep, s);
-    if (rguard__peer_lacks_capability(&rep->peers, m.id, RGUARD_CAN_READY)) {
-        return m.alive && !m.learns;
-    }
-    return c != NULL && c->boot.ready_round >= round;
-}
 
 /* Returns true if an entry that keeps failing has blocked this replica, and the leader too if there
  * is one. A blocked replica still votes, so a member that has applied the entry may need it. */
@@ -86,35 +57,10 @@ const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round)
     if (rguard__awaits_state(rep)) {
         return completes_majority(rep) ? "the leader has no majority without this node" : NULL;
     }
-    const struct raft_configuration *members = rguard__members(rep->raft);
-    const bool asks = *round == 0;
-    unsigned others = 0;
-    *round = asks ? ++rep->monitor.readiness.round : *round;
-    for (unsigned i = 0; i < members->n; i++) {
-        const struct raft_server *s = &members->servers[i];
-        if (s->id != node->opt.id && s->role == RAFT_VOTER) {
-            if (asks) {
-                tell(rep, s->id, ASK, *round);
-            }
-            others += is_ready(rep, s, *round);
-        }
-    }
-    return rguard__is_majority(members, others) || !rguard__conf_votes(members, node->opt.id)
-               ? NULL
-               : "no majority is ready without this node";
+    return rguard__is_spared_since(rep, round) ? NULL : "no majority is ready without this node";
 }
 
-void rguard__readiness_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
+bool rguard__is_ready(rguard_replica *rep)
 {
-    struct rguard_peer_state *c = rguard__peer_state(&rep->peers, peer);
-    if (c == NULL) {
-        return;
-    }
-    const uint64_t kind = rguard__get64(body), round = rguard__get64(body + 8);
-    if (kind == ASK && rguard_replica_not_ready(rep) == NULL && !rep->full.now) {
-        tell(rep, peer, READY, round);
-    }
-    if (kind == READY && round <= rep->monitor.readiness.round) {
-        c->boot.ready_round = round;
-    }
+    return rguard_replica_not_ready(rep) == NULL && !rep->full.now;
 }

@@ -8,8 +8,10 @@
  * state, even while it is muted. */
 #include "raftlog/net/status.h"
 #include "guard/support/testing.h"
+#include "raftlog/apply/damage.h"
 #include "raftlog/replica/recovery/bundle.h"
 #include "raftlog/replica/report/report.h"
+#include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -48,13 +50,31 @@ static void of_summary(const struct rguard_report *r, struct rguard_status_reply
     LINE("announce %s", r->options->announce != NULL ? r->options->announce : "");
 }
 
-static void of_engine(const struct rguard_report *r, struct rguard_status_reply *out)
+static void of_damage_reports(const rguard_replica *rep, struct rguard_status_reply *out)
 {
+    const uint64_t reports = rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED);
+    if (reports != RGUARD_REPORTS_NONE) {
+        NOTE("damaged_files", "its engine has reported a damaged file %s",
+             reports == RGUARD_REPORTS_ONE ? "once" : "more than once");
+    }
+}
+
+static void of_engine(const rguard_replica *rep, const struct rguard_report *r,
+                      struct rguard_status_reply *out)
+{
+    const int refusal = r->asks_peers || r->repairing ? rep->apply.load_refusal : 0;
     if (r->mismatch_index != 0) {
         TROUBLE("wrong_load",
                 "its engine's load or save is wrong: the snapshot at %" PRIu64
                 " was saved with another digest than it is loaded with; it %s that state",
                 r->mismatch_index, r->serves_mismatch ? "serves" : "does not serve");
+    } else if (refusal != 0) {
+        TROUBLE("load_fails", "it has no state, because its engine %s intact snapshots%s%s",
+                refusal == RGUARD_EVIOLATION ? "crashes on" : "refuses",
+                refusal == RGUARD_EVIOLATION ? "" : ": ",
+                refusal == RGUARD_EVIOLATION ? "" : rguard_strerror(refusal));
+    } else if (rguard__refuses_several(rep)) {
+        TROUBLE("load_fails", "its engine has failed to load the snapshots of two leaders");
     } else if (r->asks_peers) {
         TROUBLE("no_state", "its snapshots are damaged, so it asks the others for one");
     }
@@ -68,7 +88,18 @@ static void of_engine(const struct rguard_report *r, struct rguard_status_reply 
     }
 }
 
-static void of_recovery(const struct rguard_report *r, struct rguard_status_reply *out)
+static void of_outlook(const rguard_replica *rep, struct rguard_status_reply *out)
+{
+    const enum rguard_block_outlook outlook = rguard__block_outlook(rep);
+    if (outlook == RGUARD_BLOCK_IS_RETRIED) {
+        NOTE("retries", "it will try entry %" PRIu64 " again", rep->blocked.index);
+    } else if (outlook == RGUARD_BLOCK_NEEDS_FORCE) {
+        NOTE("needs_force", "entry %" PRIu64 " " RGUARD_NEEDS_FORCE, rep->blocked.index);
+    }
+}
+
+static void of_recovery(const rguard_replica *rep, const struct rguard_report *r,
+                        struct rguard_status_reply *out)
 {
     const bool poisoned = r->info.ladder == RGUARD_LADDER_POISONED;
     if (poisoned && r->lacks_version != 0) {
@@ -89,6 +120,7 @@ static void of_recovery(const struct rguard_report *r, struct rguard_status_repl
     } else if (r->blocked == RGUARD_BLOCK_FAILED) {
         TROUBLE("blocked", "entry %" PRIu64 " keeps failing in its engine, so it applies nothing",
                 r->info.blocked_index);
+        of_outlook(rep, out);
     } else if (r->blocked != RGUARD_BLOCK_NONE && r->blocked != RGUARD_BLOCK_DIVERGED) {
         TROUBLE("undecided", "it waits for its peers' word on entry %" PRIu64,
                 r->info.blocked_index);
@@ -273,8 +305,8 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     char path[PATH_MAX];
     rguard__report_fill(rep, RGUARD_REPORT_STATUS, &r);
     of_summary(&r, out);
-    of_engine(&r, out);
-    of_recovery(&r, out);
+    of_engine(rep, &r, out);
+    of_recovery(rep, &r, out);
     of_disk(&r, out);
     of_standing(&r, out);
     of_membership(rep, out);
@@ -296,6 +328,7 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
         rguard__status_of_peer(out, &rep->node, r.members[i].member.id);
     }
     of_symptoms(&r, out);
+    of_damage_reports(rep, out);
     if (rguard__saves_unverified_files(&rep->apply)) {
         NOTE("unverified_files", "its engine saves files, and verifies none");
     }

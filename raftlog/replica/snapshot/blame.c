@@ -13,10 +13,12 @@
  *                                                      is bad too, a leader hands over
  *     a receiver     its load mismatches, or it        it declines that member's offers, so that
  *                    diverges, and no majority has     the member hands over. If the next one's
- *                    agreed since the load             snapshot cures it, the first reloads
+ *                    agreed since the load             snapshot cures it, the first reloads when
+ *                                                      the cluster can spare it
  *
  * Invariant: a complaint makes nobody give up a snapshot unless the log can replace it. A follower
- * whose own engine is at fault costs the others a snapshot, or a handover at growing intervals. */
+ * whose own engine is at fault costs the others one handover, and a snapshot at growing intervals. Its
+ * complaint says so if another leader has got one too. */
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
 
@@ -26,17 +28,22 @@
 /* A follower that diverged after loading a member's snapshot declines that member's offers for this
  * many election timeouts, in the hope of another leader. */
 #define OTHER_LEADER_WAIT 10u
+/* The marker RGUARD_MARKER_COMPLAINED has this number once two members have got a complaint. */
+#define SEVERAL UINT64_MAX
 
 void rguard__blame_load(rguard_replica *rep)
 {
     rep->blame.source = rguard__marker(&rep->node, RGUARD_MARKER_SOURCE);
     rep->blame.refused = rguard__marker(&rep->node, RGUARD_MARKER_REFUSED);
-    /* Only a mismatch leaves both markers. The pause doubles with each such end. */
+    /* Only a mismatch leaves both markers. */
     if (rep->blame.refused != 0 && rep->blame.source != 0) {
         rep->blame.mismatch_sender = rep->blame.source;
         rep->blame.ended_for = rep->blame.refused;
+    }
+    if (rep->blame.refused != 0) {
+        rguard__remedy_count(rep);
         rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
-                              rguard__resync_pause(rep));
+                              rguard__remedy_pause(rep));
     }
 }
 
@@ -45,9 +52,30 @@ void rguard__blame_load(rguard_replica *rep)
 /* Sends @peer a complaint about the snapshot @t. @why is one of the RGUARD_ROUND_* values. */
 static void complain(rguard_replica *rep, uint64_t peer, struct rguard_transfer t, uint64_t why)
 {
-    t = (struct rguard_transfer){
-        .index = t.index, .bytes = t.bytes, .form = t.form, .crc = t.crc, .round = why};
+    const uint64_t earlier = rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED);
+    if (why != RGUARD_ROUND_WRONG && earlier != peer && earlier != SEVERAL) {
+        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_COMPLAINED,
+                                  earlier == 0 ? peer : SEVERAL);
+    }
+    t = (struct rguard_transfer){.index = t.index,
+                                 .bytes = t.bytes,
+                                 .form = t.form,
+                                 .crc = t.crc,
+                                 .round = why,
+                                 .at = rguard__refuses_several(rep)};
     (void)rguard__transfer_send(&rep->node, peer, RGUARD_FRAME_WANT, &t);
+}
+
+bool rguard__refuses_several(const rguard_replica *rep)
+{
+    return rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED) == SEVERAL;
+}
+
+void rguard__complaints_forget(rguard_replica *rep)
+{
+    if (rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED) != 0) {
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_COMPLAINED);
+    }
 }
 
 static void forget_source(rguard_replica *rep)
@@ -90,6 +118,14 @@ void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mism
     }
     rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
     (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
+}
+
+void rguard__blame_crashed(rguard_replica *rep, uint64_t index, uint64_t sender)
+{
+    forget_source(rep);
+    (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
+    rep->fill.failed = index;
+    rep->fill.asked = sender;
 }
 
 static bool another_is_connected(const rguard_replica *rep, uint64_t peer)
@@ -174,6 +210,7 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
     if (put->status == 0) {
         b->bad_content = 0;
         b->rejected = 0;
+        rguard__mismatches_forget(rep, put->snapshot->index);
     }
     if (put->status == 0 || !rep->apply.check.failed ||
         !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
@@ -194,13 +231,12 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
 
 /* ---- the tick -------------------------------------------------------------------------------- */
 
-/* Reloads the state from the oldest snapshot. If that holds the damage too, the load brings it into
- * the digest, and the peers then find that this replica has diverged. */
+/* Reloads the state, and gives up no snapshot for a suspicion. If the newest holds the damage too, its load
+ * mismatches, or the peers find that this replica has diverged. */
 static void reload(rguard_replica *rep)
 {
     struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
     rep->blame.reload_due = false;
-    rep->recovery.from_oldest = true;
     rguard__contain_damage(rep, &v);
 }
 
@@ -220,7 +256,10 @@ void rguard__blame_tick(rguard_replica *rep)
     if (rep->blame.agreed != rep->peers.agreement.agreed) {
         forget_source(rep);
     }
-    if (rep->blame.reload_due) {
+    if (rep->question.is_ready) {
+        rguard__complaints_forget(rep);
+    }
+    if (rep->blame.reload_due && rguard__may_remedy(rep, RGUARD_REMEDY_RELOAD, 0)) {
         reload(rep);
     } else if (needs_another_snapshot(rep)) {
         rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_UNUSABLE);

@@ -58,6 +58,7 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
         return true;
     }
+    const bool is_followers_fault = want->at != 0 && !RGUARD_TEST_OFF("one_handover");
     if (want->round == RGUARD_ROUND_WRONG) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "member %" PRIu64
@@ -66,15 +67,17 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
                     peer);
         b->reload_due = true;
     } else if (want->round == RGUARD_ROUND_DOUBTED) {
-        rguard__let_another_send(rep, peer);
+        if (!is_followers_fault) {
+            rguard__let_another_send(rep, peer);
+        }
     } else if (rguard__senders_reject(rep, peer, want->index)) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "member %" PRIu64 " cannot load the snapshot at %" PRIu64
-                    ": another one is made",
-                    peer, want->index);
+                    "%s: another one is made",
+                    peer, want->index, is_followers_fault ? ", nor another member's" : "");
         rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
         b->rejected = want->index;
-        if (++b->complaints > 1) {
+        if (!is_followers_fault && ++b->complaints > 1) {
             rguard__let_another_send(rep, peer);
         }
     }

@@ -12,6 +12,9 @@
  * Invariant: only a blocked replica's request makes a member rebuild its state. The load() of any
  * other may be wrong on all members, and a rebuild would then destroy the last right state.
  *
+ * A follower that has served applies its backlog if it will be level within half a minute. Otherwise it gives
+ * up its right state only if the cluster can spare it (recovery/remedy.h).
+ *
  * Invariant: the snapshot gets its name only when this node's log on disk has its last entry. */
 #ifndef RGUARD_RAFTLOG_REPLICA_FILL_H
 #define RGUARD_RAFTLOG_REPLICA_FILL_H
@@ -24,13 +27,17 @@ struct rguard_fill
 {
     /* The member with this id is being asked, since this time (ms); 0 if none is. */
     uint64_t source, since_ms;
-    /* This many members have had their turn, and this many of them since the last pause. */
-    unsigned turns, in_round;
+    /* The member with this id has had the last turn, and this many have had one since the last pause. */
+    uint64_t asked;
+    unsigned in_round;
     /* Nobody is asked while this runs. */
     struct rguard_timeout pause;
     uint64_t backoff_ms;
     /* The newest snapshot of a member that has not loaded here had this index; 0 if there is none. */
     uint64_t failed;
+    /* The backlog has been worth a load since this time (ms), or is not if that is 0. It was longest at the
+     * time @peak_ms, with this many entries. */
+    uint64_t behind_ms, peak_ms, peak;
 };
 
 /* Returns true if this replica wants a member's snapshot at @index. */

@@ -8,6 +8,9 @@
  *     a member's         its engine cannot use its log                   fill.c
  *     its own            its engine has no state                         recovery/stateless.c
  *
+ * Invariant: a peer's snapshot gets its name only when it has loaded and matched, unless the disk is too short
+ * to load it beside the own ones.
+ *
  * Invariant: every load ends in rguard__loader_end(), unless the replica closes. If it has failed, the
  * engine has no state. The process ends then if libraft has emptied its log for that snapshot, or if
  * the replica is blocked and cannot return to that entry (can_block_again()). */
@@ -17,6 +20,7 @@
 
 #include <raftguard/failpoint.h>
 
+#include <errno.h>
 #include <inttypes.h>
 
 static void work_done(void *user);
@@ -41,6 +45,7 @@ static int begin(rguard_replica *rep, struct rguard_loader what, enum rguard_loa
     const int rv = rguard__loading_begin(&rep->apply, (int)reason, what.index, bytes);
     if (rv == 0) {
         rep->transfers.loader = what;
+        rep->apply.guard.entry.sender = what.sender;
     }
     return rv;
 }
@@ -75,10 +80,6 @@ void rguard__loader_read(void *replica)
     rguard_replica *rep = replica;
     struct rguard_loader *l = &rep->transfers.loader;
     int *status = &rep->apply.loading.status;
-    if (l->file.draft != NULL && !l->keeps_file) {
-        *status = rguard__writer_end(&l->file, *status);
-        l->is_not_stored = *status != 0;
-    }
     if (*status == 0) {
         *status = rguard__load_stored(rep, l);
     }
@@ -104,6 +105,16 @@ void rguard__loader_cancel(rguard_replica *rep)
     (void)rguard__writer_end(&rep->transfers.loader.file, RGUARD_ECANCELED);
 }
 
+/* Tells whether the leader's snapshot gets its name in spite of the @error of its load. The next start can
+ * then load it in the space of the own snapshots. */
+static bool stays_for_space(const rguard_replica *rep, int error)
+{
+    const bool lacks_space = error == -ENOSPC || error == -EDQUOT ||
+                             (error == -EIO && rep->apply.engine.durable != NULL);
+    return rep->transfers.loader.source == RGUARD_SOURCE_LEADER && lacks_space &&
+           rep->transfers.loader.is_short;
+}
+
 int rguard__loader_end(rguard_replica *rep)
 {
     struct rguard_loader *l = &rep->transfers.loader;
@@ -115,20 +126,30 @@ int rguard__loader_end(rguard_replica *rep)
     int rv = rguard__loading_end(&rep->apply);
     /* Damage in the file that the scrub has open says nothing about the new state. */
     rguard__reader_close(&rep->repair.scrub.snapshot);
-    const bool has_mismatched = rv == 0 && !rguard__load_compare(rep, l->index, &l->recorded);
+    const bool has_mismatched =
+        rv == 0 && !rguard__load_compare(rep, l->index, &l->recorded, !is_received);
     if (rv == 0 && is_received && l->recorded.is_known && !rep->blame.serves_mismatch) {
         rguard__blame_compared(rep, l->sender, !has_mismatched);
     }
     rv = has_mismatched ? RGUARD_ECHECKSUM : rv;
-    /* The own file at the same entry may be right although its load has mismatched. */
-    const int stored = rguard__writer_end(&l->file, rv);
-    l->is_not_stored = l->is_not_stored || stored != rv;
-    rv = stored;
+    const bool has_name = l->file.draft == NULL;
+    const int status = stays_for_space(rep, rv) && !l->is_not_stored ? 0 : rv;
+    const int stored = rguard__writer_end(&l->file, status);
+    l->is_not_stored = l->is_not_stored || stored != status;
+    rv = stored != status ? stored : rv;
+    if (is_received && has_name && rguard__blames_snapshot(status)) {
+        (void)rguard__snapshot_remove(&rep->storage,
+                                      &(struct raft_snapshot){.index = l->index, .term = l->term});
+    }
     rguard__links_loaded(rep, l->is_deferred ? l->index : 0, rv);
     if (rv != 0) {
         fail(rep, rv, has_mismatched);
     } else if (l->index != 0) {
         rep->storage.load_ms = rguard__now(&rep->node) - l->began_ms;
+    }
+    if (rv == 0 && is_received) {
+        rguard__complaints_forget(rep);
+        rguard__refusals_forget(&rep->apply);
     }
     return rv;
 }
@@ -143,10 +164,7 @@ __attribute__((noreturn)) static void end_process(rguard_replica *rep, int error
     if (l->is_not_stored) {
         rguard__node_end(&rep->node, RGUARD_END_FILL_NOT_STORED);
     }
-    if (has_mismatched) {
-        rguard__resync_count(rep);
-    }
-    if (rguard__blames_snapshot(error)) {
+    if (rguard__blames_snapshot(error) || error == RGUARD_EUNSUPPORTED) {
         rguard__blame_unloadable(rep, l->index, has_mismatched);
     } else if (!rguard__arena_padding_gives_way(rep)) {
         rguard__node_end(&rep->node, RGUARD_END_LOAD_SHORTAGE);
@@ -166,7 +184,6 @@ static bool can_block_again(const rguard_replica *rep)
  * would. */
 static void give_up_block(rguard_replica *rep)
 {
-    rguard__resync_count(rep);
     rguard__blame_unloadable(rep, rep->transfers.loader.index, true);
     rguard__blame_load(rep);
     rguard__unblock(rep);
@@ -180,10 +197,6 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the snapshot at %" PRIu64 " is not loaded: %s%s",
                 l->index, has_mismatched ? "its digest differs" : rguard_strerror(error),
                 is_damaged && is_received ? "; the sender is asked for another" : "");
-    if (!l->keeps_file) {
-        (void)rguard__snapshot_remove(&rep->storage,
-                                      &(struct raft_snapshot){.index = l->index, .term = l->term});
-    }
     if (l->source == RGUARD_SOURCE_MEMBER && has_mismatched && can_block_again(rep)) {
         give_up_block(rep);
     }
@@ -222,7 +235,7 @@ static void own_ended(rguard_replica *rep, int status)
     } else if (status != RGUARD_ECHECKSUM &&
                rguard__load_gains_space(rep, l->index, l->term, status)) {
         const struct rguard_loader again = {
-            .source = RGUARD_SOURCE_OWN, .index = l->index, .term = l->term, .keeps_file = true};
+            .source = RGUARD_SOURCE_OWN, .index = l->index, .term = l->term};
         rguard__loader_run_own(rep, again, l->own_done);
         return;
     }
@@ -233,7 +246,7 @@ static void own_ended(rguard_replica *rep, int status)
 void rguard__loader_run_own(rguard_replica *rep, struct rguard_loader what,
                             void (*done)(rguard_replica *rep, int status))
 {
-    RGUARD_ASSERT(what.source == RGUARD_SOURCE_OWN && what.keeps_file);
+    RGUARD_ASSERT(what.source == RGUARD_SOURCE_OWN);
     RGUARD_ASSERT(rguard__lacks_state(&rep->node) && rguard__may_load(rep));
     what.own_done = done;
     what.is_deferred = rguard__links_defer(rep, what.index, what.index) != 0;

@@ -117,7 +117,9 @@ static int begin_file(struct rguard_snapshot_receiver *in, uint64_t bytes)
     const int rv =
         rguard__writer_begin(&in->writer, in->rep->node.disk, &s, in->own.cluster, in->data.form);
     in->writer.head.recorded = in->extras.recorded;
-    return rv;
+    return rv != 0
+               ? rv
+               : rguard__draft_leave_free(in->writer.draft, in->rep->storage.engine_reserve, bytes);
 }
 
 static uint64_t held_bytes(const struct rguard_links *links)
@@ -559,11 +561,8 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
         receiver_drop(rep);
         return false;
     }
-    /* The file replaces the log. Only store.c knows when it has not done so yet. */
-    const struct rguard_loader what = {.source = RGUARD_SOURCE_LEADER,
-                                       .index = s->last_index,
-                                       .term = s->last_term,
-                                       .keeps_file = true};
+    const struct rguard_loader what = {
+        .source = RGUARD_SOURCE_LEADER, .index = s->last_index, .term = s->last_term};
     /* The engine gets linked files as links, so they need no more space. */
     const struct rguard_snapshot_receiver *in = rep->transfers.receiver;
     struct raft_install_snapshot copied = *s;

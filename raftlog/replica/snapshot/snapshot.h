@@ -59,19 +59,18 @@ struct rguard_loader
     enum { RGUARD_SOURCE_LEADER, RGUARD_SOURCE_MEMBER, RGUARD_SOURCE_OWN } source;
     uint64_t sender; /* The member with this id has sent it; 0 if that is not known. */
     uint64_t index, term;
-    /* True if the next start needs the file, so that it stays even if it does not load. */
-    bool keeps_file;
     bool is_deferred;  /* True if its linked files are verified after the load (linked.h). */
+    bool is_short;     /* True if the disk is short of space beside the leader's snapshot. */
     bool had_state;    /* True if the engine had a state when the load began. */
     uint64_t began_ms; /* The load began at this time. */
     void (*done)(rguard_replica *rep, int status);
     /* This function gets the outcome of the last try at an own snapshot. */
     void (*own_done)(rguard_replica *rep, int status);
 
-    /* The remaining fields belong to the worker. If @file is begun, it first gets its name. One that
-     * would replace a file that has to stay gets it only when its load has matched. */
+    /* The remaining fields belong to the worker. If @file is begun, it is what is loaded, and gets its
+     * name afterwards. */
     struct rguard_snapshot_writer file;
-    bool is_not_stored; /* True if that has failed. */
+    bool is_not_stored; /* True if the disk has failed for that file. */
     struct rguard_recorded recorded;
 };
 
@@ -130,6 +129,8 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
  * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
  * damaged, storage.unloadable becomes @index. A mismatch (mismatch.c) is such an error. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
+/* Tells whether the older snapshots on a short disk must go before a load, and not only when it has matched. */
+bool rguard__load_needs_space_first(const rguard_replica *rep);
 /* Returns true if the load of the own snapshot at @index and @term is worth another try: its @error may
  * come from a full disk, and what is older has now been removed. A mismatch must not be passed in. */
 bool rguard__load_gains_space(rguard_replica *rep, uint64_t index, uint64_t term, int error);
@@ -171,8 +172,12 @@ struct rguard_recorded rguard__state_record(const rguard_replica *rep);
 /* Returns true if the state that was just loaded is not the one that its snapshot has @saved. */
 bool rguard__load_differs(const rguard_replica *rep, const struct rguard_recorded *saved);
 /* Compares the state that was just loaded from the snapshot at @index with what that has @saved,
- * and raises or ends the alarm. Returns false if the state must not be used; the engine then has no state. */
-bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved);
+ * and raises or ends the alarm. Returns false if the state must not be used. The engine then has no state, and
+ * a snapshot that @is_own is marked, so that no backup takes it. */
+bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved,
+                          bool is_own);
+/* Removes those marks if none is after @index, at which a good snapshot has been loaded or stored. */
+void rguard__mismatches_forget(rguard_replica *rep, uint64_t index);
 
 /* ---- send.c, receive.c: from a leader to a follower ------------------------------------------ */
 
@@ -247,6 +252,12 @@ void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched);
 /* Records for the next process that the engine calls another member's snapshot at @index damaged, or
  * that its load @has_mismatched. */
 void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mismatched);
+/* Does the same for the snapshot at @index from @sender, whose load has ended the last process. */
+void rguard__blame_crashed(rguard_replica *rep, uint64_t index, uint64_t sender);
+/* Tells whether this replica has complained of the snapshots of two members, and has loaded none since. */
+bool rguard__refuses_several(const rguard_replica *rep);
+/* Forgets to whom this replica has complained, because it needs no snapshot any more. */
+void rguard__complaints_forget(rguard_replica *rep);
 /* Returns true if @offer is of that snapshot; @peer has then been told. */
 bool rguard__blame_refused(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
 /* Returns true if this follower declines the snapshot in @offer; @peer has then been told why. */

@@ -69,6 +69,25 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
     return 0;
 }
 
+/* The leader's snapshot waits for its load under a temporary name, unless the engine needs the space of the
+ * own snapshots first. */
+static void prepare_install(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    struct rguard_loader *l = &rep->transfers.loader;
+    const bool lacks_state = rguard__lacks_state(&rep->node);
+    if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
+        p->file.writer = rguard__receiver_take(rep);
+    }
+    l->sender = rep->apply.guard.entry.sender = rguard__followed(rep->raft);
+    l->is_short =
+        rguard__compaction_tightness(&rep->storage, rguard__snapshot_bytes(p->file.snapshot),
+                                     p->file.writer.links.n > 0, 0) != 0;
+    p->file.awaits_load = !rguard__may_load(rep) &&
+                          !(l->is_short && !lacks_state && rguard__load_needs_space_first(rep));
+    p->file.unloadable += p->file.unloadable == 0 && lacks_state;
+}
+
 /* Finds the source of the data if libraft's buffer does not hold it: the receiver's file, slices,
  * or a view. For an own snapshot it also saves the library's section and prepares the content
  * check. */
@@ -76,13 +95,7 @@ static int find_data(struct put *p)
 {
     struct rguard_apply *ap = &p->rep->apply;
     if (p->file.installs) {
-        p->rep->transfers.loader.sender = rguard__followed(p->rep->raft);
-        /* An engine on disk may need the space of the older snapshots for its load. */
-        p->file.spares_older = ap->engine.durable == NULL || rguard__lacks_state(&p->rep->node);
-        p->file.unloadable += p->file.unloadable == 0 && rguard__lacks_state(&p->rep->node);
-        if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
-            p->file.writer = rguard__receiver_take(p->rep);
-        }
+        prepare_install(p);
         return 0;
     }
     if (ap->frozen.held) {
@@ -207,6 +220,10 @@ static void put_work(void *user)
         }
         write_unless_dying(p);
     }
+    if (p->file.status == 0 && p->file.awaits_load) {
+        p->rep->transfers.loader.file = p->file.writer;
+        p->file.writer = (struct rguard_snapshot_writer){.head = p->file.writer.head};
+    }
     if (p->file.status == 0 && p->file.installs && ap->loading.what.reason != 0) {
         rguard__loader_read(p->rep);
     }
@@ -302,22 +319,23 @@ static void put_free(struct put *p)
 }
 
 /* Ends the load of the leader's snapshot, and the process if that has failed. The log on disk has not
- * been replaced yet, so without that file the next process starts as this one did. The file stays for
- * another try after a shortage, or if it could not be read and the older ones have made room for it. */
+ * been replaced yet, so without that file the next process starts as this one did. */
 static void end_load(struct put *p)
 {
     rguard_replica *rep = p->rep;
     int *status = &rep->apply.loading.status;
-    const bool has_loaded = p->file.status == 0 && p->file.installs && !rguard__may_load(rep);
-    if (!has_loaded || !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
+    if (p->file.status != 0 || !p->file.installs || rguard__may_load(rep)) {
+        return;
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
+        p->file.status = p->file.awaits_load ? RGUARD_ECANCELED : 0;
         return;
     }
     const int injected = rguard__restore_failpoint();
     *status = injected != 0 ? injected : *status;
-    rep->transfers.loader.keeps_file =
-        (*status != 0 && !rguard__blames_snapshot(*status)) ||
-        (*status == -EIO && p->file.tight != 0 && !p->file.spares_older);
     (void)rguard__loader_end(rep);
+    p->file.writer.head =
+        p->file.awaits_load ? rep->transfers.loader.file.head : p->file.writer.head;
 }
 
 void rguard__snapshot_refused(rguard_replica *rep)

@@ -36,7 +36,15 @@
     "there."
 
 /* A remedy may depend on one of these circumstances. */
-enum circumstance { ALL_ANSWER, NO_WRITES, HAS_DONOR, IS_STANDBY, IS_SPLIT };
+enum circumstance {
+    ALL_ANSWER,
+    NO_WRITES,
+    HAS_DONOR,
+    IS_RETRIED,
+    NOBODY_HAS_STATE,
+    IS_STANDBY,
+    IS_SPLIT
+};
 
 /* The first of these remedies whose circumstance holds takes the place of the usual one. */
 static const struct
@@ -55,6 +63,12 @@ static const struct
     {"removed", NO_WRITES,
      "Keep its directory. It can be added again once the cluster takes writes."},
     {"blocked", HAS_DONOR, "Wait: it gets the state of a member that has applied the entry."},
+    {"blocked", IS_RETRIED,
+     "Wait, and reject nothing: the entry may be innocent, and is tried again by itself."},
+    {"no_state", NOBODY_HAS_STATE,
+     "No member has a state to send. Keep every directory, and check the device that holds {dir}. "
+     "If "
+     "the snapshots stay unreadable, restore a backup."},
     {"tie", ALL_ANSWER,
      "No member is down. If this lasts, fix the engine: its apply() is not deterministic, or its "
      "digest() depends on more than the content. Keep every directory, since any of the states may "
@@ -162,6 +176,13 @@ static const struct
      "accept the state as it is, or a digest that was changed on purpose, see \"A wrong load\" in "
      "the manual's Troubleshooting."},
     {"no_state", "Wait, and start the members that are down. Check the device that holds {dir}."},
+    {"load_fails",
+     "Fix how the engine loads a snapshot, or run the build that has written them. The member "
+     "keeps "
+     "its files, and tries again by itself. Restart no member that still has its state."},
+    {"damaged_files", "Check the device that holds the engine's files, and the kernel's log."},
+    {"retries", "If that succeeds, it goes on by itself."},
+    {"needs_force", "A restart of the members tries the entry again."},
     {"loading", "Wait."},
     {"behind",
      "Wait: it catches up, or takes another member's state. If this lasts, its engine is slower "
@@ -290,11 +311,29 @@ static bool has_donor(const struct st_diagnosis *d, const struct st_finding *f)
     return found;
 }
 
+/* Counts the members that report the trouble or note @code. */
+static size_t reporting(const struct st_diagnosis *d, const char *code)
+{
+    size_t n = 0;
+    for (const struct st_member *m = d->members; m < d->members + d->n_members; m++) {
+        bool reports = false;
+        for (size_t i = 0; m->reply != NULL && i < m->reply->n_lines; i++) {
+            reports = reports || strcmp(m->reply->lines[i].code, code) == 0;
+        }
+        n += reports;
+    }
+    return n;
+}
+
 static bool holds(enum circumstance when, const struct st_diagnosis *d, const struct st_finding *f)
 {
     const bool all[] = {[ALL_ANSWER] = d->absent == 0,
                         [NO_WRITES] = !d->takes_writes,
                         [HAS_DONOR] = has_donor(d, f),
+                        [IS_RETRIED] = reporting(d, "retries") > 0,
+                        [NOBODY_HAS_STATE] = reporting(d, "no_state") + reporting(d, "load_fails") +
+                                                 reporting(d, "wrong_load") >=
+                                             d->n_members,
                         [IS_STANDBY] = f->member != NULL && !f->member->votes,
                         [IS_SPLIT] = d->is_split};
     return all[when];

@@ -15,15 +15,6 @@ static const struct
     const char *name, *words;
     enum step_kind step;
 } kinds[] = {
-    {"load_crashes", "times in the load of", STEP_KINDS},
-    {"database", "its intact database", STEP_BAD_REQUEST},
-    {"innocent_entry", "ms of recovery", STEP_BAD_REQUEST},
-    {"flaky_entry", "ms of recovery", STEP_BUG},
-    {"load_bug", "", STEP_LOAD_BUG},
-    {"old_build", "", STEP_OLD_BUILD},
-    {"right_state", "its right state", STEP_LAG},
-    {"stall", "only possible leader", STEP_WATCH},
-    {"engine_space", "the engine's storage failed", STEP_KINDS},
     {"misuse_repeats", "one misuse of a block", STEP_MISUSE},
     {"deadly_queries", "deadly queries take", STEP_DEADLY_QUERIES},
 };

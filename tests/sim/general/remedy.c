@@ -55,6 +55,11 @@ static bool others_are_majority(const struct node *n, bool (*counts)(const struc
     return are;
 }
 
+bool remedy_can_spare(const struct node *n)
+{
+    return others_are_majority(n, was_ready);
+}
+
 /* Tells whether a step may have given @n evidence against its state or its files. */
 static bool may_have_evidence(const struct node *n)
 {
@@ -109,7 +114,7 @@ void remedy_observe(struct node *n)
 
 void remedy_judge_resync(struct node *n)
 {
-    if (n->w->schedule->setup.is_drawn && !n->damaged && !others_are_majority(n, was_ready)) {
+    if (n->w->schedule->setup.is_drawn && !n->damaged && !remedy_can_spare(n)) {
         world_fail(n->w, RUN_LIVENESS, "node %u gives up its intact log, and cannot be spared",
                    (unsigned)n->id);
     }
@@ -163,7 +168,7 @@ void remedy_judge_load(struct node *n, uint64_t index)
     if (may_have_evidence(n) || !skips_by_choice(n, index)) {
         return;
     }
-    if (!others_are_majority(n, was_ready)) {
+    if (!remedy_can_spare(n)) {
         world_fail(w, RUN_LIVENESS, "node %u gives up its right state, and cannot be spared",
                    (unsigned)n->id);
     }

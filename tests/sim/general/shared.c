@@ -141,7 +141,7 @@ static void crash_in_load(struct node *n, uint64_t index)
                    (unsigned)n->id, s->crashes, (unsigned long long)index);
     }
     count_strike(n);
-    guarded_fault_in_load(n, index);
+    guarded_fault_in_load(n);
 }
 
 /* All bytes of a right value after its id are equal. */

@@ -145,6 +145,8 @@ void remedy_observe(struct node *n);
 void remedy_judge_load(struct node *n, uint64_t index);
 /* Judges that @n discards a log that is intact. */
 void remedy_judge_resync(struct node *n);
+/* Tells whether a majority of the voters has lately been ready without @n. */
+bool remedy_can_spare(const struct node *n);
 /* Judges that the watchdog of @n has sent its handover message, because its loop stands still. */
 void remedy_judge_stall(struct node *n);
 /* Judges that a leader hands over because @follower cannot use its snapshots. */

@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A remedy gives something up in order to cure a fault. All members run the same program, so a fault may
+ * strike all of them, and all would then apply the remedy at once. Three rules keep that from doing harm.
+ *
+ * Only evidence condemns. Evidence is a failed checksum, an unreadable sector, a bad write that was
+ * detected, a digest that a majority has overruled, or the engine's report of damage. A member acts on it at
+ * once. An error, a crash or a wrong digest from loading intact bytes is only a suspicion, and so is
+ * slowness.
+ *
+ * No file is given up for something unproven. A member keeps its log and its snapshots until another state
+ * has loaded, and tries again what was refused (stateless.h). A peer's snapshot gets its name only when it
+ * has loaded (snapshot/loader.c).
+ *
+ * On a suspicion, a member gives something up only if the cluster can spare it: a majority of the voters
+ * is ready without it (spared.c). The table in remedy.c has what each remedy needs. */
+#ifndef RGUARD_RAFTLOG_REPLICA_REMEDY_H
+#define RGUARD_RAFTLOG_REPLICA_REMEDY_H
+
+#include "raftlog/libraft/libraft.h"
+
+enum rguard_remedy {
+    /* A follower that is far behind gives up its right state for a member's snapshot (snapshot/fill.c). */
+    RGUARD_REMEDY_SKIP_BACKLOG,
+    /* A member gives up its state, because a follower has loaded its snapshot wrongly (snapshot/blame.c). */
+    RGUARD_REMEDY_RELOAD,
+    /* A member gives up a database that it has kept over two faults outside the engine (database.c). */
+    RGUARD_REMEDY_REBUILD_DATABASE,
+    /* A member gives up its log and its snapshots, and the leader sends all anew (repair.c). */
+    RGUARD_REMEDY_RESYNC,
+    /* A leader that has stalled gives up the lead (stall.c). */
+    RGUARD_REMEDY_HAND_OVER,
+    RGUARD_REMEDIES
+};
+
+/* A member is one of these. The first that fits counts. */
+enum rguard_place {
+    /* It is one of at most two voters, so that the cluster can never spare it. */
+    RGUARD_AMONG_FEW_VOTERS,
+    /* It is a group on a multi-Raft host. */
+    RGUARD_ON_HOST,
+    RGUARD_IN_CLUSTER,
+    RGUARD_PLACES
+};
+
+/* Each of these bits is a ground that may permit a remedy. */
+enum rguard_ground {
+    /* There is evidence against the log, or against files without which the member cannot start. */
+    RGUARD_HAS_EVIDENCE = 1 << 0,
+    /* The state has not served since the process began. */
+    RGUARD_SERVES_NOBODY = 1 << 1,
+    /* No peer's release can send a state to a member that keeps its log. */
+    RGUARD_CANNOT_BE_FILLED = 1 << 2,
+    /* The other voters that are connected are a majority. */
+    RGUARD_OTHERS_ARE_CONNECTED = 1 << 3,
+    /* Those of them that were heard lately are a majority too. */
+    RGUARD_OTHERS_ARE_HEARD = 1 << 4,
+    /* A majority of the voters has just said that it is ready without this member. */
+    RGUARD_IS_SPARED = 1 << 5
+};
+
+enum rguard_permission { RGUARD_REMEDY_WAITS, RGUARD_REMEDY_ASKS_PEERS, RGUARD_REMEDY_GOES_AHEAD };
+
+/* Returns whether a member in @place may apply @remedy, if these @grounds hold. It does no I/O. */
+enum rguard_permission rguard__remedy_permission(enum rguard_remedy remedy, enum rguard_place place,
+                                                 unsigned grounds);
+
+/* This is all that the search for a state knows about the load of an own snapshot that has failed. */
+struct rguard_load_outcome
+{
+    int error;
+    /* False if another snapshot would fail too, as for a lack of memory. */
+    bool blames_snapshot;
+    /* True if the load before this one was of the same snapshot. */
+    bool is_second_try;
+};
+
+enum rguard_load_step {
+    /* The same snapshot is loaded once more. */
+    RGUARD_LOAD_AGAIN,
+    /* The next older snapshot follows, and after the oldest the empty state, if the log is whole. */
+    RGUARD_LOAD_OLDER,
+    RGUARD_LOAD_FAILS
+};
+
+/* Returns what follows the @last load, in a start, in a reload and in a replica without a state. It does no
+ * I/O. */
+enum rguard_load_step rguard__load_next(struct rguard_load_outcome last);
+
+/* ---- spared.c -------------------------------------------------------------------------------- */
+
+/* This is the state of the question whether the cluster can spare this replica. */
+struct rguard_question
+{
+    /* This replica has asked its peers this many times whether they are ready. */
+    uint64_t round;
+    /* It last asked for a remedy at this time (ms), and the replies count from this round on. */
+    uint64_t asked_ms, counts_from;
+    /* True if it was itself ready to serve at the last tick, and at any tick so far. */
+    bool is_ready, has_served;
+};
+
+/* Returns the place of this replica, if the configuration has these @members. */
+enum rguard_place rguard__place(const rguard_replica *rep,
+                                const struct raft_configuration *members);
+/* Returns true if this replica may apply @remedy now, on these @grounds. It asks the other voters if their
+ * answer would do. Call it at every tick for as long as the remedy is wanted, and just before acting. */
+bool rguard__may_remedy(rguard_replica *rep, enum rguard_remedy remedy, unsigned grounds);
+/* Returns true if a majority of the voters has been ready without this replica since the question *@round.
+ * If that is 0, the question is put first. */
+bool rguard__is_spared_since(rguard_replica *rep, uint64_t *round);
+/* Tells whether the @body of a frame of the type RGUARD_FRAME_READY is a reply, and no question. */
+bool rguard__is_ready_reply(const uint8_t *body);
+/* Records the reply of @peer in such a frame, or answers its question if this replica @is_ready. */
+void rguard__question_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, bool is_ready);
+
+#endif

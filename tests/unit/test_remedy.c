@@ -1,0 +1,147 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These tests try the decisions of recovery/remedy.c on all their inputs, and the question whether a member can
+ * be spared on a real cluster. */
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "cluster.h"
+#include "raftlog/replica/replica.h"
+#include "shell.h"
+
+#include <cmocka.h>
+
+#define ALL_GROUNDS (2u * RGUARD_IS_SPARED - 1)
+
+/* States the rules of the manual's page on remedies. */
+static bool is_permitted(enum rguard_remedy remedy, enum rguard_place place, unsigned grounds)
+{
+    const bool has_few = place == RGUARD_AMONG_FEW_VOTERS;
+    const bool is_spared = (grounds & RGUARD_IS_SPARED) != 0 && !has_few;
+    const bool is_unused = (grounds & RGUARD_SERVES_NOBODY) != 0;
+    const unsigned majority =
+        place == RGUARD_ON_HOST ? RGUARD_OTHERS_ARE_CONNECTED : RGUARD_OTHERS_ARE_HEARD;
+    switch (remedy) {
+        case RGUARD_REMEDY_SKIP_BACKLOG:
+            return is_spared || is_unused;
+        case RGUARD_REMEDY_RELOAD:
+            return is_spared;
+        case RGUARD_REMEDY_REBUILD_DATABASE:
+            return is_spared || is_unused || place != RGUARD_IN_CLUSTER;
+        case RGUARD_REMEDY_RESYNC:
+            return is_spared || (grounds & RGUARD_HAS_EVIDENCE) != 0 ||
+                   (has_few && (grounds & RGUARD_CANNOT_BE_FILLED) != 0);
+        default:
+            return !has_few && (grounds & majority) != 0;
+    }
+}
+
+static void the_peers_are_asked_only_if_their_answer_decides(void **state)
+{
+    (void)state;
+    for (unsigned remedy = 0; remedy < RGUARD_REMEDIES; remedy++) {
+        for (unsigned place = 0; place < RGUARD_PLACES; place++) {
+            for (unsigned grounds = 0; grounds <= ALL_GROUNDS; grounds++) {
+                const enum rguard_permission expected =
+                    is_permitted(remedy, place, grounds) ? RGUARD_REMEDY_GOES_AHEAD
+                    : is_permitted(remedy, place, grounds | RGUARD_IS_SPARED)
+                        ? RGUARD_REMEDY_ASKS_PEERS
+                        : RGUARD_REMEDY_WAITS;
+                assert_int_equal(rguard__remedy_permission(remedy, place, grounds), expected);
+            }
+        }
+    }
+}
+
+static enum rguard_load_step after(int error, bool blames_snapshot, bool is_second_try)
+{
+    return rguard__load_next((struct rguard_load_outcome){error, blames_snapshot, is_second_try});
+}
+
+static void only_a_read_error_gets_a_second_try(void **state)
+{
+    (void)state;
+    assert_int_equal(after(-EIO, true, false), RGUARD_LOAD_AGAIN);
+    assert_int_equal(after(-EIO, true, true), RGUARD_LOAD_OLDER);
+    assert_int_equal(after(RGUARD_ECORRUPT, true, false), RGUARD_LOAD_OLDER);
+    assert_int_equal(after(-ENOMEM, false, false), RGUARD_LOAD_FAILS);
+    assert_int_equal(after(-EIO, false, false), RGUARD_LOAD_FAILS);
+}
+
+/* ---- the question ---------------------------------------------------------------------------- */
+
+static struct cluster c;
+
+static int set_up(void **state)
+{
+    (void)state;
+    cluster_init(&c, 3);
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&c, i);
+    }
+    cluster_commit(&c, 1, 1);
+    return cluster_until(&c, cluster_has_converged, 10000) ? 0 : -1;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    switch_on();
+    cluster_destroy(&c);
+    return 0;
+}
+
+static bool is_spared(unsigned i)
+{
+    return rguard__may_remedy(c.nodes[i].rep, RGUARD_REMEDY_RELOAD, 0);
+}
+
+/* Has the first two members ask at every heartbeat, until the first is spared, and then for 20 more. Returns
+ * true if both were ever spared at once. */
+static bool both_are_spared(void)
+{
+    bool both = false;
+    for (unsigned more = 0, round = 0; more < 20; round++) {
+        const bool first = is_spared(0), second = is_spared(1);
+        assert_true(round < 2000);
+        both = both || (first && second);
+        more += first;
+        cluster_run(&c, c.heartbeat_ms);
+    }
+    return both;
+}
+
+static void of_two_that_ask_the_lower_id_goes_first(void **state)
+{
+    (void)state;
+    assert_false(both_are_spared());
+    switch_off("askers_yield");
+    assert_true(both_are_spared());
+}
+
+static bool first_is_spared(struct cluster *cluster)
+{
+    (void)cluster;
+    return is_spared(0);
+}
+
+static void nobody_is_spared_while_a_member_is_down(void **state)
+{
+    (void)state;
+    cluster_down(&c, 2);
+    assert_false(cluster_until(&c, first_is_spared, 3 * c.election_ms));
+    cluster_up(&c, 2);
+    assert_true(cluster_until(&c, first_is_spared, 10000));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_peers_are_asked_only_if_their_answer_decides),
+        cmocka_unit_test(only_a_read_error_gets_a_second_try),
+        cmocka_unit_test_setup_teardown(of_two_that_ask_the_lower_id_goes_first, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(nobody_is_spared_while_a_member_is_down, set_up, tear_down),
+    };
+    return cmocka_run_group_tests_name("remedy", tests, NULL, NULL);
+}
