@@ -263,7 +263,7 @@ static int attach_heap(struct rguard__apply_guard *g)
     }
     rguard__crash_diagnose_with(rguard__diagnose);
     rguard__fatal_blames_with(heap->blame_overrun);
-    rguard__fatal_checks_with(heap->check_all);
+    rguard__fatal_checks_with(heap->is_intact);
     heap->configure(&(struct rguard__heap_user){rguard__violation_now, g->stops, g->has_arenas,
                                                 is_first && rguard__history()->restarts > 0});
     g->heap = heap;

@@ -105,6 +105,8 @@ void rguard__check_forked(void);
  * rguard__heap_sweeping. */
 void rguard__heap_verify_all(void);
 void rguard__heap_check_all(void);
+/* This implements rguard__heap.is_intact(). */
+bool rguard__heap_is_intact(void);
 /* Starts the thread that sweeps the heap, unless this process has it. Returns 0 or -errno. */
 int rguard__sweep_start(void);
 /* Has the sweep make another pass, however little CPU time the program uses. */

@@ -63,7 +63,8 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .pause_sample = rguard__sample_pause,
                                         .grown = rguard__heap_grown,
                                         .mitigate_finely = rguard__heap_mitigate_finely,
-                                        .blame_overrun = rguard__heap_blame_overrun};
+                                        .blame_overrun = rguard__heap_blame_overrun,
+                                        .is_intact = rguard__heap_is_intact};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {

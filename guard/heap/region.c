@@ -152,9 +152,24 @@ bool rguard__is_in_libc(uintptr_t address)
             (uintptr_t)it.dlfo_map_start == getauxval(AT_BASE));
 }
 
+RGUARD__PER_THREAD jmp_buf *rguard__heap_gives_up;
+
+/* The lock's holder may be this thread, or one that a fault has stopped for good. */
+static void lock_or_give_up(pthread_mutex_t *lock)
+{
+    for (unsigned waited_ms = 0; pthread_mutex_trylock(lock) != 0; waited_ms++) {
+        if (waited_ms == 100) {
+            _longjmp(*rguard__heap_gives_up, 1);
+        }
+        (void)nanosleep(&(struct timespec){0, 1000000}, NULL);
+    }
+}
+
 void rguard__heap_lock(pthread_mutex_t *lock)
 {
-    if (!rguard__heap_forking) {
+    if (rguard__heap_gives_up != NULL) {
+        lock_or_give_up(lock);
+    } else if (!rguard__heap_forking) {
         pthread_mutex_lock(lock);
     }
 }

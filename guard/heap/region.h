@@ -5,6 +5,8 @@
 /* The address space, the size classes and the table of callers (region.c). */
 #include "guard/heap/pattern.h"
 
+#include <setjmp.h>
+
 #pragma GCC visibility push(hidden)
 
 /* ---- region.c: address space ----------------------------------------------------------------- */
@@ -52,6 +54,9 @@ RGUARD__HOT size_t rguard__unit_of(const struct rguard__region *r, const void *p
 /* True while this thread is in fork() and holds all of the heap's locks. Other fork handlers may
  * allocate then, so the two functions below do nothing. */
 extern RGUARD__PER_THREAD bool rguard__heap_forking;
+/* While this is not NULL, the thread is in rguard__heap_is_intact(). It jumps there instead of waiting long for
+ * a lock, or of reporting damage. */
+extern RGUARD__PER_THREAD jmp_buf *rguard__heap_gives_up;
 void rguard__heap_lock(pthread_mutex_t *lock);
 void rguard__heap_unlock(pthread_mutex_t *lock);
 

@@ -60,6 +60,19 @@ void rguard__heap_check_all(void)
     rguard__heap_sweeping = false;
 }
 
+bool rguard__heap_is_intact(void)
+{
+    jmp_buf here;
+    if (_setjmp(here) != 0) {
+        rguard__heap_gives_up = NULL;
+        return false;
+    }
+    rguard__heap_gives_up = &here;
+    rguard__heap_verify_all();
+    rguard__heap_gives_up = NULL;
+    return rguard__survived_total(RGUARD_ACCESS_WRITE) == 0;
+}
+
 /* Returns the memory of empty slabs to the system once a second, and waits for @ns. */
 static void pause_for(uint64_t ns)
 {

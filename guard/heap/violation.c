@@ -59,6 +59,9 @@ __attribute__((noreturn)) static void die(struct rguard_violation *v);
 
 void rguard__heap_damaged(const uint8_t *p, uintptr_t caller)
 {
+    if (rguard__heap_gives_up != NULL) {
+        _longjmp(*rguard__heap_gives_up, 1);
+    }
     struct rguard_violation v = {.access = RGUARD_ACCESS_WRITE};
     const struct block b = culprit(&p);
     describe(&v, b.start != NULL && !b.live ? RGUARD_V_USE_AFTER_FREE : RGUARD_V_CANARY, p, b);

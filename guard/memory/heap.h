@@ -65,7 +65,7 @@ struct rguard__heap
     bool thorough;
     /* The heap's struct has this many bytes. In release 0.3 it is 0, and the struct ends after
      * hits(). rguard__heap() adds what an earlier release lacks, as functions that do nothing, except
-     * that forget(), last_hit(), pause_sample() and blame_overrun() stay NULL. */
+     * that forget(), last_hit(), pause_sample(), blame_overrun() and is_intact() stay NULL. */
     uint32_t size;
     /* Sends the heap's findings to @fatal, and starts the thread that sweeps the heap. With NULL
      * the heap reports a finding itself and aborts, as it does at first. Returns 0 or -errno. */
@@ -129,6 +129,9 @@ struct rguard__heap
      * makes @v the finding of that and returns true. It looks at the blocks of this thread's apply, or
      * with @everywhere at all, which takes about as long as check_all(). This is signal-safe. */
     bool (*blame_overrun)(struct rguard_violation *v, bool everywhere);
+    /* Verifies the whole heap for a process that is about to end, and reports nothing. Returns false if it
+     * finds damage, has survived a bad write before, or cannot get a lock within 100 ms. */
+    bool (*is_intact)(void);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

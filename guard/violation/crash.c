@@ -204,7 +204,7 @@ static void put_beside(const struct rguard__crash_file *f, const struct rguard_v
         beside.index = __atomic_load_n(&e->index, __ATOMIC_RELAXED);
         beside.term = __atomic_load_n(&e->term, __ATOMIC_RELAXED);
         put_record(f->path, &beside, RGUARD__CRASH_FAULT | RGUARD__CRASH_BESIDE_ENTRY);
-    } else if (e != NULL && rguard__self()->applying == NULL &&
+    } else if (e != NULL && rguard__self()->in_engine != 0 &&
                __atomic_load_n(&e->snapshot, __ATOMIC_ACQUIRE) != 0) {
         struct rguard_violation loading = *v;
         loading.index = e->snapshot;

@@ -47,7 +47,7 @@ enum rguard__crash_flag {
     RGUARD__CRASH_OPENING = 32,
     /* The process before that one had ended in the same question. */
     RGUARD__CRASH_OPENING_AGAIN = 64,
-    /* The fault came while the owner's engine loaded a snapshot. In the file, the violation has that
+    /* The fault was in a callback of an engine, while the owner's loaded a snapshot. In the file, the violation has that
      * snapshot's index, and its sender in place of a term. */
     RGUARD__CRASH_LOADING = 128,
     /* A load had ended an earlier process too, and none had succeeded since. */
@@ -88,9 +88,9 @@ void rguard__crash_diagnose_with(rguard__diagnoser *diagnose);
 typedef bool rguard__blamer(struct rguard_violation *v, bool everywhere);
 void rguard__fatal_blames_with(rguard__blamer *blame);
 
-/* Has @check verify the whole heap after each later fault outside the engine, as rguard__heap.check_all()
+/* Has @check verify the whole heap after each later fault outside the engine, as rguard__heap.is_intact()
  * does. Without it no crash file gets RGUARD__CRASH_OUTSIDE. */
-void rguard__fatal_checks_with(void (*check)(void));
+void rguard__fatal_checks_with(bool (*check)(void));
 
 /* Sets the path of the program's own crash file; "" means none. The path is copied. */
 void rguard__crash_path(const char *path);

@@ -8,12 +8,12 @@
  *     names       the functions of the backtrace, in the crash files and on standard error
  *     explanation what the finder has to add, such as the message of an exception
  *     report      for a person to read (report.c)
- *     check       the whole heap, if a database may be kept after this fault; damage is a fault of its own
+ *     check       the whole heap, if a database may be kept after this fault
  *     restart     if it is enabled (restart.c); otherwise the caller ends the process
  *
  * A fault during exit() is only reported (exit.h).
  *
- * Invariant: no step allocates or locks, since the fault may have come from inside malloc(). A step
+ * Invariant: no step allocates or waits for a lock, since the fault may have come from inside malloc(). A step
  * may still fault on damaged memory, and then only that step is lost. */
 #include "guard/support/output.h"
 #include "guard/violation/crash.h"
@@ -62,7 +62,7 @@ static void *last_step_user;
 /* rguard__fatal_blames_with() has set this function. */
 static rguard__blamer *blamer;
 /* rguard__fatal_checks_with() has set this function. */
-static void (*checker)(void);
+static bool (*checker)(void);
 
 static void run_step(struct ending *e, enum step step);
 
@@ -114,7 +114,7 @@ void rguard__fatal_blames_with(rguard__blamer *blame)
     __atomic_store_n(&blamer, blame, __ATOMIC_RELEASE);
 }
 
-void rguard__fatal_checks_with(void (*check)(void))
+void rguard__fatal_checks_with(bool (*check)(void))
 {
     __atomic_store_n(&checker, check, __ATOMIC_RELEASE);
 }
@@ -268,12 +268,10 @@ static bool is_outside(const struct ending *e)
            !t->reading && t->in_engine == 0 && t->in_library == 0 && t->window == NULL;
 }
 
-/* The check does not return if it finds damage. */
 static void check_if_outside(const struct ending *e)
 {
-    void (*const check)(void) = __atomic_load_n(&checker, __ATOMIC_ACQUIRE);
-    if (check != NULL && is_outside(e) && rguard__crash_asks_if_outside()) {
-        check();
+    bool (*const check)(void) = __atomic_load_n(&checker, __ATOMIC_ACQUIRE);
+    if (check != NULL && is_outside(e) && rguard__crash_asks_if_outside() && check()) {
         rguard__crash_mark_outside();
     }
 }

@@ -401,6 +401,7 @@ static const struct row
     {RGUARD_END_LOAD_SHORTAGE, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
     {RGUARD_END_NOT_LOADED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
     {RGUARD_END_LOAD_SHORTAGE, cannot_link, processes, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_START_FAILED, cannot_link, processes, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_NOT_LOADED, cannot_link, processes, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_NOT_LOADED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_RECEIVED_NOT_LOADED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},

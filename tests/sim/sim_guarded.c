@@ -230,7 +230,7 @@ void guarded_fault_outside(struct node *n, uint64_t index)
     ap->applying = false;
     n->ends_outside = true;
     const uint32_t flags =
-        index != 0 ? RGUARD__CRASH_FAULT | RGUARD__CRASH_BESIDE_ENTRY : flags_outside_entry(ap);
+        index != 0 ? RGUARD__CRASH_FAULT | RGUARD__CRASH_BESIDE_ENTRY : RGUARD__CRASH_FAULT;
     end_with_record(n, &v, flags | RGUARD__CRASH_OUTSIDE);
 }
 

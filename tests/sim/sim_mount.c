@@ -49,12 +49,13 @@ void node_disk_status(struct node *n, int64_t status)
     n->failed.lack |= status == -EMFILE || status == -ENOMEM;
 }
 
-/* An engine on disk is always writing something, so it notices when a snapshot has filled the disk. */
+/* An engine on disk is always writing something, so it notices when a snapshot has filled the disk. One
+ * that links its files is tried in any case, since it may free space. */
 static int noted(struct rguard_disk *d, int status)
 {
     struct node *n = mount_of(d)->n;
     if (status == -ENOSPC && n->plans == 0 && n->worker != NULL && guarded_saves(n)) {
-        n->remedies.starved_engine |= !n->engine->lacks_space;
+        n->remedies.starved_engine |= !n->engine->lacks_space && !n->engine->setup->immutable;
         n->engine->lacks_space = true;
     }
     node_disk_status(n, status);

@@ -7,7 +7,8 @@
  * the same digest. That is two of three, so both go on, and node 1 answers the proposer.
  * verdict.h has the other outcomes.
  *
- * Invariant: a replica that has reported a failure does not apply that entry in the same run. */
+ * Invariant: a replica that has reported a failure applies that entry in the same run only after it has failed
+ * all its waiting proposers, as a restart would (reject.c, retry.c). */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 

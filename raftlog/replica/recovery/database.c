@@ -75,13 +75,12 @@ void rguard__database_tick(rguard_replica *rep)
 {
     struct rguard_node *node = &rep->node;
     const enum step step = step_of(rep);
-    if (step == NOT_KEPT || step == KEPT ||
-        !rguard__may(node, RGUARD_MAY_BEGIN | RGUARD_MAY_STORE)) {
+    if (step == NOT_KEPT || !rguard__may(node, RGUARD_MAY_BEGIN | RGUARD_MAY_STORE)) {
         return;
     }
     if (rep->apply.durable.kept == 0) {
         rguard__marker_drop(node, RGUARD_MARKER_KEPT); /* The database has been replaced. */
-    } else if (!rep->question.is_ready) {
+    } else if (step == KEPT || !rep->question.is_ready) {
         return;
     } else if (is_untried(step)) {
         (void)rguard__marker_make(node, RGUARD_MARKER_KEPT, step + 1);

@@ -100,7 +100,7 @@ static bool is_spared(rguard_replica *rep)
         asks_for_remedy(rep) ? MAX(r->counts_from, r->round - MIN(r->round, rounds)) : r->round + 1;
     if (r->asked_ms == 0 || now - r->asked_ms >= o->heartbeat_ms / 2) {
         r->asked_ms = now;
-        ask_voters(rep, members, ++r->round | (r->is_ready ? YIELDS : 0));
+        ask_voters(rep, members, ++r->round | (r->is_ready && !rep->full.now ? YIELDS : 0));
     }
     return members->n > 0 && others_are_ready(rep, members, r->counts_from);
 }

@@ -195,15 +195,17 @@ static void load_again(rguard_replica *rep)
 /* A re-sync helps where no fill does: the members may be of release 0.5, or have no confirmed snapshot
  * that this log continues, or the damaged files may fill the disk. It does not help if the engine's load may be
  * wrong, unless a fill cannot even be tried. */
-static void resync_if_unhelped(rguard_replica *rep)
+static void resync_if_unhelped(rguard_replica *rep, uint64_t leader)
 {
     struct rguard_stateless *s = &rep->stateless;
-    const bool has_source = rguard__fill_has_source(rep);
-    const uint64_t patience = has_source ? RESYNC_TIMEOUTS : 1;
-    const bool may_help = rep->blame.mismatch == 0 && rep->fill.failed == 0 &&
-                          (rep->apply.load_refusal == 0 || !has_source || rep->full.file != 0);
-    if (may_help && !s->is_distrustful && s->unhelped_ms >= patience * rep->node.opt.election_ms &&
-        rguard__may_remedy(rep, RGUARD_REMEDY_RESYNC, has_source ? 0 : RGUARD_CANNOT_BE_FILLED)) {
+    const bool is_too_old = !rguard__fill_has_source(rep) &&
+                            rguard__peer_lacks_capability(&rep->peers, leader, RGUARD_CAN_FILL);
+    const uint64_t patience = is_too_old ? 1 : RESYNC_TIMEOUTS;
+    const bool may_help = is_too_old || rep->full.file != 0 ||
+                          (rep->apply.load_refusal == 0 && rep->fill.failed == 0);
+    if (may_help && rep->blame.mismatch == 0 && !s->is_distrustful &&
+        s->unhelped_ms >= patience * rep->node.opt.election_ms &&
+        rguard__may_remedy(rep, RGUARD_REMEDY_RESYNC, is_too_old ? RGUARD_CANNOT_BE_FILLED : 0)) {
         s->unhelped_ms = 0;
         rguard__resync_at_next_start(rep, rguard__others_are_a_majority(rep));
     }
@@ -226,7 +228,7 @@ void rguard__stateless_tick(rguard_replica *rep, uint64_t sender)
     s->paused_ms = is_helped ? 0 : s->paused_ms + o->heartbeat_ms;
     s->unhelped_ms =
         is_helped || leader == 0 || leader == o->id ? 0 : s->unhelped_ms + o->heartbeat_ms;
-    resync_if_unhelped(rep);
+    resync_if_unhelped(rep, leader);
     if (s->paused_ms >= pause_ms(rep) && !rguard__installing(rep->raft) &&
         (s->is_distrustful || !RGUARD_TEST_OFF("load_again"))) {
         load_again(rep);

@@ -120,6 +120,13 @@ void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mism
     (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
 }
 
+/* No offer has that index, so the next process pauses, and complains of nothing. */
+void rguard__blame_shortage(rguard_replica *rep)
+{
+    forget_source(rep);
+    (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, UINT64_MAX);
+}
+
 void rguard__blame_crashed(rguard_replica *rep, uint64_t index, uint64_t sender)
 {
     forget_source(rep);

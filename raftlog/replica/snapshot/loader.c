@@ -167,6 +167,7 @@ __attribute__((noreturn)) static void end_process(rguard_replica *rep, int error
     if (rguard__blames_snapshot(error) || error == RGUARD_EUNSUPPORTED) {
         rguard__blame_unloadable(rep, l->index, has_mismatched);
     } else if (!rguard__arena_padding_gives_way(rep)) {
+        rguard__blame_shortage(rep);
         rguard__node_end(&rep->node, RGUARD_END_LOAD_SHORTAGE);
     }
     rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);

@@ -80,9 +80,9 @@ static void prepare_install(struct put *p)
         p->file.writer = rguard__receiver_take(rep);
     }
     l->sender = rep->apply.guard.entry.sender = rguard__followed(rep->raft);
-    l->is_short =
-        rguard__compaction_tightness(&rep->storage, rguard__snapshot_bytes(p->file.snapshot),
-                                     p->file.writer.links.n > 0, 0) != 0;
+    /* A database counts twice, for its pages. */
+    l->is_short = rguard__disk_space(&rep->storage) < 2 * rguard__snapshot_bytes(p->file.snapshot) +
+                                                          rguard__segment_bytes(&rep->storage);
     p->file.awaits_load = !rguard__may_load(rep) &&
                           !(l->is_short && !lacks_state && rguard__load_needs_space_first(rep));
     p->file.unloadable += p->file.unloadable == 0 && lacks_state;

@@ -69,6 +69,10 @@ static const struct
      "No member has a state to send. Keep every directory, and check the device that holds {dir}. "
      "If "
      "the snapshots stay unreadable, restore a backup."},
+    {"no_state", ALL_ANSWER,
+     "It gets a member's snapshot by itself, if a second member can confirm one. If this lasts, "
+     "add a "
+     "member or make a new cluster. Check the device that holds {dir}."},
     {"tie", ALL_ANSWER,
      "No member is down. If this lasts, fix the engine: its apply() is not deterministic, or its "
      "digest() depends on more than the content. Keep every directory, since any of the states may "

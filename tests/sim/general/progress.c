@@ -550,6 +550,12 @@ static void try_restarts(struct phase *p)
     if (members == NULL || rguard__conf_voters(members) <= 2) {
         waive(p, WAIVER_NO_MAJORITY);
     }
+    /* A new process has to notice a dead link anew, and may be the only one that could lead around it. */
+    FOR_EACH_NODE (n, w) {
+        if (n->lasting.severed != 0 && p->answer != 0 && excused(w, EXCUSE_UNNOTICED_CUT)) {
+            waive(p, WAIVER_NO_HANDOVER);
+        }
+    }
     while (p->answer != 0 && w->task.stage != TASK_NONE && look(p)) {
         struct node *n = w->task.stage == TASK_AWAIT_READY ? world_node(w, w->task.id) : NULL;
         if (n != NULL && !n->caller.is_excused) {
