@@ -9,6 +9,7 @@
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
 
+static void tend_state(rguard_replica *rep);
 static void snapshot_for_failpoint(rguard_replica *rep);
 
 void rguard__tick(rguard_replica *rep, bool at_start)
@@ -67,12 +68,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
         return;
     }
     if (rguard__has_started(&rep->node)) {
-        rep->question.is_ready = rguard_replica_not_ready(rep) == NULL;
-        rep->question.has_served |= rep->question.is_ready;
-        rguard__stateless_tick(rep, rguard__receiver_source(rep));
-        rguard__fill_tick(rep, rguard__receiver_source(rep));
-        rguard__links_verify(rep);
-        rguard__database_tick(rep);
+        tend_state(rep);
     }
     rguard__untried_tick(rep);
     rguard__retry_tick(rep);
@@ -84,6 +80,17 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__snapshot_request_process(rep);
     rguard__schedule_tick(rep);
     rguard__turn_tick(rep);
+}
+
+/* Gets a replica that lacks a state, lags or doubts its database another one, if the cluster allows that. */
+static void tend_state(rguard_replica *rep)
+{
+    rep->question.is_ready = rguard_replica_not_ready(rep) == NULL;
+    rep->question.has_served |= rep->question.is_ready;
+    rguard__stateless_tick(rep, rguard__receiver_source(rep));
+    rguard__fill_tick(rep, rguard__receiver_source(rep));
+    rguard__links_verify(rep);
+    rguard__database_tick(rep);
 }
 
 static void trace_snapshot(void *replica, int status, uint64_t index)

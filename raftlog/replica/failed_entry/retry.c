@@ -29,13 +29,13 @@ static bool is_uncertain(const rguard_replica *rep)
     bool is_in_doubt =
         !rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, b->index), b->index);
     FOR_EACH_PEER (c, &rep->peers) {
-        const struct rguard_entry_report *r =
+        const struct rguard_entry_report *report =
             rguard__entry_report_of(&rep->peers, c->peer, b->index);
-        if (r != NULL && r->state == RGUARD_ENTRY_APPLIED) {
+        if (report != NULL && report->state == RGUARD_ENTRY_APPLIED) {
             return false; /* That member sends its state. */
         }
-        is_in_doubt =
-            is_in_doubt || (r != NULL && r->state == RGUARD_ENTRY_FAILED && !r->never_applied);
+        is_in_doubt = is_in_doubt || (report != NULL && report->state == RGUARD_ENTRY_FAILED &&
+                                      !report->never_applied);
     }
     return is_in_doubt && rguard__rejection_of(&rep->node.rejections, b->index) == NULL;
 }

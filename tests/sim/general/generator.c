@@ -308,7 +308,9 @@ static void draw_second_victim(struct maker *m)
         draw_damage(m);
     }
     const bool has_typo = schedule_has(s, STEP_MISTYPE);
-    if (s->nodes > 2 && one_in(m, has_typo ? 3 : 40)) {
+    if (s->nodes > 2 && one_in(m, has_typo ? 3 : s->nodes == 3 ? 40 : 8)) {
+        s->setup.founding =
+            !has_typo && one_in(m, 2) ? RGUARD_FOUNDING_MAJORITY : s->setup.founding;
         for (unsigned left = has_typo ? 1 : 2; left > 0; left--) {
             const uint64_t id = any_node(m);
             draw_typo(m, id, has_typo ? 1 + below(m, TYPO_OWN_PORT) : TYPO_SHORT_LIST);
@@ -457,7 +459,7 @@ static void draw_full_disk(struct maker *m)
     for (size_t i = m->s->n; i-- > 0;) {
         const struct step x = m->s->steps[i];
         if ((x.kind == STEP_ROT_TABLE || x.kind == STEP_FLIP_VALUE) && x.arg[0] != 0 &&
-            one_in(m, 4)) {
+            one_in(m, m->s->setup.on_disk ? 2 : 4)) {
             put(m, x.at, STEP_FULL, x.arg[0], 1, 0);
         }
     }

@@ -281,10 +281,13 @@ static bool has_all_other_voters(const struct node *n)
     return true;
 }
 
-/* A node that only may have lost the end of its log learns from the other voters that it has not. */
+/* A node that only may have lost the end of its log learns from the other voters that it has not. A
+ * founder whose list was corrected after the others had founded joins as an empty node. */
 static bool needs_majority_to_vote(const struct node *n)
 {
-    return has_lost_data(n) && (n->state == NODE_BROKEN || is_hit(n) || !has_all_other_voters(n));
+    const bool is_empty_again = n->was_mistyped && !n->has_had_vote && n->w->count.elections > 0;
+    return is_empty_again ||
+           (has_lost_data(n) && (n->state == NODE_BROKEN || is_hit(n) || !has_all_other_voters(n)));
 }
 
 /* The others cannot tell that a replica has diverged unless a majority has the right digest. */

@@ -282,6 +282,10 @@ static void recover(struct phase *p)
                            : w->task.stage == TASK_REPLACE ? 2
                                                            : 1 + w->n;
     vtime since = began, from = began, bound = turns * bound_recovery(w, p->follows_faults);
+    /* A call of the engine that was slowed by a fault may outlast that fault. */
+    FOR_EACH_NODE (n, w) {
+        from = node_up(n) ? MAX(from, node_free(n)) : from;
+    }
     for (bool knew_faults = p->follows_faults; look(p); knew_faults = p->follows_faults) {
         bound = p->follows_faults && !knew_faults ? turns * bound_recovery(w, true) : bound;
         /* Without handover messages the operator cannot choose a leader. */
