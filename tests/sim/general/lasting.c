@@ -248,8 +248,10 @@ static bool may_be_torn(const struct node *n)
 static bool is_hit(const struct node *n)
 {
     const struct world *w = n->w;
-    return n->damaged || n->emptied || n->lied || w->damage.n_spoiled > 0 || w->bugs.n > 0 ||
-           schedule_has(w->schedule, STEP_RESYNC) || (w->count.elections > 0 && !n->has_had_vote);
+    /* A founder whose list was corrected may have to join as an empty node. */
+    return n->was_mistyped || n->damaged || n->emptied || n->lied || w->damage.n_spoiled > 0 ||
+           w->bugs.n > 0 || schedule_has(w->schedule, STEP_RESYNC) ||
+           (w->count.elections > 0 && !n->has_had_vote);
 }
 
 /* A node that lacks only a state has lost nothing: its log is what the others need of it, with
@@ -281,13 +283,10 @@ static bool has_all_other_voters(const struct node *n)
     return true;
 }
 
-/* A node that only may have lost the end of its log learns from the other voters that it has not. A
- * founder whose list was corrected after the others had founded joins as an empty node. */
+/* A node that only may have lost the end of its log learns from the other voters that it has not. */
 static bool needs_majority_to_vote(const struct node *n)
 {
-    const bool is_empty_again = n->was_mistyped && !n->has_had_vote && n->w->count.elections > 0;
-    return is_empty_again ||
-           (has_lost_data(n) && (n->state == NODE_BROKEN || is_hit(n) || !has_all_other_voters(n)));
+    return has_lost_data(n) && (n->state == NODE_BROKEN || is_hit(n) || !has_all_other_voters(n));
 }
 
 /* The others cannot tell that a replica has diverged unless a majority has the right digest. */
