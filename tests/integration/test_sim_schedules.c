@@ -82,6 +82,8 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     found("old_build_complains", "one_handover", LIVENESS);
     found("snapshot_starves_engine", "engine_reserve", LIVENESS);
     passes("follower_loads_wrongly");
+    passes("crash_in_load_blames_sender");
+    passes("only_snapshot_is_rejected");
 }
 
 /* A kind that no longer fails must leave the list in general/known.c. */

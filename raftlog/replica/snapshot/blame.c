@@ -80,10 +80,10 @@ void rguard__complaints_forget(rguard_replica *rep)
 
 static void forget_source(rguard_replica *rep)
 {
-    if (rep->blame.source != 0) {
+    if (rguard__marker(&rep->node, RGUARD_MARKER_SOURCE) != 0) {
         rguard__marker_drop(&rep->node, RGUARD_MARKER_SOURCE);
-        rep->blame.source = 0;
     }
+    rep->blame.source = 0;
 }
 
 void rguard__blame_installed(rguard_replica *rep, uint64_t sender)
@@ -262,6 +262,10 @@ void rguard__blame_tick(rguard_replica *rep)
     }
     if (rep->blame.agreed != rep->peers.agreement.agreed) {
         forget_source(rep);
+    }
+    /* The follower's load may have been at fault, and this replica may be unable to make another. */
+    if (!rguard__timeout_runs(&rep->blame.rejection, rguard__now(&rep->node))) {
+        rep->blame.rejected = 0;
     }
     if (rep->question.is_ready) {
         rguard__complaints_forget(rep);

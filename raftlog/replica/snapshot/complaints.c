@@ -14,6 +14,8 @@
 /* Followers that get no notice of the handover campaign within two election timeouts. The leader then
  * waits for this many, because libraft lets a follower keep a long timeout from term to term. */
 #define CAMPAIGN_PAUSE 3u
+/* A snapshot that a follower could not load is kept from all for this many election timeouts. */
+#define REJECTION_TIMEOUTS 20u
 
 /* Returns true if a connected voter other than @follower has a state and all committed entries. */
 static bool has_successor(rguard_replica *rep, uint64_t follower)
@@ -77,6 +79,8 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
                     peer, want->index, is_followers_fault ? ", nor another member's" : "");
         rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
         b->rejected = want->index;
+        rguard__timeout_start(&b->rejection, rguard__now(&rep->node),
+                              (uint64_t)REJECTION_TIMEOUTS * rep->node.opt.election_ms);
         if (!is_followers_fault && ++b->complaints > 1) {
             rguard__let_another_send(rep, peer);
         }

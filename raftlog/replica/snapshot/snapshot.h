@@ -18,6 +18,8 @@ struct rguard_blame
     /* A follower could not load this replica's snapshot at this index; 0 if there is no such
      * one. */
     uint64_t rejected;
+    /* That snapshot is offered again when this has run out, unless another has replaced it. */
+    struct rguard_timeout rejection;
     /* While this runs, the leader does not hand over again for a follower that cannot use its snapshots. */
     struct rguard_timeout handover_pause;
     uint64_t backoff_ms; /* The last pause after a failure was this long. */

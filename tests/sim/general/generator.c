@@ -505,6 +505,19 @@ static void draw_high_load(struct maker *m)
     }
 }
 
+/* A reload goes on in slices only if it has many slow entries to replay. */
+static void draw_long_reload(struct maker *m)
+{
+    struct setup *s = &m->s->setup;
+    if (one_in(m, 48) && !schedule_has(m->s, STEP_BUG)) {
+        s->policy = POLICY_REWIND;
+        s->rolls_back = true;
+        s->apply_us = MAX(s->apply_us, 16 * (unsigned)m->ms);
+        m->s->think_us = (unsigned)(CLIENTS * cost_gap(m->s) / US);
+        sometimes(m, 100, STEP_FINDING, FINDING_IN_QUERY);
+    }
+}
+
 void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 80)};
@@ -528,6 +541,7 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_second_victim(&m);
         draw_shared(&m);
         draw_high_load(&m);
+        draw_long_reload(&m);
     }
     /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
     for (struct step *step = s->steps; step < s->steps + s->n; step++) {

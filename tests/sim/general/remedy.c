@@ -134,14 +134,14 @@ void remedy_process_ends(struct node *n, bool is_outside)
                         n->sharing.strikes == 1 && !n->failed.full;
 }
 
-/* Tells whether the database on the disk of @n would do in place of its snapshots. */
+/* Tells whether the database on the disk of @n has entries beyond its snapshots, so that a kill would keep it. */
 static bool has_usable_database(const struct node *n)
 {
     const char *name;
     uint64_t index = n->engine->state.mark.index;
     for (size_t i = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
         index =
-            strncmp(name, "snapshot-", 9) == 0 && strtoull(name + 9, NULL, 10) > index ? 0 : index;
+            strncmp(name, "snapshot-", 9) == 0 && strtoull(name + 9, NULL, 10) >= index ? 0 : index;
     }
     return index != 0;
 }

@@ -123,7 +123,7 @@ void on_bad_request(struct world *w, struct event *e)
 /* ---- loads ----------------------------------------------------------------------------------- */
 
 /* A snapshot may crash its load twice at once. Each further try comes after a pause that doubles. A sole
- * voter has no other way to a state, and its supervisor tries as often as it likes. */
+ * voter, or a member with RGUARD_REPAIR_OFF, has no other way to a state, and tries as often as it restarts. */
 static void crash_in_load(struct node *n, uint64_t index)
 {
     struct sharing *s = &n->sharing;
@@ -136,7 +136,7 @@ static void crash_in_load(struct node *n, uint64_t index)
          at += MIN(at, LONGEST_PAUSE * w->election)) {
         most++;
     }
-    if (s->crashes > most && !world_is_sole_voter(n)) {
+    if (s->crashes > most && !world_is_sole_voter(n) && !w->schedule->setup.no_repair) {
         world_fail(w, RUN_LIVENESS, "node %u crashes %u times in the load of the snapshot at %llu",
                    (unsigned)n->id, s->crashes, (unsigned long long)index);
     }
