@@ -84,6 +84,8 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     passes("follower_loads_wrongly");
     passes("crash_in_load_blames_sender");
     passes("only_snapshot_is_rejected");
+    passes("damage_reports_stay_own");
+    passes("two_voters_put_off_resync");
 }
 
 /* A kind that no longer fails must leave the list in general/known.c. */

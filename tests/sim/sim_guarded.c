@@ -453,6 +453,8 @@ static int read_value(void *user)
     struct engine *e = op->node->engine;
     if (engine_is_damaged(e, op->key) && !engine_reports_damage(e)) {
         op->node->w->damage.fatal_queries |= 1u << op->key;
+    } else if (engine_is_damaged(e, op->key)) {
+        op->node->remedies.reported_keys |= 1u << op->key;
     }
     return engine_read(e, op->key);
 }

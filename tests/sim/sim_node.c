@@ -318,6 +318,7 @@ void node_boot(struct node *n)
     n->ends_outside = n->remedies.has_state = n->remedies.starved_engine = false;
     bug_boot(n);
     shared_boot(n);
+    lasting_notice_anew(n);
     release_prepare(n);
     sim_disk_watch(n->disk, on_disk_operation, n);
     n->booting = true;

@@ -331,11 +331,12 @@ void damage_met(struct node *n, enum met_by how)
     }
 }
 
+/* A report of damage may count against a query only on the member whose engine has made it. */
 void damage_judge_refusal(struct node *n, unsigned key)
 {
     n->w->alarms++; /* The fault behind the refusal has come to light again. */
-    if ((n->w->damage.fatal_queries >> key & 1) == 0 && has_state(n) &&
-        !engine_is_damaged(n->engine, key)) {
+    if (((n->w->damage.fatal_queries | n->remedies.reported_keys) >> key & 1) == 0 &&
+        has_state(n) && !engine_is_damaged(n->engine, key)) {
         world_fail(n->w, RUN_LIVENESS, "node %u refuses a correct query of an intact value",
                    (unsigned)n->id);
     }

@@ -216,6 +216,8 @@ bool lasting_reconnect(struct node *n);
 /* Returns true if @n is cut off from its leader, which may have got the lead before anybody could know that.
  * @n has waited for it since the time @since. */
 bool lasting_cut_was_unnoticed(const struct node *n, vtime since);
+/* Gives @n the time to notice a dead link, because that link or its process is new. */
+void lasting_notice_anew(struct node *n);
 /* Returns true if @n is a member that is connected to the intact majority, and is fast enough. */
 bool lasting_must_serve(const struct node *n);
 

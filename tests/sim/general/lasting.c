@@ -61,7 +61,7 @@ bool lasting_step(struct world *w, struct node *n, const struct step *s)
         }
     } else if (s->kind == STEP_SEVER && n != NULL && other != NULL && other != n) {
         n->lasting.severed |= 1u << other->id;
-        n->lasting.noticed = w->now + MAX(5000 * MS, 5 * w->election);
+        lasting_notice_anew(n);
         net_path_dies(n, other);
     } else if (s->kind == STEP_LAG && n != NULL) {
         n->lasting.lag = cost_gap(w->schedule) * s->arg[1] / 100;
@@ -182,6 +182,11 @@ bool lasting_reconnect(struct node *n)
     }
     mend_link(n, cut);
     return true;
+}
+
+void lasting_notice_anew(struct node *n)
+{
+    n->lasting.noticed = n->w->now + MAX(5000 * MS, 5 * n->w->election);
 }
 
 /* A handover that was decided at the last moment takes up to an election timeout. */

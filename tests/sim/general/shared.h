@@ -136,6 +136,7 @@ struct remedies
     bool keeps_database; /* The next process has no reason to give that database up. */
     unsigned
         complaints; /* So many leaders have handed over because it could not load their snapshots. */
+    uint32_t reported_keys; /* Its engine has reported damage in the queries of these keys. */
     bool starved_engine; /* A snapshot of its process has taken the last free space of its disk. */
 };
 
