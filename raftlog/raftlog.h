@@ -255,9 +255,9 @@ struct rguard_engine
     /* load() takes the place of restore(), and reads a stream or files instead of one buffer. It
      * replaces the whole state with a snapshot whose checksums have been verified (but see
      * RGUARD_ENGINE_LOAD_UNVERIFIED). For RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. An error,
-     * here or of restore(), means that the snapshot is damaged, unless it names a shortage, such as
-     * -ENOMEM, or a missing feature (docs/guide/snapshots.md). load() may then be called again,
-     * with an older snapshot or the empty state.
+     * here or of restore(), refuses that snapshot, unless it names a shortage, such as -ENOMEM, or a
+     * missing feature (docs/guide/snapshots.md). load() may then be called again, with an older
+     * snapshot or the empty state, and later with the same one.
      *
      * load_begin() and load_end() are optional. load_begin() comes first, and may refuse the
      * snapshot with an error. Nothing has changed then: a leader offers it again, and a start or a
