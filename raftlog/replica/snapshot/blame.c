@@ -239,11 +239,12 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
 /* ---- the tick -------------------------------------------------------------------------------- */
 
 /* Reloads the state, and gives up no snapshot for a suspicion. If the newest holds the damage too, its load
- * mismatches, or the peers find that this replica has diverged. */
+ * mismatches. Older defaults would serve that state, so they begin at the oldest. */
 static void reload(rguard_replica *rep)
 {
     struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
     rep->blame.reload_due = false;
+    rep->recovery.from_oldest |= !rguard__does(&rep->node, RGUARD_REFUSES_WRONG_LOAD);
     rguard__contain_damage(rep, &v);
 }
 
