@@ -60,6 +60,9 @@ void rguard__loop_step_end(rguard_replica *rep)
     RGUARD_ASSERT(rep->loop.depth > 0);
     if (rep->loop.depth == 1 && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
         process_pending_work(rep);
+        if (rep->stall.is_needed) {
+            rguard__stall_review(rep); /* A successor counts at once, and not from the next tick. */
+        }
 #ifdef RGUARD_TESTING
         rguard__check_invariants(rep);
 #endif

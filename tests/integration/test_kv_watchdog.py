@@ -182,12 +182,12 @@ class Notices(Cluster):
 
     def test_ten_thousand_with_tls(self):
         run("rguard-kv keygen key")
-        leader, follower, absent = self.cluster("--key-file key --watch 700", off="path_lost")
+        leader, follower, absent = self.cluster("--key-file key --watch 700", off="path_lost,spared")
         notice = self.overhear(leader, follower, absent)
         self.flood(leader, follower, self.spoilt(notice, 8000) + [notice] * 2000)
 
     def test_ten_thousand_in_plain_text(self):
-        leader, follower, absent = self.cluster("--watch 700", off="path_lost")
+        leader, follower, absent = self.cluster("--watch 700", off="path_lost,spared")
         notice = self.overhear(leader, follower, absent)
         self.flood(leader, follower, self.spoilt(notice, 8000))
         with socket.socket(type=socket.SOCK_DGRAM) as mouth:
