@@ -223,6 +223,10 @@ int rguard__restart_enable(void)
 
 void rguard__restart_disable(void)
 {
+    /* A status other than that of a failure must survive a fault that comes after the replica has closed. */
+    if (__atomic_load_n(&ending_status, __ATOMIC_ACQUIRE) > EXIT_FAILURE) {
+        return;
+    }
     if (__atomic_sub_fetch(&enabled, 1, __ATOMIC_ACQ_REL) == 0) {
         rguard__restart_free_descriptor();
     }

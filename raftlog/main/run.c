@@ -109,6 +109,9 @@ static void on_wake(uv_async_t *wake)
 static void on_removed(void *user)
 {
     (void)user;
+    /* The guard outlasts the replica, so that a fault in the program's last hooks keeps the status. */
+    struct rguard_guard_options as_it_is = {.size = sizeof as_it_is, .keep_signals = true};
+    (void)rguard_guard_init(&as_it_is);
     ask_to_end(EXIT_REMOVED, "removed from the cluster", "closing");
 }
 

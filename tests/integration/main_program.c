@@ -164,6 +164,7 @@ static void on_stop(void *user)
                      &(socklen_t){sizeof(int)});
     say(listens ? "stop, but still listening" : "stop");
     if (is("aborts")) {
+        usleep(300000); /* The replica closes meanwhile. */
         abort();
     }
 }
