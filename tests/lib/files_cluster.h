@@ -45,11 +45,33 @@ static struct
     uint64_t sent, listed; /* So many bytes of data, and of lists, have been sent. */
     uint64_t most;         /* Nothing is sent once @sent and @listed together have reached this. */
     unsigned parts, loses; /* Of all chunks, each one with a multiple of this number is lost. */
+    /* These bytes of the snapshot at @index were the last to be sent without a gap. */
+    struct
+    {
+        uint64_t index, from, to;
+    } run;
 } t;
 
 static inline rguard_replica *rep(unsigned i)
 {
     return t.members[0][i].rep;
+}
+
+/* Returns how many of the @len bytes at the offset @at of the snapshot at @index count as sent. A
+ * follower answers each offer with the offset that it has reached. If an offer and a request for more
+ * cross, the leader repeats chunks that are on their way, and those count once. */
+static inline uint64_t new_bytes(uint64_t index, uint64_t at, uint64_t len)
+{
+    const uint64_t end = at + len, sent_to = t.run.to;
+    if (t.groups > 1 || index != t.run.index || at < t.run.from || at > sent_to ||
+        sent_to - at > RGUARD_WINDOW_CHUNKS * t.chunk) {
+        t.run.index = index;
+        t.run.from = at;
+        t.run.to = end;
+        return len;
+    }
+    t.run.to = end > sent_to ? end : sent_to;
+    return t.run.to - sent_to;
 }
 
 static inline int watch_send(struct rguard_channel *ch, uint64_t peer, uint16_t type,
@@ -64,7 +86,7 @@ static inline int watch_send(struct rguard_channel *ch, uint64_t peer, uint16_t 
             return 0;
         }
         *(rguard__get64(head + 32) < rguard__get64(head + 8) ? &t.sent : &t.listed) +=
-            iov[1].iov_len;
+            new_bytes(rguard__get64(head), rguard__get64(head + 32), iov[1].iov_len);
     }
     return real->send(ch, peer, type, iov, n, sent, user);
 }
