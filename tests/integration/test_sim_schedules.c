@@ -125,7 +125,9 @@ static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
     passes("blocked_log_leaves_room");
     passes("slow_leader_stays");
     passes("dead_link_is_unnoticed");
-    /* These three rest on a stated limit. */
+    /* These four rest on a stated limit. */
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/short_disk_loads_wrongly.sched --refuse damaged_source");
     expect(LIVENESS, "",
            "--schedule tests/sim/schedules/dead_link_is_unnoticed.sched --seeds 40 --refuse "
            "unnoticed_cut");

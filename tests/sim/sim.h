@@ -274,6 +274,8 @@ struct node
     vtime filled_at;    /* That transfer began at this time. */
     /* It has lost its snapshots in this boot, and has not run without a repair since; or this is 0. */
     uint32_t lost_snapshots_in;
+    /* This boot has followed the failed load of a member's snapshot; or this is 0. */
+    uint32_t refused_in;
     bool lied;          /* The disk may have lost durable data without leaving a trace. */
     unsigned lies;      /* This counts the disk's silent faults. An ignored sync counts as two. */
     bool unlinked;      /* A segment has been deleted under the present process. */

@@ -21,6 +21,7 @@
     X(LATENT_DAMAGE, "latent_damage", "concepts/guarantees.md#damaged-memory")               \
     X(UNJUDGED_RESULT, "unjudged_result", "concepts/guarantees.md#wrong-results")            \
     X(FORCED_REJECTION, "forced_rejection", "concepts/guarantees.md#operators-and-upgrades") \
+    X(DAMAGED_SOURCE, "damaged_source", "concepts/guarantees.md#what-needs-an-operator")     \
     X(MAYBE_APPLIED, "maybe_applied", "concepts/guarantees.md#what-needs-an-operator")       \
     X(POISONED, "poisoned", "concepts/guarantees.md#what-needs-an-operator")                 \
     X(LOST_WRITE, "lost_write", "concepts/guarantees.md#lost-disk-writes")                   \

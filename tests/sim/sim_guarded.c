@@ -264,6 +264,9 @@ static void note_repair(struct node *n, const struct guarded *g, int rv)
     struct world *w = n->w;
     /* A disk that fails the second try too cannot be told from a damaged one. */
     n->damaged = n->damaged || g->failed_opens > 1;
+    if (rv == 0 && rguard__marker(&g->rep->node, RGUARD_MARKER_REFUSED) != 0) {
+        n->refused_in = n->boot;
+    }
     /* On a small disk, an engine on disk gives its own snapshots up for the load of the leader's, which
      * may have the victim's damage. */
     if (rv == 0 && node_is_repairing(n) && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT &&

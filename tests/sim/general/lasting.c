@@ -346,6 +346,17 @@ bool lasting_can_spare(const struct node *n)
     return members != NULL && rguard__is_majority(members, others);
 }
 
+/* Tells whether @n needs a snapshot, and is cut off from each peer whose snapshots no step has damaged. */
+static bool reaches_only_victims(const struct node *n)
+{
+    bool only = n->refused_in == n->boot, is_cut = false;
+    for (const struct node *x = n->w->nodes; only && x < n->w->nodes + n->w->n; x++) {
+        is_cut = is_cut || lasting_are_severed(n, x);
+        only = x == n || lasting_are_severed(n, x) || x->victim.extent == DAMAGE_MAY_BE_IN_SNAPSHOT;
+    }
+    return only && is_cut;
+}
+
 bool lasting_must_serve(const struct node *n)
 {
     const struct raft_configuration *members = world_members(n->w);
@@ -360,5 +371,5 @@ bool lasting_must_serve(const struct node *n)
             return false;
         }
     }
-    return true;
+    return !(reaches_only_victims(n) && excused(n->w, EXCUSE_DAMAGED_SOURCE));
 }
