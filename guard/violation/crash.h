@@ -122,7 +122,8 @@ void rguard__fatal_ends_with(rguard_violation_hook hook, void *user);
 
 /* Returns the flags for a fault in the apply of the entry @e. */
 uint32_t rguard__crash_flags_in(const struct rguard__entry *e);
-/* Returns the flags for a fault while the owner of @e loads a snapshot. */
+/* Returns the RGUARD__CRASH_* flags that record a crash in the load of a snapshot. @e tells whether
+ * that load has crashed before. */
 uint32_t rguard__crash_flags_loading(const struct rguard__entry *e);
 /* Writes the fatal violation @v to all crash files. @is_fault stands for RGUARD__CRASH_FAULT. */
 void rguard__crash_write(const struct rguard_violation *v, bool is_fault);

@@ -37,7 +37,9 @@ struct rguard_recovery
  * the process if @may_restart and the policy say so. It then acts on the record that the last image
  * has left, and sleeps if restarts have followed each other closely. */
 int rguard__expect_faults(rguard_replica *rep, bool may_restart, char *errmsg, size_t cap);
-/* Acts on the record @crash of the last run, and removes its file. Returns 0, or the disk's error if the doubt about a durable state is not stored. */
+/* Decides what follows from the @crash that ended the previous process, and removes the file that
+ * recorded it. Returns 0, or the disk's error if the engine's database has to be marked for a rebuild
+ * and cannot be. */
 int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *crash);
 /* Reads the record of an entry that has failed in an earlier run. If that run has ended to get a
  * clean state for an entry that keeps failing, this one does not try the entry. */

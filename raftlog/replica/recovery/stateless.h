@@ -41,7 +41,7 @@ struct rguard_stateless
     /* No member has offered a snapshot for this many ms since the last own load, and for this many in all
      * while this replica followed a leader. */
     uint64_t paused_ms, unhelped_ms;
-    /* True once the own snapshots have had a further round. */
+    /* No peer has sent a state, so this replica has begun to load its own snapshots a second time. */
     bool is_repeated;
     /* After the engine's second report of damage, the state has served without a break since this time (ms). */
     uint64_t served_ms;

@@ -109,7 +109,7 @@ struct image
     uint64_t query; /* That image ends in the query with this fingerprint, or 0. */
 };
 
-/* This is the guarded heap of whichever node is running. */
+/* This stands in for the guarded heap, and answers for the simulated node whose step is running. */
 extern const struct rguard__heap heap_model;
 
 /* Lets the library find the heap of whichever node of @w is running. */
