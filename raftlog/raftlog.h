@@ -459,7 +459,12 @@ struct rguard_peer
  *       soon as a majority is ready without this member.
  *     - The log and the snapshots leave free space to an engine with durable(). That is an eighth
  *       of the state's size, at least 1 MiB and at most 64 MiB. So a nearly full disk refuses
- *       writes sooner. */
+ *       writes sooner.
+ *     - With the guarded heap, a command that keeps crashing is rejected by default. See
+ *       RGUARD_REPEAT_DEFAULT. Older defaults block the replica.
+ *     - A member holds its queries back while deadly ones keep another voter down. That begins
+ *       once different queries have ended two processes within a minute. It lasts until the cluster
+ *       can spare the member or that voter is back, and for at most 60 election timeouts. */
 #define RGUARD_DEFAULTS_0_7 700
 
 /* This is the highest options.priority. */
@@ -674,12 +679,14 @@ enum rguard_policy {
  * replica does then (docs/concepts/repeating-bugs.md). */
 enum rguard_on_repeat {
     /* This stands for RGUARD_REPEAT_TOLERATE with the guarded heap, and else for
-     * RGUARD_REPEAT_STOP. */
+     * RGUARD_REPEAT_STOP. With the heap and RGUARD_DEFAULTS_0_7, an entry that fails by a crash or a
+     * memory error inside apply() is treated as with RGUARD_REPEAT_REJECT. An error that apply()
+     * returns and a timeout still block, and so does the eleventh such command in a row. */
     RGUARD_REPEAT_DEFAULT = 0,
     /* The replica is poisoned: it applies nothing more, and falls silent with its log intact. */
     RGUARD_REPEAT_STOP = 1,
-    /* An overrun, an underrun, a use after free or a double free is made harmless by a mitigation,
-     * such as padding, and the entry is applied again. The result counts once a majority has the
+    /* An overrun, an underrun, a use after free or a double free is kept from other memory by a
+     * mitigation, such as padding, and the entry is applied again. The result counts once a majority has the
      * same digest. After any other failure the replica is blocked: it votes and replicates, but
      * applies nothing until it gets the state of a member that has applied the entry, or until
      * rguard_reject() is called. */
@@ -844,7 +851,7 @@ struct rguard_replica_info
     uint64_t blocked_index;
     /* This many entries have been applied as nothing, because the cluster has rejected them. */
     uint64_t rejected;
-    /* This many mitigations are in force, and they have made this many memory errors harmless. */
+    /* This many mitigations are in force, and they have absorbed this many memory errors. */
     uint64_t mitigations, tolerated;
     /* This static word sums the replica up, as rguard-status does: "up", or else its recovery state,
      * its standing, "starting", "closing", "full", "stalled", "receiving", "wrong_load", "loading",
@@ -937,7 +944,8 @@ RGUARD_API int rguard_replica_read(rguard_replica *rep, int (*body)(void *user),
  * it ends a member's process, all members of that build refuse those bytes for 60 election timeouts.
  * So a client that tries the next member does not end that one too.
  *
- * Errors:  RGUARD_EREFUSED for such a query; otherwise those of rguard_replica_read().
+ * Errors:  RGUARD_EREFUSED for such a query; RGUARD_ESTATE while the member holds its queries back
+ *          (RGUARD_DEFAULTS_0_7), so try again later; otherwise those of rguard_replica_read().
  * Thread:  the loop's.
  * Cost:    that of rguard_replica_read(), and a checksum of the query. */
 RGUARD_API int rguard_replica_query(rguard_replica *rep, const void *query, size_t len,

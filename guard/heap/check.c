@@ -15,6 +15,8 @@
 /* The list of an apply's blocks keeps its memory for up to this many. */
 #define KEPT_NOTED ((size_t)64 << 10)
 #define RANGES     64u
+/* Behind a slot of at most this size, the gap of the next slot is verified too. */
+#define TINY_SLOT 64u
 /* The checks of written pages may take one part in so many of the time, and so many ns in a row. */
 #define SCAN_SHARE    16u
 #define SCAN_BURST_NS UINT64_C(250000000)
@@ -85,6 +87,23 @@ static void verify_block(const uint8_t *p, bool has_tag)
     }
 }
 
+/* An index that is too large by a few may skip all of a tiny block's canary. Its damage has to be found in
+ * the guilty entry, before the other members apply that too. */
+RGUARD__HOT void verify_next_gap(const uint8_t *start)
+{
+    const struct rguard__region *r = &rguard__slab_region;
+    if (!rguard__region_has(r, start)) {
+        return;
+    }
+    const size_t size =
+        rguard__size_classes[RGUARD__LOAD(r->layout[rguard__unit_of(r, start)])].size;
+    const uint8_t *const gap = start + 2 * size - RGUARD__GAP;
+    if (size <= TINY_SLOT && (uintptr_t)start % RGUARD__UNIT + 2 * size <= RGUARD__UNIT &&
+        RGUARD__UNLIKELY(rguard__word_damage(gap) != 0) && !RGUARD__HEAP_OFF(next_gap)) {
+        rguard__slab_verify(gap, gap + 1, 0);
+    }
+}
+
 static void verify_noted(const struct rguard__cache *c)
 {
     const size_t n = rguard__min(c->n_noted, c->most_noted);
@@ -94,6 +113,7 @@ static void verify_noted(const struct rguard__cache *c)
         if (tag == NULL || (RGUARD__LOAD(*tag) & RGUARD__TAG_LIVE) != 0) {
             verify_block(c->noted[i].start, tag != NULL);
         }
+        verify_next_gap(c->noted[i].start);
     }
 }
 

@@ -313,6 +313,7 @@ struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t co
     s->start = (uint8_t *)((uintptr_t)((keeps_guard ? s->end : s->base + bytes) - len) & -align);
     s->len = len;
     s->context = (uint16_t)context;
+    s->trap = RGUARD__TRAP_NONE;
     if (!keeps_guard) {
         uint8_t *const end = (uint8_t *)rguard__page_align((uintptr_t)s->start + len);
         if (s->end > end) {
@@ -358,13 +359,16 @@ static void lock_block(const struct rguard__span *s, uintptr_t caller)
 }
 
 /* A block that keeps growing moves only when it has outgrown its span, so the copying takes linear time. */
-bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller)
+bool rguard__guarded_fits(const struct rguard__span *s, size_t len)
 {
     const size_t size = (size_t)1 << s->order;
-    if (rguard__heap_settings.thorough || len <= RGUARD__SMALL_MAX || s->len <= RGUARD__SMALL_MAX ||
-        len < size / 8 || len > size - rguard__page - (size_t)(s->start - s->base)) {
-        return false;
-    }
+    return !rguard__heap_settings.thorough && len > RGUARD__SMALL_MAX &&
+           s->len > RGUARD__SMALL_MAX && len >= size / 8 &&
+           len <= size - rguard__page - (size_t)(s->start - s->base);
+}
+
+bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller)
+{
     lock_block(s, caller);
     uint8_t *const old_end = s->end, *const end =
                                          (uint8_t *)rguard__page_align((uintptr_t)s->start + len);

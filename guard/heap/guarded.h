@@ -42,6 +42,8 @@ struct rguard__span
     uint8_t serial;
     /* This rises whenever pages of the span become accessible. */
     uint16_t openings;
+    /* This is an enum rguard__span_trap (trap.h). */
+    uint8_t trap;
     /* The span begins at `base`. Its guard page lies at `end`, which is NULL in a new span. */
     uint8_t *base, *end;
     /* This is the next span among those held back after free(), or the unused ones of one size. */
@@ -77,7 +79,9 @@ struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t co
 struct rguard__span *rguard__guarded_block(const void *p, const char *what, uintptr_t caller);
 /* Verifies the block of @s and puts it into quarantine. */
 void rguard__guarded_free(struct rguard__span *s, uint32_t site, uintptr_t caller);
-/* Changes the length of the block of @s without moving it. Returns false if it has to move. */
+/* Returns true if the block of @s may get the length @len without moving. */
+bool rguard__guarded_fits(const struct rguard__span *s, size_t len);
+/* Gives the block of @s a length for which its span has room. Returns false if the kernel refuses. */
 bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller);
 /* Makes the freed block and the guard page of the span @s accessible, so that a bad access can go
  * ahead. Returns false if the block has lost its contents, or the kernel refuses. */

@@ -24,8 +24,10 @@
  *     fortified.c             the further functions that _FORTIFY_SOURCE makes a program call
  *     init.c                  RGUARD_HEAP, fork, sanitizers, and the interface for a replica
  *     check.c, sweep.c        the checks after an apply, and those of the whole heap
- *     mitigate.[ch]           blocks that are padded or held back, so that a known bug does no harm
+ *     mitigate.[ch]           blocks that are padded or held back, so that a known bug spares the others
  *     grow.[ch]               older blocks, which grow into their gaps instead
+ *     room.h                  blocks that realloc() need not move
+ *     trap.[ch], deep.[ch]    what tells more of a bug: padding that faults, and deep stacks
  *     cache.[ch]              each thread's free slots, which delay their reuse
  *     slabs.[ch]              the slabs that all threads share
  *     path.[ch]               the call paths that allocate and free, which a report shows
@@ -42,9 +44,11 @@
  *     pattern.[ch]            the comparison with the pattern, the checksum, and zeroing
  *     base.h                  the settings, and the way to the functions that the heap wraps */
 #include "guard/heap/cache.h"
+#include "guard/heap/deep.h"
 #include "guard/heap/guarded.h"
 #include "guard/heap/mitigate.h"
 #include "guard/heap/shadow.h"
+#include "guard/heap/trap.h"
 #include "guard/heap/violation.h"
 
 #pragma GCC visibility push(hidden)
@@ -70,10 +74,13 @@ RGUARD__HOT size_t rguard__room_at(const void *p)
 
 /* ---- malloc.c, bad_alloc.c ------------------------------------------------------------------- */
 
-/* These two allocate and free a block without regard to mitigations. @align is a power of two, and @caller has the frame @f. */
+/* These three allocate, free and resize a block without regard to mitigations. @align is a power of two, and
+ * @caller has the frame @f. The last never moves the block, which must once have been as long. It returns
+ * false if the kernel refuses. */
 void *rguard__block_alloc(size_t len, size_t align, bool grows, struct rguard__frame f,
                           uintptr_t caller);
 void rguard__block_free(void *p, const char *what, uintptr_t caller);
+bool rguard__block_resize(uint8_t *p, size_t len, uintptr_t caller);
 
 /* Calls the C++ library's new handler. If there is none, it throws std::bad_alloc for @caller. */
 void rguard__new_failed(uintptr_t caller);

@@ -38,6 +38,7 @@ static void leave_preload(void);
 static int attach(rguard__heap_fatal fatal);
 static void configure(const struct rguard__heap_user *user);
 static void read_stats(struct rguard__heap_stats *out);
+static void use_room(bool uses);
 
 static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .size = sizeof interface,
@@ -64,7 +65,11 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .grown = rguard__heap_grown,
                                         .mitigate_finely = rguard__heap_mitigate_finely,
                                         .blame_overrun = rguard__heap_blame_overrun,
-                                        .is_intact = rguard__heap_is_intact};
+                                        .is_intact = rguard__heap_is_intact,
+                                        .record_stacks = rguard__heap_record_stacks,
+                                        .set_traps = rguard__heap_set_traps,
+                                        .trapped = rguard__heap_trapped,
+                                        .use_room = use_room};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {
@@ -80,6 +85,8 @@ static int attach(rguard__heap_fatal fatal)
     }
     rguard__heap_mitigate(0, 0);
     rguard__heap_record_callers(0, 0);
+    rguard__heap_set_traps(0, 0);
+    use_room(false);
     RGUARD__STORE(rguard__heap_stamp, NULL);
     RGUARD__STORE(rguard__heap_settings.stops, is_told_to_stop);
     return 0;
@@ -98,6 +105,11 @@ static void configure(const struct rguard__heap_user *user)
     if (user->has_arenas) {
         RGUARD__STORE(rguard__heap_settings.has_arenas, true);
     }
+}
+
+static void use_room(bool uses)
+{
+    RGUARD__STORE(rguard__heap_settings.uses_room, uses);
 }
 
 static void read_stats(struct rguard__heap_stats *out)
@@ -269,6 +281,8 @@ static void read_test_switches(void)
     rguard__heap_settings.off.updates = RGUARD_TEST_OFF("heap_updates");
     rguard__heap_settings.off.grows = RGUARD_TEST_OFF("heap_grows");
     rguard__heap_settings.off.blames = RGUARD_TEST_OFF("heap_blames");
+    rguard__heap_settings.off.traps = RGUARD_TEST_OFF("heap_traps");
+    rguard__heap_settings.off.next_gap = RGUARD_TEST_OFF("heap_next_gap");
 }
 
 /* ---- sanitizers and other allocators --------------------------------------------------------- */

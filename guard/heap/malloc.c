@@ -329,7 +329,9 @@ __attribute__((noinline)) static void release_guarded(void *p, const char *what,
 {
     const int saved_errno = errno;
     struct rguard__span *s = rguard__guarded_block(p, what, caller);
-    if (rguard__heap_settings.thorough && ((s->allocated[0] ^ caller) & RGUARD__FAMILY) != 0) {
+    const uintptr_t family =
+        (caller & RGUARD__FAMILY) != RGUARD__BY_MOVE ? caller & RGUARD__FAMILY : 0;
+    if (rguard__heap_settings.thorough && (s->allocated[0] & RGUARD__FAMILY) != family) {
         rguard__heap_bad_free(p, what, caller);
     }
     rguard__guarded_free(s, site, caller);
@@ -410,6 +412,34 @@ RGUARD_API int malloc_trim(size_t pad)
 
 /* ---- resizing -------------------------------------------------------------------------------- */
 
+RGUARD__HOT void resize_slot(struct rguard__heap_slot slot, uint32_t class_, size_t len,
+                             uintptr_t caller)
+{
+    uint8_t *const p = slot.start;
+    const size_t old_len = rguard__tag_len(*slot.tag, class_);
+    verify_edges(p, old_len, class_, caller);
+    const uint32_t size = rguard__size_classes[class_].size;
+    const uint64_t tag = (*slot.tag & ~RGUARD__TAG_SLACK) | (size - len);
+    begin_writing(slot.tag, tag);
+    if (len > old_len) {
+        rguard__libc_set(p + old_len, 0, len - old_len, SIZE_MAX);
+    }
+    write_pattern(p, len, size);
+    rguard__shadow_slot(p, len, size);
+    RGUARD__STORE(*slot.tag, tag);
+}
+
+bool rguard__block_resize(uint8_t *p, size_t len, uintptr_t caller)
+{
+    struct rguard__heap_slot slot;
+    if (!rguard__region_has(&rguard__slab_region, p)) {
+        return rguard__guarded_resize(rguard__span_at(p), len, caller);
+    }
+    const uint32_t class_ = live_slot(p, &slot, "realloc", caller);
+    resize_slot(slot, class_, len, caller);
+    return true;
+}
+
 /* Changes the length of the block at @p if its slot or span allows it. Otherwise it returns false,
  * with the block's length in *@old_len. */
 static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t caller)
@@ -418,7 +448,7 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
     if (!rguard__region_has(&rguard__slab_region, p)) {
         struct rguard__span *s = rguard__guarded_block(p, "realloc", caller);
         *old_len = s->len;
-        return rguard__guarded_resize(s, len, caller);
+        return rguard__guarded_fits(s, len) && rguard__guarded_resize(s, len, caller);
     }
     const uint32_t class_ = live_slot(p, &slot, "realloc", caller);
     *old_len = rguard__tag_len(*slot.tag, class_);
@@ -426,21 +456,12 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
         rguard__heap_settings.thorough) {
         return false;
     }
-    verify_edges(p, *old_len, class_, caller);
-    const uint32_t size = rguard__size_classes[class_].size;
-    const uint64_t tag = (*slot.tag & ~RGUARD__TAG_SLACK) | (size - len);
-    begin_writing(slot.tag, tag);
-    if (len > *old_len) {
-        rguard__libc_set(p + *old_len, 0, len - *old_len, SIZE_MAX);
-    }
-    write_pattern(p, len, size);
-    rguard__shadow_slot(p, len, size);
-    RGUARD__STORE(*slot.tag, tag);
+    resize_slot(slot, class_, len, caller);
     return true;
 }
 
 /* As in glibc, a length of 0 frees the block. The C library builds reallocarray() on this. A block
- * that has a mitigation, or may get one, always moves, and keeps the mitigation. If it grows, it
+ * that has a mitigation, or may get one, moves unless it has room, and keeps the mitigation. If it grows, it
  * also keeps what an overrun has written into its padding, as a block that grows in place would.
  * A block that has grown into its gap counts as padded, so it gets real padding now. */
 RGUARD_API void *realloc(void *p, size_t len)
@@ -450,13 +471,15 @@ RGUARD_API void *realloc(void *p, size_t len)
     const bool has_rules = mitigates();
     const uint16_t flags = has_rules ? rguard__mitigated_len(p, &old_len) : 0;
     const size_t grown = has_rules ? rguard__grown_room(p) : 0;
-    const uint16_t inherited = rguard__flags_join(flags, grown != 0);
+    uint16_t inherited = 0;
     const bool moves = has_rules && (grown != 0 || rguard__flags_for(len, caller) != 0);
-    if (p != NULL && len > 0 && flags == 0 &&
-        resize_in_place(p, moves ? SIZE_MAX : len, &old_len, caller)) {
+    if (p != NULL && len > 0 &&
+        (flags != 0 ? rguard__mitigated_resize(p, len, &inherited, caller)
+                    : resize_in_place(p, moves ? SIZE_MAX : len, &old_len, caller))) {
         rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = p});
         return p;
     }
+    inherited = rguard__flags_join(inherited, grown != 0);
     void *moved = NULL;
     if (p == NULL || len > 0) {
         moved = has_rules && (inherited != 0 || rguard__may_mitigate(len, caller))
@@ -469,7 +492,7 @@ RGUARD_API void *realloc(void *p, size_t len)
         rguard__copy_onto_zeros(moved, p, rguard__min(len, kept));
     }
     if (moved != NULL || len == 0) {
-        release(p, "realloc", caller);
+        release(p, "realloc", moved != NULL ? caller | RGUARD__BY_MOVE : caller);
     }
     return moved;
 }

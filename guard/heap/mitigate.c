@@ -8,6 +8,7 @@
  *
  * Invariant: those two marks, the queue and the counters change only under the lock, and a block is
  * marked as counted before it is freed. So whoever holds the lock may read an uncounted block. */
+#include "guard/heap/room.h"
 #include "guard/heap/sample.h"
 
 /* A block that needs padding gets it while the padding of all blocks stays within the budget in the
@@ -18,6 +19,8 @@
 /* After each apply, this many of the blocks that were held before it are searched for writes. */
 #define NEWEST 2u
 #define QUEUE  (RGUARD__HOLD_BLOCKS + 1)
+/* These flags cost memory, so scopes and budgets limit them. */
+#define COSTLY ((unsigned)RGUARD__PADDED | RGUARD__ROOM)
 
 /* This describes a live block, with its padding. */
 struct block
@@ -28,7 +31,7 @@ struct block
     uint16_t flags;
     uint64_t *tag;
     /* This is the block's span, or NULL if it lies in a slab. */
-    const struct rguard__span *span;
+    struct rguard__span *span;
 };
 
 bool rguard__heap_mitigates;
@@ -37,7 +40,7 @@ static struct rguard__scope scopes[RGUARD__RULES];
 /* The blocks of this site and size class remember their callers, without any rule. */
 static uintptr_t recorded_site;
 static unsigned recorded_size;
-/* True once there has been a rule, so that any block may have flags. */
+/* True once there has been a rule or a trap, so that any block may have flags. */
 static bool has_had_rules;
 static pthread_mutex_t lock;
 static uint64_t hits[RGUARD__ERRORS];
@@ -123,6 +126,15 @@ void rguard__heap_record_callers(uintptr_t site, uint64_t len)
     rguard__heap_unlock(&lock);
 }
 
+void rguard__heap_set_traps(uint64_t len, unsigned n)
+{
+    rguard__heap_lock(&lock);
+    rguard__traps_arm(len, n);
+    has_had_rules = has_had_rules || n > 0;
+    RGUARD__STORE(rguard__heap_mitigates, has_had_rules || recorded_site != 0);
+    rguard__heap_unlock(&lock);
+}
+
 uint64_t rguard__heap_over_budget(void)
 {
     return RGUARD__LOAD(rguard__n_over_budget);
@@ -169,6 +181,11 @@ static bool find_given(const void *p, struct block *b)
     return find(p, b) && p == b->start + rguard__padding_before(b->flags);
 }
 
+static bool has_trap(const struct block *b)
+{
+    return b->span != NULL && RGUARD__LOAD(b->span->trap) != RGUARD__TRAP_NONE;
+}
+
 /* Sets the marks RGUARD__IS_HELD and RGUARD__IS_COUNTED of @b as in @marks. */
 static void mark(struct block *b, unsigned marks)
 {
@@ -180,18 +197,24 @@ static void mark(struct block *b, unsigned marks)
 
 /* ---- allocating ------------------------------------------------------------------------------ */
 
+/* Room takes no memory beyond the page in which the block ends. */
+static size_t cost_of(unsigned flags)
+{
+    return rguard__padding(flags) + ((flags & RGUARD__ROOM) != 0 ? RGUARD__LEAST_ROOM : 0);
+}
+
 static bool is_affordable(unsigned flags, size_t bound)
 {
     const struct rguard__cache *c = rguard__cache;
-    return RGUARD__LOAD(padding) + rguard__padding(flags) <=
+    return RGUARD__LOAD(padding) + cost_of(flags) <=
            bound + (c != NULL && c->applying ? bound / 4 : 0);
 }
 
 /* Adds a block with @flags to the counts of padding, or with a @sign of -1 takes it out of them. */
 static void charge(unsigned flags, ptrdiff_t sign)
 {
-    if ((flags & RGUARD__PADDED) != 0) {
-        __atomic_add_fetch(&padding, (size_t)sign * rguard__padding(flags), __ATOMIC_RELAXED);
+    if ((flags & COSTLY) != 0) {
+        __atomic_add_fetch(&padding, (size_t)sign * cost_of(flags), __ATOMIC_RELAXED);
         __atomic_add_fetch(&rguard__n_padded, (size_t)sign, __ATOMIC_RELAXED);
     }
 }
@@ -222,7 +245,7 @@ static uint16_t flags_if(bool in_scope, uintptr_t caller)
     const unsigned own = rguard__rules_own(rules, caller & RGUARD__ADDRESS);
     const bool pads = own == 0 || in_scope || is_affordable(own, CHEAP_PADDING);
     return rguard__flags_join(
-        pads ? own : own & ~(unsigned)RGUARD__PADDED,
+        pads ? own : own & ~COSTLY,
         rguard__flags_join(RGUARD__LOAD(rules->all), rguard__flags_of(caller)));
 }
 
@@ -233,7 +256,7 @@ uint16_t rguard__flags_for(size_t len, uintptr_t caller)
 
 bool rguard__may_mitigate(size_t len, uintptr_t caller)
 {
-    return RGUARD__LOAD(rules->all) != 0 || is_recorded(len, caller) ||
+    return RGUARD__LOAD(rules->all) != 0 || is_recorded(len, caller) || rguard__trap_is_due(len) ||
            (rguard__rule_of(rules, caller & RGUARD__ADDRESS) < RGUARD__RULES &&
             rguard__flags_for(len, caller) != 0);
 }
@@ -247,10 +270,12 @@ static unsigned feasible(unsigned flags, size_t len, size_t align, uintptr_t cal
     if (len > SIZE_MAX / 2) {
         return 0;
     }
-    if ((flags & RGUARD__PADDED) != 0 &&
-        !is_affordable(flags, rguard__heap_settings.most_padding)) {
+    if (align > RGUARD__ALIGN || rguard__rounded_len(len) == 0) {
+        flags &= ~(unsigned)RGUARD__ROOM;
+    }
+    if ((flags & COSTLY) != 0 && !is_affordable(flags, rguard__heap_settings.most_padding)) {
         __atomic_add_fetch(&rguard__n_over_budget, 1, __ATOMIC_RELAXED);
-        flags &= ~(unsigned)RGUARD__PADDED;
+        flags &= ~COSTLY;
     }
     /* Without a place in the table of sites, a block could not remember its padding. */
     return rguard__site_of(rguard__with_flags(caller, flags)) != 0 ? flags : 0;
@@ -272,30 +297,92 @@ static void remember(const uint8_t *start, const uint64_t frames[RGUARD_SLOT_FRA
     }
 }
 
+/* The pointer to an empty block must still lie inside the padded one. */
+static size_t total_len(size_t len, unsigned flags)
+{
+    return len + (len == 0 && flags != 0) + rguard__padding(flags);
+}
+
+/* Allocates a block of @total bytes before a guard page, whatever its size. */
+static struct rguard__span *take_span(size_t total, uintptr_t caller)
+{
+    struct rguard__span *s = rguard__guarded_alloc(total, RGUARD__ALIGN, 0, false, 0, caller);
+    if (s != NULL) {
+        rguard__cache_note(rguard__cache, (struct rguard__heap_slot){s->start, &s->tag});
+    }
+    return s;
+}
+
+/* These two return the start of a block of @len bytes with the flags in @caller, or NULL. */
+static uint8_t *alloc_with_trap(size_t len, uintptr_t caller)
+{
+    struct rguard__span *s = take_span(total_len(len, rguard__flags_of(caller)), caller);
+    if (s != NULL) {
+        rguard__trap_set(s);
+    }
+    return s != NULL ? s->start : NULL;
+}
+
+/* A tag cannot say that more than the least room of a slot is unused. */
+static uint8_t *alloc_with_room(size_t len, struct rguard__frame f, uintptr_t caller)
+{
+    const unsigned flags = rguard__flags_of(caller);
+    const size_t most = total_len(rguard__rounded_len(len), flags);
+    uint8_t *start;
+    if (rguard__rounded_len(len) < RGUARD__LEAST_ROOM) {
+        start = rguard__block_alloc(most, RGUARD__ALIGN, false, f, caller);
+    } else {
+        const struct rguard__span *s = take_span(most, caller);
+        start = s != NULL ? s->start : NULL;
+    }
+    if (start != NULL && !rguard__block_resize(start, total_len(len, flags), caller)) {
+        rguard__block_free(start, "free", rguard__with_flags(caller, 0));
+        return NULL;
+    }
+    return start;
+}
+
 /* The whole stack is walked only if it decides on the padding, or is to be recorded. Callers that cannot
- * be found count as in the scope. */
+ * be found count as in the scope. Traps are few, so they are not charged to the budget. */
 void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, struct rguard__frame f,
                               uintptr_t caller)
 {
     uint64_t frames[RGUARD_SLOT_FRAMES];
     const bool has_size = is_in_scope(caller, rguard__size_bit(len));
-    const uint32_t n = (has_size && depends_on_callers(caller)) || is_recorded(len, caller)
-                           ? rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller, true)
-                           : 0;
+    const bool may_trap = align == RGUARD__ALIGN && rguard__trap_is_due(len);
+    const uint32_t n =
+        (has_size && depends_on_callers(caller)) || is_recorded(len, caller) || may_trap
+            ? rguard__heap_unwind(frames, RGUARD_SLOT_FRAMES, caller, true)
+            : 0;
     const bool in_scope = has_size && (n <= RGUARD__SCOPE_CALLERS ||
                                        is_in_scope(caller, rguard__callers_bit(frames, n)));
-    const unsigned flags = feasible(flags_if(in_scope, caller), len, align, caller);
-    /* The pointer to an empty block must still lie inside the padded one. */
-    const size_t total = len + (len == 0 && flags != 0) + rguard__padding(flags);
-    frames[0] = rguard__with_flags(caller, flags);
-    uint8_t *start = rguard__block_alloc(total, align, grows && flags == 0, f, frames[0]);
+    unsigned flags = feasible(flags_if(in_scope, caller), len, align, caller);
+    const unsigned with_trap = may_trap ? rguard__trap_flags(flags) : 0;
+    uint8_t *start = NULL;
+    if (with_trap != 0 &&
+        (start = alloc_with_trap(len, rguard__with_flags(caller, with_trap))) != NULL) {
+        flags = with_trap;
+    } else {
+        if ((flags & RGUARD__ROOM) != 0 &&
+            (start = alloc_with_room(len, f, rguard__with_flags(caller, flags))) == NULL) {
+            flags &= ~(unsigned)RGUARD__ROOM;
+        }
+        start = start != NULL
+                    ? start
+                    : rguard__block_alloc(total_len(len, flags), align, grows && flags == 0, f,
+                                          rguard__with_flags(caller, flags));
+        charge(flags, start != NULL);
+    }
     if (start == NULL) {
         return NULL;
     }
     if (n > 1) {
+        frames[0] = rguard__with_flags(caller, flags);
         remember(start, frames);
     }
-    charge(flags, 1);
+    if (flags != 0) {
+        rguard__deep_allocated(start, len, caller);
+    }
     return start + rguard__padding_before(flags);
 }
 
@@ -319,6 +406,9 @@ static bool is_zero(const uint8_t *p, size_t len)
 static void count_padding(struct block *b)
 {
     const size_t behind = rguard__padding_behind(b->flags);
+    if (has_trap(b)) {
+        rguard__trap_lift(b->span);
+    }
     if ((b->flags & RGUARD__IS_COUNTED) != 0) {
         return;
     }
@@ -326,7 +416,11 @@ static void count_padding(struct block *b)
     const bool over = !is_zero(b->start + b->len - behind, behind);
     hits[RGUARD__UNDERRUN] += under;
     hits[RGUARD__OVERRUN] += over;
+    if (over && has_trap(b)) {
+        rguard__trap_written(b->span);
+    }
     if (under || over) {
+        rguard__deep_hit(b->start, over ? RGUARD__OVERRUN : RGUARD__UNDERRUN);
         rguard__site_stack(*b->tag >> RGUARD__TAG_SITE_SHIFT, last_hit);
         for (uint32_t i = 0; i < RGUARD_SLOT_FRAMES; i++) {
             last_hit[i] = (b->span != NULL ? b->span->allocated[i] : last_hit[i]) & RGUARD__ADDRESS;
@@ -349,7 +443,10 @@ static struct block inspect(uint64_t position)
     const bool found = find(held.each[position % QUEUE].start, &b);
     RGUARD_ASSERT(found && (b.flags & RGUARD__IS_HELD) != 0);
     const uint64_t sum = checksum(&b);
-    hits[RGUARD__USE_AFTER_FREE] += sum != held.each[position % QUEUE].sum;
+    if (sum != held.each[position % QUEUE].sum) {
+        hits[RGUARD__USE_AFTER_FREE]++;
+        rguard__deep_hit(b.start, RGUARD__USE_AFTER_FREE);
+    }
     held.each[position % QUEUE].sum = sum;
     return b;
 }
@@ -384,6 +481,42 @@ void rguard__heap_review_and_end(void)
     rguard__heap_end();
 }
 
+/* ---- resizing -------------------------------------------------------------------------------- */
+
+/* Returns true if the block @b lacks the room that its site's blocks are meant to have. If it moved and were
+ * held, a write through the old pointer would be lost in silence, and only on some members. */
+static bool lacks_room(const struct block *b)
+{
+    return RGUARD__LOAD(rguard__heap_settings.uses_room) && (b->flags & RGUARD__ROOM) == 0 &&
+           (rguard__rules_own(rules, b->caller & RGUARD__ADDRESS) & RGUARD__ROOM) != 0 &&
+           rguard__rounded_len(b->len - rguard__padding(b->flags)) != 0;
+}
+
+bool rguard__mitigated_resize(void *p, size_t len, uint16_t *inherited, uintptr_t caller)
+{
+    struct block b;
+    rguard__heap_lock(&lock);
+    const bool is_live = find_given(p, &b) && (b.flags & RGUARD__IS_HELD) == 0;
+    if (is_live) {
+        count_padding(&b);
+    }
+    rguard__heap_unlock(&lock);
+    const size_t old_len = b.len - rguard__padding(b.flags);
+    *inherited =
+        (uint16_t)(b.flags & RGUARD__MITIGATION_FLAGS & ~(has_trap(&b) ? RGUARD__PAD_BEHIND : 0) &
+                   ~(lacks_room(&b) ? RGUARD__HOLD | RGUARD__IGNORE_FREE : 0));
+    if (!is_live || (b.flags & RGUARD__ROOM) == 0 ||
+        !RGUARD__LOAD(rguard__heap_settings.uses_room) ||
+        rguard__rounded_len(len) != rguard__rounded_len(old_len) ||
+        !rguard__block_resize(b.start, total_len(len, b.flags), caller)) {
+        return false;
+    }
+    if (len < old_len) {
+        rguard__libc_set((uint8_t *)p + len, 0, rguard__padding_behind(b.flags), SIZE_MAX);
+    }
+    return true;
+}
+
 /* ---- freeing --------------------------------------------------------------------------------- */
 
 /* Really frees @b, and releases the lock. */
@@ -391,7 +524,7 @@ static void finish(struct block *b, const char *what, uintptr_t caller)
 {
     mark(b, RGUARD__IS_COUNTED);
     rguard__heap_unlock(&lock);
-    charge(b->flags, -1);
+    charge(has_trap(b) ? 0 : b->flags, -1);
     rguard__block_free(b->start, what, caller);
 }
 
@@ -410,10 +543,11 @@ static void lock_with_room(size_t bytes, uintptr_t caller)
 
 /* Returns true if a free of @b is to hold it back. A rule for every site holds only what the engine
  * frees. The rest of the process frees all the time, and would push those blocks out of the queue. */
-static bool is_to_be_held(const struct block *b)
+static bool is_to_be_held(const struct block *b, uintptr_t caller)
 {
     const struct rguard__cache *c = rguard__cache;
     return (b->flags & RGUARD__HOLD) != 0 && !RGUARD__HEAP_OFF(holds) &&
+           !((caller & RGUARD__FAMILY) == RGUARD__BY_MOVE && lacks_room(b)) &&
            ((c != NULL && c->applying) ||
             (rguard__rules_own(rules, b->caller & RGUARD__ADDRESS) & RGUARD__HOLD) != 0 ||
             RGUARD__HEAP_OFF(holds_engine));
@@ -425,8 +559,9 @@ bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller)
     if (!find(p, &b)) {
         return false;
     }
-    const bool holds = is_to_be_held(&b);
+    const bool holds = is_to_be_held(&b, caller);
     if (holds && (b.flags & RGUARD__IS_HELD) == 0) {
+        rguard__deep_freed(b.start, caller);
         lock_with_room(b.len, caller);
     } else {
         rguard__heap_lock(&lock);
@@ -436,7 +571,10 @@ bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller)
         rguard__heap_unlock(&lock);
         rguard__heap_bad_free(p, what, caller);
     }
-    hits[RGUARD__DOUBLE_FREE] += again;
+    if (again) {
+        hits[RGUARD__DOUBLE_FREE]++;
+        rguard__deep_hit(b.start, RGUARD__DOUBLE_FREE);
+    }
     count_padding(&b);
     if (!holds && !again) {
         finish(&b, what, caller);

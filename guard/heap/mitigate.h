@@ -2,7 +2,7 @@
 #ifndef RGUARD_GUARD_HEAP_MITIGATE_H
 #define RGUARD_GUARD_HEAP_MITIGATE_H
 
-/* The blocks that are padded or held back, so that a known bug does no harm (mitigate.c). */
+/* The blocks that are padded or held back, so that a known bug spares the others (mitigate.c). */
 #include "guard/heap/grow.h"
 
 #pragma GCC visibility push(hidden)
@@ -15,6 +15,7 @@ void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard
 void rguard__heap_mitigate_finely(uintptr_t site, uint16_t flags,
                                   const struct rguard__scope *scope);
 void rguard__heap_record_callers(uintptr_t site, uint64_t len);
+void rguard__heap_set_traps(uint64_t len, unsigned n);
 void rguard__heap_hits(uint64_t out[RGUARD__ERRORS]);
 uint64_t rguard__heap_over_budget(void);
 void rguard__heap_forget(uintptr_t site);
@@ -31,9 +32,12 @@ void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, struct rguar
 bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller);
 /* Returns the flags of the block at @p. Unless they are 0, *@len gets its length without padding. */
 uint16_t rguard__mitigated_len(const void *p, size_t *len);
+/* Gives the block at @p, which has a mitigation, the length @len. Returns false if it has to move. Then
+ * *@inherited gets the flags that its successor is to have, and all its padding can be read. */
+bool rguard__mitigated_resize(void *p, size_t len, uint16_t *inherited, uintptr_t caller);
 /* Implements rguard__heap.end(): counts the apply's hits, and calls rguard__heap_end(). */
 void rguard__heap_review_and_end(void);
-/* Takes or releases the lock of mitigate.c, around a fork. */
+/* Takes or releases the lock of mitigate.c, around a fork, and for trap.c and deep.c. */
 void rguard__mitigated_lock_all(bool lock);
 
 #pragma GCC visibility pop

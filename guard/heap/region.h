@@ -95,21 +95,27 @@ RGUARD__HOT uint32_t rguard__class_for(size_t len)
  * function that was called, because a block must be freed by the family that allocated it. */
 #define RGUARD__BY_NEW       ((uintptr_t)1 << 62)
 #define RGUARD__BY_NEW_ARRAY ((uintptr_t)2 << 62)
-#define RGUARD__FAMILY       ((uintptr_t)3 << 62)
-#define RGUARD__CALLER       ((uintptr_t)__builtin_return_address(0))
+/* A block that realloc() has moved is freed by a caller of this family. */
+#define RGUARD__BY_MOVE ((uintptr_t)3 << 62)
+#define RGUARD__FAMILY  ((uintptr_t)3 << 62)
+#define RGUARD__CALLER  ((uintptr_t)__builtin_return_address(0))
 /* The 14 bits below the family are the flags of the block's mitigation. The rest is the address. Linux
  * maps nothing higher, unless a program asks for it. */
 #define RGUARD__FLAGS_SHIFT 48u
 #define RGUARD__ADDRESS     (((uintptr_t)1 << RGUARD__FLAGS_SHIFT) - 1)
 
-/* These two read and replace the flags in a caller. */
+/* These two read and replace the flags in a caller. RGUARD__ROOM lies in the place of RGUARD__IS_HELD. */
 static inline uint16_t rguard__flags_of(uintptr_t caller)
 {
-    return (uint16_t)(caller >> RGUARD__FLAGS_SHIFT & RGUARD__MITIGATION_FLAGS);
+    const unsigned bits = (unsigned)((caller & ~RGUARD__FAMILY) >> RGUARD__FLAGS_SHIFT);
+    return (uint16_t)((bits & RGUARD__MITIGATION_FLAGS) |
+                      ((bits & RGUARD__IS_HELD) != 0 ? RGUARD__ROOM : 0));
 }
 static inline uintptr_t rguard__with_flags(uintptr_t caller, unsigned flags)
 {
-    return (caller & (RGUARD__FAMILY | RGUARD__ADDRESS)) | (uintptr_t)flags << RGUARD__FLAGS_SHIFT;
+    const uintptr_t bits =
+        (flags & ~(unsigned)RGUARD__ROOM) | ((flags & RGUARD__ROOM) != 0 ? RGUARD__IS_HELD : 0);
+    return (caller & (RGUARD__FAMILY | RGUARD__ADDRESS)) | bits << RGUARD__FLAGS_SHIFT;
 }
 
 /* This table holds the callers that have allocated or freed. A block remembers its callers'

@@ -81,9 +81,8 @@ void rguard__survived_add(struct rguard_violation *v)
             v->tid = (uint32_t)gettid();
             b->first = *v;
             RGUARD__STORE(b->count, 1);
-            if (RGUARD__LOAD(has_printer)) {
-                (void)sem_post(&due);
-            } else if (!has_little_stack()) {
+            rguard__survived_wake();
+            if (!RGUARD__LOAD(has_printer) && !has_little_stack()) {
                 rguard__survived_print();
             }
             return;
@@ -92,6 +91,13 @@ void rguard__survived_add(struct rguard_violation *v)
             __atomic_add_fetch(&b->count, RGUARD__LOAD(b->count) != 0, __ATOMIC_RELAXED);
             return;
         }
+    }
+}
+
+void rguard__survived_wake(void)
+{
+    if (RGUARD__LOAD(has_printer)) {
+        (void)sem_post(&due);
     }
 }
 
@@ -105,6 +111,7 @@ void rguard__survived_print(void)
             rguard__print_report(&b->first, true);
         }
     }
+    rguard__deep_print();
     pthread_mutex_unlock(&printing);
 }
 
@@ -158,6 +165,7 @@ void rguard__survived_serve(uint64_t ns)
 void rguard__survived_forked(void)
 {
     has_printer = false;
+    rguard__deep_forked();
     pthread_mutex_init(&printing, NULL);
     for (struct bug *b = bugs; b < bugs + MOST_BUGS && b->key != 0; b++) {
         b->is_printed = true;

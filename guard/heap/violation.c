@@ -2,6 +2,7 @@
 /* Turns what the heap has found into a violation that names the block, and decides what follows:
  *
  *     an overrun that the block can grow over          nothing, as with padding (grow.c)
+ *     an access to padding that traps                  the same (trap.c)
  *     a bad read                                       the program goes on (survived.c)
  *     damage that is found by chance, at a site that   the same
  *       is excused because restarts have not cured it,
@@ -48,6 +49,7 @@ static unsigned n_excused;
 
 static struct block block_at(const void *p);
 static uintptr_t caller_of(struct block b);
+static uintptr_t freer_of(struct block b);
 static struct block culprit(const uint8_t **p);
 static void describe(struct rguard_violation *v, uint32_t kind, const void *p, struct block b);
 static struct block describe_copy(struct rguard_violation *v, const uint8_t *p, size_t len);
@@ -153,7 +155,7 @@ bool rguard__heap_survives_fault(const struct rguard__signal *s)
     if (span == NULL || !describe_fault(s, &v)) {
         return false;
     }
-    if (rguard__guarded_unprotect(span)) {
+    if (rguard__guarded_unprotect(span) || rguard__trap_springs(span, &v)) {
         return true;
     }
     if (!rguard__guarded_bars(span, p)) {
@@ -299,6 +301,8 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
         out->was_expected = out->is_old && rguard__site_is_padded(out->site);
         out->has_spread = has_spread(v, b);
         out->distance = distance_of(v, b);
+    } else if (b.start != NULL) {
+        out->has_moved = (freer_of(b) & RGUARD__FAMILY) == RGUARD__BY_MOVE;
     }
 }
 
@@ -396,6 +400,14 @@ static uintptr_t caller_of(struct block b)
                           : rguard__tag_caller(b.tag, RGUARD__TAG_SITE_SHIFT);
 }
 
+/* Returns the caller that has freed @b, or 0. */
+static uintptr_t freer_of(struct block b)
+{
+    return b.live           ? 0
+           : b.span != NULL ? b.span->freed[0]
+                            : rguard__tag_caller(b.tag, RGUARD__TAG_FREER_SHIFT);
+}
+
 static bool is_overrun(struct block b)
 {
     return b.live && b.start[b.len] != RGUARD__PATTERN;
@@ -434,7 +446,7 @@ static struct block culprit(const uint8_t **p)
     return b;
 }
 
-static uint32_t copy_stack(uint64_t *to, const uint64_t *from)
+uint32_t rguard__copy_stack(uint64_t *to, const uint64_t *from)
 {
     uint32_t n = 0;
     for (; n < RGUARD_SLOT_FRAMES && from[n] != 0; n++) {
@@ -456,14 +468,14 @@ static void describe(struct rguard_violation *v, uint32_t kind, const void *p, s
     v->offset = (const uint8_t *)p - b.start;
     v->slot_offset = v->offset - (int64_t)b.len;
     if (b.span != NULL) {
-        v->n_alloc_frames = copy_stack(v->alloc_frames, b.span->allocated);
-        v->n_free_frames = b.live ? 0 : copy_stack(v->free_frames, b.span->freed);
+        v->n_alloc_frames = rguard__copy_stack(v->alloc_frames, b.span->allocated);
+        v->n_free_frames = b.live ? 0 : rguard__copy_stack(v->free_frames, b.span->freed);
     } else {
         uint64_t stack[RGUARD_SLOT_FRAMES];
         rguard__site_stack(b.tag >> RGUARD__TAG_SITE_SHIFT, stack);
-        v->n_alloc_frames = copy_stack(v->alloc_frames, stack);
+        v->n_alloc_frames = rguard__copy_stack(v->alloc_frames, stack);
         rguard__site_stack(b.tag >> RGUARD__TAG_FREER_SHIFT, stack);
-        v->n_free_frames = copy_stack(v->free_frames, stack);
+        v->n_free_frames = rguard__copy_stack(v->free_frames, stack);
     }
 }
 

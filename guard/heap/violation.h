@@ -46,11 +46,16 @@ bool rguard__heap_blame_overrun(struct rguard_violation *v, bool everywhere);
 void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out);
 void rguard__heap_excuse(uintptr_t site);
 
+/* Copies the stack of a block, without the flags in its caller, and returns its number of frames. */
+uint32_t rguard__copy_stack(uint64_t *to, const uint64_t *from);
+
 /* This function, unless it is NULL, fills in the log entry of a finding that is survived. */
 extern void (*rguard__heap_stamp)(struct rguard_violation *v);
 /* Counts the finding @v, after which the program goes on, and records it if it is the first of its
  * kind. The handler of SIGSEGV calls it, although it takes the locks of the unwinder and of printing. */
 void rguard__survived_add(struct rguard_violation *v);
+/* Tells the thread that prints the reports, if there is one, that a report is due. */
+void rguard__survived_wake(void);
 /* Prints the reports of the recorded findings that have had none. */
 void rguard__survived_print(void);
 /* Prints the report of the fault @v, in a signal handler whose stack may be small. */

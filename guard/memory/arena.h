@@ -344,7 +344,7 @@ struct rguard_arena
     /* This is rguard__blank_tolerated() once the arena has a mitigation, and else NULL. The audit lies below the slot allocator, and calls it through here. */
     bool (*excuses)(const rguard_arena *a, const uint8_t *at, size_t len, uint8_t *copy);
     struct rguard__mitigated mitigated;
-    /* The mitigations were seen to make this many errors harmless, by enum rguard__error. */
+    /* The mitigations were seen to absorb this many errors, by enum rguard__error. */
     uint64_t hits[RGUARD__ERRORS];
     /* This array ends the control mapping, and takes no memory until a slot is held. */
     struct rguard__held_slot *hold_queue;

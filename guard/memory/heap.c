@@ -58,6 +58,17 @@ static void mitigate_coarsely(uintptr_t site, uint16_t flags, const struct rguar
     rguard__heap(NULL)->mitigate_in(site, flags & RGUARD__COARSE_FLAGS, scope);
 }
 
+static void set_no_traps(uint64_t len, unsigned n)
+{
+    (void)len, (void)n;
+}
+
+static bool none_trapped(struct rguard_violation *v, struct rguard__diagnosis *d)
+{
+    (void)v, (void)d;
+    return false;
+}
+
 /* This stands for the heap of an earlier release, with the functions that it lacks. */
 static struct rguard__heap completed = {.configure = ignore_user,
                                         .excuse = ignore_site,
@@ -68,7 +79,10 @@ static struct rguard__heap completed = {.configure = ignore_user,
                                         .record_callers = record_nothing,
                                         .over_budget = zero,
                                         .grown = none_grown,
-                                        .mitigate_finely = mitigate_coarsely};
+                                        .mitigate_finely = mitigate_coarsely,
+                                        .record_stacks = record_nothing,
+                                        .set_traps = set_no_traps,
+                                        .trapped = none_trapped};
 
 const struct rguard__heap *rguard__heap(const char **other)
 {

@@ -65,7 +65,7 @@ struct rguard__heap
     bool thorough;
     /* The heap's struct has this many bytes. In release 0.3 it is 0, and the struct ends after
      * hits(). rguard__heap() adds what an earlier release lacks, as functions that do nothing, except
-     * that forget(), last_hit(), pause_sample(), blame_overrun() and is_intact() stay NULL. */
+     * that forget(), last_hit(), pause_sample(), blame_overrun(), is_intact() and use_room() stay NULL. */
     uint32_t size;
     /* Sends the heap's findings to @fatal, and starts the thread that sweeps the heap. With NULL
      * the heap reports a finding itself and aborts, as it does at first. Returns 0 or -errno. */
@@ -83,14 +83,14 @@ struct rguard__heap
     bool (*attribute)(struct rguard_violation *v);
     /* Fills @out. Any thread may call it. */
     void (*stats)(struct rguard__heap_stats *out);
-    /* Fills @out if @v is an error that a mitigation of the heap may make harmless. Call it on the
+    /* Fills @out if @v is an error that a mitigation of the heap may absorb. Call it on the
      * thread that found @v. This is signal-safe. */
     void (*diagnose)(const struct rguard_violation *v, struct rguard__diagnosis *out);
     /* Gives the blocks that are allocated at @site from now on the mitigation @flags (padding.h),
      * beside those that they get already. A @site of 0 stands for all. The mitigations of all callers
      * are merged, and end with attach(NULL). */
     void (*mitigate)(uintptr_t site, uint8_t flags);
-    /* Stores how many errors the mitigations were seen to make harmless, by enum rguard__error. */
+    /* Stores how many errors the mitigations were seen to absorb, by enum rguard__error. */
     void (*hits)(uint64_t out[RGUARD__ERRORS]);
 
     /* Adds what @user asks for to what earlier callers have, until attach(NULL). */
@@ -132,6 +132,16 @@ struct rguard__heap
     /* Verifies the whole heap for a process that is about to end, and reports nothing. Returns false if it
      * finds damage, has survived a bad write before, or cannot get a lock within 100 ms. */
     bool (*is_intact)(void);
+    /* Has the blocks of @site in the size class of @len record deep stacks, if they have a mitigation. The
+     * next error that this absorbs is reported with them. It replaces the site of the last call. */
+    void (*record_stacks)(uintptr_t site, uint64_t len);
+    /* Gives the next @n blocks between a begin() and an end() padding that traps an overrun, if they are of
+     * the size class of @len (heap/trap.c). A @len of 0 stands for all small blocks. */
+    void (*set_traps)(uint64_t len, unsigned n);
+    /* Stores an overrun that such padding has absorbed, and forgets it. Returns false if there is none. */
+    bool (*trapped)(struct rguard_violation *v, struct rguard__diagnosis *d);
+    /* Sets whether realloc() lets the blocks with RGUARD__ROOM grow in place. At first it does not. */
+    void (*use_room)(bool uses);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

@@ -4,7 +4,8 @@
  *     overrun, underrun   padding for the distance that was measured, from 64 bytes to 64 KiB; if the
  *                         site has some already, eight times as much, as far as the budget allows
  *     use after free      the frees are held back
- *     double free         the same, and the second free is ignored
+ *       of a moved block  the same, and the blocks get room to grow in place
+ *     double free         the frees are held back, and the second free is ignored
  *
  * An arena rounds its padding up to 64 bytes, 2 KiB or 64 KiB.
  *
@@ -54,13 +55,15 @@ static unsigned refined(unsigned coarse_step, unsigned step)
 uint16_t rguard__flags_in(const struct rguard__mitigation *m)
 {
     const unsigned steps = m->in_heap ? m->steps : 0;
-    return rguard__with_steps(m->flags, refined(rguard__step_behind(m->flags), steps % 16),
+    const unsigned room = m->in_heap && m->room != RGUARD__NO_ROOM ? RGUARD__ROOM : 0;
+    return rguard__with_steps(m->flags | room, refined(rguard__step_behind(m->flags), steps % 16),
                               refined(rguard__step_before(m->flags), steps / 16));
 }
 
 static void set_flags(struct rguard__mitigation *m, unsigned flags)
 {
     m->flags = flags & RGUARD__COARSE_FLAGS;
+    m->room = (flags & RGUARD__ROOM) != 0 ? MAX(m->room, RGUARD__ROOM_WANTED) : RGUARD__NO_ROOM;
     m->steps = (uint8_t)(rguard__step_behind(flags) + 16 * rguard__step_before(flags));
 }
 
@@ -137,8 +140,11 @@ static unsigned next_step(const struct rguard__diagnosis *d, unsigned present, u
  * are none. Padding ends with the step @last. */
 static uint16_t cure(const struct rguard__diagnosis *d, unsigned present, unsigned last)
 {
-    const uint8_t held =
-        d->error == RGUARD__DOUBLE_FREE ? RGUARD__HOLD | RGUARD__IGNORE_FREE : RGUARD__HOLD;
+    /* Room for the blocks of every site would cost too much. */
+    const bool gets_room = rguard__uses_moved_block(d) && last == RGUARD__LAST_STEP;
+    const uint16_t held = RGUARD__HOLD |
+                          (d->error == RGUARD__DOUBLE_FREE ? RGUARD__IGNORE_FREE : 0) |
+                          (gets_room ? RGUARD__ROOM : 0);
     switch (d->error) {
         case RGUARD__OVERRUN:
             return rguard__with_steps(0, next_step(d, rguard__step_behind(present), last), 0);
@@ -176,9 +182,11 @@ static void include(struct rguard__scope *s, struct range r)
     }
 }
 
-static bool needs_padding(const struct rguard__diagnosis *d)
+/* Returns true if the mitigation against @d makes each block larger. */
+static bool costs_memory(const struct rguard__diagnosis *d)
 {
-    return d->error == RGUARD__OVERRUN || d->error == RGUARD__UNDERRUN;
+    return d->error == RGUARD__OVERRUN || d->error == RGUARD__UNDERRUN ||
+           rguard__uses_moved_block(d);
 }
 
 static bool has_scope(const struct rguard__mitigation *m)
@@ -192,7 +200,7 @@ struct rguard__scope rguard__scope_of(const struct rguard__diagnosis *d, const u
     const unsigned size = rguard__size_bit(d->len), callers = rguard__callers_bit(frames, n);
     struct rguard__scope s;
     memset(&s, 0xff, sizeof s);
-    if (needs_padding(d)) {
+    if (costs_memory(d)) {
         include(&s, (struct range){size, size + 1});
         include(&s, (struct range){callers, callers + (n > RGUARD__SCOPE_CALLERS)});
     }
@@ -206,7 +214,7 @@ static void widen_scope(const struct rguard__mitigations *t, const struct rguard
                         struct rguard__mitigation *m)
 {
     const unsigned at = find(t, m), most = d->by_chance ? 1 : MOST_IN_SCOPE;
-    if (!has_scope(m) || !needs_padding(d) || at == t->n) {
+    if (!has_scope(m) || !costs_memory(d) || at == t->n) {
         return;
     }
     (void)rguard__scope_join(&m->scope, &t->each[at].scope);
@@ -245,7 +253,7 @@ enum rguard__step rguard__mitigations_recognize(struct rguard__mitigations *t,
 /* A scope can grow only a few times, so that is not counted as a step. The findings of no entry all have
  * the index 0, however far apart they are, so their steps have no common bound. */
 enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64_t index,
-                                           const struct rguard__diagnosis *d,
+                                           bool is_first, const struct rguard__diagnosis *d,
                                            const struct rguard__mitigation *bug, unsigned *changed)
 {
     struct rguard__mitigation m = *bug;
@@ -259,8 +267,8 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
     const uint16_t present = in_force(t, &m);
     enum rguard__step known = rguard__mitigations_recognize(t, d, &m, changed);
     /* Callers are of no use if they stay unknown, or if the retries have not matched them. */
-    if ((known != RGUARD__STEP_WIDENED || d->by_chance) && has_scope(&m) && needs_padding(d) &&
-        (count(&m.scope, CALLERS) == 0 || t->retries >= MOST_RETRIES)) {
+    if ((known != RGUARD__STEP_WIDENED || d->by_chance) && has_scope(&m) && costs_memory(d) &&
+        !is_first && (count(&m.scope, CALLERS) == 0 || t->retries >= MOST_RETRIES)) {
         include(&m.scope, CALLERS);
         if (rguard__mitigations_recognize(t, d, &m, changed) == RGUARD__STEP_WIDENED) {
             known = RGUARD__STEP_WIDENED;
@@ -270,7 +278,7 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         (void)rguard__mitigations_note(t, index);
         return known;
     }
-    if (known == RGUARD__STEP_RETRY && d->over_budget && needs_padding(d)) {
+    if (known == RGUARD__STEP_RETRY && d->over_budget && costs_memory(d)) {
         return RGUARD__STEP_NONE;
     }
     if (known == RGUARD__STEP_RETRY && t->retries < MOST_RETRIES) {
@@ -313,13 +321,17 @@ int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__
     const uint16_t before = at < t->n ? rguard__flags_in(to) : 0;
     const bool joins = at < t->n && has_scope(m);
     const bool grew = joins && rguard__scope_join(&to->scope, &m->scope);
+    const uint8_t room = at < t->n ? MAX(to->room, m->room) : m->room;
     if (covers(before, rguard__flags_in(m))) {
-        return grew ? (int)at : -1;
+        const bool is_agreed_now = at < t->n && room != to->room;
+        to->room = room;
+        return grew || is_agreed_now ? (int)at : -1;
     }
     const struct rguard__scope scope = joins ? to->scope : m->scope;
     t->n += at == t->n;
     *to = *m;
     to->scope = scope;
+    to->room = room;
     set_flags(to, rguard__flags_join(before, rguard__flags_in(m)));
     return (int)at;
 }
@@ -373,6 +385,7 @@ static bool is_valid(const struct rguard__mitigation *m)
     const unsigned behind = rguard__step_behind(m->flags), before = rguard__step_before(m->flags);
     return m->flags != 0 && m->flags <= RGUARD__COARSE_FLAGS && m->in_heap <= 1 &&
            m->error < RGUARD__ERRORS && m->arena[sizeof m->arena - 1] == '\0' &&
+           m->room <= (has_scope(m) ? RGUARD__ROOM_AGREED : RGUARD__NO_ROOM) &&
            (!m->in_heap || m->no_name == '\0') && m->place[sizeof m->place - 1] == '\0' &&
            (!is_for_all(m) ||
             (m->site.offset == 0 && behind <= LAST_STEP_FOR_ALL && before <= LAST_STEP_FOR_ALL));
@@ -430,9 +443,13 @@ void rguard__mitigation_text(const struct rguard__mitigation *m, char *line, siz
     if (rguard__padding_behind(flags) != 0) {
         rguard__put(&t, ", padded with %lu bytes behind", rguard__padding_behind(flags));
     }
+    if (m->room != RGUARD__NO_ROOM) {
+        rguard__put(&t, ", given room to grow in place%s",
+                    m->room != RGUARD__ROOM_AGREED ? " once all members can" : "");
+    }
     rguard__put(&t, "%s%s", (m->flags & RGUARD__HOLD) != 0 ? ", held back when freed" : "",
                 (m->flags & RGUARD__IGNORE_FREE) != 0 ? ", and may be freed twice" : "");
-    if (has_scope(m) && (m->flags & RGUARD__PADDED) != 0) {
+    if (has_scope(m) && (flags & (RGUARD__PADDED | RGUARD__ROOM)) != 0) {
         put_range(&t, " (callers", &m->scope, CALLERS);
         put_range(&t, ", size classes", &m->scope, SIZES);
         rguard__put(&t, ")");

@@ -21,6 +21,9 @@
 /* One log entry gets at most this many steps. */
 #define RGUARD__MITIGATION_STEPS 8u
 
+/* Room to grow changes what a program computes, so it is used only once all members can give it. */
+enum rguard__room { RGUARD__NO_ROOM, RGUARD__ROOM_WANTED, RGUARD__ROOM_AGREED };
+
 /* Files and frames hold this struct and the next as they are. */
 struct rguard__mitigation
 {
@@ -45,7 +48,9 @@ struct rguard__mitigation
     /* These are the steps of the padding behind the blocks and, in the high half, before them. A step
      * counts only if it belongs to the level in `flags`, because releases up to 0.5 change that alone. */
     uint8_t steps;
-    uint8_t reserved[4];
+    /* This is an enum rguard__room, which releases up to 0.6 ignore. */
+    uint8_t room;
+    uint8_t reserved[3];
     /* This text says where the bug is, in printable ASCII. */
     char place[208];
 };
@@ -71,7 +76,7 @@ struct rguard__mitigations
 };
 
 enum rguard__step {
-    /* The error cannot be made harmless, or a bound is reached. */
+    /* No mitigation absorbs the error, or a bound is reached. */
     RGUARD__STEP_NONE,
     /* The table covers the error already, and only the block was allocated without it. */
     RGUARD__STEP_RETRY,
@@ -100,9 +105,10 @@ enum rguard__step rguard__mitigations_recognize(struct rguard__mitigations *t,
                                                 unsigned *changed);
 
 /* Takes the next step against the error @d in the log entry @index. @bug gives the site, the arena
- * or the scope, and the place. After RGUARD__STEP_WIDENED, *@changed is the mitigation's position. */
+ * or the scope, and the place. After RGUARD__STEP_WIDENED, *@changed is the mitigation's position.
+ * If the error @is_first at its site, a scope without callers stays so, and costs little. */
 enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64_t index,
-                                           const struct rguard__diagnosis *d,
+                                           bool is_first, const struct rguard__diagnosis *d,
                                            const struct rguard__mitigation *bug, unsigned *changed);
 
 /* Widens @t by @m. Returns the position of the mitigation that has changed, or -1 if none has. */

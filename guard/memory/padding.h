@@ -30,8 +30,10 @@ enum {
     RGUARD__HOLD = 0x10,
     /* A second free of the block is ignored while it is held. */
     RGUARD__IGNORE_FREE = 0x20,
+    /* The block has room to grow in place. Only the heap knows this, from release 0.7 on (heap/room.h). */
+    RGUARD__ROOM = 0x4000,
     /* A mitigation consists of the flags above, of which these are the coarse ones. */
-    RGUARD__MITIGATION_FLAGS = 0x3f3f,
+    RGUARD__MITIGATION_FLAGS = 0x7f3f,
     RGUARD__COARSE_FLAGS = 0x3f,
     /* The block has been freed, and is being held. */
     RGUARD__IS_HELD = 0x40,
@@ -111,7 +113,7 @@ static inline uint16_t rguard__flags_join(unsigned a, unsigned b)
     const unsigned behind = rguard__step_behind(a) > rguard__step_behind(b) ? a : b;
     const unsigned before = rguard__step_before(a) > rguard__step_before(b) ? a : b;
     return (uint16_t)((behind & RGUARD__PAD_BEHIND) | (before & RGUARD__PAD_BEFORE) |
-                      ((a | b) & (RGUARD__HOLD | RGUARD__IGNORE_FREE)));
+                      ((a | b) & (RGUARD__HOLD | RGUARD__IGNORE_FREE | RGUARD__ROOM)));
 }
 
 /* An allocator knows the mitigations of at most this many allocation sites. */

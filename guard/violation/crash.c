@@ -168,7 +168,8 @@ static void put_record(const char *path, const struct rguard_violation *v, uint3
     crash.size = RGUARD__CRASH_BYTES;
     crash.v = *v;
     crash.crc = rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc));
-    crash.flags = flags;
+    crash.flags =
+        flags | (flags != 0 && rguard__self()->proves_bug ? RGUARD__CRASH_PROVES_BUG : 0u);
     if (!put(path, O_CREAT | O_TRUNC, &crash, RGUARD__CRASH_BYTES) && flags == 0 &&
         path != own_path) {
         unlink(path);

@@ -54,7 +54,9 @@ enum rguard__crash_flag {
     RGUARD__CRASH_LOADING_AGAIN = 256,
     /* The fault was an abort, an exception or a null pointer, on a thread in no callback of an engine. The
      * guarded heap was then verified, and showed no damage. */
-    RGUARD__CRASH_OUTSIDE = 512
+    RGUARD__CRASH_OUTSIDE = 512,
+    /* The fault shows a bug in the program for certain (rguard__proves_bug()). */
+    RGUARD__CRASH_PROVES_BUG = 1024
 };
 
 /* A crash file starts with the first RGUARD__CRASH_BYTES of this record. */
@@ -140,6 +142,16 @@ void rguard__crash_append(const struct rguard_violation *v, const char *names,
                           const struct rguard__diagnosis *d);
 /* Fills @out with the diagnosis of @v, if the crash files take one. */
 void rguard__crash_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out);
+
+/* Returns true if a check has found @v some time after the access, whose stack is thus unknown. */
+static inline bool rguard__was_found_later(const struct rguard_violation *v)
+{
+    return v->signo == 0 && v->what[0] == '\0' && v->kind != RGUARD_V_IO &&
+           v->kind != RGUARD_V_DOUBLE_FREE;
+}
+/* Returns true if the heap's finding @v of this thread, with the diagnosis @d, is enough for a mitigation,
+ * so that the bug need not strike twice. */
+bool rguard__proves_bug(const struct rguard_violation *v, const struct rguard__diagnosis *d);
 
 /* Returns the diagnosis of the fatal violation for which this thread is running the hooks. */
 struct rguard__diagnosis rguard__fatal_diagnosis(void);

@@ -5,9 +5,10 @@
 /* A violation says which detector has found something. Its diagnosis says which mistake the program
  * has most likely made, and with which block. A mitigation is chosen from that. */
 #include <assert.h>
+#include <stdbool.h>
 #include <stdint.h>
 
-/* These are the memory errors that a mitigation can make harmless. */
+/* These are the memory errors that a mitigation can absorb. */
 enum rguard__error {
     RGUARD__NO_DIAGNOSIS = 0,
     RGUARD__OVERRUN = 1,
@@ -22,8 +23,14 @@ struct rguard__diagnosis
 {
     /* This is the return address of the call that allocated the block, or 0 if that is unknown. */
     uint64_t site;
-    /* The access went at least this many bytes beyond the block and its padding. */
-    uint64_t distance;
+    union
+    {
+        /* An overrun or underrun went at least this many bytes beyond the block and its padding. */
+        uint64_t distance;
+        /* This is 1 for a use after free in the heap, if realloc() has moved the block. Releases up to 0.6
+         * ignore it. */
+        uint64_t has_moved;
+    };
     /* The block has this many bytes, without its padding, or 0 if that is unknown. */
     uint64_t len;
     /* This is an enum rguard__error. */
@@ -52,5 +59,17 @@ struct rguard__diagnosis
     uint8_t affordable_step : 4;
 };
 static_assert(sizeof(struct rguard__diagnosis) == 32, "the layout of a crash file");
+
+/* Returns true if @d is that of an overrun of a block of the heap that is older than its entry. */
+static inline bool rguard__hits_older_block(const struct rguard__diagnosis *d)
+{
+    return d->in_heap && d->is_old && d->error == RGUARD__OVERRUN;
+}
+
+/* Returns true if @d is that of a pointer which was kept across realloc(). */
+static inline bool rguard__uses_moved_block(const struct rguard__diagnosis *d)
+{
+    return d->in_heap && d->error == RGUARD__USE_AFTER_FREE && d->has_moved != 0;
+}
 
 #endif

@@ -16,6 +16,7 @@
  * Invariant: no step allocates or waits for a lock, since the fault may have come from inside malloc(). A step
  * may still fault on damaged memory, and then only that step is lost. */
 #include "guard/support/output.h"
+#include "guard/support/testing.h"
 #include "guard/violation/crash.h"
 #include "guard/violation/exit.h"
 #include "guard/violation/report.h"
@@ -124,6 +125,17 @@ struct rguard__diagnosis rguard__fatal_diagnosis(void)
     return hooked != NULL ? hooked->diagnosis : (struct rguard__diagnosis){.site = 0};
 }
 
+/* Damage that a check finds may be a flipped bit, so as a rule a retry has to repeat it. A query has no retry,
+ * though, and a block that has grown in place shows nothing. An older block gets a trial instead, for padding
+ * may cost a full store too much. A failpoint stands for a fault of one machine, and has to work again. */
+bool rguard__proves_bug(const struct rguard_violation *v, const struct rguard__diagnosis *d)
+{
+    const struct rguard__thread *t = rguard__self();
+    const bool is_own_work = !d->by_chance && (t->query != 0 || rguard__uses_moved_block(d));
+    return d->in_heap && d->site != 0 && !t->has_injected && !RGUARD_TEST_OFF("first_finding") &&
+           (is_own_work || (!rguard__was_found_later(v) && !rguard__hits_older_block(d)));
+}
+
 void rguard__fatal_skip_step(void)
 {
     struct ending *e = skippable;
@@ -206,6 +218,7 @@ static void diagnose(struct ending *e)
     if (e->diagnosis.by_chance || v->kind == RGUARD_V_VALUE) {
         rguard__thread.query = 0; /* A query that has come across damage is not to blame. */
     }
+    rguard__thread.proves_bug = rguard__proves_bug(v, &e->diagnosis);
     if (e->diagnosis.error != RGUARD__NO_DIAGNOSIS) {
         take_stack(e);
     }

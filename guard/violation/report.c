@@ -209,6 +209,12 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
         rguard__put(t, "arena %.*s, ", (int)sizeof v->arena, v->arena);
     }
     rguard__put(t, "thread %lu\n", (unsigned long)v->tid);
+    if (has_block && v->kind == RGUARD_V_CANARY && (v->slot_offset > 0 || v->offset < -1)) {
+        rguard__put(
+            t,
+            "  the culprit is unknown: the damage does not begin at the edge of this block, "
+            "which is only the nearest\n");
+    }
     /* The processor names no address if that is not canonical. */
     if (v->kind == RGUARD_V_WILD && v->si_code == SI_KERNEL) {
         rguard__put(t,

@@ -147,6 +147,8 @@ static int call_engine(struct rguard_apply *ap)
         return 0;
     }
     ap->undeclared.engine_ran = true;
+    ap->run_before = ap->last_run;
+    ap->last_run = c->index;
     prefetch(ap);
     return ap->engine.apply(ap->engine.user, c->index, (const uint8_t *)c->buf.base + head,
                             c->buf.len - head, &ap->result);
@@ -154,6 +156,7 @@ static int call_engine(struct rguard_apply *ap)
 
 void rguard__abandon(struct rguard_apply *ap, const struct rguard_violation *v)
 {
+    ap->last_run = ap->run_before;
     if (ap->engine.rollback != NULL && (v == NULL || rguard__reload_helps(v))) {
         rguard__entry_begin(&ap->guard, ap->command.term, ap->command.index);
         ap->engine.rollback(ap->engine.user);

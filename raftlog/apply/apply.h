@@ -57,6 +57,8 @@ struct rguard_poison
     unsigned count;
     /* True if no run of this member's process has applied the entry with a result that counted. */
     bool never_applied;
+    /* True if the last failure was a crash or a memory error, and neither a returned error nor a timeout. */
+    bool is_deadly;
     enum rguard_given_up given_up;
 };
 
@@ -294,6 +296,8 @@ struct rguard_apply
     atomic_bool canceled;
     /* These count the bytes of all commands applied, and the commands whose checksum was wrong. */
     uint64_t applied_bytes, bad_envelopes;
+    /* These are the last two entries that engine.apply() has been given, except for tries that have failed. */
+    uint64_t last_run, run_before;
 
     struct rguard_durable durable;
     struct rguard_sessions sessions;
@@ -394,7 +398,7 @@ bool rguard__poison_is_stored(const struct rguard_apply *ap);
 /* Counts a failure of entry @index, and returns how often it has failed, this time included.
  * @never_applied is what rguard__never_applied() has said in the run that failed. */
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t index,
-                              bool never_applied);
+                              bool never_applied, bool is_deadly);
 /* Writes ap->poison to the data directory. An error is only logged.
  * Returns false, and logs that, if the disk has refused it. */
 bool rguard__poison_store(struct rguard_apply *ap);

@@ -27,7 +27,13 @@
 #define POISON_BYTES 32u
 
 /* These flags share a word with the count. */
-enum { MOST_COUNTED = 0xffff, NEVER_APPLIED = 1 << 16, GIVEN_UP = 1 << 17, ENDS = 1 << 18 };
+enum {
+    MOST_COUNTED = 0xffff,
+    NEVER_APPLIED = 1 << 16,
+    GIVEN_UP = 1 << 17,
+    ENDS = 1 << 18,
+    DEADLY = 1 << 19
+};
 
 void rguard__poison_load(struct rguard_apply *ap)
 {
@@ -46,6 +52,7 @@ void rguard__poison_load(struct rguard_apply *ap)
                                             .term = rguard__get64(p + 16),
                                             .count = word & MOST_COUNTED,
                                             .never_applied = (word & NEVER_APPLIED) != 0,
+                                            .is_deadly = (word & DEADLY) != 0,
                                             .given_up = (word & GIVEN_UP) == 0 ? RGUARD_GIVEN_UP_NOT
                                                         : (word & ENDS) == 0
                                                             ? RGUARD_GIVEN_UP_FOR_PROCESS
@@ -74,6 +81,7 @@ bool rguard__poison_store(struct rguard_apply *ap)
     p = rguard__put64(p, ap->poison.term);
     p = rguard__put32(p, MIN(ap->poison.count, MOST_COUNTED) |
                              (ap->poison.never_applied ? NEVER_APPLIED : 0u) |
+                             (ap->poison.is_deadly ? DEADLY : 0u) |
                              (given_up >= RGUARD_GIVEN_UP_FOR_PROCESS ? GIVEN_UP : 0u) |
                              (given_up == RGUARD_GIVEN_UP_FOR_NEXT_START ? ENDS : 0u));
     rguard__put32(p, rguard_crc32c(0, bytes, POISON_BYTES - 4));
@@ -88,14 +96,17 @@ bool rguard__poison_store(struct rguard_apply *ap)
 }
 
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t index,
-                              bool never_applied)
+                              bool never_applied, bool is_deadly)
 {
     const unsigned before = ap->poison.index == index ? ap->poison.count : 0;
     if (ap->poison.index > index && ap->poison.count > 0) {
         ap->displaced = ap->poison;
     }
-    ap->poison = (struct rguard_poison){
-        .index = index, .term = term, .count = before + 1, .never_applied = never_applied};
+    ap->poison = (struct rguard_poison){.index = index,
+                                        .term = term,
+                                        .count = before + 1,
+                                        .never_applied = never_applied,
+                                        .is_deadly = is_deadly};
     return ap->poison.count;
 }
 

@@ -73,9 +73,9 @@ static const struct shared
      "entries between two comparisons of the replicas' contents"},
     {"on-repeat", "stop|tolerate|reject", CHOICE, FIELD(on_repeat), "stop, tolerate or reject",
      "when an entry fails again after a rollback: stop falls\n"
-     "silent; tolerate (default on the guarded heap and in rguard-kv) makes a\n"
-     "memory error harmless, or else waits for rguard-reject; reject skips an\n"
-     "entry that fails everywhere"},
+     "silent; tolerate (default on the guarded heap and in rguard-kv) keeps a\n"
+     "memory error from other memory, or else waits for rguard-reject; reject\n"
+     "skips an entry that fails everywhere, as the defaults of 0.7 do for a crash"},
     {"repair", "auto|off", CHOICE, FIELD(repair), "auto or off",
      "off: refuses to start on a damaged directory"},
     {"torn-tail", "vote|wait", CHOICE, FIELD(torn_tail), "vote or wait",

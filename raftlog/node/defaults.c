@@ -8,8 +8,7 @@
 #include <errno.h>
 #include <inttypes.h>
 
-/* Returns true if the defaults with this @number have the behaviour @what. */
-static bool has(uint64_t number, enum rguard_behaviour what)
+bool rguard__defaults_have(uint64_t number, enum rguard_behaviour what)
 {
     const unsigned since = what > RGUARD_SINCE_0_7   ? RGUARD_DEFAULTS_0_7
                            : what > RGUARD_SINCE_0_6 ? RGUARD_DEFAULTS_0_6
@@ -20,7 +19,8 @@ static bool has(uint64_t number, enum rguard_behaviour what)
 
 bool rguard__does(const struct rguard_node *node, enum rguard_behaviour what)
 {
-    return has(node->opt.defaults, what) && (node->seams.lacks & RGUARD_BEHAVIOUR_BIT(what)) == 0;
+    return rguard__defaults_have(node->opt.defaults, what) &&
+           (node->seams.lacks & RGUARD_BEHAVIOUR_BIT(what)) == 0;
 }
 
 int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_t cap)
@@ -32,7 +32,8 @@ int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_
                             " knows only " RGUARD_KNOWN_DEFAULTS,
                             o->defaults);
     }
-    if (o->founding == RGUARD_FOUNDING_AUTO && has(o->defaults, RGUARD_FOUNDS_WITH_ALL)) {
+    if (o->founding == RGUARD_FOUNDING_AUTO &&
+        rguard__defaults_have(o->defaults, RGUARD_FOUNDS_WITH_ALL)) {
         o->founding = RGUARD_FOUNDING_ALL_EMPTY;
     }
     return 0;

@@ -62,6 +62,8 @@
 #define RGUARD_CAN_FILL 137438953472u
 /* The node, as a leader, reads which members a follower does not hear, and its engine's time (rank.h). */
 #define RGUARD_CAN_HEARING 274877906944u
+/* The node's heap can give blocks room to grow in place (guard/heap/room.h). */
+#define RGUARD_CAN_GIVE_ROOM 549755813888u
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 

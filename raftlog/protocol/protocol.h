@@ -219,6 +219,7 @@ struct rguard_peers
      * They are repeated until each peer has acknowledged such a one. */
     uint32_t changed_in;
     bool shows_divergence; /* True while this node's handshakes say that it has diverged. */
+    bool gives_room;       /* True if they say that it has RGUARD_CAN_GIVE_ROOM. */
     /* This counts the times that a peer was refused for being of another cluster, or of release
      * 0.1. */
     uint64_t refusals;

@@ -25,8 +25,18 @@ enum rguard_warning_kind {
     RGUARD_WARNING_PASSED = 3,
     /* A query has ended a member's process. */
     RGUARD_WARNING_QUERY = 4,
-    /* The sender has found a block of its heap overrun, and does not know by which entry. */
+    /* The sender has found a block of its heap misused, and no entry or query is to blame. */
     RGUARD_WARNING_DAMAGE = 5
+};
+
+/* A warning has these flags. Releases up to 0.6 send none, and ignore them. */
+enum rguard_warning_flag {
+    /* The memory error is enough for a mitigation (rguard__proves_bug()). */
+    RGUARD_WARNING_PROVES_BUG = 1,
+    /* The entry has failed by a crash or a memory error, and not by an error that the engine returned. */
+    RGUARD_WARNING_IS_DEADLY = 2,
+    /* The heap has found the error in a query, or in the check after it. */
+    RGUARD_WARNING_IN_QUERY = 4
 };
 
 /* Messages hold this struct as it is. */
@@ -36,12 +46,28 @@ struct rguard_warning
     uint64_t kind;
     /* The warning holds only for this build of the program. */
     uint64_t build;
-    /* These identify the entry, or else the fingerprint identifies the query. */
-    uint64_t term, index, fingerprint;
+    union
+    {
+        /* These identify the entry. */
+        struct
+        {
+            uint64_t term, index;
+        };
+        /* A member that passes on the warning of a query says whom that has ended, and for how many ms it
+         * stays wary (deadly_query.c). Releases up to 0.6 send zeros. */
+        struct
+        {
+            uint64_t victim, wary_ms;
+        };
+    };
+    /* This identifies the query. */
+    uint64_t fingerprint;
     /* The rest describes a memory error, unless diagnosis.error is RGUARD__NO_DIAGNOSIS. The block lies
      * in the arena of this name, or in the guarded heap. */
     struct rguard__diagnosis diagnosis;
-    char arena[24];
+    char arena[23];
+    /* These are enum rguard_warning_flag values. */
+    uint8_t flags;
     /* These are the allocation site, the stack that allocated the block, and the stack that misused it.
      * Modules are named by their paths, and diagnosis.site is 0. */
     struct rguard__code_location site, allocated[RGUARD_SLOT_FRAMES], frames[RGUARD_WARNING_FRAMES];

@@ -175,14 +175,17 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     return check_peers(o, errmsg, cap);
 }
 
-/* Replaces o->on_repeat by the mode that is in effect. */
-static int settle_on_repeat(struct rguard_replica_options *o, char *errmsg, size_t cap)
+/* Replaces o->on_repeat by the mode that is in effect, in a process that @has_heap. */
+static int settle_on_repeat(struct rguard_replica_options *o, bool has_heap, char *errmsg,
+                            size_t cap)
 {
     static const char modes[] = "stop, tolerate or reject"; /* as in enum rguard_on_repeat */
     const char *given = rguard__getenv("RGUARD_ON_REPEAT");
     if (rguard__word(given).len == 0) {
-        const uint64_t usual =
-            rguard__heap(NULL) != NULL ? RGUARD_REPEAT_TOLERATE : RGUARD_REPEAT_STOP;
+        const uint64_t usual = !has_heap ? RGUARD_REPEAT_STOP
+                               : rguard__defaults_have(o->defaults, RGUARD_REJECTS_DEADLY)
+                                   ? RGUARD__REPEAT_REJECT_DEADLY
+                                   : RGUARD_REPEAT_TOLERATE;
         o->on_repeat = o->on_repeat != RGUARD_REPEAT_DEFAULT ? o->on_repeat : usual;
         return 0;
     }
@@ -229,7 +232,9 @@ int rguard__options_take(rguard_replica *rep, const struct rguard_replica_option
     }
     rv = check_options(&o, errmsg, cap);
     rv = rv != 0 ? rv : rguard__defaults_apply(&o, errmsg, cap);
-    rv = rv != 0 ? rv : settle_on_repeat(&o, errmsg, cap);
+    rv = rv != 0 ? rv
+                 : settle_on_repeat(&o, rep->node.seams.heap != NULL || rguard__heap(NULL) != NULL,
+                                    errmsg, cap);
     if (rv == 0) {
         copy_options(rep, &o);
     }
@@ -260,7 +265,7 @@ static void trace_if_set(const char *name, int64_t value)
 /* Paths, addresses and callbacks are left out, because they differ from node to node. */
 void rguard__options_trace(const rguard_replica *rep, const struct rguard_replica_options *given)
 {
-    static const char *const repeats[] = {"default", "stop", "tolerate", "reject"};
+    static const char *const repeats[] = {"default", "stop", "tolerate", "reject", "reject_deadly"};
     static const char *const policies[] = {"abort", "rewind", "restart", "always_abort"};
     const struct rguard_replica_options *in_effect = &rep->node.opt;
     struct rguard_replica_options o = {0};

@@ -38,6 +38,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__divergence_tick(rep);
     rguard__tolerance_tick(rep);
     rguard__trial_expire(rep);
+    (void)rguard__culprit_after(rep, 0);
     rguard__heap_tick(rep);
     rguard__agreement_tick(&rep->peers);
     RGUARD_FP_POINT("raftlog/tick",

@@ -23,7 +23,7 @@ static void use(const void *data, size_t size)
         const struct rguard__diagnosis d = {
             .error = read.each[i].error, .distance = read.entries[i], .flags = read.each[0].flags};
         unsigned at;
-        (void)rguard__mitigations_step(&merged, read.entries[i], &d, &read.each[i], &at);
+        (void)rguard__mitigations_step(&merged, read.entries[i], false, &d, &read.each[i], &at);
     }
     RGUARD_ASSERT(rguard__mitigations_read(&merged, rguard__mitigations_seal(&merged), &read));
 }

@@ -88,16 +88,11 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     passes("two_voters_put_off_resync");
 }
 
-/* A kind that no longer fails must leave the list in general/known.c. */
-static void each_known_failure_still_fails(void **state)
+static void a_bug_that_all_share_costs_a_restart_or_two(void **state)
 {
     (void)state;
-    passes("known_misuse_repeats");
-    expect(LIVENESS, "",
-           "--schedule tests/sim/schedules/known_misuse_repeats.sched --refuse misuse_repeats");
-    passes("known_deadly_queries");
-    expect(LIVENESS, "",
-           "--schedule tests/sim/schedules/known_deadly_queries.sched --refuse deadly_queries");
+    found("misuse_repeats", "first_finding", LIVENESS);
+    found("deadly_queries", "holds_queries", LIVENESS);
 }
 
 /* Each planted bug would pass if an oracle believed the replica, or looked only at the last state. */
@@ -670,7 +665,7 @@ int main(void)
         cmocka_unit_test(founding),
         cmocka_unit_test(a_member_without_a_usable_state),
         cmocka_unit_test(a_remedy_does_no_more_harm_than_its_fault),
-        cmocka_unit_test(each_known_failure_still_fails),
+        cmocka_unit_test(a_bug_that_all_share_costs_a_restart_or_two),
         cmocka_unit_test(a_snapshot_is_due_by_what_it_costs),
         cmocka_unit_test(an_excuse_rests_on_what_was_injected),
         cmocka_unit_test(a_handover_by_choice_leaves_nobody_worse_off),

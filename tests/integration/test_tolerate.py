@@ -69,7 +69,7 @@ class Heap(Buggy):
             for error in ERRORS:
                 self.assertIn(f';raftguard_tolerated_total{{error="{error}"}} 4;', node.ask("metrics"))
             self.assertIn(";raftguard_mitigations 4;", node.ask("metrics"))
-            self.says(node, "memory errors made harmless")
+            self.says(node, "memory errors that mitigations have absorbed")
 
     def test_what_is_found_at_the_end_of_a_new_entry_costs_no_pause(self):
         node = self.alone("", env=HEAP)

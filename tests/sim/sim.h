@@ -630,8 +630,8 @@ struct counters
     uint64_t shared_restarts; /* Bugs that all members share have ended so many processes. */
     uint64_t virtual_ms, liveness_ms;
     /* Each of the following is 0 or 1 in one run. It has a setup, its calls were held to their bound for
-     * a while, that bound was waived for each reason, or it has ended in a known failure. */
-    uint64_t drawn, bounded, waivers[WAIVERS], known[MOST_KNOWN];
+     * a while, or that bound was waived for each reason. */
+    uint64_t drawn, bounded, waivers[WAIVERS];
     uint64_t excused, excuses[EXCUSE_KINDS]; /* These are 0 or 1 in one run too. */
 };
 

@@ -93,7 +93,8 @@ bool bug_step(struct world *w, const struct step *s)
     struct bugs *all = &w->bugs;
     const bool repeats = all->on_repeat != RGUARD_REPEAT_DEFAULT;
     if (s->kind == STEP_REPEAT && w->count.boots == 0) {
-        all->on_repeat = s->arg[0] != 0 ? RGUARD_REPEAT_REJECT : RGUARD_REPEAT_TOLERATE;
+        all->on_repeat = s->arg[0] == 1 ? RGUARD_REPEAT_REJECT : RGUARD_REPEAT_TOLERATE;
+        all->takes_default = s->arg[0] == 2;
         all->aborts = s->arg[1] != 0;
         all->restarts = s->arg[1] == 2;
         all->sessions = s->arg[2] != 0;
@@ -277,6 +278,7 @@ static void reject_in_node(struct node *n, void *arg)
         }
     }
     all->blocking = index;
+    all->asked = *rv == 0 && index > all->asked ? index : all->asked;
     if (n->w->verbose && index != 0) {
         printf("%*soperator: %s: %s\n", 12, "", rguard_strerror(*rv), answer);
     }

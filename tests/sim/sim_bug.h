@@ -62,6 +62,8 @@ struct bugs
     /* The `repeat` step sets these options for the nodes and the clients. */
     unsigned on_repeat;
     bool aborts, sessions;
+    /* True if the nodes of a setup leave options.on_repeat to the library instead. */
+    bool takes_default;
     /* True if a violation in an apply ends the process on the spot, as before a restart in place. */
     bool restarts;
 
@@ -76,6 +78,7 @@ struct bugs
     /* In the liveness phase, so many looks in a row have found a leader that needs force. */
     unsigned refusals;
     unsigned tied_looks; /* So many have found that the only states past its entry are in a tie. */
+    uint64_t asked;      /* The operator has asked for the rejection of no entry after this one. */
     uint64_t blocking;   /* This entry has blocked the leader at the last look. */
     /* The entries up to this one existed when a node last started, or still lacked lost data. */
     uint64_t in_doubt;

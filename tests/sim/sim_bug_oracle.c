@@ -49,6 +49,24 @@ void oracle_undone(struct world *w, uint64_t index)
                UINT(index));
 }
 
+/* By default the cluster rejects no entry for an error that the engine returns, unless the entry has crashed
+ * too. */
+static void check_unasked(struct world *w, uint64_t index)
+{
+    const struct bugs *all = &w->bugs;
+    bool may_have_crashed = w->damage.strikes > 0 || w->count.shared_restarts > 0;
+    FOR_EACH_NODE (n, w) {
+        may_have_crashed = may_have_crashed || n->struck > 0;
+    }
+    for (const struct bug *b = all->each; b < all->each + all->n; b++) {
+        if (all->takes_default && b->index == index && b->kind == BUG_ERROR && all->asked < index &&
+            !may_have_crashed) {
+            world_fail(w, RUN_SAFETY,
+                       "entry %llu has only returned errors, and is rejected unasked", UINT(index));
+        }
+    }
+}
+
 bool oracle_rejection(struct world *w, uint64_t index)
 {
     struct bugs *all = &w->bugs;
@@ -60,6 +78,7 @@ bool oracle_rejection(struct world *w, uint64_t index)
         world_fail(w, RUN_SAFETY, "entry %llu is rejected, and cannot have failed", UINT(index));
         return false;
     }
+    check_unasked(w, index);
     struct rejection *r = &all->rejections[all->n_rejections++];
     *r = (struct rejection){.index = index, .at = w->model.n};
     for (unsigned i = 0; i < w->n; i++) {

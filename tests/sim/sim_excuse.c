@@ -18,7 +18,7 @@ static const struct
 
 static bool refused[EXCUSE_NAMES];
 /* These command-line options repeat the refusals. */
-static char refusals[(EXCUSE_NAMES + MOST_KNOWN + 1) * 40];
+static char refusals[(EXCUSE_NAMES + 1) * 40];
 
 /* Returns true if a step so far has brought in release 0.1, or a directory that it has written. */
 static bool has_old_release(const struct world *w)
@@ -48,7 +48,7 @@ bool excused(struct world *w, enum excuse which)
 bool excuse_refuse(const char *name)
 {
     const size_t used = strlen(refusals);
-    bool exists = known_refuse(name);
+    bool exists = false;
     for (size_t i = 0; i < EXCUSE_NAMES; i++) {
         if (i != EXCUSE_KINDS && strcmp(name, excuses[i].name) == 0) {
             refused[i] = exists = true;

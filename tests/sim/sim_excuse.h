@@ -79,7 +79,7 @@ struct world;
  * if it is for an old release and the schedule has none. */
 bool excused(struct world *w, enum excuse which);
 
-/* Refuses the excuse, the part or the known failure @name in all later runs. Returns false if there is
+/* Refuses the excuse or the part @name in all later runs. Returns false if there is
  * none of that name. */
 bool excuse_refuse(const char *name);
 

@@ -160,6 +160,7 @@ static _Noreturn void end_with_record(struct node *n, const struct rguard_violat
     rguard__warn(replica_of(n), v);
     n->crash = (struct rguard__crash){.magic = RGUARD__CRASH_MAGIC, .v = *v, .flags = flags};
     n->crash.diagnosis = n->image.diagnosis;
+    n->crash.flags |= rguard__proves_bug(v, &n->crash.diagnosis) ? RGUARD__CRASH_PROVES_BUG : 0u;
     n->crash.snapshot = replica_of(n)->apply.guard.entry.snapshot;
     n->crash.sender = replica_of(n)->apply.guard.entry.sender;
     if (v->arena_id != RGUARD_HEAP_ARENA_ID) {

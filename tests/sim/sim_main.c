@@ -73,9 +73,7 @@ static void usage(FILE *to)
         "  --shrink T      look for a shorter schedule that fails in the same way, for T seconds\n"
         "                  (default: 60 when one seed is run, else 0: no); an interrupt ends it\n"
         "  --save F        write the schedule that fails to the file F\n"
-        "  --refuse E      do without the excuse E; --refuse list names them all, and --refuse "
-        "known\n"
-        "                  lets the known failures fail\n"
+        "  --refuse E      do without the excuse E; --refuse list names them all\n"
         "  --keep-going    name every seed that fails, and go on\n"
         "  --verbose       every event\n"
         "  --json          the summary as JSON\n"
@@ -241,11 +239,10 @@ static void summary(const struct options *o, const struct totals *t)
                N(handovers), N(forged), N(changes), N(unavailable), N(excused));
         printf(
             ",\"shared_restarts\":%llu,\"with_setup\":%llu,\"bounded\":%llu,\"waived\":{"
-            "\"latent_fault\":%llu,\"no_majority\":%llu,\"no_handover\":%llu},\"known\":{",
+            "\"latent_fault\":%llu,\"no_majority\":%llu,\"no_handover\":%llu}",
             N(shared_restarts), N(drawn), N(bounded), N(waivers[WAIVER_LATENT_FAULT]),
             N(waivers[WAIVER_NO_MAJORITY]), N(waivers[WAIVER_NO_HANDOVER]));
-        known_report(c->known, true, stdout);
-        printf("},\"excuses\":");
+        printf(",\"excuses\":");
         excuse_report(c->excuses, true, stdout);
         printf("}\n");
         return;
@@ -281,7 +278,6 @@ static void summary(const struct options *o, const struct totals *t)
         N(waivers[WAIVER_NO_HANDOVER]));
     printf("%llu seeds used an excuse\n", N(excused));
     excuse_report(c->excuses, false, stdout);
-    known_report(c->known, false, stdout);
     printf("traces %016llx\n", (unsigned long long)t->traces);
 #undef N
 }

@@ -197,7 +197,7 @@ void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     va_start(args, fmt);
     vsnprintf(w->why, sizeof w->why, fmt, args);
     va_end(args);
-    w->outcome = outcome == RUN_LIVENESS && known_failure(w, w->why) ? RUN_OK : outcome;
+    w->outcome = outcome;
     w->over = true;
 }
 

@@ -85,7 +85,7 @@ static enum rguard__step step(void)
     struct rguard__mitigation m = {.site = rguard__locate_by_build(window->diagnosis.site)};
     unsigned at;
     const enum rguard__step taken =
-        rguard__mitigations_step(&table, 9, &window->diagnosis, &m, &at);
+        rguard__mitigations_step(&table, 9, false, &window->diagnosis, &m, &at);
     if (taken == RGUARD__STEP_WIDENED) {
         rguard__arena_mitigate(arena, rguard__code_address(table.each[at].site, RGUARD__BY_BUILD),
                                table.each[at].flags);
@@ -375,7 +375,7 @@ static enum rguard__step step_at(uint64_t index, uint64_t offset, uint8_t error,
     const struct rguard__mitigation m = {.site = {1, offset}, .in_heap = 1};
     const struct rguard__diagnosis d = {.error = error, .flags = had};
     unsigned at;
-    return rguard__mitigations_step(&table, index, &d, &m, &at);
+    return rguard__mitigations_step(&table, index, false, &d, &m, &at);
 }
 
 static void test_a_block_from_before_its_mitigation_is_retried_twice(void **state)
@@ -425,7 +425,7 @@ static bool misses(uint64_t caller, uint64_t len)
         return false;
     }
     m.scope = rguard__scope_of(&d, frames, caller != 0 ? RGUARD_SLOT_FRAMES : 5);
-    assert_int_equal(rguard__mitigations_step(&table, 5, &d, &m, &at), RGUARD__STEP_WIDENED);
+    assert_int_equal(rguard__mitigations_step(&table, 5, false, &d, &m, &at), RGUARD__STEP_WIDENED);
     return true;
 }
 
@@ -463,7 +463,7 @@ static size_t padding_after(uint8_t error, uint64_t by, unsigned affordable)
                                         .halvings = rguard__halvings_for(passed) & 7,
                                         .affordable_step = affordable & 15};
     unsigned at;
-    assert_int_equal(rguard__mitigations_step(&table, 0, &d, &m, &at), RGUARD__STEP_WIDENED);
+    assert_int_equal(rguard__mitigations_step(&table, 0, false, &d, &m, &at), RGUARD__STEP_WIDENED);
     const unsigned has = rguard__flags_in(&table.each[0]);
     return is_over ? rguard__padding_behind(has) : rguard__padding_before(has);
 }

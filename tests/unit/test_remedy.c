@@ -32,6 +32,8 @@ static bool is_permitted(enum rguard_remedy remedy, enum rguard_place place, uns
         case RGUARD_REMEDY_RESYNC:
             return is_spared || (grounds & RGUARD_HAS_EVIDENCE) != 0 ||
                    (has_few && (grounds & RGUARD_CANNOT_BE_FILLED) != 0);
+        case RGUARD_REMEDY_RISK_QUERY:
+            return is_spared || has_few;
         default:
             return !has_few && (grounds & majority) != 0;
     }

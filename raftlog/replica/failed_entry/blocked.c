@@ -143,15 +143,12 @@ static void announce(const rguard_replica *rep)
     rguard__event(&rep->node, "blocked", "\"index\":%" PRIu64 ",\"reason\":\"%s\"", index,
                   names[rep->blocked.why]);
     if (rep->blocked.why == RGUARD_BLOCK_FAILED) {
-        rguard__say(
-            &rep->node, RGUARD_LOG_ERROR,
-            "blocked: entry %" PRIu64
-            " keeps failing; this replica votes and replicates, "
-            "but applies nothing. Unless a member has applied the entry%s, fix the engine "
-            "and restart, or run rguard-reject --index %" PRIu64,
-            index,
-            rep->node.opt.on_repeat == RGUARD_REPEAT_REJECT ? " or the leader rejects it" : "",
-            index);
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "blocked: entry %" PRIu64
+                    " keeps failing; this replica votes and replicates, "
+                    "but applies nothing. Unless a member has applied the entry%s, fix the engine "
+                    "and restart, or run rguard-reject --index %" PRIu64,
+                    index, rguard__rejects_block(rep) ? " or the leader rejects it" : "", index);
     } else if (rep->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "blocked: the cluster has rejected entry %" PRIu64

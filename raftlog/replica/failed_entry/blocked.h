@@ -75,6 +75,8 @@ struct rguard_blocked
 
     /* This many entries have been applied as nothing, the last one at this time (ms). */
     uint64_t rejected, rejected_ms;
+    /* This was the last of them whose rejection was new, and not only replayed; 0 if there is none. */
+    uint64_t last_rejected;
 };
 
 /* ---- blocked.c ------------------------------------------------------------------------------- */
@@ -113,6 +115,13 @@ void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply hear
 
 /* ---- reject.c -------------------------------------------------------------------------------- */
 
+/* By default a leader rejects this many commands in a row, with none applied between them. */
+#define RGUARD_MOST_REJECTED 10u
+
+/* Returns how many commands have been rejected since the last one that was applied, or since the load. */
+unsigned rguard__rejected_in_a_row(const rguard_replica *rep);
+/* Returns true if options.on_repeat has a leader reject the entry that blocks this replica, once that is safe. */
+bool rguard__rejects_block(const rguard_replica *rep);
 /* Lets a leader reject the entry that blocks it, if its options and the rule allow that. It also
  * unblocks a replica whose wait for a rejection is over. */
 void rguard__rejections_process(rguard_replica *rep);

@@ -43,7 +43,7 @@ bool rguard__failure_counts(struct rguard_failure f)
 enum rguard_next_step rguard__next_step(struct rguard_failure f)
 {
     const enum rguard_next_step last = last_resort(f);
-    if (f.is_of_old_build || (f.count < 2 && !f.site_repeats)) {
+    if (f.is_of_old_build || (f.count < 2 && !f.site_repeats && !(f.proves_bug && f.tolerates))) {
         return RETRY;
     }
     if (!f.tolerates) {

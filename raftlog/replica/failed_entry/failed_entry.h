@@ -2,7 +2,7 @@
 /* This folder deals with an entry on which the engine fails. A flipped bit strikes once, so the
  * entry is tried again. A bug strikes at every try and on every replica:
  *
- *     first failure ---> RETRY
+ *     first failure ---> RETRY, or MITIGATE if it proves the bug
  *     a later one -----> MITIGATE, while a mitigation helps --> BLOCK, until the entry is passed
  *                   +--> POISON, with RGUARD_REPEAT_STOP
  *
@@ -10,6 +10,7 @@
  *     failed_entry.c             applies an entry, and carries those choices out
  *     tolerate.c                 the mitigations (tolerate.h), with mitigation_table.c and bug_place.c
  *     warning.c, trial.c         a member warns the others, so that they need not fail (warning.h)
+ *     culprit.c, deadly_query.c  what else follows from a warning: traps, and queries that wait
  *     blocked.c and the rest     how a blocked replica gets past the entry (blocked.h)
  *     apply/failed_entry.c       the record that counts an entry's failures across restarts
  *     protocol/failed_entry.c    members tell each other what has become of the entry
@@ -68,6 +69,8 @@ struct rguard_failure
     /* True if this memory error is known to repeat: the guarded heap has found damage at the same
      * allocation site before, or the entry has made one on another member. */
     bool site_repeats;
+    /* True if this one finding is enough for a mitigation that the table lacks (rguard__proves_bug()). */
+    bool proves_bug;
     /* True if a mitigation was sought for this failure, and there is none. */
     bool cannot_mitigate;
 

@@ -34,6 +34,7 @@
 
 static void put_into_force(rguard_replica *rep);
 static void store(rguard_replica *rep);
+static bool review_room(rguard_replica *rep);
 
 uint64_t rguard__own_build(rguard_replica *rep)
 {
@@ -83,9 +84,41 @@ void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitiga
     }
     if (m->in_heap && rguard__heap_of(rep) != NULL) {
         rguard__heap_of(rep)->mitigate_finely(site, rguard__flags_in(m), &m->scope);
+        rep->tolerance.has_room = rep->tolerance.has_room || m->room != RGUARD__NO_ROOM;
+        (void)review_room(rep);
     } else if (!m->in_heap && rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         rguard__arenas_mitigate(rep, m, site);
     }
+}
+
+/* Lets blocks grow in place if all members can, because that changes what the engine computes. The table
+ * remembers that they could, for a replay while one of them is down. Returns true if that is news. */
+static bool review_room(rguard_replica *rep)
+{
+    const struct rguard_tolerance *t = &rep->tolerance;
+    if (!t->has_room || rguard__heap_of(rep)->use_room == NULL) {
+        return false;
+    }
+    const struct raft_configuration *members =
+        rguard__has_started(&rep->node) ? rguard__newest_members(&rep->peers) : NULL;
+    bool all_can = members != NULL && members->n > 0, one_cannot = false, have_agreed = false,
+         is_news = false;
+    for (unsigned i = 0; members != NULL && i < members->n; i++) {
+        const uint64_t id = members->servers[i].id;
+        if (id != rep->node.opt.id && !RGUARD_TEST_OFF("room_for_all")) {
+            all_can = all_can && rguard__peer_supported(&rep->peers, id, RGUARD_CAN_GIVE_ROOM);
+            one_cannot =
+                one_cannot || rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_GIVE_ROOM);
+        }
+    }
+    for (unsigned i = 0; i < rguard__mitigation_count(rep); i++) {
+        uint8_t *room = &t->table->each[i].room;
+        is_news = is_news || (*room == RGUARD__ROOM_WANTED && all_can);
+        *room = *room != RGUARD__NO_ROOM && all_can ? RGUARD__ROOM_AGREED : *room;
+        have_agreed = have_agreed || *room == RGUARD__ROOM_AGREED;
+    }
+    rguard__heap_of(rep)->use_room(all_can || (have_agreed && !one_cannot));
+    return is_news;
 }
 
 /* A worker may be allocating in the arenas while a snapshot is loaded, so they wait for its end. */
@@ -186,6 +219,11 @@ void rguard__tolerance_announce(const rguard_replica *rep, unsigned i, uint64_t 
     }
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "a bug is tolerated, %s: %s; fix the engine", source,
                 line);
+    if (i == 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "a mitigation protects other memory, but cannot make a wrong command right: "
+                    "check what the faulty code has written");
+    }
     rguard__text_quote(&(struct rguard_text){quoted, sizeof quoted, 0}, line);
     rguard__event(&rep->node, "mitigation",
                   "\"error\":\"%s\",\"index\":%" PRIu64 ",\"peer\":%" PRIu64 ",\"bug\":%s",
@@ -236,6 +274,9 @@ void rguard__tolerance_open(rguard_replica *rep)
         return;
     }
     rguard__crash_diagnose_with(rguard__diagnose);
+    rep->peers.gives_room = rguard__heap_of(rep) != NULL &&
+                            rguard__heap_of(rep)->use_room != NULL &&
+                            !RGUARD_TEST_OFF("can_give_room");
     t->incurable = rguard__history()->incurable; /* A group on a host may get no crash file. */
     const int rv =
         rguard__disk_read_file(disk, RGUARD_FILE_MITIGATIONS, sizeof stored, &bytes, &len);
@@ -336,6 +377,9 @@ void rguard__tolerance_process(rguard_replica *rep)
     if (rep->tolerance.unapplied && rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         put_into_force(rep);
     }
+    if (review_room(rep)) {
+        rguard__tolerance_changed(rep);
+    }
     rguard__tolerance_spread(rep);
 }
 
@@ -405,7 +449,7 @@ void rguard__tolerance_tick(rguard_replica *rep)
             rep); /* An engine that has got as far as this tick has coped with it. */
     }
     date_padding_hits(rep);
-    rguard__tolerance_spread(rep);
+    rguard__tolerance_process(rep);
     const uint64_t now = rguard__now(&rep->node), hits = rguard__tolerated(rep, RGUARD__ERRORS);
     cover_hits(rep, now, hits);
     if (now < t->quiet_until_ms || (hits <= t->logged_hits && !t->unstored)) {
@@ -417,7 +461,8 @@ void rguard__tolerance_tick(rguard_replica *rep)
     }
     if (hits > t->logged_hits && rguard__tolerated_bug(rep, t->table->n - 1, line, sizeof line)) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
-                    "memory errors made harmless: %" PRIu64 " more, %" PRIu64 " in all; %s: %s",
+                    "memory errors that mitigations have absorbed: %" PRIu64 " more, %" PRIu64
+                    " in all; %s: %s",
                     hits - t->logged_hits, hits, t->table->n > 1 ? "the newest bug" : "the bug",
                     line);
     }

@@ -80,8 +80,10 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
     const uint64_t fingerprint = rguard__fingerprint(bytes.iov_base, bytes.iov_len);
     const bool is_copy = rguard__refuses(&rep->node, &rep->warnings.commands, fingerprint);
     /* A rejection that is only replayed is an old one, and the engine may be fixed by now. */
-    if (rguard__rejection_of(&rep->node.rejections, c.index)->at > rep->apply.history.last &&
-        !has_member_of_0_3(rep)) {
+    const bool is_new =
+        rguard__rejection_of(&rep->node.rejections, c.index)->at > rep->apply.history.last;
+    b->last_rejected = is_new ? c.index : b->last_rejected;
+    if (is_new && !has_member_of_0_3(rep)) {
         rguard__refusal_add(&rep->node, &rep->warnings.commands, fingerprint);
     }
     b->rejected++;

@@ -16,6 +16,13 @@ bool rguard__tolerates(const rguard_replica *rep)
     return rep->node.opt.on_repeat >= RGUARD_REPEAT_TOLERATE;
 }
 
+bool rguard__rejects(const rguard_replica *rep, bool is_deadly)
+{
+    const uint64_t mode = rep->node.opt.on_repeat;
+    return mode == RGUARD_REPEAT_REJECT ||
+           (mode == RGUARD__REPEAT_REJECT_DEADLY && (is_deadly || RGUARD_TEST_OFF("only_deadly")));
+}
+
 static struct rguard__diagnosis diagnosis_of(const rguard_replica *rep,
                                              const struct rguard_violation *v)
 {
@@ -62,9 +69,10 @@ static void drop_incurable(rguard_replica *rep)
 }
 
 /* Adds or widens a mitigation. Returns true also if the table covers the error already, and only the
- * block was older; false if the error cannot be made harmless, or a bound is reached. */
+ * block was older; false if no mitigation absorbs the error, or a bound is reached. @is_first is as for
+ * rguard__mitigations_step(). */
 static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
-                     struct rguard__diagnosis d, const struct rguard__crash *crash)
+                     struct rguard__diagnosis d, const struct rguard__crash *crash, bool is_first)
 {
     unsigned at = 0;
     if (d.error == RGUARD__NO_DIAGNOSIS || RGUARD_TEST_OFF("tolerate") ||
@@ -73,7 +81,7 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
     }
     const struct rguard__mitigation bug = rguard__locate_bug(rep, v, &d, crash);
     const enum rguard__step step =
-        rguard__mitigations_step(rep->tolerance.table, v->index, &d, &bug, &at);
+        rguard__mitigations_step(rep->tolerance.table, v->index, is_first, &d, &bug, &at);
     if (d.over_budget) {
         rguard__say_over_budget(rep);
     }
@@ -95,6 +103,9 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
                     "entry %" PRIu64 " has hit a block that lacks its mitigation: %s %s", v->index,
                     rguard__error_name(d.error), bug.place);
     }
+    if (d.in_heap && d.site != 0) {
+        rguard__heap_of(rep)->record_stacks(d.site, d.len);
+    }
     drop_incurable(rep);
     rguard__tolerance_changed(rep);
     return true;
@@ -105,13 +116,14 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
                                        const struct rguard__crash *crash)
 {
     RGUARD_ASSERT(f->tolerates == rguard__tolerates(rep) && !f->cannot_mitigate);
+    const bool is_first = f->proves_bug && f->count < 2 && !f->site_repeats;
     if (rguard__next_step(*f) == RGUARD_NEXT_RETRY && rguard__mitigation_count(rep) > 0 &&
         (crash != NULL || f->kind == RGUARD_FAILURE_VIOLATION)) {
         recognize(rep, f, v, crash);
     }
     if (rguard__next_step(*f) == RGUARD_NEXT_MITIGATE) {
         const struct rguard__diagnosis d = crash != NULL ? crash->diagnosis : diagnosis_of(rep, v);
-        f->cannot_mitigate = !mitigate(rep, v, d, crash);
+        f->cannot_mitigate = !mitigate(rep, v, d, crash, is_first);
         f->needs_snapshot = !f->cannot_mitigate && d.is_old != 0;
         if (f->cannot_mitigate && crash != NULL && d.has_spread && d.by_chance) {
             rep->tolerance.incurable = d;
@@ -119,7 +131,7 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
     }
     const enum rguard_next_step step = rguard__next_step(*f);
     /* Most blocks know too few callers for a scope. If the replay meets the bug again, it is to show all. */
-    if (step == RGUARD_NEXT_RETRY && crash != NULL && crash->diagnosis.in_heap &&
+    if ((step == RGUARD_NEXT_RETRY || is_first) && crash != NULL && crash->diagnosis.in_heap &&
         rguard__heap_of(rep) != NULL) {
         rguard__heap_of(rep)->record_callers(crash->diagnosis.site, crash->diagnosis.len);
         rep->tolerance.records_until = UINT64_MAX;
@@ -154,17 +166,17 @@ bool rguard__mitigation_choose(rguard_replica *rep, const struct rguard_violatio
         copy = *rep->tolerance.table;
     }
     const bool widens =
-        rguard__mitigations_step(&copy, v->index, d, &bug, &at) == RGUARD__STEP_WIDENED;
+        rguard__mitigations_step(&copy, v->index, false, d, &bug, &at) == RGUARD__STEP_WIDENED;
     *out = copy.each[at];
     return widens && out->site.module != 0;
 }
 
 /* A peer's table may have brought the mitigation meanwhile. */
 void rguard__mitigation_keep(rguard_replica *rep, const struct rguard_violation *v,
-                             const struct rguard__diagnosis *d)
+                             const struct rguard__diagnosis *d, bool is_first)
 {
     struct rguard__mitigation m;
-    if (rguard__mitigation_choose(rep, v, d, &m) && mitigate(rep, v, *d, NULL)) {
+    if (rguard__mitigation_choose(rep, v, d, &m) && mitigate(rep, v, *d, NULL, is_first)) {
         rguard__tolerance_spread(rep);
     }
 }

@@ -5,12 +5,17 @@
 #define RGUARD_RAFTLOG_REPLICA_TOLERATE_H
 
 #include "guard/memory/mitigations.h"
+#include "guard/violation/crash.h"
 #include "raftlog/replica/failed_entry/failed_entry.h"
 
 /* A line that describes a tolerated bug fits into this many bytes. */
 #define RGUARD_BUG_LINE 448u
 /* A status reply has room to describe this many tolerated bugs, and as many that are survived. */
 #define RGUARD_NAMED_BUGS 4u
+
+/* A replica has this mode in options.on_repeat if it takes the default of RGUARD_DEFAULTS_0_7. It works as
+ * RGUARD_REPEAT_REJECT for a deadly entry, and else as RGUARD_REPEAT_TOLERATE. */
+#define RGUARD__REPEAT_REJECT_DEADLY (RGUARD_REPEAT_REJECT + 1u)
 
 struct rguard_tolerance
 {
@@ -20,6 +25,8 @@ struct rguard_tolerance
     uint64_t build;
     /* True while a peer may lack the table, and while the allocators or the file do. */
     bool unsent, unapplied, unstored;
+    /* True if a mitigation in force gives blocks room to grow in place. */
+    bool has_room;
     /* The last warning about a table that is ignored was about this build. */
     uint64_t ignored_build;
     /* Padding has absorbed this many writes, and none of them after this entry. */
@@ -63,6 +70,9 @@ void rguard__tolerance_tick(rguard_replica *rep);
 /* Returns true if options.on_repeat allows mitigations, and blocks a replica instead of poisoning
  * it. */
 bool rguard__tolerates(const rguard_replica *rep);
+/* Returns true if options.on_repeat has a leader reject an entry that keeps failing. It @is_deadly if it
+ * fails by a crash or a memory error. */
+bool rguard__rejects(const rguard_replica *rep, bool is_deadly);
 /* Returns the step that follows the failure @f. If that is RGUARD_NEXT_MITIGATE, a mitigation for
  * the violation @v is in force, stored and logged, and goes to the peers. What the search for one
  * has found is added to @f. Call it before the arenas are restored or reloaded. @crash is NULL for a
@@ -74,9 +84,10 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
  * adding it. Returns false if there is none. */
 bool rguard__mitigation_choose(rguard_replica *rep, const struct rguard_violation *v,
                                const struct rguard__diagnosis *d, struct rguard__mitigation *out);
-/* Adds that mitigation to the table, and sends the table to the peers at once. */
+/* Adds that mitigation to the table, and sends the table to the peers at once. @is_first is as for
+ * rguard__mitigations_step(). */
 void rguard__mitigation_keep(rguard_replica *rep, const struct rguard_violation *v,
-                             const struct rguard__diagnosis *d);
+                             const struct rguard__diagnosis *d, bool is_first);
 /* Gives the mitigation @m to its allocator. An arena does not get it while a state is loading. */
 void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitigation *m);
 /* Takes @m from its allocator again, as far as the table does not have it. No state may be loading. */
@@ -102,17 +113,10 @@ struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
                                              const struct rguard__diagnosis *d,
                                              const struct rguard__crash *crash);
 
-/* Returns true if a check has found @v some time after the access, whose stack is thus unknown. */
-static inline bool rguard__was_found_later(const struct rguard_violation *v)
-{
-    return v->signo == 0 && v->what[0] == '\0' && v->kind != RGUARD_V_IO &&
-           v->kind != RGUARD_V_DOUBLE_FREE;
-}
-
 /* Returns the number of mitigations in force. */
 unsigned rguard__mitigation_count(const rguard_replica *rep);
-/* Returns how many errors of the kind @error (enum rguard__error) the mitigations were seen to make
- * harmless in this process image. RGUARD__ERRORS stands for all kinds. */
+/* Returns how many errors of the kind @error (enum rguard__error) the mitigations were seen to
+ * absorb in this process image. RGUARD__ERRORS stands for all kinds. */
 uint64_t rguard__tolerated(const rguard_replica *rep, unsigned error);
 /* Returns the same for the engine's arenas, and with @counts_heap the heap, whatever the table has. */
 uint64_t rguard__hits(const rguard_replica *rep, bool counts_heap, unsigned error);

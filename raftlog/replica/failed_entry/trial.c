@@ -8,6 +8,9 @@
  * If no entry needs the mitigation, it is dropped when node 1 has got past 17. It stays until then,
  * because a read, or a write of zeros, leaves no trace in the padding.
  *
+ * A finding that proves the bug needs no such evidence. Its trial only puts off the work of keeping the
+ * mitigation, which would delay the election, until the entry is applied or the next tick comes.
+ *
  * A block that is older than the entry has no padding, and grows into its gap instead (heap/grow.c).
  * If a plain store has overrun it, each member's sweep finds that in its own time. So such a trial
  * begins at once, and lasts until the sweep has been everywhere. The member that has restarted holds
@@ -38,7 +41,7 @@ static void translate(const struct rguard_warning *w, struct rguard__crash *cras
     struct rguard_violation *v = &crash->v;
     *crash = (struct rguard__crash){.v.index = w->index, .diagnosis = w->diagnosis};
     crash->diagnosis.site = rguard__code_address(w->site, RGUARD__BY_PATH);
-    memcpy(v->arena, w->arena, sizeof w->arena - 1);
+    memcpy(v->arena, w->arena, sizeof w->arena);
     for (uint32_t i = 0; i < RGUARD_SLOT_FRAMES && w->allocated[i].module != 0; i++) {
         v->alloc_frames[v->n_alloc_frames++] =
             rguard__code_address(w->allocated[i], RGUARD__BY_PATH);
@@ -65,6 +68,11 @@ static bool has_grown(const rguard_replica *rep)
     return t->is_in_force && grown(rep) != t->grown;
 }
 
+static bool is_proven(const struct rguard_trial *t)
+{
+    return t->peer != 0 && (t->warning.flags & RGUARD_WARNING_PROVES_BUG) != 0;
+}
+
 /* Has the heap record the callers of the blocks on trial, or with @site 0 of none, so that a hit can
  * narrow the scope. An older block has its callers already, and a replay's recording goes first. */
 static void record_callers(const rguard_replica *rep, uintptr_t site)
@@ -80,7 +88,11 @@ static void enforce(rguard_replica *rep)
     struct rguard_trial *t = &rep->warnings.trial;
     t->grown = grown(rep);
     rguard__mitigation_enforce(rep, &t->mitigation);
-    record_callers(rep, rguard__code_address(t->warning.site, RGUARD__BY_PATH));
+    const uintptr_t site = rguard__code_address(t->warning.site, RGUARD__BY_PATH);
+    record_callers(rep, site);
+    if (t->mitigation.in_heap) {
+        rguard__heap_of(rep)->record_stacks(site, t->warning.diagnosis.len);
+    }
     t->is_in_force = true;
 }
 
@@ -130,7 +142,8 @@ static void keep(rguard_replica *rep, const struct rguard_warning *w, uint64_t i
         crash.v.n_alloc_frames = n;
     }
     crash.v.index = index;
-    rguard__mitigation_keep(rep, &crash.v, &crash.diagnosis);
+    rguard__mitigation_keep(rep, &crash.v, &crash.diagnosis,
+                            (w->flags & RGUARD_WARNING_PROVES_BUG) != 0);
     end(rep);
 }
 
@@ -141,6 +154,20 @@ static void keep_between_entries(rguard_replica *rep, const struct rguard_warnin
 {
     keep(rep, w, index != 0 ? index : rguard__state_index(&rep->apply));
     rguard__agreement_hurry(&rep->peers);
+}
+
+/* Keeps the mitigation on trial, and returns true, if it needs no further evidence. */
+static bool keep_if_due(rguard_replica *rep)
+{
+    const struct rguard_trial *t = &rep->warnings.trial;
+    if (has_grown(rep)) {
+        keep_between_entries(rep, &t->warning, 0);
+    } else if (is_proven(t)) {
+        keep(rep, &t->warning, t->warning.index);
+    } else {
+        return false;
+    }
+    return true;
 }
 
 static bool is_same_damage(const struct rguard_warning *a, const struct rguard_warning *b)
@@ -179,13 +206,14 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
     struct rguard__mitigation m;
     struct rguard__crash crash;
     translate(w, &crash);
-    if (crash.diagnosis.site == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+    /* A leader's warning comes twice: by itself, and in its handover message. */
+    const bool is_repeated =
+        is_proven(t) && t->peer == peer && memcmp(&t->warning, w, sizeof *w) == 0;
+    if (crash.diagnosis.site == 0 || is_repeated || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return;
     }
     const uint64_t applied = rguard__state_index(&rep->apply);
-    if (has_grown(rep)) {
-        keep_between_entries(rep, &t->warning, 0);
-    }
+    (void)keep_if_due(rep);
     if (is_doomed(rep, t, peer, w)) {
         reload_at_once(rep, *w);
         return;
@@ -206,8 +234,8 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
     }
     *t = (struct rguard_trial){.peer = peer, .warning = *w, .mitigation = m};
     rguard__trial_start_clock(rep);
-    if (rguard__hits_older_block(&w->diagnosis) &&
-        (w->diagnosis.by_chance || w->index <= applied)) {
+    if (w->index <= applied ||
+        (rguard__hits_older_block(&w->diagnosis) && w->diagnosis.by_chance)) {
         enforce(rep);
     }
 }
@@ -251,6 +279,7 @@ void rguard__trial_before(rguard_replica *rep, uint64_t index)
     if (t->is_in_force) {
         t->hits = rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error);
     }
+    rguard__culprit_before(rep, index);
 }
 
 /* Returns true if the table has a mitigation whose hits are counted together with those of @m. */
@@ -267,8 +296,15 @@ static bool shares_count(const rguard_replica *rep, const struct rguard__mitigat
 bool rguard__trial_after(rguard_replica *rep, uint64_t index)
 {
     struct rguard_trial *t = &rep->warnings.trial;
+    if (rguard__culprit_after(rep, index)) {
+        /* The hits are those of the traps, and the site on trial may be innocent. */
+        if (!keep_if_due(rep)) {
+            end(rep);
+        }
+        return true;
+    }
     const bool is_needed =
-        has_grown(rep) ||
+        has_grown(rep) || (is_proven(t) && index == t->warning.index) ||
         (t->is_in_force && (index == t->warning.index || !shares_count(rep, &t->mitigation)) &&
          t->hits != rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error));
     if (is_needed) {
@@ -299,9 +335,7 @@ void rguard__trial_expire(rguard_replica *rep)
     }
     const uint64_t now = rguard__now(&rep->node);
     const bool is_over = !rguard__timeout_runs(&t->lasts, now) && !awaits_sweep(rep, now);
-    if (has_grown(rep)) {
-        keep_between_entries(rep, &t->warning, 0);
-    } else if (is_over) {
+    if (!keep_if_due(rep) && is_over) {
         end(rep);
     }
 }

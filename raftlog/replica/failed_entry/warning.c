@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file sends warnings, and acts on those of the peers (warning.h).
  *
- * For example, entry 17 follows a null pointer, in the mode `reject`. Leader 1 warns the others, and
+ * For example, entry 17 follows a null pointer, and such entries are rejected. Leader 1 warns the others, and
  * restarts. Node 2 takes over, fails too, and says that it is the second. Node 3 gives 17 up without
  * a try, and tells the other two when they are back. They give it up while their states still load,
  * so node 3 rejects it, and goes on serving. */
@@ -33,12 +33,15 @@ static void describe(const struct rguard_violation *v, struct rguard_warning *w)
     } else {
         rguard__diagnose(v, &w->diagnosis);
     }
+    w->flags = RGUARD_WARNING_IS_DEADLY;
     if (w->diagnosis.error == RGUARD__NO_DIAGNOSIS) {
         return;
     }
+    w->flags |= rguard__proves_bug(v, &w->diagnosis) ? RGUARD_WARNING_PROVES_BUG : 0;
+    w->flags |= w->diagnosis.in_heap && rguard__self()->reading ? RGUARD_WARNING_IN_QUERY : 0;
     w->site = rguard__locate_by_path(w->diagnosis.site);
     w->diagnosis.site = 0;
-    memcpy(w->arena, v->arena, sizeof w->arena - 1);
+    memcpy(w->arena, v->arena, sizeof w->arena);
     for (uint32_t i = 0; i < v->n_alloc_frames && i < RGUARD_SLOT_FRAMES; i++) {
         w->allocated[i] = rguard__locate_by_path(v->alloc_frames[i]);
     }
@@ -55,6 +58,13 @@ static bool is_costly(const rguard_replica *rep, const struct rguard_violation *
     return v == NULL ||
            (v->kind != RGUARD_V_TIMEOUT && v->kind != RGUARD_V_UNDECLARED_WRITE &&
             (v->class_ != RGUARD_CLASS_PRECISE || rep->node.opt.policy != RGUARD_POLICY_REWIND));
+}
+
+/* Returns true if the memory error in @w calls for a mitigation also on a member that has passed its entry.
+ * Other entries will meet a bug that is proven, and an older block may be damaged there too. */
+static bool matters_to_all(const struct rguard_warning *w)
+{
+    return (w->flags & RGUARD_WARNING_PROVES_BUG) != 0 || rguard__hits_older_block(&w->diagnosis);
 }
 
 /* Fills in @w for a fault on this thread, or leaves its kind 0. */
@@ -80,7 +90,8 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
     } else if (!in_entry && t->reading && t->query != 0) {
         w->kind = RGUARD_WARNING_QUERY;
         w->fingerprint = t->query;
-    } else if (rguard__tolerates(rep) && rguard__hits_older_block(&w->diagnosis) &&
+    } else if (rguard__tolerates(rep) &&
+               (matters_to_all(w) || (w->flags & RGUARD_WARNING_IN_QUERY) != 0) &&
                !RGUARD_TEST_OFF("warn_of_damage")) {
         w->kind = RGUARD_WARNING_DAMAGE;
     }
@@ -125,16 +136,19 @@ static void tell(rguard_replica *rep, uint64_t peer, struct rguard_warning w)
 void rguard__warnings_relay(rguard_replica *rep, uint64_t peer)
 {
     const struct rguard_warnings *all = &rep->warnings;
+    struct rguard_warning query;
     if (all->relays && rguard__timeout_runs(&all->untried, rguard__now(&rep->node))) {
         tell(rep, peer, all->twice);
+    }
+    if (all->crash.index != 0 && all->crash.index == all->failed) {
+        tell(rep, peer, all->crash);
     }
     if (all->passed != 0) {
         tell(rep, peer,
              (struct rguard_warning){.kind = RGUARD_WARNING_PASSED, .index = all->passed});
     }
-    if (rguard__refuses(&rep->node, &all->queries, all->query)) {
-        tell(rep, peer,
-             (struct rguard_warning){.kind = RGUARD_WARNING_QUERY, .fingerprint = all->query});
+    if (rguard__query_warning(rep, &query)) {
+        tell(rep, peer, query);
     }
 }
 
@@ -154,11 +168,13 @@ void rguard__warnings_step(rguard_replica *rep)
 
 /* ---- receiving ------------------------------------------------------------------------------- */
 
+/* An earlier entry that blocks this replica has been rejected, or applied by the member that has warned. */
 static void give_up_untried(rguard_replica *rep, const struct rguard_warning *w, bool is_first_hand)
 {
     struct rguard_warnings *all = &rep->warnings;
-    if (rep->node.opt.on_repeat != RGUARD_REPEAT_REJECT || w->index <= all->twice.index ||
-        rep->blocked.why != RGUARD_BLOCK_NONE ||
+    if (!rguard__rejects(rep, (w->flags & RGUARD_WARNING_IS_DEADLY) != 0) ||
+        w->index <= all->twice.index ||
+        (rep->blocked.why != RGUARD_BLOCK_NONE && rep->blocked.index >= w->index) ||
         !rguard__never_applied(&rep->apply, w->term, w->index)) {
         return;
     }
@@ -173,22 +189,26 @@ static void give_up_untried(rguard_replica *rep, const struct rguard_warning *w,
     rguard__warnings_relay(rep, 0);
 }
 
-static void refuse_query(rguard_replica *rep, uint64_t fingerprint, bool relays)
+/* Members that fail at the same moment each take themselves for the first. So whoever learns of two counts
+ * them. Only the member that has failed sends RGUARD_WARNING_FAILED, in a datagram or after its restart. */
+static void hear_of_failure(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w,
+                            bool is_first_hand)
 {
     struct rguard_warnings *all = &rep->warnings;
-    if (fingerprint == 0 || rguard__refuses(&rep->node, &all->queries, fingerprint)) {
-        return;
+    const bool is_own = is_first_hand || w->kind == RGUARD_WARNING_FAILED;
+    const bool is_tolerable = w->diagnosis.error != RGUARD__NO_DIAGNOSIS;
+    const bool has_failed_before =
+        all->crash.index == w->index ||
+        (all->failed_elsewhere == w->index && all->failed_peer != peer && !all->is_tolerable);
+    struct rguard_warning twice = *w;
+    twice.kind = RGUARD_WARNING_FAILED_TWICE;
+    if (is_own) {
+        all->failed_elsewhere = w->index;
+        all->failed_peer = peer;
+        all->is_tolerable = is_tolerable;
     }
-    rguard__refusal_add(&rep->node, &all->queries, fingerprint);
-    rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "a query of %" PRIu64
-                " bytes has ended a member's process, and is refused for %" PRIu64
-                " ms; fix the engine",
-                (fingerprint >> 32) - 1, (uint64_t)REFUSAL_TIMEOUTS * rep->node.opt.election_ms);
-    rguard__event(&rep->node, "refused_query", "\"bytes\":%" PRIu64, (fingerprint >> 32) - 1);
-    if (relays) {
-        all->query = fingerprint;
-        rguard__warnings_relay(rep, 0);
+    if (w->kind == RGUARD_WARNING_FAILED_TWICE || (has_failed_before && !is_tolerable)) {
+        give_up_untried(rep, &twice, is_own);
     }
 }
 
@@ -199,26 +219,25 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
     if (w->build != rguard__own_build(rep) || !rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
         return;
     }
-    const bool is_ahead = w->index > rguard__state_index(&rep->apply) && rguard__tolerates(rep);
+    const bool is_ahead =
+        (w->kind == RGUARD_WARNING_FAILED || w->kind == RGUARD_WARNING_FAILED_TWICE) &&
+        w->index > rguard__state_index(&rep->apply) && rguard__tolerates(rep);
     if (w->kind == RGUARD_WARNING_QUERY) {
-        refuse_query(rep, w->fingerprint, is_first_hand);
+        struct rguard_warning query = *w;
+        query.victim = is_first_hand || w->victim == 0 ? peer : w->victim;
+        rguard__query_has_struck(rep, &query, is_first_hand);
     } else if (w->kind == RGUARD_WARNING_PASSED && peer == all->trial.peer &&
                all->trial.warning.index != 0 && w->index >= all->trial.warning.index) {
         all->trial.lasts = (struct rguard_timeout){0};
         rguard__trial_expire(rep);
-    } else if (is_ahead &&
-               (w->kind == RGUARD_WARNING_FAILED || w->kind == RGUARD_WARNING_FAILED_TWICE)) {
-        if (is_first_hand) {
-            all->failed_elsewhere = w->index;
-            all->is_tolerable = w->diagnosis.error != RGUARD__NO_DIAGNOSIS;
-        }
-        if (w->kind == RGUARD_WARNING_FAILED_TWICE) {
-            give_up_untried(rep, w, is_first_hand);
-        }
+    } else if (is_ahead) {
+        hear_of_failure(rep, peer, w, is_first_hand);
+    }
+    if (rguard__tolerates(rep) && (is_ahead || matters_to_all(w))) {
         rguard__trial_begin(rep, peer, w);
-    } else if ((w->kind == RGUARD_WARNING_FAILED || w->kind == RGUARD_WARNING_DAMAGE) &&
-               rguard__tolerates(rep) && rguard__hits_older_block(&w->diagnosis)) {
-        rguard__trial_begin(rep, peer, w); /* The damage may be done here too, and not yet found. */
+    }
+    if (rguard__tolerates(rep) && (is_ahead || (w->flags & RGUARD_WARNING_IN_QUERY) != 0)) {
+        rguard__culprit_seek(rep, w);
     }
 }
 
@@ -227,7 +246,9 @@ void rguard__warnings_start(rguard_replica *rep)
     rep->warnings.failed = rep->apply.poison.count > 0 ? rep->apply.poison.index : 0;
     const bool follows_report =
         rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) == RGUARD_REPORTS_WANT_PEER;
-    refuse_query(rep, rguard__history()->query, !follows_report);
+    const struct rguard_warning query = {.victim = rep->node.opt.id,
+                                         .fingerprint = rguard__history()->query};
+    rguard__query_has_struck(rep, &query, !follows_report);
     if (rep->warnings.trial.peer != 0) {
         rguard__trial_start_clock(rep);
     }

@@ -4,12 +4,15 @@
  *
  *     the warning says                       the receiver
  *     an entry has made a memory error       tries a mitigation against that error         trial.c
- *     an older block has been overrun        tries it at once, for its sweep's sake        trial.c
+ *     that error proves a bug                keeps the mitigation, needed here or not      trial.c
+ *     a check has found the error later      sets traps, which name the true culprit       culprit.c
+ *     an older block has been overrun        tries one at once, for its sweep's sake       trial.c
  *     a second member could not grow it      restarts at once, to load it with padding     trial.c
  *     an entry has failed in any way         counts its own failure as the second          warning.c
- *     an entry has failed on two members     gives it up untried, in the mode `reject`     warning.c
+ *     an entry has failed on two members     gives it up untried, if it is to be rejected  warning.c
  *     the sender has passed the entry        ends the trial                                trial.c
- *     a query has ended a process            refuses that query for a while                warning.c
+ *     a query has ended a process            refuses that query for a while                deadly_query.c
+ *     two queries have ended processes       holds queries back while it is needed         deadly_query.c
  *
  * Invariant: a warning is only advice. A replica that misses one meets the bug itself. */
 #ifndef RGUARD_RAFTLOG_REPLICA_WARNING_H
@@ -55,12 +58,41 @@ struct rguard_trial
     uint64_t sweep_awaited_ms;
 };
 
+/* The heap sets traps for the culprit of damage beside a block of @len bytes. It does so in the entry @index,
+ * or in all entries and queries if that is 0. */
+struct rguard_culprit
+{
+    bool is_sought;
+    uint64_t index, len;
+};
+
+struct rguard_deadly_queries
+{
+    struct rguard_refusals refused;
+    /* This query has ended this member's last process image, or another's. The peers are told of it while it
+     * is refused. */
+    uint64_t relayed, relayed_victim;
+    /* This query was the last to end a process. Another one makes the replica wary while @is_recent runs. */
+    uint64_t last;
+    struct rguard_timeout is_recent, wary;
+    /* While @hold runs, no query does unless the cluster can spare this member. These members have been ended
+     * since it began, and are back once they have answered the question with this @round (spared.c). */
+    struct rguard_timeout hold;
+    uint64_t victims[RGUARD_MAX_MEMBERS], round;
+    unsigned n_victims;
+    /* The log is not told of a hold again while this runs. */
+    struct rguard_timeout is_logged;
+};
+
 struct rguard_warnings
 {
-    /* Another member has failed on the entry with this index; 0 if none is known to. */
-    uint64_t failed_elsewhere;
+    /* Another member, which has the second id, has failed on the entry with this index; 0 if none is known to. */
+    uint64_t failed_elsewhere, failed_peer;
     /* True if that was a memory error, against which a mitigation may help. */
     bool is_tolerable;
+    /* This entry has crashed the last process image, and no mitigation fits. The peers are told so again,
+     * since they may have been restarting too. Its index is 0 if there is none. */
+    struct rguard_warning crash;
     /* This is the last warning of an entry that has failed on two members. The entry is given up
      * while @untried runs. Only a replica that has the warning at first hand passes it on. */
     struct rguard_warning twice;
@@ -73,10 +105,9 @@ struct rguard_warnings
     /* This entry has ended the last process image, and is tried again under padding. That may hide its
      * error without a trace, so a majority has to confirm its result. It is 0 if there is none. */
     uint64_t padded_retry;
-    struct rguard_refusals commands, queries;
-    /* This query has ended the last process image, or another member's. The peers are told of it while it
-     * is refused. */
-    uint64_t query;
+    struct rguard_culprit culprit;
+    struct rguard_refusals commands;
+    struct rguard_deadly_queries deadly;
     struct rguard_warning_sender sender;
 };
 
@@ -119,17 +150,30 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
 void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *crash);
 /* Counts the time of the trial from now. That of a trial after a crash begins with the replica's start. */
 void rguard__trial_start_clock(rguard_replica *rep);
-/* Returns true if @d is that of an overrun of a block of the heap that is older than its entry. */
-static inline bool rguard__hits_older_block(const struct rguard__diagnosis *d)
-{
-    return d->in_heap && d->is_old && d->error == RGUARD__OVERRUN;
-}
 /* These two surround each try of the entry @index. The second adds the mitigation to the table if
  * the entry has needed it, and then returns true. */
 void rguard__trial_before(rguard_replica *rep, uint64_t index);
 bool rguard__trial_after(rguard_replica *rep, uint64_t index);
-/* Adds the mitigation that is on trial to the table if a block has grown under it, or else drops it if
- * its time is over. Call it at every tick. */
+/* Adds the mitigation that is on trial to the table if its bug is proven or a block has grown under it, or
+ * else drops it if its time is over. Call it at every tick. */
 void rguard__trial_expire(rguard_replica *rep);
+
+/* ---- culprit.c ------------------------------------------------------------------------------- */
+
+/* Has the heap look for the culprit of the damage in @w, unless that shows the faulty access. */
+void rguard__culprit_seek(rguard_replica *rep, const struct rguard_warning *w);
+/* These two surround each try of the entry @index. The second adds a mitigation for each culprit that is
+ * found, and returns true if the entry has needed one. A tick calls it with 0, for the queries. */
+void rguard__culprit_before(rguard_replica *rep, uint64_t index);
+bool rguard__culprit_after(rguard_replica *rep, uint64_t index);
+
+/* ---- deadly_query.c -------------------------------------------------------------------------- */
+
+/* Notes that the query in @w has ended a member's process. If it @relays that, the peers are told. */
+void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *w, bool relays);
+/* Fills @out with what the peers are to be told of such a query. Returns false if there is none. */
+bool rguard__query_warning(const rguard_replica *rep, struct rguard_warning *out);
+/* Returns true if no query may run now. It asks the other voters, so call it just before one would. */
+bool rguard__holds_queries(rguard_replica *rep);
 
 #endif

@@ -28,6 +28,7 @@ static const unsigned permitted_by[RGUARD_REMEDIES][RGUARD_PLACES] = {
     [REMEDY(REBUILD_DATABASE)] = {ALWAYS,              ALWAYS,            UNUSED | SPARED},
     [REMEDY(RESYNC)]           = {EVIDENCE | UNFILLED, EVIDENCE | SPARED, EVIDENCE | SPARED},
     [REMEDY(HAND_OVER)]        = {NEVER,               CONNECTED,         HEARD},
+    [REMEDY(RISK_QUERY)]       = {ALWAYS,              SPARED,            SPARED},
 };
 /* clang-format on */
 

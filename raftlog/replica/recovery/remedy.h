@@ -29,6 +29,8 @@ enum rguard_remedy {
     RGUARD_REMEDY_RESYNC,
     /* A leader that has stalled gives up the lead (stall.c). */
     RGUARD_REMEDY_HAND_OVER,
+    /* A member risks its process for a query, after several have ended others (failed_entry/deadly_query.c). */
+    RGUARD_REMEDY_RISK_QUERY,
     RGUARD_REMEDIES
 };
 
@@ -105,6 +107,10 @@ enum rguard_place rguard__place(const rguard_replica *rep,
 /* Returns true if this replica may apply @remedy now, on these @grounds. It asks the other voters if their
  * answer would do. Call it at every tick for as long as the remedy is wanted, and just before acting. */
 bool rguard__may_remedy(rguard_replica *rep, enum rguard_remedy remedy, unsigned grounds);
+/* Ends the question of a remedy, so that no reply counts which this replica has got so far. */
+void rguard__question_withdraw(rguard_replica *rep);
+/* Returns true if the member @id has said that it is ready, in reply to the question @round or a later one. */
+bool rguard__has_replied(rguard_replica *rep, uint64_t id, uint64_t round);
 /* Returns true if a majority of the voters has been ready without this replica since the question *@round.
  * If that is 0, the question is put first. */
 bool rguard__is_spared_since(rguard_replica *rep, uint64_t *round);

@@ -46,6 +46,12 @@ static bool has_replied(rguard_replica *rep, const struct raft_server *s, uint64
     return c != NULL && c->boot.ready_round >= round;
 }
 
+bool rguard__has_replied(rguard_replica *rep, uint64_t id, uint64_t round)
+{
+    const struct raft_server *s = rguard__conf_find(rguard__newest_members(&rep->peers), id);
+    return s != NULL && has_replied(rep, s, round);
+}
+
 static void ask_voters(rguard_replica *rep, const struct raft_configuration *members,
                        uint64_t round)
 {
@@ -103,6 +109,11 @@ static bool is_spared(rguard_replica *rep)
         ask_voters(rep, members, ++r->round | (r->is_ready && !rep->full.now ? YIELDS : 0));
     }
     return members->n > 0 && others_are_ready(rep, members, r->counts_from);
+}
+
+void rguard__question_withdraw(rguard_replica *rep)
+{
+    rep->question.asked_ms = 0;
 }
 
 enum rguard_place rguard__place(const rguard_replica *rep, const struct raft_configuration *members)

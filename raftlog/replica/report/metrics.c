@@ -267,7 +267,7 @@ static void of_enums(struct page *p, const struct rguard_report *r)
     for (uint32_t kind = RGUARD_V_NONE + 1; kind < RGUARD_KINDS; kind++) {
         labelled(p, "kind", rguard_violation_kind_name(kind), r->violations[kind]);
     }
-    family(p, "tolerated_total", "Memory errors that a mitigation has made harmless.");
+    family(p, "tolerated_total", "Memory errors that a mitigation has absorbed.");
     for (unsigned error = RGUARD__OVERRUN; error < RGUARD__ERRORS; error++) {
         labelled(p, "error", rguard__error_name(error), r->tolerated[error]);
     }

@@ -24,6 +24,8 @@
 #define MOST_PERCENT   150u
 /* A refused frame or a slow entry is mentioned for this many ms. */
 #define RECENT_MS 60000u
+/* A rejection is mentioned for this many ms, as its alert is. */
+#define REJECTED_MS 900000u
 
 /* These macros append to the reply `out`. */
 #define LINE(...)    rguard__status_line(out, __VA_ARGS__)
@@ -91,10 +93,29 @@ static void of_engine(const rguard_replica *rep, const struct rguard_report *r,
 static void of_outlook(const rguard_replica *rep, struct rguard_status_reply *out)
 {
     const enum rguard_block_outlook outlook = rguard__block_outlook(rep);
+    if (rep->node.opt.on_repeat == RGUARD__REPEAT_REJECT_DEADLY &&
+        rguard__rejected_in_a_row(rep) >= RGUARD_MOST_REJECTED) {
+        NOTE("rejects_no_more",
+             "the last %u commands were all rejected, so no further one is by default",
+             RGUARD_MOST_REJECTED);
+    }
     if (outlook == RGUARD_BLOCK_IS_RETRIED) {
         NOTE("retries", "it will try entry %" PRIu64 " again", rep->blocked.index);
     } else if (outlook == RGUARD_BLOCK_NEEDS_FORCE) {
         NOTE("needs_force", "entry %" PRIu64 " " RGUARD_NEEDS_FORCE, rep->blocked.index);
+    }
+}
+
+/* The members on which a command has crashed have its bundle, and each has its bytes. */
+static void of_rejections(const rguard_replica *rep, struct rguard_status_reply *out)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    const uint64_t ago_ms = rguard__now(&rep->node) - b->rejected_ms;
+    if (b->last_rejected != 0 && ago_ms < REJECTED_MS) {
+        NOTE("rejecting",
+             "commands that keep failing are rejected, the last in entry %" PRIu64 ", %" PRIu64
+             " s ago; their bytes and bundles are in %s",
+             b->last_rejected, ago_ms / 1000, rep->node.opt.dir);
     }
 }
 
@@ -307,6 +328,7 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_summary(&r, out);
     of_engine(rep, &r, out);
     of_recovery(rep, &r, out);
+    of_rejections(rep, out);
     of_disk(&r, out);
     of_standing(&r, out);
     of_membership(rep, out);

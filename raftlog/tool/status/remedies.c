@@ -185,6 +185,13 @@ static const struct
      "keeps "
      "its files, and tries again by itself. Restart no member that still has its state."},
     {"damaged_files", "Check the device that holds the engine's files, and the kernel's log."},
+    {"rejecting",
+     "Fix the engine: the clients of those commands get an error. Each member keeps the last "
+     "commands as "
+     "{dir}/rejected-INDEX. One on which a command has crashed also has a bundle, which replays "
+     "it."},
+    {"rejects_no_more",
+     "The build may crash on every command. Go back to the last one, or fix it."},
     {"retries", "If that succeeds, it goes on by itself."},
     {"needs_force", "A restart of the members tries the entry again."},
     {"loading", "Wait."},
@@ -197,8 +204,9 @@ static const struct
     {"stale_credentials",
      "Mend the files before its next start, which would fail. Its log says what is wrong."},
     {"tolerated",
-     "Fix the engine. Until then the members make the bug harmless, unless their budget for "
-     "padding has run out. Then check the data that the faulty code has written."},
+     "Fix the engine. Until then the members keep the bug from other memory, unless their budget "
+     "for padding has run out. That cannot make a wrong command right, so check the data that the "
+     "faulty code has written."},
     {"survived",
      "Fix the engine, and check the data that this code has written. The member's standard error "
      "has a report with the stacks. The count leaves out what no check has seen."},

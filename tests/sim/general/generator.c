@@ -249,7 +249,7 @@ static void draw_faults(struct maker *m)
 /* Entries keep failing on some replicas or on all, and no mitigation helps. */
 static void draw_bugs(struct maker *m)
 {
-    const uint64_t rejects = below(m, 2), sessions = below(m, 2), mode = below(m, 3);
+    const uint64_t rejects = below(m, 3), sessions = below(m, 2), mode = below(m, 3);
     put(m, 0, STEP_REPEAT, rejects, 0, sessions);
     put(m, 0, STEP_OPERATOR, mode, m->ms / 2, 0);
     for (unsigned left = 1 + below(m, 2); left > 0; left--) {

@@ -3,9 +3,10 @@
  * gives each node of a setup a model of both. The linker sends the library's questions about the history here.
  *
  * The model's blocks come from HEAP_SITES sites. The engine misuses those of the first, and a mitigation of
- * that site hides the misuse. */
+ * that site hides the misuse. So does a trap, if the misuse is an overrun. */
 #include "tests/sim/sim.h"
 
+#include <signal.h>
 #include <string.h>
 
 #include "guard/memory/heap.h"
@@ -55,6 +56,11 @@ bool heap_misuse(struct node *n, enum misuse how, struct rguard_violation *v)
     const uint64_t chance = sim_random(&n->w->shared.random);
     const bool skips = how == MISUSE_SKIPS;
     const enum rguard__error error = skips ? RGUARD__OVERRUN : RGUARD__USE_AFTER_FREE;
+    if (skips && image->traps > 0) {
+        image->traps--;
+        image->has_trapped = true;
+        return false;
+    }
     if ((image->flags[0] & (skips ? RGUARD__PAD_BEHIND : RGUARD__HOLD)) != 0) {
         image->hits[error] += how != MISUSE_SAMPLED; /* That write changes no byte. */
         return false;
@@ -75,6 +81,10 @@ bool heap_misuse(struct node *n, enum misuse how, struct rguard_violation *v)
                                    .arena_id = RGUARD_HEAP_ARENA_ID,
                                    .alloc_frames = {address_of(site)},
                                    .n_alloc_frames = 1};
+    if (how == MISUSE_SAMPLED) { /* A guard page shows the access. */
+        v->signo = SIGSEGV;
+        v->frames[v->n_frames++] = address_of(0);
+    }
     return true;
 }
 
@@ -125,6 +135,25 @@ static void record_callers(uintptr_t site, uint64_t len)
     (void)site, (void)len;
 }
 
+static void set_traps(uint64_t len, unsigned n)
+{
+    (void)len;
+    running()->traps = n;
+}
+
+static bool trapped(struct rguard_violation *v, struct rguard__diagnosis *d)
+{
+    const bool has_trapped = running()->has_trapped;
+    running()->has_trapped = false;
+    *v = (struct rguard_violation){.alloc_frames = {address_of(0)}, .n_alloc_frames = 1};
+    *d = (struct rguard__diagnosis){.site = address_of(0),
+                                    .distance = 1,
+                                    .len = BLOCK_LEN,
+                                    .error = RGUARD__OVERRUN,
+                                    .in_heap = 1};
+    return has_trapped;
+}
+
 static void pause_sample(unsigned ms)
 {
     (void)ms;
@@ -142,6 +171,9 @@ const struct rguard__heap heap_model = {.mitigate_finely = mitigate,
                                         .grown = grown,
                                         .last_hit = last_hit,
                                         .record_callers = record_callers,
+                                        .record_stacks = record_callers,
+                                        .set_traps = set_traps,
+                                        .trapped = trapped,
                                         .pause_sample = pause_sample,
                                         .over_budget = over_budget};
 

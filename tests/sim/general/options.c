@@ -86,10 +86,9 @@ void options_of_setup(struct node *n, struct rguard_replica_options *o)
     o->stall_ms = s->stall_ms;
     o->founding = founding_of(n);
     o->listen_ms = s->listen_ms;
-    /* These two are what the guarded heap makes of a zero. */
-    o->policy = policies[s->policy];
-    if (o->on_repeat == RGUARD_REPEAT_DEFAULT) {
-        o->on_repeat = s->stops ? RGUARD_REPEAT_STOP : RGUARD_REPEAT_TOLERATE;
+    o->policy = policies[s->policy]; /* This is what the guarded heap makes of a zero. */
+    if (n->w->bugs.takes_default || (o->on_repeat == RGUARD_REPEAT_DEFAULT && s->stops)) {
+        o->on_repeat = n->w->bugs.takes_default ? RGUARD_REPEAT_DEFAULT : RGUARD_REPEAT_STOP;
     }
     operator_types(n, o);
 }

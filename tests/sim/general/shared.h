@@ -9,7 +9,6 @@
  *     shared.c   has the bugs, and bounds the restarts that they cost
  *     heap.c     stands in for the guarded heap, and for what one process image tells the next
  *     remedy.c   judges what a member gives up in order to recover
- *     known.c    lists the failures that are known, and are yet to be mended
  *
  * sim.h includes this file. */
 
@@ -105,6 +104,8 @@ struct image
         [HEAP_SITES]; /* Its earlier images have made so many findings by chance at each site. */
     uint16_t flags[HEAP_SITES]; /* Each site has these mitigations (guard/memory/padding.h). */
     uint64_t hits[RGUARD__ERRORS];
+    unsigned traps;                     /* So many more blocks get a trap. */
+    bool has_trapped;                   /* One has sprung, and the library has not asked since. */
     struct rguard__diagnosis diagnosis; /* This explains the finding that ends the image. */
     uint64_t query; /* That image ends in the query with this fingerprint, or 0. */
 };
@@ -154,17 +155,5 @@ void remedy_judge_stall(struct node *n);
 void remedy_judge_complaint(struct node *follower);
 /* Notes that the process of @n ends, and whether the cause is a fault that @is_outside the engine. */
 void remedy_process_ends(struct node *n, bool is_outside);
-
-/* ---- known.c --------------------------------------------------------------------------------- */
-
-#define MOST_KNOWN 16u
-
-/* Returns true if the failure with the text @why is of a known kind, which is then counted. */
-bool known_failure(struct world *w, const char *why);
-/* Lets the known kind @name fail in all later runs, or all kinds for "known". Returns false if there is no
- * such kind. */
-bool known_refuse(const char *name);
-/* Prints how many seeds have ended in each known kind: a line for each that has occurred, or a JSON object. */
-void known_report(const uint64_t seeds[MOST_KNOWN], bool json, FILE *to);
 
 #endif

@@ -1,414 +1,59 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One run of the census of `make detect`: a replica executes one shape of bug again and again,
- * amid ordinary traffic. census.py describes the shapes, and starts this in an empty directory.
- *
- * The work comes in rounds. A round is one apply, one read, or one turn of a background thread.
- * The warm-up fills the store with records that stay, by the call path of the traffic. After it, each
- * round ends with an execution of the shape on a new record, the victim.
- * A shape that needs an old block has a second part, which runs at the end of the next round.
- *
- * Each execution and each wrong value is announced on standard error, among the reports.
- * This file is compiled without optimisation, so every access and every call stays as written. */
+/* One run of the census of `make detect`: a replica executes one shape of bug again and again (shapes.h).
+ * A round is one apply, one read, or one turn of a background thread. census.py starts this in an empty
+ * directory. */
+#include "shapes.h"
 #include "solo.h"
 
 #include <err.h>
-#include <errno.h>
 #include <pthread.h>
-#include <stdatomic.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <unistd.h>
 
-/* A step of the traffic allocates two blocks, which then live for LIVE steps. The warm-up has
- * WARM_UP rounds of about LONG steps, of which the first FILLING also store records. Later rounds
- * have SHORT steps, unless a victim has to grow old. */
-enum { LIVE = 256, WARM_UP = 150, FILLING = 100, LONG = 100, SHORT = 10 };
-/* A record's text has at most so many bytes at the busy site and at the rare one, and is one of the
- * LENGTHS up to that. So blocks end at every offset from their alignment. */
-enum { BUSY_TEXT = 40, RARE_TEXT = 72, LENGTHS = 16 };
-
-struct record
-{
-    /* An allocator may keep its free list in the first bytes of a freed block. */
-    void *links[2];
-    struct record *next;
-    long users;
-    /* The constructor forgets these two fields. Ordinary traffic sets them to zero. */
-    long errors;
-    const char *label;
-    /* The text ends where the block does, and has no NUL. */
-    char text[];
-};
-
-/* Every list of records ends at this one. */
-static struct record root;
-/* The latest victim was given the `length` bytes of `value` as its text. */
-static char value[RARE_TEXT + 8];
-static size_t length;
-/* The shapes use this file in place of a socket or a disk. */
-static int file;
-
-static void expect(bool right)
-{
-    if (!right) {
-        fputs("wrong value\n", stderr);
-    }
-}
-
-/* ---- the engine ------------------------------------------------------------------------------ */
-
-/* Every block comes from this function, as in most engines. */
-static void *allocate(size_t len)
-{
-    void *block = malloc(len);
-    must(block != NULL ? 0 : -ENOMEM, "a block");
-    return block;
-}
-
-/* Compilers and cppcheck do not see a call of free() in this, and so let the bugs pass. */
-static void (*volatile const release)(void *) = free;
-
-static struct record *new_record(const char *text, size_t len)
-{
-    struct record *r = allocate(sizeof *r + len);
-    r->next = &root;
-    r->users = 0;
-    memcpy(r->text, text, len);
-    return r;
-}
-
-/* Returns true if @text is the latest victim's. It uses plain loads, and no library function. */
-static bool is_value(const char *text)
-{
-    size_t i = 0;
-    while (i < length && text[i] == value[i]) {
-        i++;
-    }
-    return i == length;
-}
-
-/* Keeps @r and a buffer of some other length, and frees the two that were kept LIVE steps ago. */
-static void keep(struct record *r)
-{
-    static struct record *records[LIVE];
-    static void *buffers[LIVE];
-    static unsigned steps;
-    const size_t slot = ++steps % LIVE, len = 128 + steps * 7919u % 900;
-    expect(records[slot] == NULL || records[slot]->users == 0);
-    release(records[slot]);
-    release(buffers[slot]);
-    r->errors = 0;
-    r->label = NULL;
-    records[slot] = r;
-    buffers[slot] = memset(allocate(len), 'b', len);
-}
-
-/* ---- the shapes, in the order of census.py --------------------------------------------------- */
-
-static void late_pointer(struct record *r)
-{
-    expect(r->next->users == 0 && is_value(r->text));
-}
-
-static void stale_slice(struct record *r)
-{
-    const char *slice = r->text;
-    release(r);
-    expect(is_value(slice));
-}
-
-static void stale_next(struct record *r)
-{
-    for (; r != &root; r = r->next) {
-        expect(is_value(r->text));
-        release(r);
-    }
-}
-
-static void stale_memcpy(struct record *r)
-{
-    char copy[RARE_TEXT];
-    release(r);
-    expect(is_value(memcpy(copy, r->text, length)));
-}
-
-static void stale_memcmp(struct record *r)
-{
-    release(r);
-    expect(memcmp(r->text, value, length) == 0);
-}
-
-static void stale_send(struct record *r)
-{
-    char sent[RARE_TEXT];
-    expect(lseek(file, 0, SEEK_SET) == 0 && write(file, r->text, length) == (ssize_t)length &&
-           pread(file, sent, length, 0) == (ssize_t)length && is_value(sent));
-}
-
-static void late_write(struct record *r)
-{
-    r->users = 1;
-}
-
-static void stale_write(struct record *r)
-{
-    r->users = 1;
-    release(r);
-    r->users = 0;
-}
-
-static void double_free(struct record *r)
-{
-    release(r);
-    release(r);
-}
-
-static void long_index(struct record *r)
-{
-    size_t i = 0;
-    while (i <= length && r->text[i] != '\0') {
-        i++;
-    }
-    expect(i == length);
-    release(r);
-}
-
-static void long_memcmp(struct record *r)
-{
-    expect(memcmp(r->text + length - 4, "a long word", 11) != 0);
-    release(r);
-}
-
-static void short_strcpy(struct record *r)
-{
-    expect(is_value(strcpy(r->text, value)));
-    release(r);
-}
-
-static void short_read(struct record *r)
-{
-    must(pwrite(file, value, sizeof value, 0) == sizeof value ? 0 : -EIO, "the file");
-    expect(pread(file, r->text, length + 5, 0) == (ssize_t)length + 5 && is_value(r->text));
-    release(r);
-}
-
-static void old_snprintf(struct record *r)
-{
-    expect(snprintf(r->text, length + 8, "%s\r\n", value) > 0 && is_value(r->text));
-    keep(r);
-}
-
-static void unset_field(struct record *r)
-{
-    expect(r->errors == 0);
-    keep(r);
-}
-
-static void unset_pointer(struct record *r)
-{
-    expect(is_value(r->label != NULL ? r->label : r->text));
-    keep(r);
-}
-
-static void pool_stale(struct record *r)
-{
-    static struct record *pool;
-    release(pool);
-    pool = r;
-    expect(is_value(r->text));
-}
-
-static void null(struct record *r)
-{
-    expect(is_value(r->next->next->text));
-}
-
-/* Returns a flag on the stack, which only some calls have set. */
-static bool has_failed(bool fails)
-{
-    char flags[8];
-    memset(flags, 1, fails ? sizeof flags : 0);
-    return flags[0] != 0;
-}
-
-static void stack_unset(struct record *r)
-{
-    expect(has_failed(true) && !has_failed(false));
-    release(r);
-}
-
-static void stack_stale(struct record *r)
-{
-    const char *slice;
-    {
-        char temporary[RARE_TEXT];
-        slice = memcpy(temporary, r->text, length);
-    }
-    expect(is_value(slice));
-    release(r);
-}
-
-static void stack_overrun(struct record *r)
-{
-    char small[8];
-    memcpy(small, r, sizeof *r + length);
-    release(r);
-}
-
-static void no_bug(struct record *r)
-{
-    expect(is_value(r->text));
-    release(r);
-}
-
-/* These two are the first parts of the shapes that need an old block. */
-static void free_now(struct record *r)
-{
-    release(r);
-}
-
-static void hold(struct record *r)
-{
-    (void)r;
-}
-
-/* clang-format off */
-#define AT_ONCE(f) {#f, f, NULL}
-#define LATER(first, f) {#f, first, f}
-static const struct shape
-{
-    const char *name;
-    void (*first)(struct record *), (*second)(struct record *);
-} shapes[] = {
-    LATER(free_now, late_pointer), AT_ONCE(stale_slice), AT_ONCE(stale_next), AT_ONCE(stale_memcpy),
-    AT_ONCE(stale_memcmp), LATER(free_now, stale_send), LATER(free_now, late_write),
-    AT_ONCE(stale_write), AT_ONCE(double_free), AT_ONCE(long_index), AT_ONCE(long_memcmp),
-    AT_ONCE(short_strcpy), AT_ONCE(short_read), LATER(hold, old_snprintf), AT_ONCE(unset_field),
-    AT_ONCE(unset_pointer), AT_ONCE(pool_stale), AT_ONCE(null), AT_ONCE(stack_unset),
-    AT_ONCE(stack_stale), AT_ONCE(stack_overrun), AT_ONCE(no_bug)}, *shape;
-/* clang-format on */
-
-/* ---- the rounds ------------------------------------------------------------------------------ */
-
-static bool rare, in_apply;
-static unsigned rounds, records, seed;
-static atomic_uint rounds_done;
-
-/* Allocates a record and passes it to @use. The traffic and the busy site share this call path. */
-static void step(void (*use)(struct record *), const char *text, size_t len)
-{
-    use(new_record(text, len));
-}
-
-/* This is the rare site's own call path. */
-static void rare_step(void (*use)(struct record *), const char *text, size_t len)
-{
-    use(new_record(text, len));
-}
-
-static struct record *victim;
-
-static void begin_shape(struct record *r)
-{
-    victim = r;
-    shape->first(r);
-}
-
-/* Announces an execution, runs the last victim's second part if it has one, and picks a new value. */
-static void next_execution(uint64_t index)
-{
-    static unsigned executions;
-    if (shape->second == NULL || victim != NULL) {
-        fprintf(stderr, "execution %u at %llu\n", ++executions, (unsigned long long)index);
-    }
-    if (shape->second != NULL && victim != NULL) {
-        shape->second(victim);
-    }
-    length = (rare ? RARE_TEXT : BUSY_TEXT) - (size_t)rand_r(&seed) % LENGTHS;
-    snprintf(value, sizeof value, "%0*u", (int)length, (unsigned)rounds_done);
-}
-
-/* Keeps @r for good. */
-static void store(struct record *r)
-{
-    static struct record *stored;
-    r->links[0] = stored;
-    stored = r;
-}
-
-/* Runs the next round. @index is that of its entry, or 0. The number of steps varies, so that an
- * allocator which samples at a fixed period has the same chance at a victim as at any block. */
-static void run_round(uint64_t index)
-{
-    static const char ordinary[BUSY_TEXT] = "an ordinary value";
-    const bool warm = rounds_done >= WARM_UP;
-    const int steps = (!warm || shape->second != NULL ? LONG : SHORT) + rand_r(&seed) % 8;
-    const int lasting = rounds_done < FILLING ? (int)((records + rounds_done) / FILLING) : 0;
-    for (int i = -lasting; i < steps + warm; i++) {
-        const bool guilty = i == steps;
-        if (guilty) {
-            next_execution(index);
-        }
-        /* One call serves both, so that no depth of stack tells a busy site's victim apart. */
-        (guilty && rare ? rare_step : step)(
-            guilty  ? begin_shape
-            : i < 0 ? store
-                    : keep,
-            guilty ? value : ordinary,
-            guilty ? length : BUSY_TEXT - (size_t)rand_r(&seed) % LENGTHS);
-    }
-    rounds_done++;
-}
+static bool in_apply;
+static unsigned rounds;
 
 static void apply(unsigned entry, uint64_t index)
 {
     (void)entry;
     if (in_apply) {
-        run_round(index);
+        (void)shapes_run_round(index, true);
     }
 }
 
 static int read_body(void *user)
 {
     (void)user;
-    run_round(0);
+    (void)shapes_run_round(0, true);
     return 0;
 }
 
 static void *background(void *user)
 {
-    while (rounds_done < rounds) {
-        run_round(0);
+    while (shapes_rounds_done() < rounds) {
+        (void)shapes_run_round(0, true);
     }
     return user;
 }
 
 int main(int argc, char **argv)
 {
-    for (size_t i = 0; argc == 8 && i < sizeof shapes / sizeof shapes[0]; i++) {
-        shape = strcmp(shapes[i].name, argv[2]) == 0 ? &shapes[i] : shape;
-    }
-    if (shape == NULL) {
+    if (argc != 8 || !shapes_open(argv[2], argv[4], (unsigned)atoi(argv[6]))) {
         errx(64,
              "usage: census ADDRESS SHAPE apply|read|background rare|busy EXECUTIONS RECORDS SEED");
     }
     const bool in_read = strcmp(argv[3], "read") == 0;
     in_apply = strcmp(argv[3], "apply") == 0;
-    rare = strcmp(argv[4], "rare") == 0;
-    records = (unsigned)atoi(argv[6]);
-    seed = (unsigned)atoi(argv[7]);
-    rounds = WARM_UP + (unsigned)atoi(argv[5]) + (shape->second != NULL);
-    file = memfd_create("census", 0);
-    must(file >= 0 ? 0 : -errno, "memfd_create");
+    shapes_seed((unsigned)atoi(argv[7]));
+    rounds = SHAPES_WARM_UP + (unsigned)atoi(argv[5]) + shapes_has_two_parts();
     rguard_replica *replica = solo_open(argv[1], apply, 0);
     pthread_t thread;
     if (!in_apply && !in_read) {
         must(-pthread_create(&thread, NULL, background, NULL), "a thread");
     }
     /* The replica applies entries all the while, wherever the rounds run. */
-    for (unsigned entries = 1; rounds_done < rounds; entries++) {
+    for (unsigned entries = 1; shapes_rounds_done() < rounds; entries++) {
         solo_propose_up_to(entries, NULL);
         must(in_read ? rguard_replica_read(replica, read_body, NULL) : 0, "a read");
         if (!in_apply && !in_read) {

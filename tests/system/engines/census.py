@@ -16,7 +16,7 @@ RECORDS = 10_000
 
 @dataclass(frozen=True)
 class Shape:
-    """`name` is a word of census.c. `weight` is the number of real bugs that had this shape."""
+    """`name` is a word of shapes.c. `weight` is the number of real bugs that had this shape."""
     name: str
     weight: int
     kind: str
@@ -49,6 +49,13 @@ SHAPES = (
     Shape("stack_stale", 2, "stack", True, "reads a local variable that is gone"),
     Shape("stack_overrun", 1, "stack", False, "overflows a local array"),
     NO_BUG,
+)
+# These have cost real clusters of SQLite and Janet most. Only `make detect-cluster` runs them, apart from the 68.
+COSTLY = (
+    Shape("idle_write", 1, "use after free", False, "writes to a block just freed, and changes no byte"),
+    Shape("extra_unref", 1, "use after free", False, "drops one reference too many"),
+    Shape("skip_index", 1, "overflow", False, "an index skips the canary"),
+    Shape("moved_write", 1, "use after free", False, "writes through a pointer kept across `realloc()`"),
 )
 # These are the 40 bugs that overflow a block, use it after its free or free it wrongly.
 MISUSES = tuple(shape for shape in SHAPES if shape.kind in ("overflow", "use after free", "bad free"))

@@ -1,0 +1,132 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file keeps queries that end processes from ending all of them (warning.h). Such a query is refused for a
+ * while, on all members. That does not help if each has another text. So once two different ones have struck
+ * within a minute, the members are wary, and take turns:
+ *
+ *     a query ends a member --> every member holds its queries back --> the cluster can spare it --> it runs them
+ *
+ * Members that hold queries ask for that as for a remedy (spared.c), so no two of them go ahead together.
+ *
+ * Invariant: no hold lasts longer than HOLD_TIMEOUTS after the last warning of such an end. */
+#include "raftlog/replica/replica.h"
+
+#include "guard/support/testing.h"
+
+#include <inttypes.h>
+#include <sys/param.h>
+
+/* Two queries make the members wary if they strike within this many ms, and that lasts as long. */
+#define WARY_MS 60000u
+/* A member holds its queries back for at most this many election timeouts, since the other may never return. */
+#define HOLD_TIMEOUTS 60u
+
+static void begin_hold(rguard_replica *rep, uint64_t victim)
+{
+    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    if (!rguard__does(&rep->node, RGUARD_HOLDS_QUERIES) || RGUARD_TEST_OFF("holds_queries")) {
+        return;
+    }
+    const uint64_t now = rguard__now(&rep->node);
+    unsigned i = 0;
+    q->n_victims = rguard__timeout_runs(&q->hold, now) ? q->n_victims : 0;
+    while (i < q->n_victims && q->victims[i] != victim) {
+        i++;
+    }
+    if (i == q->n_victims && i < RGUARD_MAX_MEMBERS) {
+        q->victims[q->n_victims++] = victim;
+    }
+    rguard__timeout_start(&q->hold, now, (uint64_t)HOLD_TIMEOUTS * rep->node.opt.election_ms);
+    rguard__question_withdraw(rep);
+    q->round = rep->question.round + 1;
+}
+
+void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *w, bool relays)
+{
+    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    const uint64_t now = rguard__now(&rep->node), bytes = (w->fingerprint >> 32) - 1;
+    const bool is_new = !rguard__refuses(&rep->node, &q->refused, w->fingerprint);
+    const bool was_wary = rguard__timeout_runs(&q->wary, now);
+    if (w->fingerprint == 0) {
+        return;
+    }
+    if (is_new && w->fingerprint != q->last && rguard__timeout_runs(&q->is_recent, now)) {
+        rguard__timeout_start(&q->wary, now, WARY_MS);
+    } else if (!was_wary && w->wary_ms != 0) {
+        rguard__timeout_start(&q->wary, now, MIN(w->wary_ms, WARY_MS));
+    }
+    if (rguard__timeout_runs(&q->wary, now) && (is_new || !was_wary)) {
+        begin_hold(rep, w->victim);
+    }
+    if (!is_new) {
+        return;
+    }
+    q->last = w->fingerprint;
+    rguard__timeout_start(&q->is_recent, now, WARY_MS);
+    rguard__refusal_add(&rep->node, &q->refused, w->fingerprint);
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "a query of %" PRIu64
+                " bytes has ended a member's process, and is refused for %" PRIu64
+                " ms; fix the engine",
+                bytes, q->refused.any.until_ms - now);
+    rguard__event(&rep->node, "refused_query", "\"bytes\":%" PRIu64, bytes);
+    if (relays) {
+        q->relayed = w->fingerprint;
+        q->relayed_victim = w->victim;
+        rguard__warnings_relay(rep, 0);
+    }
+}
+
+bool rguard__query_warning(const rguard_replica *rep, struct rguard_warning *out)
+{
+    const struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    const uint64_t now = rguard__now(&rep->node);
+    *out = (struct rguard_warning){
+        .kind = RGUARD_WARNING_QUERY,
+        .victim = q->relayed_victim,
+        .wary_ms = rguard__timeout_runs(&q->wary, now) ? q->wary.until_ms - now : 0,
+        .fingerprint = q->relayed};
+    return rguard__refuses(&rep->node, &q->refused, q->relayed);
+}
+
+/* Returns true if a voter that a query has ended has not said since that it is ready. */
+static bool awaits_victim(rguard_replica *rep)
+{
+    const struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    bool awaits = false;
+    for (unsigned i = 0; i < q->n_victims; i++) {
+        awaits =
+            awaits || (q->victims[i] != rep->node.opt.id &&
+                       rguard__conf_votes(rguard__newest_members(&rep->peers), q->victims[i]) &&
+                       !rguard__has_replied(rep, q->victims[i], q->round));
+    }
+    return awaits;
+}
+
+/* Once the victims are back, a member that cannot be spared waits only for its turn. A voter that is down
+ * for another reason holds nothing up beyond that. */
+bool rguard__holds_queries(rguard_replica *rep)
+{
+    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    if (q->hold.until_ms == 0) {
+        return false;
+    }
+    const uint64_t now = rguard__now(&rep->node);
+    if (!rguard__timeout_runs(&q->hold, now) ||
+        rguard__may_remedy(rep, RGUARD_REMEDY_RISK_QUERY, 0)) {
+        q->hold = (struct rguard_timeout){0};
+        rguard__question_withdraw(rep);
+        return false;
+    }
+    if (!awaits_victim(rep)) {
+        q->hold.until_ms = MIN(q->hold.until_ms, now + rep->node.opt.election_ms);
+    }
+    if (rguard__timeout_runs(&q->is_logged, now)) {
+        return true;
+    }
+    rguard__timeout_start(&q->is_logged, now, WARY_MS);
+    rguard__say(
+        &rep->node, RGUARD_LOG_WARN,
+        "different queries have ended members' processes, so this replica holds its queries back "
+        "while the cluster cannot spare it; fix the engine");
+    return true;
+}

@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Three nodes of census_node.c under a supervisor, with a client that keeps writing."""
+import contextlib
+import itertools
+import os
+import socket
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from census import Shape
+from matrix import Broken, environment, free_port
+
+WARM_UP = 150  # The store is full after so many commands.
+RESTART_DELAY = 0.1  # The supervisor starts a process again after so many seconds, as systemd does.
+WRITE_PAUSE = 0.05  # The ordinary client waits for so many seconds between two writes.
+PATIENCE = 30  # seconds
+
+
+class Node:
+    """`restarts` counts those in place and those by the supervisor."""
+
+    def __init__(self, id: int, folder: Path) -> None:
+        self.id, self.port, self.address = id, free_port(), f"127.0.0.1:{free_port()}"
+        self.dir, self.log = folder / str(id), folder / f"{id}.log"
+        self.process: subprocess.Popen[bytes] | None = None
+        self.starts = 0
+
+    def said(self) -> str:
+        return self.log.read_text(errors="replace")
+
+    def restarts(self) -> int:
+        return self.starts - 1 + self.said().count("restarted in place")
+
+    def ask(self, line: str) -> str:
+        """Returns the node's answer, which begins with "error" if there is none."""
+        try:
+            with socket.create_connection(("127.0.0.1", self.port), PATIENCE) as sock, sock.makefile() as answers:
+                sock.sendall(f"{line}\n".encode())
+                return answers.readline().strip() or "error lost"
+        except ConnectionRefusedError:
+            return "error down"
+        except OSError as error:
+            return f"error {error}"
+
+
+class ThreeNodes:
+    """`off` has the test switches of each node."""
+
+    def __init__(self, build: Path, shape: Shape, site: str, allocator: str, flags: str = "",
+                 off: tuple[str, str, str] = ("", "", "")) -> None:
+        self.program, self.flags, self.off = build / "bin/census-node", flags.split(), off
+        self.env = {name: value for name, value in os.environ.items() if name == "LD_LIBRARY_PATH"}
+        self.env |= environment(build, allocator) | {"CENSUS_SHAPE": shape.name, "CENSUS_SITE": site}
+        self.nodes: list[Node] = []
+        self.acks: list[float] = []  # The ordinary writes were acknowledged at these times.
+        self.seeds, self.turns, self.is_over = itertools.count(), itertools.count(), threading.Event()
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator["ThreeNodes"]:
+        """Starts the cluster, and warms up its commands and its queries."""
+        with tempfile.TemporaryDirectory(prefix="rguard-detect-") as folder, contextlib.ExitStack() as stack:
+            self.nodes = [Node(id, Path(folder)) for id in (1, 2, 3)]
+            stack.callback(self.kill)
+            for node in self.nodes:
+                self.start(node)
+            for _ in range(WARM_UP):
+                if not self.write(PATIENCE):
+                    raise Broken(f"the cluster takes no writes before its bug\n{self.nodes[0].said()}")
+                for node in self.nodes:
+                    node.ask(f"query 0 {next(self.seeds)}")
+            for task in self.supervise, self.keep_writing:
+                thread = threading.Thread(target=task)
+                thread.start()
+                stack.callback(thread.join)
+            stack.callback(self.is_over.set)
+            yield self
+
+    def start(self, node: Node) -> None:
+        peers = ",".join(f"{n.id}={n.address}" for n in self.nodes)
+        command = [self.program, "--id", node.id, "--dir", node.dir, "--listen", f"127.0.0.1:{node.port}",
+                   "--peers", peers, *self.flags]
+        off = self.off[node.id - 1]
+        with node.log.open("a") as log:
+            node.process = subprocess.Popen([*map(str, command)], stderr=log,
+                                            env=self.env | ({"RGUARD_TEST_OFF": off} if off else {}))
+        node.starts += 1
+
+    def kill(self) -> None:
+        for process in (node.process for node in self.nodes if node.process):
+            process.kill()
+            process.wait()
+
+    def supervise(self) -> None:
+        while not self.is_over.wait(RESTART_DELAY):
+            for node in self.nodes:
+                if node.process and node.process.poll() is not None:
+                    self.start(node)
+
+    def keep_writing(self) -> None:
+        """Each write goes to the next node, and none waits for the last one's answer."""
+        def write_to(node: Node) -> None:
+            if not node.ask(f"command 0 {next(self.seeds)}").startswith("error"):
+                self.acks.append(time.monotonic())
+
+        for node in itertools.cycle(self.nodes):
+            if self.is_over.wait(WRITE_PAUSE):
+                break
+            threading.Thread(target=write_to, args=[node], daemon=True).start()
+
+    def next_node(self) -> Node:
+        return self.nodes[next(self.turns) % len(self.nodes)]
+
+    def write(self, seconds: float) -> bool:
+        """Returns True once an ordinary write is acknowledged, or False after so many seconds."""
+        end = time.monotonic() + seconds
+        while self.next_node().ask(f"command 0 {next(self.seeds)}").startswith("error"):
+            if time.monotonic() > end:
+                return False
+            time.sleep(WRITE_PAUSE)
+        return True
+
+    def strike(self, place: str) -> str:
+        """Sends the bug as a new command or query to the next node that is up, and returns the answer."""
+        for _ in self.nodes:
+            if (answer := self.next_node().ask(f"{place} 1 {next(self.seeds)}")) != "error down":
+                break
+        return answer
+
+    def restarts(self) -> list[int]:
+        return [node.restarts() for node in self.nodes]
+
+    def settle(self, quiet: float, seconds: float = PATIENCE) -> bool:
+        """Returns True once all nodes have served for `quiet` seconds without a restart, or False after `seconds`."""
+        began = since = time.monotonic()
+        restarts = self.restarts()
+        while time.monotonic() - since < quiet or not self.write(0):
+            time.sleep(WRITE_PAUSE)
+            if restarts != (restarts := self.restarts()) or any(n.ask("state") != "serving" for n in self.nodes):
+                since = time.monotonic()
+            if time.monotonic() - began > seconds:
+                return False
+        return True
+
+    def longest_pause(self, since: float) -> float:
+        """Returns the longest time without an acknowledged write, in seconds."""
+        times = [since, *sorted(at for at in self.acks if at > since), time.monotonic()]
+        return max(later - earlier for earlier, later in itertools.pairwise(times))
