@@ -8,9 +8,10 @@
  *
  * Invariant: whether such a block moves depends only on its old length and its new one. So all members
  * compute the same, whether they have grown the block or loaded it. */
-#include "guard/heap/pattern.h"
+#include <stddef.h>
 
-/* The least room is that of a slot of this size, and each further one is 16 times the last. */
+/* The least room is that of a slot of this size, and each further one is 16 times the last. A slot ends
+ * with a gap of 8 bytes. */
 #define RGUARD__LEAST_ROOM ((size_t)4 << 10)
 #define RGUARD__MOST_ROOM  ((size_t)256 << 20)
 
@@ -18,10 +19,10 @@
 static inline size_t rguard__rounded_len(size_t len)
 {
     size_t room = RGUARD__LEAST_ROOM;
-    while (room <= RGUARD__MOST_ROOM && len > room - RGUARD__GAP) {
+    while (room <= RGUARD__MOST_ROOM && len > room - 8) {
         room *= 16;
     }
-    return room <= RGUARD__MOST_ROOM ? room - RGUARD__GAP : 0;
+    return room <= RGUARD__MOST_ROOM ? room - 8 : 0;
 }
 
 #endif

@@ -187,6 +187,11 @@ uint32_t rguard__history_of_site(const struct rguard__diagnosis *d)
     return d->by_chance ? count_of(&copy, rguard__locate_by_path(d->site))->count : 0;
 }
 
+void rguard__history_end_row(void)
+{
+    history.in_a_row = history.backoff = 0;
+}
+
 void rguard__history_drop_incurable(void)
 {
     if (history.incurable.has_spread) {

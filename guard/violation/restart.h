@@ -69,6 +69,8 @@ void rguard__history_assume_timeouts(uint64_t index, uint32_t count);
 void rguard__history_add_site(const struct rguard__diagnosis *d);
 /* Returns how often the earlier images have made the finding @d by chance. */
 uint32_t rguard__history_of_site(const struct rguard__diagnosis *d);
+/* Has the next restart count as the first in a row, because the cause of the last one is gone. */
+void rguard__history_end_row(void);
 /* Withdraws the history's incurable finding, because this image has a remedy that the last one lacked.
  * The caller must have only a bounded number of those. */
 void rguard__history_drop_incurable(void);

@@ -473,6 +473,9 @@ static int strike(const char *bug)
     IF("refuse", return -EIO)
     IF("terminate", ((volatile char *)xmalloc(forty, 0))[forty] = '\0')
 #undef IF
+    if (strncmp(bug, "crash ", 6) == 0) { /* Any word may follow, to make the bytes differ. */
+        store_wildly(NULL);
+    }
     strike_with_length(bug);
     return 0;
 }

@@ -8,6 +8,8 @@
  * those that concern the rest of the process are in heap_probe_guest.c. */
 #include "heap_probe.h"
 
+#include "guard/heap/room.h"
+
 #include <errno.h>
 #include <malloc.h>
 #include <pthread.h>
@@ -133,6 +135,45 @@ static void mitigate_the_site(long flags)
     allocate_at_the_site(1);
     heap->mitigate(site_of_the_block(), (uint8_t)flags);
     free(block);
+}
+
+/* Resizes a block with room, and the further @flags, to random lengths. It must keep its contents, get zeros,
+ * and move exactly if the two lengths are rounded up differently. */
+static void resize_with_room(long flags)
+{
+    unsigned seed = 1;
+    allocate_at_the_site(1);
+    heap->mitigate_finely(site_of_the_block(), (uint16_t)(flags | RGUARD__HOLD | RGUARD__ROOM),
+                          &(struct rguard__scope){{0}});
+    heap->use_room(true);
+    free(block);
+    allocate_at_the_site(1);
+    block[0] = 'x';
+    for (unsigned i = 0; i < 300; i++) {
+        const size_t edge = ((size_t)4096 << 4 * (rand_r(&seed) % 3)) - 8;
+        const size_t len =
+            i % 2 == 0 ? edge + (size_t)rand_r(&seed) % 2 : 1 + (size_t)rand_r(&seed) % edge;
+        const uintptr_t before = (uintptr_t)block;
+        block = realloc(block, len);
+        REQUIRE(((uintptr_t)block == before) ==
+                (rguard__rounded_len(len) == rguard__rounded_len(length)));
+        REQUIRE(malloc_usable_size(block) == len);
+        for (size_t at = 0; at < len + rguard__padding_behind((unsigned)flags);
+             at += at + 99 < len ? 61 : 1) {
+            REQUIRE(block[at] == (at < len && at < length ? 'x' : 0));
+        }
+        memset(block, 'x', length = len);
+    }
+}
+
+/* Requires that a trap has caught an overrun by @n bytes of the block's site, or for 0 that none has. */
+static void require_trapped(long n)
+{
+    struct rguard_violation v;
+    struct rguard__diagnosis d;
+    REQUIRE(heap->trapped(&v, &d) == (n != 0));
+    REQUIRE(n == 0 ||
+            (d.distance == (uint64_t)n && d.len == length && d.site == site_of_the_block()));
 }
 
 /* Requires that the hits are the digits of @n: overruns, underruns, uses after free, double frees. */
@@ -402,6 +443,9 @@ static void run(const char *name, long n)
     STEP("diagnose", REQUIRE(heap->attach(on_finding_diagnose) == 0))
     STEP("mitigate-all", heap->mitigate(0, (uint8_t)n))
     STEP("mitigate-site", mitigate_the_site(n))
+    STEP("room", resize_with_room(n))
+    STEP("traps", heap->set_traps((uint64_t)n, 2))
+    STEP("trapped", require_trapped(n))
     STEP("at-site", allocate_at_the_site(n))
     STEP("excuse", heap->excuse(site_of_the_block()))
     STEP("reads", REQUIRE(heap->n_survived(RGUARD_ACCESS_READ) == (uint64_t)n))

@@ -301,7 +301,7 @@ class Mitigations(Probe):
         self.diagnoses("1 by 3144 of 3000 with 0", "malloc=3000 keep malloc=3001 free malloc=3002 smear-kept=6144 free")
         self.diagnoses(r"1 by \d+ of 100000 with 0", "malloc=100000 keep malloc=90000 smear-kept=400000 free")
 
-    def test_each_bug_is_harmless_and_counted_at_the_end_of_its_apply(self):
+    def test_each_bug_is_absorbed_and_counted_at_the_end_of_its_apply(self):
         for mode in "default", "thorough":
             steps = [f"mitigate-site={self.ALL}"]
             for i, n in enumerate((1, SMALL, MIDDLE, LARGE), 1):
@@ -331,6 +331,27 @@ class Mitigations(Probe):
     def test_a_padded_block_knows_no_more_callers_than_any_other_unless_they_are_recorded(self) -> None:
         hit = "deep-site=40 store=40 free"
         self.passes(f"mitigate-site={self.BEHIND} {hit} hit-frames=5 record {hit} hit-frames=8")
+
+    def test_a_block_with_room_moves_by_its_two_lengths_alone(self):
+        for mode in "default", "thorough":
+            for flags in 0, self.ALL:
+                self.passes(f"room={flags} free check-all", sample=True, RGUARD_HEAP=mode)
+        self.finds("canary", f"mitigate-site={self.HOLD} room=0 resize=41 store=41 resize=42")
+
+    def test_a_trap_measures_any_access_to_its_padding_and_lets_it_pass(self):
+        self.passes("traps=40 begin malloc=37 zero=300 trapped=264 store=1000 stored=1000 end trapped=964 free check-all")
+        self.passes("traps=40 begin malloc=37 store=37 end trapped=1 resize=50 stored=37 free check-all")
+        self.passes("traps=40 begin malloc=40 end trapped=0 store=40 free check-all")
+
+    def test_traps_are_few_and_only_for_one_size_in_an_apply(self):
+        self.finds("canary", "traps=40 malloc=40 store=40 free")
+        self.finds("canary", "traps=40 begin malloc=41 store=41 free")
+        self.finds("canary", "traps=40 begin malloc=40 malloc=40 malloc=40 store=40 free")
+
+    def test_an_overrun_that_skips_into_the_next_gap_is_found_by_the_end_of_its_apply(self):
+        steps = "begin malloc=52 store=122 end"
+        self.assertIn("the culprit is unknown", self.finds("canary", steps))
+        self.passes(f"{steps} exit", off="heap_next_gap")
 
     def test_a_held_block_is_freed_in_the_end(self):
         self.passes(f"mitigate-site={self.IGNORE} at-site=40 free churn-site=8000 free hits=1")

@@ -96,7 +96,7 @@ void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitiga
 static bool review_room(rguard_replica *rep)
 {
     const struct rguard_tolerance *t = &rep->tolerance;
-    if (!t->has_room || rguard__heap_of(rep)->use_room == NULL) {
+    if (!t->has_room || !rep->peers.gives_room) {
         return false;
     }
     const struct raft_configuration *members =

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file applies a rejected entry as nothing. It keeps the command for inspection, refuses the same
  * bytes for a while, and slows the client's session down, because each such command costs restarts. */
+#include "guard/violation/restart.h"
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
 
@@ -79,12 +80,17 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
     const struct iovec bytes = rguard__command_bytes(&c.buf);
     const uint64_t fingerprint = rguard__fingerprint(bytes.iov_base, bytes.iov_len);
     const bool is_copy = rguard__refuses(&rep->node, &rep->warnings.commands, fingerprint);
-    /* A rejection that is only replayed is an old one, and the engine may be fixed by now. */
+    /* A rejection that is only replayed is an old one, and the engine may be fixed by now. It is not if
+     * another command has just crashed it, and clients that have lost their answers will try again. */
     const bool is_new =
-        rguard__rejection_of(&rep->node.rejections, c.index)->at > rep->apply.history.last;
+        rguard__rejection_of(&rep->node.rejections, c.index)->at > rep->apply.history.last ||
+        (rep->warnings.crash.index != 0 && rguard__does(&rep->node, RGUARD_REJECTS_DEADLY));
     b->last_rejected = is_new ? c.index : b->last_rejected;
     if (is_new && !has_member_of_0_3(rep)) {
         rguard__refusal_add(&rep->node, &rep->warnings.commands, fingerprint);
+    }
+    if (c.index == rep->warnings.crash.index) {
+        rguard__history_end_row();
     }
     b->rejected++;
     b->rejected_ms = rguard__now(&rep->node);

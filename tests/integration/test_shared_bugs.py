@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A bug that every member has costs a restart or two, and no operator. These are real processes."""
+import contextlib
+import re
+import sys
+import tempfile
+import threading
+import unittest
+from pathlib import Path
+
+import test_warnings
+from cluster import BIN, TREE, run, stays, until
+from observe import await_event
+from scripts import ScriptTest
+from test_restart import BUILD, HEAP
+
+sys.path.insert(1, str(TREE / "tests/system/engines"))
+from census import COSTLY, SHAPES  # noqa: E402
+from three_nodes import ThreeNodes  # noqa: E402
+
+if not (BUILD / "librguard-heap.so").exists():
+    raise unittest.SkipTest("a build with a sanitizer has no guarded heap")
+
+
+class Shapes(unittest.TestCase):
+    @contextlib.contextmanager
+    def cluster(self, name, off="", site="rare"):
+        shape, = (shape for shape in SHAPES + COSTLY if shape.name == name)
+        offs = (off,) * 3 if isinstance(off, str) else off
+        with ThreeNodes(BUILD, shape, site, "ours", "--election 500 --watch off", offs).running() as self.three:
+            yield self.three
+
+    def strike(self, place="command"):
+        """Sends the bug, waits until all nodes serve, and returns the answer."""
+        answer = self.three.strike(place)
+        self.assertTrue(self.three.settle(0.2), self.said())
+        return answer
+
+    def said(self):
+        return "".join(node.said() for node in self.three.nodes)
+
+    def all_say(self, pattern):
+        until(lambda: all(re.search(pattern, node.said()) for node in self.three.nodes), pattern)
+
+
+class FirstFinding(Shapes):
+    def test_a_bug_in_a_query_restarts_one_member(self):
+        for off, restarts in ("", [0, 0, 1]), ("first_finding", [1, 1, 1]):
+            with self.subTest(off), self.cluster("extra_unref", f"{off},heap_sample".lstrip(",")) as three:
+                for node in three.nodes:
+                    node.ask(f"query 1 {node.id}")
+                    self.assertTrue(three.settle(0.2), self.said())
+                self.assertEqual(sorted(three.restarts()), restarts, self.said())
+
+    def test_a_write_that_changes_no_byte_is_mitigated_everywhere_when_it_is_first_seen(self):
+        with self.cluster("idle_write", site="busy") as three:
+            until(lambda: three.strike("command") and any(three.restarts()), "a sampled block")
+            self.all_say("a bug is tolerated.*use_after_free")
+            self.all_say("cannot make a wrong command right")
+            self.assertTrue(three.settle(0.2), self.said())
+            restarts = three.restarts()
+            self.assertEqual({three.strike("command") for _ in range(300)}, {"0"})
+            self.assertEqual(three.restarts(), restarts)
+
+    def test_the_next_error_is_reported_with_deep_stacks(self):
+        with self.cluster("stale_write"):
+            self.strike()
+            self.strike()
+            report = until(lambda: re.search(r"has absorbed a write after free.*\n  the block was freed at:\n"
+                                             r"((?: +#.*\n)+)  the block was allocated at:\n((?: +#.*\n)+)", self.said()))
+            for stack in report.groups():
+                self.assertGreater(stack.count("#"), 10, stack)
+
+
+class SkippedCanary(Shapes):
+    def test_a_trap_names_the_block_although_no_byte_of_its_padding_changes(self):
+        with self.cluster("skip_index", "heap_sample") as three:
+            self.strike()
+            self.all_say(r"a bug is tolerated.*: overrun of a block of 4 bytes .*, in skip_index")
+            self.assertEqual([self.strike() for _ in range(3)], ["0"] * 3)
+            self.assertEqual(sorted(three.restarts())[:2], [0, 0], self.said())
+
+    def test_without_traps_nobody_sees_the_access(self):
+        with self.cluster("skip_index", "heap_sample,heap_traps"):
+            self.strike()
+            self.assertNotRegex(self.said(), "a bug is tolerated.*, in skip_index")
+
+
+class MovedBlock(Shapes):
+    def answers(self):
+        self.strike()
+        self.all_say("a bug is tolerated.*given room to grow in place")
+        return {self.strike() for _ in range(3)}
+
+    def test_the_block_grows_in_place_and_the_answers_are_right(self):
+        with self.cluster("moved_write", "heap_sample") as three:
+            self.assertEqual(self.answers(), {"0"})
+            self.assertEqual(sorted(three.restarts())[:2], [0, 0], self.said())
+
+    def test_a_replay_has_the_same_results_while_a_member_is_down(self):
+        with self.cluster("moved_write", "heap_sample") as three:
+            self.assertEqual(self.answers(), {"0"})
+            three.is_over.set()  # The supervisor starts nobody any more.
+            three.kill()
+            for node in three.nodes[:2]:
+                three.start(node)
+            self.assertTrue(three.write(30), self.said())
+            self.assertEqual(until(lambda: re.fullmatch(r"\d+", three.strike("command")))[0], "0")
+            self.assertNotIn("wrong value", "".join(node.said().rpartition("policy for")[2] for node in three.nodes[:2]))
+
+    def test_no_member_uses_the_room_unless_all_can(self):
+        for off, is_right in ("heap_sample", False), ("heap_sample,room_for_all", True):
+            with self.subTest(off), self.cluster("moved_write", (off, off, f"{off},can_give_room")):
+                self.assertEqual("0" in self.answers(), is_right)
+
+
+class DeadlyCommands(Shapes):
+    def test_five_at_once_are_rejected_although_their_clients_try_again(self):
+        def insist(seed):
+            answers.append(until(lambda: re.search("as nothing|refused", three.next_node().ask(f"command 1 {seed}")),
+                                 pause=0.1))
+
+        with self.cluster("null") as three:
+            answers = []
+            clients = [threading.Thread(target=insist, args=[seed]) for seed in range(10**6, 10**6 + 5)]
+            for client in clients:
+                client.start()
+            for client in clients:
+                client.join()
+            self.assertTrue(three.settle(0.2), self.said())
+            self.assertEqual(len(answers), 5)
+            self.assertNotRegex(self.said(), "it goes on in [1-9]")
+            said = run(f"rguard-status {' '.join(node.address for node in three.nodes)}")[1]
+            self.assertRegex(" ".join(said.split()), "commands that keep failing are rejected.* bundles are in /")
+
+
+class Default(test_warnings.Warned):
+    def blocks(self, nodes, rejected=0):
+        for node in nodes:
+            node.shows(state="blocked", rejected=rejected)
+        stays(lambda: all(node.info()["rejected"] == rejected for node in nodes), "no rejection", 1)
+
+    def rejects(self, nodes, command, rejected=1):
+        self.propose(nodes, command)
+        for node in nodes:
+            node.shows(rejected=rejected, state="serving")
+
+    def test_a_crash_is_rejected_and_costs_two_restarts(self):
+        nodes = self.cluster("newest", env=HEAP)
+        self.rejects(nodes, "wild")
+        self.assertEqual(self.restarts(nodes), [0, 1, 1])
+
+    def test_older_defaults_and_the_mode_tolerate_still_block(self):
+        for words, env in ("defaults", {}), ("newest", {"RGUARD_ON_REPEAT": "tolerate"}):
+            nodes = self.cluster(words, env=HEAP | env)
+            self.propose(nodes, "wild")
+            self.blocks(nodes)
+
+    def test_an_error_and_a_timeout_still_block(self):
+        for command in "refuse", "spin":
+            nodes = self.cluster("newest impatient", env=HEAP)
+            self.propose(nodes, command)
+            self.blocks(nodes)
+        self.rejects(self.cluster("newest", off="only_deadly", env=HEAP), "refuse")
+
+    def ten_in_a_row(self, off=""):
+        """The commands differ, so that none is refused. An applied one comes after the first."""
+        node = self.alone("newest", off, env=HEAP)
+        for n in range(11):
+            self.rejects([node], f"crash {n}", n + 1)
+            if n == 0:
+                self.put([node], "nothing")
+        return node
+
+    def test_the_eleventh_deadly_command_in_a_row_blocks(self):
+        node = self.ten_in_a_row()
+        self.propose([node], "crash 11")
+        self.blocks([node], 11)
+        self.assertIn("were all rejected", run(f"rguard-status {node.peers}")[1])
+        self.rejects([self.ten_in_a_row("most_rejected")], "crash 11", 12)
+
+
+class DeadlyQueries(test_warnings.Warned):
+    def survivors(self, words):
+        """Ends a member by a query twice, the second time for good. Returns it, and the others."""
+        nodes = self.cluster(f"abort {words}", env=HEAP)
+        victim = self.follower(nodes)
+        others = [node for node in nodes if node is not victim]
+        for query in "wild", "abort":
+            if not victim.runs():
+                victim.start(f"abort {words}", env=HEAP)
+            for node in nodes:
+                node.shows(peers=2)
+            self.put(nodes, "nothing")
+            self.assertEqual(until(lambda: victim.ask(f"query {query}") == "" or not victim.runs()), True)
+            victim.exit_code()
+            for node in others:
+                until(lambda: node.ask(f"query {query}") == "RGUARD_EREFUSED 0")
+        return victim, others
+
+    def test_a_member_holds_its_queries_until_the_other_is_back(self):
+        victim, others = self.survivors("newest")
+        stays(lambda: {node.ask("query nothing") for node in others} == {"RGUARD_ESTATE 0"}, "a hold", 1)
+        self.put(others, "nothing")
+        victim.start("abort newest", env=HEAP)
+        for node in others:
+            until(lambda: node.ask("query nothing") == "OK 0")
+
+    def test_the_hold_ends_if_the_other_never_returns(self):
+        _, others = self.survivors("newest")
+        until(lambda: others[0].ask("query nothing") == "OK 0", seconds=90)
+
+    def test_older_defaults_hold_nothing(self):
+        _, others = self.survivors("defaults")
+        await_event(others[0], "refused_query")
+        self.assertEqual({node.ask("query nothing") for node in others}, {"OK 0"})
+
+
+class Sample(ScriptTest):
+    def test_no_bug_of_a_seeded_sample_needs_an_operator(self):
+        out = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-")))
+        said = self.script(TREE / "tests/system/engines/detect_cluster.py", "--build", BIN.parent, "--out", out,
+                           *"--sample 2 --seed 0 --executions 30 --jobs 8".split())
+        self.assertRegex(said, r"need an operator\*\* \| of \d+ \| 0 \| \d+ \| 0 \|")
+        self.assertNotIn("it needs an operator", said)
