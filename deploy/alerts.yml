@@ -35,7 +35,7 @@ groups:
         expr: increase(raftguard_rejected_entries_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has applied a command as nothing, because it kept failing"
+          summary: "{{ $labels.instance }} has applied a command as nothing, because it kept failing; rguard-status says where its bundle is"
 
       - alert: RaftguardBugTolerated
         expr: raftguard_mitigations > 0

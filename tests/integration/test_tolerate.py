@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Memory bugs that strike every replica at every try are made harmless, in real processes."""
+"""Memory bugs that strike every replica at every try are absorbed by mitigations, in real processes."""
 import re
 
 from cluster import NO_WATCHDOG, ClusterTest, KvNode, free_port, peers, until

@@ -26,7 +26,7 @@ enum bug_kind {
     BUG_RELOAD,  /* The violation needs a reload, and no mitigation helps. */
     BUG_ERROR,   /* The engine returns an error, which ends the process. */
     BUG_FATAL,   /* The violation may have hit anything, which ends the process. */
-    BUG_OVERRUN, /* The engine overruns a slot, and padding makes that harmless. */
+    BUG_OVERRUN, /* The engine overruns a slot, and padding absorbs that. */
     /* Every node overruns a slot. With padding, each of the chosen nodes has a result of its own. */
     BUG_DIFFERS,
     BUG_KINDS
