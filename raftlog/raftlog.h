@@ -460,6 +460,8 @@ struct rguard_peer
  *     - The log and the snapshots leave free space to an engine with durable(). That is an eighth
  *       of the state's size, at least 1 MiB and at most 64 MiB. So a nearly full disk refuses
  *       writes sooner.
+ *     - A finding that shows the faulty access gets its mitigation at once. Older defaults wait for
+ *       a second one, unless the first was in a query or in a block of the heap's sample.
  *     - With the guarded heap, a command that keeps crashing is rejected by default. See
  *       RGUARD_REPEAT_DEFAULT. Older defaults block the replica.
  *     - A member holds its queries back while deadly ones keep another voter down. That begins

@@ -28,7 +28,7 @@
 #include "failpoints/sites/hazard.h"
 #include "failpoints/sites/journal.h"
 #include "failpoints/sites/sleep.h"
-#include "guard/support/thread.h"
+#include "guard/support/injected.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -301,7 +301,7 @@ static struct rguard_fp_hit fire(struct fp_point *point, struct fp_program *prog
             trace(point, action, coarse_ns());
         }
         if (fp_site_does(action)) {
-            rguard__self()->has_injected = true;
+            rguard__has_injected = true;
             hit.action = (uint16_t)action;
             hit.len = step->len;
             hit.value = wants_text ? (int64_t)(intptr_t)program->texts[i] : value;
@@ -358,7 +358,7 @@ static NOINLINE struct rguard_fp_hit answer(const struct rguard_fp_site *site,
     }
     fp_count(&program->fired, true);
     trace(point, program->answer.action, coarse_ns());
-    rguard__self()->has_injected = true;
+    rguard__has_injected = true;
     struct rguard_fp_hit hit = program->answer;
     fp_leave(self, point);
     return hit;

@@ -7,6 +7,7 @@
 
 #include "guard/fault/exit_handler.h"
 #include "guard/fault/fault.h"
+#include "guard/support/injected.h"
 #include "guard/violation/crash.h"
 #include "guard/violation/restart.h"
 
@@ -96,7 +97,7 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     t->reading = false;
     t->reader = NULL;
     t->query = 0;
-    t->has_injected = false;
+    rguard__has_injected = false;
     count(g);
     t->applying = &g->entry;
     if (g->heap != NULL && !RGUARD_TEST_OFF("heap_entry")) {
@@ -146,7 +147,7 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
     if (notes) {
         g->heap->begin();
         heap_notes = true;
-        t->has_injected = false;
+        rguard__has_injected = false;
     }
     const int rv = body(user);
     if (notes) {

@@ -3,7 +3,7 @@
  * its blocks of that size class record whole stacks in a table. The first error that a mitigation absorbs in
  * one of them is reported with those, and the recording ends.
  *
- * Invariant: the table and the report change only under the lock of mitigate.c. */
+ * Invariant: the table and the report change only under rguard__mitigations_lock. */
 #include "guard/heap/deep.h"
 
 #include "guard/heap/sample.h"
@@ -43,7 +43,7 @@ static struct record *place_of(const uint8_t *start)
 
 void rguard__heap_record_stacks(uintptr_t site, uint64_t len)
 {
-    rguard__mitigated_lock_all(true);
+    rguard__heap_lock(&rguard__mitigations_lock);
     if (table == NULL) {
         table = rguard__control_map(PLACES * sizeof *table);
     }
@@ -53,7 +53,7 @@ void rguard__heap_record_stacks(uintptr_t site, uint64_t len)
         RGUARD__STORE(blamed_size, rguard__size_bit(len));
         RGUARD__STORE(state, RECORDING);
     }
-    rguard__mitigated_lock_all(false);
+    rguard__heap_unlock(&rguard__mitigations_lock);
 }
 
 static bool is_within_rate(void)
@@ -81,13 +81,13 @@ void rguard__deep_allocated(const uint8_t *start, size_t len, uintptr_t caller)
     const uint32_t n =
         records ? rguard__heap_unwind(frames, RGUARD__STACK_FRAMES, caller & RGUARD__ADDRESS, true)
                 : 0;
-    rguard__mitigated_lock_all(true);
+    rguard__heap_lock(&rguard__mitigations_lock);
     RGUARD__STORE(r->start, records ? start : NULL);
     r->len = len;
     r->n_allocated = n;
     r->n_freed = 0;
     rguard__libc_move(r->allocated, frames, n * sizeof *frames, SIZE_MAX);
-    rguard__mitigated_lock_all(false);
+    rguard__heap_unlock(&rguard__mitigations_lock);
 }
 
 void rguard__deep_freed(const uint8_t *start, uintptr_t caller)
@@ -99,12 +99,12 @@ void rguard__deep_freed(const uint8_t *start, uintptr_t caller)
     uint64_t frames[RGUARD__STACK_FRAMES];
     const uint32_t n =
         rguard__heap_unwind(frames, RGUARD__STACK_FRAMES, caller & RGUARD__ADDRESS, true);
-    rguard__mitigated_lock_all(true);
+    rguard__heap_lock(&rguard__mitigations_lock);
     if (r->start == start && r->n_freed == 0) {
         r->n_freed = n;
         rguard__libc_move(r->freed, frames, n * sizeof *frames, SIZE_MAX);
     }
-    rguard__mitigated_lock_all(false);
+    rguard__heap_unlock(&rguard__mitigations_lock);
 }
 
 void rguard__deep_hit(const uint8_t *start, unsigned error)

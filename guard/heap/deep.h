@@ -14,7 +14,7 @@ void rguard__heap_record_stacks(uintptr_t site, uint64_t len);
 void rguard__deep_allocated(const uint8_t *start, size_t len, uintptr_t caller);
 void rguard__deep_freed(const uint8_t *start, uintptr_t caller);
 /* Has the stacks of the block at @start printed, if it has any, because it has suffered the @error (enum
- * rguard__error). The caller holds the lock of mitigate.c. */
+ * rguard__error). The caller holds rguard__mitigations_lock. */
 void rguard__deep_hit(const uint8_t *start, unsigned error);
 /* Prints that report if it is due. */
 void rguard__deep_print(void);

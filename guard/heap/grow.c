@@ -34,6 +34,7 @@ struct gap
 };
 
 struct rguard__rules rguard__heap_rules;
+pthread_mutex_t rguard__mitigations_lock;
 uint64_t rguard__n_grown[RGUARD__RULES];
 /* This many blocks have grown in all. */
 static uint64_t n_all;

@@ -10,6 +10,8 @@
 
 /* These are the mitigations in force. Only mitigate.c changes them. */
 extern struct rguard__rules rguard__heap_rules;
+/* This lock guards their changes, and all that mitigate.c, trap.c and deep.c know of blocks. */
+extern pthread_mutex_t rguard__mitigations_lock;
 /* This many blocks have grown under the rule at each position. */
 extern uint64_t rguard__n_grown[RGUARD__RULES];
 

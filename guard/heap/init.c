@@ -135,7 +135,7 @@ static void before_fork(void)
         rguard__unwinder_lock_all(true, false);
         _IO_list_lock();
         rguard__check_lock_all(true);
-        rguard__mitigated_lock_all(true);
+        pthread_mutex_lock(&rguard__mitigations_lock);
         rguard__guarded_lock_all(true);
         rguard__slabs_lock_all(true);
         rguard__heap_forking = true;
@@ -148,7 +148,7 @@ static void after_fork(bool child)
         rguard__heap_forking = false;
         rguard__slabs_lock_all(false);
         rguard__guarded_lock_all(false);
-        rguard__mitigated_lock_all(false);
+        pthread_mutex_unlock(&rguard__mitigations_lock);
         rguard__check_lock_all(false);
         (child ? _IO_list_resetlock : _IO_list_unlock)();
         rguard__unwinder_lock_all(false, child);

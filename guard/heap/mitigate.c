@@ -42,7 +42,7 @@ static uintptr_t recorded_site;
 static unsigned recorded_size;
 /* True once there has been a rule or a trap, so that any block may have flags. */
 static bool has_had_rules;
-static pthread_mutex_t lock;
+static pthread_mutex_t *const lock = &rguard__mitigations_lock;
 static uint64_t hits[RGUARD__ERRORS];
 static size_t padding;
 /* This stack allocated the block whose padding was last found written to. */
@@ -73,7 +73,7 @@ void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard
 
 void rguard__heap_mitigate_finely(uintptr_t site, uint16_t flags, const struct rguard__scope *scope)
 {
-    rguard__heap_lock(&lock);
+    rguard__heap_lock(lock);
     const uint32_t rule = rguard__rule_of(rules, site);
     if (rule < RGUARD__RULES) {
         (void)rguard__scope_join(&scopes[rule], scope);
@@ -88,13 +88,13 @@ void rguard__heap_mitigate_finely(uintptr_t site, uint16_t flags, const struct r
         has_had_rules = true;
         RGUARD__STORE(rguard__heap_mitigates, true);
     }
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
 }
 
 /* Other threads read the rules without the lock, so a rule is emptied and not moved. */
 void rguard__heap_forget(uintptr_t site)
 {
-    rguard__heap_lock(&lock);
+    rguard__heap_lock(lock);
     const uint32_t rule = rguard__rule_of(rules, site);
     for (size_t i = 0; rule < RGUARD__RULES && i < sizeof scopes[rule].left_out; i++) {
         RGUARD__STORE(scopes[rule].left_out[i], UINT8_MAX);
@@ -103,36 +103,36 @@ void rguard__heap_forget(uintptr_t site)
     while (rules->n > 0 && rules->flags[rules->n - 1] == 0) {
         RGUARD__STORE(rules->n, rules->n - 1);
     }
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
 }
 
 uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES])
 {
     uint32_t n = 0;
-    rguard__heap_lock(&lock);
+    rguard__heap_lock(lock);
     for (; n < RGUARD_SLOT_FRAMES && last_hit[n] != 0; n++) {
         frames[n] = last_hit[n];
     }
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
     return n;
 }
 
 void rguard__heap_record_callers(uintptr_t site, uint64_t len)
 {
-    rguard__heap_lock(&lock);
+    rguard__heap_lock(lock);
     RGUARD__STORE(recorded_size, rguard__size_bit(len));
     RGUARD__STORE(recorded_site, site);
     RGUARD__STORE(rguard__heap_mitigates, has_had_rules || site != 0);
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
 }
 
 void rguard__heap_set_traps(uint64_t len, unsigned n)
 {
-    rguard__heap_lock(&lock);
+    rguard__heap_lock(lock);
     rguard__traps_arm(len, n);
     has_had_rules = has_had_rules || n > 0;
     RGUARD__STORE(rguard__heap_mitigates, has_had_rules || recorded_site != 0);
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
 }
 
 uint64_t rguard__heap_over_budget(void)
@@ -142,15 +142,10 @@ uint64_t rguard__heap_over_budget(void)
 
 void rguard__heap_hits(uint64_t out[RGUARD__ERRORS])
 {
-    rguard__heap_lock(&lock);
+    rguard__heap_lock(lock);
     rguard__libc_move(out, hits, sizeof hits, SIZE_MAX);
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
     out[RGUARD__OVERRUN] += rguard__heap_grown(0);
-}
-
-void rguard__mitigated_lock_all(bool take)
-{
-    (take ? pthread_mutex_lock : pthread_mutex_unlock)(&lock);
 }
 
 /* Finds the live block that contains @p. Returns false if there is none, or it has no mitigation. */
@@ -455,7 +450,7 @@ static struct block inspect(uint64_t position)
 static void review(const struct rguard__heap_slot *noted, size_t n)
 {
     struct block b;
-    rguard__heap_lock(&lock);
+    rguard__heap_lock(lock);
     for (size_t i = 0; i < n; i++) {
         if (find(noted[i].start, &b)) {
             count_padding(&b);
@@ -469,7 +464,7 @@ static void review(const struct rguard__heap_slot *noted, size_t n)
     if (held.tail != held.head) {
         (void)inspect(held.head + held.turn++ % (held.tail - held.head));
     }
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
 }
 
 void rguard__heap_review_and_end(void)
@@ -495,12 +490,12 @@ static bool lacks_room(const struct block *b)
 bool rguard__mitigated_resize(void *p, size_t len, uint16_t *inherited, uintptr_t caller)
 {
     struct block b;
-    rguard__heap_lock(&lock);
+    rguard__heap_lock(lock);
     const bool is_live = find_given(p, &b) && (b.flags & RGUARD__IS_HELD) == 0;
     if (is_live) {
         count_padding(&b);
     }
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
     const size_t old_len = b.len - rguard__padding(b.flags);
     *inherited =
         (uint16_t)(b.flags & RGUARD__MITIGATION_FLAGS & ~(has_trap(&b) ? RGUARD__PAD_BEHIND : 0) &
@@ -523,7 +518,7 @@ bool rguard__mitigated_resize(void *p, size_t len, uint16_t *inherited, uintptr_
 static void finish(struct block *b, const char *what, uintptr_t caller)
 {
     mark(b, RGUARD__IS_COUNTED);
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
     charge(has_trap(b) ? 0 : b->flags, -1);
     rguard__block_free(b->start, what, caller);
 }
@@ -531,13 +526,13 @@ static void finish(struct block *b, const char *what, uintptr_t caller)
 /* Takes the lock when the queue has room for @bytes more, or is empty. */
 static void lock_with_room(size_t bytes, uintptr_t caller)
 {
-    rguard__heap_lock(&lock);
+    rguard__heap_lock(lock);
     while (held.tail - held.head == RGUARD__HOLD_BLOCKS ||
            (held.tail != held.head && held.bytes + bytes > RGUARD__HOLD_BYTES)) {
         struct block b = inspect(held.head++);
         held.bytes -= b.len;
         finish(&b, "free", (caller & RGUARD__ADDRESS) | (b.caller & RGUARD__FAMILY));
-        rguard__heap_lock(&lock);
+        rguard__heap_lock(lock);
     }
 }
 
@@ -564,11 +559,11 @@ bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller)
         rguard__deep_freed(b.start, caller);
         lock_with_room(b.len, caller);
     } else {
-        rguard__heap_lock(&lock);
+        rguard__heap_lock(lock);
     }
     const bool live = find_given(p, &b), again = live && (b.flags & RGUARD__IS_HELD) != 0;
     if (!live || (again && (b.flags & RGUARD__IGNORE_FREE) == 0)) {
-        rguard__heap_unlock(&lock);
+        rguard__heap_unlock(lock);
         rguard__heap_bad_free(p, what, caller);
     }
     if (again) {
@@ -587,6 +582,6 @@ bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller)
         held.bytes += b.len;
         rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = b.start});
     }
-    rguard__heap_unlock(&lock);
+    rguard__heap_unlock(lock);
     return true;
 }

@@ -37,8 +37,6 @@ uint16_t rguard__mitigated_len(const void *p, size_t *len);
 bool rguard__mitigated_resize(void *p, size_t len, uint16_t *inherited, uintptr_t caller);
 /* Implements rguard__heap.end(): counts the apply's hits, and calls rguard__heap_end(). */
 void rguard__heap_review_and_end(void);
-/* Takes or releases the lock of mitigate.c, around a fork, and for trap.c and deep.c. */
-void rguard__mitigated_lock_all(bool lock);
 
 #pragma GCC visibility pop
 

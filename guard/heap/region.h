@@ -118,6 +118,16 @@ static inline uintptr_t rguard__with_flags(uintptr_t caller, unsigned flags)
     return (caller & (RGUARD__FAMILY | RGUARD__ADDRESS)) | bits << RGUARD__FLAGS_SHIFT;
 }
 
+/* Copies the stack of a block, without the flags in its caller, and returns its number of frames. */
+static inline uint32_t rguard__copy_stack(uint64_t *to, const uint64_t *from)
+{
+    uint32_t n = 0;
+    for (; n < RGUARD_SLOT_FRAMES && from[n] != 0; n++) {
+        to[n] = from[n] & RGUARD__ADDRESS;
+    }
+    return n;
+}
+
 /* This table holds the callers that have allocated or freed. A block remembers its callers'
  * positions there, their sites; site 0 stands for one that has found no place. The first half is a
  * hash table. Each site of the second stands for a whole stack, which begins with the caller. */

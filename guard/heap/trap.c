@@ -23,7 +23,7 @@
 static int n_left;
 static uint32_t trapped_class;
 
-/* These overruns have been caught, each at a site of its own. The lock of mitigate.c guards them. */
+/* These overruns have been caught, each at a site of its own. rguard__mitigations_lock guards them. */
 static struct caught
 {
     struct rguard_violation v;
@@ -116,11 +116,11 @@ bool rguard__trap_springs(struct rguard__span *s, struct rguard_violation *v)
     }
     rguard__unblock_faults(); /* The unwinder may fault. */
     v->n_frames = rguard__heap_unwind(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, false);
-    rguard__mitigated_lock_all(true);
+    rguard__heap_lock(&rguard__mitigations_lock);
     rguard__trap_lift(s);
     catch_overrun(s, v, (uint64_t)(p - end_of_block(s)) + 1);
     rguard__deep_hit(s->start, RGUARD__OVERRUN);
-    rguard__mitigated_lock_all(false);
+    rguard__heap_unlock(&rguard__mitigations_lock);
     return RGUARD__LOAD(s->trap) != RGUARD__TRAP_SET;
 }
 
@@ -139,13 +139,13 @@ bool rguard__heap_trapped(struct rguard_violation *v, struct rguard__diagnosis *
     if (RGUARD__LOAD(n_caught) == 0) {
         return false;
     }
-    rguard__mitigated_lock_all(true);
+    rguard__heap_lock(&rguard__mitigations_lock);
     const bool has_one = n_caught > 0;
     if (has_one) {
         RGUARD__STORE(n_caught, n_caught - 1);
         *v = caught[n_caught].v;
         *d = caught[n_caught].d;
     }
-    rguard__mitigated_lock_all(false);
+    rguard__heap_unlock(&rguard__mitigations_lock);
     return has_one;
 }

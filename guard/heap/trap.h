@@ -24,7 +24,7 @@ void rguard__trap_lift(struct rguard__span *s);
 /* Returns true if the fault @v has hit the trap of @s, and may be tried again. The handler of SIGSEGV
  * calls it. */
 bool rguard__trap_springs(struct rguard__span *s, struct rguard_violation *v);
-/* Records that the padding of the block of @s has been written to. The caller holds the lock of mitigate.c. */
+/* Records that the padding of the block of @s has been written to. The caller holds rguard__mitigations_lock. */
 void rguard__trap_written(const struct rguard__span *s);
 /* Implements rguard__heap.trapped(). */
 bool rguard__heap_trapped(struct rguard_violation *v, struct rguard__diagnosis *d);

@@ -446,15 +446,6 @@ static struct block culprit(const uint8_t **p)
     return b;
 }
 
-uint32_t rguard__copy_stack(uint64_t *to, const uint64_t *from)
-{
-    uint32_t n = 0;
-    for (; n < RGUARD_SLOT_FRAMES && from[n] != 0; n++) {
-        to[n] = from[n] & RGUARD__ADDRESS;
-    }
-    return n;
-}
-
 static void describe(struct rguard_violation *v, uint32_t kind, const void *p, struct block b)
 {
     v->kind = kind;

@@ -46,9 +46,6 @@ bool rguard__heap_blame_overrun(struct rguard_violation *v, bool everywhere);
 void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diagnosis *out);
 void rguard__heap_excuse(uintptr_t site);
 
-/* Copies the stack of a block, without the flags in its caller, and returns its number of frames. */
-uint32_t rguard__copy_stack(uint64_t *to, const uint64_t *from);
-
 /* This function, unless it is NULL, fills in the log entry of a finding that is survived. */
 extern void (*rguard__heap_stamp)(struct rguard_violation *v);
 /* Counts the finding @v, after which the program goes on, and records it if it is the first of its

@@ -207,6 +207,16 @@ struct rguard__scope rguard__scope_of(const struct rguard__diagnosis *d, const u
     return s;
 }
 
+/* Adds the scope of @m to that of @to. Returns true if that has grown. A stack that has the callers also
+ * names the place better than one that has only the wrappers. */
+static bool join_scope(struct rguard__mitigation *to, const struct rguard__mitigation *m)
+{
+    if (count(&to->scope, CALLERS) == 0 && count(&m->scope, CALLERS) > 0 && m->place[0] != '\0') {
+        memcpy(to->place, m->place, sizeof to->place);
+    }
+    return rguard__scope_join(&to->scope, &m->scope);
+}
+
 /* Adds the scope that @t has for its site to @m, and generalizes it so that few misses can follow.
  * Known callers keep a scope narrow, so they get every size with the second. A finding by chance comes
  * late, and only a few of them are acted on, so one such miss is enough. */
@@ -243,7 +253,7 @@ enum rguard__step rguard__mitigations_recognize(struct rguard__mitigations *t,
         return RGUARD__STEP_NONE;
     }
     widen_scope(t, d, &m);
-    if (has_scope(&m) && at < t->n && rguard__scope_join(&t->each[at].scope, &m.scope)) {
+    if (has_scope(&m) && at < t->n && join_scope(&t->each[at], &m)) {
         *changed = at;
         return RGUARD__STEP_WIDENED;
     }
@@ -320,7 +330,7 @@ int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__
     struct rguard__mitigation *to = &t->each[at];
     const uint16_t before = at < t->n ? rguard__flags_in(to) : 0;
     const bool joins = at < t->n && has_scope(m);
-    const bool grew = joins && rguard__scope_join(&to->scope, &m->scope);
+    const bool grew = joins && join_scope(to, m);
     const uint8_t room = at < t->n ? MAX(to->room, m->room) : m->room;
     if (covers(before, rguard__flags_in(m))) {
         const bool is_agreed_now = at < t->n && room != to->room;

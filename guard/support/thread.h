@@ -51,8 +51,6 @@ struct rguard__thread
     const struct rguard__apply_guard *volatile reader;
     /* This is the fingerprint of the query that this thread answers, or 0 if that is not known. */
     volatile uint64_t query;
-    /* True if a failpoint has fired on this thread since its last apply or read began. */
-    volatile bool has_injected;
     /* True if the fatal violation of this thread shows a bug for certain (rguard__proves_bug()). */
     volatile bool proves_bug;
     /* This is the window that is open on this thread, or NULL. */

@@ -15,6 +15,7 @@
  *
  * Invariant: no step allocates or waits for a lock, since the fault may have come from inside malloc(). A step
  * may still fault on damaged memory, and then only that step is lost. */
+#include "guard/support/injected.h"
 #include "guard/support/output.h"
 #include "guard/support/testing.h"
 #include "guard/violation/crash.h"
@@ -132,7 +133,8 @@ bool rguard__proves_bug(const struct rguard_violation *v, const struct rguard__d
 {
     const struct rguard__thread *t = rguard__self();
     const bool is_own_work = !d->by_chance && (t->query != 0 || rguard__uses_moved_block(d));
-    return d->in_heap && d->site != 0 && !t->has_injected && !RGUARD_TEST_OFF("first_finding") &&
+    return d->in_heap && d->site != 0 && !rguard__has_injected &&
+           !RGUARD_TEST_OFF("first_finding") &&
            (is_own_work || (!rguard__was_found_later(v) && !rguard__hits_older_block(d)));
 }
 

@@ -273,7 +273,7 @@ static const char tiny[] =
 static const char library[] =
     "failpoints/language/*.c failpoints/sites/*.c failpoints/control/*.c "
     "guard/support/error.c guard/support/json.c guard/support/output.c guard/support/trace.c "
-    "guard/support/carried.c guard/support/words.c";
+    "guard/support/carried.c guard/support/injected.c guard/support/words.c";
 
 static const char flags[] =
     "-std=c11 -D_GNU_SOURCE -pthread -iquote . -Ibuild/include -Wall -Wextra -Wpedantic -Werror";

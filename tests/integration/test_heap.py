@@ -350,8 +350,12 @@ class Mitigations(Probe):
 
     def test_an_overrun_that_skips_into_the_next_gap_is_found_by_the_end_of_its_apply(self):
         steps = "begin malloc=52 store=122 end"
-        self.assertIn("the culprit is unknown", self.finds("canary", steps))
+        self.finds("canary", steps)
         self.passes(f"{steps} exit", off="heap_next_gap")
+
+    def test_the_culprit_is_unknown_unless_the_damage_begins_at_an_edge(self):
+        self.assertIn("the culprit is unknown", self.finds("canary", "malloc=44 store=50 free"))
+        self.assertNotIn("the culprit is unknown", self.finds("canary", "malloc=44 store=44 free"))
 
     def test_a_held_block_is_freed_in_the_end(self):
         self.passes(f"mitigate-site={self.IGNORE} at-site=40 free churn-site=8000 free hits=1")

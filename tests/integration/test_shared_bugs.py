@@ -10,7 +10,7 @@ from pathlib import Path
 
 import test_warnings
 from cluster import BIN, TREE, run, stays, until
-from observe import await_event
+from observe import await_event, events
 from scripts import ScriptTest
 from test_restart import BUILD, HEAP
 
@@ -149,6 +149,21 @@ class Default(test_warnings.Warned):
         nodes = self.cluster("newest", env=HEAP)
         self.rejects(nodes, "wild")
         self.assertEqual(self.restarts(nodes), [0, 1, 1])
+
+    def test_a_refused_copy_is_mitigated_at_once_and_restarts_no_peer(self):
+        nodes = self.cluster("newest", env=HEAP)
+        self.leader(nodes).arm()
+        self.put(nodes, "once behind 40")
+        for node in nodes:
+            node.shows(mitigations=1)
+        self.assertEqual(self.restarts(nodes), [0, 0, 1])
+
+    def test_a_first_finding_pads_no_more_of_a_full_store_than_a_second_would(self):
+        node = self.alone("newest", env=HEAP | {"RGUARD_PADDING_MIB": "64"})
+        self.put([node], "keys")
+        self.put([node], "records 1 40 3000")
+        self.assertRegex(events(node, "mitigation")[-1]["bug"], r"allocated in add_records .*\(callers: 1,")
+        self.assertNotIn("budget", node.said())
 
     def test_older_defaults_and_the_mode_tolerate_still_block(self):
         for words, env in ("defaults", {}), ("newest", {"RGUARD_ON_REPEAT": "tolerate"}):

@@ -115,13 +115,6 @@ void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply hear
 
 /* ---- reject.c -------------------------------------------------------------------------------- */
 
-/* By default a leader rejects this many commands in a row, with none applied between them. */
-#define RGUARD_MOST_REJECTED 10u
-
-/* Returns how many commands have been rejected since the last one that was applied, or since the load. */
-unsigned rguard__rejected_in_a_row(const rguard_replica *rep);
-/* Returns true if options.on_repeat has a leader reject the entry that blocks this replica, once that is safe. */
-bool rguard__rejects_block(const rguard_replica *rep);
 /* Lets a leader reject the entry that blocks it, if its options and the rule allow that. It also
  * unblocks a replica whose wait for a rejection is over. */
 void rguard__rejections_process(rguard_replica *rep);
@@ -149,6 +142,13 @@ void rguard__retry_tick(rguard_replica *rep);
 
 /* ---- rejected.c ------------------------------------------------------------------------------ */
 
+/* By default a leader rejects this many commands in a row, with none applied between them. */
+#define RGUARD_MOST_REJECTED 10u
+
+/* Returns how many commands have been rejected since the last one that was applied, or since the load. */
+unsigned rguard__rejected_in_a_row(const rguard_replica *rep);
+/* Returns true if options.on_repeat has a leader reject the entry that blocks this replica, once that is safe. */
+bool rguard__rejects_block(const rguard_replica *rep);
 /* Applies the rejected command @c as nothing, reports that, and keeps the command in a file. */
 void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c);
 /* Returns 0, or the error for the program if a command with the bytes of @p was rejected lately. @t is its

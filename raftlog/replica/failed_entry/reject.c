@@ -20,7 +20,6 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/param.h>
 
 /* A member that is connected has this many election timeouts to try an entry, before it counts as
  * one that has not answered. */
@@ -117,39 +116,6 @@ void rguard__untried_tick(rguard_replica *rep)
 }
 
 /* ---- the decision ---------------------------------------------------------------------------- */
-
-/* The copies of a command are rejected before it, and do not count. */
-unsigned rguard__rejected_in_a_row(const rguard_replica *rep)
-{
-    const struct rguard_rejections *all = &rep->node.rejections;
-    const uint64_t applied = rguard__state_index(&rep->apply);
-    const uint64_t ran =
-        rep->apply.last_run <= applied ? rep->apply.last_run : rep->apply.run_before;
-    uint64_t earliest = UINT64_MAX;
-    unsigned n = 0;
-    for (size_t i = all->n; i-- > 0;) {
-        const uint64_t index = all->each[i].index;
-        n += index < earliest && index > MAX(ran, all->base) && index <= applied;
-        earliest = MIN(earliest, index);
-    }
-    return n;
-}
-
-/* A bad deployment may crash on every command, and must not drop them all. */
-bool rguard__rejects_block(const rguard_replica *rep)
-{
-    const struct rguard_blocked *b = &rep->blocked;
-    const struct rguard_poison *p = &rep->apply.poison;
-    const struct rguard_warning *twice = &rep->warnings.twice;
-    const bool is_deadly =
-        b->result == RGUARD_RESULT_GIVEN_UP ||
-        (p->index == b->index && p->count > 0
-             ? p->is_deadly
-             : twice->index == b->index && (twice->flags & RGUARD_WARNING_IS_DEADLY) != 0);
-    return rguard__rejects(rep,
-                           is_deadly && (rguard__rejected_in_a_row(rep) < RGUARD_MOST_REJECTED ||
-                                         RGUARD_TEST_OFF("most_rejected")));
-}
 
 static enum answer answer_of(rguard_replica *rep, uint64_t id)
 {

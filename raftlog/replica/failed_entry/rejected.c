@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file applies a rejected entry as nothing. It keeps the command for inspection, refuses the same
- * bytes for a while, and slows the client's session down, because each such command costs restarts. */
+ * bytes for a while, and slows the client's session down, because each such command costs restarts. It also
+ * says whether the options have the next one rejected. */
+#include "guard/support/testing.h"
 #include "guard/violation/restart.h"
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
@@ -130,4 +132,37 @@ bool rguard__slows_session(const rguard_replica *rep, const struct rguard_reques
     const uint32_t times = b->rejected > 0 ? rguard__rejections_before(&rep->apply, t) : 0;
     return times > 0 && rguard__now(&rep->node) - b->rejected_ms <
                             (uint64_t)rep->node.opt.election_ms << MIN(times - 1, DOUBLINGS);
+}
+
+/* The copies of a command are rejected before it, and do not count. */
+unsigned rguard__rejected_in_a_row(const rguard_replica *rep)
+{
+    const struct rguard_rejections *all = &rep->node.rejections;
+    const uint64_t applied = rguard__state_index(&rep->apply);
+    const uint64_t ran =
+        rep->apply.last_run <= applied ? rep->apply.last_run : rep->apply.run_before;
+    uint64_t earliest = UINT64_MAX;
+    unsigned n = 0;
+    for (size_t i = all->n; i-- > 0;) {
+        const uint64_t index = all->each[i].index;
+        n += index < earliest && index > MAX(ran, all->base) && index <= applied;
+        earliest = MIN(earliest, index);
+    }
+    return n;
+}
+
+/* A bad deployment may crash on every command, and must not drop them all. */
+bool rguard__rejects_block(const rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    const struct rguard_poison *p = &rep->apply.poison;
+    const struct rguard_warning *twice = &rep->warnings.twice;
+    const bool is_deadly =
+        b->result == RGUARD_RESULT_GIVEN_UP ||
+        (p->index == b->index && p->count > 0
+             ? p->is_deadly
+             : twice->index == b->index && (twice->flags & RGUARD_WARNING_IS_DEADLY) != 0);
+    return rguard__rejects(rep,
+                           is_deadly && (rguard__rejected_in_a_row(rep) < RGUARD_MOST_REJECTED ||
+                                         RGUARD_TEST_OFF("most_rejected")));
 }

@@ -26,7 +26,8 @@
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* Adds the memory error behind @v to @w, if there is one. */
-static void describe(const struct rguard_violation *v, struct rguard_warning *w)
+static void describe(const rguard_replica *rep, const struct rguard_violation *v,
+                     struct rguard_warning *w)
 {
     if (v->class_ == RGUARD_CLASS_FATAL) {
         w->diagnosis = rguard__fatal_diagnosis();
@@ -37,7 +38,10 @@ static void describe(const struct rguard_violation *v, struct rguard_warning *w)
     if (w->diagnosis.error == RGUARD__NO_DIAGNOSIS) {
         return;
     }
-    w->flags |= rguard__proves_bug(v, &w->diagnosis) ? RGUARD_WARNING_PROVES_BUG : 0;
+    if (rguard__proves_bug(v, &w->diagnosis) &&
+        rguard__takes_proof(rep, &w->diagnosis, rguard__self()->query != 0)) {
+        w->flags |= RGUARD_WARNING_PROVES_BUG;
+    }
     w->flags |= w->diagnosis.in_heap && rguard__self()->reading ? RGUARD_WARNING_IN_QUERY : 0;
     w->site = rguard__locate_by_path(w->diagnosis.site);
     w->diagnosis.site = 0;
@@ -79,7 +83,7 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
         return;
     }
     if (v != NULL) {
-        describe(v, w);
+        describe(rep, v, w);
     }
     if (in_entry && rguard__tolerates(rep)) {
         const bool is_second = all->failed_elsewhere == ap->command.index && !all->is_tolerable &&
