@@ -116,6 +116,7 @@ static int store(struct rguard_node *node, struct rguard_log_end end)
 {
     struct rguard_vote_floor next = {.end = node->floor.end, .file = RGUARD_FLOOR_FILE_VALID};
     raise_to(&next, end);
+    next.noted = next.end;
     int rv = write_file(node, next.end, 0);
     if (rv == 0) {
         node->floor = next;
@@ -139,7 +140,7 @@ static int load_file(struct rguard_node *node)
     floor->file = RGUARD_FLOOR_FILE_UNUSABLE;
     if (intact && (len != TIED_BYTES || rguard__get64(p + 16) == node->member.returning)) {
         floor->file = len == TIED_BYTES ? RGUARD_FLOOR_FILE_TIED : RGUARD_FLOOR_FILE_VALID;
-        floor->end = (struct rguard_log_end){rguard__get64(p), rguard__get64(p + 8)};
+        floor->end = floor->noted = (struct rguard_log_end){rguard__get64(p), rguard__get64(p + 8)};
     }
     free(data);
     return 0;

@@ -36,6 +36,8 @@ struct rguard_log_end
 struct rguard_vote_floor
 {
     struct rguard_log_end end; /* This is the floor. Its index is 0 if the directory notes none. */
+    /* This is the floor that the file holds. A crash may have raised @end above it (RGUARD_TORN_WAIT). */
+    struct rguard_log_end noted;
     /* Each state of the floor's file says more than the one before it. */
     enum {
         RGUARD_FLOOR_FILE_NONE,

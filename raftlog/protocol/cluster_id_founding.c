@@ -129,8 +129,8 @@ bool rguard__awaits_first_state(const struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
     return rguard__is_recovering(node) && node->floor.file >= RGUARD_FLOOR_FILE_VALID &&
-           has_never_voted(node) && node->floor.end.term == first_state.term &&
-           node->floor.end.index == first_state.index;
+           has_never_voted(node) && node->floor.noted.term == first_state.term &&
+           node->floor.noted.index == first_state.index;
 }
 
 bool rguard__bootstrap_is_owed(const struct rguard_peers *ps)

@@ -99,14 +99,16 @@ static bool reaches_all_other_voters(const struct rguard_peers *ps, struct rguar
 
 /* Tells whether a log that ends at @end reaches the vote floor as rule 4 lowers it. A node that has
  * given up entries may no longer know who the voters are, so only a leader's answer counts
- * for it. */
+ * for it. One whose noted floor lies in term 1, which has no leader, waits only for its cluster's first state. */
 static bool reaches_lowered_floor(const struct rguard_peers *ps, struct rguard_log_end end)
 {
     if (rguard__floor_is_unknown(ps->node)) {
         return false;
     }
-    return reaches(end, ps->leader_end) ||
-           (!rguard__is_recovering(ps->node) && reaches_all_other_voters(ps, end));
+    const bool knows_voters =
+        !rguard__is_recovering(ps->node) ||
+        (ps->node->floor.noted.term == 1 && rguard__log_reaches(end, ps->node->floor.noted));
+    return reaches(end, ps->leader_end) || (knows_voters && reaches_all_other_voters(ps, end));
 }
 
 bool rguard__floor_admits(const struct rguard_peers *ps, const struct raft_request_vote *v)

@@ -86,12 +86,18 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     passes("only_snapshot_is_rejected");
     passes("damage_reports_stay_own");
     passes("two_voters_put_off_resync");
+    passes("slow_member_counts_old_replies");
+    passes("torn_wait_before_first_state");
+    passes("shortage_outlasts_log");
 }
 
 static void a_bug_that_all_share_costs_a_restart_or_two(void **state)
 {
     (void)state;
     found("misuse_repeats", "first_finding", LIVENESS);
+    passes("misuse_at_same_moment");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/misuse_at_same_moment.sched --refuse ends_unwarned");
     found("deadly_queries", "holds_queries", LIVENESS);
 }
 

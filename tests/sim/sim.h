@@ -238,10 +238,11 @@ struct node
 
     /* The following fields describe the disk. */
     struct sim_disk *disk;
-    vtime slow;    /* This delay is added to each asynchronous completion. */
-    vtime blocks;  /* Each blocking disk call takes this long. */
-    bool shortage; /* Opens and new writes fail, for lack of descriptors and memory. */
-    vtime looked;  /* This is the replica's last reading of the clock; see STEP_CLOCK. */
+    vtime slow;   /* This delay is added to each asynchronous completion. */
+    vtime blocks; /* Each blocking disk call takes this long. */
+    vtime
+        shortage; /* Opens and new writes have failed since then, for lack of descriptors and memory. */
+    vtime looked; /* This is the replica's last reading of the clock; see STEP_CLOCK. */
     uint64_t disk_random, supervisor_random;
     uint64_t crash_ops; /* The power fails after this many more disk operations; 0 means never. */
     enum sim_crash crash_how;

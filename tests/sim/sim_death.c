@@ -25,10 +25,11 @@ static bool cannot_write(const struct node *n)
     return n->failed.io || n->failed.lack;
 }
 
-/* A running log survives a shortage of descriptors. A re-sync, which opens a new log, cannot. */
+/* A running log survives a shortage of descriptors for half a minute. A re-sync, which opens a new log, cannot. */
 static bool log_failed(const struct node *n)
 {
-    return n->failed.io || (n->failed.lack && n->repair.unjudged);
+    const bool has_lasted = n->shortage != 0 && n->w->now >= n->shortage + 29000 * MS;
+    return n->failed.io || (n->failed.lack && (n->repair.unjudged || has_lasted));
 }
 
 /* The library does not even try to write a small file to a disk that lacks a block for it. */

@@ -58,6 +58,7 @@
     P(ENDS_RELOAD, "ends_on_failed_reload", ENDS)          \
     P(ENDS_PROBATION, "ends_on_probation", ENDS)           \
     P(ENDS_BUG, "ends_on_bug", ENDS)                       \
+    P(ENDS_UNWARNED, "ends_unwarned", ENDS)                \
     P(ENDS_RESYNC, "ends_to_resync", ENDS)                 \
     P(ENDS_TRUNCATION, "ends_to_truncate", ENDS)
 

@@ -449,7 +449,7 @@ static bool hit_disk(struct world *w, struct node *n, const struct step *s)
             n->blocks = s->arg[1] * US;
             return true;
         case STEP_LACK:
-            n->shortage = s->arg[1] != 0;
+            n->shortage = s->arg[1] == 0 ? 0 : n->shortage != 0 ? n->shortage : w->now + 1;
             return true;
         case STEP_DISK:
             step_disk(n, s);
@@ -585,7 +585,8 @@ static void end_node_faults(struct node *n)
     sim_disk_unplan(n->disk);
     sim_disk_capacity(n->disk, 0);
     n->slow = n->blocks = n->apply_ms = 0;
-    n->shortage = n->links_fail = false;
+    n->shortage = 0;
+    n->links_fail = false;
     n->findings = 0;
     memset(n->victim.wrong, 0, sizeof n->victim.wrong);
     n->crash_ops = 0;

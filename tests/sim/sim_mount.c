@@ -240,7 +240,10 @@ static uint64_t m_now_ms(struct rguard_disk *d)
 
 static uint64_t m_free_bytes(struct rguard_disk *d)
 {
-    return INNER(d)->ops->free_bytes(INNER(d));
+    const uint64_t bytes = INNER(d)->ops->free_bytes(INNER(d));
+    mount_of(d)->n->failed.full |=
+        bytes < BLOCK_BYTES; /* The library then does not even try to write. */
+    return bytes;
 }
 
 static void m_destroy(struct rguard_disk *d)

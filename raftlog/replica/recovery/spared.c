@@ -95,7 +95,8 @@ static bool asks_for_remedy(const rguard_replica *rep)
                                    (uint64_t)ASKING_TIMEOUTS * rep->node.opt.election_ms;
 }
 
-/* Replies count for the rounds of about one election timeout. */
+/* Replies count for the rounds of about one election timeout. A slow engine makes the ticks rare, so a round
+ * is counted for each heartbeat interval that has passed. */
 static bool is_spared(rguard_replica *rep)
 {
     struct rguard_question *r = &rep->question;
@@ -105,6 +106,8 @@ static bool is_spared(rguard_replica *rep)
     r->counts_from =
         asks_for_remedy(rep) ? MAX(r->counts_from, r->round - MIN(r->round, rounds)) : r->round + 1;
     if (r->asked_ms == 0 || now - r->asked_ms >= o->heartbeat_ms / 2) {
+        const uint64_t missed = r->asked_ms != 0 ? (now - r->asked_ms) / o->heartbeat_ms : 0;
+        r->round += MIN(missed, rounds) - (missed > 0);
         r->asked_ms = now;
         ask_voters(rep, members, ++r->round | (r->is_ready && !rep->full.now ? YIELDS : 0));
     }

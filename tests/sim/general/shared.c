@@ -186,6 +186,16 @@ int shared_load(struct node *n, uint64_t index, int *drops)
 
 /* ---- commands and queries -------------------------------------------------------------------- */
 
+/* A member may apply the entry at the same time as the first, or miss its fault message. The mitigation then
+ * has to reach it by the time that the first is back. */
+static bool may_be_unwarned(struct node *n)
+{
+    const struct world *w = n->w;
+    const struct setup *s = &w->schedule->setup;
+    return w->now <= w->shared.first_end + w->election + cost_on(n, 2 * s->apply_us * US) &&
+           w->shared.ends_by_misuse <= w->n && excused(n->w, EXCUSE_ENDS_UNWARNED);
+}
+
 /* The first finding that shows the faulty write is enough for all members. */
 static void misuse(struct node *n, enum finding where, unsigned key)
 {
@@ -198,7 +208,9 @@ static void misuse(struct node *n, enum finding where, unsigned key)
     }
     count_strike(n);
     w->damage.fatal_queries |= (uint32_t)(where == FINDING_IN_QUERY) << key;
-    if (++b->ends_by_misuse > 1 && shared_is_alone(w, STEP_MISUSE) && guarded_tolerates(n)) {
+    b->first_end = b->ends_by_misuse == 0 ? w->now : b->first_end;
+    if (++b->ends_by_misuse > 1 && shared_is_alone(w, STEP_MISUSE) && guarded_tolerates(n) &&
+        !may_be_unwarned(n)) {
         world_fail(w, RUN_LIVENESS, "one misuse of a block restarts a second process");
     }
     guarded_finding(n, &v);

@@ -61,6 +61,7 @@ struct shared_bugs
 
     /* Misuse and deadly queries have ended so many processes. */
     unsigned ends_by_misuse, ends_by_query;
+    vtime first_end; /* Misuse has ended the first at this time. */
 };
 
 /* This is a node's part in the bugs that all share. */
