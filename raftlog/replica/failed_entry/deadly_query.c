@@ -20,6 +20,20 @@
 /* A member holds its queries back for at most this many election timeouts, since the other may never return. */
 #define HOLD_TIMEOUTS 60u
 
+/* Returns a voter that a query has ended, and that has not said since that it is ready, or else 0. */
+static uint64_t awaited_victim(rguard_replica *rep)
+{
+    const struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    for (unsigned i = 0; i < q->n_victims; i++) {
+        const uint64_t id = q->victims[i];
+        if (id != rep->node.opt.id && rguard__conf_votes(rguard__newest_members(&rep->peers), id) &&
+            !rguard__has_replied(rep, id, q->round)) {
+            return id;
+        }
+    }
+    return 0;
+}
+
 static void begin_hold(rguard_replica *rep, uint64_t victim)
 {
     struct rguard_deadly_queries *q = &rep->warnings.deadly;
@@ -28,7 +42,6 @@ static void begin_hold(rguard_replica *rep, uint64_t victim)
     }
     const uint64_t now = rguard__now(&rep->node);
     unsigned i = 0;
-    q->n_victims = rguard__timeout_runs(&q->hold, now) ? q->n_victims : 0;
     while (i < q->n_victims && q->victims[i] != victim) {
         i++;
     }
@@ -36,6 +49,7 @@ static void begin_hold(rguard_replica *rep, uint64_t victim)
         q->victims[q->n_victims++] = victim;
     }
     rguard__timeout_start(&q->hold, now, (uint64_t)HOLD_TIMEOUTS * rep->node.opt.election_ms);
+    q->awaited = q->hold;
     rguard__question_withdraw(rep);
     q->round = rep->question.round + 1;
 }
@@ -71,39 +85,40 @@ void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *
     rguard__event(&rep->node, "refused_query", "\"bytes\":%" PRIu64, bytes);
     if (relays) {
         q->relayed = w->fingerprint;
-        q->relayed_victim = w->victim;
         rguard__warnings_relay(rep, 0);
     }
 }
 
-bool rguard__query_warning(const rguard_replica *rep, struct rguard_warning *out)
+bool rguard__query_warning(rguard_replica *rep, struct rguard_warning *out)
 {
     const struct rguard_deadly_queries *q = &rep->warnings.deadly;
     const uint64_t now = rguard__now(&rep->node);
     *out = (struct rguard_warning){
         .kind = RGUARD_WARNING_QUERY,
-        .victim = q->relayed_victim,
+        .victim =
+            q->n_victims > 0 && !rep->question.has_served ? rep->node.opt.id : awaited_victim(rep),
         .wary_ms = rguard__timeout_runs(&q->wary, now) ? q->wary.until_ms - now : 0,
         .fingerprint = q->relayed};
     return rguard__refuses(&rep->node, &q->refused, q->relayed);
 }
 
-/* Returns true if a voter that a query has ended has not said since that it is ready. */
-static bool awaits_victim(rguard_replica *rep)
-{
-    const struct rguard_deadly_queries *q = &rep->warnings.deadly;
-    bool awaits = false;
-    for (unsigned i = 0; i < q->n_victims; i++) {
-        awaits =
-            awaits || (q->victims[i] != rep->node.opt.id &&
-                       rguard__conf_votes(rguard__newest_members(&rep->peers), q->victims[i]) &&
-                       !rguard__has_replied(rep, q->victims[i], q->round));
-    }
-    return awaits;
-}
-
 /* Once the victims are back, a member that cannot be spared waits only for its turn. A voter that is down
  * for another reason holds nothing up beyond that. */
+void rguard__victims_tick(rguard_replica *rep)
+{
+    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    const uint64_t now = rguard__now(&rep->node);
+    if (q->n_victims == 0 || !rep->question.is_ready) {
+        return;
+    }
+    if (awaited_victim(rep) != 0 && rguard__timeout_runs(&q->awaited, now)) {
+        (void)rguard__is_spared_since(rep, &(uint64_t){0});
+    } else {
+        q->n_victims = 0;
+        q->hold.until_ms = MIN(q->hold.until_ms, now + rep->node.opt.election_ms);
+    }
+}
+
 bool rguard__holds_queries(rguard_replica *rep)
 {
     struct rguard_deadly_queries *q = &rep->warnings.deadly;
@@ -116,9 +131,6 @@ bool rguard__holds_queries(rguard_replica *rep)
         q->hold = (struct rguard_timeout){0};
         rguard__question_withdraw(rep);
         return false;
-    }
-    if (!awaits_victim(rep)) {
-        q->hold.until_ms = MIN(q->hold.until_ms, now + rep->node.opt.election_ms);
     }
     if (rguard__timeout_runs(&q->is_logged, now)) {
         return true;

@@ -228,7 +228,7 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
         w->index > rguard__state_index(&rep->apply) && rguard__tolerates(rep);
     if (w->kind == RGUARD_WARNING_QUERY) {
         struct rguard_warning query = *w;
-        query.victim = is_first_hand || w->victim == 0 ? peer : w->victim;
+        query.victim = is_first_hand ? peer : w->victim;
         rguard__query_has_struck(rep, &query, is_first_hand);
     } else if (w->kind == RGUARD_WARNING_PASSED && peer == all->trial.peer &&
                all->trial.warning.index != 0 && w->index >= all->trial.warning.index) {

@@ -71,13 +71,15 @@ struct rguard_deadly_queries
     struct rguard_refusals refused;
     /* This query has ended this member's last process image, or another's. The peers are told of it while it
      * is refused. */
-    uint64_t relayed, relayed_victim;
+    uint64_t relayed;
     /* This query was the last to end a process. Another one makes the replica wary while @is_recent runs. */
     uint64_t last;
     struct rguard_timeout is_recent, wary;
-    /* While @hold runs, no query does unless the cluster can spare this member. These members have been ended
-     * since it began, and are back once they have answered the question with this @round (spared.c). */
+    /* While this runs, no query does unless the cluster can spare this member. */
     struct rguard_timeout hold;
+    /* Queries have ended these members, which are awaited while this runs. Each is back once it has answered the
+     * question with this @round (spared.c). */
+    struct rguard_timeout awaited;
     uint64_t victims[RGUARD_MAX_MEMBERS], round;
     unsigned n_victims;
     /* The log is not told of a hold again while this runs. */
@@ -172,7 +174,9 @@ bool rguard__culprit_after(rguard_replica *rep, uint64_t index);
 /* Notes that the query in @w has ended a member's process. If it @relays that, the peers are told. */
 void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *w, bool relays);
 /* Fills @out with what the peers are to be told of such a query. Returns false if there is none. */
-bool rguard__query_warning(const rguard_replica *rep, struct rguard_warning *out);
+bool rguard__query_warning(rguard_replica *rep, struct rguard_warning *out);
+/* Finds out whether the members that queries have ended are back. Call it at every tick. */
+void rguard__victims_tick(rguard_replica *rep);
 /* Returns true if no query may run now. It asks the other voters, so call it just before one would. */
 bool rguard__holds_queries(rguard_replica *rep);
 
