@@ -68,7 +68,7 @@ void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *
     } else if (!was_wary && w->wary_ms != 0) {
         rguard__timeout_start(&q->wary, now, MIN(w->wary_ms, WARY_MS));
     }
-    if (rguard__timeout_runs(&q->wary, now) && (is_new || !was_wary)) {
+    if (rguard__timeout_runs(&q->wary, now) && (relays || is_new || !was_wary)) {
         begin_hold(rep, w->victim);
     }
     if (!is_new) {

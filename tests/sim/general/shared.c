@@ -187,13 +187,13 @@ int shared_load(struct node *n, uint64_t index, int *drops)
 /* ---- commands and queries -------------------------------------------------------------------- */
 
 /* A member may apply the entry at the same time as the first, or miss its fault message. The mitigation then
- * has to reach it by the time that the first is back. */
+ * has to reach it by the time that the first is back, or come from its own retry. */
 static bool may_be_unwarned(struct node *n)
 {
     const struct world *w = n->w;
     const struct setup *s = &w->schedule->setup;
     return w->now <= w->shared.first_end + w->election + cost_on(n, 2 * s->apply_us * US) &&
-           w->shared.ends_by_misuse <= w->n && excused(n->w, EXCUSE_ENDS_UNWARNED);
+           n->sharing.strikes <= 2 && excused(n->w, EXCUSE_ENDS_UNWARNED);
 }
 
 /* The first finding that shows the faulty write is enough for all members. */
