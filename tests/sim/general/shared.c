@@ -12,6 +12,8 @@
 
 /* A member that tries a snapshot again pauses twice as long each time, up to so many election timeouts. */
 #define LONGEST_PAUSE 64u
+/* A fault message takes no longer than this over a healthy link. */
+#define SAME_MOMENT MS
 
 static bool has_bugs(const struct node *n)
 {
@@ -256,9 +258,11 @@ void shared_query(struct node *n, unsigned key)
     b->deadly_queries--;
     count_strike(n);
     if (++b->ends_by_query > 2 && shared_is_alone(w, STEP_DEADLY_QUERIES) &&
-        w->schedule->defaults >= RGUARD_DEFAULTS_0_7 && 2 * (ended_by_queries(w) + 1) >= w->n) {
+        w->schedule->defaults >= RGUARD_DEFAULTS_0_7 && 2 * (ended_by_queries(w) + 1) >= w->n &&
+        !(w->now <= b->query_end + SAME_MOMENT && excused(w, EXCUSE_ENDS_UNWARNED))) {
         world_fail(w, RUN_LIVENESS, "deadly queries take a majority down");
     }
+    b->query_end = w->now;
     n->sharing.query_boot = n->boot;
     w->damage.fatal_queries |= 1u << key;
     guarded_fault(n, RGUARD_V_WILD);

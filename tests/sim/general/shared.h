@@ -61,7 +61,8 @@ struct shared_bugs
 
     /* Misuse and deadly queries have ended so many processes. */
     unsigned ends_by_misuse, ends_by_query;
-    vtime first_end; /* Misuse has ended the first at this time. */
+    /* Misuse has ended the first at this time, and a deadly query the last at that one. */
+    vtime first_end, query_end;
 };
 
 /* This is a node's part in the bugs that all share. */
