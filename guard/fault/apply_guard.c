@@ -79,6 +79,17 @@ static void stop_if_dying(void)
     }
 }
 
+/* The guards of a process share its heap, so each says for itself whether blocks grow in place. */
+static void choose_room(const struct rguard__apply_guard *g, uint64_t index)
+{
+    static RGUARD__PER_THREAD bool is_used;
+    const bool uses = g->room_from != 0 && index >= g->room_from;
+    if (uses != is_used) {
+        g->heap->use_room(uses);
+        is_used = uses;
+    }
+}
+
 void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t index)
 {
     struct rguard__thread *t = rguard__self();
@@ -101,6 +112,7 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     count(g);
     t->applying = &g->entry;
     if (g->heap != NULL && !RGUARD_TEST_OFF("heap_entry")) {
+        choose_room(g, index);
         if (heap_notes) {
             g->heap->end(); /* A read that is still open has led to this apply. */
         }
@@ -145,6 +157,7 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
     __atomic_store_n(&g->read_serial, outer != 0 ? outer : g->last_read_serial, __ATOMIC_RELEASE);
     const bool notes = g->heap != NULL && !heap_notes && !RGUARD_TEST_OFF("heap_read");
     if (notes) {
+        choose_room(g, UINT64_MAX);
         g->heap->begin();
         heap_notes = true;
         rguard__has_injected = false;

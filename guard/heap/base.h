@@ -79,8 +79,6 @@ struct rguard__heap_settings
     bool stops;
     /* True if a replica's engine keeps its state in arenas, and not in the heap. */
     bool has_arenas;
-    /* True if realloc() lets the blocks with RGUARD__ROOM grow in place. */
-    bool uses_room;
     /* At most this many blocks of the sample are live at a time. It is 0 until the heap has its
      * signal handler. */
     size_t most_sampled;

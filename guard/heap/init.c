@@ -86,7 +86,6 @@ static int attach(rguard__heap_fatal fatal)
     rguard__heap_mitigate(0, 0);
     rguard__heap_record_callers(0, 0);
     rguard__heap_set_traps(0, 0);
-    use_room(false);
     RGUARD__STORE(rguard__heap_stamp, NULL);
     RGUARD__STORE(rguard__heap_settings.stops, is_told_to_stop);
     return 0;
@@ -109,7 +108,10 @@ static void configure(const struct rguard__heap_user *user)
 
 static void use_room(bool uses)
 {
-    RGUARD__STORE(rguard__heap_settings.uses_room, uses);
+    struct rguard__cache *c = rguard__cache_open();
+    if (c != NULL) {
+        c->uses_room = uses;
+    }
 }
 
 static void read_stats(struct rguard__heap_stats *out)

@@ -9,6 +9,7 @@
  * Invariant: while a slot is being written, its tag says that a live block fills it, and the gap at
  * its end is never anything but the pattern. Another thread's check relies on both. */
 #include "guard/heap/path.h"
+#include "guard/heap/room.h"
 
 #include <errno.h>
 #include <malloc.h>
@@ -448,7 +449,11 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
     if (!rguard__region_has(&rguard__slab_region, p)) {
         struct rguard__span *s = rguard__guarded_block(p, "realloc", caller);
         *old_len = s->len;
-        return rguard__guarded_fits(s, len) && rguard__guarded_resize(s, len, caller);
+        /* On another member this block may have room, and then moves. */
+        const bool outgrows_room = rguard__cache != NULL && rguard__cache->uses_room &&
+                                   rguard__rounded_len(len) != rguard__rounded_len(s->len);
+        return !outgrows_room && rguard__guarded_fits(s, len) &&
+               rguard__guarded_resize(s, len, caller);
     }
     const uint32_t class_ = live_slot(p, &slot, "realloc", caller);
     *old_len = rguard__tag_len(*slot.tag, class_);

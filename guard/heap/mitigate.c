@@ -478,12 +478,16 @@ void rguard__heap_review_and_end(void)
 
 /* ---- resizing -------------------------------------------------------------------------------- */
 
-/* Returns true if the block @b lacks the room that its site's blocks are meant to have. If it moved and were
- * held, a write through the old pointer would be lost in silence, and only on some members. */
+static bool uses_room(void)
+{
+    return rguard__cache != NULL && rguard__cache->uses_room;
+}
+
+/* Returns true if the block @b lacks the room that it may have on other members. If it moved and were held,
+ * a write through the old pointer would be lost in silence, and only here. */
 static bool lacks_room(const struct block *b)
 {
-    return RGUARD__LOAD(rguard__heap_settings.uses_room) && (b->flags & RGUARD__ROOM) == 0 &&
-           (rguard__rules_own(rules, b->caller & RGUARD__ADDRESS) & RGUARD__ROOM) != 0 &&
+    return uses_room() && (b->flags & RGUARD__ROOM) == 0 &&
            rguard__rounded_len(b->len - rguard__padding(b->flags)) != 0;
 }
 
@@ -497,13 +501,17 @@ bool rguard__mitigated_resize(void *p, size_t len, uint16_t *inherited, uintptr_
     }
     rguard__heap_unlock(lock);
     const size_t old_len = b.len - rguard__padding(b.flags);
-    *inherited =
-        (uint16_t)(b.flags & RGUARD__MITIGATION_FLAGS & ~(has_trap(&b) ? RGUARD__PAD_BEHIND : 0) &
-                   ~(lacks_room(&b) ? RGUARD__HOLD | RGUARD__IGNORE_FREE : 0));
-    if (!is_live || (b.flags & RGUARD__ROOM) == 0 ||
-        !RGUARD__LOAD(rguard__heap_settings.uses_room) ||
-        rguard__rounded_len(len) != rguard__rounded_len(old_len) ||
-        !rguard__block_resize(b.start, total_len(len, b.flags), caller)) {
+    *inherited = b.flags & RGUARD__MITIGATION_FLAGS;
+    if (has_trap(&b)) {
+        *inherited = rguard__flags_join(*inherited & ~(unsigned)RGUARD__PAD_BEHIND,
+                                        rguard__flags_for(old_len, b.caller & RGUARD__ADDRESS));
+    }
+    if (!is_live || (b.flags & RGUARD__ROOM) == 0 || !uses_room() ||
+        rguard__rounded_len(len) != rguard__rounded_len(old_len)) {
+        return false;
+    }
+    rguard__block_shrink(b.start);
+    if (!rguard__block_resize(b.start, total_len(len, b.flags), caller)) {
         return false;
     }
     if (len < old_len) {

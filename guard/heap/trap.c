@@ -111,7 +111,9 @@ static void catch_overrun(const struct rguard__span *s, const struct rguard_viol
 bool rguard__trap_springs(struct rguard__span *s, struct rguard_violation *v)
 {
     const uint8_t *const p = (const uint8_t *)(uintptr_t)v->address;
-    if (RGUARD__LOAD(s->trap) == RGUARD__TRAP_NONE || (size_t)(p - trap_of(s)) >= rguard__page) {
+    if (RGUARD__LOAD(s->trap) == RGUARD__TRAP_NONE ||
+        (RGUARD__LOAD(s->tag) & RGUARD__TAG_LIVE) == 0 ||
+        (size_t)(p - trap_of(s)) >= rguard__page) {
         return false;
     }
     rguard__unblock_faults(); /* The unwinder may fault. */

@@ -140,7 +140,7 @@ struct rguard__heap
     void (*set_traps)(uint64_t len, unsigned n);
     /* Stores an overrun that such padding has absorbed, and forgets it. Returns false if there is none. */
     bool (*trapped)(struct rguard_violation *v, struct rguard__diagnosis *d);
-    /* Sets whether realloc() lets the blocks with RGUARD__ROOM grow in place. At first it does not. */
+    /* Sets whether realloc() on this thread lets the blocks with RGUARD__ROOM grow in place. At first it does not. */
     void (*use_room)(bool uses);
 };
 

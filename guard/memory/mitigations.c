@@ -55,7 +55,7 @@ static unsigned refined(unsigned coarse_step, unsigned step)
 uint16_t rguard__flags_in(const struct rguard__mitigation *m)
 {
     const unsigned steps = m->in_heap ? m->steps : 0;
-    const unsigned room = m->in_heap && m->room != RGUARD__NO_ROOM ? RGUARD__ROOM : 0;
+    const unsigned room = m->in_heap && m->room ? RGUARD__ROOM : 0;
     return rguard__with_steps(m->flags | room, refined(rguard__step_behind(m->flags), steps % 16),
                               refined(rguard__step_before(m->flags), steps / 16));
 }
@@ -63,8 +63,21 @@ uint16_t rguard__flags_in(const struct rguard__mitigation *m)
 static void set_flags(struct rguard__mitigation *m, unsigned flags)
 {
     m->flags = flags & RGUARD__COARSE_FLAGS;
-    m->room = (flags & RGUARD__ROOM) != 0 ? MAX(m->room, RGUARD__ROOM_WANTED) : RGUARD__NO_ROOM;
     m->steps = (uint8_t)(rguard__step_behind(flags) + 16 * rguard__step_before(flags));
+}
+
+/* Returns the first entry in which the room of @m is used, or 0. */
+static uint64_t room_from(const struct rguard__mitigation *m)
+{
+    return m->room ? m->room_from : 0;
+}
+
+/* Gives @m room, which is used from the entry @from on, or not yet if that is 0. */
+static void give_room(struct rguard__mitigation *m, uint64_t from)
+{
+    m->room = 1;
+    m->short_place[sizeof m->short_place - 1] = '\0';
+    m->room_from = from;
 }
 
 static bool is_for_all(const struct rguard__mitigation *m)
@@ -212,7 +225,8 @@ struct rguard__scope rguard__scope_of(const struct rguard__diagnosis *d, const u
 static bool join_scope(struct rguard__mitigation *to, const struct rguard__mitigation *m)
 {
     if (count(&to->scope, CALLERS) == 0 && count(&m->scope, CALLERS) > 0 && m->place[0] != '\0') {
-        memcpy(to->place, m->place, sizeof to->place);
+        memset(to->short_place, 0, sizeof to->short_place);
+        memcpy(to->short_place, m->place, strnlen(m->place, sizeof to->short_place - 1));
     }
     return rguard__scope_join(&to->scope, &m->scope);
 }
@@ -308,6 +322,9 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         return RGUARD__STEP_NONE;
     }
     m.error = d->error;
+    if ((flags & RGUARD__ROOM) != 0) {
+        give_room(&m, 0);
+    }
     set_flags(&m, moves ? rguard__flags_join(flags, AGAINST_ALL) : flags);
     widen_scope(t, d, &m);
     const int at = rguard__mitigations_add(t, &m);
@@ -331,19 +348,21 @@ int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__
     const uint16_t before = at < t->n ? rguard__flags_in(to) : 0;
     const bool joins = at < t->n && has_scope(m);
     const bool grew = joins && join_scope(to, m);
-    const uint8_t room = at < t->n ? MAX(to->room, m->room) : m->room;
-    if (covers(before, rguard__flags_in(m))) {
-        const bool is_agreed_now = at < t->n && room != to->room;
-        to->room = room;
-        return grew || is_agreed_now ? (int)at : -1;
+    const uint16_t flags = rguard__flags_join(before, rguard__flags_in(m));
+    const uint64_t own_from = at < t->n ? room_from(to) : 0;
+    const uint64_t from = own_from != 0 && room_from(m) != 0 ? MIN(own_from, room_from(m))
+                                                             : MAX(own_from, room_from(m));
+    if (flags != before) {
+        const struct rguard__scope scope = joins ? to->scope : m->scope;
+        t->n += at == t->n;
+        *to = *m;
+        to->scope = scope;
+        set_flags(to, flags);
     }
-    const struct rguard__scope scope = joins ? to->scope : m->scope;
-    t->n += at == t->n;
-    *to = *m;
-    to->scope = scope;
-    to->room = room;
-    set_flags(to, rguard__flags_join(before, rguard__flags_in(m)));
-    return (int)at;
+    if ((flags & RGUARD__ROOM) != 0) {
+        give_room(to, from);
+    }
+    return flags != before || grew || from != own_from ? (int)at : -1;
 }
 
 bool rguard__mitigations_note(struct rguard__mitigations *t, uint64_t index)
@@ -395,7 +414,8 @@ static bool is_valid(const struct rguard__mitigation *m)
     const unsigned behind = rguard__step_behind(m->flags), before = rguard__step_before(m->flags);
     return m->flags != 0 && m->flags <= RGUARD__COARSE_FLAGS && m->in_heap <= 1 &&
            m->error < RGUARD__ERRORS && m->arena[sizeof m->arena - 1] == '\0' &&
-           m->room <= (has_scope(m) ? RGUARD__ROOM_AGREED : RGUARD__NO_ROOM) &&
+           (m->room == 0 ||
+            (m->room == 1 && has_scope(m) && m->short_place[sizeof m->short_place - 1] == '\0')) &&
            (!m->in_heap || m->no_name == '\0') && m->place[sizeof m->place - 1] == '\0' &&
            (!is_for_all(m) ||
             (m->site.offset == 0 && behind <= LAST_STEP_FOR_ALL && before <= LAST_STEP_FOR_ALL));
@@ -453,9 +473,9 @@ void rguard__mitigation_text(const struct rguard__mitigation *m, char *line, siz
     if (rguard__padding_behind(flags) != 0) {
         rguard__put(&t, ", padded with %lu bytes behind", rguard__padding_behind(flags));
     }
-    if (m->room != RGUARD__NO_ROOM) {
+    if (m->room) {
         rguard__put(&t, ", given room to grow in place%s",
-                    m->room != RGUARD__ROOM_AGREED ? " once all members can" : "");
+                    m->room_from == 0 ? " once all members can" : "");
     }
     rguard__put(&t, "%s%s", (m->flags & RGUARD__HOLD) != 0 ? ", held back when freed" : "",
                 (m->flags & RGUARD__IGNORE_FREE) != 0 ? ", and may be freed twice" : "");

@@ -21,9 +21,6 @@
 /* One log entry gets at most this many steps. */
 #define RGUARD__MITIGATION_STEPS 8u
 
-/* Room to grow changes what a program computes, so it is used only once all members can give it. */
-enum rguard__room { RGUARD__NO_ROOM, RGUARD__ROOM_WANTED, RGUARD__ROOM_AGREED };
-
 /* Files and frames hold this struct and the next as they are. */
 struct rguard__mitigation
 {
@@ -48,11 +45,21 @@ struct rguard__mitigation
     /* These are the steps of the padding behind the blocks and, in the high half, before them. A step
      * counts only if it belongs to the level in `flags`, because releases up to 0.5 change that alone. */
     uint8_t steps;
-    /* This is an enum rguard__room, which releases up to 0.6 ignore. */
+    /* This is 1 if the blocks get room to grow in place. Releases up to 0.6 ignore it. */
     uint8_t room;
     uint8_t reserved[3];
-    /* This text says where the bug is, in printable ASCII. */
-    char place[208];
+    union
+    {
+        /* This text says where the bug is, in printable ASCII. With room it ends within `short_place`. */
+        char place[208];
+        struct
+        {
+            char short_place[192];
+            /* Room changes what a program computes, so all members use it from the same entry on. This is 0
+             * until all of them can. */
+            uint64_t room_from;
+        };
+    };
 };
 
 struct rguard__mitigations

@@ -57,7 +57,7 @@ struct rguard_poison
     unsigned count;
     /* True if no run of this member's process has applied the entry with a result that counted. */
     bool never_applied;
-    /* True if the last failure was a crash or a memory error, and neither a returned error nor a timeout. */
+    /* True if each failure was a crash or a memory error, and neither a returned error nor a timeout. */
     bool is_deadly;
     enum rguard_given_up given_up;
 };

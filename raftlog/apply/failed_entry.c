@@ -102,11 +102,12 @@ unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t i
     if (ap->poison.index > index && ap->poison.count > 0) {
         ap->displaced = ap->poison;
     }
-    ap->poison = (struct rguard_poison){.index = index,
-                                        .term = term,
-                                        .count = before + 1,
-                                        .never_applied = never_applied,
-                                        .is_deadly = is_deadly};
+    ap->poison =
+        (struct rguard_poison){.index = index,
+                               .term = term,
+                               .count = before + 1,
+                               .never_applied = never_applied,
+                               .is_deadly = is_deadly && (before == 0 || ap->poison.is_deadly)};
     return ap->poison.count;
 }
 

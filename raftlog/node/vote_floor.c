@@ -168,7 +168,7 @@ int rguard__floor_tie(struct rguard_node *node)
         return rv != 0 ? rv : rguard__floor_load(node);
     }
     if (node->floor.file == RGUARD_FLOOR_FILE_VALID &&
-        write_file(node, node->floor.end, node->member.returning) == 0) {
+        write_file(node, node->floor.noted, node->member.returning) == 0) {
         node->floor.file = RGUARD_FLOOR_FILE_TIED;
     }
     return 0;

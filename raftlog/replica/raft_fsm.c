@@ -57,9 +57,10 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
            rep->requests.waiting == NULL && node->rejections.n == 0 && node->member.cluster != 0 &&
            index > ap->durable.kept && index != ap->killed_in &&
            (ap->poison.index == 0 || index < ap->poison.index) && index != w->failed_elsewhere &&
-           index != w->twice.index && w->trial.peer == 0 && index != w->padded_retry &&
-           ap->guard.kills.index == 0 && rep->unconfirmed.planned == 0 &&
-           !rep->tolerance.incurable.has_spread && !rguard__tolerate_is_new_at(rep, index);
+           index != w->twice.index && index != w->culprit.index && w->trial.peer == 0 &&
+           index != w->padded_retry && ap->guard.kills.index == 0 &&
+           rep->unconfirmed.planned == 0 && !rep->tolerance.incurable.has_spread &&
+           !rguard__tolerate_is_new_at(rep, index);
 }
 
 /* Applies the next committed command, or leaves it for later if the engine is blocked. */

@@ -380,6 +380,15 @@ static void strike_with_length(const char *bug)
     }
 }
 
+/* Stores through a pointer that it has kept across realloc(), and adds 1000 to the counter if that is lost. */
+static void write_to_moved(void)
+{
+    volatile char *before = calloc(1, forty), *after = realloc((void *)before, 3000);
+    before[1] = 1;
+    *count += after[1] == 1 ? 0 : 1000;
+    free((void *)after);
+}
+
 /* Frees more blocks than a mitigation holds back. */
 static void churn(void)
 {
@@ -470,7 +479,9 @@ static int strike(const char *bug)
     IF("values", make_values(0, VALUES))
     IF("few_values", make_values(1, 100))
     IF("overrun_header", memset(header, 'x', forty + 3000))
+    IF("moved", write_to_moved())
     IF("refuse", return -EIO)
+    IF("refuse_then_crash", return strike("once refuse") != 0 ? -EIO : strike("wild"))
     IF("terminate", ((volatile char *)xmalloc(forty, 0))[forty] = '\0')
 #undef IF
     if (strncmp(bug, "crash ", 6) == 0) { /* Any word may follow, to make the bytes differ. */

@@ -113,6 +113,20 @@ class MovedBlock(Shapes):
             with self.subTest(off), self.cluster("moved_write", (off, off, f"{off},can_give_room")):
                 self.assertEqual("0" in self.answers(), is_right)
 
+    def test_room_that_comes_late_changes_no_earlier_result(self):
+        with self.cluster("moved_write", ("heap_sample", "heap_sample", "heap_sample,can_give_room")) as three:
+            self.assertEqual(self.answers(), {"1"})
+            three.off = ("heap_sample",) * 3
+            for node in reversed(three.nodes):  # The supervisor starts each again, and it replays its log.
+                starts = node.starts
+                node.process.kill()
+                until(lambda: node.starts > starts)
+                self.assertTrue(three.settle(0.2), self.said())
+            self.assertNotEqual(self.strike(), "1")  # The replay has used up the cheap room, so this may restart.
+            self.assertEqual({self.strike() for _ in range(3)}, {"0"})
+            for node in three.nodes:
+                self.assertGreaterEqual(node.said().rpartition("policy for")[2].count("wrong value"), 3)
+
 
 class DeadlyCommands(Shapes):
     def test_five_at_once_are_rejected_although_their_clients_try_again(self):
@@ -177,6 +191,17 @@ class Default(test_warnings.Warned):
             self.propose(nodes, command)
             self.blocks(nodes)
         self.rejects(self.cluster("newest", off="only_deadly", env=HEAP), "refuse")
+
+    def test_one_error_and_one_crash_reject_nothing(self):
+        node = self.alone("newest", env=HEAP)
+        node.arm()
+        self.propose([node], "refuse_then_crash")
+        self.blocks([node])
+
+    def test_a_sole_voter_gives_room_to_the_entry_that_has_needed_it(self):
+        node = self.alone("newest", env=HEAP)
+        self.put([node], "moved")
+        node.shows(count=2, restarts=1, mitigations=1)
 
     def ten_in_a_row(self, off=""):
         """The commands differ, so that none is refused. An applied one comes after the first."""

@@ -111,8 +111,9 @@ void rguard__victims_tick(rguard_replica *rep)
     if (q->n_victims == 0 || !rep->question.is_ready) {
         return;
     }
-    if (awaited_victim(rep) != 0 && rguard__timeout_runs(&q->awaited, now)) {
-        (void)rguard__is_spared_since(rep, &(uint64_t){0});
+    const uint64_t victim = awaited_victim(rep);
+    if (victim != 0 && rguard__timeout_runs(&q->awaited, now)) {
+        rguard__ask_member(rep, victim);
     } else {
         q->n_victims = 0;
         q->hold.until_ms = MIN(q->hold.until_ms, now + rep->node.opt.election_ms);

@@ -34,7 +34,6 @@
 
 static void put_into_force(rguard_replica *rep);
 static void store(rguard_replica *rep);
-static bool review_room(rguard_replica *rep);
 
 uint64_t rguard__own_build(rguard_replica *rep)
 {
@@ -84,41 +83,66 @@ void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitiga
     }
     if (m->in_heap && rguard__heap_of(rep) != NULL) {
         rguard__heap_of(rep)->mitigate_finely(site, rguard__flags_in(m), &m->scope);
-        rep->tolerance.has_room = rep->tolerance.has_room || m->room != RGUARD__NO_ROOM;
-        (void)review_room(rep);
     } else if (!m->in_heap && rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         rguard__arenas_mitigate(rep, m, site);
     }
 }
 
-/* Lets blocks grow in place if all members can, because that changes what the engine computes. The table
- * remembers that they could, for a replay while one of them is down. Returns true if that is news. */
-static bool review_room(rguard_replica *rep)
+static bool all_give_room(const rguard_replica *rep)
 {
-    const struct rguard_tolerance *t = &rep->tolerance;
-    if (!t->has_room || !rep->peers.gives_room) {
-        return false;
-    }
-    const struct raft_configuration *members =
-        rguard__has_started(&rep->node) ? rguard__newest_members(&rep->peers) : NULL;
-    bool all_can = members != NULL && members->n > 0, one_cannot = false, have_agreed = false,
-         is_news = false;
-    for (unsigned i = 0; members != NULL && i < members->n; i++) {
+    const struct raft_configuration *members = rguard__newest_members(&rep->peers);
+    bool all_can = members->n > 0 && rep->peers.gives_room;
+    for (unsigned i = 0; all_can && i < members->n; i++) {
         const uint64_t id = members->servers[i].id;
-        if (id != rep->node.opt.id && !RGUARD_TEST_OFF("room_for_all")) {
-            all_can = all_can && rguard__peer_supported(&rep->peers, id, RGUARD_CAN_GIVE_ROOM);
-            one_cannot =
-                one_cannot || rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_GIVE_ROOM);
+        all_can = id == rep->node.opt.id ||
+                  rguard__peer_supported(&rep->peers, id, RGUARD_CAN_GIVE_ROOM) ||
+                  RGUARD_TEST_OFF("room_for_all");
+    }
+    return all_can;
+}
+
+/* Returns the first entry in which room may be used, or 0 if this replica cannot tell. No entry may get another
+ * result than a client has seen. So that is the entry which has needed the room, if it is new, or else the
+ * next that the leader appends. */
+static uint64_t first_entry_with_room(const rguard_replica *rep)
+{
+    const uint64_t needed = rep->tolerance.room_needed_at;
+    if (!all_give_room(rep)) {
+        return 0;
+    }
+    if (needed > rguard__state_index(&rep->apply) &&
+        rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, needed), needed)) {
+        return needed;
+    }
+    return rguard__leads(rep->raft) ? rguard__log_last(rep->raft) + 1 : 0;
+}
+
+void rguard__room_process(rguard_replica *rep)
+{
+    bool is_news = false;
+    for (unsigned i = 0; i < rguard__mitigation_count(rep); i++) {
+        struct rguard__mitigation *m = &rep->tolerance.table->each[i];
+        if (m->room && m->room_from == 0) {
+            m->room_from = first_entry_with_room(rep);
+            is_news = is_news || m->room_from != 0;
         }
     }
-    for (unsigned i = 0; i < rguard__mitigation_count(rep); i++) {
-        uint8_t *room = &t->table->each[i].room;
-        is_news = is_news || (*room == RGUARD__ROOM_WANTED && all_can);
-        *room = *room != RGUARD__NO_ROOM && all_can ? RGUARD__ROOM_AGREED : *room;
-        have_agreed = have_agreed || *room == RGUARD__ROOM_AGREED;
+    if (is_news) {
+        rguard__tolerance_changed(rep);
+        rguard__tolerance_spread(rep);
     }
-    rguard__heap_of(rep)->use_room(all_can || (have_agreed && !one_cannot));
-    return is_news;
+}
+
+/* Tells the apply guard from which entry on the table has blocks grow in place. */
+static void use_room(rguard_replica *rep)
+{
+    uint64_t *const from = &rep->apply.guard.room_from;
+    for (unsigned i = 0; i < rguard__mitigation_count(rep) && rep->peers.gives_room; i++) {
+        const struct rguard__mitigation *m = &rep->tolerance.table->each[i];
+        if (m->room && m->room_from != 0 && (*from == 0 || m->room_from < *from)) {
+            *from = m->room_from;
+        }
+    }
 }
 
 /* A worker may be allocating in the arenas while a snapshot is loaded, so they wait for its end. */
@@ -127,6 +151,7 @@ static void put_into_force(rguard_replica *rep)
     struct rguard_tolerance *t = &rep->tolerance;
     RGUARD_ASSERT(rguard__tolerates(rep) && t->table->build == rguard__own_build(rep));
     t->unapplied = !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
+    use_room(rep);
     for (unsigned i = 0; i < t->table->n; i++) {
         rguard__mitigation_enforce(rep, &t->table->each[i]);
     }
@@ -377,8 +402,8 @@ void rguard__tolerance_process(rguard_replica *rep)
     if (rep->tolerance.unapplied && rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         put_into_force(rep);
     }
-    if (review_room(rep)) {
-        rguard__tolerance_changed(rep);
+    if (rguard__has_started(&rep->node)) {
+        rguard__room_process(rep);
     }
     rguard__tolerance_spread(rep);
 }

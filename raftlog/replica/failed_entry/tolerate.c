@@ -114,6 +114,9 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
     if (d.in_heap && d.site != 0) {
         rguard__heap_of(rep)->record_stacks(d.site, d.len);
     }
+    if (rguard__uses_moved_block(&d)) {
+        rep->tolerance.room_needed_at = v->index;
+    }
     drop_incurable(rep);
     rguard__tolerance_changed(rep);
     return true;

@@ -273,6 +273,10 @@ void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *
 void rguard__trial_before(rguard_replica *rep, uint64_t index)
 {
     struct rguard_trial *t = &rep->warnings.trial;
+    if (is_proven(t) &&
+        t->mitigation.room) { /* Only the table says from which entry on room is used. */
+        keep(rep, &t->warning, t->warning.index);
+    }
     if (t->peer != 0 && !t->is_in_force && index >= t->warning.index) {
         enforce(rep);
     }

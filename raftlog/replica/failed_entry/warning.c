@@ -89,6 +89,7 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
         const bool is_second = all->failed_elsewhere == ap->command.index && !all->is_tolerable &&
                                w->diagnosis.error == RGUARD__NO_DIAGNOSIS;
         w->kind = is_second ? RGUARD_WARNING_FAILED_TWICE : RGUARD_WARNING_FAILED;
+        w->flags &= (uint8_t)~(is_second && !all->was_deadly ? RGUARD_WARNING_IS_DEADLY : 0);
         w->term = ap->command.term;
         w->index = all->failed = ap->command.index;
     } else if (!in_entry && t->reading && t->query != 0) {
@@ -206,7 +207,11 @@ static void hear_of_failure(rguard_replica *rep, uint64_t peer, const struct rgu
         (all->failed_elsewhere == w->index && all->failed_peer != peer && !all->is_tolerable);
     struct rguard_warning twice = *w;
     twice.kind = RGUARD_WARNING_FAILED_TWICE;
+    if (w->kind == RGUARD_WARNING_FAILED && all->crash.index != w->index && !all->was_deadly) {
+        twice.flags &= (uint8_t)~RGUARD_WARNING_IS_DEADLY;
+    }
     if (is_own) {
+        all->was_deadly = (w->flags & RGUARD_WARNING_IS_DEADLY) != 0;
         all->failed_elsewhere = w->index;
         all->failed_peer = peer;
         all->is_tolerable = is_tolerable;

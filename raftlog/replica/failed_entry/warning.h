@@ -92,6 +92,8 @@ struct rguard_warnings
     uint64_t failed_elsewhere, failed_peer;
     /* True if that was a memory error, against which a mitigation may help. */
     bool is_tolerable;
+    /* True if it was a crash or a memory error, and no error that the engine returned. */
+    bool was_deadly;
     /* This entry has crashed the last process image, and no mitigation fits. The peers are told so again,
      * since they may have been restarting too. Its index is 0 if there is none. */
     struct rguard_warning crash;

@@ -109,6 +109,8 @@ enum rguard_place rguard__place(const rguard_replica *rep,
 bool rguard__may_remedy(rguard_replica *rep, enum rguard_remedy remedy, unsigned grounds);
 /* Ends the question of a remedy, so that no reply counts which this replica has got so far. */
 void rguard__question_withdraw(rguard_replica *rep);
+/* Asks the member @id alone whether it is ready, in a new round. */
+void rguard__ask_member(rguard_replica *rep, uint64_t id);
 /* Returns true if the member @id has said that it is ready, in reply to the question @round or a later one. */
 bool rguard__has_replied(rguard_replica *rep, uint64_t id, uint64_t round);
 /* Returns true if a majority of the voters has been ready without this replica since the question *@round.

@@ -46,6 +46,11 @@ static bool has_replied(rguard_replica *rep, const struct raft_server *s, uint64
     return c != NULL && c->boot.ready_round >= round;
 }
 
+void rguard__ask_member(rguard_replica *rep, uint64_t id)
+{
+    tell(rep, id, ASK, ++rep->question.round);
+}
+
 bool rguard__has_replied(rguard_replica *rep, uint64_t id, uint64_t round)
 {
     const struct raft_server *s = rguard__conf_find(rguard__newest_members(&rep->peers), id);
