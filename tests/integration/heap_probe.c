@@ -155,7 +155,9 @@ static void resize_with_room(long flags)
         const size_t len =
             i % 2 == 0 ? edge + (size_t)rand_r(&seed) % 2 : 1 + (size_t)rand_r(&seed) % edge;
         const uintptr_t before = (uintptr_t)block;
-        block = realloc(block, len);
+        void *resized = realloc(block, len);
+        REQUIRE(resized != NULL);
+        block = resized;
         REQUIRE(((uintptr_t)block == before) ==
                 (rguard__rounded_len(len) == rguard__rounded_len(length)));
         REQUIRE(malloc_usable_size(block) == len);

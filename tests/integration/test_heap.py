@@ -339,7 +339,8 @@ class Mitigations(Probe):
         self.finds("canary", f"mitigate-site={self.HOLD} room=0 resize=41 store=41 resize=42")
 
     def test_a_trap_measures_any_access_to_its_padding_and_lets_it_pass(self):
-        self.passes("traps=40 begin malloc=37 zero=300 trapped=264 store=1000 stored=1000 end trapped=964 free check-all")
+        self.passes("traps=40 begin malloc=37 zero=300 trapped=264 store=1000 stored=1000 "
+                    "end trapped=964 free check-all")
         self.passes("traps=40 begin malloc=37 store=37 end trapped=1 resize=50 stored=37 free check-all")
         self.passes("traps=40 begin malloc=40 end trapped=0 store=40 free check-all")
 

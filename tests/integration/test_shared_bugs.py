@@ -67,7 +67,8 @@ class FirstFinding(Shapes):
             self.strike()
             self.strike()
             report = until(lambda: re.search(r"has absorbed a write after free.*\n  the block was freed at:\n"
-                                             r"((?: +#.*\n)+)  the block was allocated at:\n((?: +#.*\n)+)", self.said()))
+                                             r"((?: +#.*\n)+)  the block was allocated at:\n((?: +#.*\n)+)",
+                                             self.said()))
             for stack in report.groups():
                 self.assertGreater(stack.count("#"), 10, stack)
 
@@ -106,7 +107,8 @@ class MovedBlock(Shapes):
                 three.start(node)
             self.assertTrue(three.write(30), self.said())
             self.assertEqual(until(lambda: re.fullmatch(r"\d+", three.strike("command")))[0], "0")
-            self.assertNotIn("wrong value", "".join(node.said().rpartition("policy for")[2] for node in three.nodes[:2]))
+            for node in three.nodes[:2]:
+                self.assertNotIn("wrong value", node.said().rpartition("policy for")[2])
 
     def test_no_member_uses_the_room_unless_all_can(self):
         for off, is_right in ("heap_sample", False), ("heap_sample,room_for_all", True):

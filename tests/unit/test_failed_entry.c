@@ -35,6 +35,7 @@ static void holds_for_all_inputs(void **state)
         f.count = counts[digit(&n, sizeof counts / sizeof counts[0])];
         f.is_of_old_build = digit(&n, 2);
         f.site_repeats = digit(&n, 2);
+        f.proves_bug = digit(&n, 2);
         f.cannot_mitigate = digit(&n, 2);
         f.extent = digit(&n, RGUARD_EXTENTS);
         f.policy = digit(&n, RGUARD_POLICY_ALWAYS_ABORT + 1);
@@ -72,9 +73,11 @@ static bool is_entrys_fault(struct rguard_failure f)
 
 /* ---- the step -------------------------------------------------------------------------------- */
 
-PROPERTY(a_single_failure_is_only_retried)
+PROPERTY(a_single_failure_is_only_retried_or_mitigated)
 {
-    IMPLIES(f.count < 2 && !f.site_repeats, step == RGUARD_NEXT_RETRY);
+    const bool is_single = f.count < 2 && !f.site_repeats;
+    IMPLIES(is_single && !(f.proves_bug && f.tolerates), step == RGUARD_NEXT_RETRY);
+    IMPLIES(is_single, !gives_up(step));
 }
 
 PROPERTY(a_new_build_gets_its_try)
@@ -109,7 +112,7 @@ PROPERTY(a_memory_error_that_repeats_is_mitigated_if_it_can_be)
     const bool may_be_memory_error =
         f.kind != RGUARD_FAILURE_ERROR && f.kind != RGUARD_FAILURE_BAD_ROLLBACK &&
         f.kind != RGUARD_FAILURE_CRASH_BESIDE && f.kind != RGUARD_FAILURE_KILLED;
-    const bool again = (f.count > 1 || f.site_repeats) && !f.is_of_old_build;
+    const bool again = (f.count > 1 || f.site_repeats || f.proves_bug) && !f.is_of_old_build;
     assert_int_equal(step == RGUARD_NEXT_MITIGATE,
                      may_be_memory_error && again && f.tolerates && !f.cannot_mitigate);
 }
@@ -186,7 +189,7 @@ PROPERTY(the_cheapest_rollback_is_chosen)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        CASE(a_single_failure_is_only_retried),
+        CASE(a_single_failure_is_only_retried_or_mitigated),
         CASE(a_new_build_gets_its_try),
         CASE(no_bug_is_retried_unchanged_for_ever),
         CASE(the_mode_stop_neither_mitigates_nor_blocks),

@@ -10,6 +10,7 @@ import random
 import resource
 import sys
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -107,8 +108,9 @@ def table(costs: list[Cost], shapes: list[Shape], title: str) -> str:
     rows = [[title, "real bugs", *(f"{place}, {'guarded heap' if a == 'ours' else a}" for place, a in columns)],
             ["---"] * (2 + len(columns))]
     rows += [[shape.title, str(shape.weight), *(cell(of[shape, *column]) for column in columns)] for shape in shapes]
-    sums = {"need an operator": lambda c: c.needs_operator, "restart a majority": lambda c: sorted(c.restarts)[1] > 0,
-            "give a wrong answer": lambda c: c.wrong > 0}
+    sums: dict[str, Callable[[Cost], bool]] = {"need an operator": lambda c: c.needs_operator,
+                                               "restart a majority": lambda c: sorted(c.restarts)[1] > 0,
+                                               "give a wrong answer": lambda c: c.wrong > 0}
     rows += [[f"**bugs that {what}**", f"of {sum(shape.weight for shape in shapes)}",
               *(str(sum(shape.weight for shape in shapes if counts(of[shape, *column]))) for column in columns)]
              for what, counts in sums.items()]

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "lib"))
-from cluster import free_port  # noqa: E402
+from cluster import free_port as free_port  # noqa: E402
 
 ENGINES = {"map": "std::map", "sqlite": "SQLite", "rocksdb": "RocksDB"}
 ALLOCATORS = {"glibc": "glibc", "scudo": "Scudo", "asan": "ASan", "ours": "guarded heap", "thorough": "thorough",
