@@ -312,7 +312,9 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         return RGUARD__STEP_RETRY;
     }
     const bool is_new = !is_for_all(&m) && find(t, &m) == t->n;
-    const bool moves = is_new && t->new_sites >= SITES_PER_ENTRY;
+    /* First findings outside any entry, as in different queries, are bugs of their own. */
+    const bool may_move = is_new && (index != 0 || !is_first);
+    const bool moves = may_move && t->new_sites >= SITES_PER_ENTRY;
     if (moves || (is_new && t->n >= MOST_SITES)) {
         m.site = (struct rguard__code_location){0, 0};
     }
@@ -331,7 +333,7 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
     if (at < 0) {
         return RGUARD__STEP_NONE;
     }
-    t->new_sites = (uint16_t)(t->new_sites + is_new);
+    t->new_sites = (uint16_t)(t->new_sites + may_move);
     t->steps++;
     (void)rguard__mitigations_note(t, index);
     *changed = (unsigned)at;

@@ -412,6 +412,20 @@ static void test_sites_that_keep_changing_widen_to_all_in_few_steps(void **state
     assert_exits(in_child(move_from_site_to_site), 0);
 }
 
+static void test_bugs_in_different_queries_stay_at_their_sites(void **state)
+{
+    (void)state;
+    const struct rguard__diagnosis d = {.error = RGUARD__USE_AFTER_FREE};
+    table = (struct rguard__mitigations){.n = 0};
+    for (unsigned site = 0; site < 8; site++) {
+        const struct rguard__mitigation m = {.site = {1, site}, .in_heap = 1};
+        unsigned at;
+        assert_int_equal(rguard__mitigations_step(&table, 0, true, &d, &m, &at),
+                         RGUARD__STEP_WIDENED);
+        assert_int_equal(table.each[at].site.module, 1);
+    }
+}
+
 /* Lets one entry overrun a block of @len bytes from @caller, unless the scope has it. A @caller of 0 is
  * unknown. Returns true if the entry has failed. */
 static bool misses(uint64_t caller, uint64_t len)
@@ -546,6 +560,7 @@ int main(void)
         cmocka_unit_test(test_the_free_of_a_padded_slot_is_no_damage_to_the_scrub),
         cmocka_unit_test(test_a_block_from_before_its_mitigation_is_retried_twice),
         cmocka_unit_test(test_sites_that_keep_changing_widen_to_all_in_few_steps),
+        cmocka_unit_test(test_bugs_in_different_queries_stay_at_their_sites),
         cmocka_unit_test(test_a_scope_reaches_the_whole_site_in_few_misses_and_merges),
         cmocka_unit_test(test_padding_follows_the_distance_on_each_side),
         cmocka_unit_test(test_a_table_means_no_less_padding_to_releases_up_to_5),

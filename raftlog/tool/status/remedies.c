@@ -216,7 +216,8 @@ static const struct
     {"unguarded",
      "Build the engine to use the system's malloc(), and not an allocator of its own."},
     {"bundle",
-     "Give it to the author of the engine. It holds user data. This replays the bug:\n  "
+     "Give it to the author of the engine. It holds user data. This replays the bug, unless a "
+     "query has caused it:\n  "
      "RGUARD_REPLAY=FILE PROGRAM ARGUMENTS"},
     {"restart_in_doubt", "Run it under a supervisor that starts it again when it ends."},
     {"dropped_log_lines", "Check the program that reads its standard error."},
