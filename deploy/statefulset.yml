@@ -112,14 +112,15 @@ spec:
             - {name: handover, containerPort: 7101, protocol: UDP}
             - {name: clients, containerPort: 7201}
             - {name: metrics, containerPort: 7301}
-          # /metrics answers whenever the loop runs. /health also fails for a poisoned node, which
-          # a restart does not cure. A start may take an hour, and a reload two minutes.
+          # /live answers while the loop runs or the node is busy. /health also fails for a poisoned node,
+          # which a restart does not cure. A node whose port shares the replica's loop, as in rguard-kv,
+          # answers nothing while it is busy: its start may take an hour, and a reload two minutes.
           startupProbe:
-            httpGet: {path: /metrics, port: metrics}
+            httpGet: {path: /live, port: metrics}
             periodSeconds: 2
             failureThreshold: 1800
           livenessProbe:
-            httpGet: {path: /metrics, port: metrics}
+            httpGet: {path: /live, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 12

@@ -41,7 +41,8 @@
     X(RGUARD_EOLDMEMBER, -20027, "a member is too old for this, or has not been heard from yet")   \
     X(RGUARD_EBLOCKED, -20028, "an earlier entry keeps failing in the engine; nothing was done")   \
     X(RGUARD_EREJECTED, -20029,                                                                    \
-      "the command kept failing in the engine, and was applied as nothing")
+      "the command kept failing in the engine, and was applied as nothing")                        \
+    X(RGUARD_EDRAINING, -20030, "the node is shutting down; nothing was done")
 
 enum rguard_error {
 #define RGUARD_ERROR_ENUM(name, value, text) name = value,

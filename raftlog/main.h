@@ -42,7 +42,9 @@ struct rguard_flag
 };
 
 /* This callback writes a program's own metrics into the @cap bytes at @buf, as Prometheus text, and
- * returns their length. It runs on the replica's thread. @cap is 16 KiB. */
+ * returns their length. It runs on the replica's thread, and only while the state may be read, so never
+ * during a load. @cap begins at 16 KiB. If the callback returns @cap or more, it runs again with twice the
+ * room. Metrics of 16 MiB or more are left out. */
 typedef size_t (*rguard_metrics_cb)(void *user, char *buf, size_t cap);
 
 /* This struct describes a program. All fields after @engine are optional. The callbacks get
@@ -102,6 +104,11 @@ struct rguard_program
      * RGUARD_DEFAULTS_0_7. 0 stands for RGUARD_DEFAULTS_0_6, in all later releases too, so that an
      * upgrade changes no program's defaults. */
     uint64_t defaults;
+
+    /* drain() runs at SIGTERM or SIGINT, when the service has begun to refuse requests
+     * (rguard_service_drain()). It must not block. stop() follows 100 ms after the last open request has
+     * been answered. Requests get five election timeouts for that, and at most 20 s. */
+    void (*drain)(void *user);
 };
 
 /* Runs a node until it ends, and returns the status for exit(). Call it through rguard_main(). With
@@ -145,7 +152,7 @@ RGUARD_API const char *rguard_flag_value(const char *name);
 RGUARD_API int rguard_flags_parse(const struct rguard_program *program, int argc, char **argv,
                                   struct rguard_replica_options *options);
 
-/* Serves /metrics, /health, /ready and /stoppable at the "host:port" @address, on @loop. The pages
+/* Serves /metrics, /health, /ready, /stoppable and /live at the "host:port" @address, on @loop. The pages
  * say "not running" until rguard_port_show() is called.
  *
  * @metrics: may be NULL; it gets @user.
@@ -157,8 +164,7 @@ RGUARD_API int rguard_port_open(struct uv_loop_s *loop, const char *address,
                                 size_t errmsg_cap);
 
 /* Lets the pages report on @svc, or on @rep, which must run on the port's loop. The other one is
- * NULL. The port's loop waits for the service's, so an answer proves that the replica runs. Before
- * either is closed, close the port, or call this with both NULL.
+ * NULL. Before either is closed, close the port, or call this with both NULL.
  *
  * Thread:  that of the port's loop. */
 RGUARD_API void rguard_port_show(rguard_service *svc, rguard_replica *rep);
@@ -170,7 +176,7 @@ RGUARD_API void rguard_port_show(rguard_service *svc, rguard_replica *rep);
 RGUARD_API void rguard_port_close(void);
 
 /* Takes SIGTERM, SIGINT and SIGHUP, tells systemd that the node is ready, and feeds systemd's watchdog
- * from @loop for as long as the loop of @svc answers. SIGHUP has the keys of @svc read again. Each
+ * while @loop and that of @svc turn, or an apply or a load goes on. SIGHUP has the keys of @svc read again. Each
  * signal is then passed to @cb, with @user, on @loop. After SIGTERM or SIGINT, @cb should call
  * rguard_signals_close() and close the service. A second one ends the process at once, and
  * a fault that would restart it in place ends it with status 1.

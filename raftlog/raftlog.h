@@ -466,7 +466,9 @@ struct rguard_peer
  *       RGUARD_REPEAT_DEFAULT. Older defaults block the replica.
  *     - A member holds its queries back while deadly ones keep another voter down. That begins
  *       once different queries have ended two processes within a minute. It lasts until the cluster
- *       can spare the member or that voter is back, and for at most 60 election timeouts. */
+ *       can spare the member or that voter is back, and for at most 60 election timeouts.
+ *     - A service that drains refuses requests with RGUARD_EDRAINING. Older defaults give
+ *       RGUARD_ECANCELED. */
 #define RGUARD_DEFAULTS_0_7 700
 
 /* This is the highest options.priority. */
@@ -905,6 +907,22 @@ RGUARD_API const char *rguard_replica_not_ready(rguard_replica *rep);
  *
  * Thread:  the loop's. */
 RGUARD_API const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round);
+
+/* These are the signs of life of a process's replicas. Only a change of a number has a meaning. */
+enum rguard_activity {
+    /* This number grows with each event that a replica's loop handles. */
+    RGUARD_ACTIVITY_LOOP,
+    /* This one grows about every 20 ms while an apply() runs, until that is overdue. */
+    RGUARD_ACTIVITY_APPLY,
+    /* This one grows about every 20 ms while an engine loads a snapshot, even if that load hangs. */
+    RGUARD_ACTIVITY_LOAD
+};
+
+/* Returns the number for the enum rguard_activity @what, or 0 for any other value. It tells a
+ * supervisor whether a loop that does not answer is busy.
+ *
+ * Thread:  any; it never waits. */
+RGUARD_API uint64_t rguard_activity(int what);
 
 /* Returns the name of a role as a static string, or "unknown" for any other value.
  *

@@ -50,6 +50,14 @@ typedef struct rguard_service rguard_service;
 RGUARD_API int rguard_service_open(const struct rguard_replica_options *options,
                                    rguard_service **out, char *errmsg, size_t errmsg_cap);
 
+/* Refuses all later commands and queries with RGUARD_EDRAINING, or with RGUARD_ECANCELED before
+ * RGUARD_DEFAULTS_0_7. A leader hands over. The open requests go on, and so does the replica. Call it
+ * until it returns 0, or for as long as you can wait, and then stop the service.
+ *
+ * Returns: the number of requests that are still open.
+ * Thread:  any; it never waits. */
+RGUARD_API size_t rguard_service_drain(rguard_service *svc);
+
 /* Begins to close the replica, and returns at once. Every request that waits is answered, and later
  * ones get RGUARD_ECANCELED. A server calls this, joins its threads, and then closes the service.
  *
@@ -95,9 +103,9 @@ typedef void (*rguard_done_cb)(void *user, int status);
  *          RGUARD_EBLOCKED if that was the obstacle. -ETIMEDOUT also before the deadline, if the
  *          commands ahead of this one leave too little time for it. RGUARD_EREJECTED, RGUARD_EREFUSED,
  *          RGUARD_ETOOBIG and -ENOSPC, as for rguard_propose_once(). RGUARD_ECHECKSUM if the
- *          command was damaged in memory while it waited. RGUARD_ECANCELED if the service is
- *          stopped; RGUARD_ESTATE if the replica is poisoned or removed; -EDEADLK on the loop's
- *          thread; -EINVAL; -ENOMEM.
+ *          command was damaged in memory while it waited. RGUARD_EDRAINING if the service
+ *          drains, and RGUARD_ECANCELED if it is stopped; RGUARD_ESTATE if the replica is poisoned
+ *          or removed; -EDEADLK on the loop's thread; -EINVAL; -ENOMEM.
  * Thread:  any but the loop's.
  * Cost:    on a follower, one round trip more than on the leader. */
 RGUARD_API int rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
@@ -106,7 +114,8 @@ RGUARD_API int rguard_submit(rguard_service *svc, const void *cmd, size_t len, u
 /* Works as rguard_submit(), but returns at once. The command is copied.
  *
  * Returns: 0 if @done, which may be NULL, will run with @user. After an error no callback will.
- * Errors:  RGUARD_EBUSY if the queue is full; RGUARD_ETOOBIG; RGUARD_ECANCELED; -EINVAL; -ENOMEM.
+ * Errors:  RGUARD_EBUSY if the queue is full; RGUARD_ETOOBIG; RGUARD_EDRAINING; RGUARD_ECANCELED;
+ *          -EINVAL; -ENOMEM.
  * Thread:  any. */
 RGUARD_API int rguard_submit_async(rguard_service *svc, const void *cmd, size_t len,
                                    uint32_t timeout_ms, rguard_result_cb copy, rguard_done_cb done,
@@ -168,6 +177,13 @@ typedef int (*rguard_call_cb)(void *user, rguard_replica *rep);
  * Errors:  RGUARD_ECANCELED if the service is stopped; -EINVAL; -ENOMEM.
  * Thread:  any. */
 RGUARD_API int rguard_service_call(rguard_service *svc, rguard_call_cb call, void *user);
+
+/* Works as rguard_service_call(), but returns at once.
+ *
+ * Returns: 0 if @done, which may be NULL, will run with @user. After an error no callback will.
+ * Thread:  any. */
+RGUARD_API int rguard_service_call_async(rguard_service *svc, rguard_call_cb call,
+                                         rguard_done_cb done, void *user);
 
 #ifdef __cplusplus
 }

@@ -104,7 +104,8 @@ static int reply_info(void *out, rguard_replica *rep)
 static int reply_moved(void *out, rguard_replica *rep)
 {
     struct rguard_replica_info i = {.size = sizeof i};
-    if (rguard_replica_info(rep, &i) != 0 || i.leader_announce == NULL) {
+    if (rguard_replica_info(rep, &i) != 0 || i.leader_announce == NULL ||
+        i.role == RGUARD_ROLE_LEADER) {
         return RGUARD_ENOTLEADER;
     }
     append_text(out, "-MOVED 0 ");
@@ -120,7 +121,7 @@ void request_fail(struct request *r, int status)
 {
     r->reply.len = 0;
     r->is_done = true;
-    if (status != RGUARD_ENOTLEADER) {
+    if (status != RGUARD_ENOTLEADER && status != RGUARD_EDRAINING) {
         resp_error(&r->reply, status == RGUARD_ELOST ? "UNKNOWN" : "ERR", rguard_strerror(status));
     } else if (rguard_service_call(service, reply_moved, &r->reply) != 0) {
         resp_error(&r->reply, "CLUSTERDOWN", rguard_strerror(status));

@@ -83,6 +83,10 @@ void rguard__apply_guard_stop_restarts(struct rguard__apply_guard *g);
  * Call it between applies. It may wait for the disk. */
 void rguard__apply_guard_set_kills(struct rguard__apply_guard *g, uint64_t index, uint64_t count);
 
+/* Tells how often the timeout thread has found an apply within its timeout, and a load, under any guard.
+ * It never waits. */
+void rguard__apply_timeout_looks(uint64_t *at_applies, uint64_t *at_loads);
+
 /* Closes @g, if it is open. */
 void rguard__apply_guard_close(struct rguard__apply_guard *g);
 

@@ -44,6 +44,15 @@ static struct
     uint64_t index, ms;
 } stuck;
 
+/* So many looks have found an apply within its timeout, and an engine that loads its state. */
+static uint64_t looks_at_applies, looks_at_loads;
+
+void rguard__apply_timeout_looks(uint64_t *at_applies, uint64_t *at_loads)
+{
+    *at_applies = __atomic_load_n(&looks_at_applies, __ATOMIC_RELAXED);
+    *at_loads = __atomic_load_n(&looks_at_loads, __ATOMIC_RELAXED);
+}
+
 /* Says which apply is stuck. This is signal-safe. */
 static void say_stuck(void)
 {
@@ -141,6 +150,12 @@ static void look_at(struct rguard__apply_guard *g)
     const uint64_t index = applies ? __atomic_load_n(&g->entry.index, __ATOMIC_RELAXED) : 0;
     g->seen_ms = serial == g->seen ? g->seen_ms + NAP_MS : 0;
     g->seen = serial;
+    if (applies && g->overdue != serial) {
+        __atomic_add_fetch(&looks_at_applies, 1, __ATOMIC_RELAXED);
+    }
+    if (__atomic_load_n(&g->entry.snapshot, __ATOMIC_RELAXED) != 0) {
+        __atomic_add_fetch(&looks_at_loads, 1, __ATOMIC_RELAXED);
+    }
     if (g->watch != NULL && (!applies || g->overdue != serial)) {
         g->watch(g->user, NAP_MS);
     }

@@ -83,7 +83,11 @@ const char *address_resolve(const char *text, struct addrinfo **out)
     if (!address_split(text, host, &port)) {
         return MALFORMED_ADDRESS;
     }
-    int rc = getaddrinfo(host, strrchr(text, ':') + 1, &hints, out);
+    /* A name means its IPv4 address if it has one, as for the peers' port. */
+    struct addrinfo ipv4 = hints;
+    ipv4.ai_family = AF_INET;
+    int rc = text[0] != '[' ? getaddrinfo(host, strrchr(text, ':') + 1, &ipv4, out) : EAI_NONAME;
+    rc = rc == 0 ? 0 : getaddrinfo(host, strrchr(text, ':') + 1, &hints, out);
     /* A chroot may have no /etc/hosts. There, too, localhost means 127.0.0.1, as in
      * address_normalize(). */
     if (rc != 0 && strcmp(host, "localhost") == 0) {

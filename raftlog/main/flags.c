@@ -83,7 +83,8 @@ static const struct shared
     {"handover", "gasp|timeout", CHOICE, FIELD(no_notice), "gasp or timeout",
      "timeout: a failing leader tells nobody (for measurements)"},
     {"metrics", "HOST:PORT", ADDRESS, 0, NULL,
-     "HTTP without a password: /metrics, /health, /ready, /stoppable"},
+     "HTTP without a password: /metrics, /health, /ready, /stoppable,\n"
+     "/live"},
     {"events", "FILE", PATH, 0, NULL,
      "appends a JSON line for each election, violation, snapshot, ..."},
     {"trace", "FILE", PATH, 0, NULL, "records events into a ring of 16 MiB, see rguard-converge"},
@@ -329,6 +330,7 @@ static int complete(struct rguard_replica_options *o)
 {
     const bool certified = o->cert_file != NULL;
     char missing[64];
+    o->dir = rguard__flag_is_own("dir") ? rguard_flag_value("dir") : o->dir;
     if (snprintf(missing, sizeof missing, "%s%s%s%s", o->id == 0 ? ", --id" : "",
                  o->dir == NULL ? ", --dir" : "",
                  needs_listen && rguard_flag_value("listen") == NULL ? ", --listen" : "",
@@ -357,6 +359,9 @@ static int complete(struct rguard_replica_options *o)
     }
     if (certified && o->key_file != NULL) {
         return log_complain(EXIT_USAGE, "--key-file", "either this or --cert");
+    }
+    if (o->heartbeat_ms != 0 && o->election_ms != 0 && o->heartbeat_ms >= o->election_ms) {
+        return log_complain(EXIT_USAGE, "--heartbeat", "must be shorter than the election timeout");
     }
     if (o->priority != 0 && o->no_notice) {
         return log_complain(EXIT_USAGE, "--priority", "not with --handover timeout");
@@ -400,7 +405,13 @@ static int take_all(const struct rguard_program *p, const struct option *list, i
                     char **argv, struct rguard_replica_options *o)
 {
     opterr = optind = 0;
-    for (int c; argc > 0 && (c = getopt_long(argc, argv, ":h", list, NULL)) != -1;) {
+    for (int c, at = 1; argc > 0 && (c = getopt_long(argc, argv, ":h", list, NULL)) != -1;
+         at = optind) {
+        /* getopt_long() reads "-heartbeat" as the letter h, and stays at that word. */
+        if (c == 'h' && optind == at && strcmp(argv[at], "-help") != 0) {
+            log_plain("%s: no such option (see %s --help)", argv[at], log_program());
+            return EXIT_USAGE;
+        }
         if (c == 'h') {
             return print_help(p);
         }
@@ -418,6 +429,10 @@ static int take_all(const struct rguard_program *p, const struct option *list, i
             return EXIT_USAGE;
         }
         struct known *k = &known[c - FIRST_LONG];
+        /* An empty variable in a unit leaves the next flag where the value was to be. */
+        if (k->shared != NULL && optarg == argv[optind - 1] && strncmp(optarg, "--", 2) == 0) {
+            return log_complain(EXIT_USAGE, argv[optind - 2], "needs a value");
+        }
         k->given = optarg != NULL ? optarg : "";
         void *user = p->engine != NULL ? p->engine->user : NULL;
         const char *wrong = k->shared != NULL      ? take(k->shared, k->given, o)

@@ -2,7 +2,8 @@
 # The library of main.h. It is an archive beside the core, because it needs libmicrohttpd.
 
 # rguard-kv has these parts too.
-MAIN_PARTS := $(addprefix raftlog/main/,flags.c process.c event_file.c systemd.c port.c address.c log_lines.c)
+MAIN_PARTS := $(addprefix raftlog/main/,flags.c process.c event_file.c systemd.c liveness.c port.c pages.c \
+    address.c log_lines.c)
 # The archive has its own copy of the parser of words, which the shared library does not export.
 MAIN_BODY  := $(MAIN_PARTS) $(addprefix raftlog/main/,run.c signals.c) guard/support/words.c
 MAIN_SRC   := $(MAIN_BODY) raftlog/main/entry.c

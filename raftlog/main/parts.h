@@ -40,6 +40,9 @@ int rguard__flags_parse(const struct rguard_program *program, bool listens, int 
  * lets the signals that end any other process end this one too. */
 void rguard__process_prepare(void);
 
+/* Raises the soft limit on descriptors, as far as the hard one allows. */
+void rguard__process_descriptors(void);
+
 /* Arms the failpoints of the environment. Returns -1, or the exit status after it has said why. */
 int rguard__process_failpoints(void);
 
@@ -65,10 +68,40 @@ void rguard__events_write(void *user, const char *json);
 /* Returns how many events could not be written. */
 uint64_t rguard__events_dropped(void);
 
+/* ---- liveness.c: a busy node does not hang --------------------------------------------------- */
+
+/* This is what the process had done at the time @ms. */
+struct rguard__work
+{
+    uint64_t ms, steps, applies, loads, processor_ms, blocks;
+};
+
+/* Returns what the process has done so far. Any thread may call it, and it never waits. */
+struct rguard__work rguard__work_now(void);
+
+/* Tells whether a start or a load has used the processor or a disk between @before and @now. */
+bool rguard__load_goes_on(const struct rguard__work *before, const struct rguard__work *now,
+                          bool is_starting);
+
+/* Tells whether the node has been alive between @before and @now, even if its loop has not answered. */
+bool rguard__is_busy(const struct rguard__work *before, const struct rguard__work *now,
+                     bool is_starting);
+
+/* ---- pages.c: what the HTTP port answers ----------------------------------------------------- */
+
+/* The pages say that a node STARTS before they have a replica, and is not ready while it DRAINS. */
+enum rguard__course { RGUARD__RUNS, RGUARD__STARTS, RGUARD__DRAINS };
+
+/* Tells the pages about the node's @course. Call it on the thread of the port's loop. */
+void rguard__pages_follow(enum rguard__course course);
+
 /* ---- systemd.c: nothing happens without NOTIFY_SOCKET ---------------------------------------- */
 
-/* Tells systemd that the node has started, and begins to feed systemd's watchdog. If @svc is not
- * NULL, each feeding waits for its loop. */
+/* Begins to keep systemd from ending a start that goes on. Later calls do nothing. */
+void rguard__systemd_starting(void);
+
+/* Tells systemd that the node has started, and feeds systemd's watchdog while the node is busy, or
+ * @loop turns. If @svc is not NULL, its loop has to turn too. */
 void rguard__systemd_ready(uv_loop_t *loop, rguard_service *svc);
 
 /* Tells systemd that the node is shutting down. */

@@ -1,131 +1,41 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The HTTP port, with /metrics, /health, /ready and /stoppable. libmicrohttpd runs on a libuv loop.
- * That is the replica's, or waits for the replica's, so an answer proves that the replica's loop runs.
+/* The HTTP port, whose pages are in pages.c. libmicrohttpd runs on a libuv loop, and a client is suspended
+ * until its page is there.
  *
  * The cost of clients is bounded. One is accepted every ACCEPT_MS, for one request. At most SLOTS
  * are connected, with CLIENT_BYTES and one response each. A new client evicts the one that came
  * SLOTS connections earlier, so slow clients cannot keep a supervisor out. */
 
-#include "parts.h"
+#include "pages.h"
 #include "raftlog/main/address.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <inttypes.h>
 #include <microhttpd.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define SLOTS        32u
+#define SLOTS        RGUARD__WAITERS
 #define BACKLOG      128
 #define ACCEPT_MS    4u
 #define IDLE_SECONDS 5u
 #define CLIENT_BYTES ((size_t)16 << 10)
-/* The library's metrics need 32 KiB, and the program's may have 16. */
-#define OWN_BYTES  (16u << 10)
-#define PAGE_BYTES (OWN_BYTES + (32u << 10))
-/* The other voters have this long to say that they are ready, which is checked every POLL_MS. */
-#define ANSWER_MS 500u
-#define POLL_MS   10u
-
-/* A client of /stoppable is suspended while the node waits for the other voters. */
-struct waiter
-{
-    struct MHD_Connection *connection; /* The connection is NULL while the place is free. */
-    uint64_t round, until_ms;
-};
 
 static struct
 {
     struct MHD_Daemon *daemon;
-    /* The pages report on one of these two, or on none. */
-    rguard_service *service;
-    rguard_replica *replica;
-    rguard_metrics_cb metrics;
-    void *user;
     uv_tcp_t listener;
     uv_timer_t accept, due, answers;
     uv_poll_t poll;
     struct MHD_Connection *slots[SLOTS];
     unsigned next_slot;
-    struct waiter waiters[SLOTS];
 } http;
 
 static void serve(uv_timer_t *due);
-static void on_poll(uv_timer_t *timer);
 
-/* ---- questions to the replica ---------------------------------------------------------------- */
-
-static const char not_running[] = "not running";
-
-/* A question runs on the replica's thread, and returns NULL or a static text that says what is wrong. */
-typedef const char *question_fn(rguard_replica *rep, void *argument);
-
-struct question
-{
-    question_fn *put;
-    void *argument;
-    const char *objection;
-};
-
-static int put_question(void *question, rguard_replica *rep)
-{
-    struct question *q = question;
-    q->objection = q->put(rep, q->argument);
-    return 0;
-}
-
-static const char *ask(question_fn *put, void *argument)
-{
-    struct question q = {put, argument, not_running};
-    if (http.service != NULL) {
-        (void)rguard_service_call(http.service, put_question, &q);
-    } else if (http.replica != NULL) {
-        (void)put_question(&q, http.replica);
-    }
-    return q.objection;
-}
-
-static const char *is_healthy(rguard_replica *rep, void *unused)
-{
-    struct rguard_replica_info info = {.size = sizeof info};
-    (void)unused;
-    (void)rguard_replica_info(rep, &info);
-    return info.ladder == RGUARD_LADDER_POISONED ? "poisoned" : NULL;
-}
-
-static const char *is_ready(rguard_replica *rep, void *unused)
-{
-    (void)unused;
-    return rguard_replica_not_ready(rep);
-}
-
-static const char *is_stoppable(rguard_replica *rep, void *round)
-{
-    return rguard_replica_needed(rep, round);
-}
-
-/* Writes all metrics into the PAGE_BYTES at @buf. */
-static const char *write_metrics(rguard_replica *rep, void *buf)
-{
-    char *page = buf;
-    size_t at = http.metrics != NULL ? http.metrics(http.user, page, OWN_BYTES) : 0;
-    if (at >= OWN_BYTES) {
-        return "too long";
-    }
-    at +=
-        (size_t)snprintf(page + at, PAGE_BYTES - at,
-                         "# HELP raftguard_dropped_events_total Events that could not be written.\n"
-                         "# TYPE raftguard_dropped_events_total counter\n"
-                         "raftguard_dropped_events_total %" PRIu64 "\n",
-                         rguard__events_dropped());
-    const int n = rguard_replica_metrics(rep, page + at, PAGE_BYTES - at);
-    return n >= 0 && at + (size_t)n < PAGE_BYTES ? NULL : "too long";
-}
-
-/* ---- pages ----------------------------------------------------------------------------------- */
+/* ---- requests -------------------------------------------------------------------------------- */
 
 static enum MHD_Result reply(struct MHD_Connection *c, unsigned status, const char *text)
 {
@@ -135,97 +45,42 @@ static enum MHD_Result reply(struct MHD_Connection *c, unsigned status, const ch
         return MHD_NO;
     }
     MHD_add_response_header(r, "Content-Type", "text/plain; version=0.0.4; charset=utf-8");
-    MHD_add_response_header(r, "Allow", "GET, HEAD");
+    MHD_add_response_header(r, "Allow", "GET, HEAD, OPTIONS");
     MHD_add_response_header(r, "Connection", "close");
     enum MHD_Result queued = MHD_queue_response(c, status, r);
     MHD_destroy_response(r);
     return queued;
 }
 
-static enum MHD_Result metrics(struct MHD_Connection *c)
+static void reply_and_resume(void *connection, unsigned status, const char *text)
 {
-    static char page[PAGE_BYTES];
-    if (ask(write_metrics, page) != NULL) {
-        return reply(c, MHD_HTTP_INTERNAL_SERVER_ERROR, "no metrics\n");
+    (void)reply(connection, status, text);
+    MHD_resume_connection(connection);
+}
+
+static void on_answers(uv_timer_t *timer)
+{
+    const unsigned ms = rguard__pages_step();
+    if (ms != 0) {
+        uv_timer_start(timer, on_answers, ms, 0);
     }
-    return reply(c, MHD_HTTP_OK, page);
-}
-
-/* Replies 200 "ok" if @objection is NULL, and otherwise 503 with that text. */
-static enum MHD_Result verdict(struct MHD_Connection *c, const char *objection)
-{
-    char line[64];
-    snprintf(line, sizeof line, "%s\n", objection != NULL ? objection : "ok");
-    return reply(c, objection != NULL ? MHD_HTTP_SERVICE_UNAVAILABLE : MHD_HTTP_OK, line);
-}
-
-/* Replies to the waiters whose answer is known or overdue. Without a replica, that is all. */
-static void answer_waiters(void)
-{
-    uv_timer_stop(&http.answers);
-    for (struct waiter *w = http.waiters; w < http.waiters + SLOTS; w++) {
-        if (w->connection == NULL) {
-            continue;
-        }
-        const char *objection = ask(is_stoppable, &w->round);
-        if (objection != NULL && objection != not_running &&
-            uv_now(http.answers.loop) < w->until_ms) {
-            uv_timer_start(&http.answers, on_poll, POLL_MS, 0);
-            continue;
-        }
-        (void)verdict(w->connection, objection);
-        MHD_resume_connection(w->connection);
-        w->connection = NULL;
-    }
-}
-
-static void on_poll(uv_timer_t *timer)
-{
-    (void)timer;
-    answer_waiters();
     serve(&http.due);
 }
 
-static enum MHD_Result stoppable(struct MHD_Connection *c)
-{
-    struct waiter *w = http.waiters;
-    while (w->connection != NULL) {
-        if (++w == http.waiters + SLOTS) {
-            return verdict(c, "too many clients");
-        }
-    }
-    *w = (struct waiter){.connection = c, .until_ms = uv_now(http.answers.loop) + ANSWER_MS};
-    MHD_suspend_connection(c);
-    if (!uv_is_active((uv_handle_t *)&http.answers)) {
-        uv_timer_start(&http.answers, on_poll, 1, 0);
-    }
-    return MHD_YES;
-}
-
+/* HAProxy's checks send OPTIONS. */
 static enum MHD_Result on_request(void *user, struct MHD_Connection *c, const char *path,
                                   const char *method, const char *version, const char *body,
                                   size_t *body_len, void **state)
 {
     (void)user, (void)version, (void)body, (void)body_len, (void)state;
-    if (strcmp(method, "GET") != 0 && strcmp(method, "HEAD") != 0) {
-        return reply(c, MHD_HTTP_METHOD_NOT_ALLOWED, "GET or HEAD\n");
+    if (strcmp(method, "GET") != 0 && strcmp(method, "HEAD") != 0 &&
+        strcmp(method, "OPTIONS") != 0) {
+        return reply(c, MHD_HTTP_METHOD_NOT_ALLOWED, "GET, HEAD or OPTIONS\n");
     }
-    if (http.service == NULL && http.replica == NULL) {
-        return verdict(c, not_running);
-    }
-    if (strcmp(path, "/metrics") == 0) {
-        return metrics(c);
-    }
-    if (strcmp(path, "/health") == 0) {
-        return verdict(c, ask(is_healthy, NULL));
-    }
-    if (strcmp(path, "/ready") == 0) {
-        return verdict(c, ask(is_ready, NULL));
-    }
-    if (strcmp(path, "/stoppable") == 0) {
-        return stoppable(c);
-    }
-    return reply(c, MHD_HTTP_NOT_FOUND, "/metrics, /health, /ready or /stoppable\n");
+    MHD_suspend_connection(c);
+    rguard__pages_request(c, path);
+    uv_timer_start(&http.answers, on_answers, 1, 0);
+    return MHD_YES;
 }
 
 /* ---- clients --------------------------------------------------------------------------------- */
@@ -351,18 +206,11 @@ int rguard_port_open(uv_loop_t *loop, const char *address, rguard_metrics_cb own
         freeaddrinfo(found);
     }
     if (rc == 0) {
-        http.metrics = own_metrics;
-        http.user = user;
+        rguard__pages_open(reply_and_resume, own_metrics, user);
     } else if (errmsg != NULL) {
         snprintf(errmsg, errmsg_cap, "%s", wrong != NULL ? wrong : uv_strerror(rc));
     }
     return rc;
-}
-
-void rguard_port_show(rguard_service *svc, rguard_replica *rep)
-{
-    http.service = svc;
-    http.replica = rep;
 }
 
 void rguard_port_close(void)
@@ -370,8 +218,7 @@ void rguard_port_close(void)
     if (http.daemon == NULL) {
         return;
     }
-    rguard_port_show(NULL, NULL);
-    answer_waiters(); /* The daemon cannot be stopped while a client is suspended. */
+    rguard__pages_close(); /* The daemon cannot be stopped while a client is suspended. */
     uv_close((uv_handle_t *)&http.answers, NULL);
     uv_close((uv_handle_t *)&http.listener, NULL);
     uv_close((uv_handle_t *)&http.accept, NULL);

@@ -10,10 +10,14 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #define TRACE_RECORDS (1u << 18)
+/* The limit is raised no further, because some programs close every descriptor up to it. */
+#define MOST_DESCRIPTORS ((rlim_t)65536)
 
 /* Fills any standard stream that was closed at the start. Otherwise a data file could get its
  * descriptor, and whatever is printed would go into that file. */
@@ -46,6 +50,15 @@ void rguard__process_prepare(void)
         if (sigaction(ending[i], NULL, &now) == 0 && now.sa_handler == SIG_DFL) {
             sigaction(ending[i], &(struct sigaction){.sa_handler = exit_for}, NULL);
         }
+    }
+}
+
+void rguard__process_descriptors(void)
+{
+    struct rlimit limit;
+    if (getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < MOST_DESCRIPTORS) {
+        limit.rlim_cur = MIN(limit.rlim_max, MOST_DESCRIPTORS);
+        (void)setrlimit(RLIMIT_NOFILE, &limit);
     }
 }
 

@@ -3,7 +3,9 @@
  * program has chosen that loop, the service and the program's serve() each have a thread:
  *
  *     flags -> the clients' socket -> directory, configure() -> HTTP port -> service -> serve()
- *     a signal, a removal or an error of serve() -> stop() -> the replica closes -> close()
+ *     a signal -> the service drains -> stop() -> the replica closes -> close()
+ *
+ * A removal, or an error of serve(), leads to stop() at once.
  *
  * Invariant: nothing is opened after a wrong flag, and the directory is not touched when the
  * clients' port is taken. */
@@ -15,13 +17,22 @@
 
 #include <errno.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <unistd.h>
 
+/* A drain lasts at most this many election timeouts and ms. After the last answer it goes on for LINGER_MS,
+ * in which the program sends its answers, and its busy clients are refused rather than cut off. */
+#define DRAIN_TIMEOUTS 5u
+#define MOST_DRAIN_MS  20000u
+#define LINGER_MS      100u
+#define DRAIN_POLL_MS  5u
+
 /* A node goes through these stages in this order. It is OPEN once it has a service. */
-enum stage { STARTING, OPEN, SERVING, ENDING };
+enum stage { STARTING, OPEN, SERVING, DRAINING, ENDING };
 
 static struct
 {
@@ -33,11 +44,16 @@ static struct
     rguard_service *svc;
     pthread_t service_thread;
     int listener;
-    /* Any thread may ask for the end by @wake, while it holds the mutex and the node is not ENDING. */
+    /* Any thread may ask for the end by @wake, while it holds the mutex and the node does not drain or end. */
     pthread_mutex_t mutex;
     enum stage stage;
     uv_async_t wake;
     int code; /* This is the exit status. */
+    /* While this is true, the main thread opens the service, and another one runs @loop. */
+    atomic_bool is_opening;
+    /* A drain may take @drain_ms. It ends at @cut_ms, or at @drained_ms if that is earlier. */
+    uv_timer_t drain;
+    uint64_t drain_ms, cut_ms, drained_ms;
 } node = {.listener = -1, .mutex = PTHREAD_MUTEX_INITIALIZER};
 
 /* Returns the value of the shared flag @name, or NULL if it has none or the program has replaced it. */
@@ -61,8 +77,9 @@ static enum stage advance(enum stage to)
 static void end(void)
 {
     const enum stage before = advance(ENDING);
-    const bool has_served = before == SERVING, has_thread = node.loop == &node.own_loop;
+    const bool has_served = before >= SERVING, has_thread = node.loop == &node.own_loop;
     uv_close((uv_handle_t *)&node.wake, NULL);
+    uv_close((uv_handle_t *)&node.drain, NULL);
     rguard_signals_close();
     rguard_port_close();
     if (before == STARTING) {
@@ -87,12 +104,40 @@ static void end(void)
     }
 }
 
+static void on_drain(uv_timer_t *timer)
+{
+    const uint64_t now = uv_now(timer->loop);
+    const size_t open = rguard_service_drain(node.svc);
+    node.drained_ms = open > 0 ? UINT64_MAX : MIN(node.drained_ms, now + LINGER_MS);
+    if (now >= node.cut_ms && open > 0) {
+        log_say(RGUARD_LOG_WARN, "%zu requests are still open, and end with the node", open);
+    }
+    if (now >= (open > 0 ? node.cut_ms : MIN(node.drained_ms, node.cut_ms + LINGER_MS))) {
+        end();
+    }
+}
+
+static void drain(void)
+{
+    advance(DRAINING);
+    rguard_signals_close();
+    rguard__pages_follow(RGUARD__DRAINS);
+    (void)rguard_service_drain(node.svc);
+    if (node.program.drain != NULL) {
+        node.program.drain(node.user);
+    }
+    uv_update_time(node.loop);
+    node.cut_ms = uv_now(node.loop) + node.drain_ms;
+    node.drained_ms = UINT64_MAX;
+    uv_timer_start(&node.drain, on_drain, 0, DRAIN_POLL_MS);
+}
+
 /* Has the main thread end the node with the exit status @code, unless it is ending. */
 static void ask_to_end(int code, const char *what, const char *why)
 {
     rguard_restart_forgo(code);
     pthread_mutex_lock(&node.mutex);
-    if (node.stage != ENDING && node.code == 0) {
+    if (node.stage < DRAINING && node.code == 0) {
         log_say(code == EXIT_FAILURE ? RGUARD_LOG_ERROR : RGUARD_LOG_INFO, "%s: %s", what, why);
         node.code = code;
         (void)uv_async_send(&node.wake);
@@ -103,7 +148,12 @@ static void ask_to_end(int code, const char *what, const char *why)
 static void on_wake(uv_async_t *wake)
 {
     (void)wake;
-    end();
+    pthread_mutex_lock(&node.mutex);
+    const bool is_asked = node.stage != STARTING && node.code != 0;
+    pthread_mutex_unlock(&node.mutex);
+    if (is_asked) {
+        end();
+    }
 }
 
 static void on_removed(void *user)
@@ -118,7 +168,7 @@ static void on_removed(void *user)
 static void on_signal(void *user, int signum)
 {
     if (signum != SIGHUP) {
-        end();
+        drain();
     } else if (node.program.reload != NULL) {
         node.program.reload(user);
     }
@@ -167,6 +217,33 @@ static int note_thread(void *user, rguard_replica *rep)
     return 0;
 }
 
+static void *serve_port(void *unused)
+{
+    while (node.is_opening) {
+        (void)uv_run(node.loop, UV_RUN_ONCE);
+    }
+    return unused;
+}
+
+/* Opens the service, which may load for a long time. Another thread serves the HTTP port meanwhile,
+ * unless the service has the port's loop. */
+static int open_service(const struct rguard_replica_options *o, char *why, size_t cap)
+{
+    pthread_t port;
+    rguard__systemd_starting();
+    rguard__pages_follow(RGUARD__STARTS);
+    node.is_opening = o->loop == NULL && shared("metrics") != NULL;
+    const bool has_thread = node.is_opening && pthread_create(&port, NULL, serve_port, NULL) == 0;
+    const int rc = rguard_service_open(o, &node.svc, why, cap);
+    node.is_opening = false;
+    if (has_thread) {
+        (void)uv_async_send(&node.wake);
+        pthread_join(port, NULL);
+        (void)uv_async_send(&node.wake); /* The node may have been asked to end meanwhile. */
+    }
+    return rc;
+}
+
 /* Opens the HTTP port and the service, and has the program serve. Returns -1 or the exit status. */
 static int start(const struct rguard_replica_options *o)
 {
@@ -177,7 +254,7 @@ static int start(const struct rguard_replica_options *o)
                          sizeof why) != 0) {
         return fail("metrics", why);
     }
-    if (rguard_service_open(o, &node.svc, why, sizeof why) != 0) {
+    if (open_service(o, why, sizeof why) != 0) {
         log_plain("%s", why);
         return EXIT_FAILURE;
     }
@@ -242,6 +319,9 @@ static int run(const struct rguard_replica_options *o)
     if (rc != 0) {
         return log_complain(EXIT_FAILURE, "event loop", uv_strerror(rc));
     }
+    (void)uv_timer_init(node.loop, &node.drain);
+    node.drain_ms = MIN((uint64_t)DRAIN_TIMEOUTS * (o->election_ms != 0 ? o->election_ms : 1000),
+                        MOST_DRAIN_MS);
     const int code = start(o);
     /* Without a service there is nothing to wait for, and the program's handles may stay active. */
     const uv_run_mode mode = node.stage == STARTING ? UV_RUN_NOWAIT : UV_RUN_DEFAULT;
@@ -272,6 +352,7 @@ int rguard__main(const struct rguard_program *program, rguard_call_cb last_check
     if (code >= 0) {
         return code;
     }
+    rguard__process_descriptors();
     signal(SIGHUP, SIG_IGN);  /* The handler is installed once the keys have been read. */
     signal(SIGXFSZ, SIG_IGN); /* Standard error may be a file at its size limit. */
     if ((code = rguard__process_failpoints()) < 0 && (code = rguard__process_trace()) < 0 &&

@@ -41,8 +41,22 @@ static void arm_wal(rguard_replica *rep);
 static void follow_role(rguard_replica *rep);
 static void end_if_failed(rguard_replica *rep);
 
+/* The replicas of this process have begun so many steps, or a few more: two loops may count as one. */
+static _Atomic uint64_t steps;
+
+uint64_t rguard_activity(int what)
+{
+    uint64_t applies, loads;
+    rguard__apply_timeout_looks(&applies, &loads);
+    return what == RGUARD_ACTIVITY_LOOP    ? steps
+           : what == RGUARD_ACTIVITY_APPLY ? applies
+           : what == RGUARD_ACTIVITY_LOAD  ? loads
+                                           : 0;
+}
+
 void rguard__loop_step_begin(rguard_replica *rep)
 {
+    atomic_store_explicit(&steps, steps + 1, memory_order_relaxed);
     rguard__stop_if_restarting();
     rep->loop.depth++;
     rguard__watchdog_pulse(&rep->node);

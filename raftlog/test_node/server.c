@@ -133,7 +133,8 @@ static void reply_status(struct resp_out *out, int status)
         resp_error(out, "MOVED 0 %s:%u", host, port); /* An IPv6 host has no brackets here. */
     } else {
         const bool lost = status == RGUARD_ELOST || status == RGUARD_ECANCELED;
-        const char *kind = status == RGUARD_ENOTLEADER ? "CLUSTERDOWN" : lost ? "UNKNOWN" : "ERR";
+        const bool is_elsewhere = status == RGUARD_ENOTLEADER || status == RGUARD_EDRAINING;
+        const char *kind = is_elsewhere ? "CLUSTERDOWN" : lost ? "UNKNOWN" : "ERR";
         resp_error(out, "%s %s", kind, rguard_strerror(status));
     }
 }

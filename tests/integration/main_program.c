@@ -71,6 +71,7 @@ static int configure(void *user, struct rguard_replica_options *options)
     options->digest_every = rguard_flag_value("eager") != NULL ? 7 : options->digest_every;
     options->defaults = number_in("CONFIGURED_DEFAULTS", options->defaults);
     options->loop = is("shares-loop") ? uv_default_loop() : NULL;
+    options->apply_timeout_ms = number_in("APPLY_TIMEOUT_MS", 0);
     options->policy = is("restarts") ? RGUARD_POLICY_RESTART : options->policy;
     return 0;
 }
@@ -93,10 +94,35 @@ static int apply_or_hang(void *user, uint64_t index, const void *cmd, size_t len
         }
         abort();
     }
+    if (is("waits")) {
+        say("apply");
+        while (access("go", F_OK) != 0) {
+            usleep(1000);
+        }
+    }
     if (is("doubles")) {
         (void)apply(user, index, cmd, len, result);
     }
     return apply(user, index, cmd, len, result);
+}
+
+static _Atomic bool is_loading;
+
+/* A load computes while the file "computes" exists, and sleeps while "sleeps" does. */
+static int load(void *user, const struct rguard_load *what)
+{
+    (void)user;
+    is_loading = true;
+    sum = 0;
+    if (what->bytes > 0) {
+        say("load");
+    }
+    while (what->bytes > 0 &&
+           (access("computes", F_OK) == 0 || (access("sleeps", F_OK) == 0 && usleep(20000) == 0))) {
+    }
+    const int rc = what->bytes > 0 ? rguard_stream_read(what->stream, &sum, sizeof sum) : 0;
+    is_loading = false;
+    return rc;
 }
 
 static bool check_slowly(void *user, uint64_t n, uint64_t count)
@@ -176,6 +202,12 @@ static void on_close(void *user)
     say("close");
 }
 
+static void on_drain(void *user)
+{
+    (void)user;
+    say("drain");
+}
+
 static void on_reload(void *user)
 {
     (void)user;
@@ -185,6 +217,12 @@ static void on_reload(void *user)
 static size_t metrics(void *user, char *buf, size_t cap)
 {
     (void)user;
+    if (is_loading) {
+        say("metrics during a load");
+    }
+    if (is("wordy")) { /* The sum is the width of the text, which has no last newline. */
+        return (size_t)snprintf(buf, cap, "tally_sum%*d", (int)sum, 1);
+    }
     return (size_t)snprintf(buf, cap, "tally_sum %" PRIu64 "\n", sum);
 }
 
@@ -223,11 +261,13 @@ int main(int argc, char **argv)
 {
     static const struct rguard_flag flags[] = {
         {"colour", "NAME", "the colour\nof the sum", take_colour},
-        {"eager", NULL, "compares often", NULL}};
+        {"eager", NULL, "compares often", NULL},
+        {"dir", "D", "the program's own", NULL}};
     const struct rguard_engine engine = {.size = sizeof engine,
                                          .apply = apply_or_hang,
                                          .snapshot = snapshot,
-                                         .restore = restore,
+                                         .restore = is("streams") ? NULL : restore,
+                                         .load = is("streams") ? load : NULL,
                                          .digest = is("no-digest") ? NULL : digest,
                                          .commit = is("durable") ? commit : NULL,
                                          .durable = is("durable") ? durable : NULL,
@@ -240,11 +280,12 @@ int main(int argc, char **argv)
                                            .command = is("no-command") ? NULL : command,
                                            .check = is("no-c") ? NULL : check_slowly,
                                            .flags = flags,
-                                           .n_flags = 2,
+                                           .n_flags = is("own-dir") ? 3 : 2,
                                            .configure = configure,
                                            .stop = on_stop,
                                            .close = on_close,
                                            .reload = on_reload,
-                                           .metrics = metrics};
+                                           .metrics = metrics,
+                                           .drain = is("waits") ? on_drain : NULL};
     return is("parts") ? use_parts(&program, argc, argv) : rguard_main(&program, argc, argv);
 }

@@ -2,11 +2,15 @@
 """The library of main.h, on the example tally.c as main_program.c wraps it."""
 import contextlib
 import http.client
+import itertools
 import re
+import resource
 import select
+import shutil
 import signal
 import socket
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, peers, run, until
@@ -28,9 +32,9 @@ class Tally(KvNode):
             sock.sendall(f"{line}\n".encode())
             return str(reply.readline().strip())
 
-    def get(self, path: str) -> tuple[int, str]:
+    def get(self, path: str, method: str = "GET") -> tuple[int, str]:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.http, timeout=PATIENCE)) as c:
-            c.request("GET", path)
+            c.request(method, path)
             with c.getresponse() as reply:
                 return reply.status, reply.read().decode()
 
@@ -86,9 +90,10 @@ class Production(ClusterTest):
                 self.assertEqual(node.hooks(), hooks)
             Path("notify").unlink()
 
-    def test_a_replica_that_hangs_starves_the_watchdog_and_ends_at_a_second_signal(self) -> None:
+    def test_an_overdue_apply_starves_the_watchdog_and_ends_at_a_second_signal(self) -> None:
         manager = self.manager()
-        node = Tally(self).start(PROGRAM="hangs", NOTIFY_SOCKET=manager.getsockname(), WATCHDOG_USEC="40000")
+        node = Tally(self).start(PROGRAM="hangs", NOTIFY_SOCKET=manager.getsockname(), WATCHDOG_USEC="40000",
+                                 APPLY_TIMEOUT_MS="100")
         self.assertEqual(manager.recv(99), b"READY=1")
         node.socket().sendall(b"1\n")
         until(lambda: "apply" in node.hooks())
@@ -97,8 +102,114 @@ class Production(ClusterTest):
         with self.assertRaises(TimeoutError):
             for _ in range(100):  # Fewer than these can be under way.
                 manager.recv(99)
+        self.assertEqual(node.get("/live"), (503, "stands still\n"))
         until(lambda: node.process.terminate() or not node.runs())
         self.assertEqual(node.process.returncode, 128 + signal.SIGTERM)
+
+    def test_a_long_apply_is_alive_and_a_supervisors_abort_counts_against_it(self) -> None:
+        manager = self.manager()
+        node = Tally(self).start(PROGRAM="hangs", NOTIFY_SOCKET=manager.getsockname(), WATCHDOG_USEC="40000")
+        self.assertEqual(manager.recv(99), b"READY=1")
+        self.enterContext(node.socket()).sendall(b"1\n")
+        until(lambda: "apply" in node.hooks())
+        for _ in range(40):  # These requests wait for the replica, and are more than the port holds.
+            probe = self.enterContext(socket.create_connection(("127.0.0.1", node.http)))
+            probe.sendall(b"GET /ready HTTP/1.0\r\n\r\n")
+        discard_notices(manager)
+        self.assertEqual({manager.recv(99) for _ in range(20)}, {b"WATCHDOG=1"})
+        self.assertEqual(node.get("/live"), (200, "ok\n"))
+        node.process.send_signal(signal.SIGABRT)
+        node.process.wait(PATIENCE)
+        self.assertIn("the last run was killed while it applied entry", node.start().log.read_text())
+
+    def test_a_start_that_loads_answers_its_probes_and_asks_systemd_for_time(self) -> None:
+        node = Tally(self).start(PROGRAM="streams")
+        self.assertEqual(node.send("5"), "5")
+        until(lambda: run(f"rguard-member {node.address} snapshot 1")[0] == 0, "a snapshot")
+        self.assertEqual(node.end(), 0)
+        manager = self.manager()
+        Path("computes").touch()
+        node.start(PROGRAM="streams", NOTIFY_SOCKET=manager.getsockname(), WATCHDOG_USEC="400000")
+        until(lambda: manager.recv(99).startswith(b"EXTEND_TIMEOUT_USEC="))
+        until(lambda: manager.recv(99) == b"WATCHDOG=1")
+        self.assertEqual([node.get(page) for page in ("/live", "/ready")], [(200, "ok\n"), (503, "starting\n")])
+        self.assertRegex(node.get("/metrics")[1], "raftguard_ready 0")
+        discard_notices(manager)
+        Path("computes").unlink()
+        until(lambda: manager.recv(99) == b"READY=1")
+        self.assertEqual(node.send("?"), "5")
+
+    def test_the_programs_metrics_are_left_out_during_a_load(self) -> None:
+        nodes = [Tally(self, id) for id in (1, 2, 3)]
+        for node in nodes:
+            node.start("--snapshot-threshold 20", peers(nodes), PROGRAM="streams")
+        self.assertEqual([node.send("1") for node in nodes], ["1", "2", "3"])
+        self.assertEqual(nodes[2].end(), 0)
+        for _ in range(200):
+            nodes[0].send("1")
+        shutil.rmtree(str(nodes[2].port))
+        Path("sleeps").touch()
+        nodes[2].start("--snapshot-threshold 20", peers(nodes), PROGRAM="streams")
+        until(lambda: "load" in nodes[2].hooks())
+        self.assertRegex(nodes[2].get("/metrics")[1], r"(?s)^# HELP raftguard.*raftguard_term")
+        Path("sleeps").unlink()
+        until(lambda: nodes[2].get("/metrics")[1].startswith("tally_sum 203\n"))
+        self.assertNotIn("metrics during a load", nodes[2].hooks())
+
+    def test_the_programs_metrics_cannot_break_the_page(self) -> None:
+        node = Tally(self).start(PROGRAM="wordy")
+        for width in 16374, 16375, 100000:
+            until(lambda: int(node.send("?")) == width or not node.send(str(width - int(node.send("?")))))
+            self.assertTrue(node.get("/metrics")[1].startswith(f"tally_sum{1:{width}}\n# HELP raftguard_"))
+        node.send(str(16 << 20))
+        for _ in range(2):
+            self.assertRegex(node.get("/metrics")[1], r"(?s)^# HELP raftguard.*raftguard_term")
+        self.assertEqual(node.log.read_text().count("leaves out the program's own, which exceed 16384 KiB"), 1)
+        self.assertEqual(node.get("/ready", "OPTIONS"), (200, "ok\n"))
+
+    def test_sigterm_refuses_new_requests_and_answers_the_open_ones(self) -> None:
+        for defaults, refusal in ("700", "the node is shutting down; nothing was done"), ("600", "canceled by close"):
+            node = Tally(self).start("--election 4000", PROGRAM="waits", DEFAULTS=defaults)
+            with node.socket() as first, first.makefile() as answer:
+                first.sendall(b"7\n")
+                until(lambda: "apply" in node.hooks())
+                node.process.terminate()
+                until(lambda: "drain" in node.hooks())
+                self.assertEqual((node.get("/ready"), node.send("1")), ((503, "draining\n"), f"ERR {refusal}"))
+                Path("go").touch()
+                self.assertEqual((answer.readline(), node.process.wait(PATIENCE)), ("7\n", 0))
+            self.assertEqual(node.hooks(), ["serve", "apply", "drain", "stop", "close"])
+            Path("go").unlink()
+
+    def test_a_rolling_restart_leaves_no_outcome_unknown(self) -> None:
+        def write(node: Tally) -> tuple[int, str]:
+            with node.socket() as sock, sock.makefile() as replies:
+                for acknowledged in itertools.count():
+                    sock.sendall(b"1\n")
+                    if not (reply := replies.readline()).strip().isdigit():
+                        return acknowledged, reply
+            raise AssertionError
+
+        nodes, total = [Tally(self, id) for id in (1, 2, 3)], 0
+        for node in nodes:
+            node.start("--election 1000", peers(nodes), DEFAULTS="700")
+        for node in nodes:
+            until(lambda: all(each.get("/ready")[0] == 200 for each in nodes))
+            with ThreadPoolExecutor(8) as pool:
+                clients = [pool.submit(write, node) for _ in range(8)]
+                until(lambda: int(node.send("?")) > total + 400)
+                self.assertEqual(node.end(), 0)
+            self.assertLessEqual({client.result()[1] for client in clients},
+                                 {"ERR the node is shutting down; nothing was done\n"})
+            total += sum(client.result()[0] for client in clients)
+            node.start("--election 1000", peers(nodes), DEFAULTS="700")
+        self.assertEqual(nodes[0].send("?"), str(total))
+
+    def test_the_soft_limit_on_descriptors_is_raised(self) -> None:
+        node = Tally(self)
+        node.program = f"{shutil.which('prlimit')} --nofile=256:512 {node.program}"
+        self.assertEqual(node.start().send("1"), "1")
+        self.assertEqual(resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE), (512, 512))
 
     def test_an_idle_client_does_not_hold_up_the_exit(self) -> None:
         node = Tally(self).start()
@@ -161,6 +272,10 @@ class Production(ClusterTest):
         self.expect(64, "--colour blue: not red", line("--colour blue"))
         self.expect(64, "--guilty: no such option", line("--guilty x"))
         self.expect(64, r"missing --listen \(", "main-program --id 1 --dir d --peers 1=localhost:1")
+        self.expect(64, "-heartbeat: no such option", line("-heartbeat 50"))
+        self.expect(64, "--heartbeat: must be shorter", line("--heartbeat 300"))
+        self.expect(64, "--dir: needs a value", line("--dir --when-removed=exit"))
+        self.expect(0, "^dir=own\n", "env PROGRAM=shows,own-dir " + line("--dir own"))
         self.expect(64, "--election 1s: not a number of milliseconds", line("--election 1s"))
         self.expect(0, "(?s)address=localhost:1\n.*defaults=600\nwatch=1\ndigest_every=7\n",
                     "env PROGRAM=shows " + line("--colour=red --eager", "--peers 1=localhost:1"))

@@ -106,7 +106,7 @@ static bool takes_hold(rguard_service *svc)
     const uint64_t now = now_ms();
     const bool has_jobs = svc->jobs > svc->n_put_off;
     rguard__service_forget_answered(svc);
-    if (svc->state != RUNNING || (has_jobs && now >= svc->cancel_ms) ||
+    if (!is_running(svc) || (has_jobs && now >= svc->cancel_ms) ||
         ((has_jobs || svc->owed != 0) && now < svc->hold_ms && svc->hold != LOST)) {
         return false;
     }
@@ -142,7 +142,7 @@ void rguard__service_stop_putting_off(rguard_service *svc)
  * with the service's mutex. */
 static bool stay_held(rguard_service *svc)
 {
-    while (svc->state == RUNNING && svc->hold != RUNS) {
+    while (is_running(svc) && svc->hold != RUNS) {
         const uint64_t served_ms = svc->served_ms;
         if (svc->hold == LOST || (served_ms != 0 && now_ms() >= patience_ms(svc, served_ms))) {
             rguard__service_stop_putting_off(svc);

@@ -25,7 +25,7 @@ enum others { PUT_OFF, TO_BE_CANCELED, CANCELED };
 enum callback { PROPOSAL, READ, CHANGE, SNAPSHOT, CALLBACKS };
 
 /* A service goes through these states in this order, and may skip some. */
-enum state { OPENING, RUNNING, STOPPING, CLOSED };
+enum state { OPENING, RUNNING, DRAINING, STOPPING, CLOSED };
 
 struct rguard_service
 {
@@ -36,6 +36,7 @@ struct rguard_service
     pid_t pid;        /* This process has opened the service. */
     size_t max_bytes, max_command;
     uint64_t version; /* This is engine.version. */
+    int refusal;      /* A request gets this error while the service drains. */
 
     /* Only the loop's thread uses these fields, except that any thread may signal @wake. */
     rguard_replica *rep;
@@ -77,6 +78,12 @@ struct rguard_service
 static inline bool is_on_loop(const rguard_service *svc)
 {
     return pthread_equal(pthread_self(), svc->thread);
+}
+
+/* Tells whether the replica has started and is not to close. Call it with the service's mutex. */
+static inline bool is_running(const rguard_service *svc)
+{
+    return svc->state == RUNNING || svc->state == DRAINING;
 }
 
 static inline uint64_t now_ms(void)

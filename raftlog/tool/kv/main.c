@@ -434,6 +434,7 @@ static int run(struct program *p, const struct kv_settings *set)
     p->ops = set->bare ? &kv_backend_bare : &kv_backend_guarded;
     p->keyed = set->shared.key_file != NULL || set->shared.cert_file != NULL;
     uv_loop_init(&p->loop);
+    rguard__systemd_starting();
     int rc = open_monitor(p, set, errmsg, sizeof errmsg);
     if (rc != 0 || (rc = open_all(p, set, errmsg, sizeof errmsg)) != 0) {
         if (rc == -ENOMEM) {
