@@ -150,7 +150,8 @@ static void look_at(struct rguard__apply_guard *g)
     const uint64_t index = applies ? __atomic_load_n(&g->entry.index, __ATOMIC_RELAXED) : 0;
     g->seen_ms = serial == g->seen ? g->seen_ms + NAP_MS : 0;
     g->seen = serial;
-    if (applies && g->overdue != serial) {
+    /* An apply without a timeout is left to the supervisor. */
+    if (applies && g->overdue != serial && g->timeout_ms != UINT64_MAX) {
         __atomic_add_fetch(&looks_at_applies, 1, __ATOMIC_RELAXED);
     }
     if (__atomic_load_n(&g->entry.snapshot, __ATOMIC_RELAXED) != 0) {

@@ -237,7 +237,7 @@ static void do_without_answer(struct waiter *w, const struct rguard__work *now)
         verdict(w, "draining");
     } else if (page == LIVE) {
         const bool is_busy = rguard__is_busy(&w->at_arrival, now, starts);
-        if (is_busy || ms >= LIVE_MS) {
+        if (is_busy || (ms >= LIVE_MS && (starts || batch.stage == ASKED))) {
             verdict(w, is_busy ? NULL : "stands still");
         }
     } else if (starts && ms >= START_MS && page == METRICS) {
@@ -271,6 +271,8 @@ unsigned rguard__pages_step(void)
     answer_waiters(&now);
     if (batch.stage == IDLE && (pages.service != NULL || pages.replica != NULL)) {
         ask();
+    }
+    if (batch.stage == ANSWERED) {
         answer_waiters(&now);
     }
     for (const struct waiter *w = pages.waiters; w < pages.waiters + RGUARD__WAITERS; w++) {

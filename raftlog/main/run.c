@@ -234,7 +234,10 @@ static int open_service(const struct rguard_replica_options *o, char *why, size_
     rguard__pages_follow(RGUARD__STARTS);
     node.is_opening = o->loop == NULL && shared("metrics") != NULL;
     const bool has_thread = node.is_opening && pthread_create(&port, NULL, serve_port, NULL) == 0;
-    const int rc = rguard_service_open(o, &node.svc, why, cap);
+    int rc = rguard_service_open(o, &node.svc, why, cap);
+    if (rc == 0 && (rc = rguard_service_call(node.svc, note_thread, NULL)) != 0) {
+        snprintf(why, cap, "the service: %s", rguard_strerror(rc));
+    }
     node.is_opening = false;
     if (has_thread) {
         (void)uv_async_send(&node.wake);
@@ -258,16 +261,12 @@ static int start(const struct rguard_replica_options *o)
         log_plain("%s", why);
         return EXIT_FAILURE;
     }
-    int rc = rguard_service_call(node.svc, note_thread, NULL);
-    if (rc != 0) {
-        return log_complain(EXIT_FAILURE, "the service", rguard_strerror(rc));
-    }
     advance(OPEN);
     if (node.listener >= 0 && listen(node.listener, SOMAXCONN) != 0) {
         return fail("listen", uv_strerror(-errno));
     }
     rguard_port_show(node.svc, NULL);
-    rc = rguard_signals_open(node.loop, node.svc, on_signal, node.user);
+    int rc = rguard_signals_open(node.loop, node.svc, on_signal, node.user);
     if (rc != 0) {
         return log_complain(EXIT_FAILURE, "signals", rguard_strerror(rc));
     }
@@ -302,6 +301,9 @@ static int configure(struct rguard_replica_options *o)
     rc = node.program.configure != NULL ? node.program.configure(node.user, o) : 0;
     if (rc != 0) {
         return log_complain(EXIT_FAILURE, "configure()", rguard_strerror(rc));
+    }
+    if (o->defaults >= RGUARD_DEFAULTS_0_7) { /* An older program may depend on select(). */
+        rguard__process_descriptors();
     }
     if (o->engine != NULL) {
         node.user = o->engine->user;
@@ -352,7 +354,6 @@ int rguard__main(const struct rguard_program *program, rguard_call_cb last_check
     if (code >= 0) {
         return code;
     }
-    rguard__process_descriptors();
     signal(SIGHUP, SIG_IGN);  /* The handler is installed once the keys have been read. */
     signal(SIGXFSZ, SIG_IGN); /* Standard error may be a file at its size limit. */
     if ((code = rguard__process_failpoints()) < 0 && (code = rguard__process_trace()) < 0 &&

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The signals of a node. A handler only wakes the loop, which does the rest. It is not libuv's,
- * because a second SIGTERM must end the process also while that loop waits for a replica that hangs. */
+ * because a second SIGTERM must end the process also while an apply holds that loop. */
 #include "guard/violation/ending.h"
 #include "parts.h"
 #include "raftlog/main/log_lines.h"
@@ -10,6 +10,9 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <unistd.h>
+
+/* This stands for a SIGHUP after which the keys have been read. No signal has that number. */
+#define KEYS_ARE_READ 0
 
 static struct
 {
@@ -26,6 +29,17 @@ static struct
     atomic_uint pending;
 } signals;
 
+/* Has the loop pass @signum on. This is signal-safe, and any thread may call it. */
+static void post(int signum)
+{
+    signals.handlers++;
+    if (signals.state == OPEN) {
+        signals.pending |= 1u << signum;
+        (void)uv_async_send(&signals.wake);
+    }
+    signals.handlers--;
+}
+
 static void on_signal(int signum)
 {
     const int saved = errno;
@@ -36,12 +50,7 @@ static void on_signal(int signum)
     if (signum != SIGHUP) {
         rguard_restart_forgo(EXIT_FAILURE);
     }
-    signals.handlers++;
-    if (signals.state == OPEN) {
-        signals.pending |= 1u << signum;
-        (void)uv_async_send(&signals.wake);
-    }
-    signals.handlers--;
+    post(signum);
     errno = saved;
 }
 
@@ -57,17 +66,24 @@ static int reload_keys(void *user, rguard_replica *rep)
     return 0;
 }
 
+static void on_keys_read(void *user, int status)
+{
+    (void)user, (void)status;
+    post(KEYS_ARE_READ);
+}
+
 static void on_wake(uv_async_t *wake)
 {
-    const unsigned pending = atomic_exchange(&signals.pending, 0);
+    unsigned pending = atomic_exchange(&signals.pending, 0);
     (void)wake;
-    if (pending & 1u << SIGHUP) {
-        if (signals.svc != NULL) {
-            (void)rguard_service_call(signals.svc, reload_keys, NULL);
-        }
+    if ((pending & 1u << SIGHUP) != 0 &&
+        rguard_service_call_async(signals.svc, reload_keys, on_keys_read, NULL) != 0) {
+        pending |= 1u << KEYS_ARE_READ; /* There is no service, or it has been stopped. */
+    }
+    if ((pending & 1u << KEYS_ARE_READ) != 0) {
         signals.cb(signals.user, SIGHUP);
     }
-    if ((pending & ~(1u << SIGHUP)) != 0 && signals.state == OPEN) {
+    if ((pending & (1u << SIGTERM | 1u << SIGINT)) != 0 && signals.state == OPEN) {
         log_say(RGUARD_LOG_INFO, "signal %d: closing", signals.ending);
         signals.cb(signals.user, signals.ending);
     }

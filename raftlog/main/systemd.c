@@ -81,10 +81,12 @@ static void *feed(void *unused)
     while (nap(manager.period_ms != 0 ? MIN(every_ms / 2 + 1, LOOK_MS) : LOOK_MS)) {
         const struct rguard__work now = rguard__work_now();
         const bool is_starting = manager.stage == STARTING;
-        if (manager.period_ms != 0 &&
-            now.ms >= (is_starting ? MAX(feed_at, quiet_until) : feed_at) &&
-            (atomic_exchange(&manager.has_turned, false) ||
-             rguard__is_busy(&before, &now, is_starting))) {
+        /* A replica whose loop goes on explains no silence, so its applies do not hide a main loop that hangs. */
+        const bool is_excused = (is_starting || now.steps == before.steps) &&
+                                rguard__is_busy(&before, &now, is_starting);
+        const bool is_due =
+            manager.period_ms != 0 && now.ms >= (is_starting ? MAX(feed_at, quiet_until) : feed_at);
+        if (is_due && (atomic_exchange(&manager.has_turned, false) || is_excused)) {
             (void)notify("WATCHDOG=1");
             feed_at = now.ms + every_ms;
         }

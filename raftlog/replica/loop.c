@@ -41,7 +41,7 @@ static void arm_wal(rguard_replica *rep);
 static void follow_role(rguard_replica *rep);
 static void end_if_failed(rguard_replica *rep);
 
-/* The replicas of this process have begun so many steps, or a few more: two loops may count as one. */
+/* The replicas of this process have begun at least so many steps. Two at once may count as one. */
 static _Atomic uint64_t steps;
 
 uint64_t rguard_activity(int what)
@@ -56,7 +56,6 @@ uint64_t rguard_activity(int what)
 
 void rguard__loop_step_begin(rguard_replica *rep)
 {
-    atomic_store_explicit(&steps, steps + 1, memory_order_relaxed);
     rguard__stop_if_restarting();
     rep->loop.depth++;
     rguard__watchdog_pulse(&rep->node);
@@ -65,6 +64,7 @@ void rguard__loop_step_begin(rguard_replica *rep)
                                                                        : rguard__role(rep->raft));
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_TERM, rguard__term(rep->raft));
     if (rep->loop.depth == 1) {
+        atomic_store_explicit(&steps, steps + 1, memory_order_relaxed);
         (void)rguard__staged_append(&rep->libraft);
     }
 }

@@ -119,6 +119,7 @@ int rguard_main_run(const struct rguard_program *given, void (*plant_bug)(const 
     program.n_flags++;
     program.configure = configure;
     program.serve = serve;
+    program.drain = NULL;
     program.stop = stop;
     return rguard__main(&program, last_check, argc, argv);
 }

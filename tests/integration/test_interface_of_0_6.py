@@ -29,7 +29,9 @@ class Interface(old_programs.TestsInC):
         IN_PYTHON |= {"bundle": [], "tolerate": [], "reject": [], "donor": []}
         ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
     LEFT_OUT = {"damage_reports:Reports.test_a_third_report_counts_against_the_query":
-                "It expects all members to refuse a right query, because one member's files are damaged."}
+                "It expects all members to refuse a right query, because one member's files are damaged.",
+                "main:Production.test_a_replica_that_hangs_starves_the_watchdog_and_ends_at_a_second_signal":
+                "It expects systemd to end a node whose apply is still within its timeout."}
 
     def test_todays_rguard_main_takes_its_structs(self) -> None:
         """Together the listed cases use each callback of struct rguard_program, and its flags."""

@@ -115,12 +115,20 @@ class Production(ClusterTest):
         for _ in range(40):  # These requests wait for the replica, and are more than the port holds.
             probe = self.enterContext(socket.create_connection(("127.0.0.1", node.http)))
             probe.sendall(b"GET /ready HTTP/1.0\r\n\r\n")
+        node.process.send_signal(signal.SIGHUP)  # This waits for the replica too.
         discard_notices(manager)
         self.assertEqual({manager.recv(99) for _ in range(20)}, {b"WATCHDOG=1"})
         self.assertEqual(node.get("/live"), (200, "ok\n"))
         node.process.send_signal(signal.SIGABRT)
         node.process.wait(PATIENCE)
         self.assertIn("the last run was killed while it applied entry", node.start().log.read_text())
+
+    def test_an_apply_without_a_timeout_is_left_to_the_supervisor(self) -> None:
+        node = Tally(self).start(PROGRAM="waits", APPLY_TIMEOUT_MS=str(2**64 - 1))
+        self.enterContext(node.socket()).sendall(b"1\n")
+        until(lambda: "apply" in node.hooks())
+        self.assertEqual(node.get("/live"), (503, "stands still\n"))
+        Path("go").touch()
 
     def test_a_start_that_loads_answers_its_probes_and_asks_systemd_for_time(self) -> None:
         node = Tally(self).start(PROGRAM="streams")
@@ -206,10 +214,11 @@ class Production(ClusterTest):
         self.assertEqual(nodes[0].send("?"), str(total))
 
     def test_the_soft_limit_on_descriptors_is_raised(self) -> None:
-        node = Tally(self)
-        node.program = f"{shutil.which('prlimit')} --nofile=256:512 {node.program}"
-        self.assertEqual(node.start().send("1"), "1")
-        self.assertEqual(resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE), (512, 512))
+        for defaults, soft in ("600", 256), ("700", 512):
+            node = Tally(self)
+            node.program = f"{shutil.which('prlimit')} --nofile=256:512 {node.program}"
+            node.start(DEFAULTS=defaults)
+            self.assertEqual(resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE), (soft, 512))
 
     def test_an_idle_client_does_not_hold_up_the_exit(self) -> None:
         node = Tally(self).start()

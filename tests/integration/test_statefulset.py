@@ -165,7 +165,8 @@ class StatefulSet(ClusterTest):
         leader_says("SET a 1", "+OK")
         # With TLS and peers, a node has every metric that an alert names, but for the peers' certificates and the heap.
         names = set(re.findall(r"raftguard_(?!certificate_|heap_)\w+", Path(TREE, "deploy/alerts.yml").read_text()))
-        until(lambda: any(names <= set(re.findall(r"^\w+", pod.get("startupProbe", "/metrics")[1], re.M)) for pod in pods))
+        until(lambda: any(names <= set(re.findall(r"^\w+", pod.get("startupProbe", "/metrics")[1], re.M))
+                          for pod in pods))
         until(lambda: any(re.match(rf"-MOVED \d+ rguard-kv-\d.rguard-kv.{NAMESPACE}.svc:7201", pod.ask("GET a"))
                           for pod in pods))
         for pod in reversed(pods):
