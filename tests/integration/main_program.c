@@ -76,7 +76,7 @@ static int configure(void *user, struct rguard_replica_options *options)
     return 0;
 }
 
-static int given_listener = -1;
+static _Atomic int given_listener = -1;
 
 static int serve_or_fail(void *user, rguard_service *svc, int listener)
 {
