@@ -468,7 +468,8 @@ struct rguard_peer
  *       once different queries have ended two processes within a minute. It lasts until the cluster
  *       can spare the member or that voter is back, and for at most 60 election timeouts.
  *     - A service that drains refuses requests with RGUARD_EDRAINING. Older defaults give
- *       RGUARD_ECANCELED. */
+ *       RGUARD_ECANCELED.
+ *     - rguard_main() raises the soft limit on descriptors. So its program must not use select(). */
 #define RGUARD_DEFAULTS_0_7 700
 
 /* This is the highest options.priority. */

@@ -14,6 +14,7 @@
 #include "parts.h"
 #include "raftlog/main/address.h"
 #include "raftlog/main/log_lines.h"
+#include "raftlog/node/defaults.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -302,7 +303,7 @@ static int configure(struct rguard_replica_options *o)
     if (rc != 0) {
         return log_complain(EXIT_FAILURE, "configure()", rguard_strerror(rc));
     }
-    if (o->defaults >= RGUARD_DEFAULTS_0_7) { /* An older program may depend on select(). */
+    if (rguard__defaults_have(o->defaults, RGUARD_RAISES_DESCRIPTORS)) {
         rguard__process_descriptors();
     }
     if (o->engine != NULL) {

@@ -8,15 +8,6 @@
 #include <errno.h>
 #include <inttypes.h>
 
-bool rguard__defaults_have(uint64_t number, enum rguard_behaviour what)
-{
-    const unsigned since = what > RGUARD_SINCE_0_7   ? RGUARD_DEFAULTS_0_7
-                           : what > RGUARD_SINCE_0_6 ? RGUARD_DEFAULTS_0_6
-                           : what > RGUARD_SINCE_0_5 ? RGUARD_DEFAULTS_0_5
-                                                     : 0u;
-    return number >= since;
-}
-
 bool rguard__does(const struct rguard_node *node, enum rguard_behaviour what)
 {
     return rguard__defaults_have(node->opt.defaults, what) &&
