@@ -118,7 +118,8 @@ static inline uintptr_t rguard__with_flags(uintptr_t caller, unsigned flags)
     return (caller & (RGUARD__FAMILY | RGUARD__ADDRESS)) | bits << RGUARD__FLAGS_SHIFT;
 }
 
-/* Copies the stack of a block, without the flags in its caller, and returns its number of frames. */
+/* Copies a block's recorded call stack, without the flag bits that share a word with an address.
+ * Returns the number of frames. */
 static inline uint32_t rguard__copy_stack(uint64_t *to, const uint64_t *from)
 {
     uint32_t n = 0;

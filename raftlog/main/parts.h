@@ -92,7 +92,7 @@ bool rguard__is_busy(const struct rguard__work *before, const struct rguard__wor
 /* The pages say that a node STARTS before they have a replica, and is not ready while it DRAINS. */
 enum rguard__course { RGUARD__RUNS, RGUARD__STARTS, RGUARD__DRAINS };
 
-/* Tells the pages about the node's @course. Call it on the thread of the port's loop. */
+/* Tells the HTTP pages whether the node starts, runs or drains. Call it on the thread that serves them. */
 void rguard__pages_follow(enum rguard__course course);
 
 /* ---- systemd.c: nothing happens without NOTIFY_SOCKET ---------------------------------------- */

@@ -62,7 +62,7 @@ struct bugs
     /* The `repeat` step sets these options for the nodes and the clients. */
     unsigned on_repeat;
     bool aborts, sessions;
-    /* True if the nodes of a setup leave options.on_repeat to the library instead. */
+    /* True if the simulated nodes leave options.on_repeat at 0, and so get the library's default. */
     bool takes_default;
     /* True if a violation in an apply ends the process on the spot, as before a restart in place. */
     bool restarts;
