@@ -134,10 +134,13 @@ class Reports(Cluster):
         self.assertIn("reported a damaged file more than once", run(f"rguard-status {member.peers.split(',')[0]}")[1])
 
     def test_an_entry_that_is_wrong_everywhere_blocks(self) -> None:
+        """The entry is later tried again, so only the log says for certain how many restarts the first block took."""
         leader, *_ = self.begin(REPORTS)
         leader.send("put wrong")
         for node in self.nodes:
-            node.shows(state="blocked", restarts=4)
+            node.shows(state="blocked")
+            before, _ = node.said().split("blocked: entry", 1)
+            self.assertEqual(before.count("has been restarted in place"), 4)
 
     def test_older_defaults_pass_the_error_on(self) -> None:
         node = self.reloaded(self.filled())
