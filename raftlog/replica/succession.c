@@ -4,12 +4,13 @@
  *
  *     the leader                     the follower                      after
  *     still replays its log          has applied more                  a quarter of an election timeout
- *     does not hear some member      hears that one too                5 election timeouts, or 2 if that
+ *     does not hear some member      hears that one too                5 election timeouts, or 1 if that
  *                                                                      link was down before the election
  *     is slower than the load        applies at least twice as fast    5 election timeouts
  *     has the lower priority         has the higher one                5 election timeouts
  *
- * The last three waits double each time that the follower has not got the lead, or has lost it unwillingly.
+ * The last three waits double each time that the follower has not got the lead. The last two also double if it
+ * has lost the lead unwillingly, since they leave no member without a leader.
  *
  * Invariant: no rule can pass the leadership in a circle, because each leads to a member that has more
  * of something, and none by choice leads to one that hears less. Only a preferred member that is too slow
@@ -26,7 +27,7 @@
 #define BETTER_TIMEOUTS 5u
 /* A leader that was elected with a dead link waits only so many, because that member's callers have had no
  * answer since the last leader. A link that was only reset is dialled again within half a timeout. */
-#define CUT_OFF_TIMEOUTS 2u
+#define CUT_OFF_TIMEOUTS 1u
 /* The wait for a better leader doubles up to MOST_DOUBLINGS times. It is reset when that member has not been
  * given the lead for RESET_TIMEOUTS election timeouts, which is twice the longest wait. */
 #define MOST_DOUBLINGS 6u
@@ -72,12 +73,17 @@ void rguard__succession_tick(rguard_replica *rep)
     struct rguard_succession *s = &rep->succession;
     s->first_tick_ms = s->ticked_ms == 0 ? rguard__now(&rep->node) : s->first_tick_ms;
     forgive_willing_leader(rep);
+    if (s->n_members != rguard__members(rep->raft)->n) {
+        s->n_members = rguard__members(rep->raft)->n;
+        s->never_heard = UINT32_MAX;
+    }
     if (rguard__takes_proposals(rep->raft) &&
         rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
         give_way_to_better(rep);
         give_way_if_replaying(rep);
     } else {
         s->replay_ticks = s->overload_ms = s->better_ms = s->cut_off_ms = 0;
+        s->failed_handovers = 0;
         s->never_heard = UINT32_MAX;
     }
     s->never_heard &= rep->peers.fitness.unheard;
@@ -300,7 +306,8 @@ static void give_way_to_better(rguard_replica *rep)
     s->better_ms += passed_ms;
     s->cut_off_ms += is_cut_off ? passed_ms : 0;
     const uint64_t waited_ms = is_cut_off ? s->cut_off_ms : s->better_ms;
-    if (waited_ms < (uint64_t)a->timeouts * o->election_ms << c->doublings ||
+    const unsigned doublings = is_cut_off ? MIN(c->doublings, s->failed_handovers) : c->doublings;
+    if (waited_ms < (uint64_t)a->timeouts * o->election_ms << doublings ||
         !rguard__transfer_lead(rep, a->reason, successor)) {
         return;
     }
@@ -308,6 +315,7 @@ static void give_way_to_better(rguard_replica *rep)
                 successor, a->text);
     s->better_ms = s->cut_off_ms = 0;
     c->doublings = MIN(c->doublings + 1, MOST_DOUBLINGS);
+    s->failed_handovers++;
     c->handed_over_ms = now;
     c->may_yield = true;
 }

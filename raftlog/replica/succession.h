@@ -7,8 +7,9 @@
 
 struct rguard_succession
 {
-    /* These bits of fitness.unheard have been set ever since before this node began to lead. */
-    uint32_t never_heard;
+    /* These bits of fitness.unheard have been set ever since before this node began to lead, or since the
+     * number of members became @n_members, which gives the bits another meaning. */
+    uint32_t never_heard, n_members;
     uint64_t first_tick_ms; /* The first tick of this process came at this time. */
     /* The entry at the index @due has been known to be committed for this many ticks. */
     uint64_t due, due_ticks;
@@ -25,6 +26,8 @@ struct rguard_succession
     /* For this many ms a voter that hears more members than this leader has been ready to lead. The count
      * only pauses while that voter is busy, because the dead link is still there. */
     uint64_t cut_off_ms;
+    /* This leader has handed over by choice so often in its term, and still leads. */
+    unsigned failed_handovers;
 };
 
 /* Brings this node's fitness up to date, and advances an early election. Call it in each pass of a

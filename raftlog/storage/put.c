@@ -224,7 +224,7 @@ static unsigned tightness(const struct rguard_put *p)
 }
 
 /* Removes the snapshots that are no longer needed. A reader that has one open can still finish
- * it. */
+ * it, unless it links files. */
 static void drop_older(struct rguard_put *p)
 {
     struct rguard_disk *d = p->disk;
@@ -239,6 +239,7 @@ static void drop_older(struct rguard_put *p)
         p->tight = tight;
         /* A reader keeps its snapshot, unless that is in doubt or the log needs the space. */
         if (!p->alone && rguard__disk_space(p->storage) >= rguard__segment_bytes(p->storage)) {
+            leave_out(&l, p->spared);
             rguard__leave_out_pinned(d, &l);
         }
         drop(d, &l, stored.index, false);

@@ -40,6 +40,50 @@ static void found(const char *name, const char *off, int cut)
     expect(cut, off, arguments);
 }
 
+/* The schedule is green only because of the excuse @excuse. */
+static void rests_on(const char *name, const char *excuse)
+{
+    char arguments[128];
+    passes(name);
+    (void)snprintf(arguments, sizeof arguments,
+                   "--schedule tests/sim/schedules/%s.sched --refuse %s", name, excuse);
+    assert_int_not_equal(simulate("", arguments), GREEN);
+}
+
+static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
+{
+    (void)state;
+    passes("dead_link_after_kill");
+    passes("dead_link_after_two_kills");
+    passes("dead_link_after_removal");
+    passes("short_disk_drops_sent_snapshot");
+    passes("sent_snapshot_is_replaced");
+    passes("short_disk_drops_log_of_member");
+    passes("backlog_fills_disk");
+    passes("refusal_outlives_recovery");
+    passes("untried_entry_is_applied");
+}
+
+static void rare_cases_are_judged_by_their_limits(void **state)
+{
+    (void)state;
+    passes("unnoticed_cut_before_handover");
+    passes("member_is_added_late");
+    passes("new_log_is_damaged");
+    passes("load_crashes_after_deploy");
+    passes("two_mistype_one_address");
+    passes("linked_rot_resyncs");
+    passes("catch_up_in_bursts");
+    rests_on("slow_preferred_returns", "slow_preferred");
+    rests_on("no_space_to_repair", "no_space");
+    rests_on("first_state_is_wiped", "empty_majority");
+    rests_on("entry_hides_later_one", "maybe_applied");
+    rests_on("misuse_without_notice", "ends_unwarned");
+    rests_on("both_voters_are_damaged", "two_wrong");
+    rests_on("full_disk_at_founding", "ends_on_full_disk");
+    rests_on("sole_voter_is_slow", "no_majority");
+}
+
 static void a_member_without_a_usable_state(void **state)
 {
     (void)state;
@@ -99,6 +143,7 @@ static void a_bug_that_all_share_costs_a_restart_or_two(void **state)
     expect(LIVENESS, "",
            "--schedule tests/sim/schedules/misuse_at_same_moment.sched --refuse ends_unwarned");
     found("deadly_queries", "holds_queries", LIVENESS);
+    found("error_is_not_deadly", "only_deadly", SAFETY);
 }
 
 /* Each planted bug would pass if an oracle believed the replica, or looked only at the last state. */
@@ -675,6 +720,8 @@ int main(void)
         cmocka_unit_test(a_snapshot_is_due_by_what_it_costs),
         cmocka_unit_test(an_excuse_rests_on_what_was_injected),
         cmocka_unit_test(a_handover_by_choice_leaves_nobody_worse_off),
+        cmocka_unit_test(a_member_gets_its_leader_and_its_snapshot_in_time),
+        cmocka_unit_test(rare_cases_are_judged_by_their_limits),
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
         cmocka_unit_test(a_wiped_voter_of_five_votes_twice),

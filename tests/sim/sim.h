@@ -258,6 +258,7 @@ struct node
     {
         bool unjudged;  /* The node is repairing; the oracles check its durable state afterwards. */
         bool discarded; /* The node has discarded records, and must not vote as if it had them. */
+        vtime discarded_at; /* It last did so at this time. */
         bool by_records; /* Peers have every record that the node lacks, so it needs no leader. */
         bool log_is_intact; /* The log is intact, and only the snapshots are damaged. */
         /* The directory is from release 0.1 and has no cluster id, so it cannot re-sync. */
@@ -334,10 +335,11 @@ struct node
     struct lasting lasting;
     struct following following;
     struct caller caller;
-    enum typo typo;       /* The operator has mistyped this in the node's options. */
-    bool was_mistyped;    /* The operator has corrected such a mistake. */
-    bool was_sole_voter;  /* The last configuration that the node has known had no other voter. */
-    bool has_trimmed_log; /* Its log has lacked entry 1 at some time. */
+    enum typo typo;      /* The operator has mistyped this in the node's options. */
+    bool was_mistyped;   /* The operator has corrected such a mistake. */
+    bool is_moved;       /* The cluster knows its mistyped address, so the operator lets it join. */
+    bool was_sole_voter; /* The last configuration that the node has known had no other voter. */
+    bool has_trimmed_log; /* Its log may have lacked entry 1 at some time. */
     bool has_had_vote;    /* It has had its vote in a cluster that has had a leader. */
     bool is_retired;      /* The node has been replaced, and its machine is switched off. */
     bool may_be_unlisted; /* Somebody has asked for a configuration that lacks the node. */

@@ -262,6 +262,21 @@ static void install_fix(struct world *w)
     }
 }
 
+bool bug_fix_if_hidden(struct world *w)
+{
+    const struct bug *all = w->bugs.each, *end = all + w->bugs.n;
+    for (const struct bug *b = all; b < end; b++) {
+        for (const struct bug *later = all; later < end; later++) {
+            if (b->counts && b->percent < 100 && later->index > b->index &&
+                (b->running & later->running) != 0 && excused(w, EXCUSE_MAYBE_APPLIED)) {
+                install_fix(w);
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 /* Asks the leader to reject the entry that blocks it, and then forces it to, if the mode says so. */
 static void reject_in_node(struct node *n, void *arg)
 {

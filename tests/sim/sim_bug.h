@@ -108,6 +108,9 @@ int bug_engine_apply(const struct world *w, struct engine *engine, uint64_t inde
  * reload. */
 int bug_apply(struct node *n, uint64_t index, const void *cmd, size_t len, bool replays,
               void **result);
+/* An entry that fails now and then can keep the members from ever blocking at a later one. If there are two such
+ * entries, this function counts the excuse, installs a fixed engine, and returns true. */
+bool bug_fix_if_hidden(struct world *w);
 /* Sends for the operator of the liveness phase, who does what the manual says. */
 void bug_end_faults(struct world *w);
 

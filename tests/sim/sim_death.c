@@ -45,6 +45,12 @@ static bool cannot_start(const struct node *n)
     return n->failed.io || disk_was_full(n) || n->failed.lack || n->lied;
 }
 
+/* A member stores its cluster's id before its first entries, which have their space reserved. */
+static bool cannot_join(const struct node *n)
+{
+    return disk_was_full(n) && n->promise.last <= 1;
+}
+
 static bool cannot_read(const struct node *n)
 {
     return n->failed.io || n->failed.lack || n->damaged;
@@ -360,6 +366,7 @@ static const struct row
 } rows[] = {
     {RGUARD_END_STORAGE, log_failed, disk_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_STORAGE, lost_a_segment, disk_faults, EXCUSE_ENDS_DELETED},
+    {RGUARD_END_STORAGE, cannot_join, disk_faults, EXCUSE_ENDS_FULL},
     {RGUARD_END_START_FAILED, cannot_start, disk_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_START_FAILED, cannot_reload_after_waiting, disk_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_INSTALL_NOT_STORED, cannot_write, disk_faults, EXCUSE_ENDS_DISK},

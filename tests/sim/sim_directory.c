@@ -153,7 +153,7 @@ static bool makes_empty_majority(const struct node *n)
     ignorant += n->w->n == 1; /* A cluster of one has nobody to ask. */
     if (mode != RGUARD_FOUNDING_MAJORITY &&
         (n->w->schedule->defaults != 0 || mode == RGUARD_FOUNDING_ALL_EMPTY)) {
-        return ignorant > 0 && empty == n->w->n && n->w->count.elections > 0;
+        return ignorant > 0 && empty == n->w->n && model_has_cluster(n->w);
     }
     return ignorant > 0 && empty > n->w->n / 2;
 }

@@ -28,6 +28,7 @@
     X(REVERTED_DISK, "reverted_disk", "concepts/guarantees.md#lost-disk-writes")             \
     X(NO_MAJORITY, "no_majority", "concepts/guarantees.md#what-needs-an-operator")           \
     X(NO_PEER, "no_peer", "concepts/guarantees.md#what-needs-an-operator")                   \
+    X(NO_SPACE, "no_space", "concepts/guarantees.md#what-needs-an-operator")                 \
     X(OLD_RELEASE, "old_release", "concepts/guarantees.md#operators-and-upgrades")           \
     X(EMPTY_MAJORITY, "empty_majority", "concepts/guarantees.md#operators-and-upgrades")     \
     X(NO_POLL, "no_poll", "concepts/guarantees.md#other-setups")                             \
@@ -46,6 +47,7 @@
     P(SOLE_VOTER, "sole_voter", NO_POLL)                   \
     P(NO_NOTICE, "no_notice", NO_HANDOVER)                 \
     P(UNNOTICED_CUT, "unnoticed_cut", NO_HANDOVER)         \
+    P(SLOW_PREFERRED, "slow_preferred", NO_HANDOVER)       \
     P(FILLING, "filling", NO_HANDOVER)                     \
     P(UNKNOWN_MEMBERS, "unknown_members", NO_HANDOVER)     \
     P(OLD_PEERS, "old_peers", OLD_RELEASE)                 \

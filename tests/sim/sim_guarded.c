@@ -55,10 +55,12 @@ static int open_unrepairable(void *user, const char *dir, const struct rguard_wa
     if (rv == 0) {
         rv = rguard__wal_open_unrepairable(disk, NULL, options, out);
     }
-    if (rv == 0 && node_is_repairing(user)) {
+    struct node *n = user;
+    /* A second call in the same event opens a new log that the disk has damaged at once. */
+    if (rv == 0 && node_is_repairing(n) && n->repair.discarded_at != n->w->now) {
+        n->repair.discarded_at = n->w->now;
         /* A node may have repaired its log since it started, and then found its snapshots
          * damaged. */
-        struct node *n = user;
         n->repair.log_is_intact = replica_of(n)->node.damage == RGUARD_DAMAGE_SNAPSHOT;
         remedy_judge_resync(n);
         repair_discards_log(user, rguard__wal_has_lost_vote(*out));

@@ -302,7 +302,7 @@ void guarded_check(struct node *n)
     }
     /* Damage that has spread under its excuse is a fault on each member that it has reached. */
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED && n->struck < 2 &&
-        !n->w->damage.has_spread) {
+        !n->w->damage.has_spread && !(n->lied && damage_is_beyond_repair(n->w))) {
         world_fail(n->w, RUN_SAFETY, "node %u is poisoned by a single fault", (unsigned)n->id);
     }
     if (rep->node.state.recovery == RGUARD_LADDER_VIOLATED) {

@@ -237,6 +237,11 @@ void model_learn_first(struct world *w, const struct raft_entry *e)
     }
 }
 
+bool model_has_cluster(const struct world *w)
+{
+    return w->count.elections > 0 || w->schedule->setup.founding == RGUARD_FOUNDING_FROM_STATE;
+}
+
 const struct model_entry *model_at(const struct world *w, uint64_t index)
 {
     return index >= 1 && index <= w->model.n ? &w->model.v[index - 1] : NULL;

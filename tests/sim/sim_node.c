@@ -288,6 +288,9 @@ static void refused(struct node *n, int rc)
                    (rc == -EXDEV && n->links_fail);
     if (n->sharing.load_has_erred) {
         world_at(w, w->now + w->election, EV_BOOT, n); /* No program starts without its state. */
+    } else if (n->was_mistyped && !n->is_moved && strstr(n->why, "has been moved") != NULL) {
+        n->is_moved = true;
+        world_at(w, w->now + 10 * MS, EV_BOOT, n);
     } else if (passing && (n->boot_failures < BOOT_TRIES || !may_stay_down(n))) {
         vtime after = 20 * MS + sim_below(&n->supervisor_random, 100 * MS);
         world_at(w, w->now + after, EV_BOOT, n);
@@ -305,6 +308,8 @@ void node_boot(struct node *n)
         return;
     }
     stale_lay(n, false);
+    /* A start on a short disk trims the log before anybody can observe that. */
+    n->has_trimmed_log |= sim_disk_room(n->disk) != UINT64_MAX;
     n->boot++;
     n->w->count.boots++;
     n->state = NODE_UP;

@@ -528,7 +528,7 @@ static bool bootstraps_second_cluster(struct node *n)
     /* With defaults of 0, empty nodes do not wait for a founder that they cannot hear. */
     const bool passes_founder = w->schedule->setup.founding == RGUARD_FOUNDING_FROM_STATE &&
                                 w->schedule->defaults == 0 && n->id != 1 && !n->has_heard_founder;
-    const bool has_empty_majority = passes_founder || (w->empty_majority && w->count.elections > 0);
+    const bool has_empty_majority = passes_founder || (w->empty_majority && model_has_cluster(w));
     if (!elected || !has_empty_majority || e == NULL || e->term != n->raft->current_term) {
         return false;
     }

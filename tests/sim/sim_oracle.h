@@ -59,6 +59,8 @@ void model_learn_first(struct world *w, const struct raft_entry *e);
 void model_first_state(struct world *w, struct engine *e);
 /* Returns the checksum of @e that the model compares. */
 uint32_t model_crc(const struct world *w, const struct raft_entry *e);
+/* Tells whether there has been a leader, or a founder's first state. */
+bool model_has_cluster(const struct world *w);
 /* Returns the model's entry @index, or NULL. */
 const struct model_entry *model_at(const struct world *w, uint64_t index);
 /* Returns the id of the SET whose value @key has after the entry @index, or 0. */

@@ -99,9 +99,13 @@ void rguard__untried_tick(rguard_replica *rep)
 {
     struct rguard_warnings *all = &rep->warnings;
     const struct rguard_blocked *b = &rep->blocked;
-    if (all->untried.until_ms == 0 ||
-        rguard__timeout_runs(&all->untried, rguard__now(&rep->node)) ||
-        !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+    if (all->untried.until_ms == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+        return;
+    }
+    /* No rejection comes once a member has applied the entry. */
+    const bool is_applied = b->why == RGUARD_BLOCK_FAILED && b->index == all->twice.index &&
+                            rguard__fill_source(rep, 0) != 0;
+    if (!is_applied && rguard__timeout_runs(&all->untried, rguard__now(&rep->node))) {
         return;
     }
     all->untried = (struct rguard_timeout){0};

@@ -71,6 +71,17 @@ bool rguard__refuses_several(const rguard_replica *rep)
     return rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED) == SEVERAL;
 }
 
+/* Returns the index of the snapshot that the last process has failed to load, or 0, and forgets it. */
+static uint64_t take_refused(rguard_replica *rep)
+{
+    const uint64_t refused = rep->blame.refused;
+    if (refused != 0) {
+        rep->blame.refused = 0;
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_REFUSED);
+    }
+    return refused;
+}
+
 void rguard__complaints_forget(rguard_replica *rep)
 {
     if (rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED) != 0) {
@@ -171,11 +182,7 @@ static bool doubts(rguard_replica *rep, uint64_t peer)
  * node's, and the sender's next snapshot may have the same bytes. */
 bool rguard__blame_refused(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer)
 {
-    const uint64_t refused = rep->blame.refused;
-    if (refused != 0) {
-        rep->blame.refused = 0;
-        rguard__marker_drop(&rep->node, RGUARD_MARKER_REFUSED);
-    }
+    const uint64_t refused = take_refused(rep);
     if (refused == offer->index) {
         complain(rep, peer, *offer, RGUARD_ROUND_UNLOADABLE);
         rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
@@ -270,6 +277,10 @@ void rguard__blame_tick(rguard_replica *rep)
     }
     if (rep->question.is_ready) {
         rguard__complaints_forget(rep);
+        /* The replica has caught up without that snapshot, so its next one need not wait. */
+        if (take_refused(rep) != 0) {
+            rep->transfers.pause = (struct rguard_timeout){0};
+        }
     }
     if (rep->blame.reload_due && rguard__may_remedy(rep, RGUARD_REMEDY_RELOAD, 0)) {
         reload(rep);

@@ -152,10 +152,11 @@ static void cannot_send(struct rguard_snapshot_sender *snd)
                              : RGUARD_NEEDS_RELEASE);
     }
     snd->rep->transfers.verify_next |= snd->status != RGUARD_ENOTSUP;
-    sender_end(snd,
-               /* A damaged file is replaced at once. Other errors are retried after libraft's
-                * timeout. */
-               snd->status == RGUARD_ECORRUPT ? snd->status : 0);
+    /* A snapshot that is damaged, or has made way for a newer one, is replaced at once. Other errors are retried
+     * after libraft's timeout. */
+    const bool is_replaced =
+        snd->status == -ENOENT && snd->reader.head.index < rguard__snapshot_index(snd->rep->raft);
+    sender_end(snd, snd->status == RGUARD_ECORRUPT || is_replaced ? snd->status : 0);
 }
 
 /* ---- chunks ---------------------------------------------------------------------------------- */

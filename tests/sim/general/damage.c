@@ -378,6 +378,18 @@ bool damage_is_beyond_repair(struct world *w)
            excused(w, EXCUSE_LATENT_DAMAGE);
 }
 
+bool damage_has_majority(struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    unsigned damaged = 0;
+    FOR_EACH_NODE (n, w) {
+        damaged += members != NULL && rguard__conf_votes(members, n->id) &&
+                   n->victim.extent == DAMAGE_MAY_BE_IN_SNAPSHOT;
+    }
+    return damaged > 1 && !w->schedule->setup.checks_snapshots &&
+           rguard__is_majority(members, damaged);
+}
+
 bool damage_leaves_no_source(const struct node *n)
 {
     const struct damage_to_state *d = &n->w->damage;
@@ -390,9 +402,7 @@ bool damage_leaves_no_source(const struct node *n)
         !setup_of(n)->checks_snapshots && load_shows_damage(n->w)) {
         return true;
     }
-    /* A start on a small disk trims the log before anybody can observe that. */
-    return n->victim.strikes > 0 &&
-           (setup_of(n)->no_repair || (is_alone && (n->has_trimmed_log || n->lasting.disk != 0)));
+    return n->victim.strikes > 0 && (setup_of(n)->no_repair || (is_alone && n->has_trimmed_log));
 }
 
 bool damage_awaits_scrub(const struct node *n)

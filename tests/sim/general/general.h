@@ -117,6 +117,8 @@ bool damage_explains_value(struct node *n, unsigned key, uint64_t op);
 void damage_judge_digest(struct node *n, bool is_right);
 /* Judges a query of the key @key that @n has refused for having ended a process. */
 void damage_judge_refusal(struct node *n, unsigned key);
+/* Tells whether two damaged voters are a majority, and have saved their states without checking them. */
+bool damage_has_majority(struct world *w);
 /* Returns true if @n is damaged, and may take no peer's state, or has no peer and no whole log. */
 bool damage_leaves_no_source(const struct node *n);
 /* Tells whether a stated limit explains that the run makes no progress: the engine has met damage that it
@@ -167,14 +169,16 @@ struct lasting
     bool is_lost;     /* Its machine is gone. */
     uint32_t severed; /* Its links to this bit set of nodes are cut. */
     vtime noticed;    /* By this time both ends have noticed that the last of those is dead. */
-    vtime lag;        /* Its engine takes this much longer for an entry. */
-    uint64_t disk;    /* Its disk holds this many bytes, or any number if this is 0. */
+    vtime
+        cut_off_at; /* It was last cut off from a leader, before anybody could know, at this time. */
+    vtime lag;      /* Its engine takes this much longer for an entry. */
+    uint64_t disk;  /* Its disk holds this many bytes, or any number if this is 0. */
     /* Unless this is 0, its build reads only the snapshots before this entry, and up to the last that it has saved. */
     uint64_t old_since, saved;
 };
 
 /* A node that does not vote has caught up so many @rounds with the leader of @term, in this @boot. A round
- * takes at least an election timeout. The present one began @at this time, when @index was committed, and ends
+ * takes at least an election timeout. The present one began @at this time, when that leader's log ended at @index, and ends
  * once the node has applied a later entry. */
 struct following
 {
@@ -213,9 +217,15 @@ bool lasting_relieve_leader(struct node *n);
 /* If @n is cut off from all voters that it knows, and has missed the addition of others, this function counts
  * the excuse, mends one link, and returns true. */
 bool lasting_reconnect(struct node *n);
-/* Returns true if @n is cut off from its leader, which may have got the lead before anybody could know that.
- * @n has waited for it since the time @since. */
+/* Tells whether the majority needs a slow member whose backlog has reached its limit. */
+bool lasting_has_full_backlog(struct world *w);
+/* If a small disk lacks the space for a repair, this function counts the
+ * excuse, frees space there, and returns true. */
+bool lasting_free_space(struct world *w);
+/* Returns true if @n has been cut off from a leader, at the time @since or later, before anybody could know that. */
 bool lasting_cut_was_unnoticed(const struct node *n, vtime since);
+/* Tells whether some members may still have a connection to a lost machine, and others not. */
+bool lasting_loss_is_unnoticed(struct world *w);
 /* Gives @n the time to notice a dead link, because that link or its process is new. */
 void lasting_notice_anew(struct node *n);
 /* Returns true if @n is a member that is connected to the intact majority, and is fast enough. */

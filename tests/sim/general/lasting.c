@@ -53,6 +53,7 @@ bool lasting_step(struct world *w, struct node *n, const struct step *s)
         shrink_disks(w, s->arg[0]);
     } else if (s->kind == STEP_LOST && n != NULL) {
         n->lasting.is_lost = true;
+        lasting_notice_anew(n);
         node_crash(n, DEATH_POWER, SIM_CRASH_RANDOM, 0);
         for (struct node *x = w->nodes; x < w->nodes + w->n; x++) {
             if (x != n) {
@@ -184,17 +185,61 @@ bool lasting_reconnect(struct node *n)
     return true;
 }
 
+/* An entry counts with its block of the disk, and a member stores 64 budgets of them. */
+bool lasting_has_full_backlog(struct world *w)
+{
+    const uint64_t most = 64 * w->schedule->trailing * UINT64_C(512) / (BLOCK_BYTES + 512);
+    FOR_EACH_NODE (n, w) {
+        if (n->lasting.lag != 0 && node_up(n) && n->raft != NULL &&
+            log_last(n->raft) > guarded_applied(n) + most && !lasting_can_spare(n)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool lasting_free_space(struct world *w)
+{
+    FOR_EACH_NODE (n, w) {
+        const bool cannot_repair = n->damaged && node_up(n) && node_is_repairing(n) &&
+                                   sim_disk_room(n->disk) < SIM_SEGMENT_BYTES * 3 / 2;
+        if (n->lasting.disk != 0 && cannot_repair && excused(w, EXCUSE_NO_SPACE)) {
+            n->lasting.disk = 0;
+            sim_disk_capacity(n->disk, 0);
+            return true;
+        }
+    }
+    return false;
+}
+
 void lasting_notice_anew(struct node *n)
 {
     n->lasting.noticed = n->w->now + MAX(5000 * MS, 5 * n->w->election);
 }
 
+bool lasting_loss_is_unnoticed(struct world *w)
+{
+    bool is = false;
+    FOR_EACH_NODE (n, w) {
+        is = is || (n->lasting.is_lost && w->now < n->lasting.noticed);
+    }
+    return is;
+}
+
 /* A handover that was decided at the last moment takes up to an election timeout. */
+static void note_unnoticed_cuts(const struct node *leader)
+{
+    FOR_EACH_NODE (n, leader->w) {
+        if (lasting_are_severed(n, leader) &&
+            n->w->now < MAX(n->lasting.noticed, leader->lasting.noticed) + n->w->election) {
+            n->lasting.cut_off_at = n->w->now;
+        }
+    }
+}
+
 bool lasting_cut_was_unnoticed(const struct node *n, vtime since)
 {
-    const struct node *leader = world_leader(n->w);
-    return leader != NULL && lasting_are_severed(n, leader) &&
-           since < MAX(n->lasting.noticed, leader->lasting.noticed) + n->w->election;
+    return n->lasting.cut_off_at != 0 && n->lasting.cut_off_at >= since;
 }
 
 /* ---- who must serve -------------------------------------------------------------------------- */
@@ -204,6 +249,9 @@ void lasting_observe(struct node *n)
     if (!n->w->schedule->setup.is_drawn || n->raft == NULL || n->raft->configuration.n == 0 ||
         node_is_repairing(n)) {
         return;
+    }
+    if (n->raft->state == RAFT_LEADER) {
+        note_unnoticed_cuts(n);
     }
     n->filled_in_term = log_last(n->raft) >= n->w->model.n ? 0 : n->filled_in_term;
     n->lost_snapshots_in = n->boot > n->lost_snapshots_in ? 0 : n->lost_snapshots_in;
@@ -313,7 +361,7 @@ void lasting_judge_votes(struct world *w)
             *f = (struct following){.boot = n->boot, .term = term};
         } else if (f->rounds == 0 ||
                    (guarded_applied(n) > f->index && w->now - f->at >= w->election)) {
-            *f = (struct following){n->boot, term, w->model.n, w->now, f->rounds + 1};
+            *f = (struct following){n->boot, term, log_last(leader->raft), w->now, f->rounds + 1};
         }
         if (f->rounds > ROUNDS_TO_VOTE) {
             world_fail(w, RUN_LIVENESS, "node %u keeps up with its leader, and still does not vote",

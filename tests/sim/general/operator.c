@@ -58,7 +58,7 @@ void operator_types(struct node *n, struct rguard_replica_options *o)
     const unsigned founders = n->w->schedule->nodes;
     const uint64_t other = n->id % founders + 1;
     o->n_peers = 0;
-    if (n->id > founders || (n->emptied && has_replaced_founder(n->w))) {
+    if (n->id > founders || n->is_moved || (n->emptied && has_replaced_founder(n->w))) {
         o->join = address_to_join(n);
         return;
     }

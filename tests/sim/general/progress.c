@@ -136,6 +136,19 @@ static bool lacks_handover(struct phase *p, struct node *n, vtime since)
     return lacks;
 }
 
+/* Returns true if a bound was missed for want of an intact majority. The rest of the trial then has only the
+ * bound of a recovery. */
+static bool lacks_majority(struct phase *p)
+{
+    const bool has_too_few = !lasting_has_majority(p->w) || lasting_has_full_backlog(p->w);
+    const bool lacks = lasting_free_space(p->w) ||
+                       (has_too_few && lasting_end(p->w) && excused(p->w, EXCUSE_NO_MAJORITY));
+    if (lacks) {
+        waive(p, WAIVER_NO_MAJORITY);
+    }
+    return lacks;
+}
+
 /* Lets a tenth of an election timeout pass. Returns false if the run is over. */
 static bool look(struct phase *p)
 {
@@ -156,7 +169,8 @@ static bool look(struct phase *p)
         const vtime since = n->caller.waits_since;
         if (p->answer != 0 && since != 0 &&
             w->now > MAX(since, majority_is_back(w)) + p->answer + bound_lag(w) &&
-            !n->caller.is_excused && lasting_must_serve(n) && !lacks_handover(p, n, since)) {
+            !n->caller.is_excused && lasting_must_serve(n) && !lacks_handover(p, n, since) &&
+            !lacks_majority(p)) {
             world_fail(w, RUN_LIVENESS, "node %u does not answer its caller within %llu ms",
                        (unsigned)n->id, IN_MS(p->answer));
         }
@@ -225,7 +239,7 @@ static bool may_stay_out(const struct phase *p, struct node *n, vtime since)
             return excused(p->w, EXCUSE_NO_PEER);
         }
     }
-    return may_stay_wrong(n);
+    return may_stay_wrong(n) || (damage_has_majority(p->w) && excused(p->w, EXCUSE_WRONG_MAJORITY));
 }
 
 /* Ends the run, because the cluster has not recovered in @bound. Each straggler needs an excuse. */
@@ -304,8 +318,8 @@ static void recover(struct phase *p)
         }
         const vtime judged = w->task.stage != TASK_NONE ? from + bound / 2 : since;
         struct node *late = w->now > from + bound ? straggler(p, judged) : NULL;
-        if (late != NULL &&
-            (lasting_relieve_leader(late) || lasting_reconnect(late) || start_lost(late))) {
+        if (late != NULL && (lasting_relieve_leader(late) || lasting_reconnect(late) ||
+                             start_lost(late) || lasting_free_space(w) || bug_fix_if_hidden(w))) {
             from = w->now;
         }
         if (w->now > from + bound) {
@@ -313,7 +327,7 @@ static void recover(struct phase *p)
         }
     }
     FOR_EACH_NODE (n, w) {
-        n->caller.is_excused = false;
+        n->caller.is_excused = !lasting_must_serve(n); /* It has yet to catch up, if it is added. */
         n->caller.waits_since = n->caller.waits_since != 0 ? w->now : 0;
     }
     p->answer = bound_answer(w->schedule);
@@ -375,13 +389,16 @@ static unsigned blocking_saves(struct world *w)
  * of either may have been under way already. A leader that is cut off from a member, or slow, hands over too. */
 static void judge_rest(struct world *w, uint64_t elections, unsigned saves)
 {
-    unsigned ranks = 0, unfit = 0;
+    unsigned ranks = 0, unfit = 0, returns = 0;
     FOR_EACH_NODE (n, w) {
         saves += guarded_awaits_turn(n); /* Its handover has come first. */
         ranks += n->priority != 0;
         unfit += n->lasting.severed != 0 || n->lasting.lag != 0;
+        returns += n->priority != 0 && n->lasting.lag != 0 ? MOST_DOUBLINGS : 0;
     }
-    if (elections > (saves + 1) * (1 + ranks) + unfit) {
+    const unsigned most = (saves + 1) * (1 + ranks) + unfit;
+    if (elections > most &&
+        (elections > most + 2 * returns || !excused(w, EXCUSE_SLOW_PREFERRED))) {
         world_fail(w, RUN_LIVENESS, "leadership does not come to rest: %u leaders for %u snapshots",
                    (unsigned)elections, saves);
     }
@@ -420,7 +437,9 @@ static void try_rest(struct phase *p, vtime time)
         n->copied_bytes = 0;
     }
     for (vtime last = w->now; w->now < end && look(p); last = w->now) {
-        without += best != NULL && world_leader(w) != best ? w->now - last : 0;
+        const bool lacks_lead = best != NULL && world_leader(w) != best &&
+                                !(lasting_loss_is_unnoticed(w) && excused(w, EXCUSE_UNNOTICED_CUT));
+        without += lacks_lead ? w->now - last : 0;
         if (without > 0 && p->answer != 0 &&
             without > 3 * p->answer + (1 + best->blocking_saves - own_saves) * bound) {
             world_fail(w, RUN_LIVENESS,
@@ -441,7 +460,10 @@ static void await_member(struct phase *p, struct node *n, uint64_t own)
     struct world *w = p->w;
     const struct node *leader = world_leader(w);
     const uint64_t theirs = leader != NULL ? rguard__snapshot_index(leader->raft) : 0;
-    const vtime began = w->now, bound = bound_catch_up(w->schedule, w->model.n - MAX(own, theirs));
+    /* A slow leader delays each of the exchanges with which a member joins it. */
+    const vtime lag = leader != NULL && leader->lasting.lag != 0 ? bound_lag(w) : 0;
+    const vtime began = w->now,
+                bound = lag + bound_catch_up(w->schedule, w->model.n - MAX(own, theirs));
     n->caller.is_excused = true;
     while (p->answer != 0 && look(p) && lack(p, n, began) != NULL && lasting_must_serve(n)) {
         /* The pauses that the caller makes between its calls are not held against the member. */

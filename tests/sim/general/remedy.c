@@ -114,7 +114,8 @@ void remedy_observe(struct node *n)
 
 void remedy_judge_resync(struct node *n)
 {
-    if (n->w->schedule->setup.is_drawn && !n->damaged && !remedy_can_spare(n)) {
+    if (n->w->schedule->setup.is_drawn && !n->damaged && n->victim.linked_inode == 0 &&
+        !remedy_can_spare(n)) {
         world_fail(n->w, RUN_LIVENESS, "node %u gives up its intact log, and cannot be spared",
                    (unsigned)n->id);
     }

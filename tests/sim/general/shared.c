@@ -124,7 +124,7 @@ void on_bad_request(struct world *w, struct event *e)
 
 /* ---- loads ----------------------------------------------------------------------------------- */
 
-/* A snapshot may crash its load twice at once. Each further try comes after a pause that doubles. A sole
+/* A snapshot may crash its load twice after each start from outside, which may have a fixed engine. Each further try comes after a pause that doubles. A sole
  * voter, or a member with RGUARD_REPAIR_OFF, has no other way to a state, and tries as often as it restarts. */
 static void crash_in_load(struct node *n, uint64_t index)
 {
@@ -133,7 +133,7 @@ static void crash_in_load(struct node *n, uint64_t index)
     s->crashes_since = s->crashed_at == index ? s->crashes_since : w->now;
     s->crashes = s->crashed_at == index ? s->crashes + 1 : 1;
     s->crashed_at = index;
-    unsigned most = 2 + n->boot - 1 - s->strikes;
+    unsigned most = 2 * (n->boot - MIN(s->strikes, n->boot - 1));
     for (vtime at = w->election; at < w->now - s->crashes_since;
          at += MIN(at, LONGEST_PAUSE * w->election)) {
         most++;
@@ -194,8 +194,11 @@ static bool may_be_unwarned(struct node *n)
 {
     const struct world *w = n->w;
     const struct setup *s = &w->schedule->setup;
-    return w->now <= w->shared.first_end + w->election + cost_on(n, 2 * s->apply_us * US) &&
-           n->sharing.strikes <= 2 && excused(n->w, EXCUSE_ENDS_UNWARNED);
+    const bool is_early =
+        w->now <= w->shared.first_end + w->election + cost_on(n, 2 * s->apply_us * US);
+    /* Without fault messages each member learns by itself, and its replay may first fail at an earlier entry. */
+    const unsigned most = s->no_notice ? 3 : is_early ? 2 : 0;
+    return n->sharing.strikes <= most && excused(n->w, EXCUSE_ENDS_UNWARNED);
 }
 
 /* The first finding that shows the faulty write is enough for all members. */
