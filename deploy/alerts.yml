@@ -106,10 +106,10 @@ groups:
           summary: "{{ $labels.instance }} has found damage on its disk: {{ $labels.kind }}"
 
       - alert: RaftguardFrequentElections
-        expr: increase(raftguard_leader_changes_total[15m]) > 5
+        expr: increase(raftguard_unplanned_leader_changes_total[15m]) > 5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps seeing new leaders"
+          summary: "{{ $labels.instance }} keeps losing its leader without a planned handover"
 
       - alert: RaftguardMemberDown
         expr: raftguard_member_up == 0 and on (job, instance) raftguard_role{role="leader"} == 1
@@ -131,6 +131,27 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} commits slowly"
+
+      - alert: RaftguardSlowDisk
+        expr: histogram_quantile(0.99, rate(raftguard_sync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} writes its log slowly"
+
+      - alert: RaftguardRequestsFail
+        expr: sum without (outcome) (rate(raftguard_requests_total{outcome!~"ok|stopping"}[5m])) > 0.05 * sum without (outcome) (rate(raftguard_requests_total[5m]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails over 5 % of its requests of the kind {{ $labels.kind }}"
+
+      - alert: RaftguardDescriptorsRunOut
+        expr: raftguard_open_descriptors > 0.7 * raftguard_max_descriptors
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse clients for want of file descriptors"
 
       - alert: RaftguardSnapshotsFail
         expr: increase(raftguard_snapshots_total{outcome="failed"}[15m]) > 2

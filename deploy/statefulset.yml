@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Three nodes of rguard-kv, for Kubernetes 1.28 or newer (docs/operate/containers.md).
+# Three nodes of rguard-kv, for Kubernetes 1.30 or newer (docs/operate/containers.md).
 # For a program of rguard_main(), put in its name, and its own flags for the three marked ones.
 # No Kubernetes has run this file. A test runs its command and its probes in Linux namespaces.
 apiVersion: v1
@@ -99,14 +99,15 @@ spec:
             - --dir=/data/node
             - --founding=$(FOUNDING)
             - --peers=1=rguard-kv-1.rguard-kv:7101,2=rguard-kv-2.rguard-kv:7101,3=rguard-kv-3.rguard-kv:7101
-            - --bind=0.0.0.0:7101
+            # [::] takes IPv4 and IPv6. A kernel without IPv6 needs 0.0.0.0 in all three places.
+            - --bind=[::]:7101
             - --key-file=/secret/cluster.key
-            - --listen=0.0.0.0:7201
+            - --listen=[::]:7201
             - --announce=rguard-kv-$(ID).rguard-kv.$(NAMESPACE).svc:7201
             - --client-cert=/secret/tls.pem # own flag
             - --client-key=/secret/tls.key # own flag
             - --users=/secret/users # own flag
-            - --metrics=0.0.0.0:7301
+            - --metrics=[::]:7301
           ports:
             - {name: peers, containerPort: 7101}
             - {name: handover, containerPort: 7101, protocol: UDP}
@@ -128,6 +129,10 @@ spec:
             httpGet: {path: /ready, port: metrics}
             periodSeconds: 2
             failureThreshold: 2
+          # Services and load balancers take a moment to learn that the pod is going. It serves meanwhile.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
           resources:
             requests: {cpu: 500m, memory: 1Gi}
           securityContext:

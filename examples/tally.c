@@ -111,7 +111,8 @@ static int serve(void *user, rguard_service *svc, int listener)
     service = svc;
     for (int fd; (fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC)) >= 0 || errno != EINVAL;) {
         pthread_t thread;
-        if (fd >= 0 && pthread_create(&thread, NULL, talk, (void *)(intptr_t)fd) == 0) {
+        if (rguard_client_fits(fd) &&
+            pthread_create(&thread, NULL, talk, (void *)(intptr_t)fd) == 0) {
             pthread_detach(thread);
             continue;
         }

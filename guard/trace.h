@@ -62,7 +62,9 @@
     /* The snapshot that a failpoint has asked for is stored; or a = minus its error. */        \
     X(RGUARD_TRACE_SNAPSHOT, 19, "snapshot")                                                    \
     /* Index, a and b hold the next 24 bytes of the text on the options: see below. */          \
-    X(RGUARD_TRACE_OPTIONS, 20, "options")
+    X(RGUARD_TRACE_OPTIONS, 20, "options")                                                      \
+    /* The load of the snapshot at the index has begun (a = 1) or ended (a = 0). */             \
+    X(RGUARD_TRACE_LOAD, 21, "load")
 
 enum rguard_trace_event {
 #define RGUARD_TRACE_ENUM(name, value, text) name = value,

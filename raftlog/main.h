@@ -139,6 +139,12 @@ static inline int rguard_main(const struct rguard_program *program, int argc, ch
  * Thread:  any, once the flags are parsed. */
 RGUARD_API const char *rguard_flag_value(const char *name);
 
+/* Tells whether the client that has just been accepted as @fd leaves the node the descriptors that its log,
+ * its peers, the probes and the tools need. If not, close @fd. The log says so once a minute.
+ *
+ * Thread:  any. */
+RGUARD_API bool rguard_client_fits(int fd);
+
 /* ---- the parts, for a main() of the program's own -------------------------------------------- */
 
 /* Sets all of @options, whose size must be set, from the flags in @argv, with @program's defaults,

@@ -1166,7 +1166,8 @@ struct rguard_member
     /* True if the member is recovering lost entries (RGUARD_STANDING_LEARNER). */
     bool learns;
     /* The member has not acknowledged this many committed entries. Only the leader knows; elsewhere
-     * it is 0. For a member that has been down since the election, only the later entries count. */
+     * it is 0. For a member that went down before the election, it counts from when this node last heard that
+     * member, or from the election if this process never has. */
     uint64_t lag;
 };
 

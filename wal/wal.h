@@ -517,6 +517,8 @@ struct rguard_wal_stats
      * passed. */
     int32_t segment_error;
     uint32_t reserved;
+    /* The batches have taken this many ns in all, from their submission until they were durable. */
+    uint64_t write_ns;
 };
 
 /* Fills in @stats with the statistics of the log, as far as its size goes. Returns 0. */

@@ -95,9 +95,10 @@ int serve(void *, rguard_service *svc, int listener)
     service = svc;
     for (int fd;
          (fd = accept4(listener, nullptr, nullptr, SOCK_CLOEXEC)) >= 0 || errno != EINVAL;) {
-        if (fd >= 0) {
+        if (rguard_client_fits(fd)) {
             start_thread(fd);
         } else {
+            close(fd);
             usleep(10000); /* Descriptors or memory have run out for now. */
         }
     }

@@ -9,6 +9,7 @@
 #include <fcntl.h>
 #include <netdb.h>
 #include <poll.h>
+#include <raftguard/main.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/queue.h>
@@ -226,7 +227,10 @@ static void on_client(uv_stream_t *server, int status)
     LIST_INSERT_HEAD(&clients, c, link);
     uv_tcp_init(server->loop, &c->tcp);
     c->tcp.data = c;
-    if (uv_accept(server, (uv_stream_t *)&c->tcp) != 0 || uv_tcp_nodelay(&c->tcp, 1) != 0 ||
+    uv_os_fd_t fd;
+    if (uv_accept(server, (uv_stream_t *)&c->tcp) != 0 ||
+        uv_fileno((uv_handle_t *)&c->tcp, &fd) != 0 || !rguard_client_fits(fd) ||
+        uv_tcp_nodelay(&c->tcp, 1) != 0 ||
         uv_read_start((uv_stream_t *)&c->tcp, on_room, on_bytes) != 0) {
         disconnect(c);
     }

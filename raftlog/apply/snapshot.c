@@ -16,6 +16,8 @@
 #include "raftlog/apply/arenas.h"
 #include "raftlog/watchdog/watchdog.h"
 
+#include <raftguard/trace.h>
+
 #include <errno.h>
 #include <pthread.h>
 #include <signal.h>
@@ -348,6 +350,7 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
         return rv;
     }
     ap->loading.what = what;
+    rguard_trace(RGUARD_TRACE_LOAD, 0, index, 1, 0);
     __atomic_store_n(&ap->guard.entry.snapshot, ap->loading.keeps ? 0 : index, __ATOMIC_RELEASE);
     if (!rguard__lacks_state(ap->node)) {
         const bool stays_intact =
@@ -490,6 +493,7 @@ int rguard__loading_end(struct rguard_apply *ap)
     }
     __atomic_store_n(&ap->guard.entry.snapshot, 0, __ATOMIC_RELEASE);
     ap->guard.entry.sender = 0;
+    rguard_trace(RGUARD_TRACE_LOAD, 0, index, 0, 0);
     return rv;
 }
 

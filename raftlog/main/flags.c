@@ -324,6 +324,19 @@ static int print_help(const struct rguard_program *p)
     return fputs(usage_end, stdout) < 0 || fflush(stdout) != 0 ? EXIT_FAILURE : 0;
 }
 
+/* A replay opens no port. The addresses that are missing get values that are only there to be checked. */
+static void do_without_network(struct rguard_replica_options *o)
+{
+    struct known *listen = find("listen"), *metrics = find("metrics");
+    o->id = o->id != 0 ? o->id : 1;
+    if (o->n_peers == 0 && o->address == NULL) {
+        peers[o->n_peers++] = (struct rguard_peer){o->id, "127.0.0.1:1"};
+        o->peers = peers;
+    }
+    listen->given = listen->shared != NULL && listen->given == NULL ? "127.0.0.1:2" : listen->given;
+    metrics->given = metrics->shared != NULL ? NULL : metrics->given;
+}
+
 /* Checks that the flags fit together, and fills in what follows from them. Returns -1 or the exit
  * status. */
 static int complete(struct rguard_replica_options *o)
@@ -445,6 +458,9 @@ static int take_all(const struct rguard_program *p, const struct option *list, i
     }
     if (optind < argc) {
         return log_complain(EXIT_USAGE, argv[optind], "unexpected argument");
+    }
+    if (rguard__process_replays()) {
+        do_without_network(o);
     }
     return complete(o);
 }

@@ -2,12 +2,12 @@
 # The library of main.h. It is an archive beside the core, because it needs libmicrohttpd.
 
 # rguard-kv has these parts too.
-MAIN_PARTS := $(addprefix raftlog/main/,flags.c process.c event_file.c systemd.c liveness.c port.c pages.c \
-    address.c log_lines.c)
+MAIN_PARTS := $(addprefix raftlog/main/,flags.c process.c descriptors.c event_file.c systemd.c liveness.c \
+    port.c pages.c address.c log_lines.c)
 # The archive has its own copy of the parser of words, which the shared library does not export.
 MAIN_BODY  := $(MAIN_PARTS) $(addprefix raftlog/main/,run.c signals.c) guard/support/words.c
 MAIN_SRC   := $(MAIN_BODY) raftlog/main/entry.c
-MAIN_NAMES := rguard_main_run rguard_flag_value rguard_flags_parse rguard_port_* rguard_signals_*
+MAIN_NAMES := rguard_main_run rguard_flag_value rguard_flags_parse rguard_client_fits rguard_port_* rguard_signals_*
 
 # $(call merge,NAMES) is the command that links the target's objects into one, in which all other names are private,
 # since a program may have the same.

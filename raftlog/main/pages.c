@@ -18,7 +18,7 @@ enum { OK = 200, NOT_FOUND = 404, FAILED = 500, UNAVAILABLE = 503 };
 /* The program's metrics get the first number of bytes, which doubles as needed, up to the second. */
 #define OWN_BYTES      ((size_t)16 << 10)
 #define MOST_OWN_BYTES ((size_t)16 << 20)
-#define LIBRARY_BYTES  ((size_t)32 << 10)
+#define LIBRARY_BYTES  ((size_t)48 << 10)
 /* The other voters have this long to say that they are ready. */
 #define VOTERS_MS 500u
 /* A request waits this long for a node that starts, so that a short start shows in no page. */
@@ -92,12 +92,16 @@ static int read_nothing(void *unused)
     return 0;
 }
 
-/* Writes the program's metrics, and returns their length. Its callback may read the state, so it is left
- * out while that may not be read, as during a load. */
+bool rguard__metrics_may_run(rguard_replica *rep)
+{
+    return rguard_replica_read(rep, read_nothing, NULL) == 0;
+}
+
+/* Writes the program's metrics, and returns their length. */
 static size_t write_own_metrics(rguard_replica *rep)
 {
     size_t len;
-    if (batch.metrics == NULL || rguard_replica_read(rep, read_nothing, NULL) != 0) {
+    if (batch.metrics == NULL || !rguard__metrics_may_run(rep)) {
         return 0;
     }
     do {

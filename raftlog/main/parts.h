@@ -40,8 +40,8 @@ int rguard__flags_parse(const struct rguard_program *program, bool listens, int 
  * lets the signals that end any other process end this one too. */
 void rguard__process_prepare(void);
 
-/* Raises the soft limit on descriptors, as far as the hard one allows. */
-void rguard__process_descriptors(void);
+/* Tells whether the process is to replay a bundle, for which it opens no port. */
+bool rguard__process_replays(void);
 
 /* Arms the failpoints of the environment. Returns -1, or the exit status after it has said why. */
 int rguard__process_failpoints(void);
@@ -55,6 +55,14 @@ int rguard__process_directory(const char *dir);
 
 /* Runs `PROGRAM keygen FILE`, whose @argv begins at "keygen", and returns the exit status. */
 int rguard__process_keygen(int argc, char **argv);
+
+/* ---- descriptors.c: clients leave some to the node ------------------------------------------- */
+
+/* Raises the soft limit on descriptors, as far as the hard one allows. */
+void rguard__descriptors_raise(void);
+
+/* Works as rguard_client_fits(), with a @reserve of the caller's choice. */
+bool rguard__descriptors_leave(int fd, unsigned reserve);
 
 /* ---- event_file.c: JSON lines in a file ---------------------------------------------------------- */
 
@@ -94,6 +102,14 @@ enum rguard__course { RGUARD__RUNS, RGUARD__STARTS, RGUARD__DRAINS };
 
 /* Tells the HTTP pages whether the node starts, runs or drains. Call it on the thread that serves them. */
 void rguard__pages_follow(enum rguard__course course);
+
+/* Tells whether the program's metrics() may be called. It may read the state, and so never runs during a load. */
+bool rguard__metrics_may_run(rguard_replica *rep);
+
+/* ---- signals.c ------------------------------------------------------------------------------- */
+
+/* Keeps a SIGHUP that comes during the start for rguard_signals_open(), which then passes it on. */
+void rguard__signals_starting(void);
 
 /* ---- systemd.c: nothing happens without NOTIFY_SOCKET ---------------------------------------- */
 

@@ -10,14 +10,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/param.h>
-#include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #define TRACE_RECORDS (1u << 18)
-/* The limit is raised no further, because some programs close every descriptor up to it. */
-#define MOST_DESCRIPTORS ((rlim_t)65536)
 
 /* Fills any standard stream that was closed at the start. Otherwise a data file could get its
  * descriptor, and whatever is printed would go into that file. */
@@ -53,13 +49,10 @@ void rguard__process_prepare(void)
     }
 }
 
-void rguard__process_descriptors(void)
+bool rguard__process_replays(void)
 {
-    struct rlimit limit;
-    if (getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < MOST_DESCRIPTORS) {
-        limit.rlim_cur = MIN(limit.rlim_max, MOST_DESCRIPTORS);
-        (void)setrlimit(RLIMIT_NOFILE, &limit);
-    }
+    const char *bundle = secure_getenv("RGUARD_REPLAY");
+    return bundle != NULL && bundle[0] != '\0';
 }
 
 int rguard__process_failpoints(void)

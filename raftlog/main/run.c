@@ -284,9 +284,10 @@ static int start(const struct rguard_replica_options *o)
 /* Takes what the flags name, and lets the program change @o. Returns -1 or the exit status. */
 static int configure(struct rguard_replica_options *o)
 {
-    const char *wrong = node.program.serve != NULL && shared("listen") != NULL
-                            ? bind_listener(shared("listen"))
-                            : NULL;
+    const char *wrong =
+        node.program.serve != NULL && shared("listen") != NULL && !rguard__process_replays()
+            ? bind_listener(shared("listen"))
+            : NULL;
     if (wrong != NULL) {
         return fail("listen", wrong);
     }
@@ -304,7 +305,7 @@ static int configure(struct rguard_replica_options *o)
         return log_complain(EXIT_FAILURE, "configure()", rguard_strerror(rc));
     }
     if (rguard__defaults_have(o->defaults, RGUARD_RAISES_DESCRIPTORS)) {
-        rguard__process_descriptors();
+        rguard__descriptors_raise();
     }
     if (o->engine != NULL) {
         node.user = o->engine->user;
@@ -355,7 +356,7 @@ int rguard__main(const struct rguard_program *program, rguard_call_cb last_check
     if (code >= 0) {
         return code;
     }
-    signal(SIGHUP, SIG_IGN);  /* The handler is installed once the keys have been read. */
+    rguard__signals_starting();
     signal(SIGXFSZ, SIG_IGN); /* Standard error may be a file at its size limit. */
     if ((code = rguard__process_failpoints()) < 0 && (code = rguard__process_trace()) < 0 &&
         (code = configure(&o)) < 0) {

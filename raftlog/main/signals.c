@@ -33,8 +33,8 @@ static struct
 static void post(int signum)
 {
     signals.handlers++;
+    signals.pending |= 1u << signum;
     if (signals.state == OPEN) {
-        signals.pending |= 1u << signum;
         (void)uv_async_send(&signals.wake);
     }
     signals.handlers--;
@@ -89,6 +89,11 @@ static void on_wake(uv_async_t *wake)
     }
 }
 
+void rguard__signals_starting(void)
+{
+    sigaction(SIGHUP, &(struct sigaction){.sa_handler = on_signal, .sa_flags = SA_RESTART}, NULL);
+}
+
 int rguard_signals_open(uv_loop_t *loop, rguard_service *svc, void (*cb)(void *user, int signum),
                         void *user)
 {
@@ -107,6 +112,9 @@ int rguard_signals_open(uv_loop_t *loop, rguard_service *svc, void (*cb)(void *u
     sigaction(SIGTERM, &action, NULL);
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGHUP, &action, NULL);
+    if (signals.pending != 0) {
+        (void)uv_async_send(&signals.wake);
+    }
     rguard__systemd_ready(loop, svc);
     return 0;
 }

@@ -358,6 +358,20 @@ static void give_up(struct connection *conn)
     rguard__connection_end(conn);
 }
 
+/* Some distributions map a machine's own name to a loopback address. */
+static void say_if_hidden(const struct connection *conn)
+{
+    struct transport *c = conn->c;
+    if (c->loopback[0] != '\0' && !c->hides && !rguard__all_loopback(&conn->endpoints)) {
+        c->hides = true;
+        rguard__transport_say(
+            c, RGUARD_LOG_ERROR,
+            "this node listens on the loopback address %s, where %s, on another machine, "
+            "cannot reach it: correct what %s resolves to, or set bind",
+            c->loopback, conn->address, c->cfg.address);
+    }
+}
+
 static void try_next(struct connection *conn)
 {
     if (conn->tried == conn->endpoints.n) {
@@ -365,6 +379,7 @@ static void try_next(struct connection *conn)
         return;
     }
     RGUARD_ASSERT(conn->tried < conn->endpoints.n && conn->state != CONN_ENDED);
+    say_if_hidden(conn);
     conn->state = CONN_CONNECTING;
     conn->dial_error = UV_ETIMEDOUT;
     rguard__connection_deadline(conn, CONNECT_MS);

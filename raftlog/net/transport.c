@@ -190,6 +190,11 @@ static unsigned transport_round_trip_ms(struct rguard_channel *base)
     return most;
 }
 
+static const char *transport_hidden_at(struct rguard_channel *base)
+{
+    return transport_of(base)->hides ? transport_of(base)->loopback : NULL;
+}
+
 static uint64_t transport_bad_frames(struct rguard_channel *base)
 {
     return transport_of(base)->bad_frames;
@@ -395,6 +400,7 @@ static const struct rguard_channel_ops ops = {
     .announced = transport_announced,
     .connected = transport_connected,
     .round_trip_ms = transport_round_trip_ms,
+    .hidden_at = transport_hidden_at,
     .probe = rguard__transport_probe,
     .health = rguard__transport_health,
     .time_ms = rguard__transport_time_ms,
@@ -433,7 +439,46 @@ static int refuse_address(const char *address, int rv, char *errmsg, size_t cap)
                         rv == RGUARD_EREFUSED ? NOT_LOOPBACK : NOT_AN_ADDRESS);
 }
 
-/* Finds the endpoint at which to listen. This is the only host name lookup that blocks the loop. */
+/* Returns the first of the endpoints @e that is of this machine, or else the last. */
+static union rguard_endpoint own_endpoint(const struct rguard_endpoints *e)
+{
+    unsigned i = 0;
+    while (i + 1 < e->n && !is_of_this_machine(&e->at[i])) {
+        i++;
+    }
+    return e->at[i];
+}
+
+static bool is_in_use(const union rguard_endpoint *e, int type)
+{
+    const int fd = socket(e->any.sa_family, type | SOCK_CLOEXEC, 0), reuses = type == SOCK_STREAM;
+    if (fd < 0) {
+        return false;
+    }
+    (void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &reuses, sizeof reuses);
+    const bool is = bind(fd, &e->any, sizeof *e) != 0 && errno == EADDRINUSE;
+    close(fd);
+    return is;
+}
+
+int rguard__channel_check_port(const char *address, char *errmsg, size_t cap)
+{
+    struct rguard_endpoints e;
+    if (rguard__address_parse(address, &e) != 0) {
+        return 0;
+    }
+    rguard__address_resolve(address, &e);
+    if (e.n == 0) {
+        return 0;
+    }
+    const union rguard_endpoint own = own_endpoint(&e);
+    return is_in_use(&own, SOCK_STREAM) || is_in_use(&own, SOCK_DGRAM)
+               ? rguard__fail(errmsg, cap, -EADDRINUSE, "raft address %s: %s", address,
+                              rguard_strerror(-EADDRINUSE))
+               : 0;
+}
+
+/* Finds the endpoint at which to listen. Only the opening looks names up in a way that blocks the loop. */
 static int find_self(struct transport *c, char *errmsg, size_t cap)
 {
     struct rguard_endpoints e;
@@ -452,11 +497,11 @@ static int find_self(struct transport *c, char *errmsg, size_t cap)
     if (!rguard__transport_allows(c, &e)) {
         return refuse_address(c->cfg.bind, RGUARD_EREFUSED, errmsg, cap);
     }
-    unsigned i = 0;
-    while (i + 1 < e.n && !is_of_this_machine(&e.at[i])) {
-        i++;
+    c->self = e.at[0] = own_endpoint(&e);
+    e.n = 1;
+    if (c->cfg.bind == c->cfg.address && rguard__all_loopback(&e)) {
+        (void)uv_ip_name(&c->self.any, c->loopback, sizeof c->loopback);
     }
-    c->self = e.at[i];
     return 0;
 }
 

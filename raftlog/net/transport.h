@@ -167,6 +167,10 @@ struct transport
     rguard_credentials *credentials; /* This keeps `tls` up to date with its files. */
     uv_loop_t *loop;
     union rguard_endpoint self;
+    /* This is @self as text, if that is a loopback address which the program has not asked for with bind. It
+     * @hides the node once a peer is known to be on another machine. */
+    char loopback[INET6_ADDRSTRLEN];
+    bool hides;
     uv_tcp_t listener;
     uv_udp_t udp;
     uv_poll_t poll;

@@ -144,6 +144,9 @@ struct rguard_channel_ops
     unsigned (*connected)(struct rguard_channel *c);
     /* Returns the round-trip time to the farthest connected peer, in ms. May be NULL. */
     unsigned (*round_trip_ms)(struct rguard_channel *c);
+    /* Returns the loopback address at which this node listens although a peer is on another machine, or NULL.
+     * May be NULL. */
+    const char *(*hidden_at)(struct rguard_channel *c);
     /* Notes that the present process of @peer answers probes, which the channel then sends by
      * itself. This operation and the next two are NULL in a channel that does not probe. */
     void (*probe)(struct rguard_channel *c, uint64_t peer);
@@ -239,6 +242,9 @@ struct uv_loop_s;
 
 /* Returns 0 if @path is a usable key file, and otherwise a negative error with a text in @errmsg. */
 int rguard__channel_check_key(const char *path, char *errmsg, size_t cap);
+/* Returns -EADDRINUSE, with a text in @errmsg, if another socket has the TCP or UDP port of @address. Any
+ * other trouble is left to the opening of the channel. */
+int rguard__channel_check_port(const char *address, char *errmsg, size_t cap);
 
 /* Opens a channel on a libuv loop: reads the keys, and binds the TCP and UDP ports. Returns 0 or a
  * negative error, which is RGUARD_EREFUSED for an address outside loopback without TLS. */

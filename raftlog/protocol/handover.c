@@ -225,6 +225,7 @@ static unsigned send_everywhere(struct rguard_peers *ps, bool is_willing)
     if (iov.iov_len == 0) {
         return 0;
     }
+    ps->handover.planned_term = is_willing ? g->page->term : ps->handover.planned_term;
     if (is_willing && g->n_hints < RGUARD_CHANNEL_MAX_PEERS) {
         rguard__put32(bytes + 12, g->n_hints + 1);
         rguard__put64(rguard__put64(bytes + iov.iov_len, WILLING), 0);
@@ -578,6 +579,7 @@ bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint
     if (genuine && n > 0 &&
         rguard__get64(bytes + MESSAGE_HEAD + (size_t)(n - 1) * HINT_BYTES) == WILLING) {
         ps->handover.willing_leader = leader;
+        ps->handover.planned_term = MAX(ps->handover.planned_term, term);
     }
     return genuine && (len == whole || take_warning(ps, leader, bytes, len)) &&
            !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&

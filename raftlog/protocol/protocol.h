@@ -175,6 +175,8 @@ struct rguard_handover_state
     /* The member with this id has handed over without having failed. It is 0 once the replica has taken
      * note of that. */
     uint64_t willing_leader;
+    /* The leader of this term, which may be this node, was the last to hand over in that way; or it is 0. */
+    uint64_t planned_term;
     /* These count, for the metrics, the handover messages that were sent, accepted and ignored, and
      * the elections that they started. */
     uint64_t notices_sent, notices_received, notices_ignored, elections;

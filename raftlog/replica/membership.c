@@ -422,9 +422,12 @@ struct rguard_member rguard__member(rguard_replica *rep, const struct raft_serve
             m.alive = c->boot.status == RGUARD_PEER_SAME_CLUSTER && c->answered_ms != 0 &&
                       rguard__now(node) - c->answered_ms < node->opt.election_ms;
         }
-        /* Of an absent member that has never answered this leader, it is only known that it lacks
-         * the entries of this term. */
-        const uint64_t earlier = MAX(rep->libraft.barrier_index, 1) - 1;
+        /* An absent member that has never answered this leader lacks the entries of this term, and those that
+         * were committed since this node lost its connection. */
+        const struct rguard_peer_state *was = rguard__peer_find(&rep->peers, s->id);
+        const uint64_t heard =
+            was != NULL && was->commit_when_heard != 0 ? was->commit_when_heard : UINT64_MAX;
+        const uint64_t earlier = MIN(MAX(rep->libraft.barrier_index, 1) - 1, heard);
         const uint64_t has = p.has == 0 && !m.alive ? earlier : p.has;
         m.lag = has < rguard__committed(rep->raft) ? rguard__committed(rep->raft) - has : 0;
     }

@@ -17,10 +17,12 @@
 #include <errno.h>
 #include <limits.h>
 #include <signal.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
 #include <sys/random.h>
+#include <unistd.h>
 
 static int prepare(rguard_replica *rep, const struct rguard_replica_options *given, char *errmsg,
                    size_t cap);
@@ -164,6 +166,18 @@ static bool is_real(const struct rguard_seams *seams)
     return seams->open_disk == rguard__real_disk && seams->die == NULL;
 }
 
+/* A start that fails for its port must not claim a new directory for this id. One that is claimed already is
+ * opened first, because its lock says more about a node that runs twice. */
+static int check_port(const struct rguard_replica_options *o, char *errmsg, size_t cap)
+{
+    char meta[PATH_MAX];
+    const char *address = o->bind != NULL ? o->bind : o->address;
+    snprintf(meta, sizeof meta, "%s/" RGUARD_FILE_META, o->dir);
+    return address == NULL || eaccess(meta, F_OK) == 0
+               ? 0
+               : rguard__channel_check_port(address, errmsg, cap);
+}
+
 /* Does the part of opening that replica_free() alone can undo. */
 static int prepare(rguard_replica *rep, const struct rguard_replica_options *given, char *errmsg,
                    size_t cap)
@@ -180,6 +194,9 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
     /* A start that fails for its key must not claim an empty directory for this id. */
     if (rv == 0 && rep->node.seams.open_channel == real_channel && rep->node.opt.key_file != NULL) {
         rv = rguard__channel_check_key(rep->node.opt.key_file, errmsg, cap);
+    }
+    if (rv == 0 && rep->node.seams.open_channel == real_channel) {
+        rv = check_port(&rep->node.opt, errmsg, cap);
     }
     if (rv != 0) {
         return rv;

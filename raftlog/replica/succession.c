@@ -68,6 +68,10 @@ void rguard__succession_tick(rguard_replica *rep)
     rep->peers.fitness.backlog_bits = rguard__backlog_bits(&rep->catch_up.cost);
     rguard__early_election_tick(&rep->peers);
     rguard__hearing_tick(&rep->peers);
+    FOR_EACH_PEER (c, &rep->peers) {
+        c->commit_when_heard =
+            rguard__peer_is_present(&rep->peers, c) ? committed(rep) : c->commit_when_heard;
+    }
     rguard__handover_rank(&rep->peers);
     rguard__filling_tick(rep);
     struct rguard_succession *s = &rep->succession;

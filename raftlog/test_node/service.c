@@ -11,7 +11,11 @@
 #include "raftlog/main/log_lines.h"
 #include "raftlog/main/parts.h"
 
+#define SCRAPE_MS    100u
+#define SCRAPE_BYTES (16u << 10)
+
 static struct rguard_program author;
+static uv_timer_t scraper;
 static struct rguard_test_node node = {.size = sizeof node};
 static void (*plant_in_program)(const char *bug);
 /* These are the options as the service gets them. */
@@ -47,6 +51,21 @@ static int configure(void *user, struct rguard_replica_options *o)
     return 0;
 }
 
+/* Calls the program's metrics() whenever the HTTP port may, so that the tools meet its bugs too. */
+static int scrape(void *user, rguard_replica *rep)
+{
+    static char text[SCRAPE_BYTES];
+    if (rguard__metrics_may_run(rep)) {
+        (void)author.metrics(user, text, sizeof text);
+    }
+    return 0;
+}
+
+static void on_scrape(uv_timer_t *timer)
+{
+    (void)rguard_service_call_async(timer->data, scrape, NULL, options->engine->user);
+}
+
 static int serve(void *user, rguard_service *svc, int listener)
 {
     static uv_loop_t own_loop;
@@ -63,6 +82,11 @@ static int serve(void *user, rguard_service *svc, int listener)
     (void)user;
     int rc = loop == &own_loop ? uv_loop_init(loop) : 0;
     rc = rc == 0 ? rguard__test_listen(&front) : rc;
+    if (rc == 0 && author.metrics != NULL) {
+        (void)uv_timer_init(loop, &scraper);
+        scraper.data = svc;
+        (void)uv_timer_start(&scraper, on_scrape, SCRAPE_MS, SCRAPE_MS);
+    }
     if (rc == 0 && loop == &own_loop) {
         (void)uv_run(loop, UV_RUN_DEFAULT);
     }
@@ -74,6 +98,9 @@ static void stop(void *user)
     (void)user;
     if (options->loop != NULL) {
         rguard__test_leave_loop();
+    }
+    if (options->loop != NULL && scraper.loop != NULL) {
+        uv_close((uv_handle_t *)&scraper, NULL);
     }
 }
 

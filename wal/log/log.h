@@ -171,6 +171,8 @@ struct rguard_wal
     /* The records from this index on and below this LSN have passed the inspection of the open. */
     uint64_t inspected_first, inspected_end;
 
+    uint64_t
+        submitted_ns; /* The batch in flight was given to the disk at this time, for the statistics. */
     struct rguard_wal_stats stats;
 
     /* While a failpoint injects a fault into the write in flight, the copy of the batch that it may

@@ -8,6 +8,7 @@
 
 #include "guard/support/output.h"
 #include "guard/violation/restart.h"
+#include "raftlog/replica/service/outcomes.h"
 #include "wal/disk/data_dir.h"
 
 #include <dirent.h>
@@ -16,13 +17,15 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 
 struct page
 {
     struct rguard_text text;
     char family[64]; /* This is the name of the metric family that is being written. */
-    bool omits_help;
+    /* A page that does not fit leaves out the help, and then the families that release 0.6 lacks. */
+    enum { WHOLE, WITHOUT_HELP, AS_IN_0_6 } form;
 };
 
 /* A row of the tables below is one sample. As is usual in Prometheus, the end of the name gives the
@@ -45,7 +48,7 @@ static void family(struct page *p, const char *name, const char *help)
     const char *type = fnmatch("*_total", p->family, 0) == 0              ? "counter"
                        : fnmatch("*_duration_seconds", p->family, 0) == 0 ? "histogram"
                                                                           : "gauge";
-    if (!p->omits_help) {
+    if (p->form == WHOLE) {
         rguard__text_add(&p->text, "# HELP raftguard_%s %s\n", p->family, help);
     }
     rguard__text_add(&p->text, "# TYPE raftguard_%s %s\n", p->family, type);
@@ -305,6 +308,56 @@ static void of_members(struct page *p, const struct rguard_report *r)
     }
 }
 
+/* Since Linux 6.2 the size of the folder is that number, which so needs neither time nor a descriptor. */
+static uint64_t open_descriptors(void)
+{
+    struct stat st;
+    if (stat("/proc/self/fd", &st) == 0 && st.st_size > 0) {
+        return (uint64_t)st.st_size;
+    }
+    uint64_t n = 0;
+    DIR *dir = opendir("/proc/self/fd");
+    if (dir == NULL) {
+        return UNKNOWN;
+    }
+    for (const struct dirent *e; (e = readdir(dir)) != NULL;) {
+        n += e->d_name[0] != '.';
+    }
+    closedir(dir);
+    return n - 1;
+}
+
+static void of_process(struct page *p, const struct rguard_report *r)
+{
+    struct rlimit limit;
+    const bool is_limited =
+        getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY;
+    const struct row rows[] = {
+        {"unplanned_leader_changes_total", r->monitor->unplanned_changes,
+         "Times this voter got a new leader without a planned handover."},
+        {"open_descriptors", open_descriptors(), "File descriptors that the process has open."},
+        {"max_descriptors", is_limited ? limit.rlim_cur : UNKNOWN, "Its limit on those."}};
+    table(p, rows, sizeof rows / sizeof rows[0]);
+    histogram(p, "sync_duration_seconds", &r->monitor->writes, "Of a durable write to the log.");
+}
+
+static void of_requests(struct page *p, const struct rguard_request_counts *counts)
+{
+    char labels[96];
+    family(p, "requests_total", "A service's requests, by what their callers were told.");
+    for (unsigned is_query = 0; is_query < 2; is_query++) {
+        for (enum rguard_request_outcome o = 0; o < RGUARD_REQUEST_OUTCOMES; o++) {
+            snprintf(labels, sizeof labels, "{kind=\"%s\",outcome=\"%s\"}",
+                     is_query ? "query" : "command", rguard__request_outcome_name(o));
+            sample(p, labels, counts->ended[is_query][o] + counts->unqueued[is_query][o]);
+        }
+    }
+    histogram(p, "command_duration_seconds", &counts->durations[0],
+              "From the submission of a command until its outcome.");
+    histogram(p, "query_duration_seconds", &counts->durations[1],
+              "From the submission of a query until its outcome.");
+}
+
 /* Writes all metrics, and returns the length that they need. */
 static size_t write_page(const struct rguard_report *r, struct page *p)
 {
@@ -324,6 +377,12 @@ static size_t write_page(const struct rguard_report *r, struct page *p)
               "From a proposal on this node to its commit.");
     histogram(p, "apply_duration_seconds", &r->monitor->latency.apply,
               "From a command's commit until all that were committed with it are applied.");
+    if (p->form != AS_IN_0_6) {
+        of_process(p, r);
+    }
+    if (p->form != AS_IN_0_6 && r->monitor->requests != NULL) {
+        of_requests(p, r->monitor->requests);
+    }
     if (r->has_credentials) {
         (void)rguard_credentials_metrics(&r->credentials, "raftguard_", text, sizeof text);
         rguard__text_add(&p->text, "%s", text);
@@ -348,6 +407,9 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
     if (len < cap || cap < EARLIER_PAGE_BYTES) {
         return (int)len;
     }
-    const size_t brief = write_page(&r, &(struct page){.text = {buf, cap, 0}, .omits_help = true});
+    size_t brief = write_page(&r, &(struct page){.text = {buf, cap, 0}, .form = WITHOUT_HELP});
+    if (brief >= cap) {
+        brief = write_page(&r, &(struct page){.text = {buf, cap, 0}, .form = AS_IN_0_6});
+    }
     return (int)(brief < cap ? brief : len);
 }

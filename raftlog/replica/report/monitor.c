@@ -82,10 +82,17 @@ uint64_t rguard__system_ms(void)
     return rguard__clock_ns(CLOCK_MONOTONIC) / 1000000;
 }
 
-static void watch_disk(struct rguard_symptoms *s, const rguard_wal *wal)
+static void watch_disk(struct rguard_monitor *m, const rguard_wal *wal)
 {
+    struct rguard_symptoms *s = &m->symptoms;
     struct rguard_wal_stats stats = {.size = sizeof stats};
     (void)rguard_wal_stats(wal, &stats);
+    /* A log that was opened anew counts from 0 again. */
+    if (stats.batches > s->batches && stats.write_ns >= m->write_ns) {
+        const uint64_t writes = stats.batches - s->batches;
+        rguard__observe(&m->writes, 0, (stats.write_ns - m->write_ns) / writes, writes);
+    }
+    m->write_ns = stats.batches != s->batches ? stats.write_ns : m->write_ns;
     if (s->writing_ms != 0 && stats.batches != s->batches) {
         s->write_ms = rguard__system_ms() - s->writing_ms;
         s->slow_writes = s->write_ms >= SLOW_WRITE_MS ? s->slow_writes + 1 : 0;
@@ -106,7 +113,7 @@ static void watch_symptoms(rguard_replica *rep)
     if (rguard__is_closing(node) || node->wal == NULL) {
         return;
     }
-    watch_disk(s, node->wal);
+    watch_disk(&rep->monitor, node->wal);
     const uint64_t bad_frames = node->net->bad_frames(node->channel);
     if (bad_frames != s->bad_frames) {
         s->bad_frames = bad_frames;
@@ -214,11 +221,21 @@ static void watch_election(rguard_replica *rep)
     tell(rep, "election", "cause", rguard__cause_name(cause));
 }
 
+/* Only voters get handover messages, so no other member can tell. */
+static bool is_unplanned(const rguard_replica *rep)
+{
+    const uint64_t planned = rep->peers.handover.planned_term;
+    const bool is_planned = planned != 0 && planned + 1 == rep->monitor.term;
+    return rep->monitor.leader_changes > 0 && !is_planned &&
+           rguard__conf_votes(rguard__members(rep->raft), rep->node.opt.id);
+}
+
 static void watch_leader(rguard_replica *rep)
 {
     struct rguard_monitor *m = &rep->monitor;
     uint64_t leader = rguard__leads(rep->raft) ? rep->node.opt.id : rguard__followed(rep->raft);
     if (changed(&m->leader, leader)) {
+        m->unplanned_changes += leader != 0 && is_unplanned(rep);
         m->leader_changes += leader != 0;
         rguard__event(&rep->node, "leader", "\"leader\":%" PRIu64 ",\"term\":%" PRIu64, leader,
                       m->term);
@@ -340,7 +357,7 @@ const uint64_t rguard__bucket_us[RGUARD_BUCKETS] = {
     10,    25,    50,     100,    250,    500,     1000,    2500,    5000,    10000,
     25000, 50000, 100000, 250000, 500000, 1000000, 2500000, 5000000, 10000000};
 
-static void observe(struct rguard_histogram *h, uint64_t from_ns, uint64_t to_ns, uint64_t times)
+void rguard__observe(struct rguard_histogram *h, uint64_t from_ns, uint64_t to_ns, uint64_t times)
 {
     uint64_t ns = to_ns > from_ns ? to_ns - from_ns : 0;
     unsigned i = 0;
@@ -368,13 +385,13 @@ void rguard__latency_applying(struct rguard_latency *l)
 
 void rguard__latency_acknowledged(struct rguard_latency *l, uint64_t proposed_ns)
 {
-    observe(&l->commit, proposed_ns, l->committed_ns, 1);
+    rguard__observe(&l->commit, proposed_ns, l->committed_ns, 1);
 }
 
 void rguard__latency_record(struct rguard_latency *l)
 {
     if (l->commands > 0) {
-        observe(&l->apply, l->committed_ns, rguard__clock_ns(CLOCK_MONOTONIC), l->commands);
+        rguard__observe(&l->apply, l->committed_ns, rguard__clock_ns(CLOCK_MONOTONIC), l->commands);
     }
     l->proposals = l->commands = 0;
 }

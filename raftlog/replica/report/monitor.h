@@ -58,6 +58,13 @@ enum rguard_outcome { RGUARD_TAKEN, RGUARD_INSTALLED, RGUARD_NOT_STORED, RGUARD_
 struct rguard_monitor
 {
     uint64_t elections[RGUARD_CAUSES], snapshots[RGUARD_OUTCOMES], leader_changes;
+    /* So many of those changes have followed no planned handover, and were not the first of this process. */
+    uint64_t unplanned_changes;
+    /* A service counts its requests here. This is NULL for any other replica. */
+    const struct rguard_request_counts *requests;
+    /* The log's writes have taken these times, and @write_ns in all. */
+    struct rguard_histogram writes;
+    uint64_t write_ns;
 
     /* The last request of rguard-member for a snapshot had this number, and has this result. */
     struct rguard_snapshot_order
@@ -108,6 +115,8 @@ uint64_t rguard__system_ms(void);
 /* Tells whether this replica is ready to serve, and its disk has space. */
 bool rguard__is_ready(rguard_replica *rep);
 
+/* Adds the time from @from_ns to @to_ns to the histogram @h, so many @times. */
+void rguard__observe(struct rguard_histogram *h, uint64_t from_ns, uint64_t to_ns, uint64_t times);
 /* Counts a proposal and returns its time, to be passed to rguard__latency_acknowledged(). */
 uint64_t rguard__latency_proposed(struct rguard_latency *l);
 /* Counts a command that is about to be applied. The first call since rguard__latency_record() reads

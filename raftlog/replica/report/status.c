@@ -351,6 +351,13 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     }
     of_symptoms(&r, out);
     of_damage_reports(rep, out);
+    const struct rguard_node *node = &rep->node;
+    const char *loopback =
+        node->net->hidden_at != NULL ? node->net->hidden_at(node->channel) : NULL;
+    if (loopback != NULL) {
+        NOTE("loopback", "it listens on %s, where members on other machines cannot reach it",
+             loopback);
+    }
     if (rguard__saves_unverified_files(&rep->apply)) {
         NOTE("unverified_files", "its engine saves files, and verifies none");
     }

@@ -87,6 +87,7 @@ int rguard__job_await(struct job *j)
                    : has_lost_loop                             ? RGUARD_ECANCELED
                                                                : -ETIMEDOUT;
     j->stage = ABANDONED;
+    j->status = rv;
     pthread_mutex_unlock(&j->mutex);
     return rv;
 }

@@ -31,7 +31,7 @@ struct job
     struct rguard_request request; /* This must be the first field. */
     rguard_service *svc;
     struct order order;
-    uint64_t deadline_ms;
+    uint64_t made_ns, deadline_ms;
     size_t room;        /* So many @bytes are allocated. */
     uint32_t bit;       /* A blocked caller sleeps with this bit. */
     atomic_uint owners; /* The last of the loop and a blocked caller frees the job. */
@@ -39,7 +39,7 @@ struct job
      * without such a caller belongs to the loop alone, and uses neither @mutex nor @owners. */
     pthread_mutex_t mutex;
     enum { QUEUED, TAKEN, ANSWERED, ABANDONED } stage;
-    int status;
+    int status; /* Once the job is ABANDONED, this is what its caller was told. */
     _Alignas(max_align_t) uint8_t bytes[];
 };
 

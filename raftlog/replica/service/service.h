@@ -3,11 +3,12 @@
  *
  *     threads.c   the public calls; requests pass from other threads to the loop's
  *     job.c       a request with its copy of the bytes, and the wait of a blocked caller
+ *     outcomes.c  what a caller was told, as the metrics name it
  *     submit.c    a request is tried until it has an outcome, on the member that was asked
  *     query.c     queries wait for a read barrier, and run
  *     forward.c   commands travel to the leader, which proposes them and confirms what it applied
  *
- * Only the first two know of threads, so the simulator runs the others. Every replica
+ * Only the first three know of threads, so the simulator runs the others. Every replica
  * takes forwarded commands, whether its program has a service or not. */
 #ifndef RGUARD_RAFTLOG_REPLICA_SERVICE_H
 #define RGUARD_RAFTLOG_REPLICA_SERVICE_H

@@ -4,6 +4,7 @@
 #define RGUARD_RAFTLOG_REPLICA_SERVICE_THREADS_H
 
 #include "raftlog/replica/service/job.h"
+#include "raftlog/replica/service/outcomes.h"
 
 #include <uv.h>
 
@@ -46,6 +47,10 @@ struct rguard_service
     uint32_t answered;   /* The callers with these bits are to be woken. */
     bool frees_itself;   /* True if the service was closed from the loop's thread. */
     struct job *running; /* The loop is in a callback of this job, or NULL. */
+
+    struct rguard_request_counts counts;
+    uint64_t
+        answered_ns; /* The jobs that are answered together share this reading of the clock; or it is 0. */
 
     _Atomic enum hold hold;
     _Atomic enum others others;

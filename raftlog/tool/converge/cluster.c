@@ -321,7 +321,8 @@ static int readiness(const struct cv_cluster *c, unsigned *leader, uint64_t *ter
 int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term)
 {
     char why[400] = "";
-    uint64_t deadline = cv_now() + (READY_MS + cv_extra_ms(c) + 5ull * c->election_ms) * 1000000u;
+    const unsigned long long limit_ms = READY_MS + cv_extra_ms(c) + 5ull * c->election_ms;
+    const uint64_t deadline = cv_now() + limit_ms * 1000000u;
     for (int rv = 0; rv != -EPROTO && cv_now() < deadline;) {
         if (cv_interrupted) {
             return CV_INTERRUPTED;
@@ -342,6 +343,10 @@ int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term)
         pause_ms(5);
     }
     fail("cluster", why);
+    if (cv_now() >= deadline) {
+        fprintf(stderr, "rguard-converge: the time limit for a start has passed: %llu ms\n",
+                limit_ms);
+    }
     return -1;
 }
 
@@ -361,6 +366,9 @@ void cv_cluster_trace(struct cv_cluster *c, struct cv_events *ev)
     for (unsigned i = 0; i < c->n; i++) {
         size_t k = ev[i].n;
         for (cv_ring_read(&c->nodes[i].ring, &ev[i]); k < ev[i].n; k++) {
+            if (ev[i].v[k].event == RGUARD_TRACE_LOAD || ev[i].v[k].event == RGUARD_TRACE_START) {
+                c->nodes[i].loads = ev[i].v[k].event == RGUARD_TRACE_LOAD && ev[i].v[k].a != 0;
+            }
             if (ev[i].v[k].event == RGUARD_TRACE_APPLIED) {
                 c->applied_index = MAX(c->applied_index, ev[i].v[k].index);
             }

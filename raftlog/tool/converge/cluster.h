@@ -27,6 +27,8 @@ struct cv_node
     char failpoints[80];
     /* The process had waited this many ns for a processor when that was last sampled. */
     uint64_t waited_ns;
+    /* True while its trace says that it loads a snapshot. */
+    bool loads;
     struct cv_ring ring;
 };
 

@@ -79,11 +79,11 @@ static bool is_hopeless(const struct cv_supervisor *s)
 
 static void watch(struct cv_supervisor *s, bool last)
 {
-    CV_AWAIT(s, has_recovered(s) || is_hopeless(s) || (s->missed && s->times.fault == 0),
-             cv_recovery_timeout_ms(s));
+    CV_AWAIT_NODES(s, has_recovered(s) || is_hopeless(s) || (s->missed && s->times.fault == 0),
+                   cv_recovery_timeout_ms(s));
     if (has_recovered(s)) {
-        CV_AWAIT(s, s->times.caught_up != 0 || is_hopeless(s),
-                 CATCH_UP_MS + cv_extra_ms(s->cluster));
+        CV_AWAIT_NODES(s, s->times.caught_up != 0 || is_hopeless(s),
+                       CATCH_UP_MS + cv_extra_ms(s->cluster));
     }
     if (has_recovered(s) && (s->t->guarded || !cv_keeps_crashing(s))) {
         cv_await_acks(s, WARM_ACKS);
@@ -234,6 +234,12 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
         collect(&s);
         c->node_options = before == NULL ? cv_node_options(&t->ev[0]) : c->node_options;
         judge(c, k);
+        if (t->guarded && s.passed_ms != 0 && k->run.judgement.verdict == CV_UNAVAILABLE) {
+            fprintf(
+                stderr,
+                "rguard-converge: %s: a time limit of %u ms has passed, besides %u ms of loads\n",
+                fault->name, s.passed_ms, s.passed_load_ms);
+        }
     }
     return s.error;
 }

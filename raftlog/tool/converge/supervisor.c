@@ -6,6 +6,7 @@
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
+#include <sys/param.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -14,9 +15,11 @@
 #define RECOVERY_MS 10000u
 /* A baseline may never recover, so the supervisor gives up on it sooner. */
 #define BASELINE_MS 5000u
-#define MEASURE_NS  5000000u
-#define SAMPLE_NS   10000000u
-#define IDLE_NS     1000000u
+/* One wait is extended by at most so many ms of loads. */
+#define MOST_LOAD_MS 600000u
+#define MEASURE_NS   5000000u
+#define SAMPLE_NS    10000000u
+#define IDLE_NS      1000000u
 
 uint64_t cv_in_ms(unsigned ms)
 {
@@ -89,6 +92,18 @@ static void sample_waits(struct cv_supervisor *s)
     }
 }
 
+static void time_loads(struct cv_supervisor *s)
+{
+    const struct cv_cluster *c = s->cluster;
+    const uint64_t now = cv_now();
+    bool loads = false;
+    for (const struct cv_node *node = c->nodes; node < c->nodes + c->n; node++) {
+        loads = loads || (node->pid != 0 && node->loads);
+    }
+    s->loading_ns += loads && s->stepped != 0 ? now - s->stepped : 0;
+    s->stepped = now;
+}
+
 bool cv_step(struct cv_supervisor *s, uint64_t deadline)
 {
     s->error = cv_interrupted ? CV_INTERRUPTED : s->error;
@@ -99,6 +114,7 @@ bool cv_step(struct cv_supervisor *s, uint64_t deadline)
     size_t n = cv_load_step(s->load, p);
     cv_reap(s);
     cv_cluster_trace(s->cluster, s->t->ev);
+    time_loads(s);
     measure(s);
     sample_waits(s);
     uint64_t now = cv_now(), due = cv_load_due(s->load);
@@ -110,11 +126,22 @@ bool cv_step(struct cv_supervisor *s, uint64_t deadline)
     return true;
 }
 
+bool cv_step_patiently(struct cv_supervisor *s, const struct cv_wait *w, unsigned ms)
+{
+    const uint64_t load_ms = MIN((s->loading_ns - w->loading_ns) / 1000000, MOST_LOAD_MS);
+    const bool goes_on = cv_step(s, w->began + (ms + load_ms) * 1000000);
+    if (!goes_on && s->error == 0 && s->passed_ms == 0) {
+        s->passed_ms = ms;
+        s->passed_load_ms = (unsigned)load_ms;
+    }
+    return goes_on;
+}
+
 bool cv_await_acks(struct cv_supervisor *s, unsigned n)
 {
     uint64_t goal = cv_load_acked(s->load) + n;
-    CV_AWAIT(s, cv_load_acked(s->load) >= goal,
-             cv_recovery_timeout_ms(s) + cv_pace_extra_ms(s->cluster->options, n));
+    CV_AWAIT_NODES(s, cv_load_acked(s->load) >= goal,
+                   cv_recovery_timeout_ms(s) + cv_pace_extra_ms(s->cluster->options, n));
     return cv_load_acked(s->load) >= goal;
 }
 

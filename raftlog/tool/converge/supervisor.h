@@ -39,6 +39,10 @@ struct cv_supervisor
     bool given_up;
     /* True if the script has waited in vain for the recovery. */
     bool timed_out;
+    /* Some node has been loading for so many ns, as of the time @stepped. */
+    uint64_t loading_ns, stepped;
+    /* This time limit has passed, after so many ms of loads; it is 0 if none has. */
+    unsigned passed_ms, passed_load_ms;
     /* True if the fault was not injected as intended. */
     bool missed;
     /* True if a node's attempts to save a snapshot have failed. */
@@ -56,6 +60,21 @@ void cv_reap(struct cv_supervisor *s);
 /* Runs the supervisor's loop until @condition holds, for at most @ms milliseconds. */
 #define CV_AWAIT(s, condition, ms)                                                    \
     for (uint64_t deadline_ = cv_in_ms(ms); !(condition) && cv_step(s, deadline_);) { \
+    }
+
+/* A wait for the nodes began at the time @began, when they had been loading for @loading_ns. */
+struct cv_wait
+{
+    uint64_t began, loading_ns;
+};
+
+/* Works as cv_step() for the wait @w, which may take @ms besides the time in which a node loads. */
+bool cv_step_patiently(struct cv_supervisor *s, const struct cv_wait *w, unsigned ms);
+
+/* Works as CV_AWAIT() for something that the nodes owe. It also waits while one of them loads. */
+#define CV_AWAIT_NODES(s, condition, ms)                           \
+    for (const struct cv_wait wait_ = {cv_now(), (s)->loading_ns}; \
+         !(condition) && cv_step_patiently(s, &wait_, ms);) {      \
     }
 
 /* Returns the time @ms milliseconds from now, as a deadline for cv_step(). */

@@ -153,6 +153,9 @@ static const struct
      "Look at that process with a debugger: snapshot() may wait for another thread's lock. If you "
      "kill it, the member tries again."},
     {"slow_snapshot", "The log grows meanwhile. If that process is in an endless loop, kill it."},
+    {"loopback",
+     "Its own name resolves to a loopback address. Correct its /etc/hosts, or give it --bind, and "
+     "restart it."},
     {"unverified_files",
      "A damaged file can reach every member. Have the engine verify the new files of each snapshot "
      "in digest_snapshot()."},

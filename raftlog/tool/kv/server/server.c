@@ -8,6 +8,7 @@
  * client's replies share one write. */
 
 #include "server.h"
+#include "raftlog/main/parts.h"
 
 #include "client.h"
 #include "raftlog/tool/kv/support/log.h"
@@ -15,7 +16,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/resource.h>
 
 #define MAX_CLIENTS 1024u
 #define LINGER_MS   500 /* At the end, the last replies have this long to leave. */
@@ -141,7 +141,9 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
     kv_active_expiry_start(s);
     kv_listings_init(s);
     s->handles = 7;
-    int rc = s->ctx.workspace != NULL ? start_listening(s) : UV_ENOMEM;
+    int rc = s->ctx.workspace == NULL    ? UV_ENOMEM
+             : rguard__process_replays() ? 0
+                                         : start_listening(s);
     if (rc == 0) {
         rc = uv_prepare_start(&s->turn, on_turn);
     }
@@ -254,14 +256,11 @@ static void on_turn(uv_prepare_t *turn)
 
 /* ---- new connections ------------------------------------------------------------------------- */
 
-/* Returns whether KEPT_FREE descriptors remain. A new descriptor has the lowest free number, so
- * that of @tcp says how many are in use. */
 static bool leaves_descriptors(const uv_tcp_t *tcp)
 {
-    struct rlimit limit;
     uv_os_fd_t fd;
-    return uv_fileno((const uv_handle_t *)tcp, &fd) != 0 || getrlimit(RLIMIT_NOFILE, &limit) != 0 ||
-           (rlim_t)fd + 1 + KEPT_FREE <= limit.rlim_cur;
+    return uv_fileno((const uv_handle_t *)tcp, &fd) != 0 ||
+           rguard__descriptors_leave(fd, KEPT_FREE);
 }
 
 static bool is_local(const struct client *c)
