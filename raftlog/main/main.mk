@@ -39,4 +39,4 @@ uninstall-main:
 
 MAIN_WRAP := -Xlinker --wrap=rguard_service_open -lmicrohttpd
 $(call program,main-program,tests/integration/main_program.c $(MAIN_SRC),$(MAIN_WRAP))
-$(B)/tests/integration/test_main: | $(B)/bin/main-program
+$(addprefix $(B)/tests/integration/test_,main main_monitor systemd): | $(B)/bin/main-program

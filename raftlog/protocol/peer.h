@@ -260,8 +260,9 @@ struct rguard_peer_state
     unsigned doublings;
     uint64_t handed_over_ms;
     bool may_yield;
-    /* This node knew this entry to be committed when it last had a connection from the peer; or it is 0. */
-    uint64_t commit_when_heard;
+    /* This node knew this entry to be committed when it lost its connection from the peer. It is UINT64_MAX
+     * while there is one, and 0 if it is not known. */
+    uint64_t commit_when_lost;
     /* The peer last replied to a membership query while this node was in this term. */
     uint64_t replied_term;
     /* This is 1 once this empty node has logged that the peer is alive but sends no handshake. */

@@ -426,7 +426,7 @@ struct rguard_member rguard__member(rguard_replica *rep, const struct raft_serve
          * were committed since this node lost its connection. */
         const struct rguard_peer_state *was = rguard__peer_find(&rep->peers, s->id);
         const uint64_t heard =
-            was != NULL && was->commit_when_heard != 0 ? was->commit_when_heard : UINT64_MAX;
+            was != NULL && was->commit_when_lost != 0 ? was->commit_when_lost : UINT64_MAX;
         const uint64_t earlier = MIN(MAX(rep->libraft.barrier_index, 1) - 1, heard);
         const uint64_t has = p.has == 0 && !m.alive ? earlier : p.has;
         m.lag = has < rguard__committed(rep->raft) ? rguard__committed(rep->raft) - has : 0;

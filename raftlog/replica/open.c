@@ -329,6 +329,9 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
         rguard__replica_finish_close(rep);
         return;
     }
+    if (!hurries && !rguard__lacks_state(&rep->node)) {
+        rguard__refusal_forget(rep);
+    }
     rguard__set_phase(&rep->node, RGUARD_PHASE_CLOSING);
     /* The caller may be inside a loop step, so a timer does the rest. */
     const bool waits =

@@ -37,6 +37,7 @@ static uint64_t committed(const rguard_replica *rep);
 static uint64_t patience_ticks(const rguard_replica *rep);
 static bool is_fit(const rguard_replica *rep);
 static void time_backlog(rguard_replica *rep);
+static void note_lost_peers(rguard_replica *rep);
 static void forgive_willing_leader(rguard_replica *rep);
 static void give_way_if_replaying(rguard_replica *rep);
 static void give_way_to_better(rguard_replica *rep);
@@ -68,10 +69,7 @@ void rguard__succession_tick(rguard_replica *rep)
     rep->peers.fitness.backlog_bits = rguard__backlog_bits(&rep->catch_up.cost);
     rguard__early_election_tick(&rep->peers);
     rguard__hearing_tick(&rep->peers);
-    FOR_EACH_PEER (c, &rep->peers) {
-        c->commit_when_heard =
-            rguard__peer_is_present(&rep->peers, c) ? committed(rep) : c->commit_when_heard;
-    }
+    note_lost_peers(rep);
     rguard__handover_rank(&rep->peers);
     rguard__filling_tick(rep);
     struct rguard_succession *s = &rep->succession;
@@ -134,6 +132,18 @@ static void time_backlog(rguard_replica *rep)
         s->due_ticks = 0;
     } else if (++s->due_ticks > patience_ticks(rep)) {
         f->keeps_up = false;
+    }
+}
+
+/* If this node is elected later, it can tell from this how far an absent member lags. */
+static void note_lost_peers(rguard_replica *rep)
+{
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (rguard__peer_is_present(&rep->peers, c)) {
+            c->commit_when_lost = UINT64_MAX;
+        } else if (c->commit_when_lost == UINT64_MAX) {
+            c->commit_when_lost = committed(rep);
+        }
     }
 }
 

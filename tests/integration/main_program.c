@@ -220,6 +220,9 @@ static size_t metrics(void *user, char *buf, size_t cap)
     if (is_loading) {
         say("metrics during a load");
     }
+    if (is("tells-of-scrapes")) {
+        say("metrics");
+    }
     if (is("wordy")) { /* The sum is the width of the text, which has no last newline. */
         return (size_t)snprintf(buf, cap, "tally_sum%*d", (int)sum, 1);
     }

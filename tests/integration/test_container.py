@@ -275,6 +275,8 @@ class Alerts(ClusterTest):
                 ("UdpBlocked", 'member_udp_ok{member="2"}', 1, "0x20"),
                 ("ClockOffset", "clock_offset_seconds", 0, "-3600x20"),
                 ("DuplicateId", 'member_duplicate{member="2"}', 0, "1x20"),
+                ("FrequentElections", "unplanned_leader_changes_total", 0, "1+1x20"),
+                ("RequestsFail", 'requests_total{kind="command",outcome="timeout"}', 0, "9+9x20"),
                 ("OutputDropped", "dropped_log_lines_total", 5, "9x20")]
 
     def test_each_trouble_has_a_rule(self):

@@ -143,9 +143,11 @@ class Production(ClusterTest):
         self.assertEqual([node.get(page) for page in ("/live", "/ready")], [(200, "ok\n"), (503, "starting\n")])
         self.assertRegex(node.get("/metrics")[1], "raftguard_ready 0")
         discard_notices(manager)
+        node.process.send_signal(signal.SIGHUP)
         Path("computes").unlink()
         until(lambda: manager.recv(99) == b"READY=1")
         self.assertEqual(node.send("?"), "5")
+        until(lambda: "reload" in node.hooks(), "the SIGHUP that came during the start")
 
     def test_the_programs_metrics_are_left_out_during_a_load(self) -> None:
         nodes = [Tally(self, id) for id in (1, 2, 3)]
@@ -219,6 +221,25 @@ class Production(ClusterTest):
             node.program = f"{shutil.which('prlimit')} --nofile=256:512 {node.program}"
             node.start(DEFAULTS=defaults)
             self.assertEqual(resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE), (soft, 512))
+
+    def test_a_port_in_use_does_not_claim_the_directory(self) -> None:
+        for kind in socket.SOCK_STREAM, socket.SOCK_DGRAM:
+            node = Tally(self)
+            with socket.socket(socket.AF_INET, kind) as other:
+                other.bind(("127.0.0.1", int(node.address.split(":")[1])))
+                self.expect(1, f"raft address {node.address}: [Aa]ddress already in use", node.line(""))
+            self.assertEqual(list(Path(str(node.port)).iterdir()), [])
+
+    def test_a_replay_needs_no_flags_for_the_network_and_opens_no_port(self) -> None:
+        node = Tally(self).start(PROGRAM="hangs restarts")
+        Path("fault").touch()
+        self.enterContext(node.socket()).sendall(b"1\n")
+        until(lambda: "left a bundle" in node.log.read_text())
+        node.kill()
+        shutil.copy(next(Path(str(node.port)).glob("bundle-*")), "bug")
+        with socket.create_server(("127.0.0.1", node.port)), socket.create_server(("127.0.0.1", node.http)):
+            for line in f"{node.program} --dir scratch", node.line("--dir scratch"):
+                self.expect(1, "the fault came in entry", f"env RGUARD_REPLAY=bug PROGRAM=hangs {line}")
 
     def test_an_idle_client_does_not_hold_up_the_exit(self) -> None:
         node = Tally(self).start()
@@ -328,6 +349,10 @@ class TestBuild(ClusterTest):
         self.assertEqual(Tested(self).start(PROGRAM="no-command").send("5"), "5")
         self.expect(70, r"both command\(\) and check", "env PROGRAM=no-check " + Tested(self).line(""))
         self.expect(1, "not a loopback address", Tested(self).line(f"--listen 0.0.0.0:{free_port()}"))
+
+    def test_it_calls_the_programs_metrics_by_itself(self) -> None:
+        node = Tested(self).start(PROGRAM="tells-of-scrapes")
+        until(lambda: node.hooks().count("metrics") > 1)
 
     def test_the_check_at_the_end_finds_a_wrong_state(self) -> None:
         node = Tested(self).start(PROGRAM="doubles")

@@ -3,6 +3,7 @@
 import json
 import shlex
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -55,6 +56,9 @@ class Changes(ClusterTest):
         self.assertIn(lag, range(1, 50))
         self.expect(2, "9 is no member", f"{tool} replace 9 4")
         self.expect(2, "refused: node 4 has not joined", f"{tool} --timeout 0.3 replace {dead.id} 4")
+        began = time.monotonic()
+        self.expect(2, "refused: node 4 has not joined", f"{tool} replace {dead.id} 4")
+        self.assertLess(time.monotonic() - began, 30, "the default of --timeout")
         words = [BIN / "rguard-member", others[0].address, "--timeout", str(PATIENCE), "replace", str(dead.id), "4"]
         with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as replace:
             assert replace.stdout is not None

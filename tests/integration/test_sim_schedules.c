@@ -60,7 +60,10 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("sent_snapshot_is_replaced");
     passes("short_disk_drops_log_of_member");
     passes("backlog_fills_disk");
+    passes("log_without_state_fills_disk");
+    passes("full_log_bars_install");
     passes("refusal_outlives_recovery");
+    passes("refusal_outlives_close");
     passes("untried_entry_is_applied");
 }
 

@@ -38,6 +38,8 @@ RECIPE = dict(re.findall(r"^([A-Z]+) (.*)", Path(TREE, "deploy/Containerfile").r
 PROGRAM = Path(os.environ.get("RGUARD_STATIC", BIN / "rguard-kv")).resolve()
 IDS = range(SET["ordinals"]["start"], SET["ordinals"]["start"] + SET["replicas"])
 NAMESPACE = "shop"
+IPV4, IPV6 = "192.0.2.", "2001:db8::"
+PREFIXES = {IPV4: "/24", IPV6: "/64 nodad"}
 
 
 def must(line):
@@ -45,7 +47,7 @@ def must(line):
     assert code == 0, said
 
 
-def build_image(program: Path) -> None:
+def build_image(program: Path, network: str) -> None:
     assert RECIPE["FROM"] == "scratch"
     files = {name: name for name in re.findall(r"/\S+(?= \(0x)", run(f"ldd {program}")[1])}
     files[RECIPE["COPY"].split()[1]] = program
@@ -54,19 +56,19 @@ def build_image(program: Path) -> None:
         shutil.copy(outside, f"image{inside}")
     for folder in "/proc", "/etc", *MOUNTS.values():
         Path(f"image{folder}").mkdir()
-    Path("image/etc/hosts").write_text("".join(f"192.0.2.{i} rguard-kv-{i}.{SET['serviceName']}\n" for i in IDS))
+    Path("image/etc/hosts").write_text("".join(f"{network}{i} rguard-kv-{i}.{SET['serviceName']}\n" for i in IDS))
 
 
 class Pod(Node):
     def __init__(self, test, id):
         super().__init__(id, f"{id}.log")
-        self.test, self.host = test, f"192.0.2.{id}"
+        self.test, self.host = test, f"{test.network}{id}"
         self.network = test.enterContext(subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec cat"],
                                                           stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         self.network.stdout.readline()
         self.enter = f"nsenter --target {self.network.pid} --net"
         must(f"ip link add name pod{id} up master pods type veth peer name eth0 netns {self.network.pid}")
-        for line in "link set lo up", f"addr add {self.host}/24 dev eth0", "link set eth0 up":
+        for line in "link set lo up", f"addr add {self.host}{PREFIXES[test.network]} dev eth0", "link set eth0 up":
             must(f"{self.enter} ip {line}")
         self.new_volume()
         test.addCleanup(lambda: self.runs() and self.delete(signal.SIGKILL))
@@ -124,6 +126,8 @@ class Pod(Node):
 
 
 class StatefulSet(ClusterTest):
+    network = IPV4
+
     def setUp(self):
         """The test moves into a network namespace of its own, in which a bridge joins the pods."""
         super().setUp()
@@ -136,9 +140,10 @@ class StatefulSet(ClusterTest):
 
     def prepare(self, program: Path, *secrets: str) -> None:
         """Builds the image of the program, and a secret with a key that it has made and these files."""
-        build_image(program)
+        build_image(program, self.network)
         Path("secret").mkdir()
         must(f"{program} keygen cluster.key")
+        shutil.copy("cluster.key", "cluster.copy")
         volume, = POD["volumes"]
         for name in "cluster.key", *secrets:
             shutil.move(name, "secret")
@@ -163,8 +168,8 @@ class StatefulSet(ClusterTest):
                 self.assertEqual(SET["updateStrategy"]["type"], "OnDelete", "a rollout would ignore an unready pod")
         ready()
         leader_says("SET a 1", "+OK")
-        # With TLS and peers, a node has every metric that an alert names, but for the peers' certificates and the heap.
-        names = set(re.findall(r"raftguard_(?!certificate_|heap_)\w+", Path(TREE, "deploy/alerts.yml").read_text()))
+        # With TLS and peers, a node has every metric that an alert names, but for certificates, heap and service.
+        names = set(re.findall(r"raftguard_(?!certificate_|heap_|requests_)\w+", Path(TREE, "deploy/alerts.yml").read_text()))
         until(lambda: any(names <= set(re.findall(r"^\w+", pod.get("startupProbe", "/metrics")[1], re.M))
                           for pod in pods))
         until(lambda: any(re.match(rf"-MOVED \d+ rguard-kv-\d.rguard-kv.{NAMESPACE}.svc:7201", pod.ask("GET a"))
@@ -182,6 +187,27 @@ class StatefulSet(ClusterTest):
 
     @unittest.skipIf("RGUARD_STATIC" in os.environ, "only rguard-kv is linked statically")
     def test_it_runs_a_program_of_rguard_main(self) -> None:
+        self.runs_tally()
+
+    @unittest.skipIf("RGUARD_STATIC" in os.environ, "only rguard-kv is linked statically")
+    def test_it_runs_with_ipv6_alone(self) -> None:
+        self.network = IPV6
+        if run(f"ip addr add {IPV6}254{PREFIXES[IPV6]} dev pods")[0] != 0:
+            self.skipTest("needs IPv6")
+        self.runs_tally()
+
+    @unittest.skipIf("RGUARD_STATIC" in os.environ, "only rguard-kv is linked statically")
+    def test_a_member_says_that_its_name_is_on_loopback(self) -> None:
+        self.prepare(BIN / "example-tally")
+        hosts = Path("image/etc/hosts")
+        hosts.write_text(hosts.read_text().replace(f"{IPV4}1 ", "127.0.1.1 "))
+        pod = Pod(self, 1)
+        pod.start([*OWN_FLAGS, "--bind=[::]:7101"])
+        until(lambda: "listens on the loopback address 127.0.1.1" in pod.log.read_text())
+        said = run(f"{pod.enter} {BIN}/rguard-status --key-file cluster.copy 127.0.1.1:7101")[1]
+        self.assertIn("note loopback: member 1", said)
+
+    def runs_tally(self) -> None:
         self.prepare(BIN / "example-tally")
         pods = [Pod(self, id) for id in IDS]
         for pod in pods:

@@ -13,6 +13,7 @@
 #include "sim_death.h"
 #include "sim.h"
 
+#include "raftlog/libraft/libraft.h"
 #include "raftlog/node/end.h"
 
 #include <string.h>
@@ -142,9 +143,11 @@ static bool peer_has_loaded_wrongly(const struct node *n)
     return n->w->shared.load == LOAD_DROPS && remedy_can_spare(n);
 }
 
+/* One or two voters can never spare a member, so they do not wait for that. */
 static bool has_crashed_outside_twice(const struct node *n)
 {
-    return n->remedies.outside_faults > 1 && remedy_can_spare(n);
+    const bool is_few = n->raft != NULL && rguard__conf_voters(&n->raft->configuration) <= 2;
+    return n->remedies.outside_faults > 1 && (is_few || remedy_can_spare(n));
 }
 
 /* With the defaults of 0.7, the library leaves an engine on disk the space that it needs. */

@@ -167,6 +167,9 @@ uint64_t rguard__disk_stalled_ms(const rguard_replica *rep)
 
 /* ---- what is found by comparing -------------------------------------------------------------- */
 
+/* A handover message counts if it comes within so many ms of the new leader. */
+#define LATE_MESSAGE_MS 100u
+
 /* Stores the value @now in *@seen, and returns true if that is a change. */
 static bool changed(uint64_t *seen, uint64_t now)
 {
@@ -221,22 +224,38 @@ static void watch_election(rguard_replica *rep)
     tell(rep, "election", "cause", rguard__cause_name(cause));
 }
 
-/* Only voters get handover messages, so no other member can tell. */
-static bool is_unplanned(const rguard_replica *rep)
+/* The new leader's first message may overtake the old one's handover message, so a change is judged a little
+ * later, or at the next one. */
+static void judge_change(rguard_replica *rep, bool is_due)
 {
-    const uint64_t planned = rep->peers.handover.planned_term;
-    const bool is_planned = planned != 0 && planned + 1 == rep->monitor.term;
-    return rep->monitor.leader_changes > 0 && !is_planned &&
-           rguard__conf_votes(rguard__members(rep->raft), rep->node.opt.id);
+    struct rguard_monitor *m = &rep->monitor;
+    if (m->changed_in != 0 && (is_due || rguard__system_ms() - m->changed_ms >= LATE_MESSAGE_MS)) {
+        m->unplanned_changes += rep->peers.handover.planned_term + 1 < m->changed_in;
+        m->changed_in = 0;
+    }
+}
+
+/* Only voters get handover messages, so no other member can tell whether a change was planned. */
+static void count_change(rguard_replica *rep)
+{
+    struct rguard_monitor *m = &rep->monitor;
+    judge_change(rep, true);
+    if (m->leader_changes++ > 0 &&
+        rguard__conf_votes(rguard__members(rep->raft), rep->node.opt.id)) {
+        m->changed_in = m->term;
+        m->changed_ms = rguard__system_ms();
+    }
 }
 
 static void watch_leader(rguard_replica *rep)
 {
     struct rguard_monitor *m = &rep->monitor;
     uint64_t leader = rguard__leads(rep->raft) ? rep->node.opt.id : rguard__followed(rep->raft);
+    judge_change(rep, false);
     if (changed(&m->leader, leader)) {
-        m->unplanned_changes += leader != 0 && is_unplanned(rep);
-        m->leader_changes += leader != 0;
+        if (leader != 0) {
+            count_change(rep);
+        }
         rguard__event(&rep->node, "leader", "\"leader\":%" PRIu64 ",\"term\":%" PRIu64, leader,
                       m->term);
     }

@@ -60,6 +60,8 @@ struct rguard_monitor
     uint64_t elections[RGUARD_CAUSES], snapshots[RGUARD_OUTCOMES], leader_changes;
     /* So many of those changes have followed no planned handover, and were not the first of this process. */
     uint64_t unplanned_changes;
+    /* The change in this term, at this time, has yet to be judged, unless the term is 0. */
+    uint64_t changed_in, changed_ms;
     /* A service counts its requests here. This is NULL for any other replica. */
     const struct rguard_request_counts *requests;
     /* The log's writes have taken these times, and @write_ns in all. */

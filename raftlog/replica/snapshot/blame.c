@@ -82,6 +82,13 @@ static uint64_t take_refused(rguard_replica *rep)
     return refused;
 }
 
+void rguard__refusal_forget(rguard_replica *rep)
+{
+    if (take_refused(rep) != 0) {
+        rep->transfers.pause = (struct rguard_timeout){0};
+    }
+}
+
 void rguard__complaints_forget(rguard_replica *rep)
 {
     if (rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED) != 0) {
@@ -277,10 +284,7 @@ void rguard__blame_tick(rguard_replica *rep)
     }
     if (rep->question.is_ready) {
         rguard__complaints_forget(rep);
-        /* The replica has caught up without that snapshot, so its next one need not wait. */
-        if (take_refused(rep) != 0) {
-            rep->transfers.pause = (struct rguard_timeout){0};
-        }
+        rguard__refusal_forget(rep);
     }
     if (rep->blame.reload_due && rguard__may_remedy(rep, RGUARD_REMEDY_RELOAD, 0)) {
         reload(rep);

@@ -262,6 +262,9 @@ void rguard__blame_shortage(rguard_replica *rep);
 bool rguard__refuses_several(const rguard_replica *rep);
 /* Forgets to whom this replica has complained, because it needs no snapshot any more. */
 void rguard__complaints_forget(rguard_replica *rep);
+/* Forgets that a member's snapshot has failed to load, so that the next one need not wait. Call it when the replica
+ * has caught up without that snapshot, or closes in good order. */
+void rguard__refusal_forget(rguard_replica *rep);
 /* Returns true if @offer is of that snapshot; @peer has then been told. */
 bool rguard__blame_refused(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
 /* Returns true if this follower declines the snapshot in @offer; @peer has then been told why. */

@@ -386,14 +386,16 @@ static unsigned blocking_saves(struct world *w)
 }
 
 /* Each snapshot that blocks may cost a handover, and so may the way back to each preferred member. One
- * of either may have been under way already. A leader that is cut off from a member, or slow, hands over too. */
+ * of either may have been under way already. A leader that is cut off from a member, slow or short of space
+ * hands over too. */
 static void judge_rest(struct world *w, uint64_t elections, unsigned saves)
 {
     unsigned ranks = 0, unfit = 0, returns = 0;
     FOR_EACH_NODE (n, w) {
         saves += guarded_awaits_turn(n); /* Its handover has come first. */
         ranks += n->priority != 0;
-        unfit += n->lasting.severed != 0 || n->lasting.lag != 0;
+        unfit += n->lasting.severed != 0 || n->lasting.lag != 0 ||
+                 (n->lasting.disk != 0 && sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES);
         returns += n->priority != 0 && n->lasting.lag != 0 ? MOST_DOUBLINGS : 0;
     }
     const unsigned most = (saves + 1) * (1 + ranks) + unfit;

@@ -23,3 +23,8 @@ add_executable(tally tally.c)
 target_link_libraries(tally raftguard::main)
 add_executable(tally-test tally.c)
 target_link_libraries(tally-test raftguard::test_node)
+
+find_package(PkgConfig REQUIRED)
+pkg_check_modules(node REQUIRED IMPORTED_TARGET raftguard-main)
+add_executable(tally-pc tally.c)
+target_link_libraries(tally-pc PkgConfig::node)

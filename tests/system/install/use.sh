@@ -78,7 +78,9 @@ by_pkg_config() {
     has_heap ./heap-shared
     cc tally.c $(pkg-config --cflags --libs raftguard-main) -o tally
     cc tally.c $(pkg-config --cflags --libs raftguard-test-node libmicrohttpd) -o tally-test
+    cc tally.c $(pkg-config --static --cflags --libs raftguard-main) -o tally-private
     are_tallies tally tally-test
+    are_tallies tally-private tally-test
     cc node.c $(pkg-config --cflags --libs raftguard-test-node) -o ledger
     prints tally grep -l libmicrohttpd tally ledger "$(pkg-config --variable=libdir raftguard)/libraftguard.so.0"
     prints failpoints-static grep -l rguard_fp_sites {c,failpoints}-static
@@ -94,6 +96,7 @@ by_cmake() {
     runs cmake/{c,cpp}-{shared,static} cmake/failpoints-static cmake/heap-shared
     has_heap cmake/heap-shared
     are_tallies cmake/tally cmake/tally-test
+    are_tallies cmake/tally-pc cmake/tally-test
 }
 
 # serves PROGRAM PEER_PORT: a map of one node takes a write, on the guarded heap.
