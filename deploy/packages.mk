@@ -56,7 +56,8 @@ NEEDED_lint  := python3 abigail-tools librocksdb-dev
 NEEDED_install := python3
 NEEDED_deb   := $(NEEDED_build) $(WANTED_lib) valgrind build-essential debhelper $(NEEDED_install)
 NEEDED_lintian := lintian
-NEEDED_installed := g++ cargo golang-go libsqlite3-dev librocksdb-dev pkg-config cmake man-db zsh redis-tools curl
+# `pkg-config --static` names libunistring for libmicrohttpd, whose package does not depend on it.
+NEEDED_installed := libunistring-dev g++ cargo golang-go libsqlite3-dev librocksdb-dev pkg-config cmake man-db zsh redis-tools curl
 # Versions of clang-format disagree, so this is one that both Debian 12 and 13 have.
 WANTED_lint  := git clang-format-19 cppcheck shellcheck flake8 mypy
 NEEDED_bare  := debootstrap git

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replicated RocksDB. Any node takes the lines "SET key value [key value ...]" and "GET key".
+/* A replicated RocksDB. Any node takes the lines "SET key value [key value ...]", "DEL key", "GET key" and
+ * "SCAN first end limit".
  * Linked with the test library, it is a node for rguard-converge, rguard-chaos and rguard-sanitize.
  *
  *     c++ -std=c++17 -g -O2 server.cpp store.cpp $(pkg-config --cflags --libs raftguard-main raftguard-heap) -lrocksdb -o server
@@ -11,6 +12,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 #include <cerrno>
+#include <charconv>
 #include <cinttypes>
 #include <cstdio>
 #include <cstdlib>
@@ -31,15 +33,34 @@ int get(void *value, const void *key, size_t len)
                       *static_cast<std::optional<std::string> *>(value));
 }
 
+int scan(void *value, const void *query, size_t len)
+{
+    const auto words = store::words_of({static_cast<const char *>(query), len});
+    uint64_t limit = 0;
+    if (words.size() != 3 ||
+        std::from_chars(words[2].begin(), words[2].end(), limit).ptr != words[2].end() ||
+        words[2].size() > 18) {
+        return -EINVAL;
+    }
+    return store::scan(words[0], words[1], limit,
+                       static_cast<std::optional<std::string> *>(value)->emplace());
+}
+
 std::string answer(std::string_view line)
 {
-    const std::string_view verb = line.substr(0, 4), rest = line.substr(verb.size());
+    const size_t space = line.find(' ');
+    const std::string_view verb = line.substr(0, space + 1), rest = line.substr(verb.size());
+    const bool is_key = rest.find(' ') == rest.npos;
     std::optional<std::string> value;
     int rv = -EINVAL;
     if (verb == "SET " && store::words_of(rest).size() % 2 == 0) {
         rv = rguard_submit(service, rest.data(), rest.size(), TIMEOUT_MS, nullptr, nullptr);
-    } else if (verb == "GET " && rest.find(' ') == rest.npos) {
-        rv = rguard_query(service, rest.data(), rest.size(), TIMEOUT_MS, get, &value);
+    } else if (verb == "DEL " && is_key) {
+        rv = rguard_submit_versioned(service, store::VERSION_OF_DELETE, rest.data(), rest.size(),
+                                     TIMEOUT_MS, nullptr, nullptr);
+    } else if ((verb == "GET " && is_key) || verb == "SCAN ") {
+        rv = rguard_query(service, rest.data(), rest.size(), TIMEOUT_MS,
+                          verb == "GET " ? get : scan, &value);
     }
     if (rv != 0) {
         return std::string("ERR ") + rguard_strerror(rv);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This is the engine. RocksDB's own log is off, because after a crash the Raft log has whatever was
- * not flushed.
+ * not flushed. Queries read the database on their own threads, and never see the open transaction.
  *
  * Invariant: damage is reported as RGUARD_ECORRUPT by whichever callback meets it, and the replica
  * then rebuilds the database. No file enters a snapshot before RocksDB has verified it. */
@@ -9,16 +9,20 @@
 #include <raftguard/crc32c.h>
 
 #include <rocksdb/db.h>
+#include <rocksdb/file_checksum.h>
 #include <rocksdb/filter_policy.h>
+#include <rocksdb/slice_transform.h>
 #include <rocksdb/sst_file_reader.h>
 #include <rocksdb/table.h>
-#include <rocksdb/utilities/write_batch_with_index.h>
 
 #include <fcntl.h>
 #include <unistd.h>
+#include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <filesystem>
+#include <fstream>
+#include <map>
 #include <memory>
 
 namespace fs = std::filesystem;
@@ -31,8 +35,7 @@ struct State
     fs::path folder;
     std::unique_ptr<rocksdb::DB> db;
     rocksdb::WriteOptions writing;
-    /* This is the open transaction, which reads see. */
-    rocksdb::WriteBatchWithIndex batch{rocksdb::BytewiseComparator(), 0, true};
+    rocksdb::WriteBatch batch; /* This is the open transaction. */
     /* The digest is the sum of the hashes of all pairs. */
     uint64_t digest = 0;
     /* These are the files of the open view. */
@@ -46,39 +49,43 @@ State &state = *new State;
 const char *const DIGEST_KEY = " digest";
 const char *const POSITION_KEY = " position";
 
-std::string seat_key(uint32_t seat)
+bool is_own(const rocksdb::Slice &key)
 {
-    return " " + std::to_string(seat);
+    return !key.empty() && key[0] == ' ';
 }
+
+/* Every member must be able to read the others' tables, whichever RocksDB it has. */
+const uint32_t TABLE_FORMAT = 5;
 
 /* ---- errors ---------------------------------------------------------------------------------- */
 
-/* A status has no error number, only its text. */
-bool names(const Status &status, int error)
+/* A status has no error number, only its text. That of a corruption may quote another error. */
+bool names(const Status &status, std::initializer_list<int> errors)
 {
-    return status.IsIOError() && status.ToString().find(std::strerror(error)) != std::string::npos;
+    return std::any_of(errors.begin(), errors.end(), [&](int error) {
+        return status.ToString().find(std::strerror(error)) != std::string::npos;
+    });
 }
 
-/* A file is damaged if a checksum fails, if a sector cannot be read, or if the file is gone. File
- * systems with checksums of their own give EBADMSG or EUCLEAN. */
-bool is_damage(const Status &status)
-{
-    return status.IsCorruption() || names(status, EIO) || names(status, EBADMSG) ||
-           names(status, EUCLEAN) || names(status, ENOENT);
-}
-
-/* Logs a failure, and returns it as an error for raftguard. All but damage is a shortage, such as
- * that of space or of descriptors, which a rebuild would not cure. */
+/* Logs a failure, and returns it as an error for raftguard. A file is damaged if a checksum fails, if a
+ * sector cannot be read, or if the file is gone. File systems with checksums of their own give EBADMSG
+ * or EUCLEAN. A rebuild would cure no other failure. */
 int error_of(const Status &status)
 {
     if (status.ok()) {
         return 0;
     }
     rguard_log_stderr(nullptr, RGUARD_LOG_ERROR, status.ToString().c_str());
-    if (is_damage(status)) {
+    if (names(status, {ENOSPC, EDQUOT})) {
+        return -ENOSPC;
+    }
+    if (names(status, {EMFILE, ENFILE, ENOMEM, EACCES, EROFS})) {
+        return -EAGAIN;
+    }
+    if (status.IsCorruption() || names(status, {EIO, EBADMSG, EUCLEAN, ENOENT})) {
         return RGUARD_ECORRUPT;
     }
-    return names(status, ENOSPC) || names(status, EDQUOT) ? -ENOSPC : -EAGAIN;
+    return status.IsNotSupported() ? RGUARD_EUNSUPPORTED : -EAGAIN;
 }
 
 /* Runs @work, which returns an error for raftguard, and turns its exceptions into such errors. */
@@ -132,24 +139,45 @@ uint64_t hash(std::string_view key, std::string_view value)
 }
 
 /* A value is stored with a zero byte at its end. */
-int set(std::string_view key, std::string_view value)
+std::string_view value_of(const rocksdb::Slice &stored)
 {
-    std::optional<std::string> old;
-    if (const int rv = store::get(key, old); rv != 0) {
-        return rv;
-    }
-    if (old) {
-        state.digest -= hash(key, *old);
-    }
-    state.digest += hash(key, value);
-    return error_of(state.batch.Put(key, std::string(value) + '\0'));
+    return {stored.data(), stored.size() - !stored.empty()};
 }
 
+/* Gives @key the @value, or deletes it if that is empty. The old value is read only for the digest, and
+ * would push more useful blocks out of the cache. */
+int set(std::string_view key, std::string_view value)
+{
+    static std::string buffer;
+    rocksdb::PinnableSlice old(&buffer);
+    rocksdb::ReadOptions reading;
+    reading.fill_cache = false;
+    const Status status = state.db->Get(reading, state.db->DefaultColumnFamily(), key, &old);
+    if (!status.ok() && !status.IsNotFound()) {
+        return error_of(status);
+    }
+    state.digest -= status.ok() ? hash(key, value_of(old)) : 0;
+    if (value.empty()) {
+        return error_of(state.batch.Delete(key));
+    }
+    state.digest += hash(key, value);
+    const rocksdb::Slice name = key, parts[] = {value, {"", 1}};
+    return error_of(state.batch.Put({&name, 1}, {parts, 2}));
+}
+
+/* Of a key that a command sets twice, only the last value is stored. */
 int apply(void *, uint64_t, const void *command, size_t len, void **)
 {
     const auto words = store::words_of({static_cast<const char *>(command), len});
+    if (words.size() <= 2) {
+        return words.empty() ? 0 : set(words[0], words.size() == 2 ? words[1] : "");
+    }
+    std::map<std::string_view, std::string_view> pairs;
     for (size_t i = 0; i + 1 < words.size(); i += 2) {
-        if (const int rv = set(words[i], words[i + 1]); rv != 0) {
+        pairs[words[i]] = words[i + 1];
+    }
+    for (const auto &[key, value] : pairs) {
+        if (const int rv = set(key, value); rv != 0) {
             return rv;
         }
     }
@@ -164,7 +192,7 @@ int commit(void *, const rguard_mark *mark)
         status = state.batch.Put(POSITION_KEY, bytes_of(*mark));
     }
     if (status.ok()) {
-        status = state.db->Write(state.writing, state.batch.GetWriteBatch());
+        status = state.db->Write(state.writing, &state.batch);
     }
     state.batch.Clear();
     return error_of(status);
@@ -173,19 +201,6 @@ int commit(void *, const rguard_mark *mark)
 uint64_t digest(void *)
 {
     return state.digest;
-}
-
-int put_seat(void *, uint32_t seat, const void *record)
-{
-    const rocksdb::Slice bytes(static_cast<const char *>(record), RGUARD_SEAT_BYTES);
-    return error_of(state.batch.Put(seat_key(seat), bytes));
-}
-
-/* Any other error than RGUARD_ECORRUPT would let a session that cannot be read pass for none. */
-int get_seat(void *, uint32_t seat, void *record)
-{
-    const int rv = get_record(*state.db, seat_key(seat), record, RGUARD_SEAT_BYTES);
-    return rv == 0 || rv == -ENOENT ? rv : RGUARD_ECORRUPT;
 }
 
 /* ---- making a snapshot ----------------------------------------------------------------------- */
@@ -232,23 +247,25 @@ void link_or_copy(const fs::path &from, const fs::path &to)
     }
 }
 
-/* The options file stays behind. It has no checksum, and RocksDB writes a new one when it opens. */
+/* The options file has no checksum, and RocksDB writes a new one when it opens. Its own log is empty. */
 int add_to_snapshot(const rocksdb::LiveFileStorageInfo &file, const fs::path &folder)
 {
     const fs::path from = fs::path(file.directory) / file.relative_filename;
     const fs::path to = folder / file.relative_filename;
     switch (file.file_type) {
-        case rocksdb::kTableFile:
-            link_or_copy(from, to);
+        case rocksdb::kOptionsFile:
+        case rocksdb::kWalFile:
             return 0;
-        case rocksdb::kDescriptorFile: /* The manifest may have grown since view_open(). */
-            fs::copy_file(from, to);
-            fs::resize_file(to, file.size);
+        case rocksdb::kTableFile:
+        case rocksdb::kBlobFile:
+            link_or_copy(from, to);
             return 0;
         case rocksdb::kCurrentFile:
             return error_of(
                 rocksdb::WriteStringToFile(rocksdb::Env::Default(), file.replacement_contents, to));
-        default:
+        default: /* Such a file, as the manifest, may have grown since view_open(). */
+            fs::copy_file(from, to);
+            fs::resize_file(to, file.size);
             return 0;
     }
 }
@@ -286,9 +303,35 @@ Status verify_table(const fs::path &path)
     return pair->status();
 }
 
-/* Opens the snapshot in @folder, which verifies its manifest, and reads its digest. Damage that makes
- * the manifest seem to end early gives an older state, whose digest raftguard then refuses. */
-int read_digest(const char *folder, uint64_t *digest)
+/* RocksDB has no reader for a blob file, but the manifest of @db has the checksum of the whole file. */
+Status verify_blobs(rocksdb::DB &db, const fs::path &path)
+{
+    const std::unique_ptr<rocksdb::FileChecksumList> all(rocksdb::NewFileChecksumList());
+    const auto sum = rocksdb::GetFileChecksumGenCrc32cFactory()->CreateFileChecksumGenerator({});
+    std::unique_ptr<rocksdb::SequentialFile> file;
+    std::string expected, function, buffer(1 << 16, '\0');
+    rocksdb::Slice part = " ";
+    Status status = db.GetLiveFilesChecksumInfo(all.get());
+    if (status.ok()) {
+        status = db.GetEnv()->NewSequentialFile(path, &file, {});
+    }
+    while (status.ok() && !part.empty() &&
+           (status = file->Read(buffer.size(), &part, buffer.data())).ok()) {
+        sum->Update(part.data(), part.size());
+    }
+    sum->Finalize();
+    const bool is_listed =
+        all->SearchOneFileChecksum(std::strtoull(path.stem().c_str(), nullptr, 10), &expected,
+                                   &function)
+            .ok();
+    return !status.ok() || (is_listed && expected == sum->GetChecksum())
+               ? status
+               : Status::Corruption("a blob file fails its checksum", path.c_str());
+}
+
+/* Opens the snapshot in @folder, which verifies its manifest. Damage that makes the manifest seem to
+ * end early gives an older state, whose digest raftguard then refuses. */
+Status open_snapshot(const char *folder, std::unique_ptr<rocksdb::DB> &db)
 {
     /* With these options RocksDB reads little of the tables that it does not need. */
     rocksdb::BlockBasedTableOptions tables;
@@ -301,24 +344,25 @@ int read_digest(const char *folder, uint64_t *digest)
 
     rocksdb::DB *opened = nullptr;
     const Status status = rocksdb::DB::OpenForReadOnly(options, folder, &opened);
-    const std::unique_ptr<rocksdb::DB> db(opened);
-    return status.ok() ? get_digest(*db, digest) : error_of(status);
+    db.reset(opened);
+    return status;
 }
 
-/* A table is new only in its first snapshot, so the work follows what has changed. */
+/* A file is new only in its first snapshot, so the work follows what has changed. */
 int digest_snapshot(void *, const rguard_load *what, uint64_t *digest)
 {
     return catching([&] {
-        for (const char *const *name = what->new_files; *name != nullptr; name++) {
+        std::unique_ptr<rocksdb::DB> db;
+        Status status = open_snapshot(what->dir, db);
+        for (const char *const *name = what->new_files; *name != nullptr && status.ok(); name++) {
             const fs::path path = fs::path(what->dir) / *name;
-            if (path.extension() != ".sst") {
-                continue;
-            }
-            if (const int rv = error_of(verify_table(path)); rv != 0) {
-                return rv;
+            if (path.extension() == ".sst") {
+                status = verify_table(path);
+            } else if (path.extension() == ".blob") {
+                status = verify_blobs(*db, path);
             }
         }
-        return read_digest(what->dir, digest);
+        return status.ok() ? get_digest(*db, digest) : error_of(status);
     });
 }
 
@@ -329,9 +373,44 @@ int digest_snapshot(void *, const rguard_load *what, uint64_t *digest)
 rocksdb::TableFactory *new_table_factory()
 {
     rocksdb::BlockBasedTableOptions tables;
+    tables.format_version = TABLE_FORMAT;
     tables.index_type = rocksdb::BlockBasedTableOptions::kTwoLevelIndexSearch;
     tables.filter_policy.reset(rocksdb::NewBloomFilterPolicy(10));
     return rocksdb::NewBlockBasedTableFactory(tables);
+}
+
+/* Each commit writes the engine's own keys. With this, the memtable remembers where they go. */
+struct OwnKeys : rocksdb::SliceTransform
+{
+    const char *Name() const override
+    {
+        return "OwnKeys";
+    }
+    bool InDomain(const rocksdb::Slice &key) const override
+    {
+        return is_own(key);
+    }
+    rocksdb::Slice Transform(const rocksdb::Slice &key) const override
+    {
+        return key;
+    }
+};
+
+std::vector<fs::path> files_in(const fs::path &folder)
+{
+    return {fs::directory_iterator(folder), fs::directory_iterator()};
+}
+
+/* RocksDB calls a table of a newer format corrupt. From format 6 on, the footer has a second magic
+ * number, which no flipped bit makes. */
+bool is_too_new(const fs::path &path)
+{
+    char footer[53] = {};
+    std::ifstream(path)
+        .seekg(-std::streamoff(sizeof footer), std::ios::end)
+        .read(footer, sizeof footer);
+    return path.extension() == ".sst" && std::memcmp(footer + 1, "\x3e\x00\x7a\x00", 4) == 0 &&
+           uint8_t(footer[41]) > rocksdb::BlockBasedTableOptions().format_version;
 }
 
 int open_database()
@@ -340,18 +419,26 @@ int open_database()
     options.create_if_missing = true;
     options.table_factory.reset(new_table_factory());
     options.skip_stats_update_on_db_open = true;
+    options.file_checksum_gen_factory = rocksdb::GetFileChecksumGenCrc32cFactory();
+    options.write_buffer_size = 8 << 20; /* After a kill, what the memtable had is applied again. */
+    options.max_write_buffer_number = 4;
+    options.allow_concurrent_memtable_write = false;
+    options.memtable_insert_with_hint_prefix_extractor = std::make_shared<OwnKeys>();
+    options.memtable_whole_key_filtering = true;
+    options.memtable_prefix_bloom_size_ratio = 0.02;
     options.level0_file_num_compaction_trigger = 8; /* A snapshot adds two tables. */
     options.max_manifest_file_size = 256 << 10;     /* Each snapshot copies the manifest. */
 
     rocksdb::DB *opened = nullptr;
     const Status status = rocksdb::DB::Open(options, state.folder, &opened);
     state.db.reset(opened);
+    if (status.IsCorruption()) {
+        const std::vector<fs::path> files = files_in(state.folder);
+        if (std::any_of(files.begin(), files.end(), is_too_new)) {
+            return error_of(Status::NotSupported("the tables need a newer RocksDB"));
+        }
+    }
     return status.ok() ? get_digest(*state.db, &state.digest) : error_of(status);
-}
-
-std::vector<fs::path> files_in(const fs::path &folder)
-{
-    return {fs::directory_iterator(folder), fs::directory_iterator()};
 }
 
 /* Replaces the database with the files in @snapshot, or with none if that is null. They reach the
@@ -417,15 +504,15 @@ rguard_engine make_engine()
     engine.apply = apply;
     engine.commit = commit;
     engine.digest = digest;
-    engine.put_seat = put_seat;
-    engine.get_seat = get_seat;
+    engine.version = store::VERSION_OF_DELETE;
     engine.view_prepare = view_prepare;
     engine.view_open = view_open;
     engine.view_files = view_files;
     engine.view_close = view_close;
     engine.digest_snapshot = digest_snapshot;
-    engine.immutable_files = "*.sst";
-    engine.flags = RGUARD_ENGINE_VERIFY_AFTER_LOAD; /* RocksDB checks each block that it reads. */
+    engine.immutable_files = "*.sst *.blob";
+    /* RocksDB checks each block that it reads, and any thread may read. */
+    engine.flags = RGUARD_ENGINE_VERIFY_AFTER_LOAD | RGUARD_ENGINE_CONCURRENT_QUERIES;
     engine.load = load;
     engine.durable = durable;
     return engine;
@@ -449,15 +536,35 @@ void store::set_directory(const char *directory)
 
 int store::get(std::string_view key, std::optional<std::string> &value)
 {
-    std::string found;
-    const Status status = state.batch.GetFromBatchAndDB(state.db.get(), {}, key, &found);
+    rocksdb::PinnableSlice found;
+    const Status status = state.db->Get({}, state.db->DefaultColumnFamily(), key, &found);
     value.reset();
-    if (!status.ok()) {
-        return status.IsNotFound() ? 0 : error_of(status);
+    if (status.ok()) {
+        value = value_of(found);
     }
-    found.pop_back();
-    value = std::move(found);
-    return 0;
+    return status.IsNotFound() ? 0 : error_of(status);
+}
+
+/* An iterator sees the database as it was at one moment. */
+int store::scan(std::string_view first, std::string_view end, uint64_t limit, std::string &found)
+{
+    return catching([&] {
+        const rocksdb::Slice bound = end;
+        rocksdb::ReadOptions reading;
+        reading.iterate_upper_bound = &bound;
+        reading.fill_cache = false;
+        const std::unique_ptr<rocksdb::Iterator> pair(state.db->NewIterator(reading));
+        uint64_t count = 0;
+        found.clear();
+        for (pair->Seek(first); pair->Valid(); pair->Next()) {
+            if (!is_own(pair->key()) && count++ < limit) {
+                found.append(" ").append(pair->key().ToStringView());
+                found.append(" ").append(value_of(pair->value()));
+            }
+        }
+        found.insert(0, std::to_string(count));
+        return error_of(pair->status());
+    });
 }
 
 void store::close()

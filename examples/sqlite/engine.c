@@ -30,11 +30,22 @@ sqlite3 *db;
 static const char *initial_schema;
 
 static void close_database(sqlite3 *d);
-static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t *sum);
+static int open_database(const struct rguard_load *what, int (*status)(int rc), sqlite3 **out,
+                         uint64_t *sum);
 
 int status_of(int rc)
 {
     return rc == SQLITE_OK ? 0 : rc == SQLITE_NOMEM ? -ENOMEM : RGUARD_ECORRUPT;
+}
+
+/* A snapshot that is loaded has passed its checks. So what SQLite does not call damage is a limit of this build. */
+static int status_of_load(int rc)
+{
+    return rc == SQLITE_ERROR                            ? RGUARD_EUNSUPPORTED
+           : rc == SQLITE_FULL || rc == SQLITE_TOOBIG    ? -EFBIG
+           : rc == SQLITE_CORRUPT || rc == SQLITE_NOTADB ? RGUARD_ECORRUPT
+           : rc == SQLITE_OK || rc == SQLITE_NOMEM       ? status_of(rc)
+                                                         : -EAGAIN;
 }
 
 int exec(sqlite3 *d, const char *sql)
@@ -73,8 +84,8 @@ static int load(void *user, const struct rguard_load *what)
     (void)user;
     sqlite3 *fresh = NULL;
     uint64_t sum = 0;
-    int err = open_database(what, &fresh, &sum);
-    err = err == 0 ? status_of(restrict_database(fresh)) : err;
+    int err = open_database(what, status_of_load, &fresh, &sum);
+    err = err == 0 ? status_of_load(restrict_database(fresh)) : err;
     if (err != 0) {
         close_database(fresh);
         return err;
@@ -97,7 +108,7 @@ static int digest_snapshot(void *user, const struct rguard_load *what, uint64_t 
 {
     (void)user;
     sqlite3 *copy = NULL;
-    const int err = open_database(what, &copy, sum);
+    const int err = open_database(what, status_of, &copy, sum);
     close_database(copy);
     return err;
 }
@@ -151,8 +162,9 @@ int reconnect(void)
 }
 
 /* Opens a database from the snapshot @what, which is read straight into SQLite's buffer, and
- * computes its digest. The caller closes *@out, also after an error. */
-static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t *sum)
+ * computes its digest. @status translates SQLite's errors. The caller closes *@out, also after an error. */
+static int open_database(const struct rguard_load *what, int (*status)(int rc), sqlite3 **out,
+                         uint64_t *sum)
 {
     const sqlite3_int64 size = (sqlite3_int64)what->bytes;
     /* Without room to grow, the first write would make SQLite copy the buffer on the loop. More
@@ -169,7 +181,7 @@ static int open_database(const struct rguard_load *what, sqlite3 **out, uint64_t
     }
     int rc = open_image(image, size, room, out);
     rc = rc == SQLITE_OK && size == 0 ? exec(*out, initial_schema) : rc;
-    return status_of(rc == SQLITE_OK ? sum_rows(*out, sum) : rc);
+    return status(rc == SQLITE_OK ? sum_rows(*out, sum) : rc);
 }
 
 int sql_open(const char *schema)

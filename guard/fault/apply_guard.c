@@ -83,7 +83,8 @@ static void stop_if_dying(void)
 static void choose_room(const struct rguard__apply_guard *g, uint64_t index)
 {
     static RGUARD__PER_THREAD bool is_used;
-    const bool uses = g->room_from != 0 && index >= g->room_from;
+    const uint64_t from = __atomic_load_n(&g->room_from, __ATOMIC_RELAXED);
+    const bool uses = from != 0 && index >= from;
     if (uses != is_used) {
         g->heap->use_room(uses);
         is_used = uses;
@@ -144,17 +145,13 @@ void rguard__entry_end(struct rguard__apply_guard *g)
     rguard__exit_renew(&applies);
 }
 
-int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user), void *user)
+int rguard__read_on_thread(const struct rguard__apply_guard *g, int (*body)(void *user), void *user)
 {
     struct rguard__thread *t = rguard__self();
-    const uint64_t outer = g->read_serial;
     const bool was_reading = t->reading;
     const struct rguard__apply_guard *outer_reader = t->reader;
     t->reading = true;
     t->reader = g;
-    g->last_read_serial += 2;
-    __atomic_store_n(&g->tid, t->tid != 0 ? t->tid : rguard__tid(), __ATOMIC_RELAXED);
-    __atomic_store_n(&g->read_serial, outer != 0 ? outer : g->last_read_serial, __ATOMIC_RELEASE);
     const bool notes = g->heap != NULL && !heap_notes && !RGUARD_TEST_OFF("heap_read");
     if (notes) {
         choose_room(g, UINT64_MAX);
@@ -167,11 +164,22 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
         g->heap->end();
         heap_notes = false;
     }
-    __atomic_store_n(&g->read_serial, outer, __ATOMIC_RELAXED);
     t->reading = was_reading;
     t->reader = outer_reader;
     rguard__stop_if_restarting();
-    if (g->is_open && t->applying == NULL && !was_reading) {
+    return rv;
+}
+
+int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user), void *user)
+{
+    const struct rguard__thread *t = rguard__self();
+    const uint64_t outer = g->read_serial;
+    g->last_read_serial += 2;
+    __atomic_store_n(&g->tid, t->tid != 0 ? t->tid : rguard__tid(), __ATOMIC_RELAXED);
+    __atomic_store_n(&g->read_serial, outer != 0 ? outer : g->last_read_serial, __ATOMIC_RELEASE);
+    const int rv = rguard__read_on_thread(g, body, user);
+    __atomic_store_n(&g->read_serial, outer, __ATOMIC_RELAXED);
+    if (g->is_open && t->applying == NULL && !t->reading) {
         rguard__exit_renew(&reads);
     }
     return rv;

@@ -11,6 +11,7 @@
  *     no C++ exception unwinds the caller
  *
  * Faults are caught only after rguard_guard_init(). */
+#include "guard/fault/concurrent_read.h"
 #include "guard/fault/kills.h"
 #include "guard/memory/heap.h"
 #include "guard/support/thread.h"
@@ -63,7 +64,8 @@ struct rguard__apply_guard
     char *kills_file;
     struct rguard__kills kills;
 
-    /* The remaining fields belong to apply_guard.c and apply_timeout.c. */
+    /* The remaining fields belong to this folder. */
+    struct rguard__concurrent_reads concurrent;
     bool is_open;
     struct rguard__crash_file *crash_file;
     struct rguard__apply_guard *next;
@@ -101,6 +103,10 @@ void rguard__entry_check(const struct rguard__apply_guard *g);
 /* Runs @body(@user), which reads the engine's state, under the timeout for reads. Returns what
  * @body does, after the heap has checked its blocks. Reads may nest. */
 int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user), void *user);
+
+/* Does the part of that which concerns only the calling thread, which may be any. */
+int rguard__read_on_thread(const struct rguard__apply_guard *g, int (*body)(void *user),
+                           void *user);
 
 /* Shows @v to the guard under which this thread applies or reads, if there is one. A hook that serves
  * many guards thus need not search them. It is async-signal-safe. */

@@ -6,7 +6,8 @@
  * An overdue apply is reported on standard error. If its guard restarts, its thread gets SIGABRT,
  * so that the violation has the stack at which it is stuck. The new image allows that entry twice
  * the time (restart.h), and so an apply that is only slow succeeds in the end.
- * A read is timed in the same way, but is ended only if the program has set a timeout for reads.
+ * A read is timed in the same way, but is ended only if the program has set a timeout for reads, or if it
+ * runs beside the applies and keeps a load waiting.
  * The thread also makes the restart for a thread whose priority is too low for that.
  *
  * Invariant: only the time that this thread has meant to sleep counts. A process that was stopped,
@@ -103,10 +104,14 @@ static bool is_timed(const struct rguard__apply_guard *g)
     return g->timeout_ms != UINT64_MAX || timeout_of(g, 0) != UINT64_MAX;
 }
 
-/* Ends the process image for the overdue apply of @g, from its own thread if that responds. */
-__attribute__((noreturn)) static void end_apply(struct rguard__apply_guard *g)
+static bool may_end(const struct rguard__apply_guard *g)
 {
-    const uint32_t tid = __atomic_load_n(&g->tid, __ATOMIC_RELAXED);
+    return __atomic_load_n(&g->entry.restarts, __ATOMIC_RELAXED) && rguard__restarts();
+}
+
+/* Ends the process image for an overdue apply or read of @g, from its thread @tid if that responds. */
+__attribute__((noreturn)) static void end_apply(struct rguard__apply_guard *g, uint32_t tid)
+{
     if (rguard__trap_installed) {
         __atomic_store_n(&signalled, tid, __ATOMIC_RELEASE);
         syscall(SYS_tgkill, getpid(), tid, SIGABRT);
@@ -168,13 +173,33 @@ static void look_at(struct rguard__apply_guard *g)
     __atomic_store_n(&g->overdue, serial, __ATOMIC_RELAXED);
     stuck.index = index;
     stuck.ms = g->seen_ms;
-    if (__atomic_load_n(&g->entry.restarts, __ATOMIC_RELAXED) &&
-        (applies || g->read_timeout_ms != 0) && rguard__restarts()) {
-        end_apply(g);
+    if ((applies || g->read_timeout_ms != 0) && may_end(g)) {
+        end_apply(g, __atomic_load_n(&g->tid, __ATOMIC_RELAXED));
     }
     if (rguard__may_use_stderr()) {
         say_stuck();
     }
+}
+
+static void look_at_read(struct rguard__apply_guard *g, struct rguard__concurrent_read *read)
+{
+    const bool is_overdue = read->seen_ms >= timeout_of(g, 0);
+    const bool must_end =
+        (is_overdue && g->read_timeout_ms != 0) || read->awaited_ms >= g->timeout_ms;
+    if (must_end || (is_overdue && !read->is_reported)) {
+        stuck.index = 0;
+        stuck.ms = read->seen_ms;
+    }
+    if (must_end && may_end(g)) {
+        rguard__thread.query = read->query;
+        end_apply(g, read->tid);
+    }
+    if (is_overdue && !read->is_reported && rguard__may_use_stderr()) {
+        say_stuck();
+    }
+    read->is_reported = is_overdue;
+    read->seen_ms += NAP_MS;
+    read->awaited_ms += read->is_awaited ? NAP_MS : 0;
 }
 
 /* Sleeps until the next look is due. Returns false if it was woken before. */
@@ -194,6 +219,7 @@ static void *watch(void *unused)
         rguard__restart_if_asked();
         for (struct rguard__apply_guard *g = guards; g != NULL && is_due; g = g->next) {
             look_at(g);
+            rguard__concurrent_each(g, look_at_read);
         }
     }
     pthread_mutex_unlock(&lock);

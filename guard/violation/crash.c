@@ -199,7 +199,7 @@ static void put_beside(const struct rguard__crash_file *f, const struct rguard_v
         put_record(f->path, v,
                    RGUARD__CRASH_FAULT | RGUARD__CRASH_OPENING |
                        (e->opening > 1 ? RGUARD__CRASH_OPENING_AGAIN : 0u));
-    } else if (e != NULL && rguard__self()->applying == NULL &&
+    } else if (e != NULL && rguard__self()->applying == NULL && !rguard__self()->reading &&
                __atomic_load_n(f->serial, __ATOMIC_ACQUIRE) % 2 != 0) {
         struct rguard_violation beside = *v;
         beside.index = __atomic_load_n(&e->index, __ATOMIC_RELAXED);

@@ -13,7 +13,7 @@
 
 _Atomic enum rguard__exit_phase rguard__exit_phase;
 
-static RGUARD__PER_THREAD enum rguard__exit_part part;
+static RGUARD__PER_THREAD enum rguard__exit_part part, part_before_read;
 static atomic_uint jobs, vouched_jobs;
 static atomic_bool is_claimed, has_failed;
 /* The workers are those of this process, or of the one that has forked it. */
@@ -67,6 +67,19 @@ void rguard__exit_job_end(void)
     vouched_jobs -= vouching_of_job % 2;
     jobs--;
     part = RGUARD__PART_NONE;
+}
+
+void rguard__exit_read_begin(void)
+{
+    part_before_read = part;
+    rguard__exit_take_part(RGUARD__PART_WORKER);
+    jobs++;
+}
+
+void rguard__exit_read_end(void)
+{
+    jobs--;
+    part = part_before_read;
 }
 
 unsigned rguard__exit_jobs(void)

@@ -71,6 +71,9 @@ void rguard__exit_take_part(enum rguard__exit_part part);
 /* These two surround a job on a worker thread. */
 void rguard__exit_job_begin(void);
 void rguard__exit_job_end(void);
+/* These two surround a read on a thread of the program, which counts as such a job meanwhile. */
+void rguard__exit_read_begin(void);
+void rguard__exit_read_end(void);
 /* Returns how many jobs are running. */
 unsigned rguard__exit_jobs(void);
 /* Returns false if a worker is in a job, or was left behind by a fork. */

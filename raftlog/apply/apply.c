@@ -70,6 +70,7 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rgu
     } else if (rv == 0) {
         if (ap->engine.commit != NULL) {
             rguard__entry_check(&ap->guard);
+            rguard__count_change(ap);
         }
         rguard__sessions_applied(ap);
         rv = rguard__commit_entry(ap, index, term);
@@ -154,10 +155,23 @@ static int call_engine(struct rguard_apply *ap)
                             c->buf.len - head, &ap->result);
 }
 
+void rguard__await_bodies(struct rguard_apply *ap)
+{
+    if ((ap->engine.flags & RGUARD_ENGINE_CONCURRENT_QUERIES) == 0 ||
+        RGUARD_TEST_OFF("await_bodies")) {
+        return;
+    }
+    if (ap->node->seams.end_bodies != NULL) {
+        ap->node->seams.end_bodies(ap->node->seams.user);
+    }
+    (void)rguard__concurrent_await(&ap->guard, true);
+}
+
 void rguard__abandon(struct rguard_apply *ap, const struct rguard_violation *v)
 {
     ap->last_run = ap->run_before;
     if (ap->engine.rollback != NULL && (v == NULL || rguard__reload_helps(v))) {
+        rguard__await_bodies(ap);
         rguard__entry_begin(&ap->guard, ap->command.term, ap->command.index);
         ap->engine.rollback(ap->engine.user);
         rguard__entry_end(&ap->guard);

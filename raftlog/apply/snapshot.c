@@ -341,6 +341,7 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
         /* The leader's snapshot is being loaded, and will replace everything. */
         return RGUARD_ESTATE;
     }
+    rguard__await_bodies(ap);
     rguard__frozen_thaw(ap);
     close_view(ap);
     end_preparation(ap);

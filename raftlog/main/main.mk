@@ -40,3 +40,5 @@ uninstall-main:
 MAIN_WRAP := -Xlinker --wrap=rguard_service_open -lmicrohttpd
 $(call program,main-program,tests/integration/main_program.c $(MAIN_SRC),$(MAIN_WRAP))
 $(addprefix $(B)/tests/integration/test_,main main_monitor systemd): | $(B)/bin/main-program
+$(call program,concurrent-program,tests/integration/concurrent_program.c $(MAIN_SRC),-lmicrohttpd)
+$(B)/tests/integration/test_concurrent_queries: | $(B)/bin/concurrent-program $(if $(SANITIZE),,$(B)/librguard-heap.so)

@@ -6,6 +6,7 @@
  * process has one of each part, so they keep their state in static variables. */
 
 #include <raftguard/main.h>
+#include <stdlib.h>
 #include <uv.h>
 
 #define EXIT_REMOVED 3
@@ -41,7 +42,11 @@ int rguard__flags_parse(const struct rguard_program *program, bool listens, int 
 void rguard__process_prepare(void);
 
 /* Tells whether the process is to replay a bundle, for which it opens no port. */
-bool rguard__process_replays(void);
+static inline bool rguard__process_replays(void)
+{
+    const char *bundle = secure_getenv("RGUARD_REPLAY");
+    return bundle != NULL && bundle[0] != '\0';
+}
 
 /* Arms the failpoints of the environment. Returns -1, or the exit status after it has said why. */
 int rguard__process_failpoints(void);

@@ -49,12 +49,6 @@ void rguard__process_prepare(void)
     }
 }
 
-bool rguard__process_replays(void)
-{
-    const char *bundle = secure_getenv("RGUARD_REPLAY");
-    return bundle != NULL && bundle[0] != '\0';
-}
-
 int rguard__process_failpoints(void)
 {
     struct rguard_fp_error error = {0};

@@ -20,7 +20,9 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <limits.h>
+#include <pthread.h>
 #include <search.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -33,11 +35,14 @@
 #include "parts.h"
 
 /* The table reserves this much address space, which is enough for ten million writes. */
-#define TABLE_BYTES   (1u << 30)
-#define COMMAND_BYTES (1u << 20)
-#define TABLE_FILE    "test-node.table"
+#define TABLE_BYTES     (1u << 30)
+#define COMMAND_BYTES   (1u << 20)
+#define COMPLAINT_BYTES 120u
+#define TABLE_FILE      "test-node.table"
 /* The check at SIGTERM stops after this time, because the tools wait only so long for an exit. */
 #define LAST_CHECK_NS 2000000000u
+/* A GET beside the applies tries so often to fall between two of them. */
+#define GET_TRIES 1000u
 
 struct record
 {
@@ -61,11 +66,24 @@ static uint64_t count, last_index;
 /* This tree of tsearch() has the newest record of each key among the first @searchable bytes. */
 static void *keys;
 static uint64_t searchable;
+/* GETs may run on other threads (RGUARD_ENGINE_CONCURRENT_QUERIES). The lock then guards the table and the variables
+ * above, and @serial is odd from the beginning of an apply to the end of its commit. */
+static bool is_concurrent;
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static _Atomic uint64_t serial;
 /* The snapshot that is being made has the records up to @saved_end. Of its table, @saved_bytes have
  * been given to read_frozen(). */
 static uint64_t saved_end, saved_bytes;
 
 /* ---- the table ------------------------------------------------------------------------------- */
+
+/* Without other threads no lock is taken, since a fault may leave a read by a jump. */
+static void lock_table(bool locks)
+{
+    if (is_concurrent) {
+        (void)(locks ? pthread_mutex_lock(&lock) : pthread_mutex_unlock(&lock));
+    }
+}
 
 static struct record *record_at(uint64_t offset)
 {
@@ -146,8 +164,11 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     static _Alignas(max_align_t) char command[COMMAND_BYTES];
     static char full[] = "the test library's table of writes is full";
     const size_t bytes = sizeof(struct record) + (len + 7) / 8 * 8;
+    serial |= is_concurrent;
     if (index <= last_index) {
+        lock_table(true);
         (void)keep_records(table->end, index);
+        lock_table(false);
     }
     *result = bytes > MAX_END - table->end ? full : NULL;
     if (*result != NULL) {
@@ -158,12 +179,21 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     const int rc = length <= sizeof command ? inner.apply(user, index, command, length, &unused)
                                             : RGUARD_ETOOBIG;
     if (rc == 0) {
+        lock_table(true);
         struct record *r = memset(record_at(table->end), 0, bytes);
         *r = (struct record){index, (uint32_t)bytes, (uint32_t)count++};
         memcpy(r->key, cmd, len);
         last_index = index;
         __atomic_store_n(&table->end, table->end + bytes, __ATOMIC_RELEASE);
+        lock_table(false);
     }
+    return rc;
+}
+
+static int commit(void *user, const struct rguard_mark *mark)
+{
+    const int rc = inner.commit(user, mark);
+    serial += serial % 2;
     return rc;
 }
 
@@ -172,34 +202,51 @@ static void answer_set(const void *error, rguard_test_reply *out)
     rguard_test_reply_status(out, error);
 }
 
-/* Runs a GET. The result is the value or NULL, unless a check has failed. It is then a complaint,
- * which the tools take for a wrong value. An error would only make them try again. */
-static int get(void *user, const void *key, size_t len, void **result)
+/* Sets *@result to the value of @key or to NULL, and writes a @complaint if a check fails. */
+static int get_once(void *user, const char *key, void **result, char complaint[COMPLAINT_BYTES])
 {
-    static char complaint[120];
-    static bool logged;
     const struct record *r;
-    (void)len;
+    lock_table(true);
     const int rc = find_record(key, &r);
+    const uint64_t commands = count;
+    const uint32_t n = rc == 0 && r != NULL ? r->n : 0;
+    *result = rc == 0 && r != NULL ? (char *)(uintptr_t)r->key + strlen(r->key) + 1 : NULL;
+    lock_table(false);
+    complaint[0] = '\0';
     if (rc != 0) {
         return rc;
     }
-    *result = r != NULL ? (char *)(uintptr_t)r->key + strlen(r->key) + 1 : NULL;
-    if (r != NULL && !RGUARD_TEST_OFF("test_node_check") && !author.check(user, r->n, count)) {
-        snprintf(complaint, sizeof complaint, "command %" PRIu32 " fails its check", r->n);
+    if (r != NULL && !RGUARD_TEST_OFF("test_node_check") && !author.check(user, n, commands)) {
+        snprintf(complaint, COMPLAINT_BYTES, "command %" PRIu32 " fails its check", n);
     } else if (r == NULL && !RGUARD_TEST_OFF("test_node_unapplied") &&
-               author.check(user, count, count + 1)) {
-        snprintf(complaint, sizeof complaint,
-                 "command %" PRIu64 " passes its check, but was never applied", count);
-    } else {
-        return 0;
+               author.check(user, commands, commands + 1)) {
+        snprintf(complaint, COMPLAINT_BYTES,
+                 "command %" PRIu64 " passes its check, but was never applied", commands);
     }
-    if (!logged) {
-        rguard_log_stderr(NULL, RGUARD_LOG_ERROR, complaint);
-    }
-    logged = true;
-    *result = complaint;
     return 0;
+}
+
+/* Runs a GET. The result is the value or NULL, unless a check has failed. It is then a complaint,
+ * which the tools take for a wrong value. An error would only make them try again. The author's check needs
+ * the number of commands, so it counts only if no apply has run beside it. */
+static int get(void *user, const void *key, size_t len, void **result)
+{
+    static __thread char complaint[COMPLAINT_BYTES];
+    static atomic_bool logged;
+    (void)len;
+    for (unsigned tries = 0; tries < GET_TRIES; tries++, usleep(50)) {
+        const uint64_t before = serial;
+        const int rc = get_once(user, key, result, complaint);
+        if (before % 2 != 0 || serial != before) {
+            continue;
+        }
+        if (complaint[0] != '\0' && !atomic_exchange(&logged, true)) {
+            rguard_log_stderr(NULL, RGUARD_LOG_ERROR, complaint);
+        }
+        *result = complaint[0] != '\0' ? complaint : *result;
+        return rc;
+    }
+    return -EAGAIN;
 }
 
 static void answer_get(const void *value, rguard_test_reply *out)
@@ -329,6 +376,7 @@ static int view_files(void *user, void *view, const char *dir)
 /* Takes the first @end bytes, which have just been loaded, for the records. */
 static int adopt_records(uint64_t end)
 {
+    serial += serial % 2;
     forget_keys();
     return keep_records(end, UINT64_MAX) ? 0 : RGUARD_ECORRUPT;
 }
@@ -466,7 +514,9 @@ int rguard__test_add_numbers(struct rguard_engine *engine, struct rguard_test_no
     node->verbs = verbs;
     node->n_verbs = sizeof verbs / sizeof *verbs;
 #define WRAP(callback) engine->callback = inner.callback != NULL ? (callback) : NULL
+    is_concurrent = (inner.flags & RGUARD_ENGINE_CONCURRENT_QUERIES) != 0;
     WRAP(apply);
+    WRAP(commit);
     WRAP(snapshot);
     WRAP(restore);
     WRAP(freeze);

@@ -5,7 +5,8 @@
  *     a read    rguard_read_barrier() -> on_readable() -> the verb's read()
  *
  * With a service they go to rguard_submit_async() and rguard_query_async(), whose callbacks run on the
- * service's thread. They leave the answer in the request, and on_done() passes that back to this loop.
+ * service's thread. They leave the answer in the request, and on_done() passes that back to this loop. If the
+ * engine has RGUARD_ENGINE_CONCURRENT_QUERIES, each read gets a thread that calls rguard_query().
  *
  * A client's requests take effect and are answered in order: consecutive writes run together, and so
  * do consecutive reads. There are no passwords, so only loopback addresses are served. The process
@@ -15,6 +16,7 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <poll.h>
+#include <pthread.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
@@ -42,6 +44,7 @@ struct request
     struct resp_out command;
     struct resp_out reply; /* This is empty until the request has finished. */
     void *result;
+    rguard_service *service; /* The thread of a concurrent read asks this service. */
     /* The service's thread sets these, while the request is with the service. */
     rguard_test_reply answer;
     int status;
@@ -268,8 +271,22 @@ static int query_and_answer(void *request, const void *command, size_t len)
     return rc;
 }
 
+static void *read_concurrently(void *request)
+{
+    struct request *r = request;
+    pthread_detach(pthread_self());
+    on_done(r, rguard_query(r->service, r->command.data, r->command.len, front.deadline_ms,
+                            query_and_answer, r));
+    return NULL;
+}
+
 static int start_read(struct request *r)
 {
+    if (front.service != NULL &&
+        (front.node->engine->flags & RGUARD_ENGINE_CONCURRENT_QUERIES) != 0) {
+        r->service = front.service;
+        return -pthread_create(&(pthread_t){0}, NULL, read_concurrently, r);
+    }
     if (front.replica == NULL) {
         return rguard_query_async(front.service, r->command.data, r->command.len, front.deadline_ms,
                                   query_and_answer, on_done, r);

@@ -69,8 +69,8 @@ bench-pauses: $(BUILD)/has-cluster
 	+@$(PARALLEL) $(addprefix $(B)/bin/rguard-,bench-table member fp) $(B)/bin/example-sqlite
 	python3 -B tests/bench/cluster --pauses --size $(or $(SIZE),267M) --seconds 8 --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
 
-bench-etcd:
-	+@$(PARALLEL) $(B)/bin/rguard-bench-table
+bench-etcd: $(BUILD)/has-rocksdb
+	+@$(PARALLEL) $(addprefix $(B)/bin/,rguard-bench-table rguard-bench-disk example-rocksdb)
 	python3 -B tests/bench/cluster --etcd --size $(or $(SIZE),100M) --rounds 5 --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
 
 # The recipe is in raftlog/tool/converge/baseline/sqlite.mk. A filled store gets longer rounds, which include snapshots.

@@ -74,7 +74,8 @@ class Metrics(ClusterTest):
         for _ in range(130):
             last = self.enterContext(full.socket())
         self.assertEqual(last.recv(1), b"")
-        self.assertEqual(full.log.read_text().count("new clients are refused: the node needs the last 32 of its 128"), 1)
+        refusal = "new clients are refused: the node needs the last 32 of its 128"
+        self.assertEqual(full.log.read_text().count(refusal), 1)
         shown = metrics(full)
         self.assertEqual(shown["max_descriptors"], 128)
         self.assertIn(shown["open_descriptors"], range(90, 110))

@@ -66,10 +66,35 @@ class Service(ClusterTest):
         self.expect(64, "--id is not among them", "example-rocksdb data 2 7201 127.0.0.1:7101")
         node, = self.servers(1)
         node.answers("SET a 1  b 2 a 3 ")
-        for line in "", "SET a", "SET a 4 b", "GET  position", "DEL a":
+        for line in "", "SET a", "SET a 4 b", "GET  position", "DEL a 1", "SCAN a b", "SCAN a b -1", "PUT a 1":
             self.assertRegex(node.ask(line), "^ERR ", line)
         node.answers("GET a", "OK 3")
         node.answers("GET c", "OK")
+
+    def test_keys_are_scanned_and_deleted(self) -> None:
+        first, _, last = self.servers(3)
+        first.answers("SET a 1 b 2 c 3 d 4")
+        first.answers("DEL c")
+        first.answers("DEL none")
+        last.answers("SCAN \t d 9", "OK 2 a 1 b 2")
+        last.answers("SCAN b z 1", "OK 2 b 2")
+        last.answers("GET c", "OK")
+        last.snapshot()
+
+    def test_a_table_of_a_newer_format_is_no_damage(self) -> None:
+        node, = self.servers(1)
+        node.answers("SET a 1")
+        node.snapshot()
+        node.kill()
+        table, = node.dir.glob("db/*.sst")
+        data = bytearray(table.read_bytes())
+        data[-52:-48], data[-12] = b"\x3e\x00\x7a\x00", 99
+        table.unlink()
+        table.write_bytes(data)
+        node.start()
+        self.assertNotEqual(node.process.wait(PATIENCE), 0)
+        self.assertIn("need a newer RocksDB", node.log.read_text())
+        self.assertEqual(table.read_bytes(), data)
 
     def test_sigterm_closes_it_and_the_command_line_of_0_5_opens_it(self) -> None:
         node, = self.servers(1)

@@ -169,7 +169,8 @@ class StatefulSet(ClusterTest):
         ready()
         leader_says("SET a 1", "+OK")
         # With TLS and peers, a node has every metric that an alert names, but for certificates, heap and service.
-        names = set(re.findall(r"raftguard_(?!certificate_|heap_|requests_)\w+", Path(TREE, "deploy/alerts.yml").read_text()))
+        alerts = Path(TREE, "deploy/alerts.yml").read_text()
+        names = set(re.findall(r"raftguard_(?!certificate_|heap_|requests_)\w+", alerts))
         until(lambda: any(names <= set(re.findall(r"^\w+", pod.get("startupProbe", "/metrics")[1], re.M))
                           for pod in pods))
         until(lambda: any(re.match(rf"-MOVED \d+ rguard-kv-\d.rguard-kv.{NAMESPACE}.svc:7201", pod.ask("GET a"))

@@ -73,7 +73,8 @@ class Unit(ClusterTest):
             ["sh", "-c", f'echo $$ >{group}/cgroup.procs && exec "$@"', "sh", "unshare", "--cgroup", "--pid", "--fork",
              "--mount-proc", "--kill-child", "sh", "-c", inside], env=ENV))
         self.addCleanup(manager.kill)
-        self.enter = ["nsenter", f"--pid=/proc/{manager.pid}/ns/pid_for_children", f"--mount=/proc/{manager.pid}/ns/mnt"]
+        self.enter = ["nsenter", f"--pid=/proc/{manager.pid}/ns/pid_for_children",
+                      f"--mount=/proc/{manager.pid}/ns/mnt"]
         until(lambda: self.systemctl("is-system-running") in ("running", "degraded"), "systemd")
 
     def systemctl(self, *words: str) -> str:
@@ -116,7 +117,8 @@ class Unit(ClusterTest):
         until(lambda: "reload" in self.node.hooks())
         self.systemctl("stop", UNIT)
         self.assertEqual(self.node.hooks(), ["serve", "apply", "reload", "drain", "stop", "close"])
-        self.assertEqual([self.shows(name) for name in ("Result", "ExecMainStatus", "NRestarts")], ["success", "0", "0"])
+        self.assertEqual([self.shows(name) for name in ("Result", "ExecMainStatus", "NRestarts")],
+                         ["success", "0", "0"])
 
     def test_a_hung_command_restarts_the_node_in_place_and_is_blocked(self) -> None:
         self.start("hangs restarts", apply_timeout_ms=1500 * WATCHDOG_SECONDS)

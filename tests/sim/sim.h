@@ -105,85 +105,7 @@ typedef uint64_t vtime; /* A vtime is a virtual time in nanoseconds. */
 struct world;
 struct node;
 
-/* ---- events ---------------------------------------------------------------------------------- */
-
-/* Each row gives an event's constant and its name in a trace. The handler is on_<name>(). The
- * letters a, b, c and p are the fields of struct event. */
-#define EVENTS(X)                                                                            \
-    /* The timer a (enum rguard_timer) expires; b is the number of this request. */          \
-    X(TIMER, timer)                                                                          \
-    /* The frame in the packet p arrives. */                                                 \
-    X(FRAME, frame)                                                                          \
-    /* The datagram in the packet p arrives: a handover message, or a membership query or */ \
-    /* reply. */                                                                             \
-    X(DATAGRAM, notice)                                                                      \
-    /* Node a asks to open its connection number b. */                                       \
-    X(CONNECT, connect)                                                                      \
-    /* The connection number b to node a is down (c is 0), up (1) or refused (2). */         \
-    X(LINK, link)                                                                            \
-    /* Node a has closed its connection number b. */                                         \
-    X(HANGUP, hangup)                                                                        \
-    /* The node dials node a again, unless its connection number b is up or outdated. */     \
-    X(RETRY, retry)                                                                          \
-    /* The channel p runs the callbacks of the frames that it has sent. */                   \
-    X(SENT, sent)                                                                            \
-    /* A disk operation may have completed. */                                               \
-    X(DISK, disk)                                                                            \
-    /* The background job p runs, or, if c is 1, reports that it is done. */                 \
-    X(WORK, work)                                                                            \
-    /* The channel has finished closing. */                                                  \
-    X(CLOSED, closed)                                                                        \
-    /* The supervisor starts the node's process. */                                          \
-    X(BOOT, boot)                                                                            \
-    /* The client operation p arrives at the node. */                                        \
-    X(CALL, call)                                                                            \
-    /* The reply to the operation p reaches client a. */                                     \
-    X(REPLY, reply)                                                                          \
-    /* Client a wakes up: to give up on operation b, or, if b is 0, to begin another. */     \
-    X(CLIENT, client)                                                                        \
-    /* The step with index a of the schedule is due. */                                      \
-    X(STEP, step)                                                                            \
-    /* The a ms that a `leader` step allows for an election are over. */                     \
-    X(LED, led)                                                                              \
-    /* The a ms that a `written` step allows for a leader of a term after b are over. */     \
-    X(WRITTEN, written)                                                                      \
-    /* The stall timeout of node a, in its boot b, has expired. */                           \
-    X(STALL, stall)                                                                          \
-    /* The node's loop resumes after a hang of a ms. */                                      \
-    X(RESUME, resume)                                                                        \
-    /* This event only marks the end of a membership change in a trace. */                   \
-    X(CHANGED, changed)                                                                      \
-    /* The new leader is asked to remove node a; b counts the earlier attempts. */           \
-    X(EARLY, early)                                                                          \
-    /* The operator looks whether an entry blocks the leader. */                             \
-    X(OPERATOR, operator)                                                                    \
-    /* The operator goes on with a task, at the stage a for the node b. */                   \
-    X(TASK, task)                                                                            \
-    /* A client sends node a the request that crashes a thread outside the engine. */        \
-    X(BAD_REQUEST, bad_request)
-
-enum event_kind {
-#define EVENT_ENUM(name, text) EV_##name,
-    EVENTS(EVENT_ENUM)
-#undef EVENT_ENUM
-        EV_KINDS
-};
-
-struct event
-{
-    vtime at;
-    uint64_t seq;
-    enum event_kind kind;
-    struct node *node; /* The event happens at this node, or at none if this is NULL. */
-    uint32_t boot;     /* The event is valid only in this boot of the node; 0 means any. */
-    uint64_t a, b, c;
-    void *p; /* The kind of event decides what this points to. */
-};
-
-/* Queues an event for the time @at, or for now if that has passed. @node may be NULL. The event is
- * dropped if the node's process ends first, except for FRAME, DATAGRAM, CONNECT, HANGUP, BOOT and
- * CALL. Returns the event so that the caller can fill it in; it is valid until the next call. */
-struct event *world_at(struct world *w, vtime at, enum event_kind kind, struct node *node);
+#include "sim_event.h"
 
 /* ---- nodes ----------------------------------------------------------------------------------- */
 
@@ -219,6 +141,7 @@ struct node
     struct raft *raft;
     struct engine *engine;
     struct rguard_disk *files; /* Its system calls use this mount, unless it is NULL. */
+    struct submitted *bodies;  /* The bodies of these queries run on their callers' threads. */
     void *sut;                 /* This is the private state of the system under test. */
     char why[256];
 
@@ -547,10 +470,12 @@ struct op
     /* This is the entry of a SET, or the applied index at which a GET was answered. */
     uint64_t index;
     uint64_t value; /* A GET found the value of the SET with this id, or none if it is 0. */
-    uint64_t hint;  /* The node named this id as the leader. */
-    bool tried;     /* The operation has reached a running node. */
-    bool retried;   /* Another operation has tried this write again. */
-    bool settled;   /* The answer holds for all tries of the write, so none follows. */
+    bool
+        has_value; /* A body has read @value on its caller's thread, some time before the answer. */
+    uint64_t hint; /* The node named this id as the leader. */
+    bool tried;    /* The operation has reached a running node. */
+    bool retried;  /* Another operation has tried this write again. */
+    bool settled;  /* The answer holds for all tries of the write, so none follows. */
     /* The node has accepted the operation in this boot and owes an answer; otherwise this is 0. */
     uint32_t owed_in;
 };
@@ -570,6 +495,12 @@ struct client
 
 /* Gives @op to the node as a request of a service. Returns 0 if op_done() will follow. */
 int submit_op(struct node *n, struct op *op, const void *cmd, size_t len);
+/* Lets some of the bodies that run on @n see the commit that its engine has just made, and end. */
+void bodies_see_commit(struct node *n);
+/* Ends all bodies of the @node, whose loop waits for them. */
+void bodies_end(void *node);
+/* Fails the run if a body runs on @n, which is about to do @what to its state. */
+void bodies_judge(struct node *n, const char *what);
 /* Seeds the clients, and starts those of the fault phase. */
 void clients_start(struct world *w);
 void clients_start_liveness(struct world *w); /* Starts the extra client of the liveness phase. */

@@ -281,9 +281,10 @@ static void call_in_node(struct node *n, void *arg)
     op->hint = guarded_leader(n);
     op->tried = true;
     op->owed_in = n->boot;
-    int rv = op->kind != OP_GET                      ? propose(n, op)
-             : n->w->submits && op->client != READER ? submit_op(n, op, "", 0)
-                                                     : guarded_read(n, op);
+    int rv = op->kind != OP_GET ? propose(n, op)
+             : n->w->submits && (op->client != READER || engine_is_concurrent(n->engine))
+                 ? submit_op(n, op, "", 0)
+                 : guarded_read(n, op);
     if (rv != 0) {
         op->owed_in = 0;
         op->state = OP_FAILED;

@@ -149,6 +149,9 @@ static int commit(void *engine, const struct rguard_mark *mark)
     struct guarded *g = n->sut;
     g->in_entry = n->engine->n_undo > 0;
     const int rv = g->commit(engine, mark);
+    if (g->in_entry && rv == 0) {
+        bodies_see_commit(n);
+    }
     g->in_entry = false;
     return rv;
 }
@@ -369,6 +372,7 @@ int guarded_boot(struct node *n)
                                        .open_channel = open_channel,
                                        .nonce = nonce,
                                        .die = die,
+                                       .end_bodies = bodies_end,
                                        .digest_ring = w->digest_ring,
                                        .frame_chunk = FRAME_BYTES,
                                        .slice_bytes = is_drawn ? SETUP_SLICE_BYTES : SLICE_BYTES,
@@ -409,6 +413,7 @@ void guarded_drop(struct node *n)
         rguard_guard_fini();
     }
     engine_close(n->engine);
+    n->bodies = NULL;
     /* All nodes share the thread, whose state a process may leave in any call. */
     struct rguard__thread *t = rguard__self();
     t->reading = false;
@@ -418,6 +423,7 @@ void guarded_drop(struct node *n)
 
 static void on_closed(void *user)
 {
+    bodies_judge(user, "closes");
     rguard_guard_hook_remove(on_violation, user);
     node_closed(user);
 }
@@ -451,7 +457,7 @@ int guarded_propose(struct node *n, struct op *op, const void *cmd, size_t len)
                             : rguard_propose(replica_of(n), cmd, len, on_applied, op);
 }
 
-static int read_value(void *user)
+int guarded_body(void *user)
 {
     const struct op *op = user;
     damage_find(op->node, FINDING_IN_QUERY, op->key);
@@ -471,7 +477,7 @@ int guarded_query(struct node *n, const struct op *op)
     if (!n->w->schedule->setup.is_drawn) {
         return 0;
     }
-    const int rv = rguard_replica_query(replica_of(n), &op->key, sizeof op->key, read_value,
+    const int rv = rguard_replica_query(replica_of(n), &op->key, sizeof op->key, guarded_body,
                                         (void *)(uintptr_t)op);
     if (rv == RGUARD_EREFUSED) {
         damage_judge_refusal(n, op->key);

@@ -40,6 +40,8 @@ int guarded_read(struct node *n, struct op *op);
 
 /* Runs the query @op under guard, once its barrier has passed. Returns 0 or the guard's error. */
 int guarded_query(struct node *n, const struct op *op);
+/* This is the body of the query for the operation at @user. */
+int guarded_body(void *user);
 /* Does what a fault of this @kind in the running call of the engine does. It does not return. */
 _Noreturn void guarded_fault(struct node *n, uint32_t kind);
 /* Does the same for the fault @v, of which only the kind and the block are filled in. */

@@ -267,7 +267,7 @@ static unsigned keys_written(const struct world *w, uint64_t from, uint64_t to)
     return keys;
 }
 
-static bool is_right(const struct node *n)
+bool oracle_is_right(const struct node *n)
 {
     const struct model_entry *x = model_at(n->w, guarded_applied(n));
     return x == NULL || engine_digest(n->engine) == x->digest;
@@ -398,12 +398,12 @@ static bool errs(struct node *n, uint64_t from)
     struct world *w = n->w;
     const uint64_t applied = guarded_applied(n);
     const uint64_t soon = 2 * w->schedule->digests + 6;
-    if (n->unjudged_result && !is_right(n) && excused(w, EXCUSE_UNJUDGED_RESULT)) {
+    if (n->unjudged_result && !oracle_is_right(n) && excused(w, EXCUSE_UNJUDGED_RESULT)) {
         w->errs = n->erred = true;
         n->struck += 2;
     }
     n->unjudged_result = false;
-    if (!w->errs || is_right(n)) {
+    if (!w->errs || oracle_is_right(n)) {
         n->wrong_since = 0;
         n->erred = false;
         return false;
@@ -475,14 +475,14 @@ static void check_content(struct node *n)
     n->seen_applied = applied;
     if (w->schedule->setup.is_drawn) {
         check_values(n, keys_written(w, from, applied));
-        damage_judge_digest(n, is_right(n));
+        damage_judge_digest(n, oracle_is_right(n));
         return;
     }
     if (errs(n, from)) {
         return;
     }
     check_values(n, keys_written(w, from, applied));
-    if (!is_right(n)) {
+    if (!oracle_is_right(n)) {
         world_fail(w, RUN_SAFETY, "node %u has another state than everybody after entry %llu",
                    (unsigned)n->id, UINT(applied));
     }
@@ -648,81 +648,6 @@ void oracle_boot(struct node *n)
                UINT(now.last), UINT(r->current_term), UINT(r->voted_for));
 }
 
-/* ---- answers --------------------------------------------------------------------------------- */
-
-static void check_read(struct world *w, struct op *op)
-{
-    char key[8];
-    struct kv_slice value = {NULL, 0};
-    int len = snprintf(key, sizeof key, "k%u", op->key);
-    op->value = engine_get(op->node->engine, (struct kv_slice){key, (size_t)len}, &value)
-                    ? model_id_of(value)
-                    : 0;
-    uint64_t expected = model_version_at(&w->model, op->key, op->index);
-    if (op->value != expected &&
-        (!w->errs || is_right(op->node) || !excused(w, EXCUSE_WRONG_READ))) {
-        world_fail(w, RUN_SAFETY, "op %llu read op %llu in key %u at entry %llu, it holds op %llu",
-                   UINT(op->id), UINT(op->value), op->key, UINT(op->index), UINT(expected));
-    }
-    if (op->index < op->floor) {
-        world_fail(w, RUN_SAFETY,
-                   "op %llu read the state at entry %llu, %llu was acknowledged before",
-                   UINT(op->id), UINT(op->index), UINT(op->floor));
-    }
-}
-
-static void check_write(struct world *w, struct op *op)
-{
-    const struct model_entry *x = model_at(w, op->index);
-    if (x == NULL || x->op != op->write) {
-        world_fail(w, RUN_SAFETY, "op %llu is acknowledged at entry %llu, which is op %llu",
-                   UINT(op->id), UINT(op->index), UINT(x != NULL ? x->op : 0));
-    } else if (op->index <= op->floor) {
-        world_fail(w, RUN_SAFETY, "op %llu is written at entry %llu, %llu was acknowledged before",
-                   UINT(op->id), UINT(op->index), UINT(op->floor));
-    }
-}
-
-void oracle_op(struct op *op)
-{
-    struct node *n = op->node;
-    struct world *w = n->w;
-    /* A query that has met damage is answered from the state that was rebuilt for it. */
-    const bool is_rebuilt = op->kind == OP_GET && w->schedule->setup.is_drawn &&
-                            strcmp(guarded_state(n), "rolled_back") == 0;
-    /* A service still delivers the results of writes that it had applied before its disk failed. */
-    const bool is_delivered = op->kind == OP_SET && w->submits && guarded_disk_has_failed(n);
-    if (!guarded_may_ack(n) && !is_rebuilt && !is_delivered) {
-        world_fail(w, RUN_SAFETY, "node %u acknowledges op %llu and is %s", (unsigned)n->id,
-                   UINT(op->id), guarded_state(n));
-    }
-    oracle_committed(n);
-    n->remedies.served_in = n->boot;
-    const struct rejection *undone = rejection_unknown_to(n, op->index);
-    oracle_tolerated(n, op->index);
-    if (undone != NULL) {
-        oracle_undone(w, undone->index);
-    } else if (op->kind == OP_SET) {
-        check_write(w, op);
-    } else if (op->kind == OP_GET) {
-        check_read(w, op);
-    }
-    if (op->index > w->model.acked) {
-        w->model.acked = op->index;
-    }
-}
-
-void oracle_op_rejected(struct op *op, uint64_t index)
-{
-    struct world *w = op->node->w;
-    oracle_committed(op->node);
-    const struct model_entry *x = model_at(w, index);
-    if (x == NULL || x->rejected_op != op->write) {
-        world_fail(w, RUN_SAFETY, "op %llu is told of a rejection of entry %llu that never was",
-                   UINT(op->id), UINT(index));
-    }
-}
-
 /* ---- the end --------------------------------------------------------------------------------- */
 
 void oracle_memory(struct node *n)
@@ -734,7 +659,7 @@ void oracle_memory(struct node *n)
     }
     check_values(n, ALL_KEYS);
     if (is_drawn) {
-        damage_judge_digest(n, is_right(n));
+        damage_judge_digest(n, oracle_is_right(n));
     } else if (engine_digest_values(n->engine) != x->digest) {
         world_fail(n->w, RUN_SAFETY,
                    "the bytes in memory of node %u are not those after entry %llu", (unsigned)n->id,

@@ -102,6 +102,10 @@ void oracle_gone(struct node *n, uint64_t peer);
 /* Returns true if a majority of the voters that @n knows has been told so of the leader of @term. */
 bool oracle_has_witnesses(const struct node *n, uint64_t term);
 void oracle_op(struct op *op); /* Checks an operation that has been answered with success. */
+/* Tells whether the digest of @n is that of the model. */
+bool oracle_is_right(const struct node *n);
+/* Returns the id of the write whose value the key of @op has on its node now, or 0. */
+uint64_t oracle_value(const struct op *op);
 /* Checks a write that has been answered with RGUARD_EREJECTED for the entry @index. */
 void oracle_op_rejected(struct op *op, uint64_t index);
 /* Checks that a node that has just started still has its durable state. */

@@ -140,7 +140,7 @@ static void use_room(rguard_replica *rep)
     for (unsigned i = 0; i < rguard__mitigation_count(rep) && rep->peers.gives_room; i++) {
         const struct rguard__mitigation *m = &rep->tolerance.table->each[i];
         if (m->room && m->room_from != 0 && (*from == 0 || m->room_from < *from)) {
-            *from = m->room_from;
+            __atomic_store_n(from, m->room_from, __ATOMIC_RELAXED); /* A query may read it. */
         }
     }
 }

@@ -1,8 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file makes and frees a service's jobs, and lets a blocked caller sleep until its answer.
  *
- * Invariant: nothing here uses the service, so it may be freed while its last callers wake up. */
-#include "raftlog/replica/service/job.h"
+ * Invariant: only a caller that READS uses the service, whose close waits for that. So it may be freed while its
+ * last callers wake up. */
+#include "raftlog/replica/service/threads.h"
+
+#include "guard/fault/exit_handler.h"
+#include "guard/support/support.h"
 
 #include <raftguard/crc32c.h>
 
@@ -48,6 +52,7 @@ struct job *rguard__job_new(struct job *spare, const void *data, size_t len,
     j->order = *order;
     j->deadline_ms = NEVER;
     j->stage = QUEUED;
+    j->read_ns = 0;
     j->status = 0;
     if (order->blocks) {
         atomic_init(&j->owners, 1);
@@ -66,27 +71,64 @@ void rguard__job_release(struct job *j)
     }
 }
 
+/* The body's own return value is kept apart, so that none is taken for an error of the guard. The
+ * replica has to see a report of damage, though. */
+int rguard__job_run_body(void *job)
+{
+    struct job *j = job;
+    j->status = j->order.body(j->order.user, j->bytes, j->request.len);
+    return j->status == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0;
+}
+
+static void wake_loop(void *service)
+{
+    rguard_service *svc = service;
+    (void)uv_async_send(&svc->wake);
+}
+
+/* Runs the body of @j, whose mutex the caller holds. exit() waits for it, as for a worker. */
+static void read_here(struct job *j)
+{
+    pthread_mutex_unlock(&j->mutex);
+    rguard__exit_read_begin();
+    const int status = rguard__body_run(j->rep, &j->request, rguard__job_run_body, j);
+    rguard__exit_read_end();
+    pthread_mutex_lock(&j->mutex);
+    j->read_ns = rguard__clock_ns(CLOCK_MONOTONIC);
+    j->stage = rguard__body_end(j->rep, &j->request, status, wake_loop, j->svc) ? LEFT : TAKEN;
+}
+
+/* Sleeps until the loop wakes @j, whose mutex the caller holds. Returns false if it is overdue. */
+static bool sleep_for(struct job *j, unsigned seen)
+{
+    const uint64_t until_ms =
+        j->deadline_ms == NEVER ? NEVER : MAX(j->deadline_ms, j->read_ns / 1000000) + GRACE_MS;
+    const struct timespec at = timespec_of(until_ms);
+    pthread_mutex_unlock(&j->mutex);
+    const bool is_late = syscall(SYS_futex, &wakeups, FUTEX_WAIT_BITSET_PRIVATE, seen,
+                                 until_ms == NEVER ? NULL : &at, NULL, j->bit) != 0 &&
+                         errno == ETIMEDOUT;
+    pthread_mutex_lock(&j->mutex);
+    return !is_late;
+}
+
 int rguard__job_await(struct job *j)
 {
-    const uint64_t until_ms = j->deadline_ms == NEVER ? NEVER : j->deadline_ms + GRACE_MS;
-    const struct timespec at = timespec_of(until_ms);
     pthread_mutex_lock(&j->mutex);
-    for (bool is_late = false; j->stage != ANSWERED && !is_late;) {
+    for (bool waits = true; j->stage == READS || (waits && j->stage <= TAKEN);) {
         const unsigned seen = wakeups;
-        if (has_lost_loop) {
-            break;
+        if (j->stage == READS) {
+            read_here(j);
+            waits = true;
+        } else {
+            waits = !has_lost_loop && sleep_for(j, seen);
         }
-        pthread_mutex_unlock(&j->mutex);
-        is_late = syscall(SYS_futex, &wakeups, FUTEX_WAIT_BITSET_PRIVATE, seen,
-                          until_ms == NEVER ? NULL : &at, NULL, j->bit) != 0 &&
-                  errno == ETIMEDOUT;
-        pthread_mutex_lock(&j->mutex);
     }
-    const int rv = j->stage == ANSWERED                        ? j->status
+    const int rv = j->stage == ANSWERED || j->stage == LEFT    ? j->status
                    : j->stage == TAKEN && !j->request.is_query ? RGUARD_ELOST
                    : has_lost_loop                             ? RGUARD_ECANCELED
                                                                : -ETIMEDOUT;
-    j->stage = ABANDONED;
+    j->stage = j->stage == LEFT ? LEFT : ABANDONED;
     j->status = rv;
     pthread_mutex_unlock(&j->mutex);
     return rv;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A job carries one request from its caller to the loop's thread. Only threads.c and at_exit.c use this header. */
+/* A job carries one request from its caller to the loop's thread. Only the files that know of threads use this header. */
 #ifndef RGUARD_RAFTLOG_REPLICA_JOB_H
 #define RGUARD_RAFTLOG_REPLICA_JOB_H
 
@@ -26,6 +26,9 @@ struct order
     bool blocks;
 };
 
+/* A job whose caller READS runs its body on that thread. The caller has LEFT if it has released the answer. */
+enum stage { QUEUED, TAKEN, READS, LEFT, ANSWERED, ABANDONED };
+
 struct job
 {
     struct rguard_request request; /* This must be the first field. */
@@ -38,7 +41,10 @@ struct job
     /* The mutex protects @stage, and is held while a callback of a blocked caller runs. A queued job
      * without such a caller belongs to the loop alone, and uses neither @mutex nor @owners. */
     pthread_mutex_t mutex;
-    enum { QUEUED, TAKEN, ANSWERED, ABANDONED } stage;
+    enum stage stage;
+    /* The caller is to read the state of this replica, or has done so until the time @read_ns. */
+    rguard_replica *rep;
+    uint64_t read_ns;
     int status; /* Once the job is ABANDONED, this is what its caller was told. */
     _Alignas(max_align_t) uint8_t bytes[];
 };
@@ -49,8 +55,11 @@ struct job *rguard__job_new(struct job *spare, const void *data, size_t len,
                             const struct order *order);
 /* Frees @j, unless it has a second owner. */
 void rguard__job_release(struct job *j);
-/* Blocks the caller until its queued job @j is answered or overdue, and returns the outcome. */
+/* Blocks the caller until its queued job @j is answered or overdue, and returns the outcome. Meanwhile it runs
+ * the body of a concurrent query. */
 int rguard__job_await(struct job *j);
+/* Calls the body of the query @job. */
+int rguard__job_run_body(void *job);
 /* Wakes the callers whose jobs have one of these @bits. */
 void rguard__jobs_wake(uint32_t bits);
 /* Lets all blocked callers go, now and from now on, because exit() has given up a loop. */

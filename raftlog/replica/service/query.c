@@ -12,11 +12,32 @@
  * slow ones do not hold up heartbeats. The barriers under way may all end in this loop step. */
 #define QUERIES_MS 5u
 
+void rguard__query_wait(rguard_replica *rep, struct rguard_request *r)
+{
+    struct rguard_submits *s = &rep->submits;
+    if (TAILQ_EMPTY(&s->queries)) {
+        s->queried_ms = rep->catch_up.cost.total_ms;
+    }
+    r->barrier = s->barriers.begun + 1;
+    s->first_deadline_ms = MIN(s->first_deadline_ms, r->deadline_ms);
+    TAILQ_INSERT_TAIL(&s->queries, r, link);
+}
+
 /* Returns the oldest query if its read barrier has ended, and otherwise NULL. */
 static struct rguard_request *due_query(struct rguard_submits *s)
 {
     struct rguard_request *r = TAILQ_FIRST(&s->queries);
     return r != NULL && r->barrier <= s->barriers.ended ? r : NULL;
+}
+
+/* Answers @r on the loop. Returns false if the state cannot be read now. */
+static bool run_query(struct rguard_submits *s, struct rguard_request *r)
+{
+    const int rv = r->run(r, NULL);
+    if (rv != RGUARD_ESTATE) {
+        rguard__query_end(s, &s->queries, r, rv);
+    }
+    return rv != RGUARD_ESTATE;
 }
 
 /* Runs the queries that are due. Returns true if they have used up their time. */
@@ -30,12 +51,10 @@ static bool run_queries(rguard_replica *rep)
     uint64_t spent_ms = 0;
     while (spent_ms < QUERIES_MS + owed_ms && (r = due_query(s)) != NULL) {
         rguard__watchdog_pulse_coarse(&rep->node);
-        const int rv = r->run(r, NULL);
-        if (rv == RGUARD_ESTATE) {
+        if (!(r->is_concurrent ? rguard__bodies_begin(rep) : run_query(s, r))) {
             s->barrier = RGUARD_BARRIER_PAUSED;
             break;
         }
-        rguard__query_end(s, r, rv);
         spent_ms = rguard__now(&rep->node) - began_ms;
     }
     s->queried_ms = rep->catch_up.cost.total_ms;

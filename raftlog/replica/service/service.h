@@ -1,18 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This folder implements <raftguard/service.h>: commands and queries from any thread and member.
  *
- *     threads.c   the public calls; requests pass from other threads to the loop's
- *     job.c       a request with its copy of the bytes, and the wait of a blocked caller
- *     outcomes.c  what a caller was told, as the metrics name it
- *     submit.c    a request is tried until it has an outcome, on the member that was asked
- *     query.c     queries wait for a read barrier, and run
- *     forward.c   commands travel to the leader, which proposes them and confirms what it applied
+ *     threads.c     the public calls; requests pass from other threads to the loop's
+ *     job.c         a request with its copy of the bytes, and the wait of a blocked caller
+ *     outcomes.c    what a caller was told, as the metrics name it
+ *     submit.c      a request is tried until it has an outcome, on the member that was asked
+ *     query.c       queries wait for a read barrier, and run
+ *     concurrent.c  the body of a query runs on its caller's thread, if the engine allows that
+ *     forward.c     commands travel to the leader, which proposes them and confirms what it applied
  *
  * Only the first three know of threads, so the simulator runs the others. Every replica
  * takes forwarded commands, whether its program has a service or not. */
 #ifndef RGUARD_RAFTLOG_REPLICA_SERVICE_H
 #define RGUARD_RAFTLOG_REPLICA_SERVICE_H
 
+#include "guard/fault/concurrent_read.h"
 #include "raftlog/net/codec.h"
 
 #include <sys/queue.h>
@@ -86,16 +88,22 @@ uint64_t rguard__confirmed_index(rguard_replica *rep);
 
 /* ---- submit.c -------------------------------------------------------------------------------- */
 
+/* A body RUNS until its thread has RELEASED the answer, or has left that to the loop: the answer is HELD, or the body
+ * has reported DAMAGE. */
+enum rguard_body { RGUARD_BODY_RUNS, RGUARD_BODY_RELEASED, RGUARD_BODY_HELD, RGUARD_BODY_DAMAGE };
+
 /* A request is a command or a query. Its owner sets the fields up to @done and zeroes the others. */
 struct rguard_request
 {
     bool is_query;
+    bool is_concurrent; /* True if the query's body is to run on its caller's thread. */
     const void *data;
     size_t len;
     uint32_t crc;     /* This is the CRC32C of a command. */
     uint16_t version; /* A command needs this engine.version. */
     /* Copies the @result of a command, or answers a query and returns its status. A query that gets
-     * RGUARD_ESTATE is tried again. */
+     * RGUARD_ESTATE is tried again. For a concurrent one it only lets the caller begin, or returns an error if
+     * that has left. */
     int (*run)(struct rguard_request *r, void *result);
     /* Gives the request back to its owner, outside libraft. */
     void (*done)(struct rguard_request *r, int status);
@@ -114,6 +122,9 @@ struct rguard_request
      * that rguard_sessions.loads had then. */
     int status;
     uint64_t index, loads;
+    /* A concurrent body has come so far. It has begun when rguard_sessions.loads was @loads. */
+    _Atomic enum rguard_body body;
+    struct rguard__concurrent_read read;
 };
 
 TAILQ_HEAD(rguard_request_list, rguard_request);
@@ -140,6 +151,12 @@ struct rguard_submits
     struct rguard_request_list applied;
     /* These queries wait for a read barrier, in the order of their arrival. */
     struct rguard_request_list queries;
+    /* The bodies of these queries run on their callers' threads, or have just ended there. */
+    struct rguard_request_list concurrent;
+    /* No such body begins while this runs, because a load waits. */
+    struct rguard_timeout load_waits;
+    /* The state may be shown as it was when rguard_apply.changes had this value. */
+    _Atomic uint64_t shown;
     /* These requests have their status, and go back to their owners in the next pass. */
     struct rguard_request_list over;
 
@@ -213,12 +230,31 @@ void rguard__submits_expire(rguard_replica *rep);
 void rguard__submits_fail(rguard_replica *rep, int status);
 /* Ends the wait of the commands up to @index, which a leader and this member have applied. */
 void rguard__submits_confirm(rguard_replica *rep, uint64_t index);
-/* Has the waiting query @r answered with @status. */
-void rguard__query_end(struct rguard_submits *s, struct rguard_request *r, int status);
+/* Has the query @r of @list answered with @status. */
+void rguard__query_end(struct rguard_submits *s, struct rguard_request_list *list,
+                       struct rguard_request *r, int status);
+/* Lets the query @r, which is in no list, wait for a new read barrier. */
+void rguard__query_wait(rguard_replica *rep, struct rguard_request *r);
 
 /* ---- query.c --------------------------------------------------------------------------------- */
 
 /* Begins a read barrier if queries or unconfirmed commands need one, and it may begin now. */
 void rguard__barrier_begin(rguard_replica *rep);
+
+/* ---- concurrent.c ---------------------------------------------------------------------------- */
+
+/* Lets the bodies of the due, concurrent queries at the head of the list begin. Returns false if one has to wait. */
+bool rguard__bodies_begin(rguard_replica *rep);
+/* Runs @body(@user) for @r under guard, on the caller's thread, and returns its status. */
+int rguard__body_run(rguard_replica *rep, struct rguard_request *r, int (*body)(void *user),
+                     void *user);
+/* Ends the body of @r, which has returned @status, on the same thread. Returns true if its answer may be shown.
+ * Otherwise it calls @wake(@user), after which the loop must make a step. @rep may be gone afterwards. */
+bool rguard__body_end(rguard_replica *rep, struct rguard_request *r, int status,
+                      void (*wake)(void *user), void *user);
+/* Takes back the queries whose bodies have ended. */
+void rguard__bodies_process(rguard_replica *rep);
+/* Tells whether no body runs. Otherwise new ones wait for a while, so that a load can begin at its next try. */
+bool rguard__bodies_allow_load(rguard_replica *rep);
 
 #endif

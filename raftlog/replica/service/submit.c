@@ -62,6 +62,7 @@ void rguard__submits_init(rguard_replica *rep)
     TAILQ_INIT(&s->open);
     TAILQ_INIT(&s->applied);
     TAILQ_INIT(&s->queries);
+    TAILQ_INIT(&s->concurrent);
     TAILQ_INIT(&s->over);
     STAILQ_INIT(&rep->forwarding.inbox);
 }
@@ -81,11 +82,7 @@ void rguard__submit_at(rguard_replica *rep, struct rguard_request *r, uint64_t n
     s->first_deadline_ms = MIN(s->first_deadline_ms, r->deadline_ms);
     s->n++;
     if (r->is_query) {
-        if (TAILQ_EMPTY(&s->queries)) {
-            s->queried_ms = rep->catch_up.cost.total_ms;
-        }
-        r->barrier = s->barriers.begun + 1;
-        TAILQ_INSERT_TAIL(&s->queries, r, link);
+        rguard__query_wait(rep, r);
     } else {
         r->place = s->submitted++;
         r->mark = rguard__cost_mark(rep, s->n_sent);
@@ -103,6 +100,7 @@ void rguard__submits_process(rguard_replica *rep)
         check_session(rep);
         follow_confirmations(rep);
         send_open(rep);
+        rguard__bodies_process(rep);
         rguard__barrier_begin(rep);
         answer(s);
         rep->requests.members_are_checked = false; /* A callback may have changed them. */
@@ -157,9 +155,10 @@ static void finish(struct rguard_submits *s, struct rguard_request_list *list,
     TAILQ_INSERT_TAIL(&s->over, r, link);
 }
 
-void rguard__query_end(struct rguard_submits *s, struct rguard_request *r, int status)
+void rguard__query_end(struct rguard_submits *s, struct rguard_request_list *list,
+                       struct rguard_request *r, int status)
 {
-    finish(s, &s->queries, r, status);
+    finish(s, list, r, status);
 }
 
 static void answer(struct rguard_submits *s)
@@ -705,6 +704,7 @@ static int status_at_deadline(int obstacle)
 void rguard__submits_expire(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
+    rguard__bodies_process(rep);
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED || rep->peers.query.removed) {
         rguard__submits_fail(rep, RGUARD_ESTATE);
     }

@@ -31,7 +31,7 @@ enum state { OPENING, RUNNING, DRAINING, STOPPING, CLOSED };
 struct rguard_service
 {
     /* These fields do not change once the service runs. */
-    bool has_thread, scrubs;
+    bool has_thread, scrubs, reads_concurrently;
     bool puts_off;    /* True if exit() may put the requests of other threads off. */
     pthread_t thread; /* This is the loop's thread. */
     pid_t pid;        /* This process has opened the service. */

@@ -52,7 +52,7 @@ static int begin(rguard_replica *rep, struct rguard_loader what, enum rguard_loa
 
 bool rguard__loader_begin(rguard_replica *rep, struct rguard_loader what, uint64_t bytes)
 {
-    if (!rguard__may_load(rep)) {
+    if (!rguard__may_load(rep) || !rguard__bodies_allow_load(rep)) {
         return false;
     }
     const int rv = begin(rep, what, RGUARD_LOAD_LEADER, bytes);

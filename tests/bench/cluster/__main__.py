@@ -79,8 +79,8 @@ def arguments() -> argparse.Namespace:
                         help="with --size: measure kills, snapshots and --seconds of overload in rguard-bench-table "
                              "instead, into pauses.{json,txt}; the nodes get --kv-options")
     parser.add_argument("--etcd", action="store_true",
-                        help="with --size: measure rguard-bench-table beside the etcd on PATH instead, into "
-                             "etcd.{json,txt}; the table gets --kv-options")
+                        help="with --size: measure example-rocksdb and rguard-bench-table beside the etcd on PATH "
+                             "instead, into etcd.{json,txt}; the table gets --kv-options")
     parser.add_argument("--rows", choices=["stops", "restarts"],
                         help="with --pauses: only what stops the writes, or only the restarts of a member (both)")
     parser.add_argument("--limit", type=float, default=420, metavar="SECONDS",

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measures table.c beside etcd, each with its own defaults and the same keys and values.
+"""Measures examples/rocksdb and table.c beside etcd, each with its own defaults and the same keys.
 
-Invariant: the same loop sends the loads of both systems. Both clusters stay up, and only one gets writes at a time."""
+Invariant: the same loop sends the loads of all systems. All clusters stay up, and only one gets requests at a time."""
 import collections
 import contextlib
 import json
@@ -11,12 +11,15 @@ import shutil
 import socket
 import statistics
 import subprocess
+import threading
 import time
 from argparse import Namespace
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import etcd
+import lines
 import loads
 import pauses
 import report
@@ -26,10 +29,18 @@ from loads import Failure, Figures, Load
 
 KEY_BYTES, VALUE_BYTES = 16, 200
 KILL, HANG = "until writes resume after SIGKILL of the leader, ms", "until writes resume after SIGSTOP of it, ms"
+BACK = "until the killed node answers a read, ms"
+WRITES, READS = Load("", 64, 1, VALUE_BYTES), Load("", 64, 1, VALUE_BYTES, "get")
+BESIDE_SCANS = Load("beside scans", 64, 1, VALUE_BYTES)
 # Each of these rows has its load, and the figure that it shows.
-LOADS = {"writes a second, 64 clients with one in flight each": (Load("", 64, 1, VALUE_BYTES), "writes_per_s"),
+LOADS = {"writes a second, 64 clients with one in flight each": (WRITES, "writes_per_s"),
+         "p99 of those writes, ms": (WRITES, "p99_ms"),
+         "p99 of those writes beside a client that scans all keys, ms": (BESIDE_SCANS, "p99_ms"),
          "writes a second, 50 clients with 16 in flight each": (Load("", 50, 16, VALUE_BYTES), "writes_per_s"),
-         "median latency of a lone write, ms": (Load("", 1, 1, VALUE_BYTES), "p50_ms")}
+         "median latency of a lone write, ms": (Load("", 1, 1, VALUE_BYTES), "p50_ms"),
+         "linearizable reads a second, 64 clients": (READS, "writes_per_s")}
+# A kill comes after this share of the writes that fill RocksDB's memtable.
+FULL = 0.95
 # Each row has the rounds of each system.
 Runs = dict[str, dict[str, list[Figures]]]
 
@@ -52,7 +63,7 @@ class RespClient:
 
 
 class Table(pauses.Table):
-    name = "raftguard"
+    name = "a hash table on raftguard"
     resumes_ms = staticmethod(loads.failover_ms)
 
     def fill(self, keys: int) -> None:
@@ -63,16 +74,50 @@ class Table(pauses.Table):
         return etcd.drive(RespClient, self.port, load, random.choices(range(keys), k=n))
 
 
+class Example(lines.Rocksdb):
+    name, client = "RocksDB on raftguard", lines.Client
+    resumes_ms = staticmethod(lines.failover_ms)
+
+    def fill(self, keys: int) -> None:
+        self.fill_with(keys, VALUE_BYTES)
+
+    def send(self, load: Load, keys: int, n: int) -> Figures:
+        return etcd.drive(lines.Client, self.port, load, random.choices(range(keys), k=n))
+
+    def fill_memtable(self, keys: int) -> int:
+        """Writes until the leader's memtable has just been flushed, and returns how many writes that took."""
+        leader, step, n = self.ports.index(self.port), min(500, keys), 0
+        before = self.flushes(leader)
+        while self.flushes(leader) == before:
+            self.send(WRITES, keys, step)
+            n += step
+        return n
+
+
+class Alone(lines.Alone, Example):
+    name = "RocksDB alone"
+
+
 class Etcd(systems.Etcd):
-    name = "etcd"
+    name, client = "etcd", etcd.Client
     resumes_ms = staticmethod(etcd.failover_ms)
 
     def fill(self, keys: int) -> None:
         self.revision = 1 + etcd.fill(self.port, keys, VALUE_BYTES)
 
     def send(self, load: Load, keys: int, n: int) -> Figures:
-        self.revision += n
+        self.revision += n if load.command == "set" else 0
         return etcd.drive(etcd.Client, self.port, load, random.choices(range(keys), k=n))
+
+    def serves(self, port: int) -> bool:
+        """A call that fails has no answer."""
+        with loads.connect(port) as s:
+            client = etcd.Client(s)
+            client.get([0])
+            s.settimeout(1)
+            while not list(client.answers()):
+                pass
+        return True
 
     def settle(self) -> None:
         """Waits until all have the same leader and revision. A failover has added an unknown number of revisions."""
@@ -84,6 +129,9 @@ class Etcd(systems.Etcd):
         self.find_leader()
 
 
+System = Table | Example | Etcd
+
+
 def etcd_version() -> str:
     if missing := [program for program in ("etcd", "etcdctl") if not shutil.which(program)]:
         raise Failure(f"PATH has no {' and no '.join(missing)}: Debian's packages are etcd-server and etcd-client")
@@ -93,56 +141,103 @@ def etcd_version() -> str:
     return said.split()[2]
 
 
-def pause_ms(cluster: Table | Etcd, row: str) -> float:
-    """Kills or stops the idle leader. Afterwards it returns, and catches up."""
-    victim = cluster.ports.index(cluster.port)
-    if row == KILL:
-        ms = cluster.kill_leader(cluster.resumes_ms)
-        cluster.spawn(victim)
-    else:
-        with contextlib.ExitStack() as held:
-            ms = cluster.resumes_ms(lambda: held.enter_context(cluster.nodes[victim].frozen()),
-                                    [port for port in cluster.ports if port != cluster.port])
+def beside_scans(cluster: Example | Etcd, keys: int, seconds: float) -> Figures:
+    """Measures the writes while one more client scans without a pause."""
+    def scan() -> float:
+        with loads.connect(cluster.port) as s:
+            client = cluster.client(s)
+            taken: list[float] = []
+            while not done.is_set():
+                client.scan()
+                while client.sent_at:
+                    taken.extend(client.answers())
+            return 1000 * statistics.median(taken or [0])
+
+    done, leader = threading.Event(), cluster.port
+    with ThreadPoolExecutor(1) as pool:
+        scans = pool.submit(scan)
+        try:
+            figures = cluster.measure(WRITES, keys, seconds)
+        finally:
+            done.set()
+    cluster.find_leader()
+    return {**figures, "scan_ms": scans.result(), "lost_lead": cluster.port != leader}
+
+
+def measure_loads(cluster: System, keys: int, seconds: float, runs: Runs) -> None:
+    found: dict[Load, Figures] = {}
+    for row, (load, _) in LOADS.items():
+        cluster.find_leader()
+        if load == BESIDE_SCANS and not isinstance(cluster, Table):
+            found[load] = beside_scans(cluster, keys, seconds)
+        elif load not in found and not (isinstance(cluster, Table) and load in (READS, BESIDE_SCANS)):
+            found[load] = cluster.measure(load, keys, seconds)
+        cluster.verify(keys)
+        if load in found:
+            runs[row].setdefault(cluster.name, []).append(found[load])
+
+
+def measure_faults(cluster: System, runs: Runs) -> None:
+    """Kills the idle leader, and stops the next. Each returns, and catches up."""
+    def note(row: str, ms: float) -> None:
+        runs[row].setdefault(cluster.name, []).append({"pause_ms": ms})
+
+    cluster.find_leader()
+    port = cluster.port
+    note(KILL, cluster.kill_leader(cluster.resumes_ms))
+    start = time.monotonic()
+    cluster.spawn(cluster.ports.index(port))
+    if not isinstance(cluster, Table):
+        cluster.wait_for("the killed node", lambda: cluster.serves(port))
+        note(BACK, 1000 * (time.monotonic() - start))
     cluster.settle()
-    return ms
+    with contextlib.ExitStack() as held:
+        victim = cluster.nodes[cluster.ports.index(cluster.port)]
+        note(HANG, cluster.resumes_ms(lambda: held.enter_context(victim.frozen()),
+                                      [port for port in cluster.ports if port != cluster.port]))
+    cluster.settle()
 
 
 def measure(args: Namespace, keys: int) -> Runs:
     """The faults come last, because the number of etcd's revisions is known only until then."""
-    runs: Runs = {row: {Table.name: [], Etcd.name: []} for row in (KILL, HANG, *LOADS)}
-    with Table(args, keys) as ours, Etcd(systems.Site([args.out] * 3)) as theirs:
-        clusters: list[Table | Etcd] = [ours, theirs]
+    runs: Runs = {row: {} for row in (KILL, HANG, BACK, *LOADS)}
+    site = systems.Site([args.out] * 3)
+    with contextlib.ExitStack() as held:
+        clusters: list[System] = [Table(args, keys), Etcd(site)]
+        if (args.tools / "rguard-bench-disk").exists() and (args.tools / "example-rocksdb").exists():
+            clusters += [Example(site, args.tools / "example-rocksdb"), Alone(site, args.tools / "rguard-bench-disk")]
         for cluster in clusters:
             report.say(f"filling {cluster.name}")
-            cluster.start()
+            held.enter_context(cluster).start()
             cluster.fill(keys)
             cluster.verify(keys)
         for cluster in sections.in_turns(args, clusters, lambda c: f"loads of {c.name}"):
-            for row, (load, _) in LOADS.items():
+            measure_loads(cluster, keys, args.seconds, runs)
+        for cluster in sections.in_turns(args, clusters[:3], lambda c: f"faults of {c.name}"):
+            if isinstance(cluster, Example) and keys * VALUE_BYTES > lines.MEMTABLE_BYTES:
                 cluster.find_leader()
-                runs[row][cluster.name].append(cluster.measure(load, keys, args.seconds))
-                cluster.verify(keys)
-        for cluster in sections.in_turns(args, clusters, lambda c: f"faults of {c.name}"):
-            for row in KILL, HANG:
-                cluster.find_leader()
-                runs[row][cluster.name].append({"pause_ms": pause_ms(cluster, row)})
+                cluster.fill_memtable(keys)
+                cluster.send(WRITES, keys, int(FULL * cluster.fill_memtable(keys)))
+            measure_faults(cluster, runs)
     return runs
 
 
 def text_of(runs: Runs, version: str, keys: int) -> str:
     def cell(values: list[float]) -> str:
         spread = f" ({report.number(min(values))} to {report.number(max(values))})" if len(values) > 1 else ""
-        return report.number(statistics.median(values)) + spread
+        return report.number(statistics.median(values)) + spread if values else ""
 
-    lines = [["figure", "the hash table on raftguard", f"etcd {version}", "raftguard's advantage"]]
+    names = Example.name, Etcd.name, Alone.name, Table.name
+    table = [["figure", Example.name, f"etcd {version}", "the advantage", *names[2:]]]
     for row, by_system in runs.items():
         figure = LOADS[row][1] if row in LOADS else "pause_ms"
-        ours, theirs = ([run[figure] for run in by_system[name]] for name in (Table.name, Etcd.name))
-        ratio = statistics.median(ours) / statistics.median(theirs)
-        lines.append([row, cell(ours), cell(theirs), report.number(ratio if figure == "writes_per_s" else 1 / ratio)])
-    return (f"{report.markdown(lines)}\nEach system has three nodes, and {keys:,} keys with values of {VALUE_BYTES} "
-            f"bytes: {keys * (KEY_BYTES + VALUE_BYTES) / 1e6:.0f} MB.\nFigures are medians of the rounds, with the "
-            "lowest and the highest in brackets.\nThe advantage is the ratio of the medians; below 1, etcd is ahead.\n")
+        ours, theirs, *others = ([run[figure] for run in by_system.get(name, [])] for name in names)
+        ratios = [a / b if figure == "writes_per_s" else b / a for a, b in zip(ours, theirs)]
+        table.append([row, *map(cell, (ours, theirs, ratios, *others))])
+    return (f"{report.markdown(table)}\nEach system has {keys:,} keys with values of {VALUE_BYTES} bytes: "
+            f"{keys * (KEY_BYTES + VALUE_BYTES) / 1e6:.0f} MB. All but RocksDB alone have three nodes.\n"
+            "Figures are medians of the rounds, with the lowest and the highest in brackets.\n"
+            "The advantage is the ratio of the first two columns in each round; below 1, etcd is ahead.\n")
 
 
 def main(args: Namespace, machine: dict[str, Any]) -> None:

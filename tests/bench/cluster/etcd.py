@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A client for etcd's Put and Txn. Its own `check perf` has a rate limit and no choice of keys, and a gRPC library
-would take the processors that etcd needs. One call of one shape is a few frames. @source RFC 9113, RFC 7541."""
+"""A client for etcd's Put, Range and Txn. Its own `check perf` has a rate limit and no choice of keys, and a gRPC
+library would take the processors that etcd needs. One call of one shape is a few frames.
+@source RFC 9113, RFC 7541."""
 import contextlib
 import random
 import select
@@ -15,9 +16,9 @@ from loads import TIMEOUT, Failure, Figures, Load, connect, figures, receive
 
 DATA, HEADERS, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 4, 6, 8
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
-PUT, TXN = (b"\x83\x86" + b"".join(bytes([0, len(name), *name, len(value), *value]) for name, value in [
+PUT, TXN, RANGE = (b"\x83\x86" + b"".join(bytes([0, len(name), *name, len(value), *value]) for name, value in [
     (b":path", b"/etcdserverpb.KV/" + method), (b"content-type", b"application/grpc"), (b"te", b"trailers")])
-    for method in (b"Put", b"Txn"))
+    for method in (b"Put", b"Txn", b"Range"))
 FRAME_BYTES, MOST_PUTS_A_TXN, TXNS_IN_FLIGHT = 16384, 128, 16
 
 
@@ -43,6 +44,13 @@ class Client:
 
     def put(self, keys: list[int], size: int) -> None:
         self.call(PUT, [put_request(key, size) for key in keys])
+
+    def get(self, keys: list[int]) -> None:
+        self.call(RANGE, [b"\x0a\x10key:%012d" % key for key in keys])
+
+    def scan(self) -> None:
+        """Counts all keys, and returns the first."""
+        self.call(RANGE, [field(1, b"key:") + field(2, b"key;") + b"\x18\x01"])
 
     def call(self, method: bytes, requests: Iterable[bytes]) -> None:
         out = b""
@@ -88,7 +96,7 @@ def puts(port: int, load: Load, keys: int, n: int) -> Figures:
 
 
 def drive(make_client: Callable[[socket.socket], Any], port: int, load: Load, order: list[int]) -> Figures:
-    """Writes the keys in that order. A client sends its next pipeline when all of the last one has been answered."""
+    """Writes or reads the keys in that order. A client sends its next pipeline when the last one is answered."""
     n = len(order)
     pipelines = (order[i:i + load.pipeline] for i in range(0, n, load.pipeline))
     latencies: list[float] = []
@@ -99,7 +107,10 @@ def drive(make_client: Callable[[socket.socket], Any], port: int, load: Load, or
         start = time.monotonic()
         while len(latencies) < n:
             for client, pipeline in zip(idle, pipelines):
-                client.put(pipeline, load.bytes)
+                if load.command == "get":
+                    client.get(pipeline)
+                else:
+                    client.put(pipeline, load.bytes)
             ready = [key.data for key, _ in selector.select(TIMEOUT)]
             if not ready:
                 raise Failure("the leader does not answer")

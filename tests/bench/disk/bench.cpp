@@ -10,6 +10,7 @@
 
 #include <raftguard/service.h>
 
+#include <atomic>
 #include <mutex>
 
 /* The linker gives these names. */
@@ -22,8 +23,10 @@ WRAPPED(rguard_submit);
 WRAPPED(rguard_query);
 
 static bool is_alone;
-/* Without a replica, this lock stands for its loop. */
-static std::mutex loop;
+/* Without a replica, the first lock stands for its loop. Writes that wait for the second share one sync. */
+static std::mutex loop, syncing;
+static std::atomic<uint64_t> written;
+static uint64_t synced;
 
 static void print_event(void *user, const char *json)
 {
@@ -37,7 +40,6 @@ int wrapped_rguard_service_open(const rguard_replica_options *options, rguard_se
     if (is_alone) {
         rguard_mark mark = {};
         state.writing.disableWAL = false;
-        state.writing.sync = true;
         snprintf(errmsg, errmsg_cap, "the database does not open");
         return durable(nullptr, &mark);
     }
@@ -61,9 +63,17 @@ int wrapped_rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint
         return real_rguard_submit(svc, cmd, len, timeout_ms, copy, user);
     }
     const rguard_mark mark = {};
-    const std::lock_guard held(loop);
-    const int rv = apply(nullptr, 0, cmd, len, nullptr);
-    return rv == 0 ? commit(nullptr, &mark) : rv;
+    loop.lock();
+    int rv = apply(nullptr, 0, cmd, len, nullptr);
+    rv = rv == 0 ? commit(nullptr, &mark) : rv;
+    const uint64_t own = ++written;
+    loop.unlock();
+    const std::lock_guard held(syncing);
+    if (rv == 0 && synced < own) {
+        synced = written;
+        rv = error_of(state.db->SyncWAL());
+    }
+    return rv;
 }
 
 static fs::path kept(unsigned number)
@@ -101,6 +111,5 @@ int wrapped_rguard_query(rguard_service *svc, const void *query, size_t len, uin
     if (key == "checkpoint") {
         return checkpoint();
     }
-    const std::lock_guard held(loop);
     return body(user, query, len);
 }

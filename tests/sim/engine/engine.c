@@ -150,6 +150,11 @@ static bool commits(const struct engine *e)
     return e->setup->on_disk || e->setup->rolls_back;
 }
 
+bool engine_is_concurrent(const struct engine *e)
+{
+    return e->arenas == NULL && e->setup->concurrent && commits(e);
+}
+
 bool engine_reports_damage(const struct engine *e)
 {
     return e->setup->reports && e->setup->on_disk &&
@@ -241,6 +246,7 @@ static int commit(void *user, const struct rguard_mark *mark)
 static void rollback(void *user)
 {
     struct engine *e = user;
+    bodies_judge(e->n, "rolls back");
     while (e->n_undo > 0) {
         const struct undo *u = &e->undo[--e->n_undo];
         free(e->values[u->key]);
@@ -311,16 +317,18 @@ struct rguard_engine engine_callbacks(struct engine *e)
     if (e->arenas != NULL) {
         return arena_callbacks(e);
     }
-    struct rguard_engine c = {.size = sizeof c,
-                              .user = e,
-                              .digest = s->no_digest ? NULL : digest,
-                              .commit = commits(e) ? commit : NULL,
-                              .rollback = s->rolls_back ? rollback : NULL,
-                              .durable = s->on_disk ? durable : NULL,
-                              .put_seat = s->on_disk ? put_seat : NULL,
-                              .get_seat = s->on_disk ? get_seat : NULL,
-                              .prefetch = s->prefetches ? prefetch : NULL,
-                              .version = s->version};
+    struct rguard_engine c = {
+        .size = sizeof c,
+        .user = e,
+        .digest = s->no_digest ? NULL : digest,
+        .commit = commits(e) ? commit : NULL,
+        .rollback = s->rolls_back ? rollback : NULL,
+        .durable = s->on_disk ? durable : NULL,
+        .put_seat = s->on_disk ? put_seat : NULL,
+        .get_seat = s->on_disk ? get_seat : NULL,
+        .prefetch = s->prefetches ? prefetch : NULL,
+        .version = s->version,
+        .flags = engine_is_concurrent(e) ? RGUARD_ENGINE_CONCURRENT_QUERIES : 0};
     snapshots_callbacks(e, &c);
     return c;
 }

@@ -89,6 +89,8 @@ unsigned engine_key_of(const void *cmd);
 bool engine_get(const struct engine *e, struct kv_slice key, struct kv_slice *value);
 /* Reads the value of the key "k<@key>" as a query does, which may end the process. */
 int engine_read(struct engine *e, unsigned key);
+/* Tells whether the engine allows queries on their callers' threads. */
+bool engine_is_concurrent(const struct engine *e);
 /* Tells whether the engine reports damage that it meets, and does not abort. */
 bool engine_reports_damage(const struct engine *e);
 /* Returns the incremental digest, in which a flipped bit does not show. */

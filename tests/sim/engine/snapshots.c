@@ -270,6 +270,7 @@ static int replace(struct engine *e, const struct contents *c, const char *folde
     const bool in_memory = folder == NULL || !e->setup->on_disk;
     int dropped = -1;
     RGUARD_ASSERT(e->pinned.bytes == NULL);
+    bodies_judge(e->n, "loads");
     remedy_judge_load(e->n, c->index);
     tables_remove(e, TABLES_FOLDER);
     node_disk_operation(e->n);
@@ -332,6 +333,7 @@ static int load_begin(void *user, const struct rguard_load *what)
 {
     struct engine *e = user;
     RGUARD_ASSERT(!e->is_loading && what->reason != 0);
+    bodies_judge(e->n, "begins a load");
     e->is_loading = true;
     return 0;
 }

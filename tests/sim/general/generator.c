@@ -106,6 +106,7 @@ static void draw_engine(struct maker *m, struct setup *s)
     s->unverified = is_set(m);
     s->rolls_back = is_set(m);
     s->prefetches = is_set(m);
+    s->concurrent = (s->on_disk || s->rolls_back) && sim_fork(m->s->seed, 72) % 2 != 0;
     s->version = maybe(m, 1, 3);
 }
 

@@ -43,6 +43,7 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     X(no_digest, 1)   /* It has no digest(). */                                                    \
     X(checks_snapshots, 1) /* It has digest_snapshot(). */                                         \
     X(prefetches, 1)       /* It has prefetch(). */                                                \
+    X(concurrent, 1)       /* With commit(), it sets RGUARD_ENGINE_CONCURRENT_QUERIES. */          \
     X(version, 100)        /* This is engine.version, which some commands need. */                 \
     /* ---- sizes and costs, which differ from member to member by up to 40 % */                   \
     X(cold_bytes, 16000) /* The keys that are seldom written have so many bytes more. */           \

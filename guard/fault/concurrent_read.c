@@ -1,0 +1,99 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file lists and runs the reads that an engine allows beside its applies.
+ *
+ * Tests: tests/integration/test_concurrent_queries.py. */
+#include "guard/fault/apply_guard.h"
+
+#include "guard/fault/exit_handler.h"
+#include "guard/fault/fault.h"
+
+#include <pthread.h>
+
+/* The lock guards the lists of all guards, and so outlives each. */
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static pthread_cond_t removed = PTHREAD_COND_INITIALIZER;
+
+/* The child of a fork has none of its parent's other threads. */
+static void forget_lock(void)
+{
+    lock = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
+    removed = (pthread_cond_t)PTHREAD_COND_INITIALIZER;
+}
+
+__attribute__((constructor)) static void watch_forks(void)
+{
+    pthread_atfork(NULL, NULL, forget_lock);
+}
+
+void rguard__concurrent_add(struct rguard__apply_guard *g, struct rguard__concurrent_read *read,
+                            uint64_t query)
+{
+    *read = (struct rguard__concurrent_read){.query = query};
+    pthread_mutex_lock(&lock);
+    LIST_INSERT_HEAD(&g->concurrent, read, link);
+    pthread_mutex_unlock(&lock);
+}
+
+/* An exception must not reach the caller, whose read would stay listed for ever. */
+__attribute__((noinline)) int rguard__concurrent_run(const struct rguard__apply_guard *g,
+                                                     struct rguard__concurrent_read *read,
+                                                     int (*body)(void *user), void *user)
+{
+    static uint64_t reads;
+    struct rguard__thread *t = rguard__self();
+    RGUARD__STOP_EXCEPTIONS();
+    if (__builtin_expect(!t->ready && g->is_open && rguard__trap_installed, 0)) {
+        (void)rguard__thread_init(); /* Without it only a stack overflow goes unreported. */
+    }
+    __atomic_store_n(&read->tid, rguard__tid(), __ATOMIC_RELEASE);
+    const uint64_t outer = t->query;
+    t->query = read->query;
+    const int rv = rguard__read_on_thread(g, body, user);
+    t->query = outer;
+    /* Threads come and go, so they count their reads together. */
+    if (g->is_open) {
+        rguard__exit_renew(&(uint64_t){__atomic_fetch_add(&reads, 1, __ATOMIC_RELAXED)});
+    }
+    return rv;
+}
+
+void rguard__concurrent_remove(struct rguard__concurrent_read *read, void (*then)(void *user),
+                               void *user)
+{
+    pthread_mutex_lock(&lock);
+    LIST_REMOVE(read, link);
+    if (read->is_awaited) {
+        pthread_cond_broadcast(&removed);
+    }
+    then(user);
+    pthread_mutex_unlock(&lock);
+}
+
+bool rguard__concurrent_await(struct rguard__apply_guard *g, bool blocks)
+{
+    pthread_mutex_lock(&lock);
+    for (struct rguard__concurrent_read *read = LIST_FIRST(&g->concurrent); read != NULL;
+         read = LIST_NEXT(read, link)) {
+        read->is_awaited = true;
+    }
+    while (blocks && !LIST_EMPTY(&g->concurrent)) {
+        pthread_cond_wait(&removed, &lock);
+    }
+    const bool is_empty = LIST_EMPTY(&g->concurrent);
+    pthread_mutex_unlock(&lock);
+    return is_empty;
+}
+
+void rguard__concurrent_each(struct rguard__apply_guard *g,
+                             void (*look)(struct rguard__apply_guard *g,
+                                          struct rguard__concurrent_read *read))
+{
+    pthread_mutex_lock(&lock);
+    for (struct rguard__concurrent_read *read = LIST_FIRST(&g->concurrent); read != NULL;
+         read = LIST_NEXT(read, link)) {
+        if (__atomic_load_n(&read->tid, __ATOMIC_ACQUIRE) != 0) {
+            look(g, read);
+        }
+    }
+    pthread_mutex_unlock(&lock);
+}

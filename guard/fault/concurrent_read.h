@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_GUARD_CONCURRENT_READ_H
+#define RGUARD_GUARD_CONCURRENT_READ_H
+
+/* A concurrent read runs on a thread of its own, beside the applies of an apply guard. The guard lists it from
+ * the moment that it is allowed, so that whoever replaces the state can wait for it.
+ *
+ *     the applying thread   rguard__concurrent_add()                     rguard__concurrent_await()
+ *     the reading thread         rguard__concurrent_run()   rguard__concurrent_remove()
+ *
+ * A read is timed like any other (apply_timeout.c). One that is awaited may also end the process image
+ * after the timeout of an apply. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <sys/queue.h>
+
+struct rguard__apply_guard;
+
+struct rguard__concurrent_read
+{
+    uint64_t query; /* This is the fingerprint of the query, or 0. */
+    uint32_t tid;   /* The thread with this id reads, or none yet if it is 0. */
+    /* The timeout thread has seen the read for so many ms, and so many since it is awaited. */
+    uint64_t seen_ms, awaited_ms;
+    bool is_awaited, is_reported;
+    LIST_ENTRY(rguard__concurrent_read) link;
+};
+
+LIST_HEAD(rguard__concurrent_reads, rguard__concurrent_read);
+
+/* Lists @read, which answers the query with the fingerprint @query. */
+void rguard__concurrent_add(struct rguard__apply_guard *g, struct rguard__concurrent_read *read,
+                            uint64_t query);
+
+/* Runs @body(@user) for the listed @read. Returns what @body does, after the heap has checked its blocks. */
+int rguard__concurrent_run(const struct rguard__apply_guard *g,
+                           struct rguard__concurrent_read *read, int (*body)(void *user),
+                           void *user);
+
+/* Takes @read off its list, and calls @then(@user) before any wait for it ends. */
+void rguard__concurrent_remove(struct rguard__concurrent_read *read, void (*then)(void *user),
+                               void *user);
+
+/* Marks all reads of @g as awaited, and with @blocks waits for their end. Returns true if none is left. */
+bool rguard__concurrent_await(struct rguard__apply_guard *g, bool blocks);
+
+/* Calls @look for each read of @g that has begun. None is removed meanwhile. */
+void rguard__concurrent_each(struct rguard__apply_guard *g,
+                             void (*look)(struct rguard__apply_guard *g,
+                                          struct rguard__concurrent_read *read));
+
+#endif
