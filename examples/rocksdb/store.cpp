@@ -8,6 +8,7 @@
 
 #include <raftguard/crc32c.h>
 
+#include <rocksdb/cache.h>
 #include <rocksdb/db.h>
 #include <rocksdb/file_checksum.h>
 #include <rocksdb/filter_policy.h>
@@ -144,15 +145,12 @@ std::string_view value_of(const rocksdb::Slice &stored)
     return {stored.data(), stored.size() - !stored.empty()};
 }
 
-/* Gives @key the @value, or deletes it if that is empty. The old value is read only for the digest, and
- * would push more useful blocks out of the cache. */
+/* Gives @key the @value, or deletes it if that is empty. The old value is read for the digest. */
 int set(std::string_view key, std::string_view value)
 {
     static std::string buffer;
     rocksdb::PinnableSlice old(&buffer);
-    rocksdb::ReadOptions reading;
-    reading.fill_cache = false;
-    const Status status = state.db->Get(reading, state.db->DefaultColumnFamily(), key, &old);
+    const Status status = state.db->Get({}, state.db->DefaultColumnFamily(), key, &old);
     if (!status.ok() && !status.IsNotFound()) {
         return error_of(status);
     }
@@ -374,6 +372,7 @@ rocksdb::TableFactory *new_table_factory()
 {
     rocksdb::BlockBasedTableOptions tables;
     tables.format_version = TABLE_FORMAT;
+    tables.block_cache = rocksdb::NewLRUCache(32 << 20);
     tables.index_type = rocksdb::BlockBasedTableOptions::kTwoLevelIndexSearch;
     tables.filter_policy.reset(rocksdb::NewBloomFilterPolicy(10));
     return rocksdb::NewBlockBasedTableFactory(tables);

@@ -16,11 +16,13 @@ from cluster import free_port
 from loads import HOST, TIMEOUT, Failure
 
 PAIRS_A_FILL, MEMTABLE_BYTES = 1000, 8 << 20
+NOISE = os.urandom(1 << 20).hex().encode()
 
 
 def pair(key: int, size: int) -> bytes:
     """A value cannot be compressed by more than half, since etcd compresses nothing."""
-    return b"key:%012d %s" % (key, os.urandom(size // 2).hex().encode())
+    at = key * size % (len(NOISE) - size)
+    return b"key:%012d %s" % (key, NOISE[at:at + size])
 
 
 class Client:
