@@ -2,7 +2,7 @@
 """Holds the manual to what it says. usage: manual.py names | functions | commands [SHELL] | page FILE | machines
 
 names: the links, source paths, make targets and rguard_ names of every page exist. The index of functions is
-current, and the page of guarantees names every excuse of the simulator, in a comment beside the limit that it states.
+current, and each excuse of the simulator is named on the page that it cites, in a comment beside its limit.
 The tutorial shows its examples as they are, and they stay short. The pages that the source cites exist.
 
 functions: writes the index of functions anew, from the public headers.
@@ -49,7 +49,6 @@ MAKE = re.compile(r"(?:\n|`|&& )make ([a-z][\w-]*(?:\.\d+)?)")
 LAYERS = "raftlog guard wal failpoints".split()  # in the order of the index of functions
 FUNCTIONS = Path("docs/reference/functions.md")
 REGENERATE = "python3 tests/integration/manual.py functions"
-GUARANTEES = Path("docs/concepts/guarantees.md")
 TUTORIAL, EXAMPLE, EXAMPLE_LINES = Path("docs/start/first-program.md"), Path("examples/leaders.c"), 80
 NODE, MAIN_LINES = Path("examples/tally.c"), 24
 PATIENCE = 60 if Path("Makefile").exists() else 150  # seconds for a page; the installed ones run side by side
@@ -93,10 +92,9 @@ def function_index():
 
 
 def unstated_excuses():
-    stated = " ".join(re.findall(r"<!--(.*?)-->", GUARANTEES.read_text())).split()
-    for name in re.findall(r'X\(\w+, "(\w+)"', Path("tests/sim/sim_excuse.h").read_text()):
-        if name not in stated:
-            yield f"{GUARANTEES}: states no limit for the excuse {name}"
+    for name, page in re.findall(r'X\(\w+, "(\w+)", "([^"#]+)', Path("tests/sim/sim_excuse.h").read_text()):
+        if name not in " ".join(re.findall(r"<!--(.*?)-->", Path("docs", page).read_text())).split():
+            yield f"docs/{page}: states no limit for the excuse {name}"
 
 
 def tutorial_faults() -> Iterator[str]:

@@ -34,7 +34,7 @@ unsafe OFF=COMMITTED WIPES=1
 unsafe OFF=PAIR WIPES=1 BEFORE=7 AFTER=3
 unsafe OFF=ASKS WIPES=1 FOUNDING=1
 
-# These are the limits that docs/concepts/guarantees.md states.
+# These are limits that docs/concepts/guarantees.md and docs/reference/known-limits.md state.
 unsafe TEARS=2
 unsafe TEARS=1 BEFORE=3 AFTER=7
 END

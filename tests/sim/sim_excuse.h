@@ -12,27 +12,27 @@
 #include <stdio.h>
 
 /* The columns are the constant, the printed name, and the section of the manual with the limit. */
-#define EXCUSES(X)                                                                           \
-    X(WRONG_READ, "wrong_read", "concepts/guarantees.md#wrong-results")                      \
-    X(UNDECIDED, "undecided", "concepts/guarantees.md#what-needs-an-operator")               \
-    X(WRONG_SNAPSHOT, "wrong_snapshot", "concepts/guarantees.md#wrong-results")              \
-    X(TWO_WRONG, "two_wrong", "concepts/guarantees.md#wrong-results")                        \
-    X(NOTE_FAILED, "note_failed", "concepts/guarantees.md#wrong-results")                    \
-    X(LATENT_DAMAGE, "latent_damage", "concepts/guarantees.md#damaged-memory")               \
-    X(UNJUDGED_RESULT, "unjudged_result", "concepts/guarantees.md#wrong-results")            \
-    X(FORCED_REJECTION, "forced_rejection", "concepts/guarantees.md#operators-and-upgrades") \
-    X(DAMAGED_SOURCE, "damaged_source", "concepts/guarantees.md#what-needs-an-operator")     \
-    X(MAYBE_APPLIED, "maybe_applied", "concepts/guarantees.md#what-needs-an-operator")       \
-    X(POISONED, "poisoned", "concepts/guarantees.md#what-needs-an-operator")                 \
-    X(LOST_WRITE, "lost_write", "concepts/guarantees.md#lost-disk-writes")                   \
-    X(REVERTED_DISK, "reverted_disk", "concepts/guarantees.md#lost-disk-writes")             \
-    X(NO_MAJORITY, "no_majority", "concepts/guarantees.md#what-needs-an-operator")           \
-    X(NO_PEER, "no_peer", "concepts/guarantees.md#what-needs-an-operator")                   \
-    X(NO_SPACE, "no_space", "concepts/guarantees.md#what-needs-an-operator")                 \
-    X(OLD_RELEASE, "old_release", "concepts/guarantees.md#operators-and-upgrades")           \
-    X(EMPTY_MAJORITY, "empty_majority", "concepts/guarantees.md#operators-and-upgrades")     \
-    X(NO_POLL, "no_poll", "concepts/guarantees.md#other-setups")                             \
-    X(NO_HANDOVER, "no_handover", "concepts/guarantees.md#what-is-survived")                 \
+#define EXCUSES(X)                                                                            \
+    X(WRONG_READ, "wrong_read", "concepts/guarantees.md#wrong-results")                       \
+    X(UNDECIDED, "undecided", "reference/known-limits.md#waiting-for-an-operator")            \
+    X(WRONG_SNAPSHOT, "wrong_snapshot", "reference/known-limits.md#wrong-results")            \
+    X(TWO_WRONG, "two_wrong", "concepts/guarantees.md#wrong-results")                         \
+    X(NOTE_FAILED, "note_failed", "reference/known-limits.md#wrong-results")                  \
+    X(LATENT_DAMAGE, "latent_damage", "reference/known-limits.md#damaged-memory")             \
+    X(UNJUDGED_RESULT, "unjudged_result", "reference/known-limits.md#wrong-results")          \
+    X(FORCED_REJECTION, "forced_rejection", "concepts/guarantees.md#operators-and-attackers") \
+    X(DAMAGED_SOURCE, "damaged_source", "reference/known-limits.md#waiting-for-an-operator")  \
+    X(MAYBE_APPLIED, "maybe_applied", "reference/known-limits.md#waiting-for-an-operator")    \
+    X(POISONED, "poisoned", "reference/known-limits.md#waiting-for-an-operator")              \
+    X(LOST_WRITE, "lost_write", "concepts/guarantees.md#lost-disk-writes")                    \
+    X(REVERTED_DISK, "reverted_disk", "concepts/guarantees.md#lost-disk-writes")              \
+    X(NO_MAJORITY, "no_majority", "concepts/guarantees.md#what-needs-an-operator")            \
+    X(NO_PEER, "no_peer", "reference/known-limits.md#waiting-for-an-operator")                \
+    X(NO_SPACE, "no_space", "reference/known-limits.md#waiting-for-an-operator")              \
+    X(OLD_RELEASE, "old_release", "reference/known-limits.md#operators-and-upgrades")         \
+    X(EMPTY_MAJORITY, "empty_majority", "reference/known-limits.md#operators-and-upgrades")   \
+    X(NO_POLL, "no_poll", "reference/known-limits.md#delays")                                 \
+    X(NO_HANDOVER, "no_handover", "reference/known-limits.md#delays")                         \
     X(ENDS, "ends", "concepts/guarantees.md#what-is-survived")
 
 /* Some excuses are used under several conditions. These parts are counted with their whole, and each
