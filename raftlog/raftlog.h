@@ -372,10 +372,10 @@ enum rguard_engine_flag {
      * member neither makes nor sends a snapshot, and leads only if nobody else can. After damage, or if
      * the process ends meanwhile, the next load verifies them first. */
     RGUARD_ENGINE_VERIFY_AFTER_LOAD = 32,
-    /* The engine's reads are safe beside each other, and beside every callback but those that load a
-     * snapshot and rollback(). Other threads see a write when commit() returns, and never before commit() is
-     * called. rguard_query() then runs its body ON THE CALLING THREAD (service.h). The flag needs commit(),
-     * and goes with neither arenas nor RGUARD_ENGINE_FORK. */
+    /* The engine's reads are safe beside each other, and beside every callback but rollback() and those that
+     * load a snapshot. They never wait for an open transaction. Other threads see a write when commit()
+     * returns, and never before commit() is called. rguard_query() then runs its body ON THE CALLING THREAD
+     * (service.h). The flag needs commit(), and goes with neither arenas nor RGUARD_ENGINE_FORK. */
     RGUARD_ENGINE_CONCURRENT_QUERIES = 64
 };
 

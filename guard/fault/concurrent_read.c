@@ -69,14 +69,14 @@ void rguard__concurrent_remove(struct rguard__concurrent_read *read, void (*then
     pthread_mutex_unlock(&lock);
 }
 
-bool rguard__concurrent_await(struct rguard__apply_guard *g, bool blocks)
+bool rguard__concurrent_await(struct rguard__apply_guard *g, enum rguard__awaits how)
 {
     pthread_mutex_lock(&lock);
     for (struct rguard__concurrent_read *read = LIST_FIRST(&g->concurrent); read != NULL;
          read = LIST_NEXT(read, link)) {
-        read->is_awaited = true;
+        read->is_awaited = how != RGUARD__AWAITS_NO_MORE;
     }
-    while (blocks && !LIST_EMPTY(&g->concurrent)) {
+    while (how == RGUARD__AWAITS_HERE && !LIST_EMPTY(&g->concurrent)) {
         pthread_cond_wait(&removed, &lock);
     }
     const bool is_empty = LIST_EMPTY(&g->concurrent);

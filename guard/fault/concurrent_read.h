@@ -20,7 +20,7 @@ struct rguard__concurrent_read
 {
     uint64_t query; /* This is the fingerprint of the query, or 0. */
     uint32_t tid;   /* The thread with this id reads, or none yet if it is 0. */
-    /* The timeout thread has seen the read for so many ms, and so many since it is awaited. */
+    /* The timeout thread has seen the read for so many ms, and for so many while it was awaited. */
     uint64_t seen_ms, awaited_ms;
     bool is_awaited, is_reported;
     LIST_ENTRY(rguard__concurrent_read) link;
@@ -41,8 +41,11 @@ int rguard__concurrent_run(const struct rguard__apply_guard *g,
 void rguard__concurrent_remove(struct rguard__concurrent_read *read, void (*then)(void *user),
                                void *user);
 
-/* Marks all reads of @g as awaited, and with @blocks waits for their end. Returns true if none is left. */
-bool rguard__concurrent_await(struct rguard__apply_guard *g, bool blocks);
+/* The applying thread may wait for the reads no more, while it does other work, or here until they have ended. */
+enum rguard__awaits { RGUARD__AWAITS_NO_MORE, RGUARD__AWAITS_MEANWHILE, RGUARD__AWAITS_HERE };
+
+/* Says @how the reads of @g are awaited. Returns true if none is left. */
+bool rguard__concurrent_await(struct rguard__apply_guard *g, enum rguard__awaits how);
 
 /* Calls @look for each read of @g that has begun. None is removed meanwhile. */
 void rguard__concurrent_each(struct rguard__apply_guard *g,

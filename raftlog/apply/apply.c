@@ -70,7 +70,7 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rgu
     } else if (rv == 0) {
         if (ap->engine.commit != NULL) {
             rguard__entry_check(&ap->guard);
-            rguard__count_change(ap);
+            atomic_store_explicit(&ap->commits, ap->commits + 1, memory_order_release);
         }
         rguard__sessions_applied(ap);
         rv = rguard__commit_entry(ap, index, term);
@@ -164,7 +164,7 @@ void rguard__await_bodies(struct rguard_apply *ap)
     if (ap->node->seams.end_bodies != NULL) {
         ap->node->seams.end_bodies(ap->node->seams.user);
     }
-    (void)rguard__concurrent_await(&ap->guard, true);
+    (void)rguard__concurrent_await(&ap->guard, RGUARD__AWAITS_HERE);
 }
 
 void rguard__abandon(struct rguard_apply *ap, const struct rguard_violation *v)

@@ -289,8 +289,9 @@ struct rguard_apply
     void *result;
     /* True while rguard__apply() is in the guarded call. The signal handler reads it. */
     volatile bool applying;
-    /* This number rises before other threads can see a change of the state. Only the loop writes it. */
-    _Atomic uint64_t changes;
+    /* The first number rises before each commit of an entry. The second rises when a load begins, and when the recovery
+     * state changes. Only the loop writes them. */
+    _Atomic uint64_t commits, epoch;
     /* True if the last memory fault during the replay of a reload was confined to the engine's
      * state, so that the reload may start over. */
     bool replay_may_repeat;
@@ -335,11 +336,6 @@ struct rguard_apply
  * After an error the caller logs it, and calls rguard__abandon(). */
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v);
-/* Call it before the state changes, or comes into doubt, while queries may run on other threads. */
-static inline void rguard__count_change(struct rguard_apply *ap)
-{
-    atomic_store_explicit(&ap->changes, ap->changes + 1, memory_order_release);
-}
 /* Blocks until no body of a query runs on another thread. */
 void rguard__await_bodies(struct rguard_apply *ap);
 /* Has the engine roll back the transaction of the apply that has failed, with the violation @v or,

@@ -342,6 +342,7 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
         return RGUARD_ESTATE;
     }
     rguard__await_bodies(ap);
+    ap->epoch++;
     rguard__frozen_thaw(ap);
     close_view(ap);
     end_preparation(ap);

@@ -360,7 +360,6 @@ static void on_raft_closed(struct raft *r)
     rguard__staged_fail(&rep->libraft);
     rguard__reads_fail(rep, RGUARD_ECANCELED);
     rguard__await_bodies(&rep->apply);
-    rguard__bodies_process(rep);
     rguard__submits_fail(rep, RGUARD_ECANCELED);
     rguard__changes_cancel(rep);
     rguard__snapshot_request_end(rep, RGUARD_ECANCELED);

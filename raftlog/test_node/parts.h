@@ -28,6 +28,8 @@ struct rguard__test_front
     int listener;
     rguard_replica *replica;
     rguard_service *service;
+    bool
+        shares_loop; /* True if the service runs on @loop. It is then freed without a wait for other threads. */
     uint32_t deadline_ms; /* A request to the service has this long. */
     const struct rguard_test_node *node;
     const char *guard; /* INFO shows this word. */

@@ -282,7 +282,7 @@ static void *read_concurrently(void *request)
 
 static int start_read(struct request *r)
 {
-    if (front.service != NULL &&
+    if (front.service != NULL && !front.shares_loop &&
         (front.node->engine->flags & RGUARD_ENGINE_CONCURRENT_QUERIES) != 0) {
         r->service = front.service;
         return -pthread_create(&(pthread_t){0}, NULL, read_concurrently, r);

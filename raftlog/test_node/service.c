@@ -76,6 +76,7 @@ static int serve(void *user, rguard_service *svc, int listener)
                                              .address = rguard_flag_value("listen"),
                                              .listener = listener,
                                              .service = svc,
+                                             .shares_loop = options->loop != NULL,
                                              .deadline_ms = 5000 + 3 * MIN(election_ms, 1000000),
                                              .node = &node,
                                              .guard = rguard__test_guard_of(options)};

@@ -5,6 +5,7 @@
  *     add, fail      a command, of which the second returns an error in apply()
  *     big            a command of a megabyte
  *     wait           a command that stays in commit(), visibly, until the file "go" exists
+ *     exit           the client's thread calls exit()
  *     get            a query, which answers with the count
  *     hold           a query that reads the count only once the file "release" exists
  *     null, overrun  a query that follows a null pointer, or writes behind a block, once that file exists
@@ -122,6 +123,11 @@ static int body(void *answer, const void *query, size_t len)
     return 0;
 }
 
+static void end_engine(void)
+{
+    require_no_body("close");
+}
+
 static void *talk(void *client)
 {
     const int fd = (int)(intptr_t)client;
@@ -130,6 +136,9 @@ static void *talk(void *client)
     for (ssize_t n; (n = read(fd, line, sizeof line)) > 1;) {
         const size_t len = (size_t)n - 1;
         uint64_t answer = 0;
+        if (is(line, len, "exit")) {
+            exit(0);
+        }
         const int rv = is(line, len, "big")
                            ? rguard_submit(service, big, sizeof big, 30000, NULL, NULL)
                        : is(line, len, "add") || is(line, len, "fail") || is(line, len, "wait")
@@ -195,5 +204,5 @@ int main(int argc, char **argv)
                                            .serve = serve,
                                            .configure = configure,
                                            .close = close_engine};
-    return rguard_main(&program, argc, argv);
+    return atexit(end_engine) == 0 ? rguard_main(&program, argc, argv) : EXIT_FAILURE;
 }

@@ -133,6 +133,14 @@ class Queries(ClusterTest):
         self.assertEqual((answer.result(), node.process.wait(PATIENCE)), ("1", 0))
         self.assertEqual(node.hooks()[-1], "close")
 
+    def test_exit_waits_for_a_body_before_the_engine_is_destroyed(self) -> None:
+        node, = self.started(1)
+        self.held(node)
+        self.pool.submit(node.send, "exit")
+        time.sleep(1.2)  # The service cancels its requests after a second.
+        Path("release").touch()
+        self.assertEqual((node.process.wait(PATIENCE), node.hooks()[-1]), (0, "close"))
+
     def test_each_read_has_every_write_that_was_acknowledged_before_it(self) -> None:
         nodes = self.started(3)
         acknowledged, until_s = [1], time.monotonic() + 1.5

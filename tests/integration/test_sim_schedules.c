@@ -149,6 +149,15 @@ static void a_bug_that_all_share_costs_a_restart_or_two(void **state)
     found("error_is_not_deadly", "only_deadly", SAFETY);
 }
 
+static void a_body_on_its_callers_thread_shows_only_what_counts(void **state)
+{
+    (void)state;
+    found("body_sees_commit", "body_held", SAFETY);
+    found("body_delays_close", "await_bodies", SAFETY);
+    found("body_delays_load", "load_beside_loop", LIVENESS);
+    found("body_delays_load", "load_beside_loop,await_bodies", SAFETY);
+}
+
 /* Each planted bug would pass if an oracle believed the replica, or looked only at the last state. */
 static void an_excuse_rests_on_what_was_injected(void **state)
 {
@@ -720,6 +729,7 @@ int main(void)
         cmocka_unit_test(a_member_without_a_usable_state),
         cmocka_unit_test(a_remedy_does_no_more_harm_than_its_fault),
         cmocka_unit_test(a_bug_that_all_share_costs_a_restart_or_two),
+        cmocka_unit_test(a_body_on_its_callers_thread_shows_only_what_counts),
         cmocka_unit_test(a_snapshot_is_due_by_what_it_costs),
         cmocka_unit_test(an_excuse_rests_on_what_was_injected),
         cmocka_unit_test(a_handover_by_choice_leaves_nobody_worse_off),

@@ -495,6 +495,8 @@ struct client
 
 /* Gives @op to the node as a request of a service. Returns 0 if op_done() will follow. */
 int submit_op(struct node *n, struct op *op, const void *cmd, size_t len);
+/* Notes the recovery state of @n in the bodies that run on it. */
+void bodies_see_state(struct node *n);
 /* Lets some of the bodies that run on @n see the commit that its engine has just made, and end. */
 void bodies_see_commit(struct node *n);
 /* Ends all bodies of the @node, whose loop waits for them. */

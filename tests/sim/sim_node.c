@@ -133,6 +133,7 @@ bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg
     }
     if (w->death == DEATH_NONE) {
         if (n->state == NODE_UP && n->raft != NULL && !n->booting) {
+            bodies_see_state(n);
             oracle_node(n);
         }
         return n->state == NODE_UP;

@@ -25,12 +25,18 @@ struct submitted
     struct submitted *next;
     uint64_t run;
     int status;
+    bool is_stale; /* True if its node has not been serving at some time since it began. */
     vtime ends;
     char cmd[];
 };
 
 static void answer_query(struct submitted *s)
 {
+    if (s->is_stale) {
+        world_fail(s->op->node->w, RUN_SAFETY,
+                   "op %llu is answered by a body that has outlasted a recovery",
+                   (unsigned long long)s->op->id);
+    }
     s->op->has_value = true;
     op_done(s->op, s->status, s->index);
 }
@@ -50,6 +56,7 @@ static int let_read(struct rguard_request *r, void *unused)
     const vtime length = s->run % 4 == 0 ? MIN(left, 32 * w->election >> (s->run >> 8) % 8) : 0;
     s->ends = begins + length + (s->run >> 16) % (2 * MS) + 1;
     s->status = 0;
+    s->is_stale = false;
     s->next = n->bodies;
     n->bodies = s;
     world_at(w, begins, EV_BODY, n)->b = s->run;
@@ -114,6 +121,13 @@ void on_body(struct world *w, struct event *e)
     }
     if (s != NULL) {
         node_enter(e->node, e->a == 0 ? begin_in_node : end_in_node, s);
+    }
+}
+
+void bodies_see_state(struct node *n)
+{
+    for (struct submitted *s = n->bodies; s != NULL; s = s->next) {
+        s->is_stale = s->is_stale || strcmp(guarded_state(n), "serving") != 0;
     }
 }
 

@@ -100,11 +100,13 @@ static void cancel_all(rguard_service *svc)
     pthread_mutex_lock(&svc->mutex);
 }
 
-/* Holds the loop unless it has work, and time for it. Call it with the service's mutex. */
+/* Holds the loop unless it has work, and time for it. A body on its caller's thread cannot be canceled. Call it with
+ * the service's mutex. */
 static bool takes_hold(rguard_service *svc)
 {
     const uint64_t now = now_ms();
-    const bool has_jobs = svc->jobs > svc->n_put_off;
+    const bool has_jobs =
+        svc->jobs > svc->n_put_off + (now >= svc->cancel_ms ? rguard__bodies_count(svc->rep) : 0);
     rguard__service_forget_answered(svc);
     if (!is_running(svc) || (has_jobs && now >= svc->cancel_ms) ||
         ((has_jobs || svc->owed != 0) && now < svc->hold_ms && svc->hold != LOST)) {
@@ -150,6 +152,9 @@ static bool stay_held(rguard_service *svc)
         if (svc->others == TO_BE_CANCELED || (svc->others == CANCELED && svc->jobs > 0)) {
             cancel_all(svc);
             svc->others = CANCELED;
+            if (rguard__bodies_count(svc->rep) > 0) {
+                (void)wait_until(&svc->changed, &svc->mutex, now_ms() + TIMER_MS);
+            }
             continue;
         }
         const bool owes = svc->others == PUT_OFF && (svc->jobs > 0 || svc->owed != 0);

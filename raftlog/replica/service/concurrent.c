@@ -5,9 +5,12 @@
  *     the caller                                  the body runs --> released, or held --^
  *
  * A body may see entries that are committed meanwhile. But commit() comes before the last check of the heap, and
- * before a tolerated result is confirmed. So the loop counts each commit as a change before it begins, and
+ * before a tolerated result is confirmed. So the loop counts each commit before it begins, and
  * publishes the count at which it last found that the state may be shown. If the two are equal after the
  * body, the caller releases its answer by itself. Otherwise the loop does, or has the query run again.
+ *
+ * No answer counts if the replica has left its recovery state or begun a load meanwhile. The body may have read damage
+ * then, or an entry that this member had given up, and that a leader may yet reject (failed_entry/reject.c).
  *
  * Invariant: a body begins only on a state that may be shown, and that state is not replaced, rolled back or
  * closed before the body has ended (rguard__await_bodies()).
@@ -22,7 +25,7 @@ static bool show(rguard_replica *rep)
 {
     const bool may = rguard__state_counts(rep) && rguard__may_read(rep);
     if (may) {
-        rep->submits.shown = rep->apply.changes;
+        rep->submits.shown = rep->apply.commits;
     }
     return may;
 }
@@ -55,7 +58,7 @@ bool rguard__bodies_begin(rguard_replica *rep)
             TAILQ_REMOVE(&s->queries, r, link);
             TAILQ_INSERT_TAIL(&s->concurrent, r, link);
             r->body = RGUARD_BODY_RUNS;
-            r->loads = rep->apply.sessions.loads;
+            r->epoch = rep->apply.epoch;
             rguard__concurrent_add(&rep->apply.guard, &r->read, fingerprint);
             first = first != NULL ? first : r;
         }
@@ -97,12 +100,13 @@ static void tell_loop(void *user)
     }
 }
 
-/* The engine's own synchronisation has made a change visible here, if the body has seen its writes. */
+/* The engine's own synchronisation has made the count of a commit visible here, if the body has seen its writes. */
 bool rguard__body_end(rguard_replica *rep, struct rguard_request *r, int status,
                       void (*wake)(void *user), void *user)
 {
-    const uint64_t seen = rep->apply.changes;
-    const bool may_show = rep->submits.shown >= seen || RGUARD_TEST_OFF("body_held");
+    const uint64_t seen = rep->apply.commits;
+    const bool may_show = (rep->submits.shown >= seen && r->epoch == rep->apply.epoch) ||
+                          RGUARD_TEST_OFF("body_held");
     struct ending e = {r,
                        rguard__is_damage_report(&rep->apply, status) ? RGUARD_BODY_DAMAGE
                        : may_show                                    ? RGUARD_BODY_RELEASED
@@ -114,14 +118,18 @@ bool rguard__body_end(rguard_replica *rep, struct rguard_request *r, int status,
 
 /* ---- on the loop again ----------------------------------------------------------------------- */
 
-/* A report about a state that has been replaced since, or is about to be, is of no use. */
 void rguard__bodies_process(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
     const bool may_show = !TAILQ_EMPTY(&s->concurrent) && show(rep);
+    if (may_show && s->load_waits.until_ms != 0 &&
+        !rguard__timeout_runs(&s->load_waits, rguard__now(&rep->node))) {
+        s->load_waits = (struct rguard_timeout){0};
+        (void)rguard__concurrent_await(&rep->apply.guard, RGUARD__AWAITS_NO_MORE);
+    }
     for (struct rguard_request *r = TAILQ_FIRST(&s->concurrent), *next; r != NULL; r = next) {
         const enum rguard_body body = r->body;
-        const bool counts = may_show && r->loads == rep->apply.sessions.loads;
+        const bool counts = may_show && r->epoch == rep->apply.epoch;
         next = TAILQ_NEXT(r, link);
         if (body == RGUARD_BODY_RELEASED || (body == RGUARD_BODY_HELD && counts)) {
             rguard__query_end(s, &s->concurrent, r, 0);
@@ -135,11 +143,33 @@ void rguard__bodies_process(rguard_replica *rep)
     }
 }
 
+void rguard__bodies_fail(rguard_replica *rep, int status)
+{
+    struct rguard_submits *s = &rep->submits;
+    for (struct rguard_request *r = TAILQ_FIRST(&s->concurrent), *next; r != NULL; r = next) {
+        const enum rguard_body body = r->body;
+        next = TAILQ_NEXT(r, link);
+        if (body != RGUARD_BODY_RUNS) {
+            rguard__query_end(s, &s->concurrent, r, body == RGUARD_BODY_RELEASED ? 0 : status);
+        }
+    }
+}
+
+size_t rguard__bodies_count(const rguard_replica *rep)
+{
+    size_t n = 0;
+    for (const struct rguard_request *r = TAILQ_FIRST(&rep->submits.concurrent); r != NULL;
+         r = TAILQ_NEXT(r, link)) {
+        n++;
+    }
+    return n;
+}
+
 bool rguard__bodies_allow_load(rguard_replica *rep)
 {
     const bool allow = TAILQ_EMPTY(&rep->submits.concurrent) ||
                        RGUARD_TEST_OFF("load_beside_loop") ||
-                       rguard__concurrent_await(&rep->apply.guard, false);
+                       rguard__concurrent_await(&rep->apply.guard, RGUARD__AWAITS_MEANWHILE);
     rguard__timeout_start(&rep->submits.load_waits, rguard__now(&rep->node),
                           allow ? 0 : rep->node.opt.election_ms);
     return allow;

@@ -122,8 +122,9 @@ struct rguard_request
      * that rguard_sessions.loads had then. */
     int status;
     uint64_t index, loads;
-    /* A concurrent body has come so far. It has begun when rguard_sessions.loads was @loads. */
+    /* A concurrent body has come so far. It has begun in this rguard_apply.epoch. */
     _Atomic enum rguard_body body;
+    uint64_t epoch;
     struct rguard__concurrent_read read;
 };
 
@@ -155,7 +156,7 @@ struct rguard_submits
     struct rguard_request_list concurrent;
     /* No such body begins while this runs, because a load waits. */
     struct rguard_timeout load_waits;
-    /* The state may be shown as it was when rguard_apply.changes had this value. */
+    /* The state may be shown as it was when rguard_apply.commits had this value. */
     _Atomic uint64_t shown;
     /* These requests have their status, and go back to their owners in the next pass. */
     struct rguard_request_list over;
@@ -254,6 +255,10 @@ bool rguard__body_end(rguard_replica *rep, struct rguard_request *r, int status,
                       void (*wake)(void *user), void *user);
 /* Takes back the queries whose bodies have ended. */
 void rguard__bodies_process(rguard_replica *rep);
+/* Has the queries whose answers are held fail with @status. It works in any state. */
+void rguard__bodies_fail(rguard_replica *rep, int status);
+/* Returns how many queries have not been taken back. */
+size_t rguard__bodies_count(const rguard_replica *rep);
 /* Tells whether no body runs. Otherwise new ones wait for a while, so that a load can begin at its next try. */
 bool rguard__bodies_allow_load(rguard_replica *rep);
 

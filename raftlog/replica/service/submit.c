@@ -718,6 +718,7 @@ void rguard__submits_expire(rguard_replica *rep)
 
 void rguard__submits_fail(rguard_replica *rep, int status)
 {
+    rguard__bodies_fail(rep, status);
     give_up_all(&rep->submits, UINT64_MAX, status, status);
 }
 
