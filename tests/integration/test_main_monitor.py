@@ -57,6 +57,14 @@ class Metrics(ClusterTest):
         self.assertEqual((shown["command_duration_seconds_count"], shown["query_duration_seconds_count"]), (4, 2))
         self.assertGreaterEqual(shown["command_duration_seconds_sum"], 20)
 
+    def test_the_shipped_files_name_a_services_metrics_as_it_does(self) -> None:
+        page = Tally(self).start().get("/metrics")[1]
+        for file in "deploy/alerts.yml", "deploy/dashboard.json":
+            for name in re.findall(r"raftguard_(?:requests|command|query)_\w+", Path(TREE, file).read_text()):
+                self.assertRegex(page, f"\n{name}[ {{]")
+        for name in re.findall(r"# TYPE raftguard_(\w+)", page):
+            self.assertRegex(Path(TREE, "docs/operate/monitoring.md").read_text(), f"`{name}[`{{]")
+
     def test_a_slow_disk_shows_in_the_time_of_a_sync(self) -> None:
         node = Tally(self).start(RGUARD_WAL_BACKEND="thread", RGUARD_FAILPOINTS="wal/device=sleep(30)")
         self.assertEqual([node.send("1") for _ in range(3)], ["1", "2", "3"])
