@@ -317,18 +317,17 @@ struct rguard_engine engine_callbacks(struct engine *e)
     if (e->arenas != NULL) {
         return arena_callbacks(e);
     }
-    struct rguard_engine c = {
-        .size = sizeof c,
-        .user = e,
-        .digest = s->no_digest ? NULL : digest,
-        .commit = commits(e) ? commit : NULL,
-        .rollback = s->rolls_back ? rollback : NULL,
-        .durable = s->on_disk ? durable : NULL,
-        .put_seat = s->on_disk ? put_seat : NULL,
-        .get_seat = s->on_disk ? get_seat : NULL,
-        .prefetch = s->prefetches ? prefetch : NULL,
-        .version = s->version,
-        .flags = engine_is_concurrent(e) ? RGUARD_ENGINE_CONCURRENT_QUERIES : 0};
+    struct rguard_engine c = {.size = sizeof c,
+                              .user = e,
+                              .digest = s->no_digest ? NULL : digest,
+                              .commit = commits(e) ? commit : NULL,
+                              .rollback = s->rolls_back ? rollback : NULL,
+                              .durable = s->on_disk ? durable : NULL,
+                              .put_seat = s->on_disk ? put_seat : NULL,
+                              .get_seat = s->on_disk ? get_seat : NULL,
+                              .prefetch = s->prefetches ? prefetch : NULL,
+                              .version = s->version};
+    c.flags |= engine_is_concurrent(e) ? RGUARD_ENGINE_CONCURRENT_QUERIES : 0;
     snapshots_callbacks(e, &c);
     return c;
 }
