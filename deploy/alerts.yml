@@ -61,8 +61,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} restarts in place again and again"
 
+      # Some upgrades take three rolling restarts.
       - alert: RaftguardKeepsEnding
-        expr: changes(raftguard_start_time_seconds[30m]) > 2
+        expr: changes(raftguard_start_time_seconds[30m]) > 2 unless (raftguard_stopped_cleanly == 1 and changes(raftguard_start_time_seconds[30m]) <= 6)
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} ends and is started again and again"

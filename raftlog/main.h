@@ -68,7 +68,8 @@ struct rguard_program
 
     /* These two are as in struct rguard_test_node (test_node.h): command() writes command number @n
      * and returns its length, and check() says whether the state shows command @n as it must after
-     * the first @count. Only the test library calls them, on the replica's thread. It then serves
+     * the first @count. Only the test library calls them, on the replica's thread; with
+     * RGUARD_ENGINE_CONCURRENT_QUERIES, check() runs on other threads too. That library then serves
      * the tools at --listen, and calls none of serve(), drain() and stop(). Without these two it only adds
      * failpoints, for a program whose serve() keeps the contract of the tools. */
     size_t (*command)(void *user, uint64_t n, void *buf, size_t cap);

@@ -148,7 +148,8 @@ typedef int (*rguard_query_cb)(void *user, const void *query, size_t len);
  *
  * With RGUARD_ENGINE_CONCURRENT_QUERIES, @body runs on the calling thread, while entries are applied. The call
  * returns once all that @body may have seen can be shown. If it cannot, @BODY RUNS AGAIN, and must replace
- * its first answer. So send nothing from inside it. A load, a rollback and the close wait for the bodies that
+ * its first answer. So send nothing from inside it. The deadline does not end a body that runs.
+ * A load, a rollback and the close wait for the bodies that
  * run. One that keeps a load or a rollback waiting for options.apply_timeout_ms is a fault. Every fault in
  * such a body ends the process image, and counts against its query.
  *

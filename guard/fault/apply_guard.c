@@ -145,7 +145,8 @@ void rguard__entry_end(struct rguard__apply_guard *g)
     rguard__exit_renew(&applies);
 }
 
-int rguard__read_on_thread(const struct rguard__apply_guard *g, int (*body)(void *user), void *user)
+/* Does the part of a read that concerns only the calling thread, which may be any. */
+static int read_on_thread(const struct rguard__apply_guard *g, int (*body)(void *user), void *user)
 {
     struct rguard__thread *t = rguard__self();
     const bool was_reading = t->reading;
@@ -177,10 +178,33 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
     g->last_read_serial += 2;
     __atomic_store_n(&g->tid, t->tid != 0 ? t->tid : rguard__tid(), __ATOMIC_RELAXED);
     __atomic_store_n(&g->read_serial, outer != 0 ? outer : g->last_read_serial, __ATOMIC_RELEASE);
-    const int rv = rguard__read_on_thread(g, body, user);
+    const int rv = read_on_thread(g, body, user);
     __atomic_store_n(&g->read_serial, outer, __ATOMIC_RELAXED);
     if (g->is_open && t->applying == NULL && !t->reading) {
         rguard__exit_renew(&reads);
+    }
+    return rv;
+}
+
+/* An exception must not reach the caller, whose read would stay listed for ever. */
+__attribute__((noinline)) int rguard__concurrent_run(const struct rguard__apply_guard *g,
+                                                     struct rguard__concurrent_read *read,
+                                                     int (*body)(void *user), void *user)
+{
+    static uint64_t all_reads;
+    struct rguard__thread *t = rguard__self();
+    RGUARD__STOP_EXCEPTIONS();
+    if (__builtin_expect(!t->ready && g->is_open && rguard__trap_installed, 0)) {
+        (void)rguard__thread_init(); /* Without it only a stack overflow goes unreported. */
+    }
+    __atomic_store_n(&read->tid, rguard__tid(), __ATOMIC_RELEASE);
+    const uint64_t outer = t->query;
+    t->query = read->query;
+    const int rv = read_on_thread(g, body, user);
+    t->query = outer;
+    /* Threads come and go, so they count their reads together. */
+    if (g->is_open) {
+        rguard__exit_renew(&(uint64_t){__atomic_fetch_add(&all_reads, 1, __ATOMIC_RELAXED)});
     }
     return rv;
 }

@@ -104,8 +104,10 @@ void rguard__entry_check(const struct rguard__apply_guard *g);
  * @body does, after the heap has checked its blocks. Reads may nest. */
 int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user), void *user);
 
-/* Does the part of that which concerns only the calling thread, which may be any. */
-int rguard__read_on_thread(const struct rguard__apply_guard *g, int (*body)(void *user),
+/* Runs @body(@user) for the listed @read, on any thread.
+ * Returns what @body does, after the heap has checked its blocks. */
+int rguard__concurrent_run(const struct rguard__apply_guard *g,
+                           struct rguard__concurrent_read *read, int (*body)(void *user),
                            void *user);
 
 /* Shows @v to the guard under which this thread applies or reads, if there is one. A hook that serves

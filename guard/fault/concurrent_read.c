@@ -1,11 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file lists and runs the reads that an engine allows beside its applies.
+/* This file lists the reads that an engine allows beside its applies.
  *
  * Tests: tests/integration/test_concurrent_queries.py. */
 #include "guard/fault/apply_guard.h"
-
-#include "guard/fault/exit_handler.h"
-#include "guard/fault/fault.h"
 
 #include <pthread.h>
 
@@ -32,29 +29,6 @@ void rguard__concurrent_add(struct rguard__apply_guard *g, struct rguard__concur
     pthread_mutex_lock(&lock);
     LIST_INSERT_HEAD(&g->concurrent, read, link);
     pthread_mutex_unlock(&lock);
-}
-
-/* An exception must not reach the caller, whose read would stay listed for ever. */
-__attribute__((noinline)) int rguard__concurrent_run(const struct rguard__apply_guard *g,
-                                                     struct rguard__concurrent_read *read,
-                                                     int (*body)(void *user), void *user)
-{
-    static uint64_t reads;
-    struct rguard__thread *t = rguard__self();
-    RGUARD__STOP_EXCEPTIONS();
-    if (__builtin_expect(!t->ready && g->is_open && rguard__trap_installed, 0)) {
-        (void)rguard__thread_init(); /* Without it only a stack overflow goes unreported. */
-    }
-    __atomic_store_n(&read->tid, rguard__tid(), __ATOMIC_RELEASE);
-    const uint64_t outer = t->query;
-    t->query = read->query;
-    const int rv = rguard__read_on_thread(g, body, user);
-    t->query = outer;
-    /* Threads come and go, so they count their reads together. */
-    if (g->is_open) {
-        rguard__exit_renew(&(uint64_t){__atomic_fetch_add(&reads, 1, __ATOMIC_RELAXED)});
-    }
-    return rv;
 }
 
 void rguard__concurrent_remove(struct rguard__concurrent_read *read, void (*then)(void *user),

@@ -32,11 +32,6 @@ LIST_HEAD(rguard__concurrent_reads, rguard__concurrent_read);
 void rguard__concurrent_add(struct rguard__apply_guard *g, struct rguard__concurrent_read *read,
                             uint64_t query);
 
-/* Runs @body(@user) for the listed @read. Returns what @body does, after the heap has checked its blocks. */
-int rguard__concurrent_run(const struct rguard__apply_guard *g,
-                           struct rguard__concurrent_read *read, int (*body)(void *user),
-                           void *user);
-
 /* Takes @read off its list, and calls @then(@user) before any wait for it ends. */
 void rguard__concurrent_remove(struct rguard__concurrent_read *read, void (*then)(void *user),
                                void *user);

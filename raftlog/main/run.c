@@ -111,7 +111,10 @@ static void on_drain(uv_timer_t *timer)
     const size_t open = rguard_service_drain(node.svc);
     node.drained_ms = open > 0 ? UINT64_MAX : MIN(node.drained_ms, now + LINGER_MS);
     if (now >= node.cut_ms && open > 0) {
-        log_say(RGUARD_LOG_WARN, "%zu requests are still open, and end with the node", open);
+        log_say(RGUARD_LOG_WARN,
+                "%zu requests are still open, and end with the node; a query's body that runs is "
+                "awaited",
+                open);
     }
     if (now >= (open > 0 ? node.cut_ms : MIN(node.drained_ms, node.cut_ms + LINGER_MS))) {
         end();

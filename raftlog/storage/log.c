@@ -245,6 +245,7 @@ int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
         rguard__say(node, RGUARD_LOG_WARN, "log: %s: %s", rguard_wal_verdict_name(report.verdict),
                     report.message);
     }
+    node->follows_clean_close = report.clean_close;
     rv = open_disk(node);
     rv = rv != 0 ? rv : rguard__markers_load(node);
     if (rv != 0) {

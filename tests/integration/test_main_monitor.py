@@ -65,6 +65,13 @@ class Metrics(ClusterTest):
         for name in re.findall(r"# TYPE raftguard_(\w+)", page):
             self.assertRegex(Path(TREE, "docs/operate/monitoring.md").read_text(), f"`{name}[`{{]")
 
+    def test_a_node_tells_whether_it_was_stopped_or_killed(self) -> None:
+        node = Tally(self).start()
+        self.assertEqual((node.send("1"), node.end(), metrics(node.start())["stopped_cleanly"]), ("1", 0, 1))
+        self.assertEqual(node.send("1"), "2")
+        node.kill()
+        self.assertEqual(metrics(node.start())["stopped_cleanly"], 0)
+
     def test_a_slow_disk_shows_in_the_time_of_a_sync(self) -> None:
         node = Tally(self).start(RGUARD_WAL_BACKEND="thread", RGUARD_FAILPOINTS="wal/device=sleep(30)")
         self.assertEqual([node.send("1") for _ in range(3)], ["1", "2", "3"])
@@ -130,7 +137,7 @@ class Metrics(ClusterTest):
         scrapes: list[dict[int, dict[str, float]]] = []
         nodes = self.three("--snapshot-threshold 10")
         scrape(4)
-        for node in nodes:
+        for node in *nodes, nodes[0], nodes[0]:
             for to in nodes:
                 until(lambda: run(f"rguard-member {to.address} lead {to.id}")[0] == 0 or self.leader(nodes) is to)
             self.assertEqual(node.end(), 0)

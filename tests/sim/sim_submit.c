@@ -69,9 +69,12 @@ static void read_value(struct submitted *s, uint64_t index)
     s->op->value = oracle_value(s->op);
 }
 
+/* A service that closes sets no timer. */
 static void wake(void *node)
 {
-    rguard__arm(&replica_of(node)->node, RGUARD_TIMER_SOON, 0);
+    if (!guarded_is_closing(node)) {
+        rguard__arm(&replica_of(node)->node, RGUARD_TIMER_SOON, 0);
+    }
 }
 
 /* Returns true if the body has released its answer. A service's timer has the loop look at that soon. */

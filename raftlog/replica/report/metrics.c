@@ -135,6 +135,7 @@ static void of_progress(struct page *p, const struct rguard_report *r)
         {"ready", r->ready, "1 if it serves and has caught up."},
         {"start_time_seconds", rguard__started_s() * 1000000,
          "When the process began, as Unix time."},
+        {"stopped_cleanly", r->follows_clean_close, "1 if the last process was shut down cleanly."},
         {"dropped_log_lines_total", rguard__output_dropped(),
          "Lines that standard error did not take."},
 

@@ -205,6 +205,7 @@ static void fill_for_metrics(rguard_replica *rep, struct rguard_report *r)
 {
     const struct rguard_node *node = &rep->node;
     r->ready = rguard_replica_not_ready(rep) == NULL;
+    r->follows_clean_close = node->follows_clean_close;
     r->watched = rguard__has_watchdog(node);
     r->stalls = rep->stall.stalls;
     r->violations = node->violations;

@@ -64,7 +64,7 @@ struct rguard_report
     char tolerated_bugs[RGUARD_NAMED_BUGS][RGUARD_BUG_LINE];
 
     /* These fields are filled for RGUARD_REPORT_METRICS. metrics.c has a HELP line for each. */
-    bool ready, watched, members_changing, snapshot_withheld;
+    bool ready, watched, follows_clean_close, members_changing, snapshot_withheld;
     bool has_arena_stats, has_heap, has_credentials;
     const uint64_t *stalls, *violations; /* These arrays have a counter for each kind. */
     uint64_t tolerated[RGUARD__ERRORS], notices_ignored;
