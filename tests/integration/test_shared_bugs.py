@@ -63,12 +63,13 @@ class FirstFinding(Shapes):
             self.assertEqual(three.restarts(), restarts)
 
     def test_the_next_error_is_reported_with_deep_stacks(self):
+        """The loop goes on logging while another thread looks the names up, so its lines are left out."""
         with self.cluster("stale_write"):
             self.strike()
             self.strike()
             report = until(lambda: re.search(r"has absorbed a write after free.*\n  the block was freed at:\n"
                                              r"((?: +#.*\n)+)  the block was allocated at:\n((?: +#.*\n)+)",
-                                             self.said()))
+                                             re.sub(r"(?m)^(\d{4}-|execution ).*\n", "", self.said())))
             for stack in report.groups():
                 self.assertGreater(stack.count("#"), 10, stack)
 
