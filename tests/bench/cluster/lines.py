@@ -69,7 +69,8 @@ def failover_ms(fault: Callable[[], object], survivors: list[int]) -> float:
             client.put([0], 64)
         if not any(list(clients[s].answers()) for s in select.select(clients, [], [], TIMEOUT)[0]):
             raise Failure("no survivor acknowledges a write")
-        return 1000 * (time.monotonic() - start)
+        ms = 1000 * (time.monotonic() - start)
+    return ms
 
 
 class Rocksdb(systems.Measured):
