@@ -12,10 +12,10 @@
  * A follower forwards commands to the leader. Elections, lost connections and a busy leader are
  * waited out (docs/guide/service.md).
  *
- * The callbacks of this header run on the loop's thread, as the engine's apply() does, so the
- * engine needs no lock; rguard_query() has the one exception. They must not block, nor be left by an exception or a longjmp(). No
- * function here may be called from a signal handler, from the engine, from a query's body, or from
- * the callback that copies a result.
+ * The callbacks of this header run on the loop's thread, as the engine's apply() does, so the engine
+ * needs no lock; rguard_query() has the one exception. They must not block, nor be left by an
+ * exception or a longjmp(). No function here may be called from a signal handler, from the engine,
+ * from a query's body, or from the callback that copies a result.
  *
  * A program may call exit(), or return from main(), with its service open. The service's own thread
  * then stops before any destructor runs. The exiting thread may still close the service, or make a
@@ -146,12 +146,12 @@ typedef int (*rguard_query_cb)(void *user, const void *query, size_t len);
 /* Runs @body once this member has applied every command that was acknowledged before the call, on
  * any member, and waits for that. Nothing is written to a disk.
  *
- * With RGUARD_ENGINE_CONCURRENT_QUERIES, @body runs on the calling thread, while entries are applied. The call
- * returns once all that @body may have seen can be shown. If it cannot, @BODY RUNS AGAIN, and must replace
- * its first answer. So send nothing from inside it. The deadline does not end a body that runs.
- * A load, a rollback and the close wait for the bodies that
- * run. One that keeps a load or a rollback waiting for options.apply_timeout_ms is a fault. Every fault in
- * such a body ends the process image, and counts against its query.
+ * With RGUARD_ENGINE_CONCURRENT_QUERIES, @body runs on the calling thread, while entries are applied.
+ * The call returns once all that @body may have seen can be shown. If it cannot, @body RUNS AGAIN,
+ * and must replace its first answer. So send nothing from inside it. The deadline does not end a body
+ * that runs. A load, a rollback and the close wait for the bodies that run. One that keeps a load or
+ * a rollback waiting for options.apply_timeout_ms is a fault. Every fault in such a body ends the
+ * process image, and counts against its query.
  *
  * @query:  may be NULL if @len is 0. Otherwise a query that has ended a member's process is refused
  *          for a while, as by rguard_replica_query().

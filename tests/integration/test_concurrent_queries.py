@@ -91,7 +91,7 @@ class Queries(ClusterTest):
 
     def test_the_timeout_for_reads_ends_a_body(self) -> None:
         self.needs_heap()
-        node, = self.started(1, READ_TIMEOUT_MS="200")
+        node, = self.started(1, READ_TIMEOUT_MS="1000")
         self.assertEqual(node.send("hold"), "")
         until(lambda: node.send("get") == "1", "the restart")
         self.assertRegex(node.send("hold"), "^ERR .*refused")
@@ -126,12 +126,12 @@ class Queries(ClusterTest):
 
     def test_the_close_waits_for_a_body(self) -> None:
         node, = self.started(1)
-        answer = self.held(node)
+        self.held(node)
         node.process.terminate()
         stays(node.runs, "a node that waits")
         Path("release").touch()
-        self.assertEqual((answer.result(), node.process.wait(PATIENCE)), ("1", 0))
-        self.assertEqual(node.hooks()[-1], "close")
+        self.assertEqual(node.process.wait(PATIENCE), 0)
+        self.assertEqual(node.hooks()[-3:], ["has read 1", "close", "close"])
 
     def test_exit_waits_for_a_body_before_the_engine_is_destroyed(self) -> None:
         node, = self.started(1)

@@ -4,10 +4,11 @@
  *     the loop     its read barrier has ended --> it may begin                  judges it --> over, or waits again
  *     the caller                                  the body runs --> released, or held --^
  *
- * A body may see entries that are committed meanwhile. But commit() comes before the last check of the heap, and
- * before a tolerated result is confirmed. So the loop counts each commit before it begins, and
- * publishes the count at which it last found that the state may be shown. If the two are equal after the
- * body, the caller releases its answer by itself. Otherwise the loop does, or has the query run again.
+ * A body may see entries that are committed meanwhile. But commit() comes before the last check of
+ * the heap, and before a tolerated result is confirmed. So the loop counts each commit before it
+ * begins, and publishes the count at which it last found that the state may be shown. If the two are
+ * equal after the body, the caller releases its answer by itself. Otherwise the loop does, or has the
+ * query run again.
  *
  * No answer counts if the replica has left its recovery state or begun a load meanwhile. The body may have read damage
  * then, or an entry that this member had given up, and that a leader may yet reject (failed_entry/reject.c).
