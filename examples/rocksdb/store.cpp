@@ -39,6 +39,7 @@ struct State
     rocksdb::WriteBatch batch; /* This is the open transaction. */
     /* The digest is the sum of the hashes of all pairs. */
     uint64_t digest = 0;
+    unsigned unflushed = 0; /* So many commits have followed the last flush that one has begun. */
     /* These are the files of the open view. */
     std::vector<rocksdb::LiveFileStorageInfo> view;
 };
@@ -57,6 +58,10 @@ bool is_own(const rocksdb::Slice &key)
 
 /* Every member must be able to read the others' tables, whichever RocksDB it has. */
 const uint32_t TABLE_FORMAT = 5;
+
+/* After a kill, what the memtable had is applied again. So it is flushed after this many commits. A smaller
+ * memtable would do that too, but would cost large values many more compactions. */
+const unsigned MOST_UNFLUSHED = 20000;
 
 /* ---- errors ---------------------------------------------------------------------------------- */
 
@@ -193,6 +198,13 @@ int commit(void *, const rguard_mark *mark)
         status = state.db->Write(state.writing, &state.batch);
     }
     state.batch.Clear();
+    if (status.ok() && ++state.unflushed == MOST_UNFLUSHED) {
+        rocksdb::FlushOptions meanwhile;
+        meanwhile.wait = false;
+        meanwhile.allow_write_stall = true;
+        state.db->Flush(meanwhile).PermitUncheckedError(); /* The next write sees any error. */
+        state.unflushed = 0;
+    }
     return error_of(status);
 }
 
@@ -419,8 +431,6 @@ int open_database()
     options.table_factory.reset(new_table_factory());
     options.skip_stats_update_on_db_open = true;
     options.file_checksum_gen_factory = rocksdb::GetFileChecksumGenCrc32cFactory();
-    options.write_buffer_size = 8 << 20; /* After a kill, what the memtable had is applied again. */
-    options.max_write_buffer_number = 4;
     options.allow_concurrent_memtable_write = false;
     options.memtable_insert_with_hint_prefix_extractor = std::make_shared<OwnKeys>();
     options.memtable_whole_key_filtering = true;

@@ -39,7 +39,7 @@ LOADS = {"writes a second, 64 clients with one in flight each": (WRITES, "writes
          "writes a second, 50 clients with 16 in flight each": (Load("", 50, 16, VALUE_BYTES), "writes_per_s"),
          "median latency of a lone write, ms": (Load("", 1, 1, VALUE_BYTES), "p50_ms"),
          "linearizable reads a second, 64 clients": (READS, "writes_per_s")}
-# A kill comes after this share of the writes that fill RocksDB's memtable.
+# A kill comes after this share of the writes between two flushes of the example.
 FULL = 0.95
 # Each row has the rounds of each system.
 Runs = dict[str, dict[str, list[Figures]]]
@@ -84,14 +84,11 @@ class Example(lines.Rocksdb):
     def send(self, load: Load, keys: int, n: int) -> Figures:
         return etcd.drive(lines.Client, self.port, load, random.choices(range(keys), k=n))
 
-    def fill_memtable(self, keys: int) -> int:
-        """Writes until the leader's memtable has just been flushed, and returns how many writes that took."""
-        leader, step, n = self.ports.index(self.port), min(500, keys), 0
+    def write_until_flush(self, keys: int) -> None:
+        leader = self.ports.index(self.port)
         before = self.flushes(leader)
         while self.flushes(leader) == before:
-            self.send(WRITES, keys, step)
-            n += step
-        return n
+            self.send(WRITES, keys, 500)
 
 
 class Alone(lines.Alone, Example):
@@ -214,10 +211,10 @@ def measure(args: Namespace, keys: int) -> Runs:
         for cluster in sections.in_turns(args, clusters, lambda c: f"loads of {c.name}"):
             measure_loads(cluster, keys, args.seconds, runs)
         for cluster in sections.in_turns(args, clusters[:3], lambda c: f"faults of {c.name}"):
-            if isinstance(cluster, Example) and keys * VALUE_BYTES > lines.MEMTABLE_BYTES:
+            if isinstance(cluster, Example) and keys > lines.WRITES_A_FLUSH:
                 cluster.find_leader()
-                cluster.fill_memtable(keys)
-                cluster.send(WRITES, keys, int(FULL * cluster.fill_memtable(keys)))
+                cluster.write_until_flush(keys)
+                cluster.send(WRITES, keys, int(FULL * lines.WRITES_A_FLUSH))
             measure_faults(cluster, runs)
     return runs
 

@@ -15,7 +15,7 @@ import systems
 from cluster import free_port
 from loads import HOST, TIMEOUT, Failure
 
-PAIRS_A_FILL, MEMTABLE_BYTES = 1000, 8 << 20
+PAIRS_A_FILL, WRITES_A_FLUSH = 1000, 20000
 NOISE = os.urandom(1 << 20).hex().encode()
 
 
@@ -112,7 +112,7 @@ class Rocksdb(systems.Measured):
         return ask(port, b"GET key:%012d" % 0).startswith(b"OK ")
 
     def flushes(self, i: int) -> int:
-        return int((self.dirs[i] / "db/LOG").read_bytes().count(b"Write Buffer Full"))
+        return int((self.dirs[i] / "db/LOG").read_bytes().count(b"flush_started"))
 
 
 class Alone(Rocksdb):
