@@ -55,7 +55,7 @@ std::string answer(std::string_view line)
     int rv = -EINVAL;
     if (verb == "SET " && store::words_of(rest).size() % 2 == 0) {
         rv = rguard_submit(service, rest.data(), rest.size(), TIMEOUT_MS, nullptr, nullptr);
-    } else if (verb == "DEL " && is_key) {
+    } else if (verb == "DEL " && is_key && !rest.empty()) {
         rv = rguard_submit_versioned(service, store::VERSION_OF_DELETE, rest.data(), rest.size(),
                                      TIMEOUT_MS, nullptr, nullptr);
     } else if ((verb == "GET " && is_key) || verb == "SCAN ") {

@@ -39,7 +39,8 @@ void rguard__concurrent_remove(struct rguard__concurrent_read *read, void (*then
 /* The applying thread may wait for the reads no more, while it does other work, or here until they have ended. */
 enum rguard__awaits { RGUARD__AWAITS_NO_MORE, RGUARD__AWAITS_MEANWHILE, RGUARD__AWAITS_HERE };
 
-/* Says @how the reads of @g are awaited. Returns true if none is left. */
+/* Begins or ends the wait for the reads that run beside the applies of @g. The time for which a read is
+ * awaited counts towards its timeout. Returns true if no such read is left. */
 bool rguard__concurrent_await(struct rguard__apply_guard *g, enum rguard__awaits how);
 
 /* Calls @look for each read of @g that has begun. None is removed meanwhile. */

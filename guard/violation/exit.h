@@ -71,7 +71,8 @@ void rguard__exit_take_part(enum rguard__exit_part part);
 /* These two surround a job on a worker thread. */
 void rguard__exit_job_begin(void);
 void rguard__exit_job_end(void);
-/* These two surround a read on a thread of the program, which counts as such a job meanwhile. */
+/* These two surround a read of the engine on one of the program's own threads. exit() waits for that
+ * read before it runs the program's destructors, as it does for a worker's job. */
 void rguard__exit_read_begin(void);
 void rguard__exit_read_end(void);
 /* Returns how many jobs are running. */

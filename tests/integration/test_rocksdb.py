@@ -66,7 +66,7 @@ class Service(ClusterTest):
         self.expect(64, "--id is not among them", "example-rocksdb data 2 7201 127.0.0.1:7101")
         node, = self.servers(1)
         node.answers("SET a 1  b 2 a 3 ")
-        for line in "", "SET a", "SET a 4 b", "GET  position", "DEL a 1", "SCAN a b", "SCAN a b -1", "PUT a 1":
+        for line in "", "SET a", "SET a 4 b", "GET  position", "DEL a 1", "DEL ", "SCAN a b", "SCAN a b -1", "PUT a 1":
             self.assertRegex(node.ask(line), "^ERR ", line)
         node.answers("GET a", "OK 3")
         node.answers("GET c", "OK")

@@ -104,7 +104,8 @@ bool oracle_has_witnesses(const struct node *n, uint64_t term);
 void oracle_op(struct op *op); /* Checks an operation that has been answered with success. */
 /* Tells whether the digest of @n is that of the model. */
 bool oracle_is_right(const struct node *n);
-/* Returns the id of the write whose value the key of @op has on its node now, or 0. */
+/* Looks up the key of the operation @op in the engine of the node that was asked. Returns the id of the
+ * write that has stored the present value, or 0 if the key has none. */
 uint64_t oracle_value(const struct op *op);
 /* Checks a write that has been answered with RGUARD_EREJECTED for the entry @index. */
 void oracle_op_rejected(struct op *op, uint64_t index);

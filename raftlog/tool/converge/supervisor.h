@@ -68,10 +68,12 @@ struct cv_wait
     uint64_t began, loading_ns;
 };
 
-/* Works as cv_step() for the wait @w, which may take @ms besides the time in which a node loads. */
+/* Runs one step of the supervisor's loop. Returns false after an error, or once the wait @w has lasted
+ * @ms, not counting the time in which a node was loading a snapshot. */
 bool cv_step_patiently(struct cv_supervisor *s, const struct cv_wait *w, unsigned ms);
 
-/* Works as CV_AWAIT() for something that the nodes owe. It also waits while one of them loads. */
+/* Runs the supervisor's loop until @condition holds, for at most @ms milliseconds. The time in which a
+ * node is loading a snapshot does not count. */
 #define CV_AWAIT_NODES(s, condition, ms)                           \
     for (const struct cv_wait wait_ = {cv_now(), (s)->loading_ns}; \
          !(condition) && cv_step_patiently(s, &wait_, ms);) {      \

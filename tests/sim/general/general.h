@@ -224,7 +224,8 @@ bool lasting_has_full_backlog(struct world *w);
 bool lasting_free_space(struct world *w);
 /* Returns true if @n has been cut off from a leader, at the time @since or later, before anybody could know that. */
 bool lasting_cut_was_unnoticed(const struct node *n, vtime since);
-/* Tells whether some members may still have a connection to a lost machine, and others not. */
+/* Tells whether the members may disagree on whether a machine that is gone for good is reachable,
+ * because only some of their connections to it have closed. */
 bool lasting_loss_is_unnoticed(struct world *w);
 /* Gives @n the time to notice a dead link, because that link or its process is new. */
 void lasting_notice_anew(struct node *n);
