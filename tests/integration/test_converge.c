@@ -400,24 +400,25 @@ static void a_filled_cluster_starts_from_its_snapshots(void **state)
 static void the_default_path_has_two_times_and_names_its_options(void **state)
 {
     (void)state;
-    sh_exited(run("",
-                  "--engine sqlite --defaults --state 1MiB --fault old_off_by_one,hang --runs 1 "
-                  "--keep --out %s",
-                  out),
-              0);
+    sh_exited(
+        run("",
+            "--engine sqlite --defaults --state 1MiB --fault old_off_by_one,slow_disk --runs 1 "
+            "--keep --out %s",
+            out),
+        0);
     sh_printed(" --defaults --election 1000 --heartbeat 100 ");
-    sh_printed("Options: RGUARD_DEFAULTS_0_7 alone\n");
+    sh_printed("Options: those of rguard_main() with RGUARD_DEFAULTS_0_7\n");
     sh_printed("defaults=700 ");
-    sh_printed("\n  (with the option watch, not the default)\n");
+    sh_printed("\n  (with the option wal_backend = thread, not the default)\n");
     sh_printed(" of 3 nodes restarted)\n");
     sh_read(out, "run.json");
-    sh_printed("\"option\": \"watch\"");
+    sh_printed("\"option\": \"wal_backend = thread\"");
     sh_printed("\"option\": null");
     sh_printed("violation=");
     sh_exited(sh_run("grep -c '>caught up <' %s/summary.svg | grep -x 2", out), 0);
     sh_read(out, "outage.svg");
     sh_printed(">Engine: SQLite with 1MiB of state, 3 nodes ");
-    sh_printed(">with the option watch, not the default<");
+    sh_printed(">with the option wal_backend = thread, not the default<");
     sh_exited(sh_run("ls -d %s/*-filled", out), 2);
     assert_int_equal(processes(), 0);
 }

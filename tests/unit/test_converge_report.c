@@ -254,14 +254,14 @@ static void each_report_has_both_times_and_names_an_option(void **state)
     (void)state;
     void (*const writers[])(const struct cv_report *, struct cv_text *) = {
         cv_report_screen, cv_report_svg, cv_report_html, cv_report_text};
-    rows[4].fault = rows[5].fault = cv_fault_find("hang", 4);
+    rows[4].fault = rows[5].fault = cv_fault_find("partition", 9);
     cv_samples_add(&rows[0].caught_up, 777);
     for (size_t i = 0; i < 2 * 4; i++) {
         struct cv_text t = {0};
         options.defaults = i % 2 != 0;
         writers[i / 2](&report, &t);
         has(&t, "777");
-        assert_int_equal(count(t.data, "with the option watch"), options.defaults);
+        assert_int_equal(count(t.data, "with the option bind"), options.defaults);
         assert_int_equal(count(t.data, "RGUARD_DEFAULTS_0_7, election_ms") != 0, options.defaults);
         cv_text_free(&t);
     }

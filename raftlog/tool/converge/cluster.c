@@ -639,7 +639,7 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
     if (o->defaults) {
         flag("--defaults", "library");
     }
-    if (o->defaults && c->needs & CV_NEEDS_WATCH && !o->timeout_handover) {
+    if (o->defaults && !o->timeout_handover) { /* That is the default of rguard_main(). */
         flag("--watch", "on");
     }
     flag("--trace", "/proc/%d/fd/%d", (int)supervisor, node->ring.fd);

@@ -46,7 +46,7 @@ enum cv_needs {
     CV_NEEDS_TOLERATE = 512,
     /* The cluster rejects an entry on which every node has failed. */
     CV_NEEDS_REJECT = 1024,
-    /* A watchdog hands over for the leader. Without --defaults every node has one anyway. */
+    /* A watchdog hands over for the leader. Every node has one, unless handovers are off. */
     CV_NEEDS_WATCH = 2048
 };
 /* A cluster with CV_NEEDS_DEFAULTS uses these timeouts. */
@@ -527,9 +527,9 @@ const char *cv_row_role(const struct cv_row *row);
 void cv_say_case(const struct cv_row *row, struct cv_text *out);
 /* Appends the words that follow "3 nodes" with --state, such as " with 1GB of state". */
 void cv_say_state(const struct cv_options *o, struct cv_text *out);
-/* Returns the option that @row has needed besides those of --defaults, such as "watch", or NULL. */
+/* Returns the option that @row has needed besides those of --defaults, such as "bind", or NULL. */
 const char *cv_row_option(const struct cv_options *o, const struct cv_row *row);
-/* Appends the options of raftguard's nodes under --defaults, such as "RGUARD_DEFAULTS_0_7 alone". */
+/* Appends the options that raftguard's nodes have under --defaults. */
 void cv_say_defaults(const struct cv_options *o, struct cv_text *out);
 /* Appends a line for each set of options with which raftguard's nodes of @engine ran, or those of
  * every engine for CV_ENGINES. */

@@ -142,8 +142,7 @@ void cv_say_state(const struct cv_options *o, struct cv_text *out)
 const char *cv_row_option(const struct cv_options *o, const struct cv_row *row)
 {
     const unsigned needs = o->defaults && row->system == CV_RAFTGUARD ? row->fault->needs : 0;
-    return needs & CV_NEEDS_WATCH && !o->timeout_handover   ? "watch"
-           : needs & CV_NEEDS_STOP                          ? "on_repeat = stop"
+    return needs & CV_NEEDS_STOP                            ? "on_repeat = stop"
            : needs & CV_NEEDS_REJECT                        ? "on_repeat = reject"
            : needs & CV_NEEDS_THREAD                        ? "wal_backend = thread"
            : needs & CV_NEEDS_RELAY                         ? "bind"
@@ -157,7 +156,8 @@ void cv_say_defaults(const struct cv_options *o, struct cv_text *out)
     cv_text_add(&more, "%s%s%s%s", o->election_ms != CV_DEFAULT_ELECTION_MS ? ", election_ms" : "",
                 o->heartbeat_ms != CV_DEFAULT_HEARTBEAT_MS ? ", heartbeat_ms" : "",
                 o->timeout_handover ? ", no_notice" : "", o->key_file != NULL ? ", key_file" : "");
-    cv_text_add(out, "RGUARD_DEFAULTS_0_7%s", more.len != 0 ? more.data : " alone");
+    cv_text_add(out, "those of rguard_main() with RGUARD_DEFAULTS_0_7%s",
+                more.len != 0 ? more.data : "");
     cv_text_free(&more);
 }
 

@@ -22,6 +22,8 @@ REPEATS = 5  # A round in which the leader changes is repeated so many times at 
 ROW_BYTES = 258  # A row of a filled store takes so much of the database, on average.
 # Each suffix of the program's name has this label.
 PROGRAMS = {"": "raftguard, guarded heap", "-glibc": "raftguard, glibc", "-libraft": "stock libraft, glibc"}
+# With these flags the example has only the options of rguard_main().
+AS_IT_SHIPS = ["--defaults", "library", "--watch", "on"]
 LOADS = [loads.PIPELINED, loads.LOADS["set50"]]
 # These loads keep a filled store at its size.
 FILLED_LOADS = [loads.Load(f"50 clients, 16 in a pipeline, {pauses.SMALL} B", 50, 16, pauses.SMALL),
@@ -122,7 +124,7 @@ def main(program: Path, other: Path | None, out: Path, rounds: int, seconds: flo
     programs = {label: f"{program}{suffix}" for suffix, label in PROGRAMS.items() if not size or suffix != "-libraft"}
     if other:
         programs[f"{PROGRAMS['']} (other)"] = str(other.with_name(program.name))
-    options = [] if other else ["--defaults", "library"]  # The example of a release up to 0.4 lacks that flag.
+    options = [] if other else AS_IT_SHIPS  # The example of a release up to 0.4 lacks those flags.
     with contextlib.ExitStack() as held:
         clusters = []
         for label, path in programs.items():
