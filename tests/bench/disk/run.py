@@ -28,7 +28,8 @@ from cluster import Node, free_port, until  # noqa: E402
 
 MB = 10**6
 VALUE, PAIRS = 4000, 50
-REPLAYED = 5 * MB  # rollback() stores this much between the snapshot and the fault.
+# rollback() stores one of these amounts between the snapshot and the fault. The next snapshot is due at 67 MB.
+EARLY, LATE = 5 * MB, 65 * MB
 FAULTS = 5  # The time of a rollback is the median of this many.
 PATIENCE = 600  # seconds
 SILENCE = 11  # A leader keeps its log in memory for a follower that it has heard within ten seconds.
@@ -180,24 +181,29 @@ class Run:
         self.await_state(server)
         return time.monotonic() - began
 
-    def rollback(self) -> float:
+    def rollback(self, replayed: int) -> float:
         """Times a follower's fault with as much log to replay at any size, so that only the size differs.
 
         The process is new, because one that has just had a fault pauses before it restarts again."""
         server = self.servers[-1]
-        server.snapshot()
         assert server.node.end() == 0, server.node.log.read_text()
         server.start()
         self.await_state(server)
         self.servers[0].order("lead")
-        self.fill(REPLAYED)
+        self.fill(VALUE * PAIRS)
+        self.await_state(server)
+        server.snapshot()
+        snapshots = server.snapshots()
+        self.fill(replayed)
         self.await_state(server)
         self.settle()
+        assert server.snapshots() == snapshots, f"a snapshot has come within {replayed // MB} MB"
         return self.seconds_after_fault(server)
 
-    def rollbacks(self, size: int) -> float:
-        seconds = [self.rollback() for _ in range(FAULTS)]
-        print(f"seconds after each fault at {size // MB} MB:", *(f"{each:.2f}" for each in seconds), file=sys.stderr)
+    def rollbacks(self, size: int, replayed: int) -> float:
+        seconds = [self.rollback(replayed) for _ in range(FAULTS)]
+        print(f"seconds after each fault at {size // MB} MB, {replayed // MB} MB after a snapshot:",
+              *(f"{each:.2f}" for each in seconds), file=sys.stderr)
         return statistics.median(seconds)
 
     def fault(self) -> None:
@@ -266,16 +272,18 @@ def main() -> None:
     with running(program, build, args.voters) as tenth:
         tenth.servers[0].await_answer("GET counter")
         tenth.fill(args.size // 10)
-        small = tenth.rollbacks(args.size // 10)
+        small = tenth.rollbacks(args.size // 10, EARLY)
     with running(program, build, args.voters) as guarded:
         guarded.store(args.size)
         # The snapshots that small_snapshot() has asked for are made by RocksDB alone too.
         snapshots = guarded.servers[0].snapshots()
         guarded.fault()
-        large = guarded.rollbacks(args.size)
-        guarded.rows[f"a memory fault {REPLAYED // MB} MB after a snapshot: until the node serves, "
+        large = guarded.rollbacks(args.size, EARLY)
+        guarded.rows[f"a memory fault {EARLY // MB} MB after a snapshot: until the node serves, "
                      f"at {args.size // 10 // MB} MB and at {args.size // MB} MB"] = \
             f"{small:.2f} s, {large:.2f} s: {large / small:.1f} times"
+        guarded.rows[f"a memory fault {LATE // MB} MB after a snapshot: until the node serves"] = \
+            f"{guarded.rollbacks(args.size, LATE):.2f} s"
         if args.voters > 1:
             guarded.absence(min(72 * MB, args.size // 2))
     with running(program, build, 1, int(args.size / (snapshots - 3 + 0.5))) as alone:
