@@ -428,17 +428,22 @@ static bool is_forgotten(const struct rguard_peers *ps)
                                         2 * (uint64_t)ps->node->opt.heartbeat_ms;
 }
 
-/* An older entry is not reopened once a later one has been compared. A comparison that a voter has
- * forgotten gives way to a later one. */
-void rguard__agreement_dispute(struct rguard_peers *ps, struct rguard_digest_at own)
+/* Lets the voters decide about @own, with which a peer disagrees. A comparison that a voter has forgotten
+ * gives way to a later one. */
+static void put_to_voters(struct rguard_peers *ps, struct rguard_digest_at own)
 {
-    if (own.index < ps->agreement.last) {
-        return;
-    }
-    if (own.index > ps->agreement.index && is_forgotten(ps) && asks(ps) && !is_outvoted(ps)) {
+    if (own.index > ps->agreement.index && is_forgotten(ps) && compares(ps) && !is_outvoted(ps)) {
         ps->agreement.index = 0;
     }
     open_comparison(ps, own);
+}
+
+/* An older entry is not reopened once a later one has been compared. */
+void rguard__agreement_dispute(struct rguard_peers *ps, struct rguard_digest_at own)
+{
+    if (own.index >= ps->agreement.last) {
+        put_to_voters(ps, own);
+    }
 }
 
 /* Logs a tie and emits it as an event, if the digests in the open comparison differ and none has a
@@ -739,7 +744,7 @@ static enum rguard_verdict disagrees(struct rguard_peers *ps, uint64_t peer,
     struct rguard_probation *p = &ps->probation;
     /* A diverged replica moves on to a newer entry, which may have overwritten the wrong data. */
     p->forgotten = p->forgotten || has_diverged(ps);
-    open_comparison(ps, *own);
+    put_to_voters(ps, *own);
     if (p->told || (rguard__stores_snapshot(ps->raft) && !has_diverged(ps))) {
         return has_diverged(ps) ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DEFERRED;
     }
