@@ -28,7 +28,7 @@ void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, u
     b->why = why;
     b->index = b->needs = index;
     b->digest = rep->apply.digests.present;
-    b->reported_term = 0;
+    b->reported_term = b->barrier_term = 0;
     b->cannot_rebuild = false;
     b->result = why == RGUARD_BLOCK_UNCONFIRMED ? RGUARD_RESULT_TOLERATED : RGUARD_RESULT_NONE;
     rep->node.engine_waits_at = next;
