@@ -21,6 +21,8 @@
 #define RESYNC_TIMEOUTS 20u
 /* It tries its own snapshots this many later than otherwise if a member may send one. */
 #define HELP_TIMEOUTS 10u
+/* The pause between two rounds of its own snapshots grows to this many election timeouts. */
+#define LONGEST_TIMEOUTS 64u
 /* The engine's reports of damage are forgotten when a state has served for this many. It is longer than
  * the refusal of a query, so that the same query does not cost three restarts again. */
 #define FORGET_TIMEOUTS 300u
@@ -164,10 +166,14 @@ static void follow_reports(rguard_replica *rep)
 }
 
 /* Returns how many ms without an offer precede the next round of the own snapshots. The count behind that
- * pause is on the disk, since a round may end the process. */
+ * pause is on the disk, since a round may end the process. A full disk cannot keep it, so a load that crashes
+ * gets the longest pause there. */
 static uint64_t pause_ms(const rguard_replica *rep)
 {
     const uint64_t ms = rep->node.opt.election_ms;
+    if (rep->full.now && rep->apply.load_refusal == RGUARD_EVIOLATION) {
+        return LONGEST_TIMEOUTS * ms;
+    }
     bool may_get_help = rep->stateless.is_distrustful;
     FOR_EACH_PEER (c, &rep->peers) {
         may_get_help = may_get_help || (rguard__nonce_of(&rep->node, c->peer) != 0 &&
