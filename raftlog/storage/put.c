@@ -46,11 +46,13 @@ void rguard__snapshot_drop_before(struct rguard_storage *st, uint64_t index)
     }
 }
 
-uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own)
+uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own,
+                                   uint64_t unloadable)
 {
     struct listing l;
     for (int i = 0; rguard__snapshots_list(d, &l) == 0 && i < l.n; i++) {
-        if (rguard__snapshot_read(d, &l.files[i], own, true, NULL) == 0) {
+        if ((unloadable == 0 || l.files[i].index < unloadable) &&
+            rguard__snapshot_read(d, &l.files[i], own, true, NULL) == 0) {
             drop(d, &l, l.files[i].index, false);
             return l.files[i].index;
         }
@@ -259,7 +261,7 @@ void rguard__put_write(struct rguard_put *p)
     }
     p->status = store(p, p->status);
     if (p->status == -ENOSPC) {
-        p->kept_snapshot = rguard__snapshot_keep_one(d, &p->own);
+        p->kept_snapshot = rguard__snapshot_keep_one(d, &p->own, p->unloadable);
         p->status = p->kept_snapshot != 0 && first ? store(p, 0) : p->status;
     }
     if (p->status == 0 && p->last && !p->awaits_load) {

@@ -417,8 +417,9 @@ struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struc
  * deleted. */
 void rguard__put_write(struct rguard_put *p);
 /* Removes all snapshots before the newest valid one, and returns that one's index, or 0 if there
- * is none. It may run on any thread. */
-uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own);
+ * is none. Those from @unloadable on are not valid, unless that is 0. It may run on any thread. */
+uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own,
+                                   uint64_t unloadable);
 /* Finishes storing a snapshot, after the last rguard__put_write(). On success it trims the log, but
  * keeps what the followers @f still need. On failure it schedules the next attempt. */
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,

@@ -65,8 +65,9 @@ struct rguard_snapshot_receiver
     /* The receiver is busy while the worker has it, and dropped once the transfer is abandoned. */
     bool busy, dropped;
 
-    /* The next six fields belong to the worker while the receiver is busy. */
+    /* The next seven fields belong to the worker while the receiver is busy. */
     struct rguard_wal_member own;
+    uint64_t unloadable; /* This is the worker's copy of storage.unloadable. */
     struct rguard_snapshot_writer writer;
     /* This is the unfinished snapshot of the transfer that this one has replaced. It stays until
      * the files that are of use have been taken from it. */
@@ -182,7 +183,7 @@ static void write_work(void *user)
     }
     end_earlier(in);
     if (in->status != 0 && rguard__writer_end(&in->writer, in->status) == -ENOSPC) {
-        (void)rguard__snapshot_keep_one(in->rep->node.disk, &in->own);
+        (void)rguard__snapshot_keep_one(in->rep->node.disk, &in->own, in->unloadable);
     }
 }
 
@@ -370,6 +371,7 @@ static struct rguard_snapshot_receiver *receiver_new(rguard_replica *rep,
                                             .received = list != NULL ? offer->bytes : 0,
                                             .stop = offer->bytes + extras->list.bytes,
                                             .own = rep->node.member,
+                                            .unloadable = rep->storage.unloadable,
                                             .capacity = capacity};
     raft_configuration_init(&s->conf);
     rguard__say(&rep->node, RGUARD_LOG_INFO, "receiving the snapshot at %llu, %llu bytes",
