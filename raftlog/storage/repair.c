@@ -364,7 +364,8 @@ bool rguard__knows_a_peer(const struct rguard_node *node, rguard_wal *wal)
     if (wal != NULL) {
         (void)rguard__last_members(node, wal, &members);
     }
-    bool others = members.n > 1;
+    /* A node that has appended its own removal is not among them. */
+    const bool others = members.n > (rguard__conf_find(&members, node->opt.id) != NULL);
     raft_configuration_close(&members);
     return others;
 }
