@@ -74,8 +74,10 @@ void rguard__loop_step_end(rguard_replica *rep)
     RGUARD_ASSERT(rep->loop.depth > 0);
     if (rep->loop.depth == 1 && rguard__may(&rep->node, RGUARD_MAY_STEP)) {
         process_pending_work(rep);
-        if (rep->stall.is_needed) {
-            rguard__stall_review(rep); /* A successor counts at once, and not from the next tick. */
+        /* A successor or a change of the voters counts at once, and not from the next tick. */
+        if (rep->stall.is_needed ||
+            rep->stall.voters != rguard__conf_voters(rguard__members(rep->raft))) {
+            rguard__stall_review(rep);
         }
 #ifdef RGUARD_TESTING
         rguard__check_invariants(rep);
