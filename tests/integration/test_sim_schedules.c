@@ -77,6 +77,15 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     passes("two_mistype_one_address");
     passes("linked_rot_resyncs");
     passes("catch_up_in_bursts");
+    passes("reset_during_partition");
+    passes("wrong_digest_during_restarts");
+    passes("short_disks_hand_over");
+    rests_on("founder_misses_first_leader", "no_majority");
+    rests_on("rot_in_open_view", "latent_damage");
+    rests_on("damage_while_awaiting_resync", "ends_on_failed_reload");
+    rests_on("blocking_reload_fails", "blocking_reload");
+    rests_on("only_lost_member_has_applied", "maybe_applied");
+    rests_on("each_voter_has_dead_link", "no_better_leader");
     rests_on("slow_preferred_returns", "slow_preferred");
     rests_on("no_space_to_repair", "no_space");
     rests_on("first_state_is_wiped", "empty_majority");
@@ -460,6 +469,12 @@ static void faults_that_meet(void **state)
     passes("damaged_link_fails_an_entry");
     passes("leaders_snapshot_takes_kept_space");
     passes("start_on_full_disk");
+    passes("diverged_beside_absent_voter");
+    passes("blocked_leader_fills_log");
+    passes("load_crashes_on_full_disk");
+    passes("full_disk_keeps_unloadable");
+    passes("leaving_member_knows_peer");
+    passes("stall_just_after_demotion");
 }
 
 static void wrong_content(void **state)

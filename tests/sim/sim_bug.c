@@ -315,13 +315,27 @@ static bool may_need_force(const struct node *leader)
     return may;
 }
 
+/* Returns true if a machine is lost for good, and no running member has applied more than @leader. */
+static bool has_lost_its_source(const struct node *leader)
+{
+    bool has_lost = false;
+    for (const struct node *x = leader->w->nodes; x < leader->w->nodes + leader->w->n; x++) {
+        if (node_up(x) && x->raft != NULL && guarded_applied(x) > guarded_applied(leader)) {
+            return false;
+        }
+        has_lost = has_lost || x->lasting.is_lost;
+    }
+    return has_lost;
+}
+
 /* Returns true if the entry that blocks @leader has succeeded before, and may at another try, which @leader
- * still owes it. */
+ * still owes it. It cannot know of a success that only lost machines have had. */
 static bool owes_another_try(const struct node *leader)
 {
     const struct bug *b = bug_at(&leader->w->bugs, leader->w->bugs.blocking);
     return leader->w->schedule->setup.is_drawn && b != NULL && b->counts && b->percent < 100 &&
-           b->failures[leader->id - 1] >= 2 && b->failures[leader->id - 1] < TRIES;
+           b->failures[leader->id - 1] >= 2 && b->failures[leader->id - 1] < TRIES &&
+           !has_lost_its_source(leader);
 }
 
 /* Returns true if no voter has got past the entry that blocks @leader, and two non-voters that have
@@ -343,19 +357,6 @@ static bool is_blocked_by_tie(const struct node *leader)
                             engine_digest(x->engine) != engine_digest(first->engine));
     }
     return differ;
-}
-
-/* Returns true if a machine is lost for good, and no running member has applied more than @leader. */
-static bool has_lost_its_source(const struct node *leader)
-{
-    bool has_lost = false;
-    for (const struct node *x = leader->w->nodes; x < leader->w->nodes + leader->w->n; x++) {
-        if (node_up(x) && x->raft != NULL && guarded_applied(x) > guarded_applied(leader)) {
-            return false;
-        }
-        has_lost = has_lost || x->lasting.is_lost;
-    }
-    return has_lost;
 }
 
 void on_operator(struct world *w, struct event *e)

@@ -57,11 +57,16 @@ static bool cannot_read(const struct node *n)
     return n->failed.io || n->failed.lack || n->damaged;
 }
 
-/* A diverged node opens its log, waits in vain for a re-sync, and only then loads its state. Its
- * log may have been damaged meanwhile. */
+static bool needs_resync(const struct node *n)
+{
+    return n->diverged_at || n->resync_asked;
+}
+
+/* A node opens its log, waits in vain for a re-sync, and only then loads its state. Its log may have
+ * been damaged meanwhile. */
 static bool cannot_reload_after_waiting(const struct node *n)
 {
-    return n->diverged_at != 0 && n->repair.unjudged && n->damaged;
+    return needs_resync(n) && n->repair.unjudged && n->damaged;
 }
 
 static bool lost_a_segment(const struct node *n)
@@ -84,11 +89,6 @@ static bool has_rejected_entry(const struct node *n)
 static bool somebody_differs(const struct node *n)
 {
     return n->on_probation && (n->w->errs || has_rejected_entry(n));
-}
-
-static bool needs_resync(const struct node *n)
-{
-    return n->diverged_at || n->resync_asked;
 }
 
 /* A member without a state re-syncs only if its own files are damaged. */

@@ -38,8 +38,11 @@ bool guarded_is_closing(const struct node *n)
 bool guarded_has_blocked_to_reload(const struct node *n)
 {
     const rguard_replica *rep = node_up(n) && n->raft != NULL ? replica_of(n) : NULL;
-    return rep != NULL && rep->recovery.reloads != n->reloads_seen &&
-           rep->node.opt.defaults < RGUARD_DEFAULTS_0_6;
+    if (rep == NULL || rep->node.opt.defaults >= RGUARD_DEFAULTS_0_6) {
+        return false;
+    }
+    const bool has_failed = strstr(n->why, rguard__end_rule(RGUARD_END_NOT_LOADED)->words) != NULL;
+    return has_failed || rep->recovery.reloads != n->reloads_seen;
 }
 
 /* After a reload, memory must match the model. After a rewind it must too, unless a full check of

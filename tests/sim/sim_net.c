@@ -173,14 +173,22 @@ void net_connect(struct node *n, uint64_t to)
     retry_at(w, w->now + scaled(w, CONNECT_TIMEOUT), n->id, to);
 }
 
-/* Tells the sender @from whether its connection to @to is up. */
+/* Returns after what time the real channel's keepalive ends a dead connection (raftlog/replica/open.c). */
+static vtime keepalive_time(const struct world *w)
+{
+    return 5 * MAX(w->election, 1000 * MS);
+}
+
+/* Tells the sender @from whether its connection to @to is up. If the wire is cut, only the keepalive
+ * shows that the connection has ended. */
 static void tell(struct world *w, uint64_t from, uint64_t to, uint64_t number, enum link_news news)
 {
     struct wire *back = net_wire(w, to, from);
-    if (back->cut || !node_up(world_node(w, from))) {
+    if ((back->cut && news != LINK_DOWN) || !node_up(world_node(w, from))) {
         return;
     }
-    struct event *e = world_at(w, w->now + travel(back), EV_LINK, world_node(w, from));
+    const vtime after = back->cut ? keepalive_time(w) : travel(back);
+    struct event *e = world_at(w, w->now + after, EV_LINK, world_node(w, from));
     e->a = to;
     e->b = number;
     e->c = news;
@@ -286,7 +294,7 @@ static void hang_up(struct node *n, uint64_t id)
 static void time_out(struct node *from, struct node *to)
 {
     struct world *w = from->w;
-    const vtime at = w->now + 5 * (w->election > 1000 * MS ? w->election : 1000 * MS);
+    const vtime at = w->now + keepalive_time(w);
     struct event *e = world_at(w, at, EV_LINK, from);
     e->a = to->id;
     e->b = net_wire(w, from->id, to->id)->number;
@@ -296,7 +304,6 @@ static void time_out(struct node *from, struct node *to)
     e->b = net_wire(w, from->id, to->id)->accepted;
 }
 
-/* The time is that of the real channel's keepalive (raftlog/replica/open.c). */
 void net_path_dies(struct node *a, struct node *b)
 {
     time_out(a, b);

@@ -90,6 +90,14 @@ static uint64_t inode_of(const struct node *n, unsigned key)
     return sim_file_inode(n->disk, name);
 }
 
+/* Tells whether the table with @key belongs to a snapshot that has been begun, and is not stored yet. */
+static bool is_in_view(const struct node *n, unsigned key)
+{
+    char name[FILE_NAME_BYTES];
+    table_name(name, VIEW_FOLDER, n->engine->state.records[key].table);
+    return sim_file_inode(n->disk, name) == inode_of(n, key);
+}
+
 void damage_before_checkpoint(struct node *n)
 {
     struct damage_to_state *d = &n->w->damage;
@@ -166,6 +174,9 @@ static void flip(struct node *n, uint64_t chance, enum place place)
     if (place == IN_LINKED_TABLE) {
         n->victim.linked_inode = inode_of(n, key);
         n->victim.extent = DAMAGE_MAY_BE_IN_SNAPSHOT;
+    } else if (place == IN_NEW_TABLE && is_in_view(n, key)) {
+        damage_before_checkpoint(n);
+        damage_saving(n);
     }
 }
 

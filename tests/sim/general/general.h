@@ -173,6 +173,7 @@ struct lasting
         cut_off_at; /* It was last cut off from a leader, before anybody could know, at this time. */
     vtime lag;      /* Its engine takes this much longer for an entry. */
     uint64_t disk;  /* Its disk holds this many bytes, or any number if this is 0. */
+    vtime short_at; /* That disk last had less room than two segments at this time. */
     /* Unless this is 0, its build reads only the snapshots before this entry, and up to the last that it has saved. */
     uint64_t old_since, saved;
 };
@@ -211,8 +212,9 @@ bool lasting_has_majority(const struct world *w);
 bool lasting_can_spare(const struct node *n);
 /* Returns true if the link between @a and @b is cut for good. */
 bool lasting_are_severed(const struct node *a, const struct node *b);
-/* A leader that is slow or cut off from @n keeps the lead with no_notice, and while it fills another member. If
- * that is so, this function counts the excuse, ends that one fault, and returns true. */
+/* A leader that is slow or cut off from @n keeps the lead with no_notice, while it fills another member, and
+ * if each voter has a dead link. If that is so, this function counts the excuse, ends that one fault, and returns
+ * true. */
 bool lasting_relieve_leader(struct node *n);
 /* If @n is cut off from all voters that it knows, and has missed the addition of others, this function counts
  * the excuse, mends one link, and returns true. */

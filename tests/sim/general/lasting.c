@@ -141,10 +141,31 @@ static void mend_link(struct node *a, struct node *b)
     net_wire(a->w, a->id, b->id)->cut = net_wire(a->w, b->id, a->id)->cut = false;
 }
 
+/* Tells whether each voter is cut off from some member, so that no leader can reach all of them. */
+static bool each_voter_has_dead_link(struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    bool each = members != NULL;
+    FOR_EACH_NODE (voter, w) {
+        bool has = !each || !rguard__conf_votes(members, voter->id);
+        FOR_EACH_NODE (x, w) {
+            has =
+                has || (lasting_are_severed(voter, x) && rguard__conf_find(members, x->id) != NULL);
+        }
+        each = each && has;
+    }
+    return each;
+}
+
 bool lasting_relieve_leader(struct node *n)
 {
     struct world *w = n->w;
     struct node *leader = world_leader(w);
+    if (leader != NULL && lasting_are_severed(n, leader) && each_voter_has_dead_link(w) &&
+        excused(w, EXCUSE_NO_BETTER_LEADER)) {
+        mend_link(n, leader);
+        return true;
+    }
     if (leader == NULL || (leader->lasting.lag == 0 && !lasting_are_severed(n, leader)) ||
         !(w->schedule->setup.no_notice ? excused(w, EXCUSE_NO_NOTICE)
                                        : fills_another(leader, n) && excused(w, EXCUSE_FILLING))) {
@@ -253,12 +274,15 @@ void lasting_observe(struct node *n)
     if (n->raft->state == RAFT_LEADER) {
         note_unnoticed_cuts(n);
     }
+    if (n->lasting.disk != 0 && sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES) {
+        n->lasting.short_at = n->w->now;
+    }
     n->filled_in_term = log_last(n->raft) >= n->w->model.n ? 0 : n->filled_in_term;
     n->lost_snapshots_in = n->boot > n->lost_snapshots_in ? 0 : n->lost_snapshots_in;
     n->was_sole_voter = rguard__conf_lone(&n->raft->configuration, n->id);
     n->has_trimmed_log |=
         rguard__snapshot_index(n->raft) != 0 && rguard_wal_first_index(guarded_log(n)) != 1;
-    n->has_had_vote |= n->w->count.elections > 0 && guarded_votes(n);
+    n->has_had_vote |= log_last(n->raft) > 1 && guarded_votes(n);
 }
 
 const struct raft_configuration *world_members(const struct world *w)

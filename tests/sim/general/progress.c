@@ -167,6 +167,7 @@ static bool look(struct phase *p)
     }
     FOR_EACH_NODE (n, w) {
         const vtime since = n->caller.waits_since;
+        p->follows_faults |= p->has_latent_damage && n->wrong_since != 0;
         if (p->answer != 0 && since != 0 &&
             w->now > MAX(since, majority_is_back(w)) + p->answer + bound_lag(w) &&
             !n->caller.is_excused && lasting_must_serve(n) && !lacks_handover(p, n, since) &&
@@ -388,14 +389,13 @@ static unsigned blocking_saves(struct world *w)
 /* Each snapshot that blocks may cost a handover, and so may the way back to each preferred member. One
  * of either may have been under way already. A leader that is cut off from a member, slow or short of space
  * hands over too. */
-static void judge_rest(struct world *w, uint64_t elections, unsigned saves)
+static void judge_rest(struct world *w, vtime since, uint64_t elections, unsigned saves)
 {
     unsigned ranks = 0, unfit = 0, returns = 0;
     FOR_EACH_NODE (n, w) {
         saves += guarded_awaits_turn(n); /* Its handover has come first. */
         ranks += n->priority != 0;
-        unfit += n->lasting.severed != 0 || n->lasting.lag != 0 ||
-                 (n->lasting.disk != 0 && sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES);
+        unfit += n->lasting.severed != 0 || n->lasting.lag != 0 || n->lasting.short_at >= since;
         returns += n->priority != 0 && n->lasting.lag != 0 ? MOST_DOUBLINGS : 0;
     }
     const unsigned most = (saves + 1) * (1 + ranks) + unfit;
@@ -450,7 +450,7 @@ static void try_rest(struct phase *p, vtime time)
         }
     }
     if (p->answer != 0) {
-        judge_rest(w, w->count.elections - elections, blocking_saves(w) - saves);
+        judge_rest(w, end - time, w->count.elections - elections, blocking_saves(w) - saves);
         judge_copies(w, w->model.n - entries);
     }
 }
@@ -467,7 +467,9 @@ static void await_member(struct phase *p, struct node *n, uint64_t own)
     const vtime began = w->now,
                 bound = lag + bound_catch_up(w->schedule, w->model.n - MAX(own, theirs));
     n->caller.is_excused = true;
-    while (p->answer != 0 && look(p) && lack(p, n, began) != NULL && lasting_must_serve(n)) {
+    /* Damage that has only now changed the digest has the bound of a recovery. */
+    while (p->answer != 0 && look(p) && lack(p, n, began) != NULL && lasting_must_serve(n) &&
+           !(p->follows_faults && n->wrong_since != 0)) {
         /* The pauses that the caller makes between its calls are not held against the member. */
         const vtime since = n->caller.waits_since;
         const char *lacks =
@@ -509,7 +511,7 @@ static void try_kill(struct phase *p)
         return;
     }
     if (goes_on && p->answer != 0) {
-        judge_rest(w, w->count.elections - elections, blocking_saves(w) - saves);
+        judge_rest(w, killed, w->count.elections - elections, blocking_saves(w) - saves);
     }
     node_boot(leader);
     await_member(p, leader, own);
