@@ -230,6 +230,7 @@ static void report_to_all(rguard_replica *rep)
     const struct raft_configuration *members = rguard__members(rep->raft);
     struct rguard_entry_report report = own_report(rep, b->needs);
     const uint64_t source = rguard__fill_source(rep, rguard__receiver_source(rep));
+    const bool is_news = b->reported_term != report.term && b->barrier_term != report.term;
     b->reported_term = report.term;
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {
         return;
@@ -241,7 +242,7 @@ static void report_to_all(rguard_replica *rep)
             rguard__entry_report_send(&rep->peers, members->servers[i].id, &report);
         }
     }
-    if (b->barrier_term != report.term && members->n > 1 && rguard__takes_proposals(rep->raft) &&
+    if (is_news && members->n > 1 && rguard__takes_proposals(rep->raft) &&
         !rguard__awaits_successor(rep) && rguard__disk_full_admit(rep, 0) == 0) {
         b->barrier_term = report.term;
         (void)rguard__barrier(&rep->libraft, &b->barrier);
