@@ -70,7 +70,10 @@ bool rguard__may_hand_over(const rguard_replica *rep, enum rguard_handover_reaso
     FOR_EACH_PEER (c, ps) {
         met = is_being_filled(rep, c) && !RGUARD_TEST_OFF("waits_for_fill") ? 0 : met;
     }
-    if (!rep->node.opt.no_notice && rguard__is_ready_to_lead(ps, successor)) {
+    /* A blocked leader serves nobody, and the member that it does not hear may be the one that ends the block. */
+    const bool is_no_worse = reason == REASON(CUT_OFF) && rep->blocked.why == RGUARD_BLOCK_FAILED &&
+                             rguard__peer_is_present(ps, rguard__peer_state(ps, successor));
+    if (!rep->node.opt.no_notice && (is_no_worse || rguard__is_ready_to_lead(ps, successor))) {
         met |= READY;
     }
     if (rguard__hears_all(ps, successor)) {
