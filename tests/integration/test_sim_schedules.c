@@ -88,6 +88,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("each_voter_has_dead_link", "no_better_leader");
     rests_on("slow_preferred_returns", "slow_preferred");
     rests_on("no_space_to_repair", "no_space");
+    rests_on("no_space_without_grant", "no_space");
     rests_on("first_state_is_wiped", "empty_majority");
     rests_on("entry_hides_later_one", "maybe_applied");
     rests_on("misuse_without_notice", "ends_unwarned");
@@ -475,6 +476,7 @@ static void faults_that_meet(void **state)
     passes("full_disk_keeps_unloadable");
     passes("leaving_member_knows_peer");
     passes("stall_just_after_demotion");
+    passes("blocked_leader_is_cut_off");
 }
 
 static void wrong_content(void **state)

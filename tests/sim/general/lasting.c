@@ -219,11 +219,13 @@ bool lasting_has_full_backlog(struct world *w)
     return false;
 }
 
+/* A member that the others cannot do without gets no grant for a re-sync, and so keeps its old files too. */
 bool lasting_free_space(struct world *w)
 {
     FOR_EACH_NODE (n, w) {
-        const bool cannot_repair = n->damaged && node_up(n) && node_is_repairing(n) &&
-                                   sim_disk_room(n->disk) < SIM_SEGMENT_BYTES * 3 / 2;
+        const bool cannot_repair =
+            n->damaged && node_up(n) && node_is_repairing(n) &&
+            (sim_disk_room(n->disk) < SIM_SEGMENT_BYTES * 3 / 2 || !lasting_can_spare(n));
         if (n->lasting.disk != 0 && cannot_repair && excused(w, EXCUSE_NO_SPACE)) {
             n->lasting.disk = 0;
             sim_disk_capacity(n->disk, 0);
