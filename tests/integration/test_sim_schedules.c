@@ -88,6 +88,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("each_voter_has_dead_link", "no_better_leader");
     rests_on("slow_preferred_returns", "slow_preferred");
     rests_on("no_space_to_repair", "no_space");
+    rests_on("holders_are_cut_apart", "no_peer");
     rests_on("no_space_without_grant", "no_space");
     rests_on("first_state_is_wiped", "empty_majority");
     rests_on("entry_hides_later_one", "maybe_applied");

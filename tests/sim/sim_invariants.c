@@ -188,24 +188,35 @@ static bool has_only_state(const struct node *n)
     return has;
 }
 
+/* Tells whether @x is a running member with a state, which @n can reach. */
+static bool is_holder_near(const struct node *x, const struct node *n)
+{
+    return node_up(x) && x->raft != NULL && !lasting_are_severed(n, x) &&
+           rguard__conf_find(&n->raft->configuration, x->id) != NULL &&
+           !rguard__lacks_state(&replica_of(x)->node);
+}
+
+static unsigned holders_near(const struct node *n)
+{
+    unsigned holders = 0;
+    FOR_EACH_NODE (x, n->w) {
+        holders += is_holder_near(x, n);
+    }
+    return holders;
+}
+
 bool guarded_awaits_confirmation(const struct node *n)
 {
-    const rguard_replica *holder = NULL;
-    unsigned holders = 0;
-    if (!node_up(n) || n->raft == NULL || !rguard__awaits_state(replica_of(n))) {
-        return false;
-    }
+    bool awaits =
+        node_up(n) && n->raft != NULL && rguard__awaits_state(replica_of(n)) && holders_near(n) > 0;
     FOR_EACH_NODE (x, n->w) {
-        if (node_up(x) && x->raft != NULL &&
-            rguard__conf_find(&n->raft->configuration, x->id) != NULL &&
-            !rguard__lacks_state(&replica_of(x)->node)) {
-            holder = replica_of(x);
-            holders++;
+        if (awaits && is_holder_near(x, n)) {
+            awaits = holders_near(x) == 1 && (replica_of(x)->unconfirmed.withheld != 0 ||
+                                              rguard__snapshot_index(x->raft) + 1 <
+                                                  rguard__log_begins(&replica_of(n)->node));
         }
     }
-    return holders == 1 &&
-           (holder->unconfirmed.withheld != 0 ||
-            rguard__snapshot_index(holder->raft) + 1 < rguard__log_begins(&replica_of(n)->node));
+    return awaits;
 }
 
 /* Notes when a wrong snapshot of this node may pass for confirmed: the node is the only voter, has the only

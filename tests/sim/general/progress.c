@@ -272,15 +272,15 @@ static void give_up(struct phase *p, vtime since, vtime bound)
     }
 }
 
-/* The operator brings the lost machines back, if @n can get no state without one, or if a stored wrong
- * address keeps the remaining voters apart. Returns true if so. */
-static bool start_lost(struct node *n)
+/* The operator brings the lost machines back and mends the cut links, if @n can get no confirmed state without
+ * that, or if a stored wrong address keeps the remaining voters apart. Returns true if so. */
+static bool reunite(struct node *n)
 {
-    bool has_lost = false;
+    bool is_apart = false;
     FOR_EACH_NODE (x, n->w) {
-        has_lost = has_lost || x->lasting.is_lost;
+        is_apart = is_apart || x->lasting.is_lost || x->lasting.severed != 0;
     }
-    return has_lost &&
+    return is_apart &&
            (is_kept_apart(n) ? excused(n->w, EXCUSE_NO_MAJORITY)
                              : guarded_awaits_confirmation(n) && excused(n->w, EXCUSE_NO_PEER)) &&
            lasting_end(n->w);
@@ -320,7 +320,7 @@ static void recover(struct phase *p)
         const vtime judged = w->task.stage != TASK_NONE ? from + bound / 2 : since;
         struct node *late = w->now > from + bound ? straggler(p, judged) : NULL;
         if (late != NULL && (lasting_relieve_leader(late) || lasting_reconnect(late) ||
-                             start_lost(late) || lasting_free_space(w) || bug_fix_if_hidden(w))) {
+                             reunite(late) || lasting_free_space(w) || bug_fix_if_hidden(w))) {
             from = w->now;
         }
         if (w->now > from + bound) {
