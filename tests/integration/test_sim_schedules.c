@@ -80,7 +80,10 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     passes("reset_during_partition");
     passes("wrong_digest_during_restarts");
     passes("short_disks_hand_over");
-    rests_on("founder_misses_first_leader", "no_majority");
+    passes("founder_misses_first_leader");
+    rests_on("slow_voter_delays_election", "no_majority");
+    passes("demotion_is_cut_off");
+    rests_on("queries_wait_for_slow_member", "held_queries");
     rests_on("rot_in_open_view", "latent_damage");
     rests_on("damage_while_awaiting_resync", "ends_on_failed_reload");
     rests_on("blocking_reload_fails", "blocking_reload");

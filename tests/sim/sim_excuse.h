@@ -33,6 +33,7 @@
     X(EMPTY_MAJORITY, "empty_majority", "reference/known-limits.md#operators-and-upgrades")   \
     X(NO_POLL, "no_poll", "reference/known-limits.md#delays")                                 \
     X(NO_HANDOVER, "no_handover", "reference/known-limits.md#delays")                         \
+    X(HELD_QUERIES, "held_queries", "reference/known-limits.md#delays")                       \
     X(ENDS, "ends", "concepts/guarantees.md#what-is-survived")
 
 /* Some excuses are used under several conditions. These parts are counted with their whole, and each

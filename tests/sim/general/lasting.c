@@ -108,11 +108,19 @@ static bool has_lasting_fault(const struct node *n)
            n->lasting.old_since != 0;
 }
 
+bool lasting_has_fault(struct world *w)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, w) {
+        has = has || has_lasting_fault(n);
+    }
+    return has;
+}
+
 bool lasting_end(struct world *w)
 {
-    bool had = false;
+    const bool had = lasting_has_fault(w);
     for (struct node *n = w->nodes; n < w->nodes + w->n; n++) {
-        had = had || has_lasting_fault(n);
         set_links(n, false);
         if (n->lasting.is_lost) {
             world_at(w, w->now + MS, EV_BOOT, n);
@@ -396,16 +404,27 @@ void lasting_judge_votes(struct world *w)
     }
 }
 
-/* Until some node knows the members, a cluster needs all of them: to be founded, or to say who they
- * are. */
-bool lasting_has_majority(const struct world *w)
+static bool has_intact_majority(const struct world *w, const struct raft_configuration *members)
 {
-    const struct raft_configuration *members = world_members(w);
     unsigned intact = 0;
     for (const struct node *n = w->nodes; n < w->nodes + w->n; n++) {
         intact += is_intact(n) && (members == NULL || rguard__conf_votes(members, n->id));
     }
     return members != NULL ? rguard__is_majority(members, intact) : intact == w->n;
+}
+
+/* Until some node knows the members, a cluster needs all of them: to be founded, or to say who they
+ * are. A change that only members with a lasting fault have stored does not help the others. */
+bool lasting_has_majority(const struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    bool is_known = members == NULL;
+    for (const struct node *n = w->nodes; !is_known && n < w->nodes + w->n; n++) {
+        const bool has_log = node_up(n) && n->raft != NULL && n->raft->configuration.n > 0;
+        is_known = is_intact(n) && rguard__conf_votes(members, n->id) &&
+                   (!has_log || has_intact_majority(w, &n->raft->configuration));
+    }
+    return has_intact_majority(w, members) && is_known;
 }
 
 bool lasting_can_spare(const struct node *n)

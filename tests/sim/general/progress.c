@@ -28,6 +28,9 @@
 #define PRIORITY_TIMEOUTS 5u
 #define MOST_DOUBLINGS    6u
 
+/* After deadly queries, a member holds its queries back for at most so many election timeouts. */
+#define HOLD_TIMEOUTS 60u
+
 /* A leader that closes applies its backlog for up to this long. */
 #define CLOSING (5000 * MS)
 
@@ -149,6 +152,21 @@ static bool lacks_majority(struct phase *p)
     return lacks;
 }
 
+/* Returns true if a bound was missed because the members hold their queries back, and one of them cannot end that. */
+static bool holds_queries(struct phase *p)
+{
+    struct world *w = p->w;
+    const bool holds = schedule_of(p)->defaults >= RGUARD_DEFAULTS_0_7 &&
+                       w->shared.ends_by_query > 1 &&
+                       w->now < w->shared.query_end + HOLD_TIMEOUTS * w->election + p->answer &&
+                       lasting_has_fault(w) && excused(w, EXCUSE_HELD_QUERIES);
+    if (holds) {
+        p->follows_faults = true;
+        waive(p, WAIVER_LATENT_FAULT);
+    }
+    return holds;
+}
+
 /* Lets a tenth of an election timeout pass. Returns false if the run is over. */
 static bool look(struct phase *p)
 {
@@ -171,7 +189,7 @@ static bool look(struct phase *p)
         if (p->answer != 0 && since != 0 &&
             w->now > MAX(since, majority_is_back(w)) + p->answer + bound_lag(w) &&
             !n->caller.is_excused && lasting_must_serve(n) && !lacks_handover(p, n, since) &&
-            !lacks_majority(p)) {
+            !lacks_majority(p) && !holds_queries(p)) {
             world_fail(w, RUN_LIVENESS, "node %u does not answer its caller within %llu ms",
                        (unsigned)n->id, IN_MS(p->answer));
         }
@@ -475,7 +493,7 @@ static void await_member(struct phase *p, struct node *n, uint64_t own)
         const char *lacks =
             since != 0 && since + p->answer < w->now ? lack(p, n, began) : lack(p, n, 0);
         if (w->now - began > bound && p->answer != 0 && lacks != NULL &&
-            !lacks_handover(p, n, began)) {
+            !lacks_handover(p, n, began) && !lacks_majority(p)) {
             world_fail(w, RUN_LIVENESS, "node %u is back, and does not %s within %llu ms",
                        (unsigned)n->id, lacks, IN_MS(bound));
         }
