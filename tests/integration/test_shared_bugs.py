@@ -101,7 +101,7 @@ class MovedBlock(Shapes):
 
     def test_a_replay_has_the_same_results_while_a_member_is_down(self):
         with self.cluster("moved_write", "heap_sample") as three:
-            self.assertEqual(self.answers(), {"0"})
+            self.assertEqual(self.answers(), {"0"}, self.said())
             three.is_over.set()  # The supervisor starts nobody any more.
             three.kill()
             for node in three.nodes[:2]:

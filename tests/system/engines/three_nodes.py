@@ -123,6 +123,10 @@ class ThreeNodes:
             time.sleep(WRITE_PAUSE)
         return True
 
+    def all_write(self) -> bool:
+        """Tells whether each node acknowledges a write. One that still replays its log does so only afterwards."""
+        return not any(node.ask(f"command 0 {next(self.seeds)}").startswith("error") for node in self.nodes)
+
     def strike(self, place: str) -> str:
         """Sends the bug as a new command or query to the next node that is up, and returns the answer."""
         for _ in self.nodes:
@@ -137,7 +141,7 @@ class ThreeNodes:
         """Returns True once all nodes have served for `quiet` seconds without a restart, or False after `seconds`."""
         began = since = time.monotonic()
         restarts = self.restarts()
-        while time.monotonic() - since < quiet or not self.write(0):
+        while time.monotonic() - since < quiet or not self.all_write() or restarts != self.restarts():
             time.sleep(WRITE_PAUSE)
             if restarts != (restarts := self.restarts()) or any(n.ask("state") != "serving" for n in self.nodes):
                 since = time.monotonic()
