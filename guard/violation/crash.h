@@ -149,6 +149,11 @@ static inline bool rguard__was_found_later(const struct rguard_violation *v)
     return v->signo == 0 && v->what[0] == '\0' && v->kind != RGUARD_V_IO &&
            v->kind != RGUARD_V_DOUBLE_FREE;
 }
+/* Returns true if the damage in @v does not begin at the edge of its block, which is then only the nearest. */
+static inline bool rguard__may_blame_neighbour(const struct rguard_violation *v)
+{
+    return v->kind == RGUARD_V_CANARY && (v->slot_offset > 0 || v->offset < -1);
+}
 /* Returns true if the heap's finding @v of this thread, with the diagnosis @d, is enough for a mitigation,
  * so that the bug need not strike twice. */
 bool rguard__proves_bug(const struct rguard_violation *v, const struct rguard__diagnosis *d);

@@ -12,6 +12,7 @@
  * size. */
 #include "guard/violation/report.h"
 
+#include "guard/violation/crash.h"
 #include "guard/violation/stack.h"
 #include "guard/violation/text.h"
 
@@ -209,7 +210,7 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
         rguard__put(t, "arena %.*s, ", (int)sizeof v->arena, v->arena);
     }
     rguard__put(t, "thread %lu\n", (unsigned long)v->tid);
-    if (has_block && v->kind == RGUARD_V_CANARY && (v->slot_offset > 0 || v->offset < -1)) {
+    if (has_block && rguard__may_blame_neighbour(v)) {
         rguard__put(
             t,
             "  the culprit is unknown: the damage does not begin at the edge of this block, "

@@ -6,8 +6,9 @@
  * The traps are set in the entry that the warning names. After a query they are set at once, in all commands
  * and queries, until one has sprung or their number is used up.
  *
- * Invariant: the member that has found the damage sets no traps. Its retry shows the bug again, if that
- * leaves no trace in padding. */
+ * The member that has found the damage sets traps only if it strikes again. No peer may be left to try that entry.
+ *
+ * Invariant: its first retry has no traps, and so shows the bug again if that leaves no trace in padding. */
 #include "raftlog/replica/failed_entry/mitigation_table.h"
 
 #include <sys/param.h>
@@ -25,6 +26,16 @@ void rguard__culprit_seek(rguard_replica *rep, const struct rguard_warning *w)
     rep->warnings.culprit =
         (struct rguard_culprit){.is_sought = true, .index = w->index, .len = d->len};
     rguard__heap_of(rep)->set_traps(d->len, w->index == 0 ? TRAPS : 0);
+}
+
+void rguard__culprit_seek_alone(rguard_replica *rep, const struct rguard_violation *v,
+                                const struct rguard__diagnosis *d)
+{
+    if (d->in_heap && v->index != 0 && rguard__may_blame_neighbour(v) &&
+        rguard__heap_of(rep) != NULL) {
+        rep->warnings.culprit =
+            (struct rguard_culprit){.is_sought = true, .index = v->index, .len = d->len};
+    }
 }
 
 void rguard__culprit_before(rguard_replica *rep, uint64_t index)

@@ -79,6 +79,7 @@ bool heap_misuse(struct node *n, enum misuse how, struct rguard_violation *v)
                                    .by_chance = how == MISUSE_SAMPLED};
     *v = (struct rguard_violation){.kind = skips ? RGUARD_V_CANARY : RGUARD_V_USE_AFTER_FREE,
                                    .arena_id = RGUARD_HEAP_ARENA_ID,
+                                   .slot_offset = skips,
                                    .alloc_frames = {address_of(site)},
                                    .n_alloc_frames = 1};
     if (how == MISUSE_SAMPLED) { /* A guard page shows the access. */
