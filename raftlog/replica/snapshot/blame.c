@@ -198,12 +198,25 @@ bool rguard__blame_refused(rguard_replica *rep, uint64_t peer, const struct rgua
     return refused == offer->index;
 }
 
+/* A busy leader has replaced the snapshot that did not load before it can be told. That counts as a
+ * complaint. Returns true if @peer has had one before. */
+static bool has_failed_again(rguard_replica *rep, uint64_t peer)
+{
+    const uint64_t earlier = rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED);
+    if (earlier == 0) {
+        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_COMPLAINED, peer);
+    }
+    return earlier == peer;
+}
+
 bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer)
 {
+    const bool is_replaced = rep->blame.refused != 0 && rep->blame.refused < offer->index;
     if (rguard__blame_refused(rep, peer, offer)) {
         return true;
     }
-    if (rep->transfers.receiver == NULL && doubts(rep, peer)) {
+    if ((is_replaced && has_failed_again(rep, peer)) ||
+        (rep->transfers.receiver == NULL && doubts(rep, peer))) {
         complain(rep, peer, *offer, RGUARD_ROUND_DOUBTED);
         return true;
     }
