@@ -83,6 +83,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     passes("founder_misses_first_leader");
     rests_on("slow_voter_delays_election", "no_majority");
     passes("demotion_is_cut_off");
+    passes("own_snapshots_fill_disk");
     rests_on("queries_wait_for_slow_member", "held_queries");
     rests_on("rot_in_open_view", "latent_damage");
     rests_on("damage_while_awaiting_resync", "ends_on_failed_reload");
@@ -481,6 +482,8 @@ static void faults_that_meet(void **state)
     passes("leaving_member_knows_peer");
     passes("stall_just_after_demotion");
     passes("blocked_leader_is_cut_off");
+    passes("culprit_without_peers");
+    passes("busy_leader_replaces_bad_snapshot");
 }
 
 static void wrong_content(void **state)

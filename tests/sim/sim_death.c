@@ -127,6 +127,13 @@ static bool has_damaged_link(const struct node *n)
     return n->damaged || n->failed.io || n->victim.linked_inode != 0;
 }
 
+/* Its own snapshots, which do not load, may take the space that a member's needs. */
+static bool lacks_space_for_state(const struct node *n)
+{
+    const uint64_t needed = cost_state_bytes(n->w->cold_bytes) + 2 * SIM_SEGMENT_BYTES;
+    return n->sharing.load_has_erred && sim_disk_room(n->disk) < needed && remedy_can_spare(n);
+}
+
 static bool cannot_link(const struct node *n)
 {
     return n->failed.link;
@@ -223,7 +230,7 @@ static bool cannot_truncate(const struct node *n)
 
 /* ---- how many faults there have been --------------------------------------------------------- */
 
-#define MAX_ROWS 56u
+#define MAX_ROWS 64u
 /* A pause between two ends doubles up to this many election timeouts. */
 #define LONGEST_PAUSE 64u
 
@@ -394,6 +401,7 @@ static const struct row
     {RGUARD_END_UNCONFIRMED, peer_has_failed_twice, findings, EXCUSE_ENDS_BUG},
     {RGUARD_END_RESYNC, needs_resync, resync_faults, EXCUSE_ENDS_RESYNC},
     {RGUARD_END_RESYNC, has_damaged_snapshots, resync_faults, EXCUSE_ENDS_RESYNC},
+    {RGUARD_END_RESYNC, lacks_space_for_state, load_bugs, EXCUSE_ENDS_RESYNC},
     {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
     {RGUARD_END_TRUNCATION_NOT_STORED, cannot_truncate, disk_faults, EXCUSE_ENDS_TRUNCATION},
     {RGUARD_END_LEFTOVERS, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
