@@ -28,8 +28,9 @@ from cluster import Node, free_port, until  # noqa: E402
 
 MB = 10**6
 VALUE, PAIRS = 4000, 50
-# rollback() stores one of these amounts between the snapshot and the fault. The next snapshot is due at 67 MB.
-EARLY, LATE = 5 * MB, 65 * MB
+# rollback() stores one of these amounts between the snapshot and the fault. The next snapshot is due
+# at 64 MiB of log, with its padding.
+EARLY, LATE = 5 * MB, 60 * MB
 FAULTS = 5  # The time of a rollback is the median of this many.
 PATIENCE = 600  # seconds
 SILENCE = 11  # A leader keeps its log in memory for a follower that it has heard within ten seconds.
