@@ -345,7 +345,7 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
         }
     }
     if (o->defaults) {
-        cv_text_add(out, "<text class='dim' y='%d'>With raftguard: ", y += LINE);
+        cv_text_add(out, "<text class='dim' y='%d'>Options: ", y += LINE);
         cv_say_defaults(o, out);
         cv_text_add(out, ".</text>\n");
     }
