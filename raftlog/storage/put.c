@@ -57,7 +57,7 @@ uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wa
             return l.files[i].index;
         }
     }
-    return 0;
+    return unloadable != 0 ? rguard__snapshot_keep_one(d, own, 0) : 0;
 }
 
 /* Drops the entries that the snapshot at @index covers from the log, except for the usual few at

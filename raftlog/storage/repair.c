@@ -364,7 +364,7 @@ bool rguard__knows_a_peer(const struct rguard_node *node, rguard_wal *wal)
     if (wal != NULL) {
         (void)rguard__last_members(node, wal, &members);
     }
-    /* A node that has appended its own removal is not among them. */
+    /* A node that has appended its own removal is not among its last members. */
     const bool others = members.n > (rguard__conf_find(&members, node->opt.id) != NULL);
     raft_configuration_close(&members);
     return others;

@@ -59,8 +59,9 @@ struct rguard_blocked
     /* The last loop step that scheduled rguard__blocked_process() ended with these values. */
     struct rguard_blocked_view seen;
     /* A blocked leader appends this entry, which tells the followers at once how far the log is
-     * committed. It has last done so in this term, and does it only once, since no snapshot can trim its log. */
+     * committed. */
     struct raft_barrier barrier;
+    /* That entry was last appended in this term. One a term must do, since no snapshot trims a blocked log. */
     uint64_t barrier_term;
     /* Before this time (ms) a blocked leader does not hand over to a member that is not blocked. */
     uint64_t handover_ms;

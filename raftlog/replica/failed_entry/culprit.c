@@ -6,7 +6,8 @@
  * The traps are set in the entry that the warning names. After a query they are set at once, in all commands
  * and queries, until one has sprung or their number is used up.
  *
- * The member that has found the damage sets traps only if it strikes again. No peer may be left to try that entry.
+ * The member that has found the damage sets traps only if the bug strikes again, since its peers may all be
+ * past that entry.
  *
  * Invariant: its first retry has no traps, and so shows the bug again if that leaves no trace in padding. */
 #include "raftlog/replica/failed_entry/mitigation_table.h"

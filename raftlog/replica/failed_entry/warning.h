@@ -166,7 +166,7 @@ void rguard__trial_expire(rguard_replica *rep);
 
 /* Has the heap look for the culprit of the damage in @w, unless that shows the faulty access. */
 void rguard__culprit_seek(rguard_replica *rep, const struct rguard_warning *w);
-/* Has it look for that of the own finding @v, with the diagnosis @d, in the next try of its entry. */
+/* Has the heap look for the culprit of this replica's own finding @v, in the next try of that entry. */
 void rguard__culprit_seek_alone(rguard_replica *rep, const struct rguard_violation *v,
                                 const struct rguard__diagnosis *d);
 /* These two surround each try of the entry @index. The second adds a mitigation for each culprit that is
