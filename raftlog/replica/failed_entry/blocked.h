@@ -61,7 +61,8 @@ struct rguard_blocked
     /* A blocked leader appends this entry, which tells the followers at once how far the log is
      * committed. */
     struct raft_barrier barrier;
-    /* That entry was last appended in this term. One a term must do, since no snapshot trims a blocked log. */
+    /* The leader has last appended @barrier in this term. It appends only one in a term, because a
+     * replica that cannot apply an entry takes no snapshot, and so its log would fill the disk. */
     uint64_t barrier_term;
     /* Before this time (ms) a blocked leader does not hand over to a member that is not blocked. */
     uint64_t handover_ms;

@@ -166,7 +166,8 @@ void rguard__trial_expire(rguard_replica *rep);
 
 /* Has the heap look for the culprit of the damage in @w, unless that shows the faulty access. */
 void rguard__culprit_seek(rguard_replica *rep, const struct rguard_warning *w);
-/* Has the heap look for the culprit of this replica's own finding @v, in the next try of that entry. */
+/* Makes the heap watch new blocks when the entry of the memory error @v is applied again, to find
+ * the block that is really overrun. It is for an error that this replica has found itself. */
 void rguard__culprit_seek_alone(rguard_replica *rep, const struct rguard_violation *v,
                                 const struct rguard__diagnosis *d);
 /* These two surround each try of the entry @index. The second adds a mitigation for each culprit that is

@@ -195,7 +195,7 @@ bool lasting_step(struct world *w, struct node *n, const struct step *s);
 bool lasting_can_read(const struct node *n, uint64_t index);
 /* Puts the lasting faults into force again, after a step that may have ended some. */
 void lasting_enforce(struct world *w);
-/* Tells whether some node has a lasting fault, other than a small disk. */
+/* Tells whether some node is lost, cut off from another, slow, or on an old build for good. */
 bool lasting_has_fault(struct world *w);
 /* Ends the lasting faults, as an operator would. Returns false if there were none. */
 bool lasting_end(struct world *w);
