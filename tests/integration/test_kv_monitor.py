@@ -8,7 +8,7 @@ import socket
 import subprocess
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, free_port, peers, until
+from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, free_port, notice_after_start, peers, until
 
 HOST = "127.0.0.1"
 
@@ -135,7 +135,8 @@ class Monitor(ClusterTest):
             manager.bind(f"{prefix}{path}")
             manager.settimeout(PATIENCE)
             node.start(NOTIFY_SOCKET=f"{mark}{path}", WATCHDOG_USEC="40000")
-            self.assertEqual([manager.recv(99) for _ in range(3)], [b"READY=1", b"WATCHDOG=1", b"WATCHDOG=1"])
+            self.assertEqual(notice_after_start(manager), b"READY=1")
+            self.assertEqual([manager.recv(99), manager.recv(99)], [b"WATCHDOG=1", b"WATCHDOG=1"])
             self.assertEqual(node.get("/ready"), (503, "asking\n"))
             self.assertEqual(node.events("standing", "standing"), ["asking"])
 

@@ -13,7 +13,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, peers, run, until
+from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, notice_after_start, peers, run, until
 
 
 class Tally(KvNode):
@@ -80,7 +80,7 @@ class Production(ClusterTest):
                 node = Tally(self)
                 Path(str(node.port)).mkdir()
                 node.start(PROGRAM=way, NOTIFY_SOCKET=manager.getsockname(), WATCHDOG_USEC="400000")
-                self.assertEqual([manager.recv(99), manager.recv(99)], [b"READY=1", b"WATCHDOG=1"])
+                self.assertEqual([notice_after_start(manager), manager.recv(99)], [b"READY=1", b"WATCHDOG=1"])
                 until(lambda: node.get("/ready") == (200, "ok\n") and node.hooks() == hooks[:hooks.index("reload")])
                 self.assertIn("read again", node.hang_up())
                 discard_notices(manager)  # A full queue would drop the next notice.
@@ -94,7 +94,7 @@ class Production(ClusterTest):
         manager = self.manager()
         node = Tally(self).start(PROGRAM="hangs", NOTIFY_SOCKET=manager.getsockname(), WATCHDOG_USEC="40000",
                                  APPLY_TIMEOUT_MS="100")
-        self.assertEqual(manager.recv(99), b"READY=1")
+        self.assertEqual(notice_after_start(manager), b"READY=1")
         node.socket().sendall(b"1\n")
         until(lambda: "apply" in node.hooks())
         discard_notices(manager)
@@ -109,7 +109,7 @@ class Production(ClusterTest):
     def test_a_long_apply_is_alive_and_a_supervisors_abort_counts_against_it(self) -> None:
         manager = self.manager()
         node = Tally(self).start(PROGRAM="hangs", NOTIFY_SOCKET=manager.getsockname(), WATCHDOG_USEC="40000")
-        self.assertEqual(manager.recv(99), b"READY=1")
+        self.assertEqual(notice_after_start(manager), b"READY=1")
         self.enterContext(node.socket()).sendall(b"1\n")
         until(lambda: "apply" in node.hooks())
         for _ in range(40):  # These requests wait for the replica, and are more than the port holds.

@@ -10,7 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, Node, free_port, needs, peers, until
+from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, Node, free_port, needs, notice_after_start, peers, until
 from test_restart import HEAP, Test
 
 needs("systemd-analyze", "cc")
@@ -96,7 +96,7 @@ class Tools(ClusterTest):
         node.spawn([BIN / f"example-{program}", *flags], {"NOTIFY_SOCKET": Path("notify").resolve()},
                    preexec_fn=confine)
         self.addCleanup(node.kill)
-        self.assertIn(b"READY=1", manager.recv(100))
+        self.assertEqual(notice_after_start(manager), b"READY=1")
         until(lambda: '"leader"' in Path("tally/1.jsonl").read_text())
         node.process.terminate()
         self.assertEqual(node.process.wait(PATIENCE), 0, node.log.read_text())

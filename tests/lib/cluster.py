@@ -64,6 +64,13 @@ def until(condition, what="a condition", seconds=PATIENCE, ignoring=ConnectionEr
     raise TimeoutError(f"waited {seconds} s for {what}{logs}") from last
 
 
+def notice_after_start(manager: socket.socket) -> bytes:
+    """Returns a node's first notice to systemd, other than those that a start sends once it has taken a second."""
+    while (notice := manager.recv(99)) == b"WATCHDOG=1" or notice.startswith(b"EXTEND_TIMEOUT_USEC="):
+        pass
+    return notice
+
+
 def stays(condition, what, seconds=2):
     """Requires that condition() is true for ten election timeouts of a KvCluster. It checks what must not happen."""
     end = time.monotonic() + seconds
