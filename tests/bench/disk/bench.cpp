@@ -2,7 +2,7 @@
 /* The linker puts these functions between examples/rocksdb and raftguard, so that the benchmark
  * measures the example's own code. They add two keys, and a mode without a replica:
  *
- *     GET fault...     reads through a null pointer, on the client's thread
+ *     GET fault...     reads through a null pointer in the body of a query, which costs the database
  *     GET checkpoint   without a replica, makes a checkpoint as for a snapshot, and keeps two
  *     ALONE=1          runs the store without a replica, on RocksDB's own synced log */
 // NOLINTNEXTLINE(bugprone-suspicious-include): the mode without a replica changes the store's options.
@@ -97,14 +97,17 @@ static int checkpoint()
     return rv;
 }
 
+static int crash(void *, const void *, size_t)
+{
+    static const int *volatile nowhere;
+    return *nowhere;
+}
+
 int wrapped_rguard_query(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
                          rguard_query_cb body, void *user)
 {
-    static const int *volatile nowhere;
     const std::string_view key(static_cast<const char *>(query), len);
-    if (key.substr(0, 5) == "fault") {
-        return *nowhere;
-    }
+    body = key.substr(0, 5) == "fault" ? crash : body;
     if (!is_alone) {
         return real_rguard_query(svc, query, len, timeout_ms, body, user);
     }

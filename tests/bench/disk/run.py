@@ -86,6 +86,9 @@ class Server:
     def snapshots(self) -> int:
         return int(self.node.log.read_text().count('"outcome":"taken"'))
 
+    def rebuilds(self) -> int:
+        return len(re.findall(r"the engine's state at entry \d+ is replaced", self.node.log.read_text()))
+
     def order(self, verb: str) -> None:
         command = [self.command[0].with_name("rguard-member"), self.address, verb, str(self.node.id)]
 
@@ -176,11 +179,13 @@ class Run:
 
     def seconds_after_fault(self, server: Server) -> float:
         """Each fault has a query of its own, because one that has ended a process is refused for a while."""
-        began = time.monotonic()
+        began, rebuilds = time.monotonic(), server.rebuilds()
         with contextlib.suppress(ConnectionError):
-            assert not server.ask(f"GET fault{self.keys}"), "the node has survived its fault"
+            assert not server.ask(f"GET fault{began}"), "the node has survived its fault"
         self.await_state(server)
-        return time.monotonic() - began
+        seconds = time.monotonic() - began
+        assert server.rebuilds() > rebuilds, "the node has kept its database"
+        return seconds
 
     def rollback(self, replayed: int) -> float:
         """Times a follower's fault with as much log to replay at any size, so that only the size differs.
@@ -283,6 +288,8 @@ def main() -> None:
         guarded.rows[f"a memory fault {EARLY // MB} MB after a snapshot: until the node serves, "
                      f"at {args.size // 10 // MB} MB and at {args.size // MB} MB"] = \
             f"{small:.2f} s, {large:.2f} s: {large / small:.1f} times"
+        guarded.rows["another fault at once, while the files are unverified: until the node serves"] = \
+            f"{guarded.seconds_after_fault(guarded.servers[-1]):.1f} s"
         guarded.rows[f"a memory fault {LATE // MB} MB after a snapshot: until the node serves"] = \
             f"{guarded.rollbacks(args.size, LATE):.2f} s"
         if args.voters > 1:
