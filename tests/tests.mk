@@ -90,7 +90,7 @@ $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 QUICK    := replica linear restart tolerate reject warnings disk_repair members kv_watchdog
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := sim_schedules sim sim_defects wal_oracle chaos_tool heap interface_of_0_6 examples_of_0_6 $(OLDER) manual converge guard_tools kv_cluster languages
+LONG     := sim_setups sim_schedules sim sim_defects wal_oracle chaos_tool heap interface_of_0_6 examples_of_0_6 $(OLDER) manual converge guard_tools kv_cluster languages
 
 integration = $(1:%=$(B)/tests/integration/test_%)
 in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))
@@ -119,7 +119,7 @@ tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/l
     $(call needed_by,test_checks,$(B)/bin/test-probe) \
     $(call needed_by,test_release test_raft_uv_directories,$(B)/bin/uv-counter) \
     $(call needed_by,test_guard_tools,$(B)/tests/unit/test_guard_matrix) \
-    $(call needed_by,test_sim test_sim_defects test_sim_schedules test_manual test_saved_files,$(B)/bin/rguard-sim) \
+    $(call needed_by,test_sim test_sim_defects test_sim_schedules test_sim_setups test_manual test_saved_files,$(B)/bin/rguard-sim) \
     $(call needed_by,test_fuzz_corpus,replays)
 
 # Programs built against an earlier release, and data that it wrote, must go on working. Each has its ABI on file.

@@ -6,13 +6,20 @@
 /* A follower pauses when it has applied entries for this many milliseconds. */
 #define PAUSE_AFTER_MS 2u
 
+static bool has_callers(const rguard_replica *rep)
+{
+    return !TAILQ_EMPTY(&rep->requests.pending) || rep->requests.waiting != NULL ||
+           rep->submits.n > 0;
+}
+
 /* Tells whether the engine has to let the loop poll before its next command. Each pause of a leader
- * holds up its clients, so that one works for longer. A replica that closes has no later step. */
+ * holds up its clients, so that one works for longer. A replica that closes has no later step, so it goes on
+ * while a caller waits for a result. */
 static bool must_pause(rguard_replica *rep)
 {
     struct rguard_catch_up *c = &rep->catch_up;
     if (rguard__is_closing(&rep->node)) {
-        return rguard__close_is_overdue(rep);
+        return rguard__close_is_overdue(rep) || !has_callers(rep);
     }
     if (!c->pauses && (rguard__must_yield(rep) ||
                        (!rguard__leads(rep->raft) && c->applying_ms >= PAUSE_AFTER_MS))) {

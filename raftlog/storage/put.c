@@ -46,7 +46,7 @@ void rguard__snapshot_drop_before(struct rguard_storage *st, uint64_t index)
     }
 }
 
-uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own,
+static uint64_t keep_newest_intact(struct rguard_disk *d, const struct rguard_wal_member *own,
                                    uint64_t unloadable)
 {
     struct listing l;
@@ -57,7 +57,16 @@ uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wa
             return l.files[i].index;
         }
     }
-    return unloadable != 0 ? rguard__snapshot_keep_one(d, own, 0) : 0;
+    return unloadable != 0 ? keep_newest_intact(d, own, 0) : 0;
+}
+
+/* A file system may free the space of a removed file only when the removal is durable. */
+uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own,
+                                   uint64_t unloadable)
+{
+    const uint64_t kept = keep_newest_intact(d, own, unloadable);
+    (void)d->ops->sync_dir(d);
+    return kept;
 }
 
 /* Drops the entries that the snapshot at @index covers from the log, except for the usual few at

@@ -417,7 +417,8 @@ struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struc
  * deleted. */
 void rguard__put_write(struct rguard_put *p);
 /* Removes all snapshots before the newest valid one, and returns that one's index, or 0 if there
- * is none. Unless @unloadable is 0, it prefers one before that index. It may run on any thread. */
+ * is none. Unless @unloadable is 0, it prefers one before that index. It syncs the directory, and may run on
+ * any thread. */
 uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own,
                                    uint64_t unloadable);
 /* Finishes storing a snapshot, after the last rguard__put_write(). On success it trims the log, but

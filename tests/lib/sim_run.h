@@ -71,4 +71,48 @@ static inline void schedule(const char *name, unsigned seed, const char *off, in
     }
 }
 
+/* The schedule's own seed is green. It is the one with which a fault was found. */
+static inline void passes(const char *name)
+{
+    char arguments[128];
+    (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched", name);
+    expect(GREEN, "", arguments);
+}
+
+/* The seeds from 1 to @seeds are green. */
+static inline void seeds_pass(const char *name, unsigned seeds)
+{
+    char arguments[128];
+    (void)snprintf(arguments, sizeof arguments,
+                   "--schedule tests/sim/schedules/%s.sched --seeds %u", name, seeds);
+    expect(GREEN, "", arguments);
+}
+
+/* The schedule's own seed is green, and shows that the rule @off is missing. If a change has shifted
+ * that run, other seeds are searched. Store the one that is found, to keep the test short. */
+static inline void found(const char *name, const char *off, int cut)
+{
+    char arguments[128];
+    if (sh_is_out_of_focus(off)) {
+        return;
+    }
+    (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched", name);
+    expect(GREEN, "", arguments);
+    if (shows_0_15_only(off) || simulate(off, arguments) == cut) {
+        return;
+    }
+    (void)strcat(arguments, " --seeds 1000");
+    expect(cut, off, arguments);
+}
+
+/* The schedule is green only because of the excuse @excuse. */
+static inline void rests_on(const char *name, const char *excuse)
+{
+    char arguments[128];
+    passes(name);
+    (void)snprintf(arguments, sizeof arguments,
+                   "--schedule tests/sim/schedules/%s.sched --refuse %s", name, excuse);
+    assert_int_not_equal(simulate("", arguments), GREEN);
+}
+
 #endif

@@ -199,6 +199,9 @@ void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     va_end(args);
     w->outcome = outcome;
     w->over = true;
+    if (w->verbose) {
+        lasting_print_small_disks(w);
+    }
 }
 
 static void make_node(struct world *w, unsigned i)

@@ -171,15 +171,16 @@ static void follow_reports(rguard_replica *rep)
 static uint64_t pause_ms(const rguard_replica *rep)
 {
     const uint64_t ms = rep->node.opt.election_ms;
-    if (rep->full.now && rep->apply.load_refusal == RGUARD_EVIOLATION) {
-        return LONGEST_TIMEOUTS * ms;
-    }
-    bool may_get_help = rep->stateless.is_distrustful;
+    const uint64_t pause = rep->full.now && rep->apply.load_refusal == RGUARD_EVIOLATION
+                               ? LONGEST_TIMEOUTS * ms
+                               : MAX(rguard__remedy_pause(rep), ms);
+    /* After a peer's snapshot has failed, offers are ignored for as long as the pause (snapshot/blame.c). */
+    bool may_get_help = rep->stateless.is_distrustful || rep->blame.refused != 0;
     FOR_EACH_PEER (c, &rep->peers) {
         may_get_help = may_get_help || (rguard__nonce_of(&rep->node, c->peer) != 0 &&
                                         rguard__peer_has_state(&rep->peers, c->peer));
     }
-    return MAX(rguard__remedy_pause(rep), ms) + (may_get_help ? HELP_TIMEOUTS * ms : 0);
+    return pause + (may_get_help ? HELP_TIMEOUTS * ms : 0);
 }
 
 static void load_again(rguard_replica *rep)

@@ -243,6 +243,23 @@ bool lasting_free_space(struct world *w)
     return false;
 }
 
+void lasting_print_small_disks(struct world *w)
+{
+    FOR_EACH_NODE (n, w) {
+        if (n->lasting.disk == 0) {
+            continue;
+        }
+        printf("disk of node %u: %llu of %llu bytes are free, for a state of %llu\n",
+               (unsigned)n->id, (unsigned long long)sim_disk_room(n->disk),
+               (unsigned long long)n->lasting.disk, (unsigned long long)state_bytes(w));
+        const char *name;
+        for (size_t i = 0, bytes = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
+            (void)sim_file(n->disk, name, &bytes);
+            printf("%11zu  %s\n", bytes, name);
+        }
+    }
+}
+
 void lasting_notice_anew(struct node *n)
 {
     n->lasting.noticed = n->w->now + MAX(5000 * MS, 5 * n->w->election);

@@ -23,6 +23,7 @@ static bool has_bugs(const struct node *n)
 static void count_strike(struct node *n)
 {
     n->sharing.strikes++;
+    n->sharing.ends++;
     n->met_bug = true;
     n->w->count.shared_restarts++;
 }
@@ -133,7 +134,7 @@ static void crash_in_load(struct node *n, uint64_t index)
     s->crashes_since = s->crashed_at == index ? s->crashes_since : w->now;
     s->crashes = s->crashed_at == index ? s->crashes + 1 : 1;
     s->crashed_at = index;
-    unsigned most = 2 * (n->boot - MIN(s->strikes, n->boot - 1));
+    unsigned most = 2 * (n->boot - MIN(s->ends, n->boot - 1));
     for (vtime at = w->election; at < w->now - s->crashes_since;
          at += MIN(at, LONGEST_PAUSE * w->election)) {
         most++;

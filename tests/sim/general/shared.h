@@ -71,6 +71,7 @@ struct sharing
     bool has_fix;        /* Its process runs the fixed build. */
     bool load_has_erred; /* A bug has made a load of its process fail. */
     unsigned strikes;    /* Such bugs have struck the node so often. */
+    unsigned ends;       /* So many of those strikes have ended its process. */
     unsigned beside;     /* So many more bad requests come while it applies the slow entry. */
     uint32_t query_boot; /* A deadly query has ended the process of this boot. */
     /* The load of the snapshot at this index has crashed so often in a row, first at this time. */

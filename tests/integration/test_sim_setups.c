@@ -1,0 +1,221 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This runs the schedules in tests/sim/schedules/ that show how a cluster is founded, and how its members
+ * recover from faults that last or that they share. */
+#include "sim_run.h"
+
+static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
+{
+    (void)state;
+    passes("dead_link_after_kill");
+    passes("dead_link_after_two_kills");
+    passes("dead_link_after_removal");
+    passes("short_disk_drops_sent_snapshot");
+    passes("sent_snapshot_is_replaced");
+    passes("short_disk_drops_log_of_member");
+    passes("backlog_fills_disk");
+    passes("log_without_state_fills_disk");
+    passes("full_log_bars_install");
+    passes("refusal_outlives_recovery");
+    passes("refusal_outlives_close");
+    passes("untried_entry_is_applied");
+    passes("own_loads_leave_no_time_for_offers");
+    passes("removed_files_hold_space");
+}
+
+static void rare_cases_are_judged_by_their_limits(void **state)
+{
+    (void)state;
+    passes("unnoticed_cut_before_handover");
+    passes("member_is_added_late");
+    passes("new_log_is_damaged");
+    passes("load_crashes_after_deploy");
+    passes("load_crashes_after_stop");
+    passes("two_mistype_one_address");
+    passes("linked_rot_resyncs");
+    passes("catch_up_in_bursts");
+    passes("reset_during_partition");
+    passes("wrong_digest_during_restarts");
+    passes("short_disks_hand_over");
+    passes("founder_misses_first_leader");
+    rests_on("slow_voter_delays_election", "no_majority");
+    passes("demotion_is_cut_off");
+    passes("own_snapshots_fill_disk");
+    rests_on("queries_wait_for_slow_member", "held_queries");
+    rests_on("rot_in_open_view", "latent_damage");
+    rests_on("damage_while_awaiting_resync", "ends_on_failed_reload");
+    rests_on("blocking_reload_fails", "blocking_reload");
+    rests_on("only_lost_member_has_applied", "maybe_applied");
+    rests_on("each_voter_has_dead_link", "no_better_leader");
+    rests_on("slow_preferred_returns", "slow_preferred");
+    rests_on("no_space_to_repair", "no_space");
+    rests_on("holders_are_cut_apart", "no_peer");
+    rests_on("no_space_without_grant", "no_space");
+    rests_on("first_state_is_wiped", "empty_majority");
+    rests_on("entry_hides_later_one", "maybe_applied");
+    rests_on("misuse_without_notice", "ends_unwarned");
+    rests_on("both_voters_are_damaged", "two_wrong");
+    rests_on("full_disk_at_founding", "ends_on_full_disk");
+    rests_on("sole_voter_is_slow", "no_majority");
+}
+
+static void a_member_without_a_usable_state(void **state)
+{
+    (void)state;
+    found("mismatch_stays", "stateless", SAFETY);
+    found("mismatch_spreads", "can_fill", LIVENESS);
+    found("bad_block_bars_election", "last_resort", LIVENESS);
+    passes("mismatch_bars_election");
+    passes("sole_voter_stays_out");
+    passes("removed_without_state");
+    seeds_pass("fill_at_same_entry", 4);
+    passes("damaged_snapshot_returns");
+    passes("backlog_is_deaf");
+    passes("closing_follower_is_deaf");
+    passes("crashing_snapshot_returns");
+    passes("rebuild_is_deaf");
+    passes("reload_is_deaf");
+    passes("rejection_is_deaf");
+    passes("sole_voter_is_deaf");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/sole_voter_is_deaf.sched --refuse sole_voter");
+    seeds_pass("slow_member_holds_up", 4);
+    seeds_pass("slow_member_is_elected", 16);
+    passes("slow_member_stores_late");
+    passes("slow_member_is_unheard");
+    passes("replay_begins_beyond_limit");
+    passes("resync_ends_twice");
+    found("nobody_confirms_fill", "only_state", LIVENESS);
+    passes("confirmer_is_lost");
+    expect(LIVENESS, "", "--schedule tests/sim/schedules/confirmer_is_lost.sched --refuse no_peer");
+}
+
+static void a_remedy_does_no_more_harm_than_its_fault(void **state)
+{
+    (void)state;
+    found("load_bug_costs_log", "load_again", LIVENESS);
+    found("load_crashes", "load_crashes", LIVENESS);
+    found("skips_unspared", "spared", LIVENESS);
+    found("stall_deposes_only_leader", "spared", LIVENESS);
+    found("bad_request_keeps_database", "keeps_database", LIVENESS);
+    found("uncertain_innocent_entry", "retries_block", LIVENESS);
+    found("uncertain_flaky_entry", "retries_block", LIVENESS);
+    found("old_build_complains", "one_handover", LIVENESS);
+    found("snapshot_starves_engine", "engine_reserve", LIVENESS);
+    passes("follower_loads_wrongly");
+    passes("crash_in_load_blames_sender");
+    passes("only_snapshot_is_rejected");
+    passes("damage_reports_stay_own");
+    passes("two_voters_put_off_resync");
+    passes("slow_member_counts_old_replies");
+    passes("torn_wait_before_first_state");
+    passes("shortage_outlasts_log");
+}
+
+static void a_bug_that_all_share_costs_a_restart_or_two(void **state)
+{
+    (void)state;
+    found("misuse_repeats", "first_finding", LIVENESS);
+    passes("misuse_at_same_moment");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/misuse_at_same_moment.sched --refuse ends_unwarned");
+    found("deadly_queries", "holds_queries", LIVENESS);
+    found("error_is_not_deadly", "only_deadly", SAFETY);
+}
+
+static void a_body_on_its_callers_thread_shows_only_what_counts(void **state)
+{
+    (void)state;
+    found("body_sees_commit", "body_held", SAFETY);
+    found("body_delays_close", "await_bodies", SAFETY);
+    found("body_delays_load", "load_beside_loop", LIVENESS);
+    found("body_delays_load", "load_beside_loop,await_bodies", SAFETY);
+}
+
+/* Each planted bug would pass if an oracle believed the replica, or looked only at the last state. */
+static void an_excuse_rests_on_what_was_injected(void **state)
+{
+    (void)state;
+    found("floor_stays", "floor_ends", LIVENESS);
+    found("floor_stays_on_follower", "floor_ends", LIVENESS);
+    found("reload_applies_twice", "reload_once", SAFETY);
+    found("full_disk_keeps_state", "durable_removal", SAFETY);
+    passes("abort_after_misdirected_write");
+}
+
+static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
+{
+    (void)state;
+    found("handovers_starve", "waits_for_fill", LIVENESS);
+    found("cut_off_by_priority", "hears_all", LIVENESS);
+    found("leader_hears_less", "hears_more", LIVENESS);
+    found("slow_leader", "slow_leader", LIVENESS);
+    passes("preferred_waits_longer");
+    passes("waiting_leader_gives_way");
+    passes("cut_off_from_leader");
+    passes("cut_off_member_is_elected");
+    passes("blocked_log_leaves_room");
+    passes("slow_leader_stays");
+    passes("dead_link_is_unnoticed");
+    /* These four rest on a stated limit. */
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/short_disk_loads_wrongly.sched --refuse damaged_source");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/dead_link_is_unnoticed.sched --seeds 40 --refuse "
+           "unnoticed_cut");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/cut_off_from_leader.sched --refuse no_handover");
+    expect(LIVENESS, "",
+           "--schedule tests/sim/schedules/slow_leader_stays.sched --refuse no_handover");
+}
+
+static void a_snapshot_is_due_by_what_it_costs(void **state)
+{
+    (void)state;
+    passes("returning_member_replays");
+    passes("copies_count_as_linked");
+    assert_int_equal(simulate("",
+                              "--schedule tests/sim/schedules/copies_count_as_linked.sched "
+                              "--verbose | grep -ac 'the snapshot shares none of its'"),
+                     0);
+    passes("leader_lacks_barrier");
+}
+
+static void founding(void **state)
+{
+    (void)state;
+    found("peer_list", "first_members", SAFETY);
+    found("corrected_port", "first_members", LIVENESS);
+    found("missed_founding_loss", "all_founders", LIVENESS);
+    found("missed_founding_remove", "all_founders", LIVENESS);
+    passes("source_has_short_list");
+    passes("dropped_first_entry_returns");
+    passes("state_awaited_with_short_list");
+    passes("shortage_ends_founder");
+    passes("founding_id_shown");
+    passes("founding_token_kept");
+    passes("tokens_agree");
+    passes("wrong_address_and_loss");
+    passes("founder_counts_a_witness");
+    passes("other_token_follows");
+    seeds_pass("split_first_vote", 4);
+    passes("foreign_no_metadata");
+    passes("foreign_no_id_no_metadata");
+    expect(GREEN, "", "--profile founding --seeds 60");
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_member_gets_its_leader_and_its_snapshot_in_time),
+        cmocka_unit_test(rare_cases_are_judged_by_their_limits),
+        cmocka_unit_test(a_member_without_a_usable_state),
+        cmocka_unit_test(a_remedy_does_no_more_harm_than_its_fault),
+        cmocka_unit_test(a_bug_that_all_share_costs_a_restart_or_two),
+        cmocka_unit_test(a_body_on_its_callers_thread_shows_only_what_counts),
+        cmocka_unit_test(an_excuse_rests_on_what_was_injected),
+        cmocka_unit_test(a_handover_by_choice_leaves_nobody_worse_off),
+        cmocka_unit_test(a_snapshot_is_due_by_what_it_costs),
+        cmocka_unit_test(founding),
+    };
+    return cmocka_run_group_tests_name("sim_setups", tests, NULL, NULL);
+}
