@@ -20,6 +20,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("untried_entry_is_applied");
     passes("own_loads_leave_no_time_for_offers");
     passes("removed_files_hold_space");
+    passes("loaded_snapshot_is_not_stored");
 }
 
 static void rare_cases_are_judged_by_their_limits(void **state)

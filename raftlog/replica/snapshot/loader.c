@@ -136,6 +136,10 @@ int rguard__loader_end(rguard_replica *rep)
     const int status = stays_for_space(rep, rv) && !l->is_not_stored ? 0 : rv;
     const int stored = rguard__writer_end(&l->file, status);
     l->is_not_stored = l->is_not_stored || stored != status;
+    if (rv == 0 && stored != 0) {
+        /* The engine no longer has its old state, and the new one has no snapshot. */
+        rguard__set_engine_state(&rep->node, RGUARD_ENGINE_UNUSABLE);
+    }
     rv = stored != status ? stored : rv;
     if (is_received && has_name && rguard__blames_snapshot(status)) {
         (void)rguard__snapshot_remove(&rep->storage,
