@@ -3,7 +3,6 @@
 import json
 import shlex
 import subprocess
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -56,13 +55,12 @@ class Changes(ClusterTest):
         self.assertIn(lag, range(1, 50))
         self.expect(2, "9 is no member", f"{tool} replace 9 4")
         self.expect(2, "refused: node 4 has not joined", f"{tool} --timeout 0.3 replace {dead.id} 4")
-        began = time.monotonic()
-        self.expect(2, "refused: node 4 has not joined", f"{tool} replace {dead.id} 4")
-        self.assertLess(time.monotonic() - began, 30, "the default of --timeout")
-        words = [BIN / "rguard-member", others[0].address, "--timeout", str(PATIENCE), "replace", str(dead.id), "4"]
+        words = [BIN / "rguard-member", others[0].address, "replace", str(dead.id), "4"]
         with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as replace:
             assert replace.stdout is not None
             self.assertIn("waiting: node 4 has not joined", replace.stdout.readline())
+            with self.assertRaises(subprocess.TimeoutExpired):
+                replace.wait(3)
             new = KvNode(self, 4)
             new.start(flags, f"--address {new.address} --join {others[0].address}")
             self.assertIn(f"replace {dead.id} 4: done", replace.stdout.read())

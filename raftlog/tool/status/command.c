@@ -50,8 +50,7 @@ static const char member_help[] =
     "  promote ID            gives a standby a vote, when it has caught up\n"
     "  demote ID             makes a voter a standby\n"
     "  remove ID             takes a member out of the cluster; its data stays\n"
-    "  replace OLD NEW       promotes NEW when it has caught up, then removes OLD. NEW must\n"
-    "                        have joined within 2 s, or within --timeout\n"
+    "  replace OLD NEW       promotes NEW when it has joined and caught up, then removes OLD\n"
     "  move ID HOST:PORT     changes a peer address\n"
     "  lead ID               hands leadership to a voter\n"
     "  snapshot [ID]         has that member take a snapshot now, or each in turn\n"
@@ -105,7 +104,6 @@ static int take_timeout(struct st_options *o)
         return st_complain(o, ST_EXIT_USAGE, "--timeout", "not 0.01 to 86400 seconds");
     }
     o->timeout_ms = (uint64_t)(seconds * 1000);
-    o->has_timeout = true;
     return ST_GO_ON;
 }
 

@@ -15,9 +15,6 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <string.h>
-#include <uv.h>
-
-#define JOIN_MS 2000u
 
 static int send_change(struct st_operation *op, const struct st_reply *leader);
 static int await_join(struct st_operation *op);
@@ -80,15 +77,12 @@ static int send_change(struct st_operation *op, const struct st_reply *leader)
     return op->sent ? st_wait_for(op, said) : st_complain(op->o, ST_EXIT_REFUSED, "refused", said);
 }
 
-/* The node that is to replace a member may have been started just now, or its id may be mistyped. So it gets
- * only a moment to join, unless --timeout asks for more. */
+/* The node that is to replace a member may still be starting, so the tool waits for it. It says so at once,
+ * because the id may be mistyped. */
 static int await_join(struct st_operation *op)
 {
     char what[64];
     snprintf(what, sizeof what, "node %" PRIu64 " has not joined", op->o->change.by);
-    if (!op->o->has_timeout && uv_hrtime() / 1000000 - op->began_ms >= JOIN_MS) {
-        return st_complain(op->o, ST_EXIT_REFUSED, "refused", what);
-    }
     if (strcmp(what, op->waits_for) != 0) {
         st_complain(op->o, 0, "waiting", what);
     }

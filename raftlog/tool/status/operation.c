@@ -19,8 +19,7 @@ int st_operate(const struct st_options *o, st_step *step)
     static struct st_operation op; /* It is too large for the stack. */
     int code;
     op.o = o;
-    op.began_ms = uv_hrtime() / 1000000;
-    const uint64_t deadline_ms = op.began_ms + o->timeout_ms;
+    const uint64_t deadline_ms = uv_hrtime() / 1000000 + o->timeout_ms;
     while ((code = look(&op, step)) == ST_GO_ON && uv_hrtime() / 1000000 < deadline_ms) {
         usleep(PAUSE_MS * 1000);
     }

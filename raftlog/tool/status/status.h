@@ -45,7 +45,6 @@ struct st_options
     char **addresses;
     unsigned n_addresses;
     uint64_t group, index, timeout_ms;
-    bool has_timeout; /* True if --timeout was given. */
     bool json, force;
     struct rguard_change change;
     uint64_t snapshot_id; /* This member is to take a snapshot, or with 0 all. */
@@ -232,7 +231,6 @@ struct st_operation
     bool sent;
     uint64_t term;
     char waits_for[RGUARD_STATUS_LINE_BYTES]; /* This is the last reason to try again. */
-    uint64_t began_ms;
     bool is_refusal; /* That reason counts as a refusal if it lasts until the timeout. */
 };
 
