@@ -71,7 +71,7 @@ static inline void schedule(const char *name, unsigned seed, const char *off, in
     }
 }
 
-/* The schedule's own seed is green. It is the one with which a fault was found. */
+/* Requires the schedule @name to pass with the seed in its file, which once showed a fault. */
 static inline void passes(const char *name)
 {
     char arguments[128];
@@ -79,7 +79,7 @@ static inline void passes(const char *name)
     expect(GREEN, "", arguments);
 }
 
-/* The seeds from 1 to @seeds are green. */
+/* Requires the schedule @name to pass with each seed from 1 to @seeds. */
 static inline void seeds_pass(const char *name, unsigned seeds)
 {
     char arguments[128];
@@ -105,7 +105,7 @@ static inline void found(const char *name, const char *off, int cut)
     expect(cut, off, arguments);
 }
 
-/* The schedule is green only because of the excuse @excuse. */
+/* Requires the schedule @name to pass, and to fail without the stated limit @excuse. */
 static inline void rests_on(const char *name, const char *excuse)
 {
     char arguments[128];

@@ -226,7 +226,7 @@ bool lasting_has_full_backlog(struct world *w);
 /* If a small disk lacks the space for a repair, this function counts the
  * excuse, frees space there, and returns true. */
 bool lasting_free_space(struct world *w);
-/* Prints the files on each disk that a step has made small. */
+/* Prints the free space and the files of each disk that a `small_disks` step has limited. */
 void lasting_print_small_disks(struct world *w);
 /* Returns true if @n has been cut off from a leader, at the time @since or later, before anybody could know that. */
 bool lasting_cut_was_unnoticed(const struct node *n, vtime since);
