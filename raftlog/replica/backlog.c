@@ -9,7 +9,7 @@
 static bool has_callers(const rguard_replica *rep)
 {
     return !TAILQ_EMPTY(&rep->requests.pending) || rep->requests.waiting != NULL ||
-           rep->submits.n > 0;
+           rep->submits.n > 0 || rep->reads.n_running > 0;
 }
 
 /* Tells whether the engine has to let the loop poll before its next command. Each pause of a leader
