@@ -228,6 +228,9 @@ static int open_directory(rguard_replica *rep, const struct rguard_seams *seams,
     if (rv != 0) {
         return rv;
     }
+    if (rep->node.seams.open_unrepairable != NULL) {
+        rguard__notes_load(&rep->node, &rep->repair.notes);
+    }
     rguard__tolerance_open(rep);
     if (rep->replays || seams->open_disk != rguard__real_disk) {
         return seams->crash != NULL ? rguard__follow_crash_file(rep, seams->crash) : 0;

@@ -406,7 +406,6 @@ void rguard__disk_repair_open(rguard_replica *rep)
     if (!rguard__does(&rep->node, RGUARD_SCRUBS_ITSELF)) {
         rguard__group_scrubs_with(&rep->node, scrub_for_host, &rep->storage.compaction.state_bytes);
     }
-    rguard__notes_load(&rep->node, &h->notes);
     h->since_ms = h->count_changed_ms = rguard__now(&rep->node);
     if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__repairs_itself(&rep->node) &&
         rep->node.damage == RGUARD_DAMAGE_NONE) {

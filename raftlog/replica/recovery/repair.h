@@ -41,7 +41,7 @@ struct rguard_disk_repair
     uint64_t resyncs, refused;
 };
 
-/* Loads what earlier processes have noted about re-syncs. Call it once storage and channel are
+/* Acts on what earlier processes have noted about re-syncs. Call it once storage and channel are
  * open. */
 void rguard__disk_repair_open(rguard_replica *rep);
 /* Begins to repair a damaged directory from the peers. Call it instead of starting libraft. */

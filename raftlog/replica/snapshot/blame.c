@@ -18,17 +18,18 @@
  *
  * Invariant: a complaint makes nobody give up a snapshot unless the log can replace it. A follower
  * whose own engine is at fault costs the others one handover, and a snapshot at growing intervals. Its
- * complaint says so if another leader has got one too. */
+ * complaint says so if another leader's snapshot has failed too. */
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
 
 #include <errno.h>
 #include <inttypes.h>
+#include <sys/param.h>
 
 /* A follower that diverged after loading a member's snapshot declines that member's offers for this
  * many election timeouts, in the hope of another leader. */
 #define OTHER_LEADER_WAIT 10u
-/* The marker RGUARD_MARKER_COMPLAINED has this number once two members have got a complaint. */
+/* The marker RGUARD_MARKER_COMPLAINED has this number once the snapshots of two members have failed. */
 #define SEVERAL UINT64_MAX
 
 void rguard__blame_load(rguard_replica *rep)
@@ -41,9 +42,8 @@ void rguard__blame_load(rguard_replica *rep)
         rep->blame.ended_for = rep->blame.refused;
     }
     if (rep->blame.refused != 0) {
-        rguard__remedy_count(rep);
         rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
-                              rguard__remedy_pause(rep));
+                              MAX(rguard__remedy_pause(rep), rep->node.opt.election_ms));
     }
 }
 
@@ -127,6 +127,18 @@ void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched)
     b->ended_for = 0;
 }
 
+/* Notes that the snapshot at @index has failed to load, and lengthens the pause before the next. Its @sender
+ * may stop leading before it can be told. */
+static void refuse(rguard_replica *rep, uint64_t index, uint64_t sender)
+{
+    const uint64_t earlier = rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED);
+    (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
+    if (sender != 0 && earlier != 0 && earlier != sender && earlier != SEVERAL) {
+        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_COMPLAINED, SEVERAL);
+    }
+    rguard__remedy_count(rep);
+}
+
 /* The process is about to end. A frame that is sent now might never leave, so the next process tells
  * the sender. */
 void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mismatched)
@@ -135,20 +147,20 @@ void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mism
         forget_source(rep);
     }
     rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
-    (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
+    refuse(rep, index, rep->transfers.loader.sender);
 }
 
 /* No offer has that index, so the next process pauses, and complains of nothing. */
 void rguard__blame_shortage(rguard_replica *rep)
 {
     forget_source(rep);
-    (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, UINT64_MAX);
+    refuse(rep, UINT64_MAX, 0);
 }
 
 void rguard__blame_crashed(rguard_replica *rep, uint64_t index, uint64_t sender)
 {
     forget_source(rep);
-    (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
+    refuse(rep, index, sender);
     rep->fill.failed = index;
     rep->fill.asked = sender;
 }
