@@ -149,6 +149,8 @@ void rguard__link_name(char name[RGUARD_LINK_NAME_BYTES], const char *prefix,
     RGUARD_ASSERT(strlen(prefix) + 2 * NAMED_BYTES < RGUARD_LINK_NAME_BYTES);
     char *p = stpcpy(name, prefix);
     for (unsigned i = 0; i < NAMED_BYTES; i++) {
-        p += snprintf(p, 3, "%02x", link->hash[i]);
+        *p++ = "0123456789abcdef"[link->hash[i] >> 4];
+        *p++ = "0123456789abcdef"[link->hash[i] & 15];
     }
+    *p = '\0';
 }
