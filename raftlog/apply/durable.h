@@ -24,7 +24,7 @@ int rguard__durable_adopt(struct rguard_apply *ap, uint64_t index, uint64_t term
  * snapshot is taken, so that a position in the snapshot is that of the snapshot itself. */
 void rguard__durable_before_snapshot(struct rguard_apply *ap);
 /* Notes on disk that the state may bear another directory's position at @index and @term. Call it
- * before the snapshot with these is loaded. An error is only logged. */
-void rguard__durable_expect(struct rguard_apply *ap, uint64_t index, uint64_t term);
+ * before the snapshot with these is loaded. An error is logged and returned. */
+int rguard__durable_expect(struct rguard_apply *ap, uint64_t index, uint64_t term);
 
 #endif

@@ -388,6 +388,12 @@ static void recall_members(rguard_replica *rep)
     }
     raft_configuration_close(&newest->members);
     const uint64_t cluster = rguard__last_members(&rep->node, rep->node.wal, &newest->members);
+    /* A re-sync that a crash has interrupted may have left a snapshot whose members are all gone. */
+    const struct raft_configuration *noted = &rep->repair.notes.members;
+    for (unsigned i = 0; i < noted->n && newest->members.n < RGUARD_MAX_MEMBERS; i++) {
+        const struct raft_server *s = &noted->servers[i];
+        (void)raft_configuration_add(&newest->members, s->id, s->address, RAFT_STANDBY);
+    }
     newest->end.index = 1;
     if (rep->node.member.cluster == 0 && rguard__wal_has_lost_vote(rep->node.wal)) {
         bool has_none;

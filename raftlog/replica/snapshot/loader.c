@@ -41,7 +41,11 @@ static int begin(rguard_replica *rep, struct rguard_loader what, enum rguard_loa
 {
     what.had_state = !rguard__lacks_state(&rep->node);
     what.began_ms = rguard__now(&rep->node);
-    rguard__durable_expect(&rep->apply, what.index, what.term);
+    const int noted = rguard__durable_expect(&rep->apply, what.index, what.term);
+    /* A peer offers its snapshot again, so that can wait for the note, unless it is to free the disk. */
+    if (noted != 0 && noted != -ENOSPC && noted != -EDQUOT && what.source != RGUARD_SOURCE_OWN) {
+        return noted;
+    }
     const int rv = rguard__loading_begin(&rep->apply, (int)reason, what.index, bytes);
     if (rv == 0) {
         rep->transfers.loader = what;

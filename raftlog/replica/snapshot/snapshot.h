@@ -15,6 +15,9 @@ struct rguard_blame
     /* Followers have failed to load this many of this replica's snapshots since one last
      * acknowledged a snapshot. From the second on, the leader hands over. */
     unsigned complaints;
+    /* This follower has failed to load the snapshots of several members, and has acknowledged none since; 0 if
+     * there is none. No handover waits for it. */
+    uint64_t unfillable;
     /* A follower could not load this replica's snapshot at this index; 0 if there is no such
      * one. */
     uint64_t rejected;
