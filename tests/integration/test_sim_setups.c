@@ -21,6 +21,12 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("own_loads_leave_no_time_for_offers");
     passes("removed_files_hold_space");
     passes("loaded_snapshot_is_not_stored");
+    passes("sender_is_replaced_before_complaint");
+    passes("shortage_spans_restarts");
+    passes("handover_waits_for_old_build");
+    passes("load_is_not_noted");
+    passes("wrong_load_on_full_disk");
+    passes("resync_outlives_known_members");
 }
 
 static void rare_cases_are_judged_by_their_limits(void **state)
@@ -38,6 +44,11 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     passes("wrong_digest_during_restarts");
     passes("short_disks_hand_over");
     passes("founder_misses_first_leader");
+    passes("both_hellos_are_lost");
+    passes("rejection_before_first_state");
+    passes("deposed_leader_is_deaf");
+    passes("link_is_down_after_partition");
+    passes("first_state_comes_late");
     rests_on("slow_voter_delays_election", "no_majority");
     passes("demotion_is_cut_off");
     passes("own_snapshots_fill_disk");
@@ -57,13 +68,28 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("both_voters_are_damaged", "two_wrong");
     rests_on("full_disk_at_founding", "ends_on_full_disk");
     rests_on("sole_voter_is_slow", "no_majority");
+    rests_on("leader_is_lost_in_promotion", "unfinished_change");
+    rests_on("both_states_rot", "no_state_left");
+    rests_on("wrong_address_and_dead_link", "wrong_address");
+    rests_on("late_founder_is_needed", "late_founder");
+    rests_on("old_log_takes_space", "log_takes_space");
+    rests_on("majority_needs_full_backlog", "slow_majority");
+    rests_on("old_defaults_replay", "replays");
+    rests_on("promotion_keeps_lead", "promoting");
+    rests_on("fault_between_load_crashes", "ends_in_load_again");
+    rests_on("reload_follows_failed_save", "reload_after_save");
+    rests_on("only_source_is_damaged", "damaged_source");
+    rests_on("restart_in_tie", "undecided");
+    rests_on("deadly_queries_without_notice", "ends_unwarned");
+    rests_on("leader_drops_telling_entries", "no_cluster_id");
 }
 
 static void a_member_without_a_usable_state(void **state)
 {
     (void)state;
     found("mismatch_stays", "stateless", SAFETY);
-    found("mismatch_spreads", "can_fill", LIVENESS);
+    found("fill_at_same_entry", "can_fill", LIVENESS);
+    passes("mismatch_spreads");
     found("bad_block_bars_election", "last_resort", LIVENESS);
     passes("mismatch_bars_election");
     passes("sole_voter_stays_out");

@@ -164,7 +164,7 @@ void sim__persist_inode(struct inode *in)
 struct entry *sim__find(const struct names *names, const char *name)
 {
     for (size_t i = 0; i < names->n; i++) {
-        if (strcmp(names->v[i].name, name) == 0) {
+        if (names->v[i].name[0] == name[0] && strcmp(names->v[i].name, name) == 0) {
             return &names->v[i];
         }
     }
@@ -254,9 +254,11 @@ static void names_clear(struct sim_disk *s, struct names *names)
 void sim__names_copy(struct sim_disk *s, struct names *to, const struct names *from)
 {
     struct names old = *to;
-    memset(to, 0, sizeof *to);
+    *to = (struct names){
+        .v = sim__calloc(from->n + 1, sizeof *to->v), .n = from->n, .capacity = from->n + 1};
     for (size_t i = 0; i < from->n; i++) {
-        sim__set(s, to, from->v[i].name, from->v[i].inode);
+        to->v[i] = from->v[i];
+        sim__get(to->v[i].inode);
     }
     names_clear(s, &old);
     free(old.v);

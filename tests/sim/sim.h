@@ -197,6 +197,8 @@ struct node
     uint64_t
         filled_in_term; /* It has begun to receive a snapshot in this term, and has not caught up. */
     vtime filled_at;    /* That transfer began at this time. */
+    vtime start_ends;   /* Its last start has kept its loop busy until this time. */
+    bool has_closed_on_callers; /* Calls were under way when it was last told to stop. */
     /* It has lost its snapshots in this boot, and has not run without a repair since; or this is 0. */
     uint32_t lost_snapshots_in;
     /* This boot has followed the failed load of a member's snapshot; or this is 0. */
@@ -272,7 +274,7 @@ struct node
 
     /* The node must still have this durable state after a restart. */
     struct promise promise;
-    /* run_time is a clock that stops while the node or its disk is held up. stored_at has its
+    /* run_time is a clock that stops while the node, its engine or its disk is held up. stored_at has its
      * reading for each stored entry. The high-water mark must keep up with this clock. */
     uint64_t run_time, run_time_read;
     uint64_t *stored_at;
@@ -420,6 +422,8 @@ void net_forge(struct world *w, uint64_t to, uint64_t which);
 void net_node_gone(struct node *n);
 /* Has the kernels of @a and @b end their connections after a while, because the link or a machine is gone for good. */
 void net_path_dies(struct node *a, struct node *b);
+/* Resets the connections of two nodes that have both lost the other's HELLO, which TCP would have sent again. */
+void net_reset_stalled(struct world *w);
 /* Resets the connection from @from to @to at both ends, as a proxy may. */
 void net_reset(struct world *w, uint64_t from, uint64_t to);
 /* Creates the simulated channel of a node. */
@@ -612,6 +616,8 @@ struct world
     sigjmp_buf landing;
     enum death death;
 
+    vtime
+        redialed_at; /* By this time each connection that a cut has held up in the fault phase is tried again. */
     bool liveness_phase;  /* The faults have ended, and the cluster must converge. */
     unsigned preferences; /* A leader has handed over to a preferred member so often. */
     unsigned
@@ -735,6 +741,8 @@ bool repair_may_send(struct node *n, uint64_t to, uint16_t type, const struct io
 void repair_discards_log(struct node *n, bool lost_vote);
 /* Tells whether @n lacks only snapshots, and a running peer has a log that reaches as far. */
 bool repair_needs_no_leader(const struct node *n);
+/* Tells whether @n is in repair, and has an entry on its disk that no running peer has. */
+bool repair_has_longest_log(const struct node *n);
 /* Removes from the node's promise the entries that it was allowed to discard. */
 void repair_adjust_promise(struct node *n);
 

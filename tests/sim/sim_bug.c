@@ -376,6 +376,7 @@ void on_operator(struct world *w, struct event *e)
     all->tied_looks += is_due && rv == -EEXIST && is_blocked_by_tie(leader);
     if (all->tied_looks == TIE_PATIENCE && excused(w, EXCUSE_UNDECIDED)) {
         all->tied_looks = 0;
+        all->helped_at = w->now;
         install_fix(w);
     }
     if (all->refusals < PATIENCE) {
@@ -385,6 +386,7 @@ void on_operator(struct world *w, struct event *e)
     if (!may_need_force(leader) || owes_another_try(leader) || !excused(w, EXCUSE_MAYBE_APPLIED)) {
         return;
     }
+    all->helped_at = all->operator_mode != OPERATOR_FORCES ? w->now : all->helped_at;
     if (sim_below(&all->random, 2) == 0) {
         all->operator_mode = OPERATOR_FORCES;
     } else {

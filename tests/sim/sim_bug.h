@@ -78,8 +78,9 @@ struct bugs
     /* In the liveness phase, so many looks in a row have found a leader that needs force. */
     unsigned refusals;
     unsigned tied_looks; /* So many have found that the only states past its entry are in a tie. */
-    uint64_t asked;      /* The operator has asked for the rejection of no entry after this one. */
-    uint64_t blocking;   /* This entry has blocked the leader at the last look. */
+    uint64_t helped_at; /* The operator last resorted to force or to a fixed engine at this time. */
+    uint64_t asked;     /* The operator has asked for the rejection of no entry after this one. */
+    uint64_t blocking;  /* This entry has blocked the leader at the last look. */
     /* The entries up to this one existed when a node last started, or still lacked lost data. */
     uint64_t in_doubt;
     uint64_t longest; /* No log has had an entry after this one. */

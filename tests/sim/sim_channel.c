@@ -534,7 +534,9 @@ static int c_peer(struct rguard_channel *base, uint64_t id, const char *address)
         return -EINVAL;
     }
     struct wire *x = net_wire(c->n->w, c->cfg.id, id);
-    snprintf(x->dialed, sizeof x->dialed, "%s", address);
+    if (strcmp(x->dialed, address) != 0) {
+        snprintf(x->dialed, sizeof x->dialed, "%s", address);
+    }
     if (id != c->cfg.id && !c->peers[id]) {
         c->peers[id] = true;
         if (c->started) {

@@ -39,6 +39,15 @@ static bool disk_was_full(const struct node *n)
     return n->failed.full || sim_disk_room(n->disk) < BLOCK_BYTES;
 }
 
+/* With the defaults of 0.7, a snapshot leaves an engine on disk a quarter of a segment, or an eighth of its state. */
+static bool has_only_space_for_engine(const struct node *n)
+{
+    const struct schedule *s = n->w->schedule;
+    const uint64_t kept = MAX(SIM_SEGMENT_BYTES / 4, cost_state_bytes(n->w->cold_bytes) / 8);
+    return s->setup.on_disk && s->defaults >= RGUARD_DEFAULTS_0_7 &&
+           sim_disk_room(n->disk) < kept + cost_state_bytes(n->w->cold_bytes);
+}
+
 /* A node that first asks its peers finishes its start later, and that can fail like any start.
  * It reads back its first entry, which a disk that lies may have lost. */
 static bool cannot_start(const struct node *n)
@@ -184,15 +193,14 @@ static bool has_bugs(const struct node *n)
     return n->w->bugs.n > 0 || n->w->shared.slow_entry != 0 || n->w->shared.misuse != MISUSE_NONE;
 }
 
-/* Two findings of the heap in one entry block a member, as a bug that repeats does. */
-static bool peer_has_failed_twice(const struct node *n)
+/* Two findings of the heap, on any members, block the others as a bug that repeats does, if they hit one entry. */
+static bool has_two_findings(const struct node *n)
 {
-    bool has = false;
+    unsigned struck = 0;
     for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
-        has = has || (x != n && x->struck >= 2 && node_up(x) && x->raft != NULL &&
-                      strcmp(guarded_state(x), "blocked") == 0);
+        struck += x->struck;
     }
-    return has;
+    return struck >= 2;
 }
 
 /* A wrong result may have been overwritten before any oracle saw it. A blocked peer still disputes
@@ -308,6 +316,11 @@ static unsigned findings(const struct node *n)
     return steps(n->w, STEP_FINDING, 0);
 }
 
+static unsigned shortages(const struct node *n)
+{
+    return steps(n->w, STEP_FULL, n->id) + schedule_has(n->w->schedule, STEP_SMALL_DISKS);
+}
+
 static unsigned load_bugs(const struct node *n)
 {
     return steps(n->w, STEP_LOAD_BUG, 0);
@@ -383,6 +396,7 @@ static const struct row
     {RGUARD_END_INSTALL_NOT_STORED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
     {RGUARD_END_FILL_NOT_STORED, cannot_write, disk_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_FILL_NOT_STORED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
+    {RGUARD_END_FILL_NOT_STORED, has_only_space_for_engine, shortages, EXCUSE_ENDS_FULL},
     {RGUARD_END_LOAD_SHORTAGE, cannot_read, disk_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_RECEIVED_NOT_LOADED, cannot_read, disk_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_NOT_LOADED, cannot_read, disk_faults, EXCUSE_ENDS_RELOAD},
@@ -398,7 +412,7 @@ static const struct row
     {RGUARD_END_RESULT_GIVEN_UP, has_bugs, rebuild_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_DISPUTED, has_bugs_and_errors, rebuild_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_UNCONFIRMED, has_bugs, rebuild_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_UNCONFIRMED, peer_has_failed_twice, findings, EXCUSE_ENDS_BUG},
+    {RGUARD_END_UNCONFIRMED, has_two_findings, findings, EXCUSE_ENDS_BUG},
     {RGUARD_END_RESYNC, needs_resync, resync_faults, EXCUSE_ENDS_RESYNC},
     {RGUARD_END_RESYNC, has_damaged_snapshots, resync_faults, EXCUSE_ENDS_RESYNC},
     {RGUARD_END_RESYNC, lacks_space_for_state, load_bugs, EXCUSE_ENDS_RESYNC},

@@ -300,7 +300,16 @@ void directory_step(struct world *w, struct node *n, const struct step *s)
 void oracle_foreign(struct node *n)
 {
     const struct raft *r = n->raft;
-    if (r->state == RAFT_LEADER || r->last_applied > 1 || log_last(r) != n->foreign) {
+    const struct node *leader = world_leader(n->w);
+    if (r->state != RAFT_LEADER && r->last_applied <= 1 && log_last(r) == n->foreign) {
+        return;
+    }
+    /* The leader may have dropped the only entries that told the two clusters apart. */
+    if (n->w->mixed && leader != NULL && leader != n &&
+        rguard_wal_first_index(guarded_log(leader)) > n->foreign &&
+        excused(n->w, EXCUSE_NO_CLUSTER_ID)) {
+        n->w->over = true;
+    } else {
         world_fail(n->w, RUN_SAFETY,
                    "node %u has another cluster's directory: state %d, applied %llu, log ends at "
                    "%llu, not %llu",

@@ -33,6 +33,7 @@
     X(EMPTY_MAJORITY, "empty_majority", "reference/known-limits.md#operators-and-upgrades")   \
     X(NO_POLL, "no_poll", "reference/known-limits.md#delays")                                 \
     X(NO_HANDOVER, "no_handover", "reference/known-limits.md#delays")                         \
+    X(BACKLOG, "backlog", "reference/known-limits.md#delays")                                 \
     X(HELD_QUERIES, "held_queries", "reference/known-limits.md#delays")                       \
     X(ENDS, "ends", "concepts/guarantees.md#what-is-survived")
 
@@ -43,13 +44,22 @@
     P(UNCONFIRMED, "unconfirmed_snapshot", WRONG_SNAPSHOT) \
     P(WRONG_MAJORITY, "wrong_majority", TWO_WRONG)         \
     P(SECOND_ERROR, "second_error", TWO_WRONG)             \
+    P(WRONG_ADDRESS, "wrong_address", NO_MAJORITY)         \
+    P(UNFINISHED_CHANGE, "unfinished_change", NO_MAJORITY) \
+    P(LATE_FOUNDER, "late_founder", NO_MAJORITY)           \
+    P(NO_STATE_LEFT, "no_state_left", NO_PEER)             \
+    P(LOG_TAKES_SPACE, "log_takes_space", NO_SPACE)        \
+    P(SLOW_MAJORITY, "slow_majority", BACKLOG)             \
+    P(REPLAYS, "replays", BACKLOG)                         \
     P(BLOCKING_RELOAD, "blocking_reload", NO_POLL)         \
+    P(RELOAD_AFTER_SAVE, "reload_after_save", NO_POLL)     \
     P(CLOSING_LEADER, "closing_leader", NO_POLL)           \
     P(SOLE_VOTER, "sole_voter", NO_POLL)                   \
     P(NO_NOTICE, "no_notice", NO_HANDOVER)                 \
     P(UNNOTICED_CUT, "unnoticed_cut", NO_HANDOVER)         \
     P(SLOW_PREFERRED, "slow_preferred", NO_HANDOVER)       \
     P(FILLING, "filling", NO_HANDOVER)                     \
+    P(PROMOTING, "promoting", NO_HANDOVER)                 \
     P(NO_BETTER_LEADER, "no_better_leader", NO_HANDOVER)   \
     P(UNKNOWN_MEMBERS, "unknown_members", NO_HANDOVER)     \
     P(OLD_PEERS, "old_peers", OLD_RELEASE)                 \
@@ -62,6 +72,7 @@
     P(ENDS_RELOAD, "ends_on_failed_reload", ENDS)          \
     P(ENDS_PROBATION, "ends_on_probation", ENDS)           \
     P(ENDS_BUG, "ends_on_bug", ENDS)                       \
+    P(ENDS_LOAD_AGAIN, "ends_in_load_again", ENDS)         \
     P(ENDS_UNWARNED, "ends_unwarned", ENDS)                \
     P(ENDS_RESYNC, "ends_to_resync", ENDS)                 \
     P(ENDS_TRUNCATION, "ends_to_truncate", ENDS)

@@ -632,5 +632,6 @@ void world_end_faults(struct world *w)
     world_restart_poisoned(w);
     bug_end_faults(w);
     lasting_enforce(w);
+    net_reset_stalled(w);
     clients_start_liveness(w);
 }

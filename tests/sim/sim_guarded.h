@@ -75,8 +75,8 @@ void guarded_check(struct node *n);
 bool guarded_has_blocked_to_reload(const struct node *n);
 /* Returns true if the replica of @n is being closed. */
 bool guarded_is_closing(const struct node *n);
-/* Returns true if @n waits for a state, and each member that could send one reaches no other that has
- * one, and has no confirmed snapshot that reaches the log of @n. */
+/* Returns true if @n needs a snapshot, and each member that could send one is slow, or has no confirmed one that
+ * would do and reaches nobody who could confirm another. */
 bool guarded_awaits_confirmation(const struct node *n);
 
 /* Returns true if a write to the disk of @n has failed, so that its process is about to end. */

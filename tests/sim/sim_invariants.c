@@ -196,27 +196,41 @@ static bool is_holder_near(const struct node *x, const struct node *n)
            !rguard__lacks_state(&replica_of(x)->node);
 }
 
-static unsigned holders_near(const struct node *n)
+/* Tells whether @x reaches a member other than @n that keeps up, and so could confirm its snapshots. */
+static bool has_witness(const struct node *x, const struct node *n)
 {
-    unsigned holders = 0;
-    FOR_EACH_NODE (x, n->w) {
-        holders += is_holder_near(x, n);
+    bool has = false;
+    FOR_EACH_NODE (y, x->w) {
+        has = has || (y != x && y != n && is_holder_near(y, x) && y->lasting.lag == 0 &&
+                      y->lasting.old_since == 0);
     }
-    return holders;
+    return has;
+}
+
+static uint64_t log_begins(const struct node *n)
+{
+    return rguard__log_begins(&replica_of(n)->node);
 }
 
 bool guarded_awaits_confirmation(const struct node *n)
 {
-    bool awaits =
-        node_up(n) && n->raft != NULL && rguard__awaits_state(replica_of(n)) && holders_near(n) > 0;
+    const struct node *leader = world_leader(n->w);
+    if (!node_up(n) || n->raft == NULL) {
+        return false;
+    }
+    if (leader != NULL && log_last(n->raft) + 1 < log_begins(leader)) {
+        return replica_of(leader)->unconfirmed.withheld != 0 && !has_witness(leader, n);
+    }
+    unsigned holders = 0, unable = 0;
     FOR_EACH_NODE (x, n->w) {
-        if (awaits && is_holder_near(x, n)) {
-            awaits = holders_near(x) == 1 && (replica_of(x)->unconfirmed.withheld != 0 ||
-                                              rguard__snapshot_index(x->raft) + 1 <
-                                                  rguard__log_begins(&replica_of(n)->node));
+        if (is_holder_near(x, n)) {
+            const bool has_none = replica_of(x)->unconfirmed.withheld != 0 ||
+                                  rguard__snapshot_index(x->raft) + 1 < log_begins(n);
+            holders++;
+            unable += x->lasting.lag != 0 || (has_none && !has_witness(x, n));
         }
     }
-    return awaits;
+    return rguard__awaits_state(replica_of(n)) && holders > 0 && unable == holders;
 }
 
 /* Notes when a wrong snapshot of this node may pass for confirmed: the node is the only voter, has the only

@@ -129,7 +129,8 @@ static void model_reject(struct world *w, uint64_t index)
         m->keys[key].n = 0;
     }
     oracle_init(w);
-    for (uint64_t i = 1; i <= m->n; i++) {
+    const bool has_first_state = w->schedule->setup.founding == RGUARD_FOUNDING_FROM_STATE;
+    for (uint64_t i = has_first_state ? RGUARD_FIRST_STATE_INDEX : 1; i <= m->n; i++) {
         model_apply(w, i);
     }
 }
@@ -169,13 +170,15 @@ void model_first_state(struct world *w, struct engine *e)
 static void begin_with_state(struct world *w)
 {
     struct model *m = &w->model;
+    const uint64_t empty = engine_digest(m->engine);
     model_first_state(w, m->engine);
     for (unsigned key = KEYS; key < MOST_KEYS; key++) {
         model_version(m, key, RGUARD_FIRST_STATE_INDEX, client_first_value(w, key)->id);
     }
     while (m->n < RGUARD_FIRST_STATE_INDEX) {
         m->v = world_grow(m->v, m->n, &m->capacity, sizeof *m->v);
-        m->v[m->n++] = (struct model_entry){.term = RGUARD_FIRST_STATE_TERM, .type = RAFT_BARRIER};
+        m->v[m->n++] = (struct model_entry){
+            .term = RGUARD_FIRST_STATE_TERM, .type = RAFT_BARRIER, .digest = empty};
     }
     m->v[RGUARD_FIRST_STATE_INDEX - 1].digest = engine_digest(m->engine);
 }

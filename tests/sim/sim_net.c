@@ -169,6 +169,8 @@ void net_connect(struct node *n, uint64_t to)
         struct event *e = world_at(w, w->now + travel(x), EV_CONNECT, world_node(w, to));
         e->a = n->id;
         e->b = x->number;
+    } else if (!w->liveness_phase) {
+        w->redialed_at = w->now + scaled(w, CONNECT_TIMEOUT);
     }
     retry_at(w, w->now + scaled(w, CONNECT_TIMEOUT), n->id, to);
 }
@@ -308,6 +310,24 @@ void net_path_dies(struct node *a, struct node *b)
 {
     time_out(a, b);
     time_out(b, a);
+}
+
+static bool lacks_hello(struct world *w, uint64_t from, uint64_t to)
+{
+    const struct wire *x = net_wire(w, from, to);
+    return x->up && !x->cut && x->nonce == 0;
+}
+
+/* One lost HELLO shows at the sender's next frame. A replica may send none to a peer that it has not heard. */
+void net_reset_stalled(struct world *w)
+{
+    for (uint64_t from = 1; from <= w->n; from++) {
+        for (uint64_t to = 1; to <= w->n; to++) {
+            if (lacks_hello(w, from, to) && lacks_hello(w, to, from)) {
+                net_reset(w, from, to);
+            }
+        }
+    }
 }
 
 void net_node_gone(struct node *n)

@@ -17,6 +17,8 @@
 #include <string.h>
 
 #define BOOT_TRIES 6
+/* After so many starts, a supervisor leaves an election timeout between two. Each dead process leaks its memory. */
+#define QUICK_BOOTS 150u
 
 /* ---- clocks ---------------------------------------------------------------------------------- */
 
@@ -258,6 +260,7 @@ void node_stop(struct node *n, vtime after)
 {
     if (node_up(n) && n->raft != NULL) {
         n->restart_after = after;
+        n->has_closed_on_callers = op_unanswered(n->w, n) != NULL;
         node_enter(n, close_in_node, NULL);
     }
 }
@@ -289,7 +292,7 @@ static void refused(struct node *n, int rc)
                    (rc == -EXDEV && n->links_fail);
     if (n->sharing.load_has_erred) {
         world_at(w, w->now + w->election, EV_BOOT, n); /* No program starts without its state. */
-    } else if (n->was_mistyped && !n->is_moved && strstr(n->why, "has been moved") != NULL) {
+    } else if (w->is_mistyped && !n->is_moved && strstr(n->why, "has been moved") != NULL) {
         n->is_moved = true;
         world_at(w, w->now + 10 * MS, EV_BOOT, n);
     } else if (passing && (n->boot_failures < BOOT_TRIES || !may_stay_down(n))) {
@@ -306,6 +309,10 @@ void node_boot(struct node *n)
 {
     static int rc;
     if (n->state != NODE_DOWN || n->lasting.is_lost) {
+        return;
+    }
+    if (n->boot >= QUICK_BOOTS && n->w->now < n->start_ends + n->w->election) {
+        world_at(n->w, n->start_ends + n->w->election, EV_BOOT, n);
         return;
     }
     stale_lay(n, false);
@@ -330,6 +337,7 @@ void node_boot(struct node *n)
     n->booting = true;
     bool alive = node_enter(n, enter_boot, &rc);
     n->booting = false;
+    n->start_ends = alive ? node_free(n) : n->w->now;
     stale_lay(n, true);
     if (!alive) {
         if (++n->boot_failures > BOOT_TRIES && may_stay_down(n)) {

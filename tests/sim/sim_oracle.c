@@ -508,7 +508,8 @@ void oracle_promise(struct node *n)
         return;
     }
     n->run_time_read += passed;
-    if (n->slow == 0 && n->blocks == 0 && !n->shortage && passed <= 2 * n->w->heartbeat) {
+    if (n->slow == 0 && n->blocks == 0 && n->lasting.lag == 0 && !n->shortage &&
+        passed <= 2 * n->w->heartbeat) {
         n->run_time += passed;
     }
     guarded_promised(n, &n->promise);

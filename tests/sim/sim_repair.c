@@ -10,6 +10,7 @@
  * The power fails in every third repair and re-sync, at a random disk operation. */
 #include "sim.h"
 
+#include <raftguard/wal.h>
 #include <string.h>
 
 #include "raftlog/libraft/libraft.h"
@@ -222,10 +223,9 @@ bool repair_may_send(struct node *n, uint64_t to, uint16_t type, const struct io
            node_is_repairing(n);
 }
 
-/* Tells whether a running peer has a log that is as up to date as the one that @n has promised. */
-static bool another_has_it(const struct node *n)
+/* Tells whether a running peer of @n has a log that is as up to date as one that ends at @own. */
+static bool another_reaches(const struct node *n, struct rguard_log_end own)
 {
-    const struct rguard_log_end own = {n->promise.last_term, n->promise.last};
     for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
         const struct raft *r = x != n && node_up(x) && !node_is_repairing(x) ? x->raft : NULL;
         const uint64_t last = r != NULL ? log_last(r) : 0;
@@ -239,7 +239,15 @@ static bool another_has_it(const struct node *n)
 
 bool repair_needs_no_leader(const struct node *n)
 {
-    return n->repair.log_is_intact && another_has_it(n);
+    return n->repair.log_is_intact &&
+           another_reaches(n, (struct rguard_log_end){n->promise.last_term, n->promise.last});
+}
+
+bool repair_has_longest_log(const struct node *n)
+{
+    const uint64_t last = node_is_repairing(n) ? rguard_wal_last_index(guarded_log(n)) : 0;
+    return last != 0 && !another_reaches(n, (struct rguard_log_end){
+                                                rguard__wal_term(guarded_log(n), last), last});
 }
 
 void repair_discards_log(struct node *n, bool lost_vote)

@@ -251,7 +251,7 @@ static bool is_missing(const struct node *n)
     bool votes = !node_up(n) || n->raft == NULL || guarded_votes(n);
     return n->state == NODE_BROKEN || n->foreign != 0 ||
            (needs_resync(n) &&
-            (!repair_needs_no_leader(n) ||
+            (!repair_needs_no_leader(n) || repair_has_longest_log(n) ||
              (n->repair.no_cluster_id && excused(n->w, EXCUSE_OLD_DIRECTORY)))) ||
            ((n->emptied || n->w->mixed || n->w->empty_majority) && !votes);
 }

@@ -9,7 +9,9 @@
  * Invariant: a value's first bytes, which name its write, are never damaged. */
 #include "tests/sim/sim.h"
 
+#include <raftguard/wal.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "guard/support/testing.h"
 #include "raftlog/libraft/libraft.h"
@@ -416,6 +418,70 @@ bool damage_leaves_no_source(const struct node *n)
     return n->victim.strikes > 0 && (setup_of(n)->no_repair || (is_alone && n->has_trimmed_log));
 }
 
+/* All bytes of a right value after its id are equal. */
+bool damage_has_flipped_bit(const struct engine *e)
+{
+    for (unsigned key = 0; key < MOST_KEYS; key++) {
+        const uint8_t *value = engine_value(e, key);
+        for (uint32_t i = ID_BYTES + 1; value != NULL && i < e->state.records[key].len; i++) {
+            if (value[i] != value[ID_BYTES]) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+bool damage_may_be_sent(const struct node *n)
+{
+    return n->victim.extent == DAMAGE_MAY_BE_IN_SNAPSHOT ||
+           (n->w->damage.has_spread && has_state(n) && damage_has_flipped_bit(n->engine));
+}
+
+bool damage_is_in_every_source(const struct node *n)
+{
+    unsigned sources = 0, damaged = 0;
+    FOR_EACH_NODE (x, n->w) {
+        sources += x != n && has_state(x);
+        damaged += x != n && has_state(x) && damage_has_flipped_bit(x->engine);
+    }
+    return n->sharing.crashes + n->refused_in > 0 && damaged > 0 && damaged == sources;
+}
+
+static bool has_log(const struct node *n)
+{
+    return node_up(n) && n->raft != NULL && !node_is_repairing(n);
+}
+
+/* Tells whether the log of @n, or a peer's that continues it, reaches the last acknowledged entry. */
+static bool can_catch_up(const struct node *n)
+{
+    bool can = false;
+    FOR_EACH_NODE (x, n->w) {
+        can = can || (has_log(x) && log_last(x->raft) >= MAX(n->w->model.acked, 2) &&
+                      rguard_wal_first_index(guarded_log(x)) <= log_last(n->raft) + 1);
+    }
+    return can;
+}
+
+bool damage_leaves_no_state(struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    bool is_hit = false, is_left = false;
+    FOR_EACH_NODE (n, w) {
+        if (members != NULL && rguard__conf_find(members, n->id) == NULL) {
+            continue;
+        }
+        const bool has_lost = n->damaged || n->victim.extent == DAMAGE_MAY_BE_IN_SNAPSHOT;
+        const bool must_have_lost =
+            has_lost && !has_state(n) && (!has_log(n) || n->has_trimmed_log);
+        is_hit = is_hit || must_have_lost;
+        is_left = is_left || (!must_have_lost && !n->lasting.is_lost && n->state != NODE_BROKEN &&
+                              (!has_log(n) || can_catch_up(n)));
+    }
+    return is_hit && !is_left;
+}
+
 bool damage_awaits_scrub(const struct node *n)
 {
     const struct victim *v = &n->victim;
@@ -428,7 +494,8 @@ bool damage_awaits_scrub(const struct node *n)
 
 bool damage_may_be_latent(const struct world *w)
 {
-    bool may = w->damage.n_spoiled > 0 || w->bugs.n > 0 || w->damage.fatal_queries != 0;
+    bool may = w->damage.n_spoiled > 0 || w->bugs.n > 0 || w->damage.fatal_queries != 0 ||
+               w->shared.load == LOAD_DROPS;
     for (const struct node *n = w->nodes; n < w->nodes + w->n; n++) {
         may = may || n->damaged || n->resync_asked;
     }

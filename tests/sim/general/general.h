@@ -11,10 +11,12 @@
  *     damage.c      damages an engine's state, and judges a state that is wrong
  *     operator.c    mistypes, corrects, restarts and replaces, as the manual says
  *     lasting.c     has the faults that stay for good, and says who must serve despite them
+ *     limits.c      says which stated limits explain a missed bound
  *     progress.c    runs the progress phase
  *
  * sim.h includes this file. */
 
+struct engine;
 struct node;
 struct op;
 struct schedule;
@@ -93,6 +95,7 @@ struct damage_to_state
     unsigned n_spoiled;
     unsigned strikes;       /* So many faults have hit the states of all victims. */
     bool has_spread;        /* Another node has had a wrong state that counts. */
+    bool has_tied;          /* A wrong state has left no digest with a majority. */
     bool is_saved;          /* An engine that verifies no file has saved a damaged one. */
     uint32_t fatal_queries; /* A query of each of these keys has had a memory bug. */
     unsigned met;           /* An engine has met damage in each of these ways (enum met_by). */
@@ -121,6 +124,14 @@ void damage_judge_refusal(struct node *n, unsigned key);
 bool damage_has_majority(struct world *w);
 /* Returns true if @n is damaged, and may take no peer's state, or has no peer and no whole log. */
 bool damage_leaves_no_source(const struct node *n);
+/* Tells whether a value in @e has a flipped bit. */
+bool damage_has_flipped_bit(const struct engine *e);
+/* Tells whether the snapshots of @n may have a value that a step has damaged, on it or on a peer. */
+bool damage_may_be_sent(const struct node *n);
+/* Tells whether @n needs a snapshot, and each peer that has a state has such a value. */
+bool damage_is_in_every_source(const struct node *n);
+/* Tells whether faults have taken each state that the remaining logs continue. */
+bool damage_leaves_no_state(struct world *w);
 /* Tells whether a stated limit explains that the run makes no progress: the engine has met damage that it
  * has saved in a file without verifying that. */
 bool damage_is_beyond_repair(struct world *w);
@@ -160,6 +171,8 @@ bool operator_replace(struct node *n);
 void operator_snapshot(struct node *n);
 /* Returns a voter that must serve and has stored a mistyped address of another member, or NULL. */
 struct node *operator_finds_wrong_address(struct world *w);
+/* Tells whether any voter has stored such an address. */
+bool operator_has_left_wrong_address(struct world *w);
 
 /* ---- lasting.c ------------------------------------------------------------------------------- */
 
@@ -172,8 +185,9 @@ struct lasting
     vtime
         cut_off_at; /* It was last cut off from a leader, before anybody could know, at this time. */
     vtime lag;      /* Its engine takes this much longer for an entry. */
-    uint64_t disk;  /* Its disk holds this many bytes, or any number if this is 0. */
-    vtime short_at; /* That disk last had less room than two segments at this time. */
+    vtime behind_at; /* That engine last kept it from storing entries at this time. */
+    uint64_t disk;   /* Its disk holds this many bytes, or any number if this is 0. */
+    vtime short_at;  /* That disk last had less room than two segments at this time. */
     /* Unless this is 0, its build reads only the snapshots before this entry, and up to the last that it has saved. */
     uint64_t old_since, saved;
 };
@@ -221,22 +235,40 @@ bool lasting_relieve_leader(struct node *n);
 /* If @n is cut off from all voters that it knows, and has missed the addition of others, this function counts
  * the excuse, mends one link, and returns true. */
 bool lasting_reconnect(struct node *n);
-/* Tells whether the majority needs a slow member whose backlog has reached its limit. */
-bool lasting_has_full_backlog(struct world *w);
-/* If a small disk lacks the space for a repair, this function counts the
- * excuse, frees space there, and returns true. */
-bool lasting_free_space(struct world *w);
+/* Tells whether the majority needs a slow member that takes over an election timeout for an entry, or could not
+ * store entries at the time @since or later. */
+bool lasting_needs_slow_member(struct world *w, vtime since);
+/* Tells whether the majority needs a member that can get a snapshot only from peers with damaged memory. */
+bool lasting_needs_damaged_source(struct world *w);
+/* Tells whether a majority has founded the cluster, and now needs a voter that has missed that. */
+bool lasting_needs_late_founder(struct world *w);
+/* Tells whether the longest log is that of a non-voter, which another member takes for a voter. */
+bool lasting_has_unfinished_change(struct world *w);
+/* If the member @late waits for a small disk that has no space for a repair or a snapshot, this function counts the
+ * excuse, frees space on all disks, and returns true. */
+bool lasting_free_space(const struct node *late);
 /* Prints the free space and the files of each disk that a `small_disks` step has limited. */
 void lasting_print_small_disks(struct world *w);
 /* Returns true if @n has been cut off from a leader, at the time @since or later, before anybody could know that. */
 bool lasting_cut_was_unnoticed(const struct node *n, vtime since);
-/* Tells whether the members may disagree on whether a machine that is gone for good is reachable,
- * because only some of their connections to it have closed. */
-bool lasting_loss_is_unnoticed(struct world *w);
+/* Tells whether the members may have disagreed at the time @at on whether a machine that is gone for good is
+ * reachable, because only some of their connections to it had closed. */
+bool lasting_loss_is_unnoticed(struct world *w, vtime at);
 /* Gives @n the time to notice a dead link, because that link or its process is new. */
 void lasting_notice_anew(struct node *n);
 /* Returns true if @n is a member that is connected to the intact majority, and is fast enough. */
 bool lasting_must_serve(const struct node *n);
+
+/* ---- limits.c -------------------------------------------------------------------------------- */
+
+/* Tells whether a stored wrong address keeps @n from the voters with which it could elect a leader. */
+bool limit_keeps_apart(struct node *n);
+/* Returns true if a stated limit lets @n serve nobody until an operator comes. */
+bool limit_keeps_out(struct node *n);
+/* Ends the lasting faults, if a stated limit says that they keep the late member @n from serving. Returns true if so. */
+bool limit_ends_lasting_faults(struct node *n);
+/* Returns true if a stated limit keeps the lead from a preferred member just now. */
+bool limit_keeps_lead(struct world *w);
 
 /* ---- progress.c ------------------------------------------------------------------------------ */
 

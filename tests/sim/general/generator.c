@@ -14,6 +14,10 @@
 #include <string.h>
 #include <sys/param.h>
 
+/* A short disk quarters the log's budget. Where a save costs an election, that quarter must hold more than the entries
+ * which begin two terms, or each save would make the next one due. A real one holds a thousand blocks. */
+#define LEAST_SMALL_BUDGET (24 * BLOCK_BYTES)
+
 struct maker
 {
     struct schedule *s;
@@ -342,6 +346,9 @@ static void draw_operator(struct maker *m)
         put(m, some_time(m), STEP_RESIZE, 0, 0, 0);
     }
     if (m->s->threshold == 0 && one_in(m, 10)) {
+        if (cost_blocking_save(m->s) > m->ms * MS) {
+            m->s->trailing = MAX(m->s->trailing, LEAST_SMALL_BUDGET / 512);
+        }
         put(m, m->s->end - MS, STEP_SMALL_DISKS, below(m, SIM_SEGMENT_BYTES), 0, 0);
     }
 }

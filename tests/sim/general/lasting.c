@@ -9,6 +9,7 @@
 #include <sys/param.h>
 
 #include "raftlog/libraft/libraft.h"
+#include "wal/log/truncate.h"
 
 /* A node that has lost data votes again once it has caught up with its leader so many times. The leader
  * has to notice it, to announce its return, and to commit that. */
@@ -130,10 +131,10 @@ bool lasting_end(struct world *w)
     return had;
 }
 
-/* Tells whether a member other than @n has been offered a snapshot by @leader, and is not overdue in catching up. */
-static bool fills_another(const struct node *leader, const struct node *n)
+/* Tells whether @n is catching up from a snapshot of @leader, or another member is and is not overdue. */
+static bool fills_a_member(const struct node *leader, const struct node *n)
 {
-    bool fills = false;
+    bool fills = leader->lasting.lag != 0 && n->filled_in_term == leader->raft->current_term;
     FOR_EACH_NODE (x, n->w) {
         fills = fills || (x != n && node_up(x) && x->filled_in_term == leader->raft->current_term &&
                           n->w->now - x->filled_at <
@@ -176,7 +177,7 @@ bool lasting_relieve_leader(struct node *n)
     }
     if (leader == NULL || (leader->lasting.lag == 0 && !lasting_are_severed(n, leader)) ||
         !(w->schedule->setup.no_notice ? excused(w, EXCUSE_NO_NOTICE)
-                                       : fills_another(leader, n) && excused(w, EXCUSE_FILLING))) {
+                                       : fills_a_member(leader, n) && excused(w, EXCUSE_FILLING))) {
         return false;
     }
     if (lasting_are_severed(n, leader)) {
@@ -214,33 +215,100 @@ bool lasting_reconnect(struct node *n)
     return true;
 }
 
-/* An entry counts with its block of the disk, and a member stores 64 budgets of them. */
-bool lasting_has_full_backlog(struct world *w)
+/* A member stores a backlog of 64 budgets, in which an entry counts for 512 bytes more than it has on the disk. */
+static bool has_full_backlog(const struct node *n)
 {
-    const uint64_t most = 64 * w->schedule->trailing * UINT64_C(512) / (BLOCK_BYTES + 512);
+    const uint64_t applied = guarded_applied(n), last = log_last(n->raft);
+    return last > applied &&
+           rguard__wal_distance(guarded_log(n), applied + 1, last) + (last - applied) * 512 >
+               64 * n->w->schedule->trailing * UINT64_C(512);
+}
+
+static void note_slow_member(struct node *n)
+{
+    const struct node *leader = world_leader(n->w);
+    const bool needs_snapshot =
+        leader != NULL && log_last(n->raft) + 1 < rguard_wal_first_index(guarded_log(leader));
+    if (has_full_backlog(n) || n->lasting.short_at == n->w->now || needs_snapshot ||
+        n->filled_in_term != 0) {
+        n->lasting.behind_at = n->w->now;
+    }
+}
+
+bool lasting_needs_slow_member(struct world *w, vtime since)
+{
     FOR_EACH_NODE (n, w) {
-        if (n->lasting.lag != 0 && node_up(n) && n->raft != NULL &&
-            log_last(n->raft) > guarded_applied(n) + most && !lasting_can_spare(n)) {
+        const bool is_deaf = cost_on(n, n->lasting.lag) > w->election;
+        if (n->lasting.lag != 0 && (is_deaf || n->lasting.behind_at >= MAX(since, 1)) &&
+            !lasting_can_spare(n)) {
             return true;
         }
     }
     return false;
 }
 
-/* A member that the others cannot do without gets no grant for a re-sync, and so keeps its old files too. */
-bool lasting_free_space(struct world *w)
+bool lasting_needs_late_founder(struct world *w)
 {
+    const struct schedule *s = w->schedule;
+    const bool is_by_majority = s->setup.founding == RGUARD_FOUNDING_MAJORITY ||
+                                (s->defaults == 0 && s->setup.founding == 0);
+    bool needs = false;
     FOR_EACH_NODE (n, w) {
-        const bool cannot_repair =
-            n->damaged && node_up(n) && node_is_repairing(n) &&
-            (sim_disk_room(n->disk) < SIM_SEGMENT_BYTES * 3 / 2 || !lasting_can_spare(n));
-        if (n->lasting.disk != 0 && cannot_repair && excused(w, EXCUSE_NO_SPACE)) {
-            n->lasting.disk = 0;
-            sim_disk_capacity(n->disk, 0);
-            return true;
+        needs = needs || (n->id <= s->nodes && !n->has_had_vote && !lasting_can_spare(n));
+    }
+    return needs && is_by_majority && w->count.elections > 0;
+}
+
+bool lasting_has_unfinished_change(struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    bool has = false;
+    FOR_EACH_NODE (n, w) {
+        const bool has_longest = n->raft != NULL && members == &n->raft->configuration;
+        FOR_EACH_NODE (x, w) {
+            has = has || (has_longest && !rguard__conf_votes(members, n->id) && node_up(x) &&
+                          x->raft != NULL && rguard__conf_votes(&x->raft->configuration, n->id));
         }
     }
-    return false;
+    return has && world_leader(w) == NULL;
+}
+
+/* Older defaults keep no space for a snapshot. The others keep none for one that nobody confirms, nor for
+ * the copies that an engine makes. */
+static bool has_log_in_place_of_snapshot(const struct node *n)
+{
+    const struct world *w = n->w;
+    const bool may_be_unconfirmed =
+        n->remedies.has_state && (w->damage.n_spoiled > 0 || w->bugs.n > 0);
+    return (w->schedule->defaults < RGUARD_DEFAULTS_0_6 || may_be_unconfirmed ||
+            w->schedule->setup.two_volumes) &&
+           sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES;
+}
+
+/* A member that the others cannot do without gets no grant for a re-sync, and so keeps its old files too. */
+static bool lacks_space_to_repair(const struct node *n)
+{
+    return n->damaged && node_up(n) && node_is_repairing(n) &&
+           (sim_disk_room(n->disk) < SIM_SEGMENT_BYTES * 3 / 2 || !lasting_can_spare(n));
+}
+
+bool lasting_free_space(const struct node *late)
+{
+    struct world *w = late->w;
+    bool frees = false;
+    FOR_EACH_NODE (n, w) {
+        if (n->lasting.disk != 0 && !frees) {
+            frees = lacks_space_to_repair(n)
+                        ? excused(w, EXCUSE_NO_SPACE)
+                        : has_log_in_place_of_snapshot(n) && (n == late || !lasting_can_spare(n)) &&
+                              excused(w, EXCUSE_LOG_TAKES_SPACE);
+        }
+    }
+    for (struct node *n = w->nodes; frees && n < w->nodes + w->n; n++) {
+        n->lasting.disk = 0;
+        sim_disk_capacity(n->disk, 0);
+    }
+    return frees;
 }
 
 void lasting_print_small_disks(struct world *w)
@@ -265,11 +333,11 @@ void lasting_notice_anew(struct node *n)
     n->lasting.noticed = n->w->now + MAX(5000 * MS, 5 * n->w->election);
 }
 
-bool lasting_loss_is_unnoticed(struct world *w)
+bool lasting_loss_is_unnoticed(struct world *w, vtime at)
 {
     bool is = false;
     FOR_EACH_NODE (n, w) {
-        is = is || (n->lasting.is_lost && w->now < n->lasting.noticed);
+        is = is || (n->lasting.is_lost && at < n->lasting.noticed);
     }
     return is;
 }
@@ -305,6 +373,9 @@ void lasting_observe(struct node *n)
         n->lasting.short_at = n->w->now;
     }
     n->filled_in_term = log_last(n->raft) >= n->w->model.n ? 0 : n->filled_in_term;
+    if (n->lasting.lag != 0) {
+        note_slow_member(n);
+    }
     n->lost_snapshots_in = n->boot > n->lost_snapshots_in ? 0 : n->lost_snapshots_in;
     n->was_sole_voter = rguard__conf_lone(&n->raft->configuration, n->id);
     n->has_trimmed_log |=
@@ -407,8 +478,10 @@ void lasting_judge_votes(struct world *w)
         struct following *f = &n->following;
         const uint64_t term = leader != NULL ? leader->raft->current_term : 0;
         const bool follows = leader != NULL && node_up(n) && n->raft != NULL &&
-                             !node_is_repairing(n) && lasting_must_serve(n) && !guarded_votes(n);
-        if (!follows || f->boot != n->boot || f->term != term) {
+                             n->raft->current_term == term && !node_is_repairing(n) &&
+                             lasting_must_serve(n) && !guarded_votes(n);
+        if (!follows || f->boot != n->boot || f->term != term ||
+            (f->rounds > 0 && n->filled_at > f->at)) {
             *f = (struct following){.boot = n->boot, .term = term};
         } else if (f->rounds == 0 ||
                    (guarded_applied(n) > f->index && w->now - f->at >= w->election)) {
@@ -456,15 +529,26 @@ bool lasting_can_spare(const struct node *n)
     return members != NULL && rguard__is_majority(members, others);
 }
 
-/* Tells whether @n needs a snapshot, and is cut off from each peer whose snapshots no step has damaged. */
+/* Tells whether @n is cut off from each peer whose snapshots no step has damaged. */
 static bool reaches_only_victims(const struct node *n)
 {
-    bool only = n->refused_in == n->boot, is_cut = false;
+    bool only = true, is_cut = false;
     for (const struct node *x = n->w->nodes; only && x < n->w->nodes + n->w->n; x++) {
-        is_cut = is_cut || lasting_are_severed(n, x);
-        only = x == n || lasting_are_severed(n, x) || x->victim.extent == DAMAGE_MAY_BE_IN_SNAPSHOT;
+        const bool is_away = lasting_are_severed(n, x) || x->lasting.is_lost;
+        is_cut = is_cut || is_away;
+        only = x == n || is_away || damage_may_be_sent(x);
     }
     return only && is_cut;
+}
+
+bool lasting_needs_damaged_source(struct world *w)
+{
+    bool needs = false;
+    FOR_EACH_NODE (n, w) {
+        const bool needs_snapshot = n->refused_in == n->boot || !n->remedies.has_state;
+        needs = needs || (needs_snapshot && reaches_only_victims(n) && !lasting_can_spare(n));
+    }
+    return needs;
 }
 
 bool lasting_must_serve(const struct node *n)
@@ -481,5 +565,6 @@ bool lasting_must_serve(const struct node *n)
             return false;
         }
     }
-    return !(reaches_only_victims(n) && excused(n->w, EXCUSE_DAMAGED_SOURCE));
+    return !(n->refused_in == n->boot && reaches_only_victims(n) &&
+             excused(n->w, EXCUSE_DAMAGED_SOURCE));
 }

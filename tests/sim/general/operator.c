@@ -26,6 +26,12 @@ static bool listens(const struct node *n)
 
 /* ---- the list of peers ----------------------------------------------------------------------- */
 
+static bool is_sent_entries(const struct raft_configuration *members, uint64_t id)
+{
+    const struct raft_server *s = rguard__conf_find(members, id);
+    return s != NULL && s->role != RAFT_SPARE;
+}
+
 /* Returns the address of a running member that @n can reach, and another in each start. */
 static const char *address_to_join(const struct node *n)
 {
@@ -34,7 +40,7 @@ static const char *address_to_join(const struct node *n)
     const struct node *x = NULL;
     for (unsigned i = 0;
          i < w->n && (x == NULL || x == n || !runs(x) || lasting_are_severed(x, n) ||
-                      (members != NULL && rguard__conf_find(members, x->id) == NULL));
+                      (members != NULL && !is_sent_entries(members, x->id)));
          i++) {
         x = &w->nodes[(n->boot + i) % w->n];
     }
@@ -162,18 +168,33 @@ void operator_correct(struct node *n)
     }
 }
 
+static bool has_wrong_address(const struct node *n)
+{
+    bool has = false;
+    for (const struct node *x = n->w->nodes; runs(n) && x < n->w->nodes + n->w->n; x++) {
+        const char *known = rguard__conf_address(&n->raft->configuration, x->id);
+        has = has || (known != NULL && strcmp(known, x->address) != 0 && x != n);
+    }
+    return has && rguard__conf_votes(&n->raft->configuration, n->id);
+}
+
 struct node *operator_finds_wrong_address(struct world *w)
 {
     for (struct node *n = w->nodes; w->is_mistyped && n < w->nodes + w->n; n++) {
-        for (const struct node *x = w->nodes; runs(n) && x < w->nodes + w->n; x++) {
-            const char *known = rguard__conf_address(&n->raft->configuration, x->id);
-            if (known != NULL && strcmp(known, x->address) != 0 && x != n &&
-                lasting_must_serve(n) && rguard__conf_votes(&n->raft->configuration, n->id)) {
-                return n;
-            }
+        if (has_wrong_address(n) && lasting_must_serve(n)) {
+            return n;
         }
     }
     return NULL;
+}
+
+bool operator_has_left_wrong_address(struct world *w)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, w) {
+        has = has || (w->is_mistyped && has_wrong_address(n));
+    }
+    return has;
 }
 
 /* A founder may have voted with a mistyped address. The status says to let it lead, and to move that

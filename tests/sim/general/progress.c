@@ -31,8 +31,14 @@
 /* After deadly queries, a member holds its queries back for at most so many election timeouts. */
 #define HOLD_TIMEOUTS 60u
 
-/* A leader that closes applies its backlog for up to this long. */
+/* A member that closes while callers wait applies its backlog for up to this long. */
 #define CLOSING (5000 * MS)
+
+/* A follower applies a backlog that takes up to this long, rather than load a snapshot. */
+#define BACKLOG (5000 * MS)
+
+/* A process that keeps restarting pauses for up to ten seconds each time. */
+#define LONGEST_RESTART (12000 * MS)
 
 struct phase
 {
@@ -75,8 +81,13 @@ void progress_judge_loop(struct node *n)
     if (world_is_sole_voter(n) && excused(n->w, EXCUSE_SOLE_VOTER)) {
         return;
     }
-    if (guarded_is_closing(n) && n->has_led && n->busy <= n->longest_call + CLOSING &&
-        excused(n->w, EXCUSE_CLOSING_LEADER)) {
+    if (guarded_is_closing(n) && (n->has_led || n->has_closed_on_callers) &&
+        n->busy <= n->longest_call + CLOSING && excused(n->w, EXCUSE_CLOSING_LEADER)) {
+        return;
+    }
+    if (w->schedule->setup.policy == POLICY_REWIND && n->met_damage &&
+        n->busy <= 2 * n->longest_call + w->election / 2 &&
+        excused(n->w, EXCUSE_RELOAD_AFTER_SAVE)) {
         return;
     }
     if (guarded_has_blocked_to_reload(n) && excused(n->w, EXCUSE_BLOCKING_RELOAD)) {
@@ -86,27 +97,6 @@ void progress_judge_loop(struct node *n)
                    "node %u is deaf for %llu ms, and its engine's longest call takes %llu",
                    (unsigned)n->id, IN_MS(n->busy), IN_MS(n->longest_call));
     }
-}
-
-static unsigned right_voters(struct world *w)
-{
-    const struct raft_configuration *members = world_members(w);
-    unsigned right = 0;
-    FOR_EACH_NODE (n, w) {
-        right += members != NULL && rguard__conf_votes(members, n->id) && n->wrong_since == 0;
-    }
-    return right;
-}
-
-/* Returns true if a stated limit lets @n go without a right state until an operator comes. */
-static bool may_stay_wrong(struct node *n)
-{
-    struct world *w = n->w;
-    if (n->wrong_since == 0 && n->diverged_at == 0) {
-        return false;
-    }
-    return right_voters(w) < 2 ? excused(w, EXCUSE_UNDECIDED)
-                               : w->damage.has_spread && excused(w, EXCUSE_WRONG_MAJORITY);
 }
 
 /* Returns when the last blocking reload ends of a member without which there is no majority. */
@@ -119,33 +109,34 @@ static vtime majority_is_back(struct world *w)
     return at;
 }
 
-/* Tells whether a stored wrong address keeps @n from the voters with which it could elect a leader. */
-static bool is_kept_apart(struct node *n)
-{
-    return world_leader(n->w) == NULL && !lasting_can_spare(n) &&
-           operator_finds_wrong_address(n->w) != NULL;
-}
-
 /* Returns true if @n, which has waited since the time @since, has missed a bound only for want of a handover.
  * The rest of the trial then has only the bound of a recovery. */
 static bool lacks_handover(struct phase *p, struct node *n, vtime since)
 {
-    const bool lacks = lasting_relieve_leader(n) || lasting_reconnect(n) ||
-                       (is_kept_apart(n) && excused(p->w, EXCUSE_NO_MAJORITY)) ||
-                       (lasting_cut_was_unnoticed(n, since) && excused(p->w, EXCUSE_UNNOTICED_CUT));
+    const struct node *leader = world_leader(p->w);
+    const bool leader_replays = leader != NULL && guarded_applied(leader) < p->acked_before;
+    const bool lacks =
+        (leader_replays && schedule_of(p)->setup.no_notice && excused(p->w, EXCUSE_NO_NOTICE)) ||
+        lasting_relieve_leader(n) || lasting_reconnect(n) ||
+        (limit_keeps_apart(n) && excused(p->w, EXCUSE_WRONG_ADDRESS)) ||
+        (lasting_cut_was_unnoticed(n, since) && excused(p->w, EXCUSE_UNNOTICED_CUT));
     if (lacks) {
         waive(p, WAIVER_NO_HANDOVER);
     }
     return lacks;
 }
 
-/* Returns true if a bound was missed for want of an intact majority. The rest of the trial then has only the
+/* Returns true if @n has missed a bound for want of an intact majority. The rest of the trial then has only the
  * bound of a recovery. */
-static bool lacks_majority(struct phase *p)
+static bool lacks_majority(struct phase *p, const struct node *n)
 {
-    const bool has_too_few = !lasting_has_majority(p->w) || lasting_has_full_backlog(p->w);
-    const bool lacks = lasting_free_space(p->w) ||
-                       (has_too_few && lasting_end(p->w) && excused(p->w, EXCUSE_NO_MAJORITY));
+    struct world *w = p->w;
+    const bool lacks =
+        lasting_free_space(n) ||
+        (lasting_has_majority(w)
+             ? lasting_needs_slow_member(w, w->now - MIN(w->now, p->answer + bound_lag(w))) &&
+                   excused(w, EXCUSE_SLOW_MAJORITY) && lasting_end(w)
+             : lasting_end(w) && excused(w, EXCUSE_NO_MAJORITY));
     if (lacks) {
         waive(p, WAIVER_NO_MAJORITY);
     }
@@ -156,15 +147,25 @@ static bool lacks_majority(struct phase *p)
 static bool holds_queries(struct phase *p)
 {
     struct world *w = p->w;
+    bool has_absentee = lasting_has_fault(w);
+    FOR_EACH_NODE (n, w) {
+        has_absentee = has_absentee || (!node_up(n) && n->sharing.query_boot != 0);
+    }
     const bool holds = schedule_of(p)->defaults >= RGUARD_DEFAULTS_0_7 &&
                        w->shared.ends_by_query > 1 &&
                        w->now < w->shared.query_end + HOLD_TIMEOUTS * w->election + p->answer &&
-                       lasting_has_fault(w) && excused(w, EXCUSE_HELD_QUERIES);
+                       has_absentee && excused(w, EXCUSE_HELD_QUERIES);
     if (holds) {
         p->follows_faults = true;
         waive(p, WAIVER_LATENT_FAULT);
     }
     return holds;
+}
+
+/* Returns true if a stated limit explains why @n, which has waited since the time @since, has missed a bound. */
+static bool may_be_late(struct phase *p, struct node *n, vtime since)
+{
+    return lacks_handover(p, n, since) || lacks_majority(p, n) || holds_queries(p);
 }
 
 /* Lets a tenth of an election timeout pass. Returns false if the run is over. */
@@ -188,8 +189,7 @@ static bool look(struct phase *p)
         p->follows_faults |= p->has_latent_damage && n->wrong_since != 0;
         if (p->answer != 0 && since != 0 &&
             w->now > MAX(since, majority_is_back(w)) + p->answer + bound_lag(w) &&
-            !n->caller.is_excused && lasting_must_serve(n) && !lacks_handover(p, n, since) &&
-            !lacks_majority(p) && !holds_queries(p)) {
+            !n->caller.is_excused && lasting_must_serve(n) && !may_be_late(p, n, since)) {
             world_fail(w, RUN_LIVENESS, "node %u does not answer its caller within %llu ms",
                        (unsigned)n->id, IN_MS(p->answer));
         }
@@ -206,7 +206,7 @@ static const char *lack(const struct phase *p, const struct node *n, vtime since
         return "answer its caller";
     }
     if (!node_up(n) || n->raft == NULL || node_is_repairing(n) || guarded_provisional(n) ||
-        guarded_applied(n) < p->acked_before) {
+        guarded_applied(n) < p->acked_before || p->acked_before == 0) {
         return "catch up";
     }
     if (n->wrong_since != 0 && world_compares_digests(p->w)) {
@@ -227,14 +227,15 @@ static struct node *straggler(const struct phase *p, vtime since)
 }
 
 /* A member's caller may have had its answer just before that member was blocked, or began to take a snapshot
- * from a peer. A trial must not be held to its bounds for that. */
+ * from a peer. A slow member may still be starting, and a link may be down. A trial must not be held to its bounds for that. */
 static bool has_busy_member(struct world *w)
 {
-    bool has = false;
+    bool has = w->now <= w->redialed_at;
     FOR_EACH_NODE (n, w) {
-        has = has || (node_up(n) && n->raft != NULL && lasting_must_serve(n) &&
-                      (guarded_receives(n) || node_free(n) > w->now + w->election / 2 ||
-                       strcmp(guarded_state(n), "blocked") == 0));
+        has = has || (node_up(n) && n->start_ends > w->now) ||
+              (node_up(n) && n->raft != NULL && lasting_must_serve(n) &&
+               (guarded_receives(n) || node_free(n) > w->now + w->election / 2 ||
+                strcmp(guarded_state(n), "blocked") == 0));
     }
     return has;
 }
@@ -258,7 +259,7 @@ static bool may_stay_out(const struct phase *p, struct node *n, vtime since)
             return excused(p->w, EXCUSE_NO_PEER);
         }
     }
-    return may_stay_wrong(n) || (damage_has_majority(p->w) && excused(p->w, EXCUSE_WRONG_MAJORITY));
+    return limit_keeps_out(n);
 }
 
 /* Ends the run, because the cluster has not recovered in @bound. Each straggler needs an excuse. */
@@ -290,18 +291,18 @@ static void give_up(struct phase *p, vtime since, vtime bound)
     }
 }
 
-/* The operator brings the lost machines back and mends the cut links, if @n can get no confirmed state without
- * that, or if a stored wrong address keeps the remaining voters apart. Returns true if so. */
-static bool reunite(struct node *n)
+/* The operator does what a stated limit asks for, for a member that has not recovered since the time @since.
+ * Returns true if there was anything. */
+static bool help(const struct phase *p, vtime since)
 {
-    bool is_apart = false;
-    FOR_EACH_NODE (x, n->w) {
-        is_apart = is_apart || x->lasting.is_lost || x->lasting.severed != 0;
+    FOR_EACH_NODE (n, p->w) {
+        if (lack(p, n, since) != NULL && lasting_must_serve(n) &&
+            (lasting_relieve_leader(n) || lasting_reconnect(n) || limit_ends_lasting_faults(n) ||
+             lasting_free_space(n) || bug_fix_if_hidden(p->w))) {
+            return true;
+        }
     }
-    return is_apart &&
-           (is_kept_apart(n) ? excused(n->w, EXCUSE_NO_MAJORITY)
-                             : guarded_awaits_confirmation(n) && excused(n->w, EXCUSE_NO_PEER)) &&
-           lasting_end(n->w);
+    return false;
 }
 
 /* Waits until the operator is done, and every member that must serve does. If no intact majority is
@@ -335,13 +336,12 @@ static void recover(struct phase *p)
             waive(p, WAIVER_NO_MAJORITY);
             from = w->now;
         }
+        from = MAX(from, w->bugs.helped_at);
         const vtime judged = w->task.stage != TASK_NONE ? from + bound / 2 : since;
-        struct node *late = w->now > from + bound ? straggler(p, judged) : NULL;
-        if (late != NULL && (lasting_relieve_leader(late) || lasting_reconnect(late) ||
-                             reunite(late) || lasting_free_space(w) || bug_fix_if_hidden(w))) {
+        /* A member that keeps restarting may be down just when the bound ends. */
+        if (w->now > from + bound - MIN(bound / 4, LONGEST_RESTART) && help(p, judged)) {
             from = w->now;
-        }
-        if (w->now > from + bound) {
+        } else if (w->now > from + bound) {
             give_up(p, judged, bound);
         }
     }
@@ -405,19 +405,23 @@ static unsigned blocking_saves(struct world *w)
 }
 
 /* Each snapshot that blocks may cost a handover, and so may the way back to each preferred member. One
- * of either may have been under way already. A leader that is cut off from a member, slow or short of space
- * hands over too. */
+ * of either may have been under way already. A leader also hands over if it is cut off from a member, slow or
+ * short of space, and if a member cannot load its snapshots. */
 static void judge_rest(struct world *w, vtime since, uint64_t elections, unsigned saves)
 {
     unsigned ranks = 0, unfit = 0, returns = 0;
     FOR_EACH_NODE (n, w) {
         saves += guarded_awaits_turn(n); /* Its handover has come first. */
         ranks += n->priority != 0;
-        unfit += n->lasting.severed != 0 || n->lasting.lag != 0 || n->lasting.short_at >= since;
+        unfit += (unsigned)((n->lasting.severed != 0) + (n->lasting.lag != 0) +
+                            (n->lasting.short_at >= since) + (n->lasting.old_since != 0));
         returns += n->priority != 0 && n->lasting.lag != 0 ? MOST_DOUBLINGS : 0;
     }
     const unsigned most = (saves + 1) * (1 + ranks) + unfit;
     if (elections > most &&
+        !(lasting_needs_slow_member(w, since) && excused(w, EXCUSE_SLOW_MAJORITY)) &&
+        !(elections == most + 1 && lasting_loss_is_unnoticed(w, since) &&
+          excused(w, EXCUSE_UNNOTICED_CUT)) &&
         (elections > most + 2 * returns || !excused(w, EXCUSE_SLOW_PREFERRED))) {
         world_fail(w, RUN_LIVENESS, "leadership does not come to rest: %u leaders for %u snapshots",
                    (unsigned)elections, saves);
@@ -457,8 +461,7 @@ static void try_rest(struct phase *p, vtime time)
         n->copied_bytes = 0;
     }
     for (vtime last = w->now; w->now < end && look(p); last = w->now) {
-        const bool lacks_lead = best != NULL && world_leader(w) != best &&
-                                !(lasting_loss_is_unnoticed(w) && excused(w, EXCUSE_UNNOTICED_CUT));
+        const bool lacks_lead = best != NULL && world_leader(w) != best && !limit_keeps_lead(w);
         without += lacks_lead ? w->now - last : 0;
         if (without > 0 && p->answer != 0 &&
             without > 3 * p->answer + (1 + best->blocking_saves - own_saves) * bound) {
@@ -484,6 +487,9 @@ static void await_member(struct phase *p, struct node *n, uint64_t own)
     const vtime lag = leader != NULL && leader->lasting.lag != 0 ? bound_lag(w) : 0;
     const vtime began = w->now,
                 bound = lag + bound_catch_up(w->schedule, w->model.n - MAX(own, theirs));
+    const vtime by_log = lag + bound_catch_up(w->schedule, w->model.n - own);
+    const vtime replay_bound =
+        w->schedule->defaults >= RGUARD_DEFAULTS_0_6 ? MIN(by_log, bound + BACKLOG) : by_log;
     n->caller.is_excused = true;
     /* Damage that has only now changed the digest has the bound of a recovery. */
     while (p->answer != 0 && look(p) && lack(p, n, began) != NULL && lasting_must_serve(n) &&
@@ -493,7 +499,8 @@ static void await_member(struct phase *p, struct node *n, uint64_t own)
         const char *lacks =
             since != 0 && since + p->answer < w->now ? lack(p, n, began) : lack(p, n, 0);
         if (w->now - began > bound && p->answer != 0 && lacks != NULL &&
-            !lacks_handover(p, n, began) && !lacks_majority(p)) {
+            !(w->now - began <= replay_bound && excused(w, EXCUSE_REPLAYS)) &&
+            !may_be_late(p, n, began)) {
             world_fail(w, RUN_LIVENESS, "node %u is back, and does not %s within %llu ms",
                        (unsigned)n->id, lacks, IN_MS(bound));
         }
@@ -580,7 +587,7 @@ static void try_replacement(struct phase *p, struct node *n)
     p->answer += p->answer != 0 && w->schedule->setup.no_notice ? 8 * w->election : 0;
     while (p->answer != 0 && w->task.stage != TASK_NONE && look(p)) {
         if (w->now - began > bound + 8 * w->election && p->answer != 0 &&
-            !lacks_handover(p, by, began)) {
+            !may_be_late(p, by, began)) {
             world_fail(w, RUN_LIVENESS, "node %u is new, and does not catch up within %llu ms",
                        (unsigned)by->id, IN_MS(bound));
         }

@@ -139,26 +139,14 @@ static void crash_in_load(struct node *n, uint64_t index)
          at += MIN(at, LONGEST_PAUSE * w->election)) {
         most++;
     }
-    if (s->crashes > most && !world_is_sole_voter(n) && !w->schedule->setup.no_repair) {
+    if (s->crashes > most && !world_is_sole_voter(n) && !w->schedule->setup.no_repair &&
+        !(s->crashes <= most + 2 * n->remedies.outside_faults &&
+          excused(w, EXCUSE_ENDS_LOAD_AGAIN))) {
         world_fail(w, RUN_LIVENESS, "node %u crashes %u times in the load of the snapshot at %llu",
                    (unsigned)n->id, s->crashes, (unsigned long long)index);
     }
     count_strike(n);
     guarded_fault_in_load(n);
-}
-
-/* All bytes of a right value after its id are equal. */
-static bool has_flipped_bit(const struct engine *e)
-{
-    for (unsigned key = 0; key < MOST_KEYS; key++) {
-        const uint8_t *value = engine_value(e, key);
-        for (uint32_t i = ID_BYTES + 1; value != NULL && i < e->state.records[key].len; i++) {
-            if (value[i] != value[ID_BYTES]) {
-                return true;
-            }
-        }
-    }
-    return false;
 }
 
 static bool has_value(const struct engine *e, unsigned key, uint64_t op)
@@ -175,7 +163,8 @@ int shared_load(struct node *n, uint64_t index, int *drops)
     const bool is_too_new = !lasting_can_read(n, index);
     *drops = strikes && b->load == LOAD_DROPS ? (int)b->key : -1;
     if ((strikes && b->load == LOAD_CRASHES) ||
-        (n->engine->setup->asserts && n->w->damage.n_spoiled > 0 && has_flipped_bit(n->engine))) {
+        (n->engine->setup->asserts && n->w->damage.n_spoiled > 0 &&
+         damage_has_flipped_bit(n->engine))) {
         crash_in_load(n, index);
     }
     n->sharing.load_has_erred |= strikes || is_too_new;
@@ -197,8 +186,11 @@ static bool may_be_unwarned(struct node *n)
     const struct setup *s = &w->schedule->setup;
     const bool is_early =
         w->now <= w->shared.first_end + w->election + cost_on(n, 2 * s->apply_us * US);
-    /* Without fault messages each member learns by itself, and its replay may first fail at an earlier entry. */
-    const unsigned most = s->no_notice ? 3 : is_early ? 2 : 0;
+    /* A member that learns by itself may first fail at an earlier entry of its replay. */
+    const bool is_alone = w->shared.misuse != MISUSE_SAMPLED &&
+                          w->shared.misused_in == FINDING_IN_APPLY &&
+                          w->shared.ends_by_misuse == n->sharing.strikes;
+    const unsigned most = s->no_notice || is_alone ? 3 : is_early ? 2 : 0;
     return n->sharing.strikes <= most && excused(n->w, EXCUSE_ENDS_UNWARNED);
 }
 
@@ -263,7 +255,8 @@ void shared_query(struct node *n, unsigned key)
     count_strike(n);
     if (++b->ends_by_query > 2 && shared_is_alone(w, STEP_DEADLY_QUERIES) &&
         w->schedule->defaults >= RGUARD_DEFAULTS_0_7 && 2 * (ended_by_queries(w) + 1) >= w->n &&
-        !(w->now <= b->query_end + SAME_MOMENT && excused(w, EXCUSE_ENDS_UNWARNED))) {
+        !((w->now <= b->query_end + SAME_MOMENT || w->schedule->setup.no_notice) &&
+          excused(w, EXCUSE_ENDS_UNWARNED))) {
         world_fail(w, RUN_LIVENESS, "deadly queries take a majority down");
     }
     b->query_end = w->now;

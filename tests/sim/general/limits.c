@@ -1,0 +1,65 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file says which of the manual's limits explain that a cluster does not recover by itself. progress.c asks
+ * only when a bound is about to be missed, and each answer that rests on a limit counts its excuse. */
+#include "tests/sim/sim.h"
+
+#include "raftlog/libraft/libraft.h"
+
+static unsigned right_voters(struct world *w)
+{
+    const struct raft_configuration *members = world_members(w);
+    unsigned right = 0;
+    FOR_EACH_NODE (n, w) {
+        right += members != NULL && rguard__conf_votes(members, n->id) && n->wrong_since == 0;
+    }
+    return right;
+}
+
+/* Returns true if a stated limit lets @n go without a right state until an operator comes. A restart does not end
+ * a tie, although the member then has no wrong digest. */
+static bool may_stay_wrong(struct node *n)
+{
+    struct world *w = n->w;
+    const bool has_left_tie = w->damage.has_tied && n->victim.is_chosen && !n->remedies.has_state;
+    if (n->wrong_since == 0 && n->diverged_at == 0 && !has_left_tie) {
+        return false;
+    }
+    return right_voters(w) < 2u + has_left_tie
+               ? excused(w, EXCUSE_UNDECIDED)
+               : w->damage.has_spread && excused(w, EXCUSE_WRONG_MAJORITY);
+}
+
+bool limit_keeps_apart(struct node *n)
+{
+    return world_leader(n->w) == NULL && !lasting_can_spare(n) &&
+           operator_finds_wrong_address(n->w) != NULL;
+}
+
+bool limit_keeps_out(struct node *n)
+{
+    struct world *w = n->w;
+    return may_stay_wrong(n) || (damage_has_majority(w) && excused(w, EXCUSE_WRONG_MAJORITY)) ||
+           (damage_is_in_every_source(n) && excused(w, EXCUSE_DAMAGED_SOURCE)) ||
+           (lasting_needs_late_founder(w) && excused(w, EXCUSE_LATE_FOUNDER)) ||
+           (damage_leaves_no_state(w) && excused(w, EXCUSE_NO_STATE_LEFT)) ||
+           (w->count.elections > 0 && limit_keeps_apart(n) && excused(w, EXCUSE_WRONG_ADDRESS));
+}
+
+bool limit_ends_lasting_faults(struct node *n)
+{
+    struct world *w = n->w;
+    return lasting_has_fault(w) &&
+           ((operator_has_left_wrong_address(w) && excused(w, EXCUSE_WRONG_ADDRESS)) ||
+            (lasting_has_unfinished_change(w) && excused(w, EXCUSE_UNFINISHED_CHANGE)) ||
+            (lasting_needs_damaged_source(w) && excused(w, EXCUSE_DAMAGED_SOURCE)) ||
+            (guarded_awaits_confirmation(n) && excused(w, EXCUSE_NO_PEER))) &&
+           lasting_end(w);
+}
+
+bool limit_keeps_lead(struct world *w)
+{
+    const struct node *leader = world_leader(w);
+    return (lasting_loss_is_unnoticed(w, w->now) && excused(w, EXCUSE_UNNOTICED_CUT)) ||
+           (leader != NULL && schedule_has(w->schedule, STEP_ADD) &&
+            leader->raft->leader_state.promotee_id != 0 && excused(w, EXCUSE_PROMOTING));
+}
