@@ -68,6 +68,9 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("both_voters_are_damaged", "two_wrong");
     rests_on("full_disk_at_founding", "ends_on_full_disk");
     rests_on("sole_voter_is_slow", "no_majority");
+    rests_on("demoted_leader_stays", "demoted_leader");
+    rests_on("dead_link_outlasts_short_timeouts", "unnoticed_cut");
+    rests_on("wrong_address_and_damaged_log", "wrong_address");
     rests_on("leader_is_lost_in_promotion", "unfinished_change");
     rests_on("both_states_rot", "no_state_left");
     rests_on("wrong_address_and_dead_link", "wrong_address");

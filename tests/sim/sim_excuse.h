@@ -59,6 +59,7 @@
     P(UNNOTICED_CUT, "unnoticed_cut", NO_HANDOVER)         \
     P(SLOW_PREFERRED, "slow_preferred", NO_HANDOVER)       \
     P(FILLING, "filling", NO_HANDOVER)                     \
+    P(DEMOTED_LEADER, "demoted_leader", NO_HANDOVER)       \
     P(PROMOTING, "promoting", NO_HANDOVER)                 \
     P(NO_BETTER_LEADER, "no_better_leader", NO_HANDOVER)   \
     P(UNKNOWN_MEMBERS, "unknown_members", NO_HANDOVER)     \

@@ -269,6 +269,9 @@ bool limit_keeps_out(struct node *n);
 bool limit_ends_lasting_faults(struct node *n);
 /* Returns true if a stated limit keeps the lead from a preferred member just now. */
 bool limit_keeps_lead(struct world *w);
+/* Returns true if a link of a member that has never restarted has died so lately that the cluster cannot have
+ * noticed it and handed over. */
+bool limit_hides_dead_link(struct world *w);
 
 /* ---- progress.c ------------------------------------------------------------------------------ */
 

@@ -5,6 +5,9 @@
 
 #include "raftlog/libraft/libraft.h"
 
+/* A leader that has noticed a dead link has handed over, and its successor serves, within so many election timeouts. */
+#define HANDOVER_TIMEOUTS 10u
+
 static unsigned right_voters(struct world *w)
 {
     const struct raft_configuration *members = world_members(w);
@@ -35,6 +38,24 @@ bool limit_keeps_apart(struct node *n)
            operator_finds_wrong_address(n->w) != NULL;
 }
 
+/* Tells whether the majority needs some voter, because another is down or has lost data, or there are only two. */
+static bool needs_some_voter(struct world *w)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, w) {
+        has = has || !lasting_can_spare(n);
+    }
+    return has;
+}
+
+/* With older defaults, a leader that has demoted itself goes on leading without a majority. */
+static bool has_demoted_leader(struct world *w)
+{
+    const struct node *leader = world_leader(w);
+    return w->schedule->defaults < RGUARD_DEFAULTS_0_6 && leader != NULL &&
+           !rguard__conf_votes(&leader->raft->configuration, leader->id);
+}
+
 bool limit_keeps_out(struct node *n)
 {
     struct world *w = n->w;
@@ -42,7 +63,8 @@ bool limit_keeps_out(struct node *n)
            (damage_is_in_every_source(n) && excused(w, EXCUSE_DAMAGED_SOURCE)) ||
            (lasting_needs_late_founder(w) && excused(w, EXCUSE_LATE_FOUNDER)) ||
            (damage_leaves_no_state(w) && excused(w, EXCUSE_NO_STATE_LEFT)) ||
-           (w->count.elections > 0 && limit_keeps_apart(n) && excused(w, EXCUSE_WRONG_ADDRESS));
+           (w->count.elections > 0 && world_leader(w) == NULL && needs_some_voter(w) &&
+            operator_has_left_wrong_address(w) && excused(w, EXCUSE_WRONG_ADDRESS));
 }
 
 bool limit_ends_lasting_faults(struct node *n)
@@ -51,6 +73,7 @@ bool limit_ends_lasting_faults(struct node *n)
     return lasting_has_fault(w) &&
            ((operator_has_left_wrong_address(w) && excused(w, EXCUSE_WRONG_ADDRESS)) ||
             (lasting_has_unfinished_change(w) && excused(w, EXCUSE_UNFINISHED_CHANGE)) ||
+            (has_demoted_leader(w) && excused(w, EXCUSE_DEMOTED_LEADER)) ||
             (lasting_needs_damaged_source(w) && excused(w, EXCUSE_DAMAGED_SOURCE)) ||
             (guarded_awaits_confirmation(n) && excused(w, EXCUSE_NO_PEER))) &&
            lasting_end(w);
@@ -62,4 +85,14 @@ bool limit_keeps_lead(struct world *w)
     return (lasting_loss_is_unnoticed(w, w->now) && excused(w, EXCUSE_UNNOTICED_CUT)) ||
            (leader != NULL && schedule_has(w->schedule, STEP_ADD) &&
             leader->raft->leader_state.promotee_id != 0 && excused(w, EXCUSE_PROMOTING));
+}
+
+bool limit_hides_dead_link(struct world *w)
+{
+    bool hides = false;
+    FOR_EACH_NODE (n, w) {
+        hides = hides || (n->lasting.severed != 0 && n->boot == 1 &&
+                          w->now < n->lasting.noticed + HANDOVER_TIMEOUTS * w->election);
+    }
+    return hides && excused(w, EXCUSE_UNNOTICED_CUT);
 }

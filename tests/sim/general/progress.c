@@ -341,7 +341,7 @@ static void recover(struct phase *p)
         /* A member that keeps restarting may be down just when the bound ends. */
         if (w->now > from + bound - MIN(bound / 4, LONGEST_RESTART) && help(p, judged)) {
             from = w->now;
-        } else if (w->now > from + bound) {
+        } else if (w->now > from + bound && !limit_hides_dead_link(w)) {
             give_up(p, judged, bound);
         }
     }
