@@ -21,6 +21,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("own_loads_leave_no_time_for_offers");
     passes("removed_files_hold_space");
     passes("loaded_snapshot_is_not_stored");
+    passes("uncertain_after_removal");
     passes("sender_is_replaced_before_complaint");
     passes("shortage_spans_restarts");
     passes("handover_waits_for_old_build");

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file has a blocked replica try its entry again, if the block is uncertain. It is if no rejection can
- * end it without force: the entry has failed only by crashes of other threads, or a member may have applied
- * it before. The entry may then be innocent, or fail only now and then.
+ * end it without force: the entry has failed only by crashes of other threads, a member may have applied
+ * it before, or the members have changed since. The entry may then be innocent, or fail only now and then.
  *
  * The record of the failed entry counts the tries, since each that fails may end the process.
  *
@@ -37,7 +37,9 @@ static bool is_uncertain(const rguard_replica *rep)
         is_in_doubt = is_in_doubt || (report != NULL && report->state == RGUARD_ENTRY_FAILED &&
                                       !report->never_applied);
     }
-    return is_in_doubt && rguard__rejection_of(&rep->node.rejections, b->index) == NULL;
+    return rguard__rejection_of(&rep->node.rejections, b->index) == NULL &&
+           (is_in_doubt ||
+            rguard__log_configuration(rep->raft, b->index, rguard__log_last(rep->raft)) != 0);
 }
 
 /* An entry that has timed out would keep the replica from answering for ever longer. */

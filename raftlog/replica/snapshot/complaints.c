@@ -61,7 +61,7 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
         return true;
     }
     const bool is_followers_fault = want->at != 0 && !RGUARD_TEST_OFF("one_handover");
-    b->unfillable = is_followers_fault ? peer : b->unfillable;
+    b->at_fault = is_followers_fault ? peer : b->at_fault;
     if (want->round == RGUARD_ROUND_WRONG) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "member %" PRIu64

@@ -17,7 +17,7 @@ struct rguard_blame
     unsigned complaints;
     /* This follower has failed to load the snapshots of several members, and has acknowledged none since; 0 if
      * there is none. No handover waits for it. */
-    uint64_t unfillable;
+    uint64_t at_fault;
     /* A follower could not load this replica's snapshot at this index; 0 if there is no such
      * one. */
     uint64_t rejected;
