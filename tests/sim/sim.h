@@ -741,7 +741,7 @@ bool repair_may_send(struct node *n, uint64_t to, uint16_t type, const struct io
 void repair_discards_log(struct node *n, bool lost_vote);
 /* Tells whether @n lacks only snapshots, and a running peer has a log that reaches as far. */
 bool repair_needs_no_leader(const struct node *n);
-/* Tells whether @n is in repair, and has an entry on its disk that no running peer has. */
+/* Tells whether @n waits for its damaged files to be repaired, and no running peer has a log as up to date as its own. */
 bool repair_has_longest_log(const struct node *n);
 /* Removes from the node's promise the entries that it was allowed to discard. */
 void repair_adjust_promise(struct node *n);

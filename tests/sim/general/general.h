@@ -128,9 +128,9 @@ bool damage_leaves_no_source(const struct node *n);
 bool damage_has_flipped_bit(const struct engine *e);
 /* Tells whether the snapshots of @n may have a value that a step has damaged, on it or on a peer. */
 bool damage_may_be_sent(const struct node *n);
-/* Tells whether @n needs a snapshot, and each peer that has a state has such a value. */
+/* Tells whether @n has failed to load a snapshot, and each peer that could send another has a damaged value. */
 bool damage_is_in_every_source(const struct node *n);
-/* Tells whether faults have taken each state that the remaining logs continue. */
+/* Tells whether faults have left no member with a state machine from which the remaining logs could be replayed. */
 bool damage_leaves_no_state(struct world *w);
 /* Tells whether a stated limit explains that the run makes no progress: the engine has met damage that it
  * has saved in a file without verifying that. */
@@ -171,7 +171,7 @@ bool operator_replace(struct node *n);
 void operator_snapshot(struct node *n);
 /* Returns a voter that must serve and has stored a mistyped address of another member, or NULL. */
 struct node *operator_finds_wrong_address(struct world *w);
-/* Tells whether any voter has stored such an address. */
+/* Tells whether any running voter has stored a mistyped address of another member. */
 bool operator_has_left_wrong_address(struct world *w);
 
 /* ---- lasting.c ------------------------------------------------------------------------------- */
@@ -242,7 +242,8 @@ bool lasting_needs_slow_member(struct world *w, vtime since);
 bool lasting_needs_damaged_source(struct world *w);
 /* Tells whether a majority has founded the cluster, and now needs a voter that has missed that. */
 bool lasting_needs_late_founder(struct world *w);
-/* Tells whether the longest log is that of a non-voter, which another member takes for a voter. */
+/* Tells whether an unfinished promotion blocks all elections: the longest log is on a node that is no voter in its own
+ * configuration, but is one in a peer's. */
 bool lasting_has_unfinished_change(struct world *w);
 /* If the member @late waits for a small disk that has no space for a repair or a snapshot, this function counts the
  * excuse, frees space on all disks, and returns true. */
@@ -263,11 +264,12 @@ bool lasting_must_serve(const struct node *n);
 
 /* Tells whether a stored wrong address keeps @n from the voters with which it could elect a leader. */
 bool limit_keeps_apart(struct node *n);
-/* Returns true if a stated limit lets @n serve nobody until an operator comes. */
+/* Returns true if one of the manual's known limits explains that the node @n answers no client until an operator acts. */
 bool limit_keeps_out(struct node *n);
-/* Ends the lasting faults, if a stated limit says that they keep the late member @n from serving. Returns true if so. */
+/* Mends all lost machines, cut links and slow or old engines, if the manual says that they can keep the node @n from
+ * answering clients. Returns true if so. */
 bool limit_ends_lasting_faults(struct node *n);
-/* Returns true if a stated limit keeps the lead from a preferred member just now. */
+/* Returns true if the manual lets the leader put off its handover to a member of higher priority just now. */
 bool limit_keeps_lead(struct world *w);
 /* Returns true if a link of a member that has never restarted has died so lately that the cluster cannot have
  * noticed it and handed over. */

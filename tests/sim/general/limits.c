@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file says which of the manual's limits explain that a cluster does not recover by itself. progress.c asks
- * only when a bound is about to be missed, and each answer that rests on a limit counts its excuse. */
+/* This file says which of the manual's limits explain that a cluster does not recover by itself, or in time. Each
+ * answer that rests on a limit counts its excuse. */
 #include "tests/sim/sim.h"
 
 #include "raftlog/libraft/libraft.h"
