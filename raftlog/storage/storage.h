@@ -446,8 +446,9 @@ bool rguard__compaction_step(struct rguard_storage *st);
 bool rguard__log_fills_budget(const struct rguard_storage *st);
 /* Tells whether a snapshot with linked files may be being read, as by a backup. */
 bool rguard__snapshot_is_pinned(const struct rguard_storage *st);
-/* Tells whether a new snapshot may free more space than it takes, even if none is due. */
-bool rguard__snapshot_may_free_space(const struct rguard_storage *st);
+/* Tells whether a new snapshot may free more space than it takes, even if none is due, on a disk that @is_full or
+ * will soon have no room for one. */
+bool rguard__snapshot_may_free_space(const struct rguard_storage *st, bool is_full);
 /* Restarts the count of log bytes that makes the next snapshot due, from snapshot @s, which was
  * just stored or loaded. */
 void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s);

@@ -108,7 +108,7 @@ static bool may_free_space(const rguard_replica *rep)
 {
     const bool is_new =
         rguard__engine_index(&rep->node, rep->raft) > rguard__snapshot_index(rep->raft);
-    return rep->full.now && rguard__snapshot_may_free_space(&rep->storage) &&
+    return rguard__snapshot_may_free_space(&rep->storage, rep->full.now) &&
            (is_new ||
             (rep->transfers.senders == NULL && !rguard__snapshot_is_pinned(&rep->storage)));
 }
