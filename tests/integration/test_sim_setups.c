@@ -13,6 +13,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("sent_snapshot_is_replaced");
     passes("short_disk_drops_log_of_member");
     passes("backlog_fills_disk");
+    passes("log_fills_disk_before_budget");
     passes("log_without_state_fills_disk");
     passes("full_log_bars_install");
     passes("refusal_outlives_recovery");
@@ -94,6 +95,8 @@ static void a_member_without_a_usable_state(void **state)
     found("mismatch_stays", "stateless", SAFETY);
     found("fill_at_same_entry", "can_fill", LIVENESS);
     passes("mismatch_spreads");
+    passes("two_save_wrongly");
+    found("wrong_state_is_saved", "same_entry", SAFETY);
     found("bad_block_bars_election", "last_resort", LIVENESS);
     passes("mismatch_bars_election");
     passes("sole_voter_stays_out");

@@ -2,6 +2,7 @@
 /* This file checks a replica's own invariants after each event. */
 #include "sim_guarded_internal.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 #include "guard/support/testing.h"
@@ -250,6 +251,50 @@ static void note_unconfirmed(struct node *n)
     w->unconfirmed = index > w->unconfirmed ? index : w->unconfirmed;
 }
 
+/* Tells whether a marker on the disk of @n keeps its snapshot at @index from the peers. */
+static bool is_withheld(const struct node *n, uint64_t index)
+{
+    static const char prefix[] = RGUARD_MARKER_WITHHELD "-";
+    const char *name;
+    for (size_t i = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
+        if (strncmp(name, prefix, sizeof prefix - 1) == 0 &&
+            strtoull(name + sizeof prefix - 1, NULL, 10) <= index) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Tells whether a node other than @n has had a wrong state at the entry @index. */
+static bool peer_was_wrong(const struct node *n, uint64_t index)
+{
+    bool was = false;
+    FOR_EACH_NODE (x, n->w) {
+        was = was || (x != n && oracle_was_wrong(x, index));
+    }
+    return was;
+}
+
+/* Few runs have a member that needs a snapshot just when that is wrong. So it is judged as soon as it is stored. */
+static void check_new_snapshot(struct node *n)
+{
+    struct world *w = n->w;
+    struct guarded *g = n->sut;
+    const struct rguard_digest_at *own = &g->rep->peers.confirmation.own;
+    const uint64_t index = rguard__snapshot_index(n->raft);
+    const bool is_new = g->checked && index > g->snapshot && index == own->index;
+    g->snapshot = index;
+    if (!is_new || index > w->model.n || own->digest == w->model.v[index - 1].digest ||
+        !world_compares_digests(w) || is_withheld(n, index) || guarded_loads_from_leader(n)) {
+        return;
+    }
+    if (!(index <= w->unconfirmed && excused(w, EXCUSE_UNCONFIRMED)) &&
+        !(peer_was_wrong(n, index) && excused(w, EXCUSE_WRONG_MAJORITY))) {
+        world_fail(w, RUN_SAFETY, "node %u trusts its snapshot of a wrong state at entry %llu",
+                   (unsigned)n->id, (unsigned long long)index);
+    }
+}
+
 /* Returns true if a majority of the voters has really been wrong at the entry @index. */
 static bool majority_was_wrong(const struct node *n, uint64_t index)
 {
@@ -321,6 +366,7 @@ void guarded_check(struct node *n)
     check_rewind(n);
     check_stored(n);
     note_unconfirmed(n);
+    check_new_snapshot(n);
     check_diverged(n);
     check_verdict(n);
     if (rguard__is_muted(&rep->node) == takes_part(rep)) {

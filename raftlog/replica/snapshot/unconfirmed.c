@@ -66,7 +66,8 @@ static bool is_confirmed(const rguard_replica *rep)
     /* A peer that is gone by now may have shown this digest while the cluster was idle. */
     const struct rguard_digest_at *d = rguard__digest_at(&rep->apply.digests, v->own.index);
     const bool was_shown =
-        rep->peers.agreement.shared_at == v->own.index && d != NULL && d->digest == v->own.digest;
+        (rep->peers.agreement.shared_at == v->own.index || RGUARD_TEST_OFF("same_entry")) &&
+        d != NULL && d->digest == v->own.digest;
     return v->state == RGUARD_CONFIRMATION_GIVEN || was_shown ||
            ((is_replayed || rguard__has_only_state(&rep->peers)) && v->replies.other == 0 &&
             !rguard__state_is_disputed(&rep->peers));

@@ -188,6 +188,7 @@ int damage_strikes(struct node *n, enum wrong_call call)
     const int key = v->wrong[call] > 0 ? pick(n, v->chance, ANYWHERE) : -1;
     if (key >= 0) {
         v->wrong[call]--;
+        v->wrong_saves += call == WRONG_SAVE;
         spoil(n, (unsigned)key);
     }
     return key;
@@ -391,13 +392,30 @@ bool damage_is_beyond_repair(struct world *w)
            excused(w, EXCUSE_LATENT_DAMAGE);
 }
 
+/* Tells whether a member that no step has damaged has applied all that was acknowledged. */
+static bool has_right_member(struct world *w)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, w) {
+        has = has || (!n->victim.is_chosen && has_state(n) && guarded_applied(n) >= w->model.acked);
+    }
+    return has;
+}
+
+/* A wrong save does no lasting harm if each load shows it, and another member has the state. */
+static bool has_damaged_state(struct node *n)
+{
+    return n->victim.extent == DAMAGE_MAY_BE_IN_SNAPSHOT &&
+           (n->victim.strikes > n->victim.wrong_saves || !load_shows_damage(n->w) ||
+            !has_right_member(n->w));
+}
+
 bool damage_has_majority(struct world *w)
 {
     const struct raft_configuration *members = world_members(w);
     unsigned damaged = 0;
     FOR_EACH_NODE (n, w) {
-        damaged += members != NULL && rguard__conf_votes(members, n->id) &&
-                   n->victim.extent == DAMAGE_MAY_BE_IN_SNAPSHOT;
+        damaged += members != NULL && rguard__conf_votes(members, n->id) && has_damaged_state(n);
     }
     return damaged > 1 && !w->schedule->setup.checks_snapshots &&
            rguard__is_majority(members, damaged);

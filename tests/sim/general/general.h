@@ -72,6 +72,7 @@ struct victim
 {
     bool is_chosen;              /* A step has damaged this node's state, or is about to. */
     unsigned strikes;            /* So many faults have hit that state. */
+    unsigned wrong_saves;        /* So many of those were wrong saves. */
     unsigned wrong[WRONG_CALLS]; /* So many more of the node's loads and saves are wrong. */
     uint64_t chance;             /* This decides which value such a call gets wrong. */
     uint64_t linked_inode;       /* This table has rotted while a snapshot linked it, or 0. */

@@ -17,6 +17,8 @@
 /* A short disk quarters the log's budget. Where a save costs an election, that quarter must hold more than the entries
  * which begin two terms, or each save would make the next one due. A real one holds a thousand blocks. */
 #define LEAST_SMALL_BUDGET (24 * BLOCK_BYTES)
+/* This budget is more than most small disks have left. */
+#define LARGE_BUDGET (16 * SIM_SEGMENT_BYTES)
 
 struct maker
 {
@@ -526,6 +528,33 @@ static void draw_long_reload(struct maker *m)
     }
 }
 
+/* The log fills the small disks before a snapshot is due by its budget. */
+static void draw_large_budget(struct maker *m)
+{
+    if (schedule_has(m->s, STEP_SMALL_DISKS) && m->s->defaults >= RGUARD_DEFAULTS_0_6 &&
+        one_in(m, 8)) {
+        m->s->trailing = LARGE_BUDGET / 512;
+        put(m, 0, STEP_THEN_REST, 32, 0, 0);
+    }
+}
+
+/* Two members save wrongly for a while, and are restarted together, so that neither has a state for the other. */
+static void draw_wrong_pair(struct maker *m)
+{
+    struct schedule *s = m->s;
+    if (s->nodes < 3 || s->setup.more_victims != 0 || schedule_has(s, STEP_BUG) || !one_in(m, 32)) {
+        return;
+    }
+    const uint64_t first = one_in(m, 2) ? 1 : 1 + below(m, s->nodes - 1),
+                   key = below(m, MOST_KEYS - 1);
+    s->setup.more_victims = 1;
+    for (uint64_t id = first; id <= first + 1; id++) {
+        schedule_add(
+            s, &(struct step){m->ms * MS, STEP_WRONG, {id, WRONG_SAVE, 30, key + id - first}});
+        put(m, s->end, STEP_KILL, id, m->ms / 10, 0);
+    }
+}
+
 void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 80)};
@@ -550,6 +579,8 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_shared(&m);
         draw_high_load(&m);
         draw_long_reload(&m);
+        draw_large_budget(&m);
+        draw_wrong_pair(&m);
     }
     /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
     for (struct step *step = s->steps; step < s->steps + s->n; step++) {

@@ -28,12 +28,12 @@ static uint64_t state_bytes(const struct world *w)
     return MAX(state, cost_state_bytes(w->cold_bytes)) + 2 * VALUE_BYTES;
 }
 
-/* Limits asks for three times the state, and one and a half budgets of log. The simulator's segments
- * are large beside its budgets, so they come on top. An engine's tables need the state twice. */
+/* Limits asks for three times the state, and one and a half budgets of log, of two segments each. The simulator's
+ * segments are large beside most of its budgets, so they come on top. An engine's tables need the state twice. */
 static uint64_t least_disk(const struct world *w)
 {
-    return 5 * state_bytes(w) + w->schedule->trailing * UINT64_C(512) * 3 / 2 +
-           6 * SIM_SEGMENT_BYTES;
+    const uint64_t budget = MIN(w->schedule->trailing * UINT64_C(512), 2 * SIM_SEGMENT_BYTES);
+    return 5 * state_bytes(w) + budget * 3 / 2 + 6 * SIM_SEGMENT_BYTES;
 }
 
 /* Other files take most of each disk. They leave @room, a segment and what the next snapshot takes, and
