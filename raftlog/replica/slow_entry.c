@@ -19,6 +19,17 @@ void rguard__slow_entry_begin(rguard_replica *rep, uint64_t index)
                           memory_order_release);
 }
 
+/* The loop has read nothing for the last @ms, which is not held against a peer that it had just heard. */
+static void excuse_silence(rguard_replica *rep, uint64_t ms)
+{
+    const uint64_t now = rguard__now(&rep->node);
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (c->answered_ms != 0 && now - c->heard_ms < ms + rep->node.opt.election_ms) {
+            c->answered_ms = MIN(c->answered_ms + ms, now);
+        }
+    }
+}
+
 void rguard__slow_entry_end(rguard_replica *rep)
 {
     struct rguard_slow_entry *s = &rep->slow;
@@ -30,6 +41,7 @@ void rguard__slow_entry_end(rguard_replica *rep)
     if (ms >= RGUARD_SLOW_ENTRY_MS && s->last.index != 0) {
         s->last_slow = s->last;
         s->count++;
+        excuse_silence(rep, ms);
         /* A successor that meets one slow entry after the other does not hand over in turn. */
         struct rguard_stall_timeout *timeout = rguard__replica_stall_timeout(rep);
         if (now - ms < timeout->grace_until_ms) {

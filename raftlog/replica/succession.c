@@ -79,14 +79,18 @@ void rguard__succession_tick(rguard_replica *rep)
         s->n_members = rguard__members(rep->raft)->n;
         s->never_heard = UINT32_MAX;
     }
-    if (rguard__takes_proposals(rep->raft) &&
-        rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
-        give_way_to_better(rep);
-        give_way_if_replaying(rep);
-    } else {
+    const bool leads = rguard__takes_proposals(rep->raft) &&
+                       rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN);
+    /* The lead may go and come back between two ticks. */
+    if (!leads || s->term != rguard__term(rep->raft)) {
+        s->term = rguard__term(rep->raft);
         s->replay_ticks = s->overload_ms = s->better_ms = s->cut_off_ms = 0;
         s->failed_handovers = 0;
         s->never_heard = UINT32_MAX;
+    }
+    if (leads) {
+        give_way_to_better(rep);
+        give_way_if_replaying(rep);
     }
     s->never_heard &= rep->peers.fitness.unheard;
     s->ticked_ms = rguard__now(&rep->node);
@@ -267,6 +271,17 @@ static uint64_t best_with(const rguard_replica *rep, const struct advantage *a)
     return best;
 }
 
+static bool has_ready_preferred(const rguard_replica *rep)
+{
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (rguard__is_ready_to_lead(&rep->peers, c->peer) && is_preferred(rep, c->peer) &&
+            rguard__conf_votes(rguard__members(rep->raft), c->peer)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Returns for how many ms this tick counts. A slow engine makes ticks rare, so its time counts too, but a
  * single entry proves little. The engine is overloaded if it takes most of the time, and a new entry would
  * wait long for it. All engines are timed from the start of that, and that of a restarted
@@ -277,7 +292,8 @@ static uint64_t time_engine(rguard_replica *rep)
     const struct rguard_replica_options *o = &rep->node.opt;
     const struct rguard_cost *c = &rep->catch_up.cost;
     const uint64_t spent_ms = c->total_ms - s->engine_ms;
-    const uint64_t passed_ms = MAX(MIN(spent_ms, o->election_ms), o->heartbeat_ms);
+    const uint64_t entries = MAX(rep->peers.fitness.applied, s->applied + 1) - s->applied;
+    const uint64_t passed_ms = MAX(MIN(spent_ms, entries * o->election_ms), o->heartbeat_ms);
     const bool is_overloaded =
         4 * spent_ms > 3 * (rguard__now(&rep->node) - s->ticked_ms) &&
         MAX(spent_ms, rguard__backlog(rep) * c->entry_us / 1000) > o->election_ms / 4;
@@ -305,9 +321,10 @@ static void give_way_to_better(rguard_replica *rep)
     }
     s->cut_off_ms = some_voter_hears_more(rep) ? s->cut_off_ms : 0;
     if (successor == 0) {
-        /* The reports of the followers reach an overloaded leader late. */
-        s->better_ms -=
-            s->overload_ms > o->election_ms ? MIN(s->better_ms, o->heartbeat_ms) : s->better_ms;
+        /* The reports of the followers reach an overloaded leader late. And a third member that keeps
+         * restarting must not begin the wait for a preferred one anew each time. */
+        const bool may_go_on = s->overload_ms > o->election_ms || has_ready_preferred(rep);
+        s->better_ms -= may_go_on ? MIN(s->better_ms, o->heartbeat_ms) : s->better_ms;
         return;
     }
     const uint64_t now = rguard__now(&rep->node);

@@ -10,6 +10,7 @@ struct rguard_succession
     /* These bits of fitness.unheard have been set ever since before this node began to lead, or since the
      * number of members became @n_members, which gives the bits another meaning. */
     uint32_t never_heard, n_members;
+    uint64_t term;          /* The waits have begun in this term. */
     uint64_t first_tick_ms; /* The first tick of this process came at this time. */
     /* The entry at the index @due has been known to be committed for this many ticks. */
     uint64_t due, due_ticks;
