@@ -29,6 +29,10 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("load_is_not_noted");
     passes("wrong_load_on_full_disk");
     passes("resync_outlives_known_members");
+    passes("restarts_put_off_preferred");
+    passes("old_difference_after_probation");
+    passes("lead_returns_within_tick");
+    passes("leader_is_deaf_for_each_entry");
 }
 
 static void rare_cases_are_judged_by_their_limits(void **state)
@@ -51,6 +55,11 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     passes("deposed_leader_is_deaf");
     passes("link_is_down_after_partition");
     passes("first_state_comes_late");
+    passes("successors_have_dead_link");
+    passes("first_writes_fill_link");
+    passes("call_follows_starting_leader");
+    passes("slow_member_reloads_before_trial");
+    passes("hang_shortens_pause");
     rests_on("slow_voter_delays_election", "no_majority");
     passes("demotion_is_cut_off");
     passes("own_snapshots_fill_disk");
@@ -87,6 +96,13 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("restart_in_tie", "undecided");
     rests_on("deadly_queries_without_notice", "ends_unwarned");
     rests_on("leader_drops_telling_entries", "no_cluster_id");
+    rests_on("old_defaults_repair_snapshot", "no_majority");
+    rests_on("slow_member_must_confirm", "slow_majority");
+    rests_on("all_learn_of_misuse_alone", "ends_unwarned");
+    rests_on("only_removed_member_has_log", "no_state_left");
+    rests_on("mistyped_founder_is_damaged", "wrong_address");
+    rests_on("known_members_have_left", "unknown_members");
+    rests_on("busy_voter_campaigns_late", "late_candidate");
 }
 
 static void a_member_without_a_usable_state(void **state)

@@ -622,13 +622,17 @@ struct world
     unsigned preferences; /* A leader has handed over to a preferred member so often. */
     unsigned
         alarms; /* The nodes have logged so many errors, and their processes have ended so often. */
-    bool is_ending;       /* The callers of the progress phase make no further call. */
-    bool is_mistyped;     /* The operator has mistyped some node's list of peers. */
-    bool changing;        /* A membership change is under way. */
-    bool lost;            /* More directories were lost than the cluster can tolerate. */
-    bool empty_majority;  /* A majority has been empty, and may bootstrap a second cluster. */
-    bool mixed;           /* Some node has run release 0.1, which cannot end a member's recovery. */
-    bool errs;            /* Some node may have applied an entry wrongly. */
+    bool is_ending;      /* The callers of the progress phase make no further call. */
+    bool is_mistyped;    /* The operator has mistyped some node's list of peers. */
+    bool changing;       /* A membership change is under way. */
+    bool lost;           /* More directories were lost than the cluster can tolerate. */
+    bool empty_majority; /* A majority has been empty, and may bootstrap a second cluster. */
+    bool mixed;          /* Some node has run release 0.1, which cannot end a member's recovery. */
+    bool errs;           /* Some node may have applied an entry wrongly. */
+    /* The last leader was elected at this time. One last replaced another within the time of one entry at the
+     * second. */
+    vtime elected_at, late_candidate_at;
+    vtime fills_at;       /* A write was last made to fill or resize a cold key at this time. */
     uint64_t unconfirmed; /* A wrong snapshot up to this entry may have passed for confirmed. */
     uint64_t early;       /* The next new leader is to remove this node, unless it is 0. */
     vtime look;           /* Each reading of a replica's clock takes this long. */
@@ -643,6 +647,8 @@ struct world
 void world_run(struct world *w, const struct schedule *s, bool verbose, bool notes);
 /* Ends the pause of @n early. The events that have waited for its end happen now. */
 void world_resume(struct node *n);
+/* Lets @n stand still until the time @until, even if that shortens a pause. */
+void world_pause(struct node *n, vtime until);
 /* Runs the events up to the time @end. */
 void world_run_until(struct world *w, vtime end);
 /* Runs until every accepted operation is answered, and fails the run if that takes past @limit. */

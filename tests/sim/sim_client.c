@@ -114,12 +114,13 @@ const struct op *client_first_value(struct world *w, unsigned key)
 }
 
 /* Returns a cold key that is yet to be filled or resized, from the key @from on, or else @otherwise. */
-static unsigned unfilled_key(const struct world *w, unsigned from, unsigned otherwise)
+static unsigned unfilled_key(struct world *w, unsigned from, unsigned otherwise)
 {
     for (unsigned i = 0; i < MOST_KEYS - KEYS; i++) {
         const unsigned key = KEYS + (from + i) % (MOST_KEYS - KEYS);
         const uint64_t op = model_version_at(&w->model, key, w->model.n);
         if (op == 0 || w->history[op - 1]->len != LEAST_COLD_BYTES + w->cold_bytes) {
+            w->fills_at = w->now;
             return key;
         }
     }
@@ -191,6 +192,10 @@ static void ask(struct world *w, unsigned client)
     struct op *op = new_op(w, client);
     vtime way = 50 * US + sim_below(&c->random, 200 * US);
     c->waits = op;
+    if (client >= FIRST_CALLER && op->node != home_of(w, client) && node_up(op->node) &&
+        op->node->start_ends > w->now) {
+        home_of(w, client)->caller.start_ends = op->node->start_ends;
+    }
     world_at(w, w->now + way, EV_CALL, op->node)->p = op;
     const vtime timeout = client >= FIRST_CALLER ? (CALLER_TIMEOUTS + 1) * w->election
                                                  : CLIENT_TIMEOUT_MS * w->election / ELECTION_MS;

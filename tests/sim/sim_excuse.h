@@ -54,6 +54,7 @@
     P(BLOCKING_RELOAD, "blocking_reload", NO_POLL)         \
     P(RELOAD_AFTER_SAVE, "reload_after_save", NO_POLL)     \
     P(CLOSING_LEADER, "closing_leader", NO_POLL)           \
+    P(LATE_CANDIDATE, "late_candidate", NO_POLL)           \
     P(SOLE_VOTER, "sole_voter", NO_POLL)                   \
     P(NO_NOTICE, "no_notice", NO_HANDOVER)                 \
     P(UNNOTICED_CUT, "unnoticed_cut", NO_HANDOVER)         \

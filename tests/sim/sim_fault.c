@@ -420,7 +420,7 @@ static bool hit_process(struct world *w, struct node *n, const struct step *s)
             node_stop(n, s->arg[1] * MS);
             return true;
         case STEP_PAUSE:
-            n->paused_until = node_up(n) ? w->now + s->arg[1] * MS : 0;
+            world_pause(n, node_up(n) ? w->now + s->arg[1] * MS : 0);
             return true;
         case STEP_RATE:
             node_set_rate(n, (int64_t)s->arg[1] - 1000000);

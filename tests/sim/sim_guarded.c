@@ -99,7 +99,6 @@ static void on_log(void *user, int level, const char *line)
         n->filled_in_term = n->raft->current_term;
         n->filled_at = w->now;
     }
-    w->damage.has_tied |= w->damage.n_spoiled > 0 && strncmp(line, "a tie: ", 7) == 0;
     if (strstr(line, "needs another member's snapshot") != NULL) {
         remedy_judge_complaint(world_node(w, strtoull(strstr(line, "member ") + 7, NULL, 10)));
     }

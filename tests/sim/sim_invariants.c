@@ -208,6 +208,20 @@ static bool has_witness(const struct node *x, const struct node *n)
     return has;
 }
 
+/* Tells whether a marker on the disk of @n keeps its snapshot at @index from the peers. */
+static bool is_withheld(const struct node *n, uint64_t index)
+{
+    static const char prefix[] = RGUARD_MARKER_WITHHELD "-";
+    const char *name;
+    for (size_t i = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
+        if (strncmp(name, prefix, sizeof prefix - 1) == 0 &&
+            strtoull(name + sizeof prefix - 1, NULL, 10) <= index) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static uint64_t log_begins(const struct node *n)
 {
     return rguard__log_begins(&replica_of(n)->node);
@@ -220,15 +234,16 @@ bool guarded_awaits_confirmation(const struct node *n)
         return false;
     }
     if (leader != NULL && log_last(n->raft) + 1 < log_begins(leader)) {
-        return replica_of(leader)->unconfirmed.withheld != 0 && !has_witness(leader, n);
+        return is_withheld(leader, UINT64_MAX) && !has_witness(leader, n);
     }
     unsigned holders = 0, unable = 0;
     FOR_EACH_NODE (x, n->w) {
         if (is_holder_near(x, n)) {
-            const bool has_none = replica_of(x)->unconfirmed.withheld != 0 ||
-                                  rguard__snapshot_index(x->raft) + 1 < log_begins(n);
+            const bool has_none =
+                is_withheld(x, UINT64_MAX) || rguard__snapshot_index(x->raft) + 1 < log_begins(n);
             holders++;
-            unable += x->lasting.lag != 0 || (has_none && !has_witness(x, n));
+            unable += x->lasting.lag != 0 || x->lasting.old_since != 0 ||
+                      (has_none && !has_witness(x, n));
         }
     }
     return rguard__awaits_state(replica_of(n)) && holders > 0 && unable == holders;
@@ -249,20 +264,6 @@ static void note_unconfirmed(struct node *n)
                       (rguard__conf_lone(&n->raft->configuration, n->id) || has_only_state(n));
     const uint64_t index = lone ? n->raft->last_applied : twice ? v->own.index : 0;
     w->unconfirmed = index > w->unconfirmed ? index : w->unconfirmed;
-}
-
-/* Tells whether a marker on the disk of @n keeps its snapshot at @index from the peers. */
-static bool is_withheld(const struct node *n, uint64_t index)
-{
-    static const char prefix[] = RGUARD_MARKER_WITHHELD "-";
-    const char *name;
-    for (size_t i = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
-        if (strncmp(name, prefix, sizeof prefix - 1) == 0 &&
-            strtoull(name + sizeof prefix - 1, NULL, 10) <= index) {
-            return true;
-        }
-    }
-    return false;
 }
 
 /* Tells whether a node other than @n has had a wrong state at the entry @index. */

@@ -179,6 +179,10 @@ static void check_leader(struct node *n)
     if (m->leaders[term] == 0) {
         m->leaders[term] = n->id;
         w->count.elections++;
+        w->late_candidate_at = w->now < w->elected_at + cost_longest_entry(w->schedule)
+                                   ? w->now
+                                   : w->late_candidate_at;
+        w->elected_at = w->now;
         n->leads_since = w->now;
         if (w->early != 0) {
             world_at(w, w->now, EV_EARLY, NULL)->a = w->early;

@@ -66,7 +66,7 @@ void on_resume(struct world *w, struct event *e)
 static void hang(struct world *w, struct node *n, uint64_t ms)
 {
     rguard_replica *rep = watched(n);
-    n->paused_until = w->now + ms * MS;
+    world_pause(n, w->now + ms * MS);
     if (rep == NULL) {
         return;
     }

@@ -16,6 +16,7 @@
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "raftlog/libraft/libraft.h"
 
@@ -135,6 +136,14 @@ static void happen(struct world *w, struct event *e)
     w->trace.note[0] = '\0';
     handlers[e->kind](w, e);
     trace_event(w, e);
+}
+
+void world_pause(struct node *n, vtime until)
+{
+    if (n->paused_until > MAX(until, n->w->now)) {
+        world_resume(n);
+    }
+    n->paused_until = until;
 }
 
 void world_resume(struct node *n)
@@ -286,7 +295,8 @@ static bool all_are_missing(const struct world *w)
     unsigned missing = 0;
     for (unsigned i = 0; i < w->n; i++) {
         const struct node *n = &w->nodes[i];
-        missing += n->state == NODE_BROKEN || (node_is_repairing(n) && is_missing(n));
+        const bool is_empty = node_up(n) && n->raft != NULL && n->raft->configuration.n == 0;
+        missing += n->state == NODE_BROKEN || ((node_is_repairing(n) || is_empty) && is_missing(n));
     }
     return missing == w->n && w->schedule->beyond;
 }

@@ -47,6 +47,11 @@ uint64_t cost_entry_bytes(const struct schedule *s)
     return OVERHEAD_BYTES + HOT_BYTES + s->setup.cold_bytes / COLD_ONE_IN;
 }
 
+vtime cost_longest_entry(const struct schedule *s)
+{
+    return slowest(s->setup.apply_us * US);
+}
+
 vtime cost_blocking_save(const struct schedule *s)
 {
     return s->setup.saves == SAVES_BUFFER ? slowest(s->setup.save_ms * MS) : 0;
@@ -92,7 +97,7 @@ vtime cost_gap(const struct schedule *s)
     const uint64_t entry = cost_entry_bytes(s), entries = MAX(budget_bytes(s) / entry, 1);
     const vtime saves = s->setup.saves == SAVES_BUFFER ? s->nodes * save_time(s) : save_time(s);
     const vtime write =
-        slowest(s->setup.apply_us * US) + at_rate(2 * entry, s->setup.link_kb) + saves / entries;
+        cost_longest_entry(s) + at_rate(2 * entry, s->setup.link_kb) + saves / entries;
     const vtime carried = write * 100 / (LEAST_LOAD + s->setup.load);
     const uint64_t kept = schedule_has(s, STEP_SMALL_DISKS)
                               ? MIN(entries / 8, s->trailing * 512 / (2 * BLOCK_BYTES))
@@ -107,17 +112,23 @@ vtime cost_gap(const struct schedule *s)
 vtime bound_answer(const struct schedule *s)
 {
     const vtime save = cost_blocking_save(s);
-    const vtime others = s->nodes * slowest(s->setup.apply_us * US);
+    const vtime others = s->nodes * cost_longest_entry(s);
     return (save >= election(s) / 2 ? 6 : 2) * election(s) + 3 * save + 2 * others +
            at_rate(4 * VALUE_BYTES, s->setup.link_kb) +
            (schedule_has(s, STEP_SMALL_DISKS) ? 4 * election(s) + 2 * save_time(s) : 0);
 }
 
+/* Those writes are all large, and so may be more than a link carries. */
+vtime bound_first_writes(const struct world *w, vtime since)
+{
+    const vtime time = at_rate(cost_state_bytes(w->cold_bytes), w->schedule->setup.link_kb);
+    return since < w->fills_at + time ? MIN(time, w->fills_at + time - since) : 0;
+}
+
 /* Returns how long a member takes for a backlog of @entries while further ones come in. */
 static vtime replay_time(const struct schedule *s, uint64_t entries)
 {
-    const vtime entry =
-        slowest(s->setup.apply_us * US) + at_rate(cost_entry_bytes(s), s->setup.link_kb);
+    const vtime entry = cost_longest_entry(s) + at_rate(cost_entry_bytes(s), s->setup.link_kb);
     return entries * entry * 100 / (100 - LEAST_LOAD - s->setup.load);
 }
 

@@ -319,6 +319,18 @@ bool damage_explains_value(struct node *n, unsigned key, uint64_t op)
     return true;
 }
 
+/* Tells whether a majority of the voters runs with a right digest, and can be heard by @n. */
+static bool can_be_outvoted(const struct node *n)
+{
+    const struct raft_configuration *members = world_members(n->w);
+    unsigned right = 0;
+    FOR_EACH_NODE (x, n->w) {
+        right += members != NULL && rguard__conf_votes(members, x->id) && has_state(x) &&
+                 x->wrong_since == 0 && !lasting_are_severed(n, x);
+    }
+    return members == NULL || rguard__is_majority(members, right);
+}
+
 /* progress.c demands that a wrong digest is replaced, and the values are checked in any case. */
 void damage_judge_digest(struct node *n, bool is_right)
 {
@@ -329,6 +341,7 @@ void damage_judge_digest(struct node *n, bool is_right)
     } else if (n->w->damage.n_spoiled > 0 && may_have_damage(n, is_own)) {
         oracle_applied(n, guarded_applied(n));
         n->wrong_since = n->wrong_since != 0 ? n->wrong_since : guarded_applied(n);
+        n->w->damage.has_tied |= !can_be_outvoted(n);
     } else {
         world_fail(n->w, RUN_SAFETY, "node %u has a wrong digest after entry %llu", (unsigned)n->id,
                    (unsigned long long)guarded_applied(n));
@@ -471,13 +484,16 @@ static bool has_log(const struct node *n)
     return node_up(n) && n->raft != NULL && !node_is_repairing(n);
 }
 
-/* Tells whether the log of @n, or a peer's that continues it, reaches the last acknowledged entry. */
+/* Tells whether the log of @n, or a member's that continues it, reaches the last acknowledged entry. */
 static bool can_catch_up(const struct node *n)
 {
+    const struct raft_configuration *members = world_members(n->w);
     bool can = false;
     FOR_EACH_NODE (x, n->w) {
-        can = can || (has_log(x) && log_last(x->raft) >= MAX(n->w->model.acked, 2) &&
-                      rguard_wal_first_index(guarded_log(x)) <= log_last(n->raft) + 1);
+        can =
+            can || (has_log(x) && (members == NULL || rguard__conf_find(members, x->id) != NULL) &&
+                    log_last(x->raft) >= MAX(n->w->model.acked, 2) &&
+                    rguard_wal_first_index(guarded_log(x)) <= log_last(n->raft) + 1);
     }
     return can;
 }

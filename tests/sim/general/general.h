@@ -41,6 +41,8 @@ void options_of_setup(struct node *n, struct rguard_replica_options *o);
 vtime cost_on(const struct node *n, vtime time);
 /* Returns the mean time between two writes at which the cluster of @s can carry the load. */
 vtime cost_gap(const struct schedule *s);
+/* Returns how long an entry takes on the slowest member that has no fault. */
+vtime cost_longest_entry(const struct schedule *s);
 /* Returns how long a blocking save takes on the slowest member, or 0 if saves do not block. */
 vtime cost_blocking_save(const struct schedule *s);
 /* Returns how many bytes the state has if each cold key has @cold_bytes. */
@@ -51,6 +53,8 @@ uint64_t cost_entry_bytes(const struct schedule *s);
 vtime bound_answer(const struct schedule *s);
 /* Returns by how much a slow member that completes the majority may delay an answer. */
 vtime bound_lag(const struct world *w);
+/* Returns by how much the writes that fill the state may delay a call that was made at the time @since. */
+vtime bound_first_writes(const struct world *w, vtime since);
 /* Returns within what time a member catches up that needs a snapshot, and then @entries entries. */
 vtime bound_catch_up(const struct schedule *s, uint64_t entries);
 /* Returns within what time a cluster has recovered from a trial, or @after_faults from those of its schedule. */
@@ -164,6 +168,9 @@ bool operator_step(struct world *w, struct node *n, const struct step *s);
 void operator_types(struct node *n, struct rguard_replica_options *o);
 /* Corrects what is mistyped on @n, and restarts it if there was anything. */
 void operator_correct(struct node *n);
+/* If @n cannot take its corrected list of peers because its log is damaged, this function counts the excuse,
+ * empties its directory, and returns true. */
+bool operator_empties_founder(struct node *n);
 /* Begins to restart the members in turn. */
 void operator_restart_all(struct world *w);
 /* Begins to replace @n by a new machine. Returns false if there is none, or the operator is busy. */
@@ -185,10 +192,12 @@ struct lasting
     vtime noticed;    /* By this time both ends have noticed that the last of those is dead. */
     vtime
         cut_off_at; /* It was last cut off from a leader, before anybody could know, at this time. */
-    vtime lag;      /* Its engine takes this much longer for an entry. */
-    vtime behind_at; /* That engine last kept it from storing entries at this time. */
-    uint64_t disk;   /* Its disk holds this many bytes, or any number if this is 0. */
-    vtime short_at;  /* That disk last had less room than two segments at this time. */
+    vtime cut_leader_since; /* The last leader from which it is cut off was elected at this time. */
+    vtime lag;              /* Its engine takes this much longer for an entry. */
+    vtime behind_at;        /* That engine last kept it from storing entries at this time. */
+    uint64_t disk;          /* Its disk holds this many bytes, or any number if this is 0. */
+    vtime
+        short_at; /* That disk last had less room than two segments and a snapshot at this time. */
     /* Unless this is 0, its build reads only the snapshots before this entry, and up to the last that it has saved. */
     uint64_t old_since, saved;
 };
@@ -291,8 +300,10 @@ struct caller
 {
     vtime waits_since; /* Its present call was first made at this time; 0 if it has none. */
     vtime wrote;       /* Its last write that has succeeded was made at this time. */
-    uint32_t unread;   /* It has yet to read this bit set of keys. */
-    bool is_excused;   /* Its member is away or catches up, so its calls may take any time. */
+    vtime
+        start_ends; /* The start ends at this time that has last held up one of its calls on another node. */
+    uint32_t unread; /* It has yet to read this bit set of keys. */
+    bool is_excused; /* Its member is away or catches up, so its calls may take any time. */
 };
 
 /* Ends the faults of a majority, and checks that the cluster recovers and stays up under load. */

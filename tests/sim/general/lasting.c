@@ -229,17 +229,22 @@ static void note_slow_member(struct node *n)
     const struct node *leader = world_leader(n->w);
     const bool needs_snapshot =
         leader != NULL && log_last(n->raft) + 1 < rguard_wal_first_index(guarded_log(leader));
-    if (has_full_backlog(n) || n->lasting.short_at == n->w->now || needs_snapshot ||
-        n->filled_in_term != 0) {
+    if (has_full_backlog(n) || needs_snapshot || n->filled_in_term != 0) {
         n->lasting.behind_at = n->w->now;
     }
 }
 
+/* A full disk is freed by a snapshot, which only the slow member may be able to confirm. */
 bool lasting_needs_slow_member(struct world *w, vtime since)
 {
+    vtime short_at = 0;
+    FOR_EACH_NODE (n, w) {
+        short_at = MAX(short_at, n->lasting.short_at);
+    }
     FOR_EACH_NODE (n, w) {
         const bool is_deaf = cost_on(n, n->lasting.lag) > w->election;
-        if (n->lasting.lag != 0 && (is_deaf || n->lasting.behind_at >= MAX(since, 1)) &&
+        if (n->lasting.lag != 0 &&
+            (is_deaf || MAX(n->lasting.behind_at, short_at) >= MAX(since, 1)) &&
             !lasting_can_spare(n)) {
             return true;
         }
@@ -346,6 +351,9 @@ bool lasting_loss_is_unnoticed(struct world *w, vtime at)
 static void note_unnoticed_cuts(const struct node *leader)
 {
     FOR_EACH_NODE (n, leader->w) {
+        if (lasting_are_severed(n, leader)) {
+            n->lasting.cut_leader_since = leader->leads_since;
+        }
         if (lasting_are_severed(n, leader) &&
             n->w->now < MAX(n->lasting.noticed, leader->lasting.noticed) + n->w->election) {
             n->lasting.cut_off_at = n->w->now;
@@ -369,7 +377,8 @@ void lasting_observe(struct node *n)
     if (n->raft->state == RAFT_LEADER) {
         note_unnoticed_cuts(n);
     }
-    if (n->lasting.disk != 0 && sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES) {
+    if (n->lasting.disk != 0 &&
+        sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES + state_bytes(n->w)) {
         n->lasting.short_at = n->w->now;
     }
     n->filled_in_term = log_last(n->raft) >= n->w->model.n ? 0 : n->filled_in_term;
@@ -430,7 +439,7 @@ static bool is_hit(const struct node *n)
 }
 
 /* A node that lacks only a state has lost nothing: its log is what the others need of it, with
- * the header of a snapshot. The replica is asked only whether it has yet to recover from a fault that has
+ * the header of a snapshot. With defaults before those of 0.6, it may repair those first. The replica is asked only whether it has yet to recover from a fault that has
  * really hit it, and lasting_judge_votes() limits how long it may say so. */
 static bool has_lost_data(const struct node *n)
 {
@@ -440,9 +449,10 @@ static bool has_lost_data(const struct node *n)
     if (!is_hit(n) && !may_be_torn(n)) {
         return false;
     }
-    return node_is_repairing(n) ? !guarded_has_log(n) || n->lost_snapshots_in != 0 ||
-                                      n->repair.discarded || may_be_torn(n)
-                                : !guarded_votes(n);
+    return node_is_repairing(n)
+               ? n->w->schedule->defaults < RGUARD_DEFAULTS_0_6 || !guarded_has_log(n) ||
+                     n->lost_snapshots_in != 0 || n->repair.discarded || may_be_torn(n)
+               : !guarded_votes(n);
 }
 
 /* Tells whether each voter but @n runs, has no lasting fault, and has lost nothing. */

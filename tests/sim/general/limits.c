@@ -56,11 +56,27 @@ static bool has_demoted_leader(struct world *w)
            !rguard__conf_votes(&leader->raft->configuration, leader->id);
 }
 
+/* Tells whether all members that @n knows have left the cluster since. */
+static bool knows_no_member(const struct node *n)
+{
+    const struct raft_configuration *members = world_members(n->w);
+    if (members == NULL || !node_up(n) || n->raft == NULL || n->raft->configuration.n == 0) {
+        return false;
+    }
+    bool knows_none = members->n > 1;
+    FOR_EACH_NODE (x, n->w) {
+        knows_none = knows_none && (x == n || rguard__conf_find(members, x->id) == NULL ||
+                                    rguard__conf_find(&n->raft->configuration, x->id) == NULL);
+    }
+    return knows_none;
+}
+
 bool limit_keeps_out(struct node *n)
 {
     struct world *w = n->w;
     return may_stay_wrong(n) || (damage_has_majority(w) && excused(w, EXCUSE_WRONG_MAJORITY)) ||
            (damage_is_in_every_source(n) && excused(w, EXCUSE_DAMAGED_SOURCE)) ||
+           (knows_no_member(n) && excused(w, EXCUSE_UNKNOWN_MEMBERS)) ||
            (lasting_needs_late_founder(w) && excused(w, EXCUSE_LATE_FOUNDER)) ||
            (damage_leaves_no_state(w) && excused(w, EXCUSE_NO_STATE_LEFT)) ||
            (w->count.elections > 0 && world_leader(w) == NULL && needs_some_voter(w) &&

@@ -168,6 +168,16 @@ void operator_correct(struct node *n)
     }
 }
 
+bool operator_empties_founder(struct node *n)
+{
+    if (!n->was_mistyped || !n->damaged || n->has_had_vote || n->emptied || !node_up(n) ||
+        !node_is_repairing(n) || !excused(n->w, EXCUSE_WRONG_ADDRESS)) {
+        return false;
+    }
+    directory_step(n->w, n, &(struct step){.kind = STEP_EMPTY});
+    return true;
+}
+
 static bool has_wrong_address(const struct node *n)
 {
     bool has = false;

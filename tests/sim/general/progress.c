@@ -168,6 +168,18 @@ static bool may_be_late(struct phase *p, struct node *n, vtime since)
     return lacks_handover(p, n, since) || lacks_majority(p, n) || holds_queries(p);
 }
 
+/* Returns when the call is late that the caller of @n has first made at the time @since. It may have been sent on
+ * to a former leader, whose start blocks. A leader that is elected with a dead link needs an election timeout to
+ * notice that, and its successor may need one to be ready. */
+static vtime deadline(const struct phase *p, const struct node *n, vtime since)
+{
+    struct world *w = p->w;
+    const vtime from = MAX(MAX(since, majority_is_back(w)), n->caller.start_ends);
+    const vtime elected = MIN(n->lasting.cut_leader_since, from);
+    return (elected != 0 ? MAX(from, elected + 2 * w->election) : from) + p->answer + bound_lag(w) +
+           bound_first_writes(w, since);
+}
+
 /* Lets a tenth of an election timeout pass. Returns false if the run is over. */
 static bool look(struct phase *p)
 {
@@ -187,8 +199,7 @@ static bool look(struct phase *p)
     FOR_EACH_NODE (n, w) {
         const vtime since = n->caller.waits_since;
         p->follows_faults |= p->has_latent_damage && n->wrong_since != 0;
-        if (p->answer != 0 && since != 0 &&
-            w->now > MAX(since, majority_is_back(w)) + p->answer + bound_lag(w) &&
+        if (p->answer != 0 && since != 0 && w->now > deadline(p, n, since) &&
             !n->caller.is_excused && lasting_must_serve(n) && !may_be_late(p, n, since)) {
             world_fail(w, RUN_LIVENESS, "node %u does not answer its caller within %llu ms",
                        (unsigned)n->id, IN_MS(p->answer));
@@ -227,15 +238,17 @@ static struct node *straggler(const struct phase *p, vtime since)
 }
 
 /* A member's caller may have had its answer just before that member was blocked, or began to take a snapshot
- * from a peer. A slow member may still be starting, and a link may be down. A trial must not be held to its bounds for that. */
+ * from a peer. A slow member may still be starting, reloading or closing, and a link may be down. A trial must not be held to its bounds for that. */
 static bool has_busy_member(struct world *w)
 {
     bool has = w->now <= w->redialed_at;
     FOR_EACH_NODE (n, w) {
+        const bool runs = node_up(n) && n->raft != NULL;
+        const vtime slice = w->election / 2 + 2 * cost_on(n, n->lasting.lag);
         has = has || (node_up(n) && n->start_ends > w->now) ||
-              (node_up(n) && n->raft != NULL && lasting_must_serve(n) &&
-               (guarded_receives(n) || node_free(n) > w->now + w->election / 2 ||
-                strcmp(guarded_state(n), "blocked") == 0));
+              (runs && (node_free(n) > w->now + slice || guarded_is_closing(n))) ||
+              (runs && lasting_must_serve(n) &&
+               (guarded_receives(n) || strcmp(guarded_state(n), "blocked") == 0));
     }
     return has;
 }
@@ -298,7 +311,7 @@ static bool help(const struct phase *p, vtime since)
     FOR_EACH_NODE (n, p->w) {
         if (lack(p, n, since) != NULL && lasting_must_serve(n) &&
             (lasting_relieve_leader(n) || lasting_reconnect(n) || limit_ends_lasting_faults(n) ||
-             lasting_free_space(n) || bug_fix_if_hidden(p->w))) {
+             lasting_free_space(n) || operator_empties_founder(n) || bug_fix_if_hidden(p->w))) {
             return true;
         }
     }
@@ -422,6 +435,8 @@ static void judge_rest(struct world *w, vtime since, uint64_t elections, unsigne
         !(lasting_needs_slow_member(w, since) && excused(w, EXCUSE_SLOW_MAJORITY)) &&
         !(elections == most + 1 && lasting_loss_is_unnoticed(w, since) &&
           excused(w, EXCUSE_UNNOTICED_CUT)) &&
+        !(elections == most + 1 && w->late_candidate_at >= since &&
+          excused(w, EXCUSE_LATE_CANDIDATE)) &&
         (elections > most + 2 * returns || !excused(w, EXCUSE_SLOW_PREFERRED))) {
         world_fail(w, RUN_LIVENESS, "leadership does not come to rest: %u leaders for %u snapshots",
                    (unsigned)elections, saves);

@@ -187,9 +187,11 @@ static bool may_be_unwarned(struct node *n)
     const bool is_early =
         w->now <= w->shared.first_end + w->election + cost_on(n, 2 * s->apply_us * US);
     /* A member that learns by itself may first fail at an earlier entry of its replay. */
-    const bool is_alone = w->shared.misuse != MISUSE_SAMPLED &&
-                          w->shared.misused_in == FINDING_IN_APPLY &&
-                          w->shared.ends_by_misuse == n->sharing.strikes;
+    bool is_alone = w->shared.misuse != MISUSE_SAMPLED && w->shared.misused_in == FINDING_IN_APPLY;
+    for (const struct node *x = w->nodes; x < w->nodes + w->n; x++) {
+        is_alone =
+            is_alone && (w->shared.ends_by_misuse == n->sharing.strikes || x->image.flags[0] == 0);
+    }
     const unsigned most = s->no_notice || is_alone ? 3 : is_early ? 2 : 0;
     return n->sharing.strikes <= most && excused(n->w, EXCUSE_ENDS_UNWARNED);
 }
