@@ -435,6 +435,7 @@ static void send_due(struct rguard_libraft *lr, uint64_t peer, bool heartbeats)
     if (heartbeats && rguard__takes_proposals(r) && rguard__now(lr->node) >= f->heartbeat_ms) {
         const bool loaded =
             f->probing && f->next <= rguard__log_last(r) && RGUARD_TEST_OFF("flow_probe");
+        f->awaits_heartbeat = false;
         (void)(loaded ? send_piece(lr, f) : send_entries(lr, f, NULL, 0));
     }
 }
@@ -454,7 +455,8 @@ static void begin_probing(const struct rguard_libraft *lr, struct rguard_flow *f
 }
 
 /* Notes that the follower has the entries up to @has. It may answer a probe with a lower index than
- * was probed, since it acknowledges only what it has stored, so any success ends the probing. */
+ * was probed, since it acknowledges only what it has stored, so any success ends the probing. One that drops
+ * entries answers with a success too, which must not make the leader send them again at once. */
 static void on_success(struct rguard_libraft *lr, struct rguard_flow *f, raft_index has)
 {
     const struct raft *r = lr->raft;
@@ -463,7 +465,7 @@ static void on_success(struct rguard_libraft *lr, struct rguard_flow *f, raft_in
     if (f->probing && f->heartbeat_ms != 0) { /* The probe has measured the round trip. */
         f->idle_delay_ms = now + r->heartbeat_timeout - f->heartbeat_ms;
     }
-    f->probing = false;
+    f->probing = f->probing && f->awaits_heartbeat && has < f->next;
     f->takes_any = f->takes_any && has <= lr->replication.too_old;
     if (p->state == RGUARD_SNAPSHOT && has >= p->snapshot_index) {
         p->state = RGUARD_PROBE;
@@ -524,5 +526,6 @@ static bool on_rejection(struct rguard_libraft *lr, struct rguard_flow *f,
     /* A follower that keeps dropping the same message gets it only once a heartbeat. */
     const bool is_new = f->next != f->rewound;
     f->rewound = f->next;
+    f->awaits_heartbeat = !is_new;
     return is_new;
 }
