@@ -29,6 +29,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("load_is_not_noted");
     passes("wrong_load_on_full_disk");
     passes("resync_outlives_known_members");
+    passes("full_backlog_drops_entries");
     passes("restarts_put_off_preferred");
     passes("old_difference_after_probation");
     passes("lead_returns_within_tick");
@@ -96,7 +97,11 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("restart_in_tie", "undecided");
     rests_on("deadly_queries_without_notice", "ends_unwarned");
     rests_on("leader_drops_telling_entries", "no_cluster_id");
-    rests_on("old_defaults_repair_snapshot", "no_majority");
+    rests_on("fixed_engine_is_fixed_once", "wrong_address");
+    rests_on("own_snapshot_of_holder_crashes", "no_peer");
+    rests_on("wrong_majority_confirms", "two_wrong");
+    rests_on("copy_hashes_rot_anew", "latent_damage");
+    passes("old_defaults_repair_snapshot");
     rests_on("slow_member_must_confirm", "slow_majority");
     rests_on("all_learn_of_misuse_alone", "ends_unwarned");
     rests_on("only_removed_member_has_log", "no_state_left");

@@ -268,7 +268,7 @@ bool bug_fix_if_hidden(struct world *w)
     for (const struct bug *b = all; b < end; b++) {
         for (const struct bug *later = all; later < end; later++) {
             if (b->counts && b->percent < 100 && later->index > b->index &&
-                (b->running & later->running) != 0 && excused(w, EXCUSE_MAYBE_APPLIED)) {
+                (b->installed & later->installed) != 0 && excused(w, EXCUSE_MAYBE_APPLIED)) {
                 install_fix(w);
                 return true;
             }

@@ -239,8 +239,9 @@ bool guarded_awaits_confirmation(const struct node *n)
     unsigned holders = 0, unable = 0;
     FOR_EACH_NODE (x, n->w) {
         if (is_holder_near(x, n)) {
-            const bool has_none =
-                is_withheld(x, UINT64_MAX) || rguard__snapshot_index(x->raft) + 1 < log_begins(n);
+            const bool has_none = is_withheld(x, UINT64_MAX) || x->sharing.crashes > 0 ||
+                                  x->sharing.load_has_erred ||
+                                  rguard__snapshot_index(x->raft) + 1 < log_begins(n);
             holders++;
             unable += x->lasting.lag != 0 || x->lasting.old_since != 0 ||
                       (has_none && !has_witness(x, n));
@@ -289,8 +290,9 @@ static void check_new_snapshot(struct node *n)
         !world_compares_digests(w) || is_withheld(n, index) || guarded_loads_from_leader(n)) {
         return;
     }
-    if (!(index <= w->unconfirmed && excused(w, EXCUSE_UNCONFIRMED)) &&
-        !(peer_was_wrong(n, index) && excused(w, EXCUSE_WRONG_MAJORITY))) {
+    if (index > w->unconfirmed && peer_was_wrong(n, index) && excused(w, EXCUSE_WRONG_MAJORITY)) {
+        w->unconfirmed = index;
+    } else if (index > w->unconfirmed || !excused(w, EXCUSE_UNCONFIRMED)) {
         world_fail(w, RUN_SAFETY, "node %u trusts its snapshot of a wrong state at entry %llu",
                    (unsigned)n->id, (unsigned long long)index);
     }

@@ -100,14 +100,20 @@ static bool is_in_view(const struct node *n, unsigned key)
     return sim_file_inode(n->disk, name) == inode_of(n, key);
 }
 
+/* Tells whether the next snapshot keeps the hash that the file with @inode has in an earlier one. */
+static bool keeps_hash(const struct node *n, uint64_t inode)
+{
+    return !n->links_fail && is_linked(n->disk, inode);
+}
+
 void damage_before_checkpoint(struct node *n)
 {
     struct damage_to_state *d = &n->w->damage;
     for (unsigned key = 0; key < RECORDS && !setup_of(n)->checks_snapshots; key++) {
-        d->is_saved |= engine_is_damaged(n->engine, key) && !is_linked(n->disk, inode_of(n, key));
+        d->is_saved |= engine_is_damaged(n->engine, key) && !keeps_hash(n, inode_of(n, key));
     }
     n->victim.is_hashed_anew |=
-        n->victim.linked_inode != 0 && !is_linked(n->disk, n->victim.linked_inode);
+        n->victim.linked_inode != 0 && !keeps_hash(n, n->victim.linked_inode);
 }
 
 /* An engine that checks its snapshots lets none through that fails its checksums. */
