@@ -164,6 +164,7 @@ int rguard__load_failed(rguard_replica *rep, int rv)
     snprintf(io->errmsg, sizeof io->errmsg, "%s", rguard_strerror(rv));
     return rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM ? RAFT_CORRUPT
            : rv == -ENOMEM                                 ? RAFT_NOMEM
+           : rv == -EAGAIN                                 ? RAFT_BUSY
                                                            : RAFT_IOERR;
 }
 
