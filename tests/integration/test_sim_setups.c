@@ -29,6 +29,8 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("load_is_not_noted");
     passes("wrong_load_on_full_disk");
     passes("resync_outlives_known_members");
+    passes("disk_fails_after_wrong_load");
+    passes("reserve_bars_first_commit");
     passes("full_backlog_drops_entries");
     passes("restarts_put_off_preferred");
     passes("old_difference_after_probation");
@@ -56,6 +58,8 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     passes("deposed_leader_is_deaf");
     passes("link_is_down_after_partition");
     passes("first_state_comes_late");
+    passes("replaced_leader_stalls");
+    passes("fast_clock_ends_shortage");
     passes("successors_have_dead_link");
     passes("first_writes_fill_link");
     passes("call_follows_starting_leader");
@@ -97,7 +101,11 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("restart_in_tie", "undecided");
     rests_on("deadly_queries_without_notice", "ends_unwarned");
     rests_on("leader_drops_telling_entries", "no_cluster_id");
-    rests_on("fixed_engine_is_fixed_once", "wrong_address");
+    rests_on("majority_needs_one_of_two_slow", "slow_majority");
+    rests_on("findings_hold_queries", "held_queries");
+    rests_on("broken_member_is_still_heard", "unnoticed_cut");
+    rests_on("rejection_outdates_snapshot", "forced_rejection");
+    passes("fixed_engine_is_fixed_once");
     rests_on("own_snapshot_of_holder_crashes", "no_peer");
     rests_on("wrong_majority_confirms", "two_wrong");
     rests_on("copy_hashes_rot_anew", "latent_damage");

@@ -165,7 +165,8 @@ struct node
     vtime blocks; /* Each blocking disk call takes this long. */
     vtime
         shortage; /* Opens and new writes have failed since then, for lack of descriptors and memory. */
-    vtime looked; /* This is the replica's last reading of the clock; see STEP_CLOCK. */
+    uint64_t shortage_clock; /* The node's clock showed this many ns at that time. */
+    vtime looked;            /* This is the replica's last reading of the clock; see STEP_CLOCK. */
     uint64_t disk_random, supervisor_random;
     uint64_t crash_ops; /* The power fails after this many more disk operations; 0 means never. */
     enum sim_crash crash_how;

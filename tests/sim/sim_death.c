@@ -29,7 +29,9 @@ static bool cannot_write(const struct node *n)
 /* A running log survives a shortage of descriptors for half a minute. A re-sync, which opens a new log, cannot. */
 static bool log_failed(const struct node *n)
 {
-    const bool has_lasted = n->shortage != 0 && n->w->now >= n->shortage + 29000 * MS;
+    /* The node's clock may run fast. */
+    const vtime passed = node_clock(n) - MIN(node_clock(n), n->shortage_clock);
+    const bool has_lasted = n->shortage != 0 && passed >= 29000 * MS;
     return n->failed.io || (n->failed.lack && (n->repair.unjudged || has_lasted));
 }
 

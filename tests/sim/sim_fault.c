@@ -449,6 +449,7 @@ static bool hit_disk(struct world *w, struct node *n, const struct step *s)
             n->blocks = s->arg[1] * US;
             return true;
         case STEP_LACK:
+            n->shortage_clock = n->shortage != 0 ? n->shortage_clock : node_clock(n);
             n->shortage = s->arg[1] == 0 ? 0 : n->shortage != 0 ? n->shortage : w->now + 1;
             return true;
         case STEP_DISK:

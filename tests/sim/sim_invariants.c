@@ -290,6 +290,12 @@ static void check_new_snapshot(struct node *n)
         !world_compares_digests(w) || is_withheld(n, index) || guarded_loads_from_leader(n)) {
         return;
     }
+    /* A rejection by force makes a state wrong after the fact. */
+    for (unsigned i = 0; i < w->bugs.n_forced; i++) {
+        if (w->bugs.forced[i] <= index && excused(w, EXCUSE_FORCED_REJECTION)) {
+            return;
+        }
+    }
     if (index > w->unconfirmed && peer_was_wrong(n, index) && excused(w, EXCUSE_WRONG_MAJORITY)) {
         w->unconfirmed = index;
     } else if (index > w->unconfirmed || !excused(w, EXCUSE_UNCONFIRMED)) {

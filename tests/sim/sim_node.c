@@ -230,6 +230,7 @@ void node_break(struct node *n, const char *why)
         gone(n);
     }
     n->state = NODE_BROKEN;
+    lasting_notice_anew(n);
     for (struct node *x = n->w->nodes; x < n->w->nodes + n->w->n && n->w->schedule->setup.is_drawn;
          x++) {
         if (x != n) {

@@ -210,7 +210,9 @@ void damage_find(struct node *n, enum finding where, unsigned key)
     n->findings &= ~(1u << where);
     n->struck++;
     n->met_bug = true;
-    n->w->damage.fatal_queries |= (uint32_t)(where == FINDING_IN_QUERY) << key;
+    if (where == FINDING_IN_QUERY) {
+        shared_query_ends(n, key);
+    }
     guarded_fault(n, RGUARD_V_CANARY);
 }
 

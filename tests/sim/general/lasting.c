@@ -15,6 +15,8 @@
  * has to notice it, to announce its return, and to commit that. */
 #define ROUNDS_TO_VOTE 4u
 
+static bool can_spare(const struct world *w, uint32_t nodes);
+
 /* ---- the faults ------------------------------------------------------------------------------ */
 
 /* Returns how large the state is, or is about to be, with two of the largest values. */
@@ -241,15 +243,13 @@ bool lasting_needs_slow_member(struct world *w, vtime since)
     FOR_EACH_NODE (n, w) {
         short_at = MAX(short_at, n->lasting.short_at);
     }
+    uint32_t slow = 0;
     FOR_EACH_NODE (n, w) {
         const bool is_deaf = cost_on(n, n->lasting.lag) > w->election;
-        if (n->lasting.lag != 0 &&
-            (is_deaf || MAX(n->lasting.behind_at, short_at) >= MAX(since, 1)) &&
-            !lasting_can_spare(n)) {
-            return true;
-        }
+        const bool is_behind = MAX(n->lasting.behind_at, short_at) >= MAX(since, 1);
+        slow |= (uint32_t)(n->lasting.lag != 0 && (is_deaf || is_behind)) << n->id;
     }
-    return false;
+    return slow != 0 && !can_spare(w, slow);
 }
 
 bool lasting_needs_late_founder(struct world *w)
@@ -342,7 +342,7 @@ bool lasting_loss_is_unnoticed(struct world *w, vtime at)
 {
     bool is = false;
     FOR_EACH_NODE (n, w) {
-        is = is || (n->lasting.is_lost && at < n->lasting.noticed);
+        is = is || ((n->lasting.is_lost || n->state == NODE_BROKEN) && at < n->lasting.noticed);
     }
     return is;
 }
@@ -527,16 +527,22 @@ bool lasting_has_majority(const struct world *w)
     return has_intact_majority(w, members) && is_known;
 }
 
-bool lasting_can_spare(const struct node *n)
+/* Tells whether a majority of the voters can store entries and reach each other without the bit set of @nodes. */
+static bool can_spare(const struct world *w, uint32_t nodes)
 {
-    const struct raft_configuration *members = world_members(n->w);
+    const struct raft_configuration *members = world_members(w);
     unsigned others = 0;
-    for (const struct node *x = n->w->nodes; members != NULL && x < n->w->nodes + n->w->n; x++) {
-        others += x != n && node_up(x) && x->lasting.severed == 0 && x->lasting.old_since == 0 &&
-                  !has_lost_data(x) && x->wrong_since == 0 &&
+    for (const struct node *x = w->nodes; members != NULL && x < w->nodes + w->n; x++) {
+        others += (nodes >> x->id & 1) == 0 && node_up(x) && x->lasting.severed == 0 &&
+                  x->lasting.old_since == 0 && !has_lost_data(x) && x->wrong_since == 0 &&
                   !(x->resync_asked && node_is_repairing(x)) && rguard__conf_votes(members, x->id);
     }
     return members != NULL && rguard__is_majority(members, others);
+}
+
+bool lasting_can_spare(const struct node *n)
+{
+    return can_spare(n->w, 1u << n->id);
 }
 
 /* Tells whether @n is cut off from each peer whose snapshots no step has damaged. */

@@ -178,10 +178,12 @@ void remedy_judge_load(struct node *n, uint64_t index)
 
 /* ---- the lead -------------------------------------------------------------------------------- */
 
-/* A leader learns nothing while it stands still, so it goes by what it has heard before. */
+/* A leader learns nothing while it stands still, so it goes by what it has heard before. It may even have
+ * been replaced. */
 void remedy_judge_stall(struct node *n)
 {
-    if (n->w->schedule->setup.is_drawn && !others_are_majority(n, was_running) &&
+    if (n->w->schedule->setup.is_drawn && n->leads_since == n->w->elected_at &&
+        !others_are_majority(n, was_running) &&
         n->w->now - n->leads_since > HEARD_TIMEOUTS * n->w->election) {
         world_fail(n->w, RUN_LIVENESS, "the watchdog of node %u deposes the only possible leader",
                    (unsigned)n->id);

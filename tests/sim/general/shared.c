@@ -178,6 +178,15 @@ int shared_load(struct node *n, uint64_t index, int *drops)
 
 /* ---- commands and queries -------------------------------------------------------------------- */
 
+void shared_query_ends(struct node *n, unsigned key)
+{
+    struct world *w = n->w;
+    w->shared.ends_by_query++;
+    w->shared.query_end = w->now;
+    n->sharing.query_boot = n->boot;
+    w->damage.fatal_queries |= 1u << key;
+}
+
 /* A member may apply the entry at the same time as the first, or miss its fault message. The mitigation then
  * has to reach it by the time that the first is back, or come from its own retry. */
 static bool may_be_unwarned(struct node *n)
@@ -207,7 +216,9 @@ static void misuse(struct node *n, enum finding where, unsigned key)
         return;
     }
     count_strike(n);
-    w->damage.fatal_queries |= (uint32_t)(where == FINDING_IN_QUERY) << key;
+    if (where == FINDING_IN_QUERY) {
+        shared_query_ends(n, key);
+    }
     b->first_end = b->ends_by_misuse == 0 ? w->now : b->first_end;
     if (++b->ends_by_misuse > 1 && shared_is_alone(w, STEP_MISUSE) && guarded_tolerates(n) &&
         !may_be_unwarned(n)) {
@@ -255,14 +266,12 @@ void shared_query(struct node *n, unsigned key)
     }
     b->deadly_queries--;
     count_strike(n);
-    if (++b->ends_by_query > 2 && shared_is_alone(w, STEP_DEADLY_QUERIES) &&
+    if (b->ends_by_query >= 2 && shared_is_alone(w, STEP_DEADLY_QUERIES) &&
         w->schedule->defaults >= RGUARD_DEFAULTS_0_7 && 2 * (ended_by_queries(w) + 1) >= w->n &&
         !((w->now <= b->query_end + SAME_MOMENT || w->schedule->setup.no_notice) &&
           excused(w, EXCUSE_ENDS_UNWARNED))) {
         world_fail(w, RUN_LIVENESS, "deadly queries take a majority down");
     }
-    b->query_end = w->now;
-    n->sharing.query_boot = n->boot;
-    w->damage.fatal_queries |= 1u << key;
+    shared_query_ends(n, key);
     guarded_fault(n, RGUARD_V_WILD);
 }
