@@ -101,6 +101,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("restart_in_tie", "undecided");
     rests_on("deadly_queries_without_notice", "ends_unwarned");
     rests_on("leader_drops_telling_entries", "no_cluster_id");
+    rests_on("quarantine_fills_disk", "no_space");
     rests_on("majority_needs_one_of_two_slow", "slow_majority");
     rests_on("findings_hold_queries", "held_queries");
     rests_on("broken_member_is_still_heard", "unnoticed_cut");

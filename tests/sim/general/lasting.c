@@ -6,6 +6,7 @@
 #include "tests/sim/sim.h"
 
 #include <raftguard/wal.h>
+#include <string.h>
 #include <sys/param.h>
 
 #include "raftlog/libraft/libraft.h"
@@ -297,13 +298,24 @@ static bool lacks_space_to_repair(const struct node *n)
            (sim_disk_room(n->disk) < SIM_SEGMENT_BYTES * 3 / 2 || !lasting_can_spare(n));
 }
 
+/* Only an operator deletes what a re-sync has set aside. */
+static bool is_filled_by_quarantine(const struct node *n)
+{
+    const char *name;
+    bool has = false;
+    for (size_t i = 0; !has && (name = sim_file_name(n->disk, i)) != NULL; i++) {
+        has = strncmp(name, "quarantine-", 11) == 0;
+    }
+    return has && sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES;
+}
+
 bool lasting_free_space(const struct node *late)
 {
     struct world *w = late->w;
     bool frees = false;
     FOR_EACH_NODE (n, w) {
         if (n->lasting.disk != 0 && !frees) {
-            frees = lacks_space_to_repair(n)
+            frees = lacks_space_to_repair(n) || (n == late && is_filled_by_quarantine(n))
                         ? excused(w, EXCUSE_NO_SPACE)
                         : has_log_in_place_of_snapshot(n) && (n == late || !lasting_can_spare(n)) &&
                               excused(w, EXCUSE_LOG_TAKES_SPACE);
