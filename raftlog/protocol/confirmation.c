@@ -54,7 +54,7 @@ static bool nobody_can(const struct rguard_peers *ps)
 }
 
 /* A member that is away may have a state, and so has to be waited for. */
-bool rguard__has_only_state(const struct rguard_peers *ps)
+bool rguard__has_only_state(const struct rguard_peers *ps, uint64_t stranded)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
     unsigned others = 0, declining = 0;
@@ -62,7 +62,7 @@ bool rguard__has_only_state(const struct rguard_peers *ps)
         if (s->id != ps->node->opt.id && s->role != RAFT_SPARE) {
             const struct rguard_peer_state *c = rguard__peer_state(ps, s->id);
             others++;
-            declining += c != NULL && c->boot.declines_digest;
+            declining += c != NULL && (c->boot.declines_digest || s->id == stranded);
         }
     }
     return others > 0 && declining == others && !RGUARD_TEST_OFF("only_state");
@@ -82,8 +82,8 @@ void rguard__confirmation_tick(struct rguard_peers *ps)
     if (v->state != RGUARD_CONFIRMATION_OPEN) {
         return;
     }
-    if (!rguard__may(ps->node, RGUARD_MAY_TALK) || nobody_can(ps) || rguard__has_only_state(ps) ||
-        rguard__confirmation_is_too_late(ps) ||
+    if (!rguard__may(ps->node, RGUARD_MAY_TALK) || nobody_can(ps) ||
+        rguard__has_only_state(ps, 0) || rguard__confirmation_is_too_late(ps) ||
         !rguard__timeout_runs(&v->wait, rguard__now(ps->node))) {
         v->state = RGUARD_CONFIRMATION_CLOSED;
         return;

@@ -161,8 +161,8 @@ void rguard__confirmation_tick(struct rguard_peers *ps);
  * would remember the next multiple of digest_every. */
 bool rguard__confirmation_is_too_late(const struct rguard_peers *ps);
 /* Tells whether each other member that is sent entries has said, about the snapshot that waits to be stored,
- * that it has no state and cannot make one. */
-bool rguard__has_only_state(const struct rguard_peers *ps);
+ * that it has no state and cannot make one. The member @stranded, unless that is 0, need not have said so. */
+bool rguard__has_only_state(const struct rguard_peers *ps, uint64_t stranded);
 /* Returns true if a peer's reply confirms the digest of the snapshot that waits to be stored. */
 bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard);
 

@@ -4,7 +4,7 @@
  * Invariant: where digests are compared, a snapshot is sent only if its digest was computed twice at
  * its entry: here, and either by a peer (protocol/confirmation.c) or by a replay from a confirmed
  * snapshot. A snapshot of a founding, a restore, a sole voter or an earlier release counts as
- * confirmed unless it is withheld. So does that of the only member with a state, since nobody else could
+ * confirmed unless it is withheld. So does that of the only member with a usable state, since nobody else could
  * ever compute it, and a reload here could destroy it.
  *
  *     nobody confirms a snapshot, and      what follows
@@ -55,6 +55,19 @@ void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index)
     rguard__confirmation_begin(&rep->peers, (struct rguard_digest_at){index, digest});
 }
 
+/* Returns a follower whose state is of no use, or 0. The log no longer continues that state, and each snapshot that
+ * could replace it is withheld. */
+static uint64_t stranded_follower(const rguard_replica *rep)
+{
+    const struct rguard_unconfirmed *c = &rep->unconfirmed;
+    const uint64_t id = rep->transfers.awaited;
+    return c->withheld != 0 && c->sends_older && id != 0 && rguard__leads(rep->raft) &&
+                   rguard__nonce_of(&rep->node, id) != 0 &&
+                   rguard__progress(rep->raft, id).next < rguard__log_begins(&rep->node)
+               ? id
+               : 0;
+}
+
 /* A replay repeats an error that has a lasting cause, so it does not outweigh a peer that differs. Nor does
  * it help a disputed state that it is the only one. */
 static bool is_confirmed(const rguard_replica *rep)
@@ -69,8 +82,8 @@ static bool is_confirmed(const rguard_replica *rep)
         (rep->peers.agreement.shared_at == v->own.index || RGUARD_TEST_OFF("same_entry")) &&
         d != NULL && d->digest == v->own.digest;
     return v->state == RGUARD_CONFIRMATION_GIVEN || was_shown ||
-           ((is_replayed || rguard__has_only_state(&rep->peers)) && v->replies.other == 0 &&
-            !rguard__state_is_disputed(&rep->peers));
+           ((is_replayed || rguard__has_only_state(&rep->peers, stranded_follower(rep))) &&
+            v->replies.other == 0 && !rguard__state_is_disputed(&rep->peers));
 }
 
 /* A new leader learns that the snapshot's entry is committed only once a majority has stored a further
