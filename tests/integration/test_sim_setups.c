@@ -29,6 +29,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("load_is_not_noted");
     passes("wrong_load_on_full_disk");
     passes("resync_outlives_known_members");
+    passes("only_state_with_stranded_follower");
     passes("disk_fails_after_wrong_load");
     passes("reserve_bars_first_commit");
     passes("full_backlog_drops_entries");
@@ -58,6 +59,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     passes("deposed_leader_is_deaf");
     passes("link_is_down_after_partition");
     passes("first_state_comes_late");
+    passes("each_short_disk_hands_over");
     passes("replaced_leader_stalls");
     passes("fast_clock_ends_shortage");
     passes("successors_have_dead_link");
@@ -101,6 +103,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("restart_in_tie", "undecided");
     rests_on("deadly_queries_without_notice", "ends_unwarned");
     rests_on("leader_drops_telling_entries", "no_cluster_id");
+    rests_on("slow_leader_is_replaced", "no_notice");
     rests_on("quarantine_fills_disk", "no_space");
     rests_on("majority_needs_one_of_two_slow", "slow_majority");
     rests_on("findings_hold_queries", "held_queries");

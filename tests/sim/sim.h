@@ -272,6 +272,7 @@ struct node
     uint64_t
         snapshot_wanted; /* The snapshot that the program has asked for must contain this entry. */
     unsigned blocking_saves; /* The engine's snapshot() has been called so often. */
+    unsigned short_saves; /* It has begun so many saves while its small disk was short of space. */
 
     /* The node must still have this durable state after a restart. */
     struct promise promise;

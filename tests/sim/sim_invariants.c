@@ -175,16 +175,36 @@ static bool errs_again(const struct node *n)
     return again;
 }
 
-/* Returns true if each other member of @n runs, and waits for a state from a peer. */
+/* Tells whether a marker on the disk of @n keeps its snapshot at @index from the peers. */
+static bool is_withheld(const struct node *n, uint64_t index)
+{
+    static const char prefix[] = RGUARD_MARKER_WITHHELD "-";
+    const char *name;
+    for (size_t i = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
+        if (strncmp(name, prefix, sizeof prefix - 1) == 0 &&
+            strtoull(name + sizeof prefix - 1, NULL, 10) <= index) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static uint64_t log_begins(const struct node *n)
+{
+    return rguard__log_begins(&replica_of(n)->node);
+}
+
+/* Returns true if each other member of @n runs, and waits for a state from a peer or for a snapshot that @n withholds. */
 static bool has_only_state(const struct node *n)
 {
     const struct raft_configuration *members = &n->raft->configuration;
     bool has = members->n > 1;
     for (const struct raft_server *s = members->servers; s < members->servers + members->n; s++) {
         const struct node *x = world_node(n->w, s->id);
-        has = has &&
-              (x == n || s->role == RAFT_SPARE ||
-               (x != NULL && node_up(x) && x->raft != NULL && rguard__awaits_state(replica_of(x))));
+        has = has && (x == n || s->role == RAFT_SPARE ||
+                      (x != NULL && node_up(x) && x->raft != NULL &&
+                       (rguard__awaits_state(replica_of(x)) ||
+                        (is_withheld(n, UINT64_MAX) && log_last(x->raft) + 1 < log_begins(n)))));
     }
     return has;
 }
@@ -206,25 +226,6 @@ static bool has_witness(const struct node *x, const struct node *n)
                       y->lasting.old_since == 0);
     }
     return has;
-}
-
-/* Tells whether a marker on the disk of @n keeps its snapshot at @index from the peers. */
-static bool is_withheld(const struct node *n, uint64_t index)
-{
-    static const char prefix[] = RGUARD_MARKER_WITHHELD "-";
-    const char *name;
-    for (size_t i = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
-        if (strncmp(name, prefix, sizeof prefix - 1) == 0 &&
-            strtoull(name + sizeof prefix - 1, NULL, 10) <= index) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static uint64_t log_begins(const struct node *n)
-{
-    return rguard__log_begins(&replica_of(n)->node);
 }
 
 bool guarded_awaits_confirmation(const struct node *n)

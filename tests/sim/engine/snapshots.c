@@ -48,6 +48,7 @@ static struct manifest saved_state(struct engine *e)
     const int key = damage_strikes(e->n, WRONG_SAVE);
     RGUARD_ASSERT(!e->is_loading && e->n_undo == 0);
     damage_saving(e->n);
+    e->n->short_saves += lasting_is_short(e->n);
     e->n->lasting.saved = MAX(e->n->lasting.saved, guarded_applied(e->n));
     if (key >= 0) {
         shorten(&m, (unsigned)key, engine_value(e, (unsigned)key));

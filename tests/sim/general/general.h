@@ -196,8 +196,7 @@ struct lasting
     vtime lag;              /* Its engine takes this much longer for an entry. */
     vtime behind_at;        /* That engine last kept it from storing entries at this time. */
     uint64_t disk;          /* Its disk holds this many bytes, or any number if this is 0. */
-    vtime
-        short_at; /* That disk last had less room than two segments and a snapshot at this time. */
+    vtime short_at;         /* That disk was last short of space at this time. */
     /* Unless this is 0, its build reads only the snapshots before this entry, and up to the last that it has saved. */
     uint64_t old_since, saved;
 };
@@ -215,6 +214,8 @@ struct following
 
 /* Runs a `lost`, `sever`, `lag`, `old_build` or `small_disks` step. Returns false for any other step. */
 bool lasting_step(struct world *w, struct node *n, const struct step *s);
+/* Tells whether @n has a small disk, with less room than two segments and a snapshot. */
+bool lasting_is_short(const struct node *n);
 /* Tells whether the build of @n can read the snapshot at @index. */
 bool lasting_can_read(const struct node *n, uint64_t index);
 /* Puts the lasting faults into force again, after a step that may have ended some. */

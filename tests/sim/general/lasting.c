@@ -50,6 +50,12 @@ static void shrink_disks(struct world *w, uint64_t room)
     }
 }
 
+bool lasting_is_short(const struct node *n)
+{
+    return n->lasting.disk != 0 &&
+           sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES + state_bytes(n->w);
+}
+
 bool lasting_step(struct world *w, struct node *n, const struct step *s)
 {
     struct node *other = s->arg[1] != 0 ? world_node(w, s->arg[1]) : world_leader(w);
@@ -389,8 +395,7 @@ void lasting_observe(struct node *n)
     if (n->raft->state == RAFT_LEADER) {
         note_unnoticed_cuts(n);
     }
-    if (n->lasting.disk != 0 &&
-        sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES + state_bytes(n->w)) {
+    if (lasting_is_short(n)) {
         n->lasting.short_at = n->w->now;
     }
     n->filled_in_term = log_last(n->raft) >= n->w->model.n ? 0 : n->filled_in_term;

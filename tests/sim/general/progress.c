@@ -408,16 +408,17 @@ static vtime bound_without_lead(const struct world *w)
            3 * w->n * cost_blocking_save(w->schedule);
 }
 
-static unsigned blocking_saves(struct world *w)
+/* Counts the saves that have blocked a loop, or have freed a disk that was nearly full. */
+static unsigned costly_saves(struct world *w)
 {
     unsigned saves = 0;
     FOR_EACH_NODE (n, w) {
-        saves += n->blocking_saves;
+        saves += cost_blocking_save(w->schedule) > 0 ? n->blocking_saves : n->short_saves;
     }
-    return cost_blocking_save(w->schedule) > 0 ? saves : 0;
+    return saves;
 }
 
-/* Each snapshot that blocks may cost a handover, and so may the way back to each preferred member. One
+/* Each such snapshot may cost a handover, and so may the way back to each preferred member. One
  * of either may have been under way already. A leader also hands over if it is cut off from a member, slow or
  * short of space, and if a member cannot load its snapshots. */
 static void judge_rest(struct world *w, vtime since, uint64_t elections, unsigned saves)
@@ -468,7 +469,7 @@ static void try_rest(struct phase *p, vtime time)
     struct world *w = p->w;
     const vtime end = w->now + time, bound = bound_without_lead(w);
     const uint64_t elections = w->count.elections, entries = w->model.n;
-    const unsigned saves = blocking_saves(w);
+    const unsigned saves = costly_saves(w);
     const struct node *best = p->answer != 0 ? preferred(w) : NULL;
     const unsigned own_saves = best != NULL ? best->blocking_saves : 0;
     vtime without = 0;
@@ -486,7 +487,7 @@ static void try_rest(struct phase *p, vtime time)
         }
     }
     if (p->answer != 0) {
-        judge_rest(w, end - time, w->count.elections - elections, blocking_saves(w) - saves);
+        judge_rest(w, end - time, w->count.elections - elections, costly_saves(w) - saves);
         judge_copies(w, w->model.n - entries);
     }
 }
@@ -532,7 +533,7 @@ static void try_kill(struct phase *p)
     }
     const vtime killed = w->now, answer = p->answer;
     const uint64_t own = rguard__snapshot_index(leader->raft), elections = w->count.elections;
-    const unsigned saves = blocking_saves(w);
+    const unsigned saves = costly_saves(w);
     const bool goes_on = answer != 0 && lasting_can_spare(leader);
     watchdog_fire(leader);
     node_crash(leader, DEATH_END, SIM_CRASH_ALL, 0);
@@ -551,7 +552,7 @@ static void try_kill(struct phase *p)
         return;
     }
     if (goes_on && p->answer != 0) {
-        judge_rest(w, killed, w->count.elections - elections, blocking_saves(w) - saves);
+        judge_rest(w, killed, w->count.elections - elections, costly_saves(w) - saves);
     }
     node_boot(leader);
     await_member(p, leader, own);
@@ -601,8 +602,9 @@ static void try_replacement(struct phase *p, struct node *n)
     n->caller.is_excused = by->caller.is_excused = true;
     p->answer += p->answer != 0 && w->schedule->setup.no_notice ? 8 * w->election : 0;
     while (p->answer != 0 && w->task.stage != TASK_NONE && look(p)) {
-        if (w->now - began > bound + 8 * w->election && p->answer != 0 &&
-            !may_be_late(p, by, began)) {
+        /* The leader that has held it up may be gone by the time that the removal is due too. */
+        if (w->now - began > bound && p->answer != 0 && !may_be_late(p, by, began) &&
+            w->now - began > bound + 8 * w->election) {
             world_fail(w, RUN_LIVENESS, "node %u is new, and does not catch up within %llu ms",
                        (unsigned)by->id, IN_MS(bound));
         }
