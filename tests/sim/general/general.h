@@ -214,7 +214,7 @@ struct following
 
 /* Runs a `lost`, `sever`, `lag`, `old_build` or `small_disks` step. Returns false for any other step. */
 bool lasting_step(struct world *w, struct node *n, const struct step *s);
-/* Tells whether @n has a small disk, with less room than two segments and a snapshot. */
+/* Tells whether @n has a small disk, with less room than two segments, a snapshot and its growth. */
 bool lasting_is_short(const struct node *n);
 /* Tells whether the build of @n can read the snapshot at @index. */
 bool lasting_can_read(const struct node *n, uint64_t index);

@@ -53,7 +53,7 @@ static void shrink_disks(struct world *w, uint64_t room)
 bool lasting_is_short(const struct node *n)
 {
     return n->lasting.disk != 0 &&
-           sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES + state_bytes(n->w);
+           sim_disk_room(n->disk) < 2 * (SIM_SEGMENT_BYTES + state_bytes(n->w));
 }
 
 bool lasting_step(struct world *w, struct node *n, const struct step *s)
