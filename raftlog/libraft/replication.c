@@ -4,7 +4,7 @@
  * libraft is left to count acknowledgements, and to ask for a snapshot when a follower needs an
  * entry that is too old. Entries that have left memory are read from the disk (disk_entries.c).
  *
- *                 any success
+ *                  a success
  *     probing  ---------------->  streaming      log   ... acked | in flight | next ...
  *     (empty   <----------------  (pieces, up
  *     messages)  a rejection, or  to the window)
@@ -455,8 +455,8 @@ static void begin_probing(const struct rguard_libraft *lr, struct rguard_flow *f
 }
 
 /* Notes that the follower has the entries up to @has. It may answer a probe with a lower index than
- * was probed, since it acknowledges only what it has stored, so any success ends the probing. One that drops
- * entries answers with a success too, which must not make the leader send them again at once. */
+ * was probed, since it acknowledges only what it has stored, so a success ends the probing. A follower that
+ * keeps dropping entries answers with successes too, and those count only after the next heartbeat. */
 static void on_success(struct rguard_libraft *lr, struct rguard_flow *f, raft_index has)
 {
     const struct raft *r = lr->raft;

@@ -23,7 +23,7 @@ struct rguard_flow
     bool takes_any;
     uint64_t heartbeat_ms; /* A message is due at this time, even if it has no entries. */
     raft_index rewound;    /* The last loss of a message has set @next back to this index. */
-    /* True if that message was lost twice, and no heartbeat has been sent since. */
+    /* True if that message was lost again, and no heartbeat has been sent since. */
     bool awaits_heartbeat;
 
     /* The entries after @acked and before @next are in flight, and cost @in_flight bytes. No more

@@ -726,7 +726,7 @@ static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps, unsigned agr
     }
     rguard_trace(RGUARD_TRACE_PROBATION_END, rguard__term(ps->raft), p->index, p->digest, p->index);
     rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
-    /* A difference at an earlier entry has been overwritten, and must not end the process again. */
+    /* A replay from a wrong snapshot may differ at earlier entries each time, although its result is right. */
     ps->agreement.last = MAX(ps->agreement.last, p->index);
     ps->node->divergence.index = ps->agreement.index = ps->agreement.tie = ps->agreement.disputer =
         0;

@@ -562,7 +562,7 @@ bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t 
     }
     c->heard_ms = rguard__now(ps->node);
     if (type == RAFT_IO_APPEND_ENTRIES_RESULT || type == RAFT_IO_REQUEST_VOTE_RESULT) {
-        c->answered_ms = c->heard_ms;
+        c->answered_ms = c->result_ms = c->heard_ms;
     }
     bool leads = type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT ||
                  type == RGUARD_FRAME_OFFER;

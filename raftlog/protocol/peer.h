@@ -238,6 +238,8 @@ struct rguard_peer_state
     uint64_t heard_ms;
     /* The peer last answered an RPC at this time, which shows that it hears us; 0 if never. */
     uint64_t answered_ms;
+    /* Its last such answer has really come at this time. A slow entry on either side advances only the time above. */
+    uint64_t result_ms;
     /* The peer has reported that its log can take free_space more bytes. The report expires at
      * free_space_until_ms, which is 0 if there is none. */
     uint64_t free_space, free_space_until_ms;

@@ -19,12 +19,12 @@ void rguard__slow_entry_begin(rguard_replica *rep, uint64_t index)
                           memory_order_release);
 }
 
-/* The loop has read nothing for the last @ms, which is not held against a peer that it had just heard. */
+/* The loop has read nothing for the last @ms, which is not held against a peer that had just answered. */
 static void excuse_silence(rguard_replica *rep, uint64_t ms)
 {
     const uint64_t now = rguard__now(&rep->node);
     FOR_EACH_PEER (c, &rep->peers) {
-        if (c->answered_ms != 0 && now - c->heard_ms < ms + rep->node.opt.election_ms) {
+        if (c->answered_ms != 0 && now - c->result_ms < ms + rep->node.opt.election_ms) {
             c->answered_ms = MIN(c->answered_ms + ms, now);
         }
     }

@@ -107,6 +107,16 @@ uint64_t rguard__snapshot_in_log(const struct rguard_storage *st)
     return log_continues(node, &l.files[0]) ? l.files[0].index : 0;
 }
 
+bool rguard__log_outlives_snapshots(const struct rguard_storage *st, uint64_t below)
+{
+    struct listing l;
+    bool outlives = rguard__snapshots_list(st->node->disk, &l) == 0;
+    for (int i = 0; outlives && i < l.n; i++) {
+        outlives = l.files[i].index >= below || l.files[i].index + 1 < rguard__log_begins(st->node);
+    }
+    return outlives;
+}
+
 int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out)
 {
     struct listing l;

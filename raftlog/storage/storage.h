@@ -322,6 +322,8 @@ int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
  * otherwise 0. Choosing that snapshot changes nothing on disk, so its data may be verified
  * later. */
 uint64_t rguard__snapshot_in_log(const struct rguard_storage *st);
+/* Returns true if the directory can be listed, and the log begins after each snapshot before the index @below. */
+bool rguard__log_outlives_snapshots(const struct rguard_storage *st, uint64_t below);
 /* Returns the newest snapshot before the index @below that the log continues, or NULL. Only its header
  * is verified. */
 struct raft_snapshot *rguard__snapshot_below(const struct rguard_storage *st, uint64_t below);
@@ -446,9 +448,10 @@ bool rguard__compaction_step(struct rguard_storage *st);
 bool rguard__log_fills_budget(const struct rguard_storage *st);
 /* Tells whether a snapshot with linked files may be being read, as by a backup. */
 bool rguard__snapshot_is_pinned(const struct rguard_storage *st);
-/* Tells whether a new snapshot may free more space than it takes, even if none is due, on a disk that @is_full or
- * will soon have no room for one. */
-bool rguard__snapshot_may_free_space(const struct rguard_storage *st, bool is_full);
+/* Tells whether a new snapshot may free more space than it takes, even if none is due. */
+bool rguard__snapshot_may_free_space(const struct rguard_storage *st);
+/* Tells whether a snapshot would free the log and still fits, but may not once the log has another segment. */
+bool rguard__log_crowds_out_snapshot(const struct rguard_storage *st);
 /* Restarts the count of log bytes that makes the next snapshot due, from snapshot @s, which was
  * just stored or loaded. */
 void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s);

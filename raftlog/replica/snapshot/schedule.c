@@ -108,7 +108,7 @@ static bool may_free_space(const rguard_replica *rep)
 {
     const bool is_new =
         rguard__engine_index(&rep->node, rep->raft) > rguard__snapshot_index(rep->raft);
-    return rguard__snapshot_may_free_space(&rep->storage, rep->full.now) &&
+    return rep->full.now && rguard__snapshot_may_free_space(&rep->storage) &&
            (is_new ||
             (rep->transfers.senders == NULL && !rguard__snapshot_is_pinned(&rep->storage)));
 }
@@ -119,7 +119,7 @@ void rguard__schedule_tick(rguard_replica *rep)
         rep->schedule.started_ms = rguard__now(&rep->node);
     }
     const bool is_short = rguard__compaction_tick(&rep->storage);
-    want_if(rep, REASON(DISK_SHORT), is_short);
+    want_if(rep, REASON(DISK_SHORT), is_short || rguard__log_crowds_out_snapshot(&rep->storage));
     want_if(rep, REASON(DISK_FULL), is_short && rep->full.now);
     want_if(rep, REASON(FREES_SPACE), may_free_space(rep));
     rep->schedule.repeat_ms = (rep->schedule.reasons & LASTING) != 0 ? rep->schedule.repeat_ms : 0;

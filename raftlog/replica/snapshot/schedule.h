@@ -16,9 +16,9 @@ enum rguard_snapshot_reason {
     RGUARD_SNAPSHOT_LOG_OVERDUE,  /* It has grown by four times its budget. */
     RGUARD_SNAPSHOT_LONG_REPLAY,  /* A replay would take 30 seconds. */
     RGUARD_SNAPSHOT_CHEAPER_LOAD, /* A replay would take three seconds, and longer than a load. */
-    RGUARD_SNAPSHOT_DISK_SHORT,   /* One is due, and the largest entry would no longer fit. */
+    RGUARD_SNAPSHOT_DISK_SHORT,   /* The disk will soon lack space for it, or for an entry. */
     RGUARD_SNAPSHOT_DISK_FULL,    /* One is due, and the disk is full. */
-    RGUARD_SNAPSHOT_FREES_SPACE,  /* None is due, but one may free a disk that is nearly full. */
+    RGUARD_SNAPSHOT_FREES_SPACE,  /* None is due, but one may free space on a full disk. */
     RGUARD_SNAPSHOT_REQUEST,      /* The program has asked for it. */
     RGUARD_SNAPSHOT_RETRY,        /* The program has asked after its engine had refused one. */
     RGUARD_SNAPSHOT_TOLERATED,    /* An entry in the log has needed a mitigation. */

@@ -61,9 +61,10 @@ static uint64_t stranded_follower(const rguard_replica *rep)
 {
     const struct rguard_unconfirmed *c = &rep->unconfirmed;
     const uint64_t id = rep->transfers.awaited;
-    return c->withheld != 0 && c->sends_older && id != 0 && rguard__leads(rep->raft) &&
+    return c->withheld != 0 && id != 0 && rguard__leads(rep->raft) &&
                    rguard__nonce_of(&rep->node, id) != 0 &&
-                   rguard__progress(rep->raft, id).next < rguard__log_begins(&rep->node)
+                   rguard__progress(rep->raft, id).next < rguard__log_begins(&rep->node) &&
+                   rguard__log_outlives_snapshots(&rep->storage, c->withheld)
                ? id
                : 0;
 }
