@@ -103,6 +103,8 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("restart_in_tie", "undecided");
     rests_on("deadly_queries_without_notice", "ends_unwarned");
     rests_on("leader_drops_telling_entries", "no_cluster_id");
+    rests_on("crashing_snapshots_fill_disk", "ends_to_resync");
+    rests_on("finding_uses_up_try", "maybe_applied");
     rests_on("slow_leader_is_replaced", "no_notice");
     rests_on("quarantine_fills_disk", "no_space");
     rests_on("majority_needs_one_of_two_slow", "slow_majority");

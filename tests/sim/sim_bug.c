@@ -329,13 +329,14 @@ static bool has_lost_its_source(const struct node *leader)
 }
 
 /* Returns true if the entry that blocks @leader has succeeded before, and may at another try, which @leader
- * still owes it. It cannot know of a success that only lost machines have had. */
+ * still owes it. It cannot know of a success that only lost machines have had. Another fault may have used
+ * up a try. */
 static bool owes_another_try(const struct node *leader)
 {
     const struct bug *b = bug_at(&leader->w->bugs, leader->w->bugs.blocking);
     return leader->w->schedule->setup.is_drawn && b != NULL && b->counts && b->percent < 100 &&
-           b->failures[leader->id - 1] >= 2 && b->failures[leader->id - 1] < TRIES &&
-           !has_lost_its_source(leader);
+           b->failures[leader->id - 1] >= 2 &&
+           b->failures[leader->id - 1] + leader->struck < TRIES && !has_lost_its_source(leader);
 }
 
 /* Returns true if no voter has got past the entry that blocks @leader, and two non-voters that have

@@ -142,7 +142,8 @@ static bool has_damaged_link(const struct node *n)
 static bool lacks_space_for_state(const struct node *n)
 {
     const uint64_t needed = cost_state_bytes(n->w->cold_bytes) + 2 * SIM_SEGMENT_BYTES;
-    return n->sharing.load_has_erred && sim_disk_room(n->disk) < needed && remedy_can_spare(n);
+    return (n->sharing.load_has_erred || n->sharing.crashes > 0) &&
+           sim_disk_room(n->disk) < needed && remedy_can_spare(n);
 }
 
 static bool cannot_link(const struct node *n)
