@@ -3,7 +3,7 @@
  * gives way to a follower, if handover.c allows it:
  *
  *     the leader                     the follower                      after
- *     still replays its log          has applied more                  a quarter of an election timeout
+ *     still replays its log          has applied more, or is faster    a quarter of an election timeout
  *     does not hear some member      hears that one too                5 election timeouts, or 1 if that
  *                                                                      link was down before the election
  *     is slower than the load        applies at least twice as fast    5 election timeouts
@@ -41,6 +41,7 @@ static void note_lost_peers(rguard_replica *rep);
 static void forgive_willing_leader(rguard_replica *rep);
 static void give_way_if_replaying(rguard_replica *rep);
 static void give_way_to_better(rguard_replica *rep);
+static bool is_faster(const rguard_replica *rep, uint64_t id);
 
 void rguard__succession_process(rguard_replica *rep)
 {
@@ -65,6 +66,7 @@ void rguard__succession_process(rguard_replica *rep)
 
 void rguard__succession_tick(rguard_replica *rep)
 {
+    const uint32_t unheard_before = rep->peers.fitness.unheard;
     time_backlog(rep);
     rep->peers.fitness.backlog_bits = rguard__backlog_bits(&rep->catch_up.cost);
     rguard__early_election_tick(&rep->peers);
@@ -86,7 +88,7 @@ void rguard__succession_tick(rguard_replica *rep)
         s->term = rguard__term(rep->raft);
         s->replay_ticks = s->overload_ms = s->better_ms = s->cut_off_ms = 0;
         s->failed_handovers = 0;
-        s->never_heard = UINT32_MAX;
+        s->never_heard = leads ? unheard_before : UINT32_MAX;
     }
     if (leads) {
         give_way_to_better(rep);
@@ -165,11 +167,25 @@ static void forgive_willing_leader(rguard_replica *rep)
     rep->peers.handover.willing_leader = 0;
 }
 
-/* A follower can have applied more than its leader only under an earlier leader. The leader steps
- * down at once, because it would finish its replay before it let a candidate depose it. One that only waits for its first commit does not replay. */
+/* Returns a voter that is ready and applies much faster than this leader, or 0. */
+static uint64_t faster_successor(const rguard_replica *rep)
+{
+    FOR_EACH_PEER (c, &rep->peers) {
+        if (rguard__is_ready_to_lead(&rep->peers, c->peer) && is_faster(rep, c->peer) &&
+            rguard__conf_votes(rguard__members(rep->raft), c->peer)) {
+            return c->peer;
+        }
+    }
+    return 0;
+}
+
+/* A follower can have applied more than its leader only under an earlier leader. After a restart of all
+ * members it can only be faster. The leader steps down at once, because it would finish its replay before it
+ * let a candidate depose it. One that only waits for its first commit does not replay. */
 static void give_way_if_replaying(rguard_replica *rep)
 {
-    const uint64_t successor = rguard__ready_successor(&rep->peers);
+    const uint64_t faster = faster_successor(rep);
+    const uint64_t successor = faster != 0 ? faster : rguard__ready_successor(&rep->peers);
     struct rguard_succession *s = &rep->succession;
     const struct raft *r = rep->raft;
     const uint64_t applied = rep->peers.fitness.applied;
@@ -178,7 +194,7 @@ static void give_way_if_replaying(rguard_replica *rep)
     s->replay_ticks = replays ? s->replay_ticks + 1 : 0;
     if (s->replay_ticks <= patience_ticks(rep) ||
         !rguard__may_hand_over(rep, RGUARD_HANDOVER_REPLAYING, successor) ||
-        rguard__fitness_of(&rep->peers, successor)->applied <= applied ||
+        (rguard__fitness_of(&rep->peers, successor)->applied <= applied && faster == 0) ||
         rguard__progress(r, successor).has < rguard__last_proposed(&rep->libraft)) {
         return;
     }
