@@ -29,6 +29,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("load_is_not_noted");
     passes("wrong_load_on_full_disk");
     passes("resync_outlives_known_members");
+    passes("slow_leader_replays");
     passes("only_state_with_stranded_follower");
     passes("disk_fails_after_wrong_load");
     passes("reserve_bars_first_commit");
@@ -103,6 +104,9 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("restart_in_tie", "undecided");
     rests_on("deadly_queries_without_notice", "ends_unwarned");
     rests_on("leader_drops_telling_entries", "no_cluster_id");
+    rests_on("tie_keeps_needed_voter_out", "undecided");
+    rests_on("old_build_without_notice", "no_notice");
+    rests_on("slow_member_has_wrong_address", "wrong_address");
     rests_on("crashing_snapshots_fill_disk", "ends_to_resync");
     rests_on("finding_uses_up_try", "maybe_applied");
     rests_on("slow_leader_is_replaced", "no_notice");

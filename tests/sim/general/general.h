@@ -273,6 +273,8 @@ bool lasting_must_serve(const struct node *n);
 
 /* ---- limits.c -------------------------------------------------------------------------------- */
 
+/* Returns true if a stated limit lets @n go without a right state until an operator comes. */
+bool limit_keeps_wrong(struct node *n);
 /* Tells whether a stored wrong address keeps @n from the voters with which it could elect a leader. */
 bool limit_keeps_apart(struct node *n);
 /* Returns true if one of the manual's known limits explains that the node @n answers no client until an operator acts. */

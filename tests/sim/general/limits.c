@@ -18,9 +18,8 @@ static unsigned right_voters(struct world *w)
     return right;
 }
 
-/* Returns true if a stated limit lets @n go without a right state until an operator comes. A restart does not end
- * a tie, although the member then has no wrong digest. */
-static bool may_stay_wrong(struct node *n)
+/* A restart does not end a tie, although the member then has no wrong digest. */
+bool limit_keeps_wrong(struct node *n)
 {
     struct world *w = n->w;
     const bool has_left_tie = w->damage.has_tied && n->victim.is_chosen && !n->remedies.has_state;
@@ -35,7 +34,7 @@ static bool may_stay_wrong(struct node *n)
 bool limit_keeps_apart(struct node *n)
 {
     return world_leader(n->w) == NULL && !lasting_can_spare(n) &&
-           operator_finds_wrong_address(n->w) != NULL;
+           operator_has_left_wrong_address(n->w);
 }
 
 /* Tells whether the majority needs some voter, because another is down or has lost data, or there are only two. */
@@ -74,7 +73,7 @@ static bool knows_no_member(const struct node *n)
 bool limit_keeps_out(struct node *n)
 {
     struct world *w = n->w;
-    return may_stay_wrong(n) || (damage_has_majority(w) && excused(w, EXCUSE_WRONG_MAJORITY)) ||
+    return limit_keeps_wrong(n) || (damage_has_majority(w) && excused(w, EXCUSE_WRONG_MAJORITY)) ||
            (damage_is_in_every_source(n) && excused(w, EXCUSE_DAMAGED_SOURCE)) ||
            (knows_no_member(n) && excused(w, EXCUSE_UNKNOWN_MEMBERS)) ||
            (lasting_needs_late_founder(w) && excused(w, EXCUSE_LATE_FOUNDER)) ||

@@ -109,17 +109,27 @@ static vtime majority_is_back(struct world *w)
     return at;
 }
 
+/* Tells whether the lead has been given up since the time @since, while some member cannot read new snapshots. */
+static bool makes_way_for_old_build(struct world *w, vtime since)
+{
+    bool has_old_build = false;
+    FOR_EACH_NODE (n, w) {
+        has_old_build = has_old_build || n->lasting.old_since != 0;
+    }
+    return has_old_build && (world_leader(w) == NULL || w->elected_at > since);
+}
+
 /* Returns true if @n, which has waited since the time @since, has missed a bound only for want of a handover.
  * The rest of the trial then has only the bound of a recovery. */
 static bool lacks_handover(struct phase *p, struct node *n, vtime since)
 {
     const struct node *leader = world_leader(p->w);
     const bool leader_replays = leader != NULL && guarded_applied(leader) < p->acked_before;
-    const bool lacks =
-        (leader_replays && schedule_of(p)->setup.no_notice && excused(p->w, EXCUSE_NO_NOTICE)) ||
-        lasting_relieve_leader(n) || lasting_reconnect(n) ||
-        (limit_keeps_apart(n) && excused(p->w, EXCUSE_WRONG_ADDRESS)) ||
-        (lasting_cut_was_unnoticed(n, since) && excused(p->w, EXCUSE_UNNOTICED_CUT));
+    const bool lacks = ((leader_replays || makes_way_for_old_build(p->w, since)) &&
+                        schedule_of(p)->setup.no_notice && excused(p->w, EXCUSE_NO_NOTICE)) ||
+                       lasting_relieve_leader(n) || lasting_reconnect(n) ||
+                       (limit_keeps_apart(n) && excused(p->w, EXCUSE_WRONG_ADDRESS)) ||
+                       (lasting_cut_was_unnoticed(n, since) && excused(p->w, EXCUSE_UNNOTICED_CUT));
     if (lacks) {
         waive(p, WAIVER_NO_HANDOVER);
     }
@@ -272,7 +282,11 @@ static bool may_stay_out(const struct phase *p, struct node *n, vtime since)
             return excused(p->w, EXCUSE_NO_PEER);
         }
     }
-    return limit_keeps_out(n);
+    bool may = limit_keeps_out(n);
+    FOR_EACH_NODE (x, p->w) {
+        may = may || (!lasting_can_spare(x) && lack(p, x, since) != NULL && limit_keeps_wrong(x));
+    }
+    return may;
 }
 
 /* Ends the run, because the cluster has not recovered in @bound. Each straggler needs an excuse. */
