@@ -41,7 +41,7 @@ static void note_lost_peers(rguard_replica *rep);
 static void forgive_willing_leader(rguard_replica *rep);
 static void give_way_if_replaying(rguard_replica *rep);
 static void give_way_to_better(rguard_replica *rep);
-static bool is_faster(const rguard_replica *rep, uint64_t id);
+static bool outpaces(const rguard_replica *rep, uint64_t id, uint64_t may_lack);
 
 void rguard__succession_process(rguard_replica *rep)
 {
@@ -167,12 +167,14 @@ static void forgive_willing_leader(rguard_replica *rep)
     rep->peers.handover.willing_leader = 0;
 }
 
-/* Returns a voter that is ready and applies much faster than this leader, or 0. */
+/* Returns a voter that is ready, has the whole log and applies much faster than this leader, or 0. During a
+ * replay, its reports may always lack the last entry that this leader has applied. */
 static uint64_t faster_successor(const rguard_replica *rep)
 {
     FOR_EACH_PEER (c, &rep->peers) {
-        if (rguard__is_ready_to_lead(&rep->peers, c->peer) && is_faster(rep, c->peer) &&
-            rguard__conf_votes(rguard__members(rep->raft), c->peer)) {
+        if (rguard__is_ready_to_lead(&rep->peers, c->peer) && outpaces(rep, c->peer, 1) &&
+            rguard__conf_votes(rguard__members(rep->raft), c->peer) &&
+            rguard__progress(rep->raft, c->peer).has >= rguard__last_proposed(&rep->libraft)) {
             return c->peer;
         }
     }
@@ -228,16 +230,21 @@ static bool has_always_heard_more(const rguard_replica *rep, uint64_t id)
 }
 
 /* Both engines get the same entries. So a follower that has applied all that this leader had at the last
- * tick is faster if it has needed less time for it. Release 0.5 does not say. */
-static bool is_faster(const rguard_replica *rep, uint64_t id)
+ * tick, but for @may_lack entries, is faster if it has needed less time for it. Release 0.5 does not say. */
+static bool outpaces(const rguard_replica *rep, uint64_t id, uint64_t may_lack)
 {
     const struct rguard_succession *s = &rep->succession;
     const struct rguard_peer_boot *b = &rguard__peer_state(&rep->peers, id)->boot;
     const uint32_t its_ms = b->fitness.engine_ms - b->engine_ms_before;
     const uint64_t own_ms = s->engine_ms - b->own_ms_before;
     return s->overload_ms > rep->node.opt.election_ms && b->is_timed &&
-           b->fitness.applied >= s->applied && own_ms > rep->node.opt.election_ms / 2 &&
+           b->fitness.applied + may_lack >= s->applied && own_ms > rep->node.opt.election_ms / 2 &&
            UINT64_C(2) * its_ms < own_ms && !RGUARD_TEST_OFF("slow_leader");
+}
+
+static bool is_faster(const rguard_replica *rep, uint64_t id)
+{
+    return outpaces(rep, id, 0);
 }
 
 static bool is_preferred(const rguard_replica *rep, uint64_t id)
