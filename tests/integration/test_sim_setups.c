@@ -40,7 +40,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("leader_is_deaf_for_each_entry");
 }
 
-static void rare_cases_are_judged_by_their_limits(void **state)
+static void rare_cases_need_no_excuse(void **state)
 {
     (void)state;
     passes("unnoticed_cut_before_handover");
@@ -68,9 +68,16 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     passes("call_follows_starting_leader");
     passes("slow_member_reloads_before_trial");
     passes("hang_shortens_pause");
-    rests_on("slow_voter_delays_election", "no_majority");
     passes("demotion_is_cut_off");
     passes("own_snapshots_fill_disk");
+    passes("fixed_engine_is_fixed_once");
+    passes("old_defaults_repair_snapshot");
+}
+
+static void rare_cases_are_judged_by_their_limits(void **state)
+{
+    (void)state;
+    rests_on("slow_voter_delays_election", "no_majority");
     rests_on("queries_wait_for_slow_member", "held_queries");
     rests_on("rot_in_open_view", "latent_damage");
     rests_on("damage_while_awaiting_resync", "ends_on_failed_reload");
@@ -115,11 +122,9 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("findings_hold_queries", "held_queries");
     rests_on("broken_member_is_still_heard", "unnoticed_cut");
     rests_on("rejection_outdates_snapshot", "forced_rejection");
-    passes("fixed_engine_is_fixed_once");
     rests_on("own_snapshot_of_holder_crashes", "no_peer");
     rests_on("wrong_majority_confirms", "two_wrong");
     rests_on("copy_hashes_rot_anew", "latent_damage");
-    passes("old_defaults_repair_snapshot");
     rests_on("slow_member_must_confirm", "slow_majority");
     rests_on("all_learn_of_misuse_alone", "ends_unwarned");
     rests_on("only_removed_member_has_log", "no_state_left");
@@ -280,6 +285,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_member_gets_its_leader_and_its_snapshot_in_time),
+        cmocka_unit_test(rare_cases_need_no_excuse),
         cmocka_unit_test(rare_cases_are_judged_by_their_limits),
         cmocka_unit_test(a_member_without_a_usable_state),
         cmocka_unit_test(a_remedy_does_no_more_harm_than_its_fault),
