@@ -528,12 +528,12 @@ static void draw_long_reload(struct maker *m)
     }
 }
 
-/* The log fills the small disks before a snapshot is due. One that links its files is due after four budgets. */
+/* The log fills the small disks before a snapshot is due by its budget. */
 static void draw_large_budget(struct maker *m)
 {
     if (schedule_has(m->s, STEP_SMALL_DISKS) && m->s->defaults >= RGUARD_DEFAULTS_0_6 &&
         one_in(m, 8)) {
-        m->s->trailing = LARGE_BUDGET / (m->s->setup.immutable ? 4 : 1) / 512;
+        m->s->trailing = LARGE_BUDGET / 512;
         put(m, 0, STEP_THEN_REST, 32, 0, 0);
     }
 }
