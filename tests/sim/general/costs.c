@@ -89,6 +89,11 @@ static uint64_t budget_bytes(const struct schedule *s)
                                                                  : copied;
 }
 
+uint64_t cost_small_budget(const struct schedule *s)
+{
+    return MIN(s->trailing * UINT64_C(512), 2 * SIM_SEGMENT_BYTES);
+}
+
 /* A write needs its apply, its way over a link, and its part of the snapshots. Blocking ones are taken
  * in turn. A leader keeps four budgets of log for a member that it fills, so the load must not write
  * more than half of that meanwhile. A small disk keeps less, and counts the padding too. */
@@ -100,7 +105,7 @@ vtime cost_gap(const struct schedule *s)
         cost_longest_entry(s) + at_rate(2 * entry, s->setup.link_kb) + saves / entries;
     const vtime carried = write * 100 / (LEAST_LOAD + s->setup.load);
     const uint64_t kept = schedule_has(s, STEP_SMALL_DISKS)
-                              ? MIN(entries / 8, s->trailing * 512 / (2 * BLOCK_BYTES))
+                              ? MIN(entries / 8, cost_small_budget(s) / (2 * BLOCK_BYTES))
                               : 2 * entries;
     const vtime filled = s->threshold == 0 ? install_time(s) / MAX(kept, 1) : 0;
     return MAX(MAX(carried, filled), election(s) / (MOST_WRITES + s->setup.writes));

@@ -39,6 +39,8 @@ void options_of_setup(struct node *n, struct rguard_replica_options *o);
 
 /* Returns what a call that takes @time on an average member takes on @n. */
 vtime cost_on(const struct node *n, vtime time);
+/* Returns for how large a budget of log a small disk has room. */
+uint64_t cost_small_budget(const struct schedule *s);
 /* Returns the mean time between two writes at which the cluster of @s can carry the load. */
 vtime cost_gap(const struct schedule *s);
 /* Returns how long an entry takes on the slowest member that has no fault. */

@@ -35,7 +35,7 @@ static uint64_t state_bytes(const struct world *w)
  * segments are large beside most of its budgets, so they come on top. An engine's tables need the state twice. */
 static uint64_t least_disk(const struct world *w)
 {
-    const uint64_t budget = MIN(w->schedule->trailing * UINT64_C(512), 2 * SIM_SEGMENT_BYTES);
+    const uint64_t budget = cost_small_budget(w->schedule);
     return 5 * state_bytes(w) + budget * 3 / 2 + 6 * SIM_SEGMENT_BYTES;
 }
 
