@@ -649,7 +649,7 @@ struct world
 void world_run(struct world *w, const struct schedule *s, bool verbose, bool notes);
 /* Ends the pause of @n early. The events that have waited for its end happen now. */
 void world_resume(struct node *n);
-/* Lets @n stand still until the time @until, even if that shortens a pause. */
+/* Freezes the process of the node @n until the time @until. That replaces any pause that is under way. */
 void world_pause(struct node *n, vtime until);
 /* Runs the events up to the time @end. */
 void world_run_until(struct world *w, vtime end);

@@ -92,7 +92,7 @@ int shared_load(struct node *n, uint64_t index, int *drops);
 void shared_apply(struct node *n, uint64_t index, unsigned key);
 /* Lets a bug strike while @n reads @key. */
 void shared_query(struct node *n, unsigned key);
-/* Notes that a query of @key is about to end the process of @n. */
+/* Notes that a client's read of @key is about to crash the process of the node @n. */
 void shared_query_ends(struct node *n, unsigned key);
 /* Returns true if no fault has struck so far but steps of the @kind, and there are three voters or more. */
 bool shared_is_alone(const struct world *w, unsigned kind);
