@@ -77,10 +77,6 @@ void rguard__succession_tick(rguard_replica *rep)
     struct rguard_succession *s = &rep->succession;
     s->first_tick_ms = s->ticked_ms == 0 ? rguard__now(&rep->node) : s->first_tick_ms;
     forgive_willing_leader(rep);
-    if (s->n_members != rguard__members(rep->raft)->n) {
-        s->n_members = rguard__members(rep->raft)->n;
-        s->never_heard = UINT32_MAX;
-    }
     const bool leads = rguard__takes_proposals(rep->raft) &&
                        rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN);
     /* The lead may go and come back between two ticks. */
@@ -89,6 +85,11 @@ void rguard__succession_tick(rguard_replica *rep)
         s->replay_ticks = s->overload_ms = s->better_ms = s->cut_off_ms = 0;
         s->failed_handovers = 0;
         s->never_heard = leads ? unheard_before : UINT32_MAX;
+    }
+    /* A change of the members moves their bits, so what the last tick has noted no longer counts. */
+    if (s->n_members != rguard__members(rep->raft)->n) {
+        s->n_members = rguard__members(rep->raft)->n;
+        s->never_heard = UINT32_MAX;
     }
     if (leads) {
         give_way_to_better(rep);
