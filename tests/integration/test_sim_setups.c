@@ -38,6 +38,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("old_difference_after_probation");
     passes("lead_returns_within_tick");
     passes("leader_is_deaf_for_each_entry");
+    passes("dead_link_after_own_removal");
 }
 
 static void rare_cases_need_no_excuse(void **state)
@@ -72,6 +73,7 @@ static void rare_cases_need_no_excuse(void **state)
     passes("own_snapshots_fill_disk");
     passes("fixed_engine_is_fixed_once");
     passes("old_defaults_repair_snapshot");
+    passes("old_frames_hold_up_connection");
 }
 
 static void rare_cases_are_judged_by_their_limits(void **state)

@@ -161,7 +161,8 @@ void net_connect(struct node *n, uint64_t to)
     struct wire *x = net_wire(w, n->id, to);
     x->number++;
     x->up = false;
-    if (x->n_passages > 0) { /* What the last connection had yet to send is gone. */
+    /* What the last connection had yet to send is gone, and holds up no frame of this one. */
+    if (x->n_passages > 0 || w->schedule->setup.is_drawn) {
         x->n_passages = 0;
         x->last = 0;
     }
