@@ -133,6 +133,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("mistyped_founder_is_damaged", "wrong_address");
     rests_on("known_members_have_left", "unknown_members");
     rests_on("busy_voter_campaigns_late", "late_candidate");
+    rests_on("only_slow_member_confirms", "slow_majority");
 }
 
 static void a_member_without_a_usable_state(void **state)

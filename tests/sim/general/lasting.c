@@ -233,30 +233,36 @@ static bool has_full_backlog(const struct node *n)
                64 * n->w->schedule->trailing * UINT64_C(512);
 }
 
-static void note_slow_member(struct node *n)
+static bool needs_snapshot(const struct node *n)
 {
     const struct node *leader = world_leader(n->w);
-    const bool needs_snapshot =
-        leader != NULL && log_last(n->raft) + 1 < rguard_wal_first_index(guarded_log(leader));
-    if (has_full_backlog(n) || needs_snapshot || n->filled_in_term != 0) {
+    return leader != NULL && node_up(n) && n->raft != NULL &&
+           log_last(n->raft) + 1 < rguard_wal_first_index(guarded_log(leader));
+}
+
+static void note_slow_member(struct node *n)
+{
+    if (has_full_backlog(n) || needs_snapshot(n) || n->filled_in_term != 0) {
         n->lasting.behind_at = n->w->now;
     }
 }
 
-/* A full disk is freed by a snapshot, which only the slow member may be able to confirm. */
+/* A full disk is freed by a snapshot, which only the slow member may be able to confirm. A member that waits for that
+ * snapshot cannot stand in for it. */
 bool lasting_needs_slow_member(struct world *w, vtime since)
 {
     vtime short_at = 0;
     FOR_EACH_NODE (n, w) {
         short_at = MAX(short_at, n->lasting.short_at);
     }
-    uint32_t slow = 0;
+    uint32_t slow = 0, waiting = 0;
     FOR_EACH_NODE (n, w) {
+        waiting |= (uint32_t)(short_at >= MAX(since, 1) && needs_snapshot(n)) << n->id;
         const bool is_deaf = cost_on(n, n->lasting.lag) > w->election;
         const bool is_behind = MAX(n->lasting.behind_at, short_at) >= MAX(since, 1);
         slow |= (uint32_t)(n->lasting.lag != 0 && (is_deaf || is_behind)) << n->id;
     }
-    return slow != 0 && !can_spare(w, slow);
+    return slow != 0 && !can_spare(w, slow | waiting);
 }
 
 bool lasting_needs_late_founder(struct world *w)
@@ -578,8 +584,8 @@ bool lasting_needs_damaged_source(struct world *w)
 {
     bool needs = false;
     FOR_EACH_NODE (n, w) {
-        const bool needs_snapshot = n->refused_in == n->boot || !n->remedies.has_state;
-        needs = needs || (needs_snapshot && reaches_only_victims(n) && !lasting_can_spare(n));
+        const bool needs_state = n->refused_in == n->boot || !n->remedies.has_state;
+        needs = needs || (needs_state && reaches_only_victims(n) && !lasting_can_spare(n));
     }
     return needs;
 }
