@@ -74,6 +74,7 @@ static void rare_cases_need_no_excuse(void **state)
     passes("fixed_engine_is_fixed_once");
     passes("old_defaults_repair_snapshot");
     passes("old_frames_hold_up_connection");
+    passes("new_leader_replays");
 }
 
 static void rare_cases_are_judged_by_their_limits(void **state)

@@ -285,9 +285,10 @@ struct node
 
     /* The oracles keep what they have seen of the node in the following fields. */
     uint64_t seen_commit, seen_applied, seen_term, seen_last;
-    unsigned seen_rejections; /* The model had so many when the state was last compared. */
-    bool has_led;             /* The node has led since its last start. */
-    vtime leads_since;        /* It has last been elected at this time. */
+    unsigned seen_rejections;      /* The model had so many when the state was last compared. */
+    bool has_led;                  /* The node has led since its last start. */
+    vtime leads_since;             /* It has last been elected at this time. */
+    uint64_t backlog_when_elected; /* It then had yet to apply so many committed entries. */
     bool
         has_heard_founder; /* A frame of node 1 has reached it in this run, while its log was empty. */
     uint64_t skipped_to;  /* This is the index of the last snapshot that the node has loaded. */

@@ -24,6 +24,7 @@
 #include <raftguard/crc32c.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #define UINT(x) ((unsigned long long)(x))
 
@@ -184,6 +185,7 @@ static void check_leader(struct node *n)
                                    : w->late_candidate_at;
         w->elected_at = w->now;
         n->leads_since = w->now;
+        n->backlog_when_elected = m->n - MIN(m->n, guarded_applied(n));
         if (w->early != 0) {
             world_at(w, w->now, EV_EARLY, NULL)->a = w->early;
             w->early = 0;

@@ -432,20 +432,29 @@ static unsigned costly_saves(struct world *w)
     return saves;
 }
 
+/* Tells whether @n has been elected since the time @since with a backlog of over a quarter of an election timeout. */
+static bool was_elected_in_replay(const struct node *n, vtime since)
+{
+    const vtime entry = cost_on(n, n->w->schedule->setup.apply_us * US);
+    return n->leads_since >= since && n->backlog_when_elected * entry > n->w->election / 4;
+}
+
 /* Each such snapshot may cost a handover, and so may the way back to each preferred member. One
  * of either may have been under way already. A leader also hands over if it is cut off from a member, slow or
- * short of space, and if a member cannot load its snapshots. */
+ * short of space, and if a member cannot load its snapshots. The first one may still replay its log. */
 static void judge_rest(struct world *w, vtime since, uint64_t elections, unsigned saves)
 {
     unsigned ranks = 0, unfit = 0, returns = 0;
+    bool replays = false;
     FOR_EACH_NODE (n, w) {
+        replays = replays || (was_elected_in_replay(n, since) && n != world_leader(w));
         saves += guarded_awaits_turn(n); /* Its handover has come first. */
         ranks += n->priority != 0;
         unfit += (unsigned)((n->lasting.severed != 0) + (n->lasting.lag != 0) +
                             (n->lasting.short_at >= since) + (n->lasting.old_since != 0));
         returns += n->priority != 0 && n->lasting.lag != 0 ? MOST_DOUBLINGS : 0;
     }
-    const unsigned most = (saves + 1) * (1 + ranks) + unfit;
+    const unsigned most = (saves + 1) * (1 + ranks) + unfit + replays;
     if (elections > most &&
         !(lasting_needs_slow_member(w, since) && excused(w, EXCUSE_SLOW_MAJORITY)) &&
         !(elections == most + 1 && lasting_loss_is_unnoticed(w, since) &&
