@@ -178,8 +178,9 @@ struct rguard_handover_state
     /* The leader of this term, which may be this node, was the last to hand over in that way; or it is 0. */
     uint64_t planned_term;
     /* These count, for the metrics, the handover messages that were sent, accepted and ignored, and
-     * the elections that they started. */
-    uint64_t notices_sent, notices_received, notices_ignored, elections;
+     * the elections that they started. A signal handler on any thread may send one. */
+    _Atomic uint64_t notices_sent;
+    uint64_t notices_received, notices_ignored, elections;
 };
 
 /* A follower suspects that the process of its leader has ended (early_election.c). */
