@@ -109,6 +109,7 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     t->reading = false;
     t->reader = NULL;
     t->query = 0;
+    g->entry.is_prefetching = false; /* A rewind may have ended the last prefetch. */
     rguard__has_injected = false;
     count(g);
     t->applying = &g->entry;

@@ -27,6 +27,8 @@ struct rguard__entry
     bool is_bounded;
     /* True if the entry has made a memory error on another member. */
     bool erred_elsewhere;
+    /* True while the engine is shown a later command, so that a fault says nothing about this entry. */
+    bool is_prefetching;
     /* This is 0, except while the engine is asked what its state on disk has, before any entry. Then it
      * is 1, or 2 if that question has ended the last process. */
     uint8_t opening;

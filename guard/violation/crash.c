@@ -180,7 +180,8 @@ uint32_t rguard__crash_flags_in(const struct rguard__entry *e)
 {
     return RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY |
            (e->never_applied ? RGUARD__CRASH_NEVER_APPLIED : 0u) |
-           (e->erred_elsewhere ? RGUARD__CRASH_ERRED_ELSEWHERE : 0u);
+           (e->erred_elsewhere ? RGUARD__CRASH_ERRED_ELSEWHERE : 0u) |
+           (e->is_prefetching ? RGUARD__CRASH_PREFETCHING : 0u);
 }
 
 uint32_t rguard__crash_flags_loading(const struct rguard__entry *e)

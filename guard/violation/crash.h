@@ -56,7 +56,9 @@ enum rguard__crash_flag {
      * guarded heap was then verified, and showed no damage. */
     RGUARD__CRASH_OUTSIDE = 512,
     /* The fault shows a bug in the program for certain (rguard__proves_bug()). */
-    RGUARD__CRASH_PROVES_BUG = 1024
+    RGUARD__CRASH_PROVES_BUG = 1024,
+    /* The fault in the violation's entry came while the engine was shown a later command. */
+    RGUARD__CRASH_PREFETCHING = 2048
 };
 
 /* A crash file starts with the first RGUARD__CRASH_BYTES of this record. */

@@ -111,7 +111,7 @@ struct iovec rguard__command_bytes(const struct raft_buffer *buf)
 
 /* Shows the engine a later command, and has the processor fetch a still later one. A retry shows
  * none, so that a fault of prefetch() cannot make the present entry one that keeps failing. */
-static void prefetch(const struct rguard_apply *ap)
+static void prefetch(struct rguard_apply *ap)
 {
     const uint64_t index = ap->command.index + PREFETCH_DISTANCE;
     if (ap->engine.prefetch == NULL || index > rguard__committed(ap->raft) ||
@@ -127,8 +127,10 @@ static void prefetch(const struct rguard_apply *ap)
     if (e != NULL && e->type == RAFT_COMMAND && !rguard__is_evicted(e) &&
         e->buf.len >= head_bytes(&e->buf)) {
         const size_t head = head_bytes(&e->buf);
+        ap->guard.entry.is_prefetching = true;
         ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head,
                             e->buf.len - head);
+        ap->guard.entry.is_prefetching = false;
     }
 }
 

@@ -511,6 +511,14 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     return has("immune") ? 0 : strike(cmd);
 }
 
+static void prefetch(void *user, const void *cmd, size_t len)
+{
+    (void)user, (void)len;
+    if (strcmp(cmd, "wild_prefetch") == 0) {
+        store_wildly(NULL);
+    }
+}
+
 static int commit(void *user, const struct rguard_mark *mark)
 {
     (void)user;
@@ -626,6 +634,7 @@ static struct rguard_engine make_engine(void)
     }
     return (struct rguard_engine){.size = sizeof(struct rguard_engine),
                                   .apply = apply,
+                                  .prefetch = has("prefetches") ? prefetch : NULL,
                                   .snapshot = snapshot,
                                   .restore = restore,
                                   .load = has("load") || has("slow_load") ? load_slowly : NULL,

@@ -12,6 +12,7 @@
  *     needed                    says whether this node may be stopped, without waiting for peers
  *     put BUG                   is proposed, and adds 1 to the counter
  *     thrice BUG                is proposed three times, each time with a harmless command after it
+ *     seventh BUG               is proposed after six harmless commands
  *     aside BUG                 is proposed in the other group of a host
  *     now BUG                   runs the bug on the loop, outside any apply
  *
@@ -132,6 +133,12 @@ static void serve(char *line)
     } else if (strncmp(line, "thrice ", 7) == 0) {
         for (unsigned i = 0; i < 6 && rv == 0; i++) {
             const char *command = i % 2 == 0 ? line + 7 : "nothing";
+            rv = rguard_propose(replica, command, strlen(command) + 1, ignore_answer, NULL);
+        }
+        answer(NULL, rv, NULL, 0);
+    } else if (strncmp(line, "seventh ", 8) == 0) {
+        for (unsigned i = 1; i <= 7 && rv == 0; i++) {
+            const char *command = i == 7 ? line + 8 : "nothing";
             rv = rguard_propose(replica, command, strlen(command) + 1, ignore_answer, NULL);
         }
         answer(NULL, rv, NULL, 0);

@@ -12,7 +12,8 @@ import test_warnings
 from cluster import BIN, TREE, run, stays, until
 from observe import await_event, events
 from scripts import ScriptTest
-from test_restart import BUILD, HEAP
+from test_restart import BUILD, HEAP, program
+from test_tolerate import ANOTHER_BUILD
 
 sys.path.insert(1, str(TREE / "tests/system/engines"))
 from census import COSTLY, SHAPES  # noqa: E402
@@ -205,6 +206,35 @@ class Default(test_warnings.Warned):
         node = self.alone("newest", env=HEAP)
         self.put([node], "moved")
         node.shows(count=2, restarts=1, mitigations=1)
+
+    def test_a_new_build_with_the_same_bug_replays_with_the_same_room(self):
+        nodes = self.cluster("newest", env=HEAP)
+        for _ in range(2):
+            self.put(nodes, "moved")
+        for node in nodes:
+            self.stop(node)
+        other = program(ANOTHER_BUILD)
+        for node in nodes:
+            node.start("newest", env=HEAP, path=other)
+        for node in nodes:
+            node.shows(count=3, state="serving", mitigations=1)
+
+    def test_a_new_member_of_another_build_uses_the_room_of_its_peers(self):
+        *nodes, last = self.cluster("newest", env=HEAP)
+        self.put([*nodes, last], "moved")
+        self.stop(last)
+        (last.home / "data/mitigations").unlink()
+        self.put(nodes, "moved")
+        last.start("newest", env=HEAP, path=program(ANOTHER_BUILD))
+        last.shows(count=3, state="serving", mitigations=1)
+        self.assertEqual(events(last, "filled"), [])
+
+    def test_a_crash_in_prefetch_gets_no_entry_rejected(self):
+        nodes = self.cluster("newest prefetches", env=HEAP)
+        self.leader(nodes).ask("seventh wild_prefetch")
+        for node in nodes:
+            node.shows(count=8, state="serving", rejected=0)
+        self.assertGreater(sum(self.restarts(nodes)), 1)
 
     def ten_in_a_row(self, off=""):
         """The commands differ, so that none is refused. An applied one comes after the first."""

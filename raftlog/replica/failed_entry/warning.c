@@ -85,6 +85,9 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
     if (v != NULL) {
         describe(rep, v, w);
     }
+    if (in_entry && ap->guard.entry.is_prefetching && w->diagnosis.error == RGUARD__NO_DIAGNOSIS) {
+        return; /* Two such warnings would have the cluster reject an entry that nobody has tried. */
+    }
     if (in_entry && rguard__tolerates(rep)) {
         const bool is_second = all->failed_elsewhere == ap->command.index && !all->is_tolerable &&
                                w->diagnosis.error == RGUARD__NO_DIAGNOSIS;
