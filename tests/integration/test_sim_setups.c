@@ -39,6 +39,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("lead_returns_within_tick");
     passes("leader_is_deaf_for_each_entry");
     passes("dead_link_after_own_removal");
+    passes("mended_load_forgets_complaints");
 }
 
 static void rare_cases_need_no_excuse(void **state)
@@ -135,6 +136,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("known_members_have_left", "unknown_members");
     rests_on("busy_voter_campaigns_late", "late_candidate");
     rests_on("only_slow_member_confirms", "slow_majority");
+    rests_on("mitigation_awaits_redial", "ends_unwarned");
 }
 
 static void a_member_without_a_usable_state(void **state)

@@ -99,6 +99,9 @@ static void mitigate(uintptr_t site, uint16_t flags, const struct rguard__scope 
             running()->flags[i] = rguard__flags_join(running()->flags[i], flags);
         }
     }
+    if (running()->flags[0] != 0 && world->shared.mitigated_at == 0) {
+        world->shared.mitigated_at = world->now;
+    }
 }
 
 static void forget(uintptr_t site)

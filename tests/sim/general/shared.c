@@ -195,11 +195,13 @@ static bool may_be_unwarned(struct node *n)
     const struct setup *s = &w->schedule->setup;
     const bool is_early =
         w->now <= w->shared.first_end + w->election + cost_on(n, 2 * s->apply_us * US);
-    /* A member that learns by itself may first fail at an earlier entry of its replay. */
+    /* A member that learns by itself may first fail at an earlier entry of its replay. A peer's mitigation reaches it only
+     * once that peer has dialled it again, which takes up to a fifth of an election timeout. */
+    const bool is_on_its_way = w->now < w->shared.mitigated_at + w->election / 5;
     bool is_alone = w->shared.misuse != MISUSE_SAMPLED && w->shared.misused_in == FINDING_IN_APPLY;
     for (const struct node *x = w->nodes; x < w->nodes + w->n; x++) {
-        is_alone =
-            is_alone && (w->shared.ends_by_misuse == n->sharing.strikes || x->image.flags[0] == 0);
+        is_alone = is_alone && (w->shared.ends_by_misuse == n->sharing.strikes ||
+                                x->image.flags[0] == 0 || is_on_its_way);
     }
     const unsigned most = s->no_notice || is_alone ? 3 : is_early ? 2 : 0;
     return n->sharing.strikes <= most && excused(n->w, EXCUSE_ENDS_UNWARNED);

@@ -63,6 +63,8 @@ struct shared_bugs
     unsigned ends_by_misuse, ends_by_query;
     /* Misuse has ended the first at this time, and a deadly query the last at that one. */
     vtime first_end, query_end;
+    vtime
+        mitigated_at; /* Some member has first had a mitigation against the misuse at this time, or 0. */
 };
 
 /* This is a node's part in the bugs that all share. */
