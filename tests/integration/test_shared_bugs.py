@@ -274,6 +274,8 @@ class DeadlyQueries(test_warnings.Warned):
     def test_a_member_holds_its_queries_until_the_other_is_back(self):
         victim, others = self.survivors("newest")
         stays(lambda: {node.ask("query nothing") for node in others} == {"RGUARD_ESTATE 0"}, "a hold", 1)
+        said = " ".join(run(f"rguard-status {victim.peers.replace(',', ' ')}")[1].split())
+        self.assertIn("a query has ended a member's process, and is refused for now; other queries may be held", said)
         self.put(others, "nothing")
         victim.start("abort newest", env=HEAP)
         for node in others:

@@ -119,6 +119,16 @@ static void of_rejections(const rguard_replica *rep, struct rguard_status_reply 
     }
 }
 
+static void of_deadly_queries(const rguard_replica *rep, struct rguard_status_reply *out)
+{
+    const struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    const uint64_t now = rguard__now(&rep->node);
+    if (rguard__timeout_runs(&q->refused.any, now)) {
+        NOTE("deadly_queries", "a query has ended a member's process, and is refused for now%s",
+             rguard__timeout_runs(&q->hold, now) ? "; other queries may be held back" : "");
+    }
+}
+
 static void of_recovery(const rguard_replica *rep, const struct rguard_report *r,
                         struct rguard_status_reply *out)
 {
@@ -329,6 +339,7 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_engine(rep, &r, out);
     of_recovery(rep, &r, out);
     of_rejections(rep, out);
+    of_deadly_queries(rep, out);
     of_disk(&r, out);
     of_standing(&r, out);
     of_membership(rep, out);

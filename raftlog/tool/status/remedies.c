@@ -193,6 +193,9 @@ static const struct
      "commands as "
      "{dir}/rejected-INDEX. One on which a command has crashed also has a bundle, which replays "
      "it."},
+    {"deadly_queries",
+     "Fix the engine. The standard error of the member that has ended has a report with the "
+     "stack."},
     {"rejects_no_more",
      "The build may crash on every command. Go back to the last one, or fix it."},
     {"retries", "If that succeeds, it goes on by itself."},
