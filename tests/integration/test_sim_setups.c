@@ -76,6 +76,7 @@ static void rare_cases_need_no_excuse(void **state)
     passes("old_defaults_repair_snapshot");
     passes("old_frames_hold_up_connection");
     passes("new_leader_replays");
+    passes("crash_cuts_successful_start");
 }
 
 static void rare_cases_are_judged_by_their_limits(void **state)

@@ -131,6 +131,16 @@ void bug_boot(struct node *n)
     for (struct bug *b = n->w->bugs.each; b < n->w->bugs.each + n->w->bugs.n; b++) {
         b->running = (b->running & ~bit) | (b->installed & bit);
         b->tolerated &= ~bit;
+        b->failures_at_boot[n->id - 1] = b->failures[n->id - 1];
+    }
+}
+
+void bug_crash(struct node *n)
+{
+    for (struct bug *b = n->w->bugs.each; b < n->w->bugs.each + n->w->bugs.n; b++) {
+        if (n->start_ends > n->w->now && b->failures[n->id - 1] == 0) {
+            b->failures[n->id - 1] = b->failures_at_boot[n->id - 1];
+        }
     }
 }
 

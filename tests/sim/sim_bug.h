@@ -47,6 +47,7 @@ struct bug
     uint64_t tolerated;           /* The last result of these nodes has needed a mitigation. */
     uint64_t right;               /* These nodes have had the right result at some time. */
     unsigned failures[MAX_NODES]; /* It has struck each node so often in a row. */
+    unsigned failures_at_boot[MAX_NODES]; /* This is that count when the node's process began. */
     bool counts; /* Some node has had the result in a state that clients may see. */
 };
 
@@ -101,6 +102,8 @@ bool bug_step(struct world *w, const struct step *s);
 void bug_observe(struct node *n);
 /* Gives the node's new process the bugs of the build that is installed. */
 void bug_boot(struct node *n);
+/* Takes back the successes of a start that a crash cuts short, since that start runs ahead of the clock. */
+void bug_crash(struct node *n);
 /* Applies a command to @engine. After a `repeat` step it also adds @index to a checksum in the
  * state, so that no later write hides whether an entry has been applied. */
 int bug_engine_apply(const struct world *w, struct engine *engine, uint64_t index, const void *cmd,

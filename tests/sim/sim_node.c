@@ -210,6 +210,7 @@ void node_crash(struct node *n, enum death how, enum sim_crash what_remains, vti
         oracle_promise(n);
     }
     w->count.crashes++;
+    bug_crash(n);
     if (how == DEATH_POWER) {
         sim_disk_crash(n->disk, what_remains);
     } else {
