@@ -138,6 +138,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("busy_voter_campaigns_late", "late_candidate");
     rests_on("only_slow_member_confirms", "slow_majority");
     rests_on("mitigation_awaits_redial", "ends_unwarned");
+    rests_on("damaged_saves_let_log_fill_disk", "log_takes_space");
 }
 
 static void a_member_without_a_usable_state(void **state)

@@ -291,15 +291,15 @@ bool lasting_has_unfinished_change(struct world *w)
     return has && world_leader(w) == NULL;
 }
 
-/* Older defaults keep no space for a snapshot. The others keep none for one that nobody confirms, nor for
- * the copies that an engine makes. */
+/* Older defaults keep no space for a snapshot. The others keep none for one that nobody confirms or that
+ * damage spoils, nor for the copies that an engine makes. */
 static bool has_log_in_place_of_snapshot(const struct node *n)
 {
     const struct world *w = n->w;
     const bool may_be_unconfirmed =
         n->remedies.has_state && (w->damage.n_spoiled > 0 || w->bugs.n > 0);
     return (w->schedule->defaults < RGUARD_DEFAULTS_0_6 || may_be_unconfirmed ||
-            w->schedule->setup.two_volumes) &&
+            n->victim.is_chosen || w->schedule->setup.two_volumes) &&
            sim_disk_room(n->disk) < 2 * SIM_SEGMENT_BYTES;
 }
 
