@@ -119,10 +119,11 @@ static bool has_damaged_state(const struct node *n)
     return has;
 }
 
-/* No cluster is founded from a state whose first snapshot does not match its digest. */
-static bool cannot_found(const struct node *n)
+/* No cluster is founded from a state whose first snapshot does not match its digest, and no sole voter starts with it. */
+static bool has_only_wrong_snapshots(const struct node *n)
 {
-    return n->w->count.elections == 0 && n->victim.is_chosen && has_damaged_state(n);
+    return (n->w->count.elections == 0 || world_is_sole_voter(n)) && n->victim.is_chosen &&
+           has_damaged_state(n);
 }
 
 /* With older defaults, a sole voter that links keeps a state in which a commit has met damage. */
@@ -428,7 +429,7 @@ static const struct row
     {RGUARD_END_POLICY_ABORT, met_damage, own_faults, EXCUSE_ENDS_BUG},
     {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_ENGINE_STORAGE, keeps_only_copy, processes, EXCUSE_ENDS_DISK},
-    {RGUARD_END_START_FAILED, cannot_found, own_faults, EXCUSE_ENDS_RELOAD},
+    {RGUARD_END_START_FAILED, has_only_wrong_snapshots, own_faults, EXCUSE_ENDS_RELOAD},
     {RGUARD_END_APPLY_ERROR, has_reported_twice, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_FILE_DAMAGED, has_damaged_state, own_faults, EXCUSE_ENDS_DISK},
     {RGUARD_END_LINKED_FILE_DAMAGED, has_damaged_link, own_faults, EXCUSE_ENDS_DISK},
