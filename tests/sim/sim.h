@@ -632,9 +632,11 @@ struct world
     bool empty_majority; /* A majority has been empty, and may bootstrap a second cluster. */
     bool mixed;          /* Some node has run release 0.1, which cannot end a member's recovery. */
     bool errs;           /* Some node may have applied an entry wrongly. */
-    /* The last leader was elected at this time. One last replaced another within the time of one entry at the
-     * second. */
-    vtime elected_at, late_candidate_at;
+    /* The last leader was elected at this time, for this term. */
+    vtime elected_at;
+    uint64_t elected_term;
+    /* A candidate last began a higher term within the time of one entry after an election, at this time. */
+    vtime late_candidate_at;
     vtime fills_at;       /* A write was last made to fill or resize a cold key at this time. */
     uint64_t unconfirmed; /* A wrong snapshot up to this entry may have passed for confirmed. */
     uint64_t early;       /* The next new leader is to remove this node, unless it is 0. */

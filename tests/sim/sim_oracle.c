@@ -174,16 +174,18 @@ static void check_leader(struct node *n)
     struct world *w = n->w;
     struct model *m = &w->model;
     uint64_t term = n->raft->current_term;
+    if (n->raft->state != RAFT_FOLLOWER && term > w->elected_term &&
+        w->now < w->elected_at + cost_longest_entry(w->schedule)) {
+        w->late_candidate_at = w->now;
+    }
     if (n->raft->state != RAFT_LEADER || !know_term(w, term)) {
         return;
     }
     if (m->leaders[term] == 0) {
         m->leaders[term] = n->id;
         w->count.elections++;
-        w->late_candidate_at = w->now < w->elected_at + cost_longest_entry(w->schedule)
-                                   ? w->now
-                                   : w->late_candidate_at;
         w->elected_at = w->now;
+        w->elected_term = term;
         n->leads_since = w->now;
         n->backlog_when_elected = m->n - MIN(m->n, guarded_applied(n));
         if (w->early != 0) {
