@@ -141,6 +141,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("damaged_saves_let_log_fill_disk", "log_takes_space");
     rests_on("sole_voter_waits_then_loads_wrongly", "ends_on_failed_reload");
     rests_on("late_candidate_loses", "late_candidate");
+    rests_on("knows_only_replaced_machine", "unknown_members");
 }
 
 static void a_member_without_a_usable_state(void **state)

@@ -55,7 +55,8 @@ static bool has_demoted_leader(struct world *w)
            !rguard__conf_votes(&leader->raft->configuration, leader->id);
 }
 
-/* Tells whether all members that @n knows have left the cluster since. */
+/* Tells whether all members that @n knows have left the cluster since. A machine that was replaced stays away, even
+ * if its id is added again. */
 static bool knows_no_member(const struct node *n)
 {
     const struct raft_configuration *members = world_members(n->w);
@@ -64,8 +65,9 @@ static bool knows_no_member(const struct node *n)
     }
     bool knows_none = members->n > 1;
     FOR_EACH_NODE (x, n->w) {
-        knows_none = knows_none && (x == n || rguard__conf_find(members, x->id) == NULL ||
-                                    rguard__conf_find(&n->raft->configuration, x->id) == NULL);
+        knows_none =
+            knows_none && (x == n || x->is_retired || rguard__conf_find(members, x->id) == NULL ||
+                           rguard__conf_find(&n->raft->configuration, x->id) == NULL);
     }
     return knows_none;
 }
