@@ -142,6 +142,8 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("sole_voter_waits_then_loads_wrongly", "ends_on_failed_reload");
     rests_on("late_candidate_loses", "late_candidate");
     rests_on("knows_only_replaced_machine", "unknown_members");
+    rests_on("held_queries_outlast_recovery", "held_queries");
+    rests_on("reload_follows_failed_load", "reload_after_save");
 }
 
 static void a_member_without_a_usable_state(void **state)

@@ -85,7 +85,8 @@ void progress_judge_loop(struct node *n)
         n->busy <= n->longest_call + CLOSING && excused(n->w, EXCUSE_CLOSING_LEADER)) {
         return;
     }
-    if (w->schedule->setup.policy == POLICY_REWIND && n->met_damage &&
+    if (w->schedule->setup.policy == POLICY_REWIND &&
+        (n->met_damage || n->victim.wrong_saves > 0) &&
         n->busy <= 2 * n->longest_call + w->election / 2 &&
         excused(n->w, EXCUSE_RELOAD_AFTER_SAVE)) {
         return;
@@ -366,7 +367,8 @@ static void recover(struct phase *p)
         from = MAX(from, w->bugs.helped_at);
         const vtime judged = w->task.stage != TASK_NONE ? from + bound / 2 : since;
         /* A member that keeps restarting may be down just when the bound ends. */
-        if (w->now > from + bound - MIN(bound / 4, LONGEST_RESTART) && help(p, judged)) {
+        if (w->now > from + bound - MIN(bound / 4, LONGEST_RESTART) &&
+            (help(p, judged) || (w->now > from + bound && holds_queries(p)))) {
             from = w->now;
         } else if (w->now > from + bound && !limit_hides_dead_link(w)) {
             give_up(p, judged, bound);
