@@ -89,13 +89,6 @@ void rguard__refusal_forget(rguard_replica *rep)
     }
 }
 
-void rguard__complaints_forget(rguard_replica *rep)
-{
-    if (rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED) != 0) {
-        rguard__marker_drop(&rep->node, RGUARD_MARKER_COMPLAINED);
-    }
-}
-
 static void forget_source(rguard_replica *rep)
 {
     if (rguard__marker(&rep->node, RGUARD_MARKER_SOURCE) != 0) {

@@ -183,6 +183,8 @@ bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rgua
                           bool is_own);
 /* Removes those marks if none is after @index, at which a good snapshot has been loaded or stored. */
 void rguard__mismatches_forget(rguard_replica *rep, uint64_t index);
+/* Forgets to whom this replica has complained, because it needs no snapshot any more or its load is mended. */
+void rguard__complaints_forget(rguard_replica *rep);
 
 /* ---- send.c, receive.c: from a leader to a follower ------------------------------------------ */
 
@@ -263,8 +265,6 @@ void rguard__blame_crashed(rguard_replica *rep, uint64_t index, uint64_t sender)
 void rguard__blame_shortage(rguard_replica *rep);
 /* Tells whether this replica has complained of the snapshots of two members, and has loaded none since. */
 bool rguard__refuses_several(const rguard_replica *rep);
-/* Forgets to whom this replica has complained, because it needs no snapshot any more. */
-void rguard__complaints_forget(rguard_replica *rep);
 /* Forgets that a member's snapshot has failed to load, so that the next one need not wait. Call it when the replica
  * has caught up without that snapshot, or closes in good order. */
 void rguard__refusal_forget(rguard_replica *rep);
