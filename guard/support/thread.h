@@ -27,7 +27,7 @@ struct rguard__entry
     bool is_bounded;
     /* True if the entry has made a memory error on another member. */
     bool erred_elsewhere;
-    /* True while the engine is shown a later command, so that a fault says nothing about this entry. */
+    /* True while the engine's prefetch() runs for a later log entry. A crash is then not this entry's fault. */
     bool is_prefetching;
     /* This is 0, except while the engine is asked what its state on disk has, before any entry. Then it
      * is 1, or 2 if that question has ended the last process. */

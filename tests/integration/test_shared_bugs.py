@@ -275,7 +275,7 @@ class DeadlyQueries(test_warnings.Warned):
         victim, others = self.survivors("newest")
         stays(lambda: {node.ask("query nothing") for node in others} == {"RGUARD_ESTATE 0"}, "a hold", 1)
         said = " ".join(run(f"rguard-status {victim.peers.replace(',', ' ')}")[1].split())
-        self.assertIn("a query has ended a member's process, and is refused for now; other queries may be held", said)
+        self.assertRegex(said, r"has ended a member's process, and is refused for \d+ ms more; other queries may be")
         self.put(others, "nothing")
         victim.start("abort newest", env=HEAP)
         for node in others:

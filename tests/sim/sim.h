@@ -635,7 +635,7 @@ struct world
     /* The last leader was elected at this time, for this term. */
     vtime elected_at;
     uint64_t elected_term;
-    /* A candidate last began a higher term within the time of one entry after an election, at this time. */
+    /* At this time, a candidate last challenged a leader that had led for less time than one entry takes to apply. */
     vtime late_candidate_at;
     vtime fills_at;       /* A write was last made to fill or resize a cold key at this time. */
     uint64_t unconfirmed; /* A wrong snapshot up to this entry may have passed for confirmed. */

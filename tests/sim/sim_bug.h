@@ -102,7 +102,8 @@ bool bug_step(struct world *w, const struct step *s);
 void bug_observe(struct node *n);
 /* Gives the node's new process the bugs of the build that is installed. */
 void bug_boot(struct node *n);
-/* Takes back the successes of a start that a crash cuts short, since that start runs ahead of the clock. */
+/* A simulated start replays its whole log at once, and is charged the time afterwards. If @n crashes within that
+ * time, this function restores each bug's count of failures, which a success in that replay may have reset. */
 void bug_crash(struct node *n);
 /* Applies a command to @engine. After a `repeat` step it also adds @index to a checksum in the
  * state, so that no later write hides whether an entry has been applied. */

@@ -124,7 +124,9 @@ static void of_deadly_queries(const rguard_replica *rep, struct rguard_status_re
     const struct rguard_deadly_queries *q = &rep->warnings.deadly;
     const uint64_t now = rguard__now(&rep->node);
     if (rguard__timeout_runs(&q->refused.any, now)) {
-        NOTE("deadly_queries", "a query has ended a member's process, and is refused for now%s",
+        NOTE("deadly_queries",
+             "a query has ended a member's process, and is refused for %" PRIu64 " ms more%s",
+             q->refused.any.until_ms - now,
              rguard__timeout_runs(&q->hold, now) ? "; other queries may be held back" : "");
     }
 }

@@ -183,7 +183,8 @@ bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rgua
                           bool is_own);
 /* Removes those marks if none is after @index, at which a good snapshot has been loaded or stored. */
 void rguard__mismatches_forget(rguard_replica *rep, uint64_t index);
-/* Forgets to whom this replica has complained, because it needs no snapshot any more or its load is mended. */
+/* Forgets which peers have sent snapshots that this replica could not load. Call it when the replica needs no
+ * snapshot any more, or when its engine's load() works again. */
 void rguard__complaints_forget(rguard_replica *rep);
 
 /* ---- send.c, receive.c: from a leader to a follower ------------------------------------------ */
