@@ -40,6 +40,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("leader_is_deaf_for_each_entry");
     passes("dead_link_after_own_removal");
     passes("mended_load_forgets_complaints");
+    passes("lagging_member_has_answered");
 }
 
 static void rare_cases_need_no_excuse(void **state)
