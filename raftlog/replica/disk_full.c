@@ -29,8 +29,6 @@
 #define AMPLE (256u << 20)
 /* The log needs about this many bytes for an entry, beside the entry's own. */
 #define RECORD 64u
-/* Up to this many bytes at the end of a received snapshot may still be buffered. */
-#define FILE_END (256u << 10)
 /* A node with a full disk campaigns only after this many election timeouts without a leader. */
 #define CAMPAIGN_DELAY 3u
 
@@ -334,10 +332,9 @@ bool rguard__disk_full_may_receive(rguard_replica *rep, uint64_t bytes)
 /* An install cannot be taken back. It needs space for the unwritten end of the file, for the reset
  * of the log, and for the growth of a durable engine's state, which is counted twice for its
  * pages. It may take the space that is kept for a snapshot of this replica, which it makes needless. */
-bool rguard__disk_full_may_install(rguard_replica *rep, const struct raft_install_snapshot *s)
+bool rguard__disk_full_may_install(rguard_replica *rep, uint64_t len, uint64_t unwritten)
 {
-    const uint64_t growth = s->data.len - MIN(s->data.len, rep->storage.compaction.state_bytes);
-    const uint64_t unwritten = s->data.base != NULL ? s->data.len : MIN(s->data.len, FILE_END);
+    const uint64_t growth = len - MIN(len, rep->storage.compaction.state_bytes);
     const uint64_t bytes = unwritten + (rep->apply.engine.durable != NULL ? 2 * growth : 0);
     const uint64_t segment =
         rguard_wal_room(rep->node.wal) < SMALL ? rguard__segment_bytes(&rep->storage) : 0;

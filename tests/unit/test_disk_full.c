@@ -78,7 +78,7 @@ static void test_no_snapshot_is_installed_without_space(void **state)
     (void)state;
     assert_false(rguard__snapshot_admit(&s.rep, &snapshot));
     free_bytes = 2u << 20;
-    assert_true(rguard__disk_full_may_install(&s.rep, &snapshot));
+    assert_true(rguard__disk_full_may_install(&s.rep, snapshot.data.len, 256u << 10));
 }
 
 static void test_a_proposal_that_does_not_fit(void **state)

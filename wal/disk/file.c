@@ -195,6 +195,11 @@ int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
     return rc;
 }
 
+uint64_t rguard__draft_unwritten(const struct rguard_draft *w)
+{
+    return w != NULL && w->durable ? 0 : (w != NULL ? w->fill : BOUNCE) + 2 * DISK_BLOCK;
+}
+
 /* The CRC is patched without reading the file again. A CRC is linear, so the change in the first
  * block is carried to the end as if zeros followed it. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)

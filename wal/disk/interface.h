@@ -160,6 +160,9 @@ int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
 int rguard__draft_leave_free(struct rguard_draft *w, uint64_t reserve, uint64_t bytes);
 /* Appends @len bytes to the draft. */
 int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len);
+/* Returns how many more bytes of the disk the draft takes if it ends now. Without a draft @w, it returns the
+ * most that this can be. */
+uint64_t rguard__draft_unwritten(const struct rguard_draft *w);
 /* Replaces the first @len bytes of the draft, at most 4096, by @head. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len);
 /* A file may have a note of this many bytes, which is no part of its contents. */

@@ -23,6 +23,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 /* A follower abandons a partly received snapshot after this many election timeouts in which no
  * leader has offered it. */
@@ -565,12 +566,12 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
     }
     const struct rguard_loader what = {
         .source = RGUARD_SOURCE_LEADER, .index = s->last_index, .term = s->last_term};
-    /* The engine gets linked files as links, so they need no more space. */
     const struct rguard_snapshot_receiver *in = rep->transfers.receiver;
-    struct raft_install_snapshot copied = *s;
-    if (in != NULL && !in->busy && in->writer.links.n > 0) {
-        copied.data.len = in->writer.links.begin;
-    }
-    return rguard__disk_full_may_install(rep, &copied) &&
+    const struct rguard_snapshot_writer *w = in != NULL && !in->busy ? &in->writer : NULL;
+    /* The engine gets linked files as links, so they need no more space. */
+    const uint64_t len = w != NULL && w->links.n > 0 ? w->links.begin : s->data.len;
+    const uint64_t buffered = rguard__draft_unwritten(w != NULL ? w->draft : NULL);
+    return rguard__disk_full_may_install(rep, len,
+                                         s->data.base != NULL ? len : MIN(len, buffered)) &&
            rguard__loader_begin(rep, what, s->data.len);
 }
