@@ -287,6 +287,18 @@ bool bug_fix_if_hidden(struct world *w)
     return false;
 }
 
+bool bug_fix_if_unconfirmed(const struct node *n)
+{
+    struct world *w = n->w;
+    const bool was_full =
+        schedule_has(w->schedule, STEP_FULL) || schedule_has(w->schedule, STEP_SMALL_DISKS);
+    if (!was_full || !guarded_awaits_replay(n) || !excused(w, EXCUSE_NO_PEER)) {
+        return false;
+    }
+    install_fix(w);
+    return true;
+}
+
 /* Asks the leader to reject the entry that blocks it, and then forces it to, if the mode says so. */
 static void reject_in_node(struct node *n, void *arg)
 {

@@ -116,6 +116,9 @@ int bug_apply(struct node *n, uint64_t index, const void *cmd, size_t len, bool 
 /* An entry that fails now and then can keep the members from ever blocking at a later one. If there are two such
  * entries, this function counts the excuse, installs a fixed engine, and returns true. */
 bool bug_fix_if_hidden(struct world *w);
+/* A full disk can cost the only member that has passed an entry its last confirmed snapshot. If that keeps @n
+ * blocked, this function counts the excuse, installs a fixed engine, and returns true. */
+bool bug_fix_if_unconfirmed(const struct node *n);
 /* Sends for the operator of the liveness phase, who does what the manual says. */
 void bug_end_faults(struct world *w);
 

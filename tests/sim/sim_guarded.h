@@ -78,6 +78,8 @@ bool guarded_is_closing(const struct node *n);
 /* Returns true if @n needs a snapshot, and each member that could send one is slow, or has no confirmed one that
  * would do and reaches nobody who could confirm another. */
 bool guarded_awaits_confirmation(const struct node *n);
+/* Returns true if @n is blocked, and only one member has got further, which withholds all its snapshots. */
+bool guarded_awaits_replay(const struct node *n);
 
 /* Returns true if a write to the disk of @n has failed, so that its process is about to end. */
 bool guarded_disk_has_failed(const struct node *n);

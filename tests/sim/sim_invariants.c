@@ -251,6 +251,33 @@ bool guarded_awaits_confirmation(const struct node *n)
     return rguard__awaits_state(replica_of(n)) && holders > 0 && unable == holders;
 }
 
+static uint64_t oldest_snapshot(const struct node *n)
+{
+    const char *name;
+    uint64_t oldest = UINT64_MAX;
+    for (size_t i = 0; (name = sim_file_name(n->disk, i)) != NULL; i++) {
+        const bool is_snapshot = strncmp(name, "snapshot-", 9) == 0;
+        const uint64_t index = is_snapshot ? strtoull(name + 9, NULL, 10) : UINT64_MAX;
+        oldest = index < oldest ? index : oldest;
+    }
+    return oldest;
+}
+
+bool guarded_awaits_replay(const struct node *n)
+{
+    if (!node_up(n) || n->raft == NULL || strcmp(guarded_state(n), "blocked") != 0) {
+        return false;
+    }
+    unsigned further = 0, unable = 0;
+    FOR_EACH_NODE (x, n->w) {
+        if (is_holder_near(x, n) && guarded_applied(x) > guarded_applied(n)) {
+            further++;
+            unable += is_withheld(x, oldest_snapshot(x)) && log_begins(x) > 1;
+        }
+    }
+    return further == 1 && unable == 1;
+}
+
 /* Notes when a wrong snapshot of this node may pass for confirmed: the node is the only voter, has the only
  * state, or has made the same error in a replay. */
 static void note_unconfirmed(struct node *n)

@@ -326,7 +326,8 @@ static bool help(const struct phase *p, vtime since)
     FOR_EACH_NODE (n, p->w) {
         if (lack(p, n, since) != NULL && lasting_must_serve(n) &&
             (lasting_relieve_leader(n) || lasting_reconnect(n) || limit_ends_lasting_faults(n) ||
-             lasting_free_space(n) || operator_empties_founder(n) || bug_fix_if_hidden(p->w))) {
+             lasting_free_space(n) || operator_empties_founder(n) || bug_fix_if_hidden(p->w) ||
+             bug_fix_if_unconfirmed(n))) {
             return true;
         }
     }
