@@ -7,7 +7,8 @@
  *
  * A voter that has lost entries cannot tell where its log ended. A node whose floor stems only from
  * a crash with no sign of a loss goes on without that voter's answer. Otherwise one damaged disk
- * would stop a cluster after a power failure.
+ * would stop a cluster after a power failure. A voter that lacks only the cluster's first state answers
+ * as if it had that, since the founder is the only one who can be elected.
  *
  * RULE 5. A leader that hears of a recovering member appends an entry that announces its return.
  * The member acknowledges only what is committed, so a majority of the others commits that entry.
@@ -28,18 +29,29 @@ void rguard__log_ends_ask(struct rguard_peers *ps)
     rguard__repair_msg_send(ps, 0, ask);
 }
 
+/* Term 1 has no leader. So a node whose noted floor lies in it lacks only its cluster's first state. */
+static bool lacks_only_first_state(const struct rguard_node *node)
+{
+    return !rguard__floor_is_unknown(node) && node->floor.noted.term == 1;
+}
+
 void rguard__log_ends_answer(struct rguard_peers *ps, uint64_t peer,
                              const struct rguard_repair_msg *a)
 {
     const struct raft *r = ps->raft;
     struct rguard_repair_msg answer = {.kind = RGUARD_REPAIR_MSG_LOST, .echo = a->echo};
     if (rguard__has_started(ps->node) &&
-        (!rguard__is_recovering(ps->node) || RGUARD_TEST_OFF("floor_silent"))) {
+        (!rguard__is_recovering(ps->node) || lacks_only_first_state(ps->node) ||
+         RGUARD_TEST_OFF("floor_silent"))) {
         const bool leads =
             rguard__leads(r) && (rguard__term(r) >= a->term || RGUARD_TEST_OFF("floor_old_leader"));
         answer.kind = leads ? RGUARD_REPAIR_MSG_LEADS : RGUARD_REPAIR_MSG_ENDS;
-        answer.index = rguard__log_last(r);
-        answer.term = rguard__log_term(r, answer.index);
+        const uint64_t last = rguard__log_last(r);
+        const struct rguard_log_end own = {rguard__log_term(r, last), last};
+        const bool lacks =
+            lacks_only_first_state(ps->node) && !rguard__log_reaches(own, ps->node->floor.noted);
+        answer.index = lacks ? ps->node->floor.noted.index : own.index;
+        answer.term = lacks ? ps->node->floor.noted.term : own.term;
     }
     rguard__repair_msg_send(ps, peer, answer);
 }
@@ -99,7 +111,7 @@ static bool reaches_all_other_voters(const struct rguard_peers *ps, struct rguar
 
 /* Tells whether a log that ends at @end reaches the vote floor as rule 4 lowers it. A node that has
  * given up entries may no longer know who the voters are, so only a leader's answer counts
- * for it. One whose noted floor lies in term 1, which has no leader, waits only for its cluster's first state. */
+ * for it, unless it has given up nothing but the first state. */
 static bool reaches_lowered_floor(const struct rguard_peers *ps, struct rguard_log_end end)
 {
     if (rguard__floor_is_unknown(ps->node)) {
@@ -107,7 +119,7 @@ static bool reaches_lowered_floor(const struct rguard_peers *ps, struct rguard_l
     }
     const bool knows_voters =
         !rguard__is_recovering(ps->node) ||
-        (ps->node->floor.noted.term == 1 && rguard__log_reaches(end, ps->node->floor.noted));
+        (lacks_only_first_state(ps->node) && rguard__log_reaches(end, ps->node->floor.noted));
     return reaches(end, ps->leader_end) || (knows_voters && reaches_all_other_voters(ps, end));
 }
 
