@@ -478,12 +478,14 @@ static bool has_lost_data(const struct node *n)
                : !guarded_votes(n);
 }
 
-/* Tells whether each voter but @n runs, has no lasting fault, and has lost nothing. */
+/* Tells whether each voter but @n runs, has no lasting fault, and has lost nothing. A member that lags goes by
+ * an older list of the voters than the cluster's. */
 static bool has_all_other_voters(const struct node *n)
 {
     const struct raft_configuration *members = world_members(n->w);
     for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
-        const bool votes = members == NULL || rguard__conf_votes(members, x->id);
+        const bool votes = members == NULL || rguard__conf_votes(members, x->id) ||
+                           (n->raft != NULL && rguard__conf_votes(&n->raft->configuration, x->id));
         if (x != n && votes && (!node_up(x) || has_lasting_fault(x) || is_hit(x))) {
             return false;
         }
