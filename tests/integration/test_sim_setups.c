@@ -149,6 +149,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("reload_follows_failed_load", "reload_after_save");
     rests_on("full_disk_costs_confirmed_snapshot", "no_peer");
     rests_on("waiting_member_misses_removal", "no_majority");
+    rests_on("both_followers_need_rotten_table", "damaged_source");
 }
 
 static void a_member_without_a_usable_state(void **state)

@@ -477,16 +477,6 @@ bool damage_may_be_sent(const struct node *n)
            (n->w->damage.has_spread && has_state(n) && damage_has_flipped_bit(n->engine));
 }
 
-bool damage_is_in_every_source(const struct node *n)
-{
-    unsigned sources = 0, damaged = 0;
-    FOR_EACH_NODE (x, n->w) {
-        sources += x != n && has_state(x);
-        damaged += x != n && has_state(x) && damage_has_flipped_bit(x->engine);
-    }
-    return n->sharing.crashes + n->refused_in > 0 && damaged > 0 && damaged == sources;
-}
-
 static bool has_log(const struct node *n)
 {
     return node_up(n) && n->raft != NULL && !node_is_repairing(n);
@@ -504,6 +494,18 @@ static bool can_catch_up(const struct node *n)
                     rguard_wal_first_index(guarded_log(x)) <= log_last(n->raft) + 1);
     }
     return can;
+}
+
+/* A member that needs a snapshot itself is no source. */
+bool damage_is_in_every_source(const struct node *n)
+{
+    unsigned sources = 0, damaged = 0;
+    FOR_EACH_NODE (x, n->w) {
+        const bool is_source = x != n && has_state(x) && can_catch_up(x);
+        sources += is_source;
+        damaged += is_source && damage_has_flipped_bit(x->engine);
+    }
+    return n->sharing.crashes + n->refused_in > 0 && damaged > 0 && damaged == sources;
 }
 
 bool damage_leaves_no_state(struct world *w)
