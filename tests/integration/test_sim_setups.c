@@ -43,6 +43,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("lagging_member_has_answered");
     passes("install_counts_only_unwritten_end");
     passes("founder_has_torn_tail");
+    passes("restart_awaits_blocking_load");
 }
 
 static void rare_cases_need_no_excuse(void **state)
@@ -148,8 +149,9 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("held_queries_outlast_recovery", "held_queries");
     rests_on("reload_follows_failed_load", "reload_after_save");
     rests_on("full_disk_costs_confirmed_snapshot", "no_peer");
-    rests_on("waiting_member_misses_removal", "no_majority");
+    passes("waiting_member_misses_removal");
     rests_on("both_followers_need_rotten_table", "damaged_source");
+    rests_on("misdirected_write_hits_table", "ends_on_bug");
 }
 
 static void a_member_without_a_usable_state(void **state)

@@ -114,7 +114,7 @@ static bool has_damaged_state(const struct node *n)
 {
     bool has = n->w->damage.n_spoiled > 0 || n->met_damage;
     for (unsigned key = 0; n->lied && n->engine != NULL && key < MOST_KEYS; key++) {
-        has = has || engine_is_damaged(n->engine, key);
+        has = has || engine_is_damaged(n->engine, key) || table_is_damaged(n->engine, key);
     }
     return has;
 }

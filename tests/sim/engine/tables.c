@@ -43,6 +43,16 @@ uint8_t *table_value(const struct engine *e, const char *folder, const struct re
     return bytes != NULL && r->offset + r->len <= size ? bytes + r->offset : NULL;
 }
 
+bool table_is_damaged(const struct engine *e, unsigned key)
+{
+    const struct record *r = &e->state.records[key];
+    if (r->len == 0 || r->table == 0) {
+        return false;
+    }
+    const uint8_t *value = table_value(e, TABLES_FOLDER, r);
+    return value == NULL || rguard_crc32c(0, value, r->len) != r->crc;
+}
+
 /* ---- folders --------------------------------------------------------------------------------- */
 
 static bool is_in(const char *name, const char *folder)

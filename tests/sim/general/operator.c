@@ -271,11 +271,12 @@ static void stop_if_spared(struct node *n)
     }
 }
 
+/* A member that is busy, as with a load that blocks, answers no probe. */
 static void await_ready(struct node *n)
 {
     struct world *w = n->w;
-    if (!lasting_must_serve(n) ||
-        (runs(n) && n->boot != w->task.boot && rguard_replica_not_ready(n->raft->data) == NULL)) {
+    if (!lasting_must_serve(n) || (listens(n) && n->boot != w->task.boot &&
+                                   rguard_replica_not_ready(n->raft->data) == NULL)) {
         restart_next(w);
     }
 }
