@@ -59,6 +59,8 @@ struct rguard_poison
     bool never_applied;
     /* True if each failure was a crash or a memory error, and neither a returned error nor a timeout. */
     bool is_deadly;
+    /* True if the one failure was a fault outside the engine, over which its database was kept. */
+    bool is_outside;
     enum rguard_given_up given_up;
 };
 

@@ -32,7 +32,8 @@ enum {
     NEVER_APPLIED = 1 << 16,
     GIVEN_UP = 1 << 17,
     ENDS = 1 << 18,
-    DEADLY = 1 << 19
+    DEADLY = 1 << 19,
+    OUTSIDE = 1 << 20
 };
 
 void rguard__poison_load(struct rguard_apply *ap)
@@ -53,6 +54,7 @@ void rguard__poison_load(struct rguard_apply *ap)
                                             .count = word & MOST_COUNTED,
                                             .never_applied = (word & NEVER_APPLIED) != 0,
                                             .is_deadly = (word & DEADLY) != 0,
+                                            .is_outside = (word & OUTSIDE) != 0,
                                             .given_up = (word & GIVEN_UP) == 0 ? RGUARD_GIVEN_UP_NOT
                                                         : (word & ENDS) == 0
                                                             ? RGUARD_GIVEN_UP_FOR_PROCESS
@@ -79,11 +81,11 @@ bool rguard__poison_store(struct rguard_apply *ap)
     uint8_t *p = rguard__put64(bytes, POISON_MAGIC);
     p = rguard__put64(p, ap->poison.index);
     p = rguard__put64(p, ap->poison.term);
-    p = rguard__put32(p, MIN(ap->poison.count, MOST_COUNTED) |
-                             (ap->poison.never_applied ? NEVER_APPLIED : 0u) |
-                             (ap->poison.is_deadly ? DEADLY : 0u) |
-                             (given_up >= RGUARD_GIVEN_UP_FOR_PROCESS ? GIVEN_UP : 0u) |
-                             (given_up == RGUARD_GIVEN_UP_FOR_NEXT_START ? ENDS : 0u));
+    p = rguard__put32(
+        p, MIN(ap->poison.count, MOST_COUNTED) | (ap->poison.never_applied ? NEVER_APPLIED : 0u) |
+               (ap->poison.is_deadly ? DEADLY : 0u) | (ap->poison.is_outside ? OUTSIDE : 0u) |
+               (given_up >= RGUARD_GIVEN_UP_FOR_PROCESS ? GIVEN_UP : 0u) |
+               (given_up == RGUARD_GIVEN_UP_FOR_NEXT_START ? ENDS : 0u));
     rguard__put32(p, rguard_crc32c(0, bytes, POISON_BYTES - 4));
     struct iovec iov = {bytes, sizeof bytes};
     int rv = rguard__disk_write_file(ap->node->disk, RGUARD_FILE_POISON, &iov, 1);

@@ -81,6 +81,7 @@ static void rare_cases_need_no_excuse(void **state)
     passes("old_frames_hold_up_connection");
     passes("new_leader_replays");
     passes("crash_cuts_successful_start");
+    passes("kept_database_outlives_second_start");
 }
 
 static void rare_cases_are_judged_by_their_limits(void **state)
