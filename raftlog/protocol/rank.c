@@ -151,6 +151,11 @@ bool rguard__hears_all(const struct rguard_peers *ps, uint64_t peer)
     return c != NULL && !c->boot.misses_member;
 }
 
+bool rguard__hears(const struct rguard_peers *ps, uint64_t peer, uint64_t member)
+{
+    return (unheard_by(ps, peer) & bit_of(rguard__members(ps->raft), member)) == 0;
+}
+
 bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer)
 {
     const struct rguard_fitness *f = rguard__fitness_of(ps, peer);

@@ -44,6 +44,8 @@ bool rguard__is_ready_to_lead(const struct rguard_peers *ps, uint64_t peer);
 uint64_t rguard__ready_successor(const struct rguard_peers *ps);
 /* Tells whether the follower @peer and each member that this leader hears can hear each other. */
 bool rguard__hears_all(const struct rguard_peers *ps, uint64_t peer);
+/* Returns false if @peer has said that it does not hear @member. */
+bool rguard__hears(const struct rguard_peers *ps, uint64_t peer, uint64_t member);
 /* Tells whether the follower @peer has said that it hears a member that this leader does not. */
 bool rguard__hears_more(const struct rguard_peers *ps, uint64_t peer);
 /* Notes which members this node does not hear, and on a leader compares that with what its followers

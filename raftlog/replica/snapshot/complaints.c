@@ -17,7 +17,7 @@
 /* A snapshot that a follower could not load is kept from all for this many election timeouts. */
 #define REJECTION_TIMEOUTS 20u
 
-/* Returns true if a connected voter other than @follower has a state and all committed entries. */
+/* Returns true if a connected voter hears @follower, and has a state and all committed entries. */
 static bool has_successor(rguard_replica *rep, uint64_t follower)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
@@ -25,7 +25,7 @@ static bool has_successor(rguard_replica *rep, uint64_t follower)
         const uint64_t id = members->servers[i].id;
         if (id != rep->node.opt.id && id != follower && rguard__conf_votes(members, id) &&
             !rguard__peer_is_recovering(&rep->peers, id) && rguard__nonce_of(&rep->node, id) != 0 &&
-            rguard__peer_has_state(&rep->peers, id) &&
+            rguard__peer_has_state(&rep->peers, id) && rguard__hears(&rep->peers, id, follower) &&
             rguard__progress(rep->raft, id).has >= rguard__committed(rep->raft)) {
             return true;
         }
