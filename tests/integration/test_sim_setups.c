@@ -154,6 +154,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     passes("waiting_member_misses_removal");
     rests_on("both_followers_need_rotten_table", "damaged_source");
     rests_on("misdirected_write_hits_table", "ends_on_bug");
+    rests_on("two_leaders_send_damage", "damaged_source");
 }
 
 static void a_member_without_a_usable_state(void **state)

@@ -80,6 +80,8 @@ bool guarded_is_closing(const struct node *n);
 bool guarded_awaits_confirmation(const struct node *n);
 /* Returns true if @n is blocked, and only one member has got further, which withholds all its snapshots. */
 bool guarded_awaits_replay(const struct node *n);
+/* Returns true if the snapshots of two members have failed on @n. */
+bool guarded_refuses_several(const struct node *n);
 
 /* Returns true if a write to the disk of @n has failed, so that its process is about to end. */
 bool guarded_disk_has_failed(const struct node *n);

@@ -251,6 +251,11 @@ bool guarded_awaits_confirmation(const struct node *n)
     return rguard__awaits_state(replica_of(n)) && holders > 0 && unable == holders;
 }
 
+bool guarded_refuses_several(const struct node *n)
+{
+    return node_up(n) && n->raft != NULL && rguard__refuses_several(replica_of(n));
+}
+
 static uint64_t oldest_snapshot(const struct node *n)
 {
     const char *name;

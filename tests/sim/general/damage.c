@@ -496,7 +496,8 @@ static bool can_catch_up(const struct node *n)
     return can;
 }
 
-/* A member that needs a snapshot itself is no source. */
+/* A member that needs a snapshot itself is no source. After two leaders have sent damage, the follower takes
+ * the fault for its own, so the second one stays its only source. */
 bool damage_is_in_every_source(const struct node *n)
 {
     unsigned sources = 0, damaged = 0;
@@ -505,7 +506,12 @@ bool damage_is_in_every_source(const struct node *n)
         sources += is_source;
         damaged += is_source && damage_has_flipped_bit(x->engine);
     }
-    return n->sharing.crashes + n->refused_in > 0 && damaged > 0 && damaged == sources;
+    const struct node *leader = world_leader(n->w);
+    const bool is_second_sender = n->w->damage.victims > 1 && leader != NULL && leader != n &&
+                                  has_state(leader) && damage_has_flipped_bit(leader->engine) &&
+                                  guarded_refuses_several(n);
+    return n->sharing.crashes + n->refused_in > 0 && damaged > 0 &&
+           (damaged == sources || is_second_sender);
 }
 
 bool damage_leaves_no_state(struct world *w)
