@@ -35,7 +35,8 @@ static void tell(rguard_replica *rep, uint64_t peer, uint64_t kind, uint64_t rou
     }
 }
 
-/* Of a member whose release cannot be asked, only the connection and the standing are known. */
+/* A reply lapses when its connection ends. Of a member whose release cannot be asked, only the connection
+ * and the standing are known. */
 static bool has_replied(rguard_replica *rep, const struct raft_server *s, uint64_t round)
 {
     const struct rguard_peer_state *c = rguard__peer_find(&rep->peers, s->id);
@@ -43,7 +44,7 @@ static bool has_replied(rguard_replica *rep, const struct raft_server *s, uint64
     if (rguard__peer_lacks_capability(&rep->peers, m.id, RGUARD_CAN_READY)) {
         return m.alive && !m.learns;
     }
-    return c != NULL && c->boot.ready_round >= round;
+    return c != NULL && c->boot.ready_round >= round && rguard__nonce_of(&rep->node, m.id) != 0;
 }
 
 void rguard__ask_member(rguard_replica *rep, uint64_t id)
