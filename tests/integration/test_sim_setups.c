@@ -84,6 +84,7 @@ static void rare_cases_need_no_excuse(void **state)
     passes("kept_database_outlives_second_start");
     passes("successor_does_not_hear_complainer");
     passes("reply_of_dead_leader_lapses");
+    passes("load_bug_hinders_resync");
 }
 
 static void rare_cases_are_judged_by_their_limits(void **state)

@@ -262,6 +262,8 @@ struct history
     /* A process last ended for a re-sync at this time, and so many of those have been hindered. */
     vtime resync_at;
     unsigned hindered_resyncs;
+    /* The members that a shared bug has struck had started so often by then. */
+    uint32_t struck_boots;
 };
 
 /* Each run has a process of its own, so the histories begin empty. */
@@ -349,7 +351,7 @@ static unsigned resync_faults(const struct node *n)
 
 /* The process after an end for a re-sync needs a grant of its own. A further fault can keep that
  * from it. It then starts as it is, and ends again when the grant comes. A leader takes an election
- * timeout to notice that it has lost its majority. */
+ * timeout to notice that it has lost its majority. A shared bug may restart another member long after its step. */
 static void note_resync(const struct node *n)
 {
     const struct schedule *all = n->w->schedule;
@@ -359,7 +361,12 @@ static void note_resync(const struct node *n)
         const vtime shows = s->at + (s->kind != STEP_RESYNC ? n->w->election : 0);
         hindered = hindered || (shows > h->resync_at && s->at <= n->w->now);
     }
-    h->hindered_resyncs += h->resync_at != 0 && hindered;
+    uint32_t boots = 0;
+    FOR_EACH_NODE (x, n->w) {
+        boots += x != n && x->sharing.strikes > 0 ? x->boot : 0;
+    }
+    h->hindered_resyncs += h->resync_at != 0 && (hindered || boots != h->struck_boots);
+    h->struck_boots = boots;
     h->resync_at = n->w->now;
 }
 
