@@ -7,8 +7,8 @@
  *
  * A voter that has lost entries cannot tell where its log ended. A node whose floor stems only from
  * a crash with no sign of a loss goes on without that voter's answer. Otherwise one damaged disk
- * would stop a cluster after a power failure. A voter that lacks only the cluster's first state answers
- * as if it had that, since the founder is the only one who can be elected.
+ * would stop a cluster after a power failure. A voter that lacks only the cluster's first state has lost
+ * nothing that it helped to commit, so it answers like any other.
  *
  * RULE 5. A leader that hears of a recovering member appends an entry that announces its return.
  * The member acknowledges only what is committed, so a majority of the others commits that entry.
@@ -46,12 +46,8 @@ void rguard__log_ends_answer(struct rguard_peers *ps, uint64_t peer,
         const bool leads =
             rguard__leads(r) && (rguard__term(r) >= a->term || RGUARD_TEST_OFF("floor_old_leader"));
         answer.kind = leads ? RGUARD_REPAIR_MSG_LEADS : RGUARD_REPAIR_MSG_ENDS;
-        const uint64_t last = rguard__log_last(r);
-        const struct rguard_log_end own = {rguard__log_term(r, last), last};
-        const bool lacks =
-            lacks_only_first_state(ps->node) && !rguard__log_reaches(own, ps->node->floor.noted);
-        answer.index = lacks ? ps->node->floor.noted.index : own.index;
-        answer.term = lacks ? ps->node->floor.noted.term : own.term;
+        answer.index = rguard__log_last(r);
+        answer.term = rguard__log_term(r, answer.index);
     }
     rguard__repair_msg_send(ps, peer, answer);
 }
