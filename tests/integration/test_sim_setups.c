@@ -158,6 +158,7 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("misdirected_write_hits_table", "ends_on_bug");
     rests_on("two_leaders_send_damage", "damaged_source");
     passes("only_first_state_is_damaged");
+    rests_on("caller_resumes_while_cut_off", "unnoticed_cut");
 }
 
 static void a_member_without_a_usable_state(void **state)

@@ -263,6 +263,8 @@ bool lasting_has_unfinished_change(struct world *w);
 bool lasting_free_space(const struct node *late);
 /* Prints the free space and the files of each disk that a `small_disks` step has limited. */
 void lasting_print_small_disks(struct world *w);
+/* A leader that has noticed a dead link has handed over, and its successor serves, within so many election timeouts. */
+#define HANDOVER_TIMEOUTS 10u
 /* Returns true if @n has been cut off from a leader, at the time @since or later, before anybody could know that. */
 bool lasting_cut_was_unnoticed(const struct node *n, vtime since);
 /* Tells whether the members may have disagreed at the time @at on whether a machine that is gone for good is

@@ -371,15 +371,17 @@ bool lasting_loss_is_unnoticed(struct world *w, vtime at)
     return is;
 }
 
-/* A handover that was decided at the last moment takes up to an election timeout. */
+/* A handover that was decided at the last moment takes up to an election timeout. The member then
+ * stays cut off until the next handover. */
 static void note_unnoticed_cuts(const struct node *leader)
 {
     FOR_EACH_NODE (n, leader->w) {
         if (lasting_are_severed(n, leader)) {
             n->lasting.cut_leader_since = leader->leads_since;
         }
-        if (lasting_are_severed(n, leader) &&
-            n->w->now < MAX(n->lasting.noticed, leader->lasting.noticed) + n->w->election) {
+        const vtime noticed = MAX(n->lasting.noticed, leader->lasting.noticed);
+        if (lasting_are_severed(n, leader) && leader->leads_since < noticed + n->w->election &&
+            n->w->now < noticed + HANDOVER_TIMEOUTS * n->w->election) {
             n->lasting.cut_off_at = n->w->now;
         }
     }

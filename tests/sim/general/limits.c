@@ -5,9 +5,6 @@
 
 #include "raftlog/libraft/libraft.h"
 
-/* A leader that has noticed a dead link has handed over, and its successor serves, within so many election timeouts. */
-#define HANDOVER_TIMEOUTS 10u
-
 static unsigned right_voters(struct world *w)
 {
     const struct raft_configuration *members = world_members(w);
