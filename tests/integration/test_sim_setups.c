@@ -43,6 +43,8 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("lagging_member_has_answered");
     passes("install_counts_only_unwritten_end");
     passes("founder_has_torn_tail");
+    passes("waiting_member_misses_removal");
+    passes("only_first_state_is_damaged");
     passes("restart_awaits_blocking_load");
 }
 
@@ -153,11 +155,9 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("held_queries_outlast_recovery", "held_queries");
     rests_on("reload_follows_failed_load", "reload_after_save");
     rests_on("full_disk_costs_confirmed_snapshot", "no_peer");
-    passes("waiting_member_misses_removal");
     rests_on("both_followers_need_rotten_table", "damaged_source");
     rests_on("misdirected_write_hits_table", "ends_on_bug");
     rests_on("two_leaders_send_damage", "damaged_source");
-    passes("only_first_state_is_damaged");
     rests_on("caller_resumes_while_cut_off", "unnoticed_cut");
 }
 
