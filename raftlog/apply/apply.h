@@ -59,7 +59,7 @@ struct rguard_poison
     bool never_applied;
     /* True if each failure was a crash or a memory error, and neither a returned error nor a timeout. */
     bool is_deadly;
-    /* True if the one failure was a fault outside the engine, over which its database was kept. */
+    /* True if the entry's only failure is a crash on a thread outside the engine, so that the database is kept. */
     bool is_outside;
     enum rguard_given_up given_up;
 };

@@ -78,7 +78,8 @@ bool guarded_is_closing(const struct node *n);
 /* Returns true if @n needs a snapshot, and each member that could send one is slow, or has no confirmed one that
  * would do and reaches nobody who could confirm another. */
 bool guarded_awaits_confirmation(const struct node *n);
-/* Returns true if @n is blocked, and only one member has got further, which withholds all its snapshots. */
+/* Returns true if @n cannot apply an entry, and only one member has got past it. That member may send none of its
+ * snapshots, because no peer has confirmed their digests. */
 bool guarded_awaits_replay(const struct node *n);
 /* Returns true if the snapshots of two members have failed on @n. */
 bool guarded_refuses_several(const struct node *n);

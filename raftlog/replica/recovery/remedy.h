@@ -99,7 +99,7 @@ struct rguard_question
     uint64_t asked_ms, counts_from;
     /* True if it was itself ready to serve at the last tick, and at any tick so far. */
     bool is_ready, has_served;
-    /* True once it has answered a command or a query. A member that lags does so without being ready. */
+    /* True once this process has answered a command or a query, even if it has never caught up with its leader. */
     bool has_answered;
 };
 

@@ -119,7 +119,7 @@ uint64_t engine_hash(unsigned key, uint32_t crc, uint32_t len);
 void table_name(char name[FILE_NAME_BYTES], const char *folder, uint32_t number);
 /* Returns the bytes of the record @r in the tables of @folder, or NULL if they are lost. */
 uint8_t *table_value(const struct engine *e, const char *folder, const struct record *r);
-/* Tells whether a table holds the record @key wrongly, although the copy in memory may be right. */
+/* Tells whether the value of @key is damaged in the engine's table file, whatever its copy in memory holds. */
 bool table_is_damaged(const struct engine *e, unsigned key);
 /* Takes up the state that the last process has left, if the engine is on disk. */
 void tables_open(struct engine *e);
