@@ -16,6 +16,7 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "ports.h"
 #include "sh.h"
 
 #define REFUSED 3
@@ -241,12 +242,10 @@ static void empty_directory(void)
 
 static int begin(void **state)
 {
-    int port;
     (void)state;
     sh_make_dir(home, sizeof home);
-    sh_free_ports(&port, 1);
     snprintf(dir, sizeof dir, "%s/1", home);
-    snprintf(address, sizeof address, "127.0.0.1:%d", port);
+    snprintf(address, sizeof address, "127.0.0.1:%u", free_port());
     empty_directory();
     *db = (struct database){.count = 0};
     return 0;

@@ -12,6 +12,7 @@
 #include <cmocka.h>
 
 #include "cluster.h"
+#include "ports.h"
 #include "sh.h"
 
 #define WRITES   6u
@@ -353,10 +354,8 @@ static void the_last_one_stops_with_its_peers(void **state)
 static void policy_abort_ends_one_process_only(void **state)
 {
     char env[64];
-    int port;
     (void)state;
-    sh_free_ports(&port, 1);
-    snprintf(env, sizeof env, "ADDRESS=127.0.0.1:%d", port);
+    snprintf(env, sizeof env, "ADDRESS=127.0.0.1:%u", free_port());
     sh_exited(sh_run("mkdir %s/kept", dir), 0);
     expect(env, "missing", "alone,scrub,abort", "policy is abort");
     sh_printed("call rguard_touch() before each write");

@@ -14,6 +14,7 @@
 #include <stddef.h>
 #include <sys/socket.h>
 
+#include "ports.h"
 #include "shell.h"
 
 #include <uv.h>
@@ -145,25 +146,6 @@ static inline void on_closed(void *user)
 }
 
 /* ---- start and stop -------------------------------------------------------------------------- */
-
-/* Returns a port that is free for both TCP and UDP. */
-static inline uint16_t free_port(void)
-{
-    for (int attempt = 0; attempt < 100; attempt++) {
-        struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-        socklen_t len = sizeof sa;
-        int tcp = socket(AF_INET, SOCK_STREAM, 0), udp = socket(AF_INET, SOCK_DGRAM, 0);
-        bool ok = bind(tcp, (struct sockaddr *)&sa, sizeof sa) == 0 &&
-                  getsockname(tcp, (struct sockaddr *)&sa, &len) == 0 &&
-                  bind(udp, (struct sockaddr *)&sa, sizeof sa) == 0;
-        close(tcp);
-        close(udp);
-        if (ok) {
-            return ntohs(sa.sin_port);
-        }
-    }
-    abort();
-}
 
 static inline int open_node(struct node *n, const char *address, uint64_t nonce, size_t max_frame)
 {

@@ -2,19 +2,18 @@
 #include "cluster.h"
 
 #include <glob.h>
-#include <netinet/in.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 #include <cmocka.h>
 
 #include <raftguard/failpoint.h>
 
+#include "ports.h"
 #include "raftlog/replica/replica.h"
 #include "sh.h"
 
@@ -151,25 +150,6 @@ static void engine_close(struct test_engine *e)
 
 /* ---- cluster --------------------------------------------------------------------------------- */
 
-/* Returns a free port. The socket in *@held keeps it from being returned again until it is closed.
- * The port lies below those that the kernel gives to outgoing connections, so that a node that
- * restarts finds it free. */
-static int free_port(int *held)
-{
-    struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    *held = socket(AF_INET, SOCK_STREAM, 0);
-    for (unsigned tries = 0; tries < CLUSTER_TRIES; tries++) {
-        uint16_t dice;
-        assert_int_equal(getentropy(&dice, sizeof dice), 0);
-        sa.sin_port = htons((uint16_t)(10000 + dice % 10000));
-        if (bind(*held, (struct sockaddr *)&sa, sizeof sa) == 0) {
-            return ntohs(sa.sin_port);
-        }
-    }
-    fail_msg("no port is free");
-    return -1;
-}
-
 /* An error is always printed. It may be the only word on why a replica ends the process, which it does
  * by abort(), so that cmocka reports nothing. */
 static void on_log(void *user, int level, const char *line)
@@ -191,19 +171,15 @@ void cluster_init(struct cluster *c, unsigned n)
     const char *tmp = getenv("TMPDIR");
     snprintf(c->dir, sizeof c->dir, "%.60s/rguard-XXXXXX", tmp != NULL ? tmp : "/tmp");
     assert_non_null(mkdtemp(c->dir));
-    int held[sizeof c->nodes / sizeof c->nodes[0]];
     for (unsigned i = 0; i < n; i++) {
         struct test_node *node = &c->nodes[i];
         node->cluster = c;
-        snprintf(node->address, sizeof node->address, "127.0.0.1:%d", free_port(&held[i]));
+        snprintf(node->address, sizeof node->address, "127.0.0.1:%u", free_port());
         snprintf(node->dir, sizeof node->dir, "%s/%u", c->dir, i + 1);
         c->peers[i] = (struct rguard_peer){i + 1, node->address};
         char cmd[192];
         snprintf(cmd, sizeof cmd, "mkdir -p %s", node->dir);
         assert_int_equal(system(cmd), 0);
-    }
-    for (unsigned i = 0; i < n; i++) {
-        close(held[i]);
     }
 }
 

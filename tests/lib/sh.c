@@ -3,13 +3,13 @@
  * leaves running does not block the test. */
 #include "sh.h"
 
-#include <arpa/inet.h>
 #include <dirent.h>
 #include <fcntl.h>
 #include <ftw.h>
 #include <limits.h>
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -78,24 +78,6 @@ int sh_wait(pid_t pid)
         }
     }
     return -1;
-}
-
-/* The sockets stay bound until all ports are known, so that no port is returned twice. */
-void sh_free_ports(int *ports, size_t n)
-{
-    int fds[8];
-    assert_true(n <= sizeof fds / sizeof fds[0]);
-    for (size_t i = 0; i < n; i++) {
-        struct sockaddr_in a = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-        socklen_t len = sizeof a;
-        fds[i] = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-        assert_int_equal(bind(fds[i], (struct sockaddr *)&a, sizeof a), 0);
-        assert_int_equal(getsockname(fds[i], (struct sockaddr *)&a, &len), 0);
-        ports[i] = ntohs(a.sin_port);
-    }
-    for (size_t i = 0; i < n; i++) {
-        close(fds[i]);
-    }
 }
 
 const char *sh_read(const char *dir, const char *name)

@@ -20,9 +20,6 @@ int sh_run(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 #define SH_PATIENCE_S 30
 int sh_wait(pid_t pid);
 
-/* Finds @n different ports on loopback that are free now; @n is at most 8. */
-void sh_free_ports(int *ports, size_t n);
-
 /* Reads a file into sh_output, and returns that. It is "" if there is no such file. */
 const char *sh_read(const char *dir, const char *name);
 

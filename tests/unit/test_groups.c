@@ -16,6 +16,7 @@
 
 #include <cmocka.h>
 
+#include "ports.h"
 #include "raftlog/replica/replica.h"
 #include "sh.h"
 #include "wal/log/log.h"
@@ -113,22 +114,11 @@ static void run_beats(const struct machine *m, unsigned n)
     UNTIL(m->host->beats >= last);
 }
 
-/* Free for TCP and UDP, on a loopback address that no other process uses. */
+/* The address has a free port, on a loopback address that no other process uses. */
 static void make_address(char address[32])
 {
-    struct sockaddr_in at = {.sin_family = AF_INET};
-    at.sin_addr.s_addr = htonl(0x7f400000u + (unsigned)getpid());
-    for (bool taken = true; taken;) {
-        const int tcp = socket(AF_INET, SOCK_STREAM, 0), udp = socket(AF_INET, SOCK_DGRAM, 0);
-        socklen_t len = sizeof at;
-        at.sin_port = 0;
-        assert_int_equal(bind(tcp, (struct sockaddr *)&at, len), 0);
-        assert_int_equal(getsockname(tcp, (struct sockaddr *)&at, &len), 0);
-        taken = bind(udp, (struct sockaddr *)&at, len) != 0;
-        close(tcp);
-        close(udp);
-    }
-    snprintf(address, 32, "%s:%u", inet_ntoa(at.sin_addr), ntohs(at.sin_port));
+    const struct in_addr host = {htonl(0x7f400000u + (unsigned)getpid())};
+    snprintf(address, 32, "%s:%u", inet_ntoa(host), free_port());
 }
 
 static struct rguard_host_options host_options(struct machine *m)

@@ -2,6 +2,7 @@
 /* What kernels, containers and file systems differ in. */
 #include "tests/lib/wal/fault_disk.h"
 
+#include "ports.h"
 #include "sh.h"
 
 #include <raftguard/raftlog.h>
@@ -170,9 +171,7 @@ static bool replica_logs(const struct fixture *f, const char *backend, const cha
     static struct raft raft;
     char address[32];
     uv_loop_t loop;
-    int port;
-    sh_free_ports(&port, 1);
-    (void)snprintf(address, sizeof address, "127.0.0.1:%d", port);
+    (void)snprintf(address, sizeof address, "127.0.0.1:%u", free_port());
     const struct rguard_peer self = {7, address};
     struct rguard_engine engine = {.size = sizeof engine, .apply = no_apply};
     struct rguard_replica_options o = {.size = sizeof o,
