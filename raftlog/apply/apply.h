@@ -59,7 +59,8 @@ struct rguard_poison
     bool never_applied;
     /* True if each failure was a crash or a memory error, and neither a returned error nor a timeout. */
     bool is_deadly;
-    /* True if the entry's only failure is a crash on a thread outside the engine, so that the database is kept. */
+    /* True if the database may be kept in spite of this record: the entry's only failure is a crash on a thread
+     * outside the engine, and no unconfirmed result has been committed since. */
     bool is_outside;
     enum rguard_given_up given_up;
 };

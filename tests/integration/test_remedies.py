@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Bugs that all members share, in real processes of buggy_engine.c: no remedy does more harm than its fault."""
+import signal
+
 import test_loads
 from cluster import run, stays, until
 from observe import await_event, events
@@ -89,6 +91,25 @@ class Database(test_loads.Test):
         _, reader, damaged = self.begin()
         self.assertEqual(self.fate(reader, "read abort"), "replaced")
         self.assertEqual(self.fate(damaged, "now overrun_and_abort"), "replaced")
+
+    def test_a_kept_one_is_replaced_once_it_has_an_unconfirmed_result(self):
+        """A fault outside the engine ends a member beside an entry. Its peers find an overrun in that entry, so it
+        applies the entry with their mitigation, and is killed before they confirm its result."""
+        words = self.WORDS + "abort failpoints"
+        member, *others = self.begin(words)
+        for node in others:
+            self.again(node, self.WORDS, env=HEAP).shows(state="serving", peers=2)
+            member.shows(peers=2)
+        member.arm()
+        member.send("put throw_once_and_behind")
+        member.exit_code()
+        for node in others:
+            node.shows(count=3, state="serving", mitigations=1)
+        member.start(words, env=HEAP | {"RGUARD_FAILPOINTS": "raftlog/applied=kill"}, ready=False)
+        self.assertEqual(member.exit_code(), -signal.SIGKILL, member.said())
+        self.assertIn("is kept", member.said())
+        member.start(words, env=HEAP).shows(count=3, state="serving")
+        self.assertIn("is replaced: an entry has failed on it", member.said())
 
     def test_older_defaults_replace_it(self):
         self.assertEqual(self.fate(self.begin("durable defaults")[1], "now abort"), "replaced")
