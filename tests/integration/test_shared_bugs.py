@@ -292,6 +292,13 @@ class DeadlyQueries(test_warnings.Warned):
 
 
 class Sample(ScriptTest):
+    def test_a_wrong_answer_to_an_ordinary_write_counts(self):
+        """The bug writes into a record that glibc has handed out again, and a later command meets that."""
+        shape, = (shape for shape in SHAPES if shape.name == "late_write")
+        with ThreeNodes(BUILD, shape, "busy", "glibc").running() as three:
+            until(lambda: three.strike("command") and all(three.write(30) for _ in range(4))
+                  and any(line.startswith("command 0") for node in three.nodes for line in node.wrong))
+
     def test_no_bug_of_a_seeded_sample_needs_an_operator(self):
         out = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-")))
         said = self.script(TREE / "tests/system/engines/detect_cluster.py", "--build", BIN.parent, "--out", out,

@@ -72,7 +72,7 @@ def measure(build: Path, trial: Trial, allocator: str) -> Cost:
             answers.append(cluster.strike(trial.place))
             cluster.write(end - time.monotonic())
         has_recovered = has_recovered and cluster.settle(QUIET, GIVE_UP)
-        wrong = sum(answer.isdigit() and answer != "0" for answer in answers)
+        wrong = sum(len(node.wrong) for node in cluster.nodes)
         return Cost(trial, allocator, first_restarts, cluster.restarts(), len(answers), wrong,
                     cluster.longest_pause(began), not has_recovered)
 

@@ -28,6 +28,7 @@ class Node:
         self.dir, self.log = folder / str(id), folder / f"{id}.log"
         self.process: subprocess.Popen[bytes] | None = None
         self.starts = 0
+        self.wrong: list[str] = []  # These requests have got a wrong answer, whether they had the bug or not.
 
     def said(self) -> str:
         return self.log.read_text(errors="replace")
@@ -40,11 +41,14 @@ class Node:
         try:
             with socket.create_connection(("127.0.0.1", self.port), PATIENCE) as sock, sock.makefile() as answers:
                 sock.sendall(f"{line}\n".encode())
-                return answers.readline().strip() or "error lost"
+                answer = answers.readline().strip() or "error lost"
         except ConnectionRefusedError:
             return "error down"
         except OSError as error:
             return f"error {error}"
+        if answer.isdigit() and answer != "0":
+            self.wrong.append(line)
+        return answer
 
 
 class ThreeNodes:
