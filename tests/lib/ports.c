@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file implements ports.h. Ports are drawn at random, so that test programs which share a
- * loopback seldom try the same one. cluster.py takes its ports from the range above this one. */
+ * loopback seldom try the same one. manual.py has the range below this one, and cluster.py that above. */
 #include "ports.h"
 
 #include <err.h>
@@ -9,8 +9,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define FIRST_PORT 10000u
-#define PORTS      10000u
+#define FIRST_PORT 12000u
+#define PORTS      8000u
 
 static uint16_t recent[DISTINCT_PORTS];
 
