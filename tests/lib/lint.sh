@@ -118,9 +118,10 @@ if has cppcheck; then
 fi
 
 if has g++ clang-tidy; then # its standard error only counts what it does not show
-    clang-tidy --quiet --warnings-as-errors='*' --header-filter='examples|\.hpp$' \
+    echo "$cpp" | grep '\.cpp$' | xargs -P "$(nproc)" -I FILE \
+        clang-tidy --quiet --warnings-as-errors='*' --header-filter='examples|\.hpp$' \
         --checks='-*,bugprone-*,-bugprone-easily-swappable-parameters,clang-analyzer-*' \
-        $(echo "$cpp" | grep '\.cpp$') -- -std=c++17 -I "$build/include" -iquote . 2>/dev/null || bad=1
+        FILE -- -std=c++17 -I "$build/include" -iquote . 2>/dev/null || bad=1
 fi
 if has flake8; then
     flake8 --max-line-length 120 $python || bad=1
