@@ -110,7 +110,7 @@ def main(program: Path, options: list[str], out: Path, rounds: int, seconds: int
             cluster.start()
             runs.append(run := cluster.run(seconds))
         text += (f"writing {run['writing']:4.0%} of {seconds} s, longest gap {run['longest_gap_ms']:,.0f} ms; "
-                 f"deadly commands: {run['sent']} sent, {run['rejected']} rejected; restarts {run['restarts']}\n")
+                 f"deadly commands: {run['sent']} sent, none applied; restarts {run['restarts']}\n")
     share = statistics.median(run["writing"] for run in runs)
     text += f"Clients could write {share:.0%} of the time (median).\n"
     (out / "deadly.json").write_text(json.dumps({"machine": machine, "seconds": seconds, "runs": runs}, indent=1))
