@@ -22,6 +22,8 @@ struct record
 {
     const uint8_t *start;
     size_t len;
+    /* True if realloc() has freed the block, so that its contents live on elsewhere. */
+    bool has_moved;
     uint32_t n_allocated, n_freed;
     uint64_t allocated[RGUARD__STACK_FRAMES], freed[RGUARD__STACK_FRAMES];
 };
@@ -86,6 +88,7 @@ void rguard__deep_allocated(const uint8_t *start, size_t len, uintptr_t caller)
     r->len = len;
     r->n_allocated = n;
     r->n_freed = 0;
+    r->has_moved = false;
     rguard__libc_move(r->allocated, frames, n * sizeof *frames, SIZE_MAX);
     rguard__heap_unlock(&rguard__mitigations_lock);
 }
@@ -102,6 +105,7 @@ void rguard__deep_freed(const uint8_t *start, uintptr_t caller)
     rguard__heap_lock(&rguard__mitigations_lock);
     if (r->start == start && r->n_freed == 0) {
         r->n_freed = n;
+        r->has_moved = (caller & RGUARD__FAMILY) == RGUARD__BY_MOVE;
         rguard__libc_move(r->freed, frames, n * sizeof *frames, SIZE_MAX);
     }
     rguard__heap_unlock(&rguard__mitigations_lock);
@@ -139,10 +143,13 @@ void rguard__deep_print(void)
     if (RGUARD__LOAD(state) != REPORT_IS_DUE) {
         return;
     }
-    rguard__put(
-        &(struct rguard__text){head, sizeof head, 0},
-        "raftguard: a mitigation has absorbed %s of a block of %lu bytes; the program goes on\n",
-        errors[hit_error], (unsigned long)hit.len);
+    struct rguard__text text = {head, sizeof head, 0};
+    if (hit_error == RGUARD__USE_AFTER_FREE && hit.has_moved) {
+        rguard__put(&text, "raftguard: a write is lost: realloc() had moved its block");
+    } else {
+        rguard__put(&text, "raftguard: a mitigation has absorbed %s of a block", errors[hit_error]);
+    }
+    rguard__put(&text, " of %lu bytes; the program goes on\n", (unsigned long)hit.len);
     take(&stacks[0], "freed", hit.freed, hit.n_freed);
     take(&stacks[1], "allocated", hit.allocated, hit.n_allocated);
     rguard__print_stacks(head, stacks, 2, true);

@@ -381,9 +381,9 @@ static void strike_with_length(const char *bug)
 }
 
 /* Stores through a pointer that it has kept across realloc(), and adds 1000 to the counter if that is lost. */
-static void write_to_moved(void)
+static void write_to_moved(size_t len)
 {
-    volatile char *before = calloc(1, forty), *after = realloc((void *)before, 3000);
+    volatile char *before = calloc(1, forty), *after = realloc((void *)before, len);
     before[1] = 1;
     *count += after[1] == 1 ? 0 : 1000;
     free((void *)after);
@@ -480,7 +480,8 @@ static int strike(const char *bug)
     IF("values", make_values(0, VALUES))
     IF("few_values", make_values(1, 100))
     IF("overrun_header", memset(header, 'x', forty + 3000))
-    IF("moved", write_to_moved())
+    IF("moved", write_to_moved(3000))
+    IF("moved_far", write_to_moved(9000))
     IF("refuse", return -EIO)
     IF("refuse_then_crash", return strike("once refuse") != 0 ? -EIO : strike("wild"))
     IF("terminate", ((volatile char *)xmalloc(forty, 0))[forty] = '\0')

@@ -52,6 +52,7 @@ class FirstFinding(Shapes):
                     node.ask(f"query 1 {node.id}")
                     self.assertTrue(three.settle(0.2), self.said())
                 self.assertEqual(sorted(three.restarts()), restarts, self.said())
+                self.assertNotIn("as before this start", self.said())
 
     def test_a_write_that_changes_no_byte_is_mitigated_everywhere_when_it_is_first_seen(self):
         with self.cluster("idle_write", site="busy") as three:
@@ -206,6 +207,13 @@ class Default(test_warnings.Warned):
         node = self.alone("newest", env=HEAP)
         self.put([node], "moved")
         node.shows(count=2, restarts=1, mitigations=1)
+
+    def test_a_write_to_a_block_that_has_outgrown_its_room_is_reported_as_lost(self):
+        node = self.alone("newest", env=HEAP)
+        self.put([node], "moved")
+        self.propose([node], "moved_far")
+        node.shows(count=1003)
+        self.says(node, r"a write is lost: realloc\(\) had moved its block of 40 bytes.*write_to_moved")
 
     def test_a_new_build_with_the_same_bug_replays_with_the_same_room(self):
         nodes = self.cluster("newest", env=HEAP)

@@ -249,12 +249,13 @@ bool rguard__arena_padding_gives_way(rguard_replica *rep)
     return any;
 }
 
-void rguard__tolerance_announce(const rguard_replica *rep, unsigned i, uint64_t index,
-                                uint64_t peer)
+/* Logs the mitigation number @i, which the entry @index has needed here, or which comes from @peer. If
+ * both are 0, the words @otherwise say since when it holds. */
+static void announce(const rguard_replica *rep, unsigned i, uint64_t index, uint64_t peer,
+                     const char *otherwise)
 {
     const struct rguard__mitigation *m = &rep->tolerance.table->each[i];
-    char line[RGUARD_BUG_LINE], quoted[2 * RGUARD_BUG_LINE + 3],
-        source[48] = "as before this start";
+    char line[RGUARD_BUG_LINE], quoted[2 * RGUARD_BUG_LINE + 3], source[48] = "";
     RGUARD_ASSERT(i < rguard__mitigation_count(rep) && (index == 0 || peer == 0));
     rguard__mitigation_text(m, line, sizeof line);
     if (index != 0 || peer != 0) {
@@ -262,8 +263,8 @@ void rguard__tolerance_announce(const rguard_replica *rep, unsigned i, uint64_t 
                  peer != 0 ? "as peer %" PRIu64 " does" : "from entry %" PRIu64 " on",
                  peer != 0 ? peer : index);
     }
-    rguard__say(&rep->node, RGUARD_LOG_ERROR, "a bug is tolerated, %s: %s; fix the engine", source,
-                line);
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "a bug is tolerated, %s: %s; fix the engine",
+                source[0] != '\0' ? source : otherwise, line);
     if (i == 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "a mitigation protects other memory, but cannot make a wrong command right: "
@@ -273,6 +274,11 @@ void rguard__tolerance_announce(const rguard_replica *rep, unsigned i, uint64_t 
     rguard__event(&rep->node, "mitigation",
                   "\"error\":\"%s\",\"index\":%" PRIu64 ",\"peer\":%" PRIu64 ",\"bug\":%s",
                   rguard__error_name(m->error), index, peer, quoted);
+}
+
+void rguard__tolerance_announce(const rguard_replica *rep, unsigned i, uint64_t index)
+{
+    announce(rep, i, index, 0, "from now on");
 }
 
 /* Adds the table @from, which is of this build, and comes from @peer or, with 0, from the file.
@@ -290,7 +296,7 @@ static bool merge(rguard_replica *rep, const struct rguard__mitigations *from, u
             (m->site.module == 0 || rguard__code_address(m->site, RGUARD__BY_BUILD) != 0);
         const int at = applies ? rguard__mitigations_add(table, m) : -1;
         if (at >= 0) {
-            rguard__tolerance_announce(rep, (unsigned)at, 0, peer);
+            announce(rep, (unsigned)at, 0, peer, "as before this start");
             news = true;
         } else if (!applies && peer == 0) {
             rguard__mitigation_text(m, line, sizeof line);

@@ -27,10 +27,9 @@ struct rguard__mitigations *rguard__tolerance_table(rguard_replica *rep);
 void rguard__tolerance_changed(rguard_replica *rep);
 /* Sends the table to the peers that lack it, unless the replica is muted. */
 void rguard__tolerance_spread(rguard_replica *rep);
-/* Logs the mitigation number @i, which the entry @index has needed here, or which comes from @peer.
- * If both are 0, it comes from the file. */
-void rguard__tolerance_announce(const rguard_replica *rep, unsigned i, uint64_t index,
-                                uint64_t peer);
+/* Logs the mitigation number @i, which the entry @index has needed here. The @index is 0 if the bug has
+ * struck outside an entry, as in a query. */
+void rguard__tolerance_announce(const rguard_replica *rep, unsigned i, uint64_t index);
 /* Logs once that the budget for padding has run out. */
 void rguard__say_over_budget(rguard_replica *rep);
 

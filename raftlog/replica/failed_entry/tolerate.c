@@ -64,7 +64,7 @@ static void recognize(rguard_replica *rep, struct rguard_failure *f,
         rguard__mitigations_recognize(rep->tolerance.table, &d, &bug, &at);
     f->needs_snapshot = step != RGUARD__STEP_NONE && d.is_old != 0;
     if (step == RGUARD__STEP_WIDENED) {
-        rguard__tolerance_announce(rep, at, crash != NULL ? crash->v.index : v->index, 0);
+        rguard__tolerance_announce(rep, at, crash != NULL ? crash->v.index : v->index);
         rguard__tolerance_changed(rep);
     }
 }
@@ -105,7 +105,7 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
         return false;
     }
     if (step == RGUARD__STEP_WIDENED) {
-        rguard__tolerance_announce(rep, at, v->index, 0);
+        rguard__tolerance_announce(rep, at, v->index);
     } else {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "entry %" PRIu64 " has hit a block that lacks its mitigation: %s %s", v->index,
