@@ -5,9 +5,9 @@
 /* These macros give the semantic version of the headers. While the major version is 0, the
  * interface may change between minor versions. The shared object is libraftguard.so.0. */
 #define RGUARD_VERSION_MAJOR  0
-#define RGUARD_VERSION_MINOR  7
+#define RGUARD_VERSION_MINOR  8
 #define RGUARD_VERSION_PATCH  0
-#define RGUARD_VERSION_STRING "0.7.0"
+#define RGUARD_VERSION_STRING "0.8.0"
 
 /* RGUARD_API marks a symbol as exported from the shared library. All other symbols are hidden. */
 #define RGUARD_API __attribute__((visibility("default")))

@@ -199,7 +199,7 @@ int main(int argc, char **argv)
         .digest = digest,
         .flags = RGUARD_ENGINE_CONCURRENT_QUERIES | number_in("FLAGS")};
     const struct rguard_program program = {.size = sizeof program,
-                                           .defaults = RGUARD_DEFAULTS_0_7,
+                                           .defaults = RGUARD_DEFAULTS_0_8,
                                            .engine = &engine,
                                            .serve = serve,
                                            .configure = configure,

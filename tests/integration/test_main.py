@@ -316,7 +316,7 @@ class Production(ClusterTest):
             self.expect(0, f"\ndefaults={got}\n", f"env PROGRAM=shows DEFAULTS={asked} {line}")
         self.expect(0, "\ndefaults=500\n", f"env PROGRAM=shows DEFAULTS=700 CONFIGURED_DEFAULTS=500 {line}")
         for way in "shows", "parts":
-            self.expect(70, "defaults must be 0, .*RGUARD_DEFAULTS_0_7", f"env PROGRAM={way} DEFAULTS=7 {line}")
+            self.expect(70, "defaults must be 0, .*RGUARD_DEFAULTS_0_8", f"env PROGRAM={way} DEFAULTS=7 {line}")
 
     def test_the_header_is_for_cpp_too(self) -> None:
         needs("g++")

@@ -75,7 +75,7 @@ class service
     static constexpr std::chrono::milliseconds default_timeout{10000};
 
     /* Starts the member, or throws std::system_error. What @options points to must outlive it.
-     * Leave size, engine, loop and host zero. A new program sets defaults to RGUARD_DEFAULTS_0_7. */
+     * Leave size, engine, loop and host zero. A new program sets defaults to RGUARD_DEFAULTS_0_8. */
     explicit service(rguard_replica_options options)
     {
         if (options.engine != nullptr || options.loop != nullptr || options.host != nullptr) {

@@ -161,6 +161,6 @@ int main(int argc, char **argv)
                                          .restore = restore,
                                          .digest = digest};
     const struct rguard_program program = {
-        .size = sizeof program, .engine = &engine, .serve = serve, .defaults = RGUARD_DEFAULTS_0_7};
+        .size = sizeof program, .engine = &engine, .serve = serve, .defaults = RGUARD_DEFAULTS_0_8};
     return rguard_main(&program, argc, argv);
 }

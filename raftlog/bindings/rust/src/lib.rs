@@ -76,7 +76,7 @@ pub struct Options {
     pub heartbeat_ms: u32,
     pub snapshot_threshold: u32,
     pub watch: bool,
-    /// A new program sets this to [`DEFAULTS_0_7`]. With 0 it gets the defaults of release 0.4.
+    /// A new program sets this to [`DEFAULTS_0_8`]. With 0 it gets the defaults of release 0.4.
     pub defaults: u64,
     pub priority: i64,
 }
@@ -89,6 +89,9 @@ pub const DEFAULTS_0_6: u64 = RGUARD_DEFAULTS_0_6;
 
 /// This value of [`Options::defaults`] asks for the defaults that release 0.7 recommends.
 pub const DEFAULTS_0_7: u64 = RGUARD_DEFAULTS_0_7;
+
+/// This value of [`Options::defaults`] asks for the defaults that release 0.8 recommends.
+pub const DEFAULTS_0_8: u64 = RGUARD_DEFAULTS_0_8;
 
 /// This code of [`Error::Failed`] says that a member is too old for the command.
 pub const EOLDMEMBER: i32 = RGUARD_EOLDMEMBER;

@@ -16,6 +16,7 @@ pub const RGUARD_POLICY_RESTART: c_int = 2;
 pub const RGUARD_DEFAULTS_0_5: u64 = 500;
 pub const RGUARD_DEFAULTS_0_6: u64 = 600;
 pub const RGUARD_DEFAULTS_0_7: u64 = 700;
+pub const RGUARD_DEFAULTS_0_8: u64 = 800;
 
 pub type Ptr = *mut c_void;
 
