@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # This file builds and installs the library. The rules for everything else lie beside their sources, in the files that
-# it includes at its end. Only format, model and the targets that install write outside build/.
+# it includes at its end. Only format, model, reference and the targets that install write outside build/.
 # `make help` prints the lines that begin with ##.
 
 ## make               the library, the tools and the examples, into build/
@@ -61,7 +61,7 @@ program = $(eval $(B)/bin/$(1): $(call objects,$(2)) $(B)/libraftguard.a ; $$(ca
 include deploy/packages.mk
 
 # The first make on a machine writes into config.mk what it finds. It then reads the file and starts over.
-ifneq ($(filter-out clean help deps dist uninstall,$(or $(MAKECMDGOALS),all)),)
+ifneq ($(filter-out clean help deps dist reference uninstall,$(or $(MAKECMDGOALS),all)),)
 include $(BUILD)/config.mk
 endif
 

@@ -12,7 +12,8 @@
 ## make parts-check   build and use the parts that stand alone, without libraft, and by FetchContent
 ## make static-check  clusters of the static rguard-kv, in an empty root and as the StatefulSet
 ## make bare-install  an installation on a bare Debian of this machine's release, from the packages, a git URL and the tarball (root)
-.PHONY: installable deb dist static install-check parts-check static-check bare-install
+## make reference     write the manual's tables of functions, callbacks and options from the headers
+.PHONY: reference installable deb dist static install-check parts-check static-check bare-install
 
 UNITDIR  ?= $(PREFIX)/lib/systemd/system
 ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
@@ -94,6 +95,9 @@ uninstall:
 	rm -f $(foreach c,$(COMMANDS),'$(DESTDIR)$(ZSHDIR)/_$c' \
 	    $(addprefix '$(TO)'/,bin/$c share/man/man1/$c.1 share/bash-completion/completions/$c))
 	rm -f '$(TO)'/share/man/man3/raftguard-*.3 '$(TO)'/share/man/man3/rguard_*.3
+
+reference:
+	python3 -B deploy/manuals/reference.py
 
 # ---- tarball and packages
 

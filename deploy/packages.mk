@@ -7,7 +7,7 @@ NEEDED_guard := gcc libc6-dev
 NEEDED_wal   := $(NEEDED_guard) liburing-dev
 NEEDED_lib   := $(NEEDED_wal) $(if $(LIBRAFT),,libraft-dev) libuv1-dev libssl-dev
 WANTED_lib   := libisal-dev systemtap-sdt-dev
-# The library of main.h has an HTTP port.
+# The library of rguard_main() has an HTTP port.
 NEEDED_main  := $(NEEDED_lib) libmicrohttpd-dev
 # The tools link these, and the example on SQLite the last.
 NEEDED_build := $(NEEDED_main) liblmdb-dev libjson-c-dev liblz4-dev libsqlite3-dev

@@ -461,7 +461,7 @@ struct rguard_fp_io
     RGUARD_FP_FIRED_(name, desc, RGUARD_FP_CAN_IO | RGUARD_FP_CAN_ERRNO | (caps), int, \
                      rguard_fp_io(rguard_fp_h_, (io)), 0)
 
-/* Ends the process if the program that fired says so, as "torn+kill" does. Call it after the
+/* Ends the process if the failpoint that fired says so, as "torn+kill" does. Call it after the
  * transfer.
  * Cost: one comparison. */
 RGUARD_API void rguard_fp_io_done(const struct rguard_fp_io *io);
@@ -499,7 +499,7 @@ RGUARD_FP_COLD_ uint32_t rguard_fp_cut(struct rguard_fp_hit hit, void *buf, size
 RGUARD_FP_COLD_ int rguard_fp_io(struct rguard_fp_hit hit, struct rguard_fp_io *io);
 
 /* rguard_fp_register() registers the sites of one executable or shared object.
- * rguard_fp_unregister() removes those sites when the object is unloaded. The constructor and the
+ * rguard_fp_unregister() removes an object's sites when that is unloaded. The constructor and the
  * destructor below call them; programs need not. */
 RGUARD_API void rguard_fp_register(struct rguard_fp_site *const *start,
                                    struct rguard_fp_site *const *stop);

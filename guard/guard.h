@@ -723,8 +723,8 @@ RGUARD_API int rguard_window_read(rguard_window *w, uint64_t term, uint64_t inde
                                   int (*body)(void *user), void *user, struct rguard_violation *v);
 
 /* rguard_window_begin() opens a window for code that a fault must not leave by _longjmp.
- * rguard_window_commit() closes such a window and keeps its changes.
- * rguard_window_abort() closes such a window and rolls it back.
+ * rguard_window_commit() closes a window of rguard_window_begin() and keeps its changes.
+ * rguard_window_abort() closes a window of rguard_window_begin() and rolls it back.
  * Each call verifies the arenas first. A fault inside such a window is FATAL, and a refused free
  * returns.
  *
@@ -741,7 +741,7 @@ RGUARD_API int rguard_window_abort(rguard_window *w);
  * rguard_free() and the functions below. It may not call malloc, take locks, do I/O, or have C++
  * frames that need unwinding: a violation leaves it by _longjmp, and what it holds would be held
  * for ever. An engine that must do such things uses rguard_window_begin() and
- * rguard_window_commit(). Under a replica it chooses RGUARD_POLICY_RESTART (raftlog.h), with which
+ * rguard_window_commit(). Under a replica it chooses RGUARD_POLICY_RESTART (options.h), with which
  * nothing jumps, and apply() may do anything. */
 
 /* Declares that @len bytes at @p are about to be written. The old bytes go to the undo log of the

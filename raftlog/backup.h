@@ -44,7 +44,7 @@ struct rguard_backup_info
 RGUARD_API int rguard_backup_save(const char *dir, const char *file,
                                   struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
 
-/* Reads all of @file and verifies it. It returns 0, or:
+/* Reads all of the backup @file and verifies it. It returns 0, or:
  *   RGUARD_EFOREIGN       the file is not a backup
  *   RGUARD_EUNSUPPORTED   a later release wrote it
  *   RGUARD_ECHECKSUM      it is damaged or cut short */

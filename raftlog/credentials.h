@@ -41,7 +41,7 @@ struct rguard_credentials_options
      * It runs on any thread, even after rguard_credentials_close(), so it gets only @arg and no
      * pointer to the program's state. */
     int (*load)(const char *const *paths, uint64_t arg, void **loaded, char *errmsg, size_t cap);
-    uint64_t arg;
+    uint64_t arg; /* load() gets this number. */
     /* Frees a result of load() that use() has not taken. It runs on any thread. */
     void (*release)(void *loaded);
     /* Takes @loaded over and returns 0, or refuses it as load() would. @asked is false if a change
@@ -52,7 +52,7 @@ struct rguard_credentials_options
     struct ssl_ctx_st *(*context)(void *loaded);
     /* Takes a log line, at an RGUARD_LOG_ level. */
     void (*log)(void *user, int level, const char *line);
-    void *user;
+    void *user;        /* use() and log() get this pointer. */
     unsigned every_ms; /* The files are compared this often. 0 means 500. */
 };
 
@@ -68,18 +68,18 @@ struct rguard_credentials_info
     bool stale;
 };
 
-/* Reads the files for the first time, and passes the result to use().
+/* Reads the files of credentials for the first time, and passes the result to use().
  *
  * Errors:  -EINVAL for incomplete options; -ENOMEM; those of load() and use(). */
 RGUARD_API int rguard_credentials_open(const struct rguard_credentials_options *options,
                                        rguard_credentials **out, char *errmsg, size_t errmsg_cap);
 
-/* Begins to follow the files, on a thread of their own, so that @loop never waits for them. They
- * are read again once their content has changed and then stayed the same for every_ms. A failure is
- * logged once. Call this at most once. It does not keep @loop alive. */
+/* Begins to follow the files of credentials, on a thread of their own, so that @loop never waits
+ * for them. They are read again once their content has changed and then stayed the same for
+ * every_ms. A failure is logged once. Call this at most once. It does not keep @loop alive. */
 RGUARD_API void rguard_credentials_start(rguard_credentials *k, struct uv_loop_s *loop);
 
-/* Reads the files now, on this thread, and passes the result to use().
+/* Reads the files of credentials now, on this thread, and passes the result to use().
  *
  * Errors:  those of load() and use(). */
 RGUARD_API int rguard_credentials_reload(rguard_credentials *k, char *errmsg, size_t errmsg_cap);
@@ -95,8 +95,8 @@ RGUARD_API int rguard_credentials_info(const rguard_credentials *k,
 RGUARD_API int rguard_credentials_metrics(const struct rguard_credentials_info *info,
                                           const char *prefix, char *buf, size_t cap);
 
-/* Stops following the files; use() and log() are not called again. If they were followed, the loop
- * has to run once more to free @k. @k may be NULL. */
+/* Stops following the files of credentials; use() and log() are not called again. If they were
+ * followed, the loop has to run once more to free @k. @k may be NULL. */
 RGUARD_API void rguard_credentials_close(rguard_credentials *k);
 
 #ifdef __cplusplus

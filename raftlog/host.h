@@ -29,6 +29,7 @@ struct rguard_host_options
     const char *address, *announce, *bind;
     /* The election timeout and the heartbeat interval must be the same on all hosts. */
     unsigned election_ms, heartbeat_ms;
+
     size_t max_entry_bytes;
     const char *wal_backend;
     size_t wal_segment_bytes;
@@ -59,9 +60,10 @@ struct rguard_host_options
     uint64_t defaults;
 };
 
-/* Opens the directory, verifies the log and binds the sockets. A damaged log is salvaged, and the
- * groups that it has hurt repair themselves when they are started. The struct is copied; its strings
- * must outlive the host. On failure nothing is left open and @errmsg (may be NULL) explains. */
+/* Opens a multi-Raft host's directory, verifies the log and binds the sockets. A damaged log is
+ * salvaged, and the groups that it has hurt repair themselves when they are started. The struct is
+ * copied; its strings must outlive the host. On failure nothing is left open and @errmsg (may be
+ * NULL) explains. */
 RGUARD_API int rguard_host_open(const struct rguard_host_options *options, rguard_host **out,
                                 char *errmsg, size_t errmsg_cap);
 
@@ -101,8 +103,8 @@ struct rguard_host_info
     uint64_t log_damage;
 };
 
-/* Fills the first @info->size bytes of @info. Returns -EINVAL if @info->size is less than
- * sizeof(size_t). */
+/* Describes the host in the first @info->size bytes of @info. Returns -EINVAL if @info->size is
+ * less than sizeof(size_t). */
 RGUARD_API int rguard_host_info(const rguard_host *host, struct rguard_host_info *info);
 
 #ifdef __cplusplus

@@ -15,9 +15,10 @@ struct raft_io;
 struct raft_uv_transport;
 struct uv_loop_s;
 
-/* Call this in place of raft_uv_init(). It takes the same arguments, and returns 0, or a libraft
- * error that io->errmsg explains. The network stays raft_uv's, so raft_uv_set_*() and
- * raft_uv_close() are called as before, and the other members may use either storage.
+/* Initialises @io with raftguard's log, in place of raft_uv_init(). It takes the same arguments,
+ * and returns 0, or a libraft error that io->errmsg explains. The network stays raft_uv's, so
+ * raft_uv_set_*() and raft_uv_close() are called as before, and the other members may use either
+ * storage.
  *
  * @dir may hold the program's own files, too. It is read and locked during raft_bootstrap() and
  * raft_recover(), and from raft_start() to the end of raft_close(). These calls fail if it has

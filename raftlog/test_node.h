@@ -26,7 +26,7 @@
  *
  * This node drives a replica without a service, with options.watch and with options.defaults = 0, and
  * not RGUARD_DEFAULTS_0_5 or later. To test a program as it ships, give command() and check() to
- * rguard_main() instead (main.h). */
+ * rguard_main() instead (raftguard.h). */
 
 #ifdef __cplusplus
 extern "C" {
@@ -108,7 +108,7 @@ struct rguard_test_verb
     /* A client that gives too few or too many arguments is shown the name and the usage. */
     const char *name, *usage;
     unsigned min_arguments, max_arguments;
-    const char *prefix;
+    const char *prefix; /* The engine's command begins with this text, unless it is NULL. */
     /* If this is NULL, the command is proposed. Otherwise it is given to this function after a read
      * barrier, which sets *@result as apply() would, and returns 0 or a negative error. */
     int (*read)(void *user, const void *cmd, size_t len, void **result);

@@ -78,7 +78,7 @@ struct rguard_wal_options
     /* For tests: a nonzero seed makes the log's UUID and the random salts of its checksums
      * repeatable. With 0 they are random. */
     uint64_t seed;
-    /* If true, a damaged log is opened for reading and repair; see "damaged logs" below. */
+    /* If true, a damaged log is opened for reading and repair; see rguard_wal_faults(). */
     bool open_damaged;
 };
 
@@ -185,7 +185,7 @@ RGUARD_API int rguard_wal_close(rguard_wal *w);
 
 /* ---- appending ------------------------------------------------------------------------------- */
 
-/* The completion callback of an append. It is called from rguard_wal_process(), _flush() or
+/* This callback ends an append to the log. It is called from rguard_wal_process(), _flush() or
  * _close(), never from the append itself. @status 0 means that the records are durable. After an
  * error, ask rguard_wal_poisoned(): a poisoned log fails every later append. If the log is not
  * poisoned, the append was refused, together with all that was queued after it. Nothing of it was
@@ -318,7 +318,8 @@ struct rguard_wal_member
     uint64_t proposed;
 };
 
-/* Stores the member state with term and vote, as durably and at the same cost. */
+/* Stores the member state with term and vote, as durably and at the same cost as
+ * rguard_wal_meta_set(). */
 RGUARD_API int rguard_wal_member_set(rguard_wal *w, const struct rguard_wal_member *member);
 /* Fills in @member with the stored member state, as far as its size goes. */
 RGUARD_API void rguard_wal_member_get(const rguard_wal *w, struct rguard_wal_member *member);

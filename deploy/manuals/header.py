@@ -3,6 +3,7 @@
 right below it, or stands for itself. Structs and enums are shown with their comments, macros without their bodies."""
 import re
 import textwrap
+from collections.abc import Iterator
 
 import roff
 
@@ -11,14 +12,31 @@ PIECE = re.compile(r"""
     (?P<code>(?:^(?!/\*).+\n|^\n(?=\ ))*)""", re.M | re.X)
 FUNCTION = re.compile(r"^RGUARD_\w+\s([^;(]*?)\b(rguard_\w+)(\([^;]*;)", re.M)
 ITEM = re.compile(r"(-|\d\.|@\w+:|[A-Z][a-z]+:) +(.*)")
+INLINE = re.compile(r"^static inline ([^;({]*\brguard_\w+[^_]\([^;{]*\))\n\{\n(?s:.*?)^\}", re.M)
+# A program links these packages of pkg-config for a header's functions. All other headers need raftguard.
+PACKAGES = {
+    "raftguard.h": "raftguard-main raftguard-heap",
+    "main.h": "raftguard-main",
+    "test_node.h": "raftguard-test-node",
+    "failpoint.h": "raftguard-fp",
+    "plant.h": "raftguard-fp",
+    "guard.h": "raftguard-guard",
+    "trace.h": "raftguard-guard",
+    "wal.h": "raftguard-wal",
+}
 
 
-def functions(source):
+def packages(name: str) -> str:
+    return PACKAGES.get(name, "raftguard")
+
+
+def functions(source: str) -> list[str]:
     return [name for _, code in pieces(source) for _, name, _ in FUNCTION.findall(code)]
 
 
-def pieces(source):
-    """(comment, code), without what only the compiler needs."""
+def pieces(source: str) -> Iterator[tuple[str, str]]:
+    """Yields (comment, code), without what only the compiler needs. A public inline function loses its body."""
+    source = INLINE.sub(r"RGUARD_API \1;", source)
     source = re.sub(r"(/\* -+ behind the macro.*\n)(?s:.*)", r"\1/* Only in the header. */\n", source)
     for needless in (r"\A.*\n#ifndef .*\n#define .*\n", r"^#ifdef __clang__\n.*\n#endif\n",
                      r"^#ifdef __cplusplus\n(?:.+\n)+?#endif\n", r"^#include.*\n",
@@ -30,7 +48,7 @@ def pieces(source):
             yield re.sub(r"^ \* ?|\A ", "", comment, flags=re.M).rstrip(), code.replace("{};", "{ /* those above */ };")
 
 
-def summary(source):
+def summary(source: str) -> str:
     """The first clause of the opening comment."""
     opening = " ".join(next(pieces(source))[0].split())
     return re.match(r".{16,90}?(?=[.:;] | \(|\.$)|.*?(?= that |[.,] |$)", opening)[0]
@@ -76,7 +94,7 @@ def declarations(code):
 
 def page(name, source):
     yield from (".SH SYNOPSIS", roff.bold(f"#include <raftguard/{name}>"), ".PP",
-                roff.escape("cc program.c $(pkg-config --cflags --libs raftguard)"), ".SH DESCRIPTION")
+                roff.escape(f"cc program.c $(pkg-config --cflags --libs {packages(name)})"), ".SH DESCRIPTION")
     for comment, code in pieces(source):
         if comment.startswith("----"):
             yield ".SH " + roff.escape(re.sub(r"^[^(]+", lambda title: title[0].upper(), comment.strip("- ")))

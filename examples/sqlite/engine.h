@@ -2,7 +2,7 @@
 #ifndef SQL_ENGINE_H
 #define SQL_ENGINE_H
 
-#include <raftguard/raftlog.h>
+#include <raftguard/raftguard.h>
 #include <sqlite3.h>
 
 /* A command is a script of SQL statements and then their parameters, each ended by a NUL. The

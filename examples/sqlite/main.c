@@ -6,7 +6,7 @@
  */
 #define _GNU_SOURCE 1
 #include <err.h>
-#include <raftguard/main.h>
+#include <raftguard/raftguard.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>

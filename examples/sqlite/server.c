@@ -9,7 +9,7 @@
 #include <fcntl.h>
 #include <netdb.h>
 #include <poll.h>
-#include <raftguard/main.h>
+#include <raftguard/raftguard.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/queue.h>

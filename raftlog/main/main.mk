@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The library of main.h. It is an archive beside the core, because it needs libmicrohttpd.
+# The library of raftguard.h and main.h. It is an archive beside the core, because it needs libmicrohttpd.
 
 # rguard-kv has these parts too.
 MAIN_PARTS := $(addprefix raftlog/main/,flags.c process.c descriptors.c event_file.c systemd.c liveness.c \

@@ -1,11 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Holds the manual to what it says. usage: manual.py names | functions | commands [SHELL] | page FILE | machines
+"""Holds the manual to what it says. usage: manual.py names | commands [SHELL] | page FILE | machines
 
-names: the links, source paths, make targets and rguard_ names of every page exist. The index of functions is
-current, and each excuse of the simulator is named on the page that it cites, in a comment beside its limit.
+names: the links, source paths, make targets and rguard_ names of every page exist. Each excuse of the simulator
+is named on the page that it cites, in a comment beside its limit.
 The tutorial shows its examples as they are, and they stay short. The pages that the source cites exist.
-
-functions: writes the index of functions anew, from the public headers.
 
 commands: the blocks of a page run as one script under `sh -e`, in a temporary stand-in for the checkout.
 
@@ -34,10 +32,6 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.append("deploy/manuals")
-import header  # noqa: E402
-
 FOLDERS = "asan-ci docs examples failpoints guard raftlog tests wal".split()
 FILES = [file for folder in FOLDERS for file in sorted(Path(folder).rglob("*"))]
 PAGES = [Path("README.md"), Path("CHANGELOG.md"), *(file for file in FILES if file.suffix == ".md")]
@@ -46,9 +40,6 @@ INSTALLED = [Path("docs/start/first-program.md"),
 DQLITE = Path("docs/guide/raft-uv.md")
 BLOCK = re.compile(r"^```(.*?)\n(.*?)^```\n", re.M | re.S)
 MAKE = re.compile(r"(?:\n|`|&& )make ([a-z][\w-]*(?:\.\d+)?)")
-LAYERS = "raftlog guard wal failpoints".split()  # in the order of the index of functions
-FUNCTIONS = Path("docs/reference/functions.md")
-REGENERATE = "python3 tests/integration/manual.py functions"
 TUTORIAL, EXAMPLE, EXAMPLE_LINES = Path("docs/start/first-program.md"), Path("examples/leaders.c"), 80
 NODE, MAIN_LINES = Path("examples/tally.c"), 24
 PATIENCE = 60 if Path("Makefile").exists() else 150  # seconds for a page; the installed ones run side by side
@@ -81,16 +72,6 @@ def dead_paths(page):
             yield f"no such file: {path}"
 
 
-def function_index():
-    yield "# Functions\n\nThese are all public functions. The header and `man FUNCTION` have the contract."
-    public = [path for layer in LAYERS for path in sorted(Path(layer).glob("*.h"))]
-    for path in sorted(public, key=lambda path: (LAYERS.index(path.parent.name), path.stem != path.parent.name)):
-        if exported := [f"`{name}()`" for _, name, _ in header.FUNCTION.findall(path.read_text())]:
-            yield f"\n## [`<raftguard/{path.name}>`](../../{path})\n"
-            yield ",\n".join(exported)
-    yield f"\nThis page is generated from the headers by `{REGENERATE}`."
-
-
 def unstated_excuses():
     for name, page in re.findall(r'X\(\w+, "(\w+)", "([^"#]+)', Path("tests/sim/sim_excuse.h").read_text()):
         if name not in " ".join(re.findall(r"<!--(.*?)-->", Path("docs", page).read_text())).split():
@@ -120,8 +101,6 @@ def dead_citations() -> Iterator[str]:
 
 
 def names():
-    if FUNCTIONS.read_text() != "\n".join(function_index()) + "\n":
-        yield f"{FUNCTIONS}: out of date; run {REGENERATE}"
     yield from unstated_excuses()
     yield from tutorial_faults()
     yield from dead_citations()
@@ -215,8 +194,6 @@ signal.signal(signal.SIGTERM, signal.default_int_handler)  # no node outlives us
 match sys.argv[1:]:
     case ["names"]:
         sys.exit("\n".join(names()) or 0)
-    case ["functions"]:
-        FUNCTIONS.write_text("\n".join(function_index()) + "\n")
     case ["commands"] | ["commands", _]:
         sys.exit("\n".join(try_pages(*sys.argv[2:])) or 0)
     case ["page", file]:

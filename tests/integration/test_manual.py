@@ -11,6 +11,9 @@ class Manual(ScriptTest):
     def test_links_paths_and_names_exist(self):
         self.script("tests/integration/manual.py", "names")
 
+    def test_the_reference_is_that_of_the_headers(self):
+        self.script("deploy/manuals/reference.py", "--check")
+
     def test_commands_print_what_is_shown(self):
         needs("redis-cli", "curl")
         self.script("tests/integration/manual.py", "commands")

@@ -9,7 +9,7 @@ prefix=$(realpath "$1"); shift
 tree=${here%/tests/system/install}
 look_in "$prefix"
 unset "${!RGUARD_@}"
-cp "$tree"/tests/integration/manual.py "$tree"/deploy/manuals/{header,roff}.py "$work"
+cp "$tree"/tests/integration/manual.py "$work"
 cd "$work"
 
 apart=(unshare --mount)
