@@ -61,7 +61,7 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rgu
     if (rv != 0 && rguard__engine_is_dying()) {
         rguard__exit_park(); /* The entry is not to blame. */
     }
-    if (rguard__is_damage_report(ap, rv)) {
+    if (rv != 0 && rguard__is_damage_report(ap, rv)) {
         rguard__damage_count(ap);
     }
     if (rv == 0 && ap->engine.commit == NULL && !rguard__has_request_id(&ap->command.buf)) {
@@ -323,8 +323,7 @@ bool rguard__snapshot_failed(struct rguard_apply *ap, int why, struct rguard_vio
         rguard__damage_end(ap);
     }
     *v = (struct rguard_violation){.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
-    const bool damaged =
-        why == RGUARD_ECHECKSUM || why == RGUARD_ECANARY || why == RGUARD_EVIOLATION;
+    const bool damaged = rguard__blames_state(why);
     if (damaged) {
         rguard_trace(RGUARD_TRACE_DETECTED, 0, 0, v->kind, v->class_);
     }

@@ -3,6 +3,7 @@
  * and loads snapshots of the engine's state.
  *
  *     apply.c         the guarded call of engine.apply(): begin here
+ *     errors.c        what an error of the engine means
  *     failed_entry.c  how often an entry has failed, and whether it was ever applied
  *     snapshot.c      saving and loading snapshots through the engine's callbacks
  *     fork.c          a forked child runs engine.snapshot()
@@ -396,6 +397,19 @@ void rguard__digest_catch_up(struct rguard_apply *ap);
  * that the state is damaged; @v then describes the violation. */
 bool rguard__snapshot_failed(struct rguard_apply *ap, int why, struct rguard_violation *v);
 
+/* ---- errors.c: what an error of the engine means --------------------------------------------- */
+
+/* Tells whether the result @rv of a callback or a query reports a damaged file (damage.h). Under older
+ * defaults, and for an engine without files, RGUARD_ECORRUPT is an error like any other. */
+bool rguard__is_damage_report(const struct rguard_apply *ap, int rv);
+/* Tells whether @error, from engine.commit(), reports a damaged file. */
+bool rguard__commit_reports_damage(const struct rguard_apply *ap, int error);
+/* Returns true if @error, from an engine that saves a snapshot, means that its state is damaged. */
+bool rguard__blames_state(int error);
+/* Returns true if @error, from an engine that loads or checks a snapshot, means that the snapshot
+ * is damaged. It returns false for 0, a shortage, a cancellation or a missing feature. */
+bool rguard__blames_snapshot(int error);
+
 /* ---- failed_entry.c: entries that fail ------------------------------------------------------- */
 
 /* Reads which entry has failed in the engine in an earlier process, and how often, if the data
@@ -464,9 +478,6 @@ void rguard__check_begin(struct rguard_apply *ap, uint64_t index);
  * that of the state. It runs on a worker. After an error the snapshot must not be kept;
  * check.failed says whether its content was the reason. */
 int rguard__check_content(struct rguard_apply *ap, struct rguard_load what);
-/* Returns true if @error, from an engine that loads or checks a snapshot, means that the snapshot
- * is damaged. It returns false for 0, a shortage, a cancellation or a missing feature. */
-bool rguard__blames_snapshot(int error);
 
 /* Begins to load the snapshot at @index, which has @bytes for the engine. After an error the state
  * is unchanged: the engine has refused, or another load is under way. Otherwise the caller must

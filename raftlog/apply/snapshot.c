@@ -294,35 +294,6 @@ int rguard__check_content(struct rguard_apply *ap, struct rguard_load what)
     return rv;
 }
 
-bool rguard__blames_snapshot(int error)
-{
-    static const int others[] = {0,
-                                 -ENOMEM,
-                                 -ENOSPC,
-                                 -EDQUOT,
-                                 -EFBIG,
-                                 -EMFILE,
-                                 -ENFILE,
-                                 -EAGAIN,
-                                 -EBUSY,
-                                 -EACCES,
-                                 -EROFS,
-                                 -EXDEV,
-                                 -ENOTSUP,
-                                 RGUARD_EARENAFULL,
-                                 RGUARD_EBUSY,
-                                 RGUARD_ECANCELED,
-                                 RGUARD_ESTATE,
-                                 RGUARD_ENOTSUP,
-                                 RGUARD_EUNSUPPORTED};
-    for (size_t i = 0; i < sizeof others / sizeof others[0]; i++) {
-        if (error == others[i]) {
-            return false;
-        }
-    }
-    return true;
-}
-
 /* ---- loading --------------------------------------------------------------------------------- */
 
 /* A snapshot replaces the engine's state in three steps, which call these callbacks:

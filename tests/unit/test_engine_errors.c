@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These tests try the decisions of apply/errors.c on each cell of the table that opens engine.h, for
+ * engines with and without files, and on the cells that older defaults change. */
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "raftlog/apply/apply.h"
+
+#include <cmocka.h>
+
+enum kind { IN_MEMORY, DURABLE, VIEWS_FILES, KINDS };
+
+static int durable(void *user, struct rguard_mark *mark)
+{
+    (void)user, (void)mark;
+    return 0;
+}
+
+static int view_files(void *user, void *view, const char *dir)
+{
+    (void)user, (void)view, (void)dir;
+    return 0;
+}
+
+/* Returns the state of member 1 among so many @voters. It is valid until the next call. */
+static struct rguard_apply *member(enum kind kind, uint64_t defaults, unsigned voters)
+{
+    static struct raft_server servers[] = {{.id = 1, .role = RAFT_VOTER},
+                                           {.id = 2, .role = RAFT_VOTER}};
+    static struct raft raft;
+    static struct rguard_node node;
+    static struct rguard_apply ap = {.node = &node, .raft = &raft};
+    raft.configuration = (struct raft_configuration){.servers = servers, .n = voters};
+    node.opt = (struct rguard_replica_options){.id = 1, .defaults = defaults};
+    ap.engine = (struct rguard_engine){.durable = kind == DURABLE ? durable : NULL,
+                                       .view_files = kind == VIEWS_FILES ? view_files : NULL};
+    return &ap;
+}
+
+static void apply_and_queries_rebuild_only_for_a_corrupt_file(void **state)
+{
+    (void)state;
+    for (enum kind kind = IN_MEMORY; kind < KINDS; kind++) {
+        const struct rguard_apply *ap = member(kind, RGUARD_DEFAULTS_0_8, 2);
+        assert_false(rguard__is_damage_report(ap, 0));
+        assert_false(rguard__is_damage_report(ap, -ENOMEM));
+        assert_false(rguard__is_damage_report(ap, RGUARD_ECHECKSUM));
+        assert_int_equal(rguard__is_damage_report(ap, RGUARD_ECORRUPT), kind != IN_MEMORY);
+    }
+}
+
+static void commit_rebuilds_for_both_errors_with_any_engine(void **state)
+{
+    (void)state;
+    for (enum kind kind = IN_MEMORY; kind < KINDS; kind++) {
+        const struct rguard_apply *ap = member(kind, RGUARD_DEFAULTS_0_8, 2);
+        assert_false(rguard__commit_reports_damage(ap, -ENOMEM));
+        assert_true(rguard__commit_reports_damage(ap, RGUARD_ECHECKSUM));
+        assert_true(rguard__commit_reports_damage(ap, RGUARD_ECORRUPT));
+    }
+}
+
+static void a_failed_snapshot_rebuilds_for_a_damaged_state_or_file(void **state)
+{
+    (void)state;
+    assert_false(rguard__blames_state(-ENOMEM));
+    assert_true(rguard__blames_state(RGUARD_ECHECKSUM));
+    assert_true(rguard__blames_state(RGUARD_ECANARY));
+    assert_true(rguard__blames_state(RGUARD_EVIOLATION));
+    assert_false(rguard__blames_state(RGUARD_ECORRUPT));
+    assert_true(
+        rguard__is_damage_report(member(VIEWS_FILES, RGUARD_DEFAULTS_0_8, 2), RGUARD_ECORRUPT));
+}
+
+static void a_load_takes_another_snapshot_unless_it_lacks_something(void **state)
+{
+    (void)state;
+    assert_false(rguard__blames_snapshot(0));
+    assert_false(rguard__blames_snapshot(-ENOMEM));
+    assert_false(rguard__blames_snapshot(RGUARD_EUNSUPPORTED));
+    assert_true(rguard__blames_snapshot(RGUARD_ECHECKSUM));
+    assert_true(rguard__blames_snapshot(RGUARD_ECORRUPT));
+}
+
+static void reports_of_a_corrupt_file_begin_with_0_6(void **state)
+{
+    (void)state;
+    assert_false(
+        rguard__is_damage_report(member(DURABLE, RGUARD_DEFAULTS_0_5, 2), RGUARD_ECORRUPT));
+    assert_true(rguard__is_damage_report(member(DURABLE, RGUARD_DEFAULTS_0_6, 2), RGUARD_ECORRUPT));
+}
+
+static bool commit_rebuilds(uint64_t defaults, unsigned voters, uint64_t flags)
+{
+    struct rguard_apply *ap = member(VIEWS_FILES, defaults, voters);
+    ap->engine.flags = flags;
+    return rguard__commit_reports_damage(ap, RGUARD_ECORRUPT);
+}
+
+static void before_0_6_a_sole_voter_that_links_keeps_its_state(void **state)
+{
+    (void)state;
+    assert_false(commit_rebuilds(RGUARD_DEFAULTS_0_5, 1, RGUARD_ENGINE_LINK_ALONE));
+    assert_true(commit_rebuilds(RGUARD_DEFAULTS_0_6, 1, RGUARD_ENGINE_LINK_ALONE));
+    assert_true(commit_rebuilds(RGUARD_DEFAULTS_0_5, 2, RGUARD_ENGINE_LINK_ALONE));
+    assert_true(commit_rebuilds(RGUARD_DEFAULTS_0_5, 1, 0));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(apply_and_queries_rebuild_only_for_a_corrupt_file),
+        cmocka_unit_test(commit_rebuilds_for_both_errors_with_any_engine),
+        cmocka_unit_test(a_failed_snapshot_rebuilds_for_a_damaged_state_or_file),
+        cmocka_unit_test(a_load_takes_another_snapshot_unless_it_lacks_something),
+        cmocka_unit_test(reports_of_a_corrupt_file_begin_with_0_6),
+        cmocka_unit_test(before_0_6_a_sole_voter_that_links_keeps_its_state),
+    };
+    return cmocka_run_group_tests_name("engine_errors", tests, NULL, NULL);
+}
