@@ -167,6 +167,26 @@ man_pages() {
     done
     lexgrog "$prefix"/share/man/man3/raftguard-* >/dev/null
     prints '*/raftguard-guard.3*' man -M "$prefix/share/man" -w rguard_touch
+    prints '*/raftguard-raftguard.3*' man -M "$prefix/share/man" -w rguard_main
+}
+
+# The command on a header's man page links all its functions. Pages with the same command share a program.
+link_lines() {
+    local -A headers
+    local header command
+    for header in "$prefix"/include/raftguard/*.h; do
+        command=$(zcat -f "$prefix/share/man/man3/raftguard-$(basename "$header" .h)".3* | sed -n 's/\\-/-/g; /^cc program/p')
+        headers[$command]+=" $header"
+    done
+    for command in "${!headers[@]}"; do
+        for header in ${headers[$command]}; do
+            echo "#include <raftguard/${header##*/}>"
+            sed -nE 's/^(RGUARD_[A-Z_]+|static inline) [^(]*\b(rguard_\w+[^_])\(.*/void *use_\2 = \2;/p' "$header"
+        done >program.c
+        grep -q use_rguard_ program.c
+        echo 'int main(void) { return 0; }' >>program.c
+        sh -c "$command"
+    done
 }
 
 completions() {
@@ -177,7 +197,7 @@ completions() {
     done
 }
 
-[ $# -gt 0 ] || set -- main_job chaos by_pkg_config by_cmake examples man_pages completions pages \
+[ $# -gt 0 ] || set -- main_job chaos by_pkg_config by_cmake examples man_pages link_lines completions pages \
     ${RGUARD_FIRST_RELEASE:+first_release}
 for part; do
     "$part"
