@@ -5,6 +5,7 @@
 
 ## make               the library, the tools and the examples, into build/
 ## make lib           only the library
+## make headers       only the public headers, into build/include/, where an editor looks for them
 ## make test          the unit tests and some clusters; ends with 'N passed, N failed' (T=pattern picks among all tests)
 ## make converge      inject faults into a real cluster and time its recovery; writes build/converge/
 ## make install       DESTDIR= PREFIX=/usr/local; without failpoints unless FAILPOINTS=1

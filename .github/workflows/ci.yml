@@ -1,0 +1,32 @@
+# SPDX-License-Identifier: Apache-2.0
+# Runs .ci/run on a bare Debian 12.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: debian:12
+      # Tests kill processes, whose orphans need a process 1 that reaps them.
+      options: --init
+    steps:
+      - name: Install git, without which the checkout has no history
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends ca-certificates git
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          # The tests build earlier releases from their commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: bash .ci/run
