@@ -3,7 +3,7 @@
 
 ##
 ## Checking a change
-## make check         all unit and integration tests (T=pattern picks some; SUITE=quick, rest or older picks a part)
+## make check         all unit and integration tests (T=pattern picks some; SUITE=quick, clusters, rest or older picks a part)
 ## make lint          format, dependencies between modules, the ABI, function length, cppcheck, shellcheck, flake8, mypy
 ## make format        clang-format the sources in place
 ## make mutants       name the test switches that no test notices; resumes (SWITCHES='d1 tie' SAMPLE=4 T=pattern)
@@ -87,7 +87,7 @@ $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 # ---- what a run of the tests builds
 
 # `make test` runs the unit tests and these, which try each main promise on a real cluster.
-QUICK    := replica linear restart tolerate reject warnings disk_repair members kv_watchdog
+QUICK    := shipped replica linear restart tolerate reject warnings disk_repair members kv_watchdog
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
 LONG     := sim_setups sim_schedules sim sim_defects wal_oracle chaos_tool heap interface_of_0_6 examples_of_0_6 $(OLDER) manual converge guard_tools kv_cluster languages
@@ -95,12 +95,13 @@ LONG     := sim_setups sim_schedules sim sim_defects wal_oracle chaos_tool heap 
 integration = $(1:%=$(B)/tests/integration/test_%)
 in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))
 SUITE_all   := $(filter $(B)/tests/integration/%,$(TESTS)) $(filter $(B)/tests/unit/%,$(TESTS))
-SUITE_quick := $(call integration,$(QUICK)) $(filter $(B)/tests/unit/%,$(TESTS))
+SUITE_clusters := $(call integration,$(QUICK))
+SUITE_quick := $(SUITE_clusters) $(filter $(B)/tests/unit/%,$(TESTS))
 SUITE_older := $(call integration,$(OLDER))
 SUITE_rest  := $(filter-out $(SUITE_quick) $(SUITE_older),$(SUITE_all))
 SUITE    := $(if $(T),all,$(if $(filter check,$(MAKECMDGOALS)),all,$(if $(filter test,$(MAKECMDGOALS)),quick,all)))
 ifndef SUITE_$(SUITE)
-$(error SUITE is quick, rest, older or all, not '$(SUITE)')
+$(error SUITE is quick, clusters, rest, older or all, not '$(SUITE)')
 endif
 
 # T picks the test programs whose paths contain it. WITHOUT names unit tests that are left out.

@@ -27,9 +27,6 @@ void throw_exception(void);
 void overrun_vector(size_t len);
 int run_catching(uv_loop_t *loop);
 
-/* This is RGUARD_DEFAULTS_0_7, which the headers of older releases lack. */
-#define NEWEST_DEFAULTS 700
-
 static rguard_arena *arena;
 static volatile size_t forty = 40;
 static char *volatile old_block;
@@ -662,7 +659,6 @@ static void configure(struct rguard_replica_options *o)
     o->snapshot_threshold = has("snapshots") ? 1 : 0;
     o->snapshot_trailing = has("short_log");
     o->digest_every = has("uncompared") ? UINT_MAX : 0;
-    o->defaults = has("newest") ? NEWEST_DEFAULTS : has("defaults") ? RGUARD_DEFAULTS_0_5 : 0;
     o->image_every = has("images");
     o->max_entry_bytes = 1 << 16;
     o->policy = has("restart")  ? RGUARD_POLICY_RESTART

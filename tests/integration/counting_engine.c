@@ -3,6 +3,7 @@
  * together with the applied position, and a snapshot is a copy of that file. Its words are:
  *
  *     source, waits        RGUARD_FOUNDING_FROM_STATE, and RGUARD_FOUNDING_NEVER
+ *     majority             RGUARD_FOUNDING_MAJORITY
  *     in_memory            it reads the file at the start, and never writes it
  *     silent               it does not report content that has no applied position
  *     forgetful            it loses its commits with the process
@@ -170,9 +171,10 @@ static void configure(struct rguard_replica_options *o)
     o->snapshot_threshold = (unsigned)number("snapshot_every=");
     o->snapshot_trailing = 1;
     o->max_entry_bytes = 1 << 16;
-    o->founding = has("source")  ? RGUARD_FOUNDING_FROM_STATE
-                  : has("waits") ? RGUARD_FOUNDING_NEVER
-                                 : RGUARD_FOUNDING_AUTO;
+    o->founding = has("source")     ? RGUARD_FOUNDING_FROM_STATE
+                  : has("majority") ? RGUARD_FOUNDING_MAJORITY
+                  : has("waits")    ? RGUARD_FOUNDING_NEVER
+                                    : RGUARD_FOUNDING_AUTO;
     o->policy = RGUARD_POLICY_ALWAYS_ABORT;
     db = read_database("db");
     if (value_of("kill_at=") != NULL && rguard_fp_set(value_of("kill_at="), "kill", NULL) != 0) {

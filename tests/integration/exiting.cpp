@@ -21,6 +21,8 @@
 #include <string>
 #include <thread>
 
+#include "../lib/defaults.h"
+
 namespace {
 
 constexpr int STATUS = 42;
@@ -476,7 +478,7 @@ int main(int argc, char **argv)
     o.election_ms = o.n_peers > 1 ? 500 : 200;
     o.heartbeat_ms = 20;
     o.snapshot_threshold = has("rarely") ? 1000000 : 20;
-    o.defaults = has("defaults") ? RGUARD_DEFAULTS_0_5 : 0;
+    o.defaults = defaults_among(argv);
     o.key_file = has("key") ? "key" : nullptr;
     o.watch = has("watch");
     o.policy = has("restart") ? RGUARD_POLICY_RESTART : RGUARD_POLICY_ABORT;

@@ -4,6 +4,8 @@
  *
  *     PROGRAM ID PEERS [WORD...]     PEERS is host:port,host:port,...; has() shows the words
  *
+ * The replica has the newest defaults, or with the word defaults=N those of that number.
+ *
  * It reads lines from its standard input, and answers each with one line:
  *
  *     info [N]                  describes this node, and repeats the number
@@ -31,6 +33,8 @@
 #include <sys/time.h>
 #include <unistd.h>
 #include <uv.h>
+
+#include "../lib/defaults.h"
 
 #define REFUSED 3 /* This is the exit code of a node that cannot start. */
 
@@ -196,6 +200,9 @@ static int apply_aside(void *user, uint64_t index, const void *cmd, size_t len, 
 static void move_to_host(struct rguard_replica_options *o)
 {
     const struct rguard_host_options host = {.size = sizeof host,
+#if RGUARD_VERSION_MINOR >= 5
+                                             .defaults = o->defaults,
+#endif
                                              .loop = o->loop,
                                              .dir = o->dir,
                                              .id = o->id,
@@ -286,6 +293,9 @@ int main(int argc, char **argv)
                                        .n_peers = n,
                                        .wal_segment_bytes = 1 << 20,
                                        .log = say};
+#if RGUARD_VERSION_MINOR >= 5
+    o.defaults = defaults_among(words);
+#endif
     node_engine.configure(&o);
     if (has("join")) {
         o.join = peers[0].address;

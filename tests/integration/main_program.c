@@ -12,6 +12,8 @@ int main(int argc, char **argv);
 #include <signal.h>
 #include <uv.h>
 
+#include "../lib/defaults.h"
+
 static bool is(const char *word)
 {
     return getenv("PROGRAM") != NULL && strstr(getenv("PROGRAM"), word) != NULL;
@@ -277,7 +279,7 @@ int main(int argc, char **argv)
                                          .put_seat = is("durable") ? put_seat : NULL,
                                          .get_seat = is("durable") ? get_seat : NULL};
     const struct rguard_program program = {.size = sizeof program,
-                                           .defaults = number_in("DEFAULTS", 0),
+                                           .defaults = number_in("DEFAULTS", fixture_defaults()),
                                            .engine = is("no-engine") ? NULL : &engine,
                                            .serve = serve_or_fail,
                                            .command = is("no-command") ? NULL : command,

@@ -24,6 +24,8 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "../lib/defaults.h"
+
 #define MUST(x) ((x) ? (void)0 : err(3, "%s", #x))
 #define NOBODY  65534
 #define MEMORY  (64 << 20)
@@ -126,7 +128,9 @@ int main(int argc, char **argv)
     rguard_replica *replica;
     const struct rguard_peer self = {1, argv[2]};
     const struct rguard_engine engine = {.size = sizeof engine, .apply = apply};
+    /* Each double free is to restart the process. By default a mitigation would absorb the second. */
     const struct rguard_replica_options o = {.size = sizeof o,
+                                             .defaults = fixture_defaults(),
                                              .loop = uv_default_loop(),
                                              .dir = "data",
                                              .id = 1,
@@ -134,6 +138,7 @@ int main(int argc, char **argv)
                                              .peers = &self,
                                              .n_peers = 1,
                                              .engine = &engine,
+                                             .on_repeat = RGUARD_REPEAT_STOP,
                                              .elected = elected,
                                              .log = say};
     if (rguard_replica_open(&o, &replica, why, sizeof why) != 0 ||

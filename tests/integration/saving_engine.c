@@ -260,7 +260,6 @@ static void configure(struct rguard_replica_options *o)
     o->event = on_event;
     o->role_changed = on_role;
     o->policy = RGUARD_POLICY_RESTART;
-    o->defaults = has("defaults") ? RGUARD_DEFAULTS_0_5 : 0;
     o->election_ms = has("hasty") ? 150 : 1000;
     o->heartbeat_ms = 20;
     o->watch = has("watch");

@@ -10,7 +10,7 @@
  *     slow_scrub           it takes a step every 100 ms
  *     ballast              snapshots also have the files a.blob and b.blob
  *     refuses              "put odd" fails in this process
- *     reports              it has RGUARD_DEFAULTS_0_6, and reports a bad table with RGUARD_ECORRUPT
+ *     reports              it reports a bad table with RGUARD_ECORRUPT
  *     other_disk_full      view_open() fails with -ENOSPC
  *     not_durable          it has no durable(), and starts empty
  *     verified_later       RGUARD_ENGINE_VERIFY_AFTER_LOAD
@@ -226,7 +226,6 @@ static void configure(struct rguard_replica_options *o)
 #endif
 #if RGUARD_VERSION_MINOR >= 6
     engine.flags |= has("verified_later") ? RGUARD_ENGINE_VERIFY_AFTER_LOAD : 0;
-    o->defaults = has("reports") ? RGUARD_DEFAULTS_0_6 : o->defaults;
 #endif
     const char *every = value_of("snapshot_every=");
     o->engine = &engine;

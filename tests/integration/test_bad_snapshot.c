@@ -202,7 +202,8 @@ static void test_a_stray_write_is_found_and_undone(void **state)
 static void test_without_the_check_a_stray_write_is_stored(void **state)
 {
     (void)state;
-    setenv("RGUARD_TEST_OFF", "snapshot_content", 1);
+    /* The comparison after a load would refuse the stored snapshot, and so hide it. */
+    setenv("RGUARD_TEST_OFF", "snapshot_content,load_digest", 1);
     begin(STREAM);
     sums[0].value += 1000000;
     write_until_snapshot(0);

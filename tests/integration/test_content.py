@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """One of three nodes computes wrong values, with all its own checksums right."""
-from cluster import PATIENCE, ClusterTest, KvCluster, until
+from cluster import PATIENCE, KvCluster, LibraryTest, until
 
 
-class Arena(ClusterTest):
+class Arena(LibraryTest):
     engine = "arena"
 
     def test_an_engine_that_is_not_deterministic_stops_until_it_is_fixed(self):

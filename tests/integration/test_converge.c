@@ -408,7 +408,7 @@ static void the_default_path_has_two_times_and_names_its_options(void **state)
         0);
     sh_printed(" --defaults --election 1000 --heartbeat 100 ");
     sh_printed("Options: those of rguard_main() with RGUARD_DEFAULTS_0_8\n");
-    sh_printed("defaults=700 ");
+    sh_printed("defaults=800 ");
     sh_printed("\n  (with the option wal_backend = thread, not the default)\n");
     sh_printed(" of 3 nodes restarted)\n");
     sh_read(out, "run.json");

@@ -47,18 +47,18 @@ class Reports(Cluster):
         self.assertNotIn("cannot apply", member.said())
 
     def test_a_failed_commit_gives_the_state_up_under_all_defaults(self) -> None:
-        _, member, _ = self.begin("no_scrub")
+        _, member, _ = self.begin("no_scrub defaults=0")
         (member.home / "compaction").touch()
         self.write(self.nodes, 1)
         until(lambda: "it had been given up" in member.said())
         self.is_whole(member, self.count + 1)
 
     def test_older_defaults_keep_the_only_copy_of_a_state(self) -> None:
-        node = self.filled().start("links_alone")
+        node = self.filled().start("links_alone defaults=500")
         self.write([node], 1)
         (node.home / "compaction").touch()
         self.assertEqual(node.ask("put +"), "")
-        self.assertIn("is kept", node.start("links_alone").said())
+        self.assertIn("is kept", node.start("links_alone defaults=500").said())
 
     def hashed_as_good(self, off: str = "") -> Tables:
         """Returns a member whose newest snapshot has a damaged table, and a checksum that fits it."""
@@ -143,7 +143,7 @@ class Reports(Cluster):
             self.assertEqual(before.count("has been restarted in place"), 4)
 
     def test_older_defaults_pass_the_error_on(self) -> None:
-        node = self.reloaded(self.filled())
+        node = self.reloaded(self.filled(), "links_alone defaults=500")
         self.assertEqual(node.ask("query wrong").split()[0], "RGUARD_ECORRUPT")
 
 

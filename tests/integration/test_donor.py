@@ -9,7 +9,9 @@ class Donor(test_tolerate.Buggy):
     def counts(self, words, off=""):
         """Has node 1 miscount, once, the entry that crashes the others. Returns by how much each count rises."""
         members = ",".join(f"127.0.0.1:{free_port()}" for _ in range(3))
-        nodes = [Engine(self, id, members).start(f"{words} immune miscounts" if id == 1 else words, off, env=HEAP)
+        # If both others happen to lead before node 1, the default would reject the entry before node 1 has tried it.
+        env = HEAP | test_tolerate.TOLERATE
+        nodes = [Engine(self, id, members).start(f"{words} immune miscounts" if id == 1 else words, off, env=env)
                  for id in (1, 2, 3)]
         self.put(nodes, "nothing")
         before = nodes[0].info()["count"]

@@ -16,6 +16,7 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "defaults.h"
 #include "ports.h"
 #include "sh.h"
 
@@ -190,6 +191,7 @@ static int live(void)
                                          .snapshot = snapshot,
                                          .restore = restore};
     const struct rguard_replica_options options = {.size = sizeof options,
+                                                   .defaults = fixture_defaults(),
                                                    .raft = &raft,
                                                    .loop = uv_default_loop(),
                                                    .dir = dir,

@@ -3,10 +3,10 @@
 import os
 from unittest import mock
 
-from cluster import NO_WATCHDOG, ClusterTest, peers, until
+from cluster import NO_WATCHDOG, LibraryTest, peers, until
 
 
-class Overlap(ClusterTest):
+class Overlap(LibraryTest):
     def await_pause(self, node, failpoint):
         self.expect(0, "^", f"rguard-fp -s {node.port}.sock wait {failpoint} --paused 1 --timeout 30s")
 

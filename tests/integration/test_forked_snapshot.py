@@ -278,7 +278,7 @@ class Turns(Test):
         return leader
 
     def test_members_take_turns_and_the_leader_hands_over_first(self) -> None:
-        nodes = self.cluster("defaults")
+        nodes = self.cluster("")
         self.write(nodes)
         for node in nodes:
             node.log.write_text("")
@@ -311,7 +311,7 @@ class Turns(Test):
         self.assertNotIn("hands over", leader.said())
 
     def test_without_the_new_defaults_a_leader_stays(self) -> None:
-        nodes = self.cluster("")
+        nodes = self.cluster("defaults=0")
         leader = self.write(nodes)
         leader.ask("now snapshot")
         self.assertNotIn("hands over", leader.said())

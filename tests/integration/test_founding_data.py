@@ -166,8 +166,8 @@ class Founding(CountingTest):
         self.assertLess(self.b.info()["count"], 2 * DATA)
 
     def test_a_cluster_exists_already(self):
-        self.b.start()
-        self.c.start()
+        self.b.start("majority")
+        self.c.start("majority")
         self.write_on(0, 1)
         self.a.give()
         self.a.start("source")
@@ -209,8 +209,8 @@ class Founding(CountingTest):
         self.a.start("source alone")
         self.write_on(DATA + 1, 1)
 
-    def test_a_resync_keeps_no_part_of_a_snapshot(self):
-        """The founder refuses its snapshot and re-syncs. All nodes have the option at their next start."""
+    def spoil_the_founders_load(self, words):
+        """The founder refuses its snapshot halfway. All nodes have the option at their next start."""
         self.a.give()
         self.a.start("source in_memory")
         self.b.start("waits in_memory")
@@ -218,7 +218,16 @@ class Founding(CountingTest):
         self.write_on(DATA, 1)
         for node in self.nodes:
             node.kill()
-            node.start("source in_memory" + " spoils_loads" * (node is self.a), ready=node is not self.a)
+            node.start("source in_memory" + f" spoils_loads {words}" * (node is self.a), ready=node is not self.a)
+
+    def test_a_members_state_replaces_a_part_of_a_snapshot(self):
+        self.spoil_the_founders_load("")
+        self.assertEqual(self.a.line(), "ready", self.a.said())
+        self.a.shows(count=DATA + 1, state="serving")
+        self.write_on(DATA + 1, 1)
+
+    def test_a_resync_under_older_defaults_keeps_no_part_of_a_snapshot(self):
+        self.spoil_the_founders_load("defaults=0")
         self.assertEqual(self.a.exit_code(), -signal.SIGABRT, self.a.said())
         self.assertGreater(self.a.logged("holds a part of a snapshot"), 0)
         self.a.start("source in_memory")

@@ -8,12 +8,12 @@ import itertools
 import resource
 import shutil
 
-from cluster import PLAIN_BIN, ClusterTest, KvCluster, free_port, peers, run, until
+from cluster import PLAIN_BIN, KvCluster, LibraryTest, free_port, peers, run, until
 
 NO_SPACE = "-ERR No space left"
 
 
-class SmallDisks(ClusterTest):
+class SmallDisks(LibraryTest):
     def on_disks(self, cluster, mib):
         """Gives each node a file system of its own, in a mount namespace that this process does not leave again."""
         new_mounts = 0x20000
@@ -115,7 +115,7 @@ def failed_snapshots(port):
     return int(connection.getresponse().read().split(b'\nraftguard_snapshots_total{outcome="failed"}')[1].split()[0])
 
 
-class FileLimit(ClusterTest):
+class FileLimit(LibraryTest):
     def test_a_snapshot_that_was_not_stored_shifts_no_entry(self):
         """libraft 0.15 empties its log before a snapshot is stored, and takes the leader's next attempt for done."""
         def both_snapshots_are_late():

@@ -4,10 +4,18 @@
 Release 0.1 has no cluster ids, so it makes the directories without them."""
 import shutil
 
-from cluster import ClusterTest, KvCluster, libraft, peers, stays, until
+from cluster import KvCluster, LibraryTest, libraft, peers, stays, until
 
 
-class Identity(ClusterTest):
+class ByMajority(KvCluster):
+    """A majority of empty nodes may found this cluster, which is the mode in which a second one arises most easily."""
+
+    def start(self, *nodes, flags="", **how):
+        for node in nodes or self.nodes:
+            super().start(node, flags=flags if node.version else f"--founding auto {flags}", **how)
+
+
+class Identity(LibraryTest):
     def log_unchanged(self, node):
         return self.unchanged(f"rguard-wal export {node.dir} | cksum")
 
@@ -32,7 +40,7 @@ class TwoClusters(Identity):
 
     def keep_apart(self, version):
         """Node 2 was taken from one cluster into another, and node 3 was left with the data of the first."""
-        cluster = KvCluster(self, version=version)
+        cluster = ByMajority(self, version=version)
         first, second, stranger = cluster.nodes
         self.found(cluster, [second, stranger], "staging")
         self.found(cluster, [first, second], "prod")
@@ -63,7 +71,7 @@ class TwoClusters(Identity):
 
 class Emptied(Identity):
     def test_one_gets_a_snapshot_and_then_its_vote(self):
-        cluster = KvCluster(self).found()
+        cluster = ByMajority(self).found()
         cluster.write(5000)
         leader, emptied, other = cluster.roles()
         emptied.kill()
@@ -83,7 +91,7 @@ class Emptied(Identity):
 
     def test_an_acknowledged_write_is_not_outvoted(self):
         """A node that never had the write must not lead by the vote of one that has forgotten it."""
-        cluster = KvCluster(self).found()
+        cluster = ByMajority(self).found()
         keeps, forgets, never = cluster.roles()
         never.kill()
         cluster.write()
@@ -98,7 +106,7 @@ class Emptied(Identity):
         cluster.check()
 
     def empty_two(self, version=None):
-        cluster = KvCluster(self, version=version).found()
+        cluster = ByMajority(self, version=version).found()
         self.old_id, = until(lambda: len(ids := {node.info()["cluster"] for node in cluster.nodes}) == 1 and ids)
         cluster.stop()
         for node in cluster.nodes[1:]:
@@ -142,7 +150,7 @@ class New(Identity):
         def waits(node):
             info = node.info()
             return info["standing"] != "member" and info["last_index"] == "0" and node.ask("GET k0")[:1] == "-"
-        cluster = KvCluster(self)
+        cluster = ByMajority(self)
         members, new = cluster.nodes[:-count], cluster.nodes[-count:]
         cluster.start(*members, members=peers(members))
         cluster.write(10)
@@ -162,7 +170,7 @@ class New(Identity):
         self.wait_to_be_added(2)
 
     def test_one_that_is_late_for_the_founding_gets_its_vote(self):
-        cluster = KvCluster(self)
+        cluster = ByMajority(self)
         *early, late = cluster.nodes
         cluster.start(*early)
         cluster.write(10)

@@ -11,7 +11,7 @@ import time
 import urllib.request
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, ClusterTest, KvNode, free_port, run, until
+from cluster import BIN, PATIENCE, KvNode, LibraryTest, free_port, run, until
 
 
 def proc(pid, file):
@@ -35,7 +35,7 @@ def udp(node):
     return "127.0.0.1", int(node.address.split(":")[1])
 
 
-class Cluster(ClusterTest):
+class Cluster(LibraryTest):
     def start(self, node, flags, members=None, off=""):
         node.metrics = f"127.0.0.1:{free_port()}"
         return node.start(f"--election 600000 --metrics {node.metrics} {flags}", members, off)

@@ -183,6 +183,12 @@ static void test_a_founder_does_not_take_itself_for_the_only_one(void **state)
     cluster_destroy(&c);
 }
 
+static void founds_by_majority(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)node;
+    o->founding = RGUARD_FOUNDING_MAJORITY;
+}
+
 static bool two_have_founded(struct cluster *c)
 {
     return cluster_info(c, 1).last_index == 1 && cluster_info(c, 2).last_index == 1;
@@ -203,6 +209,7 @@ static void test_founders_give_way(void **state)
     for (unsigned i = 1; i < 5; i++) {
         cluster_down(&c, i);
     }
+    c.prepare = founds_by_majority;
     wipe(&c, 1);
     wipe(&c, 2);
     c.n = 3;
@@ -228,6 +235,7 @@ static void test_who_is_called_has_a_cluster(void **state)
     for (unsigned i = 0; i < 3; i++) {
         cluster_down(&c, i);
     }
+    c.prepare = founds_by_majority;
     wipe(&c, 1);
     wipe(&c, 2);
     c.n = 3;

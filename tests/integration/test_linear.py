@@ -11,7 +11,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import ClusterTest, KvCluster, run, until
+from cluster import KvCluster, LibraryTest, run, until
 from resp import TypedClient
 
 # An operation on one register. A write whose outcome is unknown never ends. The first value is None.
@@ -48,7 +48,7 @@ class Checker(unittest.TestCase):
         self.assertGreater(min(verdicts[True], verdicts[False]), 1000)
 
 
-class Clients(ClusterTest):
+class Clients(LibraryTest):
     def client(self, done):
         while not done.wait(0.005):
             with contextlib.suppress(OSError), random.choice(self.cluster.nodes).socket() as sock, \

@@ -10,7 +10,6 @@ from test_restart import Engine
 from test_tolerate import TOLERATE
 
 WORDS = "restart snapshots short_log "
-STRICT = WORDS + "defaults "
 
 
 def snapshots(node):
@@ -89,11 +88,11 @@ class WrongLoad(Test):
 
     def test_a_start_refuses_the_state_but_votes_and_stores(self):
         # The switch is "load_digest".
-        leader, other, victim = nodes = self.three(STRICT)
+        leader, other, victim = nodes = self.three(WORDS)
         count = self.fill(nodes)
         victim.kill()
         files = snapshots(victim)
-        self.refuses(self.again(victim, STRICT, "load_errs"))
+        self.refuses(self.again(victim, WORDS, "load_errs"))
         other.kill()
         self.put([leader])
         leader.kill()
@@ -103,19 +102,19 @@ class WrongLoad(Test):
         self.assertFalse(events(victim, "resync"))
         (victim.home / "load_errs").unlink()
         for node in nodes:
-            self.again(node, STRICT)
+            self.again(node, WORDS)
         victim.shows(count=count + 1)
         self.assertIn("raftguard_wrong_load 0;", victim.ask("metrics"))
 
     def test_without_the_comparison_the_wrong_state_is_served(self):
-        node = self.alone(STRICT)
+        node = self.alone(WORDS)
         count = self.fill([node])
-        self.again(node, STRICT, "load_errs", off="load_digest")
+        self.again(node, WORDS, "load_errs", off="load_digest")
         self.assertRegex(node.ask("read nothing"), "^OK")
         self.assertGreater(node.info()["count"], count)
 
     def test_the_load_after_a_fault_is_compared(self):
-        *_, victim = nodes = self.three(STRICT + "load")
+        *_, victim = nodes = self.three(WORDS + "load")
         self.fill(nodes)
         (victim.home / "load_errs").touch()
         victim.ask("now wild")
@@ -130,15 +129,15 @@ class WrongLoad(Test):
         (node.home / "load_errs").unlink()
 
     def test_the_leaders_snapshot_is_compared(self):
-        *_, late = nodes = self.three(STRICT)
+        *_, late = nodes = self.three(WORDS)
         count = self.fill(nodes)
-        self.ends_and_tries_again(self.again(late, STRICT, "load_errs", empty=True))
+        self.ends_and_tries_again(self.again(late, WORDS, "load_errs", empty=True))
         late.shows(count=count)
         self.assertIn("raftguard_wrong_load 0;", late.ask("metrics"))
 
     def test_a_blocked_replica_stays_up_when_a_members_snapshot_mismatches(self):
-        *others, victim = self.three("restart defaults immune")
-        self.again(victim, "restart defaults", "load_errs", env=TOLERATE).shows(peers=2)
+        *others, victim = self.three("restart immune")
+        self.again(victim, "restart", "load_errs", env=TOLERATE).shows(peers=2)
         self.put(others, "wild")
         await_event(victim, "wrong_load", refused=True)
         await_event(victim, "wrong_load", nth=2)
@@ -148,12 +147,12 @@ class WrongLoad(Test):
         others[1].kill()
         self.put(others[:1])
         (victim.home / "load_errs").unlink()
-        self.again(others[1], "restart defaults immune")
+        self.again(others[1], "restart immune")
         await_event(victim, "filled")
         victim.shows(count=others[0].info()["count"], restarts=2)
 
     def test_a_reload_is_compared(self):
-        words = "rewind snapshots defaults arena"
+        words = "rewind snapshots arena"
         node = self.alone(words)
         self.fill([node])
         (node.home / "load_errs").touch()
@@ -163,17 +162,17 @@ class WrongLoad(Test):
         self.assertTrue(events(node, "wrong_load", refused=True))
 
     def test_a_lone_voter_does_not_start_until_the_state_is_accepted(self):
-        node = self.alone(STRICT)
+        node = self.alone(WORDS)
         self.fill([node])
-        self.assertEqual(self.again(node, STRICT, "load_errs", ready=False).exit_code(), 3)
+        self.assertEqual(self.again(node, WORDS, "load_errs", ready=False).exit_code(), 3)
         self.assertIn("accept that state with digest_every", node.said())
-        self.fill([self.again(node, STRICT + "uncompared")])
-        self.again(node, STRICT)
+        self.fill([self.again(node, WORDS + "uncompared")])
+        self.again(node, WORDS)
         self.put([node])
         self.assertFalse(events(node, "wrong_load"))
 
     def test_a_restored_backup_is_compared(self):
-        node = self.alone(STRICT)
+        node = self.alone(WORDS)
         self.fill([node])
         node.kill()
         restored = Engine(self, 1, node.peers)
@@ -181,18 +180,18 @@ class WrongLoad(Test):
             code, said = run(f"rguard-backup {words}")
             self.assertEqual(code, 0, said)
         (restored.home / "load_errs").touch()
-        self.assertEqual(restored.start(STRICT, ready=False).exit_code(), 3)
+        self.assertEqual(restored.start(WORDS, ready=False).exit_code(), 3)
 
     def test_the_replay_of_a_bundle_is_compared(self):
-        node = self.alone(STRICT)
+        node = self.alone(WORDS)
         self.fill([node])
         node.once("wild")
         bundle = await_event(node, "bundle")["file"]
-        self.again(node, STRICT, "load_errs", env={"RGUARD_REPLAY": bundle}, ready=False).exit_code()
+        self.again(node, WORDS, "load_errs", env={"RGUARD_REPLAY": bundle}, ready=False).exit_code()
         self.assertIn("the engine's load or its save is wrong", node.said())
 
     def test_older_defaults_and_another_version_serve_on(self):
-        for before, after in (WORDS, WORDS), (STRICT, STRICT + "version"):
+        for before, after in (WORDS + "defaults=0",) * 2, (WORDS, WORDS + "version"):
             with self.subTest(after):
                 node = self.alone(before)
                 self.fill([node])
@@ -200,11 +199,11 @@ class WrongLoad(Test):
                 self.put([node])
 
     def test_a_durable_state_ahead_of_the_snapshot_is_not_compared(self):
-        node = self.alone("restart defaults durable snapshots")
+        node = self.alone("restart durable snapshots")
         self.fill([node])
-        self.again(node, "restart defaults durable")
+        self.again(node, "restart durable")
         self.put([node])
         count = node.info()["count"]
-        self.again(node, "restart defaults durable").shows(count=count)
+        self.again(node, "restart durable").shows(count=count)
         self.says(node, "is kept")
         self.assertFalse(events(node, "wrong_load"))

@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """The library of main.h, on the example tally.c as main_program.c wraps it."""
-import contextlib
-import http.client
 import itertools
 import re
 import resource
@@ -13,30 +11,12 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, notice_after_start, peers, run, until
+from cluster import (BIN, DEFAULTS, NEWEST_DEFAULTS, PATIENCE, TREE, ClusterTest, MainNode, free_port, needs,
+                     notice_after_start, peers, run, until)
 
 
-class Tally(KvNode):
+class Tally(MainNode):
     program = "main-program"
-
-    def __init__(self, test: ClusterTest, id: int = 1) -> None:
-        super().__init__(test, id)
-        self.http = free_port()
-
-    def line(self, flags: str, members: str | None = None) -> str:
-        return (f"{self.program} --id {self.id} --dir {self.port} --listen {self.at} --election 300 --heartbeat 20 "
-                f"--metrics 127.0.0.1:{self.http} {flags} {members or peers([self])}")
-
-    def send(self, line: str) -> str:
-        with self.socket() as sock, sock.makefile() as reply:
-            sock.sendall(f"{line}\n".encode())
-            return str(reply.readline().strip())
-
-    def get(self, path: str, method: str = "GET") -> tuple[int, str]:
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.http, timeout=PATIENCE)) as c:
-            c.request(method, path)
-            with c.getresponse() as reply:
-                return reply.status, reply.read().decode()
 
     def hooks(self) -> list[str]:
         return re.findall(r"^hook: (.*)", self.log.read_text(), re.M)
@@ -178,7 +158,8 @@ class Production(ClusterTest):
         self.assertEqual(node.get("/ready", "OPTIONS"), (200, "ok\n"))
 
     def test_sigterm_refuses_new_requests_and_answers_the_open_ones(self) -> None:
-        for defaults, refusal in ("700", "the node is shutting down; nothing was done"), ("600", "canceled by close"):
+        for defaults, refusal in ((str(NEWEST_DEFAULTS), "the node is shutting down; nothing was done"),
+                                  ("600", "canceled by close")):
             node = Tally(self).start("--election 4000", PROGRAM="waits", DEFAULTS=defaults)
             with node.socket() as first, first.makefile() as answer:
                 first.sendall(b"7\n")
@@ -202,7 +183,7 @@ class Production(ClusterTest):
 
         nodes, total = [Tally(self, id) for id in (1, 2, 3)], 0
         for node in nodes:
-            node.start("--election 1000", peers(nodes), DEFAULTS="700")
+            node.start("--election 1000", peers(nodes))
         for node in nodes:
             until(lambda: all(each.get("/ready")[0] == 200 for each in nodes))
             with ThreadPoolExecutor(8) as pool:
@@ -212,11 +193,11 @@ class Production(ClusterTest):
             self.assertLessEqual({client.result()[1] for client in clients},
                                  {"ERR the node is shutting down; nothing was done\n"})
             total += sum(client.result()[0] for client in clients)
-            node.start("--election 1000", peers(nodes), DEFAULTS="700")
+            node.start("--election 1000", peers(nodes))
         self.assertEqual(nodes[0].send("?"), str(total))
 
     def test_the_soft_limit_on_descriptors_is_raised(self) -> None:
-        for defaults, soft in ("600", 256), ("700", 512):
+        for defaults, soft in ("600", 256), (str(NEWEST_DEFAULTS), 512):
             node = Tally(self)
             node.program = f"{shutil.which('prlimit')} --nofile=256:512 {node.program}"
             node.start(DEFAULTS=defaults)
@@ -307,12 +288,12 @@ class Production(ClusterTest):
         self.expect(64, "--dir: needs a value", line("--dir --when-removed=exit"))
         self.expect(0, "^dir=own\n", "env PROGRAM=shows,own-dir " + line("--dir own"))
         self.expect(64, "--election 1s: not a number of milliseconds", line("--election 1s"))
-        self.expect(0, "(?s)address=localhost:1\n.*defaults=600\nwatch=1\ndigest_every=7\n",
+        self.expect(0, f"(?s)address=localhost:1\n.*defaults={DEFAULTS}\nwatch=1\ndigest_every=7\n",
                     "env PROGRAM=shows " + line("--colour=red --eager", "--peers 1=localhost:1"))
 
     def test_a_program_gets_the_defaults_that_it_asks_for(self) -> None:
         line = Tally(self).line("")
-        for asked, got in (0, 600), (500, 500), (600, 600), (700, 700):
+        for asked, got in (0, 600), (500, 500), (600, 600), (700, 700), (800, 800):
             self.expect(0, f"\ndefaults={got}\n", f"env PROGRAM=shows DEFAULTS={asked} {line}")
         self.expect(0, "\ndefaults=500\n", f"env PROGRAM=shows DEFAULTS=700 CONFIGURED_DEFAULTS=500 {line}")
         for way in "shows", "parts":
@@ -331,7 +312,7 @@ class Tested(Tally):
 class TestBuild(ClusterTest):
     def test_both_builds_have_equal_options(self) -> None:
         line = Tally(self).line("--eager --snapshot-threshold 300 --when-removed exit --events events")
-        shipped = self.expect(0, "defaults=600\nwatch=1\ndigest_every=7\nfounding=0\n[0-9a-f]{400}",
+        shipped = self.expect(0, f"defaults={DEFAULTS}\nwatch=1\ndigest_every=7\nfounding=0\n[0-9a-f]{{400}}",
                               f"env PROGRAM=shows {line}")
         tested = self.expect(0, "^", "env PROGRAM=shows " + line.replace(Tally.program, Tested.program))
         self.assertEqual(tested, shipped)
@@ -392,7 +373,8 @@ class TestBuild(ClusterTest):
     def test_the_example_recovers_under_rguard_converge(self) -> None:
         self.expect(0, "1/1 raftguard runs correct",
                     "rguard-converge --node example-tally-test --fault old_off_by_one --runs 1 --out out")
-        self.expect(0, "defaults=700 election_ms=1000 heartbeat_ms=100 .*watch=1 .*service=1", "cat out/report.txt")
+        self.expect(0, f"defaults={NEWEST_DEFAULTS} election_ms=1000 heartbeat_ms=100 .*watch=1 .*service=1",
+                    "cat out/report.txt")
 
     def test_the_tools_ask_for_the_test_build(self) -> None:
         advice = "link the program with raftguard-test-node"

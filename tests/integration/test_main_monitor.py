@@ -27,7 +27,7 @@ class Metrics(ClusterTest):
     def three(self, flags: str = "") -> list[Tally]:
         nodes = [Tally(self, id) for id in (1, 2, 3)]
         for node in nodes:
-            node.start(f"{NO_WATCHDOG} --election 2000 {flags}", peers(nodes), DEFAULTS="700")
+            node.start(f"{NO_WATCHDOG} --election 2000 {flags}", peers(nodes))
         self.are_ready(nodes)
         return nodes
 
@@ -39,7 +39,7 @@ class Metrics(ClusterTest):
         return leader
 
     def test_requests_are_counted_by_what_their_callers_are_told(self) -> None:
-        node = Tally(self).start(PROGRAM="waits", DEFAULTS="700")
+        node = Tally(self).start(PROGRAM="waits")
         Path("go").touch()
         self.assertEqual([node.send(line) for line in ("1", "2", "?")], ["1", "3", "3"])
         self.assertEqual(requests(node), {"command ok": 2, "query ok": 1})
@@ -142,7 +142,7 @@ class Metrics(ClusterTest):
                 until(lambda: run(f"rguard-member {to.address} lead {to.id}")[0] == 0 or self.leader(nodes) is to)
             self.assertEqual(node.end(), 0)
             scrape(1)
-            node.start(node.flags, peers(nodes), DEFAULTS="700")
+            node.start(node.flags, peers(nodes))
             self.are_ready(nodes)
             scrape(3)
         scrape(30)

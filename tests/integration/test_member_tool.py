@@ -6,7 +6,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BIN, NO_WATCHDOG, PATIENCE, ClusterTest, KvCluster, KvNode, free_port, run, until
+from cluster import BIN, NO_WATCHDOG, PATIENCE, KvCluster, KvNode, LibraryTest, free_port, run, until
 
 
 def roles(tool):
@@ -16,7 +16,7 @@ def roles(tool):
     return {m["id"]: m["role"] for m in seen["members"]} if seen.get("changing") is False else {}
 
 
-class Changes(ClusterTest):
+class Changes(LibraryTest):
     def change(self, tool, words):
         """On a busy machine an election can undo a change, and a late answer can get it refused."""
         until(lambda: run(f"{tool} {words}") == (0, f"{words}: done\n"), words)

@@ -316,7 +316,8 @@ class Releases(Older):
         path = linked("engine4", RELEASE_4 / "libraftguard.a") if is_whole else None
         nodes = self.filled()
         self.stop(nodes[2])
-        nodes[2].start("", path=path, env={"LD_PRELOAD": str(RELEASE_4 / "librguard-heap.so")})
+        nodes[2].start("defaults=0" if is_whole else "", path=path,
+                       env={"LD_PRELOAD": str(RELEASE_4 / "librguard-heap.so")})
         nodes[2].shows(count=2, state="serving")
         self.put(nodes, "nothing")
         return nodes
@@ -328,10 +329,10 @@ class Releases(Older):
         new, old = ({"LD_LIBRARY_PATH": str(of), "LD_PRELOAD": f"{of}/librguard-heap.so"} for of in (BUILD, RELEASE_5))
         old_heap, old_library = old | {"LD_LIBRARY_PATH": str(BUILD)}, old | HEAP
         for first, then, padding in (new, old, 2048), (old_library, new, 2048), (new, old_heap, 128):
-            node = self.alone("", path=path, env=first)
+            node = self.alone("defaults=500", path=path, env=first)
             self.put([node], "behind 40 100")
             self.stop(node)
-            node.start("", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
+            node.start("defaults=500", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
             self.assertEqual(paddings(node), [padding])
 
     def test_release_6_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
@@ -340,10 +341,10 @@ class Releases(Older):
         path = linked("shared", BUILD / "libraftguard.so")
         new, old = ({"LD_LIBRARY_PATH": str(of), "LD_PRELOAD": f"{of}/librguard-heap.so"} for of in (BUILD, RELEASE_6))
         for first, then in (old, new), (new, old):
-            node = self.alone("", path=path, env=first)
+            node = self.alone("defaults=600", path=path, env=first)
             self.put([node], "behind 40 100")
             self.stop(node)
-            node.start("", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
+            node.start("defaults=600", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
             self.assertEqual(paddings(node), [128])
 
     def test_a_member_with_the_heap_of_release_4_restarts_as_before(self):

@@ -3,13 +3,13 @@
 import re
 import shutil
 
-from cluster import PLAIN_BIN, ClusterTest, KvCluster, run, until
+from cluster import PLAIN_BIN, KvCluster, LibraryTest, run, until
 
 FOR_GOOD = "--new-cluster --accept-data-loss"
 SEGMENT = "00000000000000000001.wal"
 
 
-class Recover(ClusterTest):
+class Recover(LibraryTest):
     def begin(self):
         """Leaves three stopped members. Each write has a block of its own, so the log is longer than the metadata."""
         self.cluster = KvCluster(self).found()
@@ -80,7 +80,7 @@ class Recover(ClusterTest):
             third.stop()
         for node in second, third:
             shutil.rmtree(node.dir)
-        self.cluster.start(second, third, flags="--election 1000")
+        self.cluster.start(second, third, flags="--election 1000 --founding auto")
         for node in second, third:
             node.shows(standing="asking")
         self.cluster.write(10)

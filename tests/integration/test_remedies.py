@@ -5,16 +5,14 @@ import signal
 import test_loads
 from cluster import run, stays, until
 from observe import await_event, events
-from test_loads import STRICT, WORDS, snapshots
+from test_loads import WORDS, snapshots
 from test_restart import HEAP
 from test_tolerate import TOLERATE
-
-NEWEST = "newest "
 
 
 class Loads(test_loads.Test):
     def test_members_keep_their_files_while_every_load_fails(self):
-        words = WORDS + NEWEST + "load"
+        words = WORDS + "load"
         nodes = self.three(words)
         count = self.fill(nodes)
         for node in nodes:
@@ -50,11 +48,11 @@ class Loads(test_loads.Test):
         node.shows(count=count, state="serving")
 
     def test_no_backup_takes_a_snapshot_that_has_mismatched(self):
-        *others, member = nodes = self.three(STRICT)
+        *others, member = nodes = self.three(WORDS)
         self.fill(nodes)
         for node in others:
             node.kill()
-        await_event(self.again(member, STRICT, "load_errs"), "no_state")
+        await_event(self.again(member, WORDS, "load_errs"), "no_state")
         save = f"rguard-backup save {member.home}/data {member.home}/backup"
         code, said = run(save)
         self.assertNotEqual(code, 0)
@@ -64,7 +62,7 @@ class Loads(test_loads.Test):
 
 
 class Database(test_loads.Test):
-    WORDS = "durable " + NEWEST
+    WORDS = "durable "
 
     def begin(self, words=WORDS):
         nodes = self.three(words)
@@ -112,7 +110,7 @@ class Database(test_loads.Test):
         self.assertIn("is replaced: an entry has failed on it", member.said())
 
     def test_older_defaults_replace_it(self):
-        self.assertEqual(self.fate(self.begin("durable defaults")[1], "now abort"), "replaced")
+        self.assertEqual(self.fate(self.begin("durable defaults=600")[1], "now abort"), "replaced")
 
     def test_after_a_second_fault_it_is_rebuilt_when_the_member_can_be_spared(self):
         leader, member, absent = self.begin()

@@ -437,6 +437,7 @@ static int try_open(struct cluster *c, char *err, size_t cap)
     struct rguard_engine engine = node->engine.engine;
     engine.n_arenas = 0; /* they are gone, and not needed for a log that is refused */
     struct rguard_replica_options o = {.size = sizeof o,
+                                       .defaults = fixture_defaults(),
                                        .raft = &node->raft,
                                        .loop = &c->loop,
                                        .dir = node->dir,
@@ -587,6 +588,7 @@ static void test_bad_options(void **state)
     engine.n_arenas = 0;
     cluster_down(&cluster, 0);
     struct rguard_replica_options o = {.size = sizeof o,
+                                       .defaults = fixture_defaults(),
                                        .raft = &cluster.nodes[0].raft,
                                        .loop = &cluster.loop,
                                        .dir = cluster.nodes[0].dir,
@@ -645,6 +647,7 @@ static void test_a_new_node_needs_an_empty_directory(void **state)
     make_file(dir, "passwd");
     struct rguard_engine engine = {.size = sizeof engine, .apply = never_applied};
     struct rguard_replica_options o = {.size = sizeof o,
+                                       .defaults = fixture_defaults(),
                                        .raft = &cluster.nodes[0].raft,
                                        .loop = &cluster.loop,
                                        .dir = dir,

@@ -15,7 +15,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, ClusterTest, KvNode, Node, free_port, needs, stays, until
+from cluster import BIN, PATIENCE, TREE, KvNode, LibraryTest, Node, free_port, needs, stays, until
 from observe import await_event, events, needs_to_run
 
 needs("cc", "c++")
@@ -432,7 +432,7 @@ class GuardedHeap(Test):
         self.assertEqual((node.once("overrun"), node.exit_code()), ("", -signal.SIGABRT))
 
 
-class Example(ClusterTest):
+class Example(LibraryTest):
     def test_rguard_kv_restarts_with_the_heap_preloaded(self):
         node = KvNode(self).start(**HEAP)
         until(lambda: node.ask("SET a 1") == "+OK")

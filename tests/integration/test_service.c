@@ -89,6 +89,7 @@ static void prepare(unsigned n)
         struct member *m = &members[i];
         m->engine = (struct rguard_engine){.size = sizeof m->engine, .user = m, .apply = apply};
         m->options = (struct rguard_replica_options){.size = sizeof m->options,
+                                                     .defaults = fixture_defaults(),
                                                      .dir = c.nodes[i].dir,
                                                      .id = i + 1,
                                                      .address = c.nodes[i].address,
@@ -247,6 +248,7 @@ static void two_of_three_wait_out_a_busy_leader(void **state)
     static const char cmd[5000];
     (void)state;
     prepare(3);
+    members[0].options.founding = members[1].options.founding = RGUARD_FOUNDING_MAJORITY;
     up(0), up(1);
     for (unsigned i = 0; i < 2; i++) {
         assert_int_equal(rguard_service_call(members[i].svc, narrow, NULL), 0);
@@ -443,7 +445,7 @@ static void a_member_has_its_session_before_its_first_command(void **state)
 {
     (void)state;
     prepare(3);
-    members[0].options.defaults = members[1].options.defaults = RGUARD_DEFAULTS_0_5;
+    members[2].options.defaults = 0;
     up(0), up(1), up(2);
     UNTIL(rguard_service_call(members[0].svc, has_session, NULL) == 1)
     UNTIL(rguard_service_call(members[1].svc, has_session, NULL) == 1)
@@ -479,10 +481,11 @@ static uint64_t digest_of_arena(void *user)
     return *((struct member *)user)->slot;
 }
 
-/* Damages the count, and returns how often the state was rebuilt before. */
+/* Damages the count until a reload has begun, and returns how many reloads have ended. */
 static int damage(void *user, rguard_replica *rep)
 {
-    *((struct member *)user)->slot += rep->recovery.reloads == 0;
+    const bool serves = rep->node.state.recovery == RGUARD_LADDER_SERVING;
+    *((struct member *)user)->slot += serves && rep->recovery.reloads == 0;
     return (int)rep->recovery.reloads;
 }
 
@@ -726,6 +729,7 @@ static void the_groups_of_hosts_forward_too(void **state)
     for (unsigned i = 0; i < 3; i++) {
         struct rguard_replica_options *o = &members[i].options;
         const struct rguard_host_options host = {.size = sizeof host,
+                                                 .defaults = fixture_defaults(),
                                                  .loop = &c.loop,
                                                  .dir = o->dir,
                                                  .id = o->id,

@@ -65,11 +65,11 @@ class Worker(Test):
         first, *_ = nodes = self.services()
         first.send("send null")
         for node in nodes:
-            node.shows(state="blocked")
+            self.says(node, "is not rejected without force")
         index, = {await_event(node, "blocked", reason="failed")["index"] for node in nodes}
         for node in nodes:
-            # Nobody was warned, so each member has made both of its own tries.
-            node.shows(count=1, restarts=2)
+            # Nobody was warned, so each member has made both of its own tries, and the three further ones.
+            node.shows(state="blocked", count=1, restarts=5)
             self.assertFalse(events(node, "untried"))
             self.assertIn(f"another thread has ended the last process while entry {index} ",
                           node.said())
@@ -145,7 +145,7 @@ class Durable(Test):
         self.assertEqual(node.start(words).put(), 2)
 
     def test_a_supervised_process_with_older_defaults_always_tries(self):
-        words = "durable supervised of_0_5"
+        words = "durable supervised defaults=500"
         node, = self.services(words, size=1)
         (node.close().home / "durable_aborts").touch()
         self.aborts(node, words, 2)

@@ -67,9 +67,9 @@ class SlowLoad(Test):
         self.writes_go_on("durable")
 
     def test_the_defaults_of_0_5_load_on_the_loop(self):
-        node, *_ = self.services("of_0_5")
+        node, *_ = self.services("defaults=500")
         index = self.save(node)
-        self.assertIn(f"load() of {index}\n", node.close().start("of_0_5").said())
+        self.assertIn(f"load() of {index}\n", node.close().start("defaults=500").said())
 
     def test_a_durable_state_that_is_kept_is_not_loaded(self):
         node, *_ = self.services("durable")
@@ -115,7 +115,7 @@ class FailedLoad(Test):
         for error, name in (errno.ENOMEM, "EIO"), (errno.ENOSPC, "ENOSPC"), (errno.ENOTSUP, "EIO"):
             (node.home / "load_fails").write_text(f"{error} 1")
             texts = set()
-            for words in "of_0_5", "":
+            for words in "defaults=500", "":
                 self.assertEqual(node.start(words, ready=False).line(), name, node.said())
                 self.assertEqual(node.exit_code(), 3)
                 self.assertEqual(node.said().count("load() of"), 1)
@@ -170,7 +170,7 @@ class WrongLoad(Test):
 
 
 class ShortDisk(Test):
-    KINDS = "short_log large", "short_log large of_0_5", "short_log large durable"
+    KINDS = "short_log large", "short_log large defaults=500", "short_log large durable"
 
     def cramped(self, words):
         """Returns a member that has two snapshots, and less free space than one takes. All members are down."""

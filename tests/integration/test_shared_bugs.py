@@ -165,12 +165,12 @@ class Default(test_warnings.Warned):
             node.shows(rejected=rejected, state="serving")
 
     def test_a_crash_is_rejected_and_costs_two_restarts(self):
-        nodes = self.cluster("newest", env=HEAP)
+        nodes = self.cluster("", env=HEAP)
         self.rejects(nodes, "wild")
         self.assertEqual(self.restarts(nodes), [0, 1, 1])
 
     def test_a_refused_copy_is_mitigated_at_once_and_restarts_no_peer(self):
-        nodes = self.cluster("newest", env=HEAP)
+        nodes = self.cluster("", env=HEAP)
         self.leader(nodes).arm()
         self.put(nodes, "once behind 40")
         for node in nodes:
@@ -178,67 +178,67 @@ class Default(test_warnings.Warned):
         self.assertEqual(self.restarts(nodes), [0, 0, 1])
 
     def test_a_first_finding_pads_no_more_of_a_full_store_than_a_second_would(self):
-        node = self.alone("newest", env=HEAP | {"RGUARD_PADDING_MIB": "64"})
+        node = self.alone("", env=HEAP | {"RGUARD_PADDING_MIB": "64"})
         self.put([node], "keys")
         self.put([node], "records 1 40 3000")
         self.assertRegex(events(node, "mitigation")[-1]["bug"], r"allocated in add_records .*\(callers: 1,")
         self.assertNotIn("budget", node.said())
 
     def test_older_defaults_and_the_mode_tolerate_still_block(self):
-        for words, env in ("defaults", {}), ("newest", {"RGUARD_ON_REPEAT": "tolerate"}):
+        for words, env in ("defaults=600", {}), ("", {"RGUARD_ON_REPEAT": "tolerate"}):
             nodes = self.cluster(words, env=HEAP | env)
             self.propose(nodes, "wild")
             self.blocks(nodes)
 
     def test_an_error_and_a_timeout_still_block(self):
         for command in "refuse", "spin":
-            nodes = self.cluster("newest impatient", env=HEAP)
+            nodes = self.cluster("impatient", env=HEAP)
             self.propose(nodes, command)
             self.blocks(nodes)
-        self.rejects(self.cluster("newest", off="only_deadly", env=HEAP), "refuse")
+        self.rejects(self.cluster("", off="only_deadly", env=HEAP), "refuse")
 
     def test_one_error_and_one_crash_reject_nothing(self):
-        node = self.alone("newest", env=HEAP)
+        node = self.alone("", env=HEAP)
         node.arm()
         self.propose([node], "refuse_then_crash")
         self.blocks([node])
 
     def test_a_sole_voter_gives_room_to_the_entry_that_has_needed_it(self):
-        node = self.alone("newest", env=HEAP)
+        node = self.alone("", env=HEAP)
         self.put([node], "moved")
         node.shows(count=2, restarts=1, mitigations=1)
 
     def test_a_write_to_a_block_that_has_outgrown_its_room_is_reported_as_lost(self):
-        node = self.alone("newest", env=HEAP)
+        node = self.alone("", env=HEAP)
         self.put([node], "moved")
         self.propose([node], "moved_far")
         node.shows(count=1003)
         self.says(node, r"a write is lost: realloc\(\) had moved its block of 40 bytes.*write_to_moved")
 
     def test_a_new_build_with_the_same_bug_replays_with_the_same_room(self):
-        nodes = self.cluster("newest", env=HEAP)
+        nodes = self.cluster("", env=HEAP)
         for _ in range(2):
             self.put(nodes, "moved")
         for node in nodes:
             self.stop(node)
         other = program(ANOTHER_BUILD)
         for node in nodes:
-            node.start("newest", env=HEAP, path=other)
+            node.start("", env=HEAP, path=other)
         for node in nodes:
             node.shows(count=3, state="serving", mitigations=1)
 
     def test_a_new_member_of_another_build_uses_the_room_of_its_peers(self):
-        *nodes, last = self.cluster("newest", env=HEAP)
+        *nodes, last = self.cluster("", env=HEAP)
         self.put([*nodes, last], "moved")
         self.stop(last)
         (last.home / "data/mitigations").unlink()
         self.put(nodes, "moved")
-        last.start("newest", env=HEAP, path=program(ANOTHER_BUILD))
+        last.start("", env=HEAP, path=program(ANOTHER_BUILD))
         last.shows(count=3, state="serving", mitigations=1)
         self.assertEqual(events(last, "filled"), [])
 
     def test_a_crash_in_prefetch_gets_no_entry_rejected(self):
-        nodes = self.cluster("newest prefetches", env=HEAP)
+        nodes = self.cluster("prefetches", env=HEAP)
         self.leader(nodes).ask("seventh wild_prefetch")
         for node in nodes:
             node.shows(count=8, state="serving", rejected=0)
@@ -246,7 +246,7 @@ class Default(test_warnings.Warned):
 
     def ten_in_a_row(self, off=""):
         """The commands differ, so that none is refused. An applied one comes after the first."""
-        node = self.alone("newest", off, env=HEAP)
+        node = self.alone("", off, env=HEAP)
         for n in range(11):
             self.rejects([node], f"crash {n}", n + 1)
             if n == 0:
@@ -280,21 +280,21 @@ class DeadlyQueries(test_warnings.Warned):
         return victim, others
 
     def test_a_member_holds_its_queries_until_the_other_is_back(self):
-        victim, others = self.survivors("newest")
+        victim, others = self.survivors("")
         stays(lambda: {node.ask("query nothing") for node in others} == {"RGUARD_ESTATE 0"}, "a hold", 1)
         said = " ".join(run(f"rguard-status {victim.peers.replace(',', ' ')}")[1].split())
         self.assertRegex(said, r"has ended a member's process, and is refused for \d+ ms more; other queries may be")
         self.put(others, "nothing")
-        victim.start("abort newest", env=HEAP)
+        victim.start("abort", env=HEAP)
         for node in others:
             until(lambda: node.ask("query nothing") == "OK 0")
 
     def test_the_hold_ends_if_the_other_never_returns(self):
-        _, others = self.survivors("newest")
+        _, others = self.survivors("")
         until(lambda: others[0].ask("query nothing") == "OK 0", seconds=90)
 
     def test_older_defaults_hold_nothing(self):
-        _, others = self.survivors("defaults")
+        _, others = self.survivors("defaults=600")
         await_event(others[0], "refused_query")
         self.assertEqual({node.ask("query nothing") for node in others}, {"OK 0"})
 

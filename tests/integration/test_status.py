@@ -15,7 +15,7 @@ import threading
 import time
 from pathlib import Path
 
-from cluster import BIN, NO_WATCHDOG, ClusterTest, KvCluster, KvNode, Node, free_port, peers, run, until
+from cluster import BIN, NO_WATCHDOG, KvCluster, KvNode, LibraryTest, Node, free_port, peers, run, until
 
 FAST = NO_WATCHDOG + "--election 200 --heartbeat 5 "
 
@@ -27,7 +27,7 @@ def status(*words, tool="rguard-status"):
     return seen | {"exit": code, "members": {member["id"]: member for member in seen["members"]}}
 
 
-class StatusTest(ClusterTest):
+class StatusTest(LibraryTest):
     def named(self, code, member, *words, text=""):
         """Waits until the status has this trouble or note for the node `member`, or for any if that is None."""
         def found():

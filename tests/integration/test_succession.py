@@ -6,7 +6,7 @@ import socket
 import struct
 import threading
 
-from cluster import ClusterTest, KvCluster, Member, free_port, run, stays, until
+from cluster import KvCluster, LibraryTest, Member, free_port, run, stays, until
 
 # No election of a test can be one by this timeout.
 PATIENT = "--election 600000"
@@ -62,7 +62,7 @@ class Proxy:
             target.shutdown(socket.SHUT_RD)
 
 
-class Succession(ClusterTest):
+class Succession(LibraryTest):
     def patient(self, flags: str = "", proxied: bool = False, version: str | None = None) -> list[Member]:
         """Founds a cluster, and restarts its nodes with an endless election timeout. The leader comes first, and runs
         the release `version`."""
@@ -154,7 +154,7 @@ class EarlyElection(Succession):
         self.assertEqual({event["cause"] for node in c.nodes for event in node.events("election")}, {"timeout"})
 
 
-class Replay(ClusterTest):
+class Replay(LibraryTest):
     def lags(self, node: Member) -> tuple[int, int]:
         members = json.loads(run(f"rguard-status --json {node.address}")[1])["members"]
         return next((m["lag"], m["apply_lag"] or 0) for m in members if m["id"] == node.id)
@@ -180,7 +180,7 @@ class Replay(ClusterTest):
         self.assertGreater(self.lags(slow)[1], 0)
 
 
-class Priority(ClusterTest):
+class Priority(LibraryTest):
     def test_the_highest_priority_comes_to_lead_and_the_lowest_is_no_veto(self) -> None:
         c = self.enterContext(KvCluster(self, "--election 100"))
         low, middle, high = c.nodes

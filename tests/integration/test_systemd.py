@@ -90,7 +90,7 @@ class Unit(ClusterTest):
         flags += " --on-repeat tolerate"  # This is the default on the guarded heap.
         (HOME / f".config/systemd/user/{UNIT}.d/test.conf").write_text(
             f"[Service]\nUser=\nEnvironmentFile=\nWorkingDirectory={HOME}\nStandardError=append:{self.node.log}\n"
-            f'Environment="OPTIONS={flags}" "PROGRAM={way}" APPLY_TIMEOUT_MS={apply_timeout_ms} DEFAULTS=700\n'
+            f'Environment="OPTIONS={flags}" "PROGRAM={way}" APPLY_TIMEOUT_MS={apply_timeout_ms}\n'
             f"WatchdogSec={WATCHDOG_SECONDS}\nTimeoutStartSec=3\n")
         self.node.log.touch()
         self.systemctl("daemon-reload")

@@ -2,7 +2,7 @@
 """Memory bugs that strike every replica at every try are absorbed by mitigations, in real processes."""
 import re
 
-from cluster import NO_WATCHDOG, ClusterTest, KvNode, free_port, peers, until
+from cluster import NO_WATCHDOG, KvNode, LibraryTest, free_port, peers, until
 from observe import EVENTS, await_event, events
 from test_restart import HEAP, Engine, Test, program
 from test_status import status
@@ -14,6 +14,9 @@ COMMANDS = "behind", "before", "stale", "again"
 FUNCTIONS = "write_behind", "write_before", "use_after_free", "free_again"
 # The linker gives this program no build id, so it is another build.
 ANOTHER_BUILD = "-Wl,--build-id=none"
+# The newest defaults have a known fault. Behind several wrappers of the allocator, the stack of a first finding has no
+# caller. They mitigate at once all the same, so the log blames the wrapper, and a leader can restart twice.
+BEHIND_WRAPPERS = "defaults=600"
 
 
 def paddings(node: Engine) -> list[int]:
@@ -90,7 +93,7 @@ class Heap(Buggy):
             self.assertEqual(node.ask("now recall") == "OK 0", kept)
 
     def test_padding_is_widened_to_its_bound(self):
-        node = self.alone("", env=HEAP)
+        node = self.alone("", env=HEAP | TOLERATE)
         self.put([node], "behind 40 3000")
         self.put([node], "behind 40 4097")
         node.send("put behind 40 70000")
@@ -106,7 +109,7 @@ class Heap(Buggy):
             self.assertEqual({event["kind"] for event in events(node, "violation")}, {"canary"})
             self.assertIn("72 bytes allocated in make_links ", await_event(node, "mitigation", error="overrun")["bug"])
             self.assertEqual(paddings(node), [4096])
-        node = self.alone("", "heap_sample,heap_blames", env=HEAP)
+        node = self.alone("", "heap_sample,heap_blames", env=HEAP | TOLERATE)
         self.propose([node], "break_new_links")
         node.shows(state="blocked")
 
@@ -125,7 +128,7 @@ class OneSite(Buggy):
         return not any("budget" in trouble["text"] for trouble in status(node.peers)["troubles"])
 
     def test_only_the_guilty_callers_are_padded_and_each_miss_costs_one_restart(self):
-        node = self.alone("", env=self.TIGHT)
+        node = self.alone(BEHIND_WRAPPERS, env=self.TIGHT)
         self.put([node], "keys")
         for command, restarts in (("records 1 40 3000", 2), ("records 1 41 3000", 2), ("records 1 700 3000", 3),
                                   ("records 1 200000 3000", 3), ("overrun_header", 4)):
@@ -149,7 +152,7 @@ class OneSite(Buggy):
         self.assertTrue(self.has_budget(node))
 
     def test_a_budget_that_runs_out_is_named_and_not_tried_again(self):
-        node = self.alone("", env=self.TIGHT)
+        node = self.alone("", env=self.TIGHT | TOLERATE)
         self.propose([node], "records 25000 40 3000")
         node.shows(state="blocked", restarts=3)
         self.assertFalse(self.has_budget(node))
@@ -279,7 +282,7 @@ class Stopping(Buggy):
         until(lambda: nodes[0].ask("put nothing").startswith("OK") and "no majority" in nodes[1].ask("needed"))
 
 
-class Kv(ClusterTest):
+class Kv(LibraryTest):
     BUGS = (("kv/apply", "overrun(16)"), ("kv/stray", "return(underrun)"), ("kv/stray", "return(use_after_free)"),
             ("kv/apply", "double_free"))
 

@@ -8,7 +8,7 @@ import random
 import signal
 import time
 
-from cluster import ClusterTest, KvCluster, run, until
+from cluster import KvCluster, LibraryTest, run, until
 
 SEED = int(os.environ.get("RGUARD_TEST_SEED", "20260101"), 0)
 SITES = [("kv/apply", "overrun(16)"), ("kv/apply", "double_free"), ("raftlog/reelect", "return(1)"),
@@ -16,7 +16,7 @@ SITES = [("kv/apply", "overrun(16)"), ("kv/apply", "double_free"), ("raftlog/ree
 FAULTS = [signal.SIGKILL, signal.SIGSTOP] * 4 + [signal.SIGTERM] * 2 + SITES
 
 
-class Torture(ClusterTest):
+class Torture(LibraryTest):
     def start(self, node):
         self.cluster.start(node, RGUARD_ON_REPEAT="stop")
         node.may_exit, node.away_until = set(), None

@@ -12,7 +12,7 @@ import test_service_starts
 from cluster import TREE, free_port, release, stays, until
 from observe import await_event, events
 from test_links import EVERY, LinksTest, Tables
-from test_loads import STRICT, snapshots
+from test_loads import WORDS, snapshots
 from test_restart import SCRATCH, Engine
 from test_service_faults import Service
 from test_tolerate import TOLERATE
@@ -33,7 +33,8 @@ class Counter(Engine):
     def start(self, words: str, **how: Any) -> "Counter":
         sources = "front_end.c", "buggy_engine_cpp.cpp", "buggy_engine.c"
         path = built_on(self.test.VERSION, *sources) if self.is_old else None
-        super().start(words, path=path, **how)
+        # With these words, the program of an earlier release asks for the newest defaults that it knows.
+        super().start(words + " defaults newest" * self.is_old, path=path, **how)
         return self
 
 
@@ -72,12 +73,12 @@ class Snapshots(Mixed):
     def test_each_release_loads_and_compares_those_of_the_other(self) -> None:
         """The last member's first load is wrong, which only the sender's digest can show."""
         for old in 2, 0:
-            *_, late = nodes = self.found(STRICT, old)
+            *_, late = nodes = self.found(WORDS, old)
             self.fill(nodes)
             late.is_old = not old
-            await_event(self.again(late, STRICT, "load_errs", empty=True), "wrong_load", refused=True)
+            await_event(self.again(late, WORDS, "load_errs", empty=True), "wrong_load", refused=True)
             (late.home / "load_errs").unlink()
-            self.again(late, STRICT)
+            self.again(late, WORDS)
             self.have_one_state(nodes)
             for node in nodes:
                 node.kill()
@@ -88,11 +89,11 @@ class Snapshots06(Snapshots):
 
     def test_each_release_fills_a_member_of_the_other(self) -> None:
         for old in 2, 0:
-            *_, victim = nodes = self.found(STRICT, old, long_logs=True)
+            *_, victim = nodes = self.found(WORDS, old, long_logs=True)
             self.fill(nodes)
             self.damage_snapshots(victim)
             victim.is_old = not old
-            await_event(victim.start(STRICT), "filled")
+            await_event(victim.start(WORDS), "filled")
             self.have_one_state(nodes)
             self.assertFalse(events(victim, "resync"))
             for node in nodes:
@@ -116,23 +117,23 @@ class WithoutAState(Mixed):
 
     def test_a_blocked_member_does_make_a_lone_sender_reload(self) -> None:
         """This shows that the other tests would see a reload. No peer confirms the sender's state."""
-        sender, other, victim = nodes = self.found(STRICT + "immune", old=2, long_logs=True)
+        sender, other, victim = nodes = self.found(WORDS + "immune", old=2, long_logs=True)
         self.fill(nodes)
         victim.kill()
         self.put([sender, other])  # The victim's log is then too short for it to lead.
         sender.shows(count=max(node.info()["count"] for node in (sender, other)))
         other.kill()
-        self.again(victim, STRICT, env=TOLERATE).shows(count=sender.info()["count"])
+        self.again(victim, WORDS, env=TOLERATE).shows(count=sender.info()["count"])
         self.put([sender], "wild")
         self.says(sender, "this replica reloads")
 
     def test_one_with_a_wrong_load_leaves_the_last_right_state_alone(self) -> None:
         """It stores entries and votes for the sender, and then goes back to 0.5 with a mended engine."""
-        sender, other, victim = nodes = self.found(STRICT, old=2, long_logs=True)
+        sender, other, victim = nodes = self.found(WORDS, old=2, long_logs=True)
         self.fill(nodes)
         other.kill()
         self.break_every_load([sender, victim])
-        await_event(self.again(victim, STRICT), "no_state")
+        await_event(self.again(victim, WORDS), "no_state")
         files = snapshots(victim)
         for _ in range(5):
             self.put([sender])
@@ -141,16 +142,16 @@ class WithoutAState(Mixed):
         self.assertEqual(snapshots(victim), files)
         (victim.home / "load_errs").unlink()
         victim.is_old = True
-        self.again(victim, STRICT)
-        other.start(STRICT)
+        self.again(victim, WORDS)
+        other.start(WORDS)
         self.have_one_state(nodes)
 
     def test_so_does_one_that_cannot_load_the_leaders_snapshot(self) -> None:
         """Each sender's snapshot fails on it. Only a cure by the other's snapshot may make a sender reload."""
-        *senders, victim = nodes = self.found(STRICT, old=2)
+        *senders, victim = nodes = self.found(WORDS, old=2)
         self.fill(nodes)
         self.break_every_load(nodes)
-        await_event(self.again(victim, STRICT, empty=True), "wrong_load", refused=True)
+        await_event(self.again(victim, WORDS, empty=True), "wrong_load", refused=True)
         # A sender hears of the failure only if it offers the same snapshot again, which these writes may prevent.
         failures = [f"since it loaded a snapshot of member {node.id}:" for node in senders]
         until(lambda: self.put(senders) and all(text in victim.said() for text in failures), "both to fail", pause=0.2)
@@ -161,7 +162,7 @@ class WithoutAState(Mixed):
 
     def test_one_with_damaged_snapshots_resyncs(self) -> None:
         """The senders compare no digests, so each would reload for a blocked member."""
-        words = STRICT + "uncompared"
+        words = WORDS + "uncompared"
         *senders, victim = nodes = self.found(words, old=2, long_logs=True)
         self.fill(nodes)
         self.damage_snapshots(victim)
@@ -171,13 +172,13 @@ class WithoutAState(Mixed):
         self.keep_their_state(senders, seconds=0)
 
     def test_an_upgraded_peer_fills_it_and_it_can_go_back(self) -> None:
-        old, new, victim = nodes = self.found(STRICT, old=1, long_logs=True)
+        old, new, victim = nodes = self.found(WORDS, old=1, long_logs=True)
         self.fill(nodes)
         self.damage_snapshots(victim)
-        await_event(victim.start(STRICT), "filled")
+        await_event(victim.start(WORDS), "filled")
         self.assertFalse(events(victim, "resync"))
         victim.is_old = True
-        self.again(victim, STRICT)
+        self.again(victim, WORDS)
         self.have_one_state(nodes)
         self.assertNotRegex(victim.said(), "damaged|is wrong|re-sync")
         self.keep_their_state([old, new], seconds=0)
@@ -214,10 +215,10 @@ class Links06(Links):
 class Services(test_service_starts.Test):
     def go_back(self, node: Service) -> None:
         """Release 0.5 has no threaded_engine.c, so today's is compiled against it."""
-        path = built_on("0.5", "-DRGUARD_DEFAULTS_0_6=0", str(TREE / "tests/integration/threaded_engine.c"))
-        Engine.start(node.close(), "of_0_5", path=path)
+        path = built_on("0.5", str(TREE / "tests/integration/threaded_engine.c"))
+        Engine.start(node.close(), "defaults=500", path=path)
 
-    def test_a_member_that_loads_under_the_defaults_of_0_6_votes_for_one_of_0_5(self) -> None:
+    def test_a_member_that_loads_on_a_worker_votes_for_one_of_0_5(self) -> None:
         old, loader, down = self.services()
         self.save(old, loader, down)
         down.kill()

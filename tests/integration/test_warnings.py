@@ -43,15 +43,15 @@ class Tolerated(Warned):
             self.assertIn("allocated in write_behind ", await_event(node, "mitigation", error="overrun")["bug"])
 
     def test_the_padding_is_only_for_the_guilty_callers(self):
-        nodes = self.cluster("", env=HEAP)
+        nodes = self.cluster(test_tolerate.BEHIND_WRAPPERS, env=HEAP)
         self.put(nodes, "keys")
         self.put(nodes, "records 1 40 3000")
         self.assertEqual(self.restarts(nodes), [0, 0, 1])
         for node in nodes:
             self.assertRegex(await_event(node, "mitigation")["bug"], r"allocated in add_records .*\(callers: 1,")
 
-    def test_a_fault_that_does_not_repeat_leaves_no_padding(self):
-        nodes = self.cluster("", env=HEAP)
+    def test_under_older_defaults_a_fault_that_does_not_repeat_leaves_no_padding(self):
+        nodes = self.cluster("defaults=600", env=HEAP)
         for n in 1, 2, 3:
             leader = self.leader(nodes)
             leader.arm()
@@ -60,8 +60,8 @@ class Tolerated(Warned):
             self.assertEqual([node.info()["mitigations"] for node in nodes], [0] * 3)
             self.assertEqual(sum(self.restarts(nodes)), n)
 
-    def test_the_hits_of_another_bug_keep_no_mitigation(self):
-        nodes = self.cluster("abort", env=HEAP)
+    def test_under_older_defaults_the_hits_of_another_bug_keep_no_mitigation(self):
+        nodes = self.cluster("abort defaults=600", env=HEAP)
         for n, command in enumerate(("behind 40", "once records 1 40 8")):
             if n == 1:
                 self.leader(nodes).arm()
@@ -72,7 +72,7 @@ class Tolerated(Warned):
                 node.shows(count=2 + 2 * n)
             self.put(others, "behind 40")
             self.assertEqual([node.info()["mitigations"] for node in others], [1, 1])
-            gone.start("abort", env=HEAP).shows(count=3 + 2 * n)
+            gone.start("abort defaults=600", env=HEAP).shows(count=3 + 2 * n)
 
     def test_a_write_of_zeros_stays_padded_while_the_leader_is_away(self):
         nodes = self.cluster("abort", env=HEAP)

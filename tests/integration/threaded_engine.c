@@ -36,6 +36,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "../lib/defaults.h"
+
 #define REFUSED 3 /* This is the exit code of a node that cannot start. */
 
 static char **words;
@@ -302,7 +304,7 @@ int main(int argc, char **argv)
     const struct rguard_engine engine = make_engine();
     const struct rguard_replica_options o = {
         .size = sizeof o,
-        .defaults = has("of_0_5") ? RGUARD_DEFAULTS_0_5 : RGUARD_DEFAULTS_0_6,
+        .defaults = defaults_among(words),
         .dir = "data",
         .id = id,
         .address = peers[id - 1].address,

@@ -7,6 +7,8 @@
 #include <filesystem>
 #include <vector>
 
+#include "../lib/defaults.h"
+
 using std::filesystem::create_directory;
 
 /* Each of the two bugs strikes once, and leaves a folder as its mark. */
@@ -82,6 +84,7 @@ int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fa
 {
     const rguard_peer peers[] = {{1, argv[1]}, {2, argv[2]}};
     rguard_replica_options options{};
+    options.defaults = fixture_defaults();
     options.id = options.n_peers = 1;
     options.address = argv[1];
     options.peers = peers;

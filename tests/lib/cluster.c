@@ -201,6 +201,7 @@ void cluster_up(struct cluster *c, unsigned i)
         node->engine.engine.thaw = engine_thaw;
     }
     struct rguard_replica_options o = {.size = sizeof o,
+                                       .defaults = fixture_defaults(),
                                        .raft = &node->raft,
                                        .loop = &c->loop,
                                        .dir = node->dir,

@@ -5,6 +5,8 @@
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
+#include "defaults.h"
+
 /* This fixture runs up to five real replicas in one process and one loop, on loopback and in a
  * temporary directory. libraft, the log, sockets, arenas and the fault handler are all real.
  *

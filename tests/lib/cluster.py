@@ -4,7 +4,9 @@
     Node, Cluster       a server process of any program, and several of them
     KvNode              a node of rguard-kv on loopback
     Member, KvCluster   three of those, and a client that follows their leader and checks what was acknowledged
+    MainNode            a node of rguard_main() on loopback
     ClusterTest         a test that has a folder of its own, and whose nodes end with it
+    LibraryTest         the same for tests of the library, in which rguard-kv has the newest defaults
     TypedClusterTest    the same for tests of commands, with clients that decode every type of reply
 
 A test waits with until() and never for a fixed time, so that a busy machine only makes it slower.
@@ -12,6 +14,7 @@ A test waits with until() and never for a fixed time, so that a busy machine onl
 import collections
 import contextlib
 import hashlib
+import http.client
 import itertools
 import json
 import os
@@ -38,7 +41,10 @@ BIN = Path(os.environ.get("RGUARD_TESTING_BIN", "build/testing/bin")).resolve()
 PLAIN_BIN = Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve()
 RELEASES = Path(os.environ.get("RGUARD_RELEASES", "build")).resolve()
 COMMITS = {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323", "0.4": "91e05c13", "0.5": "e69a474c",
-           "0.6": "7d4577fd"}
+           "0.6": "7d4577fd", "0.7": "4e176879"}
+NEWEST_DEFAULTS = int((TREE / "tests/lib/defaults.h").read_text().split("#define NEWEST_DEFAULTS")[1].split()[0])
+# A replica has these defaults, unless its test names others.
+DEFAULTS = int(os.environ.get("RGUARD_TEST_DEFAULTS") or NEWEST_DEFAULTS)
 PATIENCE = 30  # seconds
 # These ports lie below those that the kernel gives to outgoing connections, so a node that restarts finds its own free.
 PORTS = itertools.cycle(random.sample(range(20000, 30000), 10000))
@@ -216,7 +222,8 @@ class KvNode(Node):
         manager = self.test.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
         manager.bind("")  # The kernel picks a name in the abstract namespace.
         variables = {"PATH": str(BIN), "RGUARD_TEST_OFF": off, "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock",
-                     "NOTIFY_SOCKET": "@" + manager.getsockname()[1:].decode(), **env}
+                     "NOTIFY_SOCKET": "@" + manager.getsockname()[1:].decode(),
+                     "RGUARD_TEST_DEFAULTS": self.test.defaults, **env}
         self.spawn(self.line(flags, members).split(), {k: v for k, v in variables.items() if v is not None})
         self.test.addCleanup(self.stop)
         if self.version == "0.1":  # That release does not know systemd.
@@ -263,6 +270,34 @@ class KvNode(Node):
 
     def files(self, *patterns):
         return [file for pattern in patterns for file in Path(str(self.port)).glob(pattern)]
+
+
+class MainNode(KvNode):
+    """A program of rguard_main(). By default it is examples/tally.c, on the guarded heap and with the newest defaults.
+    That adds each number that it is sent to a sum, and answers the number or "?" with the sum."""
+    program = "example-tally"
+
+    def __init__(self, test: "ClusterTest", id: int = 1) -> None:
+        super().__init__(test, id)
+        self.http = free_port()
+
+    def line(self, flags: str, members: str | None = None) -> str:
+        return (f"{self.program} --id {self.id} --dir {self.port} --listen {self.at} --election 300 --heartbeat 20 "
+                f"--metrics 127.0.0.1:{self.http} {flags} {members or peers([self])}")
+
+    def send(self, line: str) -> str:
+        with self.socket() as sock, sock.makefile() as reply:
+            sock.sendall(f"{line}\n".encode())
+            return str(reply.readline().strip())
+
+    def get(self, path: str, method: str = "GET") -> tuple[int, str]:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.http, timeout=PATIENCE)) as c:
+            c.request(method, path)
+            with c.getresponse() as reply:
+                return reply.status, reply.read().decode()
+
+    def leads(self) -> bool:
+        return 'raftguard_role{role="leader"} 1' in self.get("/metrics")[1]
 
 
 class Member(KvNode):
@@ -394,6 +429,7 @@ class KvCluster(Cluster):
 
 class ClusterTest(unittest.TestCase):
     engine = os.environ.get("RGUARD_TEST_ENGINE", "arena")
+    defaults = None  # With None, rguard-kv has the defaults that its users get.
 
     def setUp(self):
         needs("openssl")
@@ -403,6 +439,15 @@ class ClusterTest(unittest.TestCase):
         certify("node")
         Path("users").write_text("".join(user_line(right, right) for right in ("read", "write", "operate")))
         Path("password").write_bytes(b"\xef\xbb\xbfsecret\r\n")
+
+    def main_cluster(self, flags: str = "", kind: type[MainNode] = MainNode, **env: str) -> list[MainNode]:
+        """Starts three nodes of rguard_main(), and returns them, the leader first, once any of them can be spared."""
+        nodes = [kind(self, id) for id in (1, 2, 3)]
+        for node in nodes:
+            node.start(flags, peers(nodes), **env)
+        until(lambda: all(node.get(page)[0] == 200 for node in nodes for page in ("/ready", "/stoppable")), "a cluster")
+        leader = until(lambda: next((node for node in nodes if node.leads()), None), "a leader")
+        return sorted(nodes, key=lambda node: node is not leader)
 
     def three(self):
         """Returns three nodes that have not been started."""
@@ -448,6 +493,10 @@ class ClusterTest(unittest.TestCase):
         """Requires that holds() is true with the safeguard, and false with it switched off."""
         self.assertTrue(holds(off=""))
         self.assertFalse(holds(off=safeguard))
+
+
+class LibraryTest(ClusterTest):
+    defaults = str(DEFAULTS)
 
 
 class TypedClusterTest(ClusterTest):

@@ -103,6 +103,7 @@ static inline void open_member(struct member *m, unsigned i, unsigned group)
     char why[512] = "";
     files_engine_init(&m->files, c.dir, i + 1, group);
     struct rguard_replica_options o = {.size = sizeof o,
+                                       .defaults = fixture_defaults(),
                                        .raft = &m->raft,
                                        .peers = c.peers,
                                        .n_peers = NODES,
@@ -139,6 +140,7 @@ static inline void open_member(struct member *m, unsigned i, unsigned group)
 static inline void up(unsigned i)
 {
     const struct rguard_host_options o = {.size = sizeof o,
+                                          .defaults = fixture_defaults(),
                                           .loop = &c.loop,
                                           .dir = c.nodes[i].dir,
                                           .id = i + 1,

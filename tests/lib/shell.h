@@ -17,6 +17,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "defaults.h"
 #include "fake_channel.h"
 #include "sh.h"
 
@@ -102,6 +103,7 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->rep.node.net = s->net.base.ops;
     s->rep.node.nonce = SHELL_NONCE(id);
     s->rep.node.opt.id = id;
+    s->rep.node.opt.defaults = fixture_defaults();
     s->rep.node.opt.election_ms = SHELL_ELECTION;
     s->rep.node.opt.heartbeat_ms = 30;
     s->rep.node.opt.log = shell_log;

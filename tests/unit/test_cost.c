@@ -190,6 +190,7 @@ static void only_the_new_defaults_refuse_a_proposal_on_an_old_estimate(void **st
     spend(2, 3000);
     tick(1000);
     shell_append(&s, TERM, true);
+    s.rep.node.opt.defaults = 0;
     assert_false(rguard__is_overloaded(&s.rep, false));
     s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
     assert_true(rguard__is_overloaded(&s.rep, false));
@@ -512,9 +513,10 @@ static unsigned seconds_until_snapshot(void)
     return n;
 }
 
-static void time_in_apply_makes_a_snapshot_due(void **state)
+static void older_defaults_take_a_snapshot_after_thirty_seconds_in_apply(void **state)
 {
     (void)state;
+    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
     assert_int_equal(seconds_until_snapshot(), 30);
     /* The next replay includes what is applied while the snapshot is stored. */
     RGUARD_RAFT_PUT(&s.raft).data = &s;
@@ -530,7 +532,6 @@ static void time_in_apply_makes_a_snapshot_due(void **state)
 static void the_newest_defaults_balance_a_replay_against_a_load(void **state)
 {
     (void)state;
-    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
     s.rep.storage.load_ms = 500;
     assert_int_equal(seconds_until_snapshot(), 3);
     assert_int_equal(s.rep.schedule.reasons, 1u << RGUARD_SNAPSHOT_CHEAPER_LOAD);
@@ -552,7 +553,6 @@ static int nothing_is_durable(void *user, struct rguard_mark *out)
 static void an_engine_on_disk_keeps_the_thirty_seconds(void **state)
 {
     (void)state;
-    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
     s.rep.apply.engine.durable = nothing_is_durable;
     assert_int_equal(seconds_until_snapshot(), 30);
 }
@@ -561,7 +561,6 @@ static void a_threshold_of_the_program_replaces_the_time(void **state)
 {
     (void)state;
     s.rep.node.opt.snapshot_threshold = 1000;
-    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
     assert_int_equal(seconds_until_snapshot(), 1000);
 }
 
@@ -650,7 +649,7 @@ int main(void)
         TEST(a_member_gets_in_where_another_has_taken_all_that_it_may),
         TEST(a_refusal_for_the_deadline_ends_a_command_with_its_last_try),
         TEST(queries_get_as_much_time_as_commands_have_kept_them_waiting),
-        TEST(time_in_apply_makes_a_snapshot_due),
+        TEST(older_defaults_take_a_snapshot_after_thirty_seconds_in_apply),
         TEST(a_threshold_of_the_program_replaces_the_time),
         TEST(the_newest_defaults_balance_a_replay_against_a_load),
         TEST(an_engine_on_disk_keeps_the_thirty_seconds),

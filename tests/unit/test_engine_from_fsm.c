@@ -163,6 +163,7 @@ static void prepare(struct test_node *node, struct rguard_replica_options *o)
     m->state[0] = m->state[1] = 0;
     assert_int_equal(rguard_engine_from_fsm(&m->fsm, &node->engine.engine), 0);
     o->raft = NULL;
+    o->founding = RGUARD_FOUNDING_MAJORITY; /* The third member starts late. */
     o->elected = elected;
     o->policy = RGUARD_POLICY_ALWAYS_ABORT;
 }

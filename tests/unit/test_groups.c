@@ -16,6 +16,7 @@
 
 #include <cmocka.h>
 
+#include "defaults.h"
 #include "ports.h"
 #include "raftlog/replica/replica.h"
 #include "sh.h"
@@ -124,6 +125,7 @@ static void make_address(char address[32])
 static struct rguard_host_options host_options(struct machine *m)
 {
     return (struct rguard_host_options){.size = sizeof(struct rguard_host_options),
+                                        .defaults = fixture_defaults(),
                                         .loop = &m->loop,
                                         .dir = m->dir,
                                         .id = (uint64_t)(m - machines) + 1,
@@ -781,7 +783,8 @@ static void test_a_hundred_replicas_without_a_host(void **state)
         snprintf(dirs[i], sizeof dirs[i], "%s/lone-%u", top, i);
         mkdir(dirs[i], 0700);
         make_address(addresses[i]);
-        open_replica(&lone[i], (struct rguard_replica_options){.loop = &machines->loop,
+        open_replica(&lone[i], (struct rguard_replica_options){.defaults = fixture_defaults(),
+                                                               .loop = &machines->loop,
                                                                .dir = dirs[i],
                                                                .id = 1,
                                                                .address = self.address,

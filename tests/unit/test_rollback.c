@@ -214,7 +214,11 @@ static void put_snapshot(struct node *n, uint64_t index, uint64_t sum)
                                     .configuration_index = 1,
                                     .bufs = &buf,
                                     .n_bufs = 1};
+    /* A snapshot records the engine's digest, which its load must give again. */
+    const uint64_t present = *n->sum;
+    *n->sum = sum;
     assert_int_equal(rguard__snapshot_put(&n->s.rep.libraft.io, 1, &req, &s, on_put), 0);
+    *n->sum = present;
     fake_channel_run(&n->s.net);
     assert_int_equal(status, 0);
 }
@@ -771,7 +775,6 @@ static void test_reads(void **state)
 /* Makes a reload outlast its first slice. */
 static void slow_down(struct node *n)
 {
-    n->s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_6;
     n->s.rep.loop.depth = 0;
     n->apply_ms = SHELL_ELECTION / 20;
 }

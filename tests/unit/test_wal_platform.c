@@ -14,6 +14,7 @@
 #include <sys/statvfs.h>
 
 #include "common.h"
+#include "defaults.h"
 
 /* ---- files ---- */
 
@@ -175,6 +176,7 @@ static bool replica_logs(const struct fixture *f, const char *backend, const cha
     const struct rguard_peer self = {7, address};
     struct rguard_engine engine = {.size = sizeof engine, .apply = no_apply};
     struct rguard_replica_options o = {.size = sizeof o,
+                                       .defaults = fixture_defaults(),
                                        .raft = &raft,
                                        .loop = &loop,
                                        .dir = f->dir,

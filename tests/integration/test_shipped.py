@@ -1,0 +1,32 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A cluster as the manual teaches it: rguard_main() on the guarded heap, with the newest defaults."""
+import re
+
+from cluster import NEWEST_DEFAULTS, NO_WATCHDOG, TREE, ClusterTest, MainNode, until
+from observe import EVENTS, await_event
+
+# New tests copy the example of the README, so it runs here, as the class Example.
+exec(re.search(r"```python\n(.*?)```", (TREE / "tests/README.md").read_text(), re.S)[1])
+
+
+class Planted(MainNode):
+    """The test build of the same program has failpoints that commit memory errors, and takes SET and GET."""
+    program = "example-tally-test"
+
+
+class Shipped(ClusterTest):
+    def test_the_fixtures_have_the_newest_defaults_of_the_headers(self):
+        headers = "".join(header.read_text() for header in TREE.glob("raftlog/*.h"))
+        self.assertEqual(NEWEST_DEFAULTS, max(map(int, re.findall(r"#define RGUARD_DEFAULTS_\w+ +(\d+)", headers))))
+
+    def test_an_overrun_in_every_command_restarts_the_leader_and_is_then_absorbed(self):
+        leader, *_ = nodes = self.main_cluster(NO_WATCHDOG + EVENTS + "--election 1000", Planted,
+                                               RGUARD_FAILPOINTS="kv/apply=overrun(16)")
+        leader.socket().sendall(b"SET a 1\r\n")
+        await_event(leader, "restart", restarts=1)
+        for node in nodes:
+            await_event(node, "mitigation", error="overrun")
+        until(lambda: any(node.ask("SET b 2") == "+OK" for node in nodes), "a write")
+        until(lambda: any([node.ask("GET a"), node.ask("GET b")] == ["1", "2"] for node in nodes), "both values")
+        for node in nodes:
+            until(lambda: node.get("/ready")[0] == 200, "a member that serves")
