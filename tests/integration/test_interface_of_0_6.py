@@ -1,33 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Release 0.6's tests of the public interface, on today's library."""
+"""Release 0.6's tests of the public interface, on today's library. What release 0.7 has kept runs in
+test_interface_of_0_7.py.
+
+The case of test_tolerate.py that 0.7 has changed does not run. It expects the log to call a tolerated bug harmless."""
 import old_programs
 from old_programs import ALL, RELINKED
 
-FRONT_END = "tests/integration/front_end.c tests/integration/"
 MAIN_PROGRAM = "-iquote . tests/integration/main_program.c {} -Wl,--wrap=rguard_service_open -lmicrohttpd"
 
 
-class Interface(old_programs.TestsInC):
-    VERSION = "0.6"
+class Interface(old_programs.Tests):
+    VERSION, NEXT = "0.6", "0.7"
     PROGRAMS = {"main-program": MAIN_PROGRAM.format("-lraftguard-main"),
                 "main-program-test": MAIN_PROGRAM.format("TEST_LIBRARY"),
                 "example-tally-test": "examples/tally.c TEST_LIBRARY HEAP -lmicrohttpd",
-                "uv-guarded": "tests/integration/uv_guarded.c HEAP",
-                "counting-node": FRONT_END + "counting_engine.c",
-                "table-node": FRONT_END + "table_engine.c",
-                "service-node": FRONT_END + "list_engine.c"}
-    IN_PYTHON = {"main": ["main-program", "main-program-test", "example-tally-test"],
-                 "service_linear": ["service-node"], "links": ["table-node"], "links_transfer": ["table-node"],
-                 "founding_data": ["counting-node"], "existing_data": ["counting-node"], "uv_guarded": ["uv-guarded"],
-                 "exit": [], "defaults": [], "restart": [], "loads": [], "forked_snapshot": [], "ordinary_server": [],
-                 "service_faults": [], "service_starts": [], "damage_reports": ["table-node"]}
-    IN_C = ["integration/test_durable", "unit/test_trace", "unit/test_window", "unit/test_window_model",
-            "unit/test_window_overrun"]
-    ON_CLUSTERS = ["integration/test_service", "integration/test_replica", "integration/test_retries",
-                   "integration/test_snapshot_request", "unit/test_engine_from_fsm"]
-    if ALL:
-        IN_PYTHON |= {"bundle": [], "tolerate": [], "reject": [], "donor": []}
-        ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
+                "table-node": "tests/integration/front_end.c tests/integration/table_engine.c"}
+    # Release 0.7 has changed the examples of "main" and "defaults".
+    IN_PYTHON = {"main": ["main-program", "main-program-test", "example-tally-test"], "defaults": [],
+                 "damage_reports": ["table-node"]}
+    INHERITED = ["damage_reports"]
     LEFT_OUT = {"damage_reports:Reports.test_a_third_report_counts_against_the_query":
                 "It expects all members to refuse a right query, because one member's files are damaged.",
                 "main:Production.test_a_replica_that_hangs_starves_the_watchdog_and_ends_at_a_second_signal":

@@ -6,7 +6,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, until
+from cluster import BIN, PATIENCE, TREE, release, until
 from observe import await_event, events
 from test_restart import BUILD, HEAP, compiled
 from test_status import status
@@ -15,7 +15,6 @@ from test_warnings import Warned
 
 RELEASE_4 = Path(os.environ.get("RGUARD_RELEASES", BIN.parents[1]), "91e05c13")
 RELEASE_5 = RELEASE_4.with_name("e69a474c")
-RELEASE_6 = RELEASE_4.with_name("7d4577fd")
 
 
 def linked(name, library, *more, flags=""):
@@ -336,15 +335,19 @@ class Releases(Older):
             self.assertEqual(paddings(node), [padding])
 
     def test_release_6_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
-        if not (RELEASE_6 / "librguard-heap.so").exists():
-            self.skipTest("release 0.6 is not built")
+        self.keep_the_padding(release("0.6"), "defaults=600")
+
+    def test_release_7_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
+        self.keep_the_padding(release("0.7"), "defaults=700")
+
+    def keep_the_padding(self, earlier: Path, words: str) -> None:
         path = linked("shared", BUILD / "libraftguard.so")
-        new, old = ({"LD_LIBRARY_PATH": str(of), "LD_PRELOAD": f"{of}/librguard-heap.so"} for of in (BUILD, RELEASE_6))
+        new, old = ({"LD_LIBRARY_PATH": str(of), "LD_PRELOAD": f"{of}/librguard-heap.so"} for of in (BUILD, earlier))
         for first, then in (old, new), (new, old):
-            node = self.alone("defaults=600", path=path, env=first)
+            node = self.alone(words, path=path, env=first)
             self.put([node], "behind 40 100")
             self.stop(node)
-            node.start("defaults=600", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
+            node.start(words, path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
             self.assertEqual(paddings(node), [128])
 
     def test_a_member_with_the_heap_of_release_4_restarts_as_before(self):

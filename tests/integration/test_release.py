@@ -7,10 +7,10 @@ from pathlib import Path
 
 import test_restart
 import test_service_faults
-from cluster import BIN, PLAIN_BIN, ClusterTest, KvCluster, KvNode, free_port, libraft, peers, release, run, until
+from cluster import (BIN, PLAIN_BIN, ClusterTest, KvCluster, KvNode, MainNode, free_port, libraft, peers, release, run,
+                     until)
 from observe import await_event
 from test_links import Tables
-from test_main import Tally
 from test_restart import HEAP, Engine
 from test_service_faults import Service
 from test_sqlite import SqlNode
@@ -80,6 +80,10 @@ class Programs06(Programs03):
     VERSION = "0.6"
 
 
+class Programs07(Programs03):
+    VERSION = "0.7"
+
+
 def await_address(host):
     until(lambda: not socket.create_server((host, 7101)).close(), "another run to end", ignoring=OSError)
 
@@ -87,6 +91,33 @@ def await_address(host):
 class Fixtures(ClusterTest):
     def unpack(self, fixture):
         self.shell(f"rm -rf 1; tar -xzf $TREE/tests/fixtures/{fixture}.tar.gz")
+
+    def unpack_crashes(self, fixture):
+        """A program that is newer than a crash record may have been mended, and gets another try. So the records are
+        made newer than the programs."""
+        test_restart.program()
+        test_service_faults.program()
+        self.unpack(fixture)
+        self.shell("touch 1/*/data/crash")
+
+    def at_home(self, kind, folder, *hosts, id=1):
+        """Returns a node of this kind that works in `folder`. The members' addresses are 127.20.1.HOST:7101."""
+        await_address(f"127.20.1.{hosts[id - 1]}")
+        node = kind(self, id, ",".join(f"127.20.1.{host}:7101" for host in hosts))
+        node.home = Path(folder).resolve()
+        return node
+
+    def tally_goes_on(self, fixture, host):
+        """The node has added up 1 to 50. Each start adds 1000."""
+        self.unpack(fixture)
+        node = MainNode(self)
+        node.address = f"{host}:7101"
+        for total in 2275, 3275:
+            await_address(host)
+            self.assertEqual(node.start("--dir 1").send("1000"), str(total))
+            node.stop()
+            self.assertRegex(node.log.read_text(), "recovered in .* snapshot at 40,")
+            self.assertNotRegex(node.log.read_text(), "damaged|is wrong")
 
 
 class Data(Fixtures):
@@ -122,7 +153,8 @@ class Data(Fixtures):
         """The snapshots of 0.4 record no digest, and the later ones do."""
         for fixture, host, *content in [("91e05c13-killed", 11, 322), ("91e05c13-lmdb", 12, 300, "lmdb"),
                                         ("e69a474c-killed", 15, 320), ("e69a474c-lmdb", 16, 300, "lmdb"),
-                                        ("7d4577fd-killed", 20, 330), ("7d4577fd-lmdb", 21, 300, "lmdb")]:
+                                        ("7d4577fd-killed", 20, 330), ("7d4577fd-lmdb", 21, 300, "lmdb"),
+                                        ("4e176879-killed", 32, 324), ("4e176879-lmdb", 33, 300, "lmdb")]:
             with self.subTest(fixture):
                 self.unpack(fixture)
                 self.shell("rguard-wal verify 1")
@@ -221,6 +253,7 @@ class Data(Fixtures):
         self.groups_go_on("91e05c13-groups", "127.20.1.14")
         self.groups_go_on("e69a474c-groups", "127.20.1.17")
         self.groups_go_on("7d4577fd-groups", "127.20.1.22")
+        self.groups_go_on("4e176879-groups", "127.20.1.34")
 
     def groups_go_on(self, fixture, host):
         """Group g has added up 1 to 15 g. Each start adds 1000 to every group, as soon as it has a leader."""
@@ -245,24 +278,8 @@ class Data(Fixtures):
 class DataOf06(Fixtures):
     """These directories have what release 0.6 was the first to store."""
 
-    def at_home(self, kind, folder, *hosts, id=1):
-        """Returns a node of this kind that works in `folder`. The members' addresses are 127.20.1.HOST:7101."""
-        await_address(f"127.20.1.{hosts[id - 1]}")
-        node = kind(self, id, ",".join(f"127.20.1.{host}:7101" for host in hosts))
-        node.home = Path(folder).resolve()
-        return node
-
     def test_a_node_of_rguard_main(self):
-        """It has added up 1 to 50. Each start adds 1000."""
-        self.unpack("7d4577fd-tally")
-        node = Tally(self)
-        node.program, node.address = "example-tally", "127.20.1.23:7101"
-        for total in 2275, 3275:
-            await_address("127.20.1.23")
-            self.assertEqual(node.start("--dir 1").send("1000"), str(total))
-            node.stop()
-            self.assertRegex(node.log.read_text(), "recovered in .* snapshot at 40,")
-            self.assertNotRegex(node.log.read_text(), "damaged|is wrong")
+        self.tally_goes_on("7d4577fd-tally", "127.20.1.23")
 
     def test_a_mitigation_with_steps_is_read_and_lapses(self):
         """Only a table that is read as intact is said to lapse. It belongs to another build."""
@@ -281,7 +298,7 @@ class DataOf06(Fixtures):
         if not (BIN / "example-rocksdb").exists():
             self.skipTest("needs librocksdb-dev")
         self.unpack("7d4577fd-rocksdb")
-        nodes = [Tally(self, id) for id in (1, 2)]
+        nodes = [MainNode(self, id) for id in (1, 2)]
         for node, host in zip(nodes, ("127.20.1.25", "127.20.1.31")):
             await_address(host)
             node.program, node.address = "example-rocksdb", f"{host}:7101"
@@ -303,24 +320,16 @@ class DataOf06(Fixtures):
         self.assertEqual(node.ask("read wrong"), "ready")
         self.assertIn("reports a damaged file: it has done so before", node.said())
 
-    def unpack_crashes(self):
-        """A program that is newer than a crash record may have been mended, and gets another try. So the records are
-        made newer than the programs."""
-        test_restart.program()
-        test_service_faults.program()
-        self.unpack("7d4577fd-crashes")
-        self.shell("touch 1/*/data/crash")
-
     def test_a_crash_beside_an_entry(self):
         """That was the first of the entry's two tries."""
-        self.unpack_crashes()
+        self.unpack_crashes("7d4577fd-crashes")
         node = self.at_home(Service, "1/beside", 27)
         self.assertNotEqual(node.start("durable supervised", ready=False).exit_code(), 0)
         self.assertIn("another thread has ended the last process while entry 5 ", node.said())
         node.start("durable supervised").shows(state="blocked", count=1)
 
     def test_two_crashes_in_durable_fail_the_next_start(self):
-        self.unpack_crashes()
+        self.unpack_crashes("7d4577fd-crashes")
         node = self.at_home(Service, "1/opening", 27)
         self.assertEqual(node.start("durable supervised", ready=False).line(), "RGUARD_ECORRUPT", node.said())
         self.assertEqual(node.exit_code(), 3)
@@ -328,7 +337,7 @@ class DataOf06(Fixtures):
         self.assertEqual(node.start("durable supervised").put(), 2)
 
     def test_a_crash_with_the_diagnosis_of_an_overrun(self):
-        self.unpack_crashes()
+        self.unpack_crashes("7d4577fd-crashes")
         node = self.at_home(Engine, "1/overrun", 27).start("", env=HEAP)
         node.shows(count=1, state="serving", mitigations=1)
         self.assertEqual(await_event(node, "violation")["index"], 3)
@@ -341,3 +350,80 @@ class DataOf06(Fixtures):
         self.assertEqual(nodes[2].line(), "ready", nodes[2].said())
         for node in nodes:
             node.shows(count=9, standing="member")
+
+
+class DataOf07(Fixtures):
+    """These directories have what release 0.7 was the first to store."""
+
+    def buggy(self, folder):
+        self.unpack_crashes("4e176879-bugs")
+        return self.at_home(Engine, f"1/{folder}", 37)
+
+    def markers(self, node, kind):
+        return sorted(file.name for file in node.home.glob(f"data/{kind}-*"))
+
+    def test_a_node_of_rguard_main(self):
+        self.tally_goes_on("4e176879-tally", "127.20.1.35")
+
+    def test_keys_of_rocksdb_stay_deleted(self):
+        """The node has no database. Its snapshot has deleted one key, and its log another."""
+        if not (BIN / "example-rocksdb").exists():
+            self.skipTest("needs librocksdb-dev")
+        self.unpack("4e176879-rocksdb")
+        await_address("127.20.1.36")
+        node = MainNode(self)
+        node.program, node.address = "example-rocksdb", "127.20.1.36:7101"
+        self.assertEqual(node.start("--dir 1").send("SCAN a z 9"), "OK 2 c 3 d 4")
+        self.assertRegex(node.log.read_text(), "recovered in .* snapshot at 5,")
+        self.assertNotRegex(node.log.read_text(), "damaged|is wrong|not loaded")
+
+    def test_blocks_grow_in_place_from_the_same_entry_on(self):
+        """The first node has that entry in its mitigation, and the second in a marker. A lost write would add 1000."""
+        for folder in "room", "inherited":
+            node = self.buggy(folder).start("", env=HEAP)
+            node.shows(count=3, state="serving", mitigations=1)
+            self.assertRegex(node.said(), "mitigations lapse.* were 1")
+            self.assertEqual(self.markers(node, "room"), ["room-4"])
+            node.kill()
+
+    def test_an_entry_that_has_crashed_twice_is_rejected_without_another_try(self):
+        """Only the file "poison" says that the first failure was a crash too."""
+        self.buggy("deadly").start("", env=HEAP).shows(count=1, state="serving", rejected=1, restarts=0)
+
+    def test_a_database_is_kept_after_a_fault_outside_the_engine(self):
+        """The first node has that fact in its crash record, and the second in the file "poison"."""
+        for folder in "outside", "excused":
+            node = self.buggy(folder).start("durable immune", env=HEAP)
+            node.shows(count=2, state="serving", restarts=0)
+            self.assertIn("is kept", node.said())
+            node.kill()
+
+    def test_a_database_that_was_kept_once_is_replaced_after_the_next_fault(self):
+        node = self.buggy("kept").start("durable", env=HEAP)
+        node.shows(count=1, state="serving")
+        self.assertNotIn("is replaced", node.said())
+        self.assertEqual(node.ask("now abort"), "ready")
+        until(lambda: "is replaced" in node.said(), "a rebuild")
+        node.shows(count=1, state="serving")
+
+    def test_a_snapshot_that_has_crashed_two_loads_is_left_out(self):
+        """Its load would crash again."""
+        node = self.buggy("loading").start("", env=HEAP)
+        node.shows(count=3, state="serving", restarts=0)
+        self.assertRegex(node.said(), "recovered in .* snapshot at 4,")
+
+    def test_no_backup_takes_a_snapshot_that_has_mismatched_until_it_has_loaded(self):
+        node, save = self.buggy("mismatched"), "rguard-backup save 1/mismatched/data backup"
+        self.shell(f"! {save}", 0, "loads with another digest")
+        node.start("").shows(count=3, state="serving")
+        until(lambda: run(save)[0] == 0, "a backup")
+
+    def test_a_member_that_has_complained_of_both_peers_gets_a_state(self):
+        self.unpack("4e176879-complained")
+        nodes = [self.at_home(Engine, f"1/{id}", 38, 39, 40, id=id) for id in (1, 2, 3)]
+        self.assertTrue(self.markers(nodes[2], "complained"))
+        for node in nodes:
+            node.start("snapshots short_log", env=HEAP)
+        for node in nodes:
+            node.shows(count=4, state="serving")
+        until(lambda: not self.markers(nodes[2], "complained"), "the markers to go")

@@ -254,3 +254,11 @@ class From06(From04):
 
 class From06OnLmdb(From04OnLmdb):
     VERSION = "0.6"
+
+
+class From07(From04):
+    VERSION = "0.7"
+
+
+class From07OnLmdb(From04OnLmdb):
+    VERSION = "0.7"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Members of release 0.5 or 0.6 beside members of this one, with programs that ask for the recommended defaults."""
+"""Members of release 0.5 or later beside members of this one, with programs that ask for the recommended defaults."""
 import functools
 import itertools
 import subprocess
@@ -98,6 +98,10 @@ class Snapshots06(Snapshots):
             self.assertFalse(events(victim, "resync"))
             for node in nodes:
                 node.kill()
+
+
+class Snapshots07(Snapshots06):
+    VERSION = "0.7"
 
 
 class WithoutAState(Mixed):
@@ -212,6 +216,10 @@ class Links06(Links):
     VERSION = "0.6"
 
 
+class Links07(Links):
+    VERSION = "0.7"
+
+
 class Services(test_service_starts.Test):
     def go_back(self, node: Service) -> None:
         """Release 0.5 has no threaded_engine.c, so today's is compiled against it."""
@@ -234,13 +242,15 @@ class Services(test_service_starts.Test):
 
 
 class Services06(test_service_starts.Test):
+    VERSION = "0.6"
+
     def test_the_members_go_back_one_by_one_and_return(self) -> None:
         nodes = self.services()
         count = 1
         for goes_back, node in itertools.product((True, False), nodes):
             self.save(*nodes)
             if goes_back:
-                Engine.start(node.close(), "", path=built_on("0.6", "threaded_engine.c"))
+                Engine.start(node.close(), "", path=built_on(self.VERSION, "threaded_engine.c"))
             else:
                 node.close().start()
             count += 2  # save() has written once too.
@@ -248,3 +258,7 @@ class Services06(test_service_starts.Test):
             for member in nodes:
                 member.shows(count=count)
             self.assertNotRegex(node.said(), "damaged|is wrong|re-sync")
+
+
+class Services07(Services06):
+    VERSION = "0.7"

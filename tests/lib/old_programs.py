@@ -19,6 +19,7 @@ old way, because only they have the smaller structs and the archives of that rel
 import ast
 import fnmatch
 import functools
+import itertools
 import os
 import re
 import shlex
@@ -39,6 +40,7 @@ WAYS = "old", "recompiled", "lto"
 RELINKED = "relinked"
 ALL = bool(os.environ.get("RGUARD_TEST_ALL"))
 BRIEF = bool(os.environ.get("RGUARD_TEST_BRIEF")) and not ALL
+BUILT_WAYS = WAYS[:2] if BRIEF else WAYS
 LIB = PLAIN_BIN.parent
 HAS_NO_SWITCHES = {
     f"test_node:Alone.test_{name}": "It needs a switch of the test library, and the installed one has none."
@@ -145,7 +147,7 @@ class Tests(unittest.TestCase):
 
     def turns(self, cases: Sequence[str], ways: Sequence[str] = WAYS) -> Iterator[tuple[Build, Sequence[str]]]:
         for n, way in enumerate(ways):
-            if (share := cases if ALL else cases[n::len(ways)]) and not (BRIEF and way == "lto"):
+            if (share := cases if ALL else cases[n::len(ways)]) and way in BUILT_WAYS:
                 yield self.build(way), share
 
     def cases(self, name: str) -> list[str]:
@@ -195,6 +197,7 @@ class TestsInC(Tests):
     def test_its_tests_in_c(self) -> None:
         """Their fixtures include private headers, which must be of the same tree as the public ones."""
         cluster = self.here / "cluster.c"
+        ports = "tests/lib/ports.c" * (self.src / "tests/lib/ports.c").exists()
         cluster.write_text(self.PRIVATE.sub("", (self.src / "tests/lib/cluster.c").read_text()))
         for files, ways, fixture in (self.IN_C, WAYS, ""), (self.ON_CLUSTERS, WAYS[1:], str(cluster)):
             for build, share in self.turns(files, ways):
@@ -202,7 +205,7 @@ class TestsInC(Tests):
                     with self.subTest(file=file, way=build.way):
                         out, private = self.here / "test", self.src if build.way == "old" else TREE
                         build.compile(f"-O0 -iquote {private} -Itests/lib tests/{file}.c "
-                                      f"tests/lib/sh.c {fixture} -lcmocka -lm", out)
+                                      f"tests/lib/sh.c {ports} {fixture} -lcmocka -lm", out)
                         shell(str(out), self.src, build.env | {"RGUARD_TEST_TAP": os.devnull})
 
 
@@ -213,9 +216,9 @@ class Examples(Tests):
             until(lambda: socket.create_server(("127.0.0.1", port)), "a free port", ignoring=OSError).close()
         nodes = [Node(id, self.here / f"{id}.log") for id in (1, 2, 3)]
         with Cluster(nodes):
-            for node, way in zip(nodes, WAYS):
-                (self.here / way).mkdir()
-                node.spawn([self.build(way).program("leaders"), node.id, self.here / way])
+            for node, way in zip(nodes, itertools.cycle(BUILT_WAYS)):
+                (data := self.here / str(node.id)).mkdir()
+                node.spawn([self.build(way).program("leaders"), node.id, data])
             for node in nodes:
                 until(lambda: re.search("list: (?=.*1)(?=.*2)(?=.*3)[123]+\n", node.log.read_text()), "all three ids")
                 maps = node.proc("maps").read_text()
@@ -223,7 +226,7 @@ class Examples(Tests):
                 self.assertIn("librguard-heap", maps)
 
     def test_its_test_node_under_rguard_converge(self) -> None:
-        for way in WAYS:
+        for way in BUILT_WAYS:
             with self.subTest(way):
                 said = shell(f"{PLAIN_BIN}/rguard-converge --node {self.build(way).program('example-node')} "
                              f"--fault oob_write --runs 1 --out {way}", self.here)
