@@ -94,7 +94,7 @@ class Processes(StatusTest):
     def test_a_voter_that_is_down_counts_for_nothing(self):
         nodes = self.three()
         for node in nodes[:2]:
-            node.start(FAST, peers(nodes))
+            node.start(FAST + "--founding auto", peers(nodes))
         self.assertEqual(until(lambda: (s := status(nodes[0].address))["exit"] == 2 and s)["survives"], 0)
 
     def test_poison_entry_and_a_cured_violation(self):
@@ -157,7 +157,7 @@ class Processes(StatusTest):
         self.named("asking", nodes[0], nodes[0].address)
         self.assertEqual([m["state"] for m in self.seen["members"].values()], ["asking", "down", "down"])
         for node in nodes[1:]:
-            node.start(FAST, peers(nodes))
+            node.start(FAST + "--founding auto", peers(nodes))
         leader, gone, _ = self.healthy(nodes)
         until(lambda: run(f"rguard-kv member --at {leader.at} remove {gone.id}")[0] == 0)
         self.named("removed", gone, gone.address, text="has been removed")
