@@ -32,6 +32,8 @@ class Examples(old_programs.Examples, old_programs.RustExample):
     COSTLY = ["sqlite:Three.test_varied_statements_*", "sqlite:Three.*_0_[3-6]*", "test_node:Measured.*",
               "rocksdb:Tools.*", "rocksdb:Service.test_a_snapshot_after_one_write_*"]
     SLOW_TO_COMPILE = ["rocksdb"]
+    # Today's test_languages.py runs the same example in Go, and RustExample compiles the test of the Rust wrapper.
+    BUILT_ELSEWHERE = ["*:languages:*.test_go", "*:languages:*.test_the_rust_wrapper", "recompiled:sqlite:Three.*"]
 
     def test_the_examples_of_the_parts(self) -> None:
         for way in BUILT_WAYS:

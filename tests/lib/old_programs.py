@@ -129,6 +129,9 @@ class Tests(unittest.TestCase):
     # SLOW_TO_COMPILE run only in the old way.
     COSTLY: Sequence[str] = ()
     SLOW_TO_COMPILE: Sequence[str] = ()
+    # With RGUARD_TEST_BRIEF a case misses its turn if WAY:FILE:CASE matches one of these patterns. Other cases
+    # build the same program in that way.
+    BUILT_ELSEWHERE: Sequence[str] = ()
     # The release NEXT runs the files of INHERITED too, on programs that are the same or have only gained features. Of
     # those files, only the cases run here whose code NEXT has changed or dropped.
     NEXT: str
@@ -174,11 +177,15 @@ class Tests(unittest.TestCase):
             self.pass_skips_on(shell(f"{sys.executable} -Bu tests/lib/suite.py tests/integration/test_{name}.py "
                                      + " ".join(cases), self.src, build.env))
 
+    def misses_turn(self, turn: str) -> bool:
+        return BRIEF and any(fnmatch.fnmatch(turn, pattern) for pattern in self.BUILT_ELSEWHERE)
+
     def test_its_tests_in_python(self) -> None:
         for name in self.IN_PYTHON:
             ways = WAYS[:1] if name in self.SLOW_TO_COMPILE and not ALL else WAYS
             for build, cases in self.turns(self.cases(name), ways):
-                self.run_cases(name, build, cases)
+                if cases := [case for case in cases if not self.misses_turn(f"{build.way}:{name}:{case}")]:
+                    self.run_cases(name, build, cases)
 
     def pass_skips_on(self, said: str) -> None:
         for why, case in re.findall(r"^# (.*)\nok \d+ # SKIP (.*)", said, re.M):
