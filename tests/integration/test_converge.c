@@ -18,6 +18,7 @@
 
 #include <cmocka.h>
 
+#include "defaults.h"
 #include "sh.h"
 
 static char dir[64];  /* of this test */
@@ -408,7 +409,9 @@ static void the_default_path_has_two_times_and_names_its_options(void **state)
         0);
     sh_printed(" --defaults --election 1000 --heartbeat 100 ");
     sh_printed("Options: those of rguard_main() with RGUARD_DEFAULTS_0_8\n");
-    sh_printed("defaults=800 ");
+    char defaults[32];
+    snprintf(defaults, sizeof defaults, "defaults=%d ", NEWEST_DEFAULTS);
+    sh_printed(defaults);
     sh_printed("\n  (with the option wal_backend = thread, not the default)\n");
     sh_printed(" of 3 nodes restarted)\n");
     sh_read(out, "run.json");

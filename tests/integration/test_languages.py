@@ -6,7 +6,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import PATIENCE, PLAIN_BIN, TREE, Cluster, ClusterTest, Node, free_port, needs, release, until
+from cluster import DEFAULTS, PATIENCE, PLAIN_BIN, TREE, Cluster, ClusterTest, Node, free_port, needs, release, until
 
 LIB = PLAIN_BIN.parent
 RUN = f"LD_LIBRARY_PATH={LIB} timeout 60"
@@ -67,7 +67,8 @@ class Languages(ClusterTest):
             self.assertNotRegex(node.log.read_text(), "diverged|violation=")
 
     def keeps_its_promises(self, wrapper):
-        said = self.shell(f"{RUN} {wrapper} 127.0.0.1:{free_port()} 127.0.0.1:{free_port()}", 0, "as promised\n")
+        said = self.shell(f"RGUARD_TEST_DEFAULTS={DEFAULTS} {RUN} {wrapper} "
+                          f"127.0.0.1:{free_port()} 127.0.0.1:{free_port()}", 0, "as promised\n")
         self.assertRegex(said, "violation=(canary|slot_guard)")
 
     def test_the_cpp_wrapper(self):

@@ -66,6 +66,7 @@ fn open(dir: &str, members: u64) -> Result<Service<Counter>, Error> {
         address,
         peers,
         snapshot_threshold: 2,
+        defaults: env::var("RGUARD_TEST_DEFAULTS").unwrap().parse().unwrap(),
         ..Options::default()
     })
 }
