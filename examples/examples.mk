@@ -9,8 +9,6 @@ $(call program,shards,examples/shards.c)
 $(call program,leaders,examples/leaders.c,$(EXAMPLE_HEAP))
 $(call program,example-tally,examples/tally.c $(MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
 $(call program,example-tally-test,examples/tally.c $(TEST_MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
-# This test program includes tally.c, and also uses the parts of rguard_main().
-$(B)/obj/tests/integration/main_program.o: CPPFLAGS += -include raftguard/main.h
 $(B)/bin/example-node $(B)/bin/leaders $(B)/bin/example-tally $(B)/bin/example-tally-test: $(EXAMPLE_HEAP)
 $(B)/tests/integration/test_statefulset $(B)/tests/integration/test_system_service: | $(B)/bin/example-tally
 

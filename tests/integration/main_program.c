@@ -9,6 +9,7 @@ int main(int argc, char **argv);
 
 #include <fcntl.h>
 #include <limits.h>
+#include <raftguard/main.h>
 #include <signal.h>
 #include <uv.h>
 

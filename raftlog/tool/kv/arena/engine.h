@@ -20,7 +20,7 @@ struct kv_store *kv_store_arena(struct kv_engine *e);
 /* Returns the *@n arenas that hold the state, for struct rguard_engine. */
 rguard_arena **kv_engine_arenas(struct kv_engine *e, size_t *n);
 
-/* These are the callbacks of struct rguard_engine (raftlog.h). @user is the struct kv_engine. */
+/* These are the callbacks of struct rguard_engine. @user is the struct kv_engine. */
 int kv_engine_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result);
 int kv_engine_snapshot(void *user, void **data, size_t *len);
 int kv_engine_load(void *user, const struct rguard_load *what);
