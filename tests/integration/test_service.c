@@ -235,6 +235,21 @@ static void every_command_is_applied_once_while_leaders_change(void **state)
     assert_int_equal(rguard_query(follower->svc, NULL, 0, 20, read_count, follower), -ETIMEDOUT);
 }
 
+static void a_leader_that_drains_hands_over_and_still_takes_calls(void **state)
+{
+    (void)state;
+    prepare(3);
+    up(0), up(1), up(2);
+    for (unsigned i = 0; i < 3; i++) {
+        assert_int_equal(increment(&members[i]), i + 1);
+    }
+    struct member *leader = with_role(RGUARD_ROLE_LEADER);
+    UNTIL(rguard_service_drain(leader->svc) == 0)
+    assert_int_equal(increment(leader), 0);
+    UNTIL(leader->role == RGUARD_ROLE_FOLLOWER)
+    UNTIL(rguard_service_call(leader->svc, hand_over, NULL) == RGUARD_ENOTLEADER)
+}
+
 /* The leader admits four commands at a time, and both members have many more. */
 static int narrow(void *user, rguard_replica *rep)
 {
@@ -776,6 +791,7 @@ int main(void)
 #define TEST(name) cmocka_unit_test_teardown(name, tear_down)
     const struct CMUnitTest tests[] = {
         TEST(every_command_is_applied_once_while_leaders_change),
+        TEST(a_leader_that_drains_hands_over_and_still_takes_calls),
         TEST(two_of_three_wait_out_a_busy_leader),
         TEST(a_new_command_waits_for_every_engine_and_bars_a_rollback),
         TEST(forwarded_commands_keep_their_order),

@@ -331,6 +331,35 @@ static void test_space_is_kept_for_the_snapshot_that_frees_dropped_files(void **
     tear_down(&f);
 }
 
+static int has_no_state(void *user, struct rguard_mark *mark)
+{
+    (void)user;
+    mark->index = 0;
+    return 0;
+}
+
+static void test_the_log_and_the_snapshots_leave_a_database_an_eighth_of_its_size(void **state)
+{
+    static const struct rguard_engine database = {.immutable_files = "*.sst",
+                                                  .durable = has_no_state};
+    struct fixture f;
+    struct rguard_storage *st = &f.s.rep.storage;
+    (void)state;
+    set_up_linking(&f, 10);
+    f.s.rep.node.opt.engine = &database;
+    f.s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_7;
+    based(&f, 10, STATE);
+    rguard__compaction_measure_disk(st, NULL);
+    for (free_on_disk = 0; free_on_disk <= 8 * MIB; free_on_disk += MIB / 8) {
+        const struct rguard_disk_budget budget = rguard__disk_budget(st);
+        const uint64_t rest = free_on_disk > STATE / 8 ? free_on_disk - STATE / 8 : 0;
+        /* The log also preallocates a segment. */
+        assert_int_equal(budget.log, rest > MIB ? rest - MIB : 0);
+        assert_true(budget.snapshot <= rest);
+    }
+    tear_down(&f);
+}
+
 static bool wants_to_free_space(struct fixture *f)
 {
     rguard__schedule_tick(&f->s.rep);
@@ -434,6 +463,7 @@ int main(void)
         cmocka_unit_test(test_kept_for_a_peer_that_loads_a_snapshot),
         cmocka_unit_test(test_kept_for_a_silent_peer),
         cmocka_unit_test(test_pause_after_a_failure),
+        cmocka_unit_test(test_the_log_and_the_snapshots_leave_a_database_an_eighth_of_its_size),
         cmocka_unit_test(test_space_is_kept_for_the_snapshot_that_frees_dropped_files),
         cmocka_unit_test(test_a_pinned_snapshot_is_not_replaced_at_its_own_entry),
         cmocka_unit_test(test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed),
