@@ -41,8 +41,12 @@ static void seeds(void **state)
 {
     char command[96];
     (void)state;
-    (void)snprintf(command, sizeof command, "$SIM --seeds %lu && $SIM --profile arenas --seeds %lu",
-                   sh_share_of(600), sh_share_of(200));
+    (void)snprintf(command, sizeof command, "$SIM --seeds %lu --json", sh_share_of(600));
+    green(command);
+    const char *count = strstr(sh_output, "\"default_path\":");
+    assert_non_null(count);
+    assert_true(3 * strtoul(strchr(count, ':') + 1, NULL, 10) >= sh_share_of(600));
+    (void)snprintf(command, sizeof command, "$SIM --profile arenas --seeds %lu", sh_share_of(200));
     green(command);
 }
 
@@ -149,21 +153,51 @@ static void every_excuse_is_in_the_manual(void **state)
     assert_int_equal(simulate("", "$SIM --refuse nothing"), 64);
 }
 
-/* The leader's disk refuses a write, so its process ends. Without the excuse that is a failure. */
+/* The README's table has each known failure, with the verdict that it still gets. */
+static void known_failures_still_fail(void **state)
+{
+    (void)state;
+    green(
+        "for f in tests/sim/known_failures/*.sched; do echo $f; "
+        "verdict=$(sed -n \"s/^| .$(basename $f .sched). | \\([^|]*\\) |.*/\\1/p\" "
+        "tests/sim/README.md); "
+        "test -n \"$verdict\" && $SIM --keep-going --schedule $f | grep \": liveness: .*$verdict\" "
+        "|| exit 1; done");
+}
+
+/* Two of three voters are lost for good. */
 static void excuses_are_counted(void **state)
 {
     (void)state;
-    green("$SIM --schedule tests/sim/schedules/d1.sched | grep ' 1 ends  *docs/'");
-    green("$SIM --schedule tests/sim/schedules/d1.sched --json | grep '\"ends\":1}'");
+#define LOST "$SIM --shrink 0 --schedule tests/sim/schedules/majority_is_lost.sched"
+    green(LOST " | grep ' 1 no_majority  *docs/'");
+    green(LOST " --json | grep '\"no_majority\":1,'");
+    sh_exited(simulate("", LOST " --refuse no_majority"), LIVENESS);
+    green(LOST " --refuse late_founder");
     green("$SIM --calm --seeds 3 | grep '^0 seeds used an excuse'");
-    sh_exited(simulate("",
-                       "$SIM --shrink 0 --schedule tests/sim/schedules/d1.sched "
-                       "--refuse ends_on_disk_error"),
-              LIVENESS);
-    assert_non_null(strstr(sh_output, "ends without a cause"));
-    sh_exited(simulate("", "$SIM --shrink 0 --schedule tests/sim/schedules/d1.sched --refuse ends"),
-              LIVENESS);
-    green("$SIM --schedule tests/sim/schedules/d1.sched --refuse ends_on_bug");
+}
+
+/* A cut link and a slow member leave no majority intact, and yet no call is late in a rolling restart. */
+static void nothing_is_excused_before_it_is_late(void **state)
+{
+    (void)state;
+    green(
+        "$SIM --schedule tests/sim/schedules/lasting_faults_delay_nothing.sched | grep '^0 seeds "
+        "used an excuse'");
+}
+
+/* In the first run the leader's disk refuses a write. In the second the library takes the engine's space. */
+static void an_end_needs_a_fault_and_no_excuse(void **state)
+{
+    (void)state;
+    green("$SIM --schedule tests/sim/schedules/d1.sched");
+    sh_printed(", 1 processes ended by themselves");
+    sh_printed("\n0 seeds used an excuse");
+    sh_exited(
+        simulate("engine_reserve",
+                 "$SIM --shrink 0 --schedule tests/sim/schedules/snapshot_starves_engine.sched"),
+        LIVENESS);
+    sh_printed("ends without a cause");
 }
 
 /* Exit code @code, or any verdict where it is 0. */
@@ -392,6 +426,7 @@ static struct bug bugs[] = {
     {"linked_crc", STORED("rot_in_linked_table"), LIVENESS},
     {"linked_damage", STORED("rot_in_linked_table"), LIVENESS},
     {"snapshot_content,load_digest", STORED("flipped_value"), SAFETY},
+    {"only_others", "--seed 1 --seeds 60", SAFETY}, /* A member counts itself as a peer. */
     {"from_disk", "--seeds 200", LIVENESS},
     {"fill", "--seeds 200", LIVENESS},
 };
@@ -409,7 +444,10 @@ int main(void)
         cmocka_unit_test(bad_setup),
         cmocka_unit_test(every_setting_is_drawn),
         cmocka_unit_test(every_excuse_is_in_the_manual),
+        cmocka_unit_test(known_failures_still_fail),
         cmocka_unit_test(excuses_are_counted),
+        cmocka_unit_test(nothing_is_excused_before_it_is_late),
+        cmocka_unit_test(an_end_needs_a_fault_and_no_excuse),
         cmocka_unit_test(one_fault_ends_few_processes),
         cmocka_unit_test(damaged_snapshot),
         cmocka_unit_test(shrinks),

@@ -53,6 +53,7 @@ static void rare_cases_need_no_excuse(void **state)
     (void)state;
     passes("unnoticed_cut_before_handover");
     passes("member_is_added_late");
+    passes("sole_voter_is_slow");
     passes("new_log_is_damaged");
     passes("load_crashes_after_deploy");
     passes("load_crashes_after_stop");
@@ -95,7 +96,6 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("slow_voter_delays_election", "no_majority");
     rests_on("queries_wait_for_slow_member", "held_queries");
     rests_on("rot_in_open_view", "latent_damage");
-    rests_on("damage_while_awaiting_resync", "ends_on_failed_reload");
     rests_on("blocking_reload_fails", "blocking_reload");
     rests_on("only_lost_member_has_applied", "maybe_applied");
     rests_on("each_voter_has_dead_link", "no_better_leader");
@@ -105,10 +105,8 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("no_space_without_grant", "no_space");
     rests_on("first_state_is_wiped", "empty_majority");
     rests_on("entry_hides_later_one", "maybe_applied");
-    rests_on("misuse_without_notice", "ends_unwarned");
+    rests_on("misuse_without_notice", "unwarned");
     rests_on("both_voters_are_damaged", "two_wrong");
-    rests_on("full_disk_at_founding", "ends_on_full_disk");
-    rests_on("sole_voter_is_slow", "no_majority");
     rests_on("demoted_leader_stays", "demoted_leader");
     rests_on("dead_link_outlasts_short_timeouts", "unnoticed_cut");
     rests_on("wrong_address_and_damaged_log", "wrong_address");
@@ -120,16 +118,15 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("majority_needs_full_backlog", "slow_majority");
     rests_on("old_defaults_replay", "replays");
     rests_on("promotion_keeps_lead", "promoting");
-    rests_on("fault_between_load_crashes", "ends_in_load_again");
+    rests_on("fault_between_load_crashes", "load_again");
     rests_on("reload_follows_failed_save", "reload_after_save");
     rests_on("only_source_is_damaged", "damaged_source");
     rests_on("restart_in_tie", "undecided");
-    rests_on("deadly_queries_without_notice", "ends_unwarned");
+    rests_on("deadly_queries_without_notice", "unwarned");
     rests_on("leader_drops_telling_entries", "no_cluster_id");
     rests_on("tie_keeps_needed_voter_out", "undecided");
     rests_on("old_build_without_notice", "no_notice");
     rests_on("slow_member_has_wrong_address", "wrong_address");
-    rests_on("crashing_snapshots_fill_disk", "ends_to_resync");
     rests_on("finding_uses_up_try", "maybe_applied");
     rests_on("slow_leader_is_replaced", "no_notice");
     rests_on("quarantine_fills_disk", "no_space");
@@ -141,24 +138,43 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("wrong_majority_confirms", "two_wrong");
     rests_on("copy_hashes_rot_anew", "latent_damage");
     rests_on("slow_member_must_confirm", "slow_majority");
-    rests_on("all_learn_of_misuse_alone", "ends_unwarned");
+    rests_on("all_learn_of_misuse_alone", "unwarned");
     rests_on("only_removed_member_has_log", "no_state_left");
     rests_on("mistyped_founder_is_damaged", "wrong_address");
     rests_on("known_members_have_left", "unknown_members");
     rests_on("busy_voter_campaigns_late", "late_candidate");
     rests_on("only_slow_member_confirms", "slow_majority");
-    rests_on("mitigation_awaits_redial", "ends_unwarned");
+    rests_on("mitigation_awaits_redial", "unwarned");
     rests_on("damaged_saves_let_log_fill_disk", "log_takes_space");
-    rests_on("sole_voter_waits_then_loads_wrongly", "ends_on_failed_reload");
     rests_on("late_candidate_loses", "late_candidate");
     rests_on("knows_only_replaced_machine", "unknown_members");
     rests_on("held_queries_outlast_recovery", "held_queries");
     rests_on("reload_follows_failed_load", "reload_after_save");
     rests_on("full_disk_costs_confirmed_snapshot", "no_peer");
     rests_on("both_followers_need_rotten_table", "damaged_source");
-    rests_on("misdirected_write_hits_table", "ends_on_bug");
     rests_on("two_leaders_send_damage", "damaged_source");
     rests_on("caller_resumes_while_cut_off", "unnoticed_cut");
+}
+
+/* Requires the schedule @name to pass, with a process that ends for the cause with these @words. */
+static void ends_for(const char *name, const char *words)
+{
+    sh_exited(
+        sh_run(
+            "said=$(%s/rguard-sim --shrink 0 --verbose --schedule tests/sim/schedules/%s.sched) && "
+            "echo \"$said\" | grep -ac 'ends: %s'",
+            sh_testing_bin(), name, words),
+        0);
+}
+
+static void a_process_may_end_for_a_fault_that_has_struck_it(void **state)
+{
+    (void)state;
+    ends_for("damage_while_awaiting_resync", "it cannot take part");
+    ends_for("full_disk_at_founding", "its storage failed");
+    ends_for("crashing_snapshots_fill_disk", "its state is wrong");
+    ends_for("sole_voter_waits_then_loads_wrongly", "it cannot take part");
+    ends_for("misdirected_write_hits_table", "policy is restart");
 }
 
 static void a_member_without_a_usable_state(void **state)
@@ -200,9 +216,16 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     (void)state;
     found("load_bug_costs_log", "load_again", LIVENESS);
     found("load_crashes", "load_crashes", LIVENESS);
-    found("skips_unspared", "spared", LIVENESS);
+    found("skips_unspared", "only_others", SAFETY);
+    found("needed_voter_is_probed", "only_others", SAFETY);
+    found("all_ask_to_rebuild", "askers_yield", SAFETY);
+    found("second_skip_asks_anew", "spared", SAFETY);
+    found("sender_asks_before_reload", "spared", SAFETY);
+    found("silent_follower_cannot_lead", "spared", LIVENESS);
     found("stall_deposes_only_leader", "spared", LIVENESS);
     found("bad_request_keeps_database", "keeps_database", LIVENESS);
+    passes("second_bad_request_keeps_database");
+    passes("engine_fault_costs_database");
     found("uncertain_innocent_entry", "retries_block", LIVENESS);
     found("uncertain_flaky_entry", "retries_block", LIVENESS);
     found("old_build_complains", "one_handover", LIVENESS);
@@ -211,6 +234,7 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     passes("crash_in_load_blames_sender");
     passes("only_snapshot_is_rejected");
     passes("damage_reports_stay_own");
+    passes("removed_member_is_spared");
     passes("two_voters_put_off_resync");
     passes("slow_member_counts_old_replies");
     passes("torn_wait_before_first_state");
@@ -223,8 +247,9 @@ static void a_bug_that_all_share_costs_a_restart_or_two(void **state)
     found("misuse_repeats", "first_finding", LIVENESS);
     passes("misuse_at_same_moment");
     expect(LIVENESS, "",
-           "--schedule tests/sim/schedules/misuse_at_same_moment.sched --refuse ends_unwarned");
+           "--schedule tests/sim/schedules/misuse_at_same_moment.sched --refuse unwarned");
     found("deadly_queries", "holds_queries", LIVENESS);
+    found("timeout_is_not_deadly", "only_deadly", SAFETY);
     found("error_is_not_deadly", "only_deadly", SAFETY);
 }
 
@@ -232,6 +257,8 @@ static void a_body_on_its_callers_thread_shows_only_what_counts(void **state)
 {
     (void)state;
     found("body_sees_commit", "body_held", SAFETY);
+    passes("body_awaits_own_barrier");
+    passes("body_outlasts_rejection");
     found("body_delays_close", "await_bodies", SAFETY);
     found("body_delays_load", "load_beside_loop", LIVENESS);
     found("body_delays_load", "load_beside_loop,await_bodies", SAFETY);
@@ -315,6 +342,7 @@ int main(void)
         cmocka_unit_test(a_member_gets_its_leader_and_its_snapshot_in_time),
         cmocka_unit_test(rare_cases_need_no_excuse),
         cmocka_unit_test(rare_cases_are_judged_by_their_limits),
+        cmocka_unit_test(a_process_may_end_for_a_fault_that_has_struck_it),
         cmocka_unit_test(a_member_without_a_usable_state),
         cmocka_unit_test(a_remedy_does_no_more_harm_than_its_fault),
         cmocka_unit_test(a_bug_that_all_share_costs_a_restart_or_two),

@@ -258,6 +258,7 @@ struct node
     struct sharing sharing;
     struct image image;
     struct remedies remedies;
+    struct spared spared;
     struct lasting lasting;
     struct following following;
     struct caller caller;
@@ -300,7 +301,6 @@ struct node
     size_t n_digests, digests_capacity;
     uint64_t *log_terms; /* These are the terms of the entries up to seen_last. */
     size_t n_log_terms;
-    int seen_state;
 };
 
 /* Runs fn(n, arg) as the node, and then the oracles. Returns false if the node is down
@@ -376,8 +376,9 @@ struct wire /* A wire is the one-way path between two nodes. */
     bool cut;
     vtime rejects_until; /* A firewall refuses each attempt to connect until this time. */
     struct wire_faults faults;
-    vtime base; /* This is the least latency of the wire. */
-    vtime last; /* The last frame arrives at this time; later ones do not overtake it. */
+    vtime base;         /* This is the least latency of the wire. */
+    vtime last;         /* The last frame arrives at this time; later ones do not overtake it. */
+    vtime delivered_at; /* The receiver's replica was last given a frame at this time. */
     uint64_t random;
     /* The wire carries these frames, one after the other, if its bandwidth is limited. */
     struct passage
@@ -575,6 +576,7 @@ struct counters
     /* Each of the following is 0 or 1 in one run. It has a setup, its calls were held to their bound for
      * a while, or that bound was waived for each reason. */
     uint64_t drawn, bounded, waivers[WAIVERS];
+    uint64_t default_path; /* This is 1 in a run for which options_are_default(). */
     uint64_t excused, excuses[EXCUSE_KINDS]; /* These are 0 or 1 in one run too. */
 };
 
@@ -621,8 +623,9 @@ struct world
 
     vtime
         redialed_at; /* By this time each connection that a cut has held up in the fault phase is tried again. */
-    bool liveness_phase;  /* The faults have ended, and the cluster must converge. */
-    unsigned preferences; /* A leader has handed over to a preferred member so often. */
+    bool liveness_phase;   /* The faults have ended, and the cluster must converge. */
+    bool has_begun_trials; /* The cluster has recovered from them, and meets its trials. */
+    unsigned preferences;  /* A leader has handed over to a preferred member so often. */
     unsigned
         alarms; /* The nodes have logged so many errors, and their processes have ended so often. */
     bool is_ending;      /* The callers of the progress phase make no further call. */

@@ -20,9 +20,9 @@ $(B)/obj/tests/sim/%.o: CPPFLAGS += -Iwal
 
 # rguard-sim runs real replicas in a simulated world. It prints the commit that its traces belong to.
 SIM_SRC  := $(wildcard tests/sim/sim_*.c tests/sim/engine/*.c tests/sim/general/*.c)
-# The library's calls of these functions go to the simulated disk, and to the history of a node's restarts.
+# The library's calls of these functions go to the simulated disk, to the history of a node's restarts, or through an oracle.
 comma    := ,
-SIM_WRAPS := $(patsubst %,-Wl$(comma)--wrap=%,$(shell sed -n "s/^WRAP.[^,]*, \([a-z_]*\),.*/\1/p" tests/sim/sim_posix.c tests/sim/general/heap.c))
+SIM_WRAPS := $(patsubst %,-Wl$(comma)--wrap=%,$(shell sed -n "s/^WRAP.[^,]*, \([a-z_]*\),.*/\1/p" tests/sim/sim_posix.c tests/sim/general/*.c))
 COMMIT   := $(or $(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
 $(call objects,$(SIM_SRC)): CPPFLAGS += -Iraftlog
 $(B)/obj/tests/sim/sim_main.o: CPPFLAGS += -DRGUARD_SIM_COMMIT='"$(COMMIT)"'

@@ -9,6 +9,7 @@
 #include <raftguard/guard.h>
 #include <raftguard/raftlog.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "raftlog/libraft/libraft.h"
 
@@ -93,8 +94,8 @@ bool bug_step(struct world *w, const struct step *s)
     struct bugs *all = &w->bugs;
     const bool repeats = all->on_repeat != RGUARD_REPEAT_DEFAULT;
     if (s->kind == STEP_REPEAT && w->count.boots == 0) {
-        all->on_repeat = s->arg[0] == 1 ? RGUARD_REPEAT_REJECT : RGUARD_REPEAT_TOLERATE;
-        all->takes_default = s->arg[0] == 2;
+        all->on_repeat = s->arg[0] == REPEAT_REJECT ? RGUARD_REPEAT_REJECT : RGUARD_REPEAT_TOLERATE;
+        all->takes_default = s->arg[0] == REPEAT_DEFAULT;
         all->aborts = s->arg[1] != 0;
         all->restarts = s->arg[1] == 2;
         all->sessions = s->arg[2] != 0;
@@ -211,7 +212,11 @@ static int apply_differently(struct node *n, uint64_t index, const void *cmd, vo
 static int strike(struct node *n, const struct bug *b)
 {
     size_t n_arenas;
-    n->met_bug = true;
+    n->met_bug = n->remedies.is_struck = true;
+    if (b->kind == BUG_TIMEOUT) {
+        n->image.history.slow_index = MAX(n->image.history.slow_index, b->index);
+        guarded_finding(n, &(struct rguard_violation){.kind = RGUARD_V_TIMEOUT});
+    }
     if (n->engine->arenas == NULL && b->kind != BUG_ERROR) {
         guarded_fault(n, RGUARD_V_WILD);
     }
@@ -352,12 +357,12 @@ static bool has_lost_its_source(const struct node *leader)
 
 /* Returns true if the entry that blocks @leader has succeeded before, and may at another try, which @leader
  * still owes it. It cannot know of a success that only lost machines have had. Another fault may have used
- * up a try. */
+ * up a try, and none is due after a timeout. */
 static bool owes_another_try(const struct node *leader)
 {
     const struct bug *b = bug_at(&leader->w->bugs, leader->w->bugs.blocking);
     return leader->w->schedule->setup.is_drawn && b != NULL && b->counts && b->percent < 100 &&
-           b->failures[leader->id - 1] >= 2 &&
+           b->kind != BUG_TIMEOUT && b->failures[leader->id - 1] >= 2 &&
            b->failures[leader->id - 1] + leader->struck < TRIES && !has_lost_its_source(leader);
 }
 
@@ -382,6 +387,17 @@ static bool is_blocked_by_tie(const struct node *leader)
     return differ;
 }
 
+/* The manual promises that the cluster rejects deadly commands by itself, if it has no other fault. */
+static bool needs_no_operator(const struct world *w)
+{
+    const struct bugs *all = &w->bugs;
+    bool are_deadly = all->takes_default && w->schedule->defaults >= RGUARD_DEFAULTS_0_7;
+    for (const struct bug *b = all->each; b < all->each + all->n; b++) {
+        are_deadly = are_deadly && b->kind == BUG_FATAL && b->percent == 100 && !b->counts;
+    }
+    return are_deadly && !w->has_begun_trials && shared_is_alone(w, STEP_BUG);
+}
+
 void on_operator(struct world *w, struct event *e)
 {
     struct bugs *all = &w->bugs;
@@ -389,7 +405,8 @@ void on_operator(struct world *w, struct event *e)
     int rv = 0;
     (void)e;
     world_at(w, w->now + all->operator_ms * MS, EV_OPERATOR, NULL);
-    if (leader == NULL || node_free(leader) > w->now || all->operator_mode == OPERATOR_AWAY) {
+    if (leader == NULL || node_free(leader) > w->now || all->operator_mode == OPERATOR_AWAY ||
+        needs_no_operator(w)) {
         return;
     }
     const bool is_due = node_enter(leader, reject_in_node, &rv) && w->liveness_phase;

@@ -29,8 +29,12 @@ enum bug_kind {
     BUG_OVERRUN, /* The engine overruns a slot, and padding absorbs that. */
     /* Every node overruns a slot. With padding, each of the chosen nodes has a result of its own. */
     BUG_DIFFERS,
+    BUG_TIMEOUT, /* The entry outlasts the timeout of an apply. This kind needs a setup. */
     BUG_KINDS
 };
+
+/* The first argument of a `repeat` step chooses options.on_repeat. */
+enum repeat { REPEAT_TOLERATE, REPEAT_REJECT, REPEAT_DEFAULT, REPEATS };
 
 enum operator_mode { OPERATOR_AWAY, OPERATOR_REJECTS, OPERATOR_FORCES };
 

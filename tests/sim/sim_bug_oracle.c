@@ -49,8 +49,8 @@ void oracle_undone(struct world *w, uint64_t index)
                UINT(index));
 }
 
-/* By default the cluster rejects no entry for an error that the engine returns, unless the entry has crashed
- * too. */
+/* By default the cluster rejects no entry for a timeout, or for an error that the engine returns, unless
+ * the entry has crashed too. */
 static void check_unasked(struct world *w, uint64_t index)
 {
     const struct bugs *all = &w->bugs;
@@ -59,10 +59,11 @@ static void check_unasked(struct world *w, uint64_t index)
         may_have_crashed = may_have_crashed || n->struck > 0;
     }
     for (const struct bug *b = all->each; b < all->each + all->n; b++) {
-        if (all->takes_default && b->index == index && b->kind == BUG_ERROR && all->asked < index &&
+        if (all->takes_default && b->index == index &&
+            (b->kind == BUG_ERROR || b->kind == BUG_TIMEOUT) && all->asked < index &&
             !may_have_crashed) {
-            world_fail(w, RUN_SAFETY,
-                       "entry %llu has only returned errors, and is rejected unasked", UINT(index));
+            world_fail(w, RUN_SAFETY, "entry %llu has never crashed, and is rejected unasked",
+                       UINT(index));
         }
     }
 }

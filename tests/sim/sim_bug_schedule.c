@@ -133,7 +133,7 @@ static void make_bug(struct maker *m, vtime at, unsigned kinds)
 {
     uint64_t kind;
     do {
-        kind = below(m, BUG_KINDS);
+        kind = below(m, BUG_DIFFERS + 1);
     } while ((kinds >> kind & 1) == 0);
     const uint64_t nodes = some_nodes(m), spares = below(m, 5) == 0 ? below(m, 60) : 0;
     const uint64_t back = below(m, 5) == 0 ? 1 + below(m, 30) : 0;

@@ -284,6 +284,7 @@ void channel_frame(struct node *n, struct packet *p)
     } else if (!c->old || !is_unknown_to_it(f.type, f.len)) {
         describe(n->w, &f);
         n->has_heard_founder |= f.from == 1 && n->promise.last == 0;
+        x->delivered_at = n->w->now;
         node_enter(n, frame_in_node, &f);
     }
 }

@@ -112,7 +112,7 @@ static bool has_damaged_snapshots(const struct node *n)
  * that lies may have hit any table. */
 static bool has_damaged_state(const struct node *n)
 {
-    bool has = n->w->damage.n_spoiled > 0 || n->met_damage;
+    bool has = damage_has_reached(n) || n->met_damage;
     for (unsigned key = 0; n->lied && n->engine != NULL && key < MOST_KEYS; key++) {
         has = has || engine_is_damaged(n->engine, key) || table_is_damaged(n->engine, key);
     }
@@ -144,7 +144,7 @@ static bool lacks_space_for_state(const struct node *n)
 {
     const uint64_t needed = cost_state_bytes(n->w->cold_bytes) + 2 * SIM_SEGMENT_BYTES;
     return (n->sharing.load_has_erred || n->sharing.crashes > 0) &&
-           sim_disk_room(n->disk) < needed && remedy_can_spare(n);
+           sim_disk_room(n->disk) < needed && spared_lately(n);
 }
 
 static bool cannot_link(const struct node *n)
@@ -160,14 +160,16 @@ static bool load_has_erred(const struct node *n)
 /* The peer cannot tell its own bug from damage in this member's state. */
 static bool peer_has_loaded_wrongly(const struct node *n)
 {
-    return n->w->shared.load == LOAD_DROPS && remedy_can_spare(n);
+    return (n->w->shared.load == LOAD_DROPS ||
+            (n->victim.has_sent_to_victim && !damage_has_reached(n))) &&
+           spared_lately(n);
 }
 
 /* One or two voters can never spare a member, so they do not wait for that. */
 static bool has_crashed_outside_twice(const struct node *n)
 {
     const bool is_few = n->raft != NULL && rguard__conf_voters(&n->raft->configuration) <= 2;
-    return n->remedies.outside_faults > 1 && (is_few || remedy_can_spare(n));
+    return n->remedies.outside_faults > 1 && (is_few || spared_lately(n));
 }
 
 /* With the defaults of 0.7, the library leaves an engine on disk the space that it needs. */
@@ -189,7 +191,8 @@ static bool met_damage(const struct node *n)
 
 static bool must_roll_back(const struct node *n)
 {
-    return n->met_bug || n->struck > 0 || n->w->errs || has_rejected_entry(n);
+    const bool may_be_wrong = n->w->schedule->setup.is_drawn ? damage_has_reached(n) : n->w->errs;
+    return n->met_bug || n->struck > 0 || may_be_wrong || has_rejected_entry(n);
 }
 
 static bool has_bugs(const struct node *n)
@@ -332,6 +335,11 @@ static unsigned load_bugs(const struct node *n)
     return steps(n->w, STEP_LOAD_BUG, 0);
 }
 
+static unsigned wrong_loads(const struct node *n)
+{
+    return load_bugs(n) + n->w->damage.strikes;
+}
+
 /* A supervisor starts a process again and again while its load fails for want of links. */
 static unsigned processes(const struct node *n)
 {
@@ -396,64 +404,63 @@ static const struct row
     enum rguard_end cause;
     bool (*is_present)(const struct node *n);
     unsigned (*faults)(const struct node *n);
-    enum excuse part;
 } rows[] = {
-    {RGUARD_END_STORAGE, log_failed, disk_faults, EXCUSE_ENDS_DISK},
-    {RGUARD_END_STORAGE, lost_a_segment, disk_faults, EXCUSE_ENDS_DELETED},
-    {RGUARD_END_STORAGE, cannot_join, disk_faults, EXCUSE_ENDS_FULL},
-    {RGUARD_END_START_FAILED, cannot_start, disk_faults, EXCUSE_ENDS_DISK},
-    {RGUARD_END_START_FAILED, cannot_reload_after_waiting, disk_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_INSTALL_NOT_STORED, cannot_write, disk_faults, EXCUSE_ENDS_DISK},
-    {RGUARD_END_INSTALL_NOT_STORED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
-    {RGUARD_END_FILL_NOT_STORED, cannot_write, disk_faults, EXCUSE_ENDS_DISK},
-    {RGUARD_END_FILL_NOT_STORED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
-    {RGUARD_END_FILL_NOT_STORED, has_only_space_for_engine, shortages, EXCUSE_ENDS_FULL},
-    {RGUARD_END_LOAD_SHORTAGE, cannot_read, disk_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_RECEIVED_NOT_LOADED, cannot_read, disk_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_NOT_LOADED, cannot_read, disk_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_NOT_LOADED, met_bug, own_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_PEER_FORGOT, on_probation, state_faults, EXCUSE_ENDS_PROBATION},
-    {RGUARD_END_PEER_BEHIND, on_probation, state_faults, EXCUSE_ENDS_PROBATION},
-    {RGUARD_END_DIGEST_DIFFERS, somebody_differs, state_faults, EXCUSE_ENDS_PROBATION},
-    {RGUARD_END_APPLY_ERROR, met_bug, own_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_EXTENT_UNKNOWN, met_bug, own_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_FATAL_FAULT, must_roll_back, own_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_POLICY_ABORT, must_roll_back, state_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_CONTAINS_REJECTED, knows_rejection, rebuild_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_RESULT_GIVEN_UP, has_bugs, rebuild_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_DISPUTED, has_bugs_and_errors, rebuild_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_UNCONFIRMED, has_bugs, rebuild_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_UNCONFIRMED, has_two_findings, findings, EXCUSE_ENDS_BUG},
-    {RGUARD_END_RESYNC, needs_resync, resync_faults, EXCUSE_ENDS_RESYNC},
-    {RGUARD_END_RESYNC, has_damaged_snapshots, resync_faults, EXCUSE_ENDS_RESYNC},
-    {RGUARD_END_RESYNC, lacks_space_for_state, load_bugs, EXCUSE_ENDS_RESYNC},
-    {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
-    {RGUARD_END_TRUNCATION_NOT_STORED, cannot_truncate, disk_faults, EXCUSE_ENDS_TRUNCATION},
-    {RGUARD_END_LEFTOVERS, has_uncommitted, terms, EXCUSE_ENDS_TRUNCATION},
-    {RGUARD_END_FATAL_FAULT, has_damaged_state, own_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_POLICY_RESTART, must_roll_back, state_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_POLICY_ABORT, met_damage, own_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_ENGINE_STORAGE, keeps_only_copy, processes, EXCUSE_ENDS_DISK},
-    {RGUARD_END_START_FAILED, has_only_wrong_snapshots, own_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_APPLY_ERROR, has_reported_twice, own_faults, EXCUSE_ENDS_DISK},
-    {RGUARD_END_FILE_DAMAGED, has_damaged_state, own_faults, EXCUSE_ENDS_DISK},
-    {RGUARD_END_LINKED_FILE_DAMAGED, has_damaged_link, own_faults, EXCUSE_ENDS_DISK},
-    {RGUARD_END_NOT_LOADED, has_damaged_state, own_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_RECEIVED_NOT_LOADED, has_damaged_state, own_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_LOAD_SHORTAGE, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
-    {RGUARD_END_NOT_LOADED, disk_was_full, disk_faults, EXCUSE_ENDS_FULL},
-    {RGUARD_END_LOAD_SHORTAGE, cannot_link, processes, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_START_FAILED, cannot_link, processes, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_NOT_LOADED, cannot_link, processes, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_NOT_LOADED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_RECEIVED_NOT_LOADED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_START_FAILED, load_has_erred, own_faults, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_POLICY_RESTART, peer_has_loaded_wrongly, load_bugs, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_POLICY_ABORT, peer_has_loaded_wrongly, load_bugs, EXCUSE_ENDS_RELOAD},
-    {RGUARD_END_DATABASE_IN_DOUBT, has_crashed_outside_twice, own_faults, EXCUSE_ENDS_BUG},
-    {RGUARD_END_ENGINE_STORAGE, engine_lacks_space, processes, EXCUSE_ENDS_FULL},
+    {RGUARD_END_STORAGE, log_failed, disk_faults},
+    {RGUARD_END_STORAGE, lost_a_segment, disk_faults},
+    {RGUARD_END_STORAGE, cannot_join, disk_faults},
+    {RGUARD_END_START_FAILED, cannot_start, disk_faults},
+    {RGUARD_END_START_FAILED, cannot_reload_after_waiting, disk_faults},
+    {RGUARD_END_INSTALL_NOT_STORED, cannot_write, disk_faults},
+    {RGUARD_END_INSTALL_NOT_STORED, disk_was_full, disk_faults},
+    {RGUARD_END_FILL_NOT_STORED, cannot_write, disk_faults},
+    {RGUARD_END_FILL_NOT_STORED, disk_was_full, disk_faults},
+    {RGUARD_END_FILL_NOT_STORED, has_only_space_for_engine, shortages},
+    {RGUARD_END_LOAD_SHORTAGE, cannot_read, disk_faults},
+    {RGUARD_END_RECEIVED_NOT_LOADED, cannot_read, disk_faults},
+    {RGUARD_END_NOT_LOADED, cannot_read, disk_faults},
+    {RGUARD_END_NOT_LOADED, met_bug, own_faults},
+    {RGUARD_END_PEER_FORGOT, on_probation, state_faults},
+    {RGUARD_END_PEER_BEHIND, on_probation, state_faults},
+    {RGUARD_END_DIGEST_DIFFERS, somebody_differs, state_faults},
+    {RGUARD_END_APPLY_ERROR, met_bug, own_faults},
+    {RGUARD_END_EXTENT_UNKNOWN, met_bug, own_faults},
+    {RGUARD_END_FATAL_FAULT, must_roll_back, own_faults},
+    {RGUARD_END_POLICY_ABORT, must_roll_back, state_faults},
+    {RGUARD_END_CONTAINS_REJECTED, knows_rejection, rebuild_faults},
+    {RGUARD_END_RESULT_GIVEN_UP, has_bugs, rebuild_faults},
+    {RGUARD_END_DISPUTED, has_bugs_and_errors, rebuild_faults},
+    {RGUARD_END_UNCONFIRMED, has_bugs, rebuild_faults},
+    {RGUARD_END_UNCONFIRMED, has_two_findings, findings},
+    {RGUARD_END_RESYNC, needs_resync, resync_faults},
+    {RGUARD_END_RESYNC, has_damaged_snapshots, resync_faults},
+    {RGUARD_END_RESYNC, lacks_space_for_state, load_bugs},
+    {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms},
+    {RGUARD_END_TRUNCATION_NOT_STORED, cannot_truncate, disk_faults},
+    {RGUARD_END_LEFTOVERS, has_uncommitted, terms},
+    {RGUARD_END_FATAL_FAULT, has_damaged_state, own_faults},
+    {RGUARD_END_POLICY_RESTART, must_roll_back, state_faults},
+    {RGUARD_END_POLICY_RESTART, has_damaged_state, state_faults},
+    {RGUARD_END_POLICY_ABORT, met_damage, own_faults},
+    {RGUARD_END_UNCONFIRMED, has_damaged_state, state_faults},
+    {RGUARD_END_ENGINE_STORAGE, keeps_only_copy, processes},
+    {RGUARD_END_START_FAILED, has_only_wrong_snapshots, own_faults},
+    {RGUARD_END_APPLY_ERROR, has_reported_twice, own_faults},
+    {RGUARD_END_FILE_DAMAGED, has_damaged_state, own_faults},
+    {RGUARD_END_LINKED_FILE_DAMAGED, has_damaged_link, own_faults},
+    {RGUARD_END_NOT_LOADED, has_damaged_state, own_faults},
+    {RGUARD_END_RECEIVED_NOT_LOADED, has_damaged_state, own_faults},
+    {RGUARD_END_LOAD_SHORTAGE, disk_was_full, disk_faults},
+    {RGUARD_END_NOT_LOADED, disk_was_full, disk_faults},
+    {RGUARD_END_LOAD_SHORTAGE, cannot_link, processes},
+    {RGUARD_END_START_FAILED, cannot_link, processes},
+    {RGUARD_END_NOT_LOADED, cannot_link, processes},
+    {RGUARD_END_NOT_LOADED, load_has_erred, own_faults},
+    {RGUARD_END_RECEIVED_NOT_LOADED, load_has_erred, own_faults},
+    {RGUARD_END_START_FAILED, load_has_erred, own_faults},
+    {RGUARD_END_POLICY_RESTART, peer_has_loaded_wrongly, wrong_loads},
+    {RGUARD_END_POLICY_ABORT, peer_has_loaded_wrongly, wrong_loads},
+    {RGUARD_END_DATABASE_IN_DOUBT, has_crashed_outside_twice, own_faults},
+    {RGUARD_END_ENGINE_STORAGE, engine_lacks_space, processes},
 };
 
 #define ROWS (sizeof rows / sizeof rows[0])
@@ -501,7 +508,7 @@ void oracle_death(struct node *n)
         }
         if (h->by_row[r - rows] >= r->faults(n) * most_for(n, r->cause)) {
             spent = r; /* Another condition of the same cause may hold too. */
-        } else if (excused(n->w, r->part)) {
+        } else {
             h->by_row[r - rows]++;
             h->failed_applies +=
                 r->cause >= RGUARD_END_FATAL_FAULT && r->cause <= RGUARD_END_POLICY_ABORT;

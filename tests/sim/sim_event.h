@@ -59,7 +59,9 @@
     /* The operator goes on with a task, at the stage a for the node b. */                       \
     X(TASK, task)                                                                                \
     /* A client sends node a the request that crashes a thread outside the engine. */            \
-    X(BAD_REQUEST, bad_request)
+    X(BAD_REQUEST, bad_request)                                                                  \
+    /* A supervisor asks the node whether it may be stopped. */                                  \
+    X(PROBE, probe)
 
 enum event_kind {
 #define EVENT_ENUM(name, text) EV_##name,

@@ -35,7 +35,7 @@
     X(NO_HANDOVER, "no_handover", "reference/known-limits.md#delays")                         \
     X(BACKLOG, "backlog", "reference/known-limits.md#delays")                                 \
     X(HELD_QUERIES, "held_queries", "reference/known-limits.md#delays")                       \
-    X(ENDS, "ends", "concepts/guarantees.md#what-is-survived")
+    X(EXTRA_RESTART, "extra_restart", "reference/known-limits.md#damaged-memory")
 
 /* Some excuses are used under several conditions. These parts are counted with their whole, and each
  * can be refused alone. The columns are the constant, the name and the whole. */
@@ -68,16 +68,8 @@
     P(OLD_DIRECTORY, "old_directory", OLD_RELEASE)         \
     P(DOWNGRADE, "downgrade", OLD_RELEASE)                 \
     P(NO_CLUSTER_ID, "no_cluster_id", OLD_RELEASE)         \
-    P(ENDS_DISK, "ends_on_disk_error", ENDS)               \
-    P(ENDS_FULL, "ends_on_full_disk", ENDS)                \
-    P(ENDS_DELETED, "ends_on_deleted_log", ENDS)           \
-    P(ENDS_RELOAD, "ends_on_failed_reload", ENDS)          \
-    P(ENDS_PROBATION, "ends_on_probation", ENDS)           \
-    P(ENDS_BUG, "ends_on_bug", ENDS)                       \
-    P(ENDS_LOAD_AGAIN, "ends_in_load_again", ENDS)         \
-    P(ENDS_UNWARNED, "ends_unwarned", ENDS)                \
-    P(ENDS_RESYNC, "ends_to_resync", ENDS)                 \
-    P(ENDS_TRUNCATION, "ends_to_truncate", ENDS)
+    P(LOAD_AGAIN, "load_again", EXTRA_RESTART)             \
+    P(UNWARNED, "unwarned", EXTRA_RESTART)
 
 enum excuse {
 #define EXCUSE_ENUM(name, text, limit) EXCUSE_##name,

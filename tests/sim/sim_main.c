@@ -159,8 +159,8 @@ static void print_commands(const struct options *o, uint64_t seed)
 
 static void print_failure(uint64_t seed, const struct result *r)
 {
-    printf("seed %llu: %s: %s", (unsigned long long)seed, outcome_name(r->outcome), r->why);
-    printf("\n");
+    printf("seed %llu: %s: %s%s\n", (unsigned long long)seed, outcome_name(r->outcome), r->why,
+           r->count.default_path ? " (default path)" : "");
 }
 
 static void save(const struct options *o, const struct schedule *s)
@@ -242,7 +242,7 @@ static void summary(const struct options *o, const struct totals *t)
             "\"latent_fault\":%llu,\"no_majority\":%llu,\"no_handover\":%llu}",
             N(shared_restarts), N(drawn), N(bounded), N(waivers[WAIVER_LATENT_FAULT]),
             N(waivers[WAIVER_NO_MAJORITY]), N(waivers[WAIVER_NO_HANDOVER]));
-        printf(",\"excuses\":");
+        printf(",\"default_path\":%llu,\"excuses\":", N(default_path));
         excuse_report(c->excuses, true, stdout);
         printf("}\n");
         return;
@@ -276,6 +276,7 @@ static void summary(const struct options *o, const struct totals *t)
         "fault, in %llu for want of a majority, in %llu for want of a handover\n",
         N(bounded), N(drawn), N(waivers[WAIVER_LATENT_FAULT]), N(waivers[WAIVER_NO_MAJORITY]),
         N(waivers[WAIVER_NO_HANDOVER]));
+    printf("%llu seeds ran the default path\n", N(default_path));
     printf("%llu seeds used an excuse\n", N(excused));
     excuse_report(c->excuses, false, stdout);
     printf("traces %016llx\n", (unsigned long long)t->traces);

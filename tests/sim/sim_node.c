@@ -150,7 +150,7 @@ bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg
         const bool in_place = restarts_in_place(n);
         const struct rguard__thread *t = rguard__self();
         oracle_death(n);
-        remedy_process_ends(n, n->ends_outside);
+        remedy_process_ends(n);
         after = in_place ? restart_pause(n) : after;
         n->image.query = t->reading ? t->query : 0;
         heap_next_image(n, in_place);
@@ -192,6 +192,7 @@ static void gone(struct node *n)
     posix_node_gone(n);
     n->state = NODE_DOWN;
     n->raft = NULL;
+    spared_observe(n);
     n->engine = NULL;
     n->sut = NULL;
     n->channel = NULL;
@@ -327,7 +328,6 @@ void node_boot(struct node *n)
     n->skipped_to = 0;
     n->erred = n->on_probation = n->unlinked = n->has_led = n->has_heard_founder = false;
     memset(&n->failed, 0, sizeof n->failed);
-    n->seen_state = 0;
     n->handovers_seen = n->handover_elections_seen = n->rewinds_seen = n->reloads_seen = 0;
     n->why[0] = '\0';
     n->ends_outside = n->remedies.has_state = n->remedies.starved_engine = false;
@@ -373,6 +373,7 @@ void node_closed(struct node *n)
     }
     n->state = NODE_DOWN;
     n->raft = NULL;
+    spared_observe(n);
     net_node_gone(n);
     posix_node_gone(n);
     engine_close(n->engine);

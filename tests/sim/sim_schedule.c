@@ -153,7 +153,8 @@ static bool needs_arenas(const struct step *x)
 {
     return x->kind == STEP_MEMORY || x->kind == STEP_FLIP || x->kind == STEP_RELEASE ||
            x->kind == STEP_FOREIGN || x->kind == STEP_SLOW_APPLY ||
-           (x->kind == STEP_BUG && x->arg[1] != BUG_ERROR && x->arg[1] != BUG_FATAL) ||
+           (x->kind == STEP_BUG && x->arg[1] != BUG_ERROR && x->arg[1] != BUG_FATAL &&
+            x->arg[1] != BUG_TIMEOUT) ||
            (x->kind == STEP_REPEAT && x->arg[1] != 0);
 }
 
@@ -184,7 +185,7 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
         case STEP_REPEAT:
             return x->at == 0;
         case STEP_BUG:
-            return x->arg[1] < BUG_KINDS && x->arg[2] <= 100;
+            return x->arg[1] < (s->setup.is_drawn ? BUG_KINDS : BUG_TIMEOUT) && x->arg[2] <= 100;
         case STEP_OPERATOR:
             return x->arg[0] <= OPERATOR_FORCES;
         case STEP_KILL:

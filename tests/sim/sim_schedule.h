@@ -108,8 +108,8 @@
     X(SUBMIT, "submit", 0)                                                                             \
     /* [n] At time 0, the nodes are told to remember only the digests of the last n entries. */        \
     X(REMEMBER, "remember", 1)                                                                         \
-    /* [rejects, aborts, sessions] At time 0, the nodes get RGUARD_REPEAT_TOLERATE (0) or */           \
-    /* RGUARD_REPEAT_REJECT (1), perhaps a policy that aborts (1) or restarts in place (2), */         \
+    /* [enum repeat, aborts, sessions] At time 0, the nodes get this options.on_repeat, and */         \
+    /* perhaps a policy that aborts (1) or restarts in place (2), */                                   \
     /* and the clients retry in sessions. The next three steps need this one. */                       \
     X(REPEAT, "repeat", 3)                                                                             \
     /* [bit set of nodes, enum bug_kind, percent, back] The next write meets a bug on these */         \
@@ -157,6 +157,8 @@
     X(SNAPSHOT, "snapshot", 1)                                                                         \
     /* [node*] The operator asks for the status and the metrics. */                                    \
     X(INSPECT, "inspect", 1)                                                                           \
+    /* A supervisor asks each member whether it may be stopped, and stops none. */                     \
+    X(PROBE, "probe", 0)                                                                               \
     /* [bytes] The clients write all cold keys again, with so many bytes more than the least. */       \
     X(RESIZE, "resize", 1)                                                                             \
     /* [node*] The node's machine is lost for good. */                                                 \

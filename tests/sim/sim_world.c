@@ -403,6 +403,7 @@ void world_run(struct world *w, const struct schedule *s, bool verbose, bool not
         oracle_end(w);
     }
     w->count.drawn = s->setup.is_drawn;
+    w->count.default_path = options_are_default(s);
     w->count.virtual_ms = w->now / MS;
 }
 

@@ -295,7 +295,7 @@ static int replace(struct engine *e, const struct contents *c, const char *folde
     return rv;
 }
 
-/* Returns @rv, the result of a load. An error of the disk blames the snapshot, as raftlog.h says. */
+/* Returns @rv, the result of a load. An error of the disk blames the snapshot, as engine.h says. */
 static int loaded(struct engine *e, int rv)
 {
     e->n->damaged = e->n->damaged || (rv == -EIO && !e->n->sharing.load_has_erred);
@@ -308,6 +308,7 @@ static int load(void *user, const struct rguard_load *what)
     struct contents c = {.index = 0};
     const char *folder = what->dir != NULL ? folder_of(what->dir) : NULL;
     RGUARD_ASSERT(e->is_loading == (e->setup->load_hooks != 0));
+    damage_loading(e->n);
     node_spend(e->n, what->index != 0 ? e->setup->load_ms * MS : 0);
     if (folder != NULL && e->n->links_fail && e->setup->renames) {
         e->n->failed.link = true;
@@ -324,6 +325,7 @@ static int restore(void *user, const void *data, size_t len)
 {
     struct engine *e = user;
     struct contents c = {.index = 0};
+    damage_loading(e->n);
     node_spend(e->n, len > 0 ? e->setup->load_ms * MS : 0);
     int rv = parse(data, len, &c);
     rv = rv != 0 ? rv : add_up(e, &c);

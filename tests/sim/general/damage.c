@@ -128,6 +128,20 @@ void damage_saving(struct node *n)
     }
 }
 
+bool damage_has_reached(const struct node *n)
+{
+    return n->victim.strikes > 0 || n->victim.has_loaded_damage;
+}
+
+void damage_loading(struct node *n)
+{
+    struct node *sender = world_node(n->w, guarded_sender(n));
+    if (sender != NULL) {
+        sender->victim.has_sent_to_victim |= n->victim.is_chosen;
+        n->victim.has_loaded_damage |= damage_has_reached(sender);
+    }
+}
+
 /* A disk that fails or lies may not keep the note that the state is given up. A full one must. */
 void damage_reported(struct node *n)
 {

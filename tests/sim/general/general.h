@@ -32,6 +32,8 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
 
 /* ---- options.c ------------------------------------------------------------------------------- */
 
+/* Tells whether @s has three or five voters with the options of rguard_main() and the newest defaults. */
+bool options_are_default(const struct schedule *s);
 /* Changes the options @o of the node @n to what its setup says. */
 void options_of_setup(struct node *n, struct rguard_replica_options *o);
 
@@ -82,7 +84,9 @@ struct victim
     unsigned wrong[WRONG_CALLS]; /* So many more of the node's loads and saves are wrong. */
     uint64_t chance;             /* This decides which value such a call gets wrong. */
     uint64_t linked_inode;       /* This table has rotted while a snapshot linked it, or 0. */
-    bool is_hashed_anew; /* That snapshot was given up, or a later one has copied the rot. */
+    bool is_hashed_anew;     /* That snapshot was given up, or a later one has copied the rot. */
+    bool has_loaded_damage;  /* Its engine has been given a snapshot of a damaged member. */
+    bool has_sent_to_victim; /* A damaged member has loaded one of its snapshots. */
 
     /* The damage is in the node's state alone, or may be in one of its snapshots too. It is gone once the
      * node has ended its process for it, and has no such snapshot. */
@@ -112,6 +116,10 @@ struct damage_to_state
 bool damage_step(struct node *n, const struct step *s);
 /* Returns the key whose value the present load or save of @n gets wrong, or -1. */
 int damage_strikes(struct node *n, enum wrong_call call);
+/* Tells whether a step has damaged the state of @n, or that of a member whose snapshot @n has loaded. */
+bool damage_has_reached(const struct node *n);
+/* Notes whose snapshot the engine of @n is about to load. */
+void damage_loading(struct node *n);
 /* Notes that the engine of @n saves its state. */
 void damage_saving(struct node *n);
 /* Notes that @n has ended its process for a fault in its state, which the next one must not keep. */
@@ -153,13 +161,21 @@ bool damage_may_be_latent(const struct world *w);
 
 enum typo { TYPO_NONE, TYPO_SHORT_LIST, TYPO_PEER_PORT, TYPO_OWN_PORT };
 
+/* A supervisor has asked the process of this @boot since the time @since whether it may be stopped. */
+struct probe
+{
+    uint64_t round; /* This is the argument of rguard_replica_needed(). */
+    uint32_t boot;
+    vtime since;
+};
+
 /* The operator has one task at a time, and looks after it four times in an election timeout. */
 struct task
 {
     enum { TASK_NONE, TASK_STOP, TASK_AWAIT_READY, TASK_REPLACE } stage;
     uint64_t id, by; /* The task concerns the member @id, which the node @by may replace. */
-    uint64_t round;  /* This is the argument of rguard_replica_needed(). */
-    uint32_t boot;   /* The member was stopped in this boot. */
+    struct probe probe;
+    uint32_t boot; /* The member was stopped in this boot. */
     vtime since;
     bool is_scheduled;
 };
@@ -251,8 +267,9 @@ bool lasting_reconnect(struct node *n);
 /* Tells whether the majority needs a slow member that takes over an election timeout for an entry, or could not
  * store entries at the time @since or later. */
 bool lasting_needs_slow_member(struct world *w, vtime since);
-/* Tells whether the majority needs a member that can get a snapshot only from peers with damaged memory. */
-bool lasting_needs_damaged_source(struct world *w);
+/* If the member @late, or one that the majority needs, can get a snapshot only from peers with damaged memory, this
+ * function counts the excuse, ends the lasting faults, and returns true. */
+bool lasting_reach_intact_source(const struct node *late);
 /* Tells whether a majority has founded the cluster, and now needs a voter that has missed that. */
 bool lasting_needs_late_founder(struct world *w);
 /* Tells whether an unfinished promotion blocks all elections: the longest log is on a node that is no voter in its own
@@ -286,8 +303,9 @@ bool limit_keeps_out(struct node *n);
 /* Mends all lost machines, cut links and slow or old engines, if the manual says that they can keep the node @n from
  * answering clients. Returns true if so. */
 bool limit_ends_lasting_faults(struct node *n);
-/* Returns true if the manual lets the leader put off its handover to a member of higher priority just now. */
-bool limit_keeps_lead(struct world *w);
+/* Returns true if the manual lets the leader put off its handover to a member of higher priority just now.
+ * It then sets *@limit, but counts no excuse. */
+bool limit_keeps_lead(struct world *w, enum excuse *limit);
 /* Returns true if a link of a member that has never restarted has died so lately that the cluster cannot have
  * noticed it and handed over. */
 bool limit_hides_dead_link(struct world *w);

@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The general generator draws a setup, faults and trials from a seed. None of them aims at a defect.
  *
- * Each seed first draws how likely an option is to be set, and which families of fault it has (swarm
- * testing). So many seeds have nothing but the defaults, and some have almost everything. Times are
+ * A setup starts from the options of rguard_main() with the newest defaults. Half of the setups change
+ * none, and have three or five voters: they are on the default path. The others draw how likely an option
+ * is to be changed. Each seed also draws which families of fault it has (swarm testing). Times are
  * multiples of the election timeout.
  *
  * One seed in eight runs the engine of rguard-kv instead, which alone has arenas and mitigations.
  *
  * @source Groce, Zhang, Eide, Chen, Regehr: Swarm Testing (2012) */
+#include "tests/lib/defaults.h"
 #include "tests/sim/sim.h"
 
 #include <limits.h>
@@ -20,11 +22,14 @@
 /* This budget is more than most small disks have left. */
 #define LARGE_BUDGET (16 * SIM_SEGMENT_BYTES)
 
+/* This bit set has the nodes from 1 to MAX_NODES. */
+#define ALL_MEMBERS ((2u << MAX_NODES) - 2)
+
 struct maker
 {
     struct schedule *s;
     uint64_t random;
-    unsigned percent; /* Each option is set with this chance. */
+    unsigned percent; /* Each option is changed with this chance, which is 0 on the default path. */
     uint64_t ms;      /* This is the election timeout. */
 };
 
@@ -41,6 +46,12 @@ static bool one_in(struct maker *m, unsigned n)
 static bool is_set(struct maker *m)
 {
     return below(m, 100) < m->percent;
+}
+
+/* Returns true one time in @n, for a change of an option, and never on the default path. */
+static bool deviates(struct maker *m, unsigned n)
+{
+    return one_in(m, n) && m->percent != 0;
 }
 
 /* Returns a number from @least to @most, with about equal chances for each power of two. */
@@ -108,20 +119,27 @@ static void draw_engine(struct maker *m, struct setup *s)
     s->verified_later = s->checksums && s->immutable && sim_fork(m->s->seed, 71) % 2 != 0;
     s->no_digest = one_in(m, 8);
     s->checks_snapshots = one_in(m, 3);
-    s->load_hooks = is_set(m);
-    s->unverified = is_set(m);
-    s->rolls_back = is_set(m);
-    s->prefetches = is_set(m);
+    s->load_hooks = one_in(m, 8);
+    s->unverified = one_in(m, 8);
+    s->rolls_back = one_in(m, 8);
+    s->prefetches = one_in(m, 8);
     s->concurrent = (s->on_disk || s->rolls_back) && sim_fork(m->s->seed, 72) % 2 != 0;
-    s->version = maybe(m, 1, 3);
+    s->version = one_in(m, 8) ? spread(m, 1, 3) : 0;
 }
 
 static void draw_options(struct maker *m, struct setup *s)
 {
+    static const unsigned older[] = {0,
+                                     0,
+                                     RGUARD_DEFAULTS_0_5,
+                                     RGUARD_DEFAULTS_0_5,
+                                     RGUARD_DEFAULTS_0_6,
+                                     RGUARD_DEFAULTS_0_6,
+                                     RGUARD_DEFAULTS_0_7};
     s->proposes = is_set(m);
     s->meanwhile = s->proposes && one_in(m, 2);
     s->own_raft = is_set(m);
-    s->callbacks = is_set(m);
+    s->callbacks = !is_set(m);
     s->heartbeats = maybe(m, 2, 14);
     s->policy = is_set(m) ? 1 + below(m, POLICY_ABORT) : POLICY_RESTART;
     s->stops = is_set(m);
@@ -136,10 +154,8 @@ static void draw_options(struct maker *m, struct setup *s)
     s->listen_ms = maybe(m, m->ms / 8, m->ms);
     s->inflight_kb = maybe(m, 1, 64);
     s->entry_kb = maybe(m, 1, 64);
-    m->s->defaults = is_set(m)                           ? 0
-                     : sim_fork(m->s->seed, 73) % 4 == 0 ? RGUARD_DEFAULTS_0_5
-                     : sim_fork(m->s->seed, 74) % 4 == 0 ? RGUARD_DEFAULTS_0_6
-                                                         : RGUARD_DEFAULTS_0_7;
+    m->s->defaults =
+        deviates(m, 2) ? older[below(m, sizeof older / sizeof older[0])] : NEWEST_DEFAULTS;
     m->s->digests = !is_set(m) ? 0 : one_in(m, 4) ? UINT_MAX : spread(m, 8, 64);
 }
 
@@ -163,13 +179,14 @@ static void draw_costs(struct maker *m, struct setup *s)
 
 static void draw_setup(struct maker *m, unsigned nodes)
 {
-    static const unsigned voters[] = {1, 1, 2, 2, 3, 3, 3, 3, 3, 3, 3,
-                                      3, 3, 3, 3, 4, 5, 5, 5, 6, 7};
-    static const unsigned percents[] = {0, 0, 4, 8, 16, 40};
+    static const unsigned voters[] = {1, 1, 2, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 6, 7};
+    static const unsigned percents[] = {2, 4, 8, 16, 40, 40};
     struct schedule *s = m->s;
-    const unsigned drawn = voters[below(m, sizeof voters / sizeof voters[0])];
+    m->percent = one_in(m, 2) ? 0 : percents[below(m, sizeof percents / sizeof percents[0])];
+    const unsigned drawn = m->percent != 0 ? voters[below(m, sizeof voters / sizeof voters[0])]
+                           : one_in(m, 5)  ? 5
+                                           : 3;
     s->nodes = nodes != 0 ? nodes : drawn;
-    m->percent = percents[below(m, sizeof percents / sizeof percents[0])];
     s->setup.is_drawn = true;
     s->setup.election_ms = maybe(m, 150, 600);
     m->ms = setup_election_ms(&s->setup);
@@ -177,10 +194,10 @@ static void draw_setup(struct maker *m, unsigned nodes)
     draw_options(m, &s->setup);
     draw_costs(m, &s->setup);
     s->think_us = (unsigned)(CLIENTS * cost_gap(s) / US) >> below(m, 3);
-    if (is_set(m)) {
+    if (!deviates(m, 3) && !s->setup.no_notice) {
         put(m, 0, STEP_WATCH, 0, 0, 0);
     }
-    for (unsigned left = one_in(m, 5) ? 1 + maybe(m, 1, s->nodes) : 0; left > 0; left--) {
+    for (unsigned left = deviates(m, 3) ? 1 + maybe(m, 1, s->nodes) : 0; left > 0; left--) {
         const uint64_t id = any_node(m);
         put(m, 0, STEP_PRIORITY, id, RGUARD_MAX_PRIORITY + left, 0);
     }
@@ -256,12 +273,14 @@ static void draw_faults(struct maker *m)
 /* Entries keep failing on some replicas or on all, and no mitigation helps. */
 static void draw_bugs(struct maker *m)
 {
-    const uint64_t rejects = below(m, 3), sessions = below(m, 2), mode = below(m, 3);
+    static const enum bug_kind kinds[] = {BUG_ERROR, BUG_TIMEOUT, BUG_FATAL};
+    const uint64_t rejects = m->percent != 0 ? below(m, REPEATS) : REPEAT_DEFAULT;
+    const uint64_t sessions = below(m, 2), mode = below(m, 3);
     put(m, 0, STEP_REPEAT, rejects, 0, sessions);
     put(m, 0, STEP_OPERATOR, mode, m->ms / 2, 0);
     for (unsigned left = 1 + below(m, 2); left > 0; left--) {
-        const uint64_t nodes = one_in(m, 2) ? 254 : below(m, 256);
-        const uint64_t kind = one_in(m, 2) ? BUG_ERROR : BUG_FATAL;
+        const uint64_t nodes = one_in(m, 2) ? ALL_MEMBERS : below(m, 256);
+        const uint64_t kind = kinds[below(m, sizeof kinds / sizeof kinds[0])];
         put(m, some_time(m), STEP_BUG, nodes, kind, 0);
     }
 }
@@ -317,7 +336,7 @@ static void draw_second_victim(struct maker *m)
     const bool has_typo = schedule_has(s, STEP_MISTYPE);
     if (s->nodes > 2 && one_in(m, has_typo ? 3 : s->nodes == 3 ? 40 : 8)) {
         s->setup.founding =
-            !has_typo && one_in(m, 2) ? RGUARD_FOUNDING_MAJORITY : s->setup.founding;
+            !has_typo && deviates(m, 2) ? RGUARD_FOUNDING_MAJORITY : s->setup.founding;
         for (unsigned left = has_typo ? 1 : 2; left > 0; left--) {
             const uint64_t id = any_node(m);
             draw_typo(m, id, has_typo ? 1 + below(m, TYPO_OWN_PORT) : TYPO_SHORT_LIST);
@@ -335,6 +354,9 @@ static void draw_operator(struct maker *m)
         put(m, some_time(m), STEP_RESTART_ALL, 0, 0, 0);
     }
     sometimes(m, 10, STEP_REPLACE, 0);
+    for (unsigned left = below(m, 4); left > 0; left--) {
+        put(m, some_time(m), STEP_PROBE, 0, 0, 0);
+    }
     for (unsigned left = one_in(m, 2) ? below(m, 8) : 0; left > 0; left--) {
         sometimes(m, 100, one_in(m, 3) ? STEP_INSPECT : STEP_SNAPSHOT, 0);
     }
@@ -424,6 +446,15 @@ static void draw_slow_members(struct maker *m)
     }
 }
 
+/* Some commands crash each member that tries them, and the defaults decide what follows. */
+static void draw_deadly_commands(struct maker *m)
+{
+    put(m, 0, STEP_REPEAT, REPEAT_DEFAULT, 0, 0);
+    for (unsigned left = spread(m, 1, 3); left > 0; left--) {
+        put(m, some_time(m), STEP_BUG, ALL_MEMBERS, BUG_FATAL, 0);
+    }
+}
+
 static void draw_shared_bug(struct maker *m)
 {
     const vtime at = some_time(m);
@@ -432,7 +463,10 @@ static void draw_shared_bug(struct maker *m)
         draw_load_bug(m, at);
     } else if (which < 7) {
         const bool is_slow = which == 6 && !m->s->setup.stops;
-        put(m, at, STEP_BAD_REQUEST, is_slow, count, spread(m, 1, 2 * m->ms));
+        const uint64_t pause = spread(m, one_in(m, 2) ? 1 : m->ms / 4, 2 * m->ms);
+        put(m, at, STEP_BAD_REQUEST, is_slow, count, pause);
+        /* The client gets to the first member again before the faults end. */
+        m->s->end = MAX(m->s->end, (at / MS + 1 + m->s->nodes * pause) * MS);
     } else if (which == 7) {
         put(m, at, STEP_DEADLY_QUERIES, spread(m, 1, 16), 0, 0);
     } else if (!m->s->setup.stops) {
@@ -490,6 +524,8 @@ static void draw_shared(struct maker *m)
     draw_full_disk(m);
     if (!schedule_has(m->s, STEP_BUG) && one_in(m, 4)) {
         draw_shared_bug(m);
+    } else if (!schedule_has(m->s, STEP_BUG) && !s->stops && one_in(m, 8)) {
+        draw_deadly_commands(m);
     }
     const bool has_lasting = schedule_has(m->s, STEP_LOST) || schedule_has(m->s, STEP_SEVER) ||
                              schedule_has(m->s, STEP_LAG);
@@ -519,7 +555,7 @@ static void draw_high_load(struct maker *m)
 static void draw_long_reload(struct maker *m)
 {
     struct setup *s = &m->s->setup;
-    if (one_in(m, 48) && !schedule_has(m->s, STEP_BUG)) {
+    if (deviates(m, 24) && !schedule_has(m->s, STEP_BUG)) {
         s->policy = POLICY_REWIND;
         s->rolls_back = true;
         s->apply_us = MAX(s->apply_us, 16 * (unsigned)m->ms);
@@ -555,6 +591,25 @@ static void draw_wrong_pair(struct maker *m)
     }
 }
 
+/* A member returns with a new disk, and the snapshot that it then gets is saved or loaded wrongly. */
+static void draw_wrong_install(struct maker *m)
+{
+    struct schedule *s = m->s;
+    bool has_loss = false;
+    for (const struct step *x = s->steps; x < s->steps + s->n; x++) {
+        has_loss = has_loss || borrowed[x->kind].family == LOSSES || x->kind == STEP_DISK;
+    }
+    if (s->nodes < 3 || has_loss || !one_in(m, 12)) {
+        return;
+    }
+    const uint64_t id = any_node(m);
+    const bool is_load = one_in(m, 2);
+    put(m, is_load ? s->end : some_time(m), STEP_WRONG, is_load ? id : 0,
+        is_load ? WRONG_LOAD : WRONG_SAVE, is_load ? 0 : 8);
+    put(m, s->end, STEP_EMPTY, id, m->ms / 10, 0);
+    s->end += 4 * m->ms * MS;
+}
+
 void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 80)};
@@ -581,6 +636,7 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_long_reload(&m);
         draw_large_budget(&m);
         draw_wrong_pair(&m);
+        draw_wrong_install(&m);
     }
     /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
     for (struct step *step = s->steps; step < s->steps + s->n; step++) {

@@ -458,8 +458,8 @@ static bool is_hit(const struct node *n)
 {
     const struct world *w = n->w;
     /* A founder whose list was corrected may have to join as an empty node. */
-    return n->was_mistyped || n->damaged || n->emptied || n->lied || w->damage.n_spoiled > 0 ||
-           w->bugs.n > 0 || schedule_has(w->schedule, STEP_RESYNC) ||
+    return n->was_mistyped || n->damaged || n->emptied || n->lied || damage_has_reached(n) ||
+           n->remedies.is_struck || schedule_has(w->schedule, STEP_RESYNC) ||
            (w->count.elections > 0 && !n->has_had_vote);
 }
 
@@ -584,14 +584,15 @@ static bool reaches_only_victims(const struct node *n)
     return only && is_cut;
 }
 
-bool lasting_needs_damaged_source(struct world *w)
+bool lasting_reach_intact_source(const struct node *late)
 {
     bool needs = false;
-    FOR_EACH_NODE (n, w) {
-        const bool needs_state = n->refused_in == n->boot || !n->remedies.has_state;
-        needs = needs || (needs_state && reaches_only_victims(n) && !lasting_can_spare(n));
+    FOR_EACH_NODE (n, late->w) {
+        const bool has_refused = n->refused_in == n->boot;
+        const bool holds_up = (has_refused || !n->remedies.has_state) && !lasting_can_spare(n);
+        needs = needs || (((n == late && has_refused) || holds_up) && reaches_only_victims(n));
     }
-    return needs;
+    return needs && excused(late->w, EXCUSE_DAMAGED_SOURCE) && lasting_end(late->w);
 }
 
 bool lasting_must_serve(const struct node *n)
@@ -608,6 +609,5 @@ bool lasting_must_serve(const struct node *n)
             return false;
         }
     }
-    return !(n->refused_in == n->boot && reaches_only_victims(n) &&
-             excused(n->w, EXCUSE_DAMAGED_SOURCE));
+    return true;
 }

@@ -88,17 +88,18 @@ bool limit_ends_lasting_faults(struct node *n)
            ((operator_has_left_wrong_address(w) && excused(w, EXCUSE_WRONG_ADDRESS)) ||
             (lasting_has_unfinished_change(w) && excused(w, EXCUSE_UNFINISHED_CHANGE)) ||
             (has_demoted_leader(w) && excused(w, EXCUSE_DEMOTED_LEADER)) ||
-            (lasting_needs_damaged_source(w) && excused(w, EXCUSE_DAMAGED_SOURCE)) ||
             (guarded_awaits_confirmation(n) && excused(w, EXCUSE_NO_PEER))) &&
            lasting_end(w);
 }
 
-bool limit_keeps_lead(struct world *w)
+bool limit_keeps_lead(struct world *w, enum excuse *limit)
 {
     const struct node *leader = world_leader(w);
-    return (lasting_loss_is_unnoticed(w, w->now) && excused(w, EXCUSE_UNNOTICED_CUT)) ||
-           (leader != NULL && schedule_has(w->schedule, STEP_ADD) &&
-            leader->raft->leader_state.promotee_id != 0 && excused(w, EXCUSE_PROMOTING));
+    const bool is_unnoticed = lasting_loss_is_unnoticed(w, w->now);
+    const bool promotes = leader != NULL && schedule_has(w->schedule, STEP_ADD) &&
+                          leader->raft->leader_state.promotee_id != 0;
+    *limit = is_unnoticed ? EXCUSE_UNNOTICED_CUT : promotes ? EXCUSE_PROMOTING : *limit;
+    return is_unnoticed || promotes;
 }
 
 bool limit_hides_dead_link(struct world *w)

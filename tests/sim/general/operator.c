@@ -111,6 +111,30 @@ static void inspect_in_node(struct node *n, void *arg)
     }
 }
 
+static void probe_in_node(struct node *n, void *arg)
+{
+    (void)arg;
+    (void)spared_probe(n, &n->spared.probe);
+}
+
+void on_probe(struct world *w, struct event *e)
+{
+    (void)w;
+    if (runs(e->node)) {
+        node_enter(e->node, probe_in_node, NULL);
+    }
+}
+
+/* The first call puts the question, and the second gets the answer. */
+static void probe_all(struct world *w)
+{
+    FOR_EACH_NODE (n, w) {
+        n->spared.probe.round = 0;
+        world_at(w, w->now, EV_PROBE, n);
+        world_at(w, w->now + w->election / 4, EV_PROBE, n);
+    }
+}
+
 static void on_snapshot(void *user, int status, uint64_t index)
 {
     struct node *n = user;
@@ -251,7 +275,7 @@ static void restart_next(struct world *w)
 
 static void needed_in_node(struct node *n, void *arg)
 {
-    *(bool *)arg = rguard_replica_needed(n->raft->data, &n->w->task.round) != NULL;
+    *(bool *)arg = !spared_probe(n, &n->w->task.probe);
 }
 
 /* One or two voters can never spare a member, so their operator accepts the outage. */
@@ -383,6 +407,8 @@ bool operator_step(struct world *w, struct node *n, const struct step *s)
 {
     if (s->kind == STEP_RESTART_ALL) {
         operator_restart_all(w);
+    } else if (s->kind == STEP_PROBE) {
+        probe_all(w);
     } else if (s->kind == STEP_RESIZE) {
         w->cold_bytes = (unsigned)s->arg[0];
     } else if (s->kind == STEP_MISTYPE) {

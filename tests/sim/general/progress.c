@@ -129,6 +129,7 @@ static bool lacks_handover(struct phase *p, struct node *n, vtime since)
     const bool lacks = ((leader_replays || makes_way_for_old_build(p->w, since)) &&
                         schedule_of(p)->setup.no_notice && excused(p->w, EXCUSE_NO_NOTICE)) ||
                        lasting_relieve_leader(n) || lasting_reconnect(n) ||
+                       (n->refused_in == n->boot && lasting_reach_intact_source(n)) ||
                        (limit_keeps_apart(n) && excused(p->w, EXCUSE_WRONG_ADDRESS)) ||
                        (lasting_cut_was_unnoticed(n, since) && excused(p->w, EXCUSE_UNNOTICED_CUT));
     if (lacks) {
@@ -137,17 +138,28 @@ static bool lacks_handover(struct phase *p, struct node *n, vtime since)
     return lacks;
 }
 
+/* Ends the lasting faults if they leave no intact majority, and returns true if so. Call it only after a
+ * missed bound. */
+static bool restores_majority(struct phase *p)
+{
+    struct world *w = p->w;
+    if (lasting_has_majority(w) || !lasting_has_fault(w) || !excused(w, EXCUSE_NO_MAJORITY)) {
+        return false;
+    }
+    waive(p, WAIVER_NO_MAJORITY);
+    return lasting_end(w);
+}
+
 /* Returns true if @n has missed a bound for want of an intact majority. The rest of the trial then has only the
  * bound of a recovery. */
 static bool lacks_majority(struct phase *p, const struct node *n)
 {
     struct world *w = p->w;
     const bool lacks =
-        lasting_free_space(n) ||
-        (lasting_has_majority(w)
-             ? lasting_needs_slow_member(w, w->now - MIN(w->now, p->answer + bound_lag(w))) &&
-                   excused(w, EXCUSE_SLOW_MAJORITY) && lasting_end(w)
-             : lasting_end(w) && excused(w, EXCUSE_NO_MAJORITY));
+        lasting_free_space(n) || restores_majority(p) ||
+        (lasting_has_majority(w) &&
+         lasting_needs_slow_member(w, w->now - MIN(w->now, p->answer + bound_lag(w))) &&
+         excused(w, EXCUSE_SLOW_MAJORITY) && lasting_end(w));
     if (lacks) {
         waive(p, WAIVER_NO_MAJORITY);
     }
@@ -264,6 +276,15 @@ static bool has_busy_member(struct world *w)
     return has;
 }
 
+static bool has_restarting_member(struct world *w)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, w) {
+        has = has || (n->state == NODE_DOWN && lasting_must_serve(n));
+    }
+    return has;
+}
+
 static bool has_no_member(struct world *w)
 {
     bool none = true;
@@ -271,6 +292,16 @@ static bool has_no_member(struct world *w)
         none = none && !lasting_must_serve(n);
     }
     return none;
+}
+
+/* Tells whether some member has answered a write that its caller has made since the time @since. */
+static bool has_answered(struct world *w, vtime since)
+{
+    bool has = false;
+    FOR_EACH_NODE (n, w) {
+        has = has || n->caller.wrote >= since;
+    }
+    return has;
 }
 
 /* Returns true if a stated limit explains what @n lacks: its own damage, or that of a voter without
@@ -295,15 +326,17 @@ static void give_up(struct phase *p, vtime since, vtime bound)
 {
     struct world *w = p->w;
     struct node *late = NULL;
-    bool is_excused = false;
+    bool is_excused = false, has_wrong_member = false;
     FOR_EACH_NODE (n, w) {
+        has_wrong_member = has_wrong_member || n->wrong_since != 0 || n->diverged_at != 0;
         if (late == NULL && lack(p, n, since) != NULL && lasting_must_serve(n)) {
             is_excused = may_stay_out(p, n, since);
             late = is_excused ? NULL : n;
         }
     }
-    is_excused = is_excused || (!lasting_has_majority(w) &&
-                                excused(w, w->errs ? EXCUSE_UNDECIDED : EXCUSE_NO_MAJORITY));
+    is_excused =
+        is_excused || (!lasting_has_majority(w) &&
+                       excused(w, has_wrong_member ? EXCUSE_UNDECIDED : EXCUSE_NO_MAJORITY));
     if (is_excused) {
         w->count.unavailable++;
         w->over = true;
@@ -312,7 +345,7 @@ static void give_up(struct phase *p, vtime since, vtime bound)
                    (unsigned)late->id, lack(p, late, since), IN_MS(bound));
     } else {
         world_fail(w, RUN_LIVENESS, "%s in %llu ms",
-                   w->task.stage == TASK_NONE && has_busy_member(w)
+                   w->task.stage == TASK_NONE && operator_finds_wrong_address(w) == NULL
                        ? "the members do not come to rest"
                        : "the operator's task is not done",
                    IN_MS(bound));
@@ -325,17 +358,17 @@ static bool help(const struct phase *p, vtime since)
 {
     FOR_EACH_NODE (n, p->w) {
         if (lack(p, n, since) != NULL && lasting_must_serve(n) &&
-            (lasting_relieve_leader(n) || lasting_reconnect(n) || limit_ends_lasting_faults(n) ||
-             lasting_free_space(n) || operator_empties_founder(n) || bug_fix_if_hidden(p->w) ||
-             bug_fix_if_unconfirmed(n))) {
+            (lasting_relieve_leader(n) || lasting_reconnect(n) || lasting_reach_intact_source(n) ||
+             limit_ends_lasting_faults(n) || lasting_free_space(n) || operator_empties_founder(n) ||
+             bug_fix_if_hidden(p->w) || bug_fix_if_unconfirmed(n))) {
             return true;
         }
     }
     return false;
 }
 
-/* Waits until the operator is done, and every member that must serve does. If no intact majority is
- * left, the lasting faults end. */
+/* Waits until the operator is done, and every member that must serve does. Nobody helps before the
+ * bound has passed. */
 static void recover(struct phase *p)
 {
     struct world *w = p->w;
@@ -345,6 +378,7 @@ static void recover(struct phase *p)
                            : w->task.stage == TASK_REPLACE ? 2
                                                            : 1 + w->n;
     vtime since = began, from = began, bound = turns * bound_recovery(w, p->follows_faults);
+    bool awaits_verdict = false;
     /* A call of the engine that was slowed by a fault may outlast that fault. */
     FOR_EACH_NODE (n, w) {
         from = node_up(n) ? MAX(from, node_free(n)) : from;
@@ -356,22 +390,28 @@ static void recover(struct phase *p)
             w->task.stage != TASK_NONE ||
             (!w->schedule->setup.no_notice && operator_finds_wrong_address(w) != NULL);
         since = has_task ? w->now : since;
-        if (!has_task && straggler(p, since) == NULL && !has_no_member(w) && !has_busy_member(w)) {
+        if (!awaits_verdict && !has_task && straggler(p, since) == NULL && !has_no_member(w) &&
+            !has_busy_member(w)) {
             w->count.liveness_ms = MAX(w->count.liveness_ms, (w->now - began) / MS);
             break;
         }
-        if (w->now - began > w->election && !lasting_has_majority(w) && lasting_end(w)) {
-            (void)excused(w, EXCUSE_NO_MAJORITY);
+        /* No bound applies if every member has a lasting fault. Once one has served all the same, the run
+         * goes on without those faults. */
+        if (has_no_member(w) && has_answered(w, began) && lasting_end(w)) {
             waive(p, WAIVER_NO_MAJORITY);
             from = w->now;
         }
         from = MAX(from, w->bugs.helped_at);
         const vtime judged = w->task.stage != TASK_NONE ? from + bound / 2 : since;
-        /* A member that keeps restarting may be down just when the bound ends. */
-        if (w->now > from + bound - MIN(bound / 4, LONGEST_RESTART) &&
-            (help(p, judged) || (w->now > from + bound && holds_queries(p)))) {
+        /* Why a member keeps restarting shows only while it runs, so the verdict may wait for that. */
+        awaits_verdict = w->now > from + bound && w->now <= from + bound + LONGEST_RESTART &&
+                         has_restarting_member(w);
+        if (w->now <= from + bound || awaits_verdict) {
+            continue;
+        }
+        if (restores_majority(p) || help(p, judged) || holds_queries(p)) {
             from = w->now;
-        } else if (w->now > from + bound && !limit_hides_dead_link(w)) {
+        } else if (!limit_hides_dead_link(w)) {
             give_up(p, judged, bound);
         }
     }
@@ -498,15 +538,20 @@ static void try_rest(struct phase *p, vtime time)
     const unsigned saves = costly_saves(w);
     const struct node *best = p->answer != 0 ? preferred(w) : NULL;
     const unsigned own_saves = best != NULL ? best->blocking_saves : 0;
-    vtime without = 0;
+    /* It has lacked the lead for so long in all, and for so long without a stated limit. */
+    vtime without = 0, unexplained = 0;
+    enum excuse limit = EXCUSE_NO_HANDOVER;
     FOR_EACH_NODE (n, w) {
         n->copied_bytes = 0;
     }
     for (vtime last = w->now; w->now < end && look(p); last = w->now) {
-        const bool lacks_lead = best != NULL && world_leader(w) != best && !limit_keeps_lead(w);
-        without += lacks_lead ? w->now - last : 0;
-        if (without > 0 && p->answer != 0 &&
-            without > 3 * p->answer + (1 + best->blocking_saves - own_saves) * bound) {
+        if (best == NULL || world_leader(w) == best || p->answer == 0) {
+            continue;
+        }
+        const vtime most = 3 * p->answer + (1 + best->blocking_saves - own_saves) * bound;
+        without += w->now - last;
+        unexplained += limit_keeps_lead(w, &limit) ? 0 : w->now - last;
+        if (without > most && (unexplained > most || !excused(w, limit))) {
             world_fail(w, RUN_LIVENESS,
                        "node %u is preferred, and lacks the lead for %llu ms and %u snapshots",
                        (unsigned)best->id, IN_MS(without), best->blocking_saves - own_saves);
@@ -648,12 +693,6 @@ static void try_restarts(struct phase *p)
     if (members == NULL || rguard__conf_voters(members) <= 2) {
         waive(p, WAIVER_NO_MAJORITY);
     }
-    /* A new process has to notice a dead link anew, and may be the only one that could lead around it. */
-    FOR_EACH_NODE (n, w) {
-        if (n->lasting.severed != 0 && p->answer != 0 && excused(w, EXCUSE_UNNOTICED_CUT)) {
-            waive(p, WAIVER_NO_HANDOVER);
-        }
-    }
     while (p->answer != 0 && w->task.stage != TASK_NONE && look(p)) {
         struct node *n = w->task.stage == TASK_AWAIT_READY ? world_node(w, w->task.id) : NULL;
         if (n != NULL && !n->caller.is_excused) {
@@ -728,6 +767,7 @@ void progress_run(struct world *w)
     w->liveness_phase = true;
     world_end_faults(w);
     recover(&p);
+    w->has_begun_trials = true;
     await_lone_repair(&p);
     for (const struct step *s = w->schedule->steps; s < w->schedule->steps + w->schedule->n; s++) {
         if (s->kind >= STEP_THEN_REST && !w->over) {

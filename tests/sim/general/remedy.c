@@ -7,7 +7,8 @@
  *     an intact log    in a re-sync
  *     the lead         for a stall, or again and again for one follower's complaints
  *
- * Invariant: what counts as intact follows from the steps, and never from what a replica has found. */
+ * Invariant: what counts as intact follows from the steps, and never from what a replica has found. A
+ * fault counts only for the members that it has struck, and for those that have loaded their state. */
 #include "tests/sim/sim.h"
 
 #include <raftguard/wal.h>
@@ -16,56 +17,12 @@
 
 #include "raftlog/libraft/libraft.h"
 
-/* A member may rely on what it has heard from a peer within so many election timeouts. */
-#define HEARD_TIMEOUTS 3u
-
-static bool is_recent(const struct world *w, vtime at)
-{
-    return at != 0 && at + HEARD_TIMEOUTS * w->election >= w->now;
-}
-
-/* A busy node has no events, and has the state that it had. */
-static bool was_ready(const struct node *n)
-{
-    return is_recent(n->w, n->remedies.ready_at) || (node_up(n) && n->remedies.ready_at != 0);
-}
-
-static bool was_running(const struct node *n)
-{
-    return node_up(n) || is_recent(n->w, n->remedies.ran_at);
-}
-
-/* Tells whether the voters for which @counts holds are a majority without @n. A member that lags may go by
- * an older list of the voters than the cluster's. */
-static bool others_are_majority(const struct node *n, bool (*counts)(const struct node *x))
-{
-    const struct raft_configuration *lists[] = {world_members(n->w),
-                                                n->raft != NULL ? &n->raft->configuration : NULL};
-    bool are = false;
-    for (size_t i = 0; i < sizeof lists / sizeof lists[0]; i++) {
-        unsigned others = 0;
-        FOR_EACH_NODE (x, n->w) {
-            others +=
-                lists[i] != NULL && x != n && rguard__conf_votes(lists[i], x->id) && counts(x);
-        }
-        are = are ||
-              (lists[i] != NULL && lists[i]->n > 0 &&
-               (rguard__is_majority(lists[i], others) || !rguard__conf_votes(lists[i], n->id)));
-    }
-    return are;
-}
-
-bool remedy_can_spare(const struct node *n)
-{
-    return others_are_majority(n, was_ready);
-}
-
-/* Tells whether a step may have given @n evidence against its state or its files. */
+/* Tells whether a step may have given @n itself evidence against its state or its files. */
 static bool may_have_evidence(const struct node *n)
 {
-    const struct world *w = n->w;
     return n->damaged || n->emptied || n->plans > 0 || n->struck > 0 || n->resync_asked ||
-           w->errs || w->bugs.n > 0 || w->shared.misuse != MISUSE_NONE || w->is_mistyped;
+           n->remedies.is_struck || damage_has_reached(n) || n->typo != TYPO_NONE ||
+           n->was_mistyped;
 }
 
 /* ---- files ----------------------------------------------------------------------------------- */
@@ -90,7 +47,7 @@ static void judge_files(struct node *n)
     } else if (r->has_state) {
         note_newest_snapshot(n);
     } else if (r->snapshot[0] != '\0' && sim_file_inode(n->disk, r->snapshot) == 0) {
-        world_fail(n->w, RUN_LIVENESS, "node %u has no state, and gives up the intact %s",
+        world_fail(n->w, RUN_SAFETY, "node %u has no state, and gives up the intact %s",
                    (unsigned)n->id, r->snapshot);
     }
 }
@@ -104,9 +61,13 @@ void remedy_observe(struct node *n)
     }
     r->ran_at = w->now;
     r->has_state = !node_is_repairing(n) && guarded_may_ack(n) && !guarded_provisional(n);
-    r->ready_at = r->has_state ? w->now : is_recent(w, r->ready_at) ? r->ready_at : 0;
     r->applied = guarded_applied(n);
-    r->keeps_database = r->keeps_database && !r->has_state;
+    spared_observe(n);
+    if (r->has_state && r->database == DATABASE_MUST_GO && !n->emptied) {
+        world_fail(w, RUN_SAFETY, "node %u keeps its database after a fault in the engine",
+                   (unsigned)n->id);
+    }
+    r->database = r->has_state ? DATABASE_IS_UNJUDGED : r->database;
     if (w->shared.load != LOAD_IS_RIGHT || n->lasting.old_since != 0) {
         judge_files(n);
     }
@@ -115,24 +76,41 @@ void remedy_observe(struct node *n)
 void remedy_judge_resync(struct node *n)
 {
     if (n->w->schedule->setup.is_drawn && !n->damaged && n->victim.linked_inode == 0 &&
-        !remedy_can_spare(n)) {
-        world_fail(n->w, RUN_LIVENESS, "node %u gives up its intact log, and cannot be spared",
+        !spared_lately(n)) {
+        world_fail(n->w, RUN_SAFETY, "node %u gives up its intact log, and cannot be spared",
                    (unsigned)n->id);
     }
 }
 
 /* ---- states ---------------------------------------------------------------------------------- */
 
-/* The first such fault keeps the database in any case. A second one does only if the member has served
- * since, and its cluster could not do without it. */
-void remedy_process_ends(struct node *n, bool is_outside)
+/* The first fault outside the engine keeps the database in any case. A later one does if the member has
+ * served since, and has peers that it can ask first. */
+static bool must_keep_database(const struct node *n)
+{
+    const struct remedies *r = &n->remedies;
+    return r->has_state && n->w->schedule->defaults >= RGUARD_DEFAULTS_0_7 &&
+           !may_have_evidence(n) && n->sharing.strikes == r->outside_faults && !n->failed.full &&
+           (r->outside_faults == 1 || ((r->served_in == n->boot || guarded_has_served(n)) &&
+                                       rguard__conf_voters(&n->raft->configuration) > 2));
+}
+
+/* A fault in the engine may have damaged whatever its database has on the disk. */
+void remedy_process_ends(struct node *n)
 {
     struct remedies *r = &n->remedies;
-    const struct schedule *s = n->w->schedule;
-    r->outside_faults += is_outside;
-    r->keeps_database = is_outside && r->outside_faults == 1 && r->has_state && s->setup.on_disk &&
-                        s->defaults >= RGUARD_DEFAULTS_0_7 && !may_have_evidence(n) &&
-                        n->sharing.strikes == 1 && !n->failed.full;
+    struct manifest stored;
+    r->outside_faults += n->ends_outside;
+    if (!n->w->schedule->setup.on_disk || r->database == DATABASE_MUST_GO) {
+        return;
+    }
+    const bool has_crashed = n->crash.magic != 0 &&
+                             manifest_read(n->engine, TABLES_FOLDER, &stored) &&
+                             stored.mark.index != 0;
+    r->database = n->ends_outside
+                      ? must_keep_database(n) ? DATABASE_MUST_STAY : DATABASE_IS_UNJUDGED
+                  : has_crashed ? DATABASE_MUST_GO
+                                : DATABASE_IS_UNJUDGED;
 }
 
 /* Tells whether the database on the disk of @n has entries beyond its snapshots, so that a kill would keep it. */
@@ -159,21 +137,21 @@ void remedy_judge_load(struct node *n, uint64_t index)
 {
     struct world *w = n->w;
     struct remedies *r = &n->remedies;
-    if (r->keeps_database && !may_have_evidence(n) && has_usable_database(n) &&
+    if (r->database == DATABASE_MUST_STAY && !may_have_evidence(n) && has_usable_database(n) &&
         !guarded_loads_from_leader(n)) {
         world_fail(w, RUN_LIVENESS,
                    "node %u gives up its intact database for a fault outside the engine",
                    (unsigned)n->id);
     }
-    r->keeps_database = false;
+    r->database = DATABASE_IS_UNJUDGED;
     if (may_have_evidence(n) || !skips_by_choice(n, index)) {
         return;
     }
-    if (!remedy_can_spare(n)) {
-        world_fail(w, RUN_LIVENESS, "node %u gives up its right state, and cannot be spared",
+    if (!spared_lately(n)) {
+        world_fail(w, RUN_SAFETY, "node %u gives up its right state, and cannot be spared",
                    (unsigned)n->id);
     }
-    r->ready_at = 0;
+    n->spared.ready_until = 0; /* No peer may go ahead on its earlier replies. */
 }
 
 /* ---- the lead -------------------------------------------------------------------------------- */
@@ -183,8 +161,7 @@ void remedy_judge_load(struct node *n, uint64_t index)
 void remedy_judge_stall(struct node *n)
 {
     if (n->w->schedule->setup.is_drawn && n->leads_since == n->w->elected_at &&
-        !others_are_majority(n, was_running) &&
-        n->w->now - n->leads_since > HEARD_TIMEOUTS * n->w->election) {
+        !spared_from_leading(n)) {
         world_fail(n->w, RUN_LIVENESS, "the watchdog of node %u deposes the only possible leader",
                    (unsigned)n->id);
     }

@@ -26,6 +26,17 @@ unsigned *setup_setting(struct setup *s, size_t i)
     return i < N_SETTINGS ? (void *)((char *)s + settings[i].offset) : NULL;
 }
 
+bool setup_has_option(const struct setup *s)
+{
+    struct setup copy = *s;
+    bool has = false;
+    for (size_t i = 0; i < N_SETTINGS; i++) {
+        has = has || (settings[i].offset >= offsetof(struct setup, proposes) &&
+                      *setup_setting(&copy, i) != 0);
+    }
+    return has;
+}
+
 void setup_print(const struct setup *s, FILE *to)
 {
     struct setup copy = *s;

@@ -56,10 +56,11 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     /* ---- the faults */                                                                          \
     X(more_victims, 1) /* The states of so many members more than one may be damaged. */           \
     /* ---- the program */                                                                         \
+    X(callbacks, 1) /* It sets options.announce, and the callbacks for events. */                  \
+    /* ---- what differs from rguard_main(), up to the end of this list */                         \
     X(proposes, 1)  /* It has no service, and calls rguard_propose(). */                           \
     X(meanwhile, 1) /* Without a service, it sets RGUARD_ENGINE_LOAD_MEANWHILE. */                 \
     X(own_raft, 1)  /* It sets options.raft. */                                                    \
-    X(callbacks, 1) /* It sets options.announce, and the callbacks for events. */                  \
     /* ---- the options of the same or a like name */                                              \
     X(election_ms, 2000)                                                                           \
     X(heartbeats, 30) /* An election timeout has so many heartbeats more than two; 0: ten. */      \
@@ -87,6 +88,8 @@ struct setup
 
 /* Returns the @i-th setting of @s, or NULL after the last. */
 unsigned *setup_setting(struct setup *s, size_t i);
+/* Tells whether @s has a setting that rguard_main() lacks, unless a flag asks for it. */
+bool setup_has_option(const struct setup *s);
 /* Prints the line of @s, if it is drawn. */
 void setup_print(const struct setup *s, FILE *to);
 /* Parses the words after "setup". Returns NULL, or what is wrong with them. */

@@ -89,10 +89,10 @@ bool shared_is_alone(const struct world *w, unsigned kind)
 {
     const struct schedule *all = w->schedule;
     for (const struct step *s = all->steps; s < all->steps + all->n && s->at <= w->now; s++) {
-        const bool is_harmless = s->kind == STEP_WATCH || s->kind == STEP_PRIORITY ||
-                                 s->kind == STEP_REPEAT || s->kind == STEP_OPERATOR ||
-                                 s->kind == STEP_INSPECT || s->kind == STEP_SNAPSHOT ||
-                                 s->kind == STEP_RESIZE || s->kind >= STEP_THEN_REST;
+        const bool is_harmless =
+            s->kind == STEP_WATCH || s->kind == STEP_PRIORITY || s->kind == STEP_REPEAT ||
+            s->kind == STEP_OPERATOR || s->kind == STEP_INSPECT || s->kind == STEP_SNAPSHOT ||
+            s->kind == STEP_PROBE || s->kind == STEP_RESIZE || s->kind >= STEP_THEN_REST;
         if (!is_harmless && s->kind != kind) {
             return false;
         }
@@ -140,8 +140,7 @@ static void crash_in_load(struct node *n, uint64_t index)
         most++;
     }
     if (s->crashes > most && !world_is_sole_voter(n) && !w->schedule->setup.no_repair &&
-        !(s->crashes <= most + 2 * n->remedies.outside_faults &&
-          excused(w, EXCUSE_ENDS_LOAD_AGAIN))) {
+        !(s->crashes <= most + 2 * n->remedies.outside_faults && excused(w, EXCUSE_LOAD_AGAIN))) {
         world_fail(w, RUN_LIVENESS, "node %u crashes %u times in the load of the snapshot at %llu",
                    (unsigned)n->id, s->crashes, (unsigned long long)index);
     }
@@ -204,7 +203,7 @@ static bool may_be_unwarned(struct node *n)
                                 x->image.flags[0] == 0 || is_on_its_way);
     }
     const unsigned most = s->no_notice || is_alone ? 3 : is_early ? 2 : 0;
-    return n->sharing.strikes <= most && excused(n->w, EXCUSE_ENDS_UNWARNED);
+    return n->sharing.strikes <= most && excused(n->w, EXCUSE_UNWARNED);
 }
 
 /* The first finding that shows the faulty write is enough for all members. */
@@ -218,6 +217,7 @@ static void misuse(struct node *n, enum finding where, unsigned key)
         return;
     }
     count_strike(n);
+    n->remedies.is_struck = true;
     if (where == FINDING_IN_QUERY) {
         shared_query_ends(n, key);
     }
@@ -271,7 +271,7 @@ void shared_query(struct node *n, unsigned key)
     if (b->ends_by_query >= 2 && shared_is_alone(w, STEP_DEADLY_QUERIES) &&
         w->schedule->defaults >= RGUARD_DEFAULTS_0_7 && 2 * (ended_by_queries(w) + 1) >= w->n &&
         !((w->now <= b->query_end + SAME_MOMENT || w->schedule->setup.no_notice) &&
-          excused(w, EXCUSE_ENDS_UNWARNED))) {
+          excused(w, EXCUSE_UNWARNED))) {
         world_fail(w, RUN_LIVENESS, "deadly queries take a majority down");
     }
     shared_query_ends(n, key);

@@ -9,6 +9,7 @@
  *     shared.c   has the bugs, and bounds the restarts that they cost
  *     heap.c     stands in for the guarded heap, and for what one process image tells the next
  *     remedy.c   judges what a member gives up in order to recover
+ *     spared.c   judges a member's answer that the cluster can do without it
  *
  * sim.h includes this file. */
 
@@ -134,14 +135,16 @@ bool heap_misuse(struct node *n, enum misuse how, struct rguard_violation *v);
 struct remedies
 {
     vtime ran_at;       /* The node last ran, and had a path to another node, at this time. */
-    vtime ready_at;     /* It last had a state at this time; 0 once it has given that up. */
     uint32_t served_in; /* It has answered a client in this boot. */
     bool has_state;     /* It had a right state after its last event. */
     uint64_t applied;   /* That state was at this entry. */
     char snapshot[64];  /* This file was its newest snapshot when it last had a state, or "". */
     /* Its database was intact when so many faults outside the engine had ended its last processes. */
     unsigned outside_faults;
-    bool keeps_database; /* The next process has no reason to give that database up. */
+    /* This says what its next process has to do with that database. */
+    enum { DATABASE_IS_UNJUDGED, DATABASE_MUST_STAY, DATABASE_MUST_GO } database;
+    /* True if a bug has struck its engine in a command or a query. */
+    bool is_struck;
     unsigned
         complaints; /* So many leaders have handed over because it could not load their snapshots. */
     uint32_t reported_keys; /* Its engine has reported damage in the queries of these keys. */
@@ -154,13 +157,37 @@ void remedy_observe(struct node *n);
 void remedy_judge_load(struct node *n, uint64_t index);
 /* Judges that @n discards a log that is intact. */
 void remedy_judge_resync(struct node *n);
-/* Tells whether a majority of the voters has lately been ready without @n. */
-bool remedy_can_spare(const struct node *n);
 /* Judges that the watchdog of @n has sent its handover message, because its loop stands still. */
 void remedy_judge_stall(struct node *n);
 /* Judges that a leader hands over because @follower cannot use its snapshots. */
 void remedy_judge_complaint(struct node *follower);
-/* Notes that the process of @n ends, and whether the cause is a fault that @is_outside the engine. */
-void remedy_process_ends(struct node *n, bool is_outside);
+/* Notes that the process of @n ends by itself. */
+void remedy_process_ends(struct node *n);
+
+/* ---- spared.c -------------------------------------------------------------------------------- */
+
+/* The model knows this of a node, in order to say whether the cluster can spare it or another. */
+struct spared
+{
+    /* The node was last ready to serve at this time, which is NEVER while it is. */
+    vtime ready_until;
+    /* Its replica has wanted a remedy from the first of these times to the second. */
+    vtime asks_since, asked_at;
+    /* True if the newest leader, which may be down by now, does not count the node as a voter. */
+    bool is_no_voter;
+    /* This is the question of the last `probe` step. */
+    struct probe probe;
+};
+
+/* Notes whether @n is ready, after one of its events or the end of its process. */
+void spared_observe(struct node *n);
+/* Tells whether a majority of the voters has lately been ready without @n. */
+bool spared_lately(const struct node *n);
+/* Tells whether a majority of the voters has lately been running without the leader @n, or @n
+ * is too new to know. */
+bool spared_from_leading(const struct node *n);
+/* Returns true if @n says that it may be stopped, and judges that answer. A zeroed @p begins a new
+ * question. Call it inside node_enter(). */
+bool spared_probe(struct node *n, struct probe *p);
 
 #endif

@@ -1,0 +1,176 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This oracle checks each answer in which a replica says that the cluster can do without it: to a
+ * supervisor that wants to stop it, and to one of its own remedies. The linker sends a remedy's
+ * question through this file. The model has two conditions for a yes:
+ *
+ *     it is true      a majority of the voters has been ready without the member, since it asked
+ *     it is known     frames of a majority have reached the member, since it asked
+ *
+ * Invariant: the cases in which a member need not ask are those of docs/concepts/remedies.md, and are
+ * never taken from the replica's table. */
+#include "tests/sim/sim_guarded_internal.h"
+
+#include <string.h>
+#include <sys/param.h>
+
+/* A remedy may rely on what a peer has said within so many election timeouts. */
+#define HEARD_TIMEOUTS 3u
+
+/* Returns the earliest time of which a remedy of @n may still know enough. Its clock may run slow. */
+static vtime lately(const struct node *n)
+{
+    const vtime span = HEARD_TIMEOUTS * n->w->election;
+    const vtime real = span / (uint64_t)(1000000 + MIN(n->rate_ppm, 0)) * 1000000;
+    return n->w->now > real ? n->w->now - real : 1;
+}
+
+/* Tells whether the @members have a majority in the bit set @others, or need no vote of @n. */
+static bool suffice(const struct raft_configuration *members, uint32_t others, const struct node *n)
+{
+    unsigned voters = 0;
+    if (members == NULL || members->n == 0) {
+        return false;
+    }
+    FOR_EACH_NODE (x, n->w) {
+        voters += x != n && (others >> x->id & 1) != 0 && rguard__conf_votes(members, x->id);
+    }
+    return rguard__is_majority(members, voters) || !rguard__conf_votes(members, n->id);
+}
+
+/* A member that lags may go by an older list of the voters than the cluster's. One whose log is damaged
+ * has no list but that of its peers. */
+static bool are_majority(const struct node *n, uint32_t others)
+{
+    const bool has_list = n->raft != NULL && n->raft->configuration.n > 0;
+    return n->spared.is_no_voter || suffice(world_members(n->w), others, n) ||
+           suffice(
+               has_list ? &n->raft->configuration : rguard__newest_members(&replica_of(n)->peers),
+               others, n);
+}
+
+static bool others_were_ready(const struct node *n, vtime since)
+{
+    uint32_t ready = 0;
+    FOR_EACH_NODE (x, n->w) {
+        ready |= (uint32_t)(x->spared.ready_until >= since) << x->id;
+    }
+    return are_majority(n, ready);
+}
+
+static bool others_were_heard(const struct node *n, vtime since)
+{
+    uint32_t heard = 0;
+    FOR_EACH_NODE (x, n->w) {
+        heard |= (uint32_t)(net_wire(n->w, x->id, n->id)->delivered_at >= since) << x->id;
+    }
+    return are_majority(n, heard);
+}
+
+void spared_observe(struct node *n)
+{
+    const bool is_ready = node_up(n) && n->remedies.has_state && guarded_votes(n) &&
+                          strcmp(guarded_state(n), "serving") == 0 && !guarded_is_closing(n);
+    n->spared.ready_until = is_ready ? NEVER : MIN(n->spared.ready_until, n->w->now);
+    if (node_up(n) && n->raft->state == RAFT_LEADER &&
+        n->raft->current_term >= n->w->elected_term) {
+        FOR_EACH_NODE (x, n->w) {
+            x->spared.is_no_voter = !rguard__conf_votes(&n->raft->configuration, x->id);
+        }
+    }
+}
+
+bool spared_lately(const struct node *n)
+{
+    return others_were_ready(n, lately(n));
+}
+
+bool spared_from_leading(const struct node *n)
+{
+    uint32_t running = 0;
+    FOR_EACH_NODE (x, n->w) {
+        running |= (uint32_t)(node_up(x) || x->remedies.ran_at >= lately(n)) << x->id;
+    }
+    return are_majority(n, running) || n->leads_since >= lately(n);
+}
+
+/* ---- the answers ----------------------------------------------------------------------------- */
+
+/* Judges that @n, which has asked at the time @since, says that it may do @what. */
+static void judge(struct node *n, vtime since, const char *what)
+{
+    if (!others_were_ready(n, since)) {
+        world_fail(n->w, RUN_SAFETY, "node %u says that it may %s, and cannot be spared",
+                   (unsigned)n->id, what);
+    } else if (!others_were_heard(n, since)) {
+        world_fail(n->w, RUN_SAFETY, "node %u says that it may %s, and no majority has answered",
+                   (unsigned)n->id, what);
+    }
+}
+
+/* A follower hears only its leader, so a new leader needs some time to hear the others. */
+static void judge_handover(struct node *n)
+{
+    const struct guarded *g = n->sut;
+    const bool has_led = n->raft != NULL && n->raft->state == RAFT_LEADER &&
+                         g->led_term == n->raft->current_term && n->leads_since < lately(n);
+    if (has_led && !others_were_heard(n, lately(n))) {
+        world_fail(n->w, RUN_LIVENESS,
+                   "node %u would hand over at a stall, and is the only possible leader",
+                   (unsigned)n->id);
+    }
+}
+
+/* Returns what @n does by the @remedy, or NULL if the manual lets it do so without a question. */
+static const char *asks_to(const struct node *n, enum rguard_remedy remedy)
+{
+    const bool is_small = rguard__conf_voters(rguard__newest_members(&replica_of(n)->peers)) <= 2;
+    switch (remedy) {
+        case RGUARD_REMEDY_SKIP_BACKLOG:
+            return n->remedies.served_in == n->boot ? "skip its backlog" : NULL;
+        case RGUARD_REMEDY_REBUILD_DATABASE:
+            return is_small ? NULL : "rebuild its database";
+        case RGUARD_REMEDY_RESYNC:
+            return n->damaged || n->victim.linked_inode != 0 ? NULL : "re-sync";
+        case RGUARD_REMEDY_RISK_QUERY:
+            return is_small ? NULL : "risk a query";
+        default:
+            return "give up its state";
+    }
+}
+
+WRAP(bool, rguard__may_remedy, rguard_replica *rep, enum rguard_remedy remedy, unsigned grounds)
+{
+    struct node *n = rep->node.seams.user;
+    struct spared *s = &n->spared;
+    const bool may = __real_rguard__may_remedy(rep, remedy, grounds);
+    const bool is_judged = may && n->w->schedule->setup.is_drawn;
+    if (remedy == RGUARD_REMEDY_HAND_OVER) {
+        if (is_judged) {
+            judge_handover(n);
+        }
+        return may;
+    }
+    s->asks_since = s->asked_at < lately(n) ? n->w->now : s->asks_since;
+    s->asked_at = n->w->now + n->busy;
+    if (is_judged && asks_to(n, remedy) != NULL) {
+        judge(n, MAX(s->asks_since, lately(n)), asks_to(n, remedy));
+    }
+    /* These two remedies follow at once, so no peer may go ahead on this member's earlier replies. */
+    if (may && (remedy == RGUARD_REMEDY_RELOAD || remedy == RGUARD_REMEDY_REBUILD_DATABASE)) {
+        s->ready_until = 0;
+    }
+    return may;
+}
+
+/* A member that is not ready itself may be stopped for other reasons, since a restart may cure it. */
+bool spared_probe(struct node *n, struct probe *p)
+{
+    if (p->round == 0 || p->boot != n->boot) {
+        *p = (struct probe){.boot = n->boot, .since = n->w->now};
+    }
+    const bool may_stop = rguard_replica_needed(replica_of(n), &p->round) == NULL;
+    if (may_stop && n->spared.ready_until == NEVER && !replica_of(n)->peers.query.removed) {
+        judge(n, p->since, "be stopped");
+    }
+    return may_stop;
+}
