@@ -235,6 +235,7 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     passes("only_snapshot_is_rejected");
     passes("damage_reports_stay_own");
     passes("removed_member_is_spared");
+    passes("read_errors_fail_one_start");
     passes("two_voters_put_off_resync");
     passes("slow_member_counts_old_replies");
     passes("torn_wait_before_first_state");
