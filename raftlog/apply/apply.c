@@ -47,6 +47,15 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
     return guarded(ap, v);
 }
 
+/* Holds the answers of concurrent queries that end from now on, until the loop finds that the state
+ * may be shown (replica/service/concurrent.c). An overrun takes none of the engine's locks, so the
+ * fence puts the count before its stores. */
+static void hold_answers(struct rguard_apply *ap)
+{
+    atomic_store_explicit(&ap->changes, ap->changes + 1, memory_order_release);
+    atomic_thread_fence(memory_order_release);
+}
+
 /* Applies ap->command under the apply guard, and commits it. */
 __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rguard_violation *v)
 {
@@ -54,6 +63,10 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rgu
     RGUARD__STOP_EXCEPTIONS();
     ap->guard.entry.never_applied = rguard__never_applied(ap, term, index);
     rguard__entry_begin(&ap->guard, term, index);
+    if ((ap->engine.flags & RGUARD_ENGINE_CONCURRENT_QUERIES) != 0 &&
+        rguard__does(ap->node, RGUARD_ANSWERS_AFTER_APPLY)) {
+        hold_answers(ap);
+    }
     const uint64_t serial = ap->guard.serial;
     int rv =
         rguard__has_window(ap) ? rguard__run_window(ap, call_engine, v) : check_and_call(ap, v);
@@ -70,7 +83,7 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rgu
     } else if (rv == 0) {
         if (ap->engine.commit != NULL) {
             rguard__entry_check(&ap->guard);
-            atomic_store_explicit(&ap->commits, ap->commits + 1, memory_order_release);
+            hold_answers(ap);
         }
         rguard__sessions_applied(ap);
         rv = rguard__commit_entry(ap, index, term);

@@ -293,9 +293,9 @@ struct rguard_apply
     void *result;
     /* True while rguard__apply() is in the guarded call. The signal handler reads it. */
     volatile bool applying;
-    /* The first number rises before each commit of an entry. The second rises when a load begins, and when the recovery
-     * state changes. Only the loop writes them. */
-    _Atomic uint64_t commits, epoch;
+    /* The first number rises before an entry can change what a concurrent query reads. The second rises when a load
+     * begins, and when the recovery state changes. Only the loop writes them. */
+    _Atomic uint64_t changes, epoch;
     /* True if the last memory fault during the replay of a reload was confined to the engine's
      * state, so that the reload may start over. */
     bool replay_may_repeat;

@@ -5,9 +5,12 @@
  *     add, fail      a command, of which the second returns an error in apply()
  *     big            a command of a megabyte
  *     wait           a command that stays in commit(), visibly, until the file "go" exists
+ *     slow           a command that stays in apply() until that file exists
+ *     spill          the same, but while the file "armed" exists it first overruns a new block into an older row
  *     exit           the client's thread calls exit()
  *     get            a query, which answers with the count
  *     hold           a query that reads the count only once the file "release" exists
+ *     rows           a query that counts the overwritten rows, once that file exists
  *     null, overrun  a query that follows a null pointer, or writes behind a block, once that file exists
  *
  * FLAGS in the environment adds engine flags, and APPLY_TIMEOUT_MS and READ_TIMEOUT_MS set those options. */
@@ -30,6 +33,9 @@ static _Atomic uint64_t count;
 static uint64_t pending;
 static bool waits;
 static atomic_uint bodies;
+/* The first command makes these rows of zeros, and no other may change them. */
+enum { ROWS = 2000, ROW_BYTES = 200 };
+static char *rows[ROWS];
 
 static bool is(const void *text, size_t len, const char *word)
 {
@@ -52,11 +58,60 @@ static void require_no_body(const char *what)
     }
 }
 
+/* Leaves a free slot between any two rows. */
+static void make_rows(void)
+{
+    static void *volatile between[ROWS];
+    for (size_t i = 0; i < ROWS; i++) {
+        between[i] = malloc(ROW_BYTES);
+        rows[i] = calloc(1, ROW_BYTES);
+    }
+    for (size_t i = 0; i < ROWS; i++) {
+        free(between[i]);
+    }
+}
+
+/* Allocates until a block lies just before a row, and writes on into that row. */
+static void spill(void)
+{
+    static volatile char *volatile block;
+    for (unsigned tries = 0; tries < 10 * ROWS; tries++) {
+        block = malloc(ROW_BYTES);
+        for (size_t i = 0; i < ROWS; i++) {
+            const uintptr_t distance = (uintptr_t)rows[i] - (uintptr_t)block;
+            if (distance < 2 * ROW_BYTES) {
+                for (size_t at = 0; at <= distance; at++) {
+                    block[at] = 'x';
+                }
+                return;
+            }
+        }
+    }
+}
+
+static uint64_t overwritten_rows(void)
+{
+    uint64_t n = 0;
+    for (size_t i = 0; i < ROWS; i++) {
+        n += rows[i][0] != 0;
+    }
+    return n;
+}
+
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)user, (void)index, (void)result;
     pending = 1;
     waits = is(cmd, len, "wait");
+    if (rows[0] == NULL) {
+        make_rows();
+    }
+    if (is(cmd, len, "spill") && unlink("armed") == 0) {
+        spill();
+    }
+    if (is(cmd, len, "spill") || is(cmd, len, "slow")) {
+        await_file("go");
+    }
     return is(cmd, len, "fail") && unlink("armed") == 0 ? -EIO : 0;
 }
 
@@ -112,7 +167,9 @@ static int body(void *answer, const void *query, size_t len)
     if (!is(query, len, "get")) {
         await_file("release");
     }
-    *(uint64_t *)answer = is(query, len, "null") ? (uint64_t)*nowhere : count;
+    *(uint64_t *)answer = is(query, len, "null")   ? (uint64_t)*nowhere
+                          : is(query, len, "rows") ? overwritten_rows()
+                                                   : count;
     volatile char *volatile block = is(query, len, "overrun") ? malloc(len) : NULL;
     if (block != NULL) {
         block[len] =
@@ -143,7 +200,8 @@ static void *talk(void *client)
         }
         const int rv = is(line, len, "big")
                            ? rguard_submit(service, big, sizeof big, 30000, NULL, NULL)
-                       : is(line, len, "add") || is(line, len, "fail") || is(line, len, "wait")
+                       : is(line, len, "add") || is(line, len, "fail") || is(line, len, "wait") ||
+                               is(line, len, "slow") || is(line, len, "spill")
                            ? rguard_submit(service, line, len, 30000, NULL, NULL)
                            : rguard_query(service, line, len, 30000, body, &answer);
         (void)(rv != 0 ? dprintf(fd, "ERR %s\n", rguard_strerror(rv))

@@ -60,6 +60,36 @@ class Queries(ClusterTest):
         Path("go").touch()
         self.assertEqual(answer.result(), "2")
 
+    def test_no_answer_shows_what_an_overrun_has_written_before_its_check(self) -> None:
+        self.needs_heap()
+        node, = self.started(1)
+        answer = self.held(node, "rows")
+        Path("armed").touch()
+        self.held(node, "spill", "go")
+        Path("release").touch()
+        until(lambda: "has read 1" in node.hooks(), "a body that sees the overwritten row")
+        stays(lambda: not answer.done(), "no answer")
+        Path("go").touch()
+        self.assertEqual(answer.result(), "")
+        until(lambda: node.send("rows") == "0", "the restart")
+
+    def test_a_body_that_ends_during_a_sound_apply_does_not_run_again(self) -> None:
+        node, = self.started(1)
+        answer = self.held(node)
+        self.held(node, "slow", "go")
+        Path("release").touch()
+        until(lambda: "has read 1" in node.hooks())
+        stays(lambda: not answer.done(), "no answer")
+        Path("go").touch()
+        self.assertEqual((answer.result(), node.hooks().count("awaits release")), ("1", 1))
+
+    def test_under_older_defaults_an_answer_does_not_wait_for_apply(self) -> None:
+        node, = self.started(1, RGUARD_TEST_DEFAULTS="700")
+        answer = self.held(node)
+        self.held(node, "slow", "go")
+        Path("release").touch()
+        self.assertEqual(answer.result(), "1")
+
     def behind(self, **env: str) -> tuple[list[Counter], Counter, Future[str]]:
         """Returns a cluster, and a member that needs a snapshot while one of its bodies runs."""
         nodes = first, _, last = self.started(3, **env)

@@ -5,10 +5,11 @@
  *     the caller                                  the body runs --> released, or held --^
  *
  * A body may see entries that are committed meanwhile. But commit() comes before the last check of
- * the heap, and before a tolerated result is confirmed. So the loop counts each commit before it
- * begins, and publishes the count at which it last found that the state may be shown. If the two are
- * equal after the body, the caller releases its answer by itself. Otherwise the loop does, or has the
- * query run again.
+ * the heap, and before a tolerated result is confirmed. A body may also see what an overrun in apply()
+ * has written. So the loop counts each apply and each commit before it begins, and publishes the count
+ * at which it last found that the state may be shown. If the two are equal after the body, the caller
+ * releases its answer by itself. Otherwise the loop does in its next pass, however many entries have
+ * followed. The query runs again only if the state may not be shown then.
  *
  * No answer counts if the replica has left its recovery state or begun a load meanwhile. The body may have read damage
  * then, or an entry that this member had given up, and that a leader may yet reject (failed_entry/reject.c).
@@ -26,7 +27,7 @@ static bool show(rguard_replica *rep)
 {
     const bool may = rguard__state_counts(rep) && rguard__may_read(rep);
     if (may) {
-        rep->submits.shown = rep->apply.commits;
+        rep->submits.shown = rep->apply.changes;
     }
     return may;
 }
@@ -101,11 +102,12 @@ static void tell_loop(void *user)
     }
 }
 
-/* The engine's own synchronisation has made the count of a commit visible here, if the body has seen its writes. */
+/* The fence makes the count of an entry visible here, if the body has seen any of its writes. */
 bool rguard__body_end(rguard_replica *rep, struct rguard_request *r, int status,
                       void (*wake)(void *user), void *user)
 {
-    const uint64_t seen = rep->apply.commits;
+    atomic_thread_fence(memory_order_acquire);
+    const uint64_t seen = rep->apply.changes;
     const bool may_show = (rep->submits.shown >= seen && r->epoch == rep->apply.epoch) ||
                           RGUARD_TEST_OFF("body_held");
     struct ending e = {r,

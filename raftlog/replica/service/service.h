@@ -156,7 +156,7 @@ struct rguard_submits
     struct rguard_request_list concurrent;
     /* No such body begins while this runs, because a load waits. */
     struct rguard_timeout load_waits;
-    /* The state may be shown as it was when rguard_apply.commits had this value. */
+    /* The state may be shown as it was when rguard_apply.changes had this value. */
     _Atomic uint64_t shown;
     /* These requests have their status, and go back to their owners in the next pass. */
     struct rguard_request_list over;
