@@ -23,7 +23,7 @@ FROM_fp       := $(BUILD)
 HEADERS_guard := $(filter guard/%,$(HEADERS))
 HEADERS_wal   := $(filter wal/%,$(HEADERS)) guard/version.h guard/error.h guard/crc32c.h
 HEADERS_fp    := $(filter failpoints/%,$(HEADERS)) guard/version.h guard/error.h
-PC_guard      := raftguard-guard.pc raftguard-heap.pc raftguard-checks.pc
+PC_guard      := raftguard-guard.pc raftguard-heap.pc raftguard-checks.pc raftguard-jemalloc.pc
 PC_wal        := raftguard-wal.pc
 PC_fp         := raftguard-fp.pc
 

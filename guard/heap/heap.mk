@@ -13,7 +13,8 @@ $(HEAP_OBJ): override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE -Wp,-U_FORTIFY_SO
 $(B)/obj/heap.o: $(HEAP_OBJ) $(B)/obj/guard.a
 	$(call say,ld,$@) $(CC) -r -nostdlib $(FINISH_LTO) $^ -o $@.tmp
 	$(OBJCOPY) --localize-hidden --wildcard --localize-symbol='!rguard_heap_interface' \
-	    --localize-symbol='!rguard_heap_checks' --localize-symbol='rguard_*' $@.tmp $@
+	    --localize-symbol='!rguard_heap_checks' --localize-symbol='!rguard_heap_realign' \
+	    --localize-symbol='rguard_*' $@.tmp $@
 	@rm $@.tmp
 OBJCOPY  ?= $(shell $(CC) -print-prog-name=objcopy)
 
@@ -38,6 +39,14 @@ CHECKS_FILES := $(B)/rguard-checks.specs $(B)/rguard-checks.flags
 CHECKS_CFLAGS := -specs=$(B)/rguard-checks.specs @$(B)/rguard-checks.flags
 CHECKS_LIBS := -L$(B) -Wl,-rpath,$(abspath $(B)) -Wl,--push-state,--no-as-needed,-lrguard-checks,-lrguard-heap,--pop-state
 
+# jemalloc's own functions must reach the heap by tail calls, whatever flags the rest is built with.
+JEMALLOC_OBJ := $(call objects,guard/heap/jemalloc/*.c)
+$(JEMALLOC_OBJ): override CFLAGS := $(filter-out --coverage -pg -fprofile-% -finstrument-functions%,$(CFLAGS)) \
+    -O2 -foptimize-sibling-calls -fno-builtin -fno-stack-protector -fno-lto -fno-plt
+$(B)/librguard-jemalloc.so: $(JEMALLOC_OBJ)
+	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared -Wl,-z,defs,-z,now $^ -o $@
+
 # A sanitizer has a heap of its own.
-HEAP     := $(if $(SANITIZE),,librguard-heap.so librguard-heap.a librguard-checks.so $(notdir $(CHECKS_FILES)))
+HEAP     := $(if $(SANITIZE),,librguard-heap.so librguard-heap.a librguard-jemalloc.so librguard-checks.so \
+    $(notdir $(CHECKS_FILES)))
 lib: $(HEAP:%=$(B)/%)

@@ -19,7 +19,7 @@ from cluster import BIN, TREE, Cluster, Node, needs, until
 from resp import Client
 
 BUILD = Path(os.environ.get("RGUARD_BIN", BIN)).resolve().parent
-HEAP = BUILD / "librguard-heap.so"
+HEAP, ALLOCX = BUILD / "librguard-heap.so", BUILD / "librguard-jemalloc.so"
 LONG = "RGUARD_HEAP_PROGRAMS_LONG" in os.environ
 SCALE = 20 if LONG else 1
 
@@ -55,14 +55,14 @@ PRAGMA integrity_check;
 
 
 class Programs(unittest.TestCase):
-    def same(self, job, program):
+    def same(self, job, program, preload=HEAP):
         """Runs job() in an empty folder, on the usual allocator and on both kinds of guarded heap."""
         results = {}
         for mode in None, "verbose", "thorough,verbose":
             with tempfile.TemporaryDirectory(prefix="rguard-heap-") as top, contextlib.chdir(top):
                 self.log, self.env = Path(top, "stderr.log"), {"HOME": top, "CCACHE_DISABLE": "1"}
                 if mode:
-                    self.env |= {"LD_PRELOAD": str(HEAP), "RGUARD_HEAP": mode,
+                    self.env |= {"LD_PRELOAD": str(preload), "RGUARD_HEAP": mode,
                                  "LD_DEBUG": "bindings", "LD_DEBUG_OUTPUT": f"{top}/bindings"}
                 results[mode] = job()
                 if mode:
@@ -78,6 +78,10 @@ class Programs(unittest.TestCase):
         binding = re.compile(rf"binding file \S*{program}\S* \[0\] to (\S+) \[0\]: normal symbol `malloc'")
         bound = {to for file in Path().glob("bindings.*") for to in binding.findall(file.read_text())}
         self.assertIn(str(HEAP), bound)
+        if str(ALLOCX) in self.env["LD_PRELOAD"]:
+            binding = re.compile(binding.pattern.replace("malloc", r"\w+allocx"))
+            self.assertEqual({to for file in Path().glob("bindings.*") for to in binding.findall(file.read_text())},
+                             {str(ALLOCX)})
 
     def output(self, *command, stdin="", **env):
         with self.log.open("a") as log:
@@ -144,9 +148,10 @@ class Programs(unittest.TestCase):
             return answers, digest
 
         needs("redis-server")
-        if b"\0mallocx\0" in Path(shutil.which("redis-server")).read_bytes():
-            self.skipTest("this Redis calls jemalloc's mallocx(), which docs/guide/heap.md names as a limit")
-        answers, _ = self.same(job, "redis-server")
+        # Debian 12's Redis calls only nallocx(), and also runs on the heap alone. Debian 13's needs both libraries.
+        if b"\0mallocx\0" not in Path(shutil.which("redis-server")).read_bytes():
+            self.same(job, "redis-server")
+        answers, _ = self.same(job, "redis-server", f"{HEAP} {ALLOCX}")
         self.assertEqual([answer for answer in answers if answer.startswith("-")], [])
 
     def test_the_compiler_compiles_this_tree(self):

@@ -18,7 +18,7 @@ LAYERS = "guard", "failpoints", "wal", "raftlog"
 ORDER = {
     ".": "guard failpoints wal raftlog examples|asan-ci|deploy tests",
     "guard": ". support violation memory window fault heap|tool",
-    "guard/heap": "checks .",
+    "guard/heap": "checks|jemalloc .",
     "failpoints": ". language sites control tool|chaos",
     "wal": ". disk log recovery repair shared",
     "raftlog": ". node libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage "

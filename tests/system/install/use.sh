@@ -9,7 +9,7 @@ prefix=$1; shift
 look_in "$prefix"
 unset MAKEFLAGS
 cd "$work"
-cp "$here"/{CMakeLists.txt,user.c} .; cp user.c user.cpp
+cp "$here"/{CMakeLists.txt,user.c,allocx.c} .; cp user.c user.cpp
 cp "$here"/../../../examples/{tally,node}.c .
 
 main_job() {
@@ -76,6 +76,8 @@ by_pkg_config() {
     c++ user.cpp $(pkg-config --cflags --libs raftguard raftguard-checks) -o checks-shared
     runs {c,cpp}-{shared,static} failpoints-static {heap,checks}-shared
     has_heap ./heap-shared
+    cc allocx.c $(pkg-config --libs raftguard-jemalloc) -o allocx
+    prints '*raftguard: *write just past the end of a block of 5 bytes*' ./allocx
     cc tally.c $(pkg-config --cflags --libs raftguard-main) -o tally
     cc tally.c $(pkg-config --cflags --libs raftguard-test-node libmicrohttpd) -o tally-test
     cc tally.c $(pkg-config --static --cflags --libs raftguard-main) -o tally-private
@@ -85,7 +87,7 @@ by_pkg_config() {
     prints tally grep -l libmicrohttpd tally ledger "$(pkg-config --variable=libdir raftguard)/libraftguard.so.0"
     prints failpoints-static grep -l rguard_fp_sites {c,failpoints}-static
     never_in_silence
-    for preload in "$(pkg-config --variable=libdir raftguard)"/librguard-{foreign,heap,storage}.so; do
+    for preload in "$(pkg-config --variable=libdir raftguard)"/librguard-{foreign,heap,jemalloc,storage}.so; do
         prints '' env LD_PRELOAD="${preload##*/}" ./c-shared c-shared.data "$host:7101"
     done
 }
@@ -95,6 +97,7 @@ by_cmake() {
     cmake --build cmake >/dev/null
     runs cmake/{c,cpp}-{shared,static} cmake/failpoints-static cmake/heap-shared
     has_heap cmake/heap-shared
+    prints '*raftguard: *write just past the end of a block of 5 bytes*' cmake/allocx
     are_tallies cmake/tally cmake/tally-test
     are_tallies cmake/tally-pc cmake/tally-test
 }
