@@ -49,6 +49,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has gone on after a bad {{ $labels.access }}, which has yet to be fixed"
 
+      - alert: RaftguardWriteLost
+        expr: raftguard_heap_lost_writes_total > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The engine on {{ $labels.instance }} has lost a write by keeping a pointer across realloc(), so its data may be wrong"
+
       - alert: RaftguardViolation
         expr: increase(raftguard_violations_total[15m]) > 0
         labels: {severity: warning}

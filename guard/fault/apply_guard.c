@@ -79,16 +79,16 @@ static void stop_if_dying(void)
     }
 }
 
-/* The guards of a process share its heap, so each says for itself whether blocks grow in place. */
-static void choose_room(const struct rguard__apply_guard *g, uint64_t index)
+/* Has the @heap note the blocks of this thread. */
+static void begin_notes(const struct rguard__heap *heap)
 {
-    static RGUARD__PER_THREAD bool is_used;
-    const uint64_t from = __atomic_load_n(&g->room_from, __ATOMIC_RELAXED);
-    const bool uses = from != 0 && index >= from;
-    if (uses != is_used) {
-        g->heap->use_room(uses);
-        is_used = uses;
+    static RGUARD__PER_THREAD bool uses_room;
+    if (!uses_room && heap->use_room != NULL) {
+        heap->use_room(true);
+        uses_room = true;
     }
+    heap->begin();
+    heap_notes = true;
 }
 
 void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t index)
@@ -114,12 +114,10 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     count(g);
     t->applying = &g->entry;
     if (g->heap != NULL && !RGUARD_TEST_OFF("heap_entry")) {
-        choose_room(g, index);
         if (heap_notes) {
             g->heap->end(); /* A read that is still open has led to this apply. */
         }
-        g->heap->begin();
-        heap_notes = true;
+        begin_notes(g->heap);
         __atomic_add_fetch(&n_applies, running == NULL, __ATOMIC_SEQ_CST);
         running = g;
     }
@@ -156,9 +154,7 @@ static int read_on_thread(const struct rguard__apply_guard *g, int (*body)(void 
     t->reader = g;
     const bool notes = g->heap != NULL && !heap_notes && !RGUARD_TEST_OFF("heap_read");
     if (notes) {
-        choose_room(g, UINT64_MAX);
-        g->heap->begin();
-        heap_notes = true;
+        begin_notes(g->heap);
         rguard__has_injected = false;
     }
     const int rv = body(user);

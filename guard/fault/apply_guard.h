@@ -47,8 +47,6 @@ struct rguard__apply_guard
 
     /* This is the guarded heap, or NULL. */
     const struct rguard__heap *heap;
-    /* The heap's blocks with room grow in place in all reads, and from this entry on; never if it is 0. */
-    uint64_t room_from;
     /* This is the entry that is being applied, or was applied last. */
     struct rguard__entry entry;
     /* This number rises when an apply begins and when it ends, so it is odd during one. */

@@ -79,6 +79,10 @@ struct rguard__heap_settings
     bool stops;
     /* True if a replica's engine keeps its state in arenas, and not in the heap. */
     bool has_arenas;
+    /* True if a replica would give room (room.h) to a block that is written to after realloc() has moved it. */
+    bool gives_room;
+    /* True if freed blocks wait much longer for their reuse, because the engine has crashed. */
+    bool has_long_quarantine;
     /* At most this many blocks of the sample are live at a time. It is 0 until the heap has its
      * signal handler. */
     size_t most_sampled;

@@ -2,7 +2,7 @@
 /* Each thread's cache of free slots, by which malloc() and free() need no lock. Its queues are
  * first in, first out, so the cache is also the quarantine that delays the reuse of a small block.
  *
- * Invariant: a free slot is in one place: its slab, one queue, or one list of held slots. */
+ * Invariant: a free slot is in one place: its slab, one queue, one list of held slots, or the long quarantine. */
 #include "guard/heap/heap.h"
 
 #include <errno.h>
@@ -18,6 +18,10 @@
  * together get at most SHARED_BYTES more, but one that applies entries gets all that it needs. */
 #define OWN_BYTES    ((size_t)128 << 10)
 #define SHARED_BYTES ((size_t)32 << 20)
+/* The long quarantine has so many slots of up to so many bytes, and so many larger ones. */
+#define LONG_SMALL_SLOTS 8192u
+#define LONG_SMALL_BYTES 4096u
+#define LONG_LARGE_SLOTS 256u
 
 /* True once this thread's cache was closed. The C library still frees memory after that. */
 static RGUARD__PER_THREAD bool thread_is_ending;
@@ -142,6 +146,24 @@ void rguard__cache_drain(struct rguard__cache *c, uint32_t class_)
     keep_within_allowance(c, class_);
 }
 
+/* Puts the slot at @start into the long quarantine, which all threads share, and the oldest one from there into
+ * the cache @c. */
+static void put_after_long_quarantine(struct rguard__cache *c, uint32_t class_, uint8_t *start)
+{
+    static uint8_t *small[LONG_SMALL_SLOTS], *large[LONG_LARGE_SLOTS];
+    static uint32_t n_small, n_large;
+    uint8_t **const place =
+        rguard__size_classes[class_].size <= LONG_SMALL_BYTES
+            ? &small[__atomic_fetch_add(&n_small, 1, __ATOMIC_RELAXED) % LONG_SMALL_SLOTS]
+            : &large[__atomic_fetch_add(&n_large, 1, __ATOMIC_RELAXED) % LONG_LARGE_SLOTS];
+    const uint8_t *const oldest = __atomic_exchange_n(place, start, __ATOMIC_ACQ_REL);
+    if (oldest != NULL) {
+        struct rguard__heap_slot slot;
+        class_ = rguard__slot_at(oldest, &slot);
+        rguard__cache_put(c, class_, slot);
+    }
+}
+
 /* All slots are verified before any leaves the list, where a finding is recognised as the apply's
  * own. */
 void rguard__cache_release(struct rguard__cache *c)
@@ -158,6 +180,10 @@ void rguard__cache_release(struct rguard__cache *c)
     c->n_held = c->held_bytes = 0;
     for (size_t i = 0; i < n; i++) {
         rguard__cache_note(c, (struct rguard__heap_slot){.start = c->held[i].start});
-        rguard__cache_put(c, c->held_classes[i], c->held[i]);
+        if (RGUARD__UNLIKELY(RGUARD__LOAD(rguard__heap_settings.has_long_quarantine))) {
+            put_after_long_quarantine(c, c->held_classes[i], c->held[i].start);
+        } else {
+            rguard__cache_put(c, c->held_classes[i], c->held[i]);
+        }
     }
 }

@@ -38,8 +38,6 @@ struct rguard__cache
 {
     /* True between rguard__heap.begin() and end(). */
     bool applying;
-    /* True if this thread's realloc() lets the blocks with RGUARD__ROOM grow in place. */
-    bool uses_room;
     uint64_t random;
     struct rguard__stack_bounds stack;
     /* The slots in the queues have this many bytes, and may have up to `allowance`. */

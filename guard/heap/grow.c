@@ -33,7 +33,9 @@ struct gap
     size_t room, readable;
 };
 
+bool rguard__heap_mitigates;
 struct rguard__rules rguard__heap_rules;
+struct rguard__scope rguard__heap_scopes[RGUARD__RULES];
 pthread_mutex_t rguard__mitigations_lock;
 uint64_t rguard__n_grown[RGUARD__RULES];
 /* This many blocks have grown in all. */

@@ -8,9 +8,12 @@
 
 #pragma GCC visibility push(hidden)
 
-/* These are the mitigations in force. Only mitigate.c changes them. */
+/* While this is false, malloc() and free() need not look for a mitigation. */
+extern bool rguard__heap_mitigates;
+/* These are the mitigations in force, and the scope of each. Only mitigate.c changes them. */
 extern struct rguard__rules rguard__heap_rules;
-/* This lock guards their changes, and all that mitigate.c, trap.c and deep.c know of blocks. */
+extern struct rguard__scope rguard__heap_scopes[RGUARD__RULES];
+/* This lock guards their changes, and all that hold.c, trap.c and deep.c know of blocks. */
 extern pthread_mutex_t rguard__mitigations_lock;
 /* This many blocks have grown under the rule at each position. */
 extern uint64_t rguard__n_grown[RGUARD__RULES];

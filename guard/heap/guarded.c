@@ -15,6 +15,7 @@
  * One that waits longer loses its pages. Spans have powers of two as sizes and are never merged.
  *
  * Invariant: a span that is neither live nor in quarantine reads as zeros, all but its guard. */
+#include "guard/heap/room.h"
 #include "guard/heap/sample.h"
 #include "guard/support/linux.h"
 
@@ -30,6 +31,7 @@
 #define HARD_ORDER      26u
 /* A freed span is not reused until so many bytes of spans have followed it into its quarantine. */
 #define DELAY_BYTES          ((size_t)4 << 20)
+#define LONG_DELAY_BYTES     ((size_t)16 << 20)
 #define THOROUGH_DELAY_BYTES (65536 * 2 * rguard__page)
 /* Beyond that delay, each quarantine keeps so many bytes ready for reuse. That of large blocks also
  * keeps twice what is live, up to 32 times that much, for programs that free in waves. */
@@ -358,13 +360,16 @@ static void lock_block(const struct rguard__span *s, uintptr_t caller)
     }
 }
 
-/* A block that keeps growing moves only when it has outgrown its span, so the copying takes linear time. */
-bool rguard__guarded_fits(const struct rguard__span *s, size_t len)
+/* A block that keeps growing moves only when it has outgrown its span, or the room that it may have on another
+ * member. So the copying takes linear time. */
+bool rguard__guarded_keeps(const struct rguard__span *s, size_t old_len, size_t len)
 {
-    const size_t size = (size_t)1 << s->order;
-    return !rguard__heap_settings.thorough && len > RGUARD__SMALL_MAX &&
-           s->len > RGUARD__SMALL_MAX && len >= size / 8 &&
-           len <= size - rguard__page - (size_t)(s->start - s->base);
+    const bool leaves_room = RGUARD__LOAD(rguard__heap_settings.gives_room) &&
+                             rguard__rounded_len(old_len) != 0 &&
+                             rguard__outgrows_room(old_len, len);
+    return !rguard__heap_settings.thorough && !leaves_room && len > RGUARD__SMALL_MAX &&
+           old_len > RGUARD__SMALL_MAX && len >= ((size_t)1 << s->order) / 8 &&
+           len <= rguard__guarded_capacity(s);
 }
 
 bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller)
@@ -432,7 +437,9 @@ static size_t charge_of(const struct rguard__span *s)
 static size_t delay_bytes(void)
 {
     const struct rguard__heap_settings *settings = &rguard__heap_settings;
-    size_t delay = settings->thorough ? THOROUGH_DELAY_BYTES : DELAY_BYTES;
+    size_t delay = settings->thorough                            ? THOROUGH_DELAY_BYTES
+                   : RGUARD__LOAD(settings->has_long_quarantine) ? LONG_DELAY_BYTES
+                                                                 : DELAY_BYTES;
     if (RGUARD__LOAD(light_refused)) {
         delay = rguard__min(delay, settings->hard_guards / 4 * 2 * rguard__page);
     }

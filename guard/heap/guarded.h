@@ -79,8 +79,13 @@ struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t co
 struct rguard__span *rguard__guarded_block(const void *p, const char *what, uintptr_t caller);
 /* Verifies the block of @s and puts it into quarantine. */
 void rguard__guarded_free(struct rguard__span *s, uint32_t site, uintptr_t caller);
-/* Returns true if the block of @s may get the length @len without moving. */
-bool rguard__guarded_fits(const struct rguard__span *s, size_t len);
+/* Returns the greatest length that the block of @s can have in its span. */
+static inline size_t rguard__guarded_capacity(const struct rguard__span *s)
+{
+    return ((size_t)1 << s->order) - rguard__page - (size_t)(s->start - s->base);
+}
+/* Returns true if the block of @s is large, and is to stay in place when it goes from @old_len bytes to @len. */
+bool rguard__guarded_keeps(const struct rguard__span *s, size_t old_len, size_t len);
 /* Gives the block of @s a length for which its span has room. Returns false if the kernel refuses. */
 bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller);
 /* Makes the freed block and the guard page of the span @s accessible, so that a bad access can go

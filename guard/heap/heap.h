@@ -20,11 +20,14 @@
  * Invariant: no length, state or link is stored in the mapping that holds the blocks.
  *
  *     malloc.c, bad_alloc.c   the malloc family, new and delete: begin here
+ *     realign.c, jemalloc/    jemalloc's own functions, in a library of their own
  *     copy.c, io.c            the C library's copies and system calls, with bounds
  *     fortified.c             the further functions that _FORTIFY_SOURCE makes a program call
  *     init.c                  RGUARD_HEAP, fork, sanitizers, and the interface for a replica
  *     check.c, sweep.c        the checks after an apply, and those of the whole heap
- *     mitigate.[ch]           blocks that are padded or held back, so that a known bug spares the others
+ *     mitigate.[ch], hold.c   blocks that are padded or held back, so that a known bug spares the others
+ *     mitigated.h             what is recorded of such a block
+ *     budget.[ch]             what all of them may cost
  *     grow.[ch]               older blocks, which grow into their gaps instead
  *     room.h                  blocks that realloc() need not move
  *     trap.[ch], deep.[ch]    what tells more of a bug: padding that faults, and deep stacks
@@ -75,7 +78,7 @@ RGUARD__HOT size_t rguard__room_at(const void *p)
 /* ---- malloc.c, bad_alloc.c ------------------------------------------------------------------- */
 
 /* These three allocate, free and resize a block without regard to mitigations. @align is a power of two, and
- * @caller has the frame @f. The last never moves the block, which must once have been as long. It returns
+ * @caller has the frame @f. The last never moves the block, whose slot or span must suffice. It returns
  * false if the kernel refuses. */
 void *rguard__block_alloc(size_t len, size_t align, bool grows, struct rguard__frame f,
                           uintptr_t caller);
@@ -108,8 +111,7 @@ void rguard__check_lock_all(bool lock);
 /* Forgets which pages are tracked, in the child of a fork. */
 void rguard__check_forked(void);
 
-/* Verifies the whole heap. The second implements rguard__heap.check_all(), and differs in setting
- * rguard__heap_sweeping. */
+/* Verifies the whole heap. The second differs in setting rguard__heap_sweeping. */
 void rguard__heap_verify_all(void);
 void rguard__heap_check_all(void);
 /* This implements rguard__heap.is_intact(). */

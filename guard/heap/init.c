@@ -4,6 +4,7 @@
  *
  * Other libraries allocate before this one's constructor has run. So the first allocation reserves
  * the address space, and the constructor only does what can wait. */
+#include "guard/heap/budget.h"
 #include "guard/heap/sample.h"
 #include "guard/support/environment.h"
 #include "guard/support/words.h"
@@ -39,13 +40,14 @@ static int attach(rguard__heap_fatal fatal);
 static void configure(const struct rguard__heap_user *user);
 static void read_stats(struct rguard__heap_stats *out);
 static void use_room(bool uses);
+static void lengthen_quarantine(void);
 
 static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .size = sizeof interface,
                                         .attach = attach,
                                         .begin = rguard__heap_begin,
                                         .end = rguard__heap_review_and_end,
-                                        .check_all = rguard__heap_check_all,
+                                        .check_all = rguard__heap_review_and_check_all,
                                         .attribute = rguard__heap_attribute,
                                         .stats = read_stats,
                                         .diagnose = rguard__heap_diagnose,
@@ -69,7 +71,9 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .record_stacks = rguard__heap_record_stacks,
                                         .set_traps = rguard__heap_set_traps,
                                         .trapped = rguard__heap_trapped,
-                                        .use_room = use_room};
+                                        .use_room = use_room,
+                                        .lost_writes = rguard__heap_lost_writes,
+                                        .lengthen_quarantine = lengthen_quarantine};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {
@@ -108,10 +112,13 @@ static void configure(const struct rguard__heap_user *user)
 
 static void use_room(bool uses)
 {
-    struct rguard__cache *c = rguard__cache_open();
-    if (c != NULL) {
-        c->uses_room = uses;
-    }
+    (void)uses;
+    RGUARD__STORE(rguard__heap_settings.gives_room, true);
+}
+
+static void lengthen_quarantine(void)
+{
+    RGUARD__STORE(rguard__heap_settings.has_long_quarantine, true);
 }
 
 static void read_stats(struct rguard__heap_stats *out)

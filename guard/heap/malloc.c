@@ -9,7 +9,6 @@
  * Invariant: while a slot is being written, its tag says that a live block fills it, and the gap at
  * its end is never anything but the pattern. Another thread's check relies on both. */
 #include "guard/heap/path.h"
-#include "guard/heap/room.h"
 
 #include <errno.h>
 #include <malloc.h>
@@ -394,7 +393,7 @@ void rguard__block_free(void *p, const char *what, uintptr_t caller)
 
 RGUARD__HOT void release(void *p, const char *what, uintptr_t caller)
 {
-    if (!mitigates() || !rguard__mitigated_free(p, what, caller)) {
+    if (!mitigates() || !rguard__mitigated_free(p, 0, what, caller)) {
         release_plainly(p, what, caller);
     }
 }
@@ -449,11 +448,7 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
     if (!rguard__region_has(&rguard__slab_region, p)) {
         struct rguard__span *s = rguard__guarded_block(p, "realloc", caller);
         *old_len = s->len;
-        /* On another member this block may have room, and then moves. */
-        const bool outgrows_room = rguard__cache != NULL && rguard__cache->uses_room &&
-                                   rguard__rounded_len(len) != rguard__rounded_len(s->len);
-        return !outgrows_room && rguard__guarded_fits(s, len) &&
-               rguard__guarded_resize(s, len, caller);
+        return rguard__guarded_keeps(s, s->len, len) && rguard__guarded_resize(s, len, caller);
     }
     const uint32_t class_ = live_slot(p, &slot, "realloc", caller);
     *old_len = rguard__tag_len(*slot.tag, class_);
@@ -466,9 +461,8 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
 }
 
 /* As in glibc, a length of 0 frees the block. The C library builds reallocarray() on this. A block
- * that has a mitigation, or may get one, moves unless it has room, and keeps the mitigation. If it grows, it
- * also keeps what an overrun has written into its padding, as a block that grows in place would.
- * A block that has grown into its gap counts as padded, so it gets real padding now. */
+ * keeps its mitigation. If it grows, it also keeps what an overrun has written into its padding. A block
+ * that has grown into its gap counts as padded, so it moves and gets real padding. */
 RGUARD_API void *realloc(void *p, size_t len)
 {
     const uintptr_t caller = RGUARD__CALLER;
@@ -477,10 +471,9 @@ RGUARD_API void *realloc(void *p, size_t len)
     const uint16_t flags = has_rules ? rguard__mitigated_len(p, &old_len) : 0;
     const size_t grown = has_rules ? rguard__grown_room(p) : 0;
     uint16_t inherited = 0;
-    const bool moves = has_rules && (grown != 0 || rguard__flags_for(len, caller) != 0);
     if (p != NULL && len > 0 &&
         (flags != 0 ? rguard__mitigated_resize(p, len, &inherited, caller)
-                    : resize_in_place(p, moves ? SIZE_MAX : len, &old_len, caller))) {
+                    : resize_in_place(p, grown != 0 ? SIZE_MAX : len, &old_len, caller))) {
         rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = p});
         return p;
     }
@@ -496,8 +489,12 @@ RGUARD_API void *realloc(void *p, size_t len)
         const size_t kept = grown != 0 ? grown : old_len + rguard__padding_behind(flags);
         rguard__copy_onto_zeros(moved, p, rguard__min(len, kept));
     }
-    if (moved != NULL || len == 0) {
-        release(p, "realloc", moved != NULL ? caller | RGUARD__BY_MOVE : caller);
+    if (moved != NULL) {
+        if (!has_rules || !rguard__mitigated_free(p, len, "realloc", caller | RGUARD__BY_MOVE)) {
+            release_plainly(p, "realloc", caller | RGUARD__BY_MOVE);
+        }
+    } else if (len == 0) {
+        release(p, "realloc", caller);
     }
     return moved;
 }

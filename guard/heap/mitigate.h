@@ -2,13 +2,13 @@
 #ifndef RGUARD_GUARD_HEAP_MITIGATE_H
 #define RGUARD_GUARD_HEAP_MITIGATE_H
 
-/* The blocks that are padded or held back, so that a known bug spares the others (mitigate.c). */
+/* The blocks that are padded or held back, so that a known bug spares the others. */
 #include "guard/heap/grow.h"
 
 #pragma GCC visibility push(hidden)
 
-/* While this is false, malloc() and free() call nothing in mitigate.c. */
-extern bool rguard__heap_mitigates;
+/* ---- mitigate.c ------------------------------------------------------------------------------ */
+
 /* These implement the functions of rguard__heap with those names. Flags of 0 end all mitigations. */
 void rguard__heap_mitigate(uintptr_t site, uint8_t flags);
 void rguard__heap_mitigate_in(uintptr_t site, uint8_t flags, const struct rguard__scope *scope);
@@ -16,27 +16,34 @@ void rguard__heap_mitigate_finely(uintptr_t site, uint16_t flags,
                                   const struct rguard__scope *scope);
 void rguard__heap_record_callers(uintptr_t site, uint64_t len);
 void rguard__heap_set_traps(uint64_t len, unsigned n);
-void rguard__heap_hits(uint64_t out[RGUARD__ERRORS]);
-uint64_t rguard__heap_over_budget(void);
 void rguard__heap_forget(uintptr_t site);
-uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES]);
-/* Returns the most flags that a block of @len bytes from @caller may get, whoever has called that. */
-uint16_t rguard__flags_for(size_t len, uintptr_t caller);
-/* Returns true if such a block may get flags, or is to remember its callers. */
+/* Returns true if a block of @len bytes from @caller may get flags, or is to remember its callers. */
 bool rguard__may_mitigate(size_t len, uintptr_t caller);
 /* Allocates such a block for @caller, which has the frame @f. It also gets the flags in @caller. */
 struct rguard__frame;
 void *rguard__mitigated_alloc(size_t len, size_t align, bool grows, struct rguard__frame f,
                               uintptr_t caller);
-/* Frees or holds the block at @p. Returns false, and does nothing, if it has no mitigation. */
-bool rguard__mitigated_free(void *p, const char *what, uintptr_t caller);
 /* Returns the flags of the block at @p. Unless they are 0, *@len gets its length without padding. */
 uint16_t rguard__mitigated_len(const void *p, size_t *len);
 /* Gives the block at @p, which has a mitigation, the length @len. Returns false if it has to move. Then
  * *@inherited gets the flags that its successor is to have, and all its padding can be read. */
 bool rguard__mitigated_resize(void *p, size_t len, uint16_t *inherited, uintptr_t caller);
-/* Implements rguard__heap.end(): counts the apply's hits, and calls rguard__heap_end(). */
+
+/* ---- hold.c ---------------------------------------------------------------------------------- */
+
+/* These implement the functions of rguard__heap with those names. */
+void rguard__heap_hits(uint64_t out[RGUARD__ERRORS]);
+uint64_t rguard__heap_lost_writes(void);
+uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES]);
+/* These two implement rguard__heap.end() and check_all(). They first look for writes to padding and held blocks. */
 void rguard__heap_review_and_end(void);
+void rguard__heap_review_and_check_all(void);
+/* Frees or holds the block at @p. If realloc() has moved it, its successor has @moved_len bytes, and otherwise
+ * that is 0. Returns false, and does nothing, if it has no mitigation. */
+bool rguard__mitigated_free(void *p, size_t moved_len, const char *what, uintptr_t caller);
+/* Counts a write to the padding of @b, unless one has been. The caller holds rguard__mitigations_lock. */
+struct rguard__heap_block;
+void rguard__count_padding(struct rguard__heap_block *b);
 
 #pragma GCC visibility pop
 

@@ -20,7 +20,9 @@ void *rguard_heap_realign(void *p, size_t len, size_t align)
                       : rguard__block_alloc(len, align, false, RGUARD__CALLERS_FRAME, caller);
     if (p != NULL && moved != NULL) {
         rguard__copy_onto_zeros(moved, p, rguard__min(len, old_len));
-        if (!mitigates || !rguard__mitigated_free(p, "realloc", caller | RGUARD__BY_MOVE)) {
+        /* No room would keep the block in place, so it counts as having outgrown any. */
+        if (!mitigates ||
+            !rguard__mitigated_free(p, SIZE_MAX, "realloc", caller | RGUARD__BY_MOVE)) {
             rguard__block_free(p, "realloc", caller | RGUARD__BY_MOVE);
         }
     }

@@ -13,6 +13,7 @@
  *
  * Invariant: nothing here allocates, and no caller holds a lock that malloc() needs. */
 #include "guard/fault/fault.h"
+#include "guard/heap/budget.h"
 #include "guard/heap/extent.h"
 #include "guard/heap/heap.h"
 #include "guard/violation/report.h"
@@ -40,8 +41,6 @@ struct block
     const struct rguard__span *span;
 };
 
-uint64_t rguard__n_over_budget;
-size_t rguard__n_padded;
 /* The block copy that this thread was refused would have gone this many bytes beyond its block. */
 static RGUARD__PER_THREAD size_t refused_bytes;
 static uintptr_t excused[MOST_EXCUSED];
@@ -69,6 +68,19 @@ void rguard__heap_damaged(const uint8_t *p, uintptr_t caller)
     describe(&v, b.start != NULL && !b.live ? RGUARD_V_USE_AFTER_FREE : RGUARD_V_CANARY, p, b);
     locate(&v, "", caller != 0 ? caller : RGUARD__CALLER);
     if (!may_go_on(&v, b)) {
+        die(&v);
+    }
+    rguard__survived_add(&v);
+}
+
+void rguard__heap_written_after_move(const uint8_t *start)
+{
+    struct rguard_violation v = {.access = RGUARD_ACCESS_WRITE};
+    const struct block b = block_at(start);
+    describe(&v, RGUARD_V_USE_AFTER_FREE, start, b);
+    locate(&v, "", RGUARD__CALLER);
+    if (!may_go_on(&v, b)) {
+        rguard__heap_sweeping = true;
         die(&v);
     }
     rguard__survived_add(&v);
@@ -243,32 +255,6 @@ static uint64_t distance_of(const struct rguard_violation *v, struct block b)
                                                       : 1);
 }
 
-/* Returns the number of slots that blocks of @len bytes may lie in. */
-static size_t slots_for(size_t len)
-{
-    const uint32_t class_ = len <= RGUARD__SMALL_MAX ? rguard__class_for(len) : 0;
-    const size_t units = RGUARD__LOAD(rguard__slab_region.used) / RGUARD__UNIT;
-    size_t slabs = 0;
-    for (size_t unit = 0; class_ != 0 && unit < units; unit++) {
-        slabs += RGUARD__LOAD(rguard__slab_region.layout[unit]) == class_;
-    }
-    return slabs * rguard__size_classes[class_].n_slots;
-}
-
-/* Returns the highest step of padding that takes at most half of the budget, if the padded blocks and
- * all that may be like @b get it. The other half is left for a state that grows. */
-static unsigned affordable_step(struct block b)
-{
-    const bool is_padded = (rguard__flags_of(caller_of(b)) & RGUARD__PADDED) != 0;
-    const size_t blocks = RGUARD__LOAD(rguard__n_padded) + (is_padded ? 0 : slots_for(b.len));
-    unsigned step = RGUARD__LAST_STEP;
-    while (step > 1 &&
-           blocks * rguard__padding_bytes(step) > rguard__heap_settings.most_padding / 2) {
-        step--;
-    }
-    return step;
-}
-
 /* A pointer that is garbage, for which x86-64 names no address, may have been read from a block that
  * was freed and reused. Damage without a block lies in a slot that has never been used. Neither has
  * a site. */
@@ -287,7 +273,7 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
                                       .flags = flags & RGUARD__COARSE_FLAGS,
                                       .in_heap = 1,
                                       .by_chance = is_ours && is_by_chance(v, b),
-                                      .over_budget = RGUARD__LOAD(rguard__n_over_budget) > 0};
+                                      .over_budget = rguard__heap_over_budget() > 0};
     if (v->kind == RGUARD_V_DOUBLE_FREE) {
         out->error = RGUARD__DOUBLE_FREE;
     } else if (b.start != NULL && v->kind != RGUARD_V_USE_AFTER_FREE) {
@@ -296,13 +282,14 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
         out->halvings =
             rguard__halvings_for(before ? rguard__step_before(flags) : rguard__step_behind(flags)) &
             7;
-        out->affordable_step = affordable_step(b) & 15;
         out->is_old = !before && !rguard__apply_has_handled(b.start);
         out->was_expected = out->is_old && rguard__site_is_padded(out->site);
         out->has_spread = has_spread(v, b);
         out->distance = distance_of(v, b);
+        rguard__budget_diagnose(v, flags, out);
     } else if (b.start != NULL) {
-        out->has_moved = (freer_of(b) & RGUARD__FAMILY) == RGUARD__BY_MOVE;
+        /* A held block is reported only if it has moved. */
+        out->has_moved = (b.live && b.held) || (freer_of(b) & RGUARD__FAMILY) == RGUARD__BY_MOVE;
     }
 }
 

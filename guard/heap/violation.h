@@ -10,6 +10,8 @@
 /* Reports that the byte at @p has been overwritten, or the freed block that begins there. @caller
  * may be 0. It returns only if the block's site is excused (rguard__heap.excuse()). */
 __attribute__((cold)) void rguard__heap_damaged(const uint8_t *p, uintptr_t caller);
+/* Works in the same way for a write to the held block at @start, which realloc() has moved. */
+void rguard__heap_written_after_move(const uint8_t *start);
 /* Reports that @what() was given @p, which is not the start of a live block of its family. */
 __attribute__((noreturn, cold)) void rguard__heap_bad_free(const void *p, const char *what,
                                                            uintptr_t caller);
@@ -33,10 +35,6 @@ void rguard__heap_report_fault(const struct rguard__signal *s);
 /* This function gets the heap's fatal findings. If it is NULL, they are printed and the process
  * aborts. */
 extern rguard__heap_fatal rguard__heap_on_fatal;
-/* This many blocks have needed padding and got none. A diagnosis says if there are any. */
-extern uint64_t rguard__n_over_budget;
-/* This many live blocks have padding. A diagnosis says how much more they could have. */
-extern size_t rguard__n_padded;
 /* True while this thread verifies blocks that it has not come to by way of the program's own use of
  * them. Damage that it finds then may be the work of any thread, and of any earlier entry. */
 extern RGUARD__PER_THREAD bool rguard__heap_sweeping;

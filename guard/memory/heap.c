@@ -69,6 +69,10 @@ static bool none_trapped(struct rguard_violation *v, struct rguard__diagnosis *d
     return false;
 }
 
+static void do_nothing(void)
+{
+}
+
 /* This stands for the heap of an earlier release, with the functions that it lacks. */
 static struct rguard__heap completed = {.configure = ignore_user,
                                         .excuse = ignore_site,
@@ -82,7 +86,9 @@ static struct rguard__heap completed = {.configure = ignore_user,
                                         .mitigate_finely = mitigate_coarsely,
                                         .record_stacks = record_nothing,
                                         .set_traps = set_no_traps,
-                                        .trapped = none_trapped};
+                                        .trapped = none_trapped,
+                                        .lost_writes = zero,
+                                        .lengthen_quarantine = do_nothing};
 
 const struct rguard__heap *rguard__heap(const char **other)
 {

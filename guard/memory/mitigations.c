@@ -66,18 +66,11 @@ static void set_flags(struct rguard__mitigation *m, unsigned flags)
     m->steps = (uint8_t)(rguard__step_behind(flags) + 16 * rguard__step_before(flags));
 }
 
-/* Returns the first entry in which the room of @m is used, or 0. */
-static uint64_t room_from(const struct rguard__mitigation *m)
-{
-    return m->room ? m->room_from : 0;
-}
-
-/* Gives @m room, which is used from the entry @from on, or not yet if that is 0. */
-static void give_room(struct rguard__mitigation *m, uint64_t from)
+static void give_room(struct rguard__mitigation *m)
 {
     m->room = 1;
     m->short_place[sizeof m->short_place - 1] = '\0';
-    m->room_from = from;
+    m->room_from = 1;
 }
 
 static bool is_for_all(const struct rguard__mitigation *m)
@@ -116,28 +109,11 @@ static bool covers(unsigned flags, unsigned needed)
     return rguard__flags_join(flags, needed) == flags;
 }
 
-/* Returns the step of the padding that the overrun or underrun @d has passed. */
-static unsigned step_passed(const struct rguard__diagnosis *d)
-{
-    const unsigned shift = d->error == RGUARD__UNDERRUN ? RGUARD__PAD_BEFORE_SHIFT : 0;
-    return rguard__step_of((unsigned)d->flags >> shift & 3, d->halvings);
-}
-
-uint64_t rguard__padding_needed(const struct rguard__diagnosis *d)
-{
-    const uint64_t had = rguard__padding_bytes(step_passed(d));
-    uint64_t bytes = rguard__padding_bytes(step_passed(d) + 1);
-    while (bytes - had < d->distance && bytes <= UINT64_MAX / 2) {
-        bytes *= 2;
-    }
-    return bytes;
-}
-
 /* Returns the step of padding against the overrun or underrun @d, at a site that has the step
  * @present, or 0 if that cannot be widened. Padding ends with the step @last. */
 static unsigned next_step(const struct rguard__diagnosis *d, unsigned present, unsigned last)
 {
-    const unsigned missed = MAX(present, step_passed(d));
+    const unsigned missed = MAX(present, rguard__step_passed(d));
     const unsigned affordable = d->affordable_step != 0 ? d->affordable_step : last;
     unsigned step = missed + 1;
     if (missed != 0) {
@@ -153,7 +129,6 @@ static unsigned next_step(const struct rguard__diagnosis *d, unsigned present, u
  * are none. Padding ends with the step @last. */
 static uint16_t cure(const struct rguard__diagnosis *d, unsigned present, unsigned last)
 {
-    /* Room for the blocks of every site would cost too much. */
     const bool gets_room = rguard__uses_moved_block(d) && last == RGUARD__LAST_STEP;
     const uint16_t held = RGUARD__HOLD |
                           (d->error == RGUARD__DOUBLE_FREE ? RGUARD__IGNORE_FREE : 0) |
@@ -263,7 +238,7 @@ enum rguard__step rguard__mitigations_recognize(struct rguard__mitigations *t,
     struct rguard__diagnosis measured = *d;
     measured.affordable_step = 1; /* Only what was measured is needed. */
     const uint16_t needed = cure(&measured, 0, RGUARD__LAST_STEP);
-    if (needed == 0 || !covers(in_force(t, &m), needed)) {
+    if (needed == 0 || d->is_unaffordable || !covers(in_force(t, &m), needed)) {
         return RGUARD__STEP_NONE;
     }
     widen_scope(t, d, &m);
@@ -285,7 +260,7 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         t->last_entry = index;
         t->steps = t->retries = t->new_sites = 0;
     }
-    if (t->steps >= RGUARD__MITIGATION_STEPS && index != 0) {
+    if (d->is_unaffordable || (t->steps >= RGUARD__MITIGATION_STEPS && index != 0)) {
         return RGUARD__STEP_NONE;
     }
     const uint16_t present = in_force(t, &m);
@@ -311,7 +286,8 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         (void)rguard__mitigations_note(t, index);
         return RGUARD__STEP_RETRY;
     }
-    const bool is_new = !is_for_all(&m) && find(t, &m) == t->n;
+    /* Room for every site would cost too much, so it is always for one. */
+    const bool is_new = !is_for_all(&m) && find(t, &m) == t->n && !rguard__uses_moved_block(d);
     /* First findings outside any entry, as in different queries, are bugs of their own. */
     const bool may_move = is_new && (index != 0 || !is_first);
     const bool moves = may_move && t->new_sites >= SITES_PER_ENTRY;
@@ -325,7 +301,7 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
     }
     m.error = d->error;
     if ((flags & RGUARD__ROOM) != 0) {
-        give_room(&m, 0);
+        give_room(&m);
     }
     set_flags(&m, moves ? rguard__flags_join(flags, AGAINST_ALL) : flags);
     widen_scope(t, d, &m);
@@ -351,9 +327,6 @@ int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__
     const bool joins = at < t->n && has_scope(m);
     const bool grew = joins && join_scope(to, m);
     const uint16_t flags = rguard__flags_join(before, rguard__flags_in(m));
-    const uint64_t own_from = at < t->n ? room_from(to) : 0;
-    const uint64_t from = own_from != 0 && room_from(m) != 0 ? MIN(own_from, room_from(m))
-                                                             : MAX(own_from, room_from(m));
     if (flags != before) {
         const struct rguard__scope scope = joins ? to->scope : m->scope;
         t->n += at == t->n;
@@ -362,9 +335,9 @@ int rguard__mitigations_add(struct rguard__mitigations *t, const struct rguard__
         set_flags(to, flags);
     }
     if ((flags & RGUARD__ROOM) != 0) {
-        give_room(to, from);
+        give_room(to);
     }
-    return flags != before || grew || from != own_from ? (int)at : -1;
+    return flags != before || grew ? (int)at : -1;
 }
 
 bool rguard__mitigations_note(struct rguard__mitigations *t, uint64_t index)
@@ -476,8 +449,7 @@ void rguard__mitigation_text(const struct rguard__mitigation *m, char *line, siz
         rguard__put(&t, ", padded with %lu bytes behind", rguard__padding_behind(flags));
     }
     if (m->room) {
-        rguard__put(&t, ", given room to grow in place%s",
-                    m->room_from == 0 ? " once all members can" : "");
+        rguard__put(&t, ", given room to grow in place");
     }
     rguard__put(&t, "%s%s", (m->flags & RGUARD__HOLD) != 0 ? ", held back when freed" : "",
                 (m->flags & RGUARD__IGNORE_FREE) != 0 ? ", and may be freed twice" : "");

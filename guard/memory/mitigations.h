@@ -55,8 +55,7 @@ struct rguard__mitigation
         struct
         {
             char short_place[192];
-            /* Room changes what a program computes, so all members use it from the same entry on. This is 0
-             * until all of them can. */
+            /* Release 0.7 uses the room from this entry on. It is written as 1, and never read. */
             uint64_t room_from;
         };
     };
@@ -90,10 +89,6 @@ enum rguard__step {
     /* The blocks behind a memory error now get padding or delayed frees, or more than before. */
     RGUARD__STEP_WIDENED
 };
-
-/* Returns the least bytes of padding that would have held the overrun or underrun @d, as far as it was
- * measured. That is a power of two, and may be more than any step has. */
-uint64_t rguard__padding_needed(const struct rguard__diagnosis *d);
 
 /* Returns all flags of @m, and not only the coarse ones. */
 uint16_t rguard__flags_in(const struct rguard__mitigation *m);

@@ -12,6 +12,8 @@
  * that is held stays live for them after its free, with its contents, and is really freed later.
  *
  * Invariant: a block's padding is fixed when it is allocated, and is described by its flags. */
+#include "guard/violation/diagnosis.h"
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -114,6 +116,25 @@ static inline uint16_t rguard__flags_join(unsigned a, unsigned b)
     const unsigned before = rguard__step_before(a) > rguard__step_before(b) ? a : b;
     return (uint16_t)((behind & RGUARD__PAD_BEHIND) | (before & RGUARD__PAD_BEFORE) |
                       ((a | b) & (RGUARD__HOLD | RGUARD__IGNORE_FREE | RGUARD__ROOM)));
+}
+
+/* Returns the step of the padding that the overrun or underrun @d has passed. */
+static inline unsigned rguard__step_passed(const struct rguard__diagnosis *d)
+{
+    const unsigned shift = d->error == RGUARD__UNDERRUN ? RGUARD__PAD_BEFORE_SHIFT : 0;
+    return rguard__step_of((unsigned)d->flags >> shift & 3, d->halvings);
+}
+
+/* Returns the least bytes of padding that would have held the overrun or underrun @d, as far as it was
+ * measured. That is a power of two, and may be more than any step has. */
+static inline uint64_t rguard__padding_needed(const struct rguard__diagnosis *d)
+{
+    const uint64_t had = rguard__padding_bytes(rguard__step_passed(d));
+    uint64_t bytes = rguard__padding_bytes(rguard__step_passed(d) + 1);
+    while (bytes - had < d->distance && bytes <= UINT64_MAX / 2) {
+        bytes *= 2;
+    }
+    return bytes;
 }
 
 /* An allocator knows the mitigations of at most this many allocation sites. */

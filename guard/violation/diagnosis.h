@@ -46,7 +46,11 @@ struct rguard__diagnosis
      * that was sampled for a guard page, or damage that the sweep has come across. */
     uint8_t by_chance;
     /* This is 1 if the guarded heap has refused padding to a block that needed it. */
-    uint8_t over_budget;
+    uint8_t over_budget : 1;
+    /* This is 1 if the heap's budget cannot pay for the padding against this error, and the command or query may
+     * be refused instead. Releases up to 0.7 take it for the field before. */
+    uint8_t is_unaffordable : 1;
+    uint8_t unused : 6;
     /* This is 1 for such an overrun in the heap, if the block's site had padding by then. */
     uint8_t was_expected;
     /* The remaining fields are 0 for an arena, and releases up to 0.5 ignore them. The level of the
@@ -64,6 +68,12 @@ static_assert(sizeof(struct rguard__diagnosis) == 32, "the layout of a crash fil
 static inline bool rguard__hits_older_block(const struct rguard__diagnosis *d)
 {
     return d->in_heap && d->is_old && d->error == RGUARD__OVERRUN;
+}
+
+/* Returns true if a mitigation may be tried against @d. */
+static inline bool rguard__is_tolerable(const struct rguard__diagnosis *d)
+{
+    return d->error != RGUARD__NO_DIAGNOSIS && !d->is_unaffordable;
 }
 
 /* Returns true if @d is that of a pointer which was kept across realloc(). */

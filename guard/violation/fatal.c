@@ -220,6 +220,12 @@ static void diagnose(struct ending *e)
     if (e->diagnosis.by_chance || v->kind == RGUARD_V_VALUE) {
         rguard__thread.query = 0; /* A query that has come across damage is not to blame. */
     }
+    /* Only what nobody has seen can be refused. Against any other overrun, padding is the one hope. */
+    const struct rguard__entry *entry = rguard__thread.applying;
+    if (e->diagnosis.by_chance ||
+        (entry != NULL ? !entry->never_applied : !rguard__thread.reading)) {
+        e->diagnosis.is_unaffordable = 0;
+    }
     rguard__thread.proves_bug = rguard__proves_bug(v, &e->diagnosis);
     if (e->diagnosis.error != RGUARD__NO_DIAGNOSIS) {
         take_stack(e);

@@ -138,28 +138,48 @@ static void mitigate_the_site(long flags)
     free(block);
 }
 
-/* Resizes a block with room, and the further @flags, to random lengths. It must keep its contents, get zeros,
- * and move exactly if the two lengths are rounded up differently. */
-static void resize_with_room(long flags)
+/* Gives the site of allocate_at_the_site() any @flags, as a replica would. */
+static void mitigate_finely(long flags)
 {
-    unsigned seed = 1;
+    char *const older = block;
     allocate_at_the_site(1);
-    heap->mitigate_finely(site_of_the_block(), (uint16_t)(flags | RGUARD__HOLD | RGUARD__ROOM),
-                          &(struct rguard__scope){{0}});
+    heap->mitigate_finely(site_of_the_block(), (uint16_t)flags, &(struct rguard__scope){{0}});
     heap->use_room(true);
     free(block);
+    block = older;
+}
+
+/* Returns a length beside that of a room or of 1 MiB, or one near the @last. */
+static size_t next_length(size_t last, size_t most, unsigned *seed)
+{
+    const size_t edge = ((size_t)256 << 4 * (rand_r(seed) % 5)) - 8, r = (size_t)rand_r(seed);
+    const size_t len = r % 5 == 0   ? edge - r % 3
+                       : r % 5 == 1 ? last + r % 8
+                                    : last - last / 16 + r % (last / 8 + 2);
+    return len <= most ? len : 1 + r % 300;
+}
+
+/* Resizes a block with the mitigation @flags, and one without any, to the same random lengths. The first must
+ * keep its contents, get zeros, and stay wherever the second does. With room it moves only by outgrowing that. */
+static void resize_beside_a_plain_block(long flags)
+{
+    const bool has_room = (flags & RGUARD__ROOM) != 0;
+    unsigned seed = 1;
+    mitigate_finely(flags);
     allocate_at_the_site(1);
+    void *plain = malloc(1);
     block[0] = 'x';
-    for (unsigned i = 0; i < 300; i++) {
-        const size_t edge = ((size_t)4096 << 4 * (rand_r(&seed) % 3)) - 8;
-        const size_t len =
-            i % 2 == 0 ? edge + (size_t)rand_r(&seed) % 2 : 1 + (size_t)rand_r(&seed) % edge;
-        const uintptr_t before = (uintptr_t)block;
-        void *resized = realloc(block, len);
-        REQUIRE(resized != NULL);
-        block = resized;
-        REQUIRE(((uintptr_t)block == before) ==
-                (rguard__rounded_len(len) == rguard__rounded_len(length)));
+    for (unsigned i = 0; i < (has_room ? 300 : 3000); i++) {
+        const size_t len = next_length(length,
+                                       !has_room ? 120000
+                                       : i < 50  ? SIZE_MAX
+                                                 : 2 << 20,
+                                       &seed);
+        const uintptr_t before = (uintptr_t)block, plain_before = (uintptr_t)plain;
+        block = resized(block, len);
+        plain = resized(plain, len);
+        REQUIRE((uintptr_t)block == before || (uintptr_t)plain != plain_before);
+        REQUIRE(!has_room || ((uintptr_t)block != before) == rguard__outgrows_room(length, len));
         REQUIRE(malloc_usable_size(block) == len);
         for (size_t at = 0; at < len + rguard__padding_behind((unsigned)flags);
              at += at + 99 < len ? 61 : 1) {
@@ -167,6 +187,7 @@ static void resize_with_room(long flags)
         }
         memset(block, 'x', length = len);
     }
+    free(plain);
 }
 
 /* Requires that a trap has caught an overrun by @n bytes of the block's site, or for 0 that none has. */
@@ -446,7 +467,11 @@ static void run(const char *name, long n)
     STEP("diagnose", REQUIRE(heap->attach(on_finding_diagnose) == 0))
     STEP("mitigate-all", heap->mitigate(0, (uint8_t)n))
     STEP("mitigate-site", mitigate_the_site(n))
-    STEP("room", resize_with_room(n))
+    STEP("mitigate-finely", mitigate_finely(n))
+    STEP("beside-plain", resize_beside_a_plain_block(n))
+    STEP("moved", REQUIRE((sink != block) == n))
+    STEP("lost", REQUIRE(heap->lost_writes() == (uint64_t)n))
+    STEP("long-quarantine", heap->lengthen_quarantine())
     STEP("traps", heap->set_traps((uint64_t)n, 2))
     STEP("trapped", require_trapped(n))
     STEP("at-site", allocate_at_the_site(n))

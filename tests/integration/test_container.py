@@ -259,6 +259,7 @@ class Alerts(ClusterTest):
     TROUBLES = [("Blocked", "blocked_index", 0, "7x20"),
                 ("EntryRejected", "rejected_entries_total", 1, "2x20"),
                 ("BugTolerated", "mitigations", 0, "1x20"),
+                ("WriteLost", "heap_lost_writes_total", 0, "1x20"),
                 ("BugSurvived", 'heap_survived_total{access="read"}', 0, "1x20"),
                 ("KeepsRestarting", "restarts_total", 0, "1+1x20"),
                 ("KeepsEnding", "start_time_seconds", 1000, "2200+60x20"),

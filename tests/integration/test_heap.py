@@ -332,11 +332,53 @@ class Mitigations(Probe):
         hit = "deep-site=40 store=40 free"
         self.passes(f"mitigate-site={self.BEHIND} {hit} hit-frames=5 record {hit} hit-frames=8")
 
+    ROOM = 0x4010
+
     def test_a_block_with_room_moves_by_its_two_lengths_alone(self):
         for mode in "default", "thorough":
-            for flags in 0, self.ALL:
-                self.passes(f"room={flags} free check-all", sample=True, RGUARD_HEAP=mode)
-        self.finds("canary", f"mitigate-site={self.HOLD} room=0 resize=41 store=41 resize=42")
+            for flags in self.ROOM, self.ROOM | self.ALL:
+                self.passes(f"beside-plain={flags} free check-all", sample=True, RGUARD_HEAP=mode)
+        self.finds("canary", f"mitigate-finely={self.ROOM} at-site=9 resize=41 store=41 resize=42")
+        for old, new in (1040000, 1050000), (1050000, 1040000), (20000000, 10), (5000, 10):
+            self.passes(f"mitigate-finely={self.ROOM} at-site={old} realloc={new} moved=0")
+
+    def test_a_mitigation_moves_no_block_that_would_stay_without_it(self):
+        for flags in self.HOLD, self.BEHIND, self.ALL, 2, 15:
+            self.passes(f"beside-plain={flags} free check-all")
+            for old, new in (41, 56), (1040000, 1050000):
+                self.passes(f"mitigate-finely={flags} at-site={old} realloc={new} moved=0")
+                self.passes(f"at-site={old} mitigate-all={flags} realloc={new} moved=0")
+        self.passes(f"mitigate-finely={self.ROOM} churn-site=1000 at-site=41 realloc=56 moved=0", RGUARD_PADDING_MIB="1")
+
+    def test_under_a_replica_any_block_moves_where_one_with_room_must(self):
+        self.passes("untouched=16777208 realloc=16777209 moved=0")
+        self.passes(f"mitigate-finely={self.HOLD} untouched=16777208 realloc=16777209 moved=1")
+
+    def test_a_write_to_a_block_that_has_moved_for_lack_of_room_is_never_absorbed(self):
+        held, room = f"mitigate-finely={self.HOLD}", f"mitigate-finely={self.ROOM}"
+        for steps in (f"{held} begin at-site=40 realloc=400 store=0 end",
+                      f"{held} begin at-site=80000 realloc=100000 store=79999 end",
+                      f"{held} begin at-site=80000 realloc=10 end store=79999 check-all",
+                      f"{held} traps=40 begin at-site=37 realloc=38 store=0 end",
+                      f"at-site=40 {room} begin realloc=400 store=0 end",
+                      f"{room} churn-site=1000 begin churn-site=1000 at-site=40 realloc=400 store=0 end"):
+            self.finds("use_after_free", steps, RGUARD_PADDING_MIB="1")
+        self.finds("use_after_free", f"{held} begin at-site=48 realloc=56 store=0 end", sample=True)
+        self.passes(f"{held} begin at-site=40 store=0 realloc=400 end churn=1000 stored=0 check-all")
+
+    def test_a_write_to_a_block_that_has_outgrown_its_room_counts_as_lost(self):
+        for old, new in (40, 4089), (65528, 65529):
+            self.passes(f"mitigate-finely={self.ROOM} begin at-site={old} realloc={new} store={old - 1} end lost=1 hits=0")
+
+    def test_a_block_that_is_older_than_its_rule_is_held_too(self):
+        for length in SMALL, LARGE:
+            self.passes(f"at-site={length} mitigate-finely={self.ALL} begin free free store=0 end hits=11 check-all")
+
+    def test_a_long_quarantine_keeps_a_freed_block_and_hides_no_bug(self):
+        self.passes("long-quarantine begin malloc=40 free never-reused=8000 kept=0 churn=20000 end check-all")
+        self.assertIn("sink != block", probe("begin malloc=40 free never-reused=8000").stderr)
+        self.finds("use_after_free", "long-quarantine begin malloc=40 free end store=0 check-all")
+        self.finds("double_free", "long-quarantine begin malloc=40 free end free")
 
     def test_a_trap_measures_any_access_to_its_padding_and_lets_it_pass(self):
         self.passes("traps=40 begin malloc=37 zero=300 trapped=264 store=1000 stored=1000 "

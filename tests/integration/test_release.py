@@ -377,13 +377,12 @@ class DataOf07(Fixtures):
         self.assertRegex(node.log.read_text(), "recovered in .* snapshot at 5,")
         self.assertNotRegex(node.log.read_text(), "damaged|is wrong|not loaded")
 
-    def test_blocks_grow_in_place_from_the_same_entry_on(self):
-        """The first node has that entry in its mitigation, and the second in a marker. A lost write would add 1000."""
+    def test_writes_that_have_needed_room_are_kept(self):
+        """The second node has been through a change of its build before. A lost write would add 1000."""
         for folder in "room", "inherited":
             node = self.buggy(folder).start("", env=HEAP)
             node.shows(count=3, state="serving", mitigations=1)
             self.assertRegex(node.said(), "mitigations lapse.* were 1")
-            self.assertEqual(self.markers(node, "room"), ["room-4"])
             node.kill()
 
     def test_an_entry_that_has_crashed_twice_is_rejected_without_another_try(self):

@@ -113,24 +113,15 @@ class MovedBlock(Shapes):
             for node in three.nodes[:2]:
                 self.assertNotIn("wrong value", node.said().rpartition("policy for")[2])
 
-    def test_no_member_uses_the_room_unless_all_can(self):
-        for off, is_right in ("heap_sample", False), ("heap_sample,room_for_all", True):
-            with self.subTest(off), self.cluster("moved_write", (off, off, f"{off},can_give_room")):
-                self.assertEqual("0" in self.answers(), is_right)
-
-    def test_room_that_comes_late_changes_no_earlier_result(self):
-        with self.cluster("moved_write", ("heap_sample", "heap_sample", "heap_sample,can_give_room")) as three:
-            self.assertEqual(self.answers(), {"1"})
-            three.off = ("heap_sample",) * 3
-            for node in reversed(three.nodes):  # The supervisor starts each again, and it replays its log.
-                starts = node.starts
-                node.process.kill()
-                until(lambda: node.starts > starts)
-                self.assertTrue(three.settle(0.2), self.said())
-            self.assertNotEqual(self.strike(), "1")  # The replay has used up the cheap room, so this may restart.
-            self.assertEqual({self.strike() for _ in range(3)}, {"0"})
-            for node in three.nodes:
-                self.assertGreaterEqual(node.said().rpartition("policy for")[2].count("wrong value"), 3)
+    def test_room_is_used_although_a_member_has_never_been_heard(self):
+        with self.cluster("moved_write", "heap_sample") as three:
+            three.is_over.set()  # The supervisor starts nobody any more.
+            three.kill()
+            for node in three.nodes[:2]:
+                three.start(node)
+            self.assertTrue(three.write(30), self.said())
+            for _ in range(4):
+                self.assertEqual(until(lambda: re.fullmatch(r"\d+", three.strike("command")))[0], "0")
 
 
 class DeadlyCommands(Shapes):
@@ -214,6 +205,10 @@ class Default(test_warnings.Warned):
         self.propose([node], "moved_far")
         node.shows(count=1003)
         self.says(node, r"a write is lost: realloc\(\) had moved its block of 40 bytes.*write_to_moved")
+        self.says(node, r"writes that are lost .*: 1;")
+        node.shows(tolerated=0, restarts=1)
+        self.assertIn(";raftguard_heap_lost_writes_total 1;", node.ask("metrics"))
+        self.assertIn("keeps a pointer across realloc()", " ".join(run(f"rguard-status {node.peers}")[1].split()))
 
     def test_a_new_build_with_the_same_bug_replays_with_the_same_room(self):
         nodes = self.cluster("", env=HEAP)
@@ -227,7 +222,7 @@ class Default(test_warnings.Warned):
         for node in nodes:
             node.shows(count=3, state="serving", mitigations=1)
 
-    def test_a_new_member_of_another_build_uses_the_room_of_its_peers(self):
+    def test_a_new_member_of_another_build_gets_the_results_of_its_peers(self):
         *nodes, last = self.cluster("", env=HEAP)
         self.put([*nodes, last], "moved")
         self.stop(last)

@@ -14,9 +14,6 @@ COMMANDS = "behind", "before", "stale", "again"
 FUNCTIONS = "write_behind", "write_before", "use_after_free", "free_again"
 # The linker gives this program no build id, so it is another build.
 ANOTHER_BUILD = "-Wl,--build-id=none"
-# The newest defaults have a known fault. Behind several wrappers of the allocator, the stack of a first finding has no
-# caller. They mitigate at once all the same, so the log blames the wrapper, and a leader can restart twice.
-BEHIND_WRAPPERS = "defaults=600"
 
 
 def paddings(node: Engine) -> list[int]:
@@ -128,7 +125,7 @@ class OneSite(Buggy):
         return not any("budget" in trouble["text"] for trouble in status(node.peers)["troubles"])
 
     def test_only_the_guilty_callers_are_padded_and_each_miss_costs_one_restart(self):
-        node = self.alone(BEHIND_WRAPPERS, env=self.TIGHT)
+        node = self.alone("", env=self.TIGHT)
         self.put([node], "keys")
         for command, restarts in (("records 1 40 3000", 2), ("records 1 41 3000", 2), ("records 1 700 3000", 3),
                                   ("records 1 200000 3000", 3), ("overrun_header", 4)):

@@ -43,7 +43,7 @@ class Tolerated(Warned):
             self.assertIn("allocated in write_behind ", await_event(node, "mitigation", error="overrun")["bug"])
 
     def test_the_padding_is_only_for_the_guilty_callers(self):
-        nodes = self.cluster(test_tolerate.BEHIND_WRAPPERS, env=HEAP)
+        nodes = self.cluster("", env=HEAP)
         self.put(nodes, "keys")
         self.put(nodes, "records 1 40 3000")
         self.assertEqual(self.restarts(nodes), [0, 0, 1])

@@ -119,8 +119,7 @@
 /* "kept-<step>" says that the engine's state on disk was kept after a fault outside the engine
  * (raftlog/replica/recovery/database.c). */
 #define RGUARD_MARKER_KEPT "kept"
-/* "room-<index>" says from which entry on an earlier build of the program let blocks grow in place
- * (raftlog/replica/failed_entry/mitigation_table.c). */
+/* Only release 0.7 writes and reads "room-<index>", the entry from which it lets blocks grow in place. */
 #define RGUARD_MARKER_ROOM "room"
 /* There are this many kinds of marker. */
 #define RGUARD_MARKERS 18u

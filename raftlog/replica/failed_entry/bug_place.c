@@ -69,6 +69,20 @@ static uint64_t own_call(const rguard_replica *rep, const uint64_t *stack, uint6
     return in_library != 0 ? in_library : site;
 }
 
+/* A stack that has the callers of a scope is good enough, whatever their names are. */
+bool rguard__lacks_caller(const rguard_replica *rep, const struct rguard__diagnosis *d,
+                          const uint64_t *stack)
+{
+    char name[RGUARD__SYMBOLS_BYTES];
+    bool lacks = (d->error == RGUARD__OVERRUN || d->error == RGUARD__UNDERRUN) &&
+                 stack[RGUARD__SCOPE_CALLERS] == 0 && !rguard__is_simulated(rep);
+    for (unsigned i = 0; lacks && stack[i] != 0; i++) {
+        rguard__symbolize(&(uint64_t){stack[i] - 1}, 1, name);
+        lacks = is_wrapper(name);
+    }
+    return lacks;
+}
+
 /* Cuts the line of function @names down to the innermost ones, from the first that is not standard. */
 static const char *shortened(char *names)
 {

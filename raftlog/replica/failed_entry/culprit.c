@@ -2,6 +2,7 @@
 /* This file looks for the culprit of damage that a peer has found (warning.h). A check blames the nearest
  * block, but an overrun that skips its own canary hits another neighbour on each member. So this replica's
  * heap sets traps behind all new blocks of that size (heap/trap.c), and a trap that springs names the site.
+ * It does so even if the peer has seen the access, which proves the code but not the block.
  *
  * The traps are set in the entry that the warning names. After a query they are set at once, in all commands
  * and queries, until one has sprung or their number is used up.
@@ -20,8 +21,8 @@
 void rguard__culprit_seek(rguard_replica *rep, const struct rguard_warning *w)
 {
     const struct rguard__diagnosis *d = &w->diagnosis;
-    const bool shows_access = w->frames[0].module != 0;
-    if (!d->in_heap || shows_access || rguard__heap_of(rep) == NULL) {
+    if (!d->in_heap || d->error == RGUARD__DOUBLE_FREE || d->is_unaffordable ||
+        rguard__heap_of(rep) == NULL) {
         return;
     }
     rep->warnings.culprit =

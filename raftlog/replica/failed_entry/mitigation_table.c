@@ -88,90 +88,12 @@ void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitiga
     }
 }
 
-static bool all_give_room(const rguard_replica *rep)
-{
-    const struct raft_configuration *members = rguard__newest_members(&rep->peers);
-    bool all_can = members->n > 0 && rep->peers.gives_room;
-    for (unsigned i = 0; all_can && i < members->n; i++) {
-        const uint64_t id = members->servers[i].id;
-        all_can = id == rep->node.opt.id ||
-                  rguard__peer_supported(&rep->peers, id, RGUARD_CAN_GIVE_ROOM) ||
-                  RGUARD_TEST_OFF("room_for_all");
-    }
-    return all_can;
-}
-
-/* Returns the first entry in which room may be used, or 0 if this replica cannot tell. No entry may get another
- * result than a client has seen. So that is the entry from which room is used already, or the one which has needed
- * the room, if it is new, or else the next that the leader appends. */
-static uint64_t first_entry_with_room(const rguard_replica *rep)
-{
-    const uint64_t needed = rep->tolerance.room_needed_at;
-    if (rep->apply.guard.room_from != 0 || !all_give_room(rep)) {
-        return rep->apply.guard.room_from;
-    }
-    if (needed > rguard__state_index(&rep->apply) &&
-        rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, needed), needed)) {
-        return needed;
-    }
-    return rguard__leads(rep->raft) ? rguard__log_last(rep->raft) + 1 : 0;
-}
-
-void rguard__room_process(rguard_replica *rep)
-{
-    bool is_news = false;
-    for (unsigned i = 0; i < rguard__mitigation_count(rep); i++) {
-        struct rguard__mitigation *m = &rep->tolerance.table->each[i];
-        if (m->room && m->room_from == 0) {
-            m->room_from = first_entry_with_room(rep);
-            is_news = is_news || m->room_from != 0;
-        }
-    }
-    if (is_news) {
-        rguard__tolerance_changed(rep);
-        rguard__tolerance_spread(rep);
-    }
-}
-
-/* Returns the first entry in which the table @t has blocks grow in place, or 0. */
-static uint64_t room_from_in(const struct rguard__mitigations *t)
-{
-    uint64_t from = 0;
-    for (const struct rguard__mitigation *m = t->each; m < t->each + t->n; m++) {
-        if (m->room && m->room_from != 0 && (from == 0 || m->room_from < from)) {
-            from = m->room_from;
-        }
-    }
-    return from;
-}
-
-/* Tells the apply guard that blocks grow in place from the entry @from on, unless that is 0. */
-static void use_room(rguard_replica *rep, uint64_t from)
-{
-    uint64_t *const own = &rep->apply.guard.room_from;
-    if (rep->peers.gives_room && from != 0 && (*own == 0 || from < *own)) {
-        __atomic_store_n(own, from, __ATOMIC_RELAXED); /* A query may read it. */
-    }
-}
-
-/* The sites of another build's table @t mean nothing here, but this build may have the same bug. It must then
- * give the same results in a replay, so a marker keeps the entry from which room is used. */
-static void inherit_room(rguard_replica *rep, const struct rguard__mitigations *t)
-{
-    const uint64_t from = room_from_in(t);
-    if (from != 0 && rguard__marker(&rep->node, RGUARD_MARKER_ROOM) == 0) {
-        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_ROOM, from);
-    }
-    use_room(rep, from);
-}
-
 /* A worker may be allocating in the arenas while a snapshot is loaded, so they wait for its end. */
 static void put_into_force(rguard_replica *rep)
 {
     struct rguard_tolerance *t = &rep->tolerance;
     RGUARD_ASSERT(rguard__tolerates(rep) && t->table->build == rguard__own_build(rep));
     t->unapplied = !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
-    use_room(rep, room_from_in(t->table));
     for (unsigned i = 0; i < t->table->n; i++) {
         rguard__mitigation_enforce(rep, &t->table->each[i]);
     }
@@ -325,10 +247,7 @@ void rguard__tolerance_open(rguard_replica *rep)
         return;
     }
     rguard__crash_diagnose_with(rguard__diagnose);
-    rep->peers.gives_room = rguard__heap_of(rep) != NULL &&
-                            rguard__heap_of(rep)->use_room != NULL &&
-                            !RGUARD_TEST_OFF("can_give_room");
-    use_room(rep, rguard__marker(&rep->node, RGUARD_MARKER_ROOM));
+    rep->peers.gives_room = rguard__heap_of(rep) != NULL && rguard__heap_of(rep)->use_room != NULL;
     t->incurable = rguard__history()->incurable; /* A group on a host may get no crash file. */
     const int rv =
         rguard__disk_read_file(disk, RGUARD_FILE_MITIGATIONS, sizeof stored, &bytes, &len);
@@ -343,7 +262,6 @@ void rguard__tolerance_open(rguard_replica *rep)
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "the mitigations lapse, because the program's build has changed; there were %u",
                     stored.n);
-        inherit_room(rep, &stored);
         (void)disk->ops->unlink(disk, RGUARD_FILE_MITIGATIONS);
     } else if (intact && merge(rep, &stored, 0)) {
         t->table->last_entry = stored.last_entry;
@@ -420,9 +338,6 @@ void rguard__tolerance_frame(rguard_replica *rep, uint64_t peer, const uint8_t *
         }
         return;
     }
-    if (intact) {
-        inherit_room(rep, &theirs);
-    }
     rguard__say_once(&rep->node, &rep->tolerance.ignored_build, build, RGUARD_LOG_WARN,
                      "the mitigations of peer %" PRIu64 " are ignored: %s", peer,
                      intact ? "it runs another build" : "they are malformed");
@@ -432,9 +347,6 @@ void rguard__tolerance_process(rguard_replica *rep)
 {
     if (rep->tolerance.unapplied && rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         put_into_force(rep);
-    }
-    if (rguard__has_started(&rep->node)) {
-        rguard__room_process(rep);
     }
     rguard__tolerance_spread(rep);
 }
@@ -507,7 +419,8 @@ void rguard__tolerance_tick(rguard_replica *rep)
     date_padding_hits(rep);
     rguard__tolerance_process(rep);
     const uint64_t now = rguard__now(&rep->node), hits = rguard__tolerated(rep, RGUARD__ERRORS);
-    cover_hits(rep, now, hits);
+    cover_hits(rep, now,
+               hits + (rep->apply.guard.heap != NULL ? rep->apply.guard.heap->lost_writes() : 0));
     if (now < t->quiet_until_ms || (hits <= t->logged_hits && !t->unstored)) {
         return;
     }

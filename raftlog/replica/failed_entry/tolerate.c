@@ -50,7 +50,10 @@ static void add_need(struct rguard_text *t, const struct rguard__diagnosis *d)
         rguard__text_add(t, "; each such block needs at least %" PRIu64 " bytes of padding",
                          rguard__padding_needed(d));
     }
-    rguard__text_add(t, "%s", d->over_budget ? "; " RGUARD_OVER_BUDGET : "");
+    rguard__text_add(t, "%s",
+                     d->over_budget       ? "; " RGUARD_OVER_BUDGET
+                     : d->is_unaffordable ? ", which exceeds the budget RGUARD_PADDING_MIB"
+                                          : "");
 }
 
 /* A known bug need not strike twice: a block that lacks its mitigation gets it by the first rollback. */
@@ -113,9 +116,6 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
     }
     if (d.in_heap && d.site != 0) {
         rguard__heap_of(rep)->record_stacks(d.site, d.len);
-    }
-    if (rguard__uses_moved_block(&d)) {
-        rep->tolerance.room_needed_at = v->index;
     }
     drop_incurable(rep);
     rguard__tolerance_changed(rep);

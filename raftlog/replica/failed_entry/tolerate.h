@@ -25,8 +25,6 @@ struct rguard_tolerance
     uint64_t build;
     /* True while a peer may lack the table, and while the allocators or the file do. */
     bool unsent, unapplied, unstored;
-    /* This entry has needed room to grow in place, which is not used yet; 0 if there is none. */
-    uint64_t room_needed_at;
     /* The last warning about a table that is ignored was about this build. */
     uint64_t ignored_build;
     /* Padding has absorbed this many writes, and none of them after this entry. */
@@ -59,9 +57,6 @@ void rguard__tolerance_frame(rguard_replica *rep, uint64_t peer, const uint8_t *
 /* Puts the table into force and sends it to the peers, where that has had to wait. Call it before a
  * member's frame is handled, and after a handshake. */
 void rguard__tolerance_process(rguard_replica *rep);
-/* Settles from which entry on blocks with room grow in place, if all members can do that. Call it before an
- * entry that has needed a mitigation is applied. */
-void rguard__room_process(rguard_replica *rep);
 /* Sends the table to @peer again, because a new connection to it has come up. */
 void rguard__tolerance_on_connect(rguard_replica *rep, uint64_t peer);
 /* Returns true if entries must wait for the handshake of @peer, so that they overtake neither the
@@ -119,6 +114,10 @@ struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
                                              const struct rguard_violation *v,
                                              const struct rguard__diagnosis *d,
                                              const struct rguard__crash *crash);
+/* Returns true if padding against @d could not tell its block from the others of its site, because the allocating
+ * @stack has only wrappers such as xmalloc(). It reads symbols. */
+bool rguard__lacks_caller(const rguard_replica *rep, const struct rguard__diagnosis *d,
+                          const uint64_t *stack);
 
 /* Returns the number of mitigations in force. */
 unsigned rguard__mitigation_count(const rguard_replica *rep);
@@ -138,6 +137,8 @@ struct rguard_survived
     /* This many of the heap's bugs have been logged. The first ones have their lines here. */
     unsigned n_logged;
     char *lines[RGUARD_NAMED_BUGS];
+    /* The log has been told of this many lost writes. */
+    uint64_t n_lost;
 };
 
 /* Logs a bug that has not been logged yet. Call it at every tick. */

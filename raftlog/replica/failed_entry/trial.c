@@ -159,7 +159,15 @@ static void keep_between_entries(rguard_replica *rep, const struct rguard_warnin
 /* Keeps the mitigation on trial, and returns true, if it needs no further evidence. */
 static bool keep_if_due(rguard_replica *rep)
 {
-    const struct rguard_trial *t = &rep->warnings.trial;
+    struct rguard_trial *t = &rep->warnings.trial;
+    if (is_proven(t) && t->warning.index > rguard__state_index(&rep->apply)) {
+        struct rguard__crash crash;
+        translate(&t->warning, &crash);
+        if (rguard__lacks_caller(rep, &crash.diagnosis, crash.v.alloc_frames)) {
+            t->warning.flags &=
+                (uint8_t)~RGUARD_WARNING_PROVES_BUG; /* The entry will show the caller. */
+        }
+    }
     if (has_grown(rep)) {
         keep_between_entries(rep, &t->warning, 0);
     } else if (is_proven(t)) {
@@ -273,10 +281,6 @@ void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *
 void rguard__trial_before(rguard_replica *rep, uint64_t index)
 {
     struct rguard_trial *t = &rep->warnings.trial;
-    if (is_proven(t) &&
-        t->mitigation.room) { /* Only the table says from which entry on room is used. */
-        keep(rep, &t->warning, t->warning.index);
-    }
     if (t->peer != 0 && !t->is_in_force && index >= t->warning.index) {
         enforce(rep);
     }

@@ -85,12 +85,12 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
     if (v != NULL) {
         describe(rep, v, w);
     }
-    if (in_entry && ap->guard.entry.is_prefetching && w->diagnosis.error == RGUARD__NO_DIAGNOSIS) {
+    if (in_entry && ap->guard.entry.is_prefetching && !rguard__is_tolerable(&w->diagnosis)) {
         return; /* Two such warnings would have the cluster reject an entry that nobody has tried. */
     }
     if (in_entry && rguard__tolerates(rep)) {
         const bool is_second = all->failed_elsewhere == ap->command.index && !all->is_tolerable &&
-                               w->diagnosis.error == RGUARD__NO_DIAGNOSIS;
+                               !rguard__is_tolerable(&w->diagnosis);
         w->kind = is_second ? RGUARD_WARNING_FAILED_TWICE : RGUARD_WARNING_FAILED;
         w->flags &= (uint8_t)~(is_second && !all->was_deadly ? RGUARD_WARNING_IS_DEADLY : 0);
         w->term = ap->command.term;
@@ -204,7 +204,7 @@ static void hear_of_failure(rguard_replica *rep, uint64_t peer, const struct rgu
 {
     struct rguard_warnings *all = &rep->warnings;
     const bool is_own = is_first_hand || w->kind == RGUARD_WARNING_FAILED;
-    const bool is_tolerable = w->diagnosis.error != RGUARD__NO_DIAGNOSIS;
+    const bool is_tolerable = rguard__is_tolerable(&w->diagnosis);
     const bool has_failed_before =
         all->crash.index == w->index ||
         (all->failed_elsewhere == w->index && all->failed_peer != peer && !all->is_tolerable);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tells the operator what the guarded heap has found without ending the process: bad reads, damage
- * at a site that is excused, and a state that lies outside the heap. The heap itself prints each
+ * at a site that is excused, lost writes, and a state that lies outside the heap. The heap itself prints each
  * bug's stacks. Here it gets a line in the log, an event, and a trouble in rguard-status.
  *
  * The heap serves the whole process, so on a multi-Raft host the first group speaks for all. */
@@ -11,6 +11,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+
+#define LOST_WRITES "writes that are lost because realloc() had moved their block: %" PRIu64
 
 static const struct rguard__heap *heap_of(const rguard_replica *rep)
 {
@@ -35,12 +37,24 @@ static void describe(const rguard_replica *rep, const struct rguard_violation *v
              rguard__locate_bug(rep, v, &d, NULL).place);
 }
 
+/* Logs the number of lost writes whenever it has doubled. */
+static void say_lost_writes(rguard_replica *rep)
+{
+    const uint64_t n = heap_of(rep) != NULL ? heap_of(rep)->lost_writes() : 0;
+    if (n > 0 && n >= 2 * rep->survived.n_lost) {
+        rep->survived.n_lost = n;
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    LOST_WRITES "; fix the engine, and check its data", n);
+    }
+}
+
 /* Finding the names of functions takes a while, so each tick takes one bug. */
 void rguard__heap_tick(rguard_replica *rep)
 {
     struct rguard_survived *s = &rep->survived;
     struct rguard_violation v;
     char line[RGUARD_BUG_LINE], quoted[2 * RGUARD_BUG_LINE + 3];
+    say_lost_writes(rep);
     if (heap_of(rep) == NULL || heap_of(rep)->survived(s->n_logged, &v) == 0) {
         return;
     }
@@ -92,6 +106,9 @@ void rguard__heap_status(const rguard_replica *rep, struct rguard_status_reply *
         rguard__status_trouble(out, "survived",
                                "it has gone on after a bug, seen %" PRIu64 " time%s: %s", n,
                                n != 1 ? "s" : "", rep->survived.lines[i]);
+    }
+    if (heap->lost_writes() > 0) {
+        rguard__status_trouble(out, "lost_writes", LOST_WRITES, heap->lost_writes());
     }
     const uint64_t outside = out->brief ? 0 : heap->unguarded();
     if (outside != 0) {

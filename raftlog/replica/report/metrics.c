@@ -234,6 +234,8 @@ static void of_heap(struct page *p, const struct rguard_report *r)
         {"heap_survived_total{access=\"read\"}", r->survived_reads,
          "Bad accesses after which the program went on."},
         {"heap_survived_total{access=\"write\"}", r->survived_writes, NULL},
+        {"heap_lost_writes_total", r->lost_writes,
+         "Writes to the old place of a block that had outgrown its room."},
         {"heap_sweeps_total", r->heap.sweeps, "Times that all of it was checked."},
         {"heap_sweep_age_seconds", r->heap.sweeps > 0 ? r->heap.sweep_age_ns / 1000 : UNKNOWN,
          "Every block was checked within this time."}};

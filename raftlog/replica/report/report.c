@@ -198,6 +198,7 @@ static void fill_memory(const struct rguard_apply *ap, struct rguard_report *r)
         ap->guard.heap->stats(&r->heap);
         r->survived_reads = ap->guard.heap->n_survived(RGUARD_ACCESS_READ);
         r->survived_writes = ap->guard.heap->n_survived(RGUARD_ACCESS_WRITE);
+        r->lost_writes = ap->guard.heap->lost_writes();
     }
 }
 

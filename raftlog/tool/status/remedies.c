@@ -216,6 +216,10 @@ static const struct
     {"survived",
      "Fix the engine, and check the data that this code has written. The member's standard error "
      "has a report with the stacks. The count leaves out what no check has seen."},
+    {"lost_writes",
+     "Fix the engine, which keeps a pointer across realloc(), and check the data that this code "
+     "has "
+     "written. The tolerated bug names the block."},
     {"thorough",
      "Fix the engine, and check the data that this code has written. The member's standard error "
      "has a report with the stacks."},

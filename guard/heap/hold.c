@@ -1,0 +1,292 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Frees or holds the blocks that have a mitigation, and counts the errors that mitigations have met. What a
+ * write to a held block means depends on why it was freed (enum release).
+ *
+ * Invariant: the queue and the counters change only under rguard__mitigations_lock. */
+#include "guard/heap/budget.h"
+#include "guard/heap/heap.h"
+#include "guard/heap/room.h"
+
+/* After each apply, this many of the blocks that were held before it are searched for writes. */
+#define NEWEST 2u
+#define QUEUE  (RGUARD__HOLD_BLOCKS + 1)
+
+enum release {
+    /* The program has freed the block. A write is absorbed. */
+    FREED,
+    /* realloc() has moved it, as it must on every member. A write is lost, and counted as such. */
+    OUTGROWN,
+    /* realloc() has moved it for lack of room. A write may have been right before a restart, or on another member.
+     * So it is reported as if the block were not held, which brings the room. */
+    MOVED
+};
+
+static pthread_mutex_t *const lock = &rguard__mitigations_lock;
+static uint64_t hits[RGUARD__ERRORS], n_lost;
+/* This stack allocated the block whose padding was last found written to. */
+static uint64_t last_hit[RGUARD_SLOT_FRAMES];
+
+/* The held blocks are those from `head` up to `tail`, modulo QUEUE. Those before `checked` have been
+ * searched for writes once. `turn` is the next one to be searched again, once `credit` covers its bytes. */
+static struct
+{
+    uint64_t head, tail, checked, turn;
+    size_t bytes, credit;
+    struct held_block
+    {
+        uint8_t *start;
+        /* This is the checksum of the first `watched` bytes that the program was given. */
+        uint64_t sum;
+        size_t watched;
+        enum release release;
+    } each[QUEUE];
+} held;
+/* This is the position of the first block that this thread's running apply has had held, if any. */
+static RGUARD__PER_THREAD uint64_t first_of_apply = UINT64_MAX;
+
+void rguard__heap_hits(uint64_t out[RGUARD__ERRORS])
+{
+    rguard__heap_lock(lock);
+    rguard__libc_move(out, hits, sizeof hits, SIZE_MAX);
+    rguard__heap_unlock(lock);
+    out[RGUARD__OVERRUN] += rguard__heap_grown(0);
+}
+
+uint64_t rguard__heap_lost_writes(void)
+{
+    return RGUARD__LOAD(n_lost);
+}
+
+uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES])
+{
+    uint32_t n = 0;
+    rguard__heap_lock(lock);
+    for (; n < RGUARD_SLOT_FRAMES && last_hit[n] != 0; n++) {
+        frames[n] = last_hit[n];
+    }
+    rguard__heap_unlock(lock);
+    return n;
+}
+
+/* ---- counting hits; the caller holds the lock ------------------------------------------------ */
+
+static bool is_zero(const uint8_t *p, size_t len)
+{
+    return len == 0 || rguard__raw_is(p, 0, len);
+}
+
+void rguard__count_padding(struct rguard__heap_block *b)
+{
+    const size_t behind = rguard__padding_behind(b->flags);
+    if (rguard__has_trap(b)) {
+        rguard__trap_lift(b->span);
+    }
+    if ((b->flags & RGUARD__IS_COUNTED) != 0) {
+        return;
+    }
+    const bool under = !is_zero(b->start, rguard__padding_before(b->flags));
+    const bool over = !is_zero(b->start + b->len - behind, behind);
+    hits[RGUARD__UNDERRUN] += under;
+    hits[RGUARD__OVERRUN] += over;
+    if (over && rguard__has_trap(b)) {
+        rguard__trap_written(b->span);
+    }
+    if (under || over) {
+        rguard__deep_hit(b->start, over ? RGUARD__OVERRUN : RGUARD__UNDERRUN);
+        rguard__site_stack(*b->tag >> RGUARD__TAG_SITE_SHIFT, last_hit);
+        for (uint32_t i = 0; i < RGUARD_SLOT_FRAMES; i++) {
+            last_hit[i] = (b->span != NULL ? b->span->allocated[i] : last_hit[i]) & RGUARD__ADDRESS;
+        }
+        rguard__mitigated_mark(b, RGUARD__IS_COUNTED);
+    }
+}
+
+static uint64_t checksum(const struct rguard__heap_block *b, size_t len)
+{
+    return rguard__checksum(b->start + rguard__padding_before(b->flags),
+                            (len + RGUARD__ALIGN - 1) & ~(size_t)(RGUARD__ALIGN - 1));
+}
+
+static struct rguard__heap_block block_at(uint64_t position)
+{
+    struct rguard__heap_block b;
+    const bool found = rguard__mitigated_at(held.each[position % QUEUE].start, &b);
+    RGUARD_ASSERT(found && (b.flags & RGUARD__IS_HELD) != 0);
+    return b;
+}
+
+/* Acts on a write to the block at @position of the queue since the last look, if it is still held. A report drops
+ * the lock, so the queue may have changed afterwards. */
+static void inspect(uint64_t position)
+{
+    if (position < held.head) {
+        return;
+    }
+    struct held_block *h = &held.each[position % QUEUE];
+    const struct rguard__heap_block b = block_at(position);
+    const uint64_t before = h->sum;
+    h->sum = checksum(&b, h->watched);
+    if (h->sum == before) {
+        return;
+    }
+    if (h->release == MOVED) {
+        rguard__heap_unlock(lock);
+        rguard__heap_written_after_move(b.start);
+        rguard__heap_lock(lock);
+        return;
+    }
+    __atomic_add_fetch(h->release == FREED ? &hits[RGUARD__USE_AFTER_FREE] : &n_lost, 1,
+                       __ATOMIC_RELEASE);
+    rguard__deep_hit(b.start, RGUARD__USE_AFTER_FREE);
+}
+
+/* Inspects the blocks that are newly held, and a few KiB of the others. */
+static void inspect_some(void)
+{
+    const uint64_t checked = held.checked;
+    for (uint64_t i = checked > held.head + NEWEST ? checked - NEWEST : held.head; i < held.tail;
+         i++) {
+        if (i >= checked || held.each[i % QUEUE].watched <= RGUARD__HOLD_WATCHED) {
+            inspect(i);
+        }
+    }
+    held.checked = held.tail;
+    held.turn = held.turn >= held.head && held.turn < held.tail ? held.turn : held.head;
+    if (held.turn < held.tail &&
+        (held.credit += RGUARD__HOLD_WATCHED) >= held.each[held.turn % QUEUE].watched) {
+        held.credit = 0;
+        inspect(held.turn++);
+    }
+}
+
+void rguard__heap_review_and_end(void)
+{
+    const struct rguard__cache *c = rguard__cache;
+    struct rguard__heap_block b;
+    if (RGUARD__UNLIKELY(RGUARD__LOAD(rguard__heap_mitigates)) && c != NULL && c->applying) {
+        rguard__heap_lock(lock);
+        for (size_t i = 0; i < rguard__min(c->n_noted, c->most_noted); i++) {
+            if (rguard__mitigated_at(c->noted[i].start, &b)) {
+                rguard__count_padding(&b);
+            }
+        }
+        /* Another thread's review may have searched this apply's blocks before it wrote to them. */
+        held.checked = rguard__min(held.checked, first_of_apply);
+        first_of_apply = UINT64_MAX;
+        inspect_some();
+        rguard__heap_unlock(lock);
+    }
+    rguard__heap_end();
+}
+
+/* A snapshot follows, after which no replay could restore a write. The lock is dropped after each block, so that
+ * applies go on. */
+void rguard__heap_review_and_check_all(void)
+{
+    rguard__heap_lock(lock);
+    for (uint64_t i = held.head, end = held.tail; i < end; i++) {
+        if (held.each[i % QUEUE].release != FREED) {
+            inspect(i);
+            rguard__heap_unlock(lock);
+            rguard__heap_lock(lock);
+        }
+    }
+    rguard__heap_unlock(lock);
+    rguard__heap_check_all();
+}
+
+/* ---- freeing --------------------------------------------------------------------------------- */
+
+/* Really frees @b, and releases the lock. */
+static void finish(struct rguard__heap_block *b, const char *what, uintptr_t caller)
+{
+    rguard__mitigated_mark(b, RGUARD__IS_COUNTED);
+    rguard__heap_unlock(lock);
+    rguard__charge(b, -1);
+    rguard__block_free(b->start, what, caller);
+}
+
+/* Takes the lock when the queue has space for @bytes more, or is empty. */
+static void lock_with_space(size_t bytes, uintptr_t caller)
+{
+    rguard__heap_lock(lock);
+    while (held.tail - held.head == RGUARD__HOLD_BLOCKS ||
+           (held.tail != held.head && held.bytes + bytes > RGUARD__HOLD_BYTES)) {
+        const uint64_t oldest = held.head;
+        inspect(oldest);
+        if (held.head == oldest) {
+            struct rguard__heap_block b = block_at(held.head++);
+            const uintptr_t family = held.each[oldest % QUEUE].release == FREED
+                                         ? b.caller & RGUARD__FAMILY
+                                         : RGUARD__BY_MOVE;
+            held.bytes -= b.len;
+            finish(&b, "free", (caller & RGUARD__ADDRESS) | family);
+            rguard__heap_lock(lock);
+        }
+    }
+}
+
+/* Returns true if a free of @b is to hold it back. A rule for every site holds only what the engine
+ * frees. The rest of the process frees all the time, and would push those blocks out of the queue. */
+static bool is_to_be_held(const struct rguard__heap_block *b)
+{
+    const struct rguard__cache *c = rguard__cache;
+    return (b->flags & RGUARD__HOLD) != 0 && !RGUARD__HEAP_OFF(holds) &&
+           ((c != NULL && c->applying) ||
+            (rguard__rules_own(&rguard__heap_rules, b->caller & RGUARD__ADDRESS) & RGUARD__HOLD) !=
+                0 ||
+            RGUARD__HEAP_OFF(holds_engine));
+}
+
+/* Appends @b to the queue. A library before release 0.7 gives no room, so a report would not help it. */
+static void hold(struct rguard__heap_block *b, size_t moved_len)
+{
+    const size_t len = rguard__given_len(b);
+    const bool could_stay =
+        RGUARD__LOAD(rguard__heap_settings.gives_room) && !rguard__outgrows_room(len, moved_len);
+    const enum release release = moved_len == 0 ? FREED : could_stay ? MOVED : OUTGROWN;
+    const size_t watched = release == FREED ? rguard__min(len, RGUARD__HOLD_WATCHED) : len;
+    rguard__mitigated_mark(b, RGUARD__IS_COUNTED | RGUARD__IS_HELD);
+    if (rguard__cache != NULL && rguard__cache->applying) {
+        first_of_apply = rguard__min(first_of_apply, held.tail);
+    }
+    held.each[held.tail++ % QUEUE] =
+        (struct held_block){b->start, checksum(b, watched), watched, release};
+    held.bytes += b->len;
+    rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = b->start});
+}
+
+bool rguard__mitigated_free(void *p, size_t moved_len, const char *what, uintptr_t caller)
+{
+    struct rguard__heap_block b;
+    if (!rguard__mitigated_at(p, &b)) {
+        return false;
+    }
+    const bool holds = is_to_be_held(&b);
+    if (holds && (b.flags & RGUARD__IS_HELD) == 0) {
+        rguard__deep_freed(b.start, caller);
+        lock_with_space(b.len, caller);
+    } else {
+        rguard__heap_lock(lock);
+    }
+    const bool live = rguard__mitigated_given(p, &b),
+               again = live && (b.flags & RGUARD__IS_HELD) != 0;
+    if (!live || (again && (b.flags & RGUARD__IGNORE_FREE) == 0)) {
+        rguard__heap_unlock(lock);
+        rguard__heap_bad_free(p, what, caller);
+    }
+    if (again) {
+        hits[RGUARD__DOUBLE_FREE]++;
+        rguard__deep_hit(b.start, RGUARD__DOUBLE_FREE);
+    }
+    rguard__count_padding(&b);
+    if (!holds && !again) {
+        finish(&b, what, caller);
+        return true;
+    }
+    if (!again) {
+        hold(&b, moved_len);
+    }
+    rguard__heap_unlock(lock);
+    return true;
+}
