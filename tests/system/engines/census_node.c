@@ -7,28 +7,22 @@
  *     state                 "serving" or "stuck"
  *
  * The replicated state is the number of wrong values that all commands have met. */
+#include "lines.h"
 #include "shapes.h"
-
-#include <raftguard/main.h>
 
 #include <err.h>
 #include <errno.h>
-#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/socket.h>
-#include <unistd.h>
 
-#define RECORDS    10000u
-#define TIMEOUT_MS 5000u
+#define RECORDS 10000u
 
 struct request
 {
     unsigned is_guilty, seed;
 };
 
-static rguard_service *service;
 static uint64_t all_wrong;
 
 static unsigned run(uint64_t index, const void *bytes)
@@ -96,57 +90,20 @@ static int query(void *wrong, const void *bytes, size_t len)
     return 0;
 }
 
-static int is_stuck(void *to, rguard_replica *rep)
-{
-    struct rguard_replica_info info = {.size = sizeof info};
-    const int rv = rguard_replica_info(rep, &info);
-    *(bool *)to = info.blocked_index != 0 || info.ladder == RGUARD_LADDER_POISONED;
-    return rv;
-}
-
-static void answer(int fd, const char *line)
+static int answer(rguard_service *svc, int fd, const char *line)
 {
     struct request r = {0, 0};
     unsigned wrong = 0;
-    bool stuck = false;
-    const bool is_command = sscanf(line, "command %u %u", &r.is_guilty, &r.seed) == 2;
-    const bool is_query = sscanf(line, "query %u %u", &r.is_guilty, &r.seed) == 2;
-    const int rv = is_command
-                       ? rguard_submit(service, &r, sizeof r, TIMEOUT_MS, copy_result, &wrong)
-                   : is_query ? rguard_query(service, &r, sizeof r, TIMEOUT_MS, query, &wrong)
-                              : rguard_service_call(service, is_stuck, &stuck);
-    if (rv != 0) {
-        dprintf(fd, "error %s\n", rguard_strerror(rv));
-    } else if (is_command || is_query) {
+    int rv = -EINVAL;
+    if (sscanf(line, "command %u %u", &r.is_guilty, &r.seed) == 2) {
+        rv = rguard_submit(svc, &r, sizeof r, LINES_TIMEOUT_MS, copy_result, &wrong);
+    } else if (sscanf(line, "query %u %u", &r.is_guilty, &r.seed) == 2) {
+        rv = rguard_query(svc, &r, sizeof r, LINES_TIMEOUT_MS, query, &wrong);
+    }
+    if (rv == 0) {
         dprintf(fd, "%u\n", wrong);
-    } else {
-        dprintf(fd, "%s\n", stuck ? "stuck" : "serving");
     }
-}
-
-static void *talk(void *connection)
-{
-    char line[64];
-    FILE *from = connection;
-    while (fgets(line, sizeof line, from) != NULL) {
-        answer(fileno(from), line);
-    }
-    fclose(from);
-    return NULL;
-}
-
-static int serve(void *user, rguard_service *svc, int listener)
-{
-    (void)user;
-    service = svc;
-    for (int fd; (fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC)) >= 0 || errno != EINVAL;) {
-        pthread_t thread;
-        FILE *from = fd >= 0 ? fdopen(fd, "r") : NULL;
-        if (from != NULL && pthread_create(&thread, NULL, talk, from) == 0) {
-            pthread_detach(thread);
-        }
-    }
-    return 0;
+    return rv;
 }
 
 int main(int argc, char **argv)
@@ -160,7 +117,5 @@ int main(int argc, char **argv)
                                          .snapshot = snapshot,
                                          .restore = restore,
                                          .digest = digest};
-    const struct rguard_program program = {
-        .size = sizeof program, .engine = &engine, .serve = serve, .defaults = RGUARD_DEFAULTS_0_8};
-    return rguard_main(&program, argc, argv);
+    return lines_main(&engine, answer, argc, argv);
 }

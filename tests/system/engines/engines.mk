@@ -6,7 +6,9 @@
 ## make detect        what six allocators make of real engines' bugs, and of planted ones (RUN=--help, MANUAL=PAGE)
 ##                    with RUNS=5: the mean and the range of each sum
 ## make detect-cluster  what those bugs cost three nodes, on the guarded heap and on glibc (RUN=--help, MANUAL=PAGE)
-.PHONY: detect detect-cluster
+##                    without RUN, it goes on with detect-acknowledged
+## make detect-acknowledged  whether a recovery from a bug changes an acknowledged write (RUN=--help, MANUAL=PAGE)
+.PHONY: detect detect-cluster detect-acknowledged
 
 ENGINES_SRC := tests/system/engines
 ENGINES_OBJ := $(B)/obj/$(ENGINES_SRC)
@@ -31,7 +33,7 @@ $(eval $(call engines_object,$(ENGINES_OBJ)/asan,c,COMPILE,-fsanitize=address))
 $(eval $(call engines_object,$(ENGINES_OBJ)/asan,cpp,COMPILE_CPP,-fsanitize=address))
 $(eval $(call engines_object,$(ENGINES_OBJ)/checked,c,COMPILE,$(CHECKS_CFLAGS)))
 $(eval $(call engines_object,$(ENGINES_OBJ)/checked,cpp,COMPILE_CPP,$(CHECKS_CFLAGS)))
-$(patsubst %,$(ENGINES_OBJ)/checked/%.o,census shapes detect solo bug map sqlite rocksdb): $(CHECKS_FILES)
+$(patsubst %,$(ENGINES_OBJ)/checked/%.o,census shapes records detect solo bug map sqlite rocksdb): $(CHECKS_FILES)
 
 DETECT   := $(addprefix $(B)/bin/detect-,map sqlite rocksdb)
 $(DETECT): $(B)/bin/detect-%: $(addprefix $(ENGINES_OBJ)/,detect.o solo.o bug.o %.o) $(B)/libraftguard.a
@@ -45,7 +47,8 @@ $(B)/bin/detect-rocksdb $(B)/bin/detect-rocksdb-asan $(B)/bin/detect-rocksdb-che
 
 # The census stores nothing in its std::map. An optimiser would remove its bugs, and merge or split its call paths.
 CENSUS   := $(B)/bin/census $(B)/bin/census-asan $(B)/bin/census-checked
-$(patsubst %,$(ENGINES_OBJ)/%.o,shapes asan/shapes checked/shapes): private override CFLAGS += -O0 -fno-builtin -U_FORTIFY_SOURCE
+$(patsubst %,$(ENGINES_OBJ)/%.o,shapes asan/shapes checked/shapes records checked/records): \
+    private override CFLAGS += -O0 -fno-builtin -U_FORTIFY_SOURCE
 $(B)/bin/census: $(addprefix $(ENGINES_OBJ)/,census.o shapes.o solo.o map.o) $(B)/libraftguard.a
 	$(call link,-lstdc++)
 $(B)/bin/census-asan: $(addprefix $(ENGINES_OBJ)/asan/,census.o shapes.o solo.o map.o) $(B)/libraftguard.a
@@ -53,9 +56,17 @@ $(B)/bin/census-asan: $(addprefix $(ENGINES_OBJ)/asan/,census.o shapes.o solo.o 
 $(B)/bin/census-checked: $(addprefix $(ENGINES_OBJ)/checked/,census.o shapes.o solo.o map.o) $(B)/libraftguard.a | $(HEAP:%=$(B)/%)
 	$(call link,-lstdc++ $(CHECKS_LIBS))
 
-$(B)/bin/census-node: $(addprefix $(ENGINES_OBJ)/,census_node.o shapes.o) $(call objects,$(MAIN_SRC)) $(B)/libraftguard.a
+$(B)/bin/census-node: $(addprefix $(ENGINES_OBJ)/,census_node.o lines.o shapes.o) $(call objects,$(MAIN_SRC)) $(B)/libraftguard.a
 	$(call link,-lmicrohttpd)
 
+RECORDS_NODE := $(addprefix $(ENGINES_OBJ)/,records_node.o lines.o) $(call objects,$(MAIN_SRC)) $(B)/libraftguard.a
+$(B)/bin/records-node: $(ENGINES_OBJ)/records.o $(RECORDS_NODE)
+	$(call link,-lmicrohttpd)
+$(B)/bin/records-node-checked: $(ENGINES_OBJ)/checked/records.o $(RECORDS_NODE) | $(HEAP:%=$(B)/%)
+	$(call link,-lmicrohttpd $(CHECKS_LIBS))
+ACKNOWLEDGED := $(addprefix $(B)/bin/,records-node rguard-member rguard-backup) $(HEAP:%=$(B)/%)
+
+$(B)/tests/integration/test_acknowledged: | $(ACKNOWLEDGED)
 $(B)/tests/integration/test_shared_bugs: | $(addprefix $(B)/bin/,census-node rguard-status) $(HEAP:%=$(B)/%)
 $(B)/tests/integration/test_detect: | $(addprefix $(B)/bin/,census detect-map detect-sqlite) $(HEAP:%=$(B)/%)
 
@@ -68,4 +79,10 @@ detect: $(BUILD)/has-engines
 detect-cluster: $(BUILD)/has-engines
 	+@$(PARALLEL) $(B)/bin/census-node $(B)/librguard-heap.so
 	python3 -B $(ENGINES_SRC)/detect_cluster.py --build $(B) --out $(BUILD)/$@ $(RUN)
+	$(into_manual)
+	+$(if $(RUN),,@$(MAKE) --no-print-directory detect-acknowledged)
+
+detect-acknowledged:
+	+@$(PARALLEL) $(ACKNOWLEDGED) $(B)/bin/records-node-checked
+	python3 -B $(ENGINES_SRC)/detect_acknowledged.py --build $(B) --out $(BUILD)/$@ $(RUN)
 	$(into_manual)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Three nodes of census_node.c under a supervisor, with a client that keeps writing."""
+"""Three nodes under a supervisor, and such a cluster with a shape of the census."""
+import abc
 import contextlib
 import itertools
 import os
@@ -18,6 +19,7 @@ WARM_UP = 150  # The store is full after so many commands.
 RESTART_DELAY = 0.1  # The supervisor starts a process again after so many seconds, as systemd does.
 WRITE_PAUSE = 0.05  # The ordinary client waits for so many seconds between two writes.
 PATIENCE = 30  # seconds
+Switches = tuple[str, str, str]
 
 
 class Node:
@@ -51,17 +53,85 @@ class Node:
         return answer
 
 
-class ThreeNodes:
-    """`off` has the test switches of each node."""
+class Supervised(abc.ABC):
+    """Three nodes of a program of lines.c. `off` has the test switches of each node."""
+
+    def __init__(self, program: Path, env: dict[str, str], flags: str, off: Switches = ("", "", "")) -> None:
+        self.program, self.flags, self.off = program, flags.split(), off
+        self.env = {name: value for name, value in os.environ.items() if name == "LD_LIBRARY_PATH"} | env
+        self.nodes: list[Node] = []
+        self.turns, self.is_over = itertools.count(), threading.Event()
+        self.supervisor_lock = threading.Lock()  # The supervisor starts no process while another thread holds this.
+
+    @abc.abstractmethod
+    def write_to(self, node: Node) -> bool:
+        """Sends an ordinary write, and tells whether it is acknowledged."""
+
+    def peers(self) -> str:
+        return ",".join(f"{node.id}={node.address}" for node in self.nodes)
+
+    def start(self, node: Node) -> None:
+        command = [self.program, "--id", node.id, "--dir", node.dir, "--listen", f"127.0.0.1:{node.port}",
+                   "--peers", self.peers(), *self.flags]
+        off = self.off[node.id - 1]
+        with node.log.open("a") as log:
+            node.process = subprocess.Popen([*map(str, command)], stderr=log,
+                                            env=self.env | ({"RGUARD_TEST_OFF": off} if off else {}))
+        node.starts += 1
+
+    def kill(self) -> None:
+        for process in (node.process for node in self.nodes if node.process):
+            process.kill()
+            process.wait()
+
+    def supervise(self) -> None:
+        while not self.is_over.wait(RESTART_DELAY):
+            with self.supervisor_lock:
+                for node in self.nodes:
+                    if node.process and node.process.poll() is not None:
+                        self.start(node)
+
+    def next_node(self) -> Node:
+        return self.nodes[next(self.turns) % len(self.nodes)]
+
+    def write(self, seconds: float) -> bool:
+        """Returns True once an ordinary write is acknowledged, or False after so many seconds."""
+        end = time.monotonic() + seconds
+        while not self.write_to(self.next_node()):
+            if time.monotonic() > end:
+                return False
+            time.sleep(WRITE_PAUSE)
+        return True
+
+    def all_write(self) -> bool:
+        """Tells whether each node acknowledges a write. One that still replays its log does so only afterwards."""
+        return all(map(self.write_to, self.nodes))
+
+    def restarts(self) -> list[int]:
+        return [node.restarts() for node in self.nodes]
+
+    def settle(self, quiet: float, seconds: float = PATIENCE) -> bool:
+        """Returns True once all nodes have served for `quiet` seconds without a restart, or False after `seconds`."""
+        began = since = time.monotonic()
+        restarts = self.restarts()
+        while time.monotonic() - since < quiet or not self.all_write() or restarts != self.restarts():
+            time.sleep(WRITE_PAUSE)
+            if restarts != (restarts := self.restarts()) or any(n.ask("state") != "serving" for n in self.nodes):
+                since = time.monotonic()
+            if time.monotonic() - began > seconds:
+                return False
+        return True
+
+
+class ThreeNodes(Supervised):
+    """The nodes are those of census_node.c, and a client keeps writing."""
 
     def __init__(self, build: Path, shape: Shape, site: str, allocator: str, flags: str = "",
-                 off: tuple[str, str, str] = ("", "", "")) -> None:
-        self.program, self.flags, self.off = build / "bin/census-node", flags.split(), off
-        self.env = {name: value for name, value in os.environ.items() if name == "LD_LIBRARY_PATH"}
-        self.env |= environment(build, allocator) | {"CENSUS_SHAPE": shape.name, "CENSUS_SITE": site}
-        self.nodes: list[Node] = []
+                 off: Switches = ("", "", "")) -> None:
+        env = environment(build, allocator) | {"CENSUS_SHAPE": shape.name, "CENSUS_SITE": site}
+        super().__init__(build / "bin/census-node", env, flags, off)
         self.acks: list[float] = []  # The ordinary writes were acknowledged at these times.
-        self.seeds, self.turns, self.is_over = itertools.count(), itertools.count(), threading.Event()
+        self.seeds = itertools.count()
 
     @contextlib.contextmanager
     def running(self) -> Iterator["ThreeNodes"]:
@@ -83,53 +153,19 @@ class ThreeNodes:
             stack.callback(self.is_over.set)
             yield self
 
-    def start(self, node: Node) -> None:
-        peers = ",".join(f"{n.id}={n.address}" for n in self.nodes)
-        command = [self.program, "--id", node.id, "--dir", node.dir, "--listen", f"127.0.0.1:{node.port}",
-                   "--peers", peers, *self.flags]
-        off = self.off[node.id - 1]
-        with node.log.open("a") as log:
-            node.process = subprocess.Popen([*map(str, command)], stderr=log,
-                                            env=self.env | ({"RGUARD_TEST_OFF": off} if off else {}))
-        node.starts += 1
-
-    def kill(self) -> None:
-        for process in (node.process for node in self.nodes if node.process):
-            process.kill()
-            process.wait()
-
-    def supervise(self) -> None:
-        while not self.is_over.wait(RESTART_DELAY):
-            for node in self.nodes:
-                if node.process and node.process.poll() is not None:
-                    self.start(node)
+    def write_to(self, node: Node) -> bool:
+        return not node.ask(f"command 0 {next(self.seeds)}").startswith("error")
 
     def keep_writing(self) -> None:
         """Each write goes to the next node, and none waits for the last one's answer."""
-        def write_to(node: Node) -> None:
-            if not node.ask(f"command 0 {next(self.seeds)}").startswith("error"):
+        def write_and_note(node: Node) -> None:
+            if self.write_to(node):
                 self.acks.append(time.monotonic())
 
         for node in itertools.cycle(self.nodes):
             if self.is_over.wait(WRITE_PAUSE):
                 break
-            threading.Thread(target=write_to, args=[node], daemon=True).start()
-
-    def next_node(self) -> Node:
-        return self.nodes[next(self.turns) % len(self.nodes)]
-
-    def write(self, seconds: float) -> bool:
-        """Returns True once an ordinary write is acknowledged, or False after so many seconds."""
-        end = time.monotonic() + seconds
-        while self.next_node().ask(f"command 0 {next(self.seeds)}").startswith("error"):
-            if time.monotonic() > end:
-                return False
-            time.sleep(WRITE_PAUSE)
-        return True
-
-    def all_write(self) -> bool:
-        """Tells whether each node acknowledges a write. One that still replays its log does so only afterwards."""
-        return not any(node.ask(f"command 0 {next(self.seeds)}").startswith("error") for node in self.nodes)
+            threading.Thread(target=write_and_note, args=[node], daemon=True).start()
 
     def strike(self, place: str) -> str:
         """Sends the bug as a new command or query to the next node that is up, and returns the answer."""
@@ -137,21 +173,6 @@ class ThreeNodes:
             if (answer := self.next_node().ask(f"{place} 1 {next(self.seeds)}")) != "error down":
                 break
         return answer
-
-    def restarts(self) -> list[int]:
-        return [node.restarts() for node in self.nodes]
-
-    def settle(self, quiet: float, seconds: float = PATIENCE) -> bool:
-        """Returns True once all nodes have served for `quiet` seconds without a restart, or False after `seconds`."""
-        began = since = time.monotonic()
-        restarts = self.restarts()
-        while time.monotonic() - since < quiet or not self.all_write() or restarts != self.restarts():
-            time.sleep(WRITE_PAUSE)
-            if restarts != (restarts := self.restarts()) or any(n.ask("state") != "serving" for n in self.nodes):
-                since = time.monotonic()
-            if time.monotonic() - began > seconds:
-                return False
-        return True
 
     def longest_pause(self, since: float) -> float:
         """Returns the longest time without an acknowledged write, in seconds."""
