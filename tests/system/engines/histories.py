@@ -85,6 +85,12 @@ def push_after_snapshot(length: int, step: int, cluster: RecordsCluster) -> None
     push(cluster, length, step, 20)
 
 
+def regrow_in_room(cluster: RecordsCluster) -> None:
+    push(cluster, 6000, 20, 12)
+    cluster.await_recovery()
+    push_after_snapshot(3000, 100, cluster)
+
+
 def kept(name: str, title: str, length: int, *leaps: int, step: int = 2, padding_mib: int | None = None) -> History:
     """The lists change by small steps, which mostly leave them in place. They then leap to each further length."""
     def run(cluster: RecordsCluster) -> None:
@@ -150,12 +156,19 @@ HISTORIES = (
             partial(push_after_snapshot, 300_000, 30_000), 1_000_000),
     History("kept_sampled", "a pointer kept across `realloc()`: only a replay samples its block",
             partial(push_after_snapshot, 3100, 2)),
+    History("kept_regrown", "a pointer kept across `realloc()`: such a block grows back beyond 2 MiB",
+            partial(push_after_snapshot, 600_000, 100_000), 2_700_000),
+    History("kept_room_regrown", "a pointer kept across `realloc()`: a block with room shrinks, and grows back",
+            regrow_in_room, 6000),
+    History("kept_sampled_no_budget", "a pointer kept across `realloc()`: a replay samples it, and the budget is spent",
+            partial(push_after_snapshot, 3100, 2), padding_mib=1),
     kept("outgrown", "growth beyond the room", 570, 900, 5000),
     kept("no_budget", "the budget is spent", LENGTH - 14, 900, step=0, padding_mib=1),
     kept_beside("padded", "an overrun", "long_memcpy", 100),
     kept_beside("held", "a double free", "double_free", 1),
     kept_beside("stale", "a write to a freed block", "stale_write", 1),
     kept_beside("null", "a null pointer", "null", 1),
+    kept_beside("wild", "a crash at a wild address", "stack_overrun", 80),
     History("kept_trapped", "a kept pointer whose block need not move, and an index that skips the canary",
             partial(push_into_traps, skip=644), 570),
     History("kept_swept", "a kept pointer whose block need not move, and an overrun that the sweep finds",

@@ -15,6 +15,8 @@ from model import Cells, Model
 from three_nodes import Node, Supervised
 
 QUIET = 1.2  # A cluster has recovered after so many seconds without a restart, in which the sweep has passed.
+# With a threshold, a slow replay causes no snapshot, which would take the faulty entries out of the next one.
+FLAGS = "--election 500 --snapshot-threshold 1000000"
 BUILD_ID_NOTE = b"\3\0\0\0GNU\0"  # In an ELF file, the build id follows these bytes.
 
 
@@ -26,7 +28,7 @@ class RecordsCluster(Supervised):
     """A cluster that does not serve for `patience` seconds is unreadable."""
 
     def __init__(self, build: Path, program: str, env: dict[str, str], folder: Path, patience: float) -> None:
-        super().__init__(build / "bin" / program, environment(build, "ours") | env, "--election 500")
+        super().__init__(build / "bin" / program, environment(build, "ours") | env, FLAGS)
         self.build, self.folder, self.patience, self.model = build, folder, patience, Model()
         self.nodes = [Node(id, folder) for id in (1, 2, 3)]
         self.ordinary_keys = itertools.cycle(range(1000))
