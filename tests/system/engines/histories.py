@@ -91,6 +91,11 @@ def regrow_in_room(cluster: RecordsCluster) -> None:
     push_after_snapshot(3000, 100, cluster)
 
 
+def crash_after_pushes(cluster: RecordsCluster) -> None:
+    push_after_snapshot(3100, 2, cluster)
+    cluster.send("null", SIBLINGS[0], 1)
+
+
 def kept(name: str, title: str, length: int, *leaps: int, step: int = 2, padding_mib: int | None = None) -> History:
     """The lists change by small steps, which mostly leave them in place. They then leap to each further length."""
     def run(cluster: RecordsCluster) -> None:
@@ -161,7 +166,9 @@ HISTORIES = (
     History("kept_room_regrown", "a pointer kept across `realloc()`: a block with room shrinks, and grows back",
             regrow_in_room, 6000),
     History("kept_sampled_no_budget", "a pointer kept across `realloc()`: a replay samples it, and the budget is spent",
-            partial(push_after_snapshot, 3100, 2), padding_mib=1),
+            partial(push_after_snapshot, 3100, 2), padding_mib=0),
+    History("kept_sampled_null", "a pointer kept across `realloc()`: the replay after a null pointer samples it",
+            crash_after_pushes),
     kept("outgrown", "growth beyond the room", 570, 900, 5000),
     kept("no_budget", "the budget is spent", LENGTH - 14, 900, step=0, padding_mib=1),
     kept_beside("padded", "an overrun", "long_memcpy", 100),

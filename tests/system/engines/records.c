@@ -136,7 +136,7 @@ static void moved_write(void)
 {
     uint32_t *before = memset(allocate(2000, 1), 0, 2000);
     uint32_t *stack = reallocate(before, 2000 + c.n);
-    before[10] = 1;
+    (c.n != 0 ? before : stack)[10] = 1;
     store_if(stack[10] == 1);
     release(stack);
 }

@@ -116,7 +116,6 @@ class RecordsCluster(Supervised):
             processes = [node.process for node in nodes or self.nodes if node.process]
             for node in nodes or self.nodes:
                 node.process = None
-                node.starts -= 1
         for process in processes:
             process.terminate()
         for process in processes:
@@ -129,6 +128,7 @@ class RecordsCluster(Supervised):
         finally:
             for node in nodes or self.nodes:
                 self.start(node)
+                node.starts -= 1
 
     def restart(self, *nodes: Node) -> None:
         with self.stopped(*nodes):
