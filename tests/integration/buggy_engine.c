@@ -347,6 +347,9 @@ static bool use_value(const char *deed, size_t i, size_t by)
     } else if (strcmp(deed, "renew") == 0) {
         free(values[i]);
         make_values(i, i + 1);
+    } else if (strcmp(deed, "drop") == 0) {
+        free(values[i]);
+        return use_value("renew", i, 0);
     } else if (strcmp(deed, "check") == 0) {
         memcpy(bytes, values[i] + len, by);
         return memchr(bytes, 0, by) == NULL && bytes[0] == 'x' &&
@@ -394,15 +397,15 @@ static void churn(void)
     }
 }
 
-/* Follows a pointer out of a block that was freed, and that has been reused for text unless a
- * mitigation holds it back. */
-static void follow_stale_pointer(void)
+/* Follows a pointer out of a block that was freed, and that has been reused for the @text unless it
+ * is held back. */
+static void follow_stale_pointer(const char *text)
 {
     char *volatile *holder = malloc(sizeof *holder);
     *holder = (char *)words;
     free((void *)holder);
     for (int i = 0; i < 2000; i++) {
-        free(strdup("garbage"));
+        free(strdup(text));
     }
     forty += **holder - **holder;
 }
@@ -459,7 +462,8 @@ static int strike(const char *bug)
     IF("forget", free(old_block = strdup("kept")))
     IF("churn", churn())
     IF("recall", return strcmp(old_block, "kept") == 0 ? 0 : -ENOENT)
-    IF("follow", follow_stale_pointer())
+    IF("follow", follow_stale_pointer("garbage"))
+    IF("follow_null", follow_stale_pointer(""))
     IF("outlast", outlast_the_hold())
     IF("scribble", old_block[9] = 1)
     IF("load_old", return old_block[0] == 0 ? -ENOENT : 0)

@@ -8,6 +8,7 @@ import threading
 import unittest
 from pathlib import Path
 
+import test_tolerate
 import test_warnings
 from cluster import BIN, TREE, run, stays, until
 from observe import await_event, events
@@ -254,6 +255,35 @@ class Default(test_warnings.Warned):
         self.blocks([node], 11)
         self.assertIn("were all rejected", run(f"rguard-status {node.peers}")[1])
         self.rejects([self.ten_in_a_row("most_rejected")], "crash 11", 12)
+
+
+class StoredData(test_warnings.Warned):
+    def test_a_double_free_of_a_stored_block_restarts_one_member(self):
+        nodes = self.cluster("", env=HEAP)
+        self.put(nodes, "few_values")
+        for i in 50, 60:
+            self.put(nodes, f"value drop {i}")
+        self.assertEqual(self.restarts(nodes), [0, 0, 1])
+
+    def test_a_stale_pointer_that_reads_null_costs_one_restart_and_no_later_write(self):
+        node = self.alone("", off="heap_sample", env=HEAP)
+        for _ in range(3):
+            self.put([node], "follow_null")
+        node.shows(count=4, restarts=1, mitigations=0, rejected=0)
+        self.put([node], "moved")
+        node.shows(count=5, mitigations=1, rejected=0)
+
+    def test_padding_that_the_budget_cannot_pay_for_makes_a_new_command_deadly(self):
+        nodes = self.cluster("", env=HEAP | {"RGUARD_PADDING_MIB": "128"})
+        self.put(nodes, "values")
+        self.put(nodes, "value copy 190000 100")
+        self.propose(nodes, "value copy 180000 2100")
+        for node in nodes:
+            node.shows(rejected=1, state="serving")
+        self.put(nodes, "value check 190000 100")
+        for node in nodes:
+            node.shows(count=4)
+            self.assertEqual(set(test_tolerate.paddings(node)), {128})
 
 
 class DeadlyQueries(test_warnings.Warned):
