@@ -76,7 +76,7 @@ $(B)/tests/integration/test_release: | $(B)/librguard-heap.so
 # OLDER names the programs of all releases but the last.
 OLDER    := examples_of_0_6 interface_of_0_6 examples_of_0_5 interface_of_0_5 programs_of_0_4
 OLD_PROGRAMS := $(addprefix test_,examples_of_0_7 interface_of_0_7 $(OLDER))
-$(OLD_PROGRAMS:%=$(B)/tests/integration/%): | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
+$(OLD_PROGRAMS:%=$(B)/tests/integration/%) $(B)/tests/integration/test_older_blocks: | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
 
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
 $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests

@@ -79,18 +79,6 @@ static void stop_if_dying(void)
     }
 }
 
-/* Has the @heap note the blocks of this thread. */
-static void begin_notes(const struct rguard__heap *heap)
-{
-    static RGUARD__PER_THREAD bool uses_room;
-    if (!uses_room && heap->use_room != NULL) {
-        heap->use_room(true);
-        uses_room = true;
-    }
-    heap->begin();
-    heap_notes = true;
-}
-
 void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t index)
 {
     struct rguard__thread *t = rguard__self();
@@ -117,7 +105,8 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
         if (heap_notes) {
             g->heap->end(); /* A read that is still open has led to this apply. */
         }
-        begin_notes(g->heap);
+        g->heap->begin();
+        heap_notes = true;
         __atomic_add_fetch(&n_applies, running == NULL, __ATOMIC_SEQ_CST);
         running = g;
     }
@@ -154,7 +143,8 @@ static int read_on_thread(const struct rguard__apply_guard *g, int (*body)(void 
     t->reader = g;
     const bool notes = g->heap != NULL && !heap_notes && !RGUARD_TEST_OFF("heap_read");
     if (notes) {
-        begin_notes(g->heap);
+        g->heap->begin();
+        heap_notes = true;
         rguard__has_injected = false;
     }
     const int rv = body(user);

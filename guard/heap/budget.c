@@ -15,6 +15,8 @@ static size_t n_padded, spent;
 /* The spans of the blocks with room have this many bytes of address space. */
 static size_t spanned;
 static uint64_t n_refused;
+/* An entry that may have been acknowledged has raised the budget by this many bytes. */
+static size_t extra;
 
 /* Room takes no memory beyond the page in which the block ends. */
 static size_t cost_of(unsigned flags)
@@ -35,10 +37,11 @@ unsigned rguard__within_budget(unsigned flags, size_t len)
 {
     const bool has_addresses =
         RGUARD__LOAD(spanned) + 2 * rguard__rounded_len(len) <= rguard__guarded_region.reserved / 2;
-    const unsigned refused = !rguard__is_affordable(flags, rguard__heap_settings.most_padding)
-                                 ? RGUARD__COSTLY
-                             : has_addresses ? 0
-                                             : RGUARD__ROOM;
+    const unsigned refused =
+        !rguard__is_affordable(flags, rguard__heap_settings.most_padding + RGUARD__LOAD(extra))
+            ? RGUARD__COSTLY
+        : has_addresses ? 0
+                        : RGUARD__ROOM;
     if ((flags & refused) != 0) {
         __atomic_add_fetch(&n_refused, 1, __ATOMIC_RELAXED);
     }
@@ -55,6 +58,11 @@ void rguard__charge(const struct rguard__heap_block *b, ptrdiff_t sign)
     if ((b->flags & RGUARD__ROOM) != 0 && b->span != NULL) {
         __atomic_add_fetch(&spanned, (size_t)sign << b->span->order, __ATOMIC_RELAXED);
     }
+}
+
+void rguard__budget_raise(size_t bytes)
+{
+    RGUARD__STORE(extra, bytes - rguard__min(bytes, rguard__heap_settings.most_padding));
 }
 
 uint64_t rguard__heap_over_budget(void)
@@ -151,5 +159,7 @@ void rguard__budget_diagnose(const struct rguard_violation *v, unsigned flags,
     const size_t left = most - rguard__min(RGUARD__LOAD(spent), most);
     const size_t most_blocks = RGUARD__LOAD(rguard__slab_region.used) / RGUARD__ALIGN;
     d->affordable_step = affordable_step(d->len, flags) & 15;
-    d->is_unaffordable = most_blocks * cost_of(wider) > left && further_cost(v, d, wider) > left;
+    /* A new block may exceed the budget, so it matters only if others have padding to lose. */
+    d->is_unaffordable = (d->is_old || left < most) && most_blocks * cost_of(wider) > left &&
+                         further_cost(v, d, wider) > left;
 }

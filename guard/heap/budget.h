@@ -16,6 +16,8 @@ bool rguard__is_affordable(unsigned flags, size_t bound);
 unsigned rguard__within_budget(unsigned flags, size_t len);
 /* Adds the cost of @b to that of all blocks, or with a @sign of -1 takes it out. */
 void rguard__charge(const struct rguard__heap_block *b, ptrdiff_t sign);
+/* Lets blocks have padding and room of at least so many @bytes. A diagnosis still goes by the settings. */
+void rguard__budget_raise(size_t bytes);
 /* Implements rguard__heap.over_budget(). */
 uint64_t rguard__heap_over_budget(void);
 /* Adds to the diagnosis @d what padding against the overrun or underrun @v would cost. Its block has the

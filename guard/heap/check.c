@@ -6,6 +6,7 @@
  * kernel knows which those are, by the means that guard/memory/audit.c describes. Where it does not
  * (before Linux 6.7), the whole heap is verified. Either takes longer as the heap grows, so it has a
  * budget of time, and is put off to a later apply while that is spent. */
+#include "guard/heap/hold.h"
 #include "guard/heap/sample.h"
 #include "guard/support/linux.h"
 
@@ -54,6 +55,9 @@ void rguard__heap_end(void)
         return;
     }
     c->applying = false;
+    if (RGUARD__UNLIKELY(RGUARD__LOAD(rguard__heap_mitigates))) {
+        rguard__hold_review(c->noted, rguard__min(c->n_noted, c->most_noted));
+    }
     rguard__sweep_wake();
     verify_noted(c);
     rguard__cache_release(c);

@@ -288,6 +288,22 @@ static void count(const struct rguard__span *s, ptrdiff_t sign)
     ADD(n_guarded, sign * (s->guard != RGUARD__SPAN_OPEN));
 }
 
+/* Returns the order of a span for @bytes and a guard page. */
+static uint8_t order_for(size_t bytes)
+{
+    return (uint8_t)(64 - __builtin_clzl(bytes + rguard__page - 1));
+}
+
+/* Returns the address space behind its guard page by which a block of @len bytes can grow within its size class.
+ * Replicas sample differently, and so does a replay. So under a replica, the sample must not make a block move. */
+static size_t spare_for(size_t len)
+{
+    return len <= RGUARD__SMALL_MAX && RGUARD__LOAD(rguard__heap_settings.gives_room) &&
+                   !rguard__heap_settings.thorough
+               ? rguard__page_align(len / 8 + RGUARD__ALIGN)
+               : 0;
+}
+
 struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t context, bool grows,
                                            uint32_t site, uintptr_t caller)
 {
@@ -300,13 +316,14 @@ struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t co
     }
     const size_t bytes =
         rguard__page_align(len + RGUARD__ALIGN + (align > RGUARD__ALIGN ? align : 0));
-    const size_t room = bytes + rguard__page + (len > RGUARD__SMALL_MAX ? bytes / 4 : 0);
-    struct rguard__span *s =
-        take_span((uint8_t)(64 - __builtin_clzl(room - 1)), quarantine_for(context, len));
+    const size_t spare = spare_for(len);
+    const uint8_t order = order_for(bytes + (len > RGUARD__SMALL_MAX ? bytes / 4 : spare));
+    struct rguard__span *s = take_span(order, quarantine_for(context, len));
     if (s == NULL) {
         return NULL;
     }
     const bool keeps_guard = s->guard != RGUARD__SPAN_OPEN && align <= rguard__page &&
+                             s->end + spare + rguard__page <= s->base + ((size_t)1 << order) &&
                              (grows ? s->end == s->base + bytes : s->end >= s->base + bytes);
     if (!keeps_guard && !open_end(s)) {
         RGUARD__STORE(s->pages, RGUARD__PAGES_DISCARDED);
@@ -360,16 +377,19 @@ static void lock_block(const struct rguard__span *s, uintptr_t caller)
     }
 }
 
-/* A block that keeps growing moves only when it has outgrown its span, or the room that it may have on another
+/* A large block that keeps growing moves only when it has outgrown its span, or the room that it may have on another
  * member. So the copying takes linear time. */
 bool rguard__guarded_keeps(const struct rguard__span *s, size_t old_len, size_t len)
 {
+    if (old_len <= RGUARD__SMALL_MAX) {
+        return spare_for(old_len) != 0 && rguard__shares_class(old_len, len) &&
+               len <= rguard__guarded_capacity(s);
+    }
     const bool leaves_room = RGUARD__LOAD(rguard__heap_settings.gives_room) &&
                              rguard__rounded_len(old_len) != 0 &&
                              rguard__outgrows_room(old_len, len);
     return !rguard__heap_settings.thorough && !leaves_room && len > RGUARD__SMALL_MAX &&
-           old_len > RGUARD__SMALL_MAX && len >= ((size_t)1 << s->order) / 8 &&
-           len <= rguard__guarded_capacity(s);
+           len >= ((size_t)1 << s->order) / 8 && len <= rguard__guarded_capacity(s);
 }
 
 bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller)
@@ -425,11 +445,14 @@ void rguard__guarded_free(struct rguard__span *s, uint32_t site, uintptr_t calle
 /* ---- the quarantines ------------------------------------------------------------------------- */
 
 /* Returns the bytes with which @s counts in its quarantine. The smallest of the sample's large blocks
- * count with a quarter of their spans, so that each waits for some dozens of others. */
+ * count with a quarter of their spans, so that each waits for some dozens of others. Its small ones count
+ * without their spare address space. */
 static size_t charge_of(const struct rguard__span *s)
 {
-    const bool is_light =
-        s->context != 0 && s->len > RGUARD__SMALL_MAX && s->order <= RGUARD__UNIT_SHIFT;
+    if (s->context != 0 && s->len <= RGUARD__SMALL_MAX) {
+        return (size_t)1 << order_for(block_bytes(s));
+    }
+    const bool is_light = s->context != 0 && s->order <= RGUARD__UNIT_SHIFT;
     return (size_t)1 << (is_light ? s->order - 2 : s->order);
 }
 

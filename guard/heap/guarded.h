@@ -84,7 +84,7 @@ static inline size_t rguard__guarded_capacity(const struct rguard__span *s)
 {
     return ((size_t)1 << s->order) - rguard__page - (size_t)(s->start - s->base);
 }
-/* Returns true if the block of @s is large, and is to stay in place when it goes from @old_len bytes to @len. */
+/* Returns true if the block of @s is to stay in place when it goes from @old_len bytes to @len. */
 bool rguard__guarded_keeps(const struct rguard__span *s, size_t old_len, size_t len);
 /* Gives the block of @s a length for which its span has room. Returns false if the kernel refuses. */
 bool rguard__guarded_resize(struct rguard__span *s, size_t len, uintptr_t caller);

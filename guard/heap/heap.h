@@ -25,9 +25,10 @@
  *     fortified.c             the further functions that _FORTIFY_SOURCE makes a program call
  *     init.c                  RGUARD_HEAP, fork, sanitizers, and the interface for a replica
  *     check.c, sweep.c        the checks after an apply, and those of the whole heap
- *     mitigate.[ch], hold.c   blocks that are padded or held back, so that a known bug spares the others
+ *     mitigate.[ch]           blocks that are padded or held back, so that a known bug spares the others
  *     mitigated.h             what is recorded of such a block
  *     budget.[ch]             what all of them may cost
+ *     hold.[ch]               the queue of held blocks, and the errors that mitigations have met
  *     grow.[ch]               older blocks, which grow into their gaps instead
  *     room.h                  blocks that realloc() need not move
  *     trap.[ch], deep.[ch]    what tells more of a bug: padding that faults, and deep stacks
@@ -111,7 +112,8 @@ void rguard__check_lock_all(bool lock);
 /* Forgets which pages are tracked, in the child of a fork. */
 void rguard__check_forked(void);
 
-/* Verifies the whole heap. The second differs in setting rguard__heap_sweeping. */
+/* Verifies the whole heap. The second implements rguard__heap.check_all(), and differs in setting
+ * rguard__heap_sweeping. */
 void rguard__heap_verify_all(void);
 void rguard__heap_check_all(void);
 /* This implements rguard__heap.is_intact(). */

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Frees or holds the blocks that have a mitigation, and counts the errors that mitigations have met. What a
+/* Keeps the queue of the blocks that are held, and counts the errors that mitigations have met. What a
  * write to a held block means depends on why it was freed (enum release).
  *
  * Invariant: the queue and the counters change only under rguard__mitigations_lock. */
-#include "guard/heap/budget.h"
+#include "guard/heap/hold.h"
+
 #include "guard/heap/heap.h"
 #include "guard/heap/room.h"
 
@@ -159,92 +160,70 @@ static void inspect_some(void)
     }
 }
 
-void rguard__heap_review_and_end(void)
+/* ---- the checks ------------------------------------------------------------------------------ */
+
+void rguard__hold_review(const struct rguard__heap_slot *noted, size_t n)
 {
-    const struct rguard__cache *c = rguard__cache;
     struct rguard__heap_block b;
-    if (RGUARD__UNLIKELY(RGUARD__LOAD(rguard__heap_mitigates)) && c != NULL && c->applying) {
-        rguard__heap_lock(lock);
-        for (size_t i = 0; i < rguard__min(c->n_noted, c->most_noted); i++) {
-            if (rguard__mitigated_at(c->noted[i].start, &b)) {
-                rguard__count_padding(&b);
-            }
+    rguard__heap_lock(lock);
+    for (size_t i = 0; i < n; i++) {
+        if (rguard__mitigated_at(noted[i].start, &b)) {
+            rguard__count_padding(&b);
         }
-        /* Another thread's review may have searched this apply's blocks before it wrote to them. */
-        held.checked = rguard__min(held.checked, first_of_apply);
-        first_of_apply = UINT64_MAX;
-        inspect_some();
-        rguard__heap_unlock(lock);
     }
-    rguard__heap_end();
+    /* Another thread's review may have searched this apply's blocks before it wrote to them. */
+    held.checked = rguard__min(held.checked, first_of_apply);
+    first_of_apply = UINT64_MAX;
+    inspect_some();
+    rguard__heap_unlock(lock);
 }
 
-/* A snapshot follows, after which no replay could restore a write. The lock is dropped after each block, so that
- * applies go on. */
-void rguard__heap_review_and_check_all(void)
+void rguard__hold_sweep(void (*between)(void))
 {
     rguard__heap_lock(lock);
     for (uint64_t i = held.head, end = held.tail; i < end; i++) {
         if (held.each[i % QUEUE].release != FREED) {
             inspect(i);
             rguard__heap_unlock(lock);
+            between();
             rguard__heap_lock(lock);
         }
     }
     rguard__heap_unlock(lock);
-    rguard__heap_check_all();
 }
 
-/* ---- freeing --------------------------------------------------------------------------------- */
+/* ---- the queue; the caller holds the lock ---------------------------------------------------- */
 
-/* Really frees @b, and releases the lock. */
-static void finish(struct rguard__heap_block *b, const char *what, uintptr_t caller)
+bool rguard__hold_evict(size_t bytes, struct rguard__heap_block *b, uintptr_t *family)
 {
-    rguard__mitigated_mark(b, RGUARD__IS_COUNTED);
-    rguard__heap_unlock(lock);
-    rguard__charge(b, -1);
-    rguard__block_free(b->start, what, caller);
-}
-
-/* Takes the lock when the queue has space for @bytes more, or is empty. */
-static void lock_with_space(size_t bytes, uintptr_t caller)
-{
-    rguard__heap_lock(lock);
     while (held.tail - held.head == RGUARD__HOLD_BLOCKS ||
            (held.tail != held.head && held.bytes + bytes > RGUARD__HOLD_BYTES)) {
         const uint64_t oldest = held.head;
         inspect(oldest);
         if (held.head == oldest) {
-            struct rguard__heap_block b = block_at(held.head++);
-            const uintptr_t family = held.each[oldest % QUEUE].release == FREED
-                                         ? b.caller & RGUARD__FAMILY
-                                         : RGUARD__BY_MOVE;
-            held.bytes -= b.len;
-            finish(&b, "free", (caller & RGUARD__ADDRESS) | family);
-            rguard__heap_lock(lock);
+            *b = block_at(held.head++);
+            *family = held.each[oldest % QUEUE].release == FREED ? b->caller & RGUARD__FAMILY
+                                                                 : RGUARD__BY_MOVE;
+            held.bytes -= b->len;
+            return true;
         }
     }
+    return false;
 }
 
-/* Returns true if a free of @b is to hold it back. A rule for every site holds only what the engine
- * frees. The rest of the process frees all the time, and would push those blocks out of the queue. */
-static bool is_to_be_held(const struct rguard__heap_block *b)
+/* A library before release 0.7 gives no room, so it takes a move for a free. */
+void rguard__hold(struct rguard__heap_block *b, size_t moved_len)
 {
-    const struct rguard__cache *c = rguard__cache;
-    return (b->flags & RGUARD__HOLD) != 0 && !RGUARD__HEAP_OFF(holds) &&
-           ((c != NULL && c->applying) ||
-            (rguard__rules_own(&rguard__heap_rules, b->caller & RGUARD__ADDRESS) & RGUARD__HOLD) !=
-                0 ||
-            RGUARD__HEAP_OFF(holds_engine));
-}
-
-/* Appends @b to the queue. A library before release 0.7 gives no room, so a report would not help it. */
-static void hold(struct rguard__heap_block *b, size_t moved_len)
-{
+    if ((b->flags & RGUARD__IS_HELD) != 0) {
+        hits[RGUARD__DOUBLE_FREE]++;
+        rguard__deep_hit(b->start, RGUARD__DOUBLE_FREE);
+        return;
+    }
     const size_t len = rguard__given_len(b);
-    const bool could_stay =
-        RGUARD__LOAD(rguard__heap_settings.gives_room) && !rguard__outgrows_room(len, moved_len);
-    const enum release release = moved_len == 0 ? FREED : could_stay ? MOVED : OUTGROWN;
+    const enum release release = moved_len == 0 || !RGUARD__LOAD(rguard__heap_settings.gives_room)
+                                     ? FREED
+                                 : rguard__outgrows_room(len, moved_len) ? OUTGROWN
+                                                                         : MOVED;
     const size_t watched = release == FREED ? rguard__min(len, RGUARD__HOLD_WATCHED) : len;
     rguard__mitigated_mark(b, RGUARD__IS_COUNTED | RGUARD__IS_HELD);
     if (rguard__cache != NULL && rguard__cache->applying) {
@@ -254,39 +233,4 @@ static void hold(struct rguard__heap_block *b, size_t moved_len)
         (struct held_block){b->start, checksum(b, watched), watched, release};
     held.bytes += b->len;
     rguard__cache_note(rguard__cache, (struct rguard__heap_slot){.start = b->start});
-}
-
-bool rguard__mitigated_free(void *p, size_t moved_len, const char *what, uintptr_t caller)
-{
-    struct rguard__heap_block b;
-    if (!rguard__mitigated_at(p, &b)) {
-        return false;
-    }
-    const bool holds = is_to_be_held(&b);
-    if (holds && (b.flags & RGUARD__IS_HELD) == 0) {
-        rguard__deep_freed(b.start, caller);
-        lock_with_space(b.len, caller);
-    } else {
-        rguard__heap_lock(lock);
-    }
-    const bool live = rguard__mitigated_given(p, &b),
-               again = live && (b.flags & RGUARD__IS_HELD) != 0;
-    if (!live || (again && (b.flags & RGUARD__IGNORE_FREE) == 0)) {
-        rguard__heap_unlock(lock);
-        rguard__heap_bad_free(p, what, caller);
-    }
-    if (again) {
-        hits[RGUARD__DOUBLE_FREE]++;
-        rguard__deep_hit(b.start, RGUARD__DOUBLE_FREE);
-    }
-    rguard__count_padding(&b);
-    if (!holds && !again) {
-        finish(&b, what, caller);
-        return true;
-    }
-    if (!again) {
-        hold(&b, moved_len);
-    }
-    rguard__heap_unlock(lock);
-    return true;
 }

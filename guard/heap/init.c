@@ -5,6 +5,7 @@
  * Other libraries allocate before this one's constructor has run. So the first allocation reserves
  * the address space, and the constructor only does what can wait. */
 #include "guard/heap/budget.h"
+#include "guard/heap/hold.h"
 #include "guard/heap/sample.h"
 #include "guard/support/environment.h"
 #include "guard/support/words.h"
@@ -41,13 +42,14 @@ static void configure(const struct rguard__heap_user *user);
 static void read_stats(struct rguard__heap_stats *out);
 static void use_room(bool uses);
 static void lengthen_quarantine(void);
+static void raise_budget(void);
 
 static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .size = sizeof interface,
                                         .attach = attach,
                                         .begin = rguard__heap_begin,
-                                        .end = rguard__heap_review_and_end,
-                                        .check_all = rguard__heap_review_and_check_all,
+                                        .end = rguard__heap_end,
+                                        .check_all = rguard__heap_check_all,
                                         .attribute = rguard__heap_attribute,
                                         .stats = read_stats,
                                         .diagnose = rguard__heap_diagnose,
@@ -73,7 +75,8 @@ static struct rguard__heap interface = {.version = RGUARD__HEAP_INTERFACE,
                                         .trapped = rguard__heap_trapped,
                                         .use_room = use_room,
                                         .lost_writes = rguard__heap_lost_writes,
-                                        .lengthen_quarantine = lengthen_quarantine};
+                                        .lengthen_quarantine = lengthen_quarantine,
+                                        .raise_budget = raise_budget};
 
 const struct rguard__heap *rguard_heap_interface(void)
 {
@@ -114,6 +117,11 @@ static void use_room(bool uses)
 {
     (void)uses;
     RGUARD__STORE(rguard__heap_settings.gives_room, true);
+}
+
+static void raise_budget(void)
+{
+    rguard__budget_raise(rguard__memory_limit() / 4);
 }
 
 static void lengthen_quarantine(void)

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The rules of the mitigations (guard/memory/padding.h), and the blocks that are allocated and resized under them.
+/* The rules of the mitigations (guard/memory/padding.h), and the blocks that are allocated, resized and freed under them.
  *
  * Invariant: a mitigation spoils no command that is right without it. So realloc() keeps a block in place
  * wherever it would have, and if it cannot, a write through the old pointer is reported (hold.c). */
 #include "guard/heap/budget.h"
+#include "guard/heap/hold.h"
 #include "guard/heap/room.h"
 #include "guard/heap/sample.h"
 
@@ -280,18 +281,19 @@ uint16_t rguard__mitigated_len(const void *p, size_t *len)
 /* ---- resizing -------------------------------------------------------------------------------- */
 
 /* Returns true if the block @b stays in place when it gets @len bytes. It does if its room, or the heap without a
- * mitigation, would keep it there. One that has grown into its gap needs padding, and a trap lies at a fixed place. */
+ * mitigation, would keep it there. One that has grown into its gap moves to get padding. */
 static bool stays(const struct rguard__heap_block *b, size_t len)
 {
     const size_t old_len = rguard__given_len(b);
-    if (rguard__has_trap(b) || rguard__grown_room(b->start) != 0) {
+    if (rguard__grown_room(b->start) != 0 ||
+        (b->span != NULL && RGUARD__LOAD(b->span->trap) == RGUARD__TRAP_SET)) {
         return false;
     }
-    const bool may_stay = (b->flags & RGUARD__ROOM) != 0 ? !rguard__outgrows_room(old_len, len)
-                          : old_len > RGUARD__SMALL_MAX
-                              ? rguard__guarded_keeps(b->span, old_len, len)
-                              : !rguard__heap_settings.thorough && len <= RGUARD__SMALL_MAX &&
-                                    rguard__class_for(len) == rguard__class_for(old_len);
+    const bool may_stay =
+        (b->flags & RGUARD__ROOM) != 0 ? !rguard__outgrows_room(old_len, len)
+        : old_len > RGUARD__SMALL_MAX
+            ? rguard__guarded_keeps(b->span, old_len, len)
+            : !rguard__heap_settings.thorough && rguard__shares_class(old_len, len);
     return may_stay && total_len(len, b->flags) <= b->capacity;
 }
 
@@ -323,5 +325,67 @@ bool rguard__mitigated_resize(void *p, size_t len, uint16_t *inherited, uintptr_
     rguard__heap_lock(lock);
     rguard__mitigated_mark(&b, 0);
     rguard__heap_unlock(lock);
+    return true;
+}
+
+/* ---- freeing --------------------------------------------------------------------------------- */
+
+/* Really frees @b, and releases the lock. */
+static void finish(struct rguard__heap_block *b, const char *what, uintptr_t caller)
+{
+    rguard__mitigated_mark(b, RGUARD__IS_COUNTED);
+    rguard__heap_unlock(lock);
+    rguard__charge(b, -1);
+    rguard__block_free(b->start, what, caller);
+}
+
+/* Takes the lock when @bytes more can be held. */
+static void lock_with_space(size_t bytes, uintptr_t caller)
+{
+    struct rguard__heap_block oldest;
+    uintptr_t family;
+    for (rguard__heap_lock(lock); rguard__hold_evict(bytes, &oldest, &family);
+         rguard__heap_lock(lock)) {
+        finish(&oldest, "free", (caller & RGUARD__ADDRESS) | family);
+    }
+}
+
+/* Returns true if a free of @b is to hold it back. A rule for every site holds only what the engine
+ * frees. The rest of the process frees all the time, and would push those blocks out of the queue. */
+static bool is_to_be_held(const struct rguard__heap_block *b)
+{
+    const struct rguard__cache *c = rguard__cache;
+    return (b->flags & RGUARD__HOLD) != 0 && !RGUARD__HEAP_OFF(holds) &&
+           ((c != NULL && c->applying) ||
+            (rguard__rules_own(rules, b->caller & RGUARD__ADDRESS) & RGUARD__HOLD) != 0 ||
+            RGUARD__HEAP_OFF(holds_engine));
+}
+
+bool rguard__mitigated_free(void *p, size_t moved_len, const char *what, uintptr_t caller)
+{
+    struct rguard__heap_block b;
+    if (!rguard__mitigated_at(p, &b)) {
+        return false;
+    }
+    const bool holds = is_to_be_held(&b);
+    if (holds && (b.flags & RGUARD__IS_HELD) == 0) {
+        rguard__deep_freed(b.start, caller);
+        lock_with_space(b.len, caller);
+    } else {
+        rguard__heap_lock(lock);
+    }
+    const bool live = rguard__mitigated_given(p, &b),
+               again = live && (b.flags & RGUARD__IS_HELD) != 0;
+    if (!live || (again && (b.flags & RGUARD__IGNORE_FREE) == 0)) {
+        rguard__heap_unlock(lock);
+        rguard__heap_bad_free(p, what, caller);
+    }
+    rguard__count_padding(&b);
+    if (holds || again) {
+        rguard__hold(&b, moved_len);
+        rguard__heap_unlock(lock);
+    } else {
+        finish(&b, what, caller);
+    }
     return true;
 }

@@ -2,12 +2,10 @@
 #ifndef RGUARD_GUARD_HEAP_MITIGATE_H
 #define RGUARD_GUARD_HEAP_MITIGATE_H
 
-/* The blocks that are padded or held back, so that a known bug spares the others. */
+/* The blocks that are padded or held back, so that a known bug spares the others (mitigate.c). */
 #include "guard/heap/grow.h"
 
 #pragma GCC visibility push(hidden)
-
-/* ---- mitigate.c ------------------------------------------------------------------------------ */
 
 /* These implement the functions of rguard__heap with those names. Flags of 0 end all mitigations. */
 void rguard__heap_mitigate(uintptr_t site, uint8_t flags);
@@ -28,22 +26,9 @@ uint16_t rguard__mitigated_len(const void *p, size_t *len);
 /* Gives the block at @p, which has a mitigation, the length @len. Returns false if it has to move. Then
  * *@inherited gets the flags that its successor is to have, and all its padding can be read. */
 bool rguard__mitigated_resize(void *p, size_t len, uint16_t *inherited, uintptr_t caller);
-
-/* ---- hold.c ---------------------------------------------------------------------------------- */
-
-/* These implement the functions of rguard__heap with those names. */
-void rguard__heap_hits(uint64_t out[RGUARD__ERRORS]);
-uint64_t rguard__heap_lost_writes(void);
-uint32_t rguard__heap_last_hit(uint64_t frames[RGUARD_SLOT_FRAMES]);
-/* These two implement rguard__heap.end() and check_all(). They first look for writes to padding and held blocks. */
-void rguard__heap_review_and_end(void);
-void rguard__heap_review_and_check_all(void);
 /* Frees or holds the block at @p. If realloc() has moved it, its successor has @moved_len bytes, and otherwise
  * that is 0. Returns false, and does nothing, if it has no mitigation. */
 bool rguard__mitigated_free(void *p, size_t moved_len, const char *what, uintptr_t caller);
-/* Counts a write to the padding of @b, unless one has been. The caller holds rguard__mitigations_lock. */
-struct rguard__heap_block;
-void rguard__count_padding(struct rguard__heap_block *b);
 
 #pragma GCC visibility pop
 

@@ -89,6 +89,12 @@ RGUARD__HOT uint32_t rguard__class_for(size_t len)
     return 8 * shift + (last >> shift) - 31;
 }
 
+/* Returns true if a block of @len bytes has the size class of the small one of @old_len. */
+static inline bool rguard__shares_class(size_t old_len, size_t len)
+{
+    return len <= RGUARD__SMALL_MAX && rguard__class_for(len) == rguard__class_for(old_len);
+}
+
 /* ---- region.c: allocation sites -------------------------------------------------------------- */
 
 /* A caller is the return address of a call into the heap. Its top two bits name the family of the

@@ -7,6 +7,7 @@
  * run since the last. That thread also prints the reports that no thread of the program should wait
  * for. */
 #include "guard/heap/heap.h"
+#include "guard/heap/hold.h"
 
 #include <unistd.h>
 
@@ -40,6 +41,7 @@ static void sweep(void (*between)(void))
         at = (size_t)(next - spans->base);
         between();
     }
+    rguard__hold_sweep(between);
 }
 
 static void go_on(void)

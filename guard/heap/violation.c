@@ -75,6 +75,9 @@ void rguard__heap_damaged(const uint8_t *p, uintptr_t caller)
 
 void rguard__heap_written_after_move(const uint8_t *start)
 {
+    if (rguard__heap_gives_up != NULL) {
+        _longjmp(*rguard__heap_gives_up, 1);
+    }
     struct rguard_violation v = {.access = RGUARD_ACCESS_WRITE};
     const struct block b = block_at(start);
     describe(&v, RGUARD_V_USE_AFTER_FREE, start, b);

@@ -73,22 +73,42 @@ static void do_nothing(void)
 {
 }
 
-/* This stands for the heap of an earlier release, with the functions that it lacks. */
-static struct rguard__heap completed = {.configure = ignore_user,
-                                        .excuse = ignore_site,
-                                        .survived = no_bug,
-                                        .n_survived = no_findings,
-                                        .unguarded = zero,
-                                        .mitigate_in = mitigate_whole_site,
-                                        .record_callers = record_nothing,
-                                        .over_budget = zero,
-                                        .grown = none_grown,
-                                        .mitigate_finely = mitigate_coarsely,
-                                        .record_stacks = record_nothing,
-                                        .set_traps = set_no_traps,
-                                        .trapped = none_trapped,
-                                        .lost_writes = zero,
-                                        .lengthen_quarantine = do_nothing};
+/* The heap of release 0.7 uses room only on the threads that ask for it. It then also moves blocks that have none,
+ * so a thread asks only once there is room. */
+static bool has_room;
+
+static void mitigate_in_0_7(uintptr_t site, uint16_t flags, const struct rguard__scope *scope)
+{
+    if ((flags & RGUARD__ROOM) != 0) {
+        __atomic_store_n(&has_room, true, __ATOMIC_RELAXED);
+    }
+    rguard_heap_interface()->mitigate_finely(site, flags, scope);
+}
+
+static void begin_in_0_7(void)
+{
+    const struct rguard__heap *heap = rguard_heap_interface();
+    heap->use_room(__atomic_load_n(&has_room, __ATOMIC_RELAXED));
+    heap->begin();
+}
+
+/* These functions stand for those that the heap of an earlier release lacks. */
+static const struct rguard__heap fallbacks = {.configure = ignore_user,
+                                              .excuse = ignore_site,
+                                              .survived = no_bug,
+                                              .n_survived = no_findings,
+                                              .unguarded = zero,
+                                              .mitigate_in = mitigate_whole_site,
+                                              .record_callers = record_nothing,
+                                              .over_budget = zero,
+                                              .grown = none_grown,
+                                              .mitigate_finely = mitigate_coarsely,
+                                              .record_stacks = record_nothing,
+                                              .set_traps = set_no_traps,
+                                              .trapped = none_trapped,
+                                              .lost_writes = zero,
+                                              .lengthen_quarantine = do_nothing,
+                                              .raise_budget = do_nothing};
 
 const struct rguard__heap *rguard__heap(const char **other)
 {
@@ -98,10 +118,15 @@ const struct rguard__heap *rguard__heap(const char **other)
     if (other != NULL) {
         *other = heap != NULL && !fits ? heap->version : NULL;
     }
-    if (fits && heap->size < sizeof completed) {
-        /* Threads that come here together all write the same bytes. */
-        memcpy(&completed, heap,
-               heap->size != 0 ? heap->size : offsetof(struct rguard__heap, configure));
+    if (fits && heap->size < sizeof fallbacks) {
+        static struct rguard__heap completed;
+        struct rguard__heap all = fallbacks;
+        memcpy(&all, heap, heap->size != 0 ? heap->size : offsetof(struct rguard__heap, configure));
+        if (all.use_room != NULL) {
+            all.mitigate_finely = mitigate_in_0_7;
+            all.begin = begin_in_0_7;
+        }
+        completed = all; /* Threads that come here together all write the same bytes. */
         return &completed;
     }
     return fits ? heap : NULL;

@@ -141,13 +141,15 @@ struct rguard__heap
     /* Stores an overrun that such padding has absorbed, and forgets it. Returns false if there is none. */
     bool (*trapped)(struct rguard_violation *v, struct rguard__diagnosis *d);
     /* Tells the heap that its findings can bring RGUARD__ROOM. That of release 0.7 lets such blocks grow in place
-     * only on the threads that have passed true. */
+     * only on the threads that have passed true, which rguard__heap() sees to. */
     void (*use_room)(bool uses);
     /* Returns how many writes were lost, because they went to the old place of a block that had outgrown its room. */
     uint64_t (*lost_writes)(void);
     /* From now on, what is freed between a begin() and an end() keeps its contents for much longer. It is checked
      * like any freed block, so that hides no bug. */
     void (*lengthen_quarantine)(void);
+    /* Lets padding and room take a quarter of the memory that the process may have, if their budget is less. */
+    void (*raise_budget)(void);
 };
 
 /* The guarded heap exports this function. It returns NULL if the heap has stepped aside. */

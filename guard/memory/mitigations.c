@@ -36,6 +36,8 @@ _Static_assert(HEAD == 168 && sizeof(struct rguard__mitigation) == 256 &&
  * mitigated. The rest of the table is left for that, and for the sites that peers add. */
 #define SITES_PER_ENTRY 2u
 #define MOST_SITES      8u
+/* Room for every site would cost too much. So a site gets its own, until the table has this many. */
+#define MOST_SITES_WITH_ROOM 12u
 /* Padding for every site ends with this step. */
 #define LAST_STEP_FOR_ALL 6u
 /* A guard page measures only the first byte of an access, and an overrun may grow from entry to entry.
@@ -286,8 +288,8 @@ enum rguard__step rguard__mitigations_step(struct rguard__mitigations *t, uint64
         (void)rguard__mitigations_note(t, index);
         return RGUARD__STEP_RETRY;
     }
-    /* Room for every site would cost too much, so it is always for one. */
-    const bool is_new = !is_for_all(&m) && find(t, &m) == t->n && !rguard__uses_moved_block(d);
+    const bool keeps_site = rguard__uses_moved_block(d) && t->n < MOST_SITES_WITH_ROOM;
+    const bool is_new = !is_for_all(&m) && find(t, &m) == t->n && !keeps_site;
     /* First findings outside any entry, as in different queries, are bugs of their own. */
     const bool may_move = is_new && (index != 0 || !is_first);
     const bool moves = may_move && t->new_sites >= SITES_PER_ENTRY;

@@ -405,7 +405,7 @@ static void follow_stale_pointer(const char *text)
     *holder = (char *)words;
     free((void *)holder);
     for (int i = 0; i < 2000; i++) {
-        free(strdup(text));
+        free(strcpy(calloc(1, sizeof *holder), text));
     }
     forty += **holder - **holder;
 }

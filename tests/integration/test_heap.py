@@ -344,11 +344,18 @@ class Mitigations(Probe):
 
     def test_a_mitigation_moves_no_block_that_would_stay_without_it(self):
         for flags in self.HOLD, self.BEHIND, self.ALL, 2, 15:
-            self.passes(f"beside-plain={flags} free check-all")
+            self.passes(f"beside-plain={flags} free check-all", sample=True)
             for old, new in (41, 56), (1040000, 1050000):
                 self.passes(f"mitigate-finely={flags} at-site={old} realloc={new} moved=0")
                 self.passes(f"at-site={old} mitigate-all={flags} realloc={new} moved=0")
         self.passes(f"mitigate-finely={self.ROOM} churn-site=1000 at-site=41 realloc=56 moved=0", RGUARD_PADDING_MIB="1")
+
+    def test_under_a_replica_neither_the_sample_nor_a_trap_moves_a_block(self):
+        for old, new in (48, 56), (56, 41), (3900, 4088), (66000, 73720):
+            steps = f"malloc={old} realloc={new} moved=0 store={new - 1} end check-all"
+            self.passes(f"mitigate-finely={self.HOLD} {steps}", sample=True)
+            self.passes(f"mitigate-finely={self.HOLD} traps={old} begin {steps}")
+            self.passes(f"malloc={old} realloc={new} moved=1", sample=True)
 
     def test_under_a_replica_any_block_moves_where_one_with_room_must(self):
         self.passes("untouched=16777208 realloc=16777209 moved=0")
@@ -359,11 +366,11 @@ class Mitigations(Probe):
         for steps in (f"{held} begin at-site=40 realloc=400 store=0 end",
                       f"{held} begin at-site=80000 realloc=100000 store=79999 end",
                       f"{held} begin at-site=80000 realloc=10 end store=79999 check-all",
-                      f"{held} traps=40 begin at-site=37 realloc=38 store=0 end",
+                      f"{held} traps=40 begin at-site=37 realloc=380 store=0 end",
                       f"at-site=40 {room} begin realloc=400 store=0 end",
                       f"{room} churn-site=1000 begin churn-site=1000 at-site=40 realloc=400 store=0 end"):
             self.finds("use_after_free", steps, RGUARD_PADDING_MIB="1")
-        self.finds("use_after_free", f"{held} begin at-site=48 realloc=56 store=0 end", sample=True)
+        self.finds("use_after_free", f"{held} begin at-site=48 realloc=560 store=0 end", sample=True)
         self.passes(f"{held} begin at-site=40 store=0 realloc=400 end churn=1000 stored=0 check-all")
 
     def test_a_write_to_a_block_that_has_outgrown_its_room_counts_as_lost(self):

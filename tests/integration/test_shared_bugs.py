@@ -285,6 +285,15 @@ class StoredData(test_warnings.Warned):
             node.shows(count=4)
             self.assertEqual(set(test_tolerate.paddings(node)), {128})
 
+    def test_the_budget_gives_way_to_the_replay_of_an_acknowledged_entry(self):
+        node = self.alone("", env=HEAP)
+        self.put([node], "values")
+        self.put([node], "value copy 190000 100")
+        for words, state in ("", "serving"), ("defaults=700", "blocked"):
+            self.stop(node)
+            node.start(words, env=HEAP | {"RGUARD_PADDING_MIB": "16"})
+            node.shows(state=state, count=2 + (state == "serving"), rejected=0)
+
 
 class DeadlyQueries(test_warnings.Warned):
     def survivors(self, words):

@@ -9,6 +9,9 @@ from observe import await_event, events
 from test_reject import REJECT
 from test_restart import HEAP, program
 
+# With the newest defaults, a member that restarts quickly can spare the others by its table, without any warning.
+WARNED_OR_NOT = ("", "", 1), ("defaults=600", "", 1), ("defaults=600", "warn", 2)
+
 
 class Warned(test_tolerate.Buggy):
     def restarts(self, nodes):
@@ -28,8 +31,8 @@ class Warned(test_tolerate.Buggy):
 
 class Tolerated(Warned):
     def test_only_the_leader_restarts(self):
-        for off, restarts in ("", 1), ("warn", 2):
-            nodes = self.cluster("", off=off, env=HEAP)
+        for words, off, restarts in WARNED_OR_NOT:
+            nodes = self.cluster(words, off=off, env=HEAP)
             self.put(nodes, "behind 40")
             self.assertEqual(min(sum(self.restarts(nodes)), 2), restarts)
 
@@ -242,8 +245,8 @@ class Queries(Warned):
 
 class Hosts(Warned):
     def test_the_bug_of_one_group_restarts_one_host(self):
-        for off, restarts in ("", 1), ("warn", 2):
-            nodes = self.cluster("host", off=off, env=HEAP)
+        for words, off, restarts in WARNED_OR_NOT:
+            nodes = self.cluster(f"host {words}", off=off, env=HEAP)
             self.put(nodes, "behind 40")
             self.assertEqual(min(sum(self.restarts(nodes)), 2), restarts)
 

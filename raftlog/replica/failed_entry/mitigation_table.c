@@ -248,6 +248,9 @@ void rguard__tolerance_open(rguard_replica *rep)
     }
     rguard__crash_diagnose_with(rguard__diagnose);
     rep->peers.gives_room = rguard__heap_of(rep) != NULL && rguard__heap_of(rep)->use_room != NULL;
+    if (rep->peers.gives_room) {
+        rguard__heap_of(rep)->use_room(true);
+    }
     t->incurable = rguard__history()->incurable; /* A group on a host may get no crash file. */
     const int rv =
         rguard__disk_read_file(disk, RGUARD_FILE_MITIGATIONS, sizeof stored, &bytes, &len);

@@ -153,6 +153,31 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
     return step;
 }
 
+void rguard__heap_prepare_retry(rguard_replica *rep, const struct rguard__crash *crash,
+                                bool in_entry)
+{
+    const struct rguard__heap *heap = rguard__heap(NULL);
+    if (heap == NULL) {
+        return;
+    }
+    /* A stale pointer may have led to a block that was reused, and thus zeroed. */
+    if (crash->diagnosis.error == RGUARD__NO_DIAGNOSIS &&
+        (in_entry || rguard__history()->query != 0)) {
+        heap->lengthen_quarantine();
+    }
+    /* A replay spends the budget on other blocks than the first run did, and this entry cannot be rejected. */
+    if (crash->diagnosis.over_budget && in_entry &&
+        (crash->flags & RGUARD__CRASH_NEVER_APPLIED) == 0 &&
+        rguard__does(&rep->node, RGUARD_RAISES_PADDING_BUDGET)) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    RGUARD_OVER_BUDGET " at entry %" PRIu64
+                                       ", which may have been acknowledged; until "
+                                       "the next start, padding may take a quarter of the memory",
+                    crash->v.index);
+        heap->raise_budget();
+    }
+}
+
 void rguard__incurable_text(const rguard_replica *rep, char line[RGUARD_BUG_LINE])
 {
     const struct rguard__diagnosis *d = &rep->tolerance.incurable;

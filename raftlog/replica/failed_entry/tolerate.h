@@ -82,6 +82,10 @@ bool rguard__takes_proof(const rguard_replica *rep, const struct rguard__diagnos
 enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failure *f,
                                        const struct rguard_violation *v,
                                        const struct rguard__crash *crash);
+/* Has the guarded heap spend more memory in this process image, if that may keep @crash from repeating. That has
+ * struck @in_entry, or elsewhere. Nothing of it is stored or sent. */
+void rguard__heap_prepare_retry(rguard_replica *rep, const struct rguard__crash *crash,
+                                bool in_entry);
 /* Finds the mitigation of one site that would be added for the memory error @d behind @v, without
  * adding it. Returns false if there is none. */
 bool rguard__mitigation_choose(rguard_replica *rep, const struct rguard_violation *v,
