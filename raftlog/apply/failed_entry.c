@@ -163,7 +163,9 @@ void rguard__history_begin(struct rguard_apply *ap)
     rguard_wal_meta_get(ap->node->wal, &h->term, &vote);
     h->last = rguard_wal_last_index(ap->node->wal);
     h->may_have_led = vote == ap->node->opt.id;
-    h->from = ap->poison.never_applied ? ap->poison.index : UINT64_MAX;
+    h->from = ap->poison.never_applied                                  ? ap->poison.index
+              : ap->displaced.never_applied && ap->displaced.index != 0 ? ap->displaced.index
+                                                                        : UINT64_MAX;
 }
 
 void rguard__history_follows(struct rguard_apply *ap, uint64_t term)

@@ -161,6 +161,13 @@ class Default(test_warnings.Warned):
         self.rejects(nodes, "wild")
         self.assertEqual(self.restarts(nodes), [0, 1, 1])
 
+    def test_a_crash_is_rejected_although_an_earlier_entry_fails_once_in_the_replay(self):
+        node = self.alone("", env=HEAP)
+        self.put([node], "once wild")
+        node.arm()
+        self.rejects([node], "wild")
+        node.shows(count=2, restarts=3)
+
     def test_a_refused_copy_is_mitigated_at_once_and_restarts_no_peer(self):
         nodes = self.cluster("", env=HEAP)
         self.leader(nodes).arm()
