@@ -348,7 +348,8 @@ class Mitigations(Probe):
             for old, new in (41, 56), (1040000, 1050000):
                 self.passes(f"mitigate-finely={flags} at-site={old} realloc={new} moved=0")
                 self.passes(f"at-site={old} mitigate-all={flags} realloc={new} moved=0")
-        self.passes(f"mitigate-finely={self.ROOM} churn-site=1000 at-site=41 realloc=56 moved=0", RGUARD_PADDING_MIB="1")
+        self.passes(f"mitigate-finely={self.ROOM} churn-site=1000 at-site=41 realloc=56 moved=0",
+                    RGUARD_PADDING_MIB="1")
 
     def test_under_a_replica_neither_the_sample_nor_a_trap_moves_a_block(self):
         for old, new in (48, 56), (56, 41), (3900, 4088), (66000, 73720):
@@ -375,7 +376,8 @@ class Mitigations(Probe):
 
     def test_a_write_to_a_block_that_has_outgrown_its_room_counts_as_lost(self):
         for old, new in (40, 4089), (65528, 65529):
-            self.passes(f"mitigate-finely={self.ROOM} begin at-site={old} realloc={new} store={old - 1} end lost=1 hits=0")
+            self.passes(f"mitigate-finely={self.ROOM} begin at-site={old} realloc={new} "
+                        f"store={old - 1} end lost=1 hits=0")
 
     def test_a_block_that_is_older_than_its_rule_is_held_too(self):
         for length in SMALL, LARGE:
