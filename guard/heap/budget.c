@@ -159,7 +159,10 @@ void rguard__budget_diagnose(const struct rguard_violation *v, unsigned flags,
     const size_t left = most - rguard__min(RGUARD__LOAD(spent), most);
     const size_t most_blocks = RGUARD__LOAD(rguard__slab_region.used) / RGUARD__ALIGN;
     d->affordable_step = affordable_step(d->len, flags) & 15;
-    /* A new block may exceed the budget, so it matters only if others have padding to lose. */
-    d->is_unaffordable = (d->is_old || left < most) && most_blocks * cost_of(wider) > left &&
-                         further_cost(v, d, wider) > left;
+    /* A new block may exceed the budget, so that matters only if others have padding to lose. An older one gets its
+     * padding by a restart of each member, which is not worth it if even the widest is too short. */
+    const bool exceeds_budget = (d->is_old || left < most) && most_blocks * cost_of(wider) > left &&
+                                further_cost(v, d, wider) > left;
+    d->is_unaffordable =
+        exceeds_budget || (d->is_old && rguard__padding_needed(d) > rguard__padding_bytes(step));
 }

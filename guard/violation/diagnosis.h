@@ -47,7 +47,7 @@ struct rguard__diagnosis
     uint8_t by_chance;
     /* This is 1 if the guarded heap has refused padding to a block that needed it. */
     uint8_t over_budget : 1;
-    /* This is 1 if the heap's budget cannot pay for the padding against this error, and the command or query may
+    /* This is 1 if the heap cannot afford the padding against this error, and the command or query may
      * be refused instead. Releases up to 0.7 take it for the field before. */
     uint8_t is_unaffordable : 1;
     uint8_t unused : 6;

@@ -292,6 +292,13 @@ class StoredData(test_warnings.Warned):
             node.shows(count=4)
             self.assertEqual(set(test_tolerate.paddings(node)), {128})
 
+    def test_an_overrun_that_is_longer_than_any_padding_is_rejected(self):
+        nodes = self.cluster("", env=HEAP)
+        self.put(nodes, "few_values")
+        self.propose(nodes, "value copy 50 200000")
+        for node in nodes:
+            node.shows(rejected=1, state="serving", mitigations=0)
+
     def test_the_budget_gives_way_to_the_replay_of_an_acknowledged_entry(self):
         node = self.alone("", env=HEAP)
         self.put([node], "values")

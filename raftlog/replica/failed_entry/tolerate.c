@@ -51,9 +51,10 @@ static void add_need(struct rguard_text *t, const struct rguard__diagnosis *d)
                          rguard__padding_needed(d));
     }
     rguard__text_add(t, "%s",
-                     d->over_budget       ? "; " RGUARD_OVER_BUDGET
-                     : d->is_unaffordable ? ", which exceeds the budget RGUARD_PADDING_MIB"
-                                          : "");
+                     d->over_budget ? "; " RGUARD_OVER_BUDGET
+                     : d->is_unaffordable
+                         ? ", which exceeds 64 KiB or the budget RGUARD_PADDING_MIB"
+                         : "");
 }
 
 /* A known bug need not strike twice: a block that lacks its mitigation gets it by the first rollback. */
