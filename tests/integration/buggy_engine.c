@@ -420,6 +420,7 @@ static void outlast_the_hold(void)
     }
 }
 
+/* long: It is a table of the bugs. */
 static int strike(const char *bug)
 {
 #define IF(name, deed)            \

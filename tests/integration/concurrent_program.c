@@ -203,7 +203,7 @@ static void *talk(void *client)
                        : is(line, len, "add") || is(line, len, "fail") || is(line, len, "wait") ||
                                is(line, len, "slow") || is(line, len, "spill")
                            ? rguard_submit(service, line, len, 30000, NULL, NULL)
-                           : rguard_query(service, line, len, 30000, body, &answer);
+                           : rguard_query(service, line, len, 120000, body, &answer);
         (void)(rv != 0 ? dprintf(fd, "ERR %s\n", rguard_strerror(rv))
                        : dprintf(fd, "%" PRIu64 "\n", answer));
     }

@@ -34,7 +34,8 @@ class Queries(ClusterTest):
 
     def held(self, node: Counter, line: str = "hold", file: str = "release") -> Future[str]:
         before = node.hooks().count(f"awaits {file}")
-        answer = self.pool.submit(node.send, line)
+        # The request stays open through several steps of a test, each of which may use all its patience.
+        answer = self.pool.submit(node.send, line, 4 * PATIENCE)
         until(lambda: node.hooks().count(f"awaits {file}") > before, f"{line} to begin")
         return answer
 

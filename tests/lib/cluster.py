@@ -285,8 +285,9 @@ class MainNode(KvNode):
         return (f"{self.program} --id {self.id} --dir {self.port} --listen {self.at} --election 300 --heartbeat 20 "
                 f"--metrics 127.0.0.1:{self.http} {flags} {members or peers([self])}")
 
-    def send(self, line: str) -> str:
+    def send(self, line: str, seconds: float = PATIENCE) -> str:
         with self.socket() as sock, sock.makefile() as reply:
+            sock.settimeout(seconds)
             sock.sendall(f"{line}\n".encode())
             return str(reply.readline().strip())
 
