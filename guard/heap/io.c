@@ -47,9 +47,18 @@ RGUARD__HOT bool leaves_its_block(const struct iovec *b)
     return RGUARD__UNLIKELY(b->iov_len > rguard__room_at(b->iov_base)) && !RGUARD__HEAP_OFF(bounds);
 }
 
+/* The kernel would stop at a trap in the padding of a block, too. */
+RGUARD__HOT void lift_trap(const struct iovec *b)
+{
+    if (RGUARD__UNLIKELY(RGUARD__LOAD(rguard__heap_mitigates))) {
+        rguard__trap_lift_within(b->iov_base, b->iov_len);
+    }
+}
+
 RGUARD__HOT void check_sources(struct buffers all, const char *what, uintptr_t caller)
 {
     for (size_t i = 0; i < all.n; i++) {
+        lift_trap(&all.each[i]);
         if (leaves_its_block(&all.each[i])) {
             (void)rguard__heap_bad_read(all.each[i].iov_base, all.each[i].iov_len, what, caller);
         }
@@ -80,6 +89,7 @@ void rguard__open_guard_at(const void *p)
 RGUARD__HOT struct iovec prepare_targets(struct buffers all, size_t *before)
 {
     for (size_t i = 0; i < all.n; *before += all.each[i++].iov_len) {
+        lift_trap(&all.each[i]);
         if (leaves_its_block(&all.each[i])) {
             rguard__open_guard_at(all.each[i].iov_base);
             return all.each[i];

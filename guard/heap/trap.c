@@ -82,6 +82,16 @@ void rguard__trap_lift(struct rguard__span *s)
     }
 }
 
+void rguard__trap_lift_within(uint8_t *p, size_t len)
+{
+    struct rguard__span *s =
+        rguard__region_has(&rguard__guarded_region, p) ? rguard__span_at(p) : NULL;
+    if (s != NULL && RGUARD__LOAD(s->trap) == RGUARD__TRAP_SET &&
+        (p >= trap_of(s) || len > (size_t)(trap_of(s) - p))) {
+        rguard__trap_lift(s);
+    }
+}
+
 /* Records the access @v, which has gone @distance bytes beyond the block of @s. */
 static void catch_overrun(const struct rguard__span *s, const struct rguard_violation *v,
                           uint64_t distance)

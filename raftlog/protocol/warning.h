@@ -36,7 +36,10 @@ enum rguard_warning_flag {
     /* The entry has failed by a crash or a memory error, and not by an error that the engine returned. */
     RGUARD_WARNING_IS_DEADLY = 2,
     /* The heap has found the error in a query, or in the check after it. */
-    RGUARD_WARNING_IN_QUERY = 4
+    RGUARD_WARNING_IN_QUERY = 4,
+    /* The access was seen, but not at the end of its block, so it may have been meant for a neighbour. Release 0.7
+     * ignores this. */
+    RGUARD_WARNING_DOUBTS_BLOCK = 8
 };
 
 /* Messages hold this struct as it is. */

@@ -395,6 +395,10 @@ class Mitigations(Probe):
         self.passes("traps=40 begin malloc=37 store=37 end trapped=1 resize=50 stored=37 free check-all")
         self.passes("traps=40 begin malloc=40 end trapped=0 store=40 free check-all")
 
+    def test_a_trap_does_not_stop_a_system_call(self):
+        for call in "read", "pread", "recv", "write", "pwrite", "send":
+            self.passes(f"traps=40 begin malloc=37 {call}=60 end free check-all")
+
     def test_traps_are_few_and_only_for_one_size_in_an_apply(self):
         self.finds("canary", "traps=40 malloc=40 store=40 free")
         self.finds("canary", "traps=40 begin malloc=41 store=41 free")

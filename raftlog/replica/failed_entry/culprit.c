@@ -2,7 +2,7 @@
 /* This file looks for the culprit of damage that a peer has found (warning.h). A check blames the nearest
  * block, but an overrun that skips its own canary hits another neighbour on each member. So this replica's
  * heap sets traps behind all new blocks of that size (heap/trap.c), and a trap that springs names the site.
- * It does so even if the peer has seen the access, which proves the code but not the block.
+ * It does so even if the peer has seen the access, unless that began right at the end of a block.
  *
  * The traps are set in the entry that the warning names. After a query they are set at once, in all commands
  * and queries, until one has sprung or their number is used up.
@@ -21,8 +21,9 @@
 void rguard__culprit_seek(rguard_replica *rep, const struct rguard_warning *w)
 {
     const struct rguard__diagnosis *d = &w->diagnosis;
-    if (!d->in_heap || d->error == RGUARD__DOUBLE_FREE || d->is_unaffordable ||
-        rguard__heap_of(rep) == NULL) {
+    const bool proves_block =
+        w->frames[0].module != 0 && (w->flags & RGUARD_WARNING_DOUBTS_BLOCK) == 0;
+    if (!d->in_heap || proves_block || d->is_unaffordable || rguard__heap_of(rep) == NULL) {
         return;
     }
     rep->warnings.culprit =

@@ -43,6 +43,12 @@ static void describe(const rguard_replica *rep, const struct rguard_violation *v
         w->flags |= RGUARD_WARNING_PROVES_BUG;
     }
     w->flags |= w->diagnosis.in_heap && rguard__self()->reading ? RGUARD_WARNING_IN_QUERY : 0;
+    /* A signal comes from a block with pages of its own, which has no neighbour. */
+    if (w->diagnosis.in_heap && v->signo == 0 && v->access == RGUARD_ACCESS_WRITE &&
+        !rguard__was_found_later(v) &&
+        (v->slot_offset != 0 || w->diagnosis.error != RGUARD__OVERRUN)) {
+        w->flags |= RGUARD_WARNING_DOUBTS_BLOCK;
+    }
     w->site = rguard__locate_by_path(w->diagnosis.site);
     w->diagnosis.site = 0;
     memcpy(w->arena, v->arena, sizeof w->arena);
