@@ -10,7 +10,8 @@
 /* These flags cost memory, so scopes and budgets limit them. */
 #define RGUARD__COSTLY ((unsigned)RGUARD__PADDED | RGUARD__ROOM)
 
-/* Returns true if one more block with @flags keeps the cost of all within @bound bytes. */
+/* Returns true if the padding of all heap blocks stays within @bound bytes, after one more has got the padding
+ * that @flags describe. */
 bool rguard__is_affordable(unsigned flags, size_t bound);
 /* Returns those of the @flags that the budget allows a new block of @len bytes, and counts a refusal. */
 unsigned rguard__within_budget(unsigned flags, size_t len);

@@ -79,7 +79,7 @@ struct rguard__span *rguard__guarded_alloc(size_t len, size_t align, uint32_t co
 struct rguard__span *rguard__guarded_block(const void *p, const char *what, uintptr_t caller);
 /* Verifies the block of @s and puts it into quarantine. */
 void rguard__guarded_free(struct rguard__span *s, uint32_t site, uintptr_t caller);
-/* Returns the greatest length that the block of @s can have in its span. */
+/* Returns the greatest length to which the heap block in the address range @s can grow without moving. */
 static inline size_t rguard__guarded_capacity(const struct rguard__span *s)
 {
     return ((size_t)1 << s->order) - rguard__page - (size_t)(s->start - s->base);

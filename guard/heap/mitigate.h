@@ -15,7 +15,8 @@ void rguard__heap_mitigate_finely(uintptr_t site, uint16_t flags,
 void rguard__heap_record_callers(uintptr_t site, uint64_t len);
 void rguard__heap_set_traps(uint64_t len, unsigned n);
 void rguard__heap_forget(uintptr_t site);
-/* Returns true if a block of @len bytes from @caller may get flags, or is to remember its callers. */
+/* Returns true if an allocation of @len bytes by @caller may get padding or a delayed free, or must record
+ * its call stack. */
 bool rguard__may_mitigate(size_t len, uintptr_t caller);
 /* Allocates such a block for @caller, which has the frame @f. It also gets the flags in @caller. */
 struct rguard__frame;

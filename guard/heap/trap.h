@@ -21,7 +21,7 @@ uint16_t rguard__trap_flags(unsigned flags);
 void rguard__trap_set(struct rguard__span *s);
 /* Makes all padding of the block of @s accessible. */
 void rguard__trap_lift(struct rguard__span *s);
-/* Lifts the trap of the block at @p, if it has one that the @len bytes from there on reach. */
+/* Makes the protected page in a heap block's padding accessible, if the @len bytes at @p reach it. */
 void rguard__trap_lift_within(uint8_t *p, size_t len);
 /* Returns true if the fault @v has hit the trap of @s, and may be tried again. The handler of SIGSEGV
  * calls it. */

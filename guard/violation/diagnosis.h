@@ -70,7 +70,7 @@ static inline bool rguard__hits_older_block(const struct rguard__diagnosis *d)
     return d->in_heap && d->is_old && d->error == RGUARD__OVERRUN;
 }
 
-/* Returns true if a mitigation may be tried against @d. */
+/* Returns true if padding or a delayed free may be tried against the memory error @d. */
 static inline bool rguard__is_tolerable(const struct rguard__diagnosis *d)
 {
     return d->error != RGUARD__NO_DIAGNOSIS && !d->is_unaffordable;

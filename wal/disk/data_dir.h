@@ -119,7 +119,8 @@
 /* "kept-<step>" says that the engine's state on disk was kept after a fault outside the engine
  * (raftlog/replica/recovery/database.c). */
 #define RGUARD_MARKER_KEPT "kept"
-/* Only release 0.7 writes and reads "room-<index>", the entry from which it lets blocks grow in place. */
+/* Only release 0.7 writes and reads "room-<index>", the log entry from which it keeps realloc() from
+ * moving the heap blocks of a known bug. */
 #define RGUARD_MARKER_ROOM "room"
 /* There are this many kinds of marker. */
 #define RGUARD_MARKERS 18u
