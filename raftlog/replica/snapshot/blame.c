@@ -19,6 +19,7 @@
  * Invariant: a complaint makes nobody give up a snapshot unless the log can replace it. A follower
  * whose own engine is at fault costs the others one handover, and a snapshot at growing intervals. Its
  * complaint says so if another leader's snapshot has failed too. */
+#include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
 
@@ -156,6 +157,28 @@ void rguard__blame_crashed(rguard_replica *rep, uint64_t index, uint64_t sender)
     refuse(rep, index, sender);
     rep->fill.failed = index;
     rep->fill.asked = sender;
+}
+
+/* A peer's snapshot is refused at its first crash, since another can be had. The own ones are left out then
+ * if they have crashed before. */
+void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash)
+{
+    const bool is_again = (crash->flags & RGUARD__CRASH_LOADING_AGAIN) != 0;
+    if (RGUARD_TEST_OFF("load_crashes")) {
+        return;
+    }
+    rep->apply.guard.entry.load_has_crashed = true;
+    if (crash->sender != 0) {
+        rguard__blame_crashed(rep, crash->snapshot, crash->sender);
+    }
+    if (is_again) {
+        rep->stateless.crashed = crash->sender != 0 ? 1 : crash->snapshot;
+        rep->apply.load_refusal = RGUARD_EVIOLATION;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "the last run has ended in the load of the snapshot at %" PRIu64 ": %s",
+                crash->snapshot,
+                is_again || crash->sender != 0 ? "another one is tried" : "it is tried once more");
 }
 
 static bool another_is_connected(const rguard_replica *rep, uint64_t peer)

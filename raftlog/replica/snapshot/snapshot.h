@@ -262,6 +262,9 @@ void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched);
 void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mismatched);
 /* Does the same for the snapshot at @index from @sender, whose load has ended the last process. */
 void rguard__blame_crashed(rguard_replica *rep, uint64_t index, uint64_t sender);
+struct rguard__crash;
+/* Acts on the @crash in a load that has ended the last process. */
+void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash);
 /* Has the next process pause before it takes a snapshot, because the engine has lacked something for this one. */
 void rguard__blame_shortage(rguard_replica *rep);
 /* Tells whether this replica has complained of the snapshots of two members, and has loaded none since. */
