@@ -63,6 +63,8 @@ struct rguard_poison
     /* True if the database may be kept in spite of this record: the entry's only failure is a crash on a thread
      * outside the engine, and no unconfirmed result has been committed since. */
     bool is_outside;
+    /* True if the record exists only for @never_applied. Its count of 1 then stands for no failure. */
+    bool is_untried;
     enum rguard_given_up given_up;
 };
 
@@ -441,6 +443,8 @@ bool rguard__history_has_led(const struct rguard_apply *ap, uint64_t term);
 /* Returns true if it is certain that this member has never applied the entry with this @term and
  * @index, with a result that counted. */
 bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_t index);
+/* Returns the same, and first tries to store a true answer, so that the next process knows it too. */
+bool rguard__never_applied_store(struct rguard_apply *ap, uint64_t term, uint64_t index);
 
 /* ---- snapshot.c: saving and loading ---------------------------------------------------------- */
 

@@ -12,7 +12,10 @@
  * has come. It knows only which entries no earlier one can have had: those that were made later,
  * and those from a failed entry on, if the record says that this one was never applied.
  *
- * Invariant: a record that says so is durably gone before anybody sees a state with its entry. */
+ * A member that gives an entry up untried stores a record too. That has the form of one failure outside the
+ * engine, so release 0.7 also keeps its database, and removes the record in time.
+ *
+ * Invariant: a record that says "never applied" is durably gone before anybody sees a state with its entry. */
 #include "guard/support/testing.h"
 #include "raftlog/apply/apply.h"
 #include "wal/disk/data_dir.h"
@@ -33,8 +36,15 @@ enum {
     GIVEN_UP = 1 << 17,
     ENDS = 1 << 18,
     DEADLY = 1 << 19,
-    OUTSIDE = 1 << 20
+    OUTSIDE = 1 << 20,
+    UNTRIED = 1 << 21
 };
+
+static bool is_valid(const uint8_t *p, size_t len)
+{
+    return len == POISON_BYTES && rguard__get64(p) == POISON_MAGIC &&
+           rguard__get32(p + 28) == rguard_crc32c(0, p, POISON_BYTES - 4);
+}
 
 void rguard__poison_load(struct rguard_apply *ap)
 {
@@ -46,8 +56,7 @@ void rguard__poison_load(struct rguard_apply *ap)
         return;
     }
     const uint8_t *p = data;
-    if (len == POISON_BYTES && rguard__get64(p) == POISON_MAGIC &&
-        rguard__get32(p + 28) == rguard_crc32c(0, p, POISON_BYTES - 4)) {
+    if (is_valid(p, len)) {
         const uint32_t word = rguard__get32(p + 24);
         ap->poison = (struct rguard_poison){.index = rguard__get64(p + 8),
                                             .term = rguard__get64(p + 16),
@@ -55,6 +64,7 @@ void rguard__poison_load(struct rguard_apply *ap)
                                             .never_applied = (word & NEVER_APPLIED) != 0,
                                             .is_deadly = (word & DEADLY) != 0,
                                             .is_outside = (word & OUTSIDE) != 0,
+                                            .is_untried = (word & UNTRIED) != 0,
                                             .given_up = (word & GIVEN_UP) == 0 ? RGUARD_GIVEN_UP_NOT
                                                         : (word & ENDS) == 0
                                                             ? RGUARD_GIVEN_UP_FOR_PROCESS
@@ -70,8 +80,9 @@ bool rguard__poison_is_stored(const struct rguard_apply *ap)
     size_t len;
     const int rv =
         rguard__disk_read_file(ap->node->disk, RGUARD_FILE_POISON, POISON_BYTES, &data, &len);
+    const uint32_t word = rv == 0 && is_valid(data, len) ? rguard__get32((uint8_t *)data + 24) : 0;
     free(rv == 0 ? data : NULL);
-    return rv != -ENOENT;
+    return rv != -ENOENT && (word & (UNTRIED | OUTSIDE)) != (UNTRIED | OUTSIDE);
 }
 
 bool rguard__poison_store(struct rguard_apply *ap)
@@ -84,6 +95,7 @@ bool rguard__poison_store(struct rguard_apply *ap)
     p = rguard__put32(
         p, MIN(ap->poison.count, MOST_COUNTED) | (ap->poison.never_applied ? NEVER_APPLIED : 0u) |
                (ap->poison.is_deadly ? DEADLY : 0u) | (ap->poison.is_outside ? OUTSIDE : 0u) |
+               (ap->poison.is_untried ? UNTRIED : 0u) |
                (given_up >= RGUARD_GIVEN_UP_FOR_PROCESS ? GIVEN_UP : 0u) |
                (given_up == RGUARD_GIVEN_UP_FOR_NEXT_START ? ENDS : 0u));
     rguard__put32(p, rguard_crc32c(0, bytes, POISON_BYTES - 4));
@@ -100,7 +112,8 @@ bool rguard__poison_store(struct rguard_apply *ap)
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t index,
                               bool never_applied, bool is_deadly)
 {
-    const unsigned before = ap->poison.index == index ? ap->poison.count : 0;
+    const unsigned before =
+        ap->poison.index == index && !ap->poison.is_untried ? ap->poison.count : 0;
     if (ap->poison.index > index && ap->poison.count > 0) {
         ap->displaced = ap->poison;
     }
@@ -197,4 +210,17 @@ bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_
     return ((index >= h->from || (h->is_known && is_new)) && index > h->shown &&
             index > ap->node->rejections.base) ||
            RGUARD_TEST_OFF("never_applied");
+}
+
+/* The record of another entry stays, because it counts failures or keeps a database in doubt. */
+bool rguard__never_applied_store(struct rguard_apply *ap, uint64_t term, uint64_t index)
+{
+    const bool never_applied = rguard__never_applied(ap, term, index);
+    if (never_applied && ap->poison.index == 0 && rguard__may(ap->node, RGUARD_MAY_STORE) &&
+        !RGUARD_TEST_OFF("never_applied_store")) {
+        rguard__poison_count(ap, term, index, true, true);
+        ap->poison.is_untried = ap->poison.is_outside = true;
+        rguard__poison_store(ap);
+    }
+    return never_applied;
 }

@@ -31,7 +31,7 @@ static const enum rguard_behaviour groups_lack[] = {
     RGUARD_RETRIES_AT_START,
     /* The end of the process would cost the host all its groups. */
     RGUARD_RESTARTS_TO_REBUILD_AGAIN,
-    RGUARD_RETRIES_UNCERTAIN_BLOCK,
+    RGUARD_RETRIES_BLOCK,
     RGUARD_RESYNCS_WHILE_RUNNING,
     /* The host scrubs for all groups, at one rate. */
     RGUARD_SCRUBS_ITSELF,

@@ -47,9 +47,8 @@ static bool has_tries_left(const rguard_replica *rep)
 {
     const struct rguard_poison *p = &rep->apply.poison;
     const uint64_t index = rep->blocked.index;
-    return rguard__does(&rep->node, RGUARD_RETRIES_UNCERTAIN_BLOCK) &&
-           rep->node.engine_waits_at == index && p->index == index &&
-           p->given_up != RGUARD_GIVEN_UP_NOT && p->count < MOST_FAILURES &&
+    return rguard__does(&rep->node, RGUARD_RETRIES_BLOCK) && rep->node.engine_waits_at == index &&
+           p->index == index && p->given_up != RGUARD_GIVEN_UP_NOT && p->count < MOST_FAILURES &&
            index != rep->apply.killed_in && index != rguard__history()->slow_index &&
            !RGUARD_TEST_OFF("retries_block");
 }
