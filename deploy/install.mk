@@ -67,6 +67,7 @@ install: installable
 	ln -sf ../../bin/rguard-fp '$(TO)/libexec/raftguard/'
 	install -D -t '$(TO)/share/raftguard/chaos' failpoints/chaos/*.sh
 	chmod 644 '$(TO)/share/raftguard/chaos'/lib*.sh
+	install -D -m 644 -t '$(TO)/share/raftguard/matrix' failpoints/matrix/*.py
 	ln -sf ../share/raftguard/chaos/run.sh '$(TO)/bin/rguard-chaos'
 	for f in asan-ci/*.py asan-ci/options/* asan-ci/recipes/* asan-ci/supp/*; do \
 	    install -D -m 644 $$f '$(TO)/share/raftguard/'$$f || exit; \

@@ -5,6 +5,8 @@
 set -u
 export LC_ALL=C # Times are written with a point, and xml() works on bytes.
 here=$(dirname "$(realpath "${BASH_SOURCE[0]}")") tool=${0##*/}
+# A script of the user's that has the name "matrix" goes before the command.
+[[ ${1:-} != matrix || -f matrix ]] || exec python3 -B "$here/../matrix" "${@:2}"
 seed='' out=chaos-reports limit=300 plan='' scripts=() examples=() options=() named=1 added=''
 [[ $tool != run.sh || $here != */failpoints/chaos ]] || out=${here%/*/*}/build/chaos
 # In a checkout, rguard-chaos is a link that lies beside the programs of its build.
@@ -18,6 +20,7 @@ usage() {
     cat <<TEXT
 usage: rguard-chaos [SCRIPT...] [--node CMD] [OPTION...]
        rguard-chaos --plan FILE [--node CMD] [OPTION...]
+       rguard-chaos matrix --help    has each callback of an engine fail in each way
 
 Runs chaos scripts. Each starts three nodes on loopback, injects faults under a write load, and
 checks that no acknowledged write is lost. A SCRIPT is the name of an example, or else a file in

@@ -2,9 +2,9 @@
 #ifndef RGUARD_TEST_NODE_PARTS_H
 #define RGUARD_TEST_NODE_PARTS_H
 
-/* The parts of the test library (test_node.h). Two of them wrap the engine's callbacks:
+/* The parts of the test library (test_node.h). Three of them wrap the engine's callbacks:
  *
- *     client -> server.c -> replica or service -> numbered.c -> faults.c -> the author's engine
+ *     client -> server.c -> replica or service -> callbacks.c -> numbered.c -> faults.c -> the author's engine
  *
  * main.c puts them together for rguard_test_node_main(), and service.c for rguard_main(). A node with
  * verbs of its own has no numbered.c. A process has one node, so each part keeps its state in static
@@ -61,6 +61,14 @@ const char *rguard__test_guard_of(const struct rguard_replica_options *o);
  * command that contains the text @guilty, which may be empty. Returns 0 or a negative error. */
 int rguard__test_add_faults(struct rguard_engine *engine, const struct rguard_test_node *node,
                             void (*plant)(void), const char *guilty);
+
+/* Wraps @engine so that each of its callbacks begins with the failpoint raftlog/engine/NAME. Under
+ * `rguard-chaos matrix` it also shortens @o->apply_timeout_ms. After an error it ends the process. */
+void rguard__test_add_callback_faults(struct rguard_engine *engine,
+                                      struct rguard_replica_options *o);
+
+/* Passes the failpoint raftlog/engine/query. Returns 0, or the error that the query is to return. */
+int rguard__test_query_fault(void);
 
 /* Wraps @engine so that it gets the numbered commands of @node, and gives @node the verbs SET and
  * GET. Returns 0 or a negative error. */

@@ -50,6 +50,7 @@ struct rguard_engine *rguard__test_wrap(struct rguard_test_node *node, void *use
     must(rguard__test_add_faults(&engine, node, plant, guilty != NULL ? guilty : ""),
          "the arena for planted faults");
     must(node->n_verbs == 0 ? rguard__test_add_numbers(&engine, node) : 0, "the table of writes");
+    rguard__test_add_callback_faults(&engine, o);
     return &engine;
 }
 

@@ -19,7 +19,7 @@ ORDER = {
     ".": "guard failpoints wal raftlog examples|asan-ci|deploy tests",
     "guard": ". support violation memory window fault heap|tool",
     "guard/heap": "checks|jemalloc .",
-    "failpoints": ". language sites control tool|chaos",
+    "failpoints": ". language sites control tool|chaos|matrix",
     "wal": ". disk log recovery repair shared",
     "raftlog": ". node libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage "
                "main|resp test_node|tool|bindings",

@@ -4,6 +4,7 @@
 ##
 ## Testing whole systems
 ## make chaos         named faults in a real cluster under load, one script each (SEED=N CHAOS='ctrl disk-full')
+## make matrix        each callback of six engines fails in each way (MATRIX='disk:apply --every'; 5 minutes)
 ## make hosts         clusters in network namespaces: partitions, loss, delay, membership changes (20 minutes)
 ## make clients       rguard-kv with redis-py and the newest node-redis and ioredis, which it installs
 ## make groups        1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')
@@ -15,7 +16,7 @@
 ## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal
 ## make bare          the README's two commands, lint and deb on a bare Debian in build/bare (DEBIAN=12 or 13; root; 30 minutes)
 ##                    with SUDO=1: as a user who has sudo; with ONLY=readme: without lint and deb
-.PHONY: chaos hosts clients groups dqlite heap-programs hardened guest kernels arm64 bare
+.PHONY: chaos matrix hosts clients groups dqlite heap-programs hardened guest kernels arm64 bare
 .PHONY: libraft-0.22 build-0.22 check-0.22 converge-0.22
 
 # ---- clusters
@@ -23,6 +24,17 @@
 # The results go to build/chaos/junit.xml. Only a SEED that the user has given is passed on.
 chaos: built
 	@bash failpoints/chaos/run.sh --bin $(B)/bin --out $(BUILD)/chaos $(if $(filter command% environment%,$(origin SEED)),--seed $(SEED)) $(CHAOS)
+
+# Without debugging information, the report of each fault takes far less processor time.
+$(B)/bin/matrix-engines: private LDFLAGS += -Wl,-S
+$(call program,matrix-engines,tests/system/matrix/engines.c $(TEST_MAIN_SRC),$(EXAMPLE_HEAP) -llmdb -lmicrohttpd)
+$(B)/bin/matrix-engines: $(EXAMPLE_HEAP)
+$(B)/tests/integration/test_matrix: | $(B)/bin/matrix-engines
+
+matrix: $(BUILD)/has-build $(BUILD)/has-cluster
+	+@$(PARALLEL) $(B)/bin/matrix-engines
+	@bash failpoints/chaos/run.sh matrix --out $(BUILD)/matrix $(MATRIX) \
+	    $(foreach k,plain slices fork view disk concurrent,--node '$k=$(B)/bin/matrix-engines --kind $k')
 
 hosts: built $(BUILD)/has-hosts
 	+@$(PARALLEL) VARIANT=testing tools

@@ -1,0 +1,155 @@
+# SPDX-License-Identifier: Apache-2.0
+"""One member of a cluster, under a supervisor that acts as systemd does with Type=notify, WatchdogSec and
+Restart=on-failure. The supervisor's own lines go into the member's log."""
+import asyncio
+import contextlib
+import ctypes
+import math
+import mmap
+import os
+import secrets
+import signal
+import socket
+import subprocess
+import time
+from pathlib import Path
+
+POLL = 0.05
+# The library pauses for up to so many seconds in a start that follows several faults.
+LONGEST_BACKOFF = 10
+NOT_RESTARTED = 0, 64, 70, 78
+PEER_PORT, CLIENT_PORT = 11100, 11200
+IDS = 1, 2, 3
+
+
+class Times:
+    """These times are in seconds. As in production, the watchdog's time is half of the timeout of an apply."""
+
+    def __init__(self, election_ms: int) -> None:
+        self.election_ms = election_ms
+        self.election = election_ms / 1000
+        self.watchdog = max(2, 13 * self.election)  # A start feeds no watchdog in its first second.
+        self.slow = 1.5 * self.watchdog
+        self.apply_timeout = 2 * self.watchdog
+        self.some_seconds = 2.5 * self.watchdog
+        self.patience = 20 * self.watchdog
+
+
+class Counts(ctypes.Structure):
+    _fields_ = [("name", ctypes.c_char * 16), ("left", ctypes.c_uint64), ("fired", ctypes.c_uint64)]
+
+
+class Shared(ctypes.Structure):
+    """This is struct shared of raftlog/test_node/callbacks.c."""
+    _fields_ = [("apply_timeout_ms", ctypes.c_uint64), ("slow_ms", ctypes.c_uint64), ("starts", ctypes.c_uint64),
+                ("faulty_start", ctypes.c_uint64), ("of", Counts * 32)]
+
+
+def free_host() -> str:
+    """Each cluster gets a loopback address of its own, so that no other takes the ports of a member that is down."""
+    host = "127." + ".".join(str(1 + secrets.randbelow(254)) for _ in range(3))
+    for port in (base + n for base in (PEER_PORT, CLIENT_PORT) for n in IDS):
+        socket.create_server((host, port)).close()
+    return host
+
+
+class Member:
+    def __init__(self, n: int, command: list[str], failpoints: str, folder: Path, host: str, times: Times) -> None:
+        self.n, self.times, self.address = n, times, (host, CLIENT_PORT + n)
+        self.dir, self.log, self.events = folder / f"{n}.data", folder / f"{n}.log", folder / f"{n}.events"
+        self.events.touch()
+        with open(folder / f"{n}.counts", "w+b") as file:
+            file.truncate(ctypes.sizeof(Shared))
+            self.shared = Shared.from_buffer(mmap.mmap(file.fileno(), 0))
+        self.shared.apply_timeout_ms, self.shared.slow_ms = int(1000 * times.apply_timeout), int(1000 * times.slow)
+        flags = {"id": n, "dir": self.dir, "listen": f"{host}:{CLIENT_PORT + n}", "events": self.events,
+                 "peers": ",".join(f"{i}={host}:{PEER_PORT + i}" for i in IDS), "snapshot-threshold": 16,
+                 "election": times.election_ms, "heartbeat": times.election_ms // 3, "watch": times.election_ms}
+        self.command = command + [word for name, value in flags.items() for word in (f"--{name}", str(value))]
+        self.env = {name: value for name, value in os.environ.items() if name != "WATCHDOG_PID"} | {
+            "RGUARD_MATRIX_FILE": file.name, "RGUARD_FAILPOINTS": failpoints,
+            "WATCHDOG_USEC": str(int(1e6 * times.watchdog))}
+        self.supervisor: asyncio.Task[None] | None = None
+        self.is_stopping = False
+        self.status: int | None = None  # The last process has ended with this status.
+        self.started_at = 0.0  # The program has last started at this time, perhaps in place.
+        self.planned_starts = self.seen_starts = self.timeouts = 0
+
+    def __str__(self) -> str:
+        return f"member {self.n}"
+
+    @property
+    def restarts(self) -> int:
+        return max(0, int(self.shared.starts) - self.planned_starts)
+
+    def callbacks(self) -> dict[str, Counts]:
+        return {counts.name.decode(): counts for counts in self.shared.of if counts.name}
+
+    def snapshots(self) -> int:
+        return self.events.read_bytes().count(b'"outcome":"taken"')
+
+    def say(self, text: str) -> None:
+        now = time.time()
+        with self.log.open("a") as log:
+            print(f"{time.strftime('%FT%T', time.gmtime(now))}.{int(now % 1 * 1000):03}Z matrix: {text}", file=log)
+
+    def start(self) -> None:
+        self.is_stopping = False
+        self.planned_starts += 1
+        self.supervisor = asyncio.create_task(self.supervise())
+
+    async def stop(self) -> None:
+        self.is_stopping = True
+        if self.supervisor:
+            await self.supervisor
+
+    async def kill(self) -> None:
+        if self.supervisor:
+            self.supervisor.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await self.supervisor
+
+    async def supervise(self) -> None:
+        while not self.is_stopping:
+            timeouts, starts = self.timeouts, self.shared.starts
+            self.started_at = time.monotonic()
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices, self.log.open("ab") as log:
+                notices.bind("")
+                env = self.env | {"NOTIFY_SOCKET": "@" + notices.getsockname()[1:].decode()}
+                process = subprocess.Popen(self.command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                           start_new_session=True)
+                try:
+                    await self.watch(process.pid, notices, starts)
+                    await asyncio.sleep(self.times.election)
+                finally:
+                    os.killpg(process.pid, signal.SIGKILL)
+                    self.status = process.wait()
+            self.say(f"the process has ended with status {self.status}")
+            if self.status in NOT_RESTARTED and self.timeouts == timeouts:
+                return
+
+    async def watch(self, pid: int, notices: socket.socket, starts: int) -> None:
+        """Returns when the process has ended, or is to be killed. It is not reaped, so its id stays ours.
+        The program had been started so many times before."""
+        limit, is_ready, is_backing_off = self.times.apply_timeout, False, True
+        fed_at, kill_at = time.monotonic(), math.inf
+        while not os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) and time.monotonic() < kill_at:
+            now = time.monotonic()
+            # A real watchdog is longer than the library's backoff, so this short one adds that to each start.
+            if self.shared.starts != self.seen_starts:
+                self.seen_starts, is_backing_off = self.shared.starts, True
+                self.started_at = fed_at = now
+            if is_backing_off and self.shared.faulty_start == self.seen_starts > starts:
+                is_backing_off, fed_at = False, now
+            with contextlib.suppress(BlockingIOError):
+                while notice := notices.recv(256, socket.MSG_DONTWAIT):
+                    if notice == b"READY=1":
+                        limit, is_ready, is_backing_off, fed_at = self.times.watchdog, True, False, now
+                    elif notice.startswith(b"WATCHDOG=1" if is_ready else b"EXTEND_TIMEOUT_USEC"):
+                        fed_at = now
+            if kill_at == math.inf and (self.is_stopping or now > fed_at + limit + is_backing_off * LONGEST_BACKOFF):
+                self.timeouts += not self.is_stopping
+                self.say("stopping" if self.is_stopping else "watchdog timeout" if is_ready else "start timeout")
+                os.kill(pid, signal.SIGABRT if is_ready and not self.is_stopping else signal.SIGTERM)
+                kill_at = now + self.times.watchdog * (2 if self.is_stopping else 1 / 3)
+            await asyncio.sleep(POLL)

@@ -1,0 +1,317 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These are the engines of `make matrix`. Each keeps a sum in a block of the heap, and together they have
+ * every callback of engine.h. --kind chooses one:
+ *
+ *     plain        snapshot(), restore() and prefetch()
+ *     slices       freeze(), read_frozen() and thaw()
+ *     fork         snapshot() in a forked child
+ *     view         a view that is written to a stream, and all optional callbacks around it
+ *     disk         a database of LMDB, with snapshots as files
+ *     concurrent   the same with rollback() and concurrent queries
+ *     lossy        an engine whose restore() loses a write, which the matrix must notice */
+#include <errno.h>
+#include <limits.h>
+#include <lmdb.h>
+#include <raftguard/raftguard.h>
+#include <raftguard/raftlog.h>
+#include <stdio.h>
+
+#include "tests/lib/defaults.h"
+
+/* Queries read @sum. A database has @staged too, which includes the open transaction. */
+static struct state
+{
+    _Atomic uint64_t sum;
+    uint64_t staged, pinned;
+    size_t bytes_read;
+} *state;
+
+static struct rguard_engine engine;
+
+static uint64_t number_at(const void *data, size_t len)
+{
+    uint64_t n = 0;
+    if (len == sizeof n) {
+        memcpy(&n, data, len);
+    }
+    return n;
+}
+
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)user, (void)index, (void)result;
+    state->staged += number_at(cmd, len);
+    if (engine.commit == NULL) {
+        state->sum = state->staged;
+    }
+    return 0;
+}
+
+static uint64_t digest(void *user)
+{
+    (void)user;
+    return state->staged;
+}
+
+static void prefetch(void *user, const void *cmd, size_t len)
+{
+    (void)user, (void)cmd, (void)len;
+    __builtin_prefetch(state);
+}
+
+static void nothing(void *user)
+{
+    (void)user;
+}
+
+/* ---- snapshots in memory --------------------------------------------------------------------- */
+
+static int snapshot(void *user, void **data, size_t *len)
+{
+    (void)user;
+    *len = sizeof state->staged;
+    *data = memcpy(malloc(*len), &state->staged, *len);
+    return 0;
+}
+
+static int restore(void *user, const void *data, size_t len)
+{
+    (void)user;
+    state->sum = state->staged = number_at(data, len);
+    return 0;
+}
+
+static int restore_without_first_write(void *user, const void *data, size_t len)
+{
+    return restore(user, &(uint64_t){number_at(data, len) - 1}, len);
+}
+
+static int freeze(void *user, size_t *len)
+{
+    (void)user;
+    state->pinned = state->sum;
+    state->bytes_read = 0;
+    *len = sizeof state->pinned;
+    return 0;
+}
+
+static int read_frozen(void *user, void *buf, size_t len)
+{
+    (void)user;
+    memcpy(buf, (char *)&state->pinned + state->bytes_read, len);
+    state->bytes_read += len;
+    return 0;
+}
+
+/* ---- views ----------------------------------------------------------------------------------- */
+
+static int view_open(void *user, uint64_t index, void **view)
+{
+    (void)index;
+    return snapshot(user, view, &(size_t){0});
+}
+
+static int view_write(void *user, void *view, rguard_stream *out)
+{
+    (void)user;
+    return rguard_stream_write(out, view, sizeof(uint64_t));
+}
+
+/* Writes or reads the one file of a snapshot in @dir. */
+static int transfer(const char *dir, uint64_t *sum, bool writes)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/sum", dir);
+    FILE *file = fopen(path, writes ? "we" : "re");
+    if (file == NULL) {
+        return -errno;
+    }
+    const size_t n = writes ? fwrite(sum, sizeof *sum, 1, file) : fread(sum, sizeof *sum, 1, file);
+    return fclose(file) == 0 && n == 1 ? 0 : -EIO;
+}
+
+static int view_files(void *user, void *view, const char *dir)
+{
+    (void)user;
+    return transfer(dir, view, true);
+}
+
+static void view_close(void *user, void *view)
+{
+    (void)user;
+    free(view);
+}
+
+static int digest_snapshot(void *user, const struct rguard_load *what, uint64_t *sum)
+{
+    (void)user;
+    *sum = 0;
+    if (what->dir != NULL) {
+        return transfer(what->dir, sum, false);
+    }
+    return what->bytes > 0 ? rguard_stream_read(what->stream, sum, sizeof *sum) : 0;
+}
+
+static int load_begin(void *user, const struct rguard_load *what)
+{
+    (void)user, (void)what;
+    return 0;
+}
+
+/* A database gets the sum with the next commit(). */
+static int load(void *user, const struct rguard_load *what)
+{
+    uint64_t sum;
+    const int rc = digest_snapshot(user, what, &sum);
+    return rc == 0 ? restore(user, &sum, sizeof sum) : rc;
+}
+
+static void load_end(void *user, int status)
+{
+    (void)user, (void)status;
+}
+
+/* ---- a database ------------------------------------------------------------------------------ */
+
+/* The lower keys are those of the client sessions. */
+enum { SUM_KEY = RGUARD_MAX_CLIENTS, MARK_KEY };
+
+static MDB_env *env;
+static MDB_txn *txn;
+static MDB_dbi table;
+
+static bool begin(void)
+{
+    return txn != NULL ||
+           (mdb_txn_begin(env, NULL, 0, &txn) == 0 && mdb_dbi_open(txn, NULL, 0, &table) == 0);
+}
+
+static int put(uint32_t key, const void *data, size_t len)
+{
+    MDB_val value = {len, (void *)(uintptr_t)data};
+    return begin() && mdb_put(txn, table, &(MDB_val){sizeof key, &key}, &value, 0) == 0 ? 0 : -EIO;
+}
+
+static int get(uint32_t key, void *data)
+{
+    MDB_val value;
+    if (!begin() || mdb_get(txn, table, &(MDB_val){sizeof key, &key}, &value) != 0) {
+        return -ENOENT;
+    }
+    memcpy(data, value.mv_data, value.mv_size);
+    return 0;
+}
+
+static int commit(void *user, const struct rguard_mark *mark)
+{
+    (void)user;
+    if (put(SUM_KEY, &state->staged, sizeof state->staged) != 0 ||
+        put(MARK_KEY, mark, sizeof *mark) != 0 || mdb_txn_commit(txn) != 0) {
+        return -EIO;
+    }
+    txn = NULL;
+    state->sum = state->staged;
+    return 0;
+}
+
+static void rollback(void *user)
+{
+    (void)user;
+    mdb_txn_abort(txn);
+    txn = NULL;
+    state->staged = state->sum;
+}
+
+static int durable(void *user, struct rguard_mark *mark)
+{
+    char path[PATH_MAX];
+    (void)user;
+    snprintf(path, sizeof path, "%s/sum.mdb", rguard_flag_value("dir"));
+    if (mdb_env_create(&env) != 0 ||
+        mdb_env_open(env, path, MDB_NOSUBDIR | MDB_NOSYNC | MDB_NOLOCK, 0600) != 0) {
+        return -EIO;
+    }
+    (void)get(MARK_KEY, mark);
+    (void)get(SUM_KEY, &state->staged);
+    state->sum = state->staged;
+    return 0;
+}
+
+static int put_seat(void *user, uint32_t seat, const void *record)
+{
+    (void)user;
+    return put(seat, record, RGUARD_SEAT_BYTES);
+}
+
+static int get_seat(void *user, uint32_t seat, void *record)
+{
+    (void)user;
+    return get(seat, record);
+}
+
+/* ---- the program ----------------------------------------------------------------------------- */
+
+#define IN_MEMORY .digest = digest, .snapshot = snapshot, .restore = restore
+#define WITH_VIEW                                                                     \
+    .digest = digest, .view_open = view_open, .view_close = view_close, .load = load, \
+    .digest_snapshot = digest_snapshot
+#define ON_DISK                                                                \
+    WITH_VIEW, .view_files = view_files, .commit = commit, .durable = durable, \
+        .put_seat = put_seat, .get_seat = get_seat
+
+static const char *take_kind(void *user, const char *name)
+{
+    static const struct
+    {
+        const char *name;
+        struct rguard_engine engine;
+    } kinds[] = {
+        {"plain", {IN_MEMORY, .prefetch = prefetch}},
+        {"slices", {IN_MEMORY, .freeze = freeze, .read_frozen = read_frozen, .thaw = nothing}},
+        {"fork", {IN_MEMORY, .flags = RGUARD_ENGINE_FORK}},
+        {"view",
+         {WITH_VIEW, .view_write = view_write, .view_prepare = nothing, .load_begin = load_begin,
+          .load_end = load_end}},
+        {"disk", {ON_DISK}},
+        {"concurrent", {ON_DISK, .rollback = rollback, .flags = RGUARD_ENGINE_CONCURRENT_QUERIES}},
+        {"lossy", {.snapshot = snapshot, .restore = restore_without_first_write}}};
+    (void)user;
+    for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
+        if (strcmp(name, kinds[i].name) == 0) {
+            engine = kinds[i].engine;
+            engine.size = sizeof engine;
+            engine.apply = apply;
+            return NULL;
+        }
+    }
+    return "no such engine";
+}
+
+/* Command number n adds n + 1, so the sum tells whether each was applied once. */
+static size_t command(void *user, uint64_t n, void *buf, size_t cap)
+{
+    (void)user, (void)cap;
+    memcpy(buf, &(uint64_t){n + 1}, sizeof n);
+    return sizeof n;
+}
+
+static bool check(void *user, uint64_t n, uint64_t count)
+{
+    (void)user, (void)n;
+    return state->sum == count * (count + 1) / 2;
+}
+
+int main(int argc, char **argv)
+{
+    const struct rguard_flag kind = {"kind", "NAME", "the engine; default plain", take_kind};
+    const struct rguard_program program = {.size = sizeof program,
+                                           .engine = &engine,
+                                           .command = command,
+                                           .check = check,
+                                           .flags = &kind,
+                                           .n_flags = 1,
+                                           .defaults = NEWEST_DEFAULTS};
+    state = calloc(1, sizeof *state);
+    (void)take_kind(NULL, "plain");
+    return rguard_main(&program, argc, argv);
+}
