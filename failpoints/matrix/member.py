@@ -117,7 +117,7 @@ class Member:
                 notices.bind("")
                 env = self.env | {"NOTIFY_SOCKET": "@" + notices.getsockname()[1:].decode()}
                 process = subprocess.Popen(self.command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                           start_new_session=True)
+                                           process_group=0)
                 try:
                     await self.watch(process.pid, notices, starts)
                     await asyncio.sleep(self.times.election)
