@@ -5,6 +5,7 @@
  * no apply ends once a thread has begun to restart the process, or a sweep has found damage. */
 #include "guard/fault/apply_guard.h"
 
+#include "guard/fault/call.h"
 #include "guard/fault/exit_handler.h"
 #include "guard/fault/fault.h"
 #include "guard/support/injected.h"
@@ -97,7 +98,9 @@ void rguard__entry_begin(struct rguard__apply_guard *g, uint64_t term, uint64_t 
     t->reading = false;
     t->reader = NULL;
     t->query = 0;
-    g->entry.is_prefetching = false; /* A rewind may have ended the last prefetch. */
+    g->is_written =
+        rguard__writes_ahead(g, RGUARD__TASK_ENTRY) &&
+        rguard__ends_call_begins(&g->ends, (struct rguard__call){RGUARD__CALLBACK_APPLY, index});
     rguard__has_injected = false;
     count(g);
     t->applying = &g->entry;
@@ -124,17 +127,41 @@ void rguard__entry_check(const struct rguard__apply_guard *g)
 
 void rguard__entry_end(struct rguard__apply_guard *g)
 {
+    if (rguard__thread.callback == RGUARD__CALLBACK_PREFETCH) { /* A rewind has jumped out of it. */
+        rguard__call_end(&(struct rguard__call_scope){g, RGUARD__CALLBACK_PREFETCH,
+                                                      .is_written = g->is_written});
+    }
     if (!g->is_open) {
         return;
     }
     finish(g);
     rguard__stop_if_restarting();
     rguard__thread.applying = NULL;
+    if (g->is_written) {
+        g->is_written = false;
+        rguard__call_write_end(g, RGUARD__CALLBACK_APPLY);
+    }
     rguard__exit_renew(&applies);
 }
 
+void rguard__call_prepare_thread(struct rguard__apply_guard *g, enum rguard__callback callback)
+{
+    if (!rguard__thread.ready && g->is_open && rguard__trap_installed) {
+        (void)rguard__thread_init();
+    }
+    __atomic_store_n(&g->entry.calls.tid[callback], rguard__tid(), __ATOMIC_RELAXED);
+}
+
+void rguard__call_write_end(struct rguard__apply_guard *g, enum rguard__callback callback)
+{
+    const enum rguard__task task = rguard__callback_task(callback);
+    const bool is_in_apply = task == RGUARD__TASK_ENTRY && g->is_written;
+    rguard__ends_set_running(&g->ends, task,
+                             is_in_apply ? rguard__call_here() : (struct rguard__call){0});
+}
+
 /* Does the part of a read that concerns only the calling thread, which may be any. */
-static int read_on_thread(const struct rguard__apply_guard *g, int (*body)(void *user), void *user)
+static int read_on_thread(struct rguard__apply_guard *g, int (*body)(void *user), void *user)
 {
     struct rguard__thread *t = rguard__self();
     const bool was_reading = t->reading;
@@ -147,7 +174,13 @@ static int read_on_thread(const struct rguard__apply_guard *g, int (*body)(void 
         heap_notes = true;
         rguard__has_injected = false;
     }
+    const bool is_written =
+        rguard__writes_ahead(g, RGUARD__TASK_QUERY) &&
+        rguard__ends_call_begins(&g->ends, (struct rguard__call){RGUARD__CALLBACK_QUERY, t->query});
     const int rv = body(user);
+    if (is_written) {
+        rguard__call_write_end(g, RGUARD__CALLBACK_QUERY);
+    }
     if (notes) {
         g->heap->end();
         heap_notes = false;
@@ -174,7 +207,7 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
 }
 
 /* An exception must not reach the caller, whose read would stay listed for ever. */
-__attribute__((noinline)) int rguard__concurrent_run(const struct rguard__apply_guard *g,
+__attribute__((noinline)) int rguard__concurrent_run(struct rguard__apply_guard *g,
                                                      struct rguard__concurrent_read *read,
                                                      int (*body)(void *user), void *user)
 {
@@ -317,10 +350,12 @@ static int name_files(struct rguard__apply_guard *g)
     }
     g->entry.crash_file = path;
     const int dir_len = (int)(strrchr(path, '/') - path);
-    if (g->kills_name != NULL &&
-        asprintf(&g->kills_file, "%.*s/%s", dir_len, path, g->kills_name) < 0) {
-        g->kills_file = NULL;
-        return -ENOMEM;
+    if (g->ends_name != NULL) {
+        char *ends;
+        if (asprintf(&ends, "%.*s/%s", dir_len, path, g->ends_name) < 0) {
+            return -ENOMEM;
+        }
+        rguard__ends_open(&g->ends, ends, g->build, rguard__history()->restarts > 0);
     }
     const int rv = g->every_fault ? rguard__crash_file_add(path, &g->crash_file) : 0;
     if (g->crash_file != NULL) {
@@ -366,8 +401,10 @@ void rguard__apply_guard_close(struct rguard__apply_guard *g)
         rguard__thread.reader = NULL; /* A read was left by an exception or a longjmp(). */
     }
     rguard__apply_timeout_remove(g);
-    if (g->kills.applying != 0 || g->kills.index != 0) {
-        rguard__apply_guard_set_kills(g, 0, 0);
+    rguard__ends_close(&g->ends);
+    if (rguard__thread.calling == &g->entry) {
+        rguard__thread.calling = NULL; /* A callback was left by an exception. */
+        rguard__thread.callback = RGUARD__CALLBACK_NONE;
     }
     if (g->heap != NULL && __atomic_sub_fetch(&heap_users, 1, __ATOMIC_ACQ_REL) == 0) {
         (void)g->heap->attach(NULL);
@@ -375,9 +412,8 @@ void rguard__apply_guard_close(struct rguard__apply_guard *g)
     rguard__apply_guard_stop_restarts(g);
     rguard__crash_file_remove(g->crash_file);
     free(g->entry.crash_file);
-    free(g->kills_file);
     g->heap = NULL;
     g->crash_file = NULL;
-    g->entry.crash_file = g->kills_file = NULL;
+    g->entry.crash_file = NULL;
     g->is_open = false;
 }

@@ -7,12 +7,12 @@
  *
  *     a fatal fault in an apply is recorded with its entry, and restarts the process if wanted
  *     the guarded heap has checked the blocks of an apply before the caller goes on
- *     an apply that does not return is noticed, and so is one in which the process is killed
+ *     a call that does not return is noticed, and so is one in which the process ends
  *     no C++ exception unwinds the caller
  *
  * Faults are caught only after rguard_guard_init(). */
 #include "guard/fault/concurrent_read.h"
-#include "guard/fault/kills.h"
+#include "guard/fault/ends.h"
 #include "guard/memory/heap.h"
 #include "guard/support/thread.h"
 
@@ -21,17 +21,20 @@
 
 struct rguard__apply_guard
 {
-    /* The caller sets the first eleven fields, and zeroes the others. */
+    /* The caller sets the fields up to @user, and zeroes the others. */
 
     /* The crash file is written into this directory, which must exist; NULL means nowhere. */
     const char *dir;
-    /* The record of kills has this name in @dir; NULL means that none is kept. */
-    const char *kills_name;
+    /* The count of ends has this name in @dir; NULL means that none is kept. It is about this build. */
+    const char *ends_name;
+    uint64_t build;
     /* True if the crash file gets every fatal violation of the process, and not only those in this
      * guard's applies. */
     bool every_fault;
     /* True if faults restart the process. */
     bool restarts;
+    /* True if a callback on a worker is a fault once it has stood still for @timeout_ms. */
+    bool ends_stuck_workers;
     /* These two are those of struct rguard__heap_user. */
     bool stops, has_arenas;
     /* An apply that has run this many ms is reported, and with @restarts it is a fault. 0 means
@@ -57,18 +60,25 @@ struct rguard__apply_guard
     uint32_t tid;
     /* The timeout thread sets this to the serial of an apply or read that it has reported. */
     uint64_t overdue;
-    /* These are the path of the record of kills, or NULL, and its contents. The timeout thread
-     * changes only kills.applying. */
-    char *kills_file;
-    struct rguard__kills kills;
+    struct rguard__ends ends;
 
     /* The remaining fields belong to this folder. */
     struct rguard__concurrent_reads concurrent;
     bool is_open;
+    /* True if the present apply has been written down beforehand. */
+    bool is_written;
     struct rguard__crash_file *crash_file;
     struct rguard__apply_guard *next;
     /* The timeout thread has seen this serial for so many ms. */
     uint64_t seen, seen_ms;
+    /* It has seen the same of each callback, which has shown no @progress for @idle_ms. The process
+     * had used @process_ms of processor time at the last look. */
+    struct rguard__seen_call
+    {
+        uint64_t serial, ms, progress, idle_ms, process_ms;
+    } seen_calls[RGUARD__CALLBACKS];
+    /* It has last written down this call as a slow one. */
+    struct rguard__call slow;
 };
 
 /* Opens @g, which must not move afterwards, and sends the findings of the guarded heap down the
@@ -79,13 +89,30 @@ int rguard__apply_guard_open(struct rguard__apply_guard *g);
  * which a restart would undo. */
 void rguard__apply_guard_stop_restarts(struct rguard__apply_guard *g);
 
-/* Records that @count runs have been killed in the entry at @index; two zeros remove the record.
- * Call it between applies. It may wait for the disk. */
-void rguard__apply_guard_set_kills(struct rguard__apply_guard *g, uint64_t index, uint64_t count);
+/* Returns the ends of earlier processes in the callbacks of @task. */
+static inline struct rguard__end rguard__ends_in(const struct rguard__apply_guard *g,
+                                                 enum rguard__task task)
+{
+    return g->ends.record.of[task];
+}
 
-/* Tells how often the timeout thread has found an apply within its timeout, and a load, under any guard.
- * It never waits. */
-void rguard__apply_timeout_looks(uint64_t *at_applies, uint64_t *at_loads);
+/* Forgets those ends, because the task has succeeded. It may wait for the disk if there are any. */
+static inline void rguard__ends_forget(struct rguard__apply_guard *g, enum rguard__task task)
+{
+    rguard__ends_clear(&g->ends, task);
+}
+
+/* Returns true if the calls of @task may have to be written down beforehand. */
+static inline bool rguard__writes_ahead(const struct rguard__apply_guard *g, enum rguard__task task)
+{
+    return __builtin_expect((g->ends.ahead & 1u << task) != 0, 0);
+}
+
+/* The timeout thread counts how often it finds these under any guard: an apply within its timeout, a load,
+ * and another callback or a read within its timeout. */
+enum rguard__look { RGUARD__LOOK_APPLY, RGUARD__LOOK_LOAD, RGUARD__LOOK_CALLBACK, RGUARD__LOOKS };
+/* Returns one of those counts. It never waits. */
+uint64_t rguard__apply_timeout_looks(enum rguard__look at);
 
 /* Closes @g, if it is open. */
 void rguard__apply_guard_close(struct rguard__apply_guard *g);
@@ -104,9 +131,8 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
 
 /* Runs @body(@user) for the listed @read, on any thread.
  * Returns what @body does, after the heap has checked its blocks. */
-int rguard__concurrent_run(const struct rguard__apply_guard *g,
-                           struct rguard__concurrent_read *read, int (*body)(void *user),
-                           void *user);
+int rguard__concurrent_run(struct rguard__apply_guard *g, struct rguard__concurrent_read *read,
+                           int (*body)(void *user), void *user);
 
 /* Shows @v to the guard under which this thread applies or reads, if there is one. A hook that serves
  * many guards thus need not search them. It is async-signal-safe. */

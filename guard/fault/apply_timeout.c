@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Notices an apply that does not return. One thread looks at every open apply guard at short
+/* Notices a call of the engine that does not return. One thread looks at every open apply guard at short
  * intervals, so an apply pays for no clock reading. An apply that it sees twice is named in the
- * record of kills (kills.h).
+ * count of ends (ends.h).
  *
  * An overdue apply is reported on standard error. If its guard restarts, its thread gets SIGABRT,
  * so that the violation has the stack at which it is stuck. The new image allows that entry twice
  * the time (restart.h), and so an apply that is only slow succeeds in the end.
  * A read is timed in the same way, but is ended only if the program has set a timeout for reads, or if it
  * runs beside the applies and keeps a load waiting.
+ * Any other callback is reported when it is overdue, and then no longer counts as a sign of life. No
+ * supervisor sees one that hangs on a worker, so that is ended once it has stood still for as long.
  * The thread also makes the restart for a thread whose priority is too low for that.
  *
  * Invariant: only the time that this thread has meant to sleep counts. A process that was stopped,
@@ -19,6 +21,7 @@
 #include "guard/violation/text.h"
 
 #include <pthread.h>
+#include <sys/resource.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -27,7 +30,7 @@
 /* A stuck thread has this many seconds to take its signal, which it may have blocked. */
 #define SIGNAL_SECONDS 1
 
-/* The lock guards the list, `stopping` and the records of kills. `users` is held while the thread
+/* The lock guards the list and `stopping`. `users` is held while the thread
  * starts or stops. */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER, users = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t changed = PTHREAD_COND_INITIALIZER;
@@ -38,33 +41,35 @@ static pthread_t thread;
 /* The thread with this id has been sent SIGABRT for an overdue apply; 0 if none has. */
 static uint32_t signalled;
 
-/* The apply of this entry was the last to be found overdue, after so many ms. The index 0
- * stands for a read. */
+/* This call was the last to be found overdue, after so many ms. */
 static struct
 {
-    uint64_t index, ms;
+    struct rguard__call call;
+    uint64_t ms;
 } stuck;
 
-/* So many looks have found an apply within its timeout, and an engine that loads its state. */
-static uint64_t looks_at_applies, looks_at_loads;
+static _Atomic uint64_t looks[RGUARD__LOOKS];
 
-void rguard__apply_timeout_looks(uint64_t *at_applies, uint64_t *at_loads)
+uint64_t rguard__apply_timeout_looks(enum rguard__look at)
 {
-    *at_applies = __atomic_load_n(&looks_at_applies, __ATOMIC_RELAXED);
-    *at_loads = __atomic_load_n(&looks_at_loads, __ATOMIC_RELAXED);
+    return looks[at];
 }
 
-/* Says which apply is stuck. This is signal-safe. */
+/* Says which call is stuck. This is signal-safe. */
 static void say_stuck(void)
 {
     char line[96];
     struct rguard__text text = {line, sizeof line, 0};
     const char *const words = line;
-    if (stuck.index != 0) {
-        rguard__put(&text, "the apply of entry %lu has not returned for %lu ms", stuck.index,
+    if (stuck.call.callback == RGUARD__CALLBACK_APPLY) {
+        rguard__put(&text, "the apply of entry %lu has not returned for %lu ms", stuck.call.subject,
                     stuck.ms);
     } else {
-        rguard__put(&text, "a read has not returned for %lu ms", stuck.ms);
+        rguard__put(&text, "%s has not returned for %lu ms",
+                    stuck.call.callback == RGUARD__CALLBACK_QUERY
+                        ? "a read"
+                        : rguard__callback_name(stuck.call.callback),
+                    stuck.ms);
     }
     rguard__say_on_stderr(&words, 1);
 }
@@ -78,15 +83,13 @@ bool rguard__apply_timed_out(void)
     return true;
 }
 
-void rguard__apply_guard_set_kills(struct rguard__apply_guard *g, uint64_t index, uint64_t count)
-{
-    pthread_mutex_lock(&lock);
-    g->kills = (struct rguard__kills){.count = count, .index = index};
-    rguard__kills_store(g->kills_file, g->kills);
-    pthread_mutex_unlock(&lock);
-}
-
 /* ---- the timeout thread ---------------------------------------------------------------------- */
+
+static uint64_t doubled(uint64_t ms, uint32_t times)
+{
+    times = (uint32_t)rguard__min(times, 32);
+    return ms > UINT64_MAX >> times ? UINT64_MAX : ms << times;
+}
 
 /* Returns the ms that the entry at @index may take, or a read if @index is 0. */
 static uint64_t timeout_of(const struct rguard__apply_guard *g, uint64_t index)
@@ -95,8 +98,7 @@ static uint64_t timeout_of(const struct rguard__apply_guard *g, uint64_t index)
         return g->read_timeout_ms != 0 ? g->read_timeout_ms : g->timeout_ms;
     }
     const struct rguard__history *h = rguard__history();
-    const unsigned doublings = index <= h->slow_index ? (unsigned)rguard__min(h->doublings, 32) : 0;
-    return g->timeout_ms > UINT64_MAX >> doublings ? UINT64_MAX : g->timeout_ms << doublings;
+    return doubled(g->timeout_ms, index <= h->slow_index ? h->doublings : 0);
 }
 
 static bool is_timed(const struct rguard__apply_guard *g)
@@ -109,7 +111,7 @@ static bool may_end(const struct rguard__apply_guard *g)
     return __atomic_load_n(&g->entry.restarts, __ATOMIC_RELAXED) && rguard__restarts();
 }
 
-/* Ends the process image for an overdue apply or read of @g, from its thread @tid if that responds. */
+/* Ends the process image for an overdue call of @g, from its thread @tid if that responds. */
 __attribute__((noreturn)) static void end_apply(struct rguard__apply_guard *g, uint32_t tid)
 {
     if (rguard__trap_installed) {
@@ -118,33 +120,104 @@ __attribute__((noreturn)) static void end_apply(struct rguard__apply_guard *g, u
         sleep(SIGNAL_SECONDS);
     }
     struct rguard_violation v = {.kind = RGUARD_V_TIMEOUT};
-    rguard__thread.applying = stuck.index != 0 ? &g->entry : NULL;
-    rguard__thread.reading = stuck.index == 0;
+    rguard__thread.applying = stuck.call.callback == RGUARD__CALLBACK_APPLY ? &g->entry : NULL;
+    rguard__thread.reading = stuck.call.callback == RGUARD__CALLBACK_QUERY;
+    if (rguard__callback_has_worker(stuck.call.callback)) {
+        rguard__thread.callback = (enum rguard__callback)stuck.call.callback;
+        rguard__thread.calling = &g->entry;
+    }
     rguard__thread.explain = say_stuck;
     rguard__violation_now(&v);
     v.tid = tid;
     rguard__die_at(&v, 0);
 }
 
-static void record_applying(struct rguard__apply_guard *g, uint64_t index)
+static void record_slow(struct rguard__apply_guard *g, struct rguard__call call)
 {
-    if (g->kills_file != NULL && g->kills.applying != index) {
-        g->kills.applying = index;
-        rguard__kills_store(g->kills_file, g->kills);
+    if (call.callback != g->slow.callback || call.subject != g->slow.subject) {
+        g->slow = call;
+        rguard__ends_set_running(&g->ends, RGUARD__TASK_NONE, call);
     }
 }
 
 void rguard__apply_timeout_exits(void)
 {
+    const struct rguard__thread *t = rguard__self();
     struct timespec until;
     clock_gettime(CLOCK_REALTIME, &until);
     until.tv_sec += SIGNAL_SECONDS; /* A thread that ends an apply keeps the lock. */
     if (pthread_mutex_timedlock(&lock, &until) == 0) {
         for (struct rguard__apply_guard *g = guards; g != NULL; g = g->next) {
-            record_applying(g, 0);
+            const bool is_inside =
+                t->calling == &g->entry || t->applying == &g->entry || t->reader == g;
+            rguard__ends_now(&g->ends, is_inside ? rguard__call_here() : (struct rguard__call){0});
         }
         pthread_mutex_unlock(&lock);
     }
+}
+
+/* Returns a number that changes while the @callback of @g uses a processor. A load may leave its work to other
+ * threads, so it also goes on whenever the process has had half a processor, or has read from a disk. */
+static uint64_t progress_of(const struct rguard__apply_guard *g, unsigned callback,
+                            struct rguard__seen_call *seen)
+{
+    /* The kernel derives the id of a thread's processor clock in this way. */
+    const uint32_t tid = __atomic_load_n(&g->entry.calls.tid[callback], __ATOMIC_RELAXED);
+    struct timespec own = {0};
+    struct rusage all = {0};
+    (void)clock_gettime((clockid_t)(~tid << 3 | 6), &own);
+    uint64_t progress = (uint64_t)own.tv_sec * 1000000000u + (uint64_t)own.tv_nsec;
+    if (callback == RGUARD__CALLBACK_LOAD && getrusage(RUSAGE_SELF, &all) == 0) {
+        const uint64_t ms = rguard__clock_ns(CLOCK_PROCESS_CPUTIME_ID) / 1000000;
+        progress += (uint64_t)all.ru_inblock + (ms - seen->process_ms >= NAP_MS / 2 ? ms : 0);
+        seen->process_ms = ms;
+    }
+    return progress;
+}
+
+/* Times the running @call, which has this @serial, and returns true if it is overdue on the loop. */
+static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call, uint32_t serial)
+{
+    const enum rguard__task task = rguard__callback_task(call.callback);
+    const bool has_worker = rguard__callback_has_worker(call.callback);
+    const uint64_t timeout =
+        doubled(g->timeout_ms, __atomic_load_n(&g->ends.record.of[task].count, __ATOMIC_RELAXED));
+    struct rguard__seen_call *seen = &g->seen_calls[call.callback];
+    if (seen->serial != serial) {
+        *seen = (struct rguard__seen_call){.serial = serial};
+    }
+    const uint64_t progress = has_worker ? progress_of(g, (unsigned)call.callback, seen) : 0;
+    seen->idle_ms = progress == seen->progress && seen->ms > 0 ? seen->idle_ms + NAP_MS : 0;
+    seen->progress = progress;
+    looks[RGUARD__LOOK_CALLBACK] += seen->ms < timeout && !RGUARD_TEST_OFF("busy_callback");
+    seen->ms += NAP_MS;
+    if (seen->idle_ms >= timeout && seen->idle_ms - timeout < NAP_MS) {
+        stuck.call = call;
+        stuck.ms = seen->ms;
+        if (has_worker && g->ends_stuck_workers && may_end(g) && !RGUARD_TEST_OFF("stuck_worker")) {
+            end_apply(g, __atomic_load_n(&g->entry.calls.tid[call.callback], __ATOMIC_RELAXED));
+        }
+        if (rguard__may_use_stderr()) {
+            say_stuck();
+        }
+    }
+    return !has_worker && seen->idle_ms >= timeout;
+}
+
+/* Times the callbacks that are no part of an apply, and returns one that is overdue on the loop, if any. */
+static struct rguard__call look_at_calls(struct rguard__apply_guard *g, bool applies)
+{
+    const struct rguard__calls *calls = &g->entry.calls;
+    struct rguard__call overdue = {0};
+    for (unsigned c = 0; c < RGUARD__CALLBACKS && g->timeout_ms != UINT64_MAX; c++) {
+        const uint32_t serial = __atomic_load_n(&calls->serial[c], __ATOMIC_ACQUIRE);
+        if (serial % 2 != 0 && (!applies || rguard__callback_has_worker(c))) {
+            const struct rguard__call call = {
+                c, __atomic_load_n(&calls->subject[c], __ATOMIC_RELAXED)};
+            overdue = look_at_call(g, call, serial) ? call : overdue;
+        }
+    }
+    return overdue;
 }
 
 static void look_at(struct rguard__apply_guard *g)
@@ -156,22 +229,25 @@ static void look_at(struct rguard__apply_guard *g)
     g->seen_ms = serial == g->seen ? g->seen_ms + NAP_MS : 0;
     g->seen = serial;
     /* An apply without a timeout is left to the supervisor. */
-    if (applies && g->overdue != serial && g->timeout_ms != UINT64_MAX) {
-        __atomic_add_fetch(&looks_at_applies, 1, __ATOMIC_RELAXED);
+    if (serial != 0 && g->overdue != serial && g->timeout_ms != UINT64_MAX) {
+        looks[applies ? RGUARD__LOOK_APPLY : RGUARD__LOOK_CALLBACK]++;
     }
     if (__atomic_load_n(&g->entry.snapshot, __ATOMIC_RELAXED) != 0) {
-        __atomic_add_fetch(&looks_at_loads, 1, __ATOMIC_RELAXED);
+        looks[RGUARD__LOOK_LOAD]++;
     }
     if (g->watch != NULL && (!applies || g->overdue != serial)) {
         g->watch(g->user, NAP_MS);
     }
-    record_applying(g, g->seen_ms > 0 && is_timed(g) && !rguard__exiting() ? index : 0);
+    const struct rguard__call call = {applies ? RGUARD__CALLBACK_APPLY : RGUARD__CALLBACK_QUERY,
+                                      index};
+    const struct rguard__call overdue = look_at_calls(g, applies);
+    record_slow(g, applies && g->seen_ms > 0 && is_timed(g) ? call : overdue);
     if (serial == 0 || g->seen_ms < timeout_of(g, index) || g->overdue == serial ||
         RGUARD_TEST_OFF("apply_timeout")) {
         return;
     }
     __atomic_store_n(&g->overdue, serial, __ATOMIC_RELAXED);
-    stuck.index = index;
+    stuck.call = call;
     stuck.ms = g->seen_ms;
     if ((applies || g->read_timeout_ms != 0) && may_end(g)) {
         end_apply(g, __atomic_load_n(&g->tid, __ATOMIC_RELAXED));
@@ -187,7 +263,7 @@ static void look_at_read(struct rguard__apply_guard *g, struct rguard__concurren
     const bool must_end =
         (is_overdue && g->read_timeout_ms != 0) || read->awaited_ms >= g->timeout_ms;
     if (must_end || (is_overdue && !read->is_reported)) {
-        stuck.index = 0;
+        stuck.call = (struct rguard__call){RGUARD__CALLBACK_QUERY, read->query};
         stuck.ms = read->seen_ms;
     }
     if (must_end && may_end(g)) {

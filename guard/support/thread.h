@@ -3,6 +3,7 @@
 #define RGUARD_GUARD_THREAD_H
 
 /* The library's per-thread state. The signal handler uses it to decide what to do about a fault. */
+#include "guard/support/callback.h"
 #include "guard/support/sanitizers.h"
 
 #include <raftguard/guard.h>
@@ -13,7 +14,8 @@
  * avoids __tls_get_addr, which may allocate. */
 #define RGUARD__PER_THREAD __thread __attribute__((tls_model("initial-exec")))
 
-/* This struct describes the log entry that an apply guard (fault/apply_guard.h) is applying. */
+/* This struct describes what the engine of an apply guard (fault/apply_guard.h) is doing, and above all
+ * the log entry that it is applying. */
 struct rguard__entry
 {
     uint64_t term, index;
@@ -27,8 +29,6 @@ struct rguard__entry
     bool is_bounded;
     /* True if the entry has made a memory error on another member. */
     bool erred_elsewhere;
-    /* True while the engine's prefetch() runs for a later log entry. A crash is then not this entry's fault. */
-    bool is_prefetching;
     /* This is 0, except while the engine is asked what its state on disk has, before any entry. Then it
      * is 1, or 2 if that question has ended the last process. */
     uint8_t opening;
@@ -37,8 +37,9 @@ struct rguard__entry
     uint64_t snapshot, sender;
     /* True if a load has ended an earlier process, and none has succeeded since. */
     bool load_has_crashed;
-    /* True if the owner keeps its engine's files after a fault outside the engine. */
+    /* True if the owner keeps its engine's files after a fault that shows no damage. */
     bool keeps_files;
+    struct rguard__calls calls;
 };
 
 struct rguard__thread
@@ -47,8 +48,9 @@ struct rguard__thread
     const struct rguard__entry *volatile applying;
     /* True while this thread reads the engine's state for the program, or acts on a fault in that. */
     volatile bool reading;
-    /* This thread is in this many other callbacks of an engine. */
-    volatile uint32_t in_engine;
+    /* This thread is in that other callback of this engine, unless the pointer is NULL. */
+    const struct rguard__entry *volatile calling;
+    volatile enum rguard__callback callback;
     /* This apply guard surrounds the read that this thread runs. It is NULL outside one. */
     const struct rguard__apply_guard *volatile reader;
     /* This is the fingerprint of the query that this thread answers, or 0 if that is not known. */
@@ -91,17 +93,6 @@ static inline struct rguard__thread *rguard__self(void)
     __asm__("" : "+r"(t));
     return t;
 }
-
-static inline void rguard__leave_engine(struct rguard__thread *const *t)
-{
-    (*t)->in_engine--;
-}
-
-/* Marks the rest of the enclosing block as a callback of an engine, outside an apply or a read. */
-#define RGUARD__IN_ENGINE()                                                                  \
-    __attribute__((cleanup(rguard__leave_engine))) struct rguard__thread *const in_engine_ = \
-        rguard__self();                                                                      \
-    in_engine_->in_engine++
 
 /* Marks the start of the library's own work on an arena. A fault before rguard__leave() is fatal,
  * because jumping out would leave that work half done. */

@@ -37,6 +37,11 @@ struct rguard__crash_file
 };
 enum { FREE = 0, TAKEN = -1 };
 
+/* In a file, the callback's number begins at this bit of the flags. */
+#define CALLBACK_SHIFT 24
+/* With one of these flags, the violation's index is the subject of the call. */
+#define HAS_INDEX (RGUARD__CRASH_IN_ENTRY | RGUARD__CRASH_LOADING)
+
 /* This follows the record in a crash file that has a diagnosis. */
 struct appendix
 {
@@ -159,7 +164,8 @@ static bool put(const char *path, int flags, const void *bytes, size_t len)
     return complete;
 }
 
-static void put_record(const char *path, const struct rguard_violation *v, uint32_t flags)
+static void put_call(const char *path, const struct rguard_violation *v, uint32_t flags,
+                     struct rguard__call call)
 {
     struct rguard__crash crash;
     memset(&crash, 0, sizeof crash);
@@ -167,13 +173,21 @@ static void put_record(const char *path, const struct rguard_violation *v, uint3
     crash.version = RGUARD__CRASH_VERSION;
     crash.size = RGUARD__CRASH_BYTES;
     crash.v = *v;
+    if (call.callback != RGUARD__CALLBACK_NONE && (flags & HAS_INDEX) == 0) {
+        crash.v.term = call.subject;
+    }
     crash.crc = rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc));
-    crash.flags =
-        flags | (flags != 0 && rguard__self()->proves_bug ? RGUARD__CRASH_PROVES_BUG : 0u);
+    crash.flags = flags | (uint32_t)call.callback << CALLBACK_SHIFT |
+                  (flags != 0 && rguard__self()->proves_bug ? RGUARD__CRASH_PROVES_BUG : 0u);
     if (!put(path, O_CREAT | O_TRUNC, &crash, RGUARD__CRASH_BYTES) && flags == 0 &&
         path != own_path) {
         unlink(path);
     }
+}
+
+static void put_record(const char *path, const struct rguard_violation *v, uint32_t flags)
+{
+    put_call(path, v, flags, (struct rguard__call){0});
 }
 
 uint32_t rguard__crash_flags_in(const struct rguard__entry *e)
@@ -181,7 +195,7 @@ uint32_t rguard__crash_flags_in(const struct rguard__entry *e)
     return RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY |
            (e->never_applied ? RGUARD__CRASH_NEVER_APPLIED : 0u) |
            (e->erred_elsewhere ? RGUARD__CRASH_ERRED_ELSEWHERE : 0u) |
-           (e->is_prefetching ? RGUARD__CRASH_PREFETCHING : 0u);
+           (rguard__self()->callback == RGUARD__CALLBACK_PREFETCH ? RGUARD__CRASH_PREFETCHING : 0u);
 }
 
 uint32_t rguard__crash_flags_loading(const struct rguard__entry *e)
@@ -196,37 +210,54 @@ static void put_beside(const struct rguard__crash_file *f, const struct rguard_v
 {
     put_record(f->path, v, RGUARD__CRASH_FAULT);
     const struct rguard__entry *e = __atomic_load_n(&f->entry, __ATOMIC_ACQUIRE);
-    if (e != NULL && e->opening != 0) {
-        put_record(f->path, v,
-                   RGUARD__CRASH_FAULT | RGUARD__CRASH_OPENING |
-                       (e->opening > 1 ? RGUARD__CRASH_OPENING_AGAIN : 0u));
-    } else if (e != NULL && rguard__self()->applying == NULL && !rguard__self()->reading &&
+    const struct rguard__thread *t = rguard__self();
+    const struct rguard__call here = rguard__call_here();
+    struct rguard_violation moved = *v;
+    if (e == NULL) {
+        return;
+    }
+    const bool is_own = t->calling == e || here.callback == RGUARD__CALLBACK_QUERY;
+    const struct rguard__call call = is_own ? here : (struct rguard__call){0};
+    /* A call that has only taken too long says nothing about what it was given. */
+    const bool may_blame = v->kind != RGUARD_V_TIMEOUT;
+    if (e->opening != 0) {
+        put_call(f->path, v,
+                 RGUARD__CRASH_FAULT | RGUARD__CRASH_OPENING |
+                     (e->opening > 1 ? RGUARD__CRASH_OPENING_AGAIN : 0u),
+                 call);
+    } else if (here.callback == RGUARD__CALLBACK_NONE &&
                __atomic_load_n(f->serial, __ATOMIC_ACQUIRE) % 2 != 0) {
-        struct rguard_violation beside = *v;
-        beside.index = __atomic_load_n(&e->index, __ATOMIC_RELAXED);
-        beside.term = __atomic_load_n(&e->term, __ATOMIC_RELAXED);
-        put_record(f->path, &beside, RGUARD__CRASH_FAULT | RGUARD__CRASH_BESIDE_ENTRY);
-    } else if (e != NULL && rguard__self()->in_engine != 0 &&
+        moved.index = __atomic_load_n(&e->index, __ATOMIC_RELAXED);
+        moved.term = __atomic_load_n(&e->term, __ATOMIC_RELAXED);
+        put_record(f->path, &moved, RGUARD__CRASH_FAULT | RGUARD__CRASH_BESIDE_ENTRY);
+    } else if (t->calling == e && may_blame &&
+               rguard__callback_task(here.callback) != RGUARD__TASK_SAVE &&
                __atomic_load_n(&e->snapshot, __ATOMIC_ACQUIRE) != 0) {
-        struct rguard_violation loading = *v;
-        loading.index = e->snapshot;
-        loading.term = e->sender;
-        put_record(f->path, &loading, rguard__crash_flags_loading(e));
+        moved.index = e->snapshot;
+        moved.term = e->sender;
+        put_call(f->path, &moved, rguard__crash_flags_loading(e), call);
+    } else if (is_own) {
+        put_call(f->path, v, RGUARD__CRASH_FAULT, call);
     }
 }
 
+/* A supervisor's abort may reach any thread, and is meant for what holds the loop. */
 static void put_records(const struct rguard_violation *v, bool is_fault)
 {
-    if (entry_file() != NULL) {
-        put_record(entry_file(), v,
-                   is_fault ? rguard__crash_flags_in(rguard__self()->applying) : 0);
+    if (entry_file() != NULL && is_fault) {
+        put_call(entry_file(), v, rguard__crash_flags_in(rguard__self()->applying),
+                 rguard__call_here());
+    } else if (entry_file() != NULL) {
+        put_record(entry_file(), v, 0);
     }
     for (const struct rguard__crash_file *f = other_file(first_file()); f != NULL;
          f = other_file(f->next)) {
+        const struct rguard__entry *e = __atomic_load_n(&f->entry, __ATOMIC_ACQUIRE);
         if (is_fault) {
             put_beside(f, v);
         } else {
-            put_record(f->path, v, 0);
+            put_call(f->path, v, 0,
+                     e != NULL ? rguard__call_on_loop(&e->calls) : (struct rguard__call){0});
         }
     }
 }
@@ -247,21 +278,21 @@ void rguard__crash_note(const struct rguard_violation *v)
 /* Returns @f, or the next item after it, whose owner keeps its engine's files. */
 static const struct rguard__crash_file *keeper(const struct rguard__crash_file *f)
 {
-    for (f = other_file(f); f != NULL; f = other_file(f->next)) {
+    for (; f != NULL; f = f->next) {
         const struct rguard__entry *e = __atomic_load_n(&f->entry, __ATOMIC_ACQUIRE);
-        if (e != NULL && e->keeps_files) {
+        if (__atomic_load_n(&f->pid, __ATOMIC_ACQUIRE) == getpid() && e != NULL && e->keeps_files) {
             return f;
         }
     }
     return NULL;
 }
 
-bool rguard__crash_asks_if_outside(void)
+bool rguard__crash_asks_if_intact(void)
 {
     return keeper(first_file()) != NULL;
 }
 
-void rguard__crash_mark_outside(void)
+void rguard__crash_mark_intact(enum rguard__crash_flag flag)
 {
     const off_t at = offsetof(struct rguard__crash, flags);
     for (const struct rguard__crash_file *f = keeper(first_file()); f != NULL;
@@ -269,7 +300,7 @@ void rguard__crash_mark_outside(void)
         const int fd = open(f->path, O_RDWR | O_CLOEXEC);
         uint32_t flags;
         if (fd >= 0 && pread(fd, &flags, sizeof flags, at) == (ssize_t)sizeof flags) {
-            flags |= RGUARD__CRASH_OUTSIDE;
+            flags |= flag;
             (void)!pwrite(fd, &flags, sizeof flags, at);
         }
         if (fd >= 0) {
@@ -365,6 +396,14 @@ int rguard__crash_load(const char *path, struct rguard__crash *out)
         crash.version != RGUARD__CRASH_VERSION || crash.size != RGUARD__CRASH_BYTES ||
         crash.crc != rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc))) {
         return RGUARD_ECHECKSUM;
+    }
+    crash.callback = crash.flags >> CALLBACK_SHIFT;
+    crash.flags &= (1u << CALLBACK_SHIFT) - 1;
+    if ((crash.flags & HAS_INDEX) != 0) {
+        crash.subject = crash.v.index;
+    } else if (crash.callback != RGUARD__CALLBACK_NONE) {
+        crash.subject = crash.v.term;
+        crash.v.term = 0;
     }
     if ((crash.flags & RGUARD__CRASH_LOADING) != 0) {
         crash.snapshot = crash.v.index;

@@ -58,7 +58,9 @@ enum rguard__crash_flag {
     /* The fault shows a bug in the program for certain (rguard__proves_bug()). */
     RGUARD__CRASH_PROVES_BUG = 1024,
     /* The fault in the violation's entry came while the engine was shown a later command. */
-    RGUARD__CRASH_PREFETCHING = 2048
+    RGUARD__CRASH_PREFETCHING = 2048,
+    /* This is as RGUARD__CRASH_OUTSIDE, but for a fault or a timeout inside a callback. */
+    RGUARD__CRASH_INTACT = 4096
 };
 
 /* A crash file starts with the first RGUARD__CRASH_BYTES of this record. */
@@ -80,6 +82,9 @@ struct rguard__crash
     uint64_t allocated[RGUARD_SLOT_FRAMES];
     /* With RGUARD__CRASH_LOADING, these are the fields of struct rguard__entry that have the same names. */
     uint64_t snapshot, sender;
+    /* The process has ended in this call of the owner's engine (struct rguard__call). The file has the callback in the
+     * top byte of the flags, and a subject that is no entry and no load in place of the term. */
+    uint64_t callback, subject;
 };
 #define RGUARD__CRASH_BYTES offsetof(struct rguard__crash, diagnosis)
 
@@ -92,7 +97,7 @@ void rguard__crash_diagnose_with(rguard__diagnoser *diagnose);
 typedef bool rguard__blamer(struct rguard_violation *v, bool everywhere);
 void rguard__fatal_blames_with(rguard__blamer *blame);
 
-/* Has @check verify the whole heap after each later fault outside the engine, as rguard__heap.is_intact()
+/* Has @check verify the whole heap after each later fault that is no sign of damage, as rguard__heap.is_intact()
  * does. Without it no crash file gets RGUARD__CRASH_OUTSIDE. */
 void rguard__fatal_checks_with(bool (*check)(void));
 
@@ -133,10 +138,10 @@ uint32_t rguard__crash_flags_loading(const struct rguard__entry *e);
 void rguard__crash_write(const struct rguard_violation *v, bool is_fault);
 /* Writes the fault @v, which the process may survive, to all crash files but the program's. */
 void rguard__crash_note(const struct rguard_violation *v);
-/* Returns true if the owner of some crash file would act on RGUARD__CRASH_OUTSIDE. */
-bool rguard__crash_asks_if_outside(void);
-/* Adds RGUARD__CRASH_OUTSIDE to the records that have been written for those owners. */
-void rguard__crash_mark_outside(void);
+/* Returns true if the owner of some crash file wants to know whether the heap is intact. */
+bool rguard__crash_asks_if_intact(void);
+/* Adds @flag to the records that have been written for those owners. */
+void rguard__crash_mark_intact(enum rguard__crash_flag flag);
 /* Returns true if there is a crash file to which rguard__crash_append() would add anything. */
 bool rguard__crash_takes_names(void);
 /* Adds the function @names and the diagnosis @d of @v to all crash files but the program's. */

@@ -276,8 +276,8 @@ static void report(const struct ending *e)
     }
 }
 
-/* Tells whether the fault is no sign of damaged memory by itself, and has come from outside the engine. */
-static bool is_outside(const struct ending *e)
+/* Tells whether the fault is no sign of damaged memory by itself. */
+static bool shows_no_damage(const struct ending *e)
 {
     const struct rguard_violation *v = e->v;
     const struct rguard__thread *t = rguard__self();
@@ -285,15 +285,17 @@ static bool is_outside(const struct ending *e)
                          v->si_code == SEGV_MAPERR && v->address < NULL_PAGES;
     const bool is_abort = v->kind == RGUARD_V_SIGNAL && v->signo == SIGABRT;
     return e->is_fault && !e->exits && v->arena_id == 0 &&
-           (is_null || is_abort || v->kind == RGUARD_V_EXCEPTION) && t->applying == NULL &&
-           !t->reading && t->in_engine == 0 && t->in_library == 0 && t->window == NULL;
+           (is_null || is_abort || v->kind == RGUARD_V_EXCEPTION || v->kind == RGUARD_V_TIMEOUT) &&
+           t->in_library == 0;
 }
 
-static void check_if_outside(const struct ending *e)
+static void check_if_intact(const struct ending *e)
 {
     bool (*const check)(void) = __atomic_load_n(&checker, __ATOMIC_ACQUIRE);
-    if (check != NULL && is_outside(e) && rguard__crash_asks_if_outside() && check()) {
-        rguard__crash_mark_outside();
+    if (check != NULL && shows_no_damage(e) && rguard__crash_asks_if_intact() && check()) {
+        const bool is_outside =
+            rguard__call_here().callback == RGUARD__CALLBACK_NONE && rguard__self()->window == NULL;
+        rguard__crash_mark_intact(is_outside ? RGUARD__CRASH_OUTSIDE : RGUARD__CRASH_INTACT);
     }
 }
 
@@ -319,7 +321,7 @@ __attribute__((noinline)) static void run_step(struct ending *e, enum step step)
         } else if (step == REPORT) {
             report(e);
         } else if (step == CHECK) {
-            check_if_outside(e);
+            check_if_intact(e);
         }
     }
     skippable = NULL;

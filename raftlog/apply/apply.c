@@ -128,7 +128,7 @@ static void prefetch(struct rguard_apply *ap)
 {
     const uint64_t index = ap->command.index + PREFETCH_DISTANCE;
     if (ap->engine.prefetch == NULL || index > rguard__committed(ap->raft) ||
-        ap->poison.count > 0) {
+        ap->poison.count > 0 || rguard__omits(ap, RGUARD__CALLBACK_PREFETCH)) {
         return;
     }
     const struct raft_entry *later = rguard__log_entry(ap->raft, index + 2);
@@ -140,10 +140,9 @@ static void prefetch(struct rguard_apply *ap)
     if (e != NULL && e->type == RAFT_COMMAND && !rguard__is_evicted(e) &&
         e->buf.len >= head_bytes(&e->buf)) {
         const size_t head = head_bytes(&e->buf);
-        ap->guard.entry.is_prefetching = true;
-        ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head,
-                            e->buf.len - head);
-        ap->guard.entry.is_prefetching = false;
+        RGUARD__CALL(&ap->guard, PREFETCH, ap->command.index,
+                     ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head,
+                                         e->buf.len - head));
     }
 }
 
@@ -188,7 +187,7 @@ void rguard__abandon(struct rguard_apply *ap, const struct rguard_violation *v)
     if (ap->engine.rollback != NULL && (v == NULL || rguard__reload_helps(v))) {
         rguard__await_bodies(ap);
         rguard__entry_begin(&ap->guard, ap->command.term, ap->command.index);
-        ap->engine.rollback(ap->engine.user);
+        RGUARD__CALL(&ap->guard, ROLLBACK, ap->command.index, ap->engine.rollback(ap->engine.user));
         rguard__entry_end(&ap->guard);
     }
 }
@@ -304,19 +303,27 @@ void rguard__apply_close(struct rguard_apply *ap)
     rguard_guard_fini();
 }
 
-uint64_t rguard__engine_digest(const struct rguard_apply *ap)
+/* An end of the process in this call counts against the entry at @index, unless that is 0. */
+static uint64_t digest_after(struct rguard_apply *ap, uint64_t index)
 {
-    RGUARD__IN_ENGINE();
     if (!rguard__may(ap->node, RGUARD_MAY_INSPECT)) {
         return ap->digests.present;
     }
-    return ap->engine.digest != NULL ? ap->engine.digest(ap->engine.user) : 0;
+    return ap->engine.digest != NULL
+               ? RGUARD__CALL(&ap->guard, DIGEST, index, ap->engine.digest(ap->engine.user))
+               : 0;
+}
+
+/* The call changes only the record of what the engine is doing, and leaves that as it was. */
+uint64_t rguard__engine_digest(const struct rguard_apply *ap)
+{
+    return digest_after((struct rguard_apply *)(uintptr_t)ap, 0);
 }
 
 void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)
 {
     if (ap->engine.digest != NULL) {
-        rguard__digests_add(&ap->digests, index, rguard__engine_digest(ap));
+        rguard__digests_add(&ap->digests, index, digest_after(ap, index));
     }
 }
 

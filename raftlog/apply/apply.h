@@ -17,7 +17,7 @@
 #ifndef RGUARD_RAFTLOG_APPLY_H
 #define RGUARD_RAFTLOG_APPLY_H
 
-#include "guard/fault/apply_guard.h"
+#include "guard/fault/call.h"
 #include "raftlog/apply/fork.h"
 #include "raftlog/libraft/access.h"
 
@@ -60,8 +60,8 @@ struct rguard_poison
     bool never_applied;
     /* True if each failure was a crash or a memory error, and neither a returned error nor a timeout. */
     bool is_deadly;
-    /* True if the database may be kept in spite of this record: the entry's only failure is a crash on a thread
-     * outside the engine, and no unconfirmed result has been committed since. */
+    /* True if the database may be kept in spite of this record: none of the entry's failures has shown
+     * damage, and no unconfirmed result has been committed since. */
     bool is_outside;
     /* True if the record exists only for @never_applied. Its count of 1 then stands for no failure. */
     bool is_untried;
@@ -201,7 +201,7 @@ struct rguard_durable
     /* The state that was kept at the start has the entries up to this index; 0 if it was
      * replaced. */
     uint64_t kept;
-    /* True if the only failure on record is a fault outside the engine, which has left the state intact. */
+    /* True if the process is about to end for an error that has left the state intact. */
     bool excuses_failure;
     /* engine.commit() last stored an applied position with this index. */
     uint64_t committed;
@@ -220,6 +220,8 @@ struct rguard_view
 {
     /* engine.view_open() returned this handle. */
     void *handle;
+    /* The snapshot that was begun last, with or without a view, ends at this index. */
+    uint64_t index;
     /* True from a successful engine.view_open() until engine.view_close(), or while there is a child
      * (fork.h). */
     bool open;
@@ -317,6 +319,8 @@ struct rguard_apply
     /* The entry with this index is given up, because earlier runs were killed in it; 0 means none.
      * Kills are not counted in @poison, since they cast no doubt on a durable state. */
     uint64_t killed_in;
+    /* The bit 1 << callback is set for each optional callback that is left out, because it keeps failing. */
+    uint32_t omitted;
     struct rguard_undeclared undeclared;
     struct rguard_images images;
     struct rguard_frozen frozen;
@@ -388,6 +392,11 @@ static inline uint64_t rguard__state_index(const struct rguard_apply *ap)
     const uint64_t given = rguard__engine_index(ap->node, ap->raft);
     return given > ap->durable.kept ? given : ap->durable.kept;
 }
+/* Returns true if the optional @callback is left out. */
+static inline bool rguard__omits(const struct rguard_apply *ap, enum rguard__callback callback)
+{
+    return (ap->omitted >> callback & 1) != 0;
+}
 /* Returns the engine's digest, or 0 if it has no digest(). While the state may not be inspected, it returns the last known. */
 uint64_t rguard__engine_digest(const struct rguard_apply *ap);
 /* Records the engine's present digest as that of the state after entry @index. */
@@ -417,8 +426,6 @@ bool rguard__blames_snapshot(int error);
 /* Reads which entry has failed in the engine in an earlier process, and how often, if the data
  * directory has a valid record of that. */
 void rguard__poison_load(struct rguard_apply *ap);
-/* Returns true if the directory has such a record, or may have one. It changes nothing. */
-bool rguard__poison_is_stored(const struct rguard_apply *ap);
 /* Counts a failure of entry @index, and returns how often it has failed, this time included.
  * @never_applied is what rguard__never_applied() has said in the run that failed. */
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t index,

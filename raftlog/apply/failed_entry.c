@@ -74,17 +74,6 @@ void rguard__poison_load(struct rguard_apply *ap)
     free(data);
 }
 
-bool rguard__poison_is_stored(const struct rguard_apply *ap)
-{
-    void *data = NULL;
-    size_t len;
-    const int rv =
-        rguard__disk_read_file(ap->node->disk, RGUARD_FILE_POISON, POISON_BYTES, &data, &len);
-    const uint32_t word = rv == 0 && is_valid(data, len) ? rguard__get32((uint8_t *)data + 24) : 0;
-    free(rv == 0 ? data : NULL);
-    return rv != -ENOENT && (word & (UNTRIED | OUTSIDE)) != (UNTRIED | OUTSIDE);
-}
-
 bool rguard__poison_store(struct rguard_apply *ap)
 {
     const enum rguard_given_up given_up = ap->poison.given_up;
@@ -151,9 +140,7 @@ static void remove_record(struct rguard_apply *ap)
 void rguard__poison_passed(struct rguard_apply *ap, uint64_t index)
 {
     ap->history.shown = MAX(ap->history.shown, index);
-    if (ap->guard.kills.index != 0 && ap->guard.kills.index <= index) {
-        rguard__apply_guard_set_kills(&ap->guard, 0, 0);
-    }
+    rguard__ends_passed(&ap->guard.ends, index);
     if (ap->poison.index != 0 && ap->poison.index <= index) {
         remove_record(ap);
         /* Otherwise an entry that fails once at each start would keep a later one from ever

@@ -342,13 +342,16 @@ void rguard__sessions_applied(struct rguard_apply *ap)
     }
     seal(session);
     memcpy(ap->sessions.written, session, RGUARD_SEAT_BYTES);
-    const int rv = ap->engine.put_seat != NULL
-                       ? ap->engine.put_seat(ap->engine.user, slot_of(t.client), session)
-                       : 0;
+    const int rv =
+        ap->engine.put_seat != NULL
+            ? RGUARD__CALL(&ap->guard, PUT_SEAT, ap->command.index,
+                           ap->engine.put_seat(ap->engine.user, slot_of(t.client), session))
+            : 0;
     if (rguard__is_damage_report(ap, rv)) {
         rguard__damage_end(ap);
     }
     if (rv != 0) {
+        rguard__say(ap->node, RGUARD_LOG_ERROR, "put_seat() has failed: %s", rguard_strerror(rv));
         rguard__node_end(ap->node, RGUARD_END_ANSWER_NOT_STORED);
     }
     if (RGUARD_FP_IF("raftlog/seat", "a bit flips in the number of a client's last write")) {
@@ -360,15 +363,15 @@ void rguard__sessions_applied(struct rguard_apply *ap)
  * The replay reaches that later write before any proposer can ask. */
 void rguard__sessions_skipped(struct rguard_apply *ap)
 {
-    RGUARD__IN_ENGINE();
     struct rguard_request_id t;
     uint8_t *session = advance(ap, &t), kept[RGUARD_SEAT_BYTES];
     if (session == NULL) {
         return;
     }
     seal(session);
-    const int rv = ap->engine.get_seat != NULL
-                       ? ap->engine.get_seat(ap->engine.user, slot_of(t.client), kept)
+    const int rv = ap->engine.get_seat != NULL && !rguard__omits(ap, RGUARD__CALLBACK_GET_SEAT)
+                       ? RGUARD__CALL(&ap->guard, GET_SEAT, ap->command.index,
+                                      ap->engine.get_seat(ap->engine.user, slot_of(t.client), kept))
                        : -ENOENT;
     if (rguard__is_damage_report(ap, rv)) {
         rguard__damage_end(ap);

@@ -55,7 +55,9 @@ static int freeze(struct rguard_apply *ap, uint64_t last_bytes, size_t *len)
         return refused;
     }
     void *buffer = malloc(slice_bytes(ap));
-    int rv = buffer != NULL ? ap->engine.freeze(ap->engine.user, len) : -ENOMEM;
+    int rv = buffer != NULL ? RGUARD__CALL(&ap->guard, FREEZE, ap->view.index,
+                                           ap->engine.freeze(ap->engine.user, len))
+                            : -ENOMEM;
     if (rv != 0) {
         free(buffer);
         return rv;
@@ -72,11 +74,12 @@ bool rguard__in_one_piece(const struct rguard_apply *ap)
 
 int rguard__serialise(struct rguard_apply *ap, uint64_t last_bytes, struct raft_buffer *out)
 {
-    RGUARD__IN_ENGINE();
     struct raft_buffer state = {.base = NULL};
     int rv;
+    ap->view.index = rguard__engine_index(ap->node, ap->raft);
     if (rguard__in_one_piece(ap)) {
-        rv = ap->engine.snapshot(ap->engine.user, &state.base, &state.len);
+        rv = RGUARD__CALL(&ap->guard, SNAPSHOT, ap->view.index,
+                          ap->engine.snapshot(ap->engine.user, &state.base, &state.len));
         rguard__fork_bypassed(ap, rv);
     } else {
         rv = freeze(ap, last_bytes, &state.len);
@@ -100,7 +103,6 @@ static size_t next_bytes(const struct rguard_apply *ap)
 
 int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_violation *v)
 {
-    RGUARD__IN_ENGINE();
     struct rguard_frozen *f = &ap->frozen;
     if (!f->held || !rguard__may(ap->node, RGUARD_MAY_APPLY)) {
         return RGUARD_ECANCELED;
@@ -110,7 +112,10 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
     RGUARD_ASSERT(f->slice.len <= f->left && f->slice.len <= slice_bytes(ap));
     f->left -= f->slice.len;
     int rv =
-        f->slice.len > 0 ? ap->engine.read_frozen(ap->engine.user, f->slice.base, f->slice.len) : 0;
+        f->slice.len > 0
+            ? RGUARD__CALL(&ap->guard, READ_FROZEN, ap->view.index,
+                           ap->engine.read_frozen(ap->engine.user, f->slice.base, f->slice.len))
+            : 0;
     if (rv != 0) {
         return rguard__snapshot_failed(ap, rv, v) ? RGUARD_EVIOLATION : RGUARD_ECANCELED;
     }
@@ -126,13 +131,12 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
 
 void rguard__frozen_thaw(struct rguard_apply *ap)
 {
-    RGUARD__IN_ENGINE();
     if (!ap->frozen.held) {
         return;
     }
     ap->frozen.held = false;
     if (slices(ap)) {
-        ap->engine.thaw(ap->engine.user);
+        RGUARD__CALL(&ap->guard, THAW, ap->view.index, ap->engine.thaw(ap->engine.user));
     } else if (ap->engine.n_arenas > 0) {
         /* A reload may be about to overwrite the arenas that the worker reads. */
         close_view(ap);
@@ -165,10 +169,10 @@ bool rguard__view_flushes(const struct rguard_apply *ap)
 
 void rguard__view_prepare(struct rguard_apply *ap)
 {
-    RGUARD__IN_ENGINE();
     pthread_mutex_lock(&ap->view.in_use);
-    if (ap->view.preparation == RGUARD_PREPARING) {
-        ap->engine.view_prepare(ap->engine.user);
+    if (ap->view.preparation == RGUARD_PREPARING &&
+        !rguard__omits(ap, RGUARD__CALLBACK_VIEW_PREPARE)) {
+        RGUARD__CALL(&ap->guard, VIEW_PREPARE, 0, ap->engine.view_prepare(ap->engine.user));
     }
     pthread_mutex_unlock(&ap->view.in_use);
 }
@@ -193,10 +197,11 @@ static int open_view(struct rguard_apply *ap, uint64_t last_bytes)
     RGUARD_TEST_ASSERT(!ap->view.open);
     rguard__watchdog_extend(ap->node, rguard__view_flushes(ap) ? ap->node->opt.election_ms / 2 : 0);
     end_preparation(ap);
-    int rv = rguard__forks(ap)
-                 ? rguard__fork_begin(ap, last_bytes)
-                 : ap->engine.view_open(ap->engine.user, rguard__engine_index(ap->node, ap->raft),
-                                        &ap->view.handle);
+    int rv =
+        rguard__forks(ap)
+            ? rguard__fork_begin(ap, last_bytes)
+            : RGUARD__CALL(&ap->guard, VIEW_OPEN, ap->view.index,
+                           ap->engine.view_open(ap->engine.user, ap->view.index, &ap->view.handle));
     rguard__watchdog_pulse(ap->node);
     ap->view.open = rv == 0;
     atomic_store(&ap->view.canceled, false);
@@ -206,7 +211,8 @@ static int open_view(struct rguard_apply *ap, uint64_t last_bytes)
 static int make_files(void *user, const char *dir)
 {
     struct rguard_apply *ap = user;
-    return ap->engine.view_files(ap->engine.user, ap->view.handle, dir);
+    return RGUARD__CALL(&ap->guard, VIEW_FILES, ap->view.index,
+                        ap->engine.view_files(ap->engine.user, ap->view.handle, dir));
 }
 
 static int check_files(void *user, const char *dir, const char *const *new_files)
@@ -216,7 +222,6 @@ static int check_files(void *user, const char *dir, const char *const *new_files
 
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
 {
-    RGUARD__IN_ENGINE();
     out->canceled = &ap->view.canceled;
     pthread_mutex_lock(&ap->view.in_use);
     /* An empty write fails if the snapshot has been canceled. */
@@ -226,7 +231,8 @@ int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
     } else if (rv == 0) {
         rv = ap->engine.view_files != NULL
                  ? rguard__files_pack(ap->node->opt.dir, make_files, check_files, ap, out)
-                 : ap->engine.view_write(ap->engine.user, ap->view.handle, out);
+                 : RGUARD__CALL(&ap->guard, VIEW_WRITE, ap->view.index,
+                                ap->engine.view_write(ap->engine.user, ap->view.handle, out));
     }
     ap->check.failed = ap->check.failed || out->met_bad_sector;
     pthread_mutex_unlock(&ap->view.in_use);
@@ -236,7 +242,6 @@ int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
 /* Cancels the worker, waits for it, and has the engine close the view, if one is open. */
 static void close_view(struct rguard_apply *ap)
 {
-    RGUARD__IN_ENGINE();
     if (!ap->view.open) {
         return;
     }
@@ -246,7 +251,8 @@ static void close_view(struct rguard_apply *ap)
     if (ap->child.pid != 0) {
         rguard__fork_end(ap);
     } else {
-        ap->engine.view_close(ap->engine.user, ap->view.handle);
+        RGUARD__CALL(&ap->guard, VIEW_CLOSE, ap->view.index,
+                     ap->engine.view_close(ap->engine.user, ap->view.handle));
     }
     pthread_mutex_unlock(&ap->view.in_use);
 }
@@ -276,14 +282,14 @@ void rguard__check_begin(struct rguard_apply *ap, uint64_t index)
 
 int rguard__check_content(struct rguard_apply *ap, struct rguard_load what)
 {
-    RGUARD__IN_ENGINE();
     uint64_t digest = 0;
     if (ap->engine.digest_snapshot == NULL || RGUARD_TEST_OFF("snapshot_content")) {
         return 0;
     }
     what.size = sizeof what;
     what.index = ap->check.index;
-    int rv = ap->engine.digest_snapshot(ap->engine.user, &what, &digest);
+    int rv = RGUARD__CALL(&ap->guard, DIGEST_SNAPSHOT, what.index,
+                          ap->engine.digest_snapshot(ap->engine.user, &what, &digest));
     if (what.stream != NULL && what.stream->status != 0) {
         rv = what.stream->status;
     }
@@ -304,7 +310,6 @@ int rguard__check_content(struct rguard_apply *ap, struct rguard_load what)
 
 int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes)
 {
-    RGUARD__IN_ENGINE();
     const struct rguard_load what = {
         .size = sizeof what, .index = index, .bytes = bytes, .reason = reason};
     RGUARD_ASSERT(reason != 0);
@@ -318,7 +323,9 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
     close_view(ap);
     end_preparation(ap);
     bool asks = ap->engine.load_begin != NULL && !ap->loading.keeps;
-    int rv = asks ? ap->engine.load_begin(ap->engine.user, &what) : 0;
+    int rv = asks ? RGUARD__CALL(&ap->guard, LOAD_BEGIN, index,
+                                 ap->engine.load_begin(ap->engine.user, &what))
+                  : 0;
     if (rv != 0) {
         return rv;
     }
@@ -343,7 +350,8 @@ static int load_files(void *user, const char *dir)
     struct rguard_apply *ap = user;
     struct rguard_load what = ap->loading.what;
     what.dir = dir;
-    const int rv = ap->engine.load(ap->engine.user, &what);
+    const int rv =
+        RGUARD__CALL(&ap->guard, LOAD, what.index, ap->engine.load(ap->engine.user, &what));
     ap->loading.is_refused = rv != 0;
     return rv;
 }
@@ -403,7 +411,6 @@ static uint64_t lacking_version(const struct rguard_apply *ap)
 
 int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
 {
-    RGUARD__IN_ENGINE();
     struct rguard_load what = ap->loading.what;
     in->canceled = &ap->canceled;
     if (lacking_version(ap) != 0) {
@@ -418,7 +425,7 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
         return read_into_buffer(&ap->loading, in);
     }
     what.stream = in;
-    int rv = ap->engine.load(ap->engine.user, &what);
+    int rv = RGUARD__CALL(&ap->guard, LOAD, what.index, ap->engine.load(ap->engine.user, &what));
     ap->loading.is_refused = rv != 0 && (in->status == 0 || in->status == RGUARD_EPROTO);
     return in->status != 0 ? in->status : rv;
 }
@@ -428,13 +435,15 @@ static int tell_engine(struct rguard_apply *ap, int status)
 {
     const struct raft_buffer *buffer = &ap->loading.buffer;
     if (ap->engine.load_end != NULL) {
-        ap->engine.load_end(ap->engine.user, status);
+        RGUARD__CALL(&ap->guard, LOAD_END, ap->loading.what.index,
+                     ap->engine.load_end(ap->engine.user, status));
     }
     if (status != 0 || ap->engine.load != NULL) {
         return status;
     }
     status = ap->engine.restore != NULL
-                 ? ap->engine.restore(ap->engine.user, buffer->base, buffer->len)
+                 ? RGUARD__CALL(&ap->guard, RESTORE, ap->loading.what.index,
+                                ap->engine.restore(ap->engine.user, buffer->base, buffer->len))
                  : RGUARD_ENOTSUP;
     ap->loading.is_refused = status != 0;
     return status;
@@ -442,7 +451,6 @@ static int tell_engine(struct rguard_apply *ap, int status)
 
 int rguard__loading_end(struct rguard_apply *ap)
 {
-    RGUARD__IN_ENGINE();
     struct rguard_loading *l = &ap->loading;
     const bool kept = l->keeps;
     const bool is_untouched = l->status != 0 && ap->node->state.engine == RGUARD_ENGINE_BUFFERING;
@@ -460,6 +468,7 @@ int rguard__loading_end(struct rguard_apply *ap)
     *l = (struct rguard_loading){.status = 0};
     if (rv == 0 && !kept) {
         ap->digests.present = rguard__engine_digest(ap);
+        rguard__ends_forget(&ap->guard, RGUARD__TASK_LOAD);
         rguard__rejections_loaded(&ap->node->rejections, index);
         /* The new state must not confirm the digests of the old one. */
         rguard__digests_forget(&ap->digests);

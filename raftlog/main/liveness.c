@@ -4,6 +4,7 @@
  *
  *     - while an apply is within its timeout, after which the library acts by itself;
  *     - while it starts or loads a snapshot, if the process uses the processor or a disk;
+ *     - likewise in a read or any other callback, but only within the same timeout;
  *     - while it starts, if the replica's loop turns, which cannot be asked yet. */
 #include "parts.h"
 
@@ -26,16 +27,17 @@ struct rguard__work rguard__work_now(void)
         .steps = rguard_activity(RGUARD_ACTIVITY_LOOP),
         .applies = rguard_activity(RGUARD_ACTIVITY_APPLY),
         .loads = rguard_activity(RGUARD_ACTIVITY_LOAD),
+        .calls = rguard_activity(RGUARD_ACTIVITY_CALLBACK),
         .processor_ms = (microseconds(used.ru_utime) + microseconds(used.ru_stime)) / 1000,
         .blocks = (uint64_t)(used.ru_inblock + used.ru_oublock)};
 }
 
-bool rguard__load_goes_on(const struct rguard__work *before, const struct rguard__work *now,
+bool rguard__work_goes_on(const struct rguard__work *before, const struct rguard__work *now,
                           bool is_starting)
 {
     const uint64_t processor_ms = now->processor_ms - before->processor_ms;
     const bool computes = processor_ms > 1 && processor_ms * LEAST_SHARE >= now->ms - before->ms;
-    return (is_starting || now->loads != before->loads) &&
+    return (is_starting || now->loads != before->loads || now->calls != before->calls) &&
            (computes || now->blocks != before->blocks);
 }
 
@@ -43,5 +45,5 @@ bool rguard__is_busy(const struct rguard__work *before, const struct rguard__wor
                      bool is_starting)
 {
     return now->applies != before->applies || (is_starting && now->steps != before->steps) ||
-           rguard__load_goes_on(before, now, is_starting);
+           rguard__work_goes_on(before, now, is_starting);
 }

@@ -86,14 +86,14 @@ uint64_t rguard__events_dropped(void);
 /* This is what the process had done at the time @ms. */
 struct rguard__work
 {
-    uint64_t ms, steps, applies, loads, processor_ms, blocks;
+    uint64_t ms, steps, applies, loads, calls, processor_ms, blocks;
 };
 
 /* Returns what the process has done so far. Any thread may call it, and it never waits. */
 struct rguard__work rguard__work_now(void);
 
-/* Tells whether a start or a load has used the processor or a disk between @before and @now. */
-bool rguard__load_goes_on(const struct rguard__work *before, const struct rguard__work *now,
+/* Tells whether a start, a load or another callback has used the processor or a disk between @before and @now. */
+bool rguard__work_goes_on(const struct rguard__work *before, const struct rguard__work *now,
                           bool is_starting);
 
 /* Tells whether the node has been alive between @before and @now, even if its loop has not answered. */

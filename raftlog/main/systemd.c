@@ -90,7 +90,7 @@ static void *feed(void *unused)
             (void)notify("WATCHDOG=1");
             feed_at = now.ms + every_ms;
         }
-        if (is_starting && now.ms >= extend_at && rguard__load_goes_on(&before, &now, true)) {
+        if (is_starting && now.ms >= extend_at && rguard__work_goes_on(&before, &now, true)) {
             (void)notify(EXTENSION);
             extend_at = now.ms + START_MS;
         }

@@ -299,7 +299,8 @@ static int write_buffer(struct rguard_apply *ap, struct rguard_snapshot_writer *
 {
     void *data = NULL;
     size_t len = 0;
-    int rv = ap->engine.snapshot(ap->engine.user, &data, &len);
+    int rv = RGUARD__CALL(&ap->guard, SNAPSHOT, w->head.index,
+                          ap->engine.snapshot(ap->engine.user, &data, &len));
     if (rv == 0) {
         rv = len > 0 ? rguard__writer_add(w, data, len) : 0;
         free(data);
@@ -310,11 +311,13 @@ static int write_buffer(struct rguard_apply *ap, struct rguard_snapshot_writer *
 static int write_view(struct rguard_apply *ap, struct rguard_snapshot_writer *w)
 {
     rguard_stream out = {.write = rguard__writer_add, .user = w};
-    int rv = ap->engine.view_open(ap->engine.user, w->head.index, &ap->view.handle);
+    int rv = RGUARD__CALL(&ap->guard, VIEW_OPEN, w->head.index,
+                          ap->engine.view_open(ap->engine.user, w->head.index, &ap->view.handle));
     if (rv == 0) {
         atomic_store(&ap->view.canceled, false);
         rv = rguard__view_write(ap, &out);
-        ap->engine.view_close(ap->engine.user, ap->view.handle);
+        RGUARD__CALL(&ap->guard, VIEW_CLOSE, w->head.index,
+                     ap->engine.view_close(ap->engine.user, ap->view.handle));
     }
     return rv;
 }

@@ -46,12 +46,11 @@ static _Atomic uint64_t steps;
 
 uint64_t rguard_activity(int what)
 {
-    uint64_t applies, loads;
-    rguard__apply_timeout_looks(&applies, &loads);
-    return what == RGUARD_ACTIVITY_LOOP    ? steps
-           : what == RGUARD_ACTIVITY_APPLY ? applies
-           : what == RGUARD_ACTIVITY_LOAD  ? loads
-                                           : 0;
+    return what == RGUARD_ACTIVITY_LOOP       ? steps
+           : what == RGUARD_ACTIVITY_APPLY    ? rguard__apply_timeout_looks(RGUARD__LOOK_APPLY)
+           : what == RGUARD_ACTIVITY_LOAD     ? rguard__apply_timeout_looks(RGUARD__LOOK_LOAD)
+           : what == RGUARD_ACTIVITY_CALLBACK ? rguard__apply_timeout_looks(RGUARD__LOOK_CALLBACK)
+                                              : 0;
 }
 
 void rguard__loop_step_begin(rguard_replica *rep)

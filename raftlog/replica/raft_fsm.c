@@ -58,7 +58,7 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
            index > ap->durable.kept && index != ap->killed_in &&
            (ap->poison.index == 0 || index < ap->poison.index) && index != w->failed_elsewhere &&
            index != w->twice.index && index != w->culprit.index && w->trial.peer == 0 &&
-           index != w->padded_retry && ap->guard.kills.index == 0 &&
+           index != w->padded_retry && rguard__ends_in(&ap->guard, RGUARD__TASK_ENTRY).count == 0 &&
            rep->unconfirmed.planned == 0 && !rep->tolerance.incurable.has_spread &&
            !rguard__tolerate_is_new_at(rep, index);
 }

@@ -88,6 +88,9 @@ static void tend_state(rguard_replica *rep)
 {
     rep->question.is_ready = rguard_replica_not_ready(rep) == NULL;
     rep->question.has_served |= rep->question.is_ready;
+    if (rep->question.is_ready) {
+        rguard__ends_passed(&rep->apply.guard.ends, rguard__engine_index(&rep->node, rep->raft));
+    }
     rguard__stateless_tick(rep, rguard__receiver_source(rep));
     rguard__fill_tick(rep, rguard__receiver_source(rep));
     rguard__links_verify(rep);

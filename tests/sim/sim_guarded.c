@@ -419,6 +419,8 @@ void guarded_drop(struct node *n)
     t->reading = false;
     t->reader = NULL;
     t->query = 0;
+    t->calling = NULL;
+    t->callback = RGUARD__CALLBACK_NONE;
 }
 
 static void on_closed(void *user)

@@ -28,7 +28,7 @@ static bool is_permitted(enum rguard_remedy remedy, enum rguard_place place, uns
         case RGUARD_REMEDY_RELOAD:
             return is_spared;
         case RGUARD_REMEDY_REBUILD_DATABASE:
-            return is_spared || is_unused || place != RGUARD_IN_CLUSTER;
+            return is_spared || place != RGUARD_IN_CLUSTER;
         case RGUARD_REMEDY_RESYNC:
             return is_spared || (grounds & RGUARD_HAS_EVIDENCE) != 0 ||
                    (has_few && (grounds & RGUARD_CANNOT_BE_FILLED) != 0);

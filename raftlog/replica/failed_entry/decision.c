@@ -29,9 +29,23 @@ static const struct
     [RGUARD_FAILURE_KILLED] = {false, RETRY, BLOCK},
 };
 
+/* This follows instead if the callback is not needed for an entry. Loads and queries go on with other snapshots
+ * and other queries (recovery/stateless.h, deadly_query.c). */
+static const enum rguard_next_step tasks[RGUARD__TASKS] = {
+    [RGUARD__TASK_SAVE] = RGUARD_NEXT_POSTPONE,
+    [RGUARD__TASK_HINT] = RGUARD_NEXT_OMIT,
+    [RGUARD__TASK_LOAD] = RETRY,
+    [RGUARD__TASK_OPEN] = RETRY,
+    [RGUARD__TASK_QUERY] = RETRY,
+};
+
 static enum rguard_next_step last_resort(struct rguard_failure f)
 {
     RGUARD_ASSERT(f.kind < RGUARD_FAILURE_KINDS);
+    const enum rguard__task task = rguard__callback_task(f.callback);
+    if (task != RGUARD__TASK_NONE && task != RGUARD__TASK_ENTRY) {
+        return tasks[task];
+    }
     return f.tolerates ? kinds[f.kind].tolerating : kinds[f.kind].stopping;
 }
 
@@ -54,6 +68,13 @@ enum rguard_next_step rguard__next_step(struct rguard_failure f)
     }
     /* A blocked entry may be rejected, so it must have failed twice itself. */
     return f.count < 2 ? RETRY : last;
+}
+
+bool rguard__snapshot_waits(unsigned count)
+{
+    const struct rguard_failure f = {RGUARD_FAILURE_KILLED, RGUARD__CALLBACK_SNAPSHOT,
+                                     .count = count};
+    return rguard__next_step(f) == RGUARD_NEXT_POSTPONE;
 }
 
 enum rguard_rollback rguard__choose_rollback(struct rguard_failure f, enum rguard_next_step step)

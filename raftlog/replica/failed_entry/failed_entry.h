@@ -38,7 +38,8 @@ enum rguard_failure_kind {
     /* The last process image has ended by a fault on another thread, during the apply, and no mitigation
      * fits that fault. */
     RGUARD_FAILURE_CRASH_BESIDE,
-    /* The last process was killed in the apply, for its memory perhaps, or by an operator. */
+    /* The last process has ended in a callback, and perhaps for another cause: by a kill, an exit() or a
+     * supervisor. A fault in a callback outside an apply counts in this way too, if no mitigation fits it. */
     RGUARD_FAILURE_KILLED,
     RGUARD_FAILURE_KINDS
 };
@@ -60,6 +61,8 @@ enum rguard_extent {
 struct rguard_failure
 {
     enum rguard_failure_kind kind;
+    /* This callback has failed. Where that is RGUARD__CALLBACK_NONE, the kind decides alone. */
+    enum rguard__callback callback;
     /* False with RGUARD_REPEAT_STOP, and true in the other modes of options.on_repeat. */
     bool tolerates;
     /* So many such failures have followed each other, this one included. */
@@ -73,6 +76,8 @@ struct rguard_failure
     bool proves_bug;
     /* True if a mitigation was sought for this failure, and there is none. */
     bool cannot_mitigate;
+    /* True if the failure leaves a durable engine its state (recovery/database.c). */
+    bool keeps_database;
 
     /* Only the choice of the rollback depends on the remaining fields. */
     enum rguard_extent extent;
@@ -93,12 +98,16 @@ struct rguard_attempt
     void *copy;
 };
 
-/* One of these steps follows a failure. After the last two the entry is given up. */
+/* One of these steps follows a failure. An entry is given up with BLOCK and POISON. */
 enum rguard_next_step {
     RGUARD_NEXT_RETRY,
     RGUARD_NEXT_MITIGATE,
     RGUARD_NEXT_BLOCK,
-    RGUARD_NEXT_POISON
+    RGUARD_NEXT_POISON,
+    /* The next snapshot waits. */
+    RGUARD_NEXT_POSTPONE,
+    /* The replica does without the callback. */
+    RGUARD_NEXT_OMIT
 };
 
 /* The state before a failed entry is brought back in one of these ways, the cheapest first. */
@@ -123,6 +132,8 @@ bool rguard__failure_counts(struct rguard_failure f);
 /* Returns the step that follows @f. If that is RGUARD_NEXT_MITIGATE and no mitigation is found, ask
  * again with cannot_mitigate; rguard__tolerate() does both. */
 enum rguard_next_step rguard__next_step(struct rguard_failure f);
+/* Returns true if the next snapshot waits, after @count ends of the process in snapshots. */
+bool rguard__snapshot_waits(unsigned count);
 /* Returns how the state is brought back after @f, for the @step that follows. */
 enum rguard_rollback rguard__choose_rollback(struct rguard_failure f, enum rguard_next_step step);
 

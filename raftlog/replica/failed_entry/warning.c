@@ -91,7 +91,8 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
     if (v != NULL) {
         describe(rep, v, w);
     }
-    if (in_entry && ap->guard.entry.is_prefetching && !rguard__is_tolerable(&w->diagnosis)) {
+    if (in_entry && rguard__self()->callback == RGUARD__CALLBACK_PREFETCH &&
+        !rguard__is_tolerable(&w->diagnosis)) {
         return; /* Two such warnings would have the cluster reject an entry that nobody has tried. */
     }
     if (in_entry && rguard__tolerates(rep)) {

@@ -27,6 +27,8 @@ struct rguard_recovery
      * it too, so that nobody leads. */
     bool follows_fault;
     enum rguard_first_load first_load;
+    /* The last process has ended in this callback. It is all zero if that was not counted. */
+    struct rguard__end last_end;
     /* The process with this id has opened the replica. A child of it must not hand over. */
     pid_t pid;
 };
@@ -49,11 +51,12 @@ void rguard__say_policy(const rguard_replica *rep);
 
 /* ---- database.c: an engine's state on disk, after a fault ------------------------------------ */
 
-/* Tells whether this replica keeps that state after a fault outside the engine. */
+/* Tells whether this replica keeps that state after a fault that shows no damage. */
 bool rguard__may_keep_database(const rguard_replica *rep);
-/* Gives that state up or keeps it, after the fault with the record @crash. Returns 0, or the disk's error if
- * it is to be given up, and that is not stored. */
-int rguard__database_follow_fault(rguard_replica *rep, const struct rguard__crash *crash);
+/* These return true if that state is kept after the fault with the record @crash, or after the @error of
+ * apply(). Otherwise the caller gives it up. */
+bool rguard__database_follow_fault(rguard_replica *rep, const struct rguard__crash *crash);
+bool rguard__database_follow_error(rguard_replica *rep, int error);
 /* Rebuilds a state that was kept twice, when the cluster can spare this replica. Call it at every tick. */
 void rguard__database_tick(rguard_replica *rep);
 

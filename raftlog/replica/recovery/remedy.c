@@ -25,7 +25,7 @@ static const unsigned permitted_by[RGUARD_REMEDIES][RGUARD_PLACES] = {
     /*                            one or two voters    on a host          otherwise */
     [REMEDY(SKIP_BACKLOG)]     = {UNUSED,              UNUSED | SPARED,   UNUSED | SPARED},
     [REMEDY(RELOAD)]           = {NEVER,               SPARED,            SPARED},
-    [REMEDY(REBUILD_DATABASE)] = {ALWAYS,              ALWAYS,            UNUSED | SPARED},
+    [REMEDY(REBUILD_DATABASE)] = {ALWAYS,              ALWAYS,            SPARED},
     [REMEDY(RESYNC)]           = {EVIDENCE | UNFILLED, EVIDENCE | SPARED, EVIDENCE | SPARED},
     [REMEDY(HAND_OVER)]        = {NEVER,               CONNECTED,         HEARD},
     [REMEDY(RISK_QUERY)]       = {ALWAYS,              SPARED,            SPARED},

@@ -85,14 +85,13 @@ void remedy_judge_resync(struct node *n)
 /* ---- states ---------------------------------------------------------------------------------- */
 
 /* The first fault outside the engine keeps the database in any case. A later one does if the member has
- * served since, and has peers that it can ask first. */
+ * peers that it can ask first. */
 static bool must_keep_database(const struct node *n)
 {
     const struct remedies *r = &n->remedies;
     return r->has_state && n->w->schedule->defaults >= RGUARD_DEFAULTS_0_7 &&
            !may_have_evidence(n) && n->sharing.strikes == r->outside_faults && !n->failed.full &&
-           (r->outside_faults == 1 || ((r->served_in == n->boot || guarded_has_served(n)) &&
-                                       rguard__conf_voters(&n->raft->configuration) > 2));
+           (r->outside_faults == 1 || rguard__conf_voters(&n->raft->configuration) > 2);
 }
 
 /* A fault in the engine may have damaged whatever its database has on the disk. */
