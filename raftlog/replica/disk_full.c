@@ -77,7 +77,7 @@ static void change(rguard_replica *rep, bool full)
                      : "the disk has free space again");
     if (!full) {
         f->wanted = f->file = f->leader_commit = 0;
-    } else if (rep->unconfirmed.withheld == 0) {
+    } else if (rguard__first_withheld(&rep->storage) == 0) {
         /* Otherwise the older snapshot may be the last that can be sent. */
         rguard__snapshot_keep_least(&rep->storage, 0);
         verify_newest(rep);

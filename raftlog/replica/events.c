@@ -112,7 +112,8 @@ static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
     /* A replica that has not tried its snapshots may still get a state that contradicts the asker's. If a
      * member's snapshot has mismatched, all saves may be wrong, so the asker must keep its older ones. */
     if (f->type == RGUARD_FRAME_DIGEST_ASK && rguard__awaits_state(rep) &&
-        !rep->stateless.is_distrustful && rep->blame.mismatch_sender == 0 &&
+        !rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_DISTRUSTED) &&
+        rep->blame.mismatch_sender == 0 &&
         rguard__digest_at(&rep->apply.digests, rguard__get64(f->body)) == NULL) {
         rguard__digest_decline(&rep->peers, f->from, rguard__get64(f->body));
         return;

@@ -77,17 +77,6 @@ static uint64_t rejected_in_snapshot(const struct source *s)
     return 0;
 }
 
-/* Returns the index from which on the snapshots in @dir are withheld, or 0. */
-static uint64_t first_withheld(const char *dir)
-{
-    struct rguard_node node = {.disk = NULL};
-    if (rguard__disk_folder(dir, &node.disk) == 0) {
-        (void)rguard__markers_load(&node);
-        node.disk->ops->destroy(node.disk);
-    }
-    return rguard__marker(&node, RGUARD_MARKER_WITHHELD);
-}
-
 /* Tells whether the node has removed the snapshot @name from @dir. The source still has that file
  * open, but not the files that it links, whose absence looks like damage. */
 static bool is_removed(const char *dir, const char *name)
@@ -105,41 +94,25 @@ static int fail_as_removed(const char *dir, char *errmsg, size_t cap)
                         dir);
 }
 
-/* Takes the last confirmed snapshot instead of a withheld one, if the log that begins after the entry
- * @base reaches back to it. A restore would give a withheld state to every member. */
-static void avoid_withheld(struct source *s, struct rguard_disk *disk,
-                           const struct rguard_wal_member *member, uint64_t withheld, uint64_t base)
+/* Goes back to the newest snapshot whose verdict allows @use, or to the empty state. Returns false, and changes
+ * nothing, if the log that begins after the entry @base does not reach back so far. */
+static bool go_back(struct source *s, const char *dir, struct rguard_disk *disk,
+                    const struct rguard_wal_member *member, uint64_t base,
+                    enum rguard_snapshot_use use)
 {
-    if (withheld == 0 || s->snapshot == NULL || s->snapshot->index < withheld) {
-        return;
+    struct raft_snapshot *fit = s->snapshot;
+    while (fit != NULL && !rguard__snap_allows(rguard__marked_verdict(dir, fit->index), use)) {
+        const uint64_t index = fit->index;
+        rguard__snapshot_free(fit != s->snapshot ? fit : NULL);
+        fit = rguard__snapshot_before(disk, member, index, true);
     }
-    struct raft_snapshot *older = rguard__snapshot_before(disk, member, withheld, true);
-    const bool reaches = (older != NULL ? older->index : 0) >= base;
-    rguard__snapshot_free(reaches ? s->snapshot : older);
-    s->snapshot = reaches ? older : s->snapshot;
-}
-
-/* Tells whether the node has found that the snapshot @s loads with a wrong digest. */
-static bool has_mismatched(const char *dir, const struct raft_snapshot *s)
-{
-    char name[64];
-    snprintf(name, sizeof name, RGUARD_MARKER_MISMATCHED "-%llu", s != NULL ? s->index : 0);
-    return s != NULL && !is_removed(dir, name);
-}
-
-/* Takes the newest snapshot that has not mismatched, if any, and returns the index of the last one that has,
- * or 0. */
-static unsigned long long avoid_mismatched(struct source *s, const char *dir,
-                                           struct rguard_disk *disk,
-                                           const struct rguard_wal_member *member)
-{
-    unsigned long long index = 0;
-    while (has_mismatched(dir, s->snapshot)) {
-        index = s->snapshot->index;
-        rguard__snapshot_free(s->snapshot);
-        s->snapshot = rguard__snapshot_before(disk, member, index, true);
+    if (fit == s->snapshot) {
+        return true;
     }
-    return index;
+    const bool reaches = (fit != NULL ? fit->index : 0) >= base;
+    rguard__snapshot_free(reaches ? s->snapshot : fit);
+    s->snapshot = reaches ? fit : s->snapshot;
+    return reaches;
 }
 
 /* Opens the log and the newest snapshot in @dir. Close the source even after an error. */
@@ -172,13 +145,12 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
     if (note.why != 0) {
         s->info.damaged_snapshot = strtoull(note.bad + strlen(RGUARD_PREFIX_SNAPSHOT), NULL, 10);
     }
-    avoid_withheld(s, disk, &member, first_withheld(dir), report.base_index);
-    const unsigned long long mismatched = avoid_mismatched(s, dir, disk, &member);
-    if (mismatched != 0 && (s->snapshot != NULL ? s->snapshot->index : 0) < report.base_index) {
+    if (!go_back(s, dir, disk, &member, report.base_index, RGUARD_USE_BACKUP) &&
+        !go_back(s, dir, disk, &member, report.base_index, RGUARD_USE_LAST_BACKUP)) {
         return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
                             "%s: its snapshot at %llu loads with another digest than it was saved "
                             "with; back up another member",
-                            dir, mismatched);
+                            dir, s->snapshot->index);
     }
     if (s->snapshot != NULL) {
         rv = rguard__reader_open(&s->reader, disk, s->snapshot->index, s->snapshot->term);

@@ -466,12 +466,13 @@ raft_index rguard__first_to_load(struct rguard_storage *st, const struct raft_sn
     return s != NULL && first <= s->index ? rguard__compaction_load(st, s->index) : first;
 }
 
-int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out)
+int rguard__load_base(struct rguard_storage *st, uint64_t unread, struct raft_snapshot **out)
 {
     struct raft_snapshot *s;
-    int rv = rguard__snapshot_load(st, &s);
+    int rv = rguard__snapshot_load(st, unread, &s);
     if (rv == -EIO) {
-        rv = rguard__snapshot_load(st, &s); /* A read error may be transient, so try again. */
+        rv = rguard__snapshot_load(st, unread,
+                                   &s); /* A read error may be transient, so try again. */
     }
     st->lacks_base_snapshot = rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == -EIO;
     if (rv != 0) {

@@ -138,7 +138,7 @@ struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struc
                                .disk = st->node->disk,
                                .own = st->node->member,
                                .spared = UINT64_MAX,
-                               .unloadable = st->unloadable,
+                               .unloadable = rguard__snap_deletable(&st->snaps),
                                .storage = st};
 }
 
@@ -347,7 +347,9 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
         } else if (p->installs) {
             keep_two(p);
         }
-        st->unloadable = s->index >= st->unloadable ? 0 : st->unloadable;
+        if (!rguard__snap_may(&st->snaps, s->index, RGUARD_USE_LOAD)) {
+            rguard__snap_forget_loads(&st->snaps);
+        }
     }
     if (p->status == 0 && rguard__may(st->node, RGUARD_MAY_STORE)) {
         p->log_reset = p->installs;

@@ -7,10 +7,10 @@
 
 #include <errno.h>
 
-/* Sets *@out to the newest valid snapshot. If that is not the newest file, the caller must check
- * that the log reaches back to it. */
+/* Sets *@out to the newest valid snapshot before the index @below. If that is not the newest file, the
+ * caller must check that the log reaches back to it. */
 static int find(struct rguard_disk *d, const struct rguard_wal_member *own, uint64_t unread,
-                uint64_t unloadable, struct raft_snapshot **out, struct rguard_snapshot_note *note)
+                uint64_t below, struct raft_snapshot **out, struct rguard_snapshot_note *note)
 {
     struct listing l;
     int rv = rguard__snapshots_list(d, &l);
@@ -20,7 +20,7 @@ static int find(struct rguard_disk *d, const struct rguard_wal_member *own, uint
         return rv;
     }
     for (int i = 0; i < l.n; i++) {
-        rv = unloadable != 0 && l.files[i].index >= unloadable
+        rv = l.files[i].index >= below
                  ? RGUARD_ECORRUPT
                  : rguard__snapshot_read(d, &l.files[i], own, l.files[i].index > unread, out);
         if (rv == 0) {
@@ -39,7 +39,7 @@ int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member 
                           uint64_t unread, struct raft_snapshot **out,
                           struct rguard_snapshot_note *note)
 {
-    return find(d, own, unread, 0, out, note);
+    return find(d, own, unread, UINT64_MAX, out, note);
 }
 
 int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
@@ -48,10 +48,11 @@ int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_membe
     return rguard__snapshot_find(d, own, 0, out, note);
 }
 
-int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
+int rguard__snapshot_load(struct rguard_storage *st, uint64_t unread, struct raft_snapshot **out)
 {
     struct rguard_snapshot_note note;
-    int rv = find(st->node->disk, &st->node->member, st->unread, st->unloadable, out, &note);
+    int rv = find(st->node->disk, &st->node->member, unread,
+                  rguard__snap_limit(&st->snaps, RGUARD_USE_LOAD), out, &note);
     if ((rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == RGUARD_EFOREIGN || rv == -EIO) &&
         rguard_wal_first_index(st->node->wal) == 1) {
         rv = 0; /* The log begins at index 1, so it needs no snapshot. */
@@ -63,7 +64,10 @@ int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
         *out = NULL;
         return -EIO;
     }
-    st->verified = *out != NULL && (*out)->index > st->unread ? (*out)->index : 0;
+    rguard__snap_forget(&st->snaps, RGUARD_SNAP_VERIFIED);
+    if (*out != NULL && (*out)->index > unread) {
+        rguard__snap_judge(&st->snaps, (*out)->index, RGUARD_SNAP_VERIFIED);
+    }
     if (note.why != 0) {
         rguard__say(st->node, RGUARD_LOG_ERROR,
                     "%s is damaged, or another cluster's, and is kept as it is%s", note.bad,

@@ -3,6 +3,7 @@
  *
  *     log.c             opens the directory, loads it, and writes term, vote and entries
  *     snapshot*.c       read and write snapshot files, and choose the one to load
+ *     verdicts.c        says what may be done with each snapshot (verdicts.h)
  *     link_*.c          keep the immutable files of a snapshot as hard links (links.h)
  *     compaction.c      says when the log needs a snapshot, and how much of it is kept
  *     put.c             stores a snapshot, removes older ones, and trims the log
@@ -17,6 +18,7 @@
 
 #include "raftlog/libraft/libraft.h"
 #include "raftlog/storage/links.h"
+#include "raftlog/storage/verdicts.h"
 
 /* This state decides when the next snapshot is due, and how much of the log is kept. A snapshot is
  * due when the log has grown by its budget: by default 16 MiB plus half the size of the state. */
@@ -98,16 +100,8 @@ struct rguard_storage
     /* This is the index of the newest snapshot that was removed because its state may be wrong, or
      * 0. The scrub does not report such a file as missing. */
     uint64_t dropped;
-    /* The data of snapshots up to this index is not verified when one is chosen at the start: the
-     * engine's own files hold that state, or it is verified while it loads. 0 means that all
-     * are. */
-    uint64_t unread;
-    /* All data of the snapshot at this index was verified when it was chosen for the next load. */
-    uint64_t verified;
-    /* This is the index of the oldest snapshot that the engine could not load, or 0. It and
-     * newer ones count as damaged until another has replaced them. */
-    uint64_t unloadable;
-    /* True while the engine may hold a part of such a snapshot, and cannot be emptied. */
+    struct rguard_snapshot_records snaps;
+    /* True while the engine may hold a part of a snapshot that did not load, and cannot be emptied. */
     bool may_hold_a_part;
 };
 
@@ -165,8 +159,8 @@ void rguard__storage_free(struct rguard_storage *st);
  * log's first that @s does not cover. */
 int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Sets *@out to the newest usable snapshot or NULL, makes the log continue from it, and calls
- * rguard__start_from(). */
-int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out);
+ * rguard__start_from(). @unread is as for rguard__snapshot_load(). */
+int rguard__load_base(struct rguard_storage *st, uint64_t unread, struct raft_snapshot **out);
 /* Takes @s, which the log continues, for the newest snapshot. It may be NULL. */
 void rguard__start_from(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Returns the first index that libraft is to load at a start from @s, which may be NULL. */
@@ -316,8 +310,9 @@ int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member 
                           uint64_t unread, struct raft_snapshot **out,
                           struct rguard_snapshot_note *note);
 /* Sets *@out to the newest valid snapshot, and logs a damaged one. If none is valid but the log
- * begins at index 1, it succeeds with NULL. */
-int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out);
+ * begins at index 1, it succeeds with NULL. The data of snapshots up to the index @unread is not verified,
+ * because the engine's own files hold that state, or it is verified later. */
+int rguard__snapshot_load(struct rguard_storage *st, uint64_t unread, struct raft_snapshot **out);
 /* Returns the index of the newest snapshot if its header is valid and the log continues it, and
  * otherwise 0. Choosing that snapshot changes nothing on disk, so its data may be verified
  * later. */
@@ -349,6 +344,24 @@ int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapsho
  * peers', because the newer snapshots may hold the same error. */
 void rguard__snapshot_distrust(struct rguard_storage *st);
 
+/* ---- snapshot_marks.c: verdicts that outlast the process ------------------------------------- */
+
+/* Takes over the verdicts that the last process has left. */
+void rguard__marks_load(struct rguard_storage *st);
+/* Returns the index of the first snapshot whose digest nobody has confirmed, or 0. */
+uint64_t rguard__first_withheld(const struct rguard_storage *st);
+/* Withholds the snapshot at @index, which is about to be stored. Returns false if it must not be: the disk
+ * takes no marker, or the snapshot lies before the first withheld one, and would count as confirmed. */
+bool rguard__mark_withheld(struct rguard_storage *st, uint64_t index);
+/* Records that the directory no longer has a withheld snapshot. */
+void rguard__withheld_clear(struct rguard_storage *st);
+/* Records that the snapshot at @index loads with a wrong digest. */
+void rguard__mark_mismatched(struct rguard_storage *st, uint64_t index);
+/* Removes the markers of mismatches if none is after @index, at which a good snapshot was loaded or stored. */
+void rguard__mismatches_forget(struct rguard_storage *st, uint64_t index);
+/* Returns the verdict that the markers in @dir give on the snapshot at @index. Any process may call it. */
+enum rguard_snapshot_verdict rguard__marked_verdict(const char *dir, uint64_t index);
+
 /* ---- put.c: storing a snapshot --------------------------------------------------------------- */
 
 /* A put is one snapshot on its way to the disk. */
@@ -373,7 +386,7 @@ struct rguard_put
      * for nothing. */
     uint64_t retained;
     /* The engine could not load the snapshots from this index on, so they are removed once this one
-     * is stored; 0 if there are none. It is the worker thread's copy of storage.unloadable. */
+     * is stored; 0 if there are none. It is the worker thread's copy of rguard__snap_deletable(). */
     uint64_t unloadable;
     /* True if all older snapshots are to be removed once this one is stored. Afterwards @tight is
      * nonzero if they were. */

@@ -113,7 +113,7 @@ static int give_up(struct rguard_uv_storage *o, bool all)
  * it. Free *@base even after an error. */
 static int find_base(struct rguard_uv_storage *o, struct raft_snapshot **base)
 {
-    int rv = rguard__snapshot_load(&o->storage, base);
+    int rv = rguard__snapshot_load(&o->storage, 0, base);
     return rv != 0 ? rv : rguard__reconcile(&o->storage, *base);
 }
 

@@ -529,7 +529,7 @@ static void compare_often(struct test_node *node, struct rguard_replica_options 
 
 static bool withholds_nothing(struct cluster *c)
 {
-    return c->nodes[0].rep->unconfirmed.withheld == 0;
+    return rguard__first_withheld(&c->nodes[0].rep->storage) == 0;
 }
 
 static void test_a_withheld_snapshot_is_renewed(void **state)

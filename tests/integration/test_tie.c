@@ -101,8 +101,8 @@ static void long_tie(const char *off, unsigned confirmed)
     write_snapshots(confirmed);
     errs_next[wrong] = true;
     write_snapshots(3);
-    assert_true(replica(wrong)->unconfirmed.withheld != 0 &&
-                replica(right)->unconfirmed.withheld != 0);
+    assert_true(rguard__first_withheld(&replica(wrong)->storage) != 0 &&
+                rguard__first_withheld(&replica(right)->storage) != 0);
     assert_true(replica(wrong)->peers.agreement.tie != 0);
 }
 
@@ -146,7 +146,7 @@ static void test_the_returning_member_decides_from_the_log(void **state)
 
     write_snapshots(3); /* What was retained goes. */
     for (unsigned i = 0; i < 3; i++) {
-        assert_int_equal(replica(i)->unconfirmed.withheld, 0);
+        assert_int_equal(rguard__first_withheld(&replica(i)->storage), 0);
         assert_true(rguard_wal_first_index(replica(i)->node.wal) > 1);
     }
 }

@@ -314,7 +314,7 @@ static void test_after_a_divergence(void **state)
     rguard__reload_if_suspect(&n->s.rep);
     is_healed(n, 1);
     assert_false(n->s.rep.recovery.from_oldest);
-    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
+    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, 0, &left), 0);
     assert_null(left);
     put_snapshot(n, 3, 1000 + sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8)); /* with two of them, the log loses its beginning */
@@ -324,7 +324,7 @@ static void test_after_a_divergence(void **state)
     damage(n);
     rguard__reload_if_suspect(&n->s.rep);
     assert_int_equal(*n->sum, 1000 + sum_of(ENTRIES));
-    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
+    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, 0, &left), 0);
     assert_int_equal(left->index, 3);
     rguard__snapshot_free(left);
 }
@@ -423,7 +423,7 @@ static void test_abort_after_a_divergence(void **state)
     put_snapshot(n, 8, 2000 + sum_of(8));
     n->s.rep.node.opt.policy = RGUARD_POLICY_ABORT;
     dies(n, diverge_in_child, "policy is abort");
-    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
+    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, 0, &left), 0);
     assert_int_equal(left->index, 3);
     rguard__snapshot_free(left);
 }
@@ -473,7 +473,7 @@ static void test_failure_after_a_divergence(void **state)
     put_snapshot(n, 3, sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8));
     dies(n, diverge_without_memory, "the state cannot be rebuilt");
-    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
+    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, 0, &left), 0);
     assert_int_equal(left->index, 3);
     rguard__snapshot_free(left);
 }

@@ -123,7 +123,7 @@ static int get(struct store *t)
 static int64_t load(struct store *t)
 {
     struct raft_snapshot *s = NULL;
-    int rv = rguard__snapshot_load(&t->s.rep.storage, &s);
+    int rv = rguard__snapshot_load(&t->s.rep.storage, 0, &s);
     int64_t index = rv != 0 ? rv : s != NULL ? (int64_t)s->index : 0;
     assert_true(rv == 0 || s == NULL);
     rguard__snapshot_free(s);

@@ -88,7 +88,7 @@ static bool replay_helps(rguard_replica *rep, uint64_t index)
 {
     struct raft_snapshot *s = NULL;
     const bool helps =
-        rep->unconfirmed.withheld == 0 ||
+        rguard__first_withheld(&rep->storage) == 0 ||
         (rguard__snapshot_load_oldest(&rep->storage, &s) == 0 &&
          (s == NULL || s->index < index || rguard__is_confirmed_base(rep, s->index)));
     rguard__snapshot_free(s);
@@ -126,7 +126,8 @@ static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "this replica reloads: %s", why);
-    if (rep->unconfirmed.withheld != 0 || rep->node.divergence.index != 0 || !compares) {
+    if (rguard__first_withheld(&rep->storage) != 0 || rep->node.divergence.index != 0 ||
+        !compares) {
         rguard__snapshot_distrust(&rep->storage);
     }
     if (compares && starts_from_confirmed(rep)) {
@@ -146,8 +147,8 @@ static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64
 /* Returns true if no stored snapshot may do for a member that the entry @index blocks. */
 static bool needs_snapshot(const rguard_replica *rep, uint64_t index)
 {
-    return rguard__snapshot_index(rep->raft) < index || rep->unconfirmed.withheld != 0 ||
-           rep->transfers.fill_awaited;
+    return rguard__snapshot_index(rep->raft) < index ||
+           rguard__first_withheld(&rep->storage) != 0 || rep->transfers.fill_awaited;
 }
 
 /* Returns true if this replica has diverged, and must send no state. Probation would end without a
@@ -222,7 +223,7 @@ void rguard__fill_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
     const bool is_coming = (rep->schedule.reasons >> RGUARD_SNAPSHOT_PEER_WAITS & 1) != 0 &&
                            !rguard__compaction_pauses(&rep->storage);
     const bool is_renewed = newest < wanted && (is_coming || rguard__stores_snapshot(rep->raft));
-    const bool may_be_withheld = wanted == 0 && rep->unconfirmed.withheld != 0;
+    const bool may_be_withheld = wanted == 0 && rguard__first_withheld(&rep->storage) != 0;
     if (rguard__is_sending_to(rep, peer) || (newest >= least && !is_renewed && !may_be_withheld)) {
         rguard__sender_fill(rep, peer, least);
     }

@@ -33,7 +33,7 @@ static void pin_digest(rguard_replica *rep, struct rguard_recomputation r)
 void rguard__divergence_load(rguard_replica *rep)
 {
     rep->node.divergence.recorded_index = rguard__marker(&rep->node, RGUARD_MARKER_OUTVOTED);
-    rguard__unconfirmed_load(rep);
+    rguard__marks_load(&rep->storage);
     pin_digest(rep, rguard__last_recomputation(rep));
     rguard__blame_load(rep);
 }

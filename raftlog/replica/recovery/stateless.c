@@ -44,8 +44,13 @@ void rguard__state_lost(rguard_replica *rep)
 {
     rguard__comparisons_abandon(&rep->peers);
     rguard__proposers_fail(rep, RGUARD_ELOST);
-    rep->stateless.tried = UINT64_MAX;
+    rguard__snap_forget_loads(&rep->storage.snaps);
     rguard__state_seek(rep);
+}
+
+static bool is_distrustful(const rguard_replica *rep)
+{
+    return rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_DISTRUSTED);
 }
 
 /* Without a repair, the next start refuses the damaged snapshots. */
@@ -63,16 +68,25 @@ static void begin_asking(rguard_replica *rep)
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "%s: it keeps them and its log, votes and stores entries, and asks the other "
                 "members for a snapshot",
-                rep->stateless.is_distrustful ? "this replica does not trust its snapshots"
-                                              : "none of its snapshots gives this replica a state");
+                is_distrustful(rep) ? "this replica does not trust its snapshots"
+                                    : "none of its snapshots gives this replica a state");
     rguard__event(&rep->node, "no_state", "\"index\":%" PRIu64,
                   (uint64_t)rguard__snapshot_index(rep->raft));
 }
 
+/* On a short disk, what is older than the snapshot goes once that has matched, or if its load needs the
+ * space. A mismatch ends with RGUARD_ECHECKSUM. */
 static void own_loaded(rguard_replica *rep, int status)
 {
     struct rguard_stateless *s = &rep->stateless;
-    const uint64_t index = rep->transfers.loader.index;
+    const uint64_t index = rep->transfers.loader.index, term = rep->transfers.loader.term;
+    if (status == 0 && !rep->transfers.loader.is_deferred) {
+        (void)rguard__snapshot_reclaim_space(&rep->storage, index, term, true);
+    } else if (status != RGUARD_ECHECKSUM && rguard__load_gains_space(rep, index, term, status)) {
+        rguard__loader_run_own(rep, index, term, own_loaded);
+        return;
+    }
+    rguard__load_judge(rep, index, status);
     if (status == 0) {
         rguard__say(&rep->node, RGUARD_LOG_INFO,
                     index != 0 ? "the snapshot at %" PRIu64 " is loaded"
@@ -82,16 +96,7 @@ static void own_loaded(rguard_replica *rep, int status)
                      rep->apply.digests.present, 3);
         rep->node.engine_waits_at = index != rguard__applied(rep->raft) ? index + 1 : 0;
         rguard__state_found(rep, index);
-        return;
-    }
-    const enum rguard_load_step step = rguard__load_next(
-        (struct rguard_load_outcome){.error = status,
-                                     .blames_snapshot = rguard__blames_snapshot(status) ||
-                                                        (index == 0 && status == RGUARD_ENOTSUP),
-                                     .is_second_try = s->is_second_try});
-    s->is_second_try = step == RGUARD_LOAD_AGAIN;
-    s->tried += s->is_second_try;
-    if (step != RGUARD_LOAD_FAILS) {
+    } else if (rguard__snap_search_goes_on(&rep->storage.snaps, index)) {
         load_next(rep);
     } else if (s->is_awaited) {
         s->error = status;
@@ -102,18 +107,15 @@ static void own_loaded(rguard_replica *rep, int status)
 
 static void load_next(rguard_replica *rep)
 {
-    struct rguard_stateless *s = &rep->stateless;
-    struct raft_snapshot *next = rguard__snapshot_below(&rep->storage, s->tried);
-    const struct rguard_loader what = {.source = RGUARD_SOURCE_OWN,
-                                       .index = next != NULL ? next->index : 0,
-                                       .term = next != NULL ? next->term : 0};
+    const uint64_t below = rguard__snap_limit(&rep->storage.snaps, RGUARD_USE_LOAD);
+    struct raft_snapshot *next = rguard__snapshot_below(&rep->storage, below);
+    const uint64_t index = next != NULL ? next->index : 0, term = next != NULL ? next->term : 0;
     rguard__snapshot_free(next);
-    if (what.index == 0 && (s->tried == 0 || rguard__log_begins(&rep->node) > 1)) {
+    if (index == 0 && (below == 0 || rguard__log_begins(&rep->node) > 1)) {
         begin_asking(rep);
-        return;
+    } else {
+        rguard__loader_run_own(rep, index, term, own_loaded);
     }
-    s->tried = what.index;
-    rguard__loader_run_own(rep, what, own_loaded);
 }
 
 /* The newer snapshots have all failed. So have the older ones if the state is another member's. */
@@ -132,10 +134,12 @@ void rguard__state_found(rguard_replica *rep, uint64_t index)
     if (s->step == RGUARD_STATE_ASKS) {
         rguard__snapshot_drop_before(st, index);
     }
-    st->unloadable = index < newest ? newest : 0;
+    rguard__snap_forget_loads(&st->snaps);
+    rguard__snap_judge_load(&st->snaps, newest,
+                            index < newest ? RGUARD_SNAP_SKIPPED : RGUARD_SNAP_SOUND, 0);
     atomic_store(&rep->node.disk->has_damaged_link, false);
     s->step = RGUARD_STATE_IS_THERE;
-    s->is_distrustful = s->is_repeated = s->is_second_try = false;
+    s->is_repeated = false;
     s->unhelped_ms = 0;
     rguard__refusals_forget(&rep->apply);
     rguard__divergence_resume(rep);
@@ -175,7 +179,7 @@ static uint64_t pause_ms(const rguard_replica *rep)
                                ? LONGEST_TIMEOUTS * ms
                                : MAX(rguard__remedy_pause(rep), ms);
     /* After a peer's snapshot has failed, offers are ignored for as long as the pause (snapshot/blame.c). */
-    bool may_get_help = rep->stateless.is_distrustful || rep->blame.refused != 0;
+    bool may_get_help = is_distrustful(rep) || rep->blame.refused != 0;
     FOR_EACH_PEER (c, &rep->peers) {
         may_get_help = may_get_help || (rguard__nonce_of(&rep->node, c->peer) != 0 &&
                                         rguard__peer_has_state(&rep->peers, c->peer));
@@ -188,14 +192,13 @@ static void load_again(rguard_replica *rep)
     struct rguard_stateless *s = &rep->stateless;
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "no member sends its state: this replica loads its own snapshots%s",
-                s->is_distrustful ? "" : " again");
-    if (!s->is_distrustful) {
+                is_distrustful(rep) ? "" : " again");
+    if (!is_distrustful(rep)) {
         rguard__remedy_count(rep);
     }
-    s->unhelped_ms = s->is_distrustful ? 0 : s->unhelped_ms;
-    s->is_repeated = !s->is_distrustful;
-    s->is_distrustful = false;
-    s->tried = UINT64_MAX;
+    s->unhelped_ms = is_distrustful(rep) ? 0 : s->unhelped_ms;
+    s->is_repeated = !is_distrustful(rep);
+    rguard__snap_forget_loads(&rep->storage.snaps);
     rguard__state_seek(rep);
 }
 
@@ -210,7 +213,7 @@ static void resync_if_unhelped(rguard_replica *rep, uint64_t leader)
     const uint64_t patience = is_too_old ? 1 : RESYNC_TIMEOUTS;
     const bool may_help = is_too_old || rep->full.file != 0 ||
                           (rep->apply.load_refusal == 0 && rep->fill.failed == 0);
-    if (may_help && rep->blame.mismatch == 0 && !s->is_distrustful &&
+    if (may_help && rep->blame.mismatch == 0 && !is_distrustful(rep) &&
         s->unhelped_ms >= patience * rep->node.opt.election_ms &&
         rguard__may_remedy(rep, RGUARD_REMEDY_RESYNC, is_too_old ? RGUARD_CANNOT_BE_FILLED : 0)) {
         s->unhelped_ms = 0;
@@ -237,7 +240,7 @@ void rguard__stateless_tick(rguard_replica *rep, uint64_t sender)
         is_helped || leader == 0 || leader == o->id ? 0 : s->unhelped_ms + o->heartbeat_ms;
     resync_if_unhelped(rep, leader);
     if (s->paused_ms >= pause_ms(rep) && !rguard__installing(rep->raft) &&
-        (s->is_distrustful || !RGUARD_TEST_OFF("load_again"))) {
+        (is_distrustful(rep) || !RGUARD_TEST_OFF("load_again"))) {
         load_again(rep);
     }
 }

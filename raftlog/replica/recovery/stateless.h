@@ -28,14 +28,6 @@
 struct rguard_stateless
 {
     enum { RGUARD_STATE_IS_THERE, RGUARD_STATE_LOADS, RGUARD_STATE_ASKS } step;
-    /* The own snapshots from this index on have been tried. */
-    uint64_t tried;
-    /* True if the load of the one at @tried is its second in a row. */
-    bool is_second_try;
-    /* The next start leaves out the own snapshots from this index on, whose load has crashed; otherwise 0. */
-    uint64_t crashed;
-    /* True if they are left out untried, because the engine has reported damage twice. */
-    bool is_distrustful;
     /* The search began at this time (ms), or its first round came to ASKS. */
     uint64_t since_ms;
     /* No member has offered a snapshot for this many ms since the last own load, and for this many in all
@@ -59,8 +51,8 @@ bool rguard__awaits_state(const rguard_replica *rep);
 bool rguard__loads_own_state(const rguard_replica *rep);
 /* Returns true if a start may go on without a state, because there is another voter. */
 bool rguard__may_start_without_state(const rguard_replica *rep);
-/* Begins to get a state for an engine that has none. Its own snapshots from the index
- * stateless.tried on are left out. Call it inside a loop step, outside libraft. */
+/* Begins to get a state for an engine that has none. It tries the own snapshots whose verdicts allow a
+ * load. Call it inside a loop step, outside libraft. */
 void rguard__state_seek(rguard_replica *rep);
 /* Does the same for a running replica whose state a failed load has just destroyed. */
 void rguard__state_lost(rguard_replica *rep);

@@ -151,14 +151,6 @@ void rguard__blame_shortage(rguard_replica *rep)
     refuse(rep, UINT64_MAX, 0);
 }
 
-void rguard__blame_crashed(rguard_replica *rep, uint64_t index, uint64_t sender)
-{
-    forget_source(rep);
-    refuse(rep, index, sender);
-    rep->fill.failed = index;
-    rep->fill.asked = sender;
-}
-
 /* A peer's snapshot is refused at its first crash, since another can be had. The own ones are left out then
  * if they have crashed before. */
 void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash)
@@ -169,10 +161,14 @@ void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash)
     }
     rep->apply.guard.entry.load_has_crashed = true;
     if (crash->sender != 0) {
-        rguard__blame_crashed(rep, crash->snapshot, crash->sender);
+        forget_source(rep);
+        refuse(rep, crash->snapshot, crash->sender);
+        rep->fill.failed = crash->snapshot;
+        rep->fill.asked = crash->sender;
     }
     if (is_again) {
-        rep->stateless.crashed = crash->sender != 0 ? 1 : crash->snapshot;
+        rguard__snap_judge(&rep->storage.snaps, crash->sender != 0 ? 1 : crash->snapshot,
+                           RGUARD_SNAP_CRASHED);
         rep->apply.load_refusal = RGUARD_EVIOLATION;
     }
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
@@ -271,8 +267,8 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
     struct rguard_violation v;
     if (put->status == 0) {
         b->bad_content = 0;
-        b->rejected = 0;
-        rguard__mismatches_forget(rep, put->snapshot->index);
+        rguard__snap_forget(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED);
+        rguard__mismatches_forget(&rep->storage, put->snapshot->index);
     }
     if (put->status == 0 || !rep->apply.check.failed ||
         !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
@@ -303,13 +299,6 @@ static void reload(rguard_replica *rep)
     rguard__contain_damage(rep, &v);
 }
 
-static bool needs_another_snapshot(const rguard_replica *rep)
-{
-    const uint64_t unloadable = rep->storage.unloadable;
-    return rep->blame.bad_content > 0 || rep->blame.rejected != 0 ||
-           (unloadable != 0 && rguard__applied(rep->raft) >= unloadable);
-}
-
 void rguard__blame_tick(rguard_replica *rep)
 {
     if (!rguard__may(&rep->node, RGUARD_MAY_TRUST | RGUARD_MAY_BEGIN | RGUARD_MAY_CHANGE) ||
@@ -321,7 +310,7 @@ void rguard__blame_tick(rguard_replica *rep)
     }
     /* The follower's load may have been at fault, and this replica may be unable to make another. */
     if (!rguard__timeout_runs(&rep->blame.rejection, rguard__now(&rep->node))) {
-        rep->blame.rejected = 0;
+        rguard__snap_forget(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED);
     }
     if (rep->question.is_ready) {
         rguard__complaints_forget(rep);
@@ -329,7 +318,10 @@ void rguard__blame_tick(rguard_replica *rep)
     }
     if (rep->blame.reload_due && rguard__may_remedy(rep, RGUARD_REMEDY_RELOAD, 0)) {
         reload(rep);
-    } else if (needs_another_snapshot(rep)) {
+    } else if (rep->blame.bad_content > 0 ||
+               rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED) ||
+               !rguard__snap_may(&rep->storage.snaps, rguard__applied(rep->raft),
+                                 RGUARD_USE_LOAD)) {
         rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_UNUSABLE);
     }
 }

@@ -79,7 +79,7 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
                     "%s: another one is made",
                     peer, want->index, is_followers_fault ? ", nor another member's" : "");
         rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
-        b->rejected = want->index;
+        rguard__snap_judge(&rep->storage.snaps, want->index, RGUARD_SNAP_PEER_REFUSED);
         rguard__timeout_start(&b->rejection, rguard__now(&rep->node),
                               (uint64_t)REJECTION_TIMEOUTS * rep->node.opt.election_ms);
         if (!is_followers_fault && ++b->complaints > 1) {

@@ -55,7 +55,9 @@ uint64_t rguard__links_defer(rguard_replica *rep, uint64_t least, uint64_t most)
 {
     rep->linked.deferred = 0;
     if ((rep->apply.engine.flags & RGUARD_ENGINE_VERIFY_AFTER_LOAD) == 0 ||
-        rguard__links_are_unverified(rep) || rep->storage.unloadable != 0 || must_save_soon(rep)) {
+        rguard__links_are_unverified(rep) ||
+        rguard__snap_limit(&rep->storage.snaps, RGUARD_USE_LOAD) != UINT64_MAX ||
+        must_save_soon(rep)) {
         return 0;
     }
     const uint64_t index = rguard__snapshot_in_log(&rep->storage);

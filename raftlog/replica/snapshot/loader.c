@@ -234,33 +234,15 @@ static int begin_own(rguard_replica *rep, struct rguard_loader what, enum rguard
     return rv;
 }
 
-/* On a short disk, what is older than the snapshot goes once that has matched, or if its load needs the
- * space. A mismatch ends with RGUARD_ECHECKSUM. */
-static void own_ended(rguard_replica *rep, int status)
-{
-    const struct rguard_loader *l = &rep->transfers.loader;
-    if (status == 0 && !l->is_deferred) {
-        (void)rguard__snapshot_reclaim_space(&rep->storage, l->index, l->term, true);
-    } else if (status != RGUARD_ECHECKSUM &&
-               rguard__load_gains_space(rep, l->index, l->term, status)) {
-        const struct rguard_loader again = {
-            .source = RGUARD_SOURCE_OWN, .index = l->index, .term = l->term};
-        rguard__loader_run_own(rep, again, l->own_done);
-        return;
-    }
-    l->own_done(rep, status);
-}
-
 /* An engine may refuse a load on the worker, and then gets it on the loop, as at any start. */
-void rguard__loader_run_own(rguard_replica *rep, struct rguard_loader what,
+void rguard__loader_run_own(rguard_replica *rep, uint64_t index, uint64_t term,
                             void (*done)(rguard_replica *rep, int status))
 {
-    RGUARD_ASSERT(what.source == RGUARD_SOURCE_OWN);
+    struct rguard_loader what = {.source = RGUARD_SOURCE_OWN, .index = index, .term = term};
     RGUARD_ASSERT(rguard__lacks_state(&rep->node) && rguard__may_load(rep));
-    what.own_done = done;
     what.is_deferred = rguard__links_defer(rep, what.index, what.index) != 0;
     if (begin_own(rep, what, RGUARD_LOAD_LEADER) == 0) {
-        rguard__loader_run(rep, own_ended);
+        rguard__loader_run(rep, done);
         return;
     }
     int rv = begin_own(rep, what, RGUARD_LOAD_START);
@@ -271,5 +253,5 @@ void rguard__loader_run_own(rguard_replica *rep, struct rguard_loader what,
         rep->transfers.loader = what;
         fail(rep, rv, false);
     }
-    own_ended(rep, rv);
+    done(rep, rv);
 }

@@ -68,7 +68,7 @@ struct rguard_snapshot_receiver
 
     /* The next seven fields belong to the worker while the receiver is busy. */
     struct rguard_wal_member own;
-    uint64_t unloadable; /* This is the worker's copy of storage.unloadable. */
+    uint64_t unloadable; /* This is the worker's copy of rguard__snap_deletable(). */
     struct rguard_snapshot_writer writer;
     /* This is the unfinished snapshot of the transfer that this one has replaced. It stays until
      * the files that are of use have been taken from it. */
@@ -361,19 +361,20 @@ static struct rguard_snapshot_receiver *receiver_new(rguard_replica *rep,
         free(list);
         return NULL;
     }
-    *in = (struct rguard_snapshot_receiver){.rep = rep,
-                                            .snapshot = *s,
-                                            .data = {.index = offer->index,
-                                                     .bytes = offer->bytes,
-                                                     .form = offer->form,
-                                                     .crc = offer->crc},
-                                            .extras = *extras,
-                                            .list = list,
-                                            .received = list != NULL ? offer->bytes : 0,
-                                            .stop = offer->bytes + extras->list.bytes,
-                                            .own = rep->node.member,
-                                            .unloadable = rep->storage.unloadable,
-                                            .capacity = capacity};
+    *in =
+        (struct rguard_snapshot_receiver){.rep = rep,
+                                          .snapshot = *s,
+                                          .data = {.index = offer->index,
+                                                   .bytes = offer->bytes,
+                                                   .form = offer->form,
+                                                   .crc = offer->crc},
+                                          .extras = *extras,
+                                          .list = list,
+                                          .received = list != NULL ? offer->bytes : 0,
+                                          .stop = offer->bytes + extras->list.bytes,
+                                          .own = rep->node.member,
+                                          .unloadable = rguard__snap_deletable(&rep->storage.snaps),
+                                          .capacity = capacity};
     raft_configuration_init(&s->conf);
     rguard__say(&rep->node, RGUARD_LOG_INFO, "receiving the snapshot at %llu, %llu bytes",
                 s->last_index, (unsigned long long)offer->bytes);

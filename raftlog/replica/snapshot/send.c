@@ -45,8 +45,8 @@ struct rguard_snapshot_sender
     bool one_piece;
     bool busy;     /* True while the worker or the channel uses this sender. */
     bool rejected; /* True if some follower could not load this snapshot. */
-    /* This was blame.rejected at the start. A new snapshot clears that, but the worker may have
-     * found the old one by then. */
+    /* A peer had refused the snapshot at this index at the start. A new snapshot ends that verdict, but the
+     * worker may have found the old one by then. */
     uint64_t rejected_before;
 
     /* This identifies the snapshot, and has the offset of the next byte to send (at) and the offset
@@ -65,8 +65,8 @@ struct rguard_snapshot_sender
     struct rguard_wal_member own;
     /* True if the whole file is verified before it is offered. */
     bool verifies;
-    /* Snapshots from this index on are not sent; 0 means none. */
-    uint64_t withheld;
+    /* Snapshots from this index on are not sent. */
+    uint64_t below;
     struct rguard_snapshot_note note;
     struct rguard_snapshot_reader reader;
     /* True if the follower is offered the snapshot's list of linked files, if that has one. */
@@ -330,28 +330,12 @@ static void send_piece(struct rguard_snapshot_sender *snd)
 
 /* ---- begin and end --------------------------------------------------------------------------- */
 
-/* Returns the index of the first snapshot whose digest no peer has confirmed, or 0. */
-static uint64_t first_withheld(const rguard_replica *rep)
-{
-    return RGUARD_TEST_OFF("withheld") ? 0 : rep->unconfirmed.withheld;
-}
-
 /* Returns true if a follower may be sent an older snapshot than the newest, and then the log from
  * the disk, however long that is. */
 static bool backfills(const rguard_replica *rep)
 {
-    return first_withheld(rep) != 0 || rep->unconfirmed.sends_older;
-}
-
-/* Returns the index from which on no snapshot is sent, or 0. */
-static uint64_t first_unsent(const rguard_replica *rep)
-{
-    const uint64_t bad[] = {rep->blame.rejected, rep->storage.unloadable};
-    uint64_t first = first_withheld(rep);
-    for (size_t i = 0; i < sizeof bad / sizeof bad[0] && rep->unconfirmed.sends_older; i++) {
-        first = bad[i] != 0 && (first == 0 || bad[i] < first) ? bad[i] : first;
-    }
-    return first;
+    return (rguard__first_withheld(&rep->storage) != 0 && !RGUARD_TEST_OFF("withheld")) ||
+           rep->unconfirmed.sends_older;
 }
 
 static int encode_list(struct rguard_snapshot_sender *snd)
@@ -378,8 +362,8 @@ static void open_work(void *user)
     struct rguard_snapshot_sender *snd = user;
     const struct rguard_node *node = &snd->rep->node;
     struct raft_snapshot *s = NULL;
-    if (snd->withheld != 0) {
-        s = rguard__snapshot_before(node->disk, &snd->own, snd->withheld, snd->verifies);
+    if (snd->below != UINT64_MAX) {
+        s = rguard__snapshot_before(node->disk, &snd->own, snd->below, snd->verifies);
     } else {
         (void)rguard__snapshot_find(node->disk, &snd->own, snd->verifies ? 0 : UINT64_MAX, &s,
                                     &snd->note);
@@ -407,13 +391,6 @@ static bool log_follows(const struct rguard_snapshot_sender *snd)
     return index != 0 && rguard__sends_log_after(&snd->rep->libraft, index, backfills(snd->rep));
 }
 
-/* Returns false if this replica or a follower has failed to load the snapshot at @index. */
-static bool loads(const rguard_replica *rep, uint64_t index)
-{
-    const uint64_t unloadable = rep->storage.unloadable;
-    return index != rep->blame.rejected && (unloadable == 0 || index < unloadable);
-}
-
 /* Asks for a new snapshot, because the newest is damaged or withheld, or was dropped when the replica
  * had diverged. */
 static void make_another(const struct rguard_snapshot_sender *snd, bool peer_waits)
@@ -433,8 +410,8 @@ static void opened(struct rguard_snapshot_sender *snd)
     rguard_replica *rep = snd->rep;
     const struct rguard_snapshot_head *h = &snd->reader.head;
     const bool usable = (snd->fills != 0 ? h->index >= snd->fills : log_follows(snd)) &&
-                        loads(rep, h->index) && h->index != snd->rejected_before &&
-                        (first_withheld(rep) == 0 || h->index < first_withheld(rep));
+                        rguard__snap_may(&rep->storage.snaps, h->index, RGUARD_USE_SEND) &&
+                        h->index != snd->rejected_before;
     const bool bad = snd->note.why != 0 || !usable;
     rep->transfers.verify_next = bad || (rep->transfers.verify_next && !snd->verifies);
     if (snd->fills != 0) {
@@ -442,9 +419,11 @@ static void opened(struct rguard_snapshot_sender *snd)
     } else {
         rep->transfers.awaited = usable ? 0 : snd->peer;
     }
-    if (!usable && rep->unconfirmed.sends_older && rep->blame.rejected != 0) {
+    if (!usable && rep->unconfirmed.sends_older &&
+        rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED)) {
         /* No other snapshot can be had, and the fault may have been the follower's. */
-        rep->blame.rejected = rep->transfers.awaited = 0;
+        rguard__snap_forget(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED);
+        rep->transfers.awaited = 0;
     } else if (bad) {
         make_another(snd, !usable);
     }
@@ -515,9 +494,12 @@ static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t fills)
         .one_piece = !takes_chunks(rep, peer),
         .offers_list = rguard__peer_can(&rep->peers, peer, RGUARD_CAN_LINKS),
         .busy = true,
-        .rejected_before = rep->blame.rejected,
+        .rejected_before = rguard__snap_with(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED),
         .own = rep->node.member,
-        .withheld = first_unsent(rep),
+        .below = rep->unconfirmed.sends_older
+                     ? rguard__snap_limit(&rep->storage.snaps, RGUARD_USE_SEND)
+                 : backfills(rep) ? rguard__first_withheld(&rep->storage)
+                                  : UINT64_MAX,
         .verifies = rep->transfers.verify_next};
     if (snd->install == NULL && fills == 0) {
         free(snd);
@@ -654,7 +636,7 @@ void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
 {
     const struct rguard_storage *st = &rep->storage;
     struct raft_snapshot *s = rguard__snapshot_before(rep->node.disk, &rep->node.member,
-                                                      rep->unconfirmed.withheld, false);
+                                                      rguard__first_withheld(&rep->storage), false);
     const uint64_t base = s != NULL ? s->index : 0;
     rguard__snapshot_free(s);
     if (rguard__log_begins(&rep->node) > base + 1 || rep->peers.agreement.undecidable) {

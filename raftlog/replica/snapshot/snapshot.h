@@ -18,10 +18,7 @@ struct rguard_blame
     /* This follower has failed to load the snapshots of several members, and has acknowledged none since; 0 if
      * there is none. No handover waits for it. */
     uint64_t at_fault;
-    /* A follower could not load this replica's snapshot at this index; 0 if there is no such
-     * one. */
-    uint64_t rejected;
-    /* That snapshot is offered again when this has run out, unless another has replaced it. */
+    /* A snapshot that a follower could not load is offered again when this has run out. */
     struct rguard_timeout rejection;
     /* While this runs, the leader does not hand over again for a follower that cannot use its snapshots. */
     struct rguard_timeout handover_pause;
@@ -69,8 +66,6 @@ struct rguard_loader
     bool had_state;    /* True if the engine had a state when the load began. */
     uint64_t began_ms; /* The load began at this time. */
     void (*done)(rguard_replica *rep, int status);
-    /* This function gets the outcome of the last try at an own snapshot. */
-    void (*own_done)(rguard_replica *rep, int status);
 
     /* The remaining fields belong to the worker. If @file is begun, it is what is loaded, and gets its
      * name afterwards. */
@@ -131,9 +126,11 @@ int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
  * loaded. It may leave the engine without a state, for rguard__state_seek(). */
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
 /* Replaces the state with the snapshot at @index, or with the empty state for 0, and blocks until
- * that is done. @reason is an enum rguard_load_reason. If an error shows that the snapshot is
- * damaged, storage.unloadable becomes @index. A mismatch (mismatch.c) is such an error. */
+ * that is done. @reason is an enum rguard_load_reason. The outcome becomes the verdict on
+ * that snapshot. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
+/* Gives the own snapshot at @index its verdict, after its load has ended with @error. */
+void rguard__load_judge(rguard_replica *rep, uint64_t index, int error);
 /* Tells whether the older snapshots on a short disk must go before a load, and not only when it has matched. */
 bool rguard__load_needs_space_first(const rguard_replica *rep);
 /* Returns true if the load of the own snapshot at @index and @term is worth another try: its @error may
@@ -155,9 +152,9 @@ bool rguard__loader_begin(rguard_replica *rep, struct rguard_loader what, uint64
 /* Has the worker read the snapshot, and ends the load. Unless the process ends or the replica closes,
  * @done is called afterwards, inside a loop step. */
 void rguard__loader_run(rguard_replica *rep, void (*done)(rguard_replica *rep, int status));
-/* Begins to load @what, which is this replica's own snapshot or the empty state, and works as
+/* Begins to load the own snapshot at @index and @term, or the empty state for 0, and works as
  * rguard__loader_run(). The engine must have no state. */
-void rguard__loader_run_own(rguard_replica *rep, struct rguard_loader what,
+void rguard__loader_run_own(rguard_replica *rep, uint64_t index, uint64_t term,
                             void (*done)(rguard_replica *rep, int status));
 /* Returns true unless a load is under way. */
 bool rguard__may_load(const rguard_replica *rep);
@@ -181,8 +178,6 @@ bool rguard__load_differs(const rguard_replica *rep, const struct rguard_recorde
  * a snapshot that @is_own is marked, so that no backup takes it. */
 bool rguard__load_compare(rguard_replica *rep, uint64_t index, const struct rguard_recorded *saved,
                           bool is_own);
-/* Removes those marks if none is after @index, at which a good snapshot has been loaded or stored. */
-void rguard__mismatches_forget(rguard_replica *rep, uint64_t index);
 /* Forgets which peers have sent snapshots that this replica could not load. Call it when the replica needs no
  * snapshot any more, or when its engine's load() works again. */
 void rguard__complaints_forget(rguard_replica *rep);
@@ -260,8 +255,6 @@ void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched);
 /* Records for the next process that the engine calls another member's snapshot at @index damaged, or
  * that its load @has_mismatched. */
 void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mismatched);
-/* Does the same for the snapshot at @index from @sender, whose load has ended the last process. */
-void rguard__blame_crashed(rguard_replica *rep, uint64_t index, uint64_t sender);
 struct rguard__crash;
 /* Acts on the @crash in a load that has ended the last process. */
 void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash);

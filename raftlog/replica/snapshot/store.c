@@ -120,7 +120,7 @@ static int put_first(struct put *p)
 {
     rguard_replica *rep = p->rep;
     RGUARD_TEST_ASSERT(rep->unconfirmed.waiting == NULL);
-    p->file.alone = rep->unconfirmed.withheld != 0;
+    p->file.alone = rguard__first_withheld(&rep->storage) != 0;
     if (p->file.installs || !rguard__needs_confirmation(&rep->peers)) {
         return put_next(p);
     }
@@ -281,7 +281,7 @@ static void put_over(struct put *p)
     rep->transfers.awaited = 0;
     rep->transfers.fill_awaited = false;
     if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
-        rguard__withheld_clear(rep);
+        rguard__withheld_clear(&rep->storage);
     }
     if (p->file.log_reset) {
         rguard__control_entries_truncate(&rep->peers, 0);

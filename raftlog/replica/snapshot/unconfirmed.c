@@ -28,11 +28,6 @@
 
 static uint64_t checksum(uint64_t index, uint64_t digest);
 
-void rguard__unconfirmed_load(rguard_replica *rep)
-{
-    rep->unconfirmed.withheld = rguard__marker(&rep->node, RGUARD_MARKER_WITHHELD);
-}
-
 /* ---- the decision ---------------------------------------------------------------------------- */
 
 void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index)
@@ -59,12 +54,11 @@ void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index)
  * could replace it is withheld. */
 static uint64_t stranded_follower(const rguard_replica *rep)
 {
-    const struct rguard_unconfirmed *c = &rep->unconfirmed;
-    const uint64_t id = rep->transfers.awaited;
-    return c->withheld != 0 && id != 0 && rguard__leads(rep->raft) &&
+    const uint64_t id = rep->transfers.awaited, withheld = rguard__first_withheld(&rep->storage);
+    return withheld != 0 && id != 0 && rguard__leads(rep->raft) &&
                    rguard__nonce_of(&rep->node, id) != 0 &&
                    rguard__progress(rep->raft, id).next < rguard__log_begins(&rep->node) &&
-                   rguard__log_outlives_snapshots(&rep->storage, c->withheld)
+                   rguard__log_outlives_snapshots(&rep->storage, withheld)
                ? id
                : 0;
 }
@@ -106,7 +100,8 @@ static bool must_be_stored(const rguard_replica *rep)
     return rguard__compaction_overdue(&rep->storage) ||
            (v->replies.other == 0 &&
             ((rep->full.now && (v->replies.unknown > 0 || leader_is_behind(rep))) ||
-             (c->sends_older && rep->transfers.awaited != 0 && c->withheld == 0)));
+             (c->sends_older && rep->transfers.awaited != 0 &&
+              rguard__first_withheld(&rep->storage) == 0)));
 }
 
 /* Arranges another way for whoever needs the snapshot that nobody has confirmed. */
@@ -141,24 +136,13 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
                 "no peer confirms the snapshot at %" PRIu64 ": %s", v->own.index,
                 v->replies.other > 0 ? "a peer has another digest" : "no peer has the entry");
     plan_another_way(rep);
-    /* Snapshots before the first withheld index count as confirmed, so an unconfirmed one must not
-     * be stored there. */
-    if (!is_stored || v->own.index < c->withheld ||
-        (c->withheld == 0 &&
-         rguard__marker_make(&rep->node, RGUARD_MARKER_WITHHELD, v->own.index) != 0)) {
+    if (!is_stored || !rguard__mark_withheld(&rep->storage, v->own.index)) {
         return RGUARD_SNAPSHOT_DISCARD;
     }
-    c->withheld = c->withheld != 0 ? c->withheld : v->own.index;
     c->agreed = rep->peers.agreement.agreed;
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "it is stored for the log's sake, and sent to nobody");
     return RGUARD_SNAPSHOT_WITHHOLD;
-}
-
-void rguard__withheld_clear(rguard_replica *rep)
-{
-    rguard__marker_drop(&rep->node, RGUARD_MARKER_WITHHELD);
-    rep->unconfirmed.withheld = 0;
 }
 
 /* A majority that has just agreed can confirm a snapshot. Later, the follower that needs it may be
@@ -166,7 +150,7 @@ void rguard__withheld_clear(rguard_replica *rep)
 void rguard__withheld_renew(rguard_replica *rep)
 {
     struct rguard_unconfirmed *c = &rep->unconfirmed;
-    if (c->withheld == 0 || c->agreed == rep->peers.agreement.agreed ||
+    if (rguard__first_withheld(&rep->storage) == 0 || c->agreed == rep->peers.agreement.agreed ||
         rguard__compaction_pauses(&rep->storage)) {
         return;
     }
@@ -180,7 +164,7 @@ void rguard__withheld_renew(rguard_replica *rep)
  * The replay then passes through that state. */
 bool rguard__is_confirmed_base(const rguard_replica *rep, uint64_t index)
 {
-    const uint64_t withheld = rep->unconfirmed.withheld;
+    const uint64_t withheld = rguard__first_withheld(&rep->storage);
     return withheld == 0 || index < withheld || index <= rep->peers.agreement.shared_at;
 }
 

@@ -8,9 +8,6 @@
 /* This struct tracks the snapshots whose digest nobody has confirmed. */
 struct rguard_unconfirmed
 {
-    /* This is the index of the first stored snapshot whose digest nobody has confirmed, or 0.
-     * Neither it nor a later one is sent to a follower. */
-    uint64_t withheld;
     /* peers.agreement.agreed, which counts the digest comparisons in which a majority agreed with
      * this replica, had this value when an unconfirmed snapshot was last stored, or its replacement
      * tried. When the count rises, a new snapshot is taken. */
@@ -53,15 +50,10 @@ enum rguard_snapshot_decision {
     RGUARD_SNAPSHOT_TRUST
 };
 
-/* Reads the marker file that says which snapshots are withheld. */
-void rguard__unconfirmed_load(rguard_replica *rep);
 /* Asks the peers to confirm the digest of the snapshot at @index, which has just been begun. */
 void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index);
 /* Decides what becomes of the snapshot whose digest the peers were asked to confirm. */
 enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep);
-/* Records that the data directory no longer has a snapshot that is withheld from followers because
- * nobody has confirmed its digest. */
-void rguard__withheld_clear(rguard_replica *rep);
 /* Asks for a snapshot to replace a withheld one, if a majority has agreed with this replica since. */
 void rguard__withheld_renew(rguard_replica *rep);
 

@@ -1,0 +1,73 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Two verdicts on snapshots (verdicts.h) are also kept as marker files, for the next process and for a backup.
+ * A start takes over that snapshots are withheld. It loads one that has mismatched again, since the engine may
+ * have been fixed. */
+#include "raftlog/storage/storage.h"
+#include "wal/disk/data_dir.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <limits.h>
+#include <stdio.h>
+#include <unistd.h>
+
+void rguard__marks_load(struct rguard_storage *st)
+{
+    const uint64_t index = rguard__marker(st->node, RGUARD_MARKER_WITHHELD);
+    rguard__snap_forget(&st->snaps, RGUARD_SNAP_WITHHELD);
+    rguard__snap_judge(&st->snaps, index, index != 0 ? RGUARD_SNAP_WITHHELD : RGUARD_SNAP_SOUND);
+}
+
+uint64_t rguard__first_withheld(const struct rguard_storage *st)
+{
+    return rguard__snap_with(&st->snaps, RGUARD_SNAP_WITHHELD);
+}
+
+bool rguard__mark_withheld(struct rguard_storage *st, uint64_t index)
+{
+    if (rguard__first_withheld(st) != 0) {
+        return index >= rguard__first_withheld(st);
+    }
+    if (rguard__marker_make(st->node, RGUARD_MARKER_WITHHELD, index) != 0) {
+        return false;
+    }
+    rguard__snap_judge(&st->snaps, index, RGUARD_SNAP_WITHHELD);
+    return true;
+}
+
+void rguard__withheld_clear(struct rguard_storage *st)
+{
+    rguard__marker_drop(st->node, RGUARD_MARKER_WITHHELD);
+    rguard__snap_forget(&st->snaps, RGUARD_SNAP_WITHHELD);
+}
+
+void rguard__mark_mismatched(struct rguard_storage *st, uint64_t index)
+{
+    (void)rguard__marker_make(st->node, RGUARD_MARKER_MISMATCHED, index);
+    rguard__snap_judge_load(&st->snaps, index, RGUARD_SNAP_MISMATCHED, RGUARD_ECHECKSUM);
+}
+
+void rguard__mismatches_forget(struct rguard_storage *st, uint64_t index)
+{
+    const uint64_t marked = rguard__marker(st->node, RGUARD_MARKER_MISMATCHED);
+    if (marked != 0 && marked <= index) {
+        rguard__marker_drop(st->node, RGUARD_MARKER_MISMATCHED);
+    }
+}
+
+enum rguard_snapshot_verdict rguard__marked_verdict(const char *dir, uint64_t index)
+{
+    struct rguard_node node = {.disk = NULL};
+    char path[PATH_MAX];
+    const int len =
+        snprintf(path, sizeof path, "%s/" RGUARD_MARKER_MISMATCHED "-%" PRIu64, dir, index);
+    if (len >= (int)sizeof path || eaccess(path, F_OK) == 0 || errno != ENOENT) {
+        return RGUARD_SNAP_MISMATCHED;
+    }
+    if (rguard__disk_folder(dir, &node.disk) == 0) {
+        (void)rguard__markers_load(&node);
+        node.disk->ops->destroy(node.disk);
+    }
+    const uint64_t withheld = rguard__marker(&node, RGUARD_MARKER_WITHHELD);
+    return withheld != 0 && index >= withheld ? RGUARD_SNAP_WITHHELD : RGUARD_SNAP_SOUND;
+}

@@ -1,0 +1,99 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These tests try the table of storage/verdicts.c, and the records of snapshots. */
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <string.h>
+
+#include "raftlog/storage/verdicts.h"
+
+#include <cmocka.h>
+
+#define V(name) RGUARD_SNAP_##name
+
+/* The letters stand for load, send, back up, back up as a last resort, and delete. */
+static const char letters[] = "lsbrd";
+static const char *const allowed[V(VERDICTS)] = {
+    [V(SOUND)] = "lsbr",     [V(VERIFIED)] = "lsbr",    [V(READ_ERROR)] = "lsbr",
+    [V(WITHHELD)] = "lr",    [V(PEER_REFUSED)] = "lbr", [V(DAMAGED)] = "d",
+    [V(MISMATCHED)] = "d",   [V(REFUSED)] = "brd",      [V(CRASHED)] = "brd",
+    [V(DISTRUSTED)] = "brd", [V(SKIPPED)] = "brd"};
+
+static bool allows(unsigned v, char letter)
+{
+    return strchr(allowed[v], letter) != NULL;
+}
+
+static void a_use_needs_the_consent_of_every_verdict(void **state)
+{
+    (void)state;
+    for (unsigned a = 0; a < V(VERDICTS); a++) {
+        for (unsigned b = 0; b < V(VERDICTS); b++) {
+            struct rguard_snapshot_records r = {0};
+            rguard__snap_judge(&r, 20, a);
+            rguard__snap_judge(&r, 20, b);
+            for (unsigned u = 0; letters[u] != 'd'; u++) {
+                const bool by_a = allows(a, letters[u]), by_b = allows(b, letters[u]);
+                assert_true(rguard__snap_may(&r, 19, 1u << u));
+                assert_int_equal(rguard__snap_may(&r, 20, 1u << u), by_a && by_b);
+                assert_int_equal(rguard__snap_may(&r, 21, 1u << u),
+                                 (by_a || a == V(PEER_REFUSED)) && (by_b || b == V(PEER_REFUSED)));
+                assert_int_equal(rguard__snap_limit(&r, 1u << u), by_a && by_b ? UINT64_MAX : 20);
+            }
+            assert_int_equal(rguard__snap_deletable(&r), allows(a, 'd') || allows(b, 'd') ? 20 : 0);
+        }
+    }
+}
+
+static void the_records_never_run_out(void **state)
+{
+    struct rguard_snapshot_records r = {0};
+    (void)state;
+    for (uint64_t base = 1000; base >= 100; base -= 100) {
+        for (unsigned v = 1; v < V(VERDICTS); v++) {
+            rguard__snap_judge(&r, base + v, v);
+        }
+    }
+    rguard__snap_forget_loads(&r);
+    for (unsigned v = 1; v < V(VERDICTS); v++) {
+        assert_int_equal(rguard__snap_with(&r, v), allows(v, 'l') ? 100 + v : 0);
+    }
+}
+
+static void only_a_read_error_gets_a_second_try(void **state)
+{
+    struct rguard_snapshot_records r = {0};
+    (void)state;
+    for (unsigned tries = 1; tries <= 2; tries++) {
+        rguard__snap_judge_load(&r, 30, V(DAMAGED), -EIO);
+        assert_int_equal(rguard__snap_may(&r, 30, RGUARD_USE_LOAD), tries == 1);
+        assert_true(rguard__snap_search_goes_on(&r, 30));
+    }
+    rguard__snap_judge_load(&r, 20, V(REFUSED), -EINVAL);
+    assert_int_equal(rguard__snap_limit(&r, RGUARD_USE_LOAD), 20);
+    rguard__snap_judge_load(&r, 10, V(DAMAGED), -EIO);
+    rguard__snap_judge_load(&r, 10, V(SOUND), -ENOMEM);
+    assert_false(rguard__snap_search_goes_on(&r, 10));
+}
+
+static void a_verdict_on_the_empty_state_reaches_all_snapshots(void **state)
+{
+    struct rguard_snapshot_records r = {0};
+    (void)state;
+    rguard__snap_judge(&r, 0, V(DISTRUSTED));
+    assert_true(rguard__snap_any(&r, V(DISTRUSTED)));
+    assert_int_equal(rguard__snap_limit(&r, RGUARD_USE_LOAD), 0);
+    assert_int_equal(rguard__snap_deletable(&r), 1);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_use_needs_the_consent_of_every_verdict),
+        cmocka_unit_test(the_records_never_run_out),
+        cmocka_unit_test(only_a_read_error_gets_a_second_try),
+        cmocka_unit_test(a_verdict_on_the_empty_state_reaches_all_snapshots),
+    };
+    return cmocka_run_group_tests_name("snapshot_verdicts", tests, NULL, NULL);
+}
