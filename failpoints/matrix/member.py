@@ -73,6 +73,7 @@ class Member:
         self.is_stopping = False
         self.status: int | None = None  # The last process has ended with this status.
         self.started_at = 0.0  # The program has last started at this time, perhaps in place.
+        self.longest_poll = 0.0  # This shows whether the tool itself has had to wait for a processor.
         self.planned_starts = self.seen_starts = self.timeouts = 0
 
     def __str__(self) -> str:
@@ -117,7 +118,7 @@ class Member:
                 notices.bind("")
                 env = self.env | {"NOTIFY_SOCKET": "@" + notices.getsockname()[1:].decode()}
                 process = subprocess.Popen(self.command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                           process_group=0)
+                                           start_new_session=True)
                 try:
                     await self.watch(process.pid, notices, starts)
                     await asyncio.sleep(self.times.election)
@@ -153,3 +154,4 @@ class Member:
                 os.kill(pid, signal.SIGABRT if is_ready and not self.is_stopping else signal.SIGTERM)
                 kill_at = now + self.times.watchdog * (2 if self.is_stopping else 1 / 3)
             await asyncio.sleep(POLL)
+            self.longest_poll = max(self.longest_poll, time.monotonic() - now)

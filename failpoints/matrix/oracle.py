@@ -20,7 +20,7 @@ RULES = {
     "U": "requests fail that do not need the callback",
     "R": "restarts do not become rare",
     "N": "no log names the callback",
-    "?": "the cell was not tried: its cluster did not start, or its fault never fired",
+    "?": "the cluster did not start, the fault never fired, or the machine was overloaded",
 }
 
 

@@ -65,6 +65,9 @@ class Trial:
             for clients in self.clients:
                 clients.stop()
             await asyncio.gather(*(member.kill() for member in self.members))
+        stall = max(member.longest_poll for member in self.members)
+        if self.findings and stall > self.times.watchdog / 2:
+            self.findings.append(Finding("?", f"the tool itself stalled for {stall:.1f} s, so try fewer --jobs"))
 
     async def begin(self) -> None:
         for member in self.members:
