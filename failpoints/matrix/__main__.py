@@ -25,6 +25,7 @@ exit: 0 passed, 1 a cell failed, 2 the program could not be run, 64 bad usage, 7
       system, 130 interrupted"""
 import argparse
 import asyncio
+import fcntl
 import os
 import random
 import re
@@ -120,7 +121,7 @@ async def run_cell(cell: cells.Cell, args: argparse.Namespace) -> report.Result:
         try:
             await trial.run()
         finally:
-            shutil.rmtree(kept)
+            shutil.rmtree(kept, ignore_errors=True)
         if args.keep or trial.findings:
             # The test library's table is a sparse file of 1 GiB.
             left_out = shutil.ignore_patterns("*.counts", "test-node.table" if args.keep else "*.data")
@@ -138,6 +139,10 @@ async def main(args: argparse.Namespace) -> int:
         print(*sorted(chosen), sep="\n")
         return 0
     args.out.mkdir(parents=True, exist_ok=True)
+    try:
+        fcntl.flock(os.open(args.out, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        end(74, f"another run writes to {args.out}")
     for name in "report.txt", "junit.xml":
         (args.out / name).unlink(missing_ok=True)
     print(f"matrix: seed {args.seed}, {len(chosen)} of {total} cells, logs in {args.out}", flush=True)

@@ -72,9 +72,9 @@ class Member:
         self.supervisor: asyncio.Task[None] | None = None
         self.is_stopping = False
         self.status: int | None = None  # The last process has ended with this status.
-        self.started_at = 0.0  # The program has last started at this time, perhaps in place.
+        self.started_at: list[float] = []  # The program has started at these times, in place or not.
         self.longest_poll = 0.0  # This shows whether the tool itself has had to wait for a processor.
-        self.planned_starts = self.seen_starts = self.timeouts = 0
+        self.planned_starts = self.timeouts = 0
 
     def __str__(self) -> str:
         return f"member {self.n}"
@@ -113,7 +113,6 @@ class Member:
     async def supervise(self) -> None:
         while not self.is_stopping:
             timeouts, starts = self.timeouts, self.shared.starts
-            self.started_at = time.monotonic()
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices, self.log.open("ab") as log:
                 notices.bind("")
                 env = self.env | {"NOTIFY_SOCKET": "@" + notices.getsockname()[1:].decode()}
@@ -121,7 +120,7 @@ class Member:
                                            start_new_session=True)
                 try:
                     await self.watch(process.pid, notices, starts)
-                    await asyncio.sleep(self.times.election)
+                    await asyncio.sleep(POLL if self.is_stopping else self.times.watchdog / 4)
                 finally:
                     os.killpg(process.pid, signal.SIGKILL)
                     self.status = process.wait()
@@ -134,13 +133,15 @@ class Member:
         The program had been started so many times before."""
         limit, is_ready, is_backing_off = self.times.apply_timeout, False, True
         fed_at, kill_at = time.monotonic(), math.inf
-        while not os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) and time.monotonic() < kill_at:
+        while True:
             now = time.monotonic()
             # A real watchdog is longer than the library's backoff, so this short one adds that to each start.
-            if self.shared.starts != self.seen_starts:
-                self.seen_starts, is_backing_off = self.shared.starts, True
-                self.started_at = fed_at = now
-            if is_backing_off and self.shared.faulty_start == self.seen_starts > starts:
+            if self.shared.starts != len(self.started_at):
+                self.started_at += [now] * (self.shared.starts - len(self.started_at))
+                is_backing_off, fed_at = True, now
+            if os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) or now >= kill_at:
+                return
+            if is_backing_off and self.shared.faulty_start == len(self.started_at) > starts:
                 is_backing_off, fed_at = False, now
             with contextlib.suppress(BlockingIOError):
                 while notice := notices.recv(256, socket.MSG_DONTWAIT):

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from cells import STARTING, WRITING, Cell
 from client import Clients, ask
-from member import Member
+from member import LONGEST_BACKOFF, Member
 
 # The grid shows a broken rule by its letter. The worst comes first.
 RULES = {
@@ -42,9 +42,9 @@ def not_saving(before: dict[Member, int], rule: str) -> Iterator[Finding]:
 
 
 def restless(faulty: list[Member]) -> Iterator[Finding]:
-    """Restarts are rare once a member has run for longer than a hang takes to be ended."""
+    """Restarts are rare if there is at most one within the library's longest backoff."""
     for member in faulty:
-        if time.monotonic() - member.started_at < member.times.some_seconds:
+        if sum(at > time.monotonic() - LONGEST_BACKOFF for at in member.started_at) > 1:
             yield Finding("R", f"{member} has restarted {member.restarts} times")
 
 

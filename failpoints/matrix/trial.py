@@ -120,11 +120,11 @@ class Trial:
         raise NotTried("the fault has never fired")
 
     async def endure(self, log_offsets: dict[Member, int]) -> None:
-        since, restless = time.monotonic(), list(self.faulty)
+        since = time.monotonic()
+        await asyncio.sleep(self.times.some_seconds)
 
         def check() -> Iterable[Finding]:
-            restless[:] = [member for member in restless if any(oracle.restless([member]))]
-            return itertools.chain(oracle.restless(restless), oracle.unnamed(self.cell, log_offsets),
+            return itertools.chain(oracle.restless(self.faulty), oracle.unnamed(self.cell, log_offsets),
                                    oracle.needlessly_down(self.cell, self.clients, since))
 
         self.findings += await self.settle(check)
