@@ -134,21 +134,22 @@ class Member:
         limit, is_ready, is_backing_off = self.times.apply_timeout, False, True
         fed_at, kill_at = time.monotonic(), math.inf
         while True:
-            now = time.monotonic()
-            # A real watchdog is longer than the library's backoff, so this short one adds that to each start.
-            if self.shared.starts != len(self.started_at):
-                self.started_at += [now] * (self.shared.starts - len(self.started_at))
-                is_backing_off, fed_at = True, now
-            if os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) or now >= kill_at:
-                return
-            if is_backing_off and self.shared.faulty_start == len(self.started_at) > starts:
-                is_backing_off, fed_at = False, now
+            now, counted = time.monotonic(), self.shared.starts
             with contextlib.suppress(BlockingIOError):
                 while notice := notices.recv(256, socket.MSG_DONTWAIT):
                     if notice == b"READY=1":
                         limit, is_ready, is_backing_off, fed_at = self.times.watchdog, True, False, now
                     elif notice.startswith(b"WATCHDOG=1" if is_ready else b"EXTEND_TIMEOUT_USEC"):
                         fed_at = now
+            # A real watchdog is longer than the library's backoff, so this short one adds that to each start.
+            # That comes after the notices, which may be from before a restart in place.
+            if counted != len(self.started_at):
+                self.started_at += [now] * (counted - len(self.started_at))
+                is_backing_off, fed_at = True, now
+            if os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) or now >= kill_at:
+                return
+            if is_backing_off and self.shared.faulty_start == len(self.started_at) > starts:
+                is_backing_off, fed_at = False, now
             if kill_at == math.inf and (self.is_stopping or now > fed_at + limit + is_backing_off * LONGEST_BACKOFF):
                 self.timeouts += not self.is_stopping
                 self.say("stopping" if self.is_stopping else "watchdog timeout" if is_ready else "start timeout")

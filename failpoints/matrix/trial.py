@@ -87,6 +87,8 @@ class Trial:
         await self.provoke()
         is_once = self.cell.span == "once"
         await self.until(lambda: is_once and all(self.fired()), self.times.some_seconds)
+        if self.cell.span == "seconds":
+            await asyncio.sleep(self.times.some_seconds)
         if self.cell.span == "lasting":
             await self.endure(log_offsets)
         else:
