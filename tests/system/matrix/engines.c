@@ -126,6 +126,7 @@ static int transfer(const char *dir, uint64_t *sum, bool writes)
     if (file == NULL) {
         return -errno;
     }
+    /* cppcheck-suppress IOWithoutPositioning ; Only one of the two calls is made. */
     const size_t n = writes ? fwrite(sum, sizeof *sum, 1, file) : fread(sum, sizeof *sum, 1, file);
     return fclose(file) == 0 && n == 1 ? 0 : -EIO;
 }
