@@ -69,8 +69,10 @@ int rguard__snapshot_load(struct rguard_storage *st, uint64_t unread, struct raf
         rguard__snap_judge(&st->snaps, (*out)->index, RGUARD_SNAP_VERIFIED);
     }
     if (note.why != 0) {
-        rguard__say(st->node, RGUARD_LOG_ERROR,
-                    "%s is damaged, or another cluster's, and is kept as it is%s", note.bad,
+        rguard__say(st->node, RGUARD_LOG_ERROR, "%s %s, and is kept as it is%s", note.bad,
+                    rguard__snap_any(&st->snaps, RGUARD_SNAP_UNSUPPORTED)
+                        ? "is too new for this engine"
+                        : "is damaged, or another cluster's",
                     rv != 0        ? ""
                     : *out != NULL ? "; an older snapshot is used"
                                    : "; the whole log is replayed");

@@ -28,6 +28,7 @@ static const struct { unsigned allows; bool reaches_newer; } table[RGUARD_SNAP_V
     [RGUARD_SNAP_MISMATCHED]   = {                       DELETE, true},
     [RGUARD_SNAP_REFUSED]      = {              BACKUP | DELETE, true},
     [RGUARD_SNAP_CRASHED]      = {              BACKUP | DELETE, true},
+    [RGUARD_SNAP_UNSUPPORTED]  = {              BACKUP | DELETE, true},
     [RGUARD_SNAP_DISTRUSTED]   = {              BACKUP | DELETE, true},
     [RGUARD_SNAP_SKIPPED]      = {              BACKUP | DELETE, true},
 };
@@ -76,13 +77,19 @@ void rguard__snap_forget(struct rguard_snapshot_records *r, enum rguard_snapshot
     }
 }
 
-void rguard__snap_forget_loads(struct rguard_snapshot_records *r)
+void rguard__snap_retry_loads(struct rguard_snapshot_records *r)
 {
     for (unsigned v = 0; v < RGUARD_SNAP_VERDICTS; v++) {
-        if (!rguard__snap_allows(v, LOAD)) {
+        if (!rguard__snap_allows(v, LOAD) && v != RGUARD_SNAP_UNSUPPORTED) {
             rguard__snap_forget(r, v);
         }
     }
+}
+
+void rguard__snap_forget_loads(struct rguard_snapshot_records *r)
+{
+    rguard__snap_retry_loads(r);
+    rguard__snap_forget(r, RGUARD_SNAP_UNSUPPORTED);
 }
 
 /* ---- questions ------------------------------------------------------------------------------- */

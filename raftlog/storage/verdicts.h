@@ -32,6 +32,8 @@ enum rguard_snapshot_verdict {
     RGUARD_SNAP_REFUSED,
     /* Its load has crashed, and so has the load before. */
     RGUARD_SNAP_CRASHED,
+    /* The engine does not know its format. That blames nobody, and no further try would help. */
+    RGUARD_SNAP_UNSUPPORTED,
     /* It is left untried, because the engine has reported damage twice. */
     RGUARD_SNAP_DISTRUSTED,
     /* The search for a state has passed over it. */
@@ -72,6 +74,8 @@ void rguard__snap_judge_load(struct rguard_snapshot_records *r, uint64_t index,
 void rguard__snap_forget(struct rguard_snapshot_records *r, enum rguard_snapshot_verdict v);
 /* Withdraws all verdicts that forbid a load. */
 void rguard__snap_forget_loads(struct rguard_snapshot_records *r);
+/* Does the same for another round of loads, but keeps RGUARD_SNAP_UNSUPPORTED. */
+void rguard__snap_retry_loads(struct rguard_snapshot_records *r);
 
 /* Tells whether any snapshot, or the empty state, has the verdict @v. */
 bool rguard__snap_any(const struct rguard_snapshot_records *r, enum rguard_snapshot_verdict v);

@@ -17,6 +17,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -558,16 +559,14 @@ static int snapshot(void *user, void **data, size_t *len)
     return *data != NULL ? (memcpy(*data, count, *len), 0) : -ENOMEM;
 }
 
-/* While the file "newest_load_crashes" exists, its size notes the first count that is loaded. That one
- * aborts. */
-static void crash_if_newest(void)
+/* Tells whether @file exists, and this is the first snapshot loaded since. The size of the file notes its count. */
+static bool is_newest(const char *file)
 {
-    const int fd = openat(home, "newest_load_crashes", O_RDWR | O_CLOEXEC);
+    const int fd = openat(home, file, O_RDWR | O_CLOEXEC);
     const off_t noted = fd >= 0 ? lseek(fd, 0, SEEK_END) : -1;
-    if (noted == (off_t)*count || (noted == 0 && ftruncate(fd, (off_t)*count) == 0)) {
-        abort();
-    }
+    const bool is = noted == (off_t)*count || (noted == 0 && ftruncate(fd, (off_t)*count) == 0);
     close(fd);
+    return is;
 }
 
 static int restore(void *user, const void *data, size_t len)
@@ -587,7 +586,15 @@ static int restore(void *user, const void *data, size_t len)
         if (unlinkat(home, "load_fails", 0) == 0 || faccessat(home, "load_refuses", F_OK, 0) == 0) {
             return -EINVAL;
         }
-        crash_if_newest();
+        if (is_newest("newest_load_crashes")) {
+            abort();
+        }
+        /* A count above the size of the file "unsupported" stands for a newer format. */
+        struct stat known;
+        if (is_newest("newest_is_unsupported") ||
+            (fstatat(home, "unsupported", &known, 0) == 0 && *count > (uint64_t)known.st_size)) {
+            return RGUARD_EUNSUPPORTED;
+        }
         if (unlinkat(home, "load_runs_short", 0) == 0) {
             return -ENOMEM;
         }

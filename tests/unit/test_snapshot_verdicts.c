@@ -18,7 +18,7 @@ static const char *const allowed[V(VERDICTS)] = {
     [V(SOUND)] = "lsbr",     [V(VERIFIED)] = "lsbr",    [V(READ_ERROR)] = "lsbr",
     [V(WITHHELD)] = "lr",    [V(PEER_REFUSED)] = "lbr", [V(DAMAGED)] = "d",
     [V(MISMATCHED)] = "d",   [V(REFUSED)] = "brd",      [V(CRASHED)] = "brd",
-    [V(DISTRUSTED)] = "brd", [V(SKIPPED)] = "brd"};
+    [V(DISTRUSTED)] = "brd", [V(UNSUPPORTED)] = "brd",  [V(SKIPPED)] = "brd"};
 
 static bool allows(unsigned v, char letter)
 {
@@ -87,10 +87,21 @@ static void a_verdict_on_the_empty_state_reaches_all_snapshots(void **state)
     assert_int_equal(rguard__snap_deletable(&r), 1);
 }
 
+static void another_round_leaves_an_unsupported_snapshot_out(void **state)
+{
+    struct rguard_snapshot_records r = {0};
+    (void)state;
+    rguard__snap_judge(&r, 30, V(UNSUPPORTED));
+    rguard__snap_judge(&r, 20, V(REFUSED));
+    rguard__snap_retry_loads(&r);
+    assert_int_equal(rguard__snap_limit(&r, RGUARD_USE_LOAD), 30);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_use_needs_the_consent_of_every_verdict),
+        cmocka_unit_test(another_round_leaves_an_unsupported_snapshot_out),
         cmocka_unit_test(the_records_never_run_out),
         cmocka_unit_test(only_a_read_error_gets_a_second_try),
         cmocka_unit_test(a_verdict_on_the_empty_state_reaches_all_snapshots),

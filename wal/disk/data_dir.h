@@ -116,6 +116,9 @@
 /* "complained-<id>" names the leader that was told that its snapshot does not load here. The highest
  * number stands for several (raftlog/replica/snapshot/blame.c). */
 #define RGUARD_MARKER_COMPLAINED "complained"
+/* "unsupported-<number>" says that the engine cannot read the snapshots of the maker with this number
+ * (raftlog/replica/snapshot/blame.c). It outlasts only a restart in place. */
+#define RGUARD_MARKER_UNSUPPORTED "unsupported"
 /* "kept-<step>" says that the engine's state on disk was kept after a fault outside the engine
  * (raftlog/replica/recovery/database.c). */
 #define RGUARD_MARKER_KEPT "kept"
@@ -123,7 +126,7 @@
  * moving the heap blocks of a known bug. */
 #define RGUARD_MARKER_ROOM "room"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 18u
+#define RGUARD_MARKERS 19u
 
 /* ---- temporary files ---- */
 

@@ -44,13 +44,20 @@ void rguard__state_lost(rguard_replica *rep)
 {
     rguard__comparisons_abandon(&rep->peers);
     rguard__proposers_fail(rep, RGUARD_ELOST);
-    rguard__snap_forget_loads(&rep->storage.snaps);
+    rguard__snap_retry_loads(&rep->storage.snaps);
     rguard__state_seek(rep);
 }
 
 static bool is_distrustful(const rguard_replica *rep)
 {
     return rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_DISTRUSTED);
+}
+
+bool rguard__engine_is_too_old(const rguard_replica *rep)
+{
+    return rguard__marker(&rep->node, RGUARD_MARKER_UNSUPPORTED) != 0 ||
+           (rguard__awaits_state(rep) &&
+            rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_UNSUPPORTED));
 }
 
 /* Without a repair, the next start refuses the damaged snapshots. */
@@ -98,6 +105,8 @@ static void own_loaded(rguard_replica *rep, int status)
         rguard__state_found(rep, index);
     } else if (rguard__snap_search_goes_on(&rep->storage.snaps, index)) {
         load_next(rep);
+    } else if (rguard__outlasts_load(rep, status)) {
+        begin_asking(rep);
     } else if (s->is_awaited) {
         s->error = status;
     } else {
@@ -198,7 +207,7 @@ static void load_again(rguard_replica *rep)
     }
     s->unhelped_ms = is_distrustful(rep) ? 0 : s->unhelped_ms;
     s->is_repeated = !is_distrustful(rep);
-    rguard__snap_forget_loads(&rep->storage.snaps);
+    rguard__snap_retry_loads(&rep->storage.snaps);
     rguard__state_seek(rep);
 }
 
@@ -211,8 +220,9 @@ static void resync_if_unhelped(rguard_replica *rep, uint64_t leader)
     const bool is_too_old = !rguard__fill_has_source(rep) &&
                             rguard__peer_lacks_capability(&rep->peers, leader, RGUARD_CAN_FILL);
     const uint64_t patience = is_too_old ? 1 : RESYNC_TIMEOUTS;
-    const bool may_help = is_too_old || rep->full.file != 0 ||
-                          (rep->apply.load_refusal == 0 && rep->fill.failed == 0);
+    const bool may_help =
+        is_too_old || rep->full.file != 0 ||
+        (rep->apply.load_refusal == 0 && rep->fill.failed == 0 && !rguard__engine_is_too_old(rep));
     if (may_help && rep->blame.mismatch == 0 && !is_distrustful(rep) &&
         s->unhelped_ms >= patience * rep->node.opt.election_ms &&
         rguard__may_remedy(rep, RGUARD_REMEDY_RESYNC, is_too_old ? RGUARD_CANNOT_BE_FILLED : 0)) {

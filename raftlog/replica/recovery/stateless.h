@@ -49,6 +49,8 @@ struct rguard_stateless
 bool rguard__awaits_state(const rguard_replica *rep);
 /* Returns true while the replica tries its own snapshots. */
 bool rguard__loads_own_state(const rguard_replica *rep);
+/* Returns true if the replica needs a snapshot whose format its engine does not know. */
+bool rguard__engine_is_too_old(const rguard_replica *rep);
 /* Returns true if a start may go on without a state, because there is another voter. */
 bool rguard__may_start_without_state(const rguard_replica *rep);
 /* Begins to get a state for an engine that has none. It tries the own snapshots whose verdicts allow a

@@ -70,6 +70,8 @@ static void of_engine(const rguard_replica *rep, const struct rguard_report *r,
                 "its engine's load or save is wrong: the snapshot at %" PRIu64
                 " was saved with another digest than it is loaded with; it %s that state",
                 r->mismatch_index, r->serves_mismatch ? "serves" : "does not serve");
+    } else if (rguard__engine_is_too_old(rep)) {
+        TROUBLE("old_engine", "its engine does not know the format of the snapshot that it needs");
     } else if (refusal != 0) {
         TROUBLE("load_fails", "it has no state, because its engine %s intact snapshots%s%s",
                 refusal == RGUARD_EVIOLATION ? "crashes on" : "refuses",

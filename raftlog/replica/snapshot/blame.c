@@ -16,10 +16,14 @@
  *                    agreed since the load             snapshot cures it, the first reloads when
  *                                                      the cluster can spare it
  *
+ * A snapshot whose format the engine does not know is not bad. Its receiver tells nobody, and ignores the offers
+ * of the same maker until somebody starts it again.
+ *
  * Invariant: a complaint makes nobody give up a snapshot unless the log can replace it. A follower
  * whose own engine is at fault costs the others one handover, and a snapshot at growing intervals. Its
  * complaint says so if another leader's snapshot has failed too. */
 #include "guard/support/testing.h"
+#include "guard/violation/restart.h"
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
 
@@ -37,6 +41,10 @@ void rguard__blame_load(rguard_replica *rep)
 {
     rep->blame.source = rguard__marker(&rep->node, RGUARD_MARKER_SOURCE);
     rep->blame.refused = rguard__marker(&rep->node, RGUARD_MARKER_REFUSED);
+    if (rguard__history()->restarts == 0 &&
+        rguard__marker(&rep->node, RGUARD_MARKER_UNSUPPORTED) != 0) {
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_UNSUPPORTED);
+    }
     /* Only a mismatch leaves both markers. */
     if (rep->blame.refused != 0 && rep->blame.source != 0) {
         rep->blame.mismatch_sender = rep->blame.source;
@@ -134,21 +142,40 @@ static void refuse(rguard_replica *rep, uint64_t index, uint64_t sender)
 }
 
 /* The process is about to end. A frame that is sent now might never leave, so the next process tells
- * the sender. */
-void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mismatched)
+ * the sender. No offer has the index UINT64_MAX, so that brings a pause without a complaint. */
+void rguard__blame_unloadable(rguard_replica *rep, bool is_bad, bool has_mismatched)
 {
+    const struct rguard_loader *l = &rep->transfers.loader;
     if (!has_mismatched) {
         forget_source(rep);
     }
-    rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
-    refuse(rep, index, rep->transfers.loader.sender);
+    if (is_bad) {
+        rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+    }
+    refuse(rep, is_bad ? l->index : UINT64_MAX, is_bad ? l->sender : 0);
 }
 
-/* No offer has that index, so the next process pauses, and complains of nothing. */
-void rguard__blame_shortage(rguard_replica *rep)
+/* Returns the number that stands for the maker of a snapshot: its engine.version if that is higher than this
+ * one, and otherwise the present run of @peer, whose next may be of another build. */
+static uint64_t maker(const rguard_replica *rep, uint64_t peer,
+                      const struct rguard_recorded *record)
 {
-    forget_source(rep);
-    refuse(rep, UINT64_MAX, 0);
+    return record->version > rep->apply.engine.version ? record->version
+                                                       : rguard__nonce_of(&rep->node, peer) | 1;
+}
+
+void rguard__note_unsupported(rguard_replica *rep)
+{
+    const struct rguard_loader *l = &rep->transfers.loader;
+    rguard__marker_drop(&rep->node, RGUARD_MARKER_UNSUPPORTED);
+    (void)rguard__marker_make(&rep->node, RGUARD_MARKER_UNSUPPORTED,
+                              maker(rep, l->sender, &l->recorded));
+}
+
+bool rguard__offer_is_unsupported(const rguard_replica *rep, uint64_t peer,
+                                  const struct rguard_recorded *record)
+{
+    return rguard__marker(&rep->node, RGUARD_MARKER_UNSUPPORTED) == maker(rep, peer, record);
 }
 
 /* A peer's snapshot is refused at its first crash, since another can be had. The own ones are left out then
@@ -156,24 +183,24 @@ void rguard__blame_shortage(rguard_replica *rep)
 void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash)
 {
     const bool is_again = (crash->flags & RGUARD__CRASH_LOADING_AGAIN) != 0;
+    const uint64_t index = crash->snapshot != RGUARD_EMPTY_LOAD ? crash->snapshot : 0;
     if (RGUARD_TEST_OFF("load_crashes")) {
         return;
     }
     rep->apply.guard.entry.load_has_crashed = true;
     if (crash->sender != 0) {
         forget_source(rep);
-        refuse(rep, crash->snapshot, crash->sender);
-        rep->fill.failed = crash->snapshot;
+        refuse(rep, index, crash->sender);
+        rep->fill.failed = index;
         rep->fill.asked = crash->sender;
     }
     if (is_again) {
-        rguard__snap_judge(&rep->storage.snaps, crash->sender != 0 ? 1 : crash->snapshot,
+        rguard__snap_judge(&rep->storage.snaps, crash->sender != 0 ? 1 : index,
                            RGUARD_SNAP_CRASHED);
         rep->apply.load_refusal = RGUARD_EVIOLATION;
     }
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "the last run has ended in the load of the snapshot at %" PRIu64 ": %s",
-                crash->snapshot,
+                "the last run has ended in the load of the snapshot at %" PRIu64 ": %s", index,
                 is_again || crash->sender != 0 ? "another one is tried" : "it is tried once more");
 }
 

@@ -26,11 +26,6 @@
 static void work_done(void *user);
 static void fail(rguard_replica *rep, int error, bool has_mismatched);
 
-bool rguard__may_load(const rguard_replica *rep)
-{
-    return rep->apply.loading.what.reason == 0;
-}
-
 int rguard__restore_failpoint(void)
 {
     return RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
@@ -46,10 +41,9 @@ static int begin(rguard_replica *rep, struct rguard_loader what, enum rguard_loa
     if (noted != 0 && noted != -ENOSPC && noted != -EDQUOT && what.source != RGUARD_SOURCE_OWN) {
         return noted;
     }
-    const int rv = rguard__loading_begin(&rep->apply, (int)reason, what.index, bytes);
+    const int rv = rguard__load_begin(rep, (int)reason, what.index, bytes, what.sender);
     if (rv == 0) {
         rep->transfers.loader = what;
-        rep->apply.guard.entry.sender = what.sender;
     }
     return rv;
 }
@@ -62,8 +56,8 @@ bool rguard__loader_begin(rguard_replica *rep, struct rguard_loader what, uint64
     const int rv = begin(rep, what, RGUARD_LOAD_LEADER, bytes);
     rep->transfers.refusal = rv;
     if (rv != 0) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %" PRIu64 ": %s",
-                    what.index, rguard_strerror(rv));
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %" PRIu64 ": %s%s",
+                    what.index, rguard_strerror(rv), rguard__load_culprit(rep, rv));
         rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
                               rep->node.opt.election_ms);
     }
@@ -173,9 +167,9 @@ __attribute__((noreturn)) static void end_process(rguard_replica *rep, int error
         rguard__node_end(&rep->node, RGUARD_END_FILL_NOT_STORED);
     }
     if (rguard__blames_snapshot(error) || error == RGUARD_EUNSUPPORTED) {
-        rguard__blame_unloadable(rep, l->index, has_mismatched);
+        rguard__blame_unloadable(rep, !rguard__is_unsupported(rep, error), has_mismatched);
     } else if (!rguard__arena_padding_gives_way(rep)) {
-        rguard__blame_shortage(rep);
+        rguard__blame_unloadable(rep, false, false);
         rguard__node_end(&rep->node, RGUARD_END_LOAD_SHORTAGE);
     }
     rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
@@ -189,25 +183,23 @@ static bool can_block_again(const rguard_replica *rep)
            rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__is_given_up(rep, rep->blocked.index);
 }
 
-/* Ends the block of a replica whose state is gone. It pauses, and tells the sender, as a new process
- * would. */
-static void give_up_block(rguard_replica *rep)
-{
-    rguard__blame_unloadable(rep, rep->transfers.loader.index, true);
-    rguard__blame_load(rep);
-    rguard__unblock(rep);
-}
-
 static void fail(rguard_replica *rep, int error, bool has_mismatched)
 {
     const struct rguard_loader *l = &rep->transfers.loader;
     const bool is_damaged = !l->is_not_stored && rguard__blames_snapshot(error);
     const bool is_received = l->source != RGUARD_SOURCE_OWN;
-    rguard__say(&rep->node, RGUARD_LOG_ERROR, "the snapshot at %" PRIu64 " is not loaded: %s%s",
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "the snapshot at %" PRIu64 " is not loaded: %s%s%s",
                 l->index, has_mismatched ? "its digest differs" : rguard_strerror(error),
+                rguard__load_culprit(rep, error),
                 is_damaged && is_received ? "; the sender is asked for another" : "");
+    if (is_received && rguard__is_unsupported(rep, error)) {
+        rguard__note_unsupported(rep);
+    }
     if (l->source == RGUARD_SOURCE_MEMBER && has_mismatched && can_block_again(rep)) {
-        give_up_block(rep);
+        /* The replica pauses, and tells the sender, as a new process would. */
+        rguard__blame_unloadable(rep, true, true);
+        rguard__blame_load(rep);
+        rguard__unblock(rep);
     }
     if (l->source == RGUARD_SOURCE_LEADER || rep->blocked.why != RGUARD_BLOCK_NONE ||
         !rguard__is_trusted(&rep->node)) {

@@ -474,20 +474,18 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
     const struct extras extras = extras_of(rep, offer, m.install_snapshot.data);
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
-    if (m.install_snapshot.term == 0) {
-        if (rguard__fill_accepts(rep, peer, offer, rguard__receiver_source(rep))) {
-            take_offer(rep, peer, offer, &m.install_snapshot, &extras);
-        }
-        rguard__rpc_discard(&m);
-        return;
-    }
-    if (!rguard__lacks_snapshot(rep->raft, &m.install_snapshot)) {
+    const bool fills = m.install_snapshot.term == 0;
+    if (!fills && !rguard__lacks_snapshot(rep->raft, &m.install_snapshot)) {
         /* This node has those entries already, and libraft tells the leader so. */
         rguard__deliver(rep, &m);
         return;
     }
-    rguard__fill_give_way(rep);
-    if (!rguard__blame_offer(rep, peer, offer)) {
+    if (!fills) {
+        rguard__fill_give_way(rep);
+    }
+    if (!rguard__offer_is_unsupported(rep, peer, &extras.recorded) &&
+        (fills ? rguard__fill_accepts(rep, peer, offer, rguard__receiver_source(rep))
+               : !rguard__blame_offer(rep, peer, offer))) {
         take_offer(rep, peer, offer, &m.install_snapshot, &extras);
     }
     rguard__rpc_discard(&m);
@@ -565,8 +563,12 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
         receiver_drop(rep);
         return false;
     }
-    const struct rguard_loader what = {
-        .source = RGUARD_SOURCE_LEADER, .index = s->last_index, .term = s->last_term};
+    const struct rguard_loader what = {.source = RGUARD_SOURCE_LEADER,
+                                       .sender = rep->transfers.receiver != NULL
+                                                     ? rep->transfers.receiver->leader
+                                                     : rguard__followed(rep->raft),
+                                       .index = s->last_index,
+                                       .term = s->last_term};
     const struct rguard_snapshot_receiver *in = rep->transfers.receiver;
     const struct rguard_snapshot_writer *w = in != NULL && !in->busy ? &in->writer : NULL;
     /* The engine gets linked files as links, so they need no more space. */

@@ -94,6 +94,7 @@ struct rguard_transfers
     uint64_t held_bytes;
     /* The engine has refused to load the last snapshot that was sent to it with this error; otherwise 0. */
     int refusal;
+    bool begin_has_failed; /* True if the last load has ended at load_begin(). */
     /* After a failed transfer, this follower ignores offers of a snapshot while this runs. */
     struct rguard_timeout pause;
     uint64_t backoff_ms; /* The last pause after a failure was this long. */
@@ -129,6 +130,19 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
  * that is done. @reason is an enum rguard_load_reason. The outcome becomes the verdict on
  * that snapshot. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
+/* Returns true unless a load is under way. */
+bool rguard__may_load(const rguard_replica *rep);
+/* A crash record has this index for the load of the empty state. */
+#define RGUARD_EMPTY_LOAD UINT64_MAX
+/* Works like rguard__loading_begin(), for a snapshot of @sender, or an own one for 0. */
+int rguard__load_begin(rguard_replica *rep, int reason, uint64_t index, uint64_t bytes,
+                       uint64_t sender);
+/* Returns the words by which the log names the callback that has returned @error for a load, or "". */
+const char *rguard__load_culprit(const rguard_replica *rep, int error);
+/* Tells whether a load's @error gives the verdict RGUARD_SNAP_UNSUPPORTED. */
+bool rguard__is_unsupported(const rguard_replica *rep, int error);
+/* Tells whether a replica whose search for a state has ended with @error waits for its engine to recover. */
+bool rguard__outlasts_load(const rguard_replica *rep, int error);
 /* Gives the own snapshot at @index its verdict, after its load has ended with @error. */
 void rguard__load_judge(rguard_replica *rep, uint64_t index, int error);
 /* Tells whether the older snapshots on a short disk must go before a load, and not only when it has matched. */
@@ -156,8 +170,6 @@ void rguard__loader_run(rguard_replica *rep, void (*done)(rguard_replica *rep, i
  * rguard__loader_run(). The engine must have no state. */
 void rguard__loader_run_own(rguard_replica *rep, uint64_t index, uint64_t term,
                             void (*done)(rguard_replica *rep, int status));
-/* Returns true unless a load is under way. */
-bool rguard__may_load(const rguard_replica *rep);
 /* Returns the error that a failpoint has a load end with, or 0. */
 int rguard__restore_failpoint(void);
 /* These are the parts of rguard__loader_run(), for the leader's snapshot, whose storing libraft
@@ -252,14 +264,17 @@ void rguard__blame_installed(rguard_replica *rep, uint64_t sender);
 /* Notes how the load of a snapshot of the member @sender has ended. If it has @matched where another
  * member's has not, that member is told that its state is wrong. */
 void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched);
-/* Records for the next process that the engine calls another member's snapshot at @index damaged, or
- * that its load @has_mismatched. */
-void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, bool has_mismatched);
+/* Has the next process pause, because the loader's snapshot has failed or @has_mismatched. It also tells the
+ * sender, if the snapshot @is_bad. */
+void rguard__blame_unloadable(rguard_replica *rep, bool is_bad, bool has_mismatched);
+/* Notes that the engine does not know the format of the loader's snapshot, which is another member's. */
+void rguard__note_unsupported(rguard_replica *rep);
+/* Tells whether a snapshot of @peer with this @record is expected to have that format too. */
+bool rguard__offer_is_unsupported(const rguard_replica *rep, uint64_t peer,
+                                  const struct rguard_recorded *record);
 struct rguard__crash;
 /* Acts on the @crash in a load that has ended the last process. */
 void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash);
-/* Has the next process pause before it takes a snapshot, because the engine has lacked something for this one. */
-void rguard__blame_shortage(rguard_replica *rep);
 /* Tells whether this replica has complained of the snapshots of two members, and has loaded none since. */
 bool rguard__refuses_several(const rguard_replica *rep);
 /* Forgets that a member's snapshot has failed to load, so that the next one need not wait. Call it when the replica

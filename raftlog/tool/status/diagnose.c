@@ -200,6 +200,9 @@ static void take_reply(struct st_diagnosis *d, struct st_member *m, const struct
     m->state = reply->state;
     m->release = reply->release;
     m->serves = is(reply->state, "up") || is(reply->state, "probation");
+    for (const struct st_line *l = reply->lines; l < reply->lines + reply->n_lines; l++) {
+        m->serves = m->serves && !is(l->code, "old_engine");
+    }
     m->works = m->serves || only_stores(reply);
     if (reply->disk_free < LEAST_FREE && !is(reply->state, "full")) {
         find(d, m, TROUBLE, "disk_low",
