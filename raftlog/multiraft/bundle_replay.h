@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A host in a replay (replica/recovery/bundle_replay.c). */
+/* A host in a replay (replay/replay.c). */
 #ifndef RGUARD_RAFTLOG_MULTIRAFT_BUNDLE_REPLAY_H
 #define RGUARD_RAFTLOG_MULTIRAFT_BUNDLE_REPLAY_H
 

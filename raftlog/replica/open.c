@@ -4,6 +4,7 @@
  * Opening sets up the guards, the data directory, the sockets and libraft, in this order. After a
  * failure nothing is left open. */
 #include "raftlog/multiraft/admit.h"
+#include "raftlog/replay/replay.h"
 #include "raftlog/replica/recovery/bundle.h"
 
 #include "failpoints/control/env.h"
@@ -188,7 +189,7 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
         return rv;
     }
     if (rep->replays) {
-        rguard__replay_prepare(rep);
+        rguard__replay_prepare(&rep->node, &rep->apply.engine);
     }
     rv = rguard__libraft_check(errmsg, cap);
     /* A start that fails for its key must not claim an empty directory for this id. */

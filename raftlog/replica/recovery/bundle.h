@@ -1,13 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Each violation leaves a bundle: one file with its record, a snapshot, and the entries up to the
- * guilty one (docs/testing/replay.md). bundle.c makes bundles, and bundle_replay.c applies one. The
+ * guilty one (docs/testing/replay.md). bundle.c makes bundles, and raftlog/replay applies one. The
  * functions of bundle.c do nothing for a replica that makes none, such as a simulated one. */
 #ifndef RGUARD_RAFTLOG_BUNDLE_H
 #define RGUARD_RAFTLOG_BUNDLE_H
 
 #include "raftlog/replica/replica.h"
-
-/* ---- bundle.c -------------------------------------------------------------------------------- */
 
 /* Makes the replica leave bundles, and takes up those that the last process image owes. Call it
  * once the directory is open, and before its crash file is removed. Returns -EINVAL for a wrong
@@ -35,14 +33,5 @@ void rguard__bundles_retain(rguard_replica *rep, struct rguard_put *put);
 /* Makes all ordered bundles now, and blocks meanwhile. It is for a replica that will not get to a
  * tick. */
 void rguard__bundles_finish(rguard_replica *rep);
-
-/* ---- bundle_replay.c ------------------------------------------------------------------------- */
-
-/* Changes the options and seams of a replica that is being opened for a replay, so that it has no
- * network and a scratch directory. It ends the process if the replay would be unsafe. */
-void rguard__replay_prepare(rguard_replica *rep);
-/* Takes the place of the start. It applies the bundle and ends the process, or returns if the
- * bundle is of another group of the host. */
-void rguard__replay_run(rguard_replica *rep);
 
 #endif

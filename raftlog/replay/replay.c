@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* With RGUARD_REPLAY set, a replica applies a bundle (bundle.h) instead of taking part in a
+/* With RGUARD_REPLAY set, a replica applies a bundle instead of taking part in a
  * cluster:
  *
  *     rguard_replica_open()    verifies the bundle; opens a scratch directory, and no socket
@@ -10,10 +10,11 @@
  *
  * Invariant: no state that belongs to a node is replaced. The library never opens the data
  * directory, and refuses an engine whose own files may be a node's. */
-#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replay/replay.h"
 
 #include "guard/violation/report.h"
 #include "guard/violation/violation.h"
+#include "raftlog/apply/arenas.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/net/transport_null.h"
 #include "raftlog/storage/bundle.h"
@@ -38,7 +39,7 @@
 
 struct replay
 {
-    rguard_replica *rep;
+    struct rguard_apply *ap;
     struct rguard_backup bundle;
     char scratch[PATH_MAX];
     /* The engine is at this entry, and is in its apply if @applying is true. */
@@ -74,14 +75,13 @@ static bool belongs_to_node(const char *dir)
 
 /* A program may open its engine's files in the data directory as soon as the replica is open,
  * because that has locked it. */
-static void refuse_node_directory(const rguard_replica *rep)
+static void refuse_node_directory(const struct rguard_node *node, const struct rguard_engine *e)
 {
-    const struct rguard_engine *e = &rep->apply.engine;
-    const struct rguard_replica_options *o = &rep->node.opt;
-    const char *dir = rguard__given_dir(&rep->node);
+    const struct rguard_replica_options *o = &node->opt;
+    const char *dir = rguard__given_dir(node);
     char scratch[PATH_MAX];
     if ((e->commit != NULL || e->view_files != NULL) && belongs_to_node(dir)) {
-        rguard__replay_end(o->host != NULL ? rguard__top_dir(&rep->node, scratch) : NULL,
+        rguard__replay_end(o->host != NULL ? rguard__top_dir(node, scratch) : NULL,
                            RGUARD_REPLAY_IMPOSSIBLE,
                            "%s belongs to a node, and this engine keeps files of its own, which a "
                            "replay would replace: give the program another directory",
@@ -89,13 +89,13 @@ static void refuse_node_directory(const rguard_replica *rep)
     }
 }
 
-void rguard__replay_prepare(rguard_replica *rep)
+void rguard__replay_prepare(struct rguard_node *node, const struct rguard_engine *e)
 {
-    struct rguard_replica_options *o = &rep->node.opt;
-    refuse_node_directory(rep);
+    struct rguard_replica_options *o = &node->opt;
+    refuse_node_directory(node, e);
     if (o->host == NULL) { /* A host has seen to directory and network itself. */
         o->dir = rguard__replay_begin();
-        rep->node.seams.open_channel = null_channel;
+        node->seams.open_channel = null_channel;
     }
     o->wal_backend = "sync";
     o->watch = false;
@@ -172,7 +172,7 @@ static void on_die(struct rguard_node *node, const char *why, bool restarts)
 
 static void refuse_node_state(struct replay *r)
 {
-    struct rguard_apply *ap = &r->rep->apply;
+    struct rguard_apply *ap = r->ap;
     struct rguard_mark mark = {.index = 0};
     const int rv = ap->engine.durable != NULL ? ap->engine.durable(ap->engine.user, &mark) : 0;
     if (rv != 0 || (mark.index != 0 && mark.origin != REPLAY_ORIGIN)) {
@@ -186,14 +186,14 @@ static void refuse_node_state(struct replay *r)
 /* Sets up the guards so that a fault is reported, and ends the process on the spot. */
 static int expect_faults(struct replay *r)
 {
-    struct rguard_apply *ap = &r->rep->apply;
+    struct rguard_apply *ap = r->ap;
     const struct rguard_bundle_record *record = &r->bundle.record;
     rguard__window_allow_jumps(ap, false);
     if (record->v.kind == RGUARD_V_UNDECLARED_WRITE || record->v.kind == RGUARD_V_PAGE_DIGEST) {
         ap->undeclared.last_suspect = record->index;
     }
     ap->guard = (struct rguard__apply_guard){.timeout_ms = UINT64_MAX};
-    r->rep->node.on_fatal = on_die;
+    ap->node->on_fatal = on_die;
     rguard__crash_to_stderr(true);
     rguard__fatal_ends_with(on_fatal, r);
     const int rv = rguard__apply_guard_open(&ap->guard);
@@ -223,7 +223,7 @@ static int load_state(struct rguard_apply *ap, const struct rguard_backup *b, rg
 static void check_heap(struct replay *r)
 {
     const uint64_t began = rguard__clock_ns(CLOCK_THREAD_CPUTIME_ID);
-    r->rep->apply.guard.heap->check_all();
+    r->ap->guard.heap->check_all();
     const uint64_t took = rguard__clock_ns(CLOCK_THREAD_CPUTIME_ID) - began;
     const uint64_t left =
         r->bundle.info.last_index > r->index ? r->bundle.info.last_index - r->index : 0;
@@ -234,7 +234,7 @@ static void check_heap(struct replay *r)
 static int take_state(void *replay, const struct rguard_backup *b, rguard_stream *in)
 {
     struct replay *r = replay;
-    struct rguard_apply *ap = &r->rep->apply;
+    struct rguard_apply *ap = r->ap;
     char text[512];
     rguard__bundle_cause(&b->record, text, sizeof text);
     rguard__replay_say("node %" PRIu64 " had, %s entry %" PRIu64 ": %s", b->info.node,
@@ -253,7 +253,8 @@ static int take_state(void *replay, const struct rguard_backup *b, rguard_stream
                            "the engine does not load the snapshot: %s", rguard_strerror(rv));
     }
     /* The replay goes on, since the bug that it is to show may be the cause. */
-    if (rguard__load_differs(r->rep, &b->recorded)) {
+    if (b->recorded.is_known && ap->engine.digest != NULL &&
+        ap->node->opt.digest_every != UINT_MAX && ap->digests.present != b->recorded.digest) {
         rguard__replay_say(
             "the snapshot is loaded with another digest than it was saved with: the "
             "engine's load or its save is wrong");
@@ -274,7 +275,7 @@ static int take_state(void *replay, const struct rguard_backup *b, rguard_stream
 static int take_entry(void *replay, const struct rguard_wal_record *e)
 {
     struct replay *r = replay;
-    struct rguard_apply *ap = &r->rep->apply;
+    struct rguard_apply *ap = r->ap;
     const struct rguard_command c = {e->term, e->index, {(void *)(uintptr_t)e->data, e->len}};
     struct rguard_violation v;
     r->index = e->index;
@@ -307,29 +308,29 @@ static int take_entry(void *replay, const struct rguard_wal_record *e)
     return 0;
 }
 
-void rguard__replay_run(rguard_replica *rep)
+void rguard__replay_run(struct rguard_apply *ap)
 {
-    struct replay r = {.rep = rep, .bundle.is_bundle = true};
+    struct replay r = {.ap = ap, .bundle.is_bundle = true};
     const struct rguard_backup_sink sink = {&r, take_state, take_entry};
     struct rguard_violation v;
     char why[PATH_MAX + 128];
     const uint64_t group = rguard__replay_group();
-    if (rep->node.opt.host != NULL && group != rep->node.opt.group) {
+    if (ap->node->opt.host != NULL && group != ap->node->opt.group) {
         return;
     }
-    (void)rguard__top_dir(&rep->node, r.scratch);
+    (void)rguard__top_dir(ap->node, r.scratch);
     refuse_node_state(&r);
     if (rguard__backup_read_file(&r.bundle, rguard__replay_file(), &sink, why, sizeof why) != 0) {
         rguard__replay_end(r.scratch, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);
     }
     /* These checks find what the scrubber and the heap's sweep would have found later. */
-    if (!rguard__arenas_intact(&rep->apply, &v)) {
+    if (!rguard__arenas_intact(ap, &v)) {
         found(&r, &v);
     }
-    if (rep->apply.guard.heap != NULL) {
-        rep->apply.guard.heap->check_all();
+    if (ap->guard.heap != NULL) {
+        ap->guard.heap->check_all();
     }
     rguard__replay_end(NULL, RGUARD_REPLAY_NO_FAULT,
                        "no fault was caught up to entry %" PRIu64 "; the digest is %016" PRIx64,
-                       r.index, rguard__engine_digest(&rep->apply));
+                       r.index, rguard__engine_digest(ap));
 }

@@ -1,0 +1,15 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replay applies a bundle to the engine (docs/testing/replay.md). It needs neither Raft nor a log. */
+#ifndef RGUARD_RAFTLOG_REPLAY_H
+#define RGUARD_RAFTLOG_REPLAY_H
+
+#include "raftlog/apply/apply.h"
+
+/* Changes the options and seams of a replica that is being opened for a replay, so that it has no
+ * network and a scratch directory. It ends the process if the replay would be unsafe. */
+void rguard__replay_prepare(struct rguard_node *node, const struct rguard_engine *e);
+/* Takes the place of the start. It applies the bundle and ends the process, or returns if the
+ * bundle is of another group of the host. */
+void rguard__replay_run(struct rguard_apply *ap);
+
+#endif
