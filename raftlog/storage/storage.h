@@ -7,6 +7,7 @@
  *     link_*.c          keep the immutable files of a snapshot as hard links (links.h)
  *     compaction.c      says when the log needs a snapshot, and how much of it is kept
  *     put.c             stores a snapshot, removes older ones, and trims the log
+ *     backoff.c         says what precedes the next snapshot after one has failed (backoff.h)
  *     repair.c          scrubs, and salvages a damaged directory (repair.h)
  *     backup*.c         takes and restores backups (backup_file.h)
  *     membership.c      changes members or addresses while the node is down
@@ -17,6 +18,7 @@
 #define RGUARD_RAFTLOG_STORAGE_H
 
 #include "raftlog/libraft/libraft.h"
+#include "raftlog/storage/backoff.h"
 #include "raftlog/storage/links.h"
 #include "raftlog/storage/verdicts.h"
 
@@ -34,9 +36,6 @@ struct rguard_compaction
     /* The last snapshot was stored at this time. Under heavy load the log may grow by @extra_bytes
      * beyond its budget before the next. */
     uint64_t stored_ms, extra_bytes;
-    /* After a failed snapshot, none is tried while this runs. */
-    struct rguard_timeout pause;
-    uint64_t backoff_ms; /* The last pause after a failure was this long. */
     /* This was the applied index when a snapshot last failed, or 0. On a full disk the next attempt
      * waits until a later entry is applied. */
     uint64_t failed_at;
@@ -87,6 +86,7 @@ struct rguard_storage
     size_t records_cap;
 
     struct rguard_compaction compaction;
+    struct rguard_backoff backoff;
     /* This many free bytes of the disk are left to an engine with durable(). Any thread may read it. */
     _Atomic uint64_t engine_reserve;
     /* The last snapshot of this replica's own state took this many ms, from the call of the engine
@@ -480,19 +480,12 @@ unsigned rguard__compaction_tightness(const struct rguard_storage *st, uint64_t 
                                       uint64_t copied);
 /* Notes how short disk space is for a node that starts from the snapshot @s, which may be NULL. */
 void rguard__compaction_measure_disk(struct rguard_storage *st, const struct raft_snapshot *s);
-/* Notes a failed snapshot, and doubles the pause before the next attempt, up to a minute. */
-void rguard__compaction_failed(struct rguard_storage *st);
-/* Allows the next attempt at a snapshot after one election timeout. Call it if the disk was not to
- * blame for a failure, so that the pause does not grow. */
-void rguard__compaction_retry_soon(struct rguard_storage *st);
 /* Tells whether the log has grown, since the last snapshot, by four times the amount that makes a
  * snapshot due, and by at least 4 MiB. */
 bool rguard__compaction_overdue(const struct rguard_storage *st);
 /* Returns true if a snapshot is due and the disk is too full for another entry. Call it at every tick,
  * since it also makes one due for a disk that is short of space, and keeps that space from the log. */
 bool rguard__compaction_tick(struct rguard_storage *st);
-/* Tells whether the pause after a failed snapshot is still running. */
-bool rguard__compaction_pauses(const struct rguard_storage *st);
 /* Returns how many of the entries that a snapshot at @index covers are sent in its place, counting
  * back from @index and including it. They are more if one of the followers @all needs them. */
 raft_index rguard__compaction_keep(struct rguard_storage *st, raft_index index,

@@ -89,7 +89,7 @@ only_in() {
 only_in 'rguard__snapshot_now\(' libraft/snapshot.c replica/snapshot/schedule.c
 [ "$(grep -c 'rguard__snapshot_now(' raftlog/replica/snapshot/schedule.c)" = 1 ] || complain "schedule.c begins a snapshot in one place"
 only_in 'raft_set_snapshot_threshold\(' libraft/control.c libraft/version.c
-only_in 'compaction\.pause\b' storage/compaction.c
+only_in 'backoff\.(pause|kind)\b' storage/backoff.c
 only_in 'rguard__handover_(send|planned)\(' protocol/handover.c replica/handover.c
 only_in 'rguard__handover_warn\(' protocol/handover.c replica/failed_entry/warning.c
 

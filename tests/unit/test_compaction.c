@@ -219,30 +219,6 @@ static void test_kept_for_a_silent_peer(void **state)
     shell_fini(&f.s);
 }
 
-static void test_pause_after_a_failure(void **state)
-{
-    struct fixture f;
-    uint64_t waited = 0;
-    (void)state;
-    set_up(&f, 1, ENTRY);
-    assert_false(rguard__compaction_pauses(&f.s.rep.storage));
-    for (unsigned i = 0; i < 10; i++) {
-        uint64_t began = f.s.net.now_ms;
-        rguard__compaction_failed(&f.s.rep.storage);
-        assert_true(rguard__compaction_pauses(&f.s.rep.storage));
-        while (rguard__compaction_pauses(&f.s.rep.storage)) {
-            f.s.net.now_ms += 100;
-        }
-        assert_true(f.s.net.now_ms - began >= waited);
-        waited = f.s.net.now_ms - began;
-    }
-    assert_int_equal(waited, 60000);
-    rguard__compaction_failed(&f.s.rep.storage);
-    based(&f, 1, 0); /* one was stored: no more pauses */
-    assert_false(rguard__compaction_pauses(&f.s.rep.storage));
-    shell_fini(&f.s);
-}
-
 static unsigned entries_until_due(uint64_t id, bool first)
 {
     struct fixture f;
@@ -462,7 +438,6 @@ int main(void)
         cmocka_unit_test(test_kept_for_a_peer),
         cmocka_unit_test(test_kept_for_a_peer_that_loads_a_snapshot),
         cmocka_unit_test(test_kept_for_a_silent_peer),
-        cmocka_unit_test(test_pause_after_a_failure),
         cmocka_unit_test(test_the_log_and_the_snapshots_leave_a_database_an_eighth_of_its_size),
         cmocka_unit_test(test_space_is_kept_for_the_snapshot_that_frees_dropped_files),
         cmocka_unit_test(test_a_pinned_snapshot_is_not_replaced_at_its_own_entry),

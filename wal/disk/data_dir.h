@@ -125,8 +125,11 @@
 /* Only release 0.7 writes and reads "room-<index>", the log entry from which it keeps realloc() from
  * moving the heap blocks of a known bug. */
 #define RGUARD_MARKER_ROOM "room"
+/* "oversized-<index>" says that no snapshot has been stored since the one at this index found no space
+ * (raftlog/storage/backoff.h). */
+#define RGUARD_MARKER_OVERSIZED "oversized"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 19u
+#define RGUARD_MARKERS 20u
 
 /* ---- temporary files ---- */
 

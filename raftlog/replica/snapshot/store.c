@@ -30,8 +30,10 @@ struct put
     struct raft_io_snapshot_put *req;
     raft_io_snapshot_put_cb cb;
     struct rguard_put file;
-    bool views;  /* True while the worker has to write the engine's pinned view. */
-    bool forks;  /* True if that view is a child, which checks its own copy of the heap. */
+    bool views; /* True while the worker has to write the engine's pinned view. */
+    bool forks; /* True if that view is a child, which checks its own copy of the heap. */
+    bool
+        measures; /* True if the view is only measured, because it may not fit (storage/backoff.h). */
     int refusal; /* This is the engine's own error from writing the view, or 0. */
 };
 
@@ -88,6 +90,11 @@ static void prepare_install(struct put *p)
     p->file.unloadable += p->file.unloadable == 0 && lacks_state;
 }
 
+static const char *linked_patterns(const struct put *p)
+{
+    return rguard__linked_patterns(&p->rep->node, &p->file.snapshot->configuration);
+}
+
 /* Finds the source of the data if libraft's buffer does not hold it: the receiver's file, slices,
  * or a view. For an own snapshot it also saves the library's section and prepares the content
  * check. */
@@ -104,6 +111,8 @@ static int find_data(struct put *p)
         p->file.files = ap->engine.view_files != NULL;
         p->file.bufs = &ap->frozen.slice;
         p->file.last = false;
+        p->measures =
+            p->views && linked_patterns(p) == NULL && rguard__backoff_measures(&p->rep->storage);
     }
     rguard__check_begin(ap, p->file.snapshot->index);
     p->file.recorded = rguard__state_record(p->rep);
@@ -208,11 +217,11 @@ static void put_work(void *user)
     rguard__stop_if_restarting();
     write_unless_dying(p);
     if (p->file.status == 0 && p->views) {
-        rguard_stream out = {
-            .write = rguard__writer_add,
-            .user = &p->file.writer,
-            .immutable = rguard__linked_patterns(&p->rep->node, &p->file.snapshot->configuration),
-            .linking = &rguard__linking};
+        uint64_t room = p->measures ? rguard__disk_space(&p->rep->storage) : 0;
+        rguard_stream out = {.write = p->measures ? rguard__backoff_measure : rguard__writer_add,
+                             .user = p->measures ? (void *)&room : &p->file.writer,
+                             .immutable = linked_patterns(p),
+                             .linking = &rguard__linking};
         p->file.status = rguard__view_write(ap, &out);
         p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
         if (p->forks && p->refusal == -ECHILD) {
@@ -229,6 +238,18 @@ static void put_work(void *user)
     }
 }
 
+/* A view is written only once, so the snapshot that has proved to fit begins anew, for the same reasons. */
+static void put_measured(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    (void)rguard__writer_end(&p->file.writer, RGUARD_ECANCELED);
+    rep->storage.backoff.fits = true;
+    rep->schedule.tried_at = rep->schedule.repeat.until_ms = 0;
+    rguard__snapshot_request_stored(rep, 0);
+    p->cb(p->req, RAFT_IOERR);
+    put_free(p);
+}
+
 static void put_done(void *user)
 {
     struct put *p = user;
@@ -241,7 +262,9 @@ static void put_done(void *user)
         rguard__snapshot_failed(&rep->apply, p->refusal, &v)) {
         rguard__contain_damage(rep, &v);
     }
-    if (p->file.status != 0 || p->file.last) {
+    if (p->file.status == 0 && p->measures) {
+        put_measured(p);
+    } else if (p->file.status != 0 || p->file.last) {
         put_over(p);
     } else if (put_next(p) != 0) {
         p->file.status = -ENOMEM;
@@ -262,6 +285,11 @@ static void put_over(struct put *p)
     }
     end_load(p);
     rguard__put_end(&rep->storage, &p->file, &all);
+    if (p->file.status == 0) {
+        rguard__backoff_stored(&rep->storage, !p->file.installs);
+    } else if (p->file.status == -ENOSPC && !p->file.installs) {
+        rguard__backoff_no_space(&rep->storage, p->file.snapshot->index);
+    }
     const enum rguard_outcome stored = p->file.installs ? RGUARD_INSTALLED : RGUARD_TAKEN;
     rguard__monitor_snapshot(rep, p->file.status == 0 ? stored : RGUARD_NOT_STORED,
                              p->file.snapshot->index, rguard__snapshot_bytes(p->file.snapshot));

@@ -1,0 +1,137 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file decides what precedes the next snapshot after one has failed. backoff.h has the rule.
+ *
+ * Tests: tests/unit/test_backoff.c, and tests/integration/test_failed_snapshots.py. */
+#include "raftlog/storage/backoff.h"
+
+#include "guard/support/testing.h"
+#include "raftlog/storage/storage.h"
+#include "wal/disk/data_dir.h"
+
+#include <errno.h>
+#include <sys/param.h>
+
+/* The pause after an error doubles from the first of these ms to the second. */
+#define ERROR_MS         1000u
+#define LONGEST_ERROR_MS 60000u
+/* The pause after a crash begins at this many election timeouts, and doubles this often. */
+#define CRASH_TIMEOUTS  60u
+#define CRASH_DOUBLINGS 6u
+
+/* No other failure shortens the pause after a crash. */
+static void pause_for(struct rguard_storage *st, uint64_t ms)
+{
+    struct rguard_backoff *b = &st->backoff;
+    if (b->if_spared_ms == 0 || !rguard__compaction_pauses(st)) {
+        b->kind = RGUARD_PAUSE_AFTER_ERROR;
+        b->if_spared_ms = 0;
+        rguard__timeout_start(&b->pause, rguard__now(st->node), ms);
+    }
+}
+
+void rguard__compaction_failed(struct rguard_storage *st)
+{
+    struct rguard_backoff *b = &st->backoff;
+    b->error_ms = MIN(MAX(2 * b->error_ms, ERROR_MS), LONGEST_ERROR_MS);
+    b->fits = false;
+    st->compaction.failed_at = rguard__applied(st->raft);
+    pause_for(st, b->error_ms);
+}
+
+void rguard__compaction_retry_soon(struct rguard_storage *st)
+{
+    st->backoff.error_ms = st->compaction.failed_at = 0;
+    pause_for(st, st->node->opt.election_ms);
+}
+
+/* A member that was down for the whole pause still waits for a moment at which it can be spared. */
+void rguard__backoff_after_crash(struct rguard_storage *st, enum rguard_pause kind, uint64_t ago_ms)
+{
+    struct rguard_backoff *b = &st->backoff;
+    RGUARD_ASSERT(b->crashes >= 2);
+    const uint64_t ms = (uint64_t)CRASH_TIMEOUTS * st->node->opt.election_ms
+                        << MIN(b->crashes - 2, CRASH_DOUBLINGS);
+    b->kind = kind;
+    b->if_spared_ms = rguard__now(st->node) + ms - MIN(ago_ms, ms - 1);
+    rguard__timeout_start(&b->pause, b->if_spared_ms, ms);
+}
+
+void rguard__backoff_lift(struct rguard_storage *st)
+{
+    st->backoff.kind = RGUARD_PAUSE_NONE;
+}
+
+void rguard__backoff_stored(struct rguard_storage *st, bool own)
+{
+    if (own || st->backoff.crashes == 0) {
+        st->backoff = (struct rguard_backoff){.kind = RGUARD_PAUSE_NONE};
+    }
+    if (rguard__marker(st->node, RGUARD_MARKER_OVERSIZED) != 0) {
+        rguard__marker_drop(st->node, RGUARD_MARKER_OVERSIZED);
+    }
+}
+
+enum rguard_pause rguard__backoff_pause(const struct rguard_storage *st)
+{
+    const struct rguard_backoff *b = &st->backoff;
+    return rguard__timeout_runs(&b->pause, rguard__now(st->node)) ? b->kind : RGUARD_PAUSE_NONE;
+}
+
+bool rguard__compaction_pauses(const struct rguard_storage *st)
+{
+    return rguard__backoff_pause(st) != RGUARD_PAUSE_NONE;
+}
+
+uint64_t rguard__backoff_left_ms(const struct rguard_storage *st)
+{
+    const struct rguard_backoff *b = &st->backoff;
+    const uint64_t now = rguard__now(st->node);
+    const uint64_t at = b->if_spared_ms != 0 ? b->if_spared_ms : b->pause.until_ms;
+    return b->kind != RGUARD_PAUSE_NONE && at > now ? at - now : 0;
+}
+
+/* ---- a snapshot that does not fit ------------------------------------------------------------ */
+
+/* The size of a stream is known only at its end. One that does not fit would by then have taken the space
+ * that the log and the engine need. Nor can anything but the stream tell that there is less data. */
+
+static bool is_cautious(const struct rguard_storage *st)
+{
+    return rguard__does(st->node, RGUARD_DEFERS_FAILED_SNAPSHOT);
+}
+
+void rguard__backoff_no_space(struct rguard_storage *st, uint64_t index)
+{
+    if (is_cautious(st) && rguard__may(st->node, RGUARD_MAY_STORE) &&
+        rguard__marker(st->node, RGUARD_MARKER_OVERSIZED) == 0) {
+        (void)rguard__marker_make(st->node, RGUARD_MARKER_OVERSIZED, index);
+    }
+}
+
+/* A full disk may have refused the marker. */
+bool rguard__snapshot_lacks_space(const struct rguard_storage *st)
+{
+    return (st->compaction.yielded || rguard__marker(st->node, RGUARD_MARKER_OVERSIZED) != 0) &&
+           is_cautious(st);
+}
+
+/* An engine on the same disk may not survive even the first attempt. Its state is taken to have grown by
+ * the entries since the last snapshot. */
+bool rguard__backoff_measures(const struct rguard_storage *st)
+{
+    const struct rguard_compaction *c = &st->compaction;
+    const bool may_starve_engine = is_cautious(st) && st->engine_reserve != 0 &&
+                                   rguard__disk_space(st) < c->state_bytes + c->bytes;
+    return !st->backoff.fits && (may_starve_engine || rguard__snapshot_lacks_space(st));
+}
+
+int rguard__backoff_measure(void *room, const void *data, size_t len)
+{
+    uint64_t *left = room;
+    (void)data;
+    if (len > *left) {
+        return -ENOSPC;
+    }
+    *left -= len;
+    return 0;
+}
