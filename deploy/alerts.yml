@@ -161,7 +161,7 @@ groups:
           summary: "{{ $labels.instance }} will soon refuse clients for want of file descriptors"
 
       - alert: RaftguardSnapshotsFail
-        expr: increase(raftguard_snapshots_total{outcome="failed"}[15m]) > 2
+        expr: increase(raftguard_snapshots_total{outcome="failed"}[15m]) > 2 or raftguard_snapshot_crashes > 1
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot store snapshots"

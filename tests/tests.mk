@@ -61,7 +61,7 @@ $(B)/tests/integration/test_heap $(B)/tests/integration/test_system_service: | $
 $(addprefix $(B)/tests/integration/test_,checked heap_programs jemalloc): | $(HEAP:%=$(B)/%)
 $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings $(B)/tests/integration/test_older_blocks: | $(B)/librguard-heap.so
 
-$(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_forked_snapshot $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_failed_snapshots $(B)/tests/integration/test_forked_snapshot $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart: | $(B)/librguard-heap.so
 
 # These nodes have one front end. test_restart.py links it with a third engine, under flags of its own.
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)

@@ -24,7 +24,7 @@ struct rguard_child
     /* This is the sum of the kernel's counters for the child, when the worker last looked. */
     uint64_t work;
     /* The worker sets how the child has ended. An ABANDONED one was not read to its end, for a reason
-     * of the replica's. With FAULTED, @signo is the signal. */
+     * of the replica's. With FAULTED, @signo is the signal. From FAULTED on, it has crashed. */
     enum rguard_child_end {
         RGUARD_CHILD_ABANDONED,
         RGUARD_CHILD_SAVED,

@@ -3,7 +3,8 @@
  * cluster:
  *
  *     rguard_replica_open()    verifies the bundle; opens a scratch directory, and no socket
- *     rguard_replica_start()   loads the snapshot, applies the entries, and ends the process
+ *     rguard_replica_start()   loads the snapshot, applies the entries, repeats the callback that
+ *                              has failed, and ends the process
  *
  * The guards still detect, but nothing jumps out of the engine, and nothing is rolled back,
  * restarted, mitigated or timed. So a debugger or a sanitizer sees the fault where it happens.
@@ -111,9 +112,13 @@ void rguard__replay_prepare(struct rguard_node *node, const struct rguard_engine
 __attribute__((noreturn)) static void fault_came(const struct replay *r, const char *what,
                                                  uint64_t first)
 {
+    const uint64_t callback = rguard__call_here().callback;
     char where[96];
     snprintf(where, sizeof where, "%s entry %" PRIu64 ": ", r->applying ? "in" : "after", r->index);
-    if (first < r->index) {
+    if (callback != RGUARD__CALLBACK_NONE && !r->applying) {
+        snprintf(where, sizeof where, "after entry %" PRIu64 ", in %s: ", r->index,
+                 rguard__callback_name(callback));
+    } else if (first < r->index) {
         snprintf(where, sizeof where, "in one of entries %" PRIu64 " to %" PRIu64 ": ", first,
                  r->index);
     }
@@ -231,6 +236,13 @@ static void check_heap(struct replay *r)
     r->next_check = r->index + 1 + left * took / CHECKS_NS;
 }
 
+static bool ends_with_save(const struct replay *r)
+{
+    const unsigned callback = r->bundle.record.callback;
+    return rguard__callback_task(callback) == RGUARD__TASK_SAVE ||
+           callback == RGUARD__CALLBACK_VIEW_PREPARE;
+}
+
 static int take_state(void *replay, const struct rguard_backup *b, rguard_stream *in)
 {
     struct replay *r = replay;
@@ -262,7 +274,12 @@ static int take_state(void *replay, const struct rguard_backup *b, rguard_stream
     if (r->index != 0) {
         rguard__commit(ap, r->index, b->info.snapshot_term);
     }
-    rguard__replay_remove(r->scratch); /* Nothing can be cleaned up after the fault. */
+    /* Nothing can be cleaned up after the fault. */
+    if (ends_with_save(r) && ap->engine.view_files != NULL) {
+        rguard__replay_say("view_files() will write to %s, which stays after a fault", r->scratch);
+    } else {
+        rguard__replay_remove(r->scratch);
+    }
     if (ap->guard.heap != NULL && is_found_later(&b->record.v)) {
         rguard__replay_say(
             "an earlier entry may have done that damage, so the heap is checked between the "
@@ -308,6 +325,28 @@ static int take_entry(void *replay, const struct rguard_wal_record *e)
     return 0;
 }
 
+/* Repeats the callback in which the fault arose, unless the load and the entries have done so. */
+static void repeat_callback(struct replay *r)
+{
+    const unsigned callback = r->bundle.record.callback;
+    const char *name = rguard__callback_name(callback);
+    if (ends_with_save(r)) {
+        rguard__replay_say("the fault was in %s, so a snapshot is saved", name);
+        const int rv = rguard__replay_save(r->ap, r->index);
+        rguard__replay_remove(r->scratch);
+        if (rv != 0) {
+            rguard__replay_end(NULL, RGUARD_REPLAY_FAULT, "the snapshot has failed: %s",
+                               rguard_strerror(rv));
+        }
+    } else if (callback == RGUARD__CALLBACK_QUERY) {
+        rguard__replay_say("the fault was in a query, which a replay cannot repeat");
+    } else if (rguard__callback_task(callback) == RGUARD__TASK_LOAD &&
+               r->index != r->bundle.info.snapshot_index) {
+        rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE,
+                           "the fault was in %s, of a snapshot that this bundle lacks", name);
+    }
+}
+
 void rguard__replay_run(struct rguard_apply *ap)
 {
     struct replay r = {.ap = ap, .bundle.is_bundle = true};
@@ -323,6 +362,7 @@ void rguard__replay_run(struct rguard_apply *ap)
     if (rguard__backup_read_file(&r.bundle, rguard__replay_file(), &sink, why, sizeof why) != 0) {
         rguard__replay_end(r.scratch, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);
     }
+    repeat_callback(&r);
     /* These checks find what the scrubber and the heap's sweep would have found later. */
     if (!rguard__arenas_intact(ap, &v)) {
         found(&r, &v);

@@ -12,4 +12,8 @@ void rguard__replay_prepare(struct rguard_node *node, const struct rguard_engine
  * bundle is of another group of the host. */
 void rguard__replay_run(struct rguard_apply *ap);
 
+/* Has the engine save its state after the entry @index, as for a snapshot that is then thrown away (save.c).
+ * Returns 0 or the engine's error. */
+int rguard__replay_save(struct rguard_apply *ap, uint64_t index);
+
 #endif

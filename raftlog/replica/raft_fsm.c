@@ -276,6 +276,13 @@ static int serialise(rguard_replica *rep, struct raft_buffer *out)
     return rv;
 }
 
+static enum rguard__callback first_callback(const struct rguard_engine *e)
+{
+    return e->view_open != NULL ? RGUARD__CALLBACK_VIEW_OPEN
+           : e->freeze != NULL  ? RGUARD__CALLBACK_FREEZE
+                                : RGUARD__CALLBACK_SNAPSHOT;
+}
+
 /* Has the engine begin a snapshot. Returns RAFT_BUSY if it fails, or if its state is damaged. */
 static int take_state(rguard_replica *rep, struct raft_buffer *out)
 {
@@ -296,6 +303,7 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     if (rv != 0) {
         /* The next attempt may fail too, so it waits. */
         rguard__compaction_failed(&rep->storage);
+        rguard__save_failed(rep, first_callback(&rep->apply.engine), false);
         if (rv == -ENOSPC && rguard__disk_may_lack_space(rep)) {
             rguard__disk_full_make_room(rep);
         }
@@ -334,6 +342,9 @@ static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[
 {
     rguard_replica *rep = fsm->data;
     rguard__frozen_end(&rep->apply);
+    if (rep->storage.backoff.crashes == 0) { /* Closing the view might have crashed too. */
+        rguard__ends_forget(&rep->apply.guard, RGUARD__TASK_SAVE);
+    }
     if (*bufs != NULL) {
         free((*bufs)[0].base);
         raft_free(*bufs);

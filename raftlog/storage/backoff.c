@@ -17,6 +17,8 @@
 /* The pause after a crash begins at this many election timeouts, and doubles this often. */
 #define CRASH_TIMEOUTS  60u
 #define CRASH_DOUBLINGS 6u
+/* A member asks for at least this many election timeouts whether it can be spared. */
+#define ASKING_TIMEOUTS 10u
 
 /* No other failure shortens the pause after a crash. */
 static void pause_for(struct rguard_storage *st, uint64_t ms)
@@ -44,7 +46,7 @@ void rguard__compaction_retry_soon(struct rguard_storage *st)
     pause_for(st, st->node->opt.election_ms);
 }
 
-/* A member that was down for the whole pause still waits for a moment at which it can be spared. */
+/* A member that was down for both pauses still gives the others a moment to say that they are ready. */
 void rguard__backoff_after_crash(struct rguard_storage *st, enum rguard_pause kind, uint64_t ago_ms)
 {
     struct rguard_backoff *b = &st->backoff;
@@ -53,7 +55,10 @@ void rguard__backoff_after_crash(struct rguard_storage *st, enum rguard_pause ki
                         << MIN(b->crashes - 2, CRASH_DOUBLINGS);
     b->kind = kind;
     b->if_spared_ms = rguard__now(st->node) + ms - MIN(ago_ms, ms - 1);
-    rguard__timeout_start(&b->pause, b->if_spared_ms, ms);
+    const uint64_t late_ms = ago_ms - MIN(ago_ms, ms);
+    rguard__timeout_start(
+        &b->pause, b->if_spared_ms,
+        MAX(ms - MIN(ms, late_ms), (uint64_t)ASKING_TIMEOUTS * st->node->opt.election_ms));
 }
 
 void rguard__backoff_lift(struct rguard_storage *st)

@@ -9,7 +9,7 @@
  *     has crashed         follows at once the first time. Then the pause doubles from 60 election timeouts,
  *                         and lasts up to twice as long while the cluster cannot spare the member
  *
- * Any end of the process or of a forked child counts as a crash.
+ * Any end of the process counts as a crash. So does that of a forked child, but its first is an error.
  *
  * Invariant: every pause ends, since nothing but a snapshot can compact the log. */
 #ifndef RGUARD_RAFTLOG_STORAGE_BACKOFF_H

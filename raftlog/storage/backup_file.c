@@ -12,7 +12,8 @@
  * A bundle is a backup that ends at a violation, with these two pieces before it:
  *
  *     [magic "RGBUNDLE", version u64]
- *     [group, last index, its term, 1 if in an apply: u64 each; struct rguard_violation]
+ *     [group, last index, its term: u64 each; 1 if in an apply u8, callback u8, 0 u16, error i32;
+ *      struct rguard_violation]
  *
  * In version 4, which only a bundle has, the state lacks the files that its snapshot links. They lie
  * in a folder beside the bundle, under their hashes, and two more pieces precede the state:
@@ -87,7 +88,8 @@ int rguard__backup_put_record(struct rguard_backup *b)
     const struct rguard_bundle_record *r = &b->record;
     rguard__put64(rguard__put64(kind, BUNDLE_MAGIC), BUNDLE_VERSION);
     uint8_t *p = rguard__put64(rguard__put64(record, r->group), r->index);
-    const uint64_t how = r->in_apply | (uint64_t)(uint32_t)r->error << 32;
+    const uint64_t how =
+        r->in_apply | (uint64_t)r->callback << 8 | (uint64_t)(uint32_t)r->error << 32;
     memcpy(rguard__put64(rguard__put64(p, r->term), how), &r->v, sizeof r->v);
     int rv = put(b, kind, sizeof kind);
     return rv != 0 ? rv : put(b, record, sizeof record);
@@ -203,7 +205,8 @@ static int get_record(struct rguard_backup *b)
     *r = (struct rguard_bundle_record){.group = rguard__get64(record),
                                        .index = rguard__get64(record + 8),
                                        .term = rguard__get64(record + 16),
-                                       .in_apply = rguard__get64(record + 24) != 0,
+                                       .in_apply = record[24] != 0,
+                                       .callback = record[25],
                                        .error = (int32_t)(rguard__get64(record + 24) >> 32)};
     memcpy(&r->v, record + 32, sizeof r->v);
     make_printable(r->v.arena, sizeof r->v.arena);

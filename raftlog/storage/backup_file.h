@@ -27,6 +27,8 @@ struct rguard_bundle_record
     uint64_t index, term;
     /* True if the violation arose in the apply of that entry, and false if it was found later. */
     bool in_apply;
+    /* One that was found later arose in this enum rguard__callback, if that is known. */
+    uint8_t callback;
     /* Unless this is 0, there was no violation, and the apply has returned this error. */
     int32_t error;
     struct rguard_violation v;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replicated counter with a plain snapshot(), for test_forked_snapshot.py.
+/* A replicated counter with a plain snapshot(), for test_forked_snapshot.py and
+ * test_failed_snapshots.py. With the word "view", a worker calls it, so nothing may be applied meanwhile.
  *
  * snapshot() does what the file "snapshot" in the node's working directory says. If that begins with
  * "child ", it does so only in a forked child. Each call writes lines to standard error:
@@ -75,6 +76,11 @@ static int misbehave(const char *how)
         *(volatile char *)forty = 1;
     } else if (strcmp(how, "exit") == 0) {
         exit(0);
+    } else if (strcmp(how, "kill") == 0) {
+        raise(SIGKILL);
+    } else if (strcmp(how, "shrink") == 0) {
+        free(ballast);
+        ballast = NULL;
     } else if (strcmp(how, "throw") == 0) {
         throw_exception();
     } else if (strcmp(how, "overrun") == 0) {
@@ -137,11 +143,34 @@ static int snapshot(void *user, void **data, size_t *len)
     return *data != NULL ? memcpy(*data, state, sizeof state), 0 : -ENOMEM;
 }
 
+static int view_open(void *user, uint64_t index, void **view)
+{
+    (void)user, (void)index, (void)view;
+    return 0;
+}
+
+static int view_write(void *user, void *view, rguard_stream *out)
+{
+    void *data = NULL;
+    size_t len = 0;
+    int rv = snapshot(user, &data, &len);
+    (void)view;
+    rv = rv != 0 ? rv : rguard_stream_write(out, data, len);
+    free(data);
+    return rv;
+}
+
+static void view_close(void *user, void *view)
+{
+    (void)user, (void)view;
+}
+
 static int restore(void *user, const void *data, size_t len)
 {
     (void)user;
     memset(state, 0, sizeof state);
     if (len > 0) {
+        (void)misbehave(has("bad_restore") ? "crash" : "");
         memcpy(state, data, sizeof state);
     }
     dprintf(2, "restored count=%llu\n", (unsigned long long)state[last]);
@@ -240,6 +269,11 @@ static void configure(struct rguard_replica_options *o)
     diary = fopen("diary", "ae");
     ballast = has("large") ? memset(malloc(BALLAST_BYTES), 1, BALLAST_BYTES) : NULL;
     engine.flags = has("fork") ? RGUARD_ENGINE_FORK : 0;
+    if (has("view")) {
+        engine.view_open = view_open;
+        engine.view_write = view_write;
+        engine.view_close = view_close;
+    }
     if (has("durable")) {
         engine.commit = commit;
         engine.durable = durable;
@@ -260,7 +294,7 @@ static void configure(struct rguard_replica_options *o)
     o->event = on_event;
     o->role_changed = on_role;
     o->policy = RGUARD_POLICY_RESTART;
-    o->election_ms = has("hasty") ? 150 : 1000;
+    o->election_ms = has("rash") ? 60 : has("hasty") ? 150 : 1000;
     o->heartbeat_ms = 20;
     o->watch = has("watch");
     o->apply_timeout_ms = has("impatient") ? 1000 : has("patient") ? UINT64_MAX : 0;

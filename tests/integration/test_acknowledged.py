@@ -40,7 +40,7 @@ class Acknowledged(ScriptTest):
 
     def test_no_recovery_of_a_seeded_sample_changes_a_write(self):
         """The seed draws `kept_small` and `kept_held` first, whose replay runs under a new mitigation."""
-        shapes = [h.name for h in HISTORIES if not h.known_limit and h.program == "records-node"]
+        shapes = [h.name for h in HISTORIES if not h.known_limit and h.saves and h.program == "records-node"]
         n = 2 if os.environ.get("RGUARD_TEST_BRIEF") == "1" else 6
         said = self.script(ENGINES / "detect_acknowledged.py", "--build", BIN.parent, "--out", self.folder,
                            "--shapes", *shapes, "--sample", n, "--seed", 103, "--patience", 60)

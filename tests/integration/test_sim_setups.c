@@ -215,6 +215,10 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
 {
     (void)state;
     found("load_bug_costs_log", "load_again", LIVENESS);
+    found("save_crashes", "save_pause", LIVENESS);
+    found("save_is_killed", "save_pause", LIVENESS);
+    passes("log_grows_while_save_pauses");
+    passes("install_needs_paused_save");
     found("load_crashes", "load_crashes", LIVENESS);
     found("skips_unspared", "only_others", SAFETY);
     found("needed_voter_is_probed", "only_others", SAFETY);

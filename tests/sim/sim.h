@@ -116,7 +116,7 @@ enum node_state {
 };
 
 /* A node dies by the end of its process or by a power failure. */
-enum death { DEATH_NONE, DEATH_END, DEATH_POWER };
+enum death { DEATH_NONE, DEATH_END, DEATH_POWER, DEATH_KILL };
 
 struct channel;
 struct mount_sim;

@@ -384,6 +384,7 @@ int guarded_boot(struct node *n)
     int rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
     if (rv == 0 && is_drawn) {
         act_as_program(w->schedule, g->rep);
+        save_bug_boot(n);
     } else if (is_drawn) {
         n->crash = crash; /* The crash file stays until a process has acted on it. */
     }

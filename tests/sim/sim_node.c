@@ -143,6 +143,8 @@ bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg
     vtime after = 10 * MS + sim_below(&n->supervisor_random, 60 * MS);
     if (w->death == DEATH_POWER) {
         node_crash(n, DEATH_POWER, n->crash_how, n->restart_after);
+    } else if (w->death == DEATH_KILL) {
+        node_crash(n, DEATH_END, SIM_CRASH_ALL, after);
     } else {
         w->count.deaths++;
         w->alarms++;

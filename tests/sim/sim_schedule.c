@@ -126,6 +126,8 @@ static bool is_sane_with_setup(const struct schedule *s, const struct step *x)
             return names_node && x->arg[1] <= FINDING_BY_SWEEP;
         case STEP_LOAD_BUG:
             return x->arg[0] <= LOAD_ERRS && x->arg[2] <= UINT32_MAX;
+        case STEP_SAVE_BUG:
+            return x->arg[1] <= SAVE_IS_KILLED && x->arg[2] < SAVE_CALLS;
         case STEP_BAD_REQUEST:
             return x->arg[1] <= 100 && x->arg[2] <= UINT32_MAX;
         case STEP_DEADLY_QUERIES:

@@ -136,6 +136,8 @@
     X(EXDEV, "exdev", 2)                                                                               \
     /* [enum load_bug, key, ms] All nodes' load() has a bug, for so long unless that is 0. */          \
     X(LOAD_BUG, "load_bug", 3)                                                                         \
+    /* [bit set of nodes, enum save_bug, call] Each save fails there, in the call with this number. */ \
+    X(SAVE_BUG, "save_bug", 3)                                                                         \
     /* [slow, rounds, ms] A bad request crashes a thread outside the engine, on one node after the */  \
     /* other and this often. With slow, it comes once more while each node replays a certain entry. */ \
     X(BAD_REQUEST, "bad_request", 3)                                                                   \
@@ -143,7 +145,7 @@
     X(DEADLY_QUERIES, "deadly_queries", 1)                                                             \
     /* [enum misuse, enum finding, key] Each command, or each query, of this key misuses a block. */   \
     X(MISUSE, "misuse", 3)                                                                             \
-    /* The operator installs a build without these four bugs, and restarts the members in turn. */     \
+    /* The operator installs a build without these five bugs, and restarts the members in turn. */     \
     X(DEPLOY, "deploy", 0)                                                                             \
     /* [node, enum typo] At time 0, the operator mistypes the node's list of peers. */                 \
     X(MISTYPE, "mistype", 2)                                                                           \

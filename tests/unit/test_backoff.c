@@ -73,6 +73,7 @@ static void the_time_before_a_start_counts(void **state)
     assert_int_equal(rguard__backoff_left_ms(st), 2000);
     crash(2, UINT64_MAX);
     assert_int_equal(rguard__backoff_left_ms(st), 1);
+    assert_int_equal(wait_out(), 1001);
 }
 
 static void only_an_own_snapshot_ends_the_pause_after_a_crash(void **state)

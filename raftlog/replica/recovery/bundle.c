@@ -269,6 +269,14 @@ void rguard__bundle_note_error(rguard_replica *rep, const struct rguard_command 
                                             .v = {.term = c->term, .index = c->index}});
 }
 
+void rguard__bundle_note_child(rguard_replica *rep, int signo)
+{
+    note(rep, (struct rguard_bundle_record){
+                  .index = rep->apply.view.index,
+                  .callback = RGUARD__CALLBACK_SNAPSHOT,
+                  .v = {.kind = RGUARD_V_SIGNAL, .class_ = RGUARD_CLASS_FATAL, .signo = signo}});
+}
+
 bool rguard__bundle_is_owed(const rguard_replica *rep)
 {
     return rep->bundles != NULL && rep->bundles->orders != NULL;
@@ -411,18 +419,19 @@ static void work(void *order)
 /* ---- on the loop ----------------------------------------------------------------------------- */
 
 /* Sets *@base to the newest snapshot before the end of the bundle for @r, or to index 0 if the log
- * begins at 1. A snapshot at its very end is the last resort for a violation between applies.
- * Returns false if the log reaches back to none. */
+ * begins at 1. A snapshot at its very end is the last resort for a violation between applies,
+ * and the first choice for one in its load. Returns false if the log reaches back to none. */
 static bool choose_base(const rguard_replica *rep, const struct rguard_bundle_record *r,
                         struct found *base)
 {
     const uint64_t first = rguard__log_begins(&rep->node);
     struct listing l;
     bool at_end = false;
+    const bool in_load = rguard__callback_task(r->callback) == RGUARD__TASK_LOAD;
     *base = (struct found){.index = 0};
     (void)rguard__snapshots_list(rep->node.disk, &l);
     for (int i = 0; i < l.n && l.files[i].index + 1 >= first; i++) {
-        if (l.files[i].index < r->index) {
+        if (l.files[i].index < r->index + in_load) {
             *base = l.files[i];
             return true;
         }
@@ -604,7 +613,7 @@ void rguard__bundles_finish(rguard_replica *rep)
 {
     while (rguard__bundle_is_owed(rep) && !rep->bundles->busy) {
         struct order *o = rep->bundles->orders;
-        o->status = plan(o, true);
+        o->status = is_planned(o) ? o->status : plan(o, true);
         if (o->status == -EAGAIN) {
             o->status = 0;
             return;
@@ -725,9 +734,20 @@ static int resume(void *replica, const char *name)
     return 0;
 }
 
-/* Orders the bundle for the fault that has ended the last process image. That of a fault on another thread
- * ends with the entry that was being applied. If there was none, nobody knows how far the engine has got,
- * so it has the whole log. */
+/* Returns the last entry of the bundle for a @crash outside an apply. That of a fault on another thread is
+ * the one that was being applied. If nobody knows how far the engine has got, it has the whole log. */
+static uint64_t end_of(const rguard_replica *rep, const struct rguard__crash *crash)
+{
+    const enum rguard__task task = rguard__callback_task(crash->callback);
+    const uint64_t last = rguard_wal_last_index(rep->node.wal);
+    if (crash->subject != 0 && (task == RGUARD__TASK_SAVE || task == RGUARD__TASK_ENTRY ||
+                                (task == RGUARD__TASK_LOAD && crash->subject <= last))) {
+        return crash->subject;
+    }
+    return (crash->flags & RGUARD__CRASH_BESIDE_ENTRY) != 0 ? crash->v.index : last;
+}
+
+/* Orders the bundle for the fault that has ended the last process image. */
 static void note_crash(rguard_replica *rep)
 {
     struct rguard__crash crash;
@@ -740,10 +760,22 @@ static void note_crash(rguard_replica *rep)
         rguard__bundle_note(rep, &crash.v);
     } else if ((crash.flags & RGUARD__CRASH_FAULT) != 0 &&
                rguard__does(&rep->node, RGUARD_COUNTS_ALL_FAULTS)) {
-        const uint64_t index = (crash.flags & RGUARD__CRASH_BESIDE_ENTRY) != 0
-                                   ? crash.v.index
-                                   : rguard_wal_last_index(rep->node.wal);
-        note(rep, (struct rguard_bundle_record){.index = index, .v = crash.v});
+        note(rep,
+             (struct rguard_bundle_record){
+                 .index = end_of(rep, &crash), .callback = (uint8_t)crash.callback, .v = crash.v});
+    }
+}
+
+/* A snapshot whose load has crashed may be removed before the bundle is begun. */
+static void hold_unloadable(rguard_replica *rep)
+{
+    struct found base;
+    for (struct order *o = rep->bundles->orders; o != NULL; o = o->next) {
+        const struct rguard_bundle_record *r = &o->out.record;
+        if (rguard__callback_task(r->callback) == RGUARD__TASK_LOAD && rep->node.wal != NULL &&
+            choose_base(rep, r, &base) && base.index == r->index) {
+            rescue(o);
+        }
     }
 }
 
@@ -767,6 +799,7 @@ int rguard__bundles_open(rguard_replica *rep, char *errmsg, size_t cap)
         all->any = rguard__bundles_exist(all->dir);
         (void)rep->node.disk->ops->list(rep->node.disk, resume, rep);
         note_crash(rep);
+        hold_unloadable(rep);
     }
     return rv;
 }

@@ -20,6 +20,8 @@ void rguard__bundle_note(rguard_replica *rep, const struct rguard_violation *v);
 void rguard__bundle_note_between(rguard_replica *rep, const struct rguard_violation *v);
 /* Orders a bundle likewise for the @error that the apply of @c has returned. */
 void rguard__bundle_note_error(rguard_replica *rep, const struct rguard_command *c, int error);
+/* Orders a bundle likewise for the signal @signo, which has ended the forked child of a snapshot. */
+void rguard__bundle_note_child(rguard_replica *rep, int signo);
 /* Begins a bundle that is due, and removes all if the disk is getting full. Call it at every
  * tick. */
 void rguard__bundles_tick(rguard_replica *rep);

@@ -29,7 +29,8 @@ enum rguard_remedy {
     RGUARD_REMEDY_RESYNC,
     /* A leader that has stalled gives up the lead (stall.c). */
     RGUARD_REMEDY_HAND_OVER,
-    /* A member risks its process for a query, after several have ended others (failed_entry/deadly_query.c). */
+    /* A member risks its process for a query, after several have ended others (failed_entry/deadly_query.c),
+     * or for a snapshot that keeps crashing (snapshot/failure.c). */
     RGUARD_REMEDY_RISK_QUERY,
     RGUARD_REMEDIES
 };

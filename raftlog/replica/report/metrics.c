@@ -161,6 +161,7 @@ static void of_progress(struct page *p, const struct rguard_report *r)
         {"disk_filled_total", r->disk_filled, "Times the disk became full."},
         {"no_space_total", r->refused_for_space, "Calls to propose refused for lack of space."},
         {"snapshot_index", r->snapshot_index, "The last entry in a snapshot."},
+        {"snapshot_crashes", r->snapshot_crashes, "Snapshots in a row that have crashed."},
         {"log_bytes", size_of_files(r, "*" RGUARD_SUFFIX_SEGMENT), "Size of the log's segments."},
         {"snapshot_bytes", size_of_files(r, RGUARD_PREFIX_SNAPSHOT "*"),
          "Size of the snapshot files."}};

@@ -218,6 +218,7 @@ static void fill_for_metrics(rguard_replica *rep, struct rguard_report *r)
     r->digests_outvoted = rep->peers.agreement.diverged;
     r->digests_tied = rep->peers.agreement.ties;
     r->snapshot_withheld = rguard__first_withheld(&rep->storage) != 0;
+    r->snapshot_crashes = rep->storage.backoff.crashes;
     r->snapshot_index = rguard__snapshot_index(rep->raft);
     r->disk_filled = rep->full.times;
     r->refused_for_space = rep->full.refused;

@@ -69,7 +69,8 @@ struct rguard_report
     const uint64_t *stalls, *violations; /* These arrays have a counter for each kind. */
     uint64_t tolerated[RGUARD__ERRORS], notices_ignored;
     uint64_t digests_agreed, digests_outvoted, digests_tied;
-    uint64_t snapshot_index, disk_filled, refused_for_space, records_served, repair_refused;
+    uint64_t snapshot_index, snapshot_crashes, disk_filled, refused_for_space, records_served,
+        repair_refused;
     uint64_t log_repairs, meta_repairs, snapshot_repairs, resyncs, disk_scrub_rounds;
     uint64_t disk_scrub_age_ms; /* The last pass has ended so long ago, if there was one. */
     uint64_t arena_bytes, scrub_age_ns, survived_reads, survived_writes, lost_writes;

@@ -306,11 +306,20 @@ static void of_refusals(const rguard_replica *rep, struct rguard_status_reply *o
             TROUBLE("withholds", "it %s", text);
         }
     }
+    const char *callback = rguard__callback_name(rep->schedule.failed_in);
+    const unsigned crashes = rep->storage.backoff.crashes;
     if (rguard__blames_snapshot(error)) {
-        TROUBLE("snapshot_fails", "its last snapshot has failed: %s",
-                rguard__snapshot_strerror(error));
+        TROUBLE("snapshot_fails", "its last snapshot has failed: %s, in %s",
+                rguard__snapshot_strerror(error), callback);
+    } else if (crashes > 0) {
+        TROUBLE("snapshot_fails",
+                "its snapshots crash in %s, %u in a row; the next may begin in %" PRIu64 " s",
+                callback, crashes, rguard__backoff_left_ms(&rep->storage) / 1000);
     } else if (error != 0 && error != RGUARD_ECANCELED) {
-        NOTE("snapshot_fails", "its last snapshot has failed: %s", rguard_strerror(error));
+        NOTE("snapshot_fails", "its last snapshot has failed: %s, in %s", rguard_strerror(error),
+             callback);
+    } else if (rguard__marker(&rep->node, RGUARD_MARKER_OVERSIZED) != 0) {
+        TROUBLE("snapshot_fails", "its last snapshot did not fit on its disk");
     }
     if (rep->transfers.refusal != 0 && rep->transfers.receiver != NULL) {
         TROUBLE("snapshot_refused", "its engine refuses to load a snapshot: %s",
@@ -418,6 +427,7 @@ static int take_snapshot(rguard_replica *rep, uint64_t number, char *said, size_
                                                      : rguard__state_word(rep));
         }
         *order = (struct rguard_snapshot_order){.number = number, .status = -EINPROGRESS};
+        rguard__backoff_lift(&rep->storage);
     }
     if (order->status == -EINPROGRESS) {
         return rguard__fail(said, cap, -EINPROGRESS,

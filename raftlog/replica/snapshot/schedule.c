@@ -60,10 +60,12 @@ static const unsigned waits_for[RGUARD_SNAPSHOT_REASONS] = {
     [REASON(UNUSABLE)]     = USUAL | PAUSE | TURN,
     [REASON(PEER_WAITS)]   = REPLAY | CHILDREN | PAUSE,
     [REASON(PLANNED)]      = BLOCKED,
+    [REASON(CRASHED)]      = USUAL | PAUSE | TURN | PREPARE,
 };
 /* clang-format on */
 
 static enum rguard_snapshot_step advance(rguard_replica *rep);
+static bool may_save(rguard_replica *rep);
 static unsigned obstacles(rguard_replica *rep);
 static bool is_preparing(const rguard_replica *rep);
 static bool prepare(rguard_replica *rep);
@@ -124,6 +126,10 @@ void rguard__schedule_tick(rguard_replica *rep)
     want_if(rep, REASON(FREES_SPACE), may_free_space(rep));
     rep->schedule.repeat_ms = (rep->schedule.reasons & LASTING) != 0 ? rep->schedule.repeat_ms : 0;
     want_if(rep, REASON(LOG_ON_DISK), rguard__log_fills_budget(&rep->storage));
+    want_if(rep, REASON(CRASHED), rguard__save_is_owed(rep));
+    if (rep->storage.backoff.crashes > 0 && rep->schedule.reasons != 0 && may_save(rep)) {
+        rguard__save_if_spared(rep);
+    }
     rguard__schedule_process(rep);
 }
 
@@ -172,6 +178,7 @@ bool rguard__snapshot_is_queued(const rguard_replica *rep)
 static enum rguard_snapshot_step advance(rguard_replica *rep)
 {
     const unsigned reasons = rep->schedule.reasons;
+    rguard__save_resume(rep);
     enum rguard_snapshot_step step =
         rguard__snapshot_next(reasons, reasons != 0 ? obstacles(rep) : 0);
     if (step == RGUARD_STEP_ASK_FOR_TURN) {
@@ -207,12 +214,20 @@ static bool awaits_rejection(const rguard_replica *rep)
     return waits;
 }
 
+/* The log that has grown during the pause after a crash may leave the leader's snapshot no space to be
+ * installed. Only an own one can then free it. */
+static bool expects_install(const rguard_replica *rep)
+{
+    return rep->transfers.receiver != NULL &&
+           (rep->full.file == 0 || rep->storage.backoff.crashes == 0);
+}
+
 static bool may_save(rguard_replica *rep)
 {
     const enum rguard_block why = rep->blocked.why;
     if ((rguard__in_one_piece(&rep->apply) && rep->apply.engine.snapshot == NULL) ||
         !rguard__has_started(&rep->node) || rguard__stores_snapshot(rep->raft) ||
-        rguard__installing(rep->raft) || rep->transfers.receiver != NULL ||
+        rguard__installing(rep->raft) || expects_install(rep) ||
         rguard__links_are_unverified(rep)) {
         return false;
     }
@@ -242,7 +257,7 @@ static bool blocks_too_often(const rguard_replica *rep)
 static unsigned obstacles(rguard_replica *rep)
 {
     const struct rguard_apply *ap = &rep->apply;
-    if (!may_save(rep)) {
+    if (!may_save(rep) || rguard__backoff_pause(&rep->storage) == RGUARD_PAUSE_AFTER_CRASH) {
         return STATE;
     }
     const bool is_blocked = rep->blocked.why != RGUARD_BLOCK_NONE;

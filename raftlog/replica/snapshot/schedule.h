@@ -7,6 +7,7 @@
 #ifndef RGUARD_RAFTLOG_REPLICA_SNAPSHOT_SCHEDULE_H
 #define RGUARD_RAFTLOG_REPLICA_SNAPSHOT_SCHEDULE_H
 
+#include "guard/support/callback.h"
 #include "raftlog/node/node.h"
 
 enum rguard_snapshot_reason {
@@ -26,12 +27,14 @@ enum rguard_snapshot_reason {
     RGUARD_SNAPSHOT_UNUSABLE,     /* The newest snapshot is withheld, or does not load. */
     RGUARD_SNAPSHOT_PEER_WAITS,   /* A member needs a snapshot, and none is fit to be sent. */
     RGUARD_SNAPSHOT_PLANNED,      /* This is the entry at which a digest can be confirmed. */
+    RGUARD_SNAPSHOT_CRASHED,      /* The last attempt has ended the process. */
     RGUARD_SNAPSHOT_REASONS
 };
 
 /* A snapshot may have to wait until these obstacles are gone. */
 enum rguard_snapshot_obstacle {
-    /* The state must not be saved now, or another snapshot is being stored or received. */
+    /* The state must not be saved now, another snapshot is being stored or received, or the pause
+     * after a crash runs. */
     RGUARD_OBSTACLE_STATE = 1 << 0,
     /* The replica has given up on an entry, and its state lies before that. */
     RGUARD_OBSTACLE_BLOCKED = 1 << 1,
@@ -78,7 +81,9 @@ struct rguard_schedule
     /* While this runs, no further attempt is made for damage or to free space. */
     struct rguard_timeout repeat;
     uint64_t repeat_ms;
-    uint64_t started_ms; /* The first tick came at this time. */
+    uint64_t started_ms;             /* The first tick came at this time. */
+    bool has_resumed;                /* True once the crashes of earlier processes are counted. */
+    enum rguard__callback failed_in; /* The engine has last failed to save in this callback. */
 };
 
 /* Asks for a snapshot for @reason. It begins in a later loop step, so this may be called anywhere. */
@@ -120,5 +125,18 @@ void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index);
 /* Tells whether the snapshot waits for something that ends by itself: its turn, another replica's child,
  * or the engine's preparation. */
 bool rguard__snapshot_is_queued(const rguard_replica *rep);
+
+/* ---- failure.c ------------------------------------------------------------------------------- */
+
+/* Reports that @callback has failed, perhaps @in_child. Call it after rguard__compaction_failed(). */
+void rguard__save_failed(rguard_replica *rep, enum rguard__callback callback, bool in_child);
+/* Takes over the crashes of earlier processes, unless that has been done. */
+void rguard__save_resume(rguard_replica *rep);
+/* Tells whether a snapshot that has ended a process is to be tried again, once the pause allows it. */
+bool rguard__save_is_owed(const rguard_replica *rep);
+/* Ends the pause after a crash, if it is long enough and the cluster can spare this member. */
+void rguard__save_if_spared(rguard_replica *rep);
+/* Tells whether a snapshot is under way that is likely to end the process. */
+bool rguard__save_may_crash(const rguard_replica *rep);
 
 #endif

@@ -35,6 +35,7 @@ struct put
     bool
         measures; /* True if the view is only measured, because it may not fit (storage/backoff.h). */
     int refusal; /* This is the engine's own error from writing the view, or 0. */
+    enum rguard__callback failed_in; /* This callback of the engine has failed, if any. */
 };
 
 static int find_data(struct put *p);
@@ -95,6 +96,15 @@ static const char *linked_patterns(const struct put *p)
     return rguard__linked_patterns(&p->rep->node, &p->file.snapshot->configuration);
 }
 
+static int check_stored(void *put, struct rguard_snapshot_reader *r)
+{
+    struct put *p = put;
+    const int rv = rguard__check_stored(p->rep, r);
+    p->failed_in =
+        rv != 0 && rv != RGUARD_ECANCELED ? RGUARD__CALLBACK_DIGEST_SNAPSHOT : p->failed_in;
+    return rv;
+}
+
 /* Finds the source of the data if libraft's buffer does not hold it: the receiver's file, slices,
  * or a view. For an own snapshot it also saves the library's section and prepares the content
  * check. */
@@ -118,8 +128,8 @@ static int find_data(struct put *p)
     p->file.recorded = rguard__state_record(p->rep);
     /* rguard__view_write() checks a snapshot that consists of files. */
     if (ap->engine.digest_snapshot != NULL && !p->file.files) {
-        p->file.check = rguard__check_stored;
-        p->file.user = p->rep;
+        p->file.check = check_stored;
+        p->file.user = p;
     }
     return ap->section.take != NULL ? ap->section.take(ap, &p->file.section) : 0;
 }
@@ -170,6 +180,12 @@ void rguard__snapshot_resume(rguard_replica *rep)
     }
 }
 
+/* Returns a number that changes with each call of @callback. */
+static uint32_t serial(const struct put *p, enum rguard__callback callback)
+{
+    return p->rep->apply.guard.entry.calls.serial[callback];
+}
+
 /* Hands the next part to the worker. Loop and worker alternate, so that the loop's other work comes
  * between two slices. */
 static int put_next(struct put *p)
@@ -178,7 +194,12 @@ static int put_next(struct put *p)
     struct rguard_violation v;
     p->file.spared = rguard__senders_oldest(rep);
     if (!p->file.last && !p->views) {
+        const uint32_t before = serial(p, RGUARD__CALLBACK_READ_FROZEN);
         p->file.status = rguard__frozen_next(&rep->apply, &p->file.last, &v);
+        if (p->file.status == RGUARD_ECANCELED &&
+            serial(p, RGUARD__CALLBACK_READ_FROZEN) != before) {
+            p->failed_in = RGUARD__CALLBACK_READ_FROZEN;
+        }
     }
     if (p->file.status == RGUARD_EVIOLATION) {
         rguard__contain_damage(rep, &v);
@@ -205,6 +226,29 @@ static void check_heap(const struct rguard_apply *ap)
     }
 }
 
+static void write_view(struct put *p)
+{
+    struct rguard_apply *ap = &p->rep->apply;
+    const uint32_t checks = serial(p, RGUARD__CALLBACK_DIGEST_SNAPSHOT);
+    uint64_t room = p->measures ? rguard__disk_space(&p->rep->storage) : 0;
+    rguard_stream out = {.write = p->measures ? rguard__backoff_measure : rguard__writer_add,
+                         .user = p->measures ? (void *)&room : &p->file.writer,
+                         .immutable = linked_patterns(p),
+                         .linking = &rguard__linking};
+    p->file.status = rguard__view_write(ap, &out);
+    p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
+    if (p->forks && p->refusal == -ECHILD) {
+        check_heap(ap); /* The child may have ended at damage that it had inherited. */
+    }
+    if (p->file.status != 0 && out.status == 0) {
+        p->failed_in = serial(p, RGUARD__CALLBACK_DIGEST_SNAPSHOT) != checks
+                           ? RGUARD__CALLBACK_DIGEST_SNAPSHOT
+                       : p->file.files ? RGUARD__CALLBACK_VIEW_FILES
+                       : p->forks      ? RGUARD__CALLBACK_SNAPSHOT
+                                       : RGUARD__CALLBACK_VIEW_WRITE;
+    }
+}
+
 /* Writes the present part, on the worker. The leader's snapshot is then read into the engine. */
 static void put_work(void *user)
 {
@@ -217,16 +261,7 @@ static void put_work(void *user)
     rguard__stop_if_restarting();
     write_unless_dying(p);
     if (p->file.status == 0 && p->views) {
-        uint64_t room = p->measures ? rguard__disk_space(&p->rep->storage) : 0;
-        rguard_stream out = {.write = p->measures ? rguard__backoff_measure : rguard__writer_add,
-                             .user = p->measures ? (void *)&room : &p->file.writer,
-                             .immutable = linked_patterns(p),
-                             .linking = &rguard__linking};
-        p->file.status = rguard__view_write(ap, &out);
-        p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
-        if (p->forks && p->refusal == -ECHILD) {
-            check_heap(ap); /* The child may have ended at damage that it had inherited. */
-        }
+        write_view(p);
         write_unless_dying(p);
     }
     if (p->file.status == 0 && p->file.awaits_load) {
@@ -289,6 +324,9 @@ static void put_over(struct put *p)
         rguard__backoff_stored(&rep->storage, !p->file.installs);
     } else if (p->file.status == -ENOSPC && !p->file.installs) {
         rguard__backoff_no_space(&rep->storage, p->file.snapshot->index);
+    }
+    if (p->file.status != 0 && p->failed_in != RGUARD__CALLBACK_NONE) {
+        rguard__save_failed(rep, p->failed_in, p->failed_in == RGUARD__CALLBACK_SNAPSHOT);
     }
     const enum rguard_outcome stored = p->file.installs ? RGUARD_INSTALLED : RGUARD_TAKEN;
     rguard__monitor_snapshot(rep, p->file.status == 0 ? stored : RGUARD_NOT_STORED,

@@ -148,7 +148,8 @@ static const struct
     {"slow_disk", "Check the device that holds {dir}, and what else writes to it."},
     {"old_engine", "Restart the member with the newer engine; its log is intact."},
     {"withholds", "Restart that member with the newer engine or release; it then catches up."},
-    {"snapshot_fails", "Fix the engine. Until a snapshot is stored, the log grows."},
+    {"snapshot_fails",
+     "Fix the engine, or add space if that is lacking. Until a snapshot is stored, the log grows."},
     {"snapshot_hangs",
      "Look at that process with a debugger: snapshot() may wait for another thread's lock. If you "
      "kill it, the member tries again."},

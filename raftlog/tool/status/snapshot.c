@@ -15,6 +15,7 @@ static struct
 {
     uint64_t number;  /* Every request of this run has this number. */
     uint64_t last_id; /* The members up to this one have been dealt with. */
+    uint64_t nonce;   /* The process with this nonce has been asked for the next snapshot, or 0. */
     int code;         /* This is the exit code so far. */
 } run;
 
@@ -35,11 +36,20 @@ int st_snapshot(struct st_operation *op)
         }
         run.last_id = m->id;
         run.code = code != 0 ? code : run.code;
-        op->term = 0;
+        op->term = run.nonce = 0;
     }
     return run.last_id != 0
                ? run.code
                : st_complain(op->o, ST_EXIT_REFUSED, "refused", "there is no such member");
+}
+
+static uint64_t nonce_of(const struct st_operation *op, const struct st_reply *reply)
+{
+    const struct st_node *node = op->survey.nodes;
+    while (&node->reply != reply) {
+        node++;
+    }
+    return node->nonce;
 }
 
 static int ask_member(struct st_operation *op, const struct st_member *m)
@@ -60,6 +70,12 @@ static int ask_member(struct st_operation *op, const struct st_member *m)
     if (m->reply == NULL) {
         return st_complain(op->o, ST_EXIT_REFUSED, who, m->state);
     }
+    /* A new process would take the request for a new one, and perhaps crash again. */
+    const uint64_t nonce = nonce_of(op, m->reply);
+    if (run.nonce != 0 && nonce != run.nonce) {
+        return st_complain(op->o, ST_EXIT_REFUSED, who, "its process has ended meanwhile");
+    }
+    run.nonce = nonce;
     const int rv = st_request(op, m->reply, request, &said);
     if (rv == -EINPROGRESS || rv == RGUARD_EBUSY) {
         op->sent = true;

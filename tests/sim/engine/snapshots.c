@@ -86,6 +86,7 @@ static int pin(struct engine *e)
 static void unpin(void *user)
 {
     struct engine *e = user;
+    save_bug_strike(e->n, SAVE_CLOSES);
     free(e->pinned.bytes);
     e->pinned.bytes = NULL;
 }
@@ -96,6 +97,9 @@ static int snapshot(void *user, void **data, size_t *len)
     const int rv = pin(e);
     node_spend(e->n, e->setup->save_ms * MS);
     e->n->blocking_saves++;
+    save_bug_strike(e->n, SAVE_OPENS);
+    save_bug_strike(e->n, SAVE_WRITES);
+    save_bug_strike(e->n, SAVE_CLOSES);
     *data = e->pinned.bytes;
     *len = e->pinned.len;
     e->pinned.bytes = NULL;
@@ -105,6 +109,7 @@ static int snapshot(void *user, void **data, size_t *len)
 static int freeze(void *user, size_t *len)
 {
     struct engine *e = user;
+    save_bug_strike(e->n, SAVE_OPENS);
     const int rv = pin(e);
     *len = e->pinned.len;
     return rv;
@@ -116,6 +121,7 @@ static int read_frozen(void *user, void *buf, size_t len)
     RGUARD_ASSERT(e->pinned.bytes != NULL && len <= e->pinned.len - e->pinned.read);
     memcpy(buf, e->pinned.bytes + e->pinned.read, len);
     e->pinned.read += len;
+    save_bug_strike(e->n, SAVE_WRITES);
     /* An engine has slices so that no call takes long, so a small state takes only its share. */
     node_spend(e->n, e->setup->save_ms * MS * len / MAX(e->pinned.len, 8 * SETUP_SLICE_BYTES));
     return 0;
@@ -136,6 +142,7 @@ static int view_open(void *user, uint64_t index, void **view)
     struct engine *e = user;
     (void)index;
     *view = e;
+    save_bug_strike(e->n, SAVE_OPENS);
     if (e->setup->saves == SAVES_STREAM) {
         return pin(e);
     }
@@ -155,6 +162,7 @@ static int view_write(void *user, void *view, rguard_stream *out)
 {
     struct engine *e = user;
     RGUARD_ASSERT(view == e && e->pinned.bytes != NULL);
+    save_bug_strike(e->n, SAVE_WRITES);
     node_spend(e->n, e->setup->save_ms * MS);
     return rguard_stream_write(out, e->pinned.bytes, e->pinned.len);
 }
@@ -169,6 +177,7 @@ static int view_files(void *user, void *view, const char *dir)
     }
     node_spend(e->n, e->setup->save_ms * MS);
     manifest_write(e, folder_of(dir), &m);
+    save_bug_strike(e->n, SAVE_WRITES);
     return tables_share(e, &m, VIEW_FOLDER, folder_of(dir), copies(e));
 }
 
@@ -259,6 +268,7 @@ static int digest_snapshot(void *user, const struct rguard_load *what, uint64_t 
     rv = rv != 0 ? rv : add_up(e, &c);
     node_spend(e->n, e->setup->save_ms * MS / 4);
     *digest = c.state.digest;
+    save_bug_strike(e->n, SAVE_CHECKS);
     return rv;
 }
 

@@ -610,6 +610,19 @@ static void draw_wrong_install(struct maker *m)
     s->end += 4 * m->ms * MS;
 }
 
+/* Older defaults would restart for as long as the bug lasts. */
+static void draw_save_bug(struct maker *m)
+{
+    if (m->s->defaults < RGUARD_DEFAULTS_0_8 || !one_in(m, 12)) {
+        return;
+    }
+    const vtime at = some_time(m);
+    const uint64_t id = any_node(m), who = one_in(m, 2) ? ALL_MEMBERS : UINT64_C(1) << id;
+    const uint64_t bug = SAVE_CRASHES + below(m, 2), call = below(m, SAVE_CALLS);
+    put(m, at, STEP_SAVE_BUG, who, bug, call);
+    put(m, at, STEP_SNAPSHOT, id, 0, 0);
+}
+
 void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 80)};
@@ -637,6 +650,7 @@ void schedule_general(struct schedule *s, uint64_t seed, unsigned nodes, bool fa
         draw_large_budget(&m);
         draw_wrong_pair(&m);
         draw_wrong_install(&m);
+        draw_save_bug(&m);
     }
     /* The end is rounded down to a millisecond, and a fault that began after it would never end. */
     for (struct step *step = s->steps; step < s->steps + s->n; step++) {

@@ -150,6 +150,7 @@ static void snapshot_in_node(struct node *n, void *arg)
     const uint64_t applied = guarded_provisional(n) ? 0 : guarded_applied(n);
     (void)arg;
     if (n->boot % 2 == 0) {
+        save_bug_request(n);
         (void)ask(n, (struct rguard_status_request){.kind = RGUARD_STATUS_SNAPSHOT,
                                                     .index = applied + 1});
     } else if (rguard_replica_snapshot(n->raft->data, on_snapshot, n) == 0) {

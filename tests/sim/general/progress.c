@@ -246,6 +246,9 @@ static const char *lack(const struct phase *p, const struct node *n, vtime since
     if (n->wrong_since != 0 && world_compares_digests(p->w)) {
         return "get a right state";
     }
+    if (save_bug_is_open(n)) {
+        return "repeat the snapshot that has crashed";
+    }
     return n->caller.unread != 0 ? "give every key to its caller" : NULL;
 }
 

@@ -20,7 +20,7 @@ static bool has_bugs(const struct node *n)
     return !n->sharing.has_fix && !n->w->liveness_phase;
 }
 
-static void count_strike(struct node *n)
+void shared_count_strike(struct node *n)
 {
     n->sharing.strikes++;
     n->sharing.ends++;
@@ -64,6 +64,8 @@ bool shared_step(struct world *w, const struct step *s)
     b->random = b->random != 0 ? b->random : sim_fork(w->schedule->seed, 62);
     if (s->kind == STEP_LOAD_BUG) {
         step_load_bug(w, s);
+    } else if (s->kind == STEP_SAVE_BUG) {
+        save_bug_step(w, s);
     } else if (s->kind == STEP_BAD_REQUEST) {
         step_bad_request(w, s);
     } else if (s->kind == STEP_DEADLY_QUERIES) {
@@ -105,7 +107,7 @@ bool shared_is_alone(const struct world *w, unsigned kind)
 static void crash_in_node(struct node *n, void *arg)
 {
     (void)arg;
-    count_strike(n);
+    shared_count_strike(n);
     guarded_fault_outside(n, 0);
 }
 
@@ -144,7 +146,7 @@ static void crash_in_load(struct node *n, uint64_t index)
         world_fail(w, RUN_LIVENESS, "node %u crashes %u times in the load of the snapshot at %llu",
                    (unsigned)n->id, s->crashes, (unsigned long long)index);
     }
-    count_strike(n);
+    shared_count_strike(n);
     guarded_fault_in_load(n);
 }
 
@@ -216,7 +218,7 @@ static void misuse(struct node *n, enum finding where, unsigned key)
         !heap_misuse(n, b->misuse, &v)) {
         return;
     }
-    count_strike(n);
+    shared_count_strike(n);
     n->remedies.is_struck = true;
     if (where == FINDING_IN_QUERY) {
         shared_query_ends(n, key);
@@ -236,7 +238,7 @@ void shared_apply(struct node *n, uint64_t index, unsigned key)
     }
     if (index == n->w->shared.slow_entry && n->sharing.beside > 0) {
         n->sharing.beside--;
-        count_strike(n);
+        shared_count_strike(n);
         guarded_fault_outside(n, index);
     }
     misuse(n, FINDING_IN_APPLY, key);
@@ -267,7 +269,7 @@ void shared_query(struct node *n, unsigned key)
         return;
     }
     b->deadly_queries--;
-    count_strike(n);
+    shared_count_strike(n);
     if (b->ends_by_query >= 2 && shared_is_alone(w, STEP_DEADLY_QUERIES) &&
         w->schedule->defaults >= RGUARD_DEFAULTS_0_7 && 2 * (ended_by_queries(w) + 1) >= w->n &&
         !((w->now <= b->query_end + SAME_MOMENT || w->schedule->setup.no_notice) &&

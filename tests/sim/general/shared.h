@@ -7,6 +7,7 @@
  * must then serve again, although nobody restarts a member.
  *
  *     shared.c   has the bugs, and bounds the restarts that they cost
+ *     save_bug.c has those in the callbacks that save a snapshot
  *     heap.c     stands in for the guarded heap, and for what one process image tells the next
  *     remedy.c   judges what a member gives up in order to recover
  *     spared.c   judges a member's answer that the cluster can do without it
@@ -83,9 +84,11 @@ struct sharing
     vtime crashes_since;
 };
 
-/* Runs a `load_bug`, `bad_request`, `deadly_queries`, `misuse` or `deploy` step. Returns false for any
+/* Runs a `load_bug`, `save_bug`, `bad_request`, `deadly_queries`, `misuse` or `deploy` step. Returns false for any
  * other step. */
 bool shared_step(struct world *w, const struct step *s);
+/* Notes that a shared bug is about to end the process of @n. */
+void shared_count_strike(struct node *n);
 /* Gives the new process of @n the build that is installed. */
 void shared_boot(struct node *n);
 /* Lets a bug strike in the load of the snapshot at @index, which has just replaced the state of @n. Returns
@@ -99,6 +102,25 @@ void shared_query(struct node *n, unsigned key);
 void shared_query_ends(struct node *n, unsigned key);
 /* Returns true if no fault has struck so far but steps of the @kind, and there are three voters or more. */
 bool shared_is_alone(const struct world *w, unsigned kind);
+
+/* ---- save_bug.c ------------------------------------------------------------------------------ */
+
+enum save_bug { SAVE_IS_RIGHT, SAVE_CRASHES, SAVE_IS_KILLED };
+/* A save makes these calls, of which an engine may lack some. snapshot() stands for all but the check. */
+enum save_call { SAVE_OPENS, SAVE_WRITES, SAVE_CLOSES, SAVE_CHECKS, SAVE_CALLS };
+
+/* Runs a `save_bug` step. */
+void save_bug_step(struct world *w, const struct step *s);
+/* Lets a bug strike in this @call of @n. It then does not return. */
+void save_bug_strike(struct node *n, enum save_call call);
+/* Gives the new process of @n its count of ends in saves, as a real one's file would. */
+void save_bug_boot(struct node *n);
+/* Notes that an operator asks @n for a snapshot, which ends its pause. */
+void save_bug_request(const struct node *n);
+/* Tells whether @n has stored no snapshot since one has ended its process. */
+bool save_bug_is_open(const struct node *n);
+/* Returns how long the slowest member may take to store one, once the bug is gone. */
+vtime save_bug_delay(const struct world *w);
 
 /* ---- heap.c ---------------------------------------------------------------------------------- */
 

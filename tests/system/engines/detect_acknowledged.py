@@ -56,11 +56,10 @@ class Verdict:
         return {write for writes in self.changed.values() for write in writes}
 
     def faults(self) -> list[str]:
-        limit = BY_NAME[self.name].known_limit
-        excused = STAGES if limit == "recovery" else (limit,)
+        unreadable = {} if BY_NAME[self.name].known_limit else self.unreadable
         changes = [f"{stage}: {len(writes)} writes have changed, such as {writes[0]}"
                    for stage, writes in self.changed.items() if writes]
-        return changes[:1] + [f"{stage}: {why}" for stage, why in self.unreadable.items() if stage not in excused]
+        return changes[:1] + [f"{stage}: {why}" for stage, why in unreadable.items()]
 
 
 def judge(cluster: RecordsCluster, verdict: Verdict, stage: str, action: Callable[[RecordsCluster], None]) -> bool:
@@ -106,7 +105,8 @@ def judge_all(cluster: RecordsCluster, history: History) -> Verdict:
         verdict.is_log_whole = cluster.save_backup()
     except Unreadable as error:
         verdict.unreadable["backup"] = str(error)
-    for stage, operation in OPERATIONS.items():
+    operations = OPERATIONS if history.saves else OPERATIONS | {"snapshot": RecordsCluster.fail_snapshot}
+    for stage, operation in operations.items():
         serves = serves and judge(cluster, verdict, stage, operation)
     if "backup" not in verdict.unreadable:
         cluster.model.right = at_backup

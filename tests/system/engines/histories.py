@@ -18,14 +18,15 @@ LISTS, SIBLINGS = (LOADED - 2, KEYS - 4, KEYS - 2), (LOADED - 1, KEYS - 3, KEYS 
 
 @dataclass(frozen=True)
 class History:
-    """`known_limit` names the stage from which the cluster is known to need an operator."""
+    """With `known_limit` the cluster is known to need an operator. Without `saves`, the bug fails each snapshot."""
     name: str
     title: str
     run: Callable[[RecordsCluster], None]
     length: int = LENGTH
     padding_mib: int | None = None
     program: str = "records-node"
-    known_limit: str = ""
+    known_limit: bool = False
+    saves: bool = True
 
 
 def fill(cluster: RecordsCluster, length: int) -> None:
@@ -181,7 +182,7 @@ HISTORIES = (
     History("kept_swept", "a kept pointer whose block need not move, and an overrun that the sweep finds",
             partial(push_into_traps, overrun=4), 570),
     History("long_loop", "a loop overruns a stored record by 2,100 bytes, beyond the budget",
-            partial(misuse, "long_loop", [2100]), padding_mib=4, known_limit="recovery"),
+            partial(misuse, "long_loop", [2100]), padding_mib=4, known_limit=True),
     History("bad_pointer", "stores a bad pointer that only a snapshot follows", partial(misuse, "bad_pointer", [8]),
-            known_limit="snapshot"),
+            saves=False),
 )

@@ -139,6 +139,17 @@ class RecordsCluster(Supervised):
         said = self.tool("rguard-member", "--timeout", round(self.patience), *addresses, "snapshot")
         self.asked_snapshot = max(map(int, re.findall(r"entry (\d+)", said)))
 
+    def fail_snapshot(self) -> None:
+        """Asks each member for a snapshot that must crash, and waits until it has put the next one off."""
+        addresses = [node.address for node in self.nodes]
+        for node in self.nodes:
+            with contextlib.suppress(Unreadable):
+                self.tool("rguard-member", "--timeout", round(self.patience), *addresses, "snapshot", node.id)
+            end = time.monotonic() + self.patience
+            while not re.search(r"has ended the process: .* may begin in [1-9]", node.said()):
+                self.wait_unless_past(end, f"member {node.id} does not put its snapshot off")
+            self.await_reads()
+
     def delete_mitigations(self) -> None:
         with self.stopped():
             for node in self.nodes:

@@ -1,0 +1,94 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file reports a snapshot that has failed in the engine, and applies the rule of storage/backoff.h to
+ * one that has crashed.
+ *
+ * Tests: tests/integration/test_failed_snapshots.py, and tests/sim/schedules/save_crashes.sched. */
+#include "guard/support/testing.h"
+#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replica/replica.h"
+
+#include <inttypes.h>
+#include <sys/param.h>
+#include <time.h>
+
+static struct rguard__end ends(const rguard_replica *rep)
+{
+    return rguard__ends_in(&rep->apply.guard, RGUARD__TASK_SAVE);
+}
+
+static bool defers(const rguard_replica *rep)
+{
+    return rguard__does(&rep->node, RGUARD_DEFERS_FAILED_SNAPSHOT) &&
+           !RGUARD_TEST_OFF("save_pause");
+}
+
+static void report(rguard_replica *rep, enum rguard__callback callback, const char *how)
+{
+    rep->schedule.failed_in = callback;
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "%s has %s: the log is kept, and the next snapshot may begin in %" PRIu64 " s",
+                rguard__callback_name(callback), how,
+                (rguard__backoff_left_ms(&rep->storage) + 500) / 1000);
+}
+
+static void count_crashes(rguard_replica *rep, unsigned n, uint64_t ago_ms)
+{
+    rep->storage.backoff.crashes += n;
+    if (defers(rep) && rguard__snapshot_waits(rep->storage.backoff.crashes)) {
+        const bool ends_process = rguard__snapshot_waits(ends(rep).count);
+        rguard__backoff_after_crash(
+            &rep->storage, ends_process ? RGUARD_PAUSE_AFTER_CRASH : RGUARD_PAUSE_AFTER_ERROR,
+            ago_ms);
+    }
+}
+
+void rguard__save_failed(rguard_replica *rep, enum rguard__callback callback, bool in_child)
+{
+    const struct rguard_child *c = &rep->apply.child;
+    if (in_child && c->end == RGUARD_CHILD_FAULTED && c->failures == 0 && defers(rep)) {
+        rguard__bundle_note_child(rep, c->signo);
+    }
+    if (in_child && c->end >= RGUARD_CHILD_FAULTED) {
+        count_crashes(rep, 1, 0);
+    }
+    report(rep, callback, in_child ? "failed in its child process" : "failed");
+}
+
+/* The time of the end is rounded down to a second. A simulated node has no wall clock. */
+void rguard__save_resume(rguard_replica *rep)
+{
+    if (rep->schedule.has_resumed) {
+        return;
+    }
+    rep->schedule.has_resumed = true;
+    const struct rguard__end last = ends(rep);
+    if (last.count > 0) {
+        const uint64_t now_s = rep->node.seams.die == NULL ? (uint64_t)time(NULL) : 0;
+        count_crashes(rep, last.count, (now_s - MIN(now_s, last.when_s + 1)) * 1000);
+        report(rep, (enum rguard__callback)last.callback, "ended the process");
+    }
+}
+
+/* A snapshot of an earlier state could succeed, and would show nothing. Another crash would interrupt
+ * the bundle of the last. */
+bool rguard__save_is_owed(const rguard_replica *rep)
+{
+    const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
+    return ends(rep).count > 0 && defers(rep) && index >= ends(rep).subject &&
+           index > rguard__snapshot_index(rep->raft) && !rguard__bundle_is_owed(rep);
+}
+
+void rguard__save_if_spared(rguard_replica *rep)
+{
+    struct rguard_storage *st = &rep->storage;
+    if (st->backoff.if_spared_ms != 0 && rguard__compaction_pauses(st) &&
+        rguard__backoff_left_ms(st) == 0 && rguard__may_remedy(rep, RGUARD_REMEDY_RISK_QUERY, 0)) {
+        rguard__backoff_lift(st);
+    }
+}
+
+bool rguard__save_may_crash(const rguard_replica *rep)
+{
+    return defers(rep) && rguard__snapshot_waits(ends(rep).count) &&
+           rguard__stores_snapshot(rep->raft);
+}
