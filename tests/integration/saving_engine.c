@@ -143,6 +143,18 @@ static int snapshot(void *user, void **data, size_t *len)
     return *data != NULL ? memcpy(*data, state, sizeof state), 0 : -ENOMEM;
 }
 
+static int restore(void *user, const void *data, size_t len)
+{
+    (void)user;
+    memset(state, 0, sizeof state);
+    if (len > 0) {
+        (void)misbehave(has("bad_restore") ? "crash" : "");
+        memcpy(state, data, sizeof state);
+    }
+    dprintf(2, "restored count=%llu\n", (unsigned long long)state[last]);
+    return 0;
+}
+
 static int view_open(void *user, uint64_t index, void **view)
 {
     (void)user, (void)index, (void)view;
@@ -160,21 +172,43 @@ static int view_write(void *user, void *view, rguard_stream *out)
     return rv;
 }
 
+/* The callbacks for the words "files" and "slices" call snapshot() for its faults, and save no state. */
+static int read_frozen(void *user, void *buf, size_t len)
+{
+    void *data = NULL;
+    memset(buf, 0, len);
+    const int rv = snapshot(user, &data, &len);
+    free(data);
+    return rv;
+}
+
+static int freeze(void *user, size_t *len)
+{
+    (void)user;
+    *len = 1;
+    return 0;
+}
+
+static void thaw(void *user)
+{
+    (void)user;
+}
+
+static int view_files(void *user, void *view, const char *dir)
+{
+    (void)view;
+    return access(dir, W_OK) != 0 ? -errno : read_frozen(user, &(char){0}, 1);
+}
+
+static int load(void *user, const struct rguard_load *what)
+{
+    (void)what;
+    return restore(user, NULL, 0);
+}
+
 static void view_close(void *user, void *view)
 {
     (void)user, (void)view;
-}
-
-static int restore(void *user, const void *data, size_t len)
-{
-    (void)user;
-    memset(state, 0, sizeof state);
-    if (len > 0) {
-        (void)misbehave(has("bad_restore") ? "crash" : "");
-        memcpy(state, data, sizeof state);
-    }
-    dprintf(2, "restored count=%llu\n", (unsigned long long)state[last]);
-    return 0;
 }
 
 static uint64_t count(void)
@@ -271,8 +305,15 @@ static void configure(struct rguard_replica_options *o)
     engine.flags = has("fork") ? RGUARD_ENGINE_FORK : 0;
     if (has("view")) {
         engine.view_open = view_open;
-        engine.view_write = view_write;
+        engine.view_write = has("files") ? NULL : view_write;
+        engine.view_files = has("files") ? view_files : NULL;
+        engine.load = has("files") ? load : NULL;
         engine.view_close = view_close;
+    }
+    if (has("slices")) {
+        engine.freeze = freeze;
+        engine.read_frozen = read_frozen;
+        engine.thaw = thaw;
     }
     if (has("durable")) {
         engine.commit = commit;

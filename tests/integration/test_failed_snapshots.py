@@ -88,11 +88,13 @@ class Crashes(test_forked_snapshot.Test):
         folder = Path(tempfile.mkdtemp(dir="."))
         (folder / "snapshot").write_text(how)
         done = subprocess.run([program(), "1", "127.0.0.1:1", *words.split()], cwd=folder, text=True, input="",
-                              env=os.environ | {"RGUARD_REPLAY": str(bundle)}, capture_output=True, timeout=PATIENCE)
+                              env=os.environ | {"RGUARD_REPLAY": str(bundle), "TMPDIR": str(folder.resolve())},
+                              capture_output=True, timeout=PATIENCE)
         return f"{done.returncode} {done.stderr.splitlines()[-1]}"
 
     def test_a_replay_ends_with_the_snapshot(self):
-        for words, callback in ("", "snapshot"), ("fork", "snapshot"), ("view", "view_write"):
+        for words, callback in (("", "snapshot"), ("fork", "snapshot"), ("view", "view_write"),
+                                ("view files", "view_files"), ("slices", "read_frozen")):
             with self.subTest(words):
                 node = self.node(words)
                 behave(node, "crash")
