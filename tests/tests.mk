@@ -70,7 +70,7 @@ $(call program,table-node,tests/integration/front_end.c tests/integration/table_
 $(patsubst %,$(B)/tests/integration/test_%,links links_transfer damage_reports release upgrade_engines): | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
-$(B)/tests/integration/test_release: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_release $(B)/tests/integration/test_blocked_retries: | $(B)/librguard-heap.so
 
 # The programs of earlier releases load the shared library that has the test switches.
 # OLDER names the programs of all releases but the last.

@@ -12,7 +12,8 @@
 #define DAMAGED   RGUARD_END_BY_POLICY_WITHOUT_STATE
 
 /* Each of these gives the last two columns. An entry can fail five times: twice as it is, and then
- * once with each of an arena's three sizes of padding, or in the tries of an uncertain block. The heap, which no simulator has, may try five. */
+ * once with each of an arena's three sizes of padding. The heap, which no simulator has, may try five.
+ * The tries of a blocked replica come on top (replica/failed_entry/retry.c). */
 #define ONCE                 1, false
 #define TWICE                2, false
 #define FIVE_TIMES           5, false

@@ -56,7 +56,7 @@ struct rguard_warning
         {
             uint64_t term, index;
         };
-        /* A member that passes on the warning of a query names a member that one has ended and that is not back, or 0. It also says for how many ms it
+        /* A member that passes on the warning of a query names a member that one has ended, or 0. It also says for how many ms it
          * stays wary (deadly_query.c). Releases up to 0.6 send zeros. */
         struct
         {

@@ -2,7 +2,8 @@
 /* A replicated counter with planted bugs, for test_restart.py and the tests that import it.
  *
  * The commands of front_end.c name a BUG, which strikes in every apply of that entry. "once BUG"
- * strikes only while a file "armed" exists in the node's working directory, and removes it. */
+ * strikes only while a file "armed" exists in the node's working directory, and removes it.
+ * "while_armed BUG" leaves that file. */
 #include "front_end.h"
 
 #include <errno.h>
@@ -431,6 +432,9 @@ static int strike(const char *bug)
     if (strncmp(bug, "once ", 5) == 0) {
         return unlinkat(home, "armed", 0) == 0 ? strike(bug + 5) : 0;
     }
+    if (strncmp(bug, "while_armed ", 12) == 0) {
+        return faccessat(home, "armed", F_OK, 0) == 0 ? strike(bug + 12) : 0;
+    }
     IF("wild", store_wildly(NULL))
     IF("smash", smash_stack())
     IF("recurse", recurse("a"))
@@ -442,6 +446,7 @@ static int strike(const char *bug)
     IF("throw", throw_exception())
     IF("vector", overrun_vector(forty))
     IF("spin", spin())
+    IF("sleep", for (;;) pause())
     IF("slow", usleep(300000))
     IF("overrun_slowly", overrun(); outlast_a_sweep())
     IF("overrun_old_slowly", old_block[forty] = 1; outlast_a_sweep())

@@ -125,12 +125,12 @@ class Database(test_loads.Test):
         self.assertIn("it had been given up", member.said())
 
 
-class UncertainBlock(test_loads.Test):
-    def blocked(self):
+class BlockThatNeedsForce(test_loads.Test):
+    def blocked(self, words="restart"):
         """Returns a cluster whose members have crashed twice on other threads, beside one entry."""
-        nodes = self.three("restart")
+        nodes = self.three(words)
         for node in nodes:
-            self.again(node, "restart", "threads_fault", env=TOLERATE)
+            self.again(node, words, "threads_fault", env=TOLERATE)
         self.put(nodes)
         next(node for node in nodes if node.info()["role"] == "leader").send("put threads_if_told")
         for node in nodes:
@@ -144,8 +144,8 @@ class UncertainBlock(test_loads.Test):
         for node in nodes:
             node.shows(count=3, state="serving")
 
-    def test_a_guilty_one_blocks_after_three_more_tries(self):
-        nodes = self.blocked()
+    def test_older_defaults_try_a_guilty_one_three_more_times(self):
+        nodes = self.blocked("restart defaults=700")
         self.assertIn("reject nothing", self.status(nodes[0])[1])
         for node in nodes:
             self.says(node, "is not rejected without force")

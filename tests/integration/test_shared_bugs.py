@@ -310,14 +310,13 @@ class StoredData(test_warnings.Warned):
 
 
 class DeadlyQueries(test_warnings.Warned):
-    def survivors(self, words):
-        """Ends a member by a query twice, the second time for good. Returns it, and the others."""
+    def survivors(self, words, victims=2):
+        """Has two queries end one member or two, the second time for good. Returns that member, and the others."""
         nodes = self.cluster(f"abort {words}", env=HEAP)
-        victim = self.follower(nodes)
-        others = [node for node in nodes if node is not victim]
-        for query in "wild", "abort":
-            if not victim.runs():
-                victim.start(f"abort {words}", env=HEAP)
+        for query, victim in ("wild", nodes[0]), ("abort", nodes[victims - 1]):
+            others = [node for node in nodes if node is not victim]
+            if not nodes[0].runs():
+                nodes[0].start(f"abort {words}", env=HEAP)
             for node in nodes:
                 node.shows(peers=2)
             self.put(nodes, "nothing")
@@ -340,6 +339,11 @@ class DeadlyQueries(test_warnings.Warned):
     def test_the_hold_ends_if_the_other_never_returns(self):
         _, others = self.survivors("")
         until(lambda: others[0].ask("query nothing") == "OK 0", seconds=90)
+
+    def test_the_ends_of_one_member_hold_nothing_on_the_others(self):
+        for words, answer in ("", "OK 0"), ("defaults=700", "RGUARD_ESTATE 0"):
+            _, others = self.survivors(words, victims=1)
+            self.assertEqual({node.ask("query nothing") for node in others}, {answer})
 
     def test_older_defaults_hold_nothing(self):
         _, others = self.survivors("defaults=600")

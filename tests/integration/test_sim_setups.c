@@ -22,7 +22,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("own_loads_leave_no_time_for_offers");
     passes("removed_files_hold_space");
     passes("loaded_snapshot_is_not_stored");
-    passes("uncertain_after_removal");
+    passes("retry_after_removal");
     passes("sender_is_replaced_before_complaint");
     passes("shortage_spans_restarts");
     passes("handover_waits_for_old_build");
@@ -230,8 +230,8 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     found("bad_request_keeps_database", "keeps_database", LIVENESS);
     passes("second_bad_request_keeps_database");
     passes("engine_fault_costs_database");
-    found("uncertain_innocent_entry", "retries_block", LIVENESS);
-    found("uncertain_flaky_entry", "retries_block", LIVENESS);
+    found("retry_innocent_entry", "retries_block", LIVENESS);
+    found("retry_flaky_entry", "retries_block", LIVENESS);
     found("old_build_complains", "one_handover", LIVENESS);
     found("snapshot_starves_engine", "engine_reserve", LIVENESS);
     passes("follower_loads_wrongly");

@@ -29,7 +29,7 @@ void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, u
     b->index = b->needs = index;
     b->digest = rep->apply.digests.present;
     b->reported_term = b->barrier_term = 0;
-    b->cannot_rebuild = false;
+    b->cannot_rebuild = b->has_passed_elsewhere = false;
     b->result = why == RGUARD_BLOCK_UNCONFIRMED ? RGUARD_RESULT_TOLERATED : RGUARD_RESULT_NONE;
     rep->node.engine_waits_at = next;
     rguard__engine_review(rep);
@@ -86,7 +86,12 @@ bool rguard__state_is_provisional(const rguard_replica *rep)
 void rguard__rejections_check(rguard_replica *rep)
 {
     struct rguard_rejections *all = &rep->node.rejections;
+    struct rguard_apply *ap = &rep->apply;
     rguard__engine_review(rep);
+    /* The last process may have ended between the commit of an entry and the removal of its record. */
+    if (ap->poison.never_applied && ap->poison.index <= ap->durable.kept) {
+        rguard__poison_passed(ap, ap->durable.kept);
+    }
     if (all->n == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return;
     }

@@ -74,7 +74,9 @@ struct rguard_blocked
     bool had_disputer; /* True if a connected member disputed the state at the last tick. */
 
     /* The log has last said of the entry at this index that its rejection needs force. */
-    uint64_t said_uncertain;
+    uint64_t said_needs_force;
+    /* True if a member that the entry had blocked too has got past it. A try then costs less than its state. */
+    bool has_passed_elsewhere;
 
     /* This many entries have been applied as nothing, the last one at this time (ms). */
     uint64_t rejected, rejected_ms;
@@ -121,26 +123,18 @@ void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply hear
 /* Lets a leader reject the entry that blocks it, if its options and the rule allow that. It also
  * unblocks a replica whose wait for a rejection is over. */
 void rguard__rejections_process(rguard_replica *rep);
-/* Has the replica try an entry that it has given up untried (warning.h), if no rejection has come in
- * time. Call it at every tick. */
-void rguard__untried_tick(rguard_replica *rep);
-
-/* ---- retry.c --------------------------------------------------------------------------------- */
-
-/* A block that cannot be rejected without force is tried again a few times, and then stays. */
-enum rguard_block_outlook {
-    RGUARD_BLOCK_IS_CERTAIN,
-    RGUARD_BLOCK_IS_RETRIED,
-    RGUARD_BLOCK_NEEDS_FORCE
-};
-/* The log and the status say this of an entry whose block stays. */
+/* Returns true if a failing entry blocks this replica, and cannot be rejected without force although all members answer. */
+bool rguard__needs_force(const rguard_replica *rep);
+/* The log and the status say this of such an entry. */
 #define RGUARD_NEEDS_FORCE                                                                       \
     "is not rejected without force, because a member may have applied it before, or has failed " \
     "only by a crash of another thread"
 
-/* Returns RGUARD_BLOCK_IS_CERTAIN also for a replica that no failing entry blocks. */
-enum rguard_block_outlook rguard__block_outlook(const rguard_replica *rep);
-/* Ends such a block for a further try, when its pause is over. Call it at every tick. */
+/* ---- retry.c --------------------------------------------------------------------------------- */
+
+/* Returns true if a failing entry blocks this replica, and is tried again after a pause. */
+bool rguard__will_retry(const rguard_replica *rep);
+/* Ends the block for a try that is due, also of an entry that was given up untried (warning.h). Call it at every tick. */
 void rguard__retry_tick(rguard_replica *rep);
 
 /* ---- rejected.c ------------------------------------------------------------------------------ */

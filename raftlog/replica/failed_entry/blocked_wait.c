@@ -197,7 +197,7 @@ static uint64_t committed_term(const rguard_replica *rep, uint64_t index)
     return index <= rguard__committed(rep->raft) ? rguard__log_term(rep->raft, index) : 0;
 }
 
-static struct rguard_entry_report own_report(const rguard_replica *rep, uint64_t index)
+static struct rguard_entry_report own_report(rguard_replica *rep, uint64_t index)
 {
     const struct rguard_digest_at *d = rguard__digest_at(&rep->apply.digests, index);
     const enum rguard_entry_state state = state_of(rep, index);
@@ -221,7 +221,7 @@ static struct rguard_entry_report own_report(const rguard_replica *rep, uint64_t
             rep->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED && rep->blocked.cannot_rebuild,
         .never_applied =
             state == RGUARD_ENTRY_FAILED &&
-            rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, index), index)};
+            rguard__never_applied_store(&rep->apply, rguard__log_term(rep->raft, index), index)};
 }
 
 static void report_to_all(rguard_replica *rep)
@@ -287,6 +287,10 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
     }
     /* A peer's question is kept too, because this replica may be about to ask the same. */
     if (rep->blocked.why == RGUARD_BLOCK_NONE || report.index == rep->blocked.needs) {
+        const struct rguard_entry_report *last =
+            rguard__entry_report_of(&rep->peers, peer, report.index);
+        rep->blocked.has_passed_elsewhere |= last != NULL && last->state == RGUARD_ENTRY_FAILED &&
+                                             report.state == RGUARD_ENTRY_APPLIED;
         rguard__entry_report_keep(&rep->peers, peer, &report);
     }
     /* A replica that is loading a state knows nothing of an entry, unless it has given that up. */

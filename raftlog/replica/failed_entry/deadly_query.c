@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file keeps queries that end processes from ending all of them (warning.h). Such a query is refused for a
- * while, on all members. That does not help if each has another text. So once two different ones have struck
- * within a minute, the members are wary, and take turns:
+ * while, on all members. That does not help if each has another text. So once two different ones have ended
+ * two members within a minute, the members are wary, and take turns:
  *
  *     a query ends a member --> every member holds its queries back --> the cluster can spare it --> it runs them
  *
  * Members that hold queries ask for that as for a remedy (spared.c), so no two of them go ahead together.
  *
- * Invariant: no hold lasts longer than HOLD_TIMEOUTS after the last warning of such an end. */
+ * Invariant: no hold lasts longer than HOLD_TIMEOUTS after the last end that has hit another member than the one before. */
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/testing.h"
@@ -34,7 +34,7 @@ static uint64_t awaited_victim(rguard_replica *rep)
     return 0;
 }
 
-static void begin_hold(rguard_replica *rep, uint64_t victim)
+static void begin_hold(rguard_replica *rep, uint64_t victim, bool renews)
 {
     struct rguard_deadly_queries *q = &rep->warnings.deadly;
     if (!rguard__does(&rep->node, RGUARD_HOLDS_QUERIES) || RGUARD_TEST_OFF("holds_queries")) {
@@ -48,8 +48,11 @@ static void begin_hold(rguard_replica *rep, uint64_t victim)
     if (i == q->n_victims && i < RGUARD_MAX_MEMBERS) {
         q->victims[q->n_victims++] = victim;
     }
-    rguard__timeout_start(&q->hold, now, (uint64_t)HOLD_TIMEOUTS * rep->node.opt.election_ms);
-    q->awaited = q->hold;
+    if (renews) {
+        rguard__timeout_start(&q->awaited, now,
+                              (uint64_t)HOLD_TIMEOUTS * rep->node.opt.election_ms);
+    }
+    q->hold = q->awaited;
     rguard__question_withdraw(rep);
     q->round = rep->question.round + 1;
 }
@@ -63,18 +66,23 @@ void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *
     if (w->fingerprint == 0) {
         return;
     }
-    if (is_new && w->fingerprint != q->last && rguard__timeout_runs(&q->is_recent, now)) {
+    const bool is_of_another = (w->victim != 0 && w->victim != q->last_victim) ||
+                               !rguard__does(&rep->node, RGUARD_PAUSES_OWN_QUERIES);
+    if (is_new && is_of_another && w->fingerprint != q->last &&
+        rguard__timeout_runs(&q->is_recent, now)) {
         rguard__timeout_start(&q->wary, now, WARY_MS);
     } else if (!was_wary && w->wary_ms != 0) {
         rguard__timeout_start(&q->wary, now, MIN(w->wary_ms, WARY_MS));
     }
     if (rguard__timeout_runs(&q->wary, now) && (relays || is_new || !was_wary)) {
-        begin_hold(rep, w->victim);
+        begin_hold(rep, w->victim, is_of_another || !was_wary);
     }
     if (!is_new) {
+        q->last_victim = relays && is_of_another ? 0 : q->last_victim;
         return;
     }
     q->last = w->fingerprint;
+    q->last_victim = w->victim;
     rguard__timeout_start(&q->is_recent, now, WARY_MS);
     rguard__refusal_add(&rep->node, &q->refused, w->fingerprint);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
@@ -93,10 +101,11 @@ bool rguard__query_warning(rguard_replica *rep, struct rguard_warning *out)
 {
     const struct rguard_deadly_queries *q = &rep->warnings.deadly;
     const uint64_t now = rguard__now(&rep->node);
+    const uint64_t victim =
+        q->n_victims > 0 && !rep->question.has_served ? rep->node.opt.id : awaited_victim(rep);
     *out = (struct rguard_warning){
         .kind = RGUARD_WARNING_QUERY,
-        .victim =
-            q->n_victims > 0 && !rep->question.has_served ? rep->node.opt.id : awaited_victim(rep),
+        .victim = victim != 0 ? victim : q->last_victim,
         .wary_ms = rguard__timeout_runs(&q->wary, now) ? q->wary.until_ms - now : 0,
         .fingerprint = q->relayed};
     return rguard__refuses(&rep->node, &q->refused, q->relayed);

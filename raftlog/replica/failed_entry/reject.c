@@ -9,7 +9,7 @@
  *  3. The members have not changed since the entry. Only a member takes a command (client.c), and
  *     only members are sent it, so nobody else can have shown its result.
  *
- * A member may restart after its report, or try an entry that it had given up untried (warning.c), and then succeed. No client is shown that result. As a
+ * A member may restart after its report, or try the entry again (retry.c), and then succeed. No client is shown that result. As a
  * follower the member gets no read index while the leader is blocked (protocol/read_index.c), so it
  * has to lead in a later term. If its log has the rejection, it gives the result up first, and
  * otherwise the rejection can never be committed. tests/model/reject.pml checks the second case. */
@@ -38,7 +38,7 @@ struct survey
     bool members_changed;
 };
 
-static struct survey survey(rguard_replica *rep);
+static struct survey survey(const rguard_replica *rep);
 static bool is_safe(const struct survey *s);
 static void describe(const rguard_replica *rep, const struct survey *s, struct rguard_text *t);
 static int append(rguard_replica *rep, const char *who, bool with_copies);
@@ -94,34 +94,19 @@ void rguard__rejections_process(rguard_replica *rep)
     }
 }
 
-/* The leader may yet act on this replica's report. So no proposer goes on waiting, as after a restart. */
-void rguard__untried_tick(rguard_replica *rep)
+bool rguard__needs_force(const rguard_replica *rep)
 {
-    struct rguard_warnings *all = &rep->warnings;
-    const struct rguard_blocked *b = &rep->blocked;
-    if (all->untried.until_ms == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
-        return;
+    if (rep->blocked.why != RGUARD_BLOCK_FAILED ||
+        rguard__rejection_of(&rep->node.rejections, rep->blocked.index) != NULL) {
+        return false;
     }
-    /* No rejection comes once a member has applied the entry. */
-    const bool is_applied = b->why == RGUARD_BLOCK_FAILED && b->index == all->twice.index &&
-                            rguard__fill_source(rep, 0) != 0;
-    if (!is_applied && rguard__timeout_runs(&all->untried, rguard__now(&rep->node))) {
-        return;
-    }
-    all->untried = (struct rguard_timeout){0};
-    if (b->why == RGUARD_BLOCK_FAILED && b->index == all->twice.index &&
-        b->result == RGUARD_RESULT_NONE && !rguard__is_given_up(rep, b->index)) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN,
-                    "entry %" PRIu64 " has not been rejected, so this replica tries it after all",
-                    b->index);
-        rguard__proposers_fail(rep, RGUARD_ELOST);
-        rguard__unblock(rep);
-    }
+    const struct survey s = survey(rep);
+    return s.n[APPLIED] == 0 && (s.n[MAY_HAVE_APPLIED] > 0 || s.members_changed);
 }
 
 /* ---- the decision ---------------------------------------------------------------------------- */
 
-static enum answer answer_of(rguard_replica *rep, uint64_t id)
+static enum answer answer_of(const rguard_replica *rep, uint64_t id)
 {
     const struct rguard_blocked *b = &rep->blocked;
     const bool may_be_trying = rguard__now(&rep->node) - b->since_ms <
@@ -152,7 +137,7 @@ static enum answer answer_of(rguard_replica *rep, uint64_t id)
     return connected && may_be_trying ? TRYING : SILENT;
 }
 
-static struct survey survey(rguard_replica *rep)
+static struct survey survey(const rguard_replica *rep)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
     struct survey s = {.members_changed =

@@ -159,7 +159,7 @@ bool rguard__rejects_block(const rguard_replica *rep)
     const struct rguard_warning *twice = &rep->warnings.twice;
     const bool is_deadly =
         b->result == RGUARD_RESULT_GIVEN_UP ||
-        (p->index == b->index && p->count > 0
+        (p->index == b->index && p->count > 0 && !p->is_untried
              ? p->is_deadly
              : twice->index == b->index && (twice->flags & RGUARD_WARNING_IS_DEADLY) != 0);
     return rguard__rejects(rep,

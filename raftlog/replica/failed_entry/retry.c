@@ -1,90 +1,105 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file has a blocked replica try its entry again, if the block is uncertain. It is if no rejection can
- * end it without force: the entry has failed only by crashes of other threads, a member may have applied
- * it before, or the members have changed since. The entry may then be innocent, or fail only now and then.
- *
- * The record of the failed entry counts the tries, since each that fails may end the process.
+/* This file has a blocked replica try its entry again, since the cause may have passed. Each try may end the
+ * process, so the pause before it doubles with the failures and kills that are on record.
  *
  * Invariant: no entry is tried while the log has its rejection. reject.c says why a try is safe otherwise.
  *
- * Tests: tests/integration/test_remedies.py, and tests/sim/schedules/uncertain_*.sched. */
+ * Tests: tests/integration/test_blocked_retries.py, and tests/sim/schedules/retry_*.sched. */
 #include "guard/support/testing.h"
 #include "guard/violation/restart.h"
 #include "raftlog/replica/replica.h"
 
 #include <inttypes.h>
+#include <sys/param.h>
 
-/* An entry blocks after the first number of failures, and is then tried up to the second. */
-#define FAILURES_TO_BLOCK 2u
-#define MOST_FAILURES     5u
-/* The first further try comes after this many election timeouts, and the pause then doubles. */
-#define FIRST_PAUSE 4u
+/* The pause is an election timeout, doubled for each failure, within these bounds. */
+#define LEAST_DOUBLINGS 2u
+#define MOST_DOUBLINGS  8u
+/* Without a timeout for applies, an entry that was killed is taken to have hung for this many election timeouts. */
+#define HANG_TIMEOUTS 60u
+/* After this many failures the log says if a rejection needs force, and older defaults stop trying. */
+#define MANY_FAILURES 5u
 
-static bool is_uncertain(const rguard_replica *rep)
+static uint64_t failures(const rguard_replica *rep)
+{
+    const struct rguard_apply *ap = &rep->apply;
+    return MAX(ap->poison.index == rep->blocked.index ? ap->poison.count : 0,
+               ap->guard.kills.index == rep->blocked.index ? ap->guard.kills.count : 0);
+}
+
+bool rguard__will_retry(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
-    if (b->why != RGUARD_BLOCK_FAILED) {
+    if (b->why != RGUARD_BLOCK_FAILED || rep->node.engine_waits_at != b->index ||
+        rguard__rejection_of(&rep->node.rejections, b->index) != NULL ||
+        !rguard__does(&rep->node, RGUARD_RETRIES_BLOCK) || RGUARD_TEST_OFF("retries_block")) {
         return false;
     }
-    bool is_in_doubt =
-        !rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, b->index), b->index);
-    FOR_EACH_PEER (c, &rep->peers) {
-        const struct rguard_entry_report *report =
-            rguard__entry_report_of(&rep->peers, c->peer, b->index);
-        if (report != NULL && report->state == RGUARD_ENTRY_APPLIED) {
-            return false; /* That member sends its state. */
-        }
-        is_in_doubt = is_in_doubt || (report != NULL && report->state == RGUARD_ENTRY_FAILED &&
-                                      !report->never_applied);
+    if (rguard__does(&rep->node, RGUARD_RETRIES_WITHOUT_END)) {
+        return rguard__receiver_source(rep) == 0 &&
+               (b->has_passed_elsewhere || rguard__fill_source(rep, 0) == 0);
     }
-    return rguard__rejection_of(&rep->node.rejections, b->index) == NULL &&
-           (is_in_doubt ||
-            rguard__log_configuration(rep->raft, b->index, rguard__log_last(rep->raft)) != 0);
+    return rguard__needs_force(rep) && failures(rep) < MANY_FAILURES &&
+           b->index != rep->apply.killed_in && b->index != rguard__history()->slow_index;
 }
 
-/* An entry that has timed out would keep the replica from answering for ever longer. */
-static bool has_tries_left(const rguard_replica *rep)
+/* A rejection needs a moment at which no member tries or reloads. So the pause has room for a try of each other one. */
+static uint64_t pause_ms(const rguard_replica *rep)
 {
-    const struct rguard_poison *p = &rep->apply.poison;
-    const uint64_t index = rep->blocked.index;
-    return rguard__does(&rep->node, RGUARD_RETRIES_BLOCK) && rep->node.engine_waits_at == index &&
-           p->index == index && p->given_up != RGUARD_GIVEN_UP_NOT && p->count < MOST_FAILURES &&
-           index != rep->apply.killed_in && index != rguard__history()->slow_index &&
-           !RGUARD_TEST_OFF("retries_block");
+    const struct rguard__history *h = rguard__history();
+    const uint64_t election_ms = rep->node.opt.election_ms,
+                   timeout_ms = rep->apply.guard.timeout_ms;
+    uint64_t try_ms =
+        rep->storage.load_ms + rep->catch_up.cost.total_ms - rep->catch_up.cost.saved_ms;
+    if (rep->blocked.index == h->slow_index) {
+        try_ms += timeout_ms << MIN(h->doublings, 24);
+    } else if (rep->blocked.index == rep->apply.killed_in &&
+               (timeout_ms == UINT64_MAX || !rep->node.restarts)) {
+        try_ms += HANG_TIMEOUTS * election_ms;
+    }
+    const bool leaves_room = rguard__does(&rep->node, RGUARD_RETRIES_WITHOUT_END);
+    return (election_ms << MIN(MAX(failures(rep), LEAST_DOUBLINGS), MOST_DOUBLINGS)) +
+           (leaves_room ? try_ms * (MAX(rguard__members(rep->raft)->n, 2) - 1) : 0);
 }
 
-enum rguard_block_outlook rguard__block_outlook(const rguard_replica *rep)
+/* The leader may yet act on this replica's report. So no proposer goes on waiting, as after a restart. */
+static void try_entry(rguard_replica *rep, const char *why)
 {
-    if (!is_uncertain(rep)) {
-        return RGUARD_BLOCK_IS_CERTAIN;
-    }
-    return has_tries_left(rep) ? RGUARD_BLOCK_IS_RETRIED : RGUARD_BLOCK_NEEDS_FORCE;
+    rguard__say(&rep->node, RGUARD_LOG_WARN, "entry %" PRIu64 " %s", rep->blocked.index, why);
+    rguard__proposers_fail(rep, RGUARD_ELOST);
+    rguard__unblock(rep);
 }
 
 void rguard__retry_tick(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;
-    const enum rguard_block_outlook outlook = rguard__block_outlook(rep);
-    const unsigned failures = rep->apply.poison.count;
-    if (outlook == RGUARD_BLOCK_NEEDS_FORCE) {
-        rguard__say_once(&rep->node, &b->said_uncertain, b->index, RGUARD_LOG_ERROR,
+    struct rguard_warnings *w = &rep->warnings;
+    struct rguard_apply *ap = &rep->apply;
+    const uint64_t now = rguard__now(&rep->node);
+    const bool is_untried =
+        b->why == RGUARD_BLOCK_FAILED && b->index == w->twice.index && w->untried.until_ms != 0;
+    if (!rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+        return;
+    }
+    /* No rejection comes once a member has applied the entry. */
+    if (!rguard__timeout_runs(&w->untried, now) ||
+        (is_untried && rguard__fill_source(rep, 0) != 0)) {
+        w->untried = (struct rguard_timeout){0};
+    }
+    if (is_untried && b->result == RGUARD_RESULT_NONE && !rguard__is_given_up(rep, b->index)) {
+        try_entry(rep, "has not been rejected, so this replica tries it after all");
+    }
+    const bool will_retry = rguard__will_retry(rep);
+    if ((!will_retry || failures(rep) >= MANY_FAILURES) && rguard__needs_force(rep)) {
+        rguard__say_once(&rep->node, &b->said_needs_force, b->index, RGUARD_LOG_ERROR,
                          "entry %" PRIu64 " " RGUARD_NEEDS_FORCE, b->index);
     }
-    if (outlook != RGUARD_BLOCK_IS_RETRIED || rep->node.state.recovery != RGUARD_LADDER_BLOCKED ||
-        !rguard__may(&rep->node, RGUARD_MAY_CHANGE | RGUARD_MAY_BEGIN)) {
-        return;
+    if (will_retry && !(is_untried && w->untried.until_ms != 0) &&
+        rep->node.state.recovery == RGUARD_LADDER_BLOCKED &&
+        rguard__may(&rep->node, RGUARD_MAY_BEGIN) &&
+        (b->has_passed_elsewhere || now - b->since_ms >= pause_ms(rep))) {
+        ap->killed_in = ap->killed_in == b->index ? 0 : ap->killed_in;
+        rguard__poison_limit(ap, RGUARD_GIVEN_UP_NOT);
+        try_entry(rep, "may have failed for a cause that has passed: it is tried again");
     }
-    const unsigned doublings = failures > FAILURES_TO_BLOCK ? failures - FAILURES_TO_BLOCK : 0;
-    if (rguard__now(&rep->node) - b->since_ms < (uint64_t)FIRST_PAUSE * rep->node.opt.election_ms
-                                                    << doublings) {
-        return;
-    }
-    rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "entry %" PRIu64
-                " may be innocent, and cannot be rejected without force: it is tried "
-                "again, after %u failures",
-                b->index, failures);
-    rguard__poison_limit(&rep->apply, RGUARD_GIVEN_UP_NOT);
-    rguard__proposers_fail(rep, RGUARD_ELOST);
-    rguard__unblock(rep);
 }

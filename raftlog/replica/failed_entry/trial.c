@@ -204,6 +204,7 @@ static void reload_at_once(rguard_replica *rep, struct rguard_warning w)
         rguard__heap_of(rep)->check_all();
     }
     if (is_ahead) {
+        (void)rguard__never_applied_store(&rep->apply, w.term, w.index);
         rguard__node_end(&rep->node, RGUARD_END_LACKS_PADDING);
     }
 }

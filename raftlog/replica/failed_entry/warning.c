@@ -190,7 +190,7 @@ static void give_up_untried(rguard_replica *rep, const struct rguard_warning *w,
     if (!rguard__rejects(rep, (w->flags & RGUARD_WARNING_IS_DEADLY) != 0) ||
         w->index <= all->twice.index ||
         (rep->blocked.why != RGUARD_BLOCK_NONE && rep->blocked.index >= w->index) ||
-        !rguard__never_applied(&rep->apply, w->term, w->index)) {
+        !rguard__never_applied_store(&rep->apply, w->term, w->index)) {
         return;
     }
     all->twice = *w;
@@ -262,7 +262,8 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
 
 void rguard__warnings_start(rguard_replica *rep)
 {
-    rep->warnings.failed = rep->apply.poison.count > 0 ? rep->apply.poison.index : 0;
+    const struct rguard_poison *p = &rep->apply.poison;
+    rep->warnings.failed = p->count > 0 && !p->is_untried ? p->index : 0;
     const bool follows_report =
         rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) == RGUARD_REPORTS_WANT_PEER;
     const struct rguard_warning query = {.victim = rep->node.opt.id,

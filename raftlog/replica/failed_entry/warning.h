@@ -12,7 +12,7 @@
  *     an entry has failed on two members     gives it up untried, if it is to be rejected  warning.c
  *     the sender has passed the entry        ends the trial                                trial.c
  *     a query has ended a process            refuses that query for a while                deadly_query.c
- *     two queries have ended processes       holds queries back while it is needed         deadly_query.c
+ *     two queries have ended two members     holds queries back while it is needed         deadly_query.c
  *
  * Invariant: a warning is only advice. A replica that misses one meets the bug itself. */
 #ifndef RGUARD_RAFTLOG_REPLICA_WARNING_H
@@ -74,6 +74,8 @@ struct rguard_deadly_queries
     uint64_t relayed;
     /* This query was the last to end a process. Another one makes the replica wary while @is_recent runs. */
     uint64_t last;
+    uint64_t
+        last_victim; /* The query @last has ended only this member; 0 if it has ended several. */
     struct rguard_timeout is_recent, wary;
     /* While this runs, no query does unless the cluster can spare this member. */
     struct rguard_timeout hold;

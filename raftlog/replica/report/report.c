@@ -165,7 +165,8 @@ static void fill_for_status(rguard_replica *rep, struct rguard_report *r)
     r->unlisted = rep->peers.query.unlisted;
     r->joining = rep->peers.query.joining &&
                  rguard__conf_find(rguard__newest_members(&rep->peers), rep->node.opt.id) == NULL;
-    r->failing_index = rep->apply.poison.count > 0 ? rep->apply.poison.index : 0;
+    r->failing_index =
+        rep->apply.poison.count > 0 && !rep->apply.poison.is_untried ? rep->apply.poison.index : 0;
     rguard__incurable_text(rep, r->incurable);
     r->lacks_version = rep->apply.lacks_version;
     r->engine_version = rep->apply.engine.version;

@@ -94,16 +94,16 @@ static void of_engine(const rguard_replica *rep, const struct rguard_report *r,
 
 static void of_outlook(const rguard_replica *rep, struct rguard_status_reply *out)
 {
-    const enum rguard_block_outlook outlook = rguard__block_outlook(rep);
     if (rep->node.opt.on_repeat == RGUARD__REPEAT_REJECT_DEADLY &&
         rguard__rejected_in_a_row(rep) >= RGUARD_MOST_REJECTED) {
         NOTE("rejects_no_more",
              "the last %u commands were all rejected, so no further one is by default",
              RGUARD_MOST_REJECTED);
     }
-    if (outlook == RGUARD_BLOCK_IS_RETRIED) {
+    if (rguard__will_retry(rep)) {
         NOTE("retries", "it will try entry %" PRIu64 " again", rep->blocked.index);
-    } else if (outlook == RGUARD_BLOCK_NEEDS_FORCE) {
+    }
+    if (rguard__needs_force(rep)) {
         NOTE("needs_force", "entry %" PRIu64 " " RGUARD_NEEDS_FORCE, rep->blocked.index);
     }
 }

@@ -35,6 +35,13 @@
     "made "                                                                                    \
     "there."
 
+#define FIX_OR_REJECT                                                                          \
+    "Fix the engine and restart the members, or have the cluster apply the entry as nothing. " \
+    "That "                                                                                    \
+    "takes --force while a member is down or has lost its data, and after a crash on another " \
+    "thread. It can then undo a write that a client has seen:\n"                               \
+    "  {reject} --index {index} {address}"
+
 /* A remedy may depend on one of these circumstances. */
 enum circumstance {
     ALL_ANSWER,
@@ -64,7 +71,8 @@ static const struct
      "Keep its directory. It can be added again once the cluster takes writes."},
     {"blocked", HAS_DONOR, "Wait: it gets the state of a member that has applied the entry."},
     {"blocked", IS_RETRIED,
-     "Wait, and reject nothing: the entry may be innocent, and is tried again by itself."},
+     "Wait, and reject nothing, if the cause may pass: the entry is tried again by itself. A bug "
+     "needs more. " FIX_OR_REJECT},
     {"no_state", NOBODY_HAS_STATE,
      "No member has a state to send. Keep every directory, and check the device that holds {dir}. "
      "If "
@@ -172,11 +180,7 @@ static const struct
      "RGUARD_PADDING_MIB, by default 1024: enough for that padding, times the number of such "
      "blocks. "
      "No block gets more than 65536 bytes."},
-    {"blocked",
-     "Fix the engine and restart the members, or have the cluster apply the entry as nothing. That "
-     "takes --force while a member is down or has lost its data, and after a crash on another "
-     "thread. It can then undo a write that a client has seen:\n"
-     "  {reject} --index {index} {address}"},
+    {"blocked", FIX_OR_REJECT},
     {"wrong_load",
      "A member without a state gets another's snapshot by itself. Fix how the engine loads "
      "or saves a snapshot if this lasts, and restart the member. "
