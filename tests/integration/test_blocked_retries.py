@@ -6,6 +6,7 @@ import test_warnings
 from cluster import run, stays, until
 from observe import await_event, events
 from test_restart import HEAP
+from test_tolerate import TOLERATE
 
 
 class Retries(test_warnings.Warned):
@@ -71,8 +72,8 @@ class Untried(test_warnings.Warned):
         others, third = self.give_up()
         words = self.WORDS + " immune failpoints"
         for node in others:
-            node.start(words, env=HEAP)
-        third.start(words, env=HEAP | {"RGUARD_FAILPOINTS": "raftlog/applied=kill"})
+            node.start(words, env=HEAP | TOLERATE)
+        third.start(words, env=HEAP | TOLERATE | {"RGUARD_FAILPOINTS": "raftlog/applied=kill"})
         self.assertEqual(third.exit_code(), -signal.SIGKILL)
         self.assertTrue((third.home / "data/poison").exists())
         third.start(words, env=HEAP).shows(count=2, state="serving", peers=2)

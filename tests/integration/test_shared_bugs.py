@@ -345,6 +345,16 @@ class DeadlyQueries(test_warnings.Warned):
             _, others = self.survivors(words, victims=1)
             self.assertEqual({node.ask("query nothing") for node in others}, {answer})
 
+    def test_a_member_pauses_its_queries_only_if_none_succeeds(self):
+        node = self.alone("", env=HEAP)
+        for n in range(4):
+            self.assertEqual(node.ask(f"query crash {n}"), "ready")
+            self.put([node], "nothing")
+            self.assertEqual(node.ask("query nothing"), "OK 0")
+        until(lambda: node.ask(f"query crash again {next(node.numbers)}") == "RGUARD_ESTATE 0")
+        self.put([node], "nothing")
+        until(lambda: node.ask("query nothing") == "OK 0")
+
     def test_older_defaults_hold_nothing(self):
         _, others = self.survivors("defaults=600")
         await_event(others[0], "refused_query")

@@ -231,6 +231,7 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     passes("second_bad_request_keeps_database");
     passes("engine_fault_costs_database");
     found("retry_innocent_entry", "retries_block", LIVENESS);
+    passes("retry_without_end");
     found("retry_flaky_entry", "retries_block", LIVENESS);
     found("old_build_complains", "one_handover", LIVENESS);
     found("snapshot_starves_engine", "engine_reserve", LIVENESS);

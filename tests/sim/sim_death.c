@@ -248,6 +248,8 @@ static bool cannot_truncate(const struct node *n)
 #define MAX_ROWS 64u
 /* A pause between two ends doubles up to this many election timeouts. */
 #define LONGEST_PAUSE 64u
+/* From its sixth try on, a blocked entry waits for at least this many election timeouts, also on a fast clock. */
+#define LATE_TRY 24u
 
 /* A history covers all processes of a node. */
 struct history
@@ -262,6 +264,9 @@ struct history
     /* The present series is at this entry, or 0, and after so many such starts. */
     uint64_t failing;
     uint32_t starts;
+    /* The entry has last failed at this time, and so many tries have come after a long pause. */
+    vtime failed_at;
+    unsigned late_tries;
     /* A process last ended for a re-sync at this time, and so many of those have been hindered. */
     vtime resync_at;
     unsigned hindered_resyncs;
@@ -390,6 +395,9 @@ void oracle_bug_tried(const struct node *n, uint64_t index, bool strikes)
     const uint32_t starts = n->boot - h->failed_applies;
     if (strikes) {
         h->bug_series += h->failing != index || h->starts != starts;
+        h->late_tries += h->failing == index && n->w->schedule->defaults >= RGUARD_DEFAULTS_0_8 &&
+                         n->w->now >= h->failed_at + LATE_TRY * n->w->election;
+        h->failed_at = n->w->now;
         h->failing = index;
         h->starts = starts;
     } else if (h->failing == index) {
@@ -506,12 +514,14 @@ void oracle_death(struct node *n)
         if (!is_named(n, r->cause) || !r->is_present(n)) {
             continue;
         }
-        if (h->by_row[r - rows] >= r->faults(n) * most_for(n, r->cause)) {
+        const bool is_apply =
+            r->cause >= RGUARD_END_FATAL_FAULT && r->cause <= RGUARD_END_POLICY_ABORT;
+        if (h->by_row[r - rows] >=
+            r->faults(n) * most_for(n, r->cause) + (is_apply ? h->late_tries : 0)) {
             spent = r; /* Another condition of the same cause may hold too. */
         } else {
             h->by_row[r - rows]++;
-            h->failed_applies +=
-                r->cause >= RGUARD_END_FATAL_FAULT && r->cause <= RGUARD_END_POLICY_ABORT;
+            h->failed_applies += is_apply;
             return;
         }
     }

@@ -7,10 +7,15 @@
  *
  * Members that hold queries ask for that as for a remedy (spared.c), so no two of them go ahead together.
  *
+ * A member that queries keep ending, while none succeeds, pauses its own queries after each start.
+ *
  * Invariant: no hold lasts longer than HOLD_TIMEOUTS after the last end that has hit another member than the one before. */
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/testing.h"
+#include "guard/violation/restart.h"
+#include "raftlog/apply/damage.h"
+#include "wal/disk/data_dir.h"
 
 #include <inttypes.h>
 #include <sys/param.h>
@@ -19,6 +24,8 @@
 #define WARY_MS 60000u
 /* A member holds its queries back for at most this many election timeouts, since the other may never return. */
 #define HOLD_TIMEOUTS 60u
+/* The pause of a member's own queries is an election timeout, doubled at most this often. */
+#define PAUSE_DOUBLINGS 7u
 
 /* Returns a voter that a query has ended, and that has not said since that it is ready, or else 0. */
 static uint64_t awaited_victim(rguard_replica *rep)
@@ -95,6 +102,52 @@ void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *
         q->relayed = w->fingerprint;
         rguard__warnings_relay(rep, 0);
     }
+}
+
+static unsigned own_ends(const rguard_replica *rep)
+{
+    const struct rguard__end *end = &rep->recovery.last_end;
+    return end->callback == RGUARD__CALLBACK_QUERY &&
+                   rguard__does(&rep->node, RGUARD_PAUSES_OWN_QUERIES)
+               ? end->count
+               : 0;
+}
+
+/* One kill or exit() blames no query, since it may have had another cause. */
+void rguard__queries_start(rguard_replica *rep)
+{
+    const unsigned ends = own_ends(rep);
+    const struct rguard_warning w = {
+        .victim = rep->node.opt.id,
+        .fingerprint = ends > 1 ? rep->recovery.last_end.subject : rguard__history()->query};
+    rguard__query_has_struck(
+        rep, &w, rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) != RGUARD_REPORTS_WANT_PEER);
+    if (ends > 2) {
+        const uint64_t ms = (uint64_t)rep->node.opt.election_ms << MIN(ends + 1, PAUSE_DOUBLINGS);
+        rguard__timeout_start(&rep->warnings.deadly.pause, rguard__now(&rep->node), ms);
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "a query has ended this member %u times in a row, so it runs none for %" PRIu64
+                    " ms",
+                    ends, ms);
+    }
+}
+
+void rguard__query_has_returned(rguard_replica *rep, int status)
+{
+    if (own_ends(rep) > 1 && status != RGUARD_ESTATE && status != RGUARD_EREFUSED) {
+        rguard__ends_forget(&rep->apply.guard, RGUARD__TASK_QUERY);
+    }
+}
+
+/* The last deadly query is refused beyond the pause, or its retry could come first and begin the next. */
+bool rguard__pauses_queries(rguard_replica *rep)
+{
+    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    if (q->pause.until_ms != 0 && !rguard__timeout_runs(&q->pause, rguard__now(&rep->node))) {
+        q->pause = (struct rguard_timeout){0};
+        rguard__refusal_add(&rep->node, &q->refused, rep->recovery.last_end.subject);
+    }
+    return q->pause.until_ms != 0;
 }
 
 bool rguard__query_warning(rguard_replica *rep, struct rguard_warning *out)

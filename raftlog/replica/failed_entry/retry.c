@@ -23,8 +23,9 @@
 static uint64_t failures(const rguard_replica *rep)
 {
     const struct rguard_apply *ap = &rep->apply;
+    const struct rguard__end end = rguard__ends_in(&ap->guard, RGUARD__TASK_ENTRY);
     return MAX(ap->poison.index == rep->blocked.index ? ap->poison.count : 0,
-               ap->guard.kills.index == rep->blocked.index ? ap->guard.kills.count : 0);
+               end.subject == rep->blocked.index ? end.count : 0);
 }
 
 bool rguard__will_retry(const rguard_replica *rep)

@@ -8,10 +8,7 @@
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/testing.h"
-#include "guard/violation/restart.h"
 #include "guard/window/window.h"
-#include "raftlog/apply/damage.h"
-#include "wal/disk/data_dir.h"
 
 #include <raftguard/crc32c.h>
 
@@ -264,11 +261,7 @@ void rguard__warnings_start(rguard_replica *rep)
 {
     const struct rguard_poison *p = &rep->apply.poison;
     rep->warnings.failed = p->count > 0 && !p->is_untried ? p->index : 0;
-    const bool follows_report =
-        rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) == RGUARD_REPORTS_WANT_PEER;
-    const struct rguard_warning query = {.victim = rep->node.opt.id,
-                                         .fingerprint = rguard__history()->query};
-    rguard__query_has_struck(rep, &query, !follows_report);
+    rguard__queries_start(rep);
     if (rep->warnings.trial.peer != 0) {
         rguard__trial_start_clock(rep);
     }

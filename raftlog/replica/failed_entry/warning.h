@@ -79,6 +79,7 @@ struct rguard_deadly_queries
     struct rguard_timeout is_recent, wary;
     /* While this runs, no query does unless the cluster can spare this member. */
     struct rguard_timeout hold;
+    struct rguard_timeout pause; /* While this runs, no query does at all. */
     /* Queries have ended these members, which are awaited while this runs. Each is back once it has answered the
      * question with this @round (spared.c). */
     struct rguard_timeout awaited;
@@ -181,6 +182,12 @@ bool rguard__culprit_after(rguard_replica *rep, uint64_t index);
 
 /* Notes that the query in @w has ended a member's process. If it @relays that, the peers are told. */
 void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *w, bool relays);
+/* Acts on the queries that have ended this member's last runs. */
+void rguard__queries_start(rguard_replica *rep);
+/* Notes that a query has ended with @status. If its callback has run, not all queries are deadly. */
+void rguard__query_has_returned(rguard_replica *rep, int status);
+/* Returns true while this member runs no query, because they keep ending it. */
+bool rguard__pauses_queries(rguard_replica *rep);
 /* Fills @out with what the peers are to be told of such a query. Returns false if there is none. */
 bool rguard__query_warning(rguard_replica *rep, struct rguard_warning *out);
 /* Finds out whether the members that queries have ended are back. Call it at every tick. */

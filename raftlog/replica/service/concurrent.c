@@ -135,6 +135,7 @@ void rguard__bodies_process(rguard_replica *rep)
         const bool counts = may_show && r->epoch == rep->apply.epoch;
         next = TAILQ_NEXT(r, link);
         if (body == RGUARD_BODY_RELEASED || (body == RGUARD_BODY_HELD && counts)) {
+            rguard__query_has_returned(rep, 0);
             rguard__query_end(s, &s->concurrent, r, 0);
         } else if (body == RGUARD_BODY_DAMAGE && counts) {
             rguard__self()->query = r->read.query;

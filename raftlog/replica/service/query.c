@@ -31,11 +31,12 @@ static struct rguard_request *due_query(struct rguard_submits *s)
 }
 
 /* Answers @r on the loop. Returns false if the state cannot be read now. */
-static bool run_query(struct rguard_submits *s, struct rguard_request *r)
+static bool run_query(rguard_replica *rep, struct rguard_request *r)
 {
     const int rv = r->run(r, NULL);
+    rguard__query_has_returned(rep, rv);
     if (rv != RGUARD_ESTATE) {
-        rguard__query_end(s, &s->queries, r, rv);
+        rguard__query_end(&rep->submits, &rep->submits.queries, r, rv);
     }
     return rv != RGUARD_ESTATE;
 }
@@ -51,7 +52,8 @@ static bool run_queries(rguard_replica *rep)
     uint64_t spent_ms = 0;
     while (spent_ms < QUERIES_MS + owed_ms && (r = due_query(s)) != NULL) {
         rguard__watchdog_pulse_coarse(&rep->node);
-        if (!(r->is_concurrent ? rguard__bodies_begin(rep) : run_query(s, r))) {
+        if (rguard__pauses_queries(rep) ||
+            !(r->is_concurrent ? rguard__bodies_begin(rep) : run_query(rep, r))) {
             s->barrier = RGUARD_BARRIER_PAUSED;
             break;
         }
