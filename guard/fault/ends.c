@@ -29,13 +29,6 @@
 
 struct file
 {
-    /* Releases 0.4 to 0.7 read only this part: the entry that is being applied, and how many runs have
-     * ended in the one at @index. */
-    struct
-    {
-        uint64_t applying, count, index;
-    } old;
-    uint64_t old_crc;
     struct rguard__ends_record record;
     uint64_t crc;
 };
@@ -63,16 +56,11 @@ static bool is_empty(const struct rguard__ends_record *r)
 static void store(struct rguard__ends *e)
 {
     const struct rguard__ends_record *r = &e->record;
-    const struct rguard__call slow = r->running[TASK(NONE)];
     const bool is_frequent = (e->ahead & (BIT(ENTRY) | BIT(QUERY))) != 0;
-    struct file f = {.old = {rguard__callback_task(slow.callback) == TASK(ENTRY) ? slow.subject : 0,
-                             r->of[TASK(ENTRY)].count, r->of[TASK(ENTRY)].subject},
-                     .record = *r};
+    const struct file f = {*r, rguard_crc32c(0, r, sizeof *r)};
     if (e->path == NULL) {
         return;
     }
-    f.old_crc = rguard_crc32c(0, &f.old, sizeof f.old);
-    f.crc = rguard_crc32c(0, &f.record, sizeof f.record) ^ f.old_crc;
     bool is_stored = is_frequent || !is_empty(r);
     if (is_stored && e->fd < 0) {
         e->fd = open(e->path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
@@ -101,7 +89,6 @@ static void unlock(struct rguard__ends *e, bool has_changed)
     pthread_mutex_unlock(&e->lock);
 }
 
-/* A file of an earlier release is about another build. */
 void rguard__ends_open(struct rguard__ends *e, char *path, uint64_t build, bool same_program)
 {
     struct file f = {.crc = 0};
@@ -111,7 +98,7 @@ void rguard__ends_open(struct rguard__ends *e, char *path, uint64_t build, bool 
         close(fd);
     }
     *e = (struct rguard__ends){.path = path, .pid = getpid(), .fd = -1, .record.build = build};
-    if (f.crc == (rguard_crc32c(0, &f.record, sizeof f.record) ^ f.old_crc) &&
+    if (f.crc == rguard_crc32c(0, &f.record, sizeof f.record) &&
         (same_program || f.record.build == build)) {
         e->record = f.record;
     } else if (fd >= 0) {

@@ -66,6 +66,10 @@ void rguard__survived_add(struct rguard_violation *v)
         rguard__hash_word(v->kind == RGUARD_V_USE_AFTER_FREE, v->alloc_frames[0]);
     const uint64_t key = rguard__hash_word(block, is_read ? culprit_code(v) : 0) | 1;
     __atomic_add_fetch(is_read ? &n_reads : &n_writes, 1, __ATOMIC_RELAXED);
+    /* The next such read is seen, and gets the same bytes on every member, only if its block has not been reused. */
+    if (is_read && v->kind == RGUARD_V_USE_AFTER_FREE) {
+        RGUARD__STORE(rguard__heap_settings.has_long_quarantine, true);
+    }
     for (struct bug *b = bugs; b < bugs + MOST_BUGS; b++) {
         uint64_t there = RGUARD__LOAD(b->key);
         if (there == 0 && __atomic_compare_exchange_n(&b->key, &there, key, false, __ATOMIC_ACQ_REL,

@@ -47,7 +47,7 @@ class Exit(ClusterTest):  # type: ignore[misc]
                               timeout=2 * PATIENCE)
 
     def exits(self, words: str, *lines: str, link: str = "heap", faults: bool = False, fresh: bool = True) -> None:
-        """Requires that the program ends with its status, has printed just these lines, and has blamed nothing."""
+        """Requires that the program ends with its status, has printed just these lines, and has left no fault."""
         with self.subTest(words=words, link=link):
             if fresh:
                 shutil.rmtree("1", ignore_errors=True)
@@ -55,7 +55,9 @@ class Exit(ClusterTest):  # type: ignore[misc]
             self.assertEqual(done.returncode, STATUS, done.stdout + done.stderr)
             self.assertCountEqual(done.stdout.splitlines(), ["main begins", "flushed", *lines], done.stderr)
             self.assertEqual("fatal fault" in done.stderr, faults, done.stderr)
-            self.assertEqual([file for name in ("crash", "applying", "poison*") for file in Path("1").rglob(name)], [])
+            self.assertEqual([file for name in ("crash", "poison*") for file in Path("1").rglob(name)], [])
+            in_engine = "wait" in words and any(w in words.split() for w in ("apply", "view_open", "worker"))
+            self.assertEqual(any(Path("1").rglob("ends")), in_engine)
 
     def test_a_return_from_main(self) -> None:
         for link in LINKS:

@@ -10,10 +10,10 @@ REJECT = {"RGUARD_ON_REPEAT": "reject"}
 
 
 def applying(node):
-    """Yields the indexes that the node's records name as being applied."""
-    for record in node.home.glob("data/**/applying"):
+    """Yields the indexes that the node's records name as slow ones. Their place is the first of seven at the end."""
+    for record in node.home.glob("data/**/ends"):
         with contextlib.suppress(FileNotFoundError):
-            yield int.from_bytes(record.read_bytes()[:8], "little")
+            yield int.from_bytes(record.read_bytes()[-112:-104], "little")
 
 
 class Kills(Test):

@@ -85,9 +85,9 @@ class Database(test_loads.Test):
                 self.assertEqual(self.fate(node, f"now {bug}"), "kept", node.said())
                 node.shows(count=2, restarts=1)
 
-    def test_a_fault_in_a_read_or_beside_damage_replaces_it(self):
+    def test_a_fault_in_a_read_keeps_it_and_one_beside_damage_does_not(self):
         _, reader, damaged = self.begin()
-        self.assertEqual(self.fate(reader, "read abort"), "replaced")
+        self.assertEqual(self.fate(reader, "read abort"), "kept")
         self.assertEqual(self.fate(damaged, "now overrun_and_abort"), "replaced")
 
     def test_a_kept_one_is_replaced_once_it_has_an_unconfirmed_result(self):
@@ -112,10 +112,12 @@ class Database(test_loads.Test):
     def test_older_defaults_replace_it(self):
         self.assertEqual(self.fate(self.begin("durable defaults=600")[1], "now abort"), "replaced")
 
+    def test_the_defaults_of_0_7_replace_it_after_a_fault_in_a_read(self):
+        self.assertEqual(self.fate(self.begin("durable defaults=700")[1], "read abort"), "replaced")
+
     def test_after_a_second_fault_it_is_rebuilt_when_the_member_can_be_spared(self):
         leader, member, absent = self.begin()
         self.assertEqual(self.fate(member, "now abort"), "kept")
-        until(lambda: (member.home / "data/kept-2").exists(), "the database to serve")
         absent.kill()
         self.assertEqual(self.fate(member, "now abort"), "kept")
         self.put([leader, member])

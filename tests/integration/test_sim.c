@@ -158,7 +158,7 @@ static void known_failures_still_fail(void **state)
 {
     (void)state;
     green(
-        "for f in tests/sim/known_failures/*.sched; do echo $f; "
+        "for f in tests/sim/known_failures/*.sched; do test -e $f || continue; echo $f; "
         "verdict=$(sed -n \"s/^| .$(basename $f .sched). | \\([^|]*\\) |.*/\\1/p\" "
         "tests/sim/README.md); "
         "test -n \"$verdict\" && $SIM --keep-going --schedule $f | grep \": liveness: .*$verdict\" "

@@ -228,6 +228,7 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     found("silent_follower_cannot_lead", "spared", LIVENESS);
     found("stall_deposes_only_leader", "spared", LIVENESS);
     found("bad_request_keeps_database", "keeps_database", LIVENESS);
+    passes("quick_retry_keeps_database");
     passes("second_bad_request_keeps_database");
     passes("engine_fault_costs_database");
     found("retry_innocent_entry", "retries_block", LIVENESS);

@@ -603,11 +603,6 @@ uint64_t guarded_sender(const struct node *n)
     return replica_of(n) != NULL ? replica_of(n)->apply.guard.entry.sender : 0;
 }
 
-bool guarded_has_served(const struct node *n)
-{
-    return replica_of(n)->question.has_served;
-}
-
 bool guarded_tolerates(const struct node *n)
 {
     return replica_of(n)->node.opt.on_repeat != RGUARD_REPEAT_STOP;

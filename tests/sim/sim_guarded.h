@@ -130,8 +130,6 @@ bool guarded_loads_from_member(const struct node *n);
 bool guarded_loads_from_leader(const struct node *n);
 /* Returns the member whose snapshot the node is loading, or 0 if that is its own. */
 uint64_t guarded_sender(const struct node *n);
-/* Returns true if the node's process has at some time called itself ready. */
-bool guarded_has_served(const struct node *n);
 
 /* Returns true unless the node has RGUARD_REPEAT_STOP. */
 bool guarded_tolerates(const struct node *n);

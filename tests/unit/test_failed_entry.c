@@ -29,7 +29,7 @@ static void holds_for_all_inputs(void **state)
     property *holds = *(property **)*state;
     for (unsigned i = 0;; i++) {
         unsigned n = i;
-        struct rguard_failure f;
+        struct rguard_failure f = {.callback = RGUARD__CALLBACK_NONE};
         f.kind = digit(&n, RGUARD_FAILURE_KINDS);
         f.tolerates = digit(&n, 2);
         f.count = counts[digit(&n, sizeof counts / sizeof counts[0])];
@@ -178,6 +178,26 @@ PROPERTY(the_cheapest_rollback_is_chosen)
     IMPLIES(how == RGUARD_ROLLBACK_RESTART, f.can_restart);
 }
 
+/* ---- the callback ---------------------------------------------------------------------------- */
+
+PROPERTY(a_callback_that_keeps_failing_costs_only_its_own_task)
+{
+    for (f.callback = RGUARD__CALLBACK_APPLY; f.callback < RGUARD__CALLBACKS; f.callback++) {
+        const enum rguard__task task = rguard__callback_task(f.callback);
+        const enum rguard_next_step next = rguard__next_step(f);
+        const bool lasts = repeats(f) && next != RGUARD_NEXT_MITIGATE;
+        assert_int_not_equal(task, RGUARD__TASK_NONE);
+        IMPLIES(task == RGUARD__TASK_ENTRY, next == step);
+        IMPLIES(gives_up(next), task == RGUARD__TASK_ENTRY);
+        IMPLIES(next == RGUARD_NEXT_POSTPONE, task == RGUARD__TASK_SAVE);
+        IMPLIES(next == RGUARD_NEXT_OMIT, task == RGUARD__TASK_HINT);
+        IMPLIES(lasts && task == RGUARD__TASK_SAVE, next == RGUARD_NEXT_POSTPONE);
+        IMPLIES(lasts && task == RGUARD__TASK_HINT, next == RGUARD_NEXT_OMIT);
+        IMPLIES(f.is_of_old_build || (f.count < 2 && !f.site_repeats && !f.proves_bug),
+                next == RGUARD_NEXT_RETRY);
+    }
+}
+
 #define CASE(name)                                             \
     {                                                          \
         #name, holds_for_all_inputs, NULL, NULL, &(property *) \
@@ -203,6 +223,7 @@ int main(void)
         CASE(no_damage_stays_in_a_state_that_is_used),
         CASE(neither_a_new_image_nor_a_poisoned_replica_ends),
         CASE(only_the_policy_rewind_rolls_back_in_the_process),
+        CASE(a_callback_that_keeps_failing_costs_only_its_own_task),
         CASE(the_cheapest_rollback_is_chosen),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -44,7 +44,9 @@
 #define RGUARD_FILE_MITIGATIONS "mitigations"
 /* This file holds the report of the last fatal fault. */
 #define RGUARD_FILE_CRASH "crash"
-/* This file names a slow apply, in case the process is killed in it (guard/fault/kills.h). */
+/* This file counts the ends of the process in the engine's callbacks (guard/fault/ends.h). */
+#define RGUARD_FILE_ENDS "ends"
+/* Releases 0.4 to 0.7 count kills in this file. That is about another build, and so is not read. */
 #define RGUARD_FILE_KILLS "applying"
 /* This file holds what disk repair must remember across restarts, such as recent re-syncs. */
 #define RGUARD_FILE_REPAIR_STATE "healing"

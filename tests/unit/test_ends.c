@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The count of ends (guard/fault/ends.h). Each run is a real process, which is killed in a call. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "guard/fault/call.h"
+
+#include <cmocka.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+enum { LAST = 100000 };
+
+static char path[64];
+static struct rguard__apply_guard g;
+static uint64_t build;
+
+static int fresh(void **state)
+{
+    (void)state;
+    snprintf(path, sizeof path, "/tmp/rguard-ends-%d", (int)getpid());
+    (void)unlink(path);
+    return 0;
+}
+
+static struct rguard__end start(bool was_closed)
+{
+    rguard__ends_open(&g.ends, strdup(path), build, false);
+    return rguard__ends_follow(
+        &g.ends,
+        (struct rguard__last_run){.how = was_closed ? RGUARD__RUN_CLOSED : RGUARD__RUN_VANISHED,
+                                  .last_index = LAST,
+                                  .may_write_ahead = true});
+}
+
+/* Runs a process after an unclean end, and kills it in the call, or after it unless @inside. */
+static void killed(enum rguard__callback callback, uint64_t subject, bool inside)
+{
+    int status;
+    if (fork() == 0) {
+        (void)start(false);
+        const struct rguard__call_scope scope = rguard__call_begin(&g, callback, subject);
+        if (!inside) {
+            rguard__call_end(&scope);
+        }
+        raise(SIGKILL);
+    }
+    assert_true(wait(&status) > 0 && WTERMSIG(status) == SIGKILL);
+}
+
+static struct rguard__end last_end(void)
+{
+    const struct rguard__end end = start(false);
+    rguard__ends_close(&g.ends);
+    return end;
+}
+
+static void a_kill_counts_against_each_callback_but_not_after_it(void **state)
+{
+    for (enum rguard__callback c = RGUARD__CALLBACK_APPLY; c < RGUARD__CALLBACKS; c++) {
+        fresh(state);
+        killed(c, LAST, true);
+        killed(c, LAST, false);
+        killed(c, LAST, true);
+        const struct rguard__end end = last_end();
+        assert_int_equal(end.callback, c);
+        assert_int_equal(end.subject, LAST);
+        assert_int_equal(end.count, 2);
+    }
+}
+
+static void another_entry_begins_another_count(void **state)
+{
+    (void)state;
+    killed(RGUARD__CALLBACK_APPLY, LAST, true);
+    killed(RGUARD__CALLBACK_APPLY, LAST + 1, true);
+    assert_int_equal(last_end().count, 1);
+}
+
+static void the_tail_grows_until_it_has_the_entry(void **state)
+{
+    for (unsigned kills = 1; kills <= 6; kills++) {
+        fresh(state);
+        for (unsigned i = 0; i < kills; i++) {
+            killed(RGUARD__CALLBACK_APPLY, 5, true);
+        }
+        assert_int_equal(last_end().count, kills > 4 ? kills - 4 : 0);
+    }
+}
+
+static void a_healthy_run_writes_down_only_its_loads(void **state)
+{
+    (void)state;
+    (void)start(true);
+    for (enum rguard__callback c = RGUARD__CALLBACK_APPLY; c < RGUARD__CALLBACKS; c++) {
+        const enum rguard__task task = rguard__callback_task(c);
+        const struct rguard__call_scope scope = rguard__call_begin(&g, c, LAST);
+        assert_int_equal(access(path, F_OK) == 0,
+                         task == RGUARD__TASK_LOAD || task == RGUARD__TASK_OPEN);
+        rguard__call_end(&scope);
+    }
+    rguard__ends_close(&g.ends);
+}
+
+static void a_snapshots_count_outlasts_a_close_but_not_a_build(void **state)
+{
+    (void)state;
+    killed(RGUARD__CALLBACK_SNAPSHOT, 7, true);
+    assert_int_equal(last_end().count, 1);
+    killed(RGUARD__CALLBACK_VIEW_WRITE, 8, true);
+    assert_int_equal(last_end().count, 2);
+    build++;
+    killed(RGUARD__CALLBACK_SNAPSHOT, 9, true);
+    assert_int_equal(last_end().count, 1);
+}
+
+static void a_damaged_file_blames_nothing(void **state)
+{
+    (void)state;
+    for (long at = 0; at < (long)sizeof g.ends.record; at += 7) {
+        killed(RGUARD__CALLBACK_APPLY, LAST, true);
+        FILE *f = fopen(path, "r+");
+        const int byte = fseek(f, at, SEEK_SET) == 0 ? fgetc(f) : 0;
+        assert_true(fseek(f, at, SEEK_SET) == 0 && fputc(byte ^ 1, f) != EOF && fclose(f) == 0);
+        assert_int_equal(last_end().count, 0);
+    }
+}
+
+static void only_ends_in_calls_bring_a_pause(void **state)
+{
+    (void)state;
+    for (int inside = 0; inside < 2; inside++) {
+        for (int i = 0; i < 12; i++) {
+            killed(RGUARD__CALLBACK_RESTORE, 7, inside);
+        }
+        (void)start(false);
+        assert_in_range(rguard__ends_pause_ms(&g.ends), inside ? 1 : 0, inside ? 10000 : 0);
+        rguard__ends_close(&g.ends);
+    }
+}
+
+#define CASE(name) cmocka_unit_test_setup_teardown(name, fresh, fresh)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        CASE(a_kill_counts_against_each_callback_but_not_after_it),
+        CASE(another_entry_begins_another_count),
+        CASE(the_tail_grows_until_it_has_the_entry),
+        CASE(a_healthy_run_writes_down_only_its_loads),
+        CASE(a_snapshots_count_outlasts_a_close_but_not_a_build),
+        CASE(a_damaged_file_blames_nothing),
+        CASE(only_ends_in_calls_bring_a_pause),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
