@@ -14,8 +14,8 @@
  * is one more of its files. For a durable engine it is a mapped file, which outlives the process.
  *
  * Invariant: the records follow from the committed log alone, and are only appended. After a
- * rollback or a restart the table may be ahead of the engine. The entries that the engine lacks are
- * then applied again before any read, and the first of them cuts the table back. */
+ * rollback the table may be ahead of the engine, and the retry of the entry cuts it back. A start cuts
+ * it back to the engine's last commit, because the next entry may be rejected instead of applied. */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -194,6 +194,15 @@ static int commit(void *user, const struct rguard_mark *mark)
 {
     const int rc = inner.commit(user, mark);
     serial += serial % 2;
+    return rc;
+}
+
+static int durable(void *user, struct rguard_mark *mark)
+{
+    const int rc = inner.durable(user, mark);
+    if (rc == 0) {
+        (void)keep_records(table->end, mark->index + 1);
+    }
     return rc;
 }
 
@@ -517,6 +526,7 @@ int rguard__test_add_numbers(struct rguard_engine *engine, struct rguard_test_no
     is_concurrent = (inner.flags & RGUARD_ENGINE_CONCURRENT_QUERIES) != 0;
     WRAP(apply);
     WRAP(commit);
+    WRAP(durable);
     WRAP(snapshot);
     WRAP(restore);
     WRAP(freeze);

@@ -55,6 +55,12 @@ class Matrix(unittest.TestCase):
             logs = self.out.glob(f"plain-{fault.replace(':', '-')}-*/*.log")
             self.assertEqual(sum(sign in log.read_text() for log in logs), 1, fault)
 
+    def test_a_slow_snapshot_is_spared_and_a_stuck_worker_is_ended(self):
+        self.matrix(0, ["plain", "view"], "plain:snapshot:slow:follower:once", "view:view_write:hang:follower:once")
+
+    def test_an_entry_that_is_rejected_leaves_nothing_in_a_kept_database(self):
+        self.matrix(0, ["disk"], "commit:abort:all:once")
+
     def test_a_mistake_is_named(self):
         self.assertIn("'aply' is no engine", self.matrix(64, ["plain"], "aply"))
         self.assertIn("no such cell", self.matrix(64, ["plain"], "commit"))
