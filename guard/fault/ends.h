@@ -30,7 +30,7 @@ struct rguard__end
     uint32_t callbacks;
 };
 
-/* The file has this record. */
+/* This record is stored in the data directory, and tells the next start in which callbacks earlier runs have ended. */
 struct rguard__ends_record
 {
     /* The counts are about the build of the program that has this number. */

@@ -138,9 +138,9 @@ uint32_t rguard__crash_flags_loading(const struct rguard__entry *e);
 void rguard__crash_write(const struct rguard_violation *v, bool is_fault);
 /* Writes the fault @v, which the process may survive, to all crash files but the program's. */
 void rguard__crash_note(const struct rguard_violation *v);
-/* Returns true if the owner of some crash file wants to know whether the heap is intact. */
+/* Returns true if a replica of this process would keep its database after a crash that has left the heap intact. */
 bool rguard__crash_asks_if_intact(void);
-/* Adds @flag to the records that have been written for those owners. */
+/* Adds @flag to the crash file of each replica that would keep its database. */
 void rguard__crash_mark_intact(enum rguard__crash_flag flag);
 /* Returns true if there is a crash file to which rguard__crash_append() would add anything. */
 bool rguard__crash_takes_names(void);

@@ -40,7 +40,7 @@ struct rguard_backoff
     bool fits;   /* True if the last attempt has only measured its stream, and found room. */
 };
 
-/* Notes an error, and doubles the pause. */
+/* Notes that taking a snapshot has failed, and doubles the pause before the next attempt. */
 void rguard__compaction_failed(struct rguard_storage *st);
 /* Allows the next attempt after one election timeout. Call it if nothing was to blame for a failure,
  * so that the pause does not grow. */

@@ -357,7 +357,8 @@ bool rguard__mark_withheld(struct rguard_storage *st, uint64_t index);
 void rguard__withheld_clear(struct rguard_storage *st);
 /* Records that the snapshot at @index loads with a wrong digest. */
 void rguard__mark_mismatched(struct rguard_storage *st, uint64_t index);
-/* Removes the markers of mismatches if none is after @index, at which a good snapshot was loaded or stored. */
+/* Removes the files that mark snapshots as loading with a wrong digest, now that the snapshot at @index is
+ * known to be good. They all stay if one of them marks a newer snapshot. */
 void rguard__mismatches_forget(struct rguard_storage *st, uint64_t index);
 /* Returns the verdict that the markers in @dir give on the snapshot at @index. Any process may call it. */
 enum rguard_snapshot_verdict rguard__marked_verdict(const char *dir, uint64_t index);

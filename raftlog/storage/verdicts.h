@@ -34,7 +34,7 @@ enum rguard_snapshot_verdict {
     RGUARD_SNAP_CRASHED,
     /* The engine does not know its format. That blames nobody, and no further try would help. */
     RGUARD_SNAP_UNSUPPORTED,
-    /* It is left untried, because the engine has reported damage twice. */
+    /* The snapshot is not loaded, because the engine has twice found its files damaged. A peer's is tried first. */
     RGUARD_SNAP_DISTRUSTED,
     /* The search for a state has passed over it. */
     RGUARD_SNAP_SKIPPED,

@@ -56,21 +56,6 @@ static void the_peers_are_asked_only_if_their_answer_decides(void **state)
     }
 }
 
-static enum rguard_load_step after(int error, bool blames_snapshot, bool is_second_try)
-{
-    return rguard__load_next((struct rguard_load_outcome){error, blames_snapshot, is_second_try});
-}
-
-static void only_a_read_error_gets_a_second_try(void **state)
-{
-    (void)state;
-    assert_int_equal(after(-EIO, true, false), RGUARD_LOAD_AGAIN);
-    assert_int_equal(after(-EIO, true, true), RGUARD_LOAD_OLDER);
-    assert_int_equal(after(RGUARD_ECORRUPT, true, false), RGUARD_LOAD_OLDER);
-    assert_int_equal(after(-ENOMEM, false, false), RGUARD_LOAD_FAILS);
-    assert_int_equal(after(-EIO, false, false), RGUARD_LOAD_FAILS);
-}
-
 /* ---- the question ---------------------------------------------------------------------------- */
 
 static struct cluster c;
@@ -141,7 +126,6 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_peers_are_asked_only_if_their_answer_decides),
-        cmocka_unit_test(only_a_read_error_gets_a_second_try),
         cmocka_unit_test_setup_teardown(of_two_that_ask_the_lower_id_goes_first, set_up, tear_down),
         cmocka_unit_test_setup_teardown(nobody_is_spared_while_a_member_is_down, set_up, tear_down),
     };

@@ -1,11 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file decides whether a remedy may be applied, and which load follows a failed one (remedy.h). It
+/* This file decides whether a remedy may be applied (remedy.h). It
  * reads nothing but its arguments, so tests/unit/test_remedy.c tries it on all inputs. */
 #include "raftlog/replica/recovery/remedy.h"
 
 #include "guard/support/testing.h"
-
-#include <errno.h>
 
 #define REMEDY(name) RGUARD_REMEDY_##name
 #define EVIDENCE     RGUARD_HAS_EVIDENCE
@@ -41,14 +39,4 @@ enum rguard_permission rguard__remedy_permission(enum rguard_remedy remedy, enum
         return RGUARD_REMEDY_GOES_AHEAD;
     }
     return (cell & SPARED) != 0 ? RGUARD_REMEDY_ASKS_PEERS : RGUARD_REMEDY_WAITS;
-}
-
-/* A read error may be transient. */
-enum rguard_load_step rguard__load_next(struct rguard_load_outcome last)
-{
-    RGUARD_ASSERT(last.error != 0);
-    if (!last.blames_snapshot) {
-        return RGUARD_LOAD_FAILS;
-    }
-    return last.error == -EIO && !last.is_second_try ? RGUARD_LOAD_AGAIN : RGUARD_LOAD_OLDER;
 }

@@ -23,7 +23,7 @@ enum rguard_remedy {
     RGUARD_REMEDY_SKIP_BACKLOG,
     /* A member gives up its state, because a follower has loaded its snapshot wrongly (snapshot/blame.c). */
     RGUARD_REMEDY_RELOAD,
-    /* A member gives up a database that it has kept over two faults outside the engine (database.c). */
+    /* A member gives up a database that it has kept over two faults (database.c). */
     RGUARD_REMEDY_REBUILD_DATABASE,
     /* A member gives up its log and its snapshots, and the leader sends all anew (repair.c). */
     RGUARD_REMEDY_RESYNC,
@@ -66,28 +66,6 @@ enum rguard_permission { RGUARD_REMEDY_WAITS, RGUARD_REMEDY_ASKS_PEERS, RGUARD_R
 /* Returns whether a member in @place may apply @remedy, if these @grounds hold. It does no I/O. */
 enum rguard_permission rguard__remedy_permission(enum rguard_remedy remedy, enum rguard_place place,
                                                  unsigned grounds);
-
-/* This is all that the search for a state knows about the load of an own snapshot that has failed. */
-struct rguard_load_outcome
-{
-    int error;
-    /* False if another snapshot would fail too, as for a lack of memory. */
-    bool blames_snapshot;
-    /* True if the load before this one was of the same snapshot. */
-    bool is_second_try;
-};
-
-enum rguard_load_step {
-    /* The same snapshot is loaded once more. */
-    RGUARD_LOAD_AGAIN,
-    /* The next older snapshot follows, and after the oldest the empty state, if the log is whole. */
-    RGUARD_LOAD_OLDER,
-    RGUARD_LOAD_FAILS
-};
-
-/* Returns what follows the @last load, in a start, in a reload and in a replica without a state. It does no
- * I/O. */
-enum rguard_load_step rguard__load_next(struct rguard_load_outcome last);
 
 /* ---- spared.c -------------------------------------------------------------------------------- */
 

@@ -109,7 +109,7 @@ enum save_bug { SAVE_IS_RIGHT, SAVE_CRASHES, SAVE_IS_KILLED };
 /* A save makes these calls, of which an engine may lack some. snapshot() stands for all but the check. */
 enum save_call { SAVE_OPENS, SAVE_WRITES, SAVE_CLOSES, SAVE_CHECKS, SAVE_CALLS };
 
-/* Runs a `save_bug` step. */
+/* Plants a bug that ends a process while its engine saves a snapshot, as the step @s of a schedule asks. */
 void save_bug_step(struct world *w, const struct step *s);
 /* Lets a bug strike in this @call of @n. It then does not return. */
 void save_bug_strike(struct node *n, enum save_call call);
