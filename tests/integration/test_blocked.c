@@ -35,6 +35,9 @@ static struct
     bool eager[CLUSTER_MAX];
     /* These count how often each node's engine was given the bad command. */
     unsigned tries[CLUSTER_MAX];
+    /* Each node has last tried at this time, and so many of its tries have not come after a pause. */
+    uint64_t tried_ms[CLUSTER_MAX];
+    unsigned quick_tries[CLUSTER_MAX];
     int (*apply)(void *user, uint64_t index, const void *cmd, size_t len, void **result);
 
     /* These describe the last request, and its answer. */
@@ -58,7 +61,11 @@ static int buggy_apply(void *user, uint64_t index, const void *cmd, size_t len, 
     if (value != BAD) {
         return t.apply(user, index, cmd, len, result);
     }
+    const uint64_t now_ms = uv_hrtime() / 1000000;
     t.tries[i]++;
+    t.quick_tries[i] += t.tries[i] <= 2 || fixture_defaults() < RGUARD_DEFAULTS_0_8 ||
+                        now_ms - t.tried_ms[i] < 3 * t.c.election_ms;
+    t.tried_ms[i] = now_ms;
     if (t.bug[i] >= OVERRUN && rguard_alloc(e->arenas[1], 32, &slot) == 0) {
         ((volatile char *)slot)[32] = 1;
         rguard_free(e->arenas[1], slot);
@@ -257,7 +264,7 @@ static void test_blocked_replicas_stay_members_until_an_operator_rejects(void **
         assert_int_equal(info.ladder, RGUARD_LADDER_BLOCKED);
         assert_int_equal(info.blocked_index, index);
         assert_int_equal(info.applied_index, index - 1);
-        assert_int_equal(t.tries[i], 2);
+        assert_int_equal(t.quick_tries[i], 2);
     }
     assert_int_equal(request(2, BAD), RGUARD_EBLOCKED);
     assert_int_equal(rguard_read_barrier(leader(), on_read, NULL), RGUARD_EBLOCKED);
@@ -399,13 +406,15 @@ static void test_the_others_are_filled_from_a_member_that_has_applied_it(void **
     }
     assert_int_equal(status, 0);
     converge();
-    assert_int_equal(t.tries[0], 2);
+    /* From the defaults of 0.8 on, one more try may follow when the member that had held back passes the entry. */
+    assert_in_range(t.quick_tries[0], 2, fixture_defaults() < RGUARD_DEFAULTS_0_8 ? 2 : 3);
+    const unsigned tries = t.tries[0];
     assert_int_equal(cluster_info(&t.c, 0).rejected, 0);
     cluster_down(&t.c, 0);
     cluster_up(&t.c, 0);
     cluster_commit(&t.c, 3, 1);
     converge();
-    assert_int_equal(t.tries[0], 2);
+    assert_int_equal(t.tries[0], tries);
     cluster_destroy(&t.c);
 }
 

@@ -115,7 +115,7 @@ class FailedLoad(Test):
         for error, name in (errno.ENOMEM, "EIO"), (errno.ENOSPC, "ENOSPC"), (errno.ENOTSUP, "EIO"):
             (node.home / "load_fails").write_text(f"{error} 1")
             texts = set()
-            for words in "defaults=500", "":
+            for words in "defaults=500", "defaults=700":
                 self.assertEqual(node.start(words, ready=False).line(), name, node.said())
                 self.assertEqual(node.exit_code(), 3)
                 self.assertEqual(node.said().count("load() of"), 1)

@@ -11,8 +11,11 @@ class Unsupported(test_loads.Test):
         *others, old = nodes = self.three(WORDS)
         (old.home / "unsupported").write_bytes(bytes(self.fill(nodes)))
         old.kill()
-        for _ in range(4):
-            count = self.fill(others)
+        for _ in range(3):
+            self.fill(others)
+        for node in others:  # A running leader may still hold the entries that the old member lacks.
+            self.again(node, WORDS)
+        count = self.fill(others)
         self.again(old, WORDS)
         until(lambda: "does not know the format" in self.status(others[0])[1], "the trouble")
         stays(lambda: old.info()["restarts"] == 1, "one restart")

@@ -92,7 +92,11 @@ int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fa
     create_directory(options.dir = "alone");
     assert(count_until_snapshot(service(options)) == 1 + 2);
     counter::refuses = true;
+    options.defaults = RGUARD_DEFAULTS_0_7;
     assert(throws<std::system_error>([&] { service s(options); }));
+    options.defaults = RGUARD_DEFAULTS_0_8; /* These replay the log, which is still whole. */
+    assert(service(options).query({}).get() == 2);
+    options.defaults = fixture_defaults();
     counter::refuses = false;
     assert(service(options).query({}).get() == 2);
 

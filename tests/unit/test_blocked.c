@@ -5,6 +5,7 @@
 #include <stdarg.h>
 #include <stddef.h>
 
+#include "sh.h"
 #include "shell.h"
 
 #include <cmocka.h>
@@ -65,7 +66,10 @@ static void a_result_stays_if_its_judges_need_the_state(void **state)
 static uint64_t successor(enum rguard_block why, enum rguard_entry_state of_3)
 {
     static struct raft_progress progress[SHELL_SERVERS];
+    char dir[256];
     begin(why);
+    sh_make_dir(dir, sizeof dir); /* The replica stores that it has never applied the entry. */
+    assert_int_equal(rguard__disk_open(dir, "sync", &s.rep.node.disk), 0);
     s.rep.blocked.cannot_rebuild = why == RGUARD_BLOCK_CONTAINS_REJECTED;
     hear(2, (struct rguard_entry_report){.state = RGUARD_ENTRY_PENDING});
     hear(3, (struct rguard_entry_report){.state = of_3});
@@ -81,6 +85,7 @@ static uint64_t successor(enum rguard_block why, enum rguard_entry_state of_3)
     rguard__blocked_tick(&s.rep);
     const uint64_t id = rguard__awaits_successor(&s.rep) ? s.rep.changes.change.id : 0;
     shell_fini(&s);
+    sh_exited(sh_run("rm -r %s", dir), 0);
     return id;
 }
 

@@ -175,7 +175,8 @@ void rguard__note_unsupported(rguard_replica *rep)
 bool rguard__offer_is_unsupported(const rguard_replica *rep, uint64_t peer,
                                   const struct rguard_recorded *record)
 {
-    return rguard__marker(&rep->node, RGUARD_MARKER_UNSUPPORTED) == maker(rep, peer, record);
+    const uint64_t unsupported = rguard__marker(&rep->node, RGUARD_MARKER_UNSUPPORTED);
+    return unsupported != 0 && unsupported == maker(rep, peer, record);
 }
 
 /* A peer's snapshot is refused at its first crash, since another can be had. The own ones are left out then
