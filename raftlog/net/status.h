@@ -67,7 +67,7 @@ struct rguard_status_reply
 void rguard__status_line(struct rguard_status_reply *out, const char *fmt, ...)
     __attribute__((format(printf, 2, 3)));
 /* Appends a trouble, which needs an operator or lessens what the cluster survives. The tool knows
- * the remedy for each @code (tool/status/remedies.c). The sentence calls the node "it". */
+ * the remedy for each @code (trouble/table.c). The sentence calls the node "it". */
 void rguard__status_trouble(struct rguard_status_reply *out, const char *code, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 /* Appends a note, which is shown like a trouble, but leaves the cluster healthy. */

@@ -11,36 +11,13 @@
  *
  * Invariant: text from a reply is quoted for the shell, because the operator will paste it. */
 #include "raftlog/tool/status/status.h"
+#include "raftlog/trouble/advice.h"
+#include "raftlog/trouble/table.h"
 
 #include <inttypes.h>
 #include <string.h>
 
 #define PLAIN "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.:/=+-"
-
-#define TWO_CLUSTERS                                                                               \
-    "Delete nothing: each of the two clusters may have writes that exist nowhere else, as when "   \
-    "lost members return after rguard-recover. Decide which one goes on, as a rule the recovered " \
-    "one. Stop the nodes of the other, and keep their directories. They may then join on new "     \
-    "directories, with --address and --join in place of --peers."
-#define NEW_CLUSTER                                                                           \
-    "stop all nodes, and look at every directory that is left:\n  rguard-recover DIR\n"       \
-    "Make a new cluster of the one with the highest last term, and then index. That cluster " \
-    "lacks "                                                                                  \
-    "the writes that only others had, so keep their directories:\n"                           \
-    "  rguard-recover DIR --new-cluster --accept-data-loss\n"                                 \
-    "Start it. Start the others on new directories, with --address and --join in place of "   \
-    "--peers, and ask again."
-#define FREE_SPACE                                                                             \
-    "Free some space on the disk of {dir}, or enlarge it. Delete no file that the member has " \
-    "made "                                                                                    \
-    "there."
-
-#define FIX_OR_REJECT                                                                          \
-    "Fix the engine and restart the members, or have the cluster apply the entry as nothing. " \
-    "That "                                                                                    \
-    "takes --force while a member is down or has lost its data, and after a crash on another " \
-    "thread. It can then undo a write that a client has seen:\n"                               \
-    "  {reject} --index {index} {address}"
 
 /* A remedy may depend on one of these circumstances. */
 enum circumstance {
@@ -53,7 +30,7 @@ enum circumstance {
     IS_SPLIT
 };
 
-/* The first of these remedies whose circumstance holds takes the place of the usual one. */
+/* The first of these remedies whose circumstance holds takes the place of that in trouble/table.c. */
 static const struct
 {
     const char *code;
@@ -95,172 +72,6 @@ static const struct
     {"asking", ALL_ANSWER,
      "It joins the others once they have a leader. If the cluster is new and has never had data, "
      "start its nodes once with --founding all-empty."},
-};
-
-/* Each line of a remedy is a paragraph, or is a command if it begins with two blanks. */
-static const struct
-{
-    const char *code, *remedy;
-} remedies[] = {
-    {"down",
-     "Start it, or open its port. If its machine is lost for good, start a new node with a new id, "
-     "and with --address and --join in place of --peers, and let that replace it:\n  {member} "
-     "replace {id} NEW-ID"},
-    {"hung_up", "It may be ending or restarting: ask again. If this lasts, read its log."},
-    {"hung",
-     "If its log shows that it has just started, wait until it has loaded its state. Otherwise its "
-     "process is stopped or stuck, or the network drops its answers. Continue it with "
-     "kill -CONT, or kill it and start it again."},
-    {"refused",
-     "Give it the cluster's key or a valid certificate, and check that this command has the same "
-     "(--key-file, or --cert, --cert-key and --ca). It reads changed files without a restart. "
-     "To add a key or certificates to a running cluster, restart every member with them. Writes "
-     "stop while no majority runs with the same kind."},
-    {"foreign",
-     "Stop that node, and keep its directory. Start member {id} there on its own directory. If "
-     "that "
-     "is lost, start it on a new one, with --founding never."},
-    {"other_cluster", TWO_CLUSTERS},
-    {"other_peers",
-     "Restart the node whose list is wrong, with the same peers as the others. If it has voted "
-     "with "
-     "that list, move its directory away first, and keep it."},
-    {"other_members",
-     "Stop the clients, and save a backup of every member: each may have writes that the others "
-     "lack. Then follow \"Different lists of peers\" in the manual's page on troubleshooting."},
-    {"other_addresses",
-     "Unless that is on purpose, let the member whose list is wrong lead, and correct the "
-     "address:\n"
-     "  {member} lead ID\n  {member} move ID ADDRESS"},
-    {"duplicate_id",
-     "Stop the process that is not at the member's address, and keep its directory, which may be "
-     "the newer one. A new node needs a new id and a new directory."},
-    {"unreachable", "Check the network and the firewall between them, and read their logs."},
-    {"udp_blocked",
-     "Open the peer ports for UDP as well. Until then, a crash of the leader costs an "
-     "election timeout."},
-    {"clock", "Set the clock that is wrong, and check its time service:\n  timedatectl"},
-    {"no_leader", "Check the network and the firewall between it and the leader."},
-    {"no_election",
-     "Mend the troubles of its members. If they have none, an election is under way: ask again."},
-    {"no_majority",
-     "Bring the missing members back. Only if a majority is lost for good, " NEW_CLUSTER},
-    {"majority_lost", "Waiting will not help. If their directories cannot come back, " NEW_CLUSTER},
-    {"standby",
-     "If it is meant to vote, promote it, or let it replace a voter that is lost:\n"
-     "  {member} promote {id}\n  {member} replace LOST-ID {id}"},
-    {"disk_full", FREE_SPACE " It then goes on by itself."},
-    {"disk_low", FREE_SPACE},
-    {"disk_stalled", "Check the device that holds {dir}, and the kernel's log."},
-    {"slow_entry", "Other commands wait meanwhile. Make that one faster, or split it."},
-    {"slow_disk", "Check the device that holds {dir}, and what else writes to it."},
-    {"old_engine", "Restart the member with the newer engine; its log is intact."},
-    {"withholds", "Restart that member with the newer engine or release; it then catches up."},
-    {"snapshot_fails",
-     "Fix the engine, or add space if that is lacking. Until a snapshot is stored, the log grows."},
-    {"snapshot_hangs",
-     "Look at that process with a debugger: snapshot() may wait for another thread's lock. If you "
-     "kill it, the member tries again."},
-    {"slow_snapshot", "The log grows meanwhile. If that process is in an endless loop, kill it."},
-    {"loopback",
-     "Its own name resolves to a loopback address. Correct its /etc/hosts, or give it --bind, and "
-     "restart it."},
-    {"unverified_files",
-     "A damaged file can reach every member. Have the engine verify the new files of each snapshot "
-     "in digest_snapshot()."},
-    {"snapshot_refused",
-     "Read its log, and give its engine what it lacks. The snapshot is offered again."},
-    {"poisoned",
-     "Fix the engine, and restart the member; its log is intact. To get past a failing entry "
-     "without a fix, restart the members with RGUARD_ON_REPEAT=tolerate, and ask again."},
-    {"no_padding",
-     "No entry is to blame, so none can be rejected. Fix the engine, and restart the member; its "
-     "log "
-     "is intact. If the budget has run out, it also helps to restart it with a larger "
-     "RGUARD_PADDING_MIB, by default 1024: enough for that padding, times the number of such "
-     "blocks. "
-     "No block gets more than 65536 bytes."},
-    {"blocked", FIX_OR_REJECT},
-    {"wrong_load",
-     "A member without a state gets another's snapshot by itself. Fix how the engine loads "
-     "or saves a snapshot if this lasts, and restart the member. "
-     "Restart none that still has its state. To "
-     "accept the state as it is, or a digest that was changed on purpose, see \"A wrong load\" in "
-     "the manual's Troubleshooting."},
-    {"no_state", "Wait, and start the members that are down. Check the device that holds {dir}."},
-    {"load_fails",
-     "Fix how the engine loads a snapshot, or run the build that has written them. The member "
-     "keeps "
-     "its files, and tries again by itself. Restart no member that still has its state."},
-    {"damaged_files", "Check the device that holds the engine's files, and the kernel's log."},
-    {"rejecting",
-     "Fix the engine: the clients of those commands get an error. Each member keeps the last "
-     "commands as "
-     "{dir}/rejected-INDEX. One on which a command has crashed also has a bundle, which replays "
-     "it."},
-    {"deadly_queries",
-     "Fix the engine. The standard error of the member that has ended has a report with the "
-     "stack."},
-    {"rejects_no_more",
-     "The build may crash on every command. Go back to the last one, or fix it."},
-    {"retries", "If that succeeds, it goes on by itself."},
-    {"needs_force", "A restart of the members tries the entry again."},
-    {"loading", "Wait."},
-    {"behind",
-     "Wait: it catches up, or takes another member's state. If this lasts, its engine is slower "
-     "than the load: check its machine."},
-    {"backlog_full", "Mend its other troubles. It stores entries again once it has applied some."},
-    {"undecided", "Wait. If it lasts, start the members that are down."},
-    {"certificate", "Replace the files. The member reads them again by itself."},
-    {"stale_credentials",
-     "Mend the files before its next start, which would fail. Its log says what is wrong."},
-    {"tolerated",
-     "Fix the engine. Until then the members keep the bug from other memory, unless their budget "
-     "for padding has run out. That cannot make a wrong command right, so check the data that the "
-     "faulty code has written."},
-    {"survived",
-     "Fix the engine, and check the data that this code has written. The member's standard error "
-     "has a report with the stacks. The count leaves out what no check has seen."},
-    {"lost_writes",
-     "Fix the engine, which keeps a pointer across realloc(), and check the data that this code "
-     "has "
-     "written. The tolerated bug names the block."},
-    {"thorough",
-     "Fix the engine, and check the data that this code has written. The member's standard error "
-     "has a report with the stacks."},
-    {"unguarded",
-     "Build the engine to use the system's malloc(), and not an allocator of its own."},
-    {"bundle",
-     "Give it to the author of the engine. It holds user data. This replays the bug, unless a "
-     "query has caused it:\n  "
-     "RGUARD_REPLAY=FILE PROGRAM ARGUMENTS"},
-    {"restart_in_doubt", "Run it under a supervisor that starts it again when it ends."},
-    {"dropped_log_lines", "Check the program that reads its standard error."},
-    {"violation", "Report it to the author of the engine."},
-    {"probation", "Wait. If it lasts, start the members that are down."},
-    {"diverged", "Wait: it rebuilds its state. If that recurs, the engine is not deterministic."},
-    {"tie", "Start the members that are down, so that one state gets a majority."},
-    {"repairing",
-     "Wait, and start the members that are down. If none comes back, stop it, and see what is "
-     "left:\n  rguard-wal verify {dir}"},
-    {"resyncing",
-     "It needs a leader with a majority of the others, so start those that are down. If none comes "
-     "back, stop it, and see what is left:\n  rguard-wal verify {dir}"},
-    {"log_damaged", "Wait: it repairs that from its peers. Check the device that holds {dir}."},
-    {"recovering", "Wait. It needs a leader with a majority of the others."},
-    {"receiving", "Wait."},
-    {"closing", "Start it again when it has ended."},
-    {"asking", "It joins the others once they have a leader. Start those that are down."},
-    {"joining", "Check the address after --join, and read the leader's log."},
-    {"removed", "Stop it, or make it a member:\n  {member} add {id} {address}"},
-    {"old_release", "Upgrade it."},
-    {"not_a_member", "Check the address. It must be a peer port, not a port for clients."},
-    {"slow_network", "Check the network, and the load on its machine."},
-    {"lost_messages", "Check the network between them, and the load on both machines."},
-    {"repeated_messages", "Check the network between them."},
-    {"bad_frames",
-     "Its log says why. The cause may be a wrong key, a node that is no member, or a network that "
-     "flips bits."},
 };
 
 static void add_quoted(struct rguard_text *out, const char *text)
@@ -377,12 +188,9 @@ static const char *remedy_for(const struct st_diagnosis *d, const struct st_find
             return special[i].remedy;
         }
     }
-    for (size_t i = 0; i < sizeof remedies / sizeof remedies[0]; i++) {
-        if (strcmp(remedies[i].code, f->code) == 0) {
-            return remedies[i].remedy;
-        }
-    }
-    return "Read the member's log, and the manual's page on troubleshooting.";
+    const struct rguard_trouble *row = rguard__trouble(f->code);
+    return row != NULL ? row->remedy
+                       : "Read the member's log, and the manual's page on troubleshooting.";
 }
 
 void st_remedy(const struct st_options *o, const struct st_diagnosis *d, const struct st_finding *f,
