@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Writes the manual's tables of functions, callbacks and options, from the comments of the public headers.
+It also writes the list of troubles.
 
 usage: reference.py [--check]
 
@@ -15,6 +16,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import header
+import troubles
 
 FOLDER = Path("docs/reference")
 BEGIN, END = "<!-- begin: make reference -->\n", "<!-- end: make reference -->\n"
@@ -136,7 +138,8 @@ def code_or_link(match: re.Match[str]) -> str:
 def main(arguments: list[str]) -> str | None:
     if arguments not in ([], ["--check"]):
         return __doc__
-    pages = {"functions": functions, "callbacks": callbacks, "options": options, "other-options": other_options}
+    pages = {"functions": functions, "callbacks": callbacks, "options": options, "other-options": other_options,
+             "troubles": troubles.page}
     stale = []
     for name, blocks in pages.items():
         page = FOLDER / f"{name}.md"

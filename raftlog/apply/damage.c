@@ -26,8 +26,8 @@ void rguard__damage_count(struct rguard_apply *ap)
     }
     const uint64_t before = rguard__marker(node, RGUARD_MARKER_DAMAGED);
     const bool is_third = before >= RGUARD_REPORTS_WANT_PEER;
-    rguard__say(node, RGUARD_LOG_ERROR, "the engine reports a damaged file: %s",
-                follows[is_third ? RGUARD_REPORTS_WANT_PEER : before]);
+    rguard__say_as(node, "corruption", RGUARD_LOG_ERROR, "the engine reports a damaged file: %s",
+                   follows[is_third ? RGUARD_REPORTS_WANT_PEER : before]);
     rguard__event(node, "damage", "\"in\":\"state\"");
     node->ends_for_damage = true;
     rguard__damage_verify_first(ap);

@@ -208,6 +208,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     seams->open_channel = group_channel;
     seams->release = release;
     seams->watchdog = g->host->node.seams.watchdog;
+    seams->recorder = g->host->node.seams.recorder;
     seams->log_budget = g->host->opt.group_log_bytes;
     seams->digest_ring = DIGEST_RING;
     for (size_t i = 0; i < sizeof groups_lack / sizeof *groups_lack; i++) {

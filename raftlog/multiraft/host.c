@@ -2,6 +2,7 @@
 /* This file opens and closes a multi-Raft host, and keeps its directory. After a failed open nothing
  * is left open. */
 #include "guard/support/testing.h"
+#include "raftlog/history/history.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/multiraft/bundle_replay.h"
 #include "raftlog/multiraft/multiraft.h"
@@ -171,6 +172,7 @@ int rguard_host_open(const struct rguard_host_options *options, rguard_host **ou
         return rv;
     }
     rguard__watchdog_open(&h->node, rguard__host_stalled, h);
+    rguard__recorder_start(h->node.seams.recorder);
     uv_idle_init(h->opt.loop, &h->idle);
     h->idle.data = h;
     h->step = rguard__host_step;
@@ -248,6 +250,7 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
  *
  *     log/                  the shared log, with the entries and votes of all groups
  *     crash                 the record of a fatal fault, until the next start has logged it
+ *     kept-history          the history of the host and all its groups
  *     quarantine-N/         a damaged shared log that a salvage has replaced (repair.c)
  *     groups/ID/            the snapshots of one group
  *     groups/ID.deleted/    the same, while the group is being deleted
@@ -366,7 +369,7 @@ static int make_log_dir(const rguard_host *h)
     }
     for (const struct dirent *e; (e = readdir(d)) != NULL;) {
         if (!lost && strcmp(e->d_name, ".") != 0 && strcmp(e->d_name, "..") != 0 &&
-            strcmp(e->d_name, "lost+found") != 0) {
+            strcmp(e->d_name, "lost+found") != 0 && strcmp(e->d_name, RGUARD_FILE_HISTORY) != 0) {
             rv = -ENOTEMPTY;
         }
     }
@@ -394,7 +397,8 @@ static int expect_faults(rguard_host *h, char *errmsg, size_t cap)
     char *path = rguard__crash_file_in(h->opt.dir);
     const int rv = path != NULL ? rguard__crash_file_add(path, &h->crash_file) : -errno;
     if (path != NULL && rv == 0) {
-        (void)rguard__last_crash(&h->node, path);
+        const struct rguard__crash crash = rguard__last_crash(&h->node, path);
+        rguard__life_begins(&h->node, &crash, (struct rguard__end){.count = 0});
         (void)unlink(path);
     }
     free(path);
@@ -406,6 +410,9 @@ static int open_or_salvage(rguard_host *h, char *errmsg, size_t cap)
 {
     char why[PATH_MAX];
     h->node.seams = (struct rguard_seams){.open_log = rguard__real_log, .open_disk = open_folder};
+    if (rguard__replay_file() == NULL) {
+        rguard__life_open(&h->node, h->opt.dir);
+    }
     int rv = rguard__host_has_lost_log(h->log_dir)
                  ? rguard__fail(why, sizeof why, RGUARD_ECORRUPT,
                                 "%s: the metadata is lost; nothing was changed", h->log_dir)
@@ -415,8 +422,8 @@ static int open_or_salvage(rguard_host *h, char *errmsg, size_t cap)
         return rv != 0 ? rguard__fail(errmsg, cap, rv, "%s", why) : 0;
     }
     const char *advice = strstr(why, "; nothing was changed"); /* The salvage makes it needless. */
-    rguard__say(&h->node, RGUARD_LOG_WARN, "the shared log is damaged: %.*s",
-                (int)(advice != NULL ? (size_t)(advice - why) : strlen(why)), why);
+    rguard__say_as(&h->node, "corruption", RGUARD_LOG_WARN, "the shared log is damaged: %.*s",
+                   (int)(advice != NULL ? (size_t)(advice - why) : strlen(why)), why);
     rv = rguard__host_salvage(h, errmsg, cap);
     return rv != 0 ? rv : rguard__storage_open(&h->node, errmsg, cap);
 }
@@ -478,6 +485,7 @@ static void directory_close(rguard_host *h)
         rguard__say(&h->node, RGUARD_LOG_ERROR, "the log was not closed cleanly: %s",
                     rguard_strerror(rv));
     }
+    rguard__life_close(&h->node);
     if (h->node.disk != NULL) {
         h->node.disk->ops->destroy(h->node.disk);
     }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A multi-Raft host answers rguard-status. A request for one group goes to that group's replica.
  * Otherwise the host sums its groups up, and wakes none of them. */
+#include "raftlog/history/history.h"
 #include "raftlog/multiraft/multiraft.h"
 
 #include <inttypes.h>
@@ -91,8 +92,12 @@ size_t rguard__host_status(rguard_host *h, uint64_t from,
     rguard__status_begin(&out, &h->node);
     if (request->group != 0) {
         rguard__status_line(&out, "error group %" PRIu64 " is not open there", request->group);
+    } else if (request->kind == RGUARD_STATUS_HISTORY) {
+        rguard__status_line(&out, "state up");
+        rguard__status_of_history(&out, &h->node, request->index);
     } else {
         sum_up(h, &out);
+        rguard__status_of_healed(&out, &h->node);
     }
     return out.len;
 }

@@ -12,6 +12,7 @@
 #include "guard/support/output.h"
 #include "guard/support/testing.h"
 #include "guard/violation/restart.h"
+#include "raftlog/trouble/recorder.h"
 
 #include <raftguard/credentials.h>
 
@@ -76,6 +77,10 @@ __attribute__((format(printf, 4, 0))) static void append(struct rguard_status_re
     const int head = snprintf(line, sizeof line, "%s%s%s", key, code, code[0] != '\0' ? " " : "");
     RGUARD_ASSERT(head >= 0 && (size_t)head < sizeof line);
     vsnprintf(line + head, sizeof line - (size_t)head, fmt, args);
+    if (out->see != NULL) {
+        out->see(out->user, code, line + head);
+        return;
+    }
     const size_t len = strlen(line);
     if (len >= RGUARD_QUERY_BYTES - out->len) {
         return;
@@ -90,7 +95,7 @@ void rguard__status_line(struct rguard_status_reply *out, const char *fmt, ...)
 {
     va_list args;
     va_start(args, fmt);
-    if (!out->brief) {
+    if (!out->brief && out->see == NULL) {
         append(out, "", "", fmt, args);
     }
     va_end(args);
@@ -110,7 +115,7 @@ void rguard__status_note(struct rguard_status_reply *out, const char *code, cons
 {
     va_list args;
     va_start(args, fmt);
-    if (!out->brief) {
+    if (!out->brief || out->see != NULL) {
         append(out, "note ", code, fmt, args);
     }
     va_end(args);
@@ -167,7 +172,12 @@ void rguard__status_of_node(struct rguard_status_reply *out, const struct rguard
                             node->last_violation.text);
     }
     of_credentials(out, node);
-    const char *obstacle = rguard__restart_obstacle();
+    const int error = rguard__recorder_error(node->seams.recorder);
+    if (error != 0) {
+        rguard__status_note(out, "no_history", "it cannot write its history: %s",
+                            rguard_strerror(error));
+    }
+    const char *obstacle = out->see == NULL ? rguard__restart_obstacle() : NULL;
     if (obstacle != NULL) {
         rguard__status_note(out, "restart_in_doubt", RGUARD__RESTART_IN_DOUBT "%s", obstacle);
     }

@@ -21,6 +21,8 @@
 #define RGUARD_STATUS_FIRST_LINE    "raftguard-status 1\n"
 /* A line of a reply has fewer bytes than this. A longer one is cut. */
 #define RGUARD_STATUS_LINE_BYTES 1088u
+/* A reply has at most this many records of the history. */
+#define RGUARD_STATUS_RECORDS 64u
 
 enum rguard_status_kind {
     RGUARD_STATUS_REPORT = 1, /* The node describes itself. */
@@ -32,7 +34,9 @@ enum rguard_status_kind {
     RGUARD_STATUS_CHANGE = 4,
     /* The node calls rguard_replica_snapshot(), unless the last such request had the same index. The
      * result is -EINPROGRESS until it is known. */
-    RGUARD_STATUS_SNAPSHOT = 5
+    RGUARD_STATUS_SNAPSHOT = 5,
+    /* The node lists the records of its history whose serials are above the index (history/reply.c). */
+    RGUARD_STATUS_HISTORY = 6
 };
 
 struct rguard_status_request
@@ -61,6 +65,10 @@ struct rguard_status_reply
     char *bytes; /* This buffer has RGUARD_QUERY_BYTES. */
     size_t len;
     bool brief; /* If true, only the first trouble is written (RGUARD_STATUS_BRIEF). */
+    /* Unless this function is NULL, it gets each trouble and note, and nothing is written. The node then
+     * looks at itself (history/watch.c), and leaves out whatever takes I/O or memory. */
+    void (*see)(void *user, const char *code, const char *text);
+    void *user;
 };
 
 /* Appends a line. A newline in its text becomes a blank. */

@@ -3,6 +3,7 @@
 #include "guard/support/output.h"
 #include "guard/violation/restart.h"
 #include "raftlog/node/node.h"
+#include "raftlog/trouble/recorder.h"
 
 #include "guard/support/testing.h"
 #include "guard/violation/exit.h"
@@ -109,6 +110,8 @@ void rguard__node_end(struct rguard_node *node, enum rguard_end cause)
         rguard__output_ending();
     }
     node->on_fatal(node, rule->words, restarts);
+    rguard__recorder_start(node->seams.recorder);
+    rguard__recorder_flush(node->seams.recorder);
     if (restarts) {
         rguard__restart();
     }

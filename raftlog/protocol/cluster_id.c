@@ -255,8 +255,8 @@ void rguard__identity_mark_lost(struct rguard_peers *ps)
     if (ps->query.joining) {
         return; /* A new node is expected to be empty. */
     }
-    rguard__say(
-        ps->node, RGUARD_LOG_WARN,
+    rguard__say_as(
+        ps->node, "lost_directory", RGUARD_LOG_WARN,
         "there is a cluster, and this node has no records of it: it may have lost them, and has no "
         "vote until a leader has given it all");
 }

@@ -139,7 +139,7 @@ bool rguard__message_decode(struct rguard_peers *ps, uint64_t peer, uint16_t typ
     rguard__fitness_take(ps, peer, type, body, &len);
     const char *address = rguard__address_of(ps, peer);
     int rv = address != NULL ? rguard__rpc_decode(type, body, len, m) : RGUARD_EPROTO;
-    if (rv != 0) {
+    if (rguard__note_shortage(ps->node, rv) != 0) {
         rguard__say(ps->node, RGUARD_LOG_WARN, "message of type %u from peer %llu dropped: %s",
                     type, (unsigned long long)peer, rguard_strerror(rv));
         return false;

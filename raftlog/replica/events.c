@@ -470,6 +470,9 @@ static void on_timer(void *user, enum rguard_timer which)
         rguard__replica_close_for_exit(rep);
         return;
     }
+    if (which == RGUARD_TIMER_TICK) {
+        rguard__troubles_watch(&rep->monitor.troubles, &rep->node, rguard__describe, rep);
+    }
     if (rguard__is_asking(&rep->node) && which == RGUARD_TIMER_TICK) {
         rguard__replica_begin(rep, rguard__bootstrap_tick(&rep->peers));
     }

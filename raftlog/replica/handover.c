@@ -32,25 +32,26 @@ enum manner {
 static const struct row
 {
     unsigned waits_for, manner;
+    const char *why; /* The history gets these words. */
 } rows[RGUARD_HANDOVER_REASONS] = {
-    [REASON(OPERATOR)]      = {0,         MAY_STAY | WILLING},
-    [REASON(CLOSE)]         = {0,         WILLING},
-    [REASON(FAULT)]         = {0,         DATAGRAM_ONLY},
-    [REASON(REBUILD)]       = {0,         0},
-    [REASON(DIVERGED)]      = {0,         STEPS_DOWN},
-    [REASON(BLOCKED)]       = {0,         MAY_STAY},
-    [REASON(NO_STATE)]      = {0,         STEPS_DOWN},
-    [REASON(DISK_FULL)]     = {0,         SENDS_BATCH | STEPS_DOWN},
-    [REASON(DISK_STALL)]    = {0,         STEPS_DOWN},
-    [REASON(NETWORK_STALL)] = {0,         MAY_STAY},
-    [REASON(STEPPED_DOWN)]  = {0,         0},
-    [REASON(COMPLAINT)]     = {0,         SENDS_BATCH | STEPS_DOWN},
-    [REASON(FAILPOINT)]     = {0,         STEPS_DOWN},
-    [REASON(REPLAYING)]     = {READY,     STEPS_DOWN},
-    [REASON(SLOW_SNAPSHOT)] = {BY_CHOICE, SENDS_BATCH | STEPS_DOWN | WILLING},
-    [REASON(CUT_OFF)]       = {BY_CHOICE, MAY_STAY},
-    [REASON(SLOW_ENGINE)]   = {BY_CHOICE, MAY_STAY},
-    [REASON(PRIORITY)]      = {BY_CHOICE, MAY_STAY | WILLING},
+    [REASON(OPERATOR)]      = {0,         MAY_STAY | WILLING, "it drains, or was asked to"},
+    [REASON(CLOSE)]         = {0,         WILLING, "it shuts down"},
+    [REASON(FAULT)]         = {0,         DATAGRAM_ONLY, "it has had a fault"},
+    [REASON(REBUILD)]       = {0,         0, "it rebuilds its state"},
+    [REASON(DIVERGED)]      = {0,         STEPS_DOWN, "it has diverged"},
+    [REASON(BLOCKED)]       = {0,         MAY_STAY, "an entry blocks it"},
+    [REASON(NO_STATE)]      = {0,         STEPS_DOWN, "it has no state"},
+    [REASON(DISK_FULL)]     = {0,         SENDS_BATCH | STEPS_DOWN, "its disk is full"},
+    [REASON(DISK_STALL)]    = {0,         STEPS_DOWN, "its disk stalls"},
+    [REASON(NETWORK_STALL)] = {0,         MAY_STAY, "no majority answers"},
+    [REASON(STEPPED_DOWN)]  = {0,         0, "it has stepped down"},
+    [REASON(COMPLAINT)]     = {0,         SENDS_BATCH | STEPS_DOWN, "its snapshots do not load"},
+    [REASON(FAILPOINT)]     = {0,         STEPS_DOWN, "a failpoint has fired"},
+    [REASON(REPLAYING)]     = {READY,     STEPS_DOWN, "it replays its log"},
+    [REASON(SLOW_SNAPSHOT)] = {BY_CHOICE, SENDS_BATCH | STEPS_DOWN | WILLING, "a snapshot is due"},
+    [REASON(CUT_OFF)]       = {BY_CHOICE, MAY_STAY, "a member is cut off"},
+    [REASON(SLOW_ENGINE)]   = {BY_CHOICE, MAY_STAY, "its engine is slow"},
+    [REASON(PRIORITY)]      = {BY_CHOICE, MAY_STAY | WILLING, "its priority is lower"},
 };
 /* clang-format on */
 
@@ -95,6 +96,10 @@ unsigned rguard__hand_over(rguard_replica *rep, enum rguard_handover_reason reas
     }
     const unsigned reached =
         rguard__handover_planned(&rep->peers, successor, (manner & WILLING) != 0);
+    if (reached > 0) {
+        rguard__incident(&rep->node, "handover", "it hands the lead over, because %s",
+                         rows[reason].why);
+    }
     if ((manner & MAY_STAY) != 0) {
         rguard__handover_rearm(&rep->peers);
     }

@@ -344,9 +344,9 @@ static void answer(rguard_replica *rep, int status)
     if (status != 0 && c->cause[0] == '\0') {
         snprintf(c->cause, sizeof c->cause, "%s", rguard_strerror(status));
     }
-    rguard__say(&rep->node, status == 0 ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
-                "member %s %" PRIu64 ": %s", name_of(c->change.kind), c->change.id,
-                status == 0 ? "done" : c->cause);
+    rguard__say_as(&rep->node, "members", status == 0 ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
+                   "member %s %" PRIu64 ": %s", name_of(c->change.kind), c->change.id,
+                   status == 0 ? "done" : c->cause);
     if (c->cb != NULL) {
         c->cb(c->user, status);
     }

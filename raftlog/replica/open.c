@@ -221,6 +221,9 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
 static int open_directory(rguard_replica *rep, const struct rguard_seams *seams, char *errmsg,
                           size_t cap)
 {
+    if (is_real(&rep->node.seams) && !rep->replays) {
+        rguard__life_open(&rep->node, rep->node.opt.dir);
+    }
     int rv = rguard__storage_open(&rep->node, errmsg, cap);
     if (rv == -ENOSPC && is_real(seams)) {
         char dir[PATH_MAX];
@@ -374,6 +377,7 @@ static void on_raft_closed(struct raft *r)
     if (rep->exit.is_unclaimed && !rguard__lacks_state(&rep->node)) {
         rguard__set_engine_state(&rep->node, RGUARD_ENGINE_UNUSABLE);
     }
+    rguard__life_close(&rep->node);
     rguard__exit_remove(rep);
     rep->exit.is_over = true;
     if (!rep->exit.is_unclaimed) {
@@ -396,6 +400,7 @@ static void end_close(rguard_replica *rep)
 
 static void replica_free(rguard_replica *rep)
 {
+    rguard__life_close(&rep->node);
     rguard__tolerance_close(rep);
     rguard__heap_close(rep);
     rguard__bundles_free(rep);

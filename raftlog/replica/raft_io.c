@@ -57,6 +57,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
     RGUARD_FP_POINT("raftlog/append", "before entries go to the log");
     struct rguard_append *a = rguard__append_new(&rep->storage, n);
     if (a == NULL) {
+        rguard__note_shortage(&rep->node, -ENOMEM);
         return RAFT_NOMEM;
     }
     uint64_t last = rguard_wal_last_index(rep->node.wal);

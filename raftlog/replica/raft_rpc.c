@@ -58,6 +58,7 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
     }
     struct rguard_sending *s = sending_get(rep);
     if (s == NULL) {
+        rguard__note_shortage(&rep->node, -ENOMEM);
         return RAFT_NOMEM;
     }
     *s = (struct rguard_sending){.req = req, .cb = cb, .rep = rep};
@@ -66,7 +67,7 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
         if (rv != 0) {
             rguard__install_refused(&rep->libraft, m.server_id);
         }
-        sending_over(rep, s, rv);
+        sending_over(rep, s, rguard__note_shortage(&rep->node, rv));
     } else if (!may_leave(rep, &m)) {
         sending_over(rep, s, -ENOTCONN);
     } else {
@@ -105,7 +106,8 @@ static int transmit(rguard_replica *rep, struct raft_message *m, rguard_channel_
     }
     RGUARD_TEST_ASSERT(!rep->storage.vote_dirty || m->type == RAFT_IO_REQUEST_VOTE ||
                        RGUARD_TEST_OFF("vote_first"));
-    const int rv = rguard__message_send(&rep->peers, m, sent, user, frames);
+    const int rv =
+        rguard__note_shortage(&rep->node, rguard__message_send(&rep->peers, m, sent, user, frames));
     if (*frames > 0) {
         rguard__symptoms_count(rep, m, true);
     }

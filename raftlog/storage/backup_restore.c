@@ -226,7 +226,8 @@ static int fill(struct restore *r, const char *file)
 static int refuse_file(void *user, const char *name)
 {
     (void)user;
-    return strcmp(name, "lost+found") == 0 ? 0 : -ENOTEMPTY;
+    return strcmp(name, "lost+found") == 0 || strcmp(name, RGUARD_FILE_HISTORY) == 0 ? 0
+                                                                                     : -ENOTEMPTY;
 }
 
 /* Creates the directory, or checks that it is empty, and durably puts the marker file `restoring`

@@ -107,9 +107,10 @@ static bool repair(struct rguard_node *node, struct rguard_wal_report *report)
     node->repaired += n;
     report->last_index = rguard_wal_last_index(node->wal);
     report->message[0] = '\0';
-    rguard__say(node, RGUARD_LOG_WARN, "log: %zu damaged extent%s repaired: %s", n,
-                n == 1 ? "" : "s",
-                missing ? "the snapshot has what was lost there" : "no record was missing there");
+    rguard__say_as(
+        node, "repaired", RGUARD_LOG_WARN, "log: %zu damaged extent%s repaired: %s", n,
+        n == 1 ? "" : "s",
+        missing ? "the snapshot has what was lost there" : "no record was missing there");
     return true;
 }
 

@@ -42,7 +42,8 @@ static uint64_t rate_of(const struct rguard_node *node)
 
 static void report_damage(const struct rguard_node *node, const char *file, const char *remedy)
 {
-    rguard__say(node, RGUARD_LOG_WARN, "scrub: the %s is damaged: %s", file, remedy);
+    rguard__say_as(node, "corruption", RGUARD_LOG_WARN, "scrub: the %s is damaged: %s", file,
+                   remedy);
     rguard__event(node, "damage", "\"in\":\"%s\"", file);
 }
 

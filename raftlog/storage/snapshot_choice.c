@@ -69,13 +69,14 @@ int rguard__snapshot_load(struct rguard_storage *st, uint64_t unread, struct raf
         rguard__snap_judge(&st->snaps, (*out)->index, RGUARD_SNAP_VERIFIED);
     }
     if (note.why != 0) {
-        rguard__say(st->node, RGUARD_LOG_ERROR, "%s %s, and is kept as it is%s", note.bad,
-                    rguard__snap_any(&st->snaps, RGUARD_SNAP_UNSUPPORTED)
-                        ? "is too new for this engine"
-                        : "is damaged, or another cluster's",
-                    rv != 0        ? ""
-                    : *out != NULL ? "; an older snapshot is used"
-                                   : "; the whole log is replayed");
+        const bool is_too_new = rguard__snap_any(&st->snaps, RGUARD_SNAP_UNSUPPORTED);
+        rguard__say_as(
+            st->node, is_too_new ? "log" : "bad_snapshot", RGUARD_LOG_ERROR,
+            "%s %s, and is kept as it is%s", note.bad,
+            is_too_new ? "is too new for this engine" : "is damaged, or another cluster's",
+            rv != 0        ? ""
+            : *out != NULL ? "; an older snapshot is used"
+                           : "; the whole log is replayed");
     }
     return rv;
 }

@@ -19,6 +19,66 @@
 #define CRITICAL RGUARD_SEVERITY_CRITICAL
 
 static const struct rguard_trouble rows[] = {
+    {"no_memory", LASTS, CRITICAL,
+     "The member cannot allocate memory, and drops messages or commands.",
+     "Raise its limit on memory, or find what takes the memory, such as a client's endless "
+     "request. A restart frees it."},
+    {"no_history", LASTS, INFO,
+     "The member cannot write its history, so a restart loses the newest records.",
+     "Free some space on the disk of {dir}. If that is not the cause, delete the file kept-history "
+     "there, and restart the member."},
+    {"healed", ASKED, INFO,
+     "The member has had an incident or a trouble in the last 24 hours, and serves again.",
+     "The option --history tells more."},
+    {"crash", HAPPENS, WARNING, "A fault has ended the process.",
+     "Fix the program. The member's standard error has the stack, and its directory may have a "
+     "bundle."},
+    {"unclean_end", HAPPENS, WARNING,
+     "The process was killed, has exited without a stop, or has lost its machine.",
+     "Unless that was on purpose, look in the logs of the supervisor and the kernel for a lack of "
+     "memory or a timeout, and in the program for a call of exit()."},
+    {"ended", HAPPENS, WARNING, "The library has ended or restarted the process.",
+     "The member has recorded the cause just before."},
+    {"start_failed", HAPPENS, WARNING, "The member could not start from its directory.",
+     "Follow the message, and start the member again."},
+    {"storage_failed", HAPPENS, CRITICAL, "A write to the disk has failed.",
+     "Check the device that holds {dir}, and the kernel's log."},
+    {"corruption", HAPPENS, WARNING,
+     "The member has found its log, its state or another file corrupt.",
+     "Check the device that holds {dir}, and the kernel's log."},
+    {"bad_snapshot", HAPPENS, WARNING, "A snapshot was corrupt, or did not load.",
+     "Check the device that holds {dir}, and the kernel's log. If several members have this, check "
+     "how the engine saves and loads."},
+    {"repaired", HAPPENS, WARNING, "The member has repaired its log.",
+     "Check the device that holds {dir}, and the kernel's log."},
+    {"resync", HAPPENS, WARNING,
+     "The member has given up a part or all of its log, and gets the leader's.",
+     "Check the device that holds {dir}, and the kernel's log. What was given up is in its "
+     "quarantine files."},
+    {"lost_directory", HAPPENS, WARNING,
+     "The member has started with an empty directory in a cluster that exists.",
+     "If it was not meant to be empty, check that the volume of {dir} is mounted and persistent."},
+    {"outvoted", HAPPENS, WARNING, "The member's state differed from that of the majority.",
+     "If this recurs on one member, check its memory. If it recurs on several, the engine is not "
+     "deterministic."},
+    {"rejected", HAPPENS, WARNING, "A command that kept failing was applied as nothing.",
+     "Fix the engine. The command is in {dir}/rejected-INDEX."},
+    {"write_lost", HAPPENS, CRITICAL,
+     "The engine has lost a write, because realloc() had moved its block.",
+     "Fix the engine, which keeps a pointer across realloc(), and check the data that this code "
+     "has written. A restart does not bring the write back."},
+    {"stall", HAPPENS, INFO, "A leader's loop, disk or network has stalled.",
+     "If this recurs, check the load on its machine."},
+    {"leader", HAPPENS, INFO, "The member has become the leader, or follows a new one.",
+     "Nothing needs to be done."},
+    {"handover", HAPPENS, INFO, "A leader has begun a leadership transfer.",
+     "Nothing needs to be done."},
+    {"members", HAPPENS, INFO, "A change of the members has ended.", "Nothing needs to be done."},
+    {"started", HAPPENS, INFO, "A process has opened the directory.", "Nothing needs to be done."},
+    {"stopped", HAPPENS, INFO, "The member was shut down cleanly.", "Nothing needs to be done."},
+    {"log", HAPPENS, INFO,
+     "The member has logged a warning or an error that has no code of its own.",
+     "Follow the message."},
     {"down", ASKED, CRITICAL, "Nothing accepts a connection at the member's address.",
      "Start it, or open its port. If its machine is lost for good, start a new node with a new id, "
      "and with --address and --join in place of --peers, and let that replace it:\n  {member} "

@@ -35,7 +35,7 @@ int main(void)
         TARGET("rpc"),      TARGET("settings"),    TARGET("wal_dir"),     TARGET("elf"),
         TARGET("clients"),  TARGET("forward"),     TARGET("kv_commands"), TARGET("import"),
         TARGET("transfer"), TARGET("mitigations"), TARGET("status"),      TARGET("test_node"),
-        TARGET("warning"),  TARGET("receive"),     TARGET("links"),
+        TARGET("warning"),  TARGET("receive"),     TARGET("links"),       TARGET("history"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

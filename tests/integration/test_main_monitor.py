@@ -146,6 +146,9 @@ class Metrics(ClusterTest):
             self.are_ready(nodes)
             scrape(3)
         scrape(30)
+        until(lambda: run(f"rguard-status {nodes[0].address}")[0] == 0, "a status without trouble")
+        history = self.expect(0, "has handed over as planned", f"rguard-status --history {nodes[0].address}")
+        self.assertNotRegex(history, r"member \d  (warning|critical)")
         series = []
         for id in 1, 2, 3:
             labels = f'job="raftguard",instance="{id}"'

@@ -21,7 +21,7 @@ ORDER = {
     "guard/heap": "checks|jemalloc .",
     "failpoints": ". language sites control tool|chaos|matrix",
     "wal": ". disk log recovery repair shared",
-    "raftlog": ". trouble node libraft watchdog|net apply|storage|protocol multiraft replay replica|uv_storage "
+    "raftlog": ". trouble node libraft watchdog|net apply|storage|protocol|history multiraft replay replica|uv_storage "
                "main|resp test_node|tool|bindings",
     "raftlog/bindings": "cpp|rust",
     "raftlog/tool": "status|wal .|kv converge",

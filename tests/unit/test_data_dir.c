@@ -66,6 +66,7 @@ static void test_no_row_hides_another(void **state)
     FOR_EACH_ROW (r) {
         assert_ptr_equal(rguard__dir_row(example_of(r)), r);
         const bool is_marker =
+            strchr(r->pattern, '+') != NULL &&
             sh_run("grep -q '^#define RGUARD_MARKER_.* \"%.*s\"' wal/disk/data_dir.h",
                    (int)strcspn(r->pattern, "-"), r->pattern) == 0;
         assert_int_equal(is_marker, i++ < RGUARD_MARKERS);

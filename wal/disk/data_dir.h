@@ -46,6 +46,9 @@
 #define RGUARD_FILE_CRASH "crash"
 /* This file counts the ends of the process in the engine's callbacks (guard/fault/ends.h). */
 #define RGUARD_FILE_ENDS "ends"
+/* This file has the history of troubles (raftlog/trouble/record.h). Its name begins as that of a marker
+ * does, so that release 0.7 takes a directory with only this file for empty. */
+#define RGUARD_FILE_HISTORY "kept-history"
 /* Releases 0.4 to 0.7 count kills in this file. That is about another build, and so is not read. */
 #define RGUARD_FILE_KILLS "applying"
 /* This file holds what disk repair must remember across restarts, such as recent re-syncs. */

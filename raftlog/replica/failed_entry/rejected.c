@@ -98,10 +98,10 @@ void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c)
     b->rejected_ms = rguard__now(&rep->node);
     snprintf(name, sizeof name, RGUARD_PREFIX_REJECTED "%" PRIu64, c.index);
     const bool kept = !is_copy && keep(rep, c.index, bytes, name);
-    rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "entry %" PRIu64 " is rejected: its %zu bytes are applied as nothing%s%s", c.index,
-                bytes.iov_len, kept ? ", and kept at the start of the file " : "",
-                kept ? name : "");
+    rguard__say_as(&rep->node, is_new || kept ? "rejected" : NULL, RGUARD_LOG_WARN,
+                   "entry %" PRIu64 " is rejected: its %zu bytes are applied as nothing%s%s",
+                   c.index, bytes.iov_len, kept ? ", and kept at the start of the file " : "",
+                   kept ? name : "");
     rguard__event(&rep->node, "rejected", "\"index\":%" PRIu64 ",\"bytes\":%zu", c.index,
                   bytes.iov_len);
     free(copy);

@@ -166,9 +166,10 @@ static void say_made(const rguard_replica *rep, const struct order *o)
     add_word(&t, final_path(rep, index, path));
     rguard__text_add(&t, " ");
     add_word(&t, program_invocation_name);
-    rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "the violation at entry %" PRIu64 " has left a bundle; to replay it: %s ARGUMENTS",
-                index, command);
+    rguard__say_as(&rep->node, "bundle", RGUARD_LOG_WARN,
+                   "the violation at entry %" PRIu64
+                   " has left a bundle; to replay it: %s ARGUMENTS",
+                   index, command);
     rguard__text_add(&json, "\"index\":%" PRIu64 ",\"bytes\":%" PRIu64 ",\"file\":", index,
                      o->out.done);
     rguard__text_quote(&json, path);

@@ -76,6 +76,10 @@ static void announce(const rguard_replica *rep, const char *step)
 {
     rguard__event(&rep->node, "outvoted", "\"index\":%" PRIu64 ",\"step\":\"%s\"",
                   rep->node.divergence.index, step);
+    rguard__incident(&rep->node, "outvoted",
+                     "its state differs from the majority's at entry %" PRIu64
+                     "; its next step: %s",
+                     rep->node.divergence.index, step);
 }
 
 void rguard__divergence_found(rguard_replica *rep)

@@ -43,8 +43,8 @@ static void say_lost_writes(rguard_replica *rep)
     const uint64_t n = heap_of(rep) != NULL ? heap_of(rep)->lost_writes() : 0;
     if (n > 0 && n >= 2 * rep->survived.n_lost) {
         rep->survived.n_lost = n;
-        rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                    LOST_WRITES "; fix the engine, and check its data", n);
+        rguard__say_as(&rep->node, "write_lost", RGUARD_LOG_ERROR,
+                       LOST_WRITES "; fix the engine, and check its data", n);
     }
 }
 
@@ -110,7 +110,7 @@ void rguard__heap_status(const rguard_replica *rep, struct rguard_status_reply *
     if (heap->lost_writes() > 0) {
         rguard__status_trouble(out, "lost_writes", LOST_WRITES, heap->lost_writes());
     }
-    const uint64_t outside = out->brief ? 0 : heap->unguarded();
+    const uint64_t outside = out->brief || out->see != NULL ? 0 : heap->unguarded();
     if (outside != 0) {
         rguard__status_note(out, "unguarded", RGUARD__UNGUARDED, outside >> 20);
     }

@@ -80,7 +80,7 @@ static void repair_offered(rguard_replica *rep, struct rguard_damage_summary bef
         rep->node.repaired += before.extents - now.extents;
     }
     if (before.extents > 0 && now.extents == 0 && !now.unrepairable) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN, "log: intact again");
+        rguard__say_as(&rep->node, "repaired", RGUARD_LOG_WARN, "log: intact again");
         rguard__event(&rep->node, "repaired", "\"places\":%llu",
                       (unsigned long long)rep->node.repaired);
     }
@@ -104,8 +104,8 @@ int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
     h->since_ms = h->reminded_ms = rguard__now(&rep->node);
     h->grounds |= has_evidence(rep) ? RGUARD_HAS_EVIDENCE : 0;
     h->uncovered = rguard__wal_damage(rep->node.wal).records;
-    rguard__say(
-        &rep->node, RGUARD_LOG_WARN,
+    rguard__say_as(
+        &rep->node, "corruption", RGUARD_LOG_WARN,
         "the %s is damaged: this node repairs it from its peers, and has no vote until then",
         names[rep->node.damage]);
     rguard__event(&rep->node, "damage", "\"in\":\"%s\"", names[rep->node.damage]);
@@ -635,9 +635,9 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
     h->resyncs++;
     h->count_changed_ms = rguard__now(&rep->node);
     const unsigned long long kept = rguard_wal_last_index(rep->node.wal);
-    rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "re-sync: %s given up, the leader sends all after entry %llu",
-                all ? "log and snapshots are" : "the end of the log is", kept);
+    rguard__say_as(&rep->node, "resync", RGUARD_LOG_WARN,
+                   "re-sync: %s given up, the leader sends all after entry %llu",
+                   all ? "log and snapshots are" : "the end of the log is", kept);
     rguard__event(&rep->node, "resync", "\"kept\":%llu", kept);
 }
 

@@ -362,6 +362,30 @@ static void of_requests(struct page *p, const struct rguard_request_counts *coun
               "From the submission of a query until its outcome.");
 }
 
+/* An incident counts as recent for this many ms. */
+#define RECENT_MS 900000u
+
+/* To keep the page short, a 0 is left out for the severity info, and wherever the help is. */
+static void of_troubles(struct page *p, const struct rguard_report *r)
+{
+    size_t n;
+    const struct rguard_trouble *rows = rguard__troubles(&n);
+    family(p, "trouble", "1 while this node has the trouble.");
+    for (size_t i = 0; i < n; i++) {
+        if (r->troubles[i] || (p->form == WHOLE && rows[i].kind == RGUARD_TROUBLE_LASTS &&
+                               rows[i].severity > RGUARD_SEVERITY_INFO)) {
+            labelled(p, "code", rows[i].code, r->troubles[i]);
+        }
+    }
+    family(p, "recent_incidents", "Incidents, and ends of troubles, in the last 15 minutes.");
+    for (size_t i = 0; i < n; i++) {
+        if (r->recent[i].count > 0 || (p->form == WHOLE && rows[i].kind == RGUARD_TROUBLE_HAPPENS &&
+                                       rows[i].severity > RGUARD_SEVERITY_INFO)) {
+            labelled(p, "code", rows[i].code, r->recent[i].count);
+        }
+    }
+}
+
 /* Writes all metrics, and returns the length that they need. */
 static size_t write_page(const struct rguard_report *r, struct page *p)
 {
@@ -383,6 +407,7 @@ static size_t write_page(const struct rguard_report *r, struct page *p)
               "From a command's commit until all that were committed with it are applied.");
     if (p->form != AS_IN_0_6) {
         of_process(p, r);
+        of_troubles(p, r);
     }
     if (p->form != AS_IN_0_6 && r->monitor->requests != NULL) {
         of_requests(p, r->monitor->requests);
@@ -407,6 +432,8 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
     }
     struct rguard_report r;
     rguard__report_fill(rep, RGUARD_REPORT_METRICS, &r);
+    rguard__troubles_now(rguard__describe, rep, r.troubles);
+    rguard__recorder_recent(rep->node.seams.recorder, rep->node.opt.group, RECENT_MS, r.recent);
     const size_t len = write_page(&r, &(struct page){.text = {buf, cap, 0}});
     if (len < cap || cap < EARLIER_PAGE_BYTES) {
         return (int)len;

@@ -221,6 +221,7 @@ static void watch_election(rguard_replica *rep)
         cause = RGUARD_BY_ITSELF;
     }
     m->elections[cause]++;
+    m->cause = cause;
     tell(rep, "election", "cause", rguard__cause_name(cause));
 }
 
@@ -247,6 +248,24 @@ static void count_change(rguard_replica *rep)
     }
 }
 
+static void record_leader(const rguard_replica *rep)
+{
+    const struct rguard_monitor *m = &rep->monitor;
+    const char *why =
+        m->cause == RGUARD_BY_ITSELF ? "it is the only voter"
+        : rep->peers.handover.planned_term != 0 && rep->peers.handover.planned_term + 1 >= m->term
+            ? "the last leader has handed over as planned"
+        : m->cause == RGUARD_BY_HANDOVER ? "the last leader has failed or given up"
+                                         : "no leader was heard";
+    if (rguard__leads(rep->raft)) {
+        rguard__incident(&rep->node, "leader", "it leads in term %" PRIu64 ", because %s", m->term,
+                         why);
+    } else {
+        rguard__incident(&rep->node, "leader", "it follows member %" PRIu64 " in term %" PRIu64,
+                         m->leader, m->term);
+    }
+}
+
 static void watch_leader(rguard_replica *rep)
 {
     struct rguard_monitor *m = &rep->monitor;
@@ -255,6 +274,7 @@ static void watch_leader(rguard_replica *rep)
     if (changed(&m->leader, leader)) {
         if (leader != 0) {
             count_change(rep);
+            record_leader(rep);
         }
         rguard__event(&rep->node, "leader", "\"leader\":%" PRIu64 ",\"term\":%" PRIu64, leader,
                       m->term);

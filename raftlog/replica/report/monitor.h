@@ -5,7 +5,7 @@
 #ifndef RGUARD_RAFTLOG_MONITOR_H
 #define RGUARD_RAFTLOG_MONITOR_H
 
-#include "raftlog/node/node.h"
+#include "raftlog/history/history.h"
 
 /* A latency histogram has this many buckets with an upper bound, from 10 us to 10 s. */
 #define RGUARD_BUCKETS 19u
@@ -80,6 +80,7 @@ struct rguard_monitor
      * counts its elections after a handover message. */
     uint64_t term, leader, election_term, campaigns, notices_sent, notices_received;
     const char *role, *standing;
+    enum rguard_cause cause; /* This node has last stood for election for this cause. */
     /* This is a checksum of the cluster's members, with their roles and addresses, in the
      * configuration that was last reported. */
     uint32_t members;
@@ -87,6 +88,7 @@ struct rguard_monitor
     struct rguard_latency latency;
     struct rguard_readiness readiness;
     struct rguard_symptoms symptoms;
+    struct rguard_trouble_watch troubles;
 };
 
 /* Returns the label of @cause in metrics and events. */

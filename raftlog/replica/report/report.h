@@ -78,6 +78,9 @@ struct rguard_report
     struct rguard_wal_stats log_stats;
     struct rguard__heap_stats heap;
     struct rguard_credentials_info credentials;
+    /* metrics.c fills these two itself, for each row of trouble/table.c. */
+    bool troubles[RGUARD_MAX_TROUBLES];
+    struct rguard_recent recent[RGUARD_MAX_TROUBLES];
 };
 
 #define FOR_EACH_MEMBER(m, r)                                                                    \
@@ -92,6 +95,8 @@ const char *rguard__state_word(const rguard_replica *rep);
 /* Returns the leader's id, or 0 if it is not known. */
 uint64_t rguard__known_leader(const rguard_replica *rep);
 
+/* Appends the status of a replica, which must not be closing. */
+rguard_describer rguard__describe;
 /* If the query @body from node @from is a status request, writes the reply into @answer, sets *@n
  * to its length, and returns true. It answers in every state of the replica. */
 bool rguard__status_answer(rguard_replica *rep, uint64_t from, const uint8_t *body, size_t len,

@@ -26,6 +26,8 @@
 #define RECENT_MS 60000u
 /* A rejection is mentioned for this many ms, as its alert is. */
 #define REJECTED_MS 900000u
+/* A lack of memory is over when no allocation has failed for this many ms. */
+#define SHORTAGE_MS 5000u
 
 /* These macros append to the reply `out`. */
 #define LINE(...)    rguard__status_line(out, __VA_ARGS__)
@@ -193,6 +195,15 @@ static void of_disk(const struct rguard_report *r, struct rguard_status_reply *o
     }
 }
 
+static void of_memory(const struct rguard_node *node, struct rguard_status_reply *out)
+{
+    if (node->shortage.count > 0 && rguard__system_ms() - node->shortage.at_ms < SHORTAGE_MS) {
+        TROUBLE("no_memory",
+                "it is out of memory, and drops messages or commands: %" PRIu64 " so far",
+                node->shortage.count);
+    }
+}
+
 static void of_standing(const struct rguard_report *r, struct rguard_status_reply *out)
 {
     if (r->info.standing == RGUARD_STANDING_ASKING && r->unlisted) {
@@ -225,7 +236,7 @@ static void of_members(const struct rguard_report *r, struct rguard_status_reply
                                                                     : "ok";
         LINE("member %" PRIu64 " %s %s %" PRIu64 " %s", m->member.id,
              m->member.votes ? "voter" : "standby", link, m->member.lag, m->member.address);
-        if (out->brief && !m->member.alive && r->leads) {
+        if (!m->member.alive && (out->brief ? r->leads : out->see != NULL && !r->muted)) {
             TROUBLE("unreachable", "it cannot reach member %" PRIu64, m->member.id);
         }
     }
@@ -343,7 +354,7 @@ static void of_child(const struct rguard_apply *ap, struct rguard_status_reply *
 }
 
 /* The heap and the channel may serve many replicas, so they append their own lines. */
-static void describe(rguard_replica *rep, struct rguard_status_reply *out)
+void rguard__describe(rguard_replica *rep, struct rguard_status_reply *out)
 {
     struct rguard_report r;
     char path[PATH_MAX];
@@ -354,6 +365,7 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_rejections(rep, out);
     of_deadly_queries(rep, out);
     of_disk(&r, out);
+    of_memory(&rep->node, out);
     of_standing(&r, out);
     of_membership(rep, out);
     of_refusals(rep, out);
@@ -366,7 +378,7 @@ static void describe(rguard_replica *rep, struct rguard_status_reply *out)
     if (out->brief) {
         return;
     }
-    if (rguard__last_bundle(rep, path)) {
+    if (out->see == NULL && rguard__last_bundle(rep, path)) {
         LINE("bundle %s", path);
     }
     rguard__status_of_node(out, &rep->node);
@@ -494,7 +506,12 @@ bool rguard__status_answer(rguard_replica *rep, uint64_t from, const uint8_t *bo
                request.kind == RGUARD_STATUS_SNAPSHOT) {
         act(rep, from, &request, &out);
     } else if (request.kind == RGUARD_STATUS_REPORT || out.brief) {
-        describe(rep, &out);
+        rguard__describe(rep, &out);
+        if (!out.brief && rguard__is_ready(rep)) {
+            rguard__status_of_healed(&out, &rep->node);
+        }
+    } else if (request.kind == RGUARD_STATUS_HISTORY) {
+        rguard__status_of_history(&out, &rep->node, request.index);
     } else {
         rguard__status_line(&out, "error its release does not know this request");
     }

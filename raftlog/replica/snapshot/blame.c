@@ -302,12 +302,12 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
         !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
         return;
     }
-    rguard__say(&rep->node, RGUARD_LOG_ERROR, "the content of the snapshot at %llu %s: %s",
-                put->snapshot->index,
-                put->status == RGUARD_ECORRUPT || put->status == -EIO
-                    ? "is damaged"
-                    : "does not have the digest of the state",
-                b->bad_content == 0 ? "another one is made" : "the state is damaged");
+    rguard__say_as(&rep->node, "bad_snapshot", RGUARD_LOG_ERROR,
+                   "the content of the snapshot at %llu %s: %s", put->snapshot->index,
+                   put->status == RGUARD_ECORRUPT || put->status == -EIO
+                       ? "is damaged"
+                       : "does not have the digest of the state",
+                   b->bad_content == 0 ? "another one is made" : "the state is damaged");
     rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
     if (++b->bad_content > 1 && rguard__snapshot_failed(&rep->apply, RGUARD_ECHECKSUM, &v)) {
         b->bad_content = 0;

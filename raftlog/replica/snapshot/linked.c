@@ -96,9 +96,10 @@ bool rguard__links_condemn(rguard_replica *rep)
         RGUARD_TEST_OFF("linked_damage")) {
         return false;
     }
-    rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "a file that a snapshot links is damaged, or has been changed although it is among "
-                "the engine's immutable_files: the engine's state is given up too");
+    rguard__say_as(
+        &rep->node, "corruption", RGUARD_LOG_ERROR,
+        "a file that a snapshot links is damaged, or has been changed although it is among "
+        "the engine's immutable_files: the engine's state is given up too");
     rguard__event(&rep->node, "damage", "\"in\":\"state\"");
     rguard__damage_verify_first(&rep->apply);
     (void)rguard__durable_distrust(&rep->apply);

@@ -207,6 +207,7 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
     }
     if (is_damaged && !has_mismatched) {
         rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+        rguard__incident(&rep->node, "bad_snapshot", "a load has found its snapshot damaged");
     }
     if (!l->had_state || rep->node.state.engine == RGUARD_ENGINE_UNUSABLE) {
         rguard__set_engine_state(&rep->node, RGUARD_ENGINE_ABSENT);

@@ -397,8 +397,8 @@ static void make_another(const struct rguard_snapshot_sender *snd, bool peer_wai
 {
     rguard_replica *rep = snd->rep;
     if (snd->note.why != 0) {
-        rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s is damaged: another one is made",
-                    snd->note.bad);
+        rguard__say_as(&rep->node, "bad_snapshot", RGUARD_LOG_ERROR,
+                       "%s is damaged: another one is made", snd->note.bad);
     }
     rguard__snapshot_want(&rep->schedule, &rep->node,
                           peer_waits ? RGUARD_SNAPSHOT_PEER_WAITS : RGUARD_SNAPSHOT_UNUSABLE);

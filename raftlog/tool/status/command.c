@@ -2,6 +2,7 @@
 /* The command lines of rguard-status, rguard-member and rguard-reject. */
 #include "raftlog/node/address.h"
 #include "raftlog/tool/status/change.h"
+#include "raftlog/tool/status/history.h"
 #include "raftlog/tool/status/status.h"
 
 #include <getopt.h>
@@ -33,6 +34,10 @@ static const char status_help[] =
     "found from there, and all are asked at once. No leader is needed.\n"
     "\n" SHARED_OPTIONS
     "  --json                prints one line of JSON\n"
+    "  --history             lists what has happened, by time. An ADDRESS may then be the data\n"
+    "                        directory of a member. Exits with 2 if a history is missing\n"
+    "  --collect             prints what a report of a fault needs, as JSON without keys or user\n"
+    "                        data. Takes the same arguments as --history\n"
     "  --timeout SECONDS     how long the members have to answer; default 1.5\n"
     "  -h, --help, --version\n"
     "\n"
@@ -84,6 +89,7 @@ static const struct option options[] = {
     {"group", required_argument, NULL, 'g'},    {"timeout", required_argument, NULL, 't'},
     {"index", required_argument, NULL, 'i'},    {"force", no_argument, NULL, 'f'},
     {"json", no_argument, NULL, 'j'},           {"help", no_argument, NULL, 'h'},
+    {"history", no_argument, NULL, 'H'},        {"collect", no_argument, NULL, 'C'},
     {"version", no_argument, NULL, 'v'},        {NULL, 0, NULL, 0},
 };
 
@@ -124,7 +130,10 @@ static int take_option(struct st_options *o, int letter, const char *word, const
     } else if (letter == 't') {
         return take_timeout(o);
     } else if (is_own) {
-        *(letter == 'f' ? &o->force : &o->json) = true;
+        *(letter == 'f'   ? &o->force
+          : letter == 'H' ? &o->history
+          : letter == 'C' ? &o->collects
+                          : &o->json) = true;
     } else if (letter == 'h') {
         printf("usage: %s %s", o->name, c->help);
         return 0;
@@ -174,10 +183,25 @@ static int parse(struct st_options *o, int argc, char **argv, const struct comma
 
 /* ---- the commands ---------------------------------------------------------------------------- */
 
+static int show_history(struct st_options *o)
+{
+    static struct st_history h;
+    if (!st_history_take_directories(o, &h) ||
+        ((o->n_addresses > 0 || h.n_sources == 0) && check(o) != ST_GO_ON)) {
+        return ST_EXIT_USAGE;
+    }
+    const int code = st_history_gather(o, &h);
+    (o->collects ? st_collect : st_history_print)(stdout, o, &h);
+    return code;
+}
+
 static int show_status(struct st_options *o)
 {
     static struct st_survey survey; /* These two are too large for the stack. */
     static struct st_diagnosis d;
+    if (o->history || o->collects) {
+        return show_history(o);
+    }
     if (check(o) != ST_GO_ON) {
         return ST_EXIT_USAGE;
     }
@@ -264,7 +288,7 @@ static int run(const char *prefix, const struct command *c, int argc, char **arg
 
 int rguard_status_main(const char *prefix, int argc, char **argv)
 {
-    return run(prefix, &(struct command){"status", status_help, "j", 1500, show_status}, argc,
+    return run(prefix, &(struct command){"status", status_help, "jHC", 1500, show_status}, argc,
                argv);
 }
 

@@ -193,10 +193,10 @@ static const char *remedy_for(const struct st_diagnosis *d, const struct st_find
                        : "Read the member's log, and the manual's page on troubleshooting.";
 }
 
-void st_remedy(const struct st_options *o, const struct st_diagnosis *d, const struct st_finding *f,
-               struct rguard_text *out)
+static void add_remedy(const char *remedy, const struct st_options *o, const struct st_finding *f,
+                       struct rguard_text *out)
 {
-    for (const char *at = remedy_for(d, f); *at != '\0';) {
+    for (const char *at = remedy; *at != '\0';) {
         const size_t len = strcspn(at, "{");
         rguard__text_add(out, "%.*s", (int)len, at);
         at += len;
@@ -205,4 +205,20 @@ void st_remedy(const struct st_options *o, const struct st_diagnosis *d, const s
             at = strchr(at, '}') + 1;
         }
     }
+}
+
+/* The text of a healed incident begins with its code. Its cause may remain, so its remedy comes first. */
+void st_remedy(const struct st_options *o, const struct st_diagnosis *d, const struct st_finding *f,
+               struct rguard_text *out)
+{
+    char code[32];
+    const struct rguard_trouble *past =
+        strcmp(f->code, "healed") == 0 && sscanf(f->text, "%31[a-z_]", code) == 1
+            ? rguard__trouble(code)
+            : NULL;
+    if (past != NULL && past->kind == RGUARD_TROUBLE_HAPPENS) {
+        add_remedy(past->remedy, o, f, out);
+        rguard__text_add(out, " ");
+    }
+    add_remedy(remedy_for(d, f), o, f, out);
 }

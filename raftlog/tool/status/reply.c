@@ -111,6 +111,7 @@ static void parse_field(struct st_reply *reply, const char *key, const char *val
         {"groups", .number = &reply->groups},
         {"troubled", .number = &reply->troubled},
         {"result", .number = &reply->result},
+        {"options", .text = &reply->options},
         {"said", .text = &reply->said},
         {"bundle", .text = &reply->bundle},
         {"error", .text = &reply->error},
@@ -147,6 +148,8 @@ static void parse_line(struct st_reply *reply, char *rest)
             reply->violation_kind = kind;
             reply->violation = rest;
         }
+    } else if (strcmp(key, "record") == 0 && reply->n_records < COUNT(reply->records)) {
+        reply->records[reply->n_records++] = rest;
     } else if (strcmp(key, "progress") == 0) {
         if (st_number(word(&rest), &reply->done) && st_number(word(&rest), &reply->total)) {
             reply->unit = rest;

@@ -7,6 +7,8 @@
  *     diagnose.c   puts the replies together: members, troubles, and the failures left to survive
  *     remedies.c   says what mends each trouble
  *     print.c      prints the result as a table or as JSON
+ *     history.c    merges and prints the members' histories
+ *     collect.c    gathers what a report of a fault needs
  *     operation.c  repeats the steps of the other two commands, and sends their requests
  *     member.c     has the leader change the members, and waits for the outcome
  *     change.c     parses a change, and recognises its result
@@ -45,7 +47,7 @@ struct st_options
     char **addresses;
     unsigned n_addresses;
     uint64_t group, index, timeout_ms;
-    bool json, force;
+    bool json, force, history, collects;
     struct rguard_change change;
     uint64_t snapshot_id; /* This member is to take a snapshot, or with 0 all. */
 };
@@ -102,6 +104,9 @@ struct st_reply
     struct st_listed members[RGUARD_MAX_MEMBERS + 1];
     struct st_line lines[ST_MAX_LINES];
     unsigned n_members, n_lines;
+    /* A reply about the history has the node's options, which are NULL otherwise, and these records. */
+    const char *options, *records[RGUARD_STATUS_RECORDS];
+    unsigned n_records;
 };
 
 /* Parses the body of a reply. Returns false if it is neither a status nor a list of members. */

@@ -1,0 +1,64 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A node writes its history (trouble/recorder.h), and tells of it. Records come from three places:
+ *
+ *     watch.c       compares the troubles in the node's status with those of its last look
+ *     life.c        says how the last process has ended, and how this one starts and ends
+ *     node/node.c   records each incident, and every warning and error that is logged
+ *
+ * So whatever reaches the status or the log also reaches the history. reply.c answers rguard-status. */
+#ifndef RGUARD_RAFTLOG_HISTORY_H
+#define RGUARD_RAFTLOG_HISTORY_H
+
+#include "guard/fault/ends.h"
+#include "raftlog/net/status.h"
+#include "raftlog/trouble/recorder.h"
+
+/* ---- watch.c --------------------------------------------------------------------------------- */
+
+/* The watch follows at most this many troubles at a time. */
+#define RGUARD_WATCHED 32u
+
+struct rguard_trouble_watch
+{
+    uint64_t looked_ms;
+    struct rguard_watched
+    {
+        const struct rguard_trouble *row; /* This is NULL while the place is free. */
+        uint64_t peer;                    /* The trouble is about this member, unless it is 0. */
+        uint64_t since_ms;
+        bool is_seen, is_announced;
+    } troubles[RGUARD_WATCHED];
+};
+
+/* A function of this type appends the status of @replica to @out. */
+typedef void rguard_describer(rguard_replica *replica, struct rguard_status_reply *out);
+
+/* Logs, emits and records each trouble that has begun or ended, if it is time to look. Call it at every
+ * tick. It does not allocate. */
+void rguard__troubles_watch(struct rguard_trouble_watch *w, const struct rguard_node *node,
+                            rguard_describer *describe, rguard_replica *replica);
+/* Sets @has, for each row of the table, to whether @replica has that trouble now. */
+void rguard__troubles_now(rguard_describer *describe, rguard_replica *replica,
+                          bool has[RGUARD_MAX_TROUBLES]);
+
+/* ---- life.c ---------------------------------------------------------------------------------- */
+
+/* Opens the history in @dir for @node. It is not written before the node starts, unless the last process has crashed. */
+void rguard__life_open(struct rguard_node *node, const char *dir);
+/* Records how the last process has ended, by its @crash record and its counted @end, and that this one starts. */
+void rguard__life_begins(const struct rguard_node *node, const struct rguard__crash *crash,
+                         struct rguard__end end);
+/* Records that the start has failed with the message @why, which may be NULL, and returns @error. */
+int rguard__life_fails(const struct rguard_node *node, int error, const char *why);
+/* Records the stop and closes the history, unless that belongs to the node's host. */
+void rguard__life_close(struct rguard_node *node);
+
+/* ---- reply.c --------------------------------------------------------------------------------- */
+
+/* Appends the first records after the serial @after, as the reply to RGUARD_STATUS_HISTORY. */
+void rguard__status_of_history(struct rguard_status_reply *out, const struct rguard_node *node,
+                               uint64_t after);
+/* Appends notes on the incidents of the last day, and on the troubles that @out no longer has. */
+void rguard__status_of_healed(struct rguard_status_reply *out, const struct rguard_node *node);
+
+#endif

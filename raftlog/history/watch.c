@@ -1,0 +1,147 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Finds the beginning and the end of each trouble, by looking at the node's own status twice a second.
+ *
+ * Invariant: within one process, each beginning and each end gives one log line, one event and one
+ * record, and an end follows its beginning. */
+#include "raftlog/history/history.h"
+
+#include "guard/support/support.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define LOOK_MS 500u
+/* A trouble of the severity info is announced after this many ms, so that a start or an election has none. */
+#define PATIENCE_MS 1000u
+
+#define FOR_EACH_PLACE(t, w) \
+    for (struct rguard_watched *t = (w)->troubles; t < (w)->troubles + RGUARD_WATCHED; t++)
+
+struct look
+{
+    struct rguard_trouble_watch *watch;
+    const struct rguard_node *node;
+};
+
+static void announce(const struct rguard_node *node, const struct rguard_trouble *row,
+                     enum rguard_record_phase phase, const char *text)
+{
+    static const int levels[RGUARD_SEVERITIES] = {RGUARD_LOG_INFO, RGUARD_LOG_WARN,
+                                                  RGUARD_LOG_ERROR};
+    struct rguard_trouble_record r = {
+        .member = node->opt.id, .group = node->opt.group, .phase = phase};
+    const char *verb = rguard__record_phase_name(phase);
+    char quoted[6 * RGUARD_RECORD_TEXT];
+    snprintf(r.code, sizeof r.code, "%s", row->code);
+    snprintf(r.text, sizeof r.text, "%s", text);
+    rguard__recorder_add(node->seams.recorder, &r, "");
+    /* Whoever has seen the beginning at some level is to see the end too. */
+    const int level = levels[row->severity];
+    rguard__say_as(
+        node, NULL,
+        phase == RGUARD_RECORD_ENDS && level == RGUARD_LOG_ERROR ? RGUARD_LOG_WARN : level,
+        "trouble %s %s: %s", row->code, verb, text);
+    rguard__text_quote(&(struct rguard_text){quoted, sizeof quoted, 0}, r.text);
+    rguard__event(node, "trouble",
+                  "\"code\":\"%s\",\"phase\":\"%s\",\"severity\":\"%s\",\"text\":%s", row->code,
+                  verb, rguard__severity_name(row->severity), quoted);
+}
+
+static const struct rguard_trouble *lasting(const char *code)
+{
+    const struct rguard_trouble *row = rguard__trouble(code);
+    return row != NULL && row->kind == RGUARD_TROUBLE_LASTS ? row : NULL;
+}
+
+/* Returns the place of a trouble, which is new if it had none, or NULL if all are taken. */
+static struct rguard_watched *place_of(struct rguard_trouble_watch *w,
+                                       const struct rguard_trouble *row, uint64_t peer)
+{
+    struct rguard_watched *vacant = NULL;
+    FOR_EACH_PLACE (t, w) {
+        if (t->row == row && t->peer == peer) {
+            return t;
+        }
+        vacant = vacant == NULL && t->row == NULL ? t : vacant;
+    }
+    if (vacant != NULL) {
+        *vacant = (struct rguard_watched){.row = row, .peer = peer, .since_ms = w->looked_ms};
+    }
+    return vacant;
+}
+
+/* The groups of a host would each repeat its routine troubles, such as a peer that is away. */
+static void see(void *look, const char *code, const char *text)
+{
+    const struct look *l = look;
+    const struct rguard_trouble *row = lasting(code);
+    const bool is_routine = row != NULL && row->severity == RGUARD_SEVERITY_INFO;
+    if (row == NULL || (is_routine && !l->node->owns_recorder)) {
+        return;
+    }
+    const char *member = strstr(text, "member ");
+    struct rguard_watched *t = place_of(
+        l->watch, row, member != NULL ? strtoull(member + strlen("member "), NULL, 10) : 0);
+    if (t == NULL) {
+        return;
+    }
+    t->is_seen = true;
+    if (!t->is_announced && (!is_routine || l->watch->looked_ms - t->since_ms >= PATIENCE_MS)) {
+        t->is_announced = true;
+        announce(l->node, row, RGUARD_RECORD_BEGINS, text);
+    }
+}
+
+static void announce_end(const struct rguard_node *node, const struct rguard_watched *t,
+                         uint64_t now)
+{
+    char text[96];
+    struct rguard_text out = {text, sizeof text, 0};
+    rguard__text_add(&out, "it has lasted %" PRIu64 " s", (now - t->since_ms + 500) / 1000);
+    if (t->peer != 0) {
+        rguard__text_add(&out, ", and was about member %" PRIu64, t->peer);
+    }
+    announce(node, t->row, RGUARD_RECORD_ENDS, text);
+}
+
+void rguard__troubles_watch(struct rguard_trouble_watch *w, const struct rguard_node *node,
+                            rguard_describer *describe, rguard_replica *replica)
+{
+    if (node->seams.recorder == NULL || rguard__is_closing(node)) {
+        return;
+    }
+    const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC) / 1000000;
+    if (now - w->looked_ms < LOOK_MS) {
+        return;
+    }
+    w->looked_ms = now;
+    rguard__recorder_start(node->seams.recorder);
+    describe(replica,
+             &(struct rguard_status_reply){
+                 .brief = !node->owns_recorder, .see = see, .user = &(struct look){w, node}});
+    FOR_EACH_PLACE (t, w) {
+        if (t->row != NULL && !t->is_seen && t->is_announced) {
+            announce_end(node, t, now);
+        }
+        t->row = t->is_seen ? t->row : NULL;
+        t->is_seen = false;
+    }
+}
+
+static void mark(void *has, const char *code, const char *text)
+{
+    size_t n;
+    const struct rguard_trouble *row = lasting(code);
+    (void)text;
+    if (row != NULL) {
+        ((bool *)has)[row - rguard__troubles(&n)] = true;
+    }
+}
+
+void rguard__troubles_now(rguard_describer *describe, rguard_replica *replica,
+                          bool has[RGUARD_MAX_TROUBLES])
+{
+    memset(has, 0, RGUARD_MAX_TROUBLES * sizeof *has);
+    describe(replica, &(struct rguard_status_reply){.see = mark, .user = has});
+}

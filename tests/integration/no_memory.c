@@ -1,0 +1,48 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* With this library preloaded, the threads that run an event loop get no memory while the file that
+ * NO_MEMORY names exists. */
+#define _GNU_SOURCE 1
+#include <errno.h>
+#include <stdbool.h>
+#include <stdlib.h>
+#include <sys/epoll.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+void *__libc_malloc(size_t), *__libc_calloc(size_t, size_t), *__libc_realloc(void *, size_t);
+
+static __thread __attribute__((tls_model("initial-exec"))) bool fails;
+
+int epoll_pwait(int fd, struct epoll_event *events, int n, int ms, const sigset_t *mask)
+{
+    const int rv = (int)syscall(SYS_epoll_pwait, fd, events, n, ms, mask, 8), error = errno;
+    fails = access(getenv("NO_MEMORY"), F_OK) == 0;
+    errno = error;
+    return rv;
+}
+
+int epoll_wait(int fd, struct epoll_event *events, int n, int ms)
+{
+    return epoll_pwait(fd, events, n, ms, NULL);
+}
+
+static void *refuse(void)
+{
+    errno = ENOMEM;
+    return NULL;
+}
+
+void *malloc(size_t bytes)
+{
+    return fails ? refuse() : __libc_malloc(bytes);
+}
+
+void *calloc(size_t n, size_t bytes)
+{
+    return fails ? refuse() : __libc_calloc(n, bytes);
+}
+
+void *realloc(void *block, size_t bytes)
+{
+    return fails ? refuse() : __libc_realloc(block, bytes);
+}

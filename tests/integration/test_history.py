@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The history of troubles, as rguard-status, the log, the events and the metrics show it."""
+import json
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from cluster import BIN, PLAIN_BIN, TREE, ClusterTest, KvNode, MainNode, needs, peers, release, until
+from observe import EVENTS, events
+
+FILE = "kept-history"
+
+
+def ask(*words: object) -> Any:
+    done = subprocess.run([BIN / "rguard-status", "--json", *map(str, words)], capture_output=True, text=True)
+    return json.loads(done.stdout or "{}") | {"exit": done.returncode}
+
+
+def records(*sources: object, **fields: object) -> list[Any]:
+    return [record for record in ask("--history", *sources)["records"] if fields.items() <= record.items()]
+
+
+class History(ClusterTest):
+    def test_a_killed_leader_is_a_trouble_and_then_a_healed_incident(self) -> None:
+        nodes = killed, witness, _ = self.main_cluster(EVENTS)
+        killed.kill()
+        gone = {"code": "unreachable", "phase": "begins", "text": f"it cannot reach member {killed.id}"}
+        until(lambda: events(witness, "trouble", **gone))
+        self.assertIn('raftguard_trouble{code="unreachable"} 1', witness.get("/metrics")[1])
+        self.expect(2, f"{killed.address}: its history is missing", f"rguard-status --history {witness.address}")
+        self.expect(0, f"member {killed.id} .* it leads", f"rguard-status --history {witness.address} {killed.port}")
+
+        killed.start("", peers(nodes))
+        until(lambda: events(witness, "trouble", code="unreachable")[-1]["phase"] == "ends")
+        told = [(each["phase"], each["text"]) for each in events(witness, "trouble", code="unreachable")]
+        self.assertEqual(re.findall(r"trouble unreachable (\w+): (.*)", witness.log.read_text()), told)
+        self.assertEqual([(each["phase"], each["text"]) for each in
+                          records(killed.address, witness.port, member=witness.id, code="unreachable")], told)
+        times = [record["time"] for record in records(killed.address)]
+        self.assertEqual(times, sorted(times))
+
+        killed.stop()
+        killed.start("", peers(nodes))
+        until(lambda: (seen := ask(witness.address))["exit"] == 0 and any(
+            (note["code"], note["member"]) == ("healed", killed.id) and note["text"].startswith("unclean_end, ")
+            for note in seen["notes"]), "a note")
+        self.assertIn('raftguard_recent_incidents{code="unclean_end"} 1', killed.get("/metrics")[1])
+
+    def test_a_crash_is_recorded_with_its_callback_and_its_bundle(self) -> None:
+        node = MainNode(self)
+        node.program = "example-tally-test"
+        node.start(RGUARD_FAILPOINTS="raftlog/engine/apply=return(null)")
+        node.socket().sendall(b"SET a 1\r\n")
+        crash = until(lambda: records(node.port, code="crash"))[0]
+        self.assertRegex(crash["text"], r"crashed in apply\(\) of entry \d+.*: a null pointer dereference, in \w+")
+        self.assertIn("bundle-", until(lambda: records(node.port, code="bundle"))[0]["text"])
+        node.kill()
+
+    def test_a_damaged_file_costs_only_records(self) -> None:
+        node = MainNode(self).start()
+        self.assertEqual(node.send("5"), "5")
+        node.stop()
+        file = Path(str(node.port), FILE)
+        file.write_bytes(b"\xff" + file.read_bytes()[1:9000])
+        self.expect(2, "(?s)is damaged.*stopped: ", f"rguard-status --history {node.port}")
+        self.assertEqual(node.start().send("?"), "5")
+        until(lambda: ask("--history", node.port)["exit"] == 0, "a whole file")
+        self.assertEqual(records(node.port, severity="warning"), [])
+        node.stop()
+        file.unlink()
+        file.mkdir()
+        self.assertEqual(node.start().send("?"), "5")
+        self.assertIn("directory", until(lambda: records(node.address, code="no_history"))[0]["text"])
+        self.expect(1, "not a regular file", f"rguard-status --history {node.port}")
+        self.expect(64, "neither a directory nor", "rguard-status --history nowhere")
+
+    def test_a_long_history_comes_in_pages_and_cannot_drive_a_terminal(self) -> None:
+        def slot(line: str) -> bytes:
+            crc, rest = 0xffffffff, f"{line:502}\n".encode()
+            for byte in rest:
+                crc ^= byte
+                for _ in range(8):
+                    crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
+            return b"%08x %s" % (crc ^ 0xffffffff, rest)
+
+        node = MainNode(self)
+        Path(str(node.port)).mkdir()
+        texts = ["\x1b[2J" + "x" * (400 if n > 80 else 0) for n in range(120)]
+        Path(str(node.port), FILE).write_bytes(b"".join(slot(f"{n} {n} 1 0 0 happens later {text}")
+                                                        for n, text in enumerate(texts, 1)))
+        self.assertEqual([record["text"] for record in records(node.start().address, code="later")], texts)
+        self.assertNotIn("\x1b", self.expect(0, r"later: \\x1b", f"rguard-status --history {node.address}"))
+
+    def test_release_0_7_takes_the_file_beside_a_log_and_alone(self) -> None:
+        old, node = release("0.7") / "bin", KvNode(self).start()
+        until(lambda: node.ask("SET a 1") == "+OK")
+        node.stop()
+        self.shell(f"test -s {node.port}/{FILE}")
+        node.start(PATH=str(old))
+        until(lambda: "1" in str(node.ask("GET a")))
+        self.expect(1, "its history is missing: its release", f"rguard-status --history {node.address}")
+        node.stop()
+        self.shell(f"find {node.port} -type f ! -name {FILE} -delete")
+        node.start(PATH=str(old))
+        until(lambda: node.ask("SET a 2") == "+OK")
+
+    def test_a_collection_has_neither_the_key_nor_the_data(self) -> None:
+        self.expect(0, "^$", "example-tally keygen key")
+        node = KvNode(self).start("--key-file key")
+        until(lambda: node.ask("SET secret-name secret-value") == "+OK")
+        report = ask("--collect", "--key-file", "key", node.address, node.port)
+        self.assertEqual((report["exit"], report["status"]["leader"]), (0, 1))
+        self.assertRegex(report["options"][0]["options"], r"libraft=0\.\d+.* election_ms=500 ")
+        self.assertIn("verdict", report["doctor"])
+        self.assertIn("verdict", report["logs"][0]["verify"])
+        self.assertEqual(report["history"]["records"][0]["code"], "started")
+        for secret in "secret", b"secret".hex(), max(Path("key").read_text().split(), key=len):
+            self.assertNotIn(secret, json.dumps(report))
+
+    def test_a_leader_without_memory_says_so(self) -> None:
+        self.shell("cc -shared -fPIC $TREE/tests/integration/no_memory.c -o no_memory.so")
+        node = KvNode(self).start(EVENTS, PATH=str(PLAIN_BIN), LD_PRELOAD="./no_memory.so", NO_MEMORY="short")
+        client = node.client()
+        until(lambda: client("SET a 1") == "+OK")
+        Path("short").touch()
+        self.assertNotEqual(client("SET a 2"), "+OK")
+        until(lambda: events(node, "trouble", code="no_memory") and records(node.port, code="no_memory"))
+        self.assertIn("trouble no_memory begins", node.log.read_text())
+        Path("short").unlink()
+        until(lambda: node.ask("SET a 3") == "+OK")
+
+    def test_no_panel_of_the_dashboard_is_empty(self) -> None:
+        needs("promtool")
+        leader = self.main_cluster()[0]
+        leader.send("1")
+        page = until(lambda: "sweep_age" in (page := leader.get("/metrics")[1]) and page)
+        series = [{"series": f'{name}{{job="j",instance="1",{labels}}}', "values": f"{value}x5"}
+                  for name, labels, value in re.findall(r"^(\w+)(?:\{(.*)\})? (\S+)$", page, re.M)]
+        panels = json.loads((TREE / "deploy/dashboard.json").read_text().replace("$job", "j")
+                            .replace("$__rate_interval", "4m"))["panels"]
+        checks = [{"expr": "absent(%s)" % " or ".join(f"({target['expr']})" for target in panel["targets"]),
+                   "eval_time": "5m", "exp_samples": []} for panel in panels]
+        Path("tests.yml").write_text(json.dumps({"tests": [{"interval": "1m", "input_series": series,
+                                                            "promql_expr_test": checks}]}))
+        self.expect(0, "SUCCESS", "promtool test rules tests.yml")
