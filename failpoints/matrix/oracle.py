@@ -20,6 +20,7 @@ RULES = {
     "U": "requests fail that do not need the callback",
     "R": "restarts do not become rare",
     "N": "no log names the callback",
+    "H": "no history names the fault",
     "?": "the cluster did not start, the fault never fired, or the machine was overloaded",
 }
 
@@ -53,6 +54,16 @@ def unnamed(cell: Cell, log_offsets: dict[Member, int]) -> Iterator[Finding]:
     pattern = re.compile(rb"\b" + re.escape(name.encode()))
     if not cell.is_right and not any(pattern.search(m.log.read_bytes(), at) for m, at in log_offsets.items()):
         yield Finding("N", f"no log says '{name}'")
+
+
+def forgotten(cell: Cell, faulty: list[Member]) -> Iterator[Finding]:
+    """A healthy process does not write its calls down, so the callback of a single kill is not known."""
+    name = "a query" if cell.where == "query" else f"{cell.where}()"
+    if cell.how == "kill" and all(m.callbacks()[cell.where].fired < 2 for m in faulty):
+        name = "unclean_end"
+    histories = b"".join(file.read_bytes() for m in faulty for file in m.dir.glob("kept-history"))
+    if not cell.is_right and not re.search(rb"\b" + re.escape(name.encode()), histories):
+        yield Finding("H", f"no history says '{name}'")
 
 
 def needlessly_down(cell: Cell, clients: list[Clients], since: float) -> Iterator[Finding]:
