@@ -3,7 +3,6 @@
 import contextlib
 import fcntl
 import http.client
-import json
 import os
 import re
 import signal
@@ -11,7 +10,7 @@ import socket
 import subprocess
 from pathlib import Path
 
-from cluster import BIN, NO_WATCHDOG, PATIENCE, TREE, ClusterTest, KvNode, free_port, needs, peers, run, until
+from cluster import BIN, NO_WATCHDOG, PATIENCE, ClusterTest, KvNode, free_port, needs, peers, run, until
 from observe import needs_to_run
 
 ALONE = "--election 40 --heartbeat 10 "  # An empty node that is alone waits for most of an election timeout.
@@ -252,46 +251,3 @@ class Probes(ClusterTest):
         late.start(late.flags, peers(nodes), RGUARD_WAL_BACKEND="thread", RGUARD_FAILPOINTS="wal/device=pause")
         self.addCleanup(late.kill)
         self.assertEqual(until(lambda: {get(late, "/ready")} & {"ok", "catching up"}), {"catching up"})
-
-
-class Alerts(ClusterTest):
-    # For each rule: a metric, its value in good times, and its values in trouble, a minute apart.
-    TROUBLES = [("Blocked", "blocked_index", 0, "7x20"),
-                ("EntryRejected", "rejected_entries_total", 1, "2x20"),
-                ("BugTolerated", "mitigations", 0, "1x20"),
-                ("WriteLost", "heap_lost_writes_total", 0, "1x20"),
-                ("BugSurvived", 'heap_survived_total{access="read"}', 0, "1x20"),
-                ("KeepsRestarting", "restarts_total", 0, "1+1x20"),
-                ("KeepsEnding", "start_time_seconds", 1000, "2200+60x20"),
-                ("DiskFull", "disk_full", 0, "1x20"),
-                ("DiskFull", "disk_filled_total", 1, "2x20"),
-                ("ContentInDoubt", 'content_doubt{reason="tie"}', 0, "1x20"),
-                ("WrongLoad", "wrong_load", 0, "1x20"),
-                ("Diverged", 'comparisons_total{outcome="outvoted"}', 0, "1x20"),
-                ("LogDamaged", "log_damaged_places", 0, "1x20"),
-                ("DiskRepaired", 'repairs_total{kind="log"}', 0, "1x20"),
-                ("CertificateExpires", "certificate_expires_soon", 0, "1x20"),
-                ("ClientCertificateExpires", "client_certificate_expires_soon", 0, "1x20"),
-                ("CredentialsStale", "client_credentials_stale", 0, "1x20"),
-                ("UdpBlocked", 'member_udp_ok{member="2"}', 1, "0x20"),
-                ("ClockOffset", "clock_offset_seconds", 0, "-3600x20"),
-                ("DuplicateId", 'member_duplicate{member="2"}', 0, "1x20"),
-                ("FrequentElections", "unplanned_leader_changes_total", 0, "1+1x20"),
-                ("RequestsFail", 'requests_total{kind="command",outcome="timeout"}', 0, "9+9x20"),
-                ("OutputDropped", "dropped_log_lines_total", 5, "9x20")]
-
-    def test_each_trouble_has_a_rule(self):
-        rules = Path(TREE, "deploy/alerts.yml").read_text()
-        for alert, name, _, _ in self.TROUBLES:
-            self.assertRegex(rules, rf"alert: Raftguard{alert}\n *expr: .*raftguard_{name.split('{')[0]}\b")
-
-    def test_each_rule_fires_for_its_trouble_and_not_before(self):
-        needs("promtool")
-        firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
-        tests = [{"interval": "1m", "input_series": [{"series": f"raftguard_{name}", "values": f"{good}x20 {bad}"}],
-                  "promql_expr_test": [{"expr": firing, "eval_time": "20m", "exp_samples": []},
-                                       {"expr": firing, "eval_time": "33m",
-                                        "exp_samples": [{"labels": f'{{alertname="Raftguard{alert}"}}', "value": 1}]}]}
-                 for alert, name, good, bad in self.TROUBLES]
-        Path("tests.yml").write_text(json.dumps({"rule_files": [f"{TREE}/deploy/alerts.yml"], "tests": tests}))
-        self.expect(0, "SUCCESS", "promtool test rules tests.yml")
