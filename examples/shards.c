@@ -238,7 +238,8 @@ static void tell_info(void)
 static void obey(const char *line)
 {
     struct addition a;
-    if (sscanf(line, "add %lu %lu", &a.group, &a.n) == 2 && a.group - 1 < n_shards) {
+    char excess;
+    if (sscanf(line, "add %lu %lu %c", &a.group, &a.n, &excess) == 2 && a.group - 1 < n_shards) {
         add(a);
     } else if (strcmp(line, "info") == 0) {
         tell_info();
@@ -251,6 +252,7 @@ static void on_input(uv_poll_t *input, int status, int events)
 {
     static char text[1 << 16];
     static size_t have;
+    static bool skips; /* True until the end of a line that is too long. */
     (void)status, (void)events;
     ssize_t n = read(STDIN_FILENO, text + have, sizeof text - have);
     if (n <= 0) {
@@ -262,9 +264,16 @@ static void on_input(uv_poll_t *input, int status, int events)
     char *line = text, *end = text + have + n;
     for (char *stop; (stop = memchr(line, '\n', (size_t)(end - line))) != NULL; line = stop + 1) {
         *stop = '\0';
-        obey(line);
+        if (!skips) {
+            obey(line);
+        }
+        skips = false;
     }
-    have = (size_t)(end - line);
+    if (!skips && end - line == sizeof text) {
+        printf("error: a line must end within %zu bytes\n", sizeof text);
+        skips = true;
+    }
+    have = skips ? 0 : (size_t)(end - line);
     memmove(text, line, have);
 }
 

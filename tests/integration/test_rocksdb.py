@@ -68,6 +68,9 @@ class Service(ClusterTest):
         node.answers("SET a 1  b 2 a 3 ")
         for line in "", "SET a", "SET a 4 b", "GET  position", "DEL a 1", "DEL ", "SCAN a b", "SCAN a b -1", "PUT a 1":
             self.assertRegex(node.ask(line), "^ERR ", line)
+        with socket.create_connection(("127.0.0.1", node.port), PATIENCE) as sock, sock.makefile() as replies:
+            sock.sendall(b"SET a ".ljust(8 << 20, b"x"))
+            self.assertEqual(replies.read(), "ERR a line must end within 8 MiB\n")
         node.answers("GET a", "OK 3")
         node.answers("GET c", "OK")
 
