@@ -2,6 +2,7 @@
 /* Checks what raftlog/bindings/cpp/raftguard.hpp promises beyond the example. usage: wrapper ADDRESS ADDRESS */
 #include <raftguard/raftguard.hpp>
 
+#include <atomic>
 #include <cassert>
 #include <cstdio>
 #include <filesystem>
@@ -39,11 +40,18 @@ struct counter
     }
     static counter restore(std::string_view bytes)
     {
+        if (failures > 0) {
+            failures--;
+            fail();
+        }
         return refuses ? throw 0 : counter{static_cast<int>(bytes.size())};
     }
     static constexpr std::uint64_t engine_version = 1;
     int n = 0;
     static inline bool refuses = false;
+    /* So many more calls of restore() throw what fail() does. */
+    static inline std::atomic<int> failures;
+    static inline void (*fail)();
 };
 
 using service = raftguard::service<counter>;
@@ -59,14 +67,8 @@ static bool throws(Body body)
     return false;
 }
 
-static int count_until_snapshot(service &&s)
+static void take_snapshot(service &s)
 {
-    s.submit("throw").get();
-    s.submit("overrun").get();
-    assert(throws<std::out_of_range>([&] { s.query("?").get(); }));
-    assert(throws<std::system_error>([&] { s.submit(std::string(9 << 20, 'x')).get(); }));
-    assert(throws<std::system_error>([&] { s.submit_versioned(2, {}).get(); }));
-    const int n = *s.submit({}).get() + *s.submit_versioned(1, {}).get();
     std::promise<int> taken;
     auto take = [](void *user, rguard_replica *rep) {
         return rguard_replica_snapshot(
@@ -77,7 +79,57 @@ static int count_until_snapshot(service &&s)
             user);
     };
     assert(rguard_service_call(s.get(), take, &taken) == 0 && taken.get_future().get() == 0);
+}
+
+static int count_until_snapshot(service &&s)
+{
+    s.submit("throw").get();
+    s.submit("overrun").get();
+    assert(throws<std::out_of_range>([&] { s.query("?").get(); }));
+    assert(throws<std::system_error>([&] { s.submit(std::string(9 << 20, 'x')).get(); }));
+    assert(throws<std::system_error>([&] { s.submit_versioned(2, {}).get(); }));
+    const int n = *s.submit({}).get() + *s.submit_versioned(1, {}).get();
+    take_snapshot(s);
     return n;
+}
+
+/* Opens both members of a cluster at once, and gives them to @body. */
+template <class Body>
+static void with_pair(rguard_replica_options options, Body body)
+{
+    options.defaults = RGUARD_DEFAULTS_0_8;
+    options.snapshot_trailing = 1;
+    options.election_ms = 200;
+    options.heartbeat_ms = 20;
+    rguard_replica_options other = options;
+    create_directory(options.dir = "first");
+    create_directory(other.dir = "second");
+    other.id = 2;
+    other.address = options.peers[1].address;
+    auto opening = std::async(std::launch::async, [&] { return std::make_unique<service>(other); });
+    service first(options);
+    body(first, *opening.get());
+}
+
+/* All four snapshots of a cluster fail to load once, and its logs no longer begin at the first entry. */
+static void outlast_exceptions(const rguard_replica_options &options)
+{
+    with_pair(options, [](service &first, service &second) {
+        for (service *s : {&first, &second, &first, &second}) {
+            s->submit({}).get();
+            take_snapshot(*s);
+        }
+    });
+    counter::fail = [] { throw raftguard::unsupported_format(); };
+    counter::failures = 4;
+    with_pair(options, [](service &first, service &) {
+        assert(throws<std::system_error>([&] { first.query({}, std::chrono::seconds(1)).get(); }));
+    });
+    counter::fail = [] { throw std::runtime_error("not now"); };
+    counter::failures = 4;
+    with_pair(options, [](service &first, service &) {
+        assert(first.query({}, std::chrono::seconds(30)).get() == 4);
+    });
 }
 
 int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fails the test. */
@@ -101,6 +153,7 @@ int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fa
     assert(service(options).query({}).get() == 2);
 
     options.n_peers = 2;
+    outlast_exceptions(options);
     create_directory(options.dir = "leaderless");
     assert(throws<std::system_error>([&] { service(options).submit({}, {}).get(); }));
     auto orphan = service(options).submit({}, std::chrono::hours(1));

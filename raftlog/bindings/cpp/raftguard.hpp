@@ -20,7 +20,8 @@
  *
  * A memory fault restarts the process in place, and so does an exception from apply(), because the
  * state may be half changed. So report a bad command in the Result. An exception from query() goes
- * to its future. One from restore() refuses the snapshot, and leaves it on the disk. */
+ * to its future. One from restore() refuses the snapshot, and leaves it on the disk. With
+ * RGUARD_DEFAULTS_0_8 a member that finds no other state tries again, except after unsupported_format. */
 #include <raftguard/service.h>
 
 #include <algorithm>
@@ -64,6 +65,14 @@ struct outcome_unknown : std::system_error
     }
 };
 
+/* restore() throws this for a snapshot that only a newer engine can read, so that it is not tried again. */
+struct unsupported_format : std::system_error
+{
+    unsupported_format() : std::system_error(raftguard::code(RGUARD_EUNSUPPORTED))
+    {
+    }
+};
+
 /* A service is one member of a cluster, with its engine and a thread that runs both. Its destructor
  * hands leadership over, and makes every future ready. */
 template <class Engine>
@@ -90,7 +99,9 @@ class service
             return self(user).engine.digest();
         };
         callbacks.snapshot = snapshot;
-        callbacks.restore = restore;
+        /* From the defaults of 0.8 on, RGUARD_EUNSUPPORTED is final, but an exception's cause may pass. */
+        callbacks.restore = options.defaults >= RGUARD_DEFAULTS_0_8 ? restore<-EINVAL>
+                                                                    : restore<RGUARD_EUNSUPPORTED>;
         callbacks.digest_snapshot = digest_snapshot;
         options.size = sizeof options;
         options.engine = &callbacks;
@@ -203,16 +214,18 @@ class service
         return {static_cast<const char *>(data), len};
     }
 
-    /* Runs @body, and turns an exception into an error that does not mean damage. */
-    template <class Body>
+    /* Runs @body, and turns an exception into an error. One of an unknown kind gives @Otherwise. */
+    template <int Otherwise = RGUARD_EUNSUPPORTED, class Body>
     static int caught(Body body) noexcept
     {
         try {
             return body();
         } catch (const std::bad_alloc &) {
             return -ENOMEM;
-        } catch (...) {
+        } catch (const unsupported_format &) {
             return RGUARD_EUNSUPPORTED;
+        } catch (...) {
+            return Otherwise;
         }
     }
 
@@ -253,9 +266,10 @@ class service
         return bytes.empty() ? Engine() : Engine::restore(bytes);
     }
 
+    template <int Otherwise>
     static int restore(void *user, const void *data, std::size_t len) noexcept
     {
-        return caught([&] {
+        return caught<Otherwise>([&] {
             self(user).engine = engine_from(view(data, len));
             return 0;
         });
