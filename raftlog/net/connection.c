@@ -192,7 +192,8 @@ void rguard__connection_deadline(struct connection *conn, unsigned ms)
 
 /* Each host name is looked up on a thread of its own. In libuv's pool, a resolver that does not
  * answer would hold up snapshots and the closing of the replica. The thread shares no memory with
- * the loop. Request and result go through a socket pair, so either side can leave at any time. */
+ * the loop. Request and result go through a socket pair, so either side can leave at any time.
+ * If no thread can be made, the pool takes one lookup at a time, so that peers stay reachable. */
 
 /* The process runs at most this many host name lookups at a time, abandoned ones included. */
 #define MAX_THREADS 128u
@@ -208,20 +209,26 @@ struct lookup
 };
 
 static atomic_uint threads;
+static atomic_bool pool_resolves;
 
 /* ---- the thread ------------------------------------------------------------------------------ */
 
-static void *resolve(void *descriptor)
+static void resolve(void *descriptor)
 {
     int fd = (int)(intptr_t)descriptor;
     char address[RGUARD_MAX_ADDRESS];
     struct rguard_endpoints found;
-    rguard__unblock_faults();
     if (recv(fd, address, sizeof address, 0) == (ssize_t)sizeof address) {
         rguard__address_resolve(address, &found);
         (void)send(fd, &found, sizeof found, MSG_NOSIGNAL);
     }
     close(fd);
+}
+
+static void *run_thread(void *descriptor)
+{
+    rguard__unblock_faults();
+    resolve(descriptor);
     threads--;
     return NULL;
 }
@@ -235,7 +242,7 @@ static int start_thread(int fd)
     sigfillset(&all);
     pthread_sigmask(SIG_SETMASK, &all, &before);
     int error = threads++ < MAX_THREADS
-                    ? pthread_create(&thread, NULL, resolve, (void *)(intptr_t)fd)
+                    ? pthread_create(&thread, NULL, run_thread, (void *)(intptr_t)fd)
                     : EAGAIN;
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     if (error != 0) {
@@ -246,6 +253,23 @@ static int start_thread(int fd)
     return 0;
 }
 
+static void leave_pool(void *descriptor)
+{
+    (void)descriptor;
+    pool_resolves = false;
+}
+
+/* Has a new thread answer on the socket @fd, or else the pool. That is spared if the resolver hangs already. */
+static int start_resolver(struct transport *c, int fd)
+{
+    int rv = start_thread(fd);
+    if (rv != 0 && threads == 0 && !atomic_exchange(&pool_resolves, true)) {
+        rv = c->base.ops->work(&c->base, resolve, leave_pool, (void *)(intptr_t)fd);
+        pool_resolves = rv == 0;
+    }
+    return rv;
+}
+
 /* Starts the lookup of the address of @conn. Returns the descriptor on which the result will
  * arrive, or a negative error. */
 static int ask(const struct connection *conn)
@@ -254,8 +278,9 @@ static int ask(const struct connection *conn)
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) != 0) {
         return -errno;
     }
-    int rv =
-        send(pair[0], conn->address, sizeof conn->address, 0) < 0 ? -errno : start_thread(pair[1]);
+    int rv = send(pair[0], conn->address, sizeof conn->address, 0) < 0
+                 ? -errno
+                 : start_resolver(conn->c, pair[1]);
     if (rv != 0) {
         close(pair[0]);
         close(pair[1]);

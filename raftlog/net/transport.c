@@ -8,6 +8,7 @@
 #include "guard/support/hash.h"
 #include "guard/support/testing.h"
 #include "guard/violation/exit.h"
+#include "raftlog/net/pool.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -122,7 +123,8 @@ static int transport_work(struct rguard_channel *base, void (*work)(void *), voi
     }
     *w = (struct work_item){.c = c, .work = work, .done = done, .user = user};
     w->req.data = w;
-    int rv = uv_queue_work(c->loop, &w->req, work_run, work_done);
+    int rv = rguard__pool_start(c->loop);
+    rv = rv != 0 ? rv : uv_queue_work(c->loop, &w->req, work_run, work_done);
     if (rv != 0) {
         free(w);
         return rv;
@@ -339,6 +341,7 @@ static void for_each_timer(struct transport *c, void (*visit)(struct transport *
     visit(c, &c->listen_again);
     visit(c, &c->deadlines);
     visit(c, &c->rest);
+    visit(c, &c->first_turn);
     for (int i = 0; i < RGUARD_TIMER_COUNT; i++) {
         visit(c, &c->timers[i]);
     }
@@ -523,6 +526,16 @@ static int prepare(struct transport *c, char *errmsg, size_t cap)
     return rv != 0 || c->cfg.address == NULL ? rv : find_self(c, errmsg, cap);
 }
 
+/* This waits for the loop's first turn, because the program may block signals until then. */
+static void start_pool(uv_timer_t *timer)
+{
+    if (rguard__pool_start(timer->loop) != 0) {
+        rguard__transport_say(
+            timer->data, RGUARD_LOG_WARN,
+            "the threads for snapshots cannot be started: raise the limit on tasks or on memory");
+    }
+}
+
 static int open_handles(struct transport *c)
 {
     uv_tcp_init(c->loop, &c->listener);
@@ -534,6 +547,7 @@ static int open_handles(struct transport *c)
     if (c->cfg.address == NULL) {
         return 0;
     }
+    uv_timer_start(&c->first_turn, start_pool, 0, 0);
     int rv = rguard__transport_listen(c);
     return rv != 0 ? rv : rguard__transport_handover_listen(c);
 }

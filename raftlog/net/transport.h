@@ -178,6 +178,7 @@ struct transport
     /* These timers reopen the listener, check the connections' deadlines, and end a pause in the
      * TLS handshakes of incoming connections. */
     uv_timer_t listen_again, deadlines, rest;
+    uv_timer_t first_turn; /* This timer starts libuv's thread pool. */
     uv_timer_t timers[RGUARD_TIMER_COUNT];
     struct peer peers[RGUARD_CHANNEL_MAX_PEERS];
     struct own_probe probe;

@@ -8,6 +8,7 @@
 #include "guard/support/output.h"
 #include "guard/support/testing.h"
 #include "guard/violation/crash.h"
+#include "raftlog/net/pool.h"
 #include "raftlog/storage/bundle.h"
 #include "raftlog/uv_storage/uv_storage.h"
 
@@ -45,6 +46,7 @@ static bool may_vote(const struct rguard_uv_storage *o, const struct raft_reques
 static void on_tick(struct raft_io *io)
 {
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
+    (void)rguard__pool_start(o->loop); /* raft_uv would have started it for its log. */
     if (o->tick != NULL && rguard__floor_allows_campaign(&o->node)) {
         o->tick(io);
     }
