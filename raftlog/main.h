@@ -27,7 +27,7 @@ RGUARD_API int rguard_flags_parse(const struct rguard_program *program, int argc
 /* Serves /metrics, /health, /ready, /stoppable and /live at the "host:port" @address, on @loop. The pages
  * say "not running" until rguard_port_show() is called.
  *
- * @metrics: may be NULL; it gets @user.
+ * @metrics: may be NULL; it gets @user. Before RGUARD_DEFAULTS_0_7, @loop waits while it runs.
  * Errors:  -EINVAL for an address that cannot be resolved; -EBUSY if the port is open; those of
  *          bind(). @errmsg explains them.
  * Thread:  that of @loop. */

@@ -3,7 +3,7 @@
 
 # rguard-kv has these parts too.
 MAIN_PARTS := $(addprefix raftlog/main/,flags.c process.c descriptors.c event_file.c systemd.c liveness.c \
-    port.c pages.c address.c log_lines.c)
+    port.c pages.c pause.c address.c log_lines.c)
 # The archive has its own copy of the parser of words, which the shared library does not export.
 MAIN_BODY  := $(MAIN_PARTS) $(addprefix raftlog/main/,run.c signals.c) guard/support/words.c
 MAIN_SRC   := $(MAIN_BODY) raftlog/main/entry.c
@@ -39,6 +39,6 @@ uninstall-main:
 
 MAIN_WRAP := -Xlinker --wrap=rguard_service_open -lmicrohttpd
 $(call program,main-program,tests/integration/main_program.c $(MAIN_SRC),$(MAIN_WRAP))
-$(addprefix $(B)/tests/integration/test_,main main_monitor systemd): | $(B)/bin/main-program
+$(addprefix $(B)/tests/integration/test_,main main_monitor point_in_time systemd): | $(B)/bin/main-program
 $(call program,concurrent-program,tests/integration/concurrent_program.c $(MAIN_SRC),-lmicrohttpd)
 $(B)/tests/integration/test_concurrent_queries: | $(B)/bin/concurrent-program $(if $(SANITIZE),,$(B)/librguard-heap.so)

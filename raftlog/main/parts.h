@@ -111,6 +111,17 @@ void rguard__pages_follow(enum rguard__course course);
 /* Tells whether the program's metrics() may be called. It may read the state, and so never runs during a load. */
 bool rguard__metrics_may_run(rguard_replica *rep);
 
+/* ---- pause.c: the port's loop stands still for metrics() ------------------------------------- */
+
+/* Waits a few ms for the port's loop to pause. If it has, this returns true, and rguard__pause_end() must follow. */
+bool rguard__pause_begin(void);
+
+/* Lets the port's loop go on. */
+void rguard__pause_end(void);
+
+/* Pauses the port's loop, which calls this, if that is asked for now or within @ms. */
+void rguard__pause_offer(unsigned ms);
+
 /* ---- signals.c ------------------------------------------------------------------------------- */
 
 /* Keeps a SIGHUP that comes during the start for rguard_signals_open(), which then passes it on. */

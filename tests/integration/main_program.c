@@ -75,6 +75,7 @@ static int configure(void *user, struct rguard_replica_options *options)
     options->defaults = number_in("CONFIGURED_DEFAULTS", options->defaults);
     options->loop = is("shares-loop") ? uv_default_loop() : NULL;
     options->apply_timeout_ms = number_in("APPLY_TIMEOUT_MS", 0);
+    options->snapshot_trailing = (unsigned)number_in("SNAPSHOT_TRAILING", 0);
     options->policy = is("restarts") ? RGUARD_POLICY_RESTART : options->policy;
     return 0;
 }
@@ -102,6 +103,9 @@ static int apply_or_hang(void *user, uint64_t index, const void *cmd, size_t len
         while (access("go", F_OK) != 0) {
             usleep(1000);
         }
+    }
+    if (is("dislikes-13") && len > 0 && *(const char *)cmd == 13) {
+        return -EINVAL;
     }
     if (is("doubles")) {
         (void)apply(user, index, cmd, len, result);
@@ -217,9 +221,28 @@ static void on_reload(void *user)
     say("reload");
 }
 
+/* The port's loop counts the beginnings and the ends of its timer's calls here. */
+static _Atomic unsigned turns;
+
+static void on_turn(uv_timer_t *timer)
+{
+    (void)timer;
+    turns++;
+    if (is("submits")) {
+        (void)rguard_submit(service, "", 0, 0, NULL, NULL);
+        usleep(20000);
+    }
+    turns++;
+}
+
 static size_t metrics(void *user, char *buf, size_t cap)
 {
     (void)user;
+    if (is("turns")) {
+        const unsigned before = turns;
+        usleep(10000);
+        return (size_t)snprintf(buf, cap, "paused %d\n", turns == before && before % 2 == 0);
+    }
     if (is_loading) {
         say("metrics during a load");
     }
@@ -256,6 +279,12 @@ static int use_parts(const struct rguard_program *program, int argc, char **argv
         rguard_port_open(loop, rguard_flag_value("metrics"), metrics, NULL, NULL, 0) != 0 ||
         rguard_signals_open(loop, service, on_signal, NULL) != 0) {
         return 1;
+    }
+    if (is("turns")) {
+        static uv_timer_t timer;
+        uv_timer_init(loop, &timer);
+        uv_timer_start(&timer, on_turn, 1, 1);
+        uv_unref((uv_handle_t *)&timer);
     }
     rguard_port_show(service, NULL);
     (void)uv_run(loop, UV_RUN_DEFAULT);

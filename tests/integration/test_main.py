@@ -157,6 +157,38 @@ class Production(ClusterTest):
         self.assertEqual(node.log.read_text().count("leaves out the program's own, which exceed 16384 KiB"), 1)
         self.assertEqual(node.get("/ready", "OPTIONS"), (200, "ok\n"))
 
+    def test_the_ports_loop_pauses_for_metrics_under_older_defaults(self) -> None:
+        def start(words: str, defaults: str) -> Tally:
+            node = Tally(self)
+            Path(str(node.port)).mkdir()
+            node.start(PROGRAM=words, DEFAULTS=defaults)
+            until(lambda: node.get("/metrics")[1].startswith("paused"))
+            return node
+
+        for words in "parts turns", "parts turns submits", "shares-loop turns":
+            node = start(words, "600")
+            self.assertEqual({node.get("/metrics")[1][:8] for _ in range(5)}, {"paused 1"}, words)
+            node.stop()
+        node = start("parts turns", "700")
+        until(lambda: node.get("/metrics")[1].startswith("paused 0"))
+
+    def test_a_scrape_during_a_long_apply_does_not_pause_the_port(self) -> None:
+        node = Tally(self).start(PROGRAM="waits", DEFAULTS="600")
+        node.socket().sendall(b"1\n")
+        until(lambda: "apply" in node.hooks())
+        with socket.create_connection(("127.0.0.1", node.http), PATIENCE) as scrape, scrape.makefile() as page:
+            scrape.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
+            self.assertEqual([node.get("/live")[0] for _ in range(5)], [200] * 5)
+            Path("go").touch()
+            self.assertIn("\ntally_sum 1\n", page.read())
+
+    def test_the_example_takes_only_whole_numbers(self) -> None:
+        node = Tally(self).start()
+        self.assertEqual([node.send(line) for line in ("+7", " -2\t", "010 \r")], ["7", "5", "15"])
+        for line in "1,000", "1 000", "1.5", "1e3", "0x10", "-", "", str(2**64), "1\x002", "1" * 99:
+            self.assertRegex(node.send(line), "^ERR ", line)
+        self.assertEqual(node.send("?\r"), "15")
+
     def test_sigterm_refuses_new_requests_and_answers_the_open_ones(self) -> None:
         for defaults, refusal in ((str(NEWEST_DEFAULTS), "the node is shutting down; nothing was done"),
                                   ("600", "canceled by close")):

@@ -43,6 +43,7 @@ const char *rguard__state_word(const rguard_replica *rep)
 int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
 {
     const struct raft *r = rep->raft;
+    const struct rguard_replica_options *opt = &rep->node.opt;
     size_t size = out->size < sizeof *out ? out->size : sizeof *out;
     if (size < offsetof(struct rguard_replica_info, cluster)) {
         return -EINVAL;
@@ -72,6 +73,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .cluster = rep->node.member.cluster,
         .standing = rguard__standing(rep),
         .state = rguard__state_word(rep),
+        .defaults = opt->defaults,
         .strangers = rep->peers.refusals,
         .blocked_index = rep->blocked.why != RGUARD_BLOCK_NONE ? rep->blocked.index : 0,
         .rejected = rep->blocked.rejected,
@@ -79,7 +81,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
     if (rep->node.channel != NULL) {
         info.bad_frames = rep->node.net->bad_frames(rep->node.channel);
         info.peers_connected = rep->node.net->connected(rep->node.channel);
-        info.leader_announce = leader == rep->node.opt.id ? rep->node.opt.announce
+        info.leader_announce = leader == opt->id ? opt->announce
                                : leader != 0 ? rep->node.net->announced(rep->node.channel, leader)
                                              : NULL;
     }
