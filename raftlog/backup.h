@@ -44,6 +44,12 @@ struct rguard_backup_info
 RGUARD_API int rguard_backup_save(const char *dir, const char *file,
                                   struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
 
+/* Works as rguard_backup_save(), but begins as early as the node's log allows. That is at its older
+ * snapshot, or at the first entry. So a restore can stop at an earlier entry. */
+RGUARD_API int rguard_backup_save_oldest(const char *dir, const char *file,
+                                         struct rguard_backup_info *info, char *errmsg,
+                                         size_t errmsg_cap);
+
 /* Reads all of the backup @file and verifies it. It returns 0, or:
  *   RGUARD_EFOREIGN       the file is not a backup
  *   RGUARD_EUNSUPPORTED   a later release wrote it
@@ -64,13 +70,18 @@ struct rguard_restore
      * members pass the info.cluster that it returned. Once a member has run, do not restore it
      * again with the same cluster id, because it would forget its votes. */
     uint64_t cluster;
+    /* The commands after this index are left out; 0 keeps all. It must lie between the backup's
+     * snapshot_index and last_index, and be the same for all members. A command that was rejected
+     * later stays rejected. The restore's info.last_index is then that of the rejection. */
+    uint64_t last_index;
 };
 
 /* Makes the directory of one member of a new cluster from the backup @file. No node starts on
  * the directory until it is complete. It returns 0, or:
  *   -ENOTEMPTY        @to->dir has files
  *   -EINVAL           a field of @to is wrong
- *   RGUARD_EREFUSED   @to->cluster was drawn for another backup, or other peers
+ *   -ERANGE           the backup does not allow @to->last_index
+ *   RGUARD_EREFUSED   @to->cluster was drawn for another backup, other peers or another last index
  *   an error of rguard_backup_check(), before anything is written */
 RGUARD_API int rguard_backup_restore(const char *file, const struct rguard_restore *to,
                                      struct rguard_backup_info *info, char *errmsg,

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Takes a backup. A backup holds the newest snapshot and the entries after it, as the node would
  * load them after a crash at this moment. The running node is not involved
- * (wal/repair/live_read.c).
+ * (wal/repair/live_read.c). On request it begins at an older snapshot.
  *
  * Invariant: a file that has its final name is complete, and has been read back. */
 #include "raftlog/storage/backup_file.h"
@@ -115,8 +115,33 @@ static bool go_back(struct source *s, const char *dir, struct rguard_disk *disk,
     return reaches;
 }
 
-/* Opens the log and the newest snapshot in @dir. Close the source even after an error. */
-static int source_open(struct source *s, const char *dir, char *errmsg, size_t cap)
+/* Tells whether the log, which begins after the entry @base, has or follows the last entry of @snapshot. */
+static bool log_continues(rguard_wal *wal, uint64_t base, const struct raft_snapshot *snapshot)
+{
+    struct rguard_wal_record at;
+    return snapshot->index == base ||
+           (rguard_wal_stat(wal, snapshot->index, &at) == 0 && at.term == snapshot->term);
+}
+
+/* Goes back for as long as the log leads from an older sound state to the source's snapshot. */
+static void go_to_oldest(struct source *s, const char *dir, struct rguard_disk *disk,
+                         const struct rguard_wal_member *member, uint64_t base)
+{
+    for (bool fits = true;
+         fits && s->snapshot != NULL && log_continues(s->wal, base, s->snapshot);) {
+        struct raft_snapshot *older =
+            base != 0 ? rguard__snapshot_before(disk, member, s->snapshot->index, true) : NULL;
+        fits = base == 0 ||
+               (older != NULL && log_continues(s->wal, base, older) &&
+                rguard__snap_allows(rguard__marked_verdict(dir, older->index), RGUARD_USE_BACKUP));
+        rguard__snapshot_free(fits ? s->snapshot : older);
+        s->snapshot = fits ? older : s->snapshot;
+    }
+}
+
+/* Opens the log in @dir, and the snapshot for @start. Close the source even after an error. */
+static int source_open(struct source *s, const char *dir, enum rguard_backup_start start,
+                       char *errmsg, size_t cap)
 {
     struct rguard_wal_report report = {.size = sizeof report};
     struct rguard_wal_member member = {.size = sizeof member};
@@ -151,6 +176,9 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
                             "%s: its snapshot at %llu loads with another digest than it was saved "
                             "with; back up another member",
                             dir, s->snapshot->index);
+    }
+    if (start == RGUARD_FROM_OLDEST) {
+        go_to_oldest(s, dir, disk, &member, report.base_index);
     }
     if (s->snapshot != NULL) {
         rv = rguard__reader_open(&s->reader, disk, s->snapshot->index, s->snapshot->term);
@@ -203,7 +231,6 @@ static uint64_t bytes_of(const struct source *s)
     return bytes;
 }
 
-/* Writes the whole backup to @fd, syncs it, and closes @fd. */
 /* Syncs and closes the new @file, whose writing has ended with @rv. */
 static int finish(FILE *file, int rv)
 {
@@ -279,10 +306,16 @@ static int write_file(const char *file, int (*fill)(void *user, FILE *file), voi
 int rguard_backup_save(const char *dir, const char *file, struct rguard_backup_info *info,
                        char *errmsg, size_t errmsg_cap)
 {
-    return rguard__backup_save(dir, file, NULL, info, errmsg, errmsg_cap);
+    return rguard__backup_save(dir, file, RGUARD_FROM_NEWEST, NULL, info, errmsg, errmsg_cap);
 }
 
-int rguard__backup_save(const char *dir, const char *file,
+int rguard_backup_save_oldest(const char *dir, const char *file, struct rguard_backup_info *info,
+                              char *errmsg, size_t errmsg_cap)
+{
+    return rguard__backup_save(dir, file, RGUARD_FROM_OLDEST, NULL, info, errmsg, errmsg_cap);
+}
+
+int rguard__backup_save(const char *dir, const char *file, enum rguard_backup_start start,
                         const struct rguard_backup_observer *observer,
                         struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
 {
@@ -293,10 +326,10 @@ int rguard__backup_save(const char *dir, const char *file,
     if (rguard__half_restored(dir)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_EREFUSED, "%s: " RGUARD_HALF_RESTORED, dir);
     }
-    int rv = source_open(&s, dir, errmsg, errmsg_cap);
+    int rv = source_open(&s, dir, start, errmsg, errmsg_cap);
     for (int i = 1; i < ATTEMPTS && rv != 0 && rv != RGUARD_EREFUSED; i++) {
         source_close(&s);
-        rv = source_open(&s, dir, errmsg, errmsg_cap);
+        rv = source_open(&s, dir, start, errmsg, errmsg_cap);
     }
     if (rv != 0) {
         source_close(&s);

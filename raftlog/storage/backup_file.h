@@ -102,8 +102,17 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
 int rguard__backup_read_file(struct rguard_backup *b, const char *path,
                              const struct rguard_backup_sink *sink, char *errmsg, size_t cap);
 
+/* A backup begins at the newest or at the oldest state from which the node's log goes on. */
+enum rguard_backup_start { RGUARD_FROM_NEWEST, RGUARD_FROM_OLDEST };
+
+/* Returns the lowest index at which a restore of the backup @info can stop. */
+static inline uint64_t rguard__backup_earliest(const struct rguard_backup_info *info)
+{
+    return info->snapshot_index != 0 ? info->snapshot_index : 1;
+}
+
 /* These two are rguard_backup_save() and rguard_backup_restore() with an @observer, or NULL. */
-int rguard__backup_save(const char *dir, const char *file,
+int rguard__backup_save(const char *dir, const char *file, enum rguard_backup_start start,
                         const struct rguard_backup_observer *observer,
                         struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
 int rguard__backup_restore(const char *file, const struct rguard_restore *to,

@@ -5,7 +5,11 @@
  * empty barrier. A rejection stays, so the command that it names is still applied as nothing. The
  * new members are written into the snapshot, or into the first entry.
  *
- *     cluster id = {39 random bits, 24 bits of a CRC over these, the backup and the members, 1}
+ * A restore may stop at an index. Of the later entries, only the rejections of commands that are kept
+ * stay. They keep their indexes too, and empty barriers fill the gaps.
+ *
+ *     cluster id = {39 random bits,
+ *                   24 bits of a CRC over these, the backup, the members and any such index, 1}
  *
  * So every restore has an id of its own, and a member that is given that id either gets the same
  * log or is refused.
@@ -48,7 +52,8 @@ struct restore
     struct rguard_disk *disk;
     rguard_wal *wal;
     struct rguard_snapshot_writer writer;
-    size_t queued; /* This many appended bytes wait for a flush. */
+    size_t queued;                  /* This many appended bytes wait for a flush. */
+    uint64_t last_index, last_term; /* The new log ends at this entry so far. */
 };
 
 bool rguard__half_restored(const char *dir)
@@ -61,14 +66,15 @@ bool rguard__half_restored(const char *dir)
 /* ---- the id ---------------------------------------------------------------------------------- */
 
 /* Returns the cluster id @id with its low bits (CHECK_BITS) replaced by the checksum for this
- * backup and these members. */
+ * backup, these members and any last index. */
 static uint64_t with_check(const struct restore *r, uint64_t id)
 {
-    uint8_t drawn[12];
+    uint8_t drawn[20];
     id &= ~CHECK_BITS;
-    rguard__put32(rguard__put64(drawn, id), r->backup.crc);
+    rguard__put64(rguard__put32(rguard__put64(drawn, id), r->backup.crc), r->to->last_index);
+    const size_t len = sizeof drawn - (r->to->last_index == 0 ? sizeof(uint64_t) : 0);
     uint32_t crc = rguard_crc32c(0, r->conf_entry.base, r->conf_entry.len);
-    return id | (rguard_crc32c(crc, drawn, sizeof drawn) & CHECK_BITS) | 1;
+    return id | (rguard_crc32c(crc, drawn, len) & CHECK_BITS) | 1;
 }
 
 static int choose_id(struct restore *r, char *errmsg, size_t cap)
@@ -83,9 +89,10 @@ static int choose_id(struct restore *r, char *errmsg, size_t cap)
                             first);
     }
     if (id != 0 && id != with_check(r, id)) {
-        return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
-                            "cluster %016llx was not made of this backup with these peers",
-                            (unsigned long long)id);
+        return rguard__fail(
+            errmsg, cap, RGUARD_EREFUSED,
+            "cluster %016llx was not made of this backup with these peers and this last index",
+            (unsigned long long)id);
     }
     if (id == 0 && getrandom(&id, sizeof id, 0) != (ssize_t)sizeof id) {
         return rguard__fail(errmsg, cap, -errno, "the system has no random numbers");
@@ -139,6 +146,8 @@ static int append(struct restore *r, struct rguard_wal_record entry, uint32_t ty
         free(copy);
         return rv;
     }
+    r->last_index = entry.index;
+    r->last_term = entry.term;
     r->queued += sizeof entry + len;
     if (r->queued < QUEUE_BYTES) {
         return 0;
@@ -147,18 +156,30 @@ static int append(struct restore *r, struct rguard_wal_record entry, uint32_t ty
     return rguard_wal_flush(r->wal);
 }
 
-static int take_entry(void *user, const struct rguard_wal_record *entry)
+static int append_barrier(struct restore *r, uint64_t term)
 {
     static const uint64_t nothing;
+    const struct rguard_wal_record next = {.index = r->last_index + 1, .term = term};
+    return append(r, next, RAFT_BARRIER, &nothing, sizeof nothing);
+}
+
+static int take_entry(void *user, const struct rguard_wal_record *entry)
+{
+    const uint64_t rejected = rguard__rejected_by(entry);
     struct restore *r = user;
     RGUARD_FP_POINT("raftlog/restore", "before an entry of a backup goes into the new log");
     if (entry->index == 1) {
         return append(r, *entry, RAFT_CHANGE, r->conf_entry.base, r->conf_entry.len);
     }
-    if (entry->type != RAFT_COMMAND && rguard__rejected_by(entry) == 0) {
-        return append(r, *entry, RAFT_BARRIER, &nothing, sizeof nothing);
+    if (r->to->last_index != 0 && (rejected != 0 ? rejected : entry->index) > r->to->last_index) {
+        return 0;
     }
-    return append(r, *entry, entry->type, entry->data, entry->len);
+    const bool stays = entry->type == RAFT_COMMAND || rejected != 0;
+    int rv = 0;
+    while (rv == 0 && r->last_index < entry->index - stays) {
+        rv = append_barrier(r, entry->term);
+    }
+    return rv == 0 && stays ? append(r, *entry, entry->type, entry->data, entry->len) : rv;
 }
 
 /* Reads @file a second time, into the new directory. Returns -ESTALE if it has changed
@@ -183,6 +204,8 @@ static int copy_with_snapshot(struct restore *r, const char *file)
                                     .configuration_index = 1,
                                     .bufs = &state,
                                     .n_bufs = 1};
+    r->last_index = s.index;
+    r->last_term = s.term;
     int rv = rguard_wal_reset(r->wal, s.index, s.term);
     if (rv == 0) {
         rv = rguard__writer_begin(&r->writer, r->disk, &s, r->cluster, r->backup.form);
@@ -276,6 +299,21 @@ static int make_directory(struct restore *r, const char *file, char *errmsg, siz
     return 0;
 }
 
+static int check_last_index(const struct restore *r, const char *file, char *errmsg, size_t cap)
+{
+    const unsigned long long index = r->to->last_index, last = r->backup.info.last_index,
+                             first = rguard__backup_earliest(&r->backup.info);
+    if (index == 0 || (first <= index && index <= last)) {
+        return 0;
+    }
+    return rguard__fail(
+        errmsg, cap, -ERANGE, "%s: allows a last index from %llu to %llu, not %llu%s", file, first,
+        last, index,
+        index < first
+            ? "; use an earlier backup, or try `rguard-backup save --oldest` on each member"
+            : "");
+}
+
 static int restore(struct restore *r, const char *file, char *errmsg, size_t cap)
 {
     int rv = rguard__conf_of_peers(r->to->peers, r->to->n_peers, r->to->id, &r->conf, errmsg, cap);
@@ -289,7 +327,8 @@ static int restore(struct restore *r, const char *file, char *errmsg, size_t cap
     if (rv != 0) {
         return rv;
     }
-    rv = choose_id(r, errmsg, cap);
+    rv = check_last_index(r, file, errmsg, cap);
+    rv = rv != 0 ? rv : choose_id(r, errmsg, cap);
     rv = rv != 0 ? rv : rguard__group_make_way(r->to->dir, r->to->id, errmsg, cap);
     return rv != 0 ? rv : make_directory(r, file, errmsg, cap);
 }
@@ -304,14 +343,19 @@ int rguard__backup_restore(const char *file, const struct rguard_restore *to,
                            const struct rguard_backup_observer *observer,
                            struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
 {
-    struct restore r = {.to = to, .backup = {.observer = observer, .verb = "checked"}};
-    if (to->size != sizeof *to || to->dir == NULL) {
+    struct rguard_restore whole = {.size = 0};
+    struct restore r = {.to = &whole, .backup = {.observer = observer, .verb = "checked"}};
+    if ((to->size != sizeof *to && to->size != offsetof(struct rguard_restore, last_index)) ||
+        to->dir == NULL) {
         return rguard__fail(errmsg, errmsg_cap, -EINVAL, "option missing or wrong: size or dir");
     }
+    memcpy(&whole, to, to->size);
     int rv = restore(&r, file, errmsg, errmsg_cap);
     if (rv == 0) {
         r.backup.info.cluster = r.cluster;
         r.backup.info.node = to->id;
+        r.backup.info.last_index = r.last_index;
+        r.backup.info.last_term = r.last_term;
         rguard__backup_copy_info(r.backup.info, info);
     }
     if (r.disk != NULL) {

@@ -2,6 +2,7 @@
 /* rguard-backup saves, checks and restores backups with the functions of backup.h. It overwrites
  * nothing. */
 #include "guard/tool/json.h"
+#include "raftlog/apply/apply.h"
 #include "raftlog/storage/backup_file.h"
 #include "raftlog/storage/bundle.h"
 
@@ -24,18 +25,23 @@
 enum { GO_ON = -1, CODE_DONE = 0, CODE_FAILED = 1, CODE_USAGE = 64 };
 
 static const char usage[] =
-    "usage: rguard-backup save DIR FILE\n"
+    "usage: rguard-backup save DIR FILE [--oldest]\n"
     "       rguard-backup check FILE\n"
+    "       rguard-backup list FILE\n"
     "       rguard-backup restore FILE DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
+    "                     [--to-index I]\n"
     "       rguard-backup export BUNDLE FILE\n"
     "\n"
     "  save        what the node of DIR, running or not, has on its disk, into a new FILE\n"
-    "  check       reads all of FILE, a backup or a bundle\n"
+    "  check       reads all of FILE, a backup or a bundle, and says which --to-index it allows\n"
+    "  list        prints the commands and rejections in FILE, each with its index\n"
     "  restore     makes DIR, empty or missing, that of member N of a new cluster\n"
     "  export      copies a bundle, with the files that it links, into one new FILE\n"
     "  --peers     all members of that cluster\n"
     "  --cluster   the member with the lowest id is restored first, and prints the cluster's\n"
     "              new id. Each of the others is given it here, once\n"
+    "  --to-index  the last entry to keep, the same for all members; later commands are left out\n"
+    "  --oldest    begins at the older snapshot, or as early as the node's log allows\n"
     "  --json      prints JSON\n"
     "  -h, --help, --version\n"
     "\n"
@@ -45,6 +51,7 @@ struct args
 {
     struct rguard_restore to;
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
+    enum rguard_backup_start start;
     bool json;
 };
 
@@ -100,18 +107,70 @@ static void show_record(const struct rguard_bundle_record *r)
     (void)printf(": %s\n", text);
 }
 
-/* Checks @file, which may be a backup or a bundle, and describes it in @b. */
-static int check(const char *file, struct rguard_backup *b, char *why, size_t cap)
+/* Returns @bytes as one line of printable ASCII, which the caller frees, or NULL. */
+static char *escaped(struct iovec bytes)
+{
+    const uint8_t *from = bytes.iov_base;
+    char *text = calloc(bytes.iov_len + 1, 4);
+    for (size_t i = 0, at = 0; text != NULL && i < bytes.iov_len; i++) {
+        if (from[i] >= ' ' && from[i] <= '~' && from[i] != '\\') {
+            text[at++] = (char)from[i];
+        } else {
+            at += (size_t)sprintf(text + at, "\\x%02x", from[i]);
+        }
+    }
+    return text;
+}
+
+static int skip_state(void *args, const struct rguard_backup *b, rguard_stream *in)
+{
+    (void)args, (void)b, (void)in;
+    return 0;
+}
+
+/* Prints a line for @e if it is a rejection, or a command for the engine. */
+static int list_entry(void *args, const struct rguard_wal_record *e)
+{
+    const struct args *a = args;
+    const struct raft_buffer buf = {(void *)e->data, e->len};
+    const uint64_t rejected = rguard__rejected_by(e);
+    struct rguard_request_id id;
+    if (rejected != 0 && a->json) {
+        json_print_line(
+            stdout, JSON_OBJECT({"index", json_uint(e->index)}, {"rejects", json_uint(rejected)}));
+    } else if (rejected != 0) {
+        (void)printf("%" PRIu64 " rejects %" PRIu64 "\n", e->index, rejected);
+    }
+    if (e->type != RAFT_COMMAND || (rguard__request_id_read(&buf, &id) && id.registers)) {
+        return 0;
+    }
+    char *text = escaped(rguard__command_bytes(&buf));
+    if (text == NULL) {
+        return -ENOMEM;
+    }
+    if (a->json) {
+        json_print_line(stdout,
+                        JSON_OBJECT({"index", json_uint(e->index)}, {"command", json_text(text)}));
+    } else {
+        (void)printf("%" PRIu64 " command %s\n", e->index, text);
+    }
+    free(text);
+    return 0;
+}
+
+/* Checks @file, which may be a backup or a bundle, and describes it in @b. @sink may be NULL. */
+static int check(const char *file, struct rguard_backup *b, const struct rguard_backup_sink *sink,
+                 char *why, size_t cap)
 {
     struct rguard_backup look = {.is_bundle = true};
     if (rguard__backup_open(&look, file) == 0) {
         b->is_bundle = rguard__backup_get_record(&look) != RGUARD_EFOREIGN;
         (void)fclose(look.file);
     }
-    return rguard__backup_read_file(b, file, NULL, why, cap);
+    return rguard__backup_read_file(b, file, sink, why, cap);
 }
 
-static void show_json(const struct rguard_backup *b, const char *when)
+static void show_json(const struct rguard_backup *b, const char *when, bool with_range)
 {
     const struct rguard_backup_info *i = &b->info;
     json_object *all = JSON_OBJECT(
@@ -124,13 +183,16 @@ static void show_json(const struct rguard_backup *b, const char *when)
         JSON_EXTEND(all, {"group", json_uint(b->record.group)},
                     {"apply_error", json_int(b->record.error)}, {"violation", json_verbatim(text)});
     }
+    if (with_range) {
+        JSON_EXTEND(all, {"earliest_index", json_uint(rguard__backup_earliest(i))});
+    }
     if (i->damaged_snapshot != 0) {
         JSON_EXTEND(all, {"damaged_snapshot", json_uint(i->damaged_snapshot)});
     }
     json_print_line(stdout, all);
 }
 
-static void show(const struct rguard_backup *b, bool json)
+static void show(const struct rguard_backup *b, bool json, bool with_range)
 {
     const struct rguard_backup_info *i = &b->info;
     char when[64] = "?";
@@ -139,7 +201,7 @@ static void show(const struct rguard_backup *b, bool json)
         (void)strftime(when, sizeof when, "%FT%TZ", tm);
     }
     if (json) {
-        show_json(b, when);
+        show_json(b, when, with_range);
         return;
     }
     (void)printf("cluster %016" PRIx64 "\nnode %" PRIu64 ", as of %s\nlast term %" PRIu64
@@ -147,6 +209,10 @@ static void show(const struct rguard_backup *b, bool json)
                  i->cluster, i->node, when, i->last_term, i->last_index, i->snapshot_index);
     if (b->is_bundle) {
         show_record(&b->record);
+    }
+    if (with_range) {
+        (void)printf("--to-index may be from %" PRIu64 " to %" PRIu64 "\n",
+                     rguard__backup_earliest(i), i->last_index);
     }
 }
 
@@ -158,6 +224,9 @@ static int run(struct args *a, int n, char **words)
     struct rguard_backup b = {.observer = &observer, .verb = "checked", .info.size = sizeof b.info};
     char why[1024];
     int rv;
+    if (a->start == RGUARD_FROM_OLDEST && (n == 0 || strcmp(words[0], "save") != 0)) {
+        return misused("--oldest", "only with save DIR FILE");
+    }
     if (n == 3 && strcmp(words[0], "restore") == 0) {
         if (a->to.id == 0 || a->to.n_peers == 0) {
             return misused("restore", "needs --id and --peers");
@@ -166,15 +235,22 @@ static int run(struct args *a, int n, char **words)
         rv = rguard__backup_restore(words[1], &a->to, &observer, &b.info, why, sizeof why);
     } else if (a->to.id != 0 || a->to.n_peers != 0 || a->to.cluster != 0) {
         return misused("--id, --peers, --cluster", "only with restore FILE DIR");
+    } else if (a->to.last_index != 0) {
+        return misused("--to-index", "only with restore FILE DIR");
     } else if (n == 3 && strcmp(words[0], "save") == 0) {
-        rv = rguard__backup_save(words[1], words[2], &observer, &b.info, why, sizeof why);
+        rv = rguard__backup_save(words[1], words[2], a->start, &observer, &b.info, why, sizeof why);
     } else if (n == 2 && strcmp(words[0], "check") == 0) {
-        rv = check(words[1], &b, why, sizeof why);
+        rv = check(words[1], &b, NULL, why, sizeof why);
+    } else if (n == 2 && strcmp(words[0], "list") == 0) {
+        const struct rguard_backup_sink sink = {a, skip_state, list_entry};
+        b.observer = NULL;
+        return check(words[1], &b, &sink, why, sizeof why) == 0 ? CODE_DONE : failed(why);
     } else if (n == 3 && strcmp(words[0], "export") == 0) {
         rv = rguard__bundle_export(words[1], words[2], &b, why, sizeof why);
     } else {
-        return misused("usage",
-                       "save DIR FILE, check FILE, restore FILE DIR or export BUNDLE FILE");
+        return misused(
+            "usage",
+            "save DIR FILE, check FILE, list FILE, restore FILE DIR or export BUNDLE FILE");
     }
     if (progress.shown && progress.terminal) {
         (void)fputs("\r\033[K", stderr);
@@ -189,7 +265,8 @@ static int run(struct args *a, int n, char **words)
                       " on instead\n",
                       words[1], b.info.damaged_snapshot, b.info.snapshot_index + 1);
     }
-    show(&b, a->json);
+    show(&b, a->json,
+         !b.is_bundle && (strcmp(words[0], "check") == 0 || a->start == RGUARD_FROM_OLDEST));
     return CODE_DONE;
 }
 
@@ -217,6 +294,12 @@ static int take_option(struct args *a, int c, const char *word)
         case 'p':
             a->to.n_peers = rguard__peers_parse(optarg, a->peers);
             return a->to.n_peers != 0 ? GO_ON : misused("--peers", "not 1 to 16 ID=HOST:PORT");
+        case 't':
+            a->to.last_index = number(optarg, 10);
+            return a->to.last_index != 0 ? GO_ON : misused("--to-index", "not a number from 1 on");
+        case 'o':
+            a->start = RGUARD_FROM_OLDEST;
+            return GO_ON;
         case 'j':
             a->json = true;
             return GO_ON;
@@ -248,6 +331,8 @@ int main(int argc, char **argv)
     static const struct option longs[] = {{"id", required_argument, NULL, 'i'},
                                           {"peers", required_argument, NULL, 'p'},
                                           {"cluster", required_argument, NULL, 'c'},
+                                          {"to-index", required_argument, NULL, 't'},
+                                          {"oldest", no_argument, NULL, 'o'},
                                           {"json", no_argument, NULL, 'j'},
                                           {"help", no_argument, NULL, 'h'},
                                           {"version", no_argument, NULL, 'v'},

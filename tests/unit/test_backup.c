@@ -17,7 +17,7 @@
 
 static char folder[256];
 static const struct rguard_peer self = {1, "127.0.0.1:7101"};
-static const struct rguard_restore to = {sizeof to, "node", 1, &self, 1, 0};
+static const struct rguard_restore to = {sizeof to, "node", 1, &self, 1, 0, 0};
 
 static int read_state(void *user, void *buf, size_t len)
 {
@@ -107,6 +107,20 @@ static void test_a_rejection_outlives_a_restore(void **state)
     assert_int_equal(rejected_after_two_restores(), 8);
 }
 
+static void test_a_program_of_0_7_has_no_last_index(void **state)
+{
+    struct rguard_backup_info made = {.size = sizeof made};
+    struct rguard_restore old = to;
+    (void)state;
+    old.last_index = 6;
+    assert_int_equal(rguard_backup_restore("backup", &old, &made, NULL, 0), -ERANGE);
+    old.size = offsetof(struct rguard_restore, last_index);
+    assert_int_equal(rguard_backup_restore("backup", &old, &made, NULL, 0), 0);
+    assert_int_equal(made.last_index, 8);
+    assert_int_equal(rguard_backup_save_oldest("node", "again", &made, NULL, 0), 0);
+    assert_int_equal(made.snapshot_index, 7);
+}
+
 static unsigned unnoticed_flips(int fd)
 {
     unsigned n = 0;
@@ -189,6 +203,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(test_what_is_restored_can_be_saved, setup, teardown),
         cmocka_unit_test_setup_teardown(test_a_rejection_outlives_a_restore, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_a_program_of_0_7_has_no_last_index, setup, teardown),
         cmocka_unit_test_setup_teardown(test_every_flip_and_cut_is_found, setup, teardown),
         cmocka_unit_test_setup_teardown(test_half_a_restore_does_not_open, setup, teardown),
         cmocka_unit_test_setup_teardown(test_segments_that_are_read_are_not_recycled, setup,

@@ -317,7 +317,7 @@ static void test_files(void **state)
     }
     c.n = 1;
     strcat(c.nodes[0].dir, "-restored");
-    const struct rguard_restore to = {sizeof to, c.nodes[0].dir, 1, c.peers, 1, 0};
+    const struct rguard_restore to = {sizeof to, c.nodes[0].dir, 1, c.peers, 1, 0, 0};
     assert_int_equal(rguard_backup_restore(path, &to, NULL, NULL, 0), 0);
     up(0);
     UNTIL(cluster_info(&c, 0).digest == digest)
