@@ -492,8 +492,9 @@ int rguard__section_load(struct rguard_apply *ap, const void *bytes, size_t len)
     const size_t table = len % 16 == sizeof(uint64_t) ? len - sizeof(uint64_t) : len;
     const int rv = rguard__sessions_load(ap, bytes, table);
     if (rv == 0) {
-        ap->node->rejections.obeyed =
-            table < len ? rguard__get64((const uint8_t *)bytes + table) : 0;
+        const uint64_t obeyed = table < len ? rguard__get64((const uint8_t *)bytes + table) : 0;
+        struct rguard_rejections *all = &ap->node->rejections;
+        all->obeyed = ap->loading.keeps ? MAX(all->obeyed, obeyed) : obeyed;
     }
     return rv;
 }

@@ -12,7 +12,8 @@
  *
  * A state that is loaded at an index from 17 to 19 counts as having the command, unless its snapshot
  * says that it obeys the rejections up to 20. Older releases cannot load such a snapshot, so only a
- * blocked replica takes one, for a peer that waits. */
+ * blocked replica takes one, for a peer that waits. A database says the same in its applied position
+ * (apply/durable.c). */
 #ifndef RGUARD_RAFTLOG_UTIL_FAILED_ENTRY_H
 #define RGUARD_RAFTLOG_UTIL_FAILED_ENTRY_H
 
