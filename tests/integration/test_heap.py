@@ -389,6 +389,9 @@ class Mitigations(Probe):
         self.finds("use_after_free", "long-quarantine begin malloc=40 free end store=0 check-all")
         self.finds("double_free", "long-quarantine begin malloc=40 free end free")
 
+    def test_a_read_after_free_begins_the_long_quarantine(self):
+        self.survives("use_after_free", "begin malloc=40 free memcpy-from=9 malloc=40 free never-reused=8000 end")
+
     def test_a_trap_measures_any_access_to_its_padding_and_lets_it_pass(self):
         self.passes("traps=40 begin malloc=37 zero=300 trapped=264 store=1000 stored=1000 "
                     "end trapped=964 free check-all")
