@@ -107,7 +107,7 @@ static const struct rguard__start *start;
 static int start_error = -ENOENT;
 static struct rguard__history history;
 static struct history_file next;
-static uint64_t loaded_ns;
+static uint64_t loaded_ns, filled_ns;
 /* The process with this id has enabled restarts this many times. */
 static pid_t enabled_by;
 static unsigned enabled;
@@ -190,6 +190,11 @@ uint32_t rguard__history_of_site(const struct rguard__diagnosis *d)
 void rguard__history_end_row(void)
 {
     history.in_a_row = history.backoff = 0;
+}
+
+void rguard__history_add_fill(void)
+{
+    __atomic_store_n(&filled_ns, rguard__clock_ns(CLOCK_MONOTONIC), __ATOMIC_RELAXED);
 }
 
 void rguard__history_drop_incurable(void)
@@ -440,7 +445,11 @@ static bool leave_no_history(void)
 /* Adds this restart to the history. Only the thread that has met the fault knows what it was in. */
 static void count_restart(void)
 {
-    const bool healthy = rguard__clock_ns(CLOCK_MONOTONIC) - loaded_ns >= HEALTHY_NS;
+    const uint64_t filled = __atomic_load_n(&filled_ns, __ATOMIC_RELAXED);
+    const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC);
+    const bool healthy = now - loaded_ns >= HEALTHY_NS;
+    const bool was_futile = filled != 0 && now - filled < HEALTHY_NS;
+    next.history.futile_fills = was_futile || !healthy ? history.futile_fills + was_futile : 0;
     next.history.restarts = history.restarts + 1;
     const struct rguard__entry *entry = rguard__self()->applying;
     const bool bounded = entry != NULL && entry->is_bounded && entry->never_applied;

@@ -35,9 +35,9 @@ struct rguard_backoff
     /* Unless this is 0, the pause ends from this time on as soon as the cluster can spare the member. */
     uint64_t if_spared_ms;
     uint64_t error_ms; /* The last pause after an error was this long. */
-    unsigned
-        crashes; /* So many attempts have crashed since this member last stored its own state. */
-    bool fits;   /* True if the last attempt has only measured its stream, and found room. */
+    /* So many attempts have crashed since this member last stored its own state. */
+    unsigned crashes;
+    bool fits; /* True if the last attempt has only measured its stream, and found room. */
 };
 
 /* Notes that taking a snapshot has failed, and doubles the pause before the next attempt. */

@@ -32,8 +32,10 @@ static bool is_permitted(enum rguard_remedy remedy, enum rguard_place place, uns
         case RGUARD_REMEDY_RESYNC:
             return is_spared || (grounds & RGUARD_HAS_EVIDENCE) != 0 ||
                    (has_few && (grounds & RGUARD_CANNOT_BE_FILLED) != 0);
-        case RGUARD_REMEDY_RISK_QUERY:
+        case RGUARD_REMEDY_RISK_CRASH:
             return is_spared || has_few;
+        case RGUARD_REMEDY_STAY_BLOCKED:
+            return is_spared && place == RGUARD_IN_CLUSTER;
         default:
             return !has_few && (grounds & majority) != 0;
     }

@@ -77,6 +77,8 @@ struct rguard_blocked
     uint64_t said_needs_force;
     /* True if a member that the entry had blocked too has got past it. A try then costs less than its state. */
     bool has_passed_elsewhere;
+    /* At this time (ms) the cluster could last spare this replica, while it put off asking for a state. */
+    uint64_t spared_ms;
 
     /* This many entries have been applied as nothing, the last one at this time (ms). */
     uint64_t rejected, rejected_ms;
@@ -134,6 +136,8 @@ bool rguard__needs_force(const rguard_replica *rep);
 
 /* Returns true if a failing entry blocks this replica, and is tried again after a pause. */
 bool rguard__will_retry(const rguard_replica *rep);
+/* Returns true if this replica does not ask for a member's state yet, because the last ones have not helped for long. */
+bool rguard__puts_off_fill(const rguard_replica *rep);
 /* Ends the block for a try that is due, also of an entry that was given up untried (warning.h). Call it at every tick. */
 void rguard__retry_tick(rguard_replica *rep);
 

@@ -190,7 +190,7 @@ bool rguard__holds_queries(rguard_replica *rep)
     }
     const uint64_t now = rguard__now(&rep->node);
     if (!rguard__timeout_runs(&q->hold, now) ||
-        rguard__may_remedy(rep, RGUARD_REMEDY_RISK_QUERY, 0)) {
+        rguard__may_remedy(rep, RGUARD_REMEDY_RISK_CRASH, 0)) {
         q->hold = (struct rguard_timeout){0};
         rguard__question_withdraw(rep);
         return false;

@@ -2,6 +2,9 @@
 /* This file has a blocked replica try its entry again, since the cause may have passed. Each try may end the
  * process, so the pause before it doubles with the failures and kills that are on record.
  *
+ * A member's state leads to a try of the next entry. So a replica that fails on one entry after another also
+ * pauses before it asks for that, as long as the cluster can spare it. It votes and stores entries meanwhile.
+ *
  * Invariant: no entry is tried while the log has its rejection. reject.c says why a try is safe otherwise.
  *
  * Tests: tests/integration/test_blocked_retries.py, and tests/sim/schedules/retry_*.sched. */
@@ -17,6 +20,8 @@
 #define MOST_DOUBLINGS  8u
 /* Without a timeout for applies, an entry that was killed is taken to have hung for this many election timeouts. */
 #define HANG_TIMEOUTS 60u
+/* A pause before a member's state ends when the others have not been ready for this many election timeouts. */
+#define NEEDED_TIMEOUTS 2u
 /* After this many failures the log says if a rejection needs force, and older defaults stop trying. */
 #define MANY_FAILURES 5u
 
@@ -63,6 +68,17 @@ static uint64_t pause_ms(const rguard_replica *rep)
            (leaves_room ? try_ms * (MAX(rguard__members(rep->raft)->n, 2) - 1) : 0);
 }
 
+bool rguard__puts_off_fill(const rguard_replica *rep)
+{
+    const struct rguard_blocked *b = &rep->blocked;
+    const uint32_t fills = rguard__history()->futile_fills;
+    const uint64_t now = rguard__now(&rep->node), election_ms = rep->node.opt.election_ms;
+    return b->why == RGUARD_BLOCK_FAILED && fills > 0 &&
+           rguard__does(&rep->node, RGUARD_RETRIES_WITHOUT_END) &&
+           now - b->since_ms < election_ms << MIN(fills - 1 + LEAST_DOUBLINGS, MOST_DOUBLINGS) &&
+           now - MAX(b->since_ms, b->spared_ms) < NEEDED_TIMEOUTS * election_ms;
+}
+
 /* The leader may yet act on this replica's report. So no proposer goes on waiting, as after a restart. */
 static void try_entry(rguard_replica *rep, const char *why)
 {
@@ -81,6 +97,9 @@ void rguard__retry_tick(rguard_replica *rep)
         b->why == RGUARD_BLOCK_FAILED && b->index == w->twice.index && w->untried.until_ms != 0;
     if (!rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return;
+    }
+    if (rguard__puts_off_fill(rep) && rguard__may_remedy(rep, RGUARD_REMEDY_STAY_BLOCKED, 0)) {
+        b->spared_ms = now;
     }
     /* No rejection comes once a member has applied the entry. */
     if (!rguard__timeout_runs(&w->untried, now) ||

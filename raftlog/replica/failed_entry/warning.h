@@ -74,8 +74,8 @@ struct rguard_deadly_queries
     uint64_t relayed;
     /* This query was the last to end a process. Another one makes the replica wary while @is_recent runs. */
     uint64_t last;
-    uint64_t
-        last_victim; /* The query @last has ended only this member; 0 if it has ended several. */
+    /* The query @last has ended only this member; 0 if it has ended several. */
+    uint64_t last_victim;
     struct rguard_timeout is_recent, wary;
     /* While this runs, no query does unless the cluster can spare this member. */
     struct rguard_timeout hold;

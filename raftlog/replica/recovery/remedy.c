@@ -26,7 +26,8 @@ static const unsigned permitted_by[RGUARD_REMEDIES][RGUARD_PLACES] = {
     [REMEDY(REBUILD_DATABASE)] = {ALWAYS,              ALWAYS,            SPARED},
     [REMEDY(RESYNC)]           = {EVIDENCE | UNFILLED, EVIDENCE | SPARED, EVIDENCE | SPARED},
     [REMEDY(HAND_OVER)]        = {NEVER,               CONNECTED,         HEARD},
-    [REMEDY(RISK_QUERY)]       = {ALWAYS,              SPARED,            SPARED},
+    [REMEDY(RISK_CRASH)]       = {ALWAYS,              SPARED,            SPARED},
+    [REMEDY(STAY_BLOCKED)]     = {NEVER,               NEVER,             SPARED},
 };
 /* clang-format on */
 

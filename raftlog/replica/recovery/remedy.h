@@ -31,7 +31,9 @@ enum rguard_remedy {
     RGUARD_REMEDY_HAND_OVER,
     /* A member risks its process for a query, after several have ended others (failed_entry/deadly_query.c),
      * or for a snapshot that keeps crashing (snapshot/failure.c). */
-    RGUARD_REMEDY_RISK_QUERY,
+    RGUARD_REMEDY_RISK_CRASH,
+    /* A member that fails on one entry after another stays blocked for a while (failed_entry/retry.c). */
+    RGUARD_REMEDY_STAY_BLOCKED,
     RGUARD_REMEDIES
 };
 

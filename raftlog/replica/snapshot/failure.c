@@ -82,7 +82,7 @@ void rguard__save_if_spared(rguard_replica *rep)
 {
     struct rguard_storage *st = &rep->storage;
     if (st->backoff.if_spared_ms != 0 && rguard__compaction_pauses(st) &&
-        rguard__backoff_left_ms(st) == 0 && rguard__may_remedy(rep, RGUARD_REMEDY_RISK_QUERY, 0)) {
+        rguard__backoff_left_ms(st) == 0 && rguard__may_remedy(rep, RGUARD_REMEDY_RISK_CRASH, 0)) {
         rguard__backoff_lift(st);
     }
 }

@@ -32,8 +32,8 @@ struct put
     struct rguard_put file;
     bool views; /* True while the worker has to write the engine's pinned view. */
     bool forks; /* True if that view is a child, which checks its own copy of the heap. */
-    bool
-        measures; /* True if the view is only measured, because it may not fit (storage/backoff.h). */
+    /* True if the view is only measured, because it may not fit (storage/backoff.h). */
+    bool measures;
     int refusal; /* This is the engine's own error from writing the view, or 0. */
     enum rguard__callback failed_in; /* This callback of the engine has failed, if any. */
 };

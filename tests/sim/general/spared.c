@@ -131,7 +131,7 @@ static const char *asks_to(const struct node *n, enum rguard_remedy remedy)
             return is_small ? NULL : "rebuild its database";
         case RGUARD_REMEDY_RESYNC:
             return n->damaged || n->victim.linked_inode != 0 ? NULL : "re-sync";
-        case RGUARD_REMEDY_RISK_QUERY:
+        case RGUARD_REMEDY_RISK_CRASH:
             return is_small ? NULL : "risk a query";
         default:
             return "give up its state";
