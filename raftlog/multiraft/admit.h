@@ -22,11 +22,11 @@ void rguard__group_scrubs_with(const struct rguard_node *node,
 /* Does for a group what rguard__discard_log() does for a lone replica. */
 int rguard__group_discard(struct rguard_node *node, bool all);
 
-/* The replicas of one directory share this state for their bundles (replica/recovery/bundle.c). */
+/* The replicas of one directory share this state for their bundles (replay/bundle.c). */
 struct rguard_bundle_share
 {
     /* This replica is writing a bundle, and the others wait for it. It is NULL if none is. */
-    const rguard_replica *writer;
+    const struct rguard_bundles *writer;
     /* The logs and the next snapshots of all groups need this many bytes together. */
     uint64_t needs;
 };

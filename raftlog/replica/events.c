@@ -2,7 +2,7 @@
 /* The channel calls this file for every event of the loop: frames, handover messages, connections
  * and timers. Each event goes to the module that handles it; for frames, a table says which. An event that may enter libraft runs as a loop step (loop.c). */
 #include "guard/support/testing.h"
-#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replay/bundle.h"
 #include "raftlog/replica/replica.h"
 #include "raftlog/replica/report/report.h"
 
@@ -592,7 +592,7 @@ static bool has_work(const rguard_replica *rep)
            rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
            rep->reads.n_running > 0 || rguard__read_index_is_open(ps) ||
            rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
-           rguard__bundle_is_owed(rep) || rep->snapshot_request.until_ms != 0 ||
+           rguard__bundle_is_owed(rep->bundles) || rep->snapshot_request.until_ms != 0 ||
            rep->submits.n > 0 || rep->forwarding.bytes > 0;
 }
 

@@ -12,7 +12,7 @@
  * are submitted, and the vote on disk is the vote in memory. Only proposals may wait for a later
  * step (batch.c). */
 #include "guard/support/testing.h"
-#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replay/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>

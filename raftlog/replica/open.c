@@ -4,8 +4,9 @@
  * Opening sets up the guards, the data directory, the sockets and libraft, in this order. After a
  * failure nothing is left open. */
 #include "raftlog/multiraft/admit.h"
+#include "raftlog/replay/bundle.h"
 #include "raftlog/replay/replay.h"
-#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replica/replica.h"
 
 #include "failpoints/control/env.h"
 #include "guard/support/testing.h"
@@ -239,7 +240,9 @@ static int open_directory(rguard_replica *rep, const struct rguard_seams *seams,
     if (rep->replays || seams->open_disk != rguard__real_disk) {
         return seams->crash != NULL ? rguard__follow_crash_file(rep, seams->crash) : 0;
     }
-    rv = is_real(seams) ? rguard__bundles_open(rep, errmsg, cap) : 0;
+    rv = is_real(seams)
+             ? rguard__bundles_open(&rep->apply, &rep->storage, &rep->bundles, errmsg, cap)
+             : 0;
     return rv != 0 ? rv : rguard__expect_faults(rep, is_real(seams), errmsg, cap);
 }
 
@@ -403,7 +406,7 @@ static void replica_free(rguard_replica *rep)
     rguard__life_close(&rep->node);
     rguard__tolerance_close(rep);
     rguard__heap_close(rep);
-    rguard__bundles_free(rep);
+    rguard__bundles_free(rep->bundles);
     rguard__requests_free(rep);
     rguard__reads_free(rep);
     rguard__forwarded_free(rep);

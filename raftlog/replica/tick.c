@@ -3,7 +3,7 @@
  * function for it, and this file gives their order. A lone voter also ticks once within its start,
  * where only the middle part runs. */
 #include "guard/support/testing.h"
-#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replay/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -33,7 +33,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__changes_tick(rep);
     rguard__disk_repair_tick(rep);
     rguard__say_shortage(&rep->storage);
-    rguard__bundles_tick(rep);
+    rguard__bundles_tick(rep->bundles, rep->full.now);
     rguard__disk_full_tick(rep);
     rguard__divergence_tick(rep);
     rguard__tolerance_tick(rep);

@@ -9,7 +9,8 @@
 #include "raftlog/net/status.h"
 #include "guard/support/testing.h"
 #include "raftlog/apply/damage.h"
-#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replay/bundle.h"
+#include "raftlog/replica/replica.h"
 #include "raftlog/replica/report/report.h"
 #include "wal/disk/data_dir.h"
 
@@ -378,7 +379,7 @@ void rguard__describe(rguard_replica *rep, struct rguard_status_reply *out)
     if (out->brief) {
         return;
     }
-    if (out->see == NULL && rguard__last_bundle(rep, path)) {
+    if (out->see == NULL && rguard__last_bundle(rep->bundles, path)) {
         LINE("bundle %s", path);
     }
     rguard__status_of_node(out, &rep->node);

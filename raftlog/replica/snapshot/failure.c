@@ -4,7 +4,7 @@
  *
  * Tests: tests/integration/test_failed_snapshots.py, and tests/sim/schedules/save_crashes.sched. */
 #include "guard/support/testing.h"
-#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replay/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <inttypes.h>
@@ -46,7 +46,7 @@ void rguard__save_failed(rguard_replica *rep, enum rguard__callback callback, bo
 {
     const struct rguard_child *c = &rep->apply.child;
     if (in_child && c->end == RGUARD_CHILD_FAULTED && c->failures == 0 && defers(rep)) {
-        rguard__bundle_note_child(rep, c->signo);
+        rguard__bundle_note_child(rep->bundles, c->signo);
     }
     if (in_child && c->end >= RGUARD_CHILD_FAULTED) {
         count_crashes(rep, 1, 0);
@@ -75,7 +75,7 @@ bool rguard__save_is_owed(const rguard_replica *rep)
 {
     const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
     return ends(rep).count > 0 && defers(rep) && index >= ends(rep).subject &&
-           index > rguard__snapshot_index(rep->raft) && !rguard__bundle_is_owed(rep);
+           index > rguard__snapshot_index(rep->raft) && !rguard__bundle_is_owed(rep->bundles);
 }
 
 void rguard__save_if_spared(rguard_replica *rep)

@@ -13,7 +13,7 @@
  * send.c and receive.c carry a snapshot to a follower, and loader.c gives it to the engine. */
 #include "guard/support/testing.h"
 #include "guard/violation/exit.h"
-#include "raftlog/replica/recovery/bundle.h"
+#include "raftlog/replay/bundle.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -63,7 +63,7 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
                       .cb = cb,
                       .file = rguard__put_begin(&rep->storage, snapshot, trailing == 0)};
     rguard__compaction_begins(&rep->storage);
-    rguard__bundles_retain(rep, &p->file);
+    rguard__bundles_retain(rep->bundles, &p->file);
     if (find_data(p) != 0 || put_first(p) != 0) {
         put_free(p);
         return refuse_put(rep, trailing, req, cb);
