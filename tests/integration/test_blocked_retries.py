@@ -26,6 +26,21 @@ class Retries(test_warnings.Warned):
             node.shows(count=2, state="serving", rejected=0)
             self.assertFalse(events(node, "filled"), node.said())
 
+    def test_a_member_that_keeps_failing_alone_waits_for_a_state_until_it_is_needed(self):
+        nodes = self.cluster("", env=HEAP)
+        faulty = self.follower(nodes)
+        nodes.remove(faulty)
+        faulty.arm()
+        for _ in range(3):
+            count = faulty.info()["count"]
+            self.propose(nodes, "while_armed refuse")
+            faulty.shows(count=count + 1, state="serving")
+        self.propose(nodes, "while_armed refuse")
+        faulty.shows(state="blocked")
+        stays(lambda: faulty.info()["state"] == "blocked", "the pause", 1)
+        self.stop(self.follower(nodes))
+        faulty.shows(count=5, state="serving")
+
     def test_a_host_and_older_defaults_stay_blocked(self):
         nodes = [self.alone(words, env=HEAP) for words in ("host", "defaults=700")]
         for node in nodes:

@@ -517,6 +517,33 @@ static void test_an_entry_stays_given_up_behind_an_earlier_one(void **state)
     assert_int_equal(rep->apply.poison.count, 2);
 }
 
+static int store_position(void *user, const struct rguard_mark *mark)
+{
+    ((struct node *)user)->s.rep.apply.durable.found = *mark;
+    return 0;
+}
+
+static void test_a_kept_database_knows_whether_it_has_a_rejected_entry(void **state)
+{
+    struct node *n = *state;
+    struct rguard_apply *ap = &n->s.rep.apply;
+    struct rguard_rejections *all = &ap->node->rejections;
+    const uint64_t rejected = ENTRIES - 2, position = ENTRIES - 1;
+    ap->engine.commit = store_position;
+    for (int was_skipped = 0; was_skipped <= 1; was_skipped++) {
+        assert_int_equal(rguard__rejection_note(ap, rejected, ENTRIES), 0);
+        rguard__rejection_of(all, rejected)->skipped = was_skipped;
+        assert_int_equal(rguard__commit_entry(ap, position, TERM), 0);
+        assert_true(rguard__durable_keep(ap, 0, 0));
+        ap->loading.keeps = true;
+        assert_int_equal(rguard__section_load(ap, NULL, 0), 0);
+        assert_int_equal(rguard__rejection_in_state(all, position) == NULL, was_skipped);
+        rguard__rejections_free(all);
+    }
+    ap->durable.generation += ap->node->nonce;
+    assert_false(rguard__durable_keep(ap, 0, 0));
+}
+
 static void prefetch_and_fail(void *user, const void *cmd, size_t len)
 {
     struct node *n = user;
@@ -919,6 +946,7 @@ int main(void)
         RELOAD_TEST(test_failure_after_a_divergence),
         RELOAD_TEST(test_second_fault_is_poison),
         RELOAD_TEST(test_an_entry_stays_given_up_behind_an_earlier_one),
+        RELOAD_TEST(test_a_kept_database_knows_whether_it_has_a_rejected_entry),
         RELOAD_TEST(test_a_fault_in_prefetch_blames_no_entry),
         RELOAD_TEST(test_from_an_image),
         RELOAD_TEST(test_images_that_are_not_used),
