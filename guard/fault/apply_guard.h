@@ -76,6 +76,7 @@ struct rguard__apply_guard
     struct rguard__seen_call
     {
         uint64_t serial, ms, progress, idle_ms, process_ms;
+        uint32_t doublings; /* The timeout of the callback is doubled this many times. */
     } seen_calls[RGUARD__CALLBACKS];
     /* It has last written down this call as a slow one. */
     struct rguard__call slow;

@@ -140,23 +140,45 @@ static void record_slow(struct rguard__apply_guard *g, struct rguard__call call)
     }
 }
 
-void rguard__apply_timeout_exits(void)
+/* Returns the call of @g that an exit() on this thread ends, if any. A thread that exits for an error may be
+ * working for a call on another one. */
+static struct rguard__call exited_call(const struct rguard__apply_guard *g)
 {
     const struct rguard__thread *t = rguard__self();
+    const struct rguard__calls *calls = &g->entry.calls;
+    if (t->calling == &g->entry || t->applying == &g->entry || t->reader == g) {
+        return rguard__call_here();
+    }
+    if (rguard__exit_status() == 0 || gettid() == getpid() ||
+        rguard__call_here().callback != RGUARD__CALLBACK_NONE) {
+        return (struct rguard__call){0};
+    }
+    if (__atomic_load_n(&g->serial, __ATOMIC_ACQUIRE) % 2 != 0) {
+        return (struct rguard__call){RGUARD__CALLBACK_APPLY,
+                                     __atomic_load_n(&g->entry.index, __ATOMIC_RELAXED)};
+    }
+    for (unsigned c = 0; c < RGUARD__CALLBACKS; c++) {
+        if (__atomic_load_n(&calls->serial[c], __ATOMIC_ACQUIRE) % 2 != 0) {
+            return (struct rguard__call){c, __atomic_load_n(&calls->subject[c], __ATOMIC_RELAXED)};
+        }
+    }
+    return (struct rguard__call){0};
+}
+
+void rguard__apply_timeout_exits(void)
+{
     struct timespec until;
     clock_gettime(CLOCK_REALTIME, &until);
     until.tv_sec += SIGNAL_SECONDS; /* A thread that ends an apply keeps the lock. */
     if (pthread_mutex_timedlock(&lock, &until) == 0) {
         for (struct rguard__apply_guard *g = guards; g != NULL; g = g->next) {
-            const bool is_inside =
-                t->calling == &g->entry || t->applying == &g->entry || t->reader == g;
-            rguard__ends_now(&g->ends, is_inside ? rguard__call_here() : (struct rguard__call){0});
+            rguard__ends_now(&g->ends, exited_call(g));
         }
         pthread_mutex_unlock(&lock);
     }
 }
 
-/* Returns a number that changes while the @callback of @g uses a processor. A load may leave its work to other
+/* Returns a number that changes while the @callback of @g uses a processor. It may leave its work to other
  * threads, so it also goes on whenever the process has had half a processor, or has read from a disk. */
 static uint64_t progress_of(const struct rguard__apply_guard *g, unsigned callback,
                             struct rguard__seen_call *seen)
@@ -167,7 +189,7 @@ static uint64_t progress_of(const struct rguard__apply_guard *g, unsigned callba
     struct rusage all = {0};
     (void)clock_gettime((clockid_t)(~tid << 3 | 6), &own);
     uint64_t progress = (uint64_t)own.tv_sec * 1000000000u + (uint64_t)own.tv_nsec;
-    if (callback == RGUARD__CALLBACK_LOAD && getrusage(RUSAGE_SELF, &all) == 0) {
+    if (getrusage(RUSAGE_SELF, &all) == 0) {
         const uint64_t ms = rguard__clock_ns(CLOCK_PROCESS_CPUTIME_ID) / 1000000;
         progress += (uint64_t)all.ru_inblock + (ms - seen->process_ms >= NAP_MS / 2 ? ms : 0);
         seen->process_ms = ms;
@@ -180,12 +202,14 @@ static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call
 {
     const enum rguard__task task = rguard__callback_task(call.callback);
     const bool has_worker = rguard__callback_has_worker(call.callback);
-    const uint64_t timeout =
-        doubled(g->timeout_ms, __atomic_load_n(&g->ends.record.of[task].count, __ATOMIC_RELAXED));
+    const uint32_t ends = __atomic_load_n(&g->ends.record.of[task].count, __ATOMIC_RELAXED);
     struct rguard__seen_call *seen = &g->seen_calls[call.callback];
     if (seen->serial != serial) {
-        *seen = (struct rguard__seen_call){.serial = serial};
+        /* A success clears the count of ends, but the next call may need as long. */
+        *seen = (struct rguard__seen_call){
+            .serial = serial, .doublings = ends > seen->doublings ? ends : seen->doublings};
     }
+    const uint64_t timeout = doubled(g->timeout_ms, seen->doublings);
     const uint64_t progress = has_worker ? progress_of(g, (unsigned)call.callback, seen) : 0;
     seen->idle_ms = progress == seen->progress && seen->ms > 0 ? seen->idle_ms + NAP_MS : 0;
     seen->progress = progress;

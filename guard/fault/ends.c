@@ -158,9 +158,12 @@ static struct rguard__end count(struct rguard__ends_record *r, struct rguard__ca
         return (struct rguard__end){.count = 0};
     }
     const bool is_other = task == TASK(ENTRY) && end->subject != call.subject;
-    *end =
-        (struct rguard__end){call.callback, call.subject, now_ms() / 1000,
-                             is_other ? 1 : end->count + 1, end->callbacks | 1u << call.callback};
+    *end = (struct rguard__end){call.callback,
+                                call.subject,
+                                now_ms() / 1000,
+                                is_other ? 1 : end->count + 1,
+                                end->callbacks | 1u << call.callback,
+                                end->repeated | (end->callbacks & 1u << call.callback)};
     return *end;
 }
 
@@ -218,9 +221,9 @@ unsigned rguard__ends_pause_ms(const struct rguard__ends *e)
 static void clear(struct rguard__ends *e, enum rguard__task task)
 {
     struct rguard__end *end = &e->record.of[task];
-    __atomic_store_n(&end->count, 0,
-                     __ATOMIC_RELAXED); /* The timeout thread takes no lock for it. */
-    end->callback = end->subject = end->when_s = end->callbacks = 0;
+    /* The timeout thread takes no lock for the count. */
+    __atomic_store_n(&end->count, 0, __ATOMIC_RELAXED);
+    end->callback = end->subject = end->when_s = end->repeated = end->callbacks = 0;
 }
 
 /* Calls for an entry are on the loop, which alone changes what this reads. */

@@ -26,8 +26,9 @@ struct rguard__end
     /* The last one was in this call, at this Unix time. */
     uint64_t callback, subject, when_s;
     uint32_t count;
-    /* The bit 1 << callback is set for each callback that has had one. */
+    /* The bit 1 << callback is set for each callback that has had one, and for each that has had several. */
     uint32_t callbacks;
+    uint64_t repeated;
 };
 
 /* This record is stored in the data directory, and tells the next start in which callbacks earlier runs have ended. */

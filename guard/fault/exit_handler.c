@@ -18,7 +18,9 @@
 #include "guard/fault/exit_handler.h"
 
 #include "guard/fault/fault.h"
+#include "guard/violation/ending.h"
 #include "guard/violation/restart.h"
+#include "guard/violation/text.h"
 
 #include <pthread.h>
 #include <stdio.h>
@@ -37,6 +39,9 @@ extern void *__dso_handle __attribute__((visibility("hidden")));
 static atomic_bool is_watching;
 /* True if exit() was called in a job, which therefore never ends. */
 static bool is_in_job;
+/* This process has called rguard_exit_fails_in_calls(). The flag is true once that has changed the status. */
+static _Atomic pid_t failing_process;
+static bool has_other_status;
 static void (*_Atomic bring_to_rest)(void);
 /* True once this thread has the thread-local destructor. */
 static RGUARD__PER_THREAD bool has_destructor;
@@ -60,6 +65,16 @@ static void yield_to_first_exit(enum rguard__exit_part part)
     end_at_once();
 }
 
+static void report_exit(int status, struct rguard__call call)
+{
+    char line[96];
+    const char *const words = line;
+    rguard__put(&(struct rguard__text){line, sizeof line, 0},
+                "exit(%lu) was called in %s, which is a failure", (unsigned long)(status & 0xff),
+                rguard__callback_name(call.callback));
+    rguard__say_on_stderr(&words, 1);
+}
+
 static void handle_exit(void *unused, int status)
 {
     (void)unused;
@@ -68,7 +83,9 @@ static void handle_exit(void *unused, int status)
     }
     rguard__repair_exits(); /* A fault that has led to this exit() still counts. */
     const enum rguard__exit_part part = rguard__exit_part();
-    if (!rguard__exit_begin(status)) {
+    const bool is_failure =
+        failing_process == getpid() && rguard__call_here().callback != RGUARD__CALLBACK_NONE;
+    if (!rguard__exit_begin(is_failure ? EXIT_FAILURE : status)) {
         if (part != RGUARD__PART_EXITS) {
             yield_to_first_exit(part);
         }
@@ -79,6 +96,10 @@ static void handle_exit(void *unused, int status)
         rguard__exit_set_failed();
     }
     rguard__apply_timeout_exits();
+    if (is_failure && rguard__may_use_stderr()) {
+        report_exit(status, rguard__call_here());
+    }
+    has_other_status = rguard__exit_status() != status;
     if (bring_to_rest != NULL) {
         bring_to_rest();
     }
@@ -115,7 +136,7 @@ static void leave_workers_behind(void)
         yield_to_first_exit(rguard__exit_part());
     }
     await_jobs();
-    if (!rguard__exit_can_join_workers()) {
+    if (has_other_status || !rguard__exit_can_join_workers()) {
         end_at_once();
     }
 }
@@ -167,6 +188,11 @@ void rguard__exit_note_canceled(void)
 void rguard__exit_calls(void (*rest)(void))
 {
     bring_to_rest = rest;
+}
+
+void rguard_exit_fails_in_calls(void)
+{
+    failing_process = getpid();
 }
 
 void rguard__exit_renew_now(void)

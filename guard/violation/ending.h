@@ -10,4 +10,8 @@
  * It is no part of the API, and is exported only for the archives of main.h and test_node.h. */
 RGUARD_API void rguard_restart_forgo(int status);
 
+/* Has an exit() inside a callback of the engine end the process with EXIT_FAILURE. Its own status might tell a
+ * supervisor not to start the process again. This is no part of the API either. */
+RGUARD_API void rguard_exit_fails_in_calls(void);
+
 #endif

@@ -233,6 +233,7 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
         rguard__rejection_of(&ap->node->rejections, c.index)->skipped = true;
         rguard__sessions_rejected(ap);
     } else {
+        ap->last_run = rguard__sessions_admit(ap) ? c.index : ap->last_run;
         rguard__sessions_skipped(ap);
     }
     free(copy);
@@ -241,7 +242,7 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
 bool rguard__is_rejected(const struct rguard_apply *ap, uint64_t index)
 {
     const struct rguard_rejection *r = rguard__rejection_of(&ap->node->rejections, index);
-    return r != NULL && r->committed;
+    return r != NULL && (r->committed || rguard__rejection_was_obeyed(&ap->node->rejections, r));
 }
 
 int rguard__rejection_note(struct rguard_apply *ap, uint64_t index, uint64_t at)

@@ -40,5 +40,7 @@ uninstall-main:
 MAIN_WRAP := -Xlinker --wrap=rguard_service_open -lmicrohttpd
 $(call program,main-program,tests/integration/main_program.c $(MAIN_SRC),$(MAIN_WRAP))
 $(addprefix $(B)/tests/integration/test_,main main_monitor point_in_time systemd): | $(B)/bin/main-program
+$(call program,failing-program,tests/integration/failing_program.c $(MAIN_SRC),-lmicrohttpd)
+$(B)/tests/integration/test_failed_callbacks: | $(B)/bin/failing-program
 $(call program,concurrent-program,tests/integration/concurrent_program.c $(MAIN_SRC),-lmicrohttpd)
 $(B)/tests/integration/test_concurrent_queries: | $(B)/bin/concurrent-program $(if $(SANITIZE),,$(B)/librguard-heap.so)

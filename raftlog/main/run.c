@@ -307,6 +307,9 @@ static int configure(struct rguard_replica_options *o)
     if (rc != 0) {
         return log_complain(EXIT_FAILURE, "configure()", rguard_strerror(rc));
     }
+    if (rguard__defaults_have(o->defaults, RGUARD_FAILS_EXIT_IN_CALLS)) {
+        rguard_exit_fails_in_calls();
+    }
     if (rguard__defaults_have(o->defaults, RGUARD_RAISES_DESCRIPTORS)) {
         rguard__descriptors_raise();
     }

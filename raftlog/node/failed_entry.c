@@ -89,14 +89,19 @@ uint64_t rguard__rejections_obeyed(const struct rguard_rejections *all, uint64_t
     return at > index ? at : 0;
 }
 
+bool rguard__rejection_was_obeyed(const struct rguard_rejections *all,
+                                  const struct rguard_rejection *r)
+{
+    return r->at <= all->base || (r->index <= all->base && r->at <= all->obeyed);
+}
+
 const struct rguard_rejection *rguard__rejection_in_state(const struct rguard_rejections *all,
                                                           uint64_t index)
 {
     for (size_t i = 0; i < all->n; i++) {
         const struct rguard_rejection *r = &all->each[i];
-        const bool was_obeyed =
-            r->at <= all->base || (r->index <= all->base && r->at <= all->obeyed);
-        if (r->committed && r->index <= index && !was_obeyed && !r->skipped) {
+        if (r->committed && r->index <= index && !rguard__rejection_was_obeyed(all, r) &&
+            !r->skipped) {
             return r;
         }
     }

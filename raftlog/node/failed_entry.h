@@ -65,6 +65,9 @@ const struct rguard_rejection *rguard__rejection_across(const struct rguard_reje
 /* Returns the highest index after @index with a rejection that the engine's state obeys, or 0. That
  * state is the one after the entry at @index, and must contain no rejected entry. */
 uint64_t rguard__rejections_obeyed(const struct rguard_rejections *all, uint64_t index);
+/* Returns true if the engine's state had already skipped the entry of @r when it was loaded or kept. */
+bool rguard__rejection_was_obeyed(const struct rguard_rejections *all,
+                                  const struct rguard_rejection *r);
 /* Returns a committed rejection whose entry the engine's state contains, or NULL. That state is the
  * one after the entry at @index. */
 const struct rguard_rejection *rguard__rejection_in_state(const struct rguard_rejections *all,

@@ -182,7 +182,9 @@ void rguard__bundle_note(struct rguard_bundles *all, const struct rguard_violati
 
 void rguard__bundle_note_between(struct rguard_bundles *all, const struct rguard_violation *v)
 {
-    note(all, (struct rguard_bundle_record){.index = rguard__state_index(all->apply), .v = *v});
+    if (all != NULL) {
+        note(all, (struct rguard_bundle_record){.index = rguard__state_index(all->apply), .v = *v});
+    }
 }
 
 void rguard__bundle_note_error(struct rguard_bundles *all, const struct rguard_command *c,
@@ -197,6 +199,9 @@ void rguard__bundle_note_error(struct rguard_bundles *all, const struct rguard_c
 
 void rguard__bundle_note_child(struct rguard_bundles *all, int signo)
 {
+    if (all == NULL) {
+        return;
+    }
     note(all, (struct rguard_bundle_record){
                   .index = all->apply->view.index,
                   .callback = RGUARD__CALLBACK_SNAPSHOT,

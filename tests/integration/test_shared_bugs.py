@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A bug that every member has costs a restart or two, and no operator. These are real processes."""
 import contextlib
+import itertools
 import re
 import sys
 import tempfile
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import test_tolerate
 import test_warnings
-from cluster import BIN, TREE, run, stays, until
+from cluster import BIN, PATIENCE, TREE, run, stays, until
 from observe import await_event, events
 from scripts import ScriptTest
 from test_restart import BUILD, HEAP, program
@@ -262,6 +263,18 @@ class Default(test_warnings.Warned):
         self.blocks([node], 11)
         self.assertIn("were all rejected", run(f"rguard-status {node.peers}")[1])
         self.rejects([self.ten_in_a_row("most_rejected")], "crash 11", 12)
+
+    def test_a_kept_database_does_not_begin_that_count_anew(self):
+        nodes = self.cluster("durable", env=HEAP)
+        numbers = itertools.count()
+
+        def is_blocked_for_good():
+            for node in nodes:
+                node.ask(f"put crash {next(numbers)}")
+            return "were all rejected" in run(f"rguard-status {nodes[0].peers.replace(',', ' ')}")[1]
+
+        until(is_blocked_for_good, "the last rejection", 2 * PATIENCE)
+        self.assertEqual(len({event["index"] for node in nodes for event in events(node, "rejected")}), 10)
 
 
 class StoredData(test_warnings.Warned):

@@ -82,6 +82,15 @@ static void another_entry_begins_another_count(void **state)
     assert_int_equal(last_end().count, 1);
 }
 
+static void one_callback_does_not_repeat_the_end_in_another(void **state)
+{
+    (void)state;
+    killed(RGUARD__CALLBACK_VIEW_PREPARE, LAST, true);
+    killed(RGUARD__CALLBACK_GET_SEAT, LAST, true);
+    killed(RGUARD__CALLBACK_VIEW_PREPARE, LAST, true);
+    assert_int_equal(last_end().repeated, 1u << RGUARD__CALLBACK_VIEW_PREPARE);
+}
+
 static void the_tail_grows_until_it_has_the_entry(void **state)
 {
     for (unsigned kills = 1; kills <= 6; kills++) {
@@ -151,6 +160,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         CASE(a_kill_counts_against_each_callback_but_not_after_it),
         CASE(another_entry_begins_another_count),
+        CASE(one_callback_does_not_repeat_the_end_in_another),
         CASE(the_tail_grows_until_it_has_the_entry),
         CASE(a_healthy_run_writes_down_only_its_loads),
         CASE(a_snapshots_count_outlasts_a_close_but_not_a_build),

@@ -538,6 +538,8 @@ static void test_a_kept_database_knows_whether_it_has_a_rejected_entry(void **st
         ap->loading.keeps = true;
         assert_int_equal(rguard__section_load(ap, NULL, 0), 0);
         assert_int_equal(rguard__rejection_in_state(all, position) == NULL, was_skipped);
+        rguard__rejection_of(all, rejected)->committed = false; /* A new leader may not know. */
+        assert_int_equal(rguard__is_rejected(ap, rejected), was_skipped);
         rguard__rejections_free(all);
     }
     ap->durable.generation += ap->node->nonce;

@@ -75,7 +75,7 @@ struct rguard_blocked
 
     /* The log has last said of the entry at this index that its rejection needs force. */
     uint64_t said_needs_force;
-    /* True if a member that the entry had blocked too has got past it. A try then costs less than its state. */
+    /* True if a member that the entry had blocked too was the first to get past it, and so by a try. */
     bool has_passed_elsewhere;
     /* At this time (ms) the cluster could last spare this replica, while it put off asking for a state. */
     uint64_t spared_ms;
@@ -130,7 +130,7 @@ bool rguard__needs_force(const rguard_replica *rep);
 /* The log and the status say this of such an entry. */
 #define RGUARD_NEEDS_FORCE                                                                       \
     "is not rejected without force, because a member may have applied it before, or has failed " \
-    "only by a crash of another thread"
+    "only by a crash of another thread, a kill or exit()"
 
 /* ---- retry.c --------------------------------------------------------------------------------- */
 

@@ -291,7 +291,8 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
         const struct rguard_entry_report *last =
             rguard__entry_report_of(&rep->peers, peer, report.index);
         rep->blocked.has_passed_elsewhere |= last != NULL && last->state == RGUARD_ENTRY_FAILED &&
-                                             report.state == RGUARD_ENTRY_APPLIED;
+                                             report.state == RGUARD_ENTRY_APPLIED &&
+                                             rguard__fill_source(rep, 0) == 0;
         rguard__entry_report_keep(&rep->peers, peer, &report);
     }
     /* A replica that is loading a state knows nothing of an entry, unless it has given that up. */

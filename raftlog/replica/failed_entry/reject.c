@@ -168,7 +168,7 @@ static void describe(const rguard_replica *rep, const struct survey *s, struct r
     static const char *const classes[ANSWERS] = {
         [NEVER_APPLIED] = "failed, and never applied it",
         [MAY_HAVE_APPLIED] = ("failed, but may have applied it in an earlier run or before a loss "
-                              "of data, or has crashed on another thread"),
+                              "of data, or has crashed on another thread, exited or been killed"),
         [APPLIED] = "has applied it",
         [TRYING] = "is still trying",
         [BEHIND] = "is blocked by an earlier entry",

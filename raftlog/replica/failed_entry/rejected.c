@@ -141,11 +141,15 @@ unsigned rguard__rejected_in_a_row(const rguard_replica *rep)
     const uint64_t applied = rguard__state_index(&rep->apply);
     const uint64_t ran =
         rep->apply.last_run <= applied ? rep->apply.last_run : rep->apply.run_before;
+    /* The entries of a kept database are gone through again, from the snapshot on. */
+    const uint64_t loaded = MIN(all->base, rguard__snapshot_index(rep->raft));
     uint64_t earliest = UINT64_MAX;
     unsigned n = 0;
     for (size_t i = all->n; i-- > 0;) {
         const uint64_t index = all->each[i].index;
-        n += index < earliest && index > MAX(ran, all->base) && index <= applied;
+        n += index < earliest &&
+             index > MAX(ran, rep->apply.durable.kept != 0 ? loaded : all->base) &&
+             index <= applied;
         earliest = MIN(earliest, index);
     }
     return n;

@@ -22,6 +22,8 @@
 #define HANG_TIMEOUTS 60u
 /* A pause before a member's state ends when the others have not been ready for this many election timeouts. */
 #define NEEDED_TIMEOUTS 2u
+/* A member that has offered no state for this many election timeouts may be unable to take a snapshot. */
+#define STATE_TIMEOUTS 60u
 /* After this many failures the log says if a rejection needs force, and older defaults stop trying. */
 #define MANY_FAILURES 5u
 
@@ -42,8 +44,10 @@ bool rguard__will_retry(const rguard_replica *rep)
         return false;
     }
     if (rguard__does(&rep->node, RGUARD_RETRIES_WITHOUT_END)) {
+        const bool is_overdue = rguard__now(&rep->node) - MAX(b->since_ms, b->spared_ms) >=
+                                (uint64_t)STATE_TIMEOUTS * rep->node.opt.election_ms;
         return rguard__receiver_source(rep) == 0 &&
-               (b->has_passed_elsewhere || rguard__fill_source(rep, 0) == 0);
+               (b->has_passed_elsewhere || is_overdue || rguard__fill_source(rep, 0) == 0);
     }
     return rguard__needs_force(rep) && failures(rep) < MANY_FAILURES &&
            b->index != rep->apply.killed_in && b->index != rguard__history()->slow_index;

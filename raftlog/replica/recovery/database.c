@@ -17,8 +17,8 @@
  * and has ASKED once its member has been ready or blocked since. Release 0.7 also writes 1, which is KEPT. */
 enum step { NOT_KEPT, KEPT = 2, DUE, ASKED };
 
-/* A database may itself end each process before the peers can be asked. It is given up after this many ends in
- * a row, which take over a minute. */
+/* A database may itself end each process before the peers can be asked. But so may a client that repeats a bad
+ * request. After this many ends in a row, the defaults of 0.7 give the database up, and newer ones give advice. */
 #define MOST_UNASKED 16u
 
 bool rguard__may_keep_database(const rguard_replica *rep)
@@ -39,10 +39,16 @@ static bool keeps(rguard_replica *rep, bool in_callback)
         rguard__remedy_permission(RGUARD_REMEDY_REBUILD_DATABASE, rguard__place(rep, &members),
                                   0) != RGUARD_REMEDY_GOES_AHEAD;
     raft_configuration_close(&members);
+    const bool cannot_ask = step == DUE && rep->apply.guard.ends.record.in_a_row >= MOST_UNASKED;
     if (!rguard__may_keep_database(rep) || (!asks && (in_callback || step != NOT_KEPT)) ||
-        (in_callback && !rguard__does(node, RGUARD_KEEPS_DATABASE_IN_CALLS)) ||
-        (step == DUE && rep->apply.guard.ends.record.in_a_row >= MOST_UNASKED)) {
+        ((in_callback || cannot_ask) && !rguard__does(node, RGUARD_KEEPS_DATABASE_IN_CALLS))) {
         return false;
+    }
+    if (cannot_ask) {
+        rguard__say(
+            node, RGUARD_LOG_ERROR,
+            "each process ends before it can ask for a rebuild; if the other members serve, "
+            "move the engine's own files away, and they are built anew");
     }
     if (step > DUE) {
         rguard__marker_drop(node, RGUARD_MARKER_KEPT);
@@ -72,6 +78,17 @@ bool rguard__database_follow_error(rguard_replica *rep, int error)
            error != RGUARD_ECORRUPT && g->heap != NULL && g->heap->is_intact() && keeps(rep, true);
 }
 
+/* The log may already have the next deadly command, whose rejection must not need force after the restart. */
+static void rebuild(rguard_replica *rep)
+{
+    const uint64_t applied = rguard__engine_index(&rep->node, rep->raft);
+    if (applied < rguard__log_last(rep->raft)) {
+        (void)rguard__never_applied_store(&rep->apply, rguard__log_term(rep->raft, applied + 1),
+                                          applied + 1);
+    }
+    rguard__rebuild(rep, applied, RGUARD_END_DATABASE_IN_DOUBT);
+}
+
 void rguard__database_tick(rguard_replica *rep)
 {
     struct rguard_node *node = &rep->node;
@@ -85,7 +102,7 @@ void rguard__database_tick(rguard_replica *rep)
                !rguard__stores_snapshot(rep->raft) &&
                rguard__may_remedy(rep, RGUARD_REMEDY_REBUILD_DATABASE, 0)) {
         rguard__marker_drop(node, RGUARD_MARKER_KEPT);
-        rguard__rebuild(rep, rguard__engine_index(node, rep->raft), RGUARD_END_DATABASE_IN_DOUBT);
+        rebuild(rep);
     } else if (step == DUE && (rep->question.is_ready || rep->blocked.why != RGUARD_BLOCK_NONE)) {
         (void)rguard__marker_make(node, RGUARD_MARKER_KEPT, ASKED);
     }

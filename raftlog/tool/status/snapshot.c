@@ -2,8 +2,8 @@
 /* Has the members take a snapshot, in the order of their ids. A request is repeated, under one
  * number, until the member has its result.
  *
- * Invariant: the next member is asked only when the previous one has finished or is gone, so that a
- * majority is not slowed down at once. */
+ * Invariant: the next member is asked only when the previous one has finished or was down before, so that a
+ * majority is not slowed down at once, nor ended by a snapshot that crashes. */
 #include "raftlog/tool/status/status.h"
 
 #include <errno.h>
@@ -13,10 +13,11 @@
 
 static struct
 {
-    uint64_t number;  /* Every request of this run has this number. */
-    uint64_t last_id; /* The members up to this one have been dealt with. */
-    uint64_t nonce;   /* The process with this nonce has been asked for the next snapshot, or 0. */
-    int code;         /* This is the exit code so far. */
+    uint64_t number; /* Every request of this run has this number. */
+    uint64_t
+        last_id;    /* The members up to this one have been dealt with; UINT64_MAX ends the run. */
+    uint64_t nonce; /* The process with this nonce has been asked for the next snapshot, or 0. */
+    int code;       /* This is the exit code so far. */
 } run;
 
 static int ask_member(struct st_operation *op, const struct st_member *m);
@@ -31,7 +32,7 @@ int st_snapshot(struct st_operation *op)
             continue;
         }
         const int code = ask_member(op, m);
-        if (code == ST_GO_ON) {
+        if (code == ST_GO_ON || run.last_id == UINT64_MAX) {
             return code;
         }
         run.last_id = m->id;
@@ -67,13 +68,16 @@ static int ask_member(struct st_operation *op, const struct st_member *m)
     if (op->term != 0 && strcmp(m->state, "hung") == 0) {
         return ST_GO_ON;
     }
+    /* A new process would take the request for a new one, and perhaps crash again. */
+    const uint64_t nonce = m->reply != NULL ? nonce_of(op, m->reply) : 0;
+    if (run.nonce != 0 && nonce != run.nonce) {
+        run.last_id = UINT64_MAX;
+        return st_complain(op->o, ST_EXIT_REFUSED, who,
+                           "it has gone down meanwhile, perhaps by a crash of the snapshot, so no "
+                           "further member is asked");
+    }
     if (m->reply == NULL) {
         return st_complain(op->o, ST_EXIT_REFUSED, who, m->state);
-    }
-    /* A new process would take the request for a new one, and perhaps crash again. */
-    const uint64_t nonce = nonce_of(op, m->reply);
-    if (run.nonce != 0 && nonce != run.nonce) {
-        return st_complain(op->o, ST_EXIT_REFUSED, who, "its process has ended meanwhile");
     }
     run.nonce = nonce;
     const int rv = st_request(op, m->reply, request, &said);
