@@ -197,7 +197,8 @@ static uint64_t progress_of(const struct rguard__apply_guard *g, unsigned callba
     return progress;
 }
 
-/* Times the running @call, which has this @serial, and returns true if it is overdue on the loop. */
+/* Times the running @call, which has this @serial, and returns true if it has held the loop for half its time.
+ * A supervisor may then end the process before the call is overdue. */
 static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call, uint32_t serial)
 {
     const enum rguard__task task = rguard__callback_task(call.callback);
@@ -225,23 +226,23 @@ static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call
             say_stuck();
         }
     }
-    return !has_worker && seen->idle_ms >= timeout;
+    return !has_worker && seen->idle_ms >= timeout / 2;
 }
 
-/* Times the callbacks that are no part of an apply, and returns one that is overdue on the loop, if any. */
+/* Times the callbacks that are no part of an apply, and returns one that is slow on the loop, if any. */
 static struct rguard__call look_at_calls(struct rguard__apply_guard *g, bool applies)
 {
     const struct rguard__calls *calls = &g->entry.calls;
-    struct rguard__call overdue = {0};
+    struct rguard__call slow = {0};
     for (unsigned c = 0; c < RGUARD__CALLBACKS && g->timeout_ms != UINT64_MAX; c++) {
         const uint32_t serial = __atomic_load_n(&calls->serial[c], __ATOMIC_ACQUIRE);
         if (serial % 2 != 0 && (!applies || rguard__callback_has_worker(c))) {
             const struct rguard__call call = {
                 c, __atomic_load_n(&calls->subject[c], __ATOMIC_RELAXED)};
-            overdue = look_at_call(g, call, serial) ? call : overdue;
+            slow = look_at_call(g, call, serial) ? call : slow;
         }
     }
-    return overdue;
+    return slow;
 }
 
 static void look_at(struct rguard__apply_guard *g)
@@ -264,8 +265,8 @@ static void look_at(struct rguard__apply_guard *g)
     }
     const struct rguard__call call = {applies ? RGUARD__CALLBACK_APPLY : RGUARD__CALLBACK_QUERY,
                                       index};
-    const struct rguard__call overdue = look_at_calls(g, applies);
-    record_slow(g, applies && g->seen_ms > 0 && is_timed(g) ? call : overdue);
+    const struct rguard__call slow = look_at_calls(g, applies);
+    record_slow(g, applies && g->seen_ms > 0 && is_timed(g) ? call : slow);
     if (serial == 0 || g->seen_ms < timeout_of(g, index) || g->overdue == serial ||
         RGUARD_TEST_OFF("apply_timeout")) {
         return;

@@ -264,8 +264,8 @@ class Default(test_warnings.Warned):
         self.assertIn("were all rejected", run(f"rguard-status {node.peers}")[1])
         self.rejects([self.ten_in_a_row("most_rejected")], "crash 11", 12)
 
-    def test_a_kept_database_does_not_begin_that_count_anew(self):
-        nodes = self.cluster("durable", env=HEAP)
+    def test_neither_a_kept_database_nor_the_threshold_begins_that_count_anew(self):
+        nodes = self.cluster("durable snapshots", env=HEAP)
         numbers = itertools.count()
 
         def is_blocked_for_good():

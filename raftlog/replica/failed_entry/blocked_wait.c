@@ -173,8 +173,7 @@ static void remember_digest(rguard_replica *rep)
 static enum rguard_entry_state state_of(const rguard_replica *rep, uint64_t index)
 {
     const struct rguard_blocked *b = &rep->blocked;
-    const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, index);
-    if (r != NULL && r->committed) {
+    if (rguard__is_rejected(&rep->apply, index)) {
         return RGUARD_ENTRY_REJECTED;
     }
     if (b->why == RGUARD_BLOCK_NONE || index < b->index) {

@@ -254,6 +254,15 @@ static bool blocks_too_often(const rguard_replica *rep)
            rguard__now(&rep->node) - last_ms < LATENCY_DIVISOR * rguard__turn_expected_ms(rep);
 }
 
+/* Rejected commands are no reason for a snapshot, and a restart from it would forget how many came in a row. */
+static bool has_new_entry(const rguard_replica *rep)
+{
+    const uint64_t known = MAX(rep->schedule.tried_at, rguard__snapshot_index(rep->raft));
+    const unsigned rejected = rguard__rejected_in_a_row(rep);
+    return rguard__engine_index(&rep->node, rep->raft) > known &&
+           (rejected == 0 || rejected > RGUARD_MOST_REJECTED);
+}
+
 static unsigned obstacles(rguard_replica *rep)
 {
     const struct rguard_apply *ap = &rep->apply;
@@ -261,11 +270,9 @@ static unsigned obstacles(rguard_replica *rep)
         return STATE;
     }
     const bool is_blocked = rep->blocked.why != RGUARD_BLOCK_NONE;
-    const uint64_t known = MAX(rep->schedule.tried_at, rguard__snapshot_index(rep->raft));
     return (is_blocked ? BLOCKED : 0) |
            (!is_blocked && rep->node.engine_waits_at != 0 ? REPLAY : 0) |
-           (rep->peers.fitness.keeps_up ? 0 : BACKLOG) |
-           (rguard__engine_index(&rep->node, rep->raft) > known ? 0 : NO_ENTRY) |
+           (rep->peers.fitness.keeps_up ? 0 : BACKLOG) | (has_new_entry(rep) ? 0 : NO_ENTRY) |
            (rguard__compaction_pauses(&rep->storage) ? PAUSE : 0) |
            (takes_its_share(rep) ? SHARE : 0) | (blocks_too_often(rep) ? LATENCY : 0) |
            (rguard__timeout_runs(&rep->schedule.repeat, rguard__now(&rep->node)) ? REPEAT : 0) |

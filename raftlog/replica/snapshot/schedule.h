@@ -42,7 +42,7 @@ enum rguard_snapshot_obstacle {
     RGUARD_OBSTACLE_REPLAY = 1 << 2,
     /* The engine is behind what the cluster has committed. */
     RGUARD_OBSTACLE_BACKLOG = 1 << 3,
-    /* Nothing has been applied since the last attempt. */
+    /* Nothing has been applied since the last attempt, or the last command was rejected. */
     RGUARD_OBSTACLE_NO_ENTRY = 1 << 4,
     /* The pause after a failure runs. */
     RGUARD_OBSTACLE_PAUSE = 1 << 5,
