@@ -14,6 +14,8 @@
 #define LOOK_MS 500u
 /* A trouble of the severity info is announced after this many ms, so that a start or an election has none. */
 #define PATIENCE_MS 1000u
+/* A load is announced after this many ms, and as a warning, since it explains why a start does not end. */
+#define LONG_LOAD_MS 5000u
 
 #define FOR_EACH_PLACE(t, w) \
     for (struct rguard_watched *t = (w)->troubles; t < (w)->troubles + RGUARD_WATCHED; t++)
@@ -23,6 +25,11 @@ struct look
     struct rguard_trouble_watch *watch;
     const struct rguard_node *node;
 };
+
+static bool is_load(const struct rguard_trouble *row)
+{
+    return strcmp(row->code, "loading") == 0;
+}
 
 static void announce(const struct rguard_node *node, const struct rguard_trouble *row,
                      enum rguard_record_phase phase, const char *text)
@@ -37,7 +44,7 @@ static void announce(const struct rguard_node *node, const struct rguard_trouble
     snprintf(r.text, sizeof r.text, "%s", text);
     rguard__recorder_add(node->seams.recorder, &r, "");
     /* Whoever has seen the beginning at some level is to see the end too. */
-    const int level = levels[row->severity];
+    const int level = is_load(row) ? RGUARD_LOG_WARN : levels[row->severity];
     rguard__say_as(
         node, NULL,
         phase == RGUARD_RECORD_ENDS && level == RGUARD_LOG_ERROR ? RGUARD_LOG_WARN : level,
@@ -87,7 +94,8 @@ static void see(void *look, const char *code, const char *text)
         return;
     }
     t->is_seen = true;
-    if (!t->is_announced && (!is_routine || l->watch->looked_ms - t->since_ms >= PATIENCE_MS)) {
+    const uint64_t patience_ms = is_load(row) ? LONG_LOAD_MS : is_routine ? PATIENCE_MS : 0;
+    if (!t->is_announced && l->watch->looked_ms - t->since_ms >= patience_ms) {
         t->is_announced = true;
         announce(l->node, row, RGUARD_RECORD_BEGINS, text);
     }

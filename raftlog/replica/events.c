@@ -526,6 +526,11 @@ static void on_log(void *user, int level, const char *line)
 {
     const rguard_replica *rep = user;
     rguard__say(&rep->node, level, "%s", line);
+    if (level >= RGUARD_LOG_WARN) {
+        char text[RGUARD_EVENT_BYTES];
+        rguard__text_quote(&(struct rguard_text){text, sizeof text, 0}, line);
+        rguard__event(&rep->node, "network", "\"text\":%s", text);
+    }
 }
 
 struct rguard_channel_events rguard__events(rguard_replica *rep)

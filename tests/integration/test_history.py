@@ -118,6 +118,12 @@ class History(ClusterTest):
         for secret in "secret", b"secret".hex(), max(Path("key").read_text().split(), key=len):
             self.assertNotIn(secret, json.dumps(report))
 
+    def test_a_wrong_key_is_named_in_the_events_and_the_history(self) -> None:
+        self.shell("rguard-kv keygen key && rguard-kv keygen other")
+        node = KvNode(self).start(f"--key-file key {EVENTS}")
+        self.assertEqual(ask("--history", "--key-file", "other", node.address)["exit"], 1)
+        until(lambda: "key" in str(events(node, "network")) and "key" in str(records(node.port, code="log")))
+
     def test_a_leader_without_memory_says_so(self) -> None:
         self.shell("cc -shared -fPIC $TREE/tests/integration/no_memory.c -o no_memory.so")
         node = KvNode(self).start(EVENTS, PATH=str(PLAIN_BIN), LD_PRELOAD="./no_memory.so", NO_MEMORY="short")
