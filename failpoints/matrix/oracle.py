@@ -57,12 +57,12 @@ def unnamed(cell: Cell, log_offsets: dict[Member, int]) -> Iterator[Finding]:
 
 
 def forgotten(cell: Cell, faulty: list[Member]) -> Iterator[Finding]:
-    """A healthy process does not write its calls down, so the callback of a single kill is not known."""
+    """A healthy process does not write its calls down, so the callback of a single kill may not be known."""
     name = "a query" if cell.where == "query" else f"{cell.where}()"
-    if cell.how == "kill" and all(m.callbacks()[cell.where].fired < 2 for m in faulty):
-        name = "unclean_end"
+    is_single_kill = cell.how == "kill" and all(m.callbacks()[cell.where].fired < 2 for m in faulty)
+    pattern = rb"\b" + re.escape(name.encode()) + (b"|unclean_end" if is_single_kill else b"")
     histories = b"".join(file.read_bytes() for m in faulty for file in m.dir.glob("kept-history"))
-    if not cell.is_right and not re.search(rb"\b" + re.escape(name.encode()), histories):
+    if not cell.is_right and not re.search(pattern, histories):
         yield Finding("H", f"no history says '{name}'")
 
 

@@ -16,7 +16,7 @@
 /* ---- watch.c --------------------------------------------------------------------------------- */
 
 /* The watch follows at most this many troubles at a time. */
-#define RGUARD_WATCHED 32u
+#define RGUARD_WATCHED 24u
 
 struct rguard_trouble_watch
 {
@@ -27,6 +27,7 @@ struct rguard_trouble_watch
         uint64_t peer;                    /* The trouble is about this member, unless it is 0. */
         uint64_t since_ms;
         bool is_seen, is_announced;
+        char text[128]; /* The status has last described it with these words. */
     } troubles[RGUARD_WATCHED];
 };
 

@@ -84,11 +84,12 @@ static bool record_last_end(const struct rguard_node *node, const struct rguard_
     if (has_crashed) {
         describe_crash(node, crash, call, &t);
     } else if (end.count > 0 || has_vanished(node)) {
-        rguard__text_add(&t, "its process %s",
-                         crash->magic != 0
-                             ? "was killed by a signal such as a supervisor's abort"
-                             : "was killed, has exited without a stop, or has lost its machine");
+        rguard__text_add(&t, "its process has ended");
         add_call(&t, call);
+        rguard__text_add(
+            &t, crash->magic != 0
+                    ? " by a signal from outside: it was killed, as by a supervisor's watchdog"
+                    : " without a stop: it was killed, has called exit(), or has lost its machine");
     } else {
         return false;
     }

@@ -12,6 +12,8 @@
 #include <stdlib.h>
 
 #define LOOK_MS 500u
+/* So many ms without a tick are recorded. Only the groups of a host may rest. */
+#define STILL_MS 2500u
 /* A trouble of the severity info is announced after this many ms, so that a start or an election has none. */
 #define PATIENCE_MS 1000u
 /* A load is announced after this many ms, and as a warning, since it explains why a start does not end. */
@@ -94,6 +96,7 @@ static void see(void *look, const char *code, const char *text)
         return;
     }
     t->is_seen = true;
+    snprintf(t->text, sizeof t->text, "%s", text);
     const uint64_t patience_ms = is_load(row) ? LONG_LOAD_MS : is_routine ? PATIENCE_MS : 0;
     if (!t->is_announced && l->watch->looked_ms - t->since_ms >= patience_ms) {
         t->is_announced = true;
@@ -104,12 +107,9 @@ static void see(void *look, const char *code, const char *text)
 static void announce_end(const struct rguard_node *node, const struct rguard_watched *t,
                          uint64_t now)
 {
-    char text[96];
-    struct rguard_text out = {text, sizeof text, 0};
-    rguard__text_add(&out, "it has lasted %" PRIu64 " s", (now - t->since_ms + 500) / 1000);
-    if (t->peer != 0) {
-        rguard__text_add(&out, ", and was about member %" PRIu64, t->peer);
-    }
+    char text[RGUARD_RECORD_TEXT];
+    snprintf(text, sizeof text, "over after %" PRIu64 " s; last seen as: %s",
+             (now - t->since_ms + 500) / 1000, t->text);
     announce(node, t->row, RGUARD_RECORD_ENDS, text);
 }
 
@@ -122,6 +122,13 @@ void rguard__troubles_watch(struct rguard_trouble_watch *w, const struct rguard_
     const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC) / 1000000;
     if (now - w->looked_ms < LOOK_MS) {
         return;
+    }
+    if (node->owns_recorder && w->looked_ms != 0 &&
+        now - w->looked_ms > STILL_MS + node->opt.heartbeat_ms) {
+        rguard__incident(node, "stall",
+                         "its event loop has stood still for about %" PRIu64
+                         " s, in a callback or a paused process",
+                         (now - w->looked_ms) / 1000);
     }
     w->looked_ms = now;
     rguard__recorder_start(node->seams.recorder);

@@ -67,7 +67,7 @@ static const struct rguard_trouble rows[] = {
      "The engine has lost a write, because realloc() had moved its block.",
      "Fix the engine, which keeps a pointer across realloc(), and check the data that this code "
      "has written. A restart does not bring the write back."},
-    {"stall", HAPPENS, INFO, "A leader's loop, disk or network has stalled.",
+    {"stall", HAPPENS, INFO, "The member's event loop has stalled, or a leader's disk or network.",
      "If this recurs, check the load on its machine."},
     {"leader", HAPPENS, INFO, "The member has become the leader, or follows a new one.",
      "Nothing needs to be done."},

@@ -3,6 +3,7 @@
 import json
 import re
 import subprocess
+import time
 from pathlib import Path
 from typing import Any
 
@@ -123,6 +124,14 @@ class History(ClusterTest):
         node = KvNode(self).start(f"--key-file key {EVENTS}")
         self.assertEqual(ask("--history", "--key-file", "other", node.address)["exit"], 1)
         until(lambda: "key" in str(events(node, "network")) and "key" in str(records(node.port, code="log")))
+
+    def test_a_poisoned_member_goes_on_recording(self) -> None:
+        node = KvNode(self).start("--on-repeat stop", RGUARD_FAILPOINTS="kv/apply=double_free")
+        node.socket().sendall(b"SET a 1\r\n")
+        until(lambda: records(node.port, code="poisoned", phase="begins"))
+        with node.frozen():
+            time.sleep(2.6)
+        self.assertIn("stood still", until(lambda: records(node.port, code="stall"))[0]["text"])
 
     def test_a_leader_without_memory_says_so(self) -> None:
         self.shell("cc -shared -fPIC $TREE/tests/integration/no_memory.c -o no_memory.so")
