@@ -59,7 +59,7 @@ class Trial:
             await self.strike()
             await self.read_back()
             self.findings += oracle.discarded(self.cell, self.members, self.with_intact_database)
-            self.findings += oracle.forgotten(self.cell, self.faulty)
+            self.findings += await self.settle(lambda: oracle.forgotten(self.cell, self.faulty))
         except NotTried as why:
             self.findings.append(Finding("?", str(why)))
         finally:

@@ -58,6 +58,18 @@ bool rguard__concurrent_await(struct rguard__apply_guard *g, enum rguard__awaits
     return is_empty;
 }
 
+uint64_t rguard__concurrent_overdue_ms(const struct rguard__apply_guard *g)
+{
+    uint64_t ms = 0;
+    pthread_mutex_lock(&lock);
+    for (const struct rguard__concurrent_read *read = LIST_FIRST(&g->concurrent); read != NULL;
+         read = LIST_NEXT(read, link)) {
+        ms = read->is_reported && read->seen_ms > ms ? read->seen_ms : ms;
+    }
+    pthread_mutex_unlock(&lock);
+    return ms;
+}
+
 void rguard__concurrent_each(struct rguard__apply_guard *g,
                              void (*look)(struct rguard__apply_guard *g,
                                           struct rguard__concurrent_read *read))

@@ -43,6 +43,9 @@ enum rguard__awaits { RGUARD__AWAITS_NO_MORE, RGUARD__AWAITS_MEANWHILE, RGUARD__
  * awaited counts towards its timeout. Returns true if no such read is left. */
 bool rguard__concurrent_await(struct rguard__apply_guard *g, enum rguard__awaits how);
 
+/* Returns for how many ms the oldest overdue read of @g has run, or 0 if none is overdue. */
+uint64_t rguard__concurrent_overdue_ms(const struct rguard__apply_guard *g);
+
 /* Calls @look for each read of @g that has begun. None is removed meanwhile. */
 void rguard__concurrent_each(struct rguard__apply_guard *g,
                              void (*look)(struct rguard__apply_guard *g,

@@ -23,6 +23,9 @@ static const struct rguard_trouble rows[] = {
      "The member cannot allocate memory, and drops messages or commands.",
      "Raise its limit on memory, or find what takes the memory, such as a client's endless "
      "request. A restart frees it."},
+    {"query_hangs", LASTS, WARNING, "A concurrent query has not returned in time.",
+     "Look at its thread with a debugger, and restart the member. With the option read_timeout_ms "
+     "it restarts by itself."},
     {"no_history", LASTS, INFO,
      "The member cannot write its history, so a restart loses the newest records.",
      "Free some space on the disk of {dir}. If that is not the cause, delete the file kept-history "

@@ -128,6 +128,10 @@ static void of_deadly_queries(const rguard_replica *rep, struct rguard_status_re
 {
     const struct rguard_deadly_queries *q = &rep->warnings.deadly;
     const uint64_t now = rguard__now(&rep->node);
+    const uint64_t overdue_ms = rguard__concurrent_overdue_ms(&rep->apply.guard);
+    if (overdue_ms != 0) {
+        NOTE("query_hangs", "a query has not returned for %" PRIu64 " s", overdue_ms / 1000);
+    }
     if (rguard__timeout_runs(&q->refused.any, now)) {
         NOTE("deadly_queries",
              "a query has ended a member's process, and is refused for %" PRIu64 " ms more%s",

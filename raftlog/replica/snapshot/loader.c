@@ -222,6 +222,10 @@ static int begin_own(rguard_replica *rep, struct rguard_loader what, enum rguard
     int rv = what.index != 0 ? rguard__reader_open(&r, rep->node.disk, what.index, what.term) : 0;
     if (rv == 0) {
         rv = begin(rep, what, reason, r.head.bytes - r.head.form.section);
+        if (rv != 0) {
+            rguard__incident(&rep->node, "log", "the load of its snapshot has not begun: %s%s",
+                             rguard_strerror(rv), rguard__load_culprit(rep, rv));
+        }
     }
     rguard__reader_close(&r);
     return rv;
