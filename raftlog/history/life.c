@@ -97,7 +97,7 @@ static bool record_last_end(const struct rguard_node *node, const struct rguard_
     if (has_crashed || end.count > 0) { /* The log has these already. */
         rguard__incident(node, code, "%s", text);
     } else {
-        rguard__say_as(node, code, RGUARD_LOG_INFO, "%s", text);
+        rguard__say_as(node, code, RGUARD_LOG_WARN, "%s", text);
     }
     rguard__text_quote(&(struct rguard_text){quoted, sizeof quoted, 0}, text);
     rguard__event(node, "last_end", "\"code\":\"%s\",\"text\":%s", code, quoted);

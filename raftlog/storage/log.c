@@ -718,6 +718,11 @@ void rguard__say_shortage(struct rguard_storage *st)
                     rguard_strerror(shortage));
     }
     st->shortage = shortage;
+    if (st->node->wal != NULL && rguard__wal_has_survived_error(st->node->wal)) {
+        rguard__say_as(st->node, "write_retried", RGUARD_LOG_WARN,
+                       "a write of the log's metadata has met an I/O error, and was repeated");
+        rguard__event(st->node, "write_retried", "\"error\":\"EIO\"");
+    }
 }
 
 void rguard__storage_free(struct rguard_storage *st)

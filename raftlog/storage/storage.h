@@ -147,7 +147,7 @@ int rguard__append_begin(struct rguard_storage *st, struct rguard_append *a,
                          void (*done)(void *a, int status));
 /* Notes that append @a has completed, and returns it to the free list. */
 void rguard__append_done(struct rguard_storage *st, struct rguard_append *a);
-/* Logs, once, that appends are waiting for descriptors or memory. Call it at each tick. */
+/* Logs, once, that appends are waiting for descriptors or memory, or that a write was repeated. Call it at each tick. */
 void rguard__say_shortage(struct rguard_storage *st);
 /* Frees the buffers of @st. It closes neither the log nor the disk. */
 void rguard__storage_free(struct rguard_storage *st);

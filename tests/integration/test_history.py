@@ -133,16 +133,25 @@ class History(ClusterTest):
             time.sleep(2.6)
         self.assertIn("stood still", until(lambda: records(node.port, code="stall"))[0]["text"])
 
+    def on_failing_libc(self) -> KvNode:
+        self.shell("cc -shared -fPIC $TREE/tests/integration/failing_libc.c -o failing.so")
+        return KvNode(self).start(EVENTS, PATH=str(PLAIN_BIN), LD_PRELOAD="./failing.so")
+
+    def test_an_io_error_that_the_log_survives_is_recorded(self) -> None:
+        node = self.on_failing_libc()
+        until(lambda: node.ask("SET a 1") == "+OK" and ask(node.address)["cluster"])
+        Path("bad-meta").touch()
+        until(lambda: node.ask("SET a 2") == "+OK" and records(node.port, code="write_retried"))
+
     def test_a_leader_without_memory_says_so(self) -> None:
-        self.shell("cc -shared -fPIC $TREE/tests/integration/no_memory.c -o no_memory.so")
-        node = KvNode(self).start(EVENTS, PATH=str(PLAIN_BIN), LD_PRELOAD="./no_memory.so", NO_MEMORY="short")
+        node = self.on_failing_libc()
         client = node.client()
         until(lambda: client("SET a 1") == "+OK")
-        Path("short").touch()
+        Path("no-memory").touch()
         self.assertNotEqual(client("SET a 2"), "+OK")
         until(lambda: events(node, "trouble", code="no_memory") and records(node.port, code="no_memory"))
         self.assertIn("trouble no_memory begins", node.log.read_text())
-        Path("short").unlink()
+        Path("no-memory").unlink()
         until(lambda: node.ask("SET a 3") == "+OK")
 
     def test_no_panel_of_the_dashboard_is_empty(self) -> None:

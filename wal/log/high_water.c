@@ -18,6 +18,7 @@
 #include "guard/support/testing.h"
 #include "wal/log/log.h"
 
+#include <errno.h>
 #include <limits.h>
 
 #define INTERVAL_MS 100u
@@ -120,6 +121,7 @@ static void on_written(void *user, int status)
         /* The file of an older release has no blocks for marks, and the disk may be full. A new
          * generation of the metadata proves as much as a mark, and its blocks exist. */
         (void)rguard__wal_high_water_sync(w);
+        m->has_failed |= status == -EIO;
         return;
     }
     m->durable = m->writing > m->durable ? m->writing : m->durable;

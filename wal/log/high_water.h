@@ -8,6 +8,8 @@
 /* The state of the writer of high-water marks. */
 struct wal_high_water
 {
+    /* True if the device has failed the write of a mark, until the owner of the log has been told. */
+    bool has_failed;
     /* The log offset (LSN) that the next high-water mark is to record: the end of the last durable
      * batch that has added or removed records. */
     uint64_t wanted;

@@ -120,4 +120,7 @@ int rguard__wal_open_inspecting(const char *dir, const struct rguard_wal_options
  * or if the log was damaged. */
 bool rguard__wal_has_passed(const rguard_wal *w, uint64_t index);
 
+/* Returns true, once, after the log has gone on in spite of an I/O error in its file `meta`. */
+bool rguard__wal_has_survived_error(rguard_wal *w);
+
 #endif

@@ -141,3 +141,11 @@ bool rguard__wal_matches(const rguard_wal *w, struct rguard_want want)
     }
     return true;
 }
+
+bool rguard__wal_has_survived_error(rguard_wal *w)
+{
+    w = w->shared_log != NULL ? w->shared_log : w;
+    const bool has_failed = w->high_water.has_failed;
+    w->high_water.has_failed = false;
+    return has_failed && w->poisoned == 0;
+}

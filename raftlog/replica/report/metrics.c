@@ -365,7 +365,7 @@ static void of_requests(struct page *p, const struct rguard_request_counts *coun
 /* An incident counts as recent for this many ms. */
 #define RECENT_MS 900000u
 
-/* To keep the page short, a 0 is left out for the severity info, and wherever the help is. */
+/* To keep the page short, a 0 is written only for what is critical, and only with the help. */
 static void of_troubles(struct page *p, const struct rguard_report *r)
 {
     size_t n;
@@ -373,14 +373,14 @@ static void of_troubles(struct page *p, const struct rguard_report *r)
     family(p, "trouble", "1 while this node has the trouble.");
     for (size_t i = 0; i < n; i++) {
         if (r->troubles[i] || (p->form == WHOLE && rows[i].kind == RGUARD_TROUBLE_LASTS &&
-                               rows[i].severity > RGUARD_SEVERITY_INFO)) {
+                               rows[i].severity == RGUARD_SEVERITY_CRITICAL)) {
             labelled(p, "code", rows[i].code, r->troubles[i]);
         }
     }
     family(p, "recent_incidents", "Incidents, and ends of troubles, in the last 15 minutes.");
     for (size_t i = 0; i < n; i++) {
         if (r->recent[i].count > 0 || (p->form == WHOLE && rows[i].kind == RGUARD_TROUBLE_HAPPENS &&
-                                       rows[i].severity > RGUARD_SEVERITY_INFO)) {
+                                       rows[i].severity == RGUARD_SEVERITY_CRITICAL)) {
             labelled(p, "code", rows[i].code, r->recent[i].count);
         }
     }
