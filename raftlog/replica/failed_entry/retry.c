@@ -24,6 +24,8 @@
 #define NEEDED_TIMEOUTS 2u
 /* A member that has offered no state for this many election timeouts may be unable to take a snapshot. */
 #define STATE_TIMEOUTS 60u
+/* The members' tries of an entry in which they were killed are this many election timeouts apart. */
+#define TURN_TIMEOUTS 3u
 /* After this many failures the log says if a rejection needs force, and older defaults stop trying. */
 #define MANY_FAILURES 5u
 
@@ -51,6 +53,17 @@ bool rguard__will_retry(const rguard_replica *rep)
     }
     return rguard__needs_force(rep) && failures(rep) < MANY_FAILURES &&
            b->index != rep->apply.killed_in && b->index != rguard__history()->slow_index;
+}
+
+/* A member that exits is down until its supervisor acts. So the members try in turn, and a majority stays up. */
+static uint64_t turn_ms(const rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    uint64_t before = 0;
+    for (unsigned i = 0; i < members->n && rep->blocked.index == rep->apply.killed_in; i++) {
+        before += members->servers[i].id < rep->node.opt.id;
+    }
+    return before * TURN_TIMEOUTS * rep->node.opt.election_ms;
 }
 
 /* A rejection needs a moment at which no member tries or reloads. So the pause has room for a try of each other one. */
@@ -121,7 +134,7 @@ void rguard__retry_tick(rguard_replica *rep)
     if (will_retry && !(is_untried && w->untried.until_ms != 0) &&
         rep->node.state.recovery == RGUARD_LADDER_BLOCKED &&
         rguard__may(&rep->node, RGUARD_MAY_BEGIN) &&
-        (b->has_passed_elsewhere || now - b->since_ms >= pause_ms(rep))) {
+        (b->has_passed_elsewhere || now - b->since_ms >= pause_ms(rep) + turn_ms(rep))) {
         ap->killed_in = ap->killed_in == b->index ? 0 : ap->killed_in;
         rguard__poison_limit(ap, RGUARD_GIVEN_UP_NOT);
         try_entry(rep, "may have failed for a cause that has passed: it is tried again");
