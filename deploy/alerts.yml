@@ -273,11 +273,11 @@ groups:
           runbook_url: "docs/operate/troubleshooting.md#troubleshooting"
 
       - alert: RaftguardNobodyReady
-        expr: max by (job) (raftguard_ready) == 0
+        expr: raftguard_ready == 0 unless on (job) raftguard_ready == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No member of {{ $labels.job }} is ready for clients"
+          summary: "Neither {{ $labels.instance }} nor any other member is ready for clients"
           runbook_url: "docs/operate/troubleshooting.md#troubleshooting"
 
       # This leaves out the troubles that have a rule above, those of a member that is not ready yet, and hints.

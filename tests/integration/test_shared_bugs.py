@@ -218,6 +218,8 @@ class Default(test_warnings.Warned):
         node.shows(tolerated=0, restarts=1)
         self.assertIn(";raftguard_heap_lost_writes_total 1;", node.ask("metrics"))
         self.assertIn("keeps a pointer across realloc()", " ".join(run(f"rguard-status {node.peers}")[1].split()))
+        node.kill()
+        self.assertRegex(run(f"rguard-status --history {node.home}/data")[1], "critical +write_lost: ")
 
     def test_a_new_build_with_the_same_bug_replays_with_the_same_room(self):
         nodes = self.cluster("", env=HEAP)
