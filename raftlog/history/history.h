@@ -54,6 +54,23 @@ int rguard__life_fails(const struct rguard_node *node, int error, const char *wh
 /* Records the stop and closes the history, unless that belongs to the node's host. */
 void rguard__life_close(struct rguard_node *node);
 
+/* ---- crash_loop.c ---------------------------------------------------------------------------- */
+
+/* This struct begins as zeros, and is filled from the history at its first use. */
+struct rguard_crash_loop
+{
+    bool is_counted;
+    /* So many processes in a row have ended uncleanly, about every @gap_ms, and the last for this cause. */
+    unsigned ends;
+    uint64_t gap_ms;
+    char cause[RGUARD_RECORD_TEXT];
+    uint64_t started_ms; /* This process has started at this Unix time. */
+};
+
+/* Appends a trouble if the process of @node keeps ending. A group leaves that to its host. */
+void rguard__status_of_crash_loop(struct rguard_status_reply *out, const struct rguard_node *node,
+                                  struct rguard_crash_loop *loop);
+
 /* ---- reply.c --------------------------------------------------------------------------------- */
 
 /* Appends the first records after the serial @after, as the reply to RGUARD_STATUS_HISTORY. */

@@ -97,6 +97,7 @@ size_t rguard__host_status(rguard_host *h, uint64_t from,
         rguard__status_of_history(&out, &h->node, request->index);
     } else {
         sum_up(h, &out);
+        rguard__status_of_crash_loop(&out, &h->node, &(struct rguard_crash_loop){0});
         rguard__status_of_healed(&out, &h->node);
     }
     return out.len;

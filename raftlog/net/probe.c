@@ -43,6 +43,8 @@
 #define HOLDS_ID_MS 3000
 /* An id counts as used twice for this long after the last sign of that. */
 #define DUPLICATE_MS 5000
+/* The restarts of a peer are forgotten when it has had none for this long. */
+#define RESTARTS_MS 600000
 
 enum { FLAG_DUPLICATE = 1, FLAG_DATAGRAM = 2 };
 
@@ -141,6 +143,11 @@ static struct rguard_peer_health health_of(const struct peer *p)
     h.udp_blocked = h.udp_known && q->missed == MAX_MISSED;
     h.clock_offset_ms = h.clock_known ? now + q->epoch_ms - wall_ms() : 0;
     h.clock_off = is_far(h.clock_offset_ms, &q->reported);
+    h.restarts = now - q->restarted_ms < RESTARTS_MS ? q->restarts : 0;
+    if (q->understood_by != 0 && q->understood_by == p->nonce) {
+        const int64_t late_ms = now - q->replied_ms - PROBE_EVERY_MS;
+        h.unanswered_ms = q->replied_ms == 0 ? UINT64_MAX : late_ms > 0 ? (uint64_t)late_ms : 0;
+    }
     return h;
 }
 
@@ -282,6 +289,12 @@ void rguard__transport_probe(struct rguard_channel *base, uint64_t id)
         p->probe.understood_by = p->nonce;
         rguard__probe_begin(p);
     }
+}
+
+void rguard__probe_restarted(struct peer *p)
+{
+    p->probe.restarts = health_of(p).restarts + 1;
+    p->probe.restarted_ms = boot_ms();
 }
 
 void rguard__probe_end(struct peer *p)

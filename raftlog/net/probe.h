@@ -48,6 +48,10 @@ struct probe
     bool refused_since, refused_before;
     int64_t duplicate_until_ms; /* Until this time, two processes count as using the peer's id. */
 
+    /* So many processes of the peer have followed each other closely, the last at this time. */
+    unsigned restarts;
+    int64_t restarted_ms;
+
     struct rguard_peer_health reported; /* The log and the channel's owner were last told this. */
 };
 
@@ -72,6 +76,8 @@ int64_t rguard__transport_time_ms(struct rguard_channel *base);
 
 /* Begins to probe @p if it is known to answer. Call it when p->out has come up. */
 void rguard__probe_begin(struct peer *p);
+/* Counts that a new process has taken the place of peer @p. */
+void rguard__probe_restarted(struct peer *p);
 /* Forgets which process is at the address of @p. Call it when p->out has ended. */
 void rguard__probe_end(struct peer *p);
 /* Handles a frame that comes back on an outgoing connection to a peer. */

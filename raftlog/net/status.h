@@ -9,7 +9,7 @@
  *
  *     raftguard-status 1
  *     state full
- *     member 2 voter ok 0 m2:7101             id, vote, link, lag and address
+ *     member 2 voter ok 0 m2:7101 0           id, vote, link, lag, address and recent restarts
  *     trouble disk_full its disk is full      a code and a sentence
  *     note violation 8 s ago: ...             the same, for what needs no action */
 #ifndef RGUARD_RAFTLOG_NET_STATUS_H
@@ -44,7 +44,7 @@ struct rguard_status_request
     uint32_t kind;    /* This is an enum rguard_status_kind. */
     uint64_t group;   /* On a multi-Raft host this group is asked, or with 0 the host itself. */
     uint64_t cluster; /* Only a node of this cluster acts on the request. */
-    /* These are the arguments of a rejection. */
+    /* These are the arguments of a rejection. A report with @force may come from the stand-in (stand_in.h). */
     uint64_t index;
     bool force;
     /* These are the arguments of a membership change, which only the leader of @term begins. */

@@ -137,6 +137,14 @@ int rguard__tls_load(const struct rguard_tls_files *files, uint64_t id, struct r
     return 0;
 }
 
+void rguard__tls_ask_for_stand_in(struct rguard_tls *tls)
+{
+    uint8_t names[PROTOCOL_BYTES + sizeof RGUARD_STAND_IN_PROTOCOL];
+    memcpy(mempcpy(names, protocol(by_key(tls)), PROTOCOL_BYTES), RGUARD_STAND_IN_PROTOCOL,
+           sizeof RGUARD_STAND_IN_PROTOCOL);
+    (void)SSL_CTX_set_alpn_protos(tls->ctx, names, sizeof names - 1);
+}
+
 void rguard__tls_free(struct rguard_tls *tls)
 {
     if (tls != NULL) {

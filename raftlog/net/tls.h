@@ -23,6 +23,9 @@
 /* The list of the domains in which a certificate names one node has at most this many bytes. */
 #define RGUARD_DOMAINS_BYTES 2048u
 
+/* A tool offers this second protocol name, with its length first, to ask for the stand-in (stand_in.h). */
+#define RGUARD_STAND_IN_PROTOCOL "\020raftguard-held/1"
+
 /* The cluster keys from a key file, in the file's order. */
 struct rguard_keys
 {
@@ -77,6 +80,8 @@ struct rguard_session
  * @errmsg. Free the result with rguard__tls_free(). */
 int rguard__tls_load(const struct rguard_tls_files *files, uint64_t id, struct rguard_tls **out,
                      char *errmsg, size_t cap);
+/* Has the clients of @tls offer RGUARD_STAND_IN_PROTOCOL too, unless memory is short. */
+void rguard__tls_ask_for_stand_in(struct rguard_tls *tls);
 /* Wipes and frees the credentials. @tls may be NULL. */
 void rguard__tls_free(struct rguard_tls *tls);
 /* Tells whether the other end may act as node @id. With a cluster key it may act as any node. */

@@ -34,6 +34,7 @@ struct work_item
 static void on_timer(uv_timer_t *t)
 {
     struct transport *c = t->data;
+    rguard__transport_adopt(c);
     c->cfg.events.timer(c->cfg.events.user, (enum rguard_timer)(t - c->timers));
 }
 
@@ -197,6 +198,11 @@ static const char *transport_hidden_at(struct rguard_channel *base)
     return transport_of(base)->hides ? transport_of(base)->loopback : NULL;
 }
 
+static void transport_brief(struct rguard_channel *base, const char *lines, size_t len)
+{
+    rguard__stand_in_brief(transport_of(base)->stand_in, lines, len);
+}
+
 static uint64_t transport_bad_frames(struct rguard_channel *base)
 {
     return transport_of(base)->bad_frames;
@@ -287,6 +293,7 @@ static int use_keys(void *user, void *loaded, bool asked, char *errmsg, size_t c
     /* Whatever is still wrong after the reload is worth logging again. */
     memset(c->warnings, 0, sizeof c->warnings);
     apply_new_keys(c);
+    rguard__transport_equip_stand_in(c);
     rguard__tls_free(old);
     return 0;
 }
@@ -375,6 +382,8 @@ static void transport_close(struct rguard_channel *base, void (*closed)(void *),
     c->closing = true;
     c->closed = closed;
     c->closed_user = user;
+    rguard__stand_in_close(c->stand_in);
+    c->stand_in = NULL;
     rguard_credentials_close(c->credentials);
     c->credentials = NULL;
     rguard__transport_unlisten(c);
@@ -404,6 +413,7 @@ static const struct rguard_channel_ops ops = {
     .connected = transport_connected,
     .round_trip_ms = transport_round_trip_ms,
     .hidden_at = transport_hidden_at,
+    .brief = transport_brief,
     .probe = rguard__transport_probe,
     .health = rguard__transport_health,
     .time_ms = rguard__transport_time_ms,
@@ -547,6 +557,7 @@ static int open_handles(struct transport *c)
     if (c->cfg.address == NULL) {
         return 0;
     }
+    c->stand_in = c->cfg.guard != NULL ? rguard__stand_in_open(&c->cfg) : NULL;
     uv_timer_start(&c->first_turn, start_pool, 0, 0);
     int rv = rguard__transport_listen(c);
     return rv != 0 ? rv : rguard__transport_handover_listen(c);

@@ -7,6 +7,7 @@
  *     transport_peers.c   connections to and from peers, and those for a membership query
  *     handover.c          the sockets and MACs of handover messages
  *     probe.c             finds blocked UDP, wrong clocks, and two processes with one id
+ *     stand_in.c          a thread that answers rguard-status while the engine holds the loop
  *     connection_io.c     the TLS handshake and frames, encrypted (tls.h) or in plain text
  *     connection.c        a connection's life: host name lookup, dialling, deadline and end
  *     transport_util.c    logging, the reference count, the check of addresses
@@ -19,7 +20,7 @@
 
 #include "raftlog/net/codec.h"
 #include "raftlog/net/probe.h"
-#include "raftlog/net/tls.h"
+#include "raftlog/net/stand_in.h"
 #include "raftlog/node/address.h"
 
 #include <uv.h>
@@ -172,6 +173,7 @@ struct transport
     char loopback[INET6_ADDRSTRLEN];
     bool hides;
     uv_tcp_t listener;
+    struct rguard_stand_in *stand_in; /* This may be NULL. */
     uv_udp_t udp;
     uv_poll_t poll;
     bool polling;
@@ -322,6 +324,10 @@ int rguard__transport_send(struct rguard_channel *base, uint64_t to, uint16_t ty
 
 /* Binds the TCP port, and starts to accept connections. Returns 0 or libuv's error. */
 int rguard__transport_listen(struct transport *c);
+/* Gives the stand-in the present listener and credentials. */
+void rguard__transport_equip_stand_in(struct transport *c);
+/* Takes over the connections that the stand-in has accepted. Call it whenever a timer fires. */
+void rguard__transport_adopt(struct transport *c);
 /* Closes the listener. Unless the channel is closing, it is opened again after a pause. */
 void rguard__transport_unlisten(struct transport *c);
 

@@ -16,6 +16,7 @@
 
 #include <errno.h>
 #include <string.h>
+#include <unistd.h>
 
 #define FIRST_RETRY_MS 20u
 /* After a connection that has lived for STEADY_MS, the pauses begin at QUICK_RETRY_MS. */
@@ -399,6 +400,7 @@ static void welcome(struct connection *conn, struct peer *p, uint64_t nonce)
     rguard__transport_handover_from(p);
     dial_back(p, restarted);
     if (replaces) {
+        rguard__probe_restarted(p);
         report_gone(p);
     }
 }
@@ -488,12 +490,14 @@ static void evict_stranger(struct transport *c)
     }
 }
 
-static void accept_connection(struct connection *conn)
+static const struct connection_role unidentified = {.frame = on_first_frame};
+
+/* Begins to read from @conn, unless giving it its socket has ended with an error @status. */
+static void accept_connection(struct connection *conn, int status)
 {
     union rguard_endpoint from;
     int len = sizeof from;
-    if (uv_accept((uv_stream_t *)&conn->c->listener, (uv_stream_t *)&conn->tcp) != 0 ||
-        uv_tcp_getpeername(&conn->tcp, &from.any, &len) != 0) {
+    if (status != 0 || uv_tcp_getpeername(&conn->tcp, &from.any, &len) != 0) {
         rguard__connection_end(conn);
         return;
     }
@@ -529,6 +533,7 @@ static void on_listener_closed(uv_handle_t *h)
 void rguard__transport_unlisten(struct transport *c)
 {
     if (!uv_is_closing((uv_handle_t *)&c->listener)) {
+        rguard__stand_in_use(c->stand_in, -1, c->tls);
         uv_close((uv_handle_t *)&c->listener, on_listener_closed);
     }
 }
@@ -537,24 +542,46 @@ void rguard__transport_unlisten(struct transport *c)
  * otherwise offer the same connection again without end. */
 static void on_connection(uv_stream_t *listener, int status)
 {
-    static const struct connection_role stranger = {.frame = on_first_frame};
     struct transport *c = listener->data;
     if (c->closing) {
         return;
     }
     RGUARD_FP_POINT("raftlog/accept", "before a connection from a peer is taken");
-    struct connection *conn = status == 0 ? rguard__connection_new(c, &stranger) : NULL;
+    struct connection *conn = status == 0 ? rguard__connection_new(c, &unidentified) : NULL;
     if (conn == NULL) {
         rguard__transport_say(c, RGUARD_LOG_WARN, "no connections from peers for %u ms: %s",
                               LISTEN_PAUSE_MS, status != 0 ? uv_strerror(status) : "out of memory");
         rguard__transport_unlisten(c);
         return;
     }
-    accept_connection(conn);
+    accept_connection(conn, uv_accept(listener, (uv_stream_t *)&conn->tcp));
 }
 
 int rguard__transport_listen(struct transport *c)
 {
     int rv = uv_tcp_bind(&c->listener, &c->self.any, 0);
-    return rv != 0 ? rv : uv_listen((uv_stream_t *)&c->listener, 128, on_connection);
+    rv = rv != 0 ? rv : uv_listen((uv_stream_t *)&c->listener, 128, on_connection);
+    rguard__transport_equip_stand_in(c);
+    return rv;
+}
+
+void rguard__transport_equip_stand_in(struct transport *c)
+{
+    int fd = -1;
+    (void)uv_fileno((uv_handle_t *)&c->listener, &fd);
+    rguard__stand_in_use(c->stand_in, fd, c->tls);
+}
+
+void rguard__transport_adopt(struct transport *c)
+{
+    for (int fd; (fd = rguard__stand_in_relieve(c->stand_in)) >= 0;) {
+        struct connection *conn = rguard__connection_new(c, &unidentified);
+        const int status = conn != NULL ? uv_tcp_open(&conn->tcp, fd) : -ENOMEM;
+        if (status != 0) {
+            close(fd);
+        }
+        if (conn != NULL) {
+            accept_connection(conn, status);
+        }
+    }
 }

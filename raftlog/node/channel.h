@@ -55,6 +55,10 @@ struct rguard_peer_health
     /* A peer's wall clock is ahead of this node's by this many ms. For this node itself, it is the
      * offset from the majority's clock, or 0 unless clock_off is set. */
     int64_t clock_offset_ms;
+    /* The peer's next reply is late by this many ms, and by UINT64_MAX before its first one. It is 0 for
+     * a peer whose release answers no probes. */
+    uint64_t unanswered_ms;
+    unsigned restarts; /* So many new processes of the peer have called of late. */
 };
 
 /* The callbacks by which a channel reports to its owner. Each gets `user` as its first argument. */
@@ -147,6 +151,8 @@ struct rguard_channel_ops
     /* Returns the loopback address at which this node listens although a peer is on another machine, or NULL.
      * May be NULL. */
     const char *(*hidden_at)(struct rguard_channel *c);
+    /* Sets the @lines with which the stand-in begins its replies (net/stand_in.h). May be NULL. */
+    void (*brief)(struct rguard_channel *c, const char *lines, size_t len);
     /* Notes that the present process of @peer answers probes, which the channel then sends by
      * itself. This operation and the next two are NULL in a channel that does not probe. */
     void (*probe)(struct rguard_channel *c, uint64_t peer);
@@ -236,6 +242,8 @@ struct rguard_channel_config
     unsigned max_retry_ms; /* Attempts to reconnect to a peer are at most this far apart. */
     char *errmsg;          /* If opening fails, the reason is put here. May be NULL. */
     size_t errmsg_cap;
+    /* Unless this is NULL, a stand-in reports the calls under this guard that hold the loop. */
+    const struct rguard__apply_guard *guard;
 };
 
 struct uv_loop_s;

@@ -264,7 +264,8 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
          * bootstraps another. */
         .max_retry_ms = MIN(o->election_ms, 1000) / 2,
         .errmsg = errmsg,
-        .errmsg_cap = cap};
+        .errmsg_cap = cap,
+        .guard = &rep->apply.guard};
     int rv = rep->node.seams.open_channel(rep->node.seams.user, &config, &rep->node.channel);
     if (rv != 0) {
         return rv;

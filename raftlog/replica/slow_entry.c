@@ -35,6 +35,7 @@ void rguard__slow_entry_end(rguard_replica *rep)
     struct rguard_slow_entry *s = &rep->slow;
     const uint64_t now = rguard__now(&rep->node), ms = now - rep->catch_up.applied_ms;
     rep->catch_up.applied_ms = now;
+    rguard__excuse_disk(rep, ms);
     s->last = (struct rguard_entry_time){rep->node.opt.id, s->index, ms, now};
     atomic_store_explicit(&s->index, 0, memory_order_release);
     /* After a fault the index is 0 already, and the time is that of a rollback. */

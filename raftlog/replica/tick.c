@@ -85,6 +85,8 @@ void rguard__tick(rguard_replica *rep, bool at_start)
 /* Gets a replica that lacks a state, lags or doubts its database another one, if the cluster allows that. */
 static void tend_state(rguard_replica *rep)
 {
+    rguard__vitals_tick(rep);
+    rguard__brief_stand_in(rep);
     rep->question.is_ready = rguard_replica_not_ready(rep) == NULL;
     rep->question.has_served |= rep->question.is_ready;
     if (rep->question.is_ready) {

@@ -129,10 +129,38 @@ static const struct rguard_trouble rows[] = {
      "Set the clock that is wrong, and check its time service:\n  timedatectl"},
     {"no_leader", LASTS, INFO, "The member hears no leader.",
      "Check the network and the firewall between it and the leader."},
+    {"cut_off", LASTS, CRITICAL, "The member hears the leader, but cannot reach it.",
+     "Open the network and the firewall from this member to the peer ports of the others."},
+    {"not_ready", ASKED, INFO, "The member drains or catches up, and so is not ready.",
+     "Wait, and stop no other member meanwhile. If it does not catch up, send fewer commands for a "
+     "while, and check its machine."},
+    {"no_writes", ASKED, CRITICAL, "The cluster has a leader, but takes no writes.",
+     "The leadership may be moving: ask again. If this lasts, check the members' disks, and read "
+     "the leader's log."},
+    {"no_answer", ASKED, CRITICAL, "No member has answered.",
+     "Start the members, or read their logs if they keep ending. If they run, check the addresses "
+     "and the credentials."},
+    {"crash_loop", LASTS, CRITICAL, "The member's process keeps ending.",
+     "If it crashes or exits, fix the program: its standard error tells more. If it is killed, "
+     "look in the logs of the supervisor and the kernel for a limit on memory or a timeout, and "
+     "raise that. If its storage fails, check its disk."},
+    {"entry_fails", ASKED, WARNING,
+     "The member has restarted, and has yet to get past an entry that keeps failing.",
+     "Wait, if the cause may have passed. A bug needs more. " FIX_OR_REJECT},
+    {"overloaded", LASTS, WARNING, "At least a tenth of the member's requests run out of time.",
+     "Send fewer requests, or make them cheaper. If the engine is mostly idle, look for slow "
+     "queries, a slow disk or a slow network."},
+    {"new_commands_fail", LASTS, WARNING,
+     "The leader refuses commands, because a member's engine is too old for them.",
+     "Upgrade that member to the newer engine and start it, or remove it."},
+    {"versions_differ", ASKED, INFO,
+     "The members differ in their releases, defaults or engine versions.",
+     "Finish the upgrade, one member at a time."},
     {"no_election", ASKED, CRITICAL, "The cluster has no leader.",
      "Mend the troubles of its members. If they have none, an election is under way: ask again."},
     {"no_majority", ASKED, CRITICAL, "Too few voters answer for a quorum.",
-     "Bring the missing members back. Only if a majority is lost for good, " NEW_CLUSTER},
+     "Bring the missing members back. If they keep ending, read their logs, and fix the program. "
+     "Only if a majority is lost for good, " NEW_CLUSTER},
     {"majority_lost", ASKED, CRITICAL,
      "So many voters have lost their data that there is no quorum.",
      "Waiting will not help. If their directories cannot come back, " NEW_CLUSTER},

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The replies of several nodes to rguard-status, separated by the byte 0xff; the same as a request. */
+/* The replies of several nodes to rguard-status, separated by the byte 0xff; the same as a request, and as a list of addresses. */
 #include "fuzz.h"
 
+#include "raftlog/net/stand_in.h"
 #include "raftlog/tool/status/status.h"
 
 #include <stdlib.h>
@@ -17,6 +18,17 @@ static void as_request(const uint8_t *data, size_t size)
         RGUARD_ASSERT(again.index == request.index && again.force == request.force);
         RGUARD_ASSERT(again.by == request.by && strcmp(again.address, request.address) == 0);
     }
+}
+
+static void as_addresses(const uint8_t *data, size_t size)
+{
+    struct st_addresses all = {.n = 0};
+    char *list = strndup((const char *)data, size);
+    RGUARD_ASSERT(st_addresses_add(&all, list) != NULL || all.n > 0);
+    for (unsigned i = 0; i < all.n; i++) {
+        RGUARD_ASSERT(strstr(list, all.each[i]) != NULL);
+    }
+    free(list);
 }
 
 /* Node i listens at "a:i". If its part is no reply, the part's length selects another outcome. */
@@ -56,12 +68,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         return 0;
     }
     as_request(data, size);
+    as_addresses(data, size);
+    (void)rguard__asks_for_stand_in(data, size);
     fill(&survey, data, data + size);
     if (st_diagnose(&survey, &d)) {
-        RGUARD_ASSERT(!d.takes_writes || 2 * d.working > d.voters);
+        RGUARD_ASSERT(d.survives == 0 || 2 * (d.working - d.survives) > d.voters);
         print(st_print_table, &d);
-        print(st_print_json, &d);
         print(st_print_list, &d);
     }
+    print(st_print_json, &d);
     return 0;
 }

@@ -66,12 +66,27 @@ static unsigned admitted(unsigned n, bool all_store)
 static void the_backlog_of_two_slow_followers_is_bounded(void **state)
 {
     (void)state;
+    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_7;
     assert_int_equal(admitted(30, true), BACKLOG + 1);
     assert_int_equal(admitted(30, true), 0);
     fitness(2)->applied += BACKLOG;
     assert_int_equal(admitted(30, true), BACKLOG);
     switch_off("pace");
     assert_int_equal(admitted(30, true), 30);
+}
+
+/* The followers need five to ten seconds for 256 entries, and so at most an election timeout for 25. */
+static void a_majority_is_kept_close_enough_to_be_ready(void **state)
+{
+    (void)state;
+    s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_8;
+    s.rep.node.opt.election_ms = 1000;
+    fitness(2)->backlog_bits = fitness(3)->backlog_bits = 8;
+    assert_in_range(admitted(100, true), 25, 30);
+    fitness(2)->applied += 8;
+    assert_int_equal(admitted(100, true), 6);
+    fitness(2)->applied = s.raft.last_applied;
+    assert_int_equal(admitted(25, true), 25);
 }
 
 static void one_slow_follower_holds_nobody_up(void **state)
@@ -128,6 +143,7 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
     const struct CMUnitTest tests[] = {
         TEST(the_backlog_of_two_slow_followers_is_bounded),
+        TEST(a_majority_is_kept_close_enough_to_be_ready),
         TEST(one_slow_follower_holds_nobody_up),
         TEST(a_follower_that_cannot_store_is_not_taken_for_slow),
         TEST(it_gives_way_to_a_voter_with_a_state_and_the_log),

@@ -245,6 +245,7 @@ static int collect_completions(rguard_wal *w, bool wait)
         rguard__wal_poison(w, rc);
     }
     rguard__wal_resume(w);
+    w->away_ns = w->batch_waits ? w->away_ns : 0;
     return rc < 0 ? rc : 0;
 }
 

@@ -159,6 +159,7 @@ static int start_write(rguard_wal *w)
     }
     if (rc == 0) {
         w->in_flight = true;
+        w->away_ns = 0;
         w->submitted_ns = rguard__clock_ns(CLOCK_MONOTONIC);
         rc = w->disk->ops->write_start(w->disk, w->file, io.buf, io.len, io.offset, on_written, w);
         w->in_flight = rc == 0;
@@ -295,7 +296,8 @@ static void commit(rguard_wal *w)
     w->completed_lsn = w->end;
     w->recorded_lsn = w->batch.acked_lsn;
     w->stats.batches++;
-    w->stats.write_ns += rguard__clock_ns(CLOCK_MONOTONIC) - w->submitted_ns;
+    const uint64_t ns = rguard__clock_ns(CLOCK_MONOTONIC) - w->submitted_ns;
+    w->stats.write_ns += ns > w->away_ns ? ns - w->away_ns : 0;
     w->stats.bytes += w->batch.length;
     w->stats.marks += w->batch.type == WAL_MARK;
     w->idle_since_ms = rguard__wal_now_ms(w);

@@ -173,6 +173,8 @@ struct rguard_wal
 
     uint64_t
         submitted_ns; /* The batch in flight was given to the disk at this time, for the statistics. */
+    /* The owner has been busy for this long since that batch was last seen in flight. */
+    uint64_t away_ns;
     struct rguard_wal_stats stats;
 
     /* While a failpoint injects a fault into the write in flight, the copy of the batch that it may

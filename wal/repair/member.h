@@ -10,6 +10,10 @@
 
 /* ---- peer.c, repair.c ---- */
 
+/* Notes that the owner has been busy for @ns. A write that is found complete at the next look may have
+ * ended before that, so this time does not count in rguard_wal_stats.write_ns. */
+void rguard__wal_excuse(rguard_wal *w, uint64_t ns);
+
 /* A request to a peer for the missing record @index. @anchor is the first record at or after it
  * whose term is still readable, and @term is that term. By Raft's Log Matching property (section
  * 5.3), any log whose record @anchor has @term holds the right record at @index. */

@@ -149,3 +149,8 @@ bool rguard__wal_has_survived_error(rguard_wal *w)
     w->high_water.has_failed = false;
     return has_failed && w->poisoned == 0;
 }
+
+void rguard__wal_excuse(rguard_wal *w, uint64_t ns)
+{
+    (w->shared_log != NULL ? w->shared_log : w)->away_ns += ns;
+}

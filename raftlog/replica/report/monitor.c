@@ -8,6 +8,7 @@
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/support.h"
+#include "wal/repair/member.h"
 
 #include <raftguard/crc32c.h>
 
@@ -90,12 +91,13 @@ static void watch_disk(struct rguard_monitor *m, const rguard_wal *wal)
     /* A log that was opened anew counts from 0 again. */
     if (stats.batches > s->batches && stats.write_ns >= m->write_ns) {
         const uint64_t writes = stats.batches - s->batches;
-        rguard__observe(&m->writes, 0, (stats.write_ns - m->write_ns) / writes, writes);
-    }
-    m->write_ns = stats.batches != s->batches ? stats.write_ns : m->write_ns;
-    if (s->writing_ms != 0 && stats.batches != s->batches) {
-        s->write_ms = rguard__system_ms() - s->writing_ms;
+        const uint64_t ns = (stats.write_ns - m->write_ns) / writes;
+        rguard__observe(&m->writes, 0, ns, writes);
+        s->write_ms = ns / 1000000;
         s->slow_writes = s->write_ms >= SLOW_WRITE_MS ? s->slow_writes + 1 : 0;
+    }
+    if (stats.batches != s->batches) {
+        m->write_ns = stats.write_ns;
         s->writing_ms = 0;
     }
     s->batches = stats.batches;
@@ -103,6 +105,15 @@ static void watch_disk(struct rguard_monitor *m, const rguard_wal *wal)
         s->writing_ms = 0;
     } else if (s->writing_ms == 0) {
         s->writing_ms = rguard__system_ms();
+    }
+}
+
+void rguard__excuse_disk(rguard_replica *rep, uint64_t ms)
+{
+    struct rguard_symptoms *s = &rep->monitor.symptoms;
+    if (ms > 0 && rep->node.wal != NULL) {
+        rguard__wal_excuse(rep->node.wal, ms * 1000000);
+        s->writing_ms = s->writing_ms != 0 ? MIN(s->writing_ms + ms, rguard__system_ms()) : 0;
     }
 }
 
@@ -294,15 +305,21 @@ static void tell_members(const rguard_replica *rep, const struct raft_configurat
     rguard__event(&rep->node, "members", "\"members\":[%s]", list);
 }
 
-static void watch_members(rguard_replica *rep)
+uint32_t rguard__members_sum(const struct raft_configuration *conf)
 {
-    const struct raft_configuration *conf = rguard__members(rep->raft);
     uint32_t sum = 0;
     for (unsigned i = 0; i < conf->n; i++) {
         const struct raft_server *s = &conf->servers[i];
         const uint64_t who[] = {s->id, s->role == RAFT_VOTER};
         sum = rguard_crc32c(rguard_crc32c(sum, who, sizeof who), s->address, strlen(s->address));
     }
+    return sum;
+}
+
+static void watch_members(rguard_replica *rep)
+{
+    const struct raft_configuration *conf = rguard__members(rep->raft);
+    const uint32_t sum = rguard__members_sum(conf);
     if (sum != rep->monitor.members) {
         rep->monitor.members = sum;
         tell_members(rep, conf);

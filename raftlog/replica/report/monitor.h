@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This header declares what a replica records as it runs, for its events and its report (report.h).
- * No decision of the replica depends on it. Durations are taken from the system's clock, because
+ * Of its decisions, only readiness reads it. Durations are taken from the system's clock, because
  * the channel's has only milliseconds, and a simulator counts how often that one is read. */
 #ifndef RGUARD_RAFTLOG_MONITOR_H
 #define RGUARD_RAFTLOG_MONITOR_H
 
 #include "raftlog/history/history.h"
+#include "raftlog/trouble/vitals.h"
 
 /* A latency histogram has this many buckets with an upper bound, from 10 us to 10 s. */
 #define RGUARD_BUCKETS 19u
@@ -88,6 +89,9 @@ struct rguard_monitor
     struct rguard_latency latency;
     struct rguard_readiness readiness;
     struct rguard_symptoms symptoms;
+    struct rguard_vitals vitals;
+    struct rguard_crash_loop crash_loop;
+    uint64_t briefed; /* This is a checksum of what the stand-in was last told. */
     struct rguard_trouble_watch troubles;
 };
 
@@ -99,6 +103,8 @@ const char *rguard__outcome_name(enum rguard_outcome outcome);
 int rguard__public_role(const rguard_replica *rep);
 /* Returns this node's enum rguard_standing. */
 uint64_t rguard__standing(const rguard_replica *rep);
+/* Returns a checksum of the members in @conf, with their votes and addresses. */
+uint32_t rguard__members_sum(const struct raft_configuration *conf);
 /* Counts and reports the changes of term, leader, role and members since the last call. */
 void rguard__monitor(rguard_replica *rep);
 /* Reports a change of the recovery state, as an event and a USDT probe. */
@@ -116,6 +122,12 @@ void rguard__symptoms_count(rguard_replica *rep, const struct raft_message *m, b
 uint64_t rguard__disk_stalled_ms(const rguard_replica *rep);
 /* Returns the time in ms of the clock by which symptoms are measured. */
 uint64_t rguard__system_ms(void);
+/* Notes that the engine has held the loop for @ms, which is not held against the disk. */
+void rguard__excuse_disk(rguard_replica *rep, uint64_t ms);
+/* Takes the sample of a tick (trouble/vitals.h). */
+void rguard__vitals_tick(rguard_replica *rep);
+/* Tells the stand-in (net/stand_in.h) the cluster, the role and the members, if those have changed. */
+void rguard__brief_stand_in(rguard_replica *rep);
 /* Tells whether this replica is ready to serve, and its disk has space. */
 bool rguard__is_ready(rguard_replica *rep);
 

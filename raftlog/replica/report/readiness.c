@@ -1,7 +1,114 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file answers a supervisor's question whether this node may be stopped now. As a rule it may if the
- * cluster can spare it (recovery/spared.c). */
+/* This file alone decides whether a replica is ready, whether it may be stopped, and whether its cluster
+ * takes writes. The HTTP pages, the metrics, the status and the replies to peers (recovery/spared.c) ask it.
+ *
+ * Invariant: an overload or a full disk ends readiness only if the replica falls behind for it. */
+#include "raftlog/protocol/health.h"
 #include "raftlog/replica/report/report.h"
+#include "raftlog/replica/service/outcomes.h"
+
+static uint64_t unanswered_ms(const rguard_replica *rep)
+{
+    const uint64_t leader = rguard__followed(rep->raft);
+    return leader != 0 ? rguard__peer_health(&rep->node, leader).unanswered_ms : 0;
+}
+
+void rguard__vitals_tick(rguard_replica *rep)
+{
+    const struct rguard_request_counts *counts = rep->monitor.requests;
+    const uint64_t now = rguard__now(&rep->node),
+                   applied = rguard__engine_index(&rep->node, rep->raft);
+    const struct rguard_peer_state *leader =
+        rguard__peer_find(&rep->peers, rguard__followed(rep->raft));
+    struct rguard_vital_sample s = {
+        .election_ms = rep->node.opt.election_ms,
+        .heartbeat_ms = rep->node.opt.heartbeat_ms,
+        .total = {.ms = now, .engine_ms = rep->catch_up.cost.total_ms},
+        .unheard_ms = leader != NULL ? now - leader->heard_ms : UINT64_MAX,
+        .unanswered_ms = unanswered_ms(rep),
+        .term = rguard__term(rep->raft),
+        .applied = applied,
+        .has_backlog = applied < rguard__last_proposed(&rep->libraft)};
+    for (unsigned kind = 0; counts != NULL && kind < 2; kind++) {
+        s.total.served += counts->ended[kind][RGUARD_REQUEST_OK];
+        s.total.late += counts->ended[kind][RGUARD_REQUEST_TIMEOUT] +
+                        counts->ended[kind][RGUARD_REQUEST_UNKNOWN] +
+                        counts->unqueued[kind][RGUARD_REQUEST_TIMEOUT];
+    }
+    rguard__vitals_add(&rep->monitor.vitals, &s);
+}
+
+bool rguard__is_cut_off(const rguard_replica *rep)
+{
+    return rguard__vitals_cut_off(&rep->monitor.vitals, unanswered_ms(rep));
+}
+
+/* A new leader's commit index may be far too low until an entry of its term is committed. A lone
+ * voter with a full disk appends no such entry, and needs none. */
+static bool has_caught_up(const rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    const bool has_all =
+        rguard__leads_alone(&rep->libraft) && rguard__applied(r) >= rguard__stored(r);
+    return rguard__engine_index(&rep->node, r) >= rep->monitor.readiness.due &&
+           (rguard__log_term(r, rguard__applied(r)) == rguard__term(r) || has_all) &&
+           rep->transfers.receiver == NULL && !rguard__installing(r) &&
+           rguard__may(&rep->node, RGUARD_MAY_INSPECT);
+}
+
+const char *rguard_replica_not_ready(rguard_replica *rep)
+{
+    if (rguard__is_closing(&rep->node)) {
+        return "closing";
+    }
+    if (rep->monitor.requests != NULL && rep->monitor.requests->drains) {
+        return "draining";
+    }
+    if (rep->node.state.recovery != RGUARD_LADDER_SERVING) {
+        return rguard_ladder_state_name(rep->node.state.recovery);
+    }
+    if (rguard__awaits_state(rep)) {
+        return rguard__no_state_word(rep);
+    }
+    if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
+        return rguard_standing_name(rguard__standing(rep));
+    }
+    if (rguard__known_leader(rep) == 0) {
+        return "no leader";
+    }
+    if (rguard__is_cut_off(rep)) {
+        return "cut off";
+    }
+    return has_caught_up(rep) && unanswered_ms(rep) != UINT64_MAX ? NULL : "catching up";
+}
+
+/* A commit needs a voter only to store the entry, so that voter need not be ready. */
+static bool majority_stores(rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    unsigned n = 0;
+    for (unsigned i = 0; i < members->n; i++) {
+        const struct rguard_member m = rguard__member(rep, &members->servers[i]);
+        n += m.votes && m.alive && !m.learns &&
+             (m.leads || rguard__nonce_of(&rep->node, m.id) != 0) &&
+             rguard__free_space_of(&rep->peers, m.id) == UINT64_MAX;
+    }
+    return rguard__is_majority(members, n);
+}
+
+const char *rguard__refuses_writes(rguard_replica *rep)
+{
+    const uint64_t applied = rguard__engine_index(&rep->node, rep->raft);
+    if (!rguard__admits_commands(rep) || rep->full.now) {
+        return "its leader admits no commands";
+    }
+    if (!majority_stores(rep)) {
+        return "its leader reaches no majority that can store an entry";
+    }
+    return rguard__vitals_overdue_ms(&rep->monitor.vitals, applied, rguard__now(&rep->node)) != 0
+               ? "an entry has waited on its leader for over two election timeouts"
+               : NULL;
+}
 
 /* Returns true if an entry that keeps failing has blocked this replica, and the leader too if there
  * is one. A blocked replica still votes, so a member that has applied the entry may need it. */

@@ -12,7 +12,7 @@
 
 /* ---- the summary, which is cheap ------------------------------------------------------------- */
 
-static const char *no_state_word(const rguard_replica *rep)
+const char *rguard__no_state_word(const rguard_replica *rep)
 {
     return rep->blame.mismatch != 0 ? "wrong_load" : "no_state";
 }
@@ -27,7 +27,7 @@ const char *rguard__state_word(const rguard_replica *rep)
         return rguard__is_closing(node) ? "closing" : "full";
     }
     if (rguard__awaits_state(rep)) {
-        return no_state_word(rep);
+        return rguard__no_state_word(rep);
     }
     if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
         return rguard_standing_name(rguard__standing(rep));
@@ -89,41 +89,6 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
     return 0;
 }
 
-/* A new leader's commit index may be far too low until an entry of its term is committed. A lone
- * voter with a full disk appends no such entry, and needs none. */
-static bool has_caught_up(const rguard_replica *rep)
-{
-    const struct raft *r = rep->raft;
-    const bool has_all =
-        rguard__leads_alone(&rep->libraft) && rguard__applied(r) >= rguard__stored(r);
-    return rguard__engine_index(&rep->node, r) >= rep->monitor.readiness.due &&
-           (rguard__log_term(r, rguard__applied(r)) == rguard__term(r) || has_all) &&
-           rep->transfers.receiver == NULL && !rguard__installing(r) &&
-           rguard__may(&rep->node, RGUARD_MAY_INSPECT);
-}
-
-const char *rguard_replica_not_ready(rguard_replica *rep)
-{
-    struct rguard_replica_info info = {.size = sizeof info};
-    if (rguard__is_closing(&rep->node)) {
-        return "closing";
-    }
-    (void)rguard_replica_info(rep, &info);
-    if (info.ladder != RGUARD_LADDER_SERVING) {
-        return rguard_ladder_state_name(info.ladder);
-    }
-    if (rguard__awaits_state(rep)) {
-        return no_state_word(rep);
-    }
-    if (info.standing != RGUARD_STANDING_MEMBER) {
-        return rguard_standing_name(info.standing);
-    }
-    if (info.leader_id == 0) {
-        return "no leader";
-    }
-    return has_caught_up(rep) ? NULL : "catching up";
-}
-
 int64_t rguard_replica_time_ms(rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
@@ -182,6 +147,7 @@ static void fill_for_status(rguard_replica *rep, struct rguard_report *r)
     for (struct rguard_member_report *m = r->members; m < r->members + r->n_members; m++) {
         const struct rguard_peer_state *c = rguard__peer_find(&rep->peers, m->member.id);
         m->answers_percent = c != NULL && r->leads ? c->exchange.percent : 0;
+        m->health = rguard__peer_health(&rep->node, m->member.id);
         m->status = rguard__peer_status(&rep->peers, m->member.id);
     }
 }

@@ -92,6 +92,12 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
                          struct rguard_report *out);
 /* Returns the static word for rguard_replica_info.state, even if the replica is closing. */
 const char *rguard__state_word(const rguard_replica *rep);
+/* Returns that word for a replica that waits for a state. */
+const char *rguard__no_state_word(const rguard_replica *rep);
+/* Returns true if this follower hears its leader, which has not answered it for a while. */
+bool rguard__is_cut_off(const rguard_replica *rep);
+/* Returns NULL if this leader admits commands and no entry is overdue, and otherwise a static sentence. */
+const char *rguard__refuses_writes(rguard_replica *rep);
 /* Returns the leader's id, or 0 if it is not known. */
 uint64_t rguard__known_leader(const rguard_replica *rep);
 

@@ -7,6 +7,7 @@
  * Invariant: a report changes nothing and does not enter the engine, so a replica gives it in every
  * state, even while it is muted. */
 #include "raftlog/net/status.h"
+#include "guard/support/hash.h"
 #include "guard/support/testing.h"
 #include "raftlog/apply/damage.h"
 #include "raftlog/replay/bundle.h"
@@ -17,6 +18,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <limits.h>
+#include <sys/param.h>
 
 /* A disk is mentioned as slow after this many slow writes in a row. */
 #define SLOW_WRITES 4u
@@ -53,6 +55,45 @@ static void of_summary(const struct rguard_report *r, struct rguard_status_reply
     LINE("role %s", rguard_role_name(r->info.role));
     LINE("dir %s", r->options->dir);
     LINE("announce %s", r->options->announce != NULL ? r->options->announce : "");
+}
+
+static void of_readiness(rguard_replica *rep, const struct rguard_report *r,
+                         struct rguard_status_reply *out)
+{
+    const char *unready = rguard_replica_not_ready(rep);
+    struct rguard_work w;
+    LINE("unready %s", unready != NULL ? unready : "");
+    LINE("counts %d", rguard__is_ready(rep));
+    if (r->leads) {
+        const char *refusal = rguard__refuses_writes(rep);
+        LINE("no_writes %s", refusal != NULL ? refusal : "");
+    }
+    if (rguard__is_cut_off(rep)) {
+        TROUBLE("cut_off", "it hears the leader, member %" PRIu64 ", but cannot reach it",
+                r->info.leader_id);
+    } else if (rguard__vitals_overloaded(&r->monitor->vitals, rguard__now(&rep->node), &w)) {
+        TROUBLE("overloaded",
+                "%" PRIu64 " of its last %" PRIu64
+                " requests have run out of time, while commands kept its engine busy for %" PRIu64
+                " %% of the time",
+                w.late, w.late + w.served, MIN(100 * w.engine_ms / w.ms, 100));
+    }
+}
+
+static void of_versions(rguard_replica *rep, const struct rguard_report *r,
+                        struct rguard_status_reply *out)
+{
+    const uint64_t id = rguard__outdated_member(rep);
+    const struct rguard_replica_options *o = r->options;
+    LINE("defaults %" PRIu64, o->defaults);
+    LINE("engine %" PRIu64, r->engine_version);
+    if (id != 0 && rguard__now(&rep->node) - rep->requests.refused_ms < RECENT_MS) {
+        LINE("outdated %" PRIu64, id);
+        TROUBLE("new_commands_fail",
+                "commands that need engine.version %" PRIu64 " are refused until member %" PRIu64
+                " runs that version",
+                rep->requests.refused_version, id);
+    }
 }
 
 static void of_damage_reports(const rguard_replica *rep, struct rguard_status_reply *out)
@@ -108,6 +149,21 @@ static void of_outlook(const rguard_replica *rep, struct rguard_status_reply *ou
     }
     if (rguard__needs_force(rep)) {
         NOTE("needs_force", "entry %" PRIu64 " " RGUARD_NEEDS_FORCE, rep->blocked.index);
+    }
+}
+
+/* A blocked replica restarts after each further try, and is not blocked again until it has replayed its log. */
+static void of_failing_entry(const rguard_replica *rep, const struct rguard_report *r,
+                             struct rguard_status_reply *out)
+{
+    const struct rguard__end end = rguard__ends_in(&rep->apply.guard, RGUARD__TASK_ENTRY);
+    const uint64_t index = rep->apply.poison.count > 1 ? r->failing_index
+                           : end.count > 1             ? end.subject
+                                                       : 0;
+    if (index > r->info.applied_index && r->info.ladder == RGUARD_LADDER_SERVING &&
+        rguard__rejection_of(&rep->node.rejections, index) == NULL) {
+        LINE("failing %" PRIu64, index);
+        TROUBLE("entry_fails", "it has restarted, because entry %" PRIu64 " keeps failing", index);
     }
 }
 
@@ -183,6 +239,7 @@ static void of_recovery(const rguard_replica *rep, const struct rguard_report *r
     if (r->tie_index != 0) {
         TROUBLE("tie", "the states differ at entry %" PRIu64 ", and none has a majority",
                 r->tie_index);
+        LINE("unconfirmed %d", rguard__first_withheld(&rep->storage) != 0);
     }
 }
 
@@ -239,8 +296,9 @@ static void of_members(const struct rguard_report *r, struct rguard_status_reply
                            : !m->member.alive                       ? "lost"
                            : m->status == RGUARD_PEER_FIRST_RELEASE ? "0.1"
                                                                     : "ok";
-        LINE("member %" PRIu64 " %s %s %" PRIu64 " %s", m->member.id,
-             m->member.votes ? "voter" : "standby", link, m->member.lag, m->member.address);
+        LINE("member %" PRIu64 " %s %s %" PRIu64 " %s %u", m->member.id,
+             m->member.votes ? "voter" : "standby", link, m->member.lag, m->member.address,
+             m->health.restarts);
         if (!m->member.alive && (out->brief ? r->leads : out->see != NULL && !r->muted)) {
             TROUBLE("unreachable", "it cannot reach member %" PRIu64, m->member.id);
         }
@@ -367,11 +425,15 @@ void rguard__describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_summary(&r, out);
     of_engine(rep, &r, out);
     of_recovery(rep, &r, out);
+    of_failing_entry(rep, &r, out);
     of_rejections(rep, out);
     of_deadly_queries(rep, out);
     of_disk(&r, out);
     of_memory(&rep->node, out);
     of_standing(&r, out);
+    of_readiness(rep, &r, out);
+    of_versions(rep, &r, out);
+    rguard__status_of_crash_loop(out, &rep->node, &rep->monitor.crash_loop);
     of_membership(rep, out);
     of_refusals(rep, out);
     of_child(&rep->apply, out);
@@ -409,6 +471,27 @@ void rguard__describe(rguard_replica *rep, struct rguard_status_reply *out)
          r.slow->of_peer.ms / 2 > r.slow->last_slow.ms)) {
         of_slow_entry(&r.slow->of_peer, rguard__now(&rep->node), out);
     }
+}
+
+void rguard__brief_stand_in(rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    const uint64_t sum = rguard__hash_word(rep->node.member.cluster + rguard__members_sum(members),
+                                           2 * rguard__term(rep->raft) + rguard__leads(rep->raft));
+    if (rep->node.net->brief == NULL || sum == rep->monitor.briefed ||
+        rguard__is_closing(&rep->node)) {
+        return;
+    }
+    char lines[RGUARD_QUERY_BYTES];
+    struct rguard_status_reply reply = {.bytes = lines}, *out = &reply;
+    struct rguard_report r;
+    rguard__report_fill(rep, RGUARD_REPORT_STATUS, &r);
+    rguard__status_begin(out, &rep->node);
+    LINE("state hung");
+    of_summary(&r, out);
+    of_members(&r, out);
+    rep->node.net->brief(rep->node.channel, lines, reply.len);
+    rep->monitor.briefed = sum;
 }
 
 static int change_members(rguard_replica *rep, const struct rguard_status_request *request,

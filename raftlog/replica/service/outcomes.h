@@ -25,6 +25,7 @@ struct rguard_request_counts
     struct rguard_histogram durations[2];
     /* These requests never reached the loop, so their callers' threads count them. */
     _Atomic uint64_t unqueued[2][RGUARD_REQUEST_OUTCOMES];
+    atomic_bool drains; /* True once the service refuses all new requests. */
 };
 
 /* Returns the outcome of a request for which the library has the @status. */

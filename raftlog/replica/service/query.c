@@ -60,6 +60,7 @@ static bool run_queries(rguard_replica *rep)
         spent_ms = rguard__now(&rep->node) - began_ms;
     }
     s->queried_ms = rep->catch_up.cost.total_ms;
+    rguard__excuse_disk(rep, spent_ms);
     rguard__cost_shared(&rep->catch_up.cost, MIN(spent_ms, owed_ms));
     return spent_ms >= QUERIES_MS + owed_ms;
 }

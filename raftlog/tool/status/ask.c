@@ -12,6 +12,10 @@
 #include <openssl/x509v3.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
+
+/* A stand-in has this many ms to answer. */
+#define STAND_IN_MS 400u
 
 /* The call with index i asks the node with that index in the survey. */
 struct call
@@ -199,6 +203,32 @@ static uint64_t own_id(const struct rguard_tls *tls)
     return id;
 }
 
+static void dial_all(struct client *c, const struct st_options *o, const char *address)
+{
+    struct st_survey *out = c->survey;
+    const unsigned known = c->spreads ? out->n : 0;
+    out->n = 0;
+    for (unsigned i = 0; i < known; i++) {
+        const struct st_node was = out->nodes[i];
+        add_node(c, was.address, was.is_given, was.outcome == ST_NOT_ASKED);
+    }
+    for (unsigned i = 0; i < (c->spreads ? o->n_addresses : 1); i++) {
+        add_node(c, c->spreads ? o->addresses[i] : address, true, false);
+    }
+}
+
+static void dial_stand_ins(struct client *c)
+{
+    if (c->transport->tls != NULL) {
+        rguard__tls_ask_for_stand_in(c->transport->tls);
+    }
+    for (unsigned i = 0; i < c->survey->n; i++) {
+        if (c->survey->nodes[i].outcome == ST_SILENT) {
+            dial(c, i);
+        }
+    }
+}
+
 /* Sends @request to @address or, if that is NULL, to all members. */
 static bool ask(const struct st_options *o, uint64_t ms, const char *address,
                 const struct rguard_status_request *request, struct st_survey *out)
@@ -223,14 +253,10 @@ static bool ask(const struct st_options *o, uint64_t ms, const char *address,
     c.transport = transport_of(channel);
     c.transport->cfg.id = own_id(c.transport->tls);
     rguard__status_request_encode(request, c.request);
-    const unsigned known = c.spreads ? out->n : 0;
-    out->n = 0;
-    for (unsigned i = 0; i < known; i++) {
-        const struct st_node was = out->nodes[i];
-        add_node(&c, was.address, was.is_given, was.outcome == ST_NOT_ASKED);
-    }
-    for (unsigned i = 0; i < (c.spreads ? o->n_addresses : 1); i++) {
-        add_node(&c, c.spreads ? o->addresses[i] : address, true, false);
+    if (request->kind == RGUARD_STATUS_REPORT && request->force) {
+        dial_stand_ins(&c);
+    } else {
+        dial_all(&c, o, address);
     }
     channel->ops->arm(channel, RGUARD_TIMER_TICK, ms);
     while (c.open > 0) {
@@ -242,10 +268,38 @@ static bool ask(const struct st_options *o, uint64_t ms, const char *address,
     return true;
 }
 
+static unsigned count(const struct st_survey *s, enum st_outcome outcome)
+{
+    unsigned n = 0;
+    for (unsigned i = 0; i < s->n; i++) {
+        n += s->nodes[i].outcome == outcome;
+    }
+    return n;
+}
+
 bool st_ask_all(const struct st_options *o, uint64_t ms, struct st_survey *out)
 {
     const struct rguard_status_request request = {.kind = RGUARD_STATUS_REPORT, .group = o->group};
-    return ask(o, ms, NULL, &request, out);
+    const uint64_t began_ms = uv_hrtime() / 1000000,
+                   patience_ms = MIN(MIN(ms, o->timeout_ms), ST_RESTART_MS);
+    for (uint64_t spent_ms = 0; spent_ms < patience_ms;
+         spent_ms = uv_hrtime() / 1000000 - began_ms) {
+        if (!ask(o, ms - spent_ms, NULL, &request, out)) {
+            return false;
+        }
+        if (count(out, ST_DOWN) < out->n) {
+            break;
+        }
+        uv_sleep(ST_RESTART_MS / 20);
+    }
+    return true;
+}
+
+bool st_ask_stand_ins(const struct st_options *o, struct st_survey *out)
+{
+    const struct rguard_status_request request = {.kind = RGUARD_STATUS_REPORT, .force = true};
+    return count(out, ST_SILENT) == 0 || o->group != 0 ||
+           ask(o, MIN(o->timeout_ms, STAND_IN_MS), NULL, &request, out);
 }
 
 bool st_ask_one(const struct st_options *o, uint64_t ms, const char *address,

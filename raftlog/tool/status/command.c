@@ -21,10 +21,16 @@ struct command
     int (*run)(struct st_options *o);
 };
 
-#define SHARED_OPTIONS                                                                         \
-    "  --key-file F          the cluster key\n"                                                \
-    "  --cert F --cert-key F --ca F  or a member's certificate. With neither: loopback only\n" \
+#define SHARED_OPTIONS                                                                            \
+    "  --key-file F          the cluster key\n"                                                   \
+    "  --cert F --cert-key F --ca F  or a member's certificate. With neither: loopback only\n"    \
+    "  --peers LIST          addresses as a member has them; an ADDRESS may be such a list too\n" \
     "  --group N             this group of a multi-Raft host\n"
+
+#define ENVIRONMENT                                                                     \
+    "RGUARD_PEERS, RGUARD_KEY_FILE, RGUARD_CERT, RGUARD_CERT_KEY and RGUARD_CA in the " \
+    "environment\n"                                                                     \
+    "stand in for the addresses and credentials that are not given.\n\n"
 
 static const char status_help[] =
     "[options] ADDRESS...\n"
@@ -40,7 +46,7 @@ static const char status_help[] =
     "                        data. Takes the same arguments as --history\n"
     "  --timeout SECONDS     how long the members have to answer; default 1.5\n"
     "  -h, --help, --version\n"
-    "\n"
+    "\n" ENVIRONMENT
     "exit: 0 healthy, 1 no member has reported, 2 trouble, 3 takes no writes, 64 bad usage\n";
 
 static const char member_help[] =
@@ -62,7 +68,7 @@ static const char member_help[] =
     "\n" SHARED_OPTIONS
     "  --timeout SECONDS     how long to keep trying; default 30\n"
     "  -h, --help, --version\n"
-    "\n"
+    "\n" ENVIRONMENT
     "exit: 0 done, 1 no member has reported, 2 refused, 3 undone by the next leader,\n"
     "4 timed out with nothing changed, 5 outcome not known, 64 bad usage\n";
 
@@ -79,18 +85,26 @@ static const char reject_help[] =
     "                        can undo a write which a client has seen\n" SHARED_OPTIONS
     "  --timeout SECONDS     how long to keep trying; default 30\n"
     "  -h, --help, --version\n"
-    "\n"
+    "\n" ENVIRONMENT
     "exit: 0 done, 1 no member has reported, 2 refused, 4 timed out with nothing changed,\n"
     "5 outcome not known, 64 bad usage\n";
 
 static const struct option options[] = {
-    {"key-file", required_argument, NULL, 'k'}, {"cert", required_argument, NULL, 'c'},
-    {"cert-key", required_argument, NULL, 'p'}, {"ca", required_argument, NULL, 'a'},
-    {"group", required_argument, NULL, 'g'},    {"timeout", required_argument, NULL, 't'},
-    {"index", required_argument, NULL, 'i'},    {"force", no_argument, NULL, 'f'},
-    {"json", no_argument, NULL, 'j'},           {"help", no_argument, NULL, 'h'},
-    {"history", no_argument, NULL, 'H'},        {"collect", no_argument, NULL, 'C'},
-    {"version", no_argument, NULL, 'v'},        {NULL, 0, NULL, 0},
+    {"key-file", required_argument, NULL, 'k'},
+    {"cert", required_argument, NULL, 'c'},
+    {"cert-key", required_argument, NULL, 'p'},
+    {"ca", required_argument, NULL, 'a'},
+    {"group", required_argument, NULL, 'g'},
+    {"timeout", required_argument, NULL, 't'},
+    {"index", required_argument, NULL, 'i'},
+    {"force", no_argument, NULL, 'f'},
+    {"json", no_argument, NULL, 'j'},
+    {"help", no_argument, NULL, 'h'},
+    {"version", no_argument, NULL, 'v'},
+    {"peers", required_argument, NULL, 'P'},
+    {"history", no_argument, NULL, 'H'},
+    {"collect", no_argument, NULL, 'C'},
+    {NULL, 0, NULL, 0},
 };
 
 /* ---- the command line: these return ST_GO_ON or an exit code --------------------------------- */
@@ -123,6 +137,9 @@ static int take_option(struct st_options *o, int letter, const char *word, const
     const bool is_own = strchr(c->letters, letter) != NULL;
     if (file != NULL) {
         *file = optarg;
+    } else if (letter == 'P') {
+        const char *wrong = st_addresses_add(&o->listed, optarg);
+        return wrong == NULL ? ST_GO_ON : st_complain(o, ST_EXIT_USAGE, "--peers", wrong);
     } else if (letter == 'g') {
         return take_positive(o, "--group", &o->group);
     } else if (letter == 'i' && is_own) {
@@ -147,26 +164,6 @@ static int take_option(struct st_options *o, int letter, const char *word, const
     return ST_GO_ON;
 }
 
-static int check(const struct st_options *o)
-{
-    const struct rguard_tls_files *t = &o->tls;
-    const int certificate_files = (t->cert != NULL) + (t->cert_key != NULL) + (t->ca != NULL);
-    struct rguard_endpoints unused;
-    if (o->n_addresses == 0 || o->n_addresses > RGUARD_MAX_MEMBERS) {
-        return st_complain(o, ST_EXIT_USAGE, "usage", "1 to 16 addresses are needed (--help)");
-    }
-    if (certificate_files != 0 && (certificate_files != 3 || t->key != NULL)) {
-        return st_complain(o, ST_EXIT_USAGE, "usage",
-                           "either --key-file, or all of --cert, --cert-key and --ca");
-    }
-    for (unsigned i = 0; i < o->n_addresses; i++) {
-        if (rguard__address_parse(o->addresses[i], &unused) != 0) {
-            return st_complain(o, ST_EXIT_USAGE, o->addresses[i], "not a HOST:PORT");
-        }
-    }
-    return ST_GO_ON;
-}
-
 static int parse(struct st_options *o, int argc, char **argv, const struct command *c)
 {
     opterr = 0;
@@ -187,7 +184,7 @@ static int show_history(struct st_options *o)
 {
     static struct st_history h;
     if (!st_history_take_directories(o, &h) ||
-        ((o->n_addresses > 0 || h.n_sources == 0) && check(o) != ST_GO_ON)) {
+        ((o->n_addresses + o->listed.n > 0 || h.n_sources == 0) && st_take_target(o) != ST_GO_ON)) {
         return ST_EXIT_USAGE;
     }
     const int code = st_history_gather(o, &h);
@@ -202,22 +199,22 @@ static int show_status(struct st_options *o)
     if (o->history || o->collects) {
         return show_history(o);
     }
-    if (check(o) != ST_GO_ON) {
+    if (st_take_target(o) != ST_GO_ON) {
         return ST_EXIT_USAGE;
     }
-    if (!st_ask_all(o, o->timeout_ms, &survey)) {
-        return ST_EXIT_FAILED;
+    const bool has_asked = st_ask_all(o, o->timeout_ms, &survey) && st_ask_stand_ins(o, &survey);
+    if (st_diagnose(&survey, &d) || o->json) {
+        (o->json ? st_print_json : st_print_table)(stdout, o, &d);
     }
-    if (!st_diagnose(&survey, &d)) {
-        return st_complain_of_silence(o, &survey);
+    if (d.is_blind) {
+        return has_asked ? st_complain_of_silence(o, &survey) : ST_EXIT_FAILED;
     }
-    (o->json ? st_print_json : st_print_table)(stdout, o, &d);
     return !d.takes_writes && !d.of_hosts ? EXIT_NO_WRITES : d.troubles > 0 ? EXIT_TROUBLE : 0;
 }
 
-static int operate(const struct st_options *o, st_step *step)
+static int operate(struct st_options *o, st_step *step)
 {
-    return check(o) == ST_GO_ON ? st_operate(o, step) : ST_EXIT_USAGE;
+    return st_take_target(o) == ST_GO_ON ? st_operate(o, step) : ST_EXIT_USAGE;
 }
 
 /* Carries out the subcommand of rguard-member that consists of these @n @words. */
@@ -256,7 +253,7 @@ static int member(struct st_options *o)
     while (n < all && strchr(o->addresses[n], ':') != NULL) {
         n++;
     }
-    if (n == 0 || n == all) {
+    if (n == all || (n + o->listed.n == 0 && getenv("RGUARD_PEERS") == NULL)) {
         return st_complain(o, ST_EXIT_USAGE, "usage",
                            "a member's HOST:PORT and then a command are needed (--help)");
     }

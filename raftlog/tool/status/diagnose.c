@@ -71,6 +71,9 @@ static bool knows_better(const struct st_survey *s, const struct st_reply *a,
     if (with_a != with_b || a->cluster != b->cluster) {
         return with_a > with_b;
     }
+    if ((a->held_ms == 0) != (b->held_ms == 0)) {
+        return a->held_ms == 0;
+    }
     return a_leads != b_leads ? a_leads : a_leads ? a->term > b->term : a->last > b->last;
 }
 
@@ -209,7 +212,7 @@ static void take_reply(struct st_diagnosis *d, struct st_member *m, const struct
              "its disk has %" PRIu64 " KiB free, so its log cannot grow much further",
              reply->disk_free >> 10);
     }
-    if (node->answer_ms >= SLOW_ANSWER_MS) {
+    if (node->answer_ms >= SLOW_ANSWER_MS && !st_reports(reply, "overloaded")) {
         find(d, m, NOTE, "slow_network", "its answer took %" PRIu64 " ms", node->answer_ms);
     }
 }
@@ -240,13 +243,28 @@ static void take_foreign(struct st_diagnosis *d, struct st_member *m, const stru
          is_led ? "; that cluster has a leader, and takes writes of its own" : "");
 }
 
+/* A member in a crash loop cannot say so while it is down, but its peers have seen it come and go. */
+static void take_down(struct st_diagnosis *d, const struct st_survey *s, struct st_member *m,
+                      const char *why)
+{
+    uint64_t restarts = 0;
+    char before[64];
+    FOR_EACH_NODE (node, s) {
+        const struct st_listed *l = is_ours(d, node) ? st_listed(&node->reply, m->id) : NULL;
+        restarts = l != NULL ? MAX(restarts, l->restarts) : restarts;
+    }
+    snprintf(before, sizeof before, "; it has lately restarted %" PRIu64 " times", restarts);
+    m->state = "down";
+    m->keeps_ending = restarts > 1;
+    find(d, m, TROUBLE, "down", "it cannot be reached at %s: %s%s", m->address, why,
+         m->keeps_ending ? before : "");
+}
+
 static void examine(struct st_diagnosis *d, const struct st_survey *s, struct st_member *m)
 {
     const struct st_node *node = node_of(d, s, m);
     if (node == NULL || node->outcome == ST_DOWN) {
-        m->state = "down";
-        find(d, m, TROUBLE, "down", "it cannot be reached at %s: %s", m->address,
-             node != NULL ? node->why : "there are too many addresses to ask");
+        take_down(d, s, m, node != NULL ? node->why : "there are too many addresses to ask");
     } else if (node->outcome == ST_HUNG_UP || node->outcome == ST_NOT_ASKED) {
         take_hang_up(d, s, m);
     } else if (node->outcome != ST_ANSWERED) {
@@ -254,6 +272,12 @@ static void examine(struct st_diagnosis *d, const struct st_survey *s, struct st
         find(d, m, TROUBLE, m->state, "%s", node->why);
     } else if (node->id != m->id || !is_ours(d, node)) {
         take_foreign(d, m, node);
+    } else if (node->reply.held_ms != 0) {
+        m->state = "hung";
+        m->release = node->reply.release;
+        m->is_held = true;
+        find(d, m, TROUBLE, "hung", "its engine has held its loop for %" PRIu64 " s, and is %s",
+             node->reply.held_ms / 1000, node->reply.held);
     } else if (node->reply.is_old) {
         take_old(d, m, "0.2", true);
     } else {
@@ -269,7 +293,7 @@ static void examine(struct st_diagnosis *d, const struct st_survey *s, struct st
     }
 }
 
-/* Returns the leader. One of an earlier release may be known only from its followers. */
+/* Returns the leader. One that is held, or of an earlier release, may be known only from its followers. */
 static struct st_member *leader_of(struct st_diagnosis *d, const struct st_node *reference)
 {
     if (is(reference->reply.role, "leader")) {
@@ -277,7 +301,7 @@ static struct st_member *leader_of(struct st_diagnosis *d, const struct st_node 
     }
     FOR_EACH_MEMBER (m, d) {
         struct st_member *followed = m->reply != NULL ? member(d, m->reply->leader) : NULL;
-        if (followed != NULL && is(followed->state, "old")) {
+        if (followed != NULL && (is(followed->state, "old") || followed->is_held)) {
             return followed;
         }
     }
@@ -300,7 +324,7 @@ static void hear_leader(const struct st_member *leader, struct st_member *m)
 }
 
 /* Adds the troubles that @m has reported, and names the running members that it cannot reach. Founders
- * that refuse each other for their lists do reach each other. */
+ * that refuse each other for their lists do reach each other, and a member that is cut off has said so itself. */
 static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
 {
     const struct st_reply *r = m->reply;
@@ -308,7 +332,9 @@ static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
     for (const struct st_line *l = r->lines; l < r->lines + r->n_lines; l++) {
         const unsigned n = d->n_findings;
         has_other_peers = has_other_peers || is(l->code, "other_peers");
-        if (!is(l->code, "no_leader") || d->leader != NULL || d->of_hosts) {
+        if (is(l->code, "new_commands_fail") && member(d, r->outdated) != NULL) {
+            find(d, member(d, r->outdated), TROUBLE, l->code, "%s", l->text);
+        } else if (!is(l->code, "no_leader") || d->leader != NULL || d->of_hosts) {
             find(d, m, l->is_note ? NOTE : TROUBLE, l->code, "%s", l->text);
         }
         d->is_split = d->is_split || is(l->code, "other_cluster");
@@ -319,7 +345,8 @@ static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
     for (const struct st_listed *l = r->members; l < r->members + r->n_members; l++) {
         const struct st_member *other = member(d, l->id);
         if (!l->reached && !(l->is_refused && has_other_peers) && other != NULL &&
-            is(m->state, "up") && (is(other->state, "up") || is(other->state, "old"))) {
+            !st_reports(other->reply, "cut_off") && is(m->state, "up") &&
+            (is(other->state, "up") || is(other->state, "old"))) {
             find(d, m, TROUBLE, "unreachable", "it cannot reach member %" PRIu64, l->id);
         }
     }
@@ -334,6 +361,47 @@ static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
     }
     if (r->bundle[0] != '\0') {
         find(d, m, NOTE, "bundle", "its last bundle is %s", r->bundle);
+    }
+}
+
+/* Says why @m is not ready, unless another trouble does. */
+static void list_unready(struct st_diagnosis *d, const struct st_member *m)
+{
+    const char *why = m->reply->unready;
+    bool is_explained = why == NULL || why[0] == '\0' || !d->takes_writes;
+    for (const struct st_finding *f = d->findings; f < d->findings + d->n_findings; f++) {
+        is_explained =
+            is_explained ||
+            (f->member == m && !f->is_note &&
+             (!is(m->state, "up") || is(f->code, "cut_off") || is(f->code, "no_leader")));
+    }
+    if (!is_explained) {
+        find(d, m, m->votes ? TROUBLE : NOTE, "not_ready", "it is not ready: %s", why);
+    }
+}
+
+/* Notes what each member runs, if that is not the same on all. */
+static void list_versions(struct st_diagnosis *d)
+{
+    const struct st_reply *last = NULL;
+    bool differ = false;
+    FOR_EACH_MEMBER (m, d) {
+        const struct st_reply *r = m->reply;
+        if (r != NULL && !is(r->state, "closing")) {
+            differ = differ ||
+                     (last != NULL && (!is(r->release, last->release) ||
+                                       r->defaults != last->defaults || r->engine != last->engine));
+            last = r;
+        }
+    }
+    FOR_EACH_MEMBER (m, d) {
+        if (differ && m->reply != NULL && m->reply->engine == UINT64_MAX) {
+            find(d, m, NOTE, "versions_differ", "it runs release %s", m->release);
+        } else if (differ && m->reply != NULL) {
+            find(d, m, NOTE, "versions_differ",
+                 "it runs release %s, with the defaults %" PRIu64 " and engine.version %" PRIu64,
+                 m->release, m->reply->defaults, m->reply->engine);
+        }
     }
 }
 
@@ -370,14 +438,41 @@ static void set_apply_lags(struct st_diagnosis *d)
     }
 }
 
+/* A leader of release 0.7 or earlier does not say whether it takes writes, so the members' states decide. */
+static void judge_by_states(struct st_diagnosis *d)
+{
+    const struct st_member *leader = d->leader;
+    unsigned serving = 0;
+    FOR_EACH_MEMBER (m, d) {
+        d->working += m->votes && m->works;
+        serving += m->votes && m->works && m->serves;
+    }
+    d->takes_writes = leader != NULL && leader->works && d->working >= d->majority &&
+                      (leader->serves || is(leader->state, "behind"));
+    d->survives = d->takes_writes ? MIN(d->working - d->majority, MAX(serving, 1) - 1) : 0;
+}
+
+/* The voters count as they do for /stoppable. One that does not say whether it is ready counts if it serves. */
+static void judge_by_readiness(struct st_diagnosis *d, const struct st_reply *leader)
+{
+    FOR_EACH_MEMBER (m, d) {
+        const struct st_listed *l = st_listed(leader, m->id);
+        const bool says = m->reply != NULL && m->reply->unready != NULL;
+        d->working += m->votes && (says ? m->reply->counts == 1 && l != NULL && l->reached
+                                        : m->works && m->serves);
+    }
+    d->takes_writes = leader->no_writes[0] == '\0';
+    d->survives = d->takes_writes ? d->working - MIN(d->working, d->majority) : 0;
+}
+
 static void count_voters(struct st_diagnosis *d, const struct st_node *reference)
 {
     struct st_member *leader = leader_of(d, reference);
-    unsigned running = 0, empty = 0, serving = 0;
+    unsigned running = 0, empty = 0;
     d->leader = leader;
     set_apply_lags(d);
     FOR_EACH_MEMBER (m, d) {
-        running += m->votes && (m->reply != NULL || is(m->state, "old"));
+        running += m->votes && (m->reply != NULL || is(m->state, "old") || m->is_held);
         empty += awaits_majority(m, leader);
         if (leader != NULL) {
             hear_leader(leader, m);
@@ -385,13 +480,15 @@ static void count_voters(struct st_diagnosis *d, const struct st_node *reference
             m->lag = reference->reply.last - m->reply->last;
         }
         d->voters += m->votes;
-        d->working += m->votes && m->works;
-        serving += m->votes && m->works && m->serves;
     }
     d->majority = d->voters / 2 + 1;
-    d->takes_writes = leader != NULL && leader->works && d->working >= d->majority &&
-                      (leader->serves || is(leader->state, "behind"));
-    d->survives = d->takes_writes ? MIN(d->working - d->majority, MAX(serving, 1) - 1) : 0;
+    if (leader != NULL && leader->reply != NULL && leader->reply->no_writes != NULL) {
+        judge_by_readiness(d, leader->reply);
+    } else if ((leader == NULL || leader->is_held) && reference->reply.unready != NULL) {
+        d->working = 0; /* Nobody stays ready without a leader that answers. */
+    } else {
+        judge_by_states(d);
+    }
     if (leader != NULL) {
         leader->role = "leader";
     }
@@ -403,7 +500,7 @@ static void count_voters(struct st_diagnosis *d, const struct st_node *reference
             "%u of its %u voters have lost their data, so nothing can be committed; member %" PRIu64
             " has the most entries of those that answer",
             empty, d->voters, reference->id);
-    } else if (running < d->majority && d->voters > 0) {
+    } else if (running < d->majority && d->voters > 0 && !d->takes_writes) {
         find(d, NULL, TROUBLE, "no_majority", "only %u of its %u voters answer, and it needs %u",
              running, d->voters, d->majority);
     } else if (leader == NULL) {
@@ -426,11 +523,24 @@ static void list_strays(struct st_diagnosis *d, const struct st_survey *s)
     }
 }
 
+/* Says why the cluster takes no writes, if no trouble does. */
+static void list_refusal(struct st_diagnosis *d)
+{
+    const struct st_reply *leader = d->leader != NULL ? d->leader->reply : NULL;
+    if (!d->takes_writes && d->troubles == 0 && leader != NULL && leader->no_writes != NULL) {
+        find(d, NULL, TROUBLE, "no_writes", "%s", leader->no_writes);
+    }
+}
+
 bool st_diagnose(const struct st_survey *s, struct st_diagnosis *d)
 {
     const struct st_node *reference = reference_of(s);
     memset(d, 0, sizeof *d);
     if (reference == NULL) {
+        d->is_blind = true;
+        FOR_EACH_NODE (node, s) {
+            find(d, NULL, TROUBLE, "no_answer", "%s: %s", node->address, node->why);
+        }
         return false;
     }
     d->cluster = reference->reply.cluster;
@@ -445,8 +555,11 @@ bool st_diagnose(const struct st_survey *s, struct st_diagnosis *d)
     FOR_EACH_MEMBER (m, d) {
         if (m->reply != NULL) {
             list_troubles(d, m);
+            list_unready(d, m);
         }
     }
+    list_refusal(d);
+    list_versions(d);
     list_strays(d, s);
     return true;
 }

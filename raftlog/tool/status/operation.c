@@ -23,6 +23,9 @@ int st_operate(const struct st_options *o, st_step *step)
     while ((code = look(&op, step)) == ST_GO_ON && uv_hrtime() / 1000000 < deadline_ms) {
         usleep(PAUSE_MS * 1000);
     }
+    if (o->json && !op.answered && (code == ST_GO_ON || code == ST_EXIT_FAILED)) {
+        st_print_list(stdout, o, &op.diagnosis);
+    }
     if (code != ST_GO_ON) {
         return code;
     }

@@ -56,13 +56,20 @@ int st_complain(const struct st_options *o, int code, const char *what, const ch
 
 int st_complain_of_silence(const struct st_options *o, const struct st_survey *survey)
 {
-    for (unsigned i = 0; i < survey->n; i++) {
-        st_complain(o, 0, survey->nodes[i].address, survey->nodes[i].why);
+    const char *advice =
+        "start them, or read their logs if they keep ending; otherwise give the peer ports of more "
+        "members";
+    for (const struct st_node *node = survey->nodes; node < survey->nodes + survey->n; node++) {
+        st_complain(o, 0, node->address, node->why);
+        if (node->outcome == ST_SILENT) {
+            advice =
+                "if they have just started, wait until they have loaded their state; otherwise "
+                "they are stopped or stuck, or these are not their peer ports";
+        } else if (node->outcome == ST_REFUSED) {
+            advice = "give the members' peer ports, and their --key-file or certificates";
+        }
     }
-    return st_complain(
-        o, ST_EXIT_FAILED, "no member has reported",
-        "if they have just started, wait until they have loaded their state; otherwise "
-        "give the peer ports of more members, and their --key-file or certificates");
+    return st_complain(o, ST_EXIT_FAILED, "no member has reported", advice);
 }
 
 int st_complain_of_release(const struct st_options *o, const struct st_member *m)
@@ -222,7 +229,13 @@ static void print_finding(FILE *to, const struct st_finding *f)
         fprintf(to, ", group %" PRIu64, f->group);
     }
     fputs(": ", to);
-    st_print_escaped(to, f->text);
+    /* A script that searches this text for the code of a trouble must not find one that is over. */
+    const size_t past =
+        strcmp(f->code, "healed") == 0 ? strspn(f->text, "abcdefghijklmnopqrstuvwxyz_") : 0;
+    for (size_t i = 0; i < past; i++) {
+        fputc(f->text[i] != '_' ? f->text[i] : ' ', to);
+    }
+    st_print_escaped(to, f->text + past);
     if (r != NULL && r->total != 0 &&
         (strcmp(f->code, "receiving") == 0 || strcmp(f->code, "repairing") == 0)) {
         fprintf(to, " (%" PRIu64 " of %" PRIu64 " ", r->done, r->total);
@@ -325,7 +338,10 @@ static void add_reported(json_object *member, const struct st_reply *r, bool is_
         {"last_bundle", text_if_any(r->bundle)},
         {"progress_done", number_if(r->done, r->total != 0)},
         {"progress_total", number_if(r->total, r->total != 0)},
-        {"progress_unit", text_if_any(r->unit)}, {"cannot_reach", unreached});
+        {"progress_unit", text_if_any(r->unit)}, {"cannot_reach", unreached},
+        {"ready", r->unready != NULL ? json_flag(r->unready[0] == '\0') : NULL},
+        {"defaults", number_if(r->defaults, r->defaults != UINT64_MAX)},
+        {"engine_version", number_if(r->engine, r->engine != UINT64_MAX)});
 }
 
 static json_object *member_object(const struct st_member *m)
@@ -357,14 +373,14 @@ void st_print_json(FILE *to, const struct st_options *o, const struct st_diagnos
                                 {"text", text_if_any(f->text)}, {"remedy", text_if_any(text)}));
     }
     snprintf(cluster, sizeof cluster, "%016" PRIx64, d->cluster);
-    json_object *all =
-        JSON_OBJECT({"takes_writes", d->of_hosts ? NULL : json_flag(d->takes_writes)},
-                    {"cluster", d->cluster != 0 ? json_text(cluster) : NULL},
-                    {"leader", d->leader != NULL ? json_uint(d->leader->id) : NULL},
-                    {"survives", number_if(d->survives, d->takes_writes)},
-                    {"voters", number_if(d->voters, !d->of_hosts)},
-                    {"working_voters", number_if(d->working, !d->of_hosts)}, {"members", members},
-                    {"troubles", troubles}, {"notes", notes});
+    const bool has_voters = !d->of_hosts && !d->is_blind;
+    json_object *all = JSON_OBJECT({"takes_writes", has_voters ? json_flag(d->takes_writes) : NULL},
+                                   {"cluster", d->cluster != 0 ? json_text(cluster) : NULL},
+                                   {"leader", d->leader != NULL ? json_uint(d->leader->id) : NULL},
+                                   {"survives", number_if(d->survives, d->takes_writes)},
+                                   {"voters", number_if(d->voters, has_voters)},
+                                   {"working_voters", number_if(d->working, has_voters)},
+                                   {"members", members}, {"troubles", troubles}, {"notes", notes});
     json_print(to, all, JSON_COMPACT);
 }
 

@@ -25,6 +25,18 @@ static bool blocks_any(const struct st_operation *op)
     return false;
 }
 
+/* Tells whether a member has restarted for the entry, and so will soon report on it. */
+static bool any_returns_to_entry(const struct st_operation *op)
+{
+    for (unsigned i = 0; i < op->diagnosis.n_members; i++) {
+        const struct st_reply *reply = op->diagnosis.members[i].reply;
+        if (reply != NULL && reply->failing == op->o->index) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static int send_request(struct st_operation *op, const struct st_reply *leader)
 {
     const struct st_options *o = op->o;
@@ -33,15 +45,18 @@ static int send_request(struct st_operation *op, const struct st_reply *leader)
     const char *said;
     const int rv = st_request(op, leader, request, &said);
     /* A new leader may not have come to the entry yet. */
-    const bool early = rv == -ENOENT && leader->applied < o->index && (op->sent || blocks_any(op));
+    const bool early = rv == -ENOENT && leader->applied < o->index &&
+                       (op->sent || blocks_any(op) || leader->failing == o->index);
     if (rv == 0) {
         st_print_escaped(stdout, said);
         putchar('\n');
         fflush(stdout);
         return st_wait_for(op, "the decision has not been committed yet");
     }
-    if (early || rv == RGUARD_EBUSY) {
-        return st_wait_for(op, said);
+    if (early || rv == RGUARD_EBUSY || (rv == RGUARD_EREFUSED && any_returns_to_entry(op))) {
+        const int code = st_wait_for(op, said);
+        op->is_refusal = rv == RGUARD_EREFUSED;
+        return code;
     }
     st_complain(o, 0, "refused", said);
     if (rv == RGUARD_EREFUSED && !o->force) {

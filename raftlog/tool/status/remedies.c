@@ -19,15 +19,34 @@
 
 #define PLAIN "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.:/=+-"
 
+#define FIX_LOAD_FIRST \
+    "First fix how the engine loads a snapshot, as the other troubles say. Keep every directory."
+#define FIX_TIE                                                                                   \
+    "Fix the engine: its apply() is not deterministic, or its digest() depends on more than the " \
+    "content. Restart each member with the fix. If the engine keeps a database, move that aside " \
+    "first, and keep it. "
+
 /* A remedy may depend on one of these circumstances. */
 enum circumstance {
     ALL_ANSWER,
     NO_WRITES,
+    TAKES_WRITES,
     HAS_DONOR,
     IS_RETRIED,
     NOBODY_HAS_STATE,
     IS_STANDBY,
-    IS_SPLIT
+    IS_SPLIT,
+    KEEPS_ENDING,
+    IS_HELD,
+    MOST_ARE_HELD,
+    /* Some member reports a fault of the program, which may also keep the others from working. */
+    PROGRAM_FAILS,
+    LOAD_FAILS,
+    /* A majority of the voters has a process, although some of those do not answer. */
+    MOST_RUN,
+    NOBODY_HAS_DATA,
+    /* All members answer, and a restart would not give a majority of them the same state. */
+    TIE_IS_STORED
 };
 
 /* The first of these remedies whose circumstance holds takes the place of that in trouble/table.c. */
@@ -37,6 +56,9 @@ static const struct
     enum circumstance when;
     const char *remedy;
 } special[] = {
+    {"down", KEEPS_ENDING,
+     "Start it. If it keeps ending by itself, read its log and that of its supervisor: the program "
+     "may need a fix, or more memory."},
     {"down", NO_WRITES, "Start it, or open its port."},
     {"down", IS_STANDBY,
      "Start it, or open its port. If its machine is lost for good, remove it:\n  {member} remove "
@@ -44,34 +66,53 @@ static const struct
     {"foreign", IS_SPLIT, TWO_CLUSTERS},
     {"no_majority", IS_SPLIT, "First decide which of the two clusters goes on."},
     {"majority_lost", IS_SPLIT, "First decide which of the two clusters goes on."},
+    {"no_majority", PROGRAM_FAILS,
+     "Start the missing members on their own directories, and fix the program if they keep ending. "
+     "If their disks are lost for good, see \"When a majority is gone\" in the manual."},
+    {"no_majority", MOST_RUN, "Enough members run. Mend what keeps them from answering."},
+    {"majority_lost", LOAD_FAILS, FIX_LOAD_FIRST},
+    {"no_state", LOAD_FAILS, FIX_LOAD_FIRST},
+    {"hung", MOST_ARE_HELD,
+     "Wait: the cluster goes on when that call returns, and a restart would only repeat it. Then "
+     "make it faster, or split it. If it never returns, fix the engine."},
+    {"hung", IS_HELD,
+     "Wait, if that call may take so long. Otherwise it is stuck: take its stack with a debugger, "
+     "then kill it and start it again."},
     {"removed", NO_WRITES,
      "Keep its directory. It can be added again once the cluster takes writes."},
+    {"entry_fails", TAKES_WRITES, "Wait: the cluster has got past that entry."},
     {"blocked", HAS_DONOR, "Wait: it gets the state of a member that has applied the entry."},
     {"blocked", IS_RETRIED,
      "Wait, and reject nothing, if the cause may pass: the entry is tried again by itself. A bug "
      "needs more. " FIX_OR_REJECT},
     {"no_state", NOBODY_HAS_STATE,
      "No member has a state to send. Keep every directory, and check the device that holds {dir}. "
-     "If "
-     "the snapshots stay unreadable, restore a backup."},
+     "If the snapshots stay unreadable, restore a backup."},
     {"no_state", ALL_ANSWER,
      "It gets a member's snapshot by itself, if a second member can confirm one. If this lasts, "
-     "add a "
-     "member or make a new cluster. Check the device that holds {dir}."},
+     "add a member or make a new cluster. Check the device that holds {dir}."},
+    {"tie", TIE_IS_STORED,
+     FIX_TIE "The snapshots may have the different states by now. Only if the tie comes back, "
+             "decide whose state is right, and stop all nodes. Make a new cluster of that member, "
+             "which gives up the other states, so keep their directories:\n"
+             "  rguard-recover DIR --new-cluster --accept-data-loss\n"
+             "Start it, and have it take a snapshot with rguard-member, so that it sends its state "
+             "and not its log. Start the others on new directories, with --address and --join in "
+             "place of --peers, and ask again."},
     {"tie", ALL_ANSWER,
-     "No member is down. If this lasts, fix the engine: its apply() is not deterministic, or its "
-     "digest() depends on more than the content. Keep every directory, since any of the states may "
-     "be the right one. The members' logs have the digests."},
+     FIX_TIE "Each then computes its state anew. Do that soon, before the growing log forces them "
+             "to store the different states."},
     {"undecided", ALL_ANSWER, "Wait. If it lasts, mend the troubles of the other members."},
     {"probation", ALL_ANSWER, "Wait. If it lasts, mend the troubles of the other members."},
     {"repairing", ALL_ANSWER,
      "Wait. If it makes no progress, stop it, and see what is left:\n  rguard-wal verify {dir}"},
     {"resyncing", ALL_ANSWER,
-     "It needs a leader with a majority of the others. If there can be none, stop it, and see "
-     "what is left:\n  rguard-wal verify {dir}"},
-    {"asking", ALL_ANSWER,
+     "It needs a leader with a majority of the others. If there can be none, stop it, and see what "
+     "is left:\n  rguard-wal verify {dir}"},
+    {"asking", NOBODY_HAS_DATA,
      "It joins the others once they have a leader. If the cluster is new and has never had data, "
      "start its nodes once with --founding all-empty."},
+    {"asking", ALL_ANSWER, "It joins the others once they have a leader. Mend their troubles."},
 };
 
 static void add_quoted(struct rguard_text *out, const char *text)
@@ -120,7 +161,10 @@ static void expand(const char *word, const struct st_options *o, const struct st
     if (begins(word, "{id}")) {
         rguard__text_add(out, "%" PRIu64, m != NULL ? m->id : 0);
     } else if (begins(word, "{index}")) {
-        rguard__text_add(out, "%" PRIu64, own != NULL ? own->blocked : 0);
+        rguard__text_add(out, "%" PRIu64,
+                         own == NULL         ? 0
+                         : own->blocked != 0 ? own->blocked
+                                             : own->failing);
     } else if (begins(word, "{address}")) {
         add_quoted(out, m != NULL ? m->address : "ADDRESS");
     } else if (begins(word, "{dir}")) {
@@ -155,26 +199,44 @@ static size_t reporting(const struct st_diagnosis *d, const char *code)
 {
     size_t n = 0;
     for (const struct st_member *m = d->members; m < d->members + d->n_members; m++) {
-        bool reports = false;
-        for (size_t i = 0; m->reply != NULL && i < m->reply->n_lines; i++) {
-            reports = reports || strcmp(m->reply->lines[i].code, code) == 0;
-        }
-        n += reports;
+        n += st_reports(m->reply, code);
     }
     return n;
 }
 
 static bool holds(enum circumstance when, const struct st_diagnosis *d, const struct st_finding *f)
 {
-    const bool all[] = {[ALL_ANSWER] = d->absent == 0,
-                        [NO_WRITES] = !d->takes_writes,
-                        [HAS_DONOR] = has_donor(d, f),
-                        [IS_RETRIED] = reporting(d, "retries") > 0,
-                        [NOBODY_HAS_STATE] = reporting(d, "no_state") + reporting(d, "load_fails") +
-                                                 reporting(d, "wrong_load") >=
-                                             d->n_members,
-                        [IS_STANDBY] = f->member != NULL && !f->member->votes,
-                        [IS_SPLIT] = d->is_split};
+    const bool load_fails =
+        reporting(d, "load_fails") + reporting(d, "wrong_load") + reporting(d, "old_engine") > 0;
+    const bool is_held = f->member != NULL && f->member->is_held;
+    unsigned held = 0, ending = 0, running = 0, confirmed = 0;
+    for (const struct st_member *m = d->members; m < d->members + d->n_members; m++) {
+        ending += m->keeps_ending;
+        held += m->votes && m->is_held;
+        running += m->votes && strcmp(m->state, "down") != 0 && strcmp(m->state, "foreign") != 0;
+        confirmed += m->votes && (!st_reports(m->reply, "tie") || m->reply->unconfirmed == 0);
+    }
+    const bool all[] = {
+        [ALL_ANSWER] = d->absent == 0,
+        [TAKES_WRITES] = d->takes_writes,
+        [NO_WRITES] = !d->takes_writes,
+        [HAS_DONOR] = has_donor(d, f),
+        [IS_RETRIED] = reporting(d, "retries") > 0,
+        [NOBODY_HAS_STATE] = reporting(d, "no_state") >= d->n_members,
+        [IS_STANDBY] = f->member != NULL && !f->member->votes,
+        [IS_SPLIT] = d->is_split,
+        [KEEPS_ENDING] = f->member != NULL && f->member->keeps_ending,
+        [IS_HELD] = is_held,
+        [MOST_ARE_HELD] = is_held && held >= d->majority,
+        [PROGRAM_FAILS] =
+            load_fails || ending + reporting(d, "crash_loop") + reporting(d, "entry_fails") +
+                                  reporting(d, "blocked") + reporting(d, "poisoned") +
+                                  reporting(d, "no_padding") + reporting(d, "deadly_queries") >
+                              0,
+        [LOAD_FAILS] = load_fails,
+        [MOST_RUN] = running >= d->majority,
+        [NOBODY_HAS_DATA] = d->absent == 0 && d->cluster == 0,
+        [TIE_IS_STORED] = d->absent == 0 && confirmed < d->majority};
     return all[when];
 }
 

@@ -33,6 +33,16 @@ const struct st_listed *st_listed(const struct st_reply *reply, uint64_t id)
     return NULL;
 }
 
+bool st_reports(const struct st_reply *reply, const char *code)
+{
+    for (unsigned i = 0; reply != NULL && i < reply->n_lines; i++) {
+        if (strcmp(reply->lines[i].code, code) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Cuts the next word off *@rest. At the end of the line the word is empty. */
 static char *word(char **rest)
 {
@@ -69,6 +79,7 @@ static void parse_member(struct st_reply *reply, char *rest)
                           .votes = strcmp(vote, "voter") == 0,
                           .is_refused = strcmp(link, "foreign") == 0,
                           .first_release = strcmp(link, "0.1") == 0};
+    (void)st_number(word(&rest), &m.restarts);
     m.reached = m.first_release || strcmp(link, "ok") == 0;
     if (st_number(id, &m.id) && st_number(lag, &m.lag)) {
         add_member(reply, m);
@@ -111,6 +122,16 @@ static void parse_field(struct st_reply *reply, const char *key, const char *val
         {"groups", .number = &reply->groups},
         {"troubled", .number = &reply->troubled},
         {"result", .number = &reply->result},
+        {"failing", .number = &reply->failing},
+        {"counts", .number = &reply->counts},
+        {"defaults", .number = &reply->defaults},
+        {"engine", .number = &reply->engine},
+        {"outdated", .number = &reply->outdated},
+        {"unconfirmed", .number = &reply->unconfirmed},
+        {"held_ms", .number = &reply->held_ms},
+        {"held", .text = &reply->held},
+        {"unready", .text = &reply->unready},
+        {"no_writes", .text = &reply->no_writes},
         {"options", .text = &reply->options},
         {"said", .text = &reply->said},
         {"bundle", .text = &reply->bundle},
@@ -190,6 +211,8 @@ bool st_reply_parse(const uint8_t *bytes, size_t len, struct st_reply *reply)
         (struct st_reply){.disk_free = UINT64_MAX, .changing = UINT64_MAX, .result = UINT64_MAX};
     reply->release = reply->role = reply->state = reply->dir = reply->cause = reply->error = "";
     reply->violation_kind = reply->violation = reply->unit = reply->said = reply->bundle = "";
+    reply->defaults = reply->engine = reply->unconfirmed = UINT64_MAX;
+    reply->held = "";
     if (len >= sizeof reply->text) {
         return false;
     }

@@ -2,6 +2,7 @@
 /* rguard-status, rguard-member and rguard-reject, which rguard-kv also has as subcommands.
  *
  *     command.c    the command lines, and the steps of rguard-status: begin here
+ *     target.c     takes the addresses and credentials, also from the environment
  *     ask.c        asks all members at once, at their peer ports
  *     reply.c      parses one member's reply
  *     diagnose.c   puts the replies together: members, troubles, and the failures left to survive
@@ -28,6 +29,9 @@
 /* Of the troubles and notes in one reply, this many are kept. */
 #define ST_MAX_LINES 32u
 
+/* A member that is down may only be restarting, which takes about this many ms. */
+#define ST_RESTART_MS 1000u
+
 /* A function that returns an exit code may return ST_GO_ON if the command is not over. */
 enum {
     ST_GO_ON = -1,
@@ -39,6 +43,14 @@ enum {
     ST_EXIT_USAGE = 64
 };
 
+/* This is a list of checked addresses, which point into @text. */
+struct st_addresses
+{
+    char *each[RGUARD_MAX_MEMBERS];
+    char text[RGUARD_MAX_MEMBERS][RGUARD_MAX_ADDRESS];
+    unsigned n;
+};
+
 struct st_options
 {
     const char *name;            /* This is the command's name in messages. */
@@ -46,11 +58,20 @@ struct st_options
     struct rguard_tls_files tls; /* These are the same files as a member has. */
     char **addresses;
     unsigned n_addresses;
+    struct st_addresses listed;
     uint64_t group, index, timeout_ms;
     bool json, force, history, collects;
     struct rguard_change change;
     uint64_t snapshot_id; /* This member is to take a snapshot, or with 0 all. */
 };
+
+/* ---- target.c -------------------------------------------------------------------------------- */
+
+/* Adds each HOST:PORT or ID=HOST:PORT of the comma-separated @list. Returns NULL, or what is wrong. */
+const char *st_addresses_add(struct st_addresses *to, const char *list);
+/* Replaces the arguments in o->addresses by single addresses, and completes o->tls. Call it once. Returns
+ * ST_GO_ON, or ST_EXIT_USAGE after a message. */
+int st_take_target(struct st_options *o);
 
 /* ---- reply.c --------------------------------------------------------------------------------- */
 
@@ -58,6 +79,7 @@ struct st_options
 struct st_listed
 {
     uint64_t id, lag;
+    uint64_t restarts; /* The node has lately seen so many new processes of the member. */
     const char *address;
     bool votes;
     bool reached;       /* The node is in touch with the member. */
@@ -90,6 +112,21 @@ struct st_reply
     /* The last violation was this many seconds ago, and has this kind and text. */
     uint64_t violation_age;
     const char *violation_kind, *violation;
+    /* These say why the node is not ready, and why a leader takes no writes. Each is empty if all is well,
+     * and NULL before release 0.8. With @counts 1 the node is ready, and has space. */
+    const char *unready, *no_writes;
+    uint64_t counts;
+    uint64_t
+        failing; /* This entry has failed in earlier processes, and does not block this one yet. */
+    /* These are options.defaults and engine.version, or UINT64_MAX before release 0.8. */
+    uint64_t defaults, engine;
+    uint64_t outdated; /* A leader refuses newer commands because of the member with this id. */
+    /* In a tie this is 0 if all the node's snapshots are confirmed, and UINT64_MAX before release 0.8. */
+    uint64_t unconfirmed;
+    /* A stand-in (net/stand_in.h) says for how long the loop has been held, and what it is doing. The rest
+     * of its reply is old. */
+    uint64_t held_ms;
+    const char *held;
     /* A transfer or a repair has @done of @total, which @unit names. */
     uint64_t done, total;
     const char *unit;
@@ -113,6 +150,8 @@ struct st_reply
 bool st_reply_parse(const uint8_t *bytes, size_t len, struct st_reply *out);
 /* Returns what @reply lists about the member @id, or NULL. */
 const struct st_listed *st_listed(const struct st_reply *reply, uint64_t id);
+/* Returns true if @reply, which may be NULL, has a trouble or note with this @code. */
+bool st_reports(const struct st_reply *reply, const char *code);
 /* Parses a decimal number that makes up all of @text. */
 bool st_number(const char *text, uint64_t *out);
 
@@ -149,8 +188,11 @@ struct st_survey
 /* Asks the addresses in @o for their status, and every member that a reply names, all at once. It
  * returns when all have answered, or after @ms. Returns false, after a message on standard error,
  * if the key or the certificates cannot be used. @out is empty, or has the previous survey. The
- * nodes of that are asked again, since the given ones may have left meanwhile. */
+ * nodes of that are asked again, since the given ones may have left meanwhile. If all are down,
+ * they get ST_RESTART_MS to come back. */
 bool st_ask_all(const struct st_options *o, uint64_t ms, struct st_survey *out);
+/* Works as st_ask_all(), but asks the stand-ins of the nodes that are silent in @out. */
+bool st_ask_stand_ins(const struct st_options *o, struct st_survey *out);
 /* Works as st_ask_all(), but sends @request to @address alone. */
 bool st_ask_one(const struct st_options *o, uint64_t ms, const char *address,
                 const struct rguard_status_request *request, struct st_survey *out);
@@ -166,8 +208,10 @@ struct st_member
      * not known. */
     uint64_t lag, apply_lag;
     bool votes;
-    bool works;  /* The member is fit to help to commit an entry. */
-    bool serves; /* If it works, it also has a state with which it could lead. */
+    bool works;        /* The member is fit to help to commit an entry. */
+    bool serves;       /* If it works, it also has a state with which it could lead. */
+    bool keeps_ending; /* It is down, and the others have seen it restart several times. */
+    bool is_held;      /* A callback of its engine holds its loop. */
 };
 
 /* A finding is a trouble or a note about one member, or about the cluster if @member is NULL. */
@@ -195,11 +239,12 @@ struct st_diagnosis
     /* It goes on taking writes after this many more voters are lost, whichever they are. */
     unsigned survives;
     bool takes_writes;
+    bool is_blind;   /* No node has answered. */
     unsigned absent; /* This many members have not answered as such. */
     bool is_split;   /* A node of another cluster is at a member's address, or calls a member. */
 };
 
-/* Fills @out from @survey. Returns false if no node has answered. */
+/* Fills @out from @survey. Returns false if no node has answered; the findings then say why. */
 bool st_diagnose(const struct st_survey *survey, struct st_diagnosis *out);
 
 /* ---- remedies.c, print.c --------------------------------------------------------------------- */

@@ -1,0 +1,158 @@
+# SPDX-License-Identifier: Apache-2.0
+"""/ready, the metric, /stoppable and the status agree on who is ready, and on whether the cluster takes writes."""
+import contextlib
+import os
+import signal
+import tempfile
+import threading
+import time
+import unittest
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import test_status
+from cluster import NO_WATCHDOG, KvCluster, MainNode, peers, run, stays, until
+from test_status import Relay, status
+
+lengthy = unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "runs only with .ci/run --all")
+
+
+class Troubled(MainNode):
+    program = "troubled-program"
+
+    def metric(self, name: str) -> float:
+        return float(self.get("/metrics")[1].split(f"\nraftguard_{name} ")[1].split()[0])
+
+
+class Test(test_status.StatusTest):
+    def cluster(self, flags: str = "", **env: str) -> list[Troubled]:
+        return [n for n in self.main_cluster(NO_WATCHDOG + flags, Troubled, **env) if isinstance(n, Troubled)]
+
+    @contextlib.contextmanager
+    def load(self, node: Troubled, line: str, clients: int, pause: float = 0) -> Iterator[None]:
+        def client() -> None:
+            while not done.wait(pause):
+                node.send(line)
+        done = threading.Event()
+        with ThreadPoolExecutor(clients) as pool, contextlib.ExitStack() as stack:
+            stack.callback(done.set)
+            for _ in range(clients):
+                pool.submit(client)
+            yield
+
+
+class Ready(Test):
+    cut = 0
+
+    def network(self, sender: int, receiver: int, data: bytes) -> bytes:
+        """Holds back what one member sends to its peers. The tool has the id 0."""
+        while sender == self.cut and sender and receiver:
+            time.sleep(0.01)
+        return data
+
+    def counts_for_nothing(self, node: Troubled, why: str, other: Troubled) -> None:
+        until(lambda: node.get("/ready") == (503, f"{why}\n"), why)
+        self.assertEqual((node.metric("ready"), other.get("/stoppable")[0]), (0, 503))
+        seen = until(lambda: (s := status(other.address)).get("working_voters") == 2 and s["takes_writes"] and s)
+        self.assertEqual((seen["exit"], seen["survives"], seen["members"][node.id]["ready"]), (2, 0, False))
+
+    def test_a_member_that_drains(self) -> None:
+        _, leaving, other = self.cluster()
+        leaving.process.send_signal(signal.SIGHUP)
+        self.counts_for_nothing(leaving, "draining", other)
+        self.named("not_ready", leaving, other.address, text="draining")
+
+    def test_a_member_that_nobody_hears(self) -> None:
+        nodes = [Troubled(self, id) for id in (1, 2, 3)]
+        for node in nodes:
+            node.start(f"{NO_WATCHDOG} --bind 127.0.0.1:{Relay(self, node).port}", peers(nodes))
+        leader = until(lambda: (s := status(nodes[0].address)).get("survives") and s["leader"])
+        victim, other = (node for node in nodes if node.id != leader)
+        self.cut = victim.id
+        self.counts_for_nothing(victim, "cut off", other)
+        self.assertIn("firewall", self.named("cut_off", victim, other.address)["remedy"])
+        self.assertNotIn(f"cannot reach member {victim.id}", str(self.seen["troubles"]))
+        self.cut = 0
+        until(lambda: victim.get("/ready")[0] == other.get("/stoppable")[0] == 200)
+
+    @lengthy
+    def test_a_follower_gets_ready_during_an_import(self) -> None:
+        leader, paused, _ = self.cluster("--election 500")
+        with self.load(leader, "20", 8):
+            until(lambda: paused.metric("applied_index") > 50)
+            with paused.frozen():
+                goal = leader.metric("applied_index") + 150
+                until(lambda: leader.metric("applied_index") > goal)
+            until(lambda: paused.get("/ready")[1] == "catching up\n")
+            until(lambda: paused.get("/ready")[0] == 200)
+
+    @lengthy
+    def test_a_member_of_0_7_counts_as_follower_and_as_leader(self) -> None:
+        with KvCluster(self) as cluster:
+            new, _, old = cluster.nodes
+            old.version = "0.7"
+            cluster.found()
+            for leader in old, new:
+                until(lambda: run(f"rguard-member {new.address} lead {leader.id}") and cluster.leader() is leader)
+                until(lambda: (s := status(new.address))["exit"] == 0 and s["survives"] == 1)
+                stays(lambda: "cut_off" not in str(status(new.address)), "an answer of the leader")
+                self.named("versions_differ", old, new.address, text="release 0.7")
+
+
+class Writes(Test):
+    def test_none_are_taken_while_an_entry_is_overdue(self) -> None:
+        node = Troubled(self).start(RGUARD_WAL_BACKEND="thread", DEADLINE_MS="100")
+        self.healthy([node])
+        self.arm(node, "wal/device", "hang")
+        self.assertRegex(node.send("1"), "^ERR")
+        until(lambda: status(node.address)["exit"] == 3)
+        self.arm(node, "wal/device", "off")
+        self.healthy([node])
+
+    def names_held_command(self, key: str) -> None:
+        leader, *_ = nodes = self.cluster(key)
+        Path("hold").touch()
+        self.addCleanup(Path("hold").unlink, missing_ok=True)
+        with ThreadPoolExecutor() as pool:
+            pool.submit(leader.send, "3")
+            seen = until(lambda: str(s := status(key, "--timeout 0.3", leader.address)).count("is applying") == 3 and s)
+            self.assertEqual((seen["exit"], [t["code"] for t in seen["troubles"]]), (3, ["hung"] * 3))
+            self.assertRegex(seen["troubles"][0]["text"], r"the command in entry \d+$")
+            self.assertRegex(seen["troubles"][0]["remedy"], "^Wait:")
+            patient = pool.submit(status, key, "--timeout 30", leader.address)
+            for wrong in ("--key-file wrong", "") if key else ():
+                self.assertEqual(status(wrong, "--timeout 0.1", leader.address)["exit"], 1)
+            self.named("hung", leader, key, "--timeout 0.1", leader.address)
+            Path("hold").unlink()
+            self.assertEqual(patient.result()["members"][leader.id]["state"], "up", "the loop adopts the connection")
+        self.healthy(nodes, key)
+
+    @lengthy
+    def test_a_command_that_holds_all_loops_is_named_without_tls(self) -> None:
+        self.names_held_command("")
+
+    def test_a_command_that_holds_all_loops_is_named_only_to_a_caller_with_the_key(self) -> None:
+        for name in "key", "wrong":
+            self.expect(0, "^", f"troubled-program keygen {name}")
+        self.names_held_command("--key-file key")
+
+    @lengthy
+    def test_a_busy_engine_is_no_slow_disk(self) -> None:
+        """The log is in memory, so its writes take far less than the commands that run meanwhile."""
+        nodes = [Troubled(self, id) for id in (1, 2, 3)]
+        memory = self.enterContext(tempfile.TemporaryDirectory(dir="/dev/shm"))
+        for node in nodes:
+            node.start(f"{NO_WATCHDOG} --dir {memory}/{node.id}", peers(nodes), RGUARD_WAL_BACKEND="thread")
+        with self.load(leader := self.healthy(nodes)[0], "100", 4):
+            until(lambda: leader.metric("apply_duration_seconds_sum") > 1)
+        disk, engine = (sum(node.metric(f"{of}_duration_seconds_sum") for node in nodes) for of in ("sync", "apply"))
+        self.assertLess(disk, engine / 4)
+
+    @lengthy
+    def test_an_overload_is_a_trouble_and_ends_neither_writes_nor_readiness(self) -> None:
+        leader, *_ = nodes = self.cluster("--election 1000", DEADLINE_MS="500")
+        with self.load(leader, "50", 30, 0.1):
+            self.assertIn("fewer", self.named("overloaded", leader, leader.address)["remedy"])
+            self.assertEqual((self.seen["exit"], self.seen["survives"]), (2, 1))
+        self.healthy(nodes)

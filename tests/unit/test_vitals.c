@@ -1,0 +1,108 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests what a replica concludes from the samples of its ticks. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "raftlog/trouble/vitals.h"
+
+#include <cmocka.h>
+
+static struct rguard_vitals v;
+static struct rguard_vital_sample now;
+
+static int set_up(void **state)
+{
+    (void)state;
+    v = (struct rguard_vitals){0};
+    now = (struct rguard_vital_sample){.election_ms = 1000, .heartbeat_ms = 100, .term = 1};
+    return 0;
+}
+
+/* In each of @n ticks, so many commands are @served, and so many are @late. */
+static void ticks(unsigned n, unsigned served, unsigned late)
+{
+    while (n-- > 0) {
+        now.total.ms += now.heartbeat_ms;
+        now.total.served += served;
+        now.total.late += late;
+        now.applied += served;
+        rguard__vitals_add(&v, &now);
+    }
+}
+
+static bool is_overloaded(void)
+{
+    return rguard__vitals_overloaded(&v, now.total.ms, &(struct rguard_work){0});
+}
+
+static void a_follower_is_cut_off_until_its_leader_answers(void **state)
+{
+    (void)state;
+    now.unanswered_ms = 1;
+    ticks(20, 0, 0);
+    assert_false(rguard__vitals_cut_off(&v, 1));
+    ticks(1, 0, 0);
+    assert_true(rguard__vitals_cut_off(&v, 1));
+    assert_false(rguard__vitals_cut_off(&v, 0));
+}
+
+static void a_pause_a_full_link_and_a_busy_leader_are_no_partition(void **state)
+{
+    (void)state;
+    now.unanswered_ms = now.total.ms = 60000;
+    ticks(1, 0, 0);
+    assert_false(rguard__vitals_cut_off(&v, 60000));
+    ticks(100, 1, 0);
+    assert_false(rguard__vitals_cut_off(&v, 60000));
+    now.unheard_ms = 500;
+    ticks(100, 0, 0);
+    assert_false(rguard__vitals_cut_off(&v, 60000));
+}
+
+static void only_an_entry_that_waits_is_overdue(void **state)
+{
+    (void)state;
+    ticks(100, 0, 0);
+    now.has_backlog = true;
+    ticks(1, 0, 0);
+    assert_int_equal(rguard__vitals_overdue_ms(&v, now.applied, now.total.ms), 0);
+    ticks(100, 1, 0);
+    assert_int_equal(rguard__vitals_overdue_ms(&v, now.applied, now.total.ms), 0);
+    ticks(21, 0, 0);
+    assert_int_equal(rguard__vitals_overdue_ms(&v, now.applied, now.total.ms), 2100);
+    assert_int_equal(rguard__vitals_overdue_ms(&v, now.applied + 1, now.total.ms), 0);
+}
+
+static void an_overload_ends_with_its_load(void **state)
+{
+    (void)state;
+    ticks(50, 1, 2);
+    assert_true(is_overloaded());
+    ticks(80, 0, 0);
+    assert_false(is_overloaded());
+}
+
+static void an_outage_a_burst_and_rare_timeouts_are_no_overload(void **state)
+{
+    (void)state;
+    ticks(100, 0, 5);
+    assert_false(is_overloaded());
+    ticks(15, 1, 100);
+    assert_false(is_overloaded());
+    ticks(100, 20, 1);
+    assert_false(is_overloaded());
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup(name, set_up)
+    const struct CMUnitTest tests[] = {
+        TEST(a_follower_is_cut_off_until_its_leader_answers),
+        TEST(a_pause_a_full_link_and_a_busy_leader_are_no_partition),
+        TEST(only_an_entry_that_waits_is_overdue),
+        TEST(an_overload_ends_with_its_load),
+        TEST(an_outage_a_burst_and_rare_timeouts_are_no_overload),
+    };
+    return cmocka_run_group_tests_name("vitals", tests, NULL, NULL);
+}
