@@ -28,10 +28,10 @@ static struct kv_engine *open_arenas(bool is_model)
 
 struct engine *engine_open(const struct setup *setup, struct node *n)
 {
-    static const struct setup plain = {.is_drawn = true};
+    static const struct setup plain[] = {{.is_drawn = true}, {.is_drawn = true, .history = 1}};
     struct engine *e = world_calloc(1, sizeof *e);
     e->n = n;
-    e->setup = n != NULL ? setup : &plain;
+    e->setup = n != NULL ? setup : &plain[setup->history];
     if (!setup->is_drawn) {
         e->arenas = open_arenas(n == NULL);
     } else if (n != NULL) {
@@ -195,7 +195,8 @@ int engine_apply(struct engine *e, uint64_t index, const void *cmd, size_t len, 
     }
     e->undo[e->n_undo++] =
         (struct undo){key, e->state.records[key], e->values[key], e->state.digest};
-    e->state.digest -= hash_of_bytes(e, key);
+    e->state.digest =
+        e->setup->history ? sim_fork(e->state.digest, 1) : e->state.digest - hash_of_bytes(e, key);
     e->values[key] = NULL;
     engine_put(e, key, value.data, value.len);
     e->state.digest += engine_hash(key, e->state.records[key].crc, (uint32_t)value.len);

@@ -245,18 +245,20 @@ static int read_contents(const struct engine *e, const struct rguard_load *what,
     return 0;
 }
 
-/* Computes the digest of @c from its values, and verifies those if the engine has checksums. */
+/* Computes the digest of @c from its values, and verifies those if the engine has checksums. A digest
+ * of the history stays as the manifest has it. */
 static int add_up(const struct engine *e, struct contents *c)
 {
-    c->state.digest = 0;
+    uint64_t sum = 0;
     for (unsigned key = 0; key < RECORDS; key++) {
         const struct record *r = &c->state.records[key];
         const uint32_t crc = rguard_crc32c(0, c->values[key], r->len);
         if (e->setup->checksums && crc != r->crc) {
             return RGUARD_ECHECKSUM;
         }
-        c->state.digest += engine_hash(key, crc, r->len);
+        sum += engine_hash(key, crc, r->len);
     }
+    c->state.digest = e->setup->history ? c->state.digest : sum;
     return 0;
 }
 

@@ -41,6 +41,7 @@ enum policy { POLICY_RESTART, POLICY_REWIND, POLICY_ABORT };
     X(asserts, 1)     /* Without checksums, its load crashes on a value with a flipped bit. */     \
     X(needs_space, 1) /* On disk, it commits nothing more once a write has found the disk full. */ \
     X(no_digest, 1)   /* It has no digest(). */                                                    \
+    X(history, 1)     /* With files and checksums, its digest is of all writes so far. */          \
     X(checks_snapshots, 1) /* It has digest_snapshot(). */                                         \
     X(prefetches, 1)       /* It has prefetch(). */                                                \
     X(concurrent, 1)       /* With commit(), it sets RGUARD_ENGINE_CONCURRENT_QUERIES. */          \
