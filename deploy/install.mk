@@ -38,7 +38,7 @@ MOVED    := raftlog/tool/main/README.md:raftlog/main/README.md \
 # ---- the files by which pkg-config and CMake find the library
 
 # These belong to the whole library; parts.mk has those of the parts.
-LINK_PC  := raftguard.pc raftguard-static.pc raftguard-failpoints.pc
+LINK_PC  := raftguard.pc raftguard-static.pc raftguard-failpoints.pc raftguard-rocksdb.pc
 FILL     := sed -e 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|; s|@VERSION@|$(VERSION)|' \
     -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|; s|@PARTS@|raftguard-wal raftguard-guard|' \
     -e 's|@ISAL@|$(if $(HAVE_ISAL),-lisal)|; s|@FOUND_LDFLAGS@|$(FOUND_LDFLAGS)|' \

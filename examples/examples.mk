@@ -16,7 +16,7 @@ tools: $(addprefix $(B)/bin/,example-node example-tally example-tally-test leade
 
 ##
 ## The example on RocksDB
-## make rocksdb       run its test node under rguard-converge, rguard-chaos and rguard-sanitize (minutes)
+## make rocksdb       run its test node, and a second program, under rguard-converge, rguard-chaos and rguard-sanitize (minutes)
 ## make rocksdb-flips flip a bit in each kind of its files, in all 72 cases of which make test runs two (SEED=1; minutes)
 .PHONY: rocksdb rocksdb-flips
 
@@ -35,14 +35,25 @@ ROCKSDB_EXAMPLES := $(B)/bin/example-rocksdb $(B)/bin/example-rocksdb-node
 $(ROCKSDB_EXAMPLES): $(ROCKSDB_OBJ)/server.cpp.o $(ROCKSDB_OBJ)/store.cpp.o $(EXAMPLE_HEAP)
 $(patsubst %,$(B)/tests/integration/test_%,rocksdb rocksdb_flips release): | $(call have,rocksdb/c.h,$(ROCKSDB_EXAMPLES))
 
+# This second user of the adapter has three families and a comparator.
+$(call program,rocksdb-ledger,$(MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
+$(call program,rocksdb-ledger-node,$(TEST_MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
+$(B)/bin/rocksdb-ledger $(B)/bin/rocksdb-ledger-node: $(B)/obj/tests/integration/rocksdb_ledger.cpp.o $(EXAMPLE_HEAP)
+# The optimiser would take most of the time of its tests.
+$(B)/obj/tests/integration/rocksdb_ledger.cpp.o: private COMPILE_CPP += -O0 -U_FORTIFY_SOURCE
+$(B)/tests/integration/test_rocksdb_adapter: | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
+
+ROCKSDB_NODES := example-rocksdb-node rocksdb-ledger-node
 rocksdb: $(BUILD)/has-rocksdb built
-	+@$(PARALLEL) $(B)/bin/example-rocksdb-node
-	+@$(PARALLEL) VARIANT=asan $(BUILD)/asan/bin/example-rocksdb-node
+	+@$(PARALLEL) $(ROCKSDB_NODES:%=$(B)/bin/%)
+	+@$(PARALLEL) VARIANT=asan $(ROCKSDB_NODES:%=$(BUILD)/asan/bin/%)
 	rm -rf $(BUILD)/$@
-	$(B)/bin/rguard-converge --node $(B)/bin/example-rocksdb-node --runs 1 --out $(BUILD)/$@/converge \
-	    --election 600 --heartbeat 30 --fault oob_write,use_after_free,wild_pointer,kill,directory_gone
-	$(B)/bin/rguard-chaos --node $(B)/bin/example-rocksdb-node --out $(BUILD)/$@/chaos
-	PATH=$(abspath $(B)/bin):$$PATH asan-ci/run --asan $(BUILD)/asan/bin/example-rocksdb-node --out $(BUILD)/$@/sanitize
+	set -e; PATH=$(abspath $(B)/bin):$$PATH; for node in $(ROCKSDB_NODES); do \
+	    rguard-converge --node $(B)/bin/$$node --runs 1 --out $(BUILD)/$@/converge-$$node \
+	        --election 600 --heartbeat 30 --fault oob_write,use_after_free,wild_pointer,kill,directory_gone; \
+	    rguard-chaos --node $(B)/bin/$$node --out $(BUILD)/$@/chaos-$$node; \
+	    asan-ci/run --asan $(BUILD)/asan/bin/$$node --out $(BUILD)/$@/sanitize-$$node; done
+	$(B)/bin/rguard-chaos matrix --node $(B)/bin/rocksdb-ledger-node --out $(BUILD)/$@/matrix
 
 rocksdb-flips: $(BUILD)/has-rocksdb
 	+@FLIPS=$(or $(FLIPS),all) SEED=$(SEED) RGUARD_TEST_SECONDS=3600 $(MAKE) --no-print-directory check T=rocksdb_flips

@@ -9,7 +9,7 @@
 ## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)
 ## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
 ##                    with SIZE=50M: writes a second and CPU in a store of that size (2 to 3 minutes)
-## make bench-etcd    failover, writes a second and latency of a service, beside the etcd on PATH (SIZE=100M; 3 minutes)
+## make bench-etcd    failover, writes a second and latency of a service, beside the etcd on PATH (SIZE=100M; 13 minutes)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3)
 ## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes),
@@ -88,9 +88,9 @@ bench-heap: $(BUILD)/has-heaploads
 	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan bin/heap-workloads-checked)
 	python3 -B tests/bench/heap/run.py $(B) $(BENCH)
 
-DISK_WRAPPED := rguard_service_open rguard_service_call rguard_submit rguard_query
+DISK_WRAPPED := rguard_service_open rguard_service_call rguard_submit_versioned rguard_submit_versioned_async rguard_query
 $(call program,rguard-bench-disk,$(MAIN_SRC),$(ROCKSDB_LIBS))
-$(B)/bin/rguard-bench-disk: $(B)/obj/tests/bench/disk/bench.cpp.o $(ROCKSDB_OBJ)/server.cpp.o
+$(B)/bin/rguard-bench-disk: $(B)/obj/tests/bench/disk/bench.cpp.o $(ROCKSDB_OBJ)/server.cpp.o $(ROCKSDB_OBJ)/store.cpp.o
 $(B)/bin/rguard-bench-disk: private override LDFLAGS += $(DISK_WRAPPED:%=-Wl,--wrap=%)
 benchmarks: $(call have,rocksdb/c.h,$(B)/bin/rguard-bench-disk)
 

@@ -35,7 +35,7 @@ from pathlib import Path
 FOLDERS = "asan-ci docs examples failpoints guard raftlog tests wal".split()
 FILES = [file for folder in FOLDERS for file in sorted(Path(folder).rglob("*"))]
 PAGES = [Path("README.md"), Path("CHANGELOG.md"), *(file for file in FILES if file.suffix == ".md")]
-INSTALLED = [Path("docs/start/first-program.md"),
+INSTALLED = [Path("docs/start/first-program.md"), Path("docs/guide/rocksdb.md"),
              *(Path(f"docs/testing/{name}.md")
                for name in ("failpoints", "chaos", "matrix", "measuring-recovery", "sanitizers"))]
 DQLITE = Path("docs/guide/raft-uv.md")

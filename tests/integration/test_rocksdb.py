@@ -7,9 +7,10 @@ import shutil
 import socket
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, ClusterTest, Node, free_port, run, until
+from cluster import BIN, PATIENCE, ClusterTest, Node, free_port, release, run, until
 
 if not (BIN / "example-rocksdb").exists():
     raise unittest.SkipTest("needs librocksdb-dev")
@@ -33,6 +34,8 @@ ssize_t pread64(int, void *, size_t, off_t) __attribute__((alias("pread")));
 
 
 class Server(Node):
+    program = BIN / "example-rocksdb"
+
     def __init__(self, test, id, addresses, name=None):
         super().__init__(id, f"{name or id}.log")
         self.dir, self.port, self.addresses = Path(name or str(id)), free_port(), addresses
@@ -42,7 +45,7 @@ class Server(Node):
 
     def start(self, env=()):
         members = ",".join(f"{i + 1}={address}" for i, address in enumerate(self.addresses))
-        self.spawn([BIN / "example-rocksdb", "--id", self.id, "--dir", self.dir, "--listen", f"127.0.0.1:{self.port}",
+        self.spawn([self.program, "--id", self.id, "--dir", self.dir, "--listen", f"127.0.0.1:{self.port}",
                     "--peers", members], env)
 
     def ask(self, line):
@@ -83,6 +86,67 @@ class Service(ClusterTest):
         last.answers("SCAN b z 1", "OK 2 b 2")
         last.answers("GET c", "OK")
         last.snapshot()
+
+    def test_a_pipeline_is_answered_in_order(self) -> None:
+        node = self.servers(3)[0]
+        node.answers("SET a 0")
+        lines = "".join(f"SET a {n}\n" + "SET a\nGET a\nDEL a\nGET a\n" * (n % 150 == 0) for n in range(2000))
+        expected = "".join("OK\n" + f"ERR\nOK {n}\nOK\nOK\n" * (n % 150 == 0) for n in range(2000))
+        with socket.create_connection(("127.0.0.1", node.port), PATIENCE) as sock, sock.makefile() as replies, \
+                ThreadPoolExecutor() as pool:
+            said = pool.submit(replies.read)
+            sock.sendall(lines.encode())
+            sock.shutdown(socket.SHUT_WR)
+            self.assertEqual(re.sub("ERR.*", "ERR", said.result()), expected)
+        self.assertNotIn("UPGRADE", node.log.read_text())
+
+    def test_the_answer_to_a_scan_is_limited(self) -> None:
+        node, = self.servers(1)
+        for key in "abc":
+            node.answers(f"SET {key} {'x' * (6 << 20)}")
+        self.assertRegex(node.ask("SCAN a z 3")[:99], "^ERR .*too long")
+        node.answers("SCAN a z 0", "OK 3")
+
+    @unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "it compiles the example of 0.7")
+    def test_a_rolling_upgrade_from_0_7_switches_the_digest_only_on_request(self) -> None:
+        """A snapshot is kept only if a peer has the same digest."""
+        class Old(Server):
+            program = Path("old").resolve()
+
+        def change(node: Server, program: Path, lost: str = "nothing") -> None:
+            node.kill()
+            shutil.rmtree(node.dir / lost, ignore_errors=True)
+            node.program, value = program, os.urandom(4).hex()
+            node.start()
+            node.answers(f"SET a 0 gone 1 a {value}")
+            node.answers("DEL gone")
+            for each in nodes:
+                each.answers("SCAN \t z 9", f"OK 2 a {value} first 1")
+                each.snapshot()
+                self.assertNotRegex(each.log.read_text(), "diverge|a tie|Corruption")
+
+        old = release("0.7")
+        self.shell(f"c++ -std=c++17 -I{old}/include {old}/src/examples/rocksdb/*.cpp {old}/libraftguard-main.a "
+                   f"{old}/libraftguard.so.0 -Wl,-rpath,{old} -luv -lmicrohttpd -lrocksdb -pthread -o old")
+        addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
+        nodes = first, second, third = [Old(self, id, addresses) for id in (1, 2, 3)]
+        first.answers("SET first 1")
+        change(first, Server.program)
+        change(second, Server.program, "db")
+        self.assertRegex(first.ask("UPGRADE"), "^ERR ")
+        change(third, Server.program)
+        change(first, Old.program)
+        change(second, Old.program, "db")
+        change(first, Server.program)
+        change(second, Server.program)
+        first.answers("UPGRADE")
+        change(second, Server.program)
+        change(third, Server.program, "")
+        third.kill()
+        third.program = Old.program
+        third.start()
+        self.assertEqual(third.process.wait(PATIENCE), 1)
+        change(third, Server.program)
 
     def test_a_table_of_a_newer_format_is_no_damage(self) -> None:
         node, = self.servers(1)
@@ -175,8 +239,7 @@ class Service(ClusterTest):
         node.answers("GET other")
         self.assertTrue(table.samefile("failing"))
         Path("error").write_bytes(bytes(errno.EIO))
-        until(lambda: node.start() if not node.runs() else node.ask("SET key 2") == "OK", "a write")
-        node.answers("GET key", "OK 2")
+        until(lambda: node.start() if not node.runs() else node.ask("GET key") == "OK 1", "a read")
         self.assertFalse(table.samefile("failing"))
 
     def test_the_database_may_lie_on_another_file_system(self):

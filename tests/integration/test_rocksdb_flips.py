@@ -72,17 +72,21 @@ class Flips(ClusterTest):
         self.store(self.victim, ["a", "z"])
         self.order(self.victim, "snapshot")
 
-    def compacted_table(self, n_compacted: int = 0) -> Path:
+    def compacted_table(self) -> Path:
         """Returns the output of a compaction, which is in no snapshot yet.
 
-        A quick compaction can get its output into the very snapshot that has caused it. Then another one is caused.
+        After a read, RocksDB may compact its oldest tables early. So only its log tells when level 0 is full.
         """
-        before: set[Path] = set()
-        while before <= (now := set(self.tables())) and len(now) < n_compacted + TABLES_PER_COMPACTION:
-            before = now
+        def tables_in_level_0() -> list[str]:
+            log = (self.victim.dir / "db/LOG").read_text(errors="replace")
+            return re.findall(r'"flush_finished".*"lsm_state": .(\d+)', log)
+
+        # An atomic flush logs the state before its own table.
+        while str(TABLES_PER_COMPACTION - 1) not in (before := tables_in_level_0()):
             self.add_table()
+            until(lambda: len(tables_in_level_0()) > len(before), "a flush")
         table, = until(lambda: len(found := self.tables()) == 1 and found, "a compaction")
-        return table if table.stat().st_nlink == 1 else self.compacted_table(1)
+        return table
 
     def flip(self, case: Case) -> None:
         """The live manifest is always ahead of its snapshot, so "after" damages the snapshot's copy of it."""

@@ -2,16 +2,17 @@
 /* The linker puts these functions between examples/rocksdb and raftguard, so that the benchmark
  * measures the example's own code. They add two keys, and a mode without a replica:
  *
- *     GET fault...     reads through a null pointer in the body of a query, which costs the database
+ *     GET fault...     writes through a wild pointer in the body of a query, which costs the database
  *     GET checkpoint   without a replica, makes a checkpoint as for a snapshot, and keeps two
  *     ALONE=1          runs the store without a replica, on RocksDB's own synced log */
-// NOLINTNEXTLINE(bugprone-suspicious-include): the mode without a replica changes the store's options.
-#include "examples/rocksdb/store.cpp"
-
 #include <raftguard/service.h>
+#include <raftguard/rocksdb.hpp>
 
-#include <atomic>
-#include <mutex>
+#include <condition_variable>
+#include <thread>
+
+namespace detail = raftguard::rocks::detail;
+namespace fs = std::filesystem;
 
 /* The linker gives these names. */
 #define WRAPPED(name)                                               \
@@ -19,14 +20,53 @@
     extern "C" decltype(name) wrapped_##name __asm__("__wrap_" #name)
 WRAPPED(rguard_service_open);
 WRAPPED(rguard_service_call);
-WRAPPED(rguard_submit);
+WRAPPED(rguard_submit_versioned);
+WRAPPED(rguard_submit_versioned_async);
 WRAPPED(rguard_query);
 
-static bool is_alone;
-/* Without a replica, the first lock stands for its loop. Writes that wait for the second share one sync. */
-static std::mutex loop, syncing;
-static std::atomic<uint64_t> written;
-static uint64_t synced;
+/* This is the engine if it runs without a replica. The lock then stands for the loop. */
+static detail::Engine *alone;
+static std::mutex loop;
+/* The writes that wait here share the next sync. */
+static std::vector<std::pair<rguard_done_cb, void *>> unsynced;
+static std::condition_variable &has_written = *new std::condition_variable;
+
+static void sync_writes()
+{
+    for (decltype(unsynced) taken;; taken.clear()) {
+        std::unique_lock held(loop);
+        has_written.wait(held, [] { return !unsynced.empty(); });
+        taken.swap(unsynced);
+        held.unlock();
+        const int rv = detail::catching([] {
+            alone->database->write();
+            detail::check(alone->database->db->SyncWAL());
+        });
+        for (const auto &[done, user] : taken) {
+            done(user, rv);
+        }
+    }
+}
+
+static int write_alone(const void *cmd, size_t len)
+{
+    rguard_mark mark = alone->database->record.mark;
+    mark.origin = 1;
+    mark.index++;
+    void *result = nullptr;
+    const int rv = alone->callbacks.apply(alone, mark.index, cmd, len, &result);
+    return rv != 0 ? rv : alone->callbacks.commit(alone, &mark);
+}
+
+/* After one write without the log, RocksDB's reads of what is persisted skip the memtable, as a view needs. */
+static void open_alone()
+{
+    alone->durable();
+    detail::check(write_alone("", 0));
+    alone->database->write();
+    alone->database->writing.disableWAL = false;
+    std::thread(sync_writes).detach();
+}
 
 static void print_event(void *user, const char *json)
 {
@@ -36,14 +76,12 @@ static void print_event(void *user, const char *json)
 int wrapped_rguard_service_open(const rguard_replica_options *options, rguard_service **out,
                                 char *errmsg, size_t errmsg_cap)
 {
-    is_alone = getenv("ALONE") != nullptr;
-    if (is_alone) {
-        rguard_mark mark = {};
-        state.writing.disableWAL = false;
+    if (getenv("ALONE") != nullptr) {
+        alone = &detail::Engine::of(options->engine->user);
         snprintf(errmsg, errmsg_cap, "the database does not open");
-        return durable(nullptr, &mark);
+        return detail::with_files(open_alone);
     }
-    rguard_engine engine = *store::engine();
+    rguard_engine engine = *options->engine;
     rguard_replica_options changed = *options;
     engine.flags |= RGUARD_ENGINE_LINK_ALONE;
     changed.engine = &engine;
@@ -53,45 +91,53 @@ int wrapped_rguard_service_open(const rguard_replica_options *options, rguard_se
 
 int wrapped_rguard_service_call(rguard_service *svc, rguard_call_cb call, void *user)
 {
-    return is_alone ? 0 : real_rguard_service_call(svc, call, user);
+    return alone != nullptr ? 0 : real_rguard_service_call(svc, call, user);
 }
 
-int wrapped_rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
-                          rguard_result_cb copy, void *user)
+/* The example's only blocking write is its upgrade, which the sync of the next write covers. */
+int wrapped_rguard_submit_versioned(rguard_service *svc, uint64_t version, const void *cmd,
+                                    size_t len, uint32_t timeout_ms, rguard_result_cb copy,
+                                    void *user)
 {
-    if (!is_alone) {
-        return real_rguard_submit(svc, cmd, len, timeout_ms, copy, user);
+    if (alone == nullptr) {
+        return real_rguard_submit_versioned(svc, version, cmd, len, timeout_ms, copy, user);
     }
-    const rguard_mark mark = {};
-    loop.lock();
-    int rv = apply(nullptr, 0, cmd, len, nullptr);
-    rv = rv == 0 ? commit(nullptr, &mark) : rv;
-    const uint64_t own = ++written;
-    loop.unlock();
-    const std::lock_guard held(syncing);
-    if (rv == 0 && synced < own) {
-        synced = written;
-        rv = error_of(state.db->SyncWAL());
+    const std::lock_guard held(loop);
+    return write_alone(cmd, len);
+}
+
+int wrapped_rguard_submit_versioned_async(rguard_service *svc, uint64_t version, const void *cmd,
+                                          size_t len, uint32_t timeout_ms, rguard_result_cb copy,
+                                          rguard_done_cb done, void *user)
+{
+    if (alone == nullptr) {
+        return real_rguard_submit_versioned_async(svc, version, cmd, len, timeout_ms, copy, done,
+                                                  user);
+    }
+    const std::lock_guard held(loop);
+    const int rv = write_alone(cmd, len);
+    if (rv == 0) {
+        unsynced.emplace_back(done, user);
+        has_written.notify_one();
     }
     return rv;
 }
 
 static fs::path kept(unsigned number)
 {
-    return state.folder.parent_path() / ("kept-" + std::to_string(number));
+    return alone->folder.parent_path() / ("kept-" + std::to_string(number));
 }
 
 static int checkpoint()
 {
     static unsigned made;
-    view_prepare(nullptr);
     loop.lock();
-    int rv = view_open(nullptr, 0, nullptr);
+    int rv = alone->callbacks.view_open(alone, 0, nullptr);
     loop.unlock();
     if (rv == 0) {
         fs::create_directory(kept(made));
-        rv = view_files(nullptr, nullptr, kept(made).c_str());
-        view_close(nullptr, nullptr);
+        rv = alone->callbacks.view_files(alone, nullptr, kept(made).c_str());
+        alone->callbacks.view_close(alone, nullptr);
         fs::remove_all(kept(made++ - 2));
     }
     return rv;
@@ -99,8 +145,8 @@ static int checkpoint()
 
 static int crash(void *, const void *, size_t)
 {
-    static const int *volatile nowhere;
-    return *nowhere;
+    static int *volatile nowhere = reinterpret_cast<int *>(0x1234567000);
+    return *nowhere = 1;
 }
 
 int wrapped_rguard_query(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
@@ -108,7 +154,7 @@ int wrapped_rguard_query(rguard_service *svc, const void *query, size_t len, uin
 {
     const std::string_view key(static_cast<const char *>(query), len);
     body = key.substr(0, 5) == "fault" ? crash : body;
-    if (!is_alone) {
+    if (alone == nullptr) {
         return real_rguard_query(svc, query, len, timeout_ms, body, user);
     }
     if (key == "checkpoint") {

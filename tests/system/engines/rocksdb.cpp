@@ -8,24 +8,32 @@
 #include <cstdlib>
 #include <cstring>
 
+static rguard_program program;
+
 void engine_open(rguard_engine *engine)
 {
     const auto apply = engine->apply;
-    *engine = *store::engine();
+    rguard_replica_options options = {};
+    options.dir = ".";
+    program = store::program();
+    if (program.configure(program.engine->user, &options) != 0) {
+        errx(1, "the store refuses its setup");
+    }
+    *engine = *program.engine;
     engine->apply = apply;
-    store::set_directory(".");
 }
 
 void engine_close(void)
 {
-    store::close();
+    program.close(program.engine->user);
 }
 
 void engine_put(const char *key, const char *value)
 {
     const std::string command = std::string(key) + " " + value;
     void *result = nullptr;
-    if (store::engine()->apply(nullptr, 0, command.data(), command.size(), &result) != 0) {
+    if (program.engine->apply(program.engine->user, 0, command.data(), command.size(), &result) !=
+        0) {
         errx(1, "the store has failed");
     }
 }

@@ -26,6 +26,8 @@ add_executable(tally tally.c)
 target_link_libraries(tally raftguard::main)
 add_executable(tally-test tally.c)
 target_link_libraries(tally-test raftguard::test_node)
+add_executable(rocks rocks.cpp)
+target_link_libraries(rocks raftguard::main raftguard::heap raftguard::rocksdb)
 
 find_package(PkgConfig REQUIRED)
 pkg_check_modules(node REQUIRED IMPORTED_TARGET raftguard-main)

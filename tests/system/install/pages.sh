@@ -5,7 +5,7 @@
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 prefix=$(realpath "$1"); shift
-[ $# -gt 0 ] || set -- first-program failpoints chaos matrix measuring-recovery sanitizers
+[ $# -gt 0 ] || set -- first-program rocksdb failpoints chaos matrix measuring-recovery sanitizers
 tree=${here%/tests/system/install}
 look_in "$prefix"
 unset "${!RGUARD_@}"

@@ -9,7 +9,7 @@ prefix=$1; shift
 look_in "$prefix"
 unset MAKEFLAGS
 cd "$work"
-cp "$here"/{CMakeLists.txt,user.c,allocx.c} .; cp user.c user.cpp
+cp "$here"/{CMakeLists.txt,user.c,allocx.c,rocks.cpp} .; cp user.c user.cpp
 cp "$here"/../../../examples/{tally,node}.c .
 
 main_job() {
@@ -97,6 +97,7 @@ by_cmake() {
     cmake --build cmake >/dev/null
     runs cmake/{c,cpp}-{shared,static} cmake/failpoints-static cmake/heap-shared
     has_heap cmake/heap-shared
+    cmake/rocks
     prints '*raftguard: *write just past the end of a block of 5 bytes*' cmake/allocx
     are_tallies cmake/tally cmake/tally-test
     are_tallies cmake/tally-pc cmake/tally-test

@@ -1,0 +1,388 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This part of rocksdb.hpp opens and writes the database, and tells corruption from other errors.
+ *
+ * RocksDB's own log is off, because after a crash the Raft log has whatever was not flushed.
+ *
+ *     Transaction --commit()--> batch --write()--> memtables --flush--> tables
+ *
+ * Invariant: each write ends with the record of its last entry, and families are flushed together. So
+ * the tables always hold the state after one entry. The batch is written before a read could miss it. */
+#pragma once
+
+#include <raftguard/options.h>
+#include <raftguard/rocksdb_setup.hpp>
+
+#include <atomic>
+#include <bitset>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <memory>
+#include <mutex>
+
+namespace raftguard::rocks::detail {
+
+namespace fs = std::filesystem;
+using rocksdb::Slice;
+using rocksdb::Status;
+
+/* ---- errors ---------------------------------------------------------------------------------- */
+
+/* This exception carries an error for raftguard to the end of a callback. It is no std::exception, so
+ * that it passes the program's handlers. */
+struct Failure
+{
+    int error;
+};
+
+/* Logs the failure @status, and returns it as an error for raftguard. A file is corrupt if a checksum
+ * fails, if a sector cannot be read, or if the file is gone. File systems with checksums of their own give
+ * EBADMSG or EUCLEAN. A rebuild would cure no other failure. */
+inline int error_of(const Status &status)
+{
+    /* A status has no error number, only its text. That of a corruption may quote another error. */
+    const std::string text = status.ToString();
+    const auto names = [&](std::initializer_list<int> errors) {
+        return std::any_of(errors.begin(), errors.end(),
+                           [&](int error) { return text.find(std::strerror(error)) != text.npos; });
+    };
+    rguard_log_stderr(nullptr, RGUARD_LOG_ERROR, text.c_str());
+    if (names({ENOSPC, EDQUOT})) {
+        return -ENOSPC;
+    }
+    if (names({EMFILE, ENFILE, ENOMEM, EACCES, EROFS})) {
+        return -EAGAIN;
+    }
+    if (status.IsCorruption() || names({EIO, EBADMSG, EUCLEAN, ENOENT})) {
+        return RGUARD_ECORRUPT;
+    }
+    return status.IsNotSupported() || status.IsInvalidArgument() ? RGUARD_EUNSUPPORTED : -EAGAIN;
+}
+
+inline void check(int error)
+{
+    if (error != 0) {
+        throw Failure{error};
+    }
+}
+
+inline void check(const Status &status)
+{
+    check(status.ok() ? 0 : error_of(status));
+}
+
+/* Runs @work, and returns its failure as an error for raftguard. The program's exceptions pass. */
+template <typename Work>
+int catching(Work work)
+{
+    try {
+        work();
+        return 0;
+    } catch (const Failure &failure) {
+        return failure.error;
+    } catch (const std::bad_alloc &) {
+        return -ENOMEM;
+    }
+}
+
+/* Works as catching(), for @work on the database's files. */
+template <typename Work>
+int with_files(Work work)
+{
+    try {
+        return catching(work);
+    } catch (const fs::filesystem_error &failure) {
+        return error_of(Status::IOError(failure.what()));
+    }
+}
+
+/* ---- an open database ------------------------------------------------------------------------ */
+
+/* The record says which state a database holds. wal/README.md has its format. */
+struct Record
+{
+    rguard_mark mark;
+    uint64_t digest;
+    bool is_of_history;
+};
+
+inline constexpr const char *RECORD_KEY = " record";
+inline constexpr size_t RECORD_BYTES = 40;
+static_assert(offsetof(Record, is_of_history) == RECORD_BYTES);
+/* While the digest is of the content, the record is stored under these two keys instead. */
+inline constexpr const char *POSITION_KEY = " position", *DIGEST_KEY = " digest";
+
+inline rocksdb::ReadOptions read_options()
+{
+    rocksdb::ReadOptions reading;
+    reading.fill_cache = CACHES_DATA;
+    return reading;
+}
+
+class Database
+{
+  public:
+    enum class Access { READ, WRITE };
+
+    const Setup &setup;
+    std::unique_ptr<rocksdb::DB> db;
+    /* These are in the order of the setup. A family that does not exist yet has a null handle. */
+    std::vector<std::atomic<rocksdb::ColumnFamilyHandle *>> handles;
+
+    /* Opens the families that @folder has, and adds none. So a program that lacks a family can read
+     * the database and its snapshots until a command has written there. */
+    Database(const Setup &completed, const fs::path &folder, Access access)
+        : setup(completed), handles(completed.families.size())
+    {
+        std::vector<std::string> names = {rocksdb::kDefaultColumnFamilyName};
+        if (fs::exists(folder / "CURRENT")) {
+            check(rocksdb::DB::ListColumnFamilies(setup.options, folder, &names));
+        }
+        std::vector<rocksdb::ColumnFamilyDescriptor> present;
+        present.reserve(names.size());
+        for (const std::string &name : names) {
+            present.push_back(setup.families[place_of(name)]);
+        }
+        std::vector<rocksdb::ColumnFamilyHandle *> got;
+        rocksdb::DB *opened = nullptr;
+        check(access == Access::READ
+                  ? rocksdb::DB::OpenForReadOnly(setup.options, folder, present, &got, &opened)
+                  : rocksdb::DB::Open(setup.options, folder, present, &got, &opened));
+        db.reset(opened);
+        for (size_t i = 0; i < got.size(); i++) {
+            handles[place_of(names[i])] = got[i];
+        }
+    }
+
+    ~Database()
+    {
+        for (auto &handle : handles) {
+            delete handle.load();
+        }
+    }
+
+    size_t place_of(const std::string &name) const
+    {
+        for (size_t i = 0; i < setup.families.size(); i++) {
+            if (setup.families[i].name == name) {
+                return i;
+            }
+        }
+        throw Failure{
+            error_of(Status::NotSupported("the setup lacks a family of the database", name))};
+    }
+
+    /* Returns how many families are the program's. */
+    size_t n_families() const
+    {
+        return handles.size() - (setup.content_hash == nullptr);
+    }
+
+    size_t record_family() const
+    {
+        return setup.content_hash != nullptr ? 0 : n_families();
+    }
+
+    bool is_reserved(std::string_view key, size_t family) const
+    {
+        return family == record_family() && !key.empty() && key[0] == ' ';
+    }
+
+    /* Returns the handle of @family, which it creates if need be. */
+    rocksdb::ColumnFamilyHandle *writable(size_t family)
+    {
+        rocksdb::ColumnFamilyHandle *handle = handles[family];
+        if (handle == nullptr) {
+            const auto &wanted = setup.families[family];
+            check(db->CreateColumnFamily(wanted.options, wanted.name, &handle));
+            handles[family] = handle;
+        }
+        return handle;
+    }
+
+    /* Returns the record that the tables hold. Its mark is zero if there is none. */
+    Record flushed_record() const
+    {
+        Record found = {};
+        found.is_of_history =
+            get_flushed(RECORD_KEY, &found, RECORD_BYTES) || setup.content_hash == nullptr;
+        if (!found.is_of_history) {
+            get_flushed(POSITION_KEY, &found.mark, sizeof found.mark);
+            get_flushed(DIGEST_KEY, &found.digest, sizeof found.digest);
+        }
+        return found;
+    }
+
+  private:
+    bool get_flushed(const char *key, void *to, size_t len) const
+    {
+        rocksdb::ReadOptions reading = read_options();
+        reading.read_tier = rocksdb::kPersistedTier;
+        rocksdb::ColumnFamilyHandle *handle = handles[record_family()];
+        std::string found;
+        const Status status =
+            handle != nullptr ? db->Get(reading, handle, key, &found) : Status::NotFound();
+        if (status.IsNotFound()) {
+            return false;
+        }
+        check(status.ok() && found.size() != len ? Status::Corruption("a wrong length of", key)
+                                                 : status);
+        std::memcpy(to, found.data(), len);
+        return true;
+    }
+};
+
+/* ---- writing --------------------------------------------------------------------------------- */
+
+/* A writer collects committed entries in one batch. Only write() may be called beside the loop. */
+class Writer : public Database
+{
+    static constexpr size_t MOST_BATCH_BYTES = 64 << 10;
+    /* After a kill, what the memtables had is applied again. So they are flushed after this much work,
+     * in which an entry counts as 1. Smaller memtables would cost large values many more compactions. */
+    static constexpr size_t MOST_REPLAY = 50000, WORK_OF_A_READ = 3;
+    /* After an erased range, the next read sorts all ranges of the memtable, in quadratic time at worst. */
+    static constexpr size_t WORK_OF_A_RANGE = 200;
+
+  public:
+    /* This is the record of the last commit. */
+    Record record;
+    rocksdb::WriteOptions writing;
+    size_t most_batched = 1;
+
+    Writer(const Setup &completed, const fs::path &folder)
+        : Database(completed, folder, Access::WRITE), record(flushed_record())
+    {
+        writing.disableWAL = true;
+    }
+
+    /* Commits the changes that @add makes with put(), erase() and erase_range(), and the record @next. */
+    template <typename Add>
+    void commit(const Record &next, Add add)
+    {
+        exclusively([&] {
+            if (n_batched++ == 0) {
+                batched_keys.reset();
+            }
+            add();
+            rocksdb::ColumnFamilyHandle *own = writable(record_family());
+            if (next.is_of_history && !record.is_of_history) {
+                check(batch.Delete(own, POSITION_KEY));
+                check(batch.Delete(own, DIGEST_KEY));
+            }
+            record = next;
+            if (n_batched >= most_batched || batch.GetDataSize() >= MOST_BATCH_BYTES) {
+                write_batch();
+            }
+        });
+        replay++;
+    }
+
+    void put(size_t family, std::string_view key, std::string_view value)
+    {
+        batched_keys.set(bit_of(key));
+        check(batch.Put(writable(family), key, value));
+    }
+
+    void erase(size_t family, std::string_view key)
+    {
+        batched_keys.set(bit_of(key));
+        check(batch.Delete(writable(family), key));
+    }
+
+    void erase_range(size_t family, std::string_view first, std::string_view end)
+    {
+        batched_keys.set();
+        replay += WORK_OF_A_RANGE;
+        check(batch.DeleteRange(writable(family), first, end));
+    }
+
+    /* Lets reads see every commit so far. */
+    void write()
+    {
+        if (n_batched != 0) {
+            exclusively([&] { write_batch(); });
+        }
+    }
+
+    /* Prepares a command's read of @key, or of any keys if that is null. */
+    void before_read(const std::string_view *key)
+    {
+        replay += WORK_OF_A_READ;
+        if (key == nullptr || batched_keys[bit_of(*key)]) {
+            write();
+        }
+    }
+
+    /* A flush waits for the one before it, because too many sealed memtables would stop the writes. */
+    bool is_flush_due()
+    {
+        uint64_t sealed = 0;
+        return replay >= MOST_REPLAY &&
+               db->GetAggregatedIntProperty(rocksdb::DB::Properties::kNumImmutableMemTable,
+                                            &sealed) &&
+               sealed == 0;
+    }
+
+    /* Seals the memtables after the last commit. RocksDB's own thread writes the tables. */
+    Status begin_flush()
+    {
+        write();
+        std::vector<rocksdb::ColumnFamilyHandle *> present(handles.begin(), handles.end());
+        present.erase(std::remove(present.begin(), present.end(), nullptr), present.end());
+        rocksdb::FlushOptions meanwhile;
+        meanwhile.wait = false;
+        meanwhile.allow_write_stall = true;
+        replay = 0;
+        return db->Flush(meanwhile, present);
+    }
+
+  private:
+    size_t replay = 0;
+    /* This Bloom filter has the keys of the batch. */
+    std::bitset<1 << 14> batched_keys;
+    /* The mutex protects the further fields, and changes of the record. */
+    std::mutex mutex;
+    /* The batch has a checksum of 8 bytes for each change, which RocksDB verifies in the memtable. */
+    rocksdb::WriteBatch batch{0, 0, 8, 0};
+    std::atomic<size_t> n_batched = 0;
+    int error = 0;
+
+    size_t bit_of(std::string_view key) const
+    {
+        return std::hash<std::string_view>()(key) % batched_keys.size();
+    }
+
+    /* A failure may leave half an entry in the batch, so all later reads and writes fail too. */
+    template <typename Work>
+    void exclusively(Work work)
+    {
+        const std::lock_guard held(mutex);
+        check(error);
+        error = -EAGAIN;
+        error = catching(work);
+        check(error);
+    }
+
+    void write_batch()
+    {
+        const auto put_own = [&](const char *key, const void *bytes, size_t len) {
+            check(batch.Put(handles[record_family()], key,
+                            Slice(static_cast<const char *>(bytes), len)));
+        };
+        if (n_batched == 0) {
+            return;
+        }
+        if (record.is_of_history) {
+            put_own(RECORD_KEY, &record, RECORD_BYTES);
+        } else {
+            put_own(POSITION_KEY, &record.mark, sizeof record.mark);
+            put_own(DIGEST_KEY, &record.digest, sizeof record.digest);
+        }
+        check(db->Write(writing, &batch));
+        batch.Clear();
+        n_batched = 0;
+    }
+};
+
+}  // namespace raftguard::rocks::detail

@@ -1,0 +1,245 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This part of rocksdb.hpp has what a program chooses, and the rules for RocksDB's options.
+ *
+ * Invariant: with an accepted setup, what a read returns depends on the commands alone, and not on when
+ * this member has flushed, compacted or crashed. */
+#pragma once
+
+#include <rocksdb/cache.h>
+#include <rocksdb/db.h>
+#include <rocksdb/file_checksum.h>
+#include <rocksdb/filter_policy.h>
+#include <rocksdb/memtablerep.h>
+#include <rocksdb/slice_transform.h>
+#include <rocksdb/table.h>
+#include <rocksdb/version.h>
+
+#include <algorithm>
+#include <functional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#define RGUARD_ROCKSDB_SINCE(major, minor) \
+    (ROCKSDB_MAJOR * 100 + ROCKSDB_MINOR >= (major) * 100 + (minor))
+#if !RGUARD_ROCKSDB_SINCE(7, 8)
+#error "raftguard needs RocksDB 7.8 or later"
+#endif
+
+namespace raftguard::rocks {
+
+class Transaction;
+
+/* Returns options that suit a replicated family. A rebuild opens the database, which a partitioned index
+ * makes quick. Snapshots add small tables, so compactions wait for more of them. */
+inline rocksdb::ColumnFamilyOptions family_options()
+{
+    rocksdb::BlockBasedTableOptions tables;
+    tables.block_cache = rocksdb::NewLRUCache(32 << 20);
+    tables.index_type = rocksdb::BlockBasedTableOptions::kTwoLevelIndexSearch;
+    tables.enable_index_compression = false;
+    tables.filter_policy.reset(rocksdb::NewBloomFilterPolicy(10));
+    rocksdb::ColumnFamilyOptions family;
+    family.table_factory.reset(rocksdb::NewBlockBasedTableFactory(tables));
+    family.memtable_whole_key_filtering = true;
+    family.memtable_prefix_bloom_size_ratio = 0.005;
+    family.level0_file_num_compaction_trigger = 8;
+    return family;
+}
+
+struct Setup
+{
+    /* This function applies one command, and must be deterministic. An exception that leaves it counts
+     * as a crash, so decline a bad command through Transaction::result. */
+    std::function<void(Transaction &, std::string_view command)> apply;
+    rocksdb::DBOptions options;
+    /* Reads and writes name a family by its place in this list. The first is "default", and any other is
+     * created by its first write. */
+    std::vector<rocksdb::ColumnFamilyDescriptor> families = {{"default", family_options()}};
+    /* The database lies in this folder, in which a load REMOVES EVERY FILE. A relative path begins at
+     * the node's directory. */
+    std::string folder = "db";
+    /* This number becomes engine.version. */
+    uint64_t version = 0;
+    /* Set this only to keep the data of an engine that was copied from examples/rocksdb before 0.8.
+     * The digest is then the sum of this hash over all pairs, until Transaction::digest_history(). Keys
+     * of the first family that begin with a space stay reserved. */
+    uint64_t (*content_hash)(std::string_view key, std::string_view value) = nullptr;
+};
+
+namespace detail {
+
+/* The adapter keeps its record in this family. */
+inline constexpr const char *OWN_FAMILY = "raftguard";
+/* Every member must be able to read the others' tables, whichever RocksDB it has. */
+inline constexpr uint32_t TABLE_FORMAT = 5;
+/* A compaction would give a corrupt block from the cache a good checksum. So data is cached only by a
+ * RocksDB that can check it there. */
+inline constexpr bool CACHES_DATA = RGUARD_ROCKSDB_SINCE(8, 3);
+
+struct Rule
+{
+    bool is_broken;
+    const char *option, *reason;
+};
+
+inline std::string first_broken(std::initializer_list<Rule> rules)
+{
+    for (const Rule &rule : rules) {
+        if (rule.is_broken) {
+            return std::string(rule.option) + " is refused: " + rule.reason;
+        }
+    }
+    return {};
+}
+
+inline constexpr const char *ONE_FOLDER = "snapshots and loads need all files in one folder";
+inline constexpr const char *DROPS_DATA =
+    "each member would drop data at another time; expire it by a command";
+inline constexpr const char *UNCHECKED = "corruption would go unnoticed";
+inline constexpr const char *INCONSISTENT = "a query would not see one consistent state";
+inline constexpr const char *UNFLUSHED = "a snapshot needs tables that end exactly at its entry";
+
+inline std::string objection(const rocksdb::DBOptions &o)
+{
+    const auto &sums = o.file_checksum_gen_factory;
+    return first_broken({
+        {!o.db_paths.empty(), "db_paths", ONE_FOLDER},
+        {!o.wal_dir.empty(), "wal_dir", ONE_FOLDER},
+        {o.env->GetFileSystem() != rocksdb::Env::Default()->GetFileSystem(), "env",
+         "snapshots and loads need the default file system"},
+        {o.error_if_exists, "error_if_exists", "a restart opens the database again"},
+        {!o.paranoid_checks, "paranoid_checks = false", UNCHECKED},
+        {o.best_efforts_recovery, "best_efforts_recovery", UNCHECKED},
+        {o.row_cache != nullptr, "row_cache", UNCHECKED},
+        {o.unordered_write, "unordered_write", INCONSISTENT},
+        {o.enable_pipelined_write, "enable_pipelined_write", "it does not go with atomic_flush"},
+        {o.allow_2pc, "allow_2pc", UNFLUSHED},
+        {o.avoid_flush_during_recovery, "avoid_flush_during_recovery", UNFLUSHED},
+        {o.persist_stats_to_disk, "persist_stats_to_disk", "only commands may write"},
+        {o.allow_ingest_behind, "allow_ingest_behind", "only commands may write"},
+        {o.compaction_service != nullptr, "compaction_service", "its options cannot be checked"},
+        {sums && !sums->IsInstanceOf(rocksdb::GetFileChecksumGenCrc32cFactory()->Name()),
+         "file_checksum_gen_factory", "blob files are verified by CRC32C"},
+    });
+}
+
+inline std::string objection(const rocksdb::ColumnFamilyOptions &o)
+{
+    using Tables = rocksdb::BlockBasedTableOptions;
+    const Tables *tables = o.table_factory ? o.table_factory->GetOptions<Tables>() : nullptr;
+    if (tables == nullptr) {
+        return "table_factory is refused: only block-based tables have checksums";
+    }
+    const bool hashes_keys = tables->filter_policy || o.memtable_prefix_bloom_size_ratio > 0 ||
+                             tables->index_type == Tables::kHashSearch;
+    return first_broken({
+        {o.compaction_filter != nullptr, "compaction_filter", DROPS_DATA},
+        {o.compaction_filter_factory != nullptr, "compaction_filter_factory", DROPS_DATA},
+        {o.compaction_style == rocksdb::kCompactionStyleFIFO, "compaction_style = FIFO",
+         DROPS_DATA},
+        {o.merge_operator != nullptr, "merge_operator",
+         "it could fail after the acknowledgement; use get() and put() in apply()"},
+        {!o.cf_paths.empty(), "cf_paths", ONE_FOLDER},
+        {o.inplace_update_support, "inplace_update_support", INCONSISTENT},
+        {o.experimental_mempurge_threshold > 0, "experimental_mempurge_threshold", UNFLUSHED},
+        {!o.memtable_factory || !o.memtable_factory->IsInstanceOf("SkipListFactory"),
+         "memtable_factory", "scans need a skip list"},
+        {o.comparator->timestamp_size() != 0, "a comparator with timestamps", "writes have none"},
+        {hashes_keys && o.comparator->CanKeysWithDifferentByteContentsBeEqual(),
+         "a comparator whose CanKeysWithDifferentByteContentsBeEqual() is true",
+         "a Bloom filter or a hash index would miss such keys; return false, or use neither"},
+        {!o.force_consistency_checks, "force_consistency_checks = false", UNCHECKED},
+        {o.blob_cache != nullptr, "blob_cache", UNCHECKED},
+        {tables->checksum == rocksdb::kNoChecksum, "checksum = kNoChecksum", UNCHECKED},
+        {tables->persistent_cache != nullptr, "persistent_cache", UNCHECKED},
+        {!CACHES_DATA && tables->prepopulate_block_cache != Tables::PrepopulateBlockCache::kDisable,
+         "prepopulate_block_cache", UNCHECKED},
+    });
+}
+
+/* Returns why @setup cannot be replicated, or an empty text. */
+inline std::string objection(const Setup &setup)
+{
+    const auto &all = setup.families;
+    if (!setup.apply) {
+        return "the setup has no apply()";
+    }
+    if (all.empty() || all[0].name != rocksdb::kDefaultColumnFamilyName) {
+        return "the first family must be \"default\"";
+    }
+    for (const auto &family : all) {
+        const auto is_namesake = [&](const auto &other) { return other.name == family.name; };
+        const bool is_taken =
+            family.name == OWN_FAMILY || std::count_if(all.begin(), all.end(), is_namesake) > 1;
+        const std::string why = is_taken ? "the name is taken" : objection(family.options);
+        if (!why.empty()) {
+            return "family \"" + family.name + "\": " + why;
+        }
+    }
+    return objection(setup.options);
+}
+
+/* Tells whether the program's own code may run inside DB::Write(). */
+inline bool has_code_in_writes(const Setup &setup)
+{
+    const auto has_code = [](const rocksdb::ColumnFamilyDescriptor &family) {
+        const auto &o = family.options;
+        const auto is_own = [](const auto &prefix) {
+            return prefix && !rocksdb::Slice(prefix->Name()).starts_with("rocksdb.");
+        };
+        return (o.comparator != rocksdb::BytewiseComparator() &&
+                o.comparator != rocksdb::ReverseBytewiseComparator()) ||
+               is_own(o.prefix_extractor) || is_own(o.memtable_insert_with_hint_prefix_extractor);
+    };
+    return !setup.options.listeners.empty() ||
+           std::any_of(setup.families.begin(), setup.families.end(), has_code);
+}
+
+inline void complete(rocksdb::ColumnFamilyOptions &o)
+{
+    auto tables = *o.table_factory->GetOptions<rocksdb::BlockBasedTableOptions>();
+    tables.format_version = std::min(tables.format_version, TABLE_FORMAT);
+    o.table_factory.reset(rocksdb::NewBlockBasedTableFactory(tables));
+    o.memtable_protection_bytes_per_key = std::max(o.memtable_protection_bytes_per_key, 4u);
+#if RGUARD_ROCKSDB_SINCE(8, 3)
+    o.block_protection_bytes_per_key = std::max<uint8_t>(o.block_protection_bytes_per_key, 4);
+#endif
+    /* Writes must go on when a snapshot seals a memtable during a flush. */
+    o.max_write_buffer_number = std::max(o.max_write_buffer_number, 3);
+}
+
+/* Adds what the adapter needs to an accepted @setup. */
+inline void complete(Setup &setup)
+{
+    rocksdb::DBOptions &o = setup.options;
+    if (setup.content_hash == nullptr) {
+        setup.families.emplace_back(OWN_FAMILY, rocksdb::ColumnFamilyOptions());
+    }
+    for (auto &family : setup.families) {
+        complete(family.options);
+        if (family.options.enable_blob_files) {
+            o.file_checksum_gen_factory = rocksdb::GetFileChecksumGenCrc32cFactory();
+        }
+    }
+    o.create_if_missing = true;
+    /* RocksDB's own log is off, so a crash would leave each family at another entry. */
+    o.atomic_flush = true;
+    /* The Raft log would wait behind the sync of a whole table. */
+    o.bytes_per_sync = o.bytes_per_sync != 0 ? o.bytes_per_sync : 256 << 10;
+    o.strict_bytes_per_sync = true;
+    /* RocksDB 7 would make a system call for each block that it compacts. */
+    o.compaction_readahead_size =
+        o.compaction_readahead_size != 0 ? o.compaction_readahead_size : 256 << 10;
+    /* There is one writer at a time, which must not wait for deletions. */
+    o.allow_concurrent_memtable_write = false;
+    o.avoid_unnecessary_blocking_io = true;
+    o.skip_stats_update_on_db_open = true;
+    /* Each snapshot copies the manifest. */
+    if (o.max_manifest_file_size == rocksdb::DBOptions().max_manifest_file_size) {
+        o.max_manifest_file_size = 256 << 10;
+    }
+}
+
+}  // namespace detail
+}  // namespace raftguard::rocks

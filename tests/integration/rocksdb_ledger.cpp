@@ -1,0 +1,238 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This program of test_rocksdb_adapter.py has three families: a plain one, one with a comparator of its
+ * own, and one with blob files. A line is "W" for a command or "R" for a query, and then any steps of four
+ * words. The answer is "OK" and what the steps have found. "-" stands for no bound, or no value.
+ *
+ *     get F KEY -      scan F FIRST END     back F FIRST END     two F FIRST END (stops after two pairs)
+ *     put F KEY VALUE  erase F KEY -        cut F FIRST END      add F KEY NUMBER
+ *     grow F FIRST END (writes during a scan)    spoil F KEY - (changes the value in RocksDB's memory)
+ *     shuffle F KEY KEY (members differ in the order of writes)  slip F KEY ID (that member errs once)
+ *
+ * These variables change it:
+ *
+ *     OPTIONS, DB_OPTIONS   RocksDB's options for the first family, and for the database
+ *     FAMILIES              how many families it has; with one, none of its code runs inside a write
+ *     FOLDER, FOUNDS        where the database lies, and whether the cluster begins with its data
+ *     PLAIN                 it only stores a key in each family of FOLDER, without raftguard */
+#include <raftguard/rocksdb.hpp>
+
+#include <rocksdb/convenience.h>
+
+#include <sys/socket.h>
+#include <sstream>
+#include <thread>
+
+namespace {
+
+namespace rocks = raftguard::rocks;
+using rocksdb::Slice;
+using std::string;
+using std::string_view;
+
+const rocks::Store store;
+
+/* Shorter keys come first. The key "boom" is deadly. */
+struct ByLength : rocksdb::Comparator
+{
+    const char *Name() const override
+    {
+        return "ByLength";
+    }
+    int Compare(const Slice &a, const Slice &b) const override
+    {
+        if (a == "boom" || b == "boom") {
+            std::abort();
+        }
+        return a.size() == b.size() ? a.compare(b) : a.size() < b.size() ? -1 : 1;
+    }
+    bool CanKeysWithDifferentByteContentsBeEqual() const override
+    {
+        return getenv("FOLDS") != nullptr;
+    }
+    void FindShortestSeparator(string *, const Slice &) const override
+    {
+    }
+    void FindShortSuccessor(string *) const override
+    {
+    }
+};
+
+struct Step
+{
+    string verb, a, b;
+    size_t family = 0;
+
+    bool read_from(std::istream &words)
+    {
+        return bool(words >> verb >> family >> a >> b);
+    }
+
+    rocks::Range range() const
+    {
+        const auto bound = [](string_view word) {
+            return word == "-" ? std::nullopt : std::optional(word);
+        };
+        return {bound(a), bound(b), verb == "back"};
+    }
+};
+
+void look(rocks::Reader &reader, const Step &s, string &found)
+{
+    if (s.verb == "get") {
+        found += " " + reader.get(s.a, s.family).value_or("-");
+        return;
+    }
+    int count = 0;
+    const auto visit = [&](string_view key, string_view value) {
+        if (s.verb == "spoil") {
+            *const_cast<char *>(value.data()) ^= 1;
+            return false;
+        }
+        found.append(" ").append(key).append("=").append(value);
+        return s.verb != "two" || ++count < 2;
+    };
+    reader.scan(s.range(), visit, s.family);
+}
+
+void take_step(rocks::Transaction &t, const Step &s)
+{
+    const string id = rguard_flag_value("id");
+    if (s.verb == "put") {
+        t.put(s.a, s.b, s.family);
+    } else if (s.verb == "erase") {
+        t.erase(s.a, s.family);
+    } else if (s.verb == "cut") {
+        t.erase_range(s.a, s.b, s.family);
+    } else if (s.verb == "add") {
+        const string sum = std::to_string(stol(t.get(s.a, s.family).value_or("0")) + stol(s.b));
+        t.put(s.a, sum, s.family);
+        t.result += " " + sum;
+    } else if (s.verb == "grow") {
+        const auto visit = [&](string_view key, string_view value) {
+            t.put(string(key.substr(0, 2)) + "b", value, s.family);
+            return true;
+        };
+        t.scan(s.range(), visit, s.family);
+    } else if (s.verb == "shuffle") {
+        t.put(id == "1" ? s.a : s.b, "1", s.family);
+        t.put(id == "1" ? s.b : s.a, "1", s.family);
+    } else if (s.verb == "slip") {
+        t.put(s.a, id == s.b && std::filesystem::create_directory("slipped") ? "wrong" : "right",
+              s.family);
+    } else {
+        look(t, s, t.result);
+    }
+}
+
+void talk(rguard_service *service, int fd)
+{
+    string line, found;
+    for (char byte; read(fd, &byte, 1) == 1 && byte != '\n';) {
+        line += byte;
+    }
+    const string steps = line.substr(!line.empty());
+    const auto body = [&](rocks::Reader &reader) {
+        std::istringstream words(steps);
+        found.clear();
+        for (Step s; s.read_from(words);) {
+            look(reader, s, found);
+        }
+    };
+    const int rv = line[0] == 'W' ? store.submit(service, steps, 10000, found)
+                                  : store.query(service, steps, 10000, body);
+    found = (rv == 0 ? "OK" + found : string("ERR ") + rguard_strerror(rv)) + '\n';
+    send(fd, found.data(), found.size(), MSG_NOSIGNAL);
+    close(fd);
+}
+
+int serve(void *, rguard_service *service, int listener)
+{
+    for (int fd; (fd = accept4(listener, nullptr, nullptr, SOCK_CLOEXEC)) >= 0;) {
+        std::thread(talk, service, fd).detach();
+    }
+    return 0;
+}
+
+size_t command(void *, uint64_t n, void *buf, size_t cap)
+{
+    const string key = std::to_string(n);
+    const string cut = n % 16 == 0 ? " cut 1 0 " + key : "";
+    return ("add 0 count 1 put 1 " + key + " 1 put 2 " + key + " " + key + cut)
+        .copy(static_cast<char *>(buf), cap);
+}
+
+bool check(void *, uint64_t n, uint64_t count)
+{
+    const string key = std::to_string(n);
+    bool holds = false;
+    const int rv = store.read([&](rocks::Reader &r) {
+        holds = r.get("count") == std::to_string(count) && r.get(key, 2) == key &&
+                r.get(key, 1).has_value() == (n / 16 == (count - 1) / 16);
+    });
+    return rv == 0 && holds;
+}
+
+const char *variable(const char *name, const char *otherwise)
+{
+    const char *value = getenv(name);
+    return value != nullptr ? value : otherwise;
+}
+
+void must(const rocksdb::Status &status)
+{
+    if (!status.ok()) {
+        fprintf(stderr, "%s\n", status.ToString().c_str());
+        _exit(2);
+    }
+}
+
+/* The last family gets a blob file, and the others' keys stay in RocksDB's own log. */
+void store_plainly(rocks::Setup &setup)
+{
+    std::vector<rocksdb::ColumnFamilyHandle *> handles;
+    rocksdb::DB *db = nullptr;
+    setup.options.create_if_missing = setup.options.create_missing_column_families = true;
+    must(rocksdb::DB::Open(setup.options, setup.folder, setup.families, &handles, &db));
+    for (auto *handle : handles) {
+        must(db->Put({}, handle, variable("PLAIN", ""), handle->GetName()));
+    }
+    must(db->Flush({}, handles.back()));
+    _exit(0);
+}
+
+}  // namespace
+
+int main(int argc, char **argv)
+{
+    rocks::Setup &setup = store.setup;
+    setup.families.emplace_back("journal", rocks::family_options()).options.comparator =
+        new ByLength;
+    setup.families.emplace_back("blobs", rocks::family_options()).options.enable_blob_files = true;
+    setup.families.resize(strtoul(variable("FAMILIES", "3"), nullptr, 10));
+    setup.folder = variable("FOLDER", "db");
+    const rocksdb::ConfigOptions parsing;
+    must(GetColumnFamilyOptionsFromString(parsing, rocks::family_options(), variable("OPTIONS", ""),
+                                          &setup.families[0].options));
+    must(GetDBOptionsFromString(parsing, {}, variable("DB_OPTIONS", ""), &setup.options));
+    setup.apply = [](rocks::Transaction &t, string_view steps) {
+        std::istringstream words{string(steps)};
+        for (Step s; s.read_from(words);) {
+            take_step(t, s);
+        }
+    };
+    if (getenv("PLAIN") != nullptr) {
+        store_plainly(setup);
+    }
+    rguard_program program = store.program(RGUARD_DEFAULTS_0_8);
+    program.serve = serve;
+    program.command = command;
+    program.check = check;
+    program.configure = [](void *, rguard_replica_options *options) {
+        options->policy = RGUARD_POLICY_RESTART; /* A sanitizer replaces the guarded heap. */
+        if (getenv("FOUNDS") != nullptr) {
+            options->founding = RGUARD_FOUNDING_FROM_STATE;
+        }
+        return store.configure(options);
+    };
+    return rguard_main(&program, argc, argv);
+}

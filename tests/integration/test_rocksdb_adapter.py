@@ -1,0 +1,228 @@
+# SPDX-License-Identifier: Apache-2.0
+"""<raftguard/rocksdb.hpp>, through rocksdb_ledger.cpp, whose opening comment has the protocol."""
+import contextlib
+import itertools
+import os
+import random
+import shutil
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import BIN, NO_WATCHDOG, ClusterTest, MainNode, peers, run, until
+
+if not (BIN / "rocksdb-ledger").exists():
+    raise unittest.SkipTest("needs librocksdb-dev")
+
+BRIEF = bool(os.environ.get("RGUARD_TEST_BRIEF"))
+LONG = unittest.skipIf(BRIEF, "it runs only without RGUARD_TEST_BRIEF")
+EVERYTHING = "R scan 0 - - scan 1 - - scan 2 - -"
+# With this library, the sync of a table makes the file "held", and waits while the file "hold" exists.
+HELD_SYNCS = """
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int fdatasync(int fd)
+{
+    char link[40], path[4096] = "";
+    sprintf(link, "/proc/self/fd/%d", fd);
+    while (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ".sst") && access("hold", F_OK) == 0)
+        mkdir("held", 0700), usleep(1000);
+    return syscall(SYS_fdatasync, fd);
+}
+"""
+
+
+class Ledger(MainNode):
+    program = "rocksdb-ledger"
+
+    def answer(self, line: str) -> str:
+        """Repeats the line until it succeeds, and returns what it has found."""
+        return str(until(lambda: (said := self.send(line)).startswith("OK") and said, line))[3:]
+
+    def snapshot(self) -> None:
+        until(lambda: run(f"rguard-member {self.address} snapshot {self.id}")[0] == 0, "a snapshot")
+
+
+def take_step(pairs: dict[str, str], verb: str, family: int, a: str, b: str) -> list[str]:
+    """This is the model of one family."""
+    def place(key: str) -> tuple[int, str]:
+        return len(key) * (family == 1), key
+
+    inside = [key for key in sorted(pairs, key=place, reverse=verb == "back")
+              if (a == "-" or place(a) <= place(key)) and (b == "-" or place(key) < place(b))]
+    if verb in ("scan", "back", "two"):
+        return [f"{key}={pairs[key]}" for key in inside[:2 if verb == "two" else None]]
+    if verb == "get":
+        return [pairs.get(a, "-")]
+    for key in {"erase": [a], "cut": inside}.get(verb, []):
+        pairs.pop(key, None)
+    if verb == "put":
+        pairs[a] = b
+    if verb == "grow":
+        pairs |= {key[:2] + "b": pairs[key] for key in inside}
+    return []
+
+
+class Alone(ClusterTest):
+    def test_random_transactions_agree_with_a_model(self) -> None:
+        """With one family, entries are written in batches. With three they are not."""
+        keys = ["".join(letters) for n in (1, 2, 3) for letters in itertools.product("abc", repeat=n)]
+        reads, draw = ["get", "get", "get", "scan", "back", "two"], random.Random(1)
+        for families in 1, 3:
+            env = {"FAMILIES": str(families), "OPTIONS": "prefix_extractor=fixed:2"}
+            node = Ledger(self).start(**env)
+            model: list[dict[str, str]] = [{} for _ in range(families)]
+            for number in range(1, 300 if BRIEF else 1500):
+                line, expected = draw.choice("WWWWWR"), ["OK"]
+                for _ in range(draw.choice((1, 2, 12))):
+                    verb = draw.choice(reads + (["put"] * 8 + ["erase", "cut", "grow"]) * (line[0] == "W"))
+                    family, (a, b) = draw.randrange(families), draw.choices(keys + ["-"] * 9 * (verb in reads), k=2)
+                    line += f" {verb} {family} {a} {b}"
+                    expected += take_step(model[family], verb, family, a, b)
+                self.assertEqual(node.send(line).split(), expected, line)
+                if number % 90 == 0:
+                    node.snapshot()
+                if number % 220 == 0:
+                    node.kill()
+                    node.start(**env)
+
+    def test_options_that_would_make_members_differ_are_refused_by_name(self) -> None:
+        family = ["compaction_filter=RemoveEmptyValueCompactionFilter", "compaction_style=kCompactionStyleFIFO",
+                  "merge_operator=uint64add", "inplace_update_support=true", "memtable_factory=vector",
+                  "table_factory=PlainTable", "experimental_mempurge_threshold=1"]
+        database = ["wal_dir=log", "paranoid_checks=false", "best_efforts_recovery=true", "unordered_write=true"]
+        line = f"{BIN}/{Ledger(self).line('')}"
+        for variable, options in ("OPTIONS", family), ("DB_OPTIONS", database):
+            for option in options:
+                self.expect(1, f"{option.split('=')[0]} .*is refused", f"env {variable}={option} {line}")
+        self.expect(1, '"journal": .*CanKeysWithDifferentByteContentsBeEqual', f"env FOLDS=1 {line}")
+        self.expect(1, "must not be the node's directory", f"env FOLDER=. {line}")
+
+    def test_a_new_family_ends_the_way_back_with_its_first_write(self) -> None:
+        node = Ledger(self)
+        for families, line in ("2", "W put 1 a 1"), ("3", "W get 2 a -"), ("2", "W put 0 b 2"), ("3", "W put 2 c 3"):
+            node.start(FAMILIES=families).answer(line)
+            node.snapshot()
+            node.kill()
+        self.expect(1, "lacks a family of the database: blobs", f"env FAMILIES=2 {BIN}/{node.line('')}")
+        self.assertEqual(node.start().answer(EVERYTHING), "b=2 a=1 c=3")
+
+    def test_writes_go_on_while_a_snapshot_waits_for_its_tables(self) -> None:
+        self.assertEqual(run("cc -shared -fPIC -x c - -o held.so", HELD_SYNCS), (0, ""))
+        node = Ledger(self).start(LD_PRELOAD="./held.so", ASAN_OPTIONS="verify_asan_link_order=0")
+        node.answer("W add 0 n 1 add 1 n 1")
+        Path("hold").touch()
+        with ThreadPoolExecutor() as pool:
+            made = pool.submit(node.snapshot)
+            until(Path("held").exists)
+            self.assertEqual(node.send("W add 0 n 1 add 1 n 1"), "OK 2 2")
+            Path("hold").unlink()
+            made.result()
+        node.kill()
+        shutil.rmtree(f"{node.port}/db")
+        self.assertEqual(node.start().answer(EVERYTHING), "n=2 n=2")
+
+
+class Three(ClusterTest):
+    def ledgers(self, flags: str = "", **env: str) -> list[Ledger]:
+        return list(self.main_cluster(NO_WATCHDOG + flags, Ledger, **env))
+
+    @LONG
+    def test_an_existing_database_founds_a_cluster_and_is_otherwise_left_alone(self) -> None:
+        nodes = first, *others = [Ledger(self, id) for id in (1, 2, 3)]
+        folder = str(Path("old").resolve())
+        self.expect(0, "^$", f"env FOLDER={folder} PLAIN=a rocksdb-ledger")
+        os.rename("old/CURRENT", "CURRENT")
+        self.expect(1, "keeps it", f"env FOLDER={folder} {Ledger(self).line('')}")
+        os.rename("CURRENT", "old/CURRENT")
+        self.expect(1, "keeps it", f"env FOLDER={folder} {Ledger(self).line('')}")
+        self.expect(0, "^$", f"env FOLDER={folder} PLAIN=b rocksdb-ledger")
+        first.start("", peers(nodes), FOLDER=folder, FOUNDS="1")
+        for node in others:
+            node.start("", peers(nodes))
+        first.answer("W erase 1 a -")
+        for node in nodes:
+            self.assertEqual(node.answer(EVERYTHING), "a=default b=default b=journal a=blobs b=blobs")
+            node.snapshot()
+
+    @LONG
+    def test_the_digest_shows_a_wrong_write_and_not_the_order_of_keys(self) -> None:
+        nodes = leader, victim, _ = self.ledgers()
+        leader.answer("W shuffle 0 a b")
+        for node in nodes:
+            node.answer("R")
+            node.snapshot()
+            self.assertNotIn("diverge", node.log.read_text())
+        leader.answer(f"W slip 0 a {victim.id}")
+        until(lambda: "diverge" in victim.log.read_text() and victim.send("R get 0 a -") == "OK right", "the cure")
+
+    def test_a_value_that_changes_in_memory_is_never_served(self) -> None:
+        """The first is met in the memtable by a read, the second by a flush, and the third lies in a table's block."""
+        leader, *followers = self.ledgers()
+        for node, key in zip([*followers, leader], "abc"):
+            leader.answer(f"W put 0 {key} 1000")
+            node.answer("R")
+            if key == "c":
+                node.snapshot()
+                node.answer("R get 0 c -")
+            node.answer(f"R spoil 0 {key} -")
+            if key == "b":
+                node.snapshot()
+            self.assertEqual(node.answer(f"R get 0 {key} -"), "1000")
+
+    @LONG
+    def test_a_crash_in_the_comparator_falls_on_its_own_command(self) -> None:
+        nodes = self.ledgers()
+        nodes[0].answer("W put 0 before 1")
+        with contextlib.suppress(ConnectionError):
+            self.assertNotEqual(nodes[0].send("W put 0 half 1 put 1 boom 1"), "OK")
+        nodes[1].answer("W put 1 after 2")
+        for node in nodes:
+            self.assertEqual(node.answer(EVERYTHING), "before=1 after=2")
+
+    @LONG
+    def test_a_counter_is_linearizable_through_kills_and_loads(self) -> None:
+        """Each family has a copy of the counter. The first fills its memtable much sooner than the others."""
+        for families in 3, 1:
+            seen = self.count_through_faults(families)
+            counts = [count for count, is_read, _, _ in seen if not is_read]
+            self.assertEqual(len(counts), len(set(counts)))
+            last_start = 0.0
+            for count, _, start, end in sorted(seen):  # No other order explains the answers.
+                last_start = max(last_start, start)
+                self.assertLess(last_start, end, count)
+
+    def count_through_faults(self, families: int) -> list[tuple[int, bool, float, float]]:
+        env = {"FAMILIES": str(families), "OPTIONS": "write_buffer_size=65536"}
+        nodes, done, tries = self.ledgers("--snapshot-threshold 150", **env), threading.Event(), itertools.count()
+        seen: list[tuple[int, bool, float, float]] = []
+
+        def client(node: Ledger) -> None:
+            while not done.wait(0.002):
+                is_read, start = random.random() < 0.4, time.monotonic()
+                line = "R" if is_read else f"W put 0 filler {next(tries):0900}"
+                line += "".join(f" {'get' if is_read else 'add'} {family} n 1" for family in range(families))
+                with contextlib.suppress(ConnectionError):
+                    if (said := node.send(line)).startswith("OK"):
+                        count, = set(said.replace("-", "0").split()[1:])
+                        seen.append((int(count), is_read, start, time.monotonic()))
+
+        with ThreadPoolExecutor(6) as pool, contextlib.ExitStack() as at_last:
+            at_last.callback(done.set)
+            clients = [pool.submit(client, node) for node in 2 * nodes]
+            for node, lost in zip(nodes, ("nothing", "db", "")):
+                goal = len(seen) + 400
+                until(lambda: any(c.done() for c in clients) or len(seen) > goal and node.get("/stoppable")[0] == 200)
+                node.kill()
+                self.assertNotRegex(node.log.read_text(), "diverge|Corruption|Sanitizer")
+                shutil.rmtree(f"{node.port}/{lost}", ignore_errors=True)
+                node.start(node.flags, peers(nodes), **env).answer("R")
+        for each in clients:
+            each.result()
+        self.assertLessEqual(max(seen)[0], next(tries))
+        return seen
