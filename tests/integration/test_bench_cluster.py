@@ -90,7 +90,7 @@ class BenchCluster(ScriptTest):
         said = self.bench(0, "--etcd", "--size", "1M", "--seconds", 0.02, "--kv-options", "--election 300")
         found = json.loads((self.out / "etcd.json").read_text())
         self.assertIn(f"| etcd {found['etcd']} ", said)
-        self.assertEqual([len(row["etcd"]) for row in found["rows"].values()], [1] * 9)
+        self.assertEqual([len(row["etcd"]) for row in found["rows"].values()], [1] * 10)
 
     def test_the_worst_restart_is_at_the_end_of_a_cycle(self):
         said = self.bench(0, "--pauses", "--rows", "restarts", "--size", "1M", "--seconds", 0.2,

@@ -32,11 +32,15 @@ KILL, HANG = "until writes resume after SIGKILL of the leader, ms", "until write
 BACK = "until the killed node answers a read, ms"
 WRITES, READS = Load("", 64, 1, VALUE_BYTES), Load("", 64, 1, VALUE_BYTES, "get")
 BESIDE_SCANS = Load("beside scans", 64, 1, VALUE_BYTES)
+PIPELINED = Load("", 50, 16, VALUE_BYTES)
+# On the example and etcd these loads last so many times --seconds, to include compactions and snapshots.
+SUSTAINED = {WRITES: 15, PIPELINED: 7}
 # Each of these rows has its load, and the figure that it shows.
 LOADS = {"writes a second, 64 clients with one in flight each": (WRITES, "writes_per_s"),
          "p99 of those writes, ms": (WRITES, "p99_ms"),
+         "the slowest of those writes, ms": (WRITES, "max_ms"),
          "p99 of those writes beside a client that scans all keys, ms": (BESIDE_SCANS, "p99_ms"),
-         "writes a second, 50 clients with 16 in flight each": (Load("", 50, 16, VALUE_BYTES), "writes_per_s"),
+         "writes a second, 50 clients with 16 in flight each": (PIPELINED, "writes_per_s"),
          "median latency of a lone write, ms": (Load("", 1, 1, VALUE_BYTES), "p50_ms"),
          "linearizable reads a second, 64 clients": (READS, "writes_per_s")}
 # A kill comes after this share of the writes between two flushes of the example.
@@ -84,11 +88,15 @@ class Example(lines.Rocksdb):
     def send(self, load: Load, keys: int, n: int) -> Figures:
         return etcd.drive(lines.Client, self.port, load, random.choices(range(keys), k=n))
 
-    def write_until_flush(self, keys: int) -> None:
+    def fill_memtable(self, keys: int) -> None:
+        """Writes until just before a flush. A snapshot flushes too, so the count begins anew with each."""
         leader = self.ports.index(self.port)
-        before = self.flushes(leader)
-        while self.flushes(leader) == before:
-            self.send(WRITES, keys, 500)
+        first = last = self.flushes(leader)
+        written = 0
+        while last == first or written < FULL * lines.WRITES_A_FLUSH:
+            self.send(PIPELINED, keys, 1000)
+            now = self.flushes(leader)
+            last, written = now, written + 1000 if now == last else 0
 
 
 class Alone(lines.Alone, Example):
@@ -164,6 +172,8 @@ def beside_scans(cluster: Example | Etcd, keys: int, seconds: float) -> Figures:
 def measure_loads(cluster: System, keys: int, seconds: float, runs: Runs) -> None:
     found: dict[Load, Figures] = {}
     for row, (load, _) in LOADS.items():
+        if load in SUSTAINED:
+            continue
         cluster.find_leader()
         if load == BESIDE_SCANS and not isinstance(cluster, Table):
             found[load] = beside_scans(cluster, keys, seconds)
@@ -172,6 +182,18 @@ def measure_loads(cluster: System, keys: int, seconds: float, runs: Runs) -> Non
         cluster.verify(keys)
         if load in found:
             runs[row].setdefault(cluster.name, []).append(found[load])
+
+
+def measure_sustained(cluster: System, keys: int, seconds: float, runs: Runs) -> None:
+    for load, times in SUSTAINED.items():
+        cluster.find_leader()
+        found = cluster.measure(load, keys, seconds * (1 if isinstance(cluster, (Table, Alone)) else times))
+        if isinstance(cluster, Etcd):
+            cluster.settle()
+        else:
+            cluster.verify(keys)
+        for row in (row for row in LOADS if LOADS[row][0] == load):
+            runs[row].setdefault(cluster.name, []).append(found)
 
 
 def measure_faults(cluster: System, runs: Runs) -> None:
@@ -196,7 +218,7 @@ def measure_faults(cluster: System, runs: Runs) -> None:
 
 
 def measure(args: Namespace, keys: int) -> Runs:
-    """The faults come last, because the number of etcd's revisions is known only until then."""
+    """The sustained loads come last, because the revisions that they add would slow etcd's restarts."""
     runs: Runs = {row: {} for row in (KILL, HANG, BACK, *LOADS)}
     site = systems.Site([args.out] * 3)
     with contextlib.ExitStack() as held:
@@ -213,9 +235,10 @@ def measure(args: Namespace, keys: int) -> Runs:
         for cluster in sections.in_turns(args, clusters[:3], lambda c: f"faults of {c.name}"):
             if isinstance(cluster, Example) and keys > lines.WRITES_A_FLUSH:
                 cluster.find_leader()
-                cluster.write_until_flush(keys)
-                cluster.send(WRITES, keys, int(FULL * lines.WRITES_A_FLUSH))
+                cluster.fill_memtable(keys)
             measure_faults(cluster, runs)
+        for cluster in sections.in_turns(args, clusters, lambda c: f"sustained loads of {c.name}"):
+            measure_sustained(cluster, keys, args.seconds, runs)
     return runs
 
 
@@ -231,6 +254,9 @@ def text_of(runs: Runs, version: str, keys: int) -> str:
         ours, theirs, *others = ([run[figure] for run in by_system.get(name, [])] for name in names)
         ratios = [a / b if figure == "writes_per_s" else b / a for a, b in zip(ours, theirs)]
         table.append([row, *map(cell, (ours, theirs, ratios, *others))])
+    longest = [[max(run["pause_ms"] for run in runs[KILL][name])] if name in runs[KILL] else [] for name in names]
+    longest.insert(2, [b / a for a, b in zip(longest[0], longest[1])])
+    table.insert(2, ["the longest of those pauses, ms", *map(cell, longest)])
     return (f"{report.markdown(table)}\nEach system has {keys:,} keys with values of {VALUE_BYTES} bytes: "
             f"{keys * (KEY_BYTES + VALUE_BYTES) / 1e6:.0f} MB. All but RocksDB alone have three nodes.\n"
             "Figures are medians of the rounds, with the lowest and the highest in brackets.\n"

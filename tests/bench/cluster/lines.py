@@ -15,7 +15,7 @@ import systems
 from cluster import free_port
 from loads import HOST, TIMEOUT, Failure
 
-PAIRS_A_FILL, WRITES_A_FLUSH = 1000, 20000
+PAIRS_A_FILL, WRITES_A_FLUSH = 1000, 50000
 NOISE = os.urandom(1 << 20).hex().encode()
 
 
@@ -107,6 +107,8 @@ class Rocksdb(systems.Measured):
         """A figure counts only if no replica was healed."""
         if any("violation" in node.log.read_text() for node in self.nodes):
             raise Failure("a node has had a violation")
+        if any("UPGRADE" in node.log.read_text() for node in self.nodes):
+            raise Failure("the example has kept its older digest")
 
     def serves(self, port: int) -> bool:
         return ask(port, b"GET key:%012d" % 0).startswith(b"OK ")

@@ -57,7 +57,7 @@ def receive(s: socket.socket) -> bytes:
 def figures(rate: float, latencies: list[float]) -> Figures:
     """The key says writes, also where the commands are reads."""
     ms = sorted(1000 * seconds for seconds in latencies)
-    return {"writes_per_s": rate, "p50_ms": ms[len(ms) // 2], "p99_ms": ms[len(ms) * 99 // 100]}
+    return {"writes_per_s": rate, "p50_ms": ms[len(ms) // 2], "p99_ms": ms[len(ms) * 99 // 100], "max_ms": ms[-1]}
 
 
 def info(port: int) -> dict[str, str]:
