@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Between its crashes, a member in a crash loop looks healthy. So it counts the starts in its history that
  * have followed an unclean end. The loop is over once a process has lived three times as long as those before
- * it, or is stopped cleanly. */
+ * it or for two minutes, or is stopped cleanly. */
 #include "raftlog/history/history.h"
 
 #include "guard/support/support.h"
@@ -13,6 +13,7 @@
 /* A loop has at least this many ends, with at most so many ms from one to the next. */
 #define LEAST_ENDS     3u
 #define LONGEST_GAP_MS (15u * 60 * 1000)
+#define HEALED_MS      (2u * 60 * 1000)
 
 static bool is(const struct rguard_trouble_record *r, const char *code)
 {
@@ -56,8 +57,8 @@ void rguard__status_of_crash_loop(struct rguard_status_reply *out, const struct 
     if (!loop->is_counted && node->owns_recorder) {
         count_ends(loop, node->seams.recorder);
     }
-    if (loop->ends >= LEAST_ENDS &&
-        rguard__clock_ns(CLOCK_REALTIME) / 1000000 - loop->started_ms < 3 * loop->gap_ms) {
+    if (loop->ends >= LEAST_ENDS && rguard__clock_ns(CLOCK_REALTIME) / 1000000 - loop->started_ms <
+                                        MIN(3 * loop->gap_ms, HEALED_MS)) {
         rguard__status_trouble(out, "crash_loop",
                                "it keeps ending, %u times in a row and about every %" PRIu64
                                " s; the last time, %s",

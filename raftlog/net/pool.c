@@ -10,6 +10,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/param.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 /* libuv's pool has this many threads by default, and at most. */
@@ -17,6 +18,8 @@
 #define MOST_THREADS 1024
 /* An ended thread of the trial gets this many naps to disappear. A debugger may keep it for longer. */
 #define NAPS 1000u
+
+static _Atomic pid_t started_in; /* The child of a fork gets a new pool. */
 
 /* Each thread of the trial starts the next, so that all exist at once. */
 struct trial
@@ -42,11 +45,16 @@ static void *try_threads(void *trial)
     return NULL;
 }
 
-static bool pool_fits(void)
+static long pool_size(void)
 {
     const char *size = rguard__getenv("UV_THREADPOOL_SIZE");
     const long threads = size != NULL ? strtol(size, NULL, 10) : THREADS;
-    struct trial t = {.missing = MIN(MAX(threads, 1), MOST_THREADS)};
+    return MIN(MAX(threads, 1), MOST_THREADS);
+}
+
+static bool pool_fits(void)
+{
+    struct trial t = {.missing = pool_size()};
     (void)try_threads(&t);
     return t.missing == 0;
 }
@@ -58,7 +66,6 @@ static void do_nothing(uv_work_t *job)
 
 int rguard__pool_start(uv_loop_t *loop)
 {
-    static _Atomic pid_t started_in; /* The child of a fork gets a new pool. */
     static uv_work_t job;
     const pid_t self = getpid();
     if (started_in != self && pool_fits() && atomic_exchange(&started_in, self) != self) {
@@ -71,4 +78,13 @@ int rguard__pool_start(uv_loop_t *loop)
         (void)uv_cancel((uv_req_t *)&job); /* The loop must not wait for the program's own jobs. */
     }
     return started_in == self ? 0 : -EAGAIN;
+}
+
+/* libuv does not say whether the program has started the pool. Each thread adds a link to the folder's own two. */
+int rguard__pool_admit(uv_loop_t *loop)
+{
+    struct stat tasks;
+    const bool may_run = started_in == getpid() || stat("/proc/self/task", &tasks) != 0 ||
+                         (long)tasks.st_nlink - 2 > pool_size();
+    return may_run ? 0 : rguard__pool_start(loop);
 }

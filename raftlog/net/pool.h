@@ -9,5 +9,7 @@
 /* Starts the pool, unless this process has done so. Call it on the thread of @loop, which has to run afterwards.
  * The pool inherits that thread's signal mask. Returns 0, or -EAGAIN if its threads cannot be made now. */
 int rguard__pool_start(uv_loop_t *loop);
+/* Call this before a job is queued. It returns -EAGAIN only if the pool is certainly not running, and cannot start. */
+int rguard__pool_admit(uv_loop_t *loop);
 
 #endif

@@ -124,7 +124,7 @@ static int transport_work(struct rguard_channel *base, void (*work)(void *), voi
     }
     *w = (struct work_item){.c = c, .work = work, .done = done, .user = user};
     w->req.data = w;
-    int rv = rguard__pool_start(c->loop);
+    int rv = rguard__pool_admit(c->loop);
     rv = rv != 0 ? rv : uv_queue_work(c->loop, &w->req, work_run, work_done);
     if (rv != 0) {
         free(w);

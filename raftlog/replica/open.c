@@ -137,6 +137,9 @@ int rguard__replica_open(const struct rguard_replica_options *given,
 err_after_handover:
     rguard__unhook_violations(rep);
 err_after_guard:
+    if (rep->node.wal != NULL) { /* A directory that is refused stays as it is. */
+        (void)rguard__life_fails(&rep->node, rv, errmsg_cap > 0 ? errmsg : NULL);
+    }
     rguard_wal_close(rep->node.wal);
     rguard__apply_close(&rep->apply);
 err:

@@ -20,6 +20,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/statvfs.h>
+#include <time.h>
 #include <unistd.h>
 
 /* The file is written in 64 pages of this many slots. */
@@ -27,6 +28,8 @@
 /* The file is created only if the disk has this many free bytes, because the log needs the last ones. */
 #define LEAST_FREE (4u << 20)
 #define FLUSH_MS   200u
+/* A close waits for the thread for at most this many seconds. */
+#define CLOSE_S 5
 /* A logged line is recorded once within this many ms. */
 #define REPEAT_MS 60000u
 /* A record that is this many ms old gives way first, however rare its kind is. */
@@ -240,7 +243,10 @@ void rguard__recorder_close(struct rguard_recorder *h)
     }
     h->closes = true;
     unlock_and_wake(h);
-    pthread_join(h->thread, NULL);
+    if (pthread_timedjoin_np(h->thread, NULL, &(struct timespec){time(NULL) + CLOSE_S, 0}) != 0) {
+        pthread_detach(h->thread); /* Its write hangs, and it may yet use the recorder. */
+        return;
+    }
     if (h->fd >= 0) {
         close(h->fd);
     }
@@ -259,6 +265,9 @@ static struct rguard_trouble_record *slot_to_take(struct rguard_recorder *h, uin
     FOR_EACH_RECORD (r, h) {
         if (r->serial == 0) {
             return r;
+        }
+        if (r->serial > h->inherited && strcmp(r->code, "started") == 0) {
+            continue; /* Only this record tells the next process that this one was killed. */
         }
         const unsigned weight = is_within(r, now, OLD_MS) ? h->of_kind[r->kind] : UINT_MAX;
         if (weight > most || (weight == most && r->serial < best->serial)) {

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from cluster import BIN, PLAIN_BIN, TREE, ClusterTest, KvNode, MainNode, needs, peers, release, until
+from cluster import BIN, PLAIN_BIN, TREE, ClusterTest, KvNode, MainNode, needs, peers, release, run, until
 from observe import EVENTS, events
 
 FILE = "kept-history"
@@ -57,6 +57,11 @@ class History(ClusterTest):
         self.assertRegex(crash["text"], r"crashed in apply\(\) of entry \d+.*: a null pointer dereference, in \w+")
         self.assertIn("bundle-", until(lambda: records(node.port, code="bundle"))[0]["text"])
         node.kill()
+
+    def test_a_failed_open_is_recorded_with_its_reason(self) -> None:
+        node = MainNode(self)
+        self.assertNotEqual(run(f"env RGUARD_BUNDLE_MIB=many {node.line('')}")[0], 0)
+        self.assertIn("not a number", records(node.port, code="start_failed")[0]["text"])
 
     def test_a_damaged_file_costs_only_records(self) -> None:
         node = MainNode(self).start()

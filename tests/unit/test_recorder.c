@@ -73,6 +73,16 @@ static void test_a_storm_displaces_only_its_own_kind_over_restarts(void **state)
     sh_exited(sh_run("test $(cat %s/* | wc -c) = 262144", dir), 0);
 }
 
+static void test_the_start_of_this_process_never_gives_way(void **state)
+{
+    (void)state;
+    add("started", "start", 0);
+    for (unsigned i = 0; i < 4 * RGUARD_RECORDS; i++) {
+        add("starte", "dstart", i); /* This record is of the same kind. */
+    }
+    assert_int_equal(rguard__recorder_newest(h, "started"), 1);
+}
+
 static void test_only_a_logged_line_is_not_repeated(void **state)
 {
     (void)state;
@@ -97,6 +107,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(test_a_storm_displaces_only_its_own_kind_over_restarts,
                                         set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_the_start_of_this_process_never_gives_way, set_up,
+                                        tear_down),
         cmocka_unit_test_setup_teardown(test_only_a_logged_line_is_not_repeated, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_nothing_is_written_before_the_start, set_up,
                                         tear_down),
