@@ -16,10 +16,12 @@
 
 #include <raftguard/credentials.h>
 
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/resource.h>
 #include <time.h>
 
 #define MAGIC UINT64_C(0x5355544154534752)
@@ -160,6 +162,23 @@ static void of_credentials(struct rguard_status_reply *out, const struct rguard_
     }
 }
 
+/* The kernel hands out the lowest free descriptor, so it is enough to look at the highest ones. */
+static void of_descriptors(struct rguard_status_reply *out)
+{
+    enum { HIGHEST = 64 };
+    struct rlimit limit;
+    if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur > INT32_MAX) {
+        return;
+    }
+    const int most = (int)limit.rlim_cur;
+    for (int fd = most - 1; fd >= 0 && fd >= most - HIGHEST; fd--) {
+        if (fcntl(fd, F_GETFD) < 0) {
+            return;
+        }
+    }
+    rguard__status_note(out, "no_descriptors", "it has reached its limit of %d open files", most);
+}
+
 void rguard__status_of_node(struct rguard_status_reply *out, const struct rguard_node *node)
 {
     const struct rguard_channel_ops *net = node->net;
@@ -171,6 +190,7 @@ void rguard__status_of_node(struct rguard_status_reply *out, const struct rguard
                             rguard_violation_kind_name(node->last_violation.kind),
                             node->last_violation.text);
     }
+    of_descriptors(out);
     of_credentials(out, node);
     const int error = rguard__recorder_error(node->seams.recorder);
     if (error != 0) {

@@ -23,6 +23,9 @@ static const struct rguard_trouble rows[] = {
      "The member cannot allocate memory, and drops messages or commands.",
      "Raise its limit on memory, or find what takes the memory, such as a client's endless "
      "request. A restart frees it."},
+    {"no_descriptors", LASTS, WARNING, "The member has run out of file descriptors.",
+     "Raise its limit on open files, or find what holds them. Until then it cannot accept "
+     "connections, store snapshots or read its key files."},
     {"query_hangs", LASTS, WARNING, "A concurrent query has not returned in time.",
      "Look at its thread with a debugger, and restart the member. With the option read_timeout_ms "
      "it restarts by itself."},

@@ -293,7 +293,21 @@ static void examine(struct st_diagnosis *d, const struct st_survey *s, struct st
     }
 }
 
-/* Returns the leader. One that is held, or of an earlier release, may be known only from its followers. */
+/* Returns true if @leader does not let this tool in, but has a majority with its ready followers. */
+static bool leads_unseen(struct st_diagnosis *d, const struct st_member *leader)
+{
+    unsigned voters = 0, followers = 0;
+    FOR_EACH_MEMBER (m, d) {
+        const struct st_listed *l = m->reply != NULL ? st_listed(m->reply, leader->id) : NULL;
+        voters += m->votes;
+        followers += m->votes && l != NULL && l->reached && m->reply->leader == leader->id &&
+                     m->reply->counts == 1;
+    }
+    return (is(leader->state, "down") || is(leader->state, "refused")) && followers > 0 &&
+           followers + leader->votes > voters / 2;
+}
+
+/* Returns the leader. One that is held, hidden or of an earlier release may be known only from its followers. */
 static struct st_member *leader_of(struct st_diagnosis *d, const struct st_node *reference)
 {
     if (is(reference->reply.role, "leader")) {
@@ -302,6 +316,10 @@ static struct st_member *leader_of(struct st_diagnosis *d, const struct st_node 
     FOR_EACH_MEMBER (m, d) {
         struct st_member *followed = m->reply != NULL ? member(d, m->reply->leader) : NULL;
         if (followed != NULL && (is(followed->state, "old") || followed->is_held)) {
+            return followed;
+        }
+        if (followed != NULL && leads_unseen(d, followed)) {
+            followed->is_hidden = followed->works = followed->serves = true;
             return followed;
         }
     }
@@ -438,12 +456,15 @@ static void set_apply_lags(struct st_diagnosis *d)
     }
 }
 
-/* A leader of release 0.7 or earlier does not say whether it takes writes, so the members' states decide. */
+/* A leader that is hidden, or of release 0.7 or earlier, does not say whether it takes writes, so the members' states decide. */
 static void judge_by_states(struct st_diagnosis *d)
 {
     const struct st_member *leader = d->leader;
     unsigned serving = 0;
     FOR_EACH_MEMBER (m, d) {
+        if (leader != NULL && leader->is_hidden && m->reply != NULL && m->reply->unready != NULL) {
+            m->works = m->works && m->reply->counts == 1;
+        }
         d->working += m->votes && m->works;
         serving += m->votes && m->works && m->serves;
     }

@@ -38,6 +38,9 @@ int st_change(struct st_operation *op)
     if (m == NULL || (m->reply != NULL && m->reply->term < op->term)) {
         return st_wait_for(op, "the cluster has no leader");
     }
+    if (m->is_hidden) {
+        return st_wait_for(op, "the leader does not answer");
+    }
     const struct st_reply *leader = m->reply;
     const bool is_old = leader == NULL || leader->changing == UINT64_MAX;
     if (op->sent && change->kind == RGUARD_CHANGE_LEAD && change->id == m->id) {

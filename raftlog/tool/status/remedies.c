@@ -19,6 +19,9 @@
 
 #define PLAIN "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.:/=+-"
 
+#define STILL_LEADS                                                                               \
+    "The others still follow it. Check its limit on open files, and the firewall between it and " \
+    "this machine. Its log may tell more."
 #define FIX_LOAD_FIRST \
     "First fix how the engine loads a snapshot, as the other troubles say. Keep every directory."
 #define FIX_TIE                                                                                   \
@@ -38,6 +41,7 @@ enum circumstance {
     IS_SPLIT,
     KEEPS_ENDING,
     IS_HELD,
+    IS_HIDDEN,
     MOST_ARE_HELD,
     /* Some member reports a fault of the program, which may also keep the others from working. */
     PROGRAM_FAILS,
@@ -56,6 +60,8 @@ static const struct
     enum circumstance when;
     const char *remedy;
 } special[] = {
+    {"down", IS_HIDDEN, STILL_LEADS},
+    {"hung_up", IS_HIDDEN, STILL_LEADS},
     {"down", KEEPS_ENDING,
      "Start it. If it keeps ending by itself, read its log and that of its supervisor: the program "
      "may need a fix, or more memory."},
@@ -226,6 +232,7 @@ static bool holds(enum circumstance when, const struct st_diagnosis *d, const st
         [IS_STANDBY] = f->member != NULL && !f->member->votes,
         [IS_SPLIT] = d->is_split,
         [KEEPS_ENDING] = f->member != NULL && f->member->keeps_ending,
+        [IS_HIDDEN] = f->member != NULL && f->member->is_hidden,
         [IS_HELD] = is_held,
         [MOST_ARE_HELD] = is_held && held >= d->majority,
         [PROGRAM_FAILS] =

@@ -212,6 +212,7 @@ struct st_member
     bool serves;       /* If it works, it also has a state with which it could lead. */
     bool keeps_ending; /* It is down, and the others have seen it restart several times. */
     bool is_held;      /* A callback of its engine holds its loop. */
+    bool is_hidden;    /* It leads, but does not let this tool in. */
 };
 
 /* A finding is a trouble or a note about one member, or about the cluster if @member is NULL. */

@@ -1,0 +1,25 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The status and the history name the cause of an incident whose symptoms point elsewhere."""
+import resource
+
+import test_status
+from cluster import NO_WATCHDOG, MainNode, peers, run, until
+from test_history import records
+from test_status import status
+
+
+class Incidents(test_status.StatusTest):
+    def test_a_leader_without_descriptors_takes_writes(self) -> None:
+        leader, other, _ = self.main_cluster(NO_WATCHDOG + "--election 1000")
+        limits = resource.prlimit(leader.process.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(leader.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        seen = until(lambda: (s := status(other.address))["members"][leader.id]["state"] == "down" and s["leader"] and s)
+        self.assertEqual((seen["exit"], seen["takes_writes"], seen["leader"]), (2, True, leader.id))
+        self.assertIn("open files", seen["troubles"][0]["remedy"])
+        self.assertEqual(other.send("5"), "5")
+        self.expect(4, "timed out", f"rguard-member --timeout 0.1 {other.address} lead {other.id}")
+        until(lambda: records(leader.port, code="no_descriptors"))
+        resource.prlimit(leader.process.pid, resource.RLIMIT_NOFILE, limits)
+        self.named("healed", leader, other.address, text="no_descriptors")
+        leader.kill()
+        self.assertNotEqual(status(other.address)["leader"], leader.id)
