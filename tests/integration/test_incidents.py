@@ -23,3 +23,8 @@ class Incidents(test_status.StatusTest):
         self.named("healed", leader, other.address, text="no_descriptors")
         leader.kill()
         self.assertNotEqual(status(other.address)["leader"], leader.id)
+
+    def test_an_empty_member_advises_the_safe_way_of_founding(self) -> None:
+        node = MainNode(self)
+        node.start("--founding never", peers([node, MainNode(self, 2)]))
+        until(lambda: "has never had data, set founding to all-empty" in node.log.read_text())
