@@ -78,5 +78,8 @@ void rguard__status_of_history(struct rguard_status_reply *out, const struct rgu
                                uint64_t after);
 /* Appends notes on the incidents of the last day, and on the troubles that @out no longer has. */
 void rguard__status_of_healed(struct rguard_status_reply *out, const struct rguard_node *node);
+/* Appends a note if the leader has lately changed often. This process has seen so many @unplanned changes. */
+void rguard__status_of_leaders(struct rguard_status_reply *out, const struct rguard_node *node,
+                               uint64_t unplanned);
 
 #endif

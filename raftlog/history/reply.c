@@ -14,6 +14,10 @@
 /* The status notes at most so many kinds of incident of a member, from the last so many ms. */
 #define MOST_HEALED 4u
 #define HEALED_MS   (24u * 3600 * 1000)
+/* The leadership flaps if a process sees so many leaders in so many minutes, and has seen so many unplanned changes. */
+#define FLAP_LEADERS   6u
+#define FLAP_MINUTES   10
+#define FLAP_UNPLANNED 3u
 
 /* Only numbers are named, so that no key or other secret can get into a report. */
 static void of_options(struct rguard_status_reply *out, const struct rguard_replica_options *o)
@@ -118,5 +122,27 @@ void rguard__status_of_healed(struct rguard_status_reply *out, const struct rgua
             noted++;
         }
         recent[newest].serial = 0;
+    }
+}
+
+void rguard__status_of_leaders(struct rguard_status_reply *out, const struct rguard_node *node,
+                               uint64_t unplanned)
+{
+    if (unplanned < FLAP_UNPLANNED) {
+        return;
+    }
+    struct rguard_recorder *h = node->seams.recorder;
+    struct rguard_trouble_record r = {.serial = rguard__recorder_newest(h, "started")};
+    unsigned n = 0;
+    while (rguard__recorder_next(h, r.serial, &r)) {
+        n += r.group == node->opt.group && strcmp(r.code, "leader") == 0 &&
+             (time(NULL) - (int64_t)(r.time_ms / 1000)) / 60 < FLAP_MINUTES;
+    }
+    if (n >= FLAP_LEADERS) {
+        rguard__status_note(
+            out, "leader_flaps",
+            "it has seen %u changes of leader in the last %d min; its heartbeat is %" PRIu64
+            " ms, and its election timeout %" PRIu64 " ms",
+            n, FLAP_MINUTES, (uint64_t)node->opt.heartbeat_ms, (uint64_t)node->opt.election_ms);
     }
 }

@@ -339,12 +339,13 @@ static void answer(rguard_replica *rep, int status)
 {
     struct rguard_changes *c = &rep->changes;
     RGUARD_ASSERT(c->step != RGUARD_CHANGE_NONE);
+    const char *code = c->reason == RGUARD_HANDOVER_OPERATOR || status != 0 ? "members" : NULL;
     c->step = RGUARD_CHANGE_NONE;
     c->reason = RGUARD_HANDOVER_OPERATOR;
     if (status != 0 && c->cause[0] == '\0') {
         snprintf(c->cause, sizeof c->cause, "%s", rguard_strerror(status));
     }
-    rguard__say_as(&rep->node, "members", status == 0 ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
+    rguard__say_as(&rep->node, code, status == 0 ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
                    "member %s %" PRIu64 ": %s", name_of(c->change.kind), c->change.id,
                    status == 0 ? "done" : c->cause);
     if (c->cb != NULL) {

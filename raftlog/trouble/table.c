@@ -159,6 +159,9 @@ static const struct rguard_trouble rows[] = {
     {"versions_differ", ASKED, INFO,
      "The members differ in their releases, defaults or engine versions.",
      "Finish the upgrade, one member at a time."},
+    {"leader_flaps", ASKED, INFO, "The leader has changed often in the last ten minutes.",
+     "Give all members the same heartbeat and election timeout, and check the network and the load "
+     "on their machines. The option --history has the reason for each change."},
     {"no_election", ASKED, CRITICAL, "The cluster has no leader.",
      "Mend the troubles of its members. If they have none, an election is under way: ask again."},
     {"no_majority", ASKED, CRITICAL, "Too few voters answer for a quorum.",

@@ -28,3 +28,10 @@ class Incidents(test_status.StatusTest):
         node = MainNode(self)
         node.start("--founding never", peers([node, MainNode(self, 2)]))
         until(lambda: "has never had data, set founding to all-empty" in node.log.read_text())
+
+    def test_a_preferred_leader_whose_heartbeats_are_too_rare(self) -> None:
+        _, other, odd = nodes = self.main_cluster(NO_WATCHDOG + "--election 150")
+        odd.stop()
+        odd.start(NO_WATCHDOG + "--election 3000 --heartbeat 1000 --priority 10", peers(nodes))
+        self.assertIn("heartbeat", self.named("leader_flaps", None, other.address)["remedy"])
+        self.assertNotIn(f"lead {odd.id}: done", str(records(other.address, code="members")))

@@ -597,6 +597,7 @@ bool rguard__status_answer(rguard_replica *rep, uint64_t from, const uint8_t *bo
         rguard__describe(rep, &out);
         if (!out.brief && rguard__is_ready(rep)) {
             rguard__status_of_healed(&out, &rep->node);
+            rguard__status_of_leaders(&out, &rep->node, rep->monitor.unplanned_changes);
         }
     } else if (request.kind == RGUARD_STATUS_HISTORY) {
         rguard__status_of_history(&out, &rep->node, request.index);
