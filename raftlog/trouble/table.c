@@ -120,6 +120,10 @@ static const struct rguard_trouble rows[] = {
      "Unless that is on purpose, let the member whose list is wrong lead, and correct the "
      "address:\n"
      "  {member} lead ID\n  {member} move ID ADDRESS"},
+    {"wrong_address", LASTS, INFO,
+     "The node runs at another address than the cluster has for its id.",
+     "A new node needs another id. If it is that member, start it at {address}, or move it:\n"
+     "  {member} move {id} NEW-ADDRESS"},
     {"duplicate_id", LASTS, CRITICAL, "Two processes use the same id.",
      "Stop the process that is not at the member's address, and keep its directory, which may be "
      "the newer one. A new node needs a new id and a new directory."},

@@ -35,3 +35,13 @@ class Incidents(test_status.StatusTest):
         odd.start(NO_WATCHDOG + "--election 3000 --heartbeat 1000 --priority 10", peers(nodes))
         self.assertIn("heartbeat", self.named("leader_flaps", None, other.address)["remedy"])
         self.assertNotIn(f"lead {odd.id}: done", str(records(other.address, code="members")))
+
+    def test_a_member_at_another_address(self) -> None:
+        leader, _, old = self.main_cluster(NO_WATCHDOG)
+        old.stop()
+        moved = MainNode(self, old.id)
+        moved.start(f"{NO_WATCHDOG} --dir {old.port}", f"--address {moved.address} --join {leader.address}")
+        remedy = self.named("wrong_address", moved, leader.address, moved.address, text=moved.address)["remedy"]
+        self.assertNotIn(f"cannot reach member {old.id}", str(self.seen["troubles"]))
+        until(lambda: run(remedy.splitlines()[-1].strip().replace("NEW-ADDRESS", moved.address))[0] == 0)
+        self.healthy([leader])

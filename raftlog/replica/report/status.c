@@ -346,6 +346,14 @@ static void of_membership(const rguard_replica *rep, struct rguard_status_reply 
     LINE("changing %d", rguard__leads(rep->raft) && (rep->changes.step != RGUARD_CHANGE_NONE ||
                                                      !rguard__members_committed(&rep->libraft)));
     LINE("cause %s", rep->changes.cause);
+    if (rep->peers.query.said_elsewhere != 0 && rguard__known_leader(rep) == 0) {
+        const struct rguard_replica_options *o = &rep->node.opt;
+        const char *listed = rguard__conf_address(rguard__newest_members(&rep->peers), o->id);
+        if (listed != NULL && strcmp(listed, o->address) != 0) {
+            TROUBLE("wrong_address", "it runs at %s, but the cluster has its id at %s", o->address,
+                    listed);
+        }
+    }
     if (other != 0) {
         TROUBLE("other_cluster",
                 "node %" PRIu64 " of cluster %016" PRIx64

@@ -342,17 +342,19 @@ static void hear_leader(const struct st_member *leader, struct st_member *m)
 }
 
 /* Adds the troubles that @m has reported, and names the running members that it cannot reach. Founders
- * that refuse each other for their lists do reach each other, and a member that is cut off has said so itself. */
+ * that refuse each other for their lists do reach each other, and a member that is cut off or misplaced has said so itself. */
 static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
 {
     const struct st_reply *r = m->reply;
+    const bool is_misplaced = st_reports(r, "wrong_address");
     bool has_other_peers = false;
     for (const struct st_line *l = r->lines; l < r->lines + r->n_lines; l++) {
         const unsigned n = d->n_findings;
         has_other_peers = has_other_peers || is(l->code, "other_peers");
         if (is(l->code, "new_commands_fail") && member(d, r->outdated) != NULL) {
             find(d, member(d, r->outdated), TROUBLE, l->code, "%s", l->text);
-        } else if (!is(l->code, "no_leader") || d->leader != NULL || d->of_hosts) {
+        } else if (!is(l->code, "no_leader") || (d->leader != NULL && !is_misplaced) ||
+                   d->of_hosts) {
             find(d, m, l->is_note ? NOTE : TROUBLE, l->code, "%s", l->text);
         }
         d->is_split = d->is_split || is(l->code, "other_cluster");
@@ -362,9 +364,9 @@ static void list_troubles(struct st_diagnosis *d, const struct st_member *m)
     }
     for (const struct st_listed *l = r->members; l < r->members + r->n_members; l++) {
         const struct st_member *other = member(d, l->id);
-        if (!l->reached && !(l->is_refused && has_other_peers) && other != NULL &&
-            !st_reports(other->reply, "cut_off") && is(m->state, "up") &&
-            (is(other->state, "up") || is(other->state, "old"))) {
+        if (!l->reached && !(l->is_refused && has_other_peers) && other != NULL && !is_misplaced &&
+            !st_reports(other->reply, "wrong_address") && !st_reports(other->reply, "cut_off") &&
+            is(m->state, "up") && (is(other->state, "up") || is(other->state, "old"))) {
             find(d, m, TROUBLE, "unreachable", "it cannot reach member %" PRIu64, l->id);
         }
     }
@@ -388,10 +390,9 @@ static void list_unready(struct st_diagnosis *d, const struct st_member *m)
     const char *why = m->reply->unready;
     bool is_explained = why == NULL || why[0] == '\0' || !d->takes_writes;
     for (const struct st_finding *f = d->findings; f < d->findings + d->n_findings; f++) {
-        is_explained =
-            is_explained ||
-            (f->member == m && !f->is_note &&
-             (!is(m->state, "up") || is(f->code, "cut_off") || is(f->code, "no_leader")));
+        is_explained = is_explained || (f->member == m && !f->is_note &&
+                                        (!is(m->state, "up") || is(f->code, "cut_off") ||
+                                         is(f->code, "wrong_address") || is(f->code, "no_leader")));
     }
     if (!is_explained) {
         find(d, m, m->votes ? TROUBLE : NOTE, "not_ready", "it is not ready: %s", why);
