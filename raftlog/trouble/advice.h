@@ -28,4 +28,8 @@
     "thread. It can then undo a write that a client has seen:\n"                               \
     "  {reject} --index {index} {address}"
 
+#define START_IT                                                                                   \
+    "Start it, or open its port. If it does not stay up, read its output, and give its directory " \
+    "to the option --history."
+
 #endif

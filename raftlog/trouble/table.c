@@ -89,7 +89,8 @@ static const struct rguard_trouble rows[] = {
      "The member has logged a warning or an error that has no code of its own.",
      "Follow the message."},
     {"down", ASKED, CRITICAL, "Nothing accepts a connection at the member's address.",
-     "Start it, or open its port. If its machine is lost for good, start a new node with a new id, "
+     START_IT
+     "\nIf its machine is lost for good, start a new node with a new id, "
      "and with --address and --join in place of --peers, and let that replace it:\n  {member} "
      "replace {id} NEW-ID"},
     {"hung_up", ASKED, WARNING, "The member closes the connection without an answer.",

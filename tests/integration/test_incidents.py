@@ -45,3 +45,8 @@ class Incidents(test_status.StatusTest):
         self.assertNotIn(f"cannot reach member {old.id}", str(self.seen["troubles"]))
         until(lambda: run(remedy.splitlines()[-1].strip().replace("NEW-ADDRESS", moved.address))[0] == 0)
         self.healthy([leader])
+
+    def test_the_advice_for_a_member_that_does_not_start(self) -> None:
+        node, absent = MainNode(self), MainNode(self, 2)
+        node.start("", peers([node, absent]))
+        self.assertIn("--history", self.named("down", absent, node.address)["remedy"])

@@ -65,10 +65,10 @@ static const struct
     {"down", KEEPS_ENDING,
      "Start it. If it keeps ending by itself, read its log and that of its supervisor: the program "
      "may need a fix, or more memory."},
-    {"down", NO_WRITES, "Start it, or open its port."},
+    {"down", NO_WRITES, START_IT},
     {"down", IS_STANDBY,
-     "Start it, or open its port. If its machine is lost for good, remove it:\n  {member} remove "
-     "{id}"},
+     START_IT "\nIf its machine is lost for good, remove it:\n  {member} remove "
+              "{id}"},
     {"foreign", IS_SPLIT, TWO_CLUSTERS},
     {"no_majority", IS_SPLIT, "First decide which of the two clusters goes on."},
     {"majority_lost", IS_SPLIT, "First decide which of the two clusters goes on."},
