@@ -170,7 +170,16 @@ void rguard__on_join_request(rguard_replica *rep, uint64_t id, const char *addre
 {
     const struct rguard_change add = {sizeof add, RGUARD_CHANGE_ADD, id, 0, address};
     char why[128];
-    if (!may_change(rep) || rguard__conf_find(rguard__members(rep->raft), id) != NULL) {
+    if (!may_change(rep)) {
+        return;
+    }
+    const char *listed = rguard__conf_address(rguard__members(rep->raft), id);
+    if (listed != NULL) {
+        if (address != NULL && strcmp(listed, address) != 0) {
+            rguard__say_once(&rep->node, &rep->changes.not_admitted, id, RGUARD_LOG_WARN,
+                             "node %" PRIu64 " cannot join from %s: the member at %s has that id",
+                             id, address, listed);
+        }
         return;
     }
     if (rep->changes.to_remove != 0) {

@@ -50,3 +50,9 @@ class Incidents(test_status.StatusTest):
         node, absent = MainNode(self), MainNode(self, 2)
         node.start("", peers([node, absent]))
         self.assertIn("--history", self.named("down", absent, node.address)["remedy"])
+
+    def test_a_node_that_joins_with_a_used_id(self) -> None:
+        leader, _, member = self.main_cluster(NO_WATCHDOG)
+        twin = MainNode(self, member.id)
+        twin.start("", f"--address {twin.address} --join {leader.address}")
+        until(lambda: f"cannot join from {twin.address}" in str(records(leader.address, code="log")))
