@@ -132,10 +132,21 @@ int rguard__life_fails(const struct rguard_node *node, int error, const char *wh
     return error;
 }
 
+static bool has_failed_to_start(const struct rguard_node *node)
+{
+    struct rguard_recorder *h = node->seams.recorder;
+    struct rguard_trouble_record r;
+    const uint64_t failed = rguard__recorder_newest(h, "start_failed");
+    return failed > rguard__recorder_newest(h, "started") &&
+           rguard__recorder_next(h, failed - 1, &r) && r.group == node->opt.group;
+}
+
 void rguard__life_close(struct rguard_node *node)
 {
     if (node->owns_recorder) {
-        rguard__incident(node, "stopped", "it has been shut down");
+        if (!has_failed_to_start(node)) {
+            rguard__incident(node, "stopped", "it has been shut down");
+        }
         rguard__recorder_close(node->seams.recorder);
     }
     node->seams.recorder = NULL;

@@ -80,6 +80,22 @@ static bool has_line(const struct rguard_status_reply *out, const char *key, con
     return memmem(out->bytes, out->len, start, strlen(start)) != NULL;
 }
 
+/* Returns when the trouble or incident of @first was over. A trouble also ends with its process. */
+static uint64_t over_ms(struct rguard_recorder *h, const struct rguard_trouble_record *first)
+{
+    struct rguard_trouble_record r = *first;
+    if (first->phase != RGUARD_RECORD_BEGINS) {
+        return first->time_ms;
+    }
+    while (rguard__recorder_next(h, r.serial, &r)) {
+        if (strcmp(r.code, "started") == 0 ||
+            (r.group == first->group && strcmp(r.code, first->code) == 0)) {
+            return r.time_ms;
+        }
+    }
+    return (uint64_t)time(NULL) * 1000; /* The watch has yet to see the end. */
+}
+
 static void note(struct rguard_status_reply *out, const struct rguard_node *node,
                  struct rguard_recent recent)
 {
@@ -88,9 +104,8 @@ static void note(struct rguard_status_reply *out, const struct rguard_node *node
     if (!rguard__recorder_next(node->seams.recorder, recent.serial - 1, &r)) {
         return;
     }
-    const int64_t age = time(NULL) - (int64_t)(r.time_ms / 1000), unit = age < 120    ? 1
-                                                                         : age < 7200 ? 60
-                                                                                      : 3600;
+    const int64_t age = time(NULL) - (int64_t)(over_ms(node->seams.recorder, &r) / 1000);
+    const int64_t unit = age < 120 ? 1 : age < 7200 ? 60 : 3600;
     if (recent.count > 1) {
         snprintf(times, sizeof times, "%u times, the last ", recent.count);
     }

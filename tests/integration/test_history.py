@@ -22,6 +22,15 @@ def records(*sources: object, **fields: object) -> list[Any]:
     return [record for record in ask("--history", *sources)["records"] if fields.items() <= record.items()]
 
 
+def slot(line: str) -> bytes:
+    crc, rest = 0xffffffff, f"{line:502}\n".encode()
+    for byte in rest:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
+    return b"%08x %s" % (crc ^ 0xffffffff, rest)
+
+
 class History(ClusterTest):
     def test_a_killed_leader_is_a_trouble_and_then_a_healed_incident(self) -> None:
         nodes = killed, witness, _ = self.main_cluster(EVENTS)
@@ -62,6 +71,7 @@ class History(ClusterTest):
         node = MainNode(self)
         self.assertNotEqual(run(f"env RGUARD_BUNDLE_MIB=many {node.line('')}")[0], 0)
         self.assertIn("not a number", records(node.port, code="start_failed")[0]["text"])
+        self.assertEqual(records(node.port, code="stopped"), [])
 
     def test_a_damaged_file_costs_only_records(self) -> None:
         node = MainNode(self).start()
@@ -82,14 +92,6 @@ class History(ClusterTest):
         self.expect(64, "neither a directory nor", "rguard-status --history nowhere")
 
     def test_a_long_history_comes_in_pages_and_cannot_drive_a_terminal(self) -> None:
-        def slot(line: str) -> bytes:
-            crc, rest = 0xffffffff, f"{line:502}\n".encode()
-            for byte in rest:
-                crc ^= byte
-                for _ in range(8):
-                    crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
-            return b"%08x %s" % (crc ^ 0xffffffff, rest)
-
         node = MainNode(self)
         Path(str(node.port)).mkdir()
         texts = ["\x1b[2J" + "x" * (400 if n > 80 else 0) for n in range(120)]
@@ -97,6 +99,14 @@ class History(ClusterTest):
                                                         for n, text in enumerate(texts, 1)))
         self.assertEqual([record["text"] for record in records(node.start().address, code="later")], texts)
         self.assertNotIn("\x1b", self.expect(0, r"later: \\x1b", f"rguard-status --history {node.address}"))
+
+    def test_a_healed_trouble_is_dated_by_its_end(self) -> None:
+        node, now = MainNode(self), int(time.time())
+        Path(str(node.port)).mkdir()
+        Path(str(node.port), FILE).write_bytes(slot(f"1 {now - 9 * 3600}000 1 0 0 begins disk_full full")
+                                               + slot(f"2 {now - 3 * 3600 - 60}000 1 0 0 ends disk_full over"))
+        node.start()
+        until(lambda: "disk_full, 3 h ago: full" in str(ask(node.address)))
 
     def test_release_0_7_takes_the_file_beside_a_log_and_alone(self) -> None:
         old, node = release("0.7") / "bin", KvNode(self).start()
