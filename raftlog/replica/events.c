@@ -329,6 +329,11 @@ static bool is_from_member(rguard_replica *rep, const struct rguard_frame *f)
         return false;
     }
     rguard__network_stall_hear(rep, f->from);
+    if ((f->type == RGUARD_FRAME_CONFIRMED || f->type == RGUARD_FRAME_REFUSAL ||
+         f->type == RGUARD_FRAME_READ_ANSWER) &&
+        f->from == rguard__followed(rep->raft)) {
+        rguard__vitals_answered(&rep->monitor.vitals);
+    }
     return true;
 }
 

@@ -2,7 +2,7 @@
 /* This file judges a replica's samples (vitals.h).
  *
  * Invariant: a leader that is busy, a pause of this process and a link that is full of requests are not
- * taken for a partition. So only the ticks count at which the leader is heard and no request has succeeded. */
+ * taken for a partition. So only the ticks count at which the leader is heard and has answered nothing. */
 #include "raftlog/trouble/vitals.h"
 
 /* A reply or an entry is overdue after this many election timeouts. */
@@ -40,6 +40,11 @@ void rguard__vitals_add(struct rguard_vitals *v, const struct rguard_vital_sampl
         end_second(v, now);
     }
     v->last = *now;
+}
+
+void rguard__vitals_answered(struct rguard_vitals *v)
+{
+    v->ignored_ms = 0;
 }
 
 bool rguard__vitals_cut_off(const struct rguard_vitals *v, uint64_t unanswered_ms)

@@ -46,6 +46,8 @@ struct rguard_vitals
 
 /* Adds the sample of a tick. */
 void rguard__vitals_add(struct rguard_vitals *v, const struct rguard_vital_sample *now);
+/* Notes that the leader has answered a request, however late. */
+void rguard__vitals_answered(struct rguard_vitals *v);
 /* Returns true if the leader, whose reply is late by @unanswered_ms, does not hear this follower. */
 bool rguard__vitals_cut_off(const struct rguard_vitals *v, uint64_t unanswered_ms);
 /* Returns for how many ms the entry after @applied has waited at the time @now_ms, or 0 unless it is overdue. */

@@ -45,6 +45,9 @@ static void a_follower_is_cut_off_until_its_leader_answers(void **state)
     ticks(1, 0, 0);
     assert_true(rguard__vitals_cut_off(&v, 1));
     assert_false(rguard__vitals_cut_off(&v, 0));
+    rguard__vitals_answered(&v);
+    ticks(20, 0, 1);
+    assert_false(rguard__vitals_cut_off(&v, 1));
 }
 
 static void a_pause_a_full_link_and_a_busy_leader_are_no_partition(void **state)
