@@ -48,6 +48,16 @@ int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_membe
     return rguard__snapshot_find(d, own, 0, out, note);
 }
 
+static const char *why_unused(const struct rguard_snapshot_records *r)
+{
+    const bool has_failed = rguard__snap_any(r, RGUARD_SNAP_REFUSED) ||
+                            rguard__snap_any(r, RGUARD_SNAP_CRASHED) ||
+                            rguard__snap_any(r, RGUARD_SNAP_MISMATCHED);
+    return has_failed && !rguard__snap_any(r, RGUARD_SNAP_DAMAGED)
+               ? "is passed over after a failed load"
+               : "is damaged, or another cluster's";
+}
+
 int rguard__snapshot_load(struct rguard_storage *st, uint64_t unread, struct raft_snapshot **out)
 {
     struct rguard_snapshot_note note;
@@ -70,13 +80,12 @@ int rguard__snapshot_load(struct rguard_storage *st, uint64_t unread, struct raf
     }
     if (note.why != 0) {
         const bool is_too_new = rguard__snap_any(&st->snaps, RGUARD_SNAP_UNSUPPORTED);
-        rguard__say_as(
-            st->node, is_too_new ? "log" : "bad_snapshot", RGUARD_LOG_ERROR,
-            "%s %s, and is kept as it is%s", note.bad,
-            is_too_new ? "is too new for this engine" : "is damaged, or another cluster's",
-            rv != 0        ? ""
-            : *out != NULL ? "; an older snapshot is used"
-                           : "; the whole log is replayed");
+        rguard__say_as(st->node, is_too_new ? "log" : "bad_snapshot", RGUARD_LOG_ERROR,
+                       "%s %s, and is kept as it is%s", note.bad,
+                       is_too_new ? "is too new for this engine" : why_unused(&st->snaps),
+                       rv != 0        ? ""
+                       : *out != NULL ? "; an older snapshot is used"
+                                      : "; the whole log is replayed");
     }
     return rv;
 }

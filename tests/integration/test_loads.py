@@ -93,6 +93,7 @@ class WrongLoad(Test):
         victim.kill()
         files = snapshots(victim)
         self.refuses(self.again(victim, WORDS, "load_errs"))
+        self.says(victim, "is passed over after a failed load")
         other.kill()
         self.put([leader])
         leader.kill()
