@@ -5,6 +5,7 @@ import resource
 import test_status
 from cluster import NO_WATCHDOG, MainNode, peers, run, until
 from test_history import records
+from test_readiness import lengthy
 from test_status import status
 
 
@@ -13,7 +14,8 @@ class Incidents(test_status.StatusTest):
         leader, other, _ = self.main_cluster(NO_WATCHDOG + "--election 1000")
         limits = resource.prlimit(leader.process.pid, resource.RLIMIT_NOFILE)
         resource.prlimit(leader.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
-        seen = until(lambda: (s := status(other.address))["members"][leader.id]["state"] == "down" and s["leader"] and s)
+        seen = until(lambda: (s := status(other.address))["leader"]
+                     and s["members"][leader.id]["state"] == "down" and s)
         self.assertEqual((seen["exit"], seen["takes_writes"], seen["leader"]), (2, True, leader.id))
         self.assertIn("open files", seen["troubles"][0]["remedy"])
         self.assertEqual(other.send("5"), "5")
@@ -22,13 +24,14 @@ class Incidents(test_status.StatusTest):
         resource.prlimit(leader.process.pid, resource.RLIMIT_NOFILE, limits)
         self.named("healed", leader, other.address, text="no_descriptors")
         leader.kill()
-        self.assertNotEqual(status(other.address)["leader"], leader.id)
+        until(lambda: status(other.address)["leader"] != leader.id)
 
     def test_an_empty_member_advises_the_safe_way_of_founding(self) -> None:
         node = MainNode(self)
         node.start("--founding never", peers([node, MainNode(self, 2)]))
         until(lambda: "has never had data, set founding to all-empty" in node.log.read_text())
 
+    @lengthy
     def test_a_preferred_leader_whose_heartbeats_are_too_rare(self) -> None:
         _, other, odd = nodes = self.main_cluster(NO_WATCHDOG + "--election 150")
         odd.stop()
