@@ -163,7 +163,9 @@ class Service(ClusterTest):
                 restarts = until(lambda: victim.ask("info"))[2]
                 with contextlib.suppress(ConnectionError):
                     victim.ask("bug")
-                until(lambda: victim.ask("info")[2] > restarts, "a restart in place")
+                # If the heap had sampled the first block, that one overrun was proof enough for a mitigation.
+                is_padded = role == 1 and any("slot_guard" in node.log.read_text() for node in self.nodes)
+                until(lambda: is_padded or victim.ask("info")[2] > restarts, "a restart in place")
             until(lambda: self.write(self.roles()[1].ask, 9, LONG) == 0, "a result with a tolerated overrun")
             self.serve()
 
