@@ -27,6 +27,8 @@
 
 /* The thread sleeps this many ms between two looks. An apply can fill some tens of MB meanwhile. */
 #define NAP_MS 20u
+/* A query or a callback is written down after this part of its timeout, since a supervisor may not wait longer. */
+#define SLOW_DIVISOR 4u
 /* A stuck thread has this many seconds to take its signal, which it may have blocked. */
 #define SIGNAL_SECONDS 1
 
@@ -197,8 +199,7 @@ static uint64_t progress_of(const struct rguard__apply_guard *g, unsigned callba
     return progress;
 }
 
-/* Times the running @call, which has this @serial, and returns true if it has held the loop for half its time.
- * A supervisor may then end the process before the call is overdue. */
+/* Times the running @call, which has this @serial, and returns true if it is slow, and holds the loop. */
 static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call, uint32_t serial)
 {
     const enum rguard__task task = rguard__callback_task(call.callback);
@@ -226,7 +227,7 @@ static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call
             say_stuck();
         }
     }
-    return !has_worker && seen->idle_ms >= timeout / 2;
+    return !has_worker && seen->idle_ms >= timeout / SLOW_DIVISOR;
 }
 
 /* Times the callbacks that are no part of an apply, and returns one that is slow on the loop, if any. */
@@ -266,7 +267,9 @@ static void look_at(struct rguard__apply_guard *g)
     const struct rguard__call call = {applies ? RGUARD__CALLBACK_APPLY : RGUARD__CALLBACK_QUERY,
                                       index};
     const struct rguard__call slow = look_at_calls(g, applies);
-    record_slow(g, applies && g->seen_ms > 0 && is_timed(g) ? call : slow);
+    const bool is_slow = applies ? g->seen_ms > 0 && is_timed(g)
+                                 : serial != 0 && g->seen_ms > g->timeout_ms / SLOW_DIVISOR;
+    record_slow(g, is_slow ? call : slow);
     if (serial == 0 || g->seen_ms < timeout_of(g, index) || g->overdue == serial ||
         RGUARD_TEST_OFF("apply_timeout")) {
         return;
