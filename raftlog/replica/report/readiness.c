@@ -167,7 +167,9 @@ const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round)
     return rguard__is_spared_since(rep, round) ? NULL : "no majority is ready without this node";
 }
 
+/* A member that may have lost entries cannot vote for every candidate, so nobody may rely on it. */
 bool rguard__is_ready(rguard_replica *rep)
 {
-    return rguard_replica_not_ready(rep) == NULL && !rep->full.now;
+    return rguard_replica_not_ready(rep) == NULL && !rep->full.now &&
+           !rguard__has_floor(&rep->node);
 }
