@@ -406,7 +406,7 @@ static void list_versions(struct st_diagnosis *d)
     bool differ = false;
     FOR_EACH_MEMBER (m, d) {
         const struct st_reply *r = m->reply;
-        if (r != NULL && !is(r->state, "closing")) {
+        if (r != NULL && !is(m->reply->state, "closing")) {
             differ = differ ||
                      (last != NULL && (!is(r->release, last->release) ||
                                        r->defaults != last->defaults || r->engine != last->engine));
