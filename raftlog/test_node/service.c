@@ -16,6 +16,8 @@
 
 static struct rguard_program author;
 static uv_timer_t scraper;
+/* The timer may still fire after rguard_main() has returned, when the options are gone. */
+static void *scraped_user;
 static struct rguard_test_node node = {.size = sizeof node};
 static void (*plant_in_program)(const char *bug);
 /* These are the options as the service gets them. */
@@ -63,7 +65,7 @@ static int scrape(void *user, rguard_replica *rep)
 
 static void on_scrape(uv_timer_t *timer)
 {
-    (void)rguard_service_call_async(timer->data, scrape, NULL, options->engine->user);
+    (void)rguard_service_call_async(timer->data, scrape, NULL, scraped_user);
 }
 
 static int serve(void *user, rguard_service *svc, int listener)
@@ -86,6 +88,7 @@ static int serve(void *user, rguard_service *svc, int listener)
     if (rc == 0 && author.metrics != NULL) {
         (void)uv_timer_init(loop, &scraper);
         scraper.data = svc;
+        scraped_user = options->engine->user;
         (void)uv_timer_start(&scraper, on_scrape, SCRAPE_MS, SCRAPE_MS);
     }
     if (rc == 0 && loop == &own_loop) {
