@@ -268,7 +268,8 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
         .max_retry_ms = MIN(o->election_ms, 1000) / 2,
         .errmsg = errmsg,
         .errmsg_cap = cap,
-        .guard = &rep->apply.guard};
+        .guard = &rep->apply.guard,
+        .starts_pool_late = !rguard__does(&rep->node, RGUARD_STARTS_POOL)};
     int rv = rep->node.seams.open_channel(rep->node.seams.user, &config, &rep->node.channel);
     if (rv != 0) {
         return rv;
