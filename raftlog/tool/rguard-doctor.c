@@ -19,6 +19,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "guard/memory/padding.h"
 #include "guard/tool/json.h"
 
 /* A missing feature makes raftguard unusable if it is NEEDED, degraded if it DEGRADES, and leaves
@@ -53,6 +54,12 @@ static void decide(const struct rguard_guard_caps *caps, int uring, struct use *
     (void)snprintf(u->seals, sizeof u->seals, "canary mprotect%s%s%s", caps->memfd ? " alias" : "",
                    caps->pkeys ? " pkey" : "", audit ? " audit" : "");
     (void)snprintf(u->uring, sizeof u->uring, "%s", uring == 0 ? "" : rguard_strerror(uring));
+}
+
+/* A trap of the guarded heap takes two pages of a block's padding (guard/heap/trap.c). */
+static bool traps_fit(void)
+{
+    return 2 * (size_t)sysconf(_SC_PAGESIZE) <= rguard__padding_bytes(RGUARD__LAST_STEP);
 }
 
 /* Runs the self-test in a child process. Returns true if it has passed; otherwise @why may hold the
@@ -142,6 +149,9 @@ static int diagnose(bool json)
         {"own_segv", "SIGSEGV reaches the trap", "a fault ends the process", NEEDED, caps.own_segv},
         {"madv_guard", "guard pages without extra mappings (Linux 6.13)",
          "most guarded objects have canaries instead of a guard page", DEGRADES, caps.madv_guard},
+        {"heap_traps", "the guarded heap's traps (pages under 64 KiB)",
+         "traps are off, so an overrun that skips its canary may not be traced", DEGRADES,
+         traps_fit()},
         {"huge_pages", "arenas on 2 MiB pages",
          "sealing 64 MiB takes milliseconds, not microseconds", DEGRADES, caps.huge_pages},
         {"userfaultfd_wp", "asynchronous write tracking (Linux 6.7)",

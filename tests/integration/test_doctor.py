@@ -1,11 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """rguard-doctor as a user runs it: exit codes, output, and that it finds a trap that does not work."""
 import json
+import os
 import shlex
 import subprocess
+import tempfile
 import unittest
 
 from cluster import BIN, PLAIN_BIN
+
+# No x86-64 kernel has larger pages, so this library gives the answer of a kernel that has.
+LARGER_PAGES = """#include <unistd.h>
+long __sysconf(int name);
+long sysconf(int name) { return name == _SC_PAGESIZE ? BYTES : __sysconf(name); }
+"""
 
 
 class Doctor(unittest.TestCase):
@@ -34,6 +42,15 @@ class Doctor(unittest.TestCase):
             self.assertEqual((report[key], report["verdict"], report["selftest"]), (False, "degraded", True))
         self.assertIn("without it: audit seals do not audit: undeclared writes are not found",
                       self.doctor(env="RGUARD_FORCE=no-uffd"))
+
+    def test_traps_are_off_with_pages_of_64_kib(self):
+        self.assertIs(json.loads(self.doctor("--json"))["heap_traps"], os.sysconf("SC_PAGESIZE") < 65536)
+        with tempfile.TemporaryDirectory() as folder:
+            for size, line in (32768, "heap_traps +yes"), (65536, "heap_traps +no .*traps are off"):
+                subprocess.run(["cc", "-shared", "-fPIC", f"-DBYTES={size}", "-xc", "-", "-o", f"{folder}/pages.so"],
+                               input=LARGER_PAGES, text=True, check=True)
+                self.assertRegex(self.doctor(env=f"LD_PRELOAD={folder}/pages.so"), line)
+        self.assertEqual(self.code, 1)
 
     def test_misspellings_are_named(self):
         said = self.doctor("--json", "RGUARD_FORCE=no-uffd,no-ufd")
