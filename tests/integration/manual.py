@@ -53,8 +53,9 @@ def prose(page):
 
 
 def anchors(page):
+    """Returns the anchors of the headings, and those that a renamed heading keeps as <a id="NAME">."""
     return [re.sub(r"[^\w -]", "", title).lower().replace(" ", "-")
-            for title in re.findall(r"^#+ (.*)", prose(page), re.M)]
+            for title in re.findall(r"^#+ (.*)", prose(page), re.M)] + re.findall(r'<a id="(.*?)">', prose(page))
 
 
 def dead_links(page):
