@@ -2,8 +2,8 @@
 #ifndef RGUARD_VERSION_H
 #define RGUARD_VERSION_H
 
-/* These macros give the semantic version of the headers. While the major version is 0, the
- * interface may change between minor versions. The shared object is libraftguard.so.0. */
+/* These macros give the semantic version of the headers. A program that was written for an earlier
+ * release keeps working, with or without recompiling. The shared object is libraftguard.so.0. */
 #define RGUARD_VERSION_MAJOR  0
 #define RGUARD_VERSION_MINOR  8
 #define RGUARD_VERSION_PATCH  0
