@@ -234,9 +234,11 @@ $(B)/libraftguard.so.0: $(SHARED_OBJ) $(B)/raftguard.map $(B)/link.flags
 	    $(if $(SANITIZE),,-Wl,-z,defs) -Wl,--version-script=$(B)/raftguard.map $(SHARED_OBJ) $(LDLIBS) -o $@
 	@ln -sf libraftguard.so.0 $(B)/libraftguard.so
 
-# This file is an object under an archive's name, as glibc's libmcheck.a is, so -l always links it.
-$(B)/obj/deploy/link/needed.o: override CFLAGS += -fno-lto -g0
+# Each of these files is an object under an archive's name, as glibc's libmcheck.a is, so -l always links it.
+$(B)/obj/deploy/link/needed.o $(B)/obj/deploy/link/heap_needed.o: override CFLAGS += -fno-lto -g0
 $(B)/libraftguard-needed.a: $(B)/obj/deploy/link/needed.o
+$(B)/librguard-heap-needed.a: $(B)/obj/deploy/link/heap_needed.o
+$(B)/libraftguard-needed.a $(B)/librguard-heap-needed.a:
 	cp $< $@
 
 $(B)/librguard-%.so: private LDFLAGS += -Wl,-soname,$(@F)

@@ -73,7 +73,7 @@ SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisa
 NEEDED_hardened := python3 dpkg-dev pkg-config clang lld golang-go gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
 # The examples in C++, Go and Rust need these. They are large, so only CI installs them.
 NEEDED_languages := g++ clang golang-go rustc cargo
-WANTED_languages := clang-tidy rustfmt rust-clippy
+WANTED_languages := clang-tidy rustfmt rust-clippy bindgen
 
 # A group stands for several jobs.
 GROUP_common := lib build tests check bench fuzz lint bare
@@ -84,7 +84,7 @@ JOB_NAMES    := $(sort $(patsubst WANTED_%,%,$(patsubst NEEDED_%,%,$(filter NEED
 job_of = $(firstword $(if $(filter raftlog/main/port,$(1)),main) \
     $(if $(filter raftlog/test_node/% raftlog/resp/% raftlog/main/%,$(1)),lib) \
     $(if $(findstring /tool/,$(1))$(filter examples/sqlite/%,$(1)),build) \
-    $(if $(filter guard/% failpoints/%,$(1)),guard) $(if $(filter wal/%,$(1)),wal) lib)
+    $(if $(filter guard/% failpoints/% deploy/link/heap_needed,$(1)),guard) $(if $(filter wal/%,$(1)),wal) lib)
 
 # ---- checking
 

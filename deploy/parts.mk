@@ -14,7 +14,7 @@ PARTS    := guard wal fp
 .PHONY: $(PARTS) $(PARTS:%=install-%) asked-parts
 
 # A part installs FILES into LIBDIR, from the build in FROM.
-FILES_guard   := librguard-guard.a librguard-foreign.so $(HEAP)
+FILES_guard   := librguard-guard.a librguard-foreign.so librguard-heap-needed.a $(HEAP)
 FILES_wal     := librguard-wal.a
 FILES_fp      := librguard-fp.a
 FROM_guard    := $(R)

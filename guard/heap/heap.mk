@@ -50,3 +50,4 @@ $(B)/librguard-jemalloc.so: $(JEMALLOC_OBJ)
 HEAP     := $(if $(SANITIZE),,librguard-heap.so librguard-heap.a librguard-jemalloc.so librguard-checks.so \
     $(notdir $(CHECKS_FILES)))
 lib: $(HEAP:%=$(B)/%)
+$(B)/raftguard-heap.pc: | $(B)/librguard-heap-needed.a
