@@ -12,7 +12,7 @@
 ## make parts-check   build and use the parts that stand alone, without libraft, and by FetchContent
 ## make static-check  clusters of the static rguard-kv, in an empty root and as the StatefulSet
 ## make bare-install  an installation on a bare Debian of this machine's release, from the packages, a git URL and the tarball (root)
-## make reference     write the manual's tables of functions, callbacks and options from the headers
+## make reference     write the manual's tables of functions, callbacks and options, and Rust's declarations, from the headers
 .PHONY: reference installable deb dist static install-check parts-check static-check bare-install
 
 UNITDIR  ?= $(PREFIX)/lib/systemd/system
@@ -47,6 +47,9 @@ $(patsubst deploy/link/%.in,$(B)/%,$(wildcard deploy/link/*.in)): $(B)/%: deploy
 	@mkdir -p $(@D); rm -f $@ $@.flags
 	$(FILL) $< > $@
 	@$(call record,$@.flags,$(FILL))
+
+# With these, a test node in Rust or Go can be linked against the build as against an installation.
+tools: $(if $(VARIANT),,$(B)/raftguard-test-node.pc $(B)/libraftguard-failpoints.a)
 
 # $(call install_filled,FILES,FOLDER) is the command that installs such files into that folder of LIBDIR.
 install_filled = for f in $(1); do $(FILL) deploy/link/$$f.in | install -D -m 644 /dev/stdin '$(TO_LIB)/$(2)/'$$f || exit; done
@@ -99,6 +102,7 @@ uninstall:
 
 reference:
 	python3 -B deploy/manuals/reference.py
+	declarations=$$(sh raftlog/bindings/rust/generate.sh) && printf '%s\n' "$$declarations" > raftlog/bindings/rust/src/sys.rs
 
 # ---- tarball and packages
 

@@ -79,20 +79,24 @@ class Languages(ClusterTest):
     def test_the_rust_wrapper(self):
         self.keeps_its_promises(self.cargo("wrapper"))
 
+    def declares(self, flags):
+        """Each version of bindgen writes other code, and each of rustfmt other blanks and commas."""
+        needs("bindgen", "clang", "rustfmt")
+        committed = (TREE / "raftlog/bindings/rust/src/sys.rs").read_text()
+        version = re.search(r"bindgen \d+\.\d+", committed)[0]
+        if version not in self.shell("PATH=/usr/bin:$PATH bindgen --version"):
+            self.skipTest(f"sys.rs is compared only by {version}")
+        self.shell(f"sh $TREE/raftlog/bindings/rust/generate.sh {flags} >sys.rs")
+        made, kept = (re.findall(r"\w+|[^\s,]", re.sub(r"/\*.*\*/", "", text))
+                      for text in (Path("sys.rs").read_text(), committed))
+        self.assertEqual(made, kept, "sys.rs is out of date; run make reference")
+
     def test_the_declarations_in_rust_are_those_of_the_headers(self):
-        needs("rustc")
-        source = (TREE / "raftlog/bindings/rust/src/sys.rs").read_text()
-        facts = {name: name for name in re.findall(r"pub const (\w+)", source)}
-        for struct, body in re.findall(r"pub struct (\w+) {(.*?)}", source, re.S):
-            for field in re.findall(r"pub (?:r#)?(\w+):", body):
-                facts[f"offsetof(struct {struct}, {field})"] = (
-                    f"unsafe {{ let p = malloc(999) as *const {struct}; "
-                    f"std::ptr::addr_of!((*p).r#{field}) as usize - p as usize }}")
-        self.assertGreater(len(facts), 50)
-        prints = "".join(f'println!("static_assert({c} == {{}});", {rust});' for c, rust in facts.items())
-        Path("facts.rs").write_text(f"{source} fn main() {{ {prints} }}")
-        self.shell(f"rustc --edition 2021 facts.rs -L{LIB} -lrguard-heap && {RUN} ./facts >facts.cpp && "
-                   f"g++ {CXXFLAGS} -fsyntax-only -include cerrno -include raftguard/raftlog.h facts.cpp")
+        self.declares("")
+
+    def test_the_declarations_in_rust_are_the_same_on_arm64(self):
+        needs("aarch64-linux-gnu-gcc")
+        self.declares("--target=aarch64-linux-gnu -isystem /usr/aarch64-linux-gnu/include")
 
     def test_the_cpp_example_of_0_3_still_builds_and_runs(self):
         self.shell(f"g++ {CXXFLAGS} {release('0.3')}/src/examples/cpp/map.cpp -o map -L{LIB} -lraftguard -luv")

@@ -2,21 +2,57 @@
 
 //! Links raftguard and its guarded heap from RAFTGUARD_LIB_DIR, or from where pkg-config finds them.
 
-use std::{env, process::Command};
+use std::{env, path::Path, process::Command};
 
-fn installed() -> Option<String> {
-    let said = Command::new("pkg-config").args(["--variable=libdir", "raftguard"]).output().ok()?;
-    said.status.success().then(|| String::from_utf8_lossy(&said.stdout).trim().to_owned())
+fn pkg_config(command: &mut Command) -> Result<String, String> {
+    let said = command.output().map_err(|error| format!("pkg-config: {error}"))?;
+    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+    said.status.success().then(|| text(&said.stdout)).ok_or_else(|| text(&said.stderr))
+}
+
+fn link(library: &str) {
+    println!("cargo:rustc-link-lib={library}");
+}
+
+/// The linker drops the first three libraries from a program that does not use `Program`. `make lib`
+/// does not build the first.
+fn link_node(dir: &str) {
+    if Path::new(dir).join("libraftguard-main.a").exists() {
+        link("raftguard-main");
+        link("microhttpd");
+        link("uv");
+    }
+    link("raftguard");
+}
+
+/// The test library is static, and only pkg-config knows what it needs.
+fn link_test_node(dir: &str) {
+    let path = format!("{dir}/pkgconfig:{dir}:{}", env::var("PKG_CONFIG_PATH").unwrap_or_default());
+    let arguments = ["--libs", "raftguard-test-node", "libmicrohttpd"];
+    let flags = pkg_config(Command::new("pkg-config").env("PKG_CONFIG_PATH", path).args(arguments));
+    for flag in flags.unwrap_or_else(|why| panic!("{why}")).split_whitespace() {
+        let archive = flag.strip_prefix("-l:lib").and_then(|name| name.strip_suffix(".a"));
+        if let Some(library) = archive.or_else(|| flag.strip_prefix("-l")) {
+            link(library);
+        } else if let Some(folder) = flag.strip_prefix("-L") {
+            println!("cargo:rustc-link-search=native={folder}");
+        }
+    }
 }
 
 fn main() {
-    let dir = env::var("RAFTGUARD_LIB_DIR").ok().or_else(installed);
+    let installed =
+        |_| pkg_config(Command::new("pkg-config").args(["--variable=libdir", "raftguard"]));
+    let dir = env::var("RAFTGUARD_LIB_DIR").or_else(installed);
     let dir = dir.expect("pkg-config finds no raftguard: install it, or set RAFTGUARD_LIB_DIR");
     println!("cargo:rerun-if-env-changed=RAFTGUARD_LIB_DIR");
     println!("cargo:rerun-if-env-changed=PKG_CONFIG_PATH");
     println!("cargo:rustc-link-search=native={dir}");
     println!("cargo:rustc-link-arg=-Wl,-rpath,{dir}");
     println!("cargo:libdir={dir}");
-    println!("cargo:rustc-link-lib=rguard-heap");
-    println!("cargo:rustc-link-lib=raftguard");
+    link("rguard-heap");
+    match env::var_os("CARGO_FEATURE_TEST_NODE") {
+        Some(_) => link_test_node(&dir),
+        None => link_node(&dir),
+    }
 }

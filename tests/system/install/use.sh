@@ -122,7 +122,7 @@ serves() {
 }
 
 # command_of FILE...: the first command in their comments that compiles something
-command_of() { sed -nE 's@^( \*|//!?)\s+((cc|c\+\+) .* -o \S+|(cargo|go) build[a-z -]*)( \*/| &&.*)?$@\2@p' "$@" | head -n 1; }
+command_of() { sed -nE 's@^( \*|//!?)\s+((cc|c\+\+) .* -o \S+|(cargo|go) build[a-z /-]*)( \*/| &&.*)?$@\2@p' "$@" | head -n 1; }
 
 # Each file or folder of examples/ is copied from the installed documents to a place where it is alone. There the command
 # in its opening comment builds it, without a warning.
@@ -143,6 +143,21 @@ examples() {
     has_heap examples/rocksdb/server
     serves examples/cpp/map 7102
     serves examples/rust/target/release/map 7103
+    tallies_converge
+}
+
+# The tallies in Rust and Go, which examples() has copied and built, become test nodes by their second commands.
+tallies_converge() {
+    local node
+    (cd examples/rust && CARGO_NET_OFFLINE=true CARGO_TARGET_DIR=target CARGO_TERM_QUIET=true \
+        sh -c "$(command_of <(grep test-node src/tally.rs))")
+    (cd examples/go && GOCACHE=$work/go-cache sh -c "$(command_of <(grep testnode main.go))")
+    are_tallies examples/rust/target/{release,debug}/tally
+    are_tallies examples/go/tally{,-test}
+    for node in examples/rust/target/debug/tally examples/go/tally-test; do
+        has_heap $node
+        rguard-converge --node $node --fault oob_write,kill --runs 1 --out $node.report >log 2>&1 || { cat log; false; }
+    done
 }
 
 first_release() {

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//! What all functions that C calls have in common.
+//!
+//! Invariant: C gets only shared references, and whatever it may change lies behind a lock. The
+//! library calls an engine one callback at a time, so these locks never wait. But no `&mut` depends
+//! on that, nor on the thread that a callback runs on.
+
+use crate::{error::code_of, sys::rguard_engine};
+use std::io::{self, Write};
+use std::os::raw::{c_int, c_void};
+use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{cell::Cell, mem, path::Path, process, slice, thread};
+
+pub type Ptr = *mut c_void;
+
+/// Every `Engine` has this trait, and so has `Stored`. Other crates cannot name or implement it.
+pub trait Replicated: 'static {
+    type Reply: Send;
+    /// Queries see this part of the state.
+    type Reader;
+    /// The pointer `user` of every callback points to this.
+    type State: Default + Send + Sync;
+
+    /// Returns the callbacks and flags, without `user`.
+    fn callbacks(state: &Self::State) -> rguard_engine;
+
+    /// Runs before the replica is opened on the directory `dir`.
+    fn prepare(state: &Self::State, dir: &Path) -> io::Result<()>;
+
+    /// Runs `body`, or returns `None` while there is no state to read.
+    fn read<T>(state: &Self::State, body: impl FnOnce(&Self::Reader) -> T) -> Option<T>;
+
+    fn answer(reader: &Self::Reader, question: &[u8]) -> io::Result<Self::Reply>;
+
+    /// Runs when the replica of a `Program` is closed.
+    fn close(_state: &Self::State) {}
+
+    /// Tells whether a request of this thread would come from inside a callback that C cannot detect.
+    fn is_reentered() -> bool {
+        false
+    }
+}
+
+/// `apply` leaves its reply here, and gives the address to C as its result.
+pub type LastReply<R> = Mutex<Option<R>>;
+
+pub fn leave_reply<R>(last: &LastReply<R>, reply: R) -> Ptr {
+    *lock(last) = Some(reply);
+    last as *const LastReply<R> as Ptr
+}
+
+pub unsafe extern "C" fn take_reply<R>(reply: Ptr, last: Ptr) {
+    reply.cast::<Option<R>>().write(lock(&*last.cast::<LastReply<R>>()).take());
+}
+
+pub fn no_callbacks() -> rguard_engine {
+    // SAFETY: Zero is a value of every field.
+    rguard_engine { size: mem::size_of::<rguard_engine>(), ..unsafe { mem::zeroed() } }
+}
+
+/// Only a query's panic leaves the process running, and a query changes nothing. So poison is ignored.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+thread_local!(static IN_CALLBACK: Cell<bool> = const { Cell::new(false) });
+
+pub fn is_in_callback() -> bool {
+    IN_CALLBACK.with(Cell::get)
+}
+
+/// Runs code of the engine, so that no panic reaches C.
+pub fn caught<T>(body: impl FnOnce() -> T) -> thread::Result<T> {
+    let outer = IN_CALLBACK.with(|flag| flag.replace(true));
+    let result = catch_unwind(AssertUnwindSafe(body));
+    IN_CALLBACK.with(|flag| flag.set(outer));
+    result
+}
+
+/// Turns a panic into an abort, which the replica treats as a fault of the engine.
+pub fn or_abort<T>(body: impl FnOnce() -> T) -> T {
+    caught(body).unwrap_or_else(|_| process::abort())
+}
+
+/// C may pass null for no bytes, which a slice must not have.
+pub unsafe fn bytes<'a>(data: *const c_void, len: usize) -> &'a [u8] {
+    match len {
+        0 => &[],
+        _ => slice::from_raw_parts(data.cast(), len),
+    }
+}
+
+/// Turns a panic into an abort too, for code that is no part of the engine and may make requests.
+pub fn no_unwind<T>(body: impl FnOnce() -> T) -> T {
+    catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|_panic| process::abort())
+}
+
+/// Runs `body` as [`or_abort`] does, and returns its status.
+pub fn status(callback: &str, body: impl FnOnce() -> io::Result<()>) -> c_int {
+    or_abort(|| status_of(callback, body()))
+}
+
+/// A status has no room for the text of an error, so that is printed.
+pub fn status_of(callback: &str, result: io::Result<()>) -> c_int {
+    let report = |error: io::Error| {
+        if error.raw_os_error().is_none() {
+            let _ = writeln!(io::stderr(), "raftguard: {callback}: {error}");
+        }
+        code_of(&error)
+    };
+    result.map_or_else(report, |()| 0)
+}
