@@ -44,8 +44,20 @@ struct counter
             failures--;
             fail();
         }
-        return refuses ? throw 0 : counter{static_cast<int>(bytes.size())};
+        return refuses ? throw 0 : counter{false, static_cast<int>(bytes.size())};
     }
+    /* The wrapper leaves these members alone, although an engine on disk has the same names. */
+    void commit()
+    {
+    }
+    void rollback()
+    {
+        std::abort();
+    }
+    void load(const std::string &)
+    {
+    }
+    bool durable = false;
     static constexpr std::uint64_t engine_version = 1;
     int n = 0;
     static inline bool refuses = false;
@@ -88,6 +100,7 @@ static int count_until_snapshot(service &&s)
     assert(throws<std::out_of_range>([&] { s.query("?").get(); }));
     assert(throws<std::system_error>([&] { s.submit(std::string(9 << 20, 'x')).get(); }));
     assert(throws<std::system_error>([&] { s.submit_versioned(2, {}).get(); }));
+    assert(throws<std::out_of_range>([&] { s.call([](auto) { throw std::out_of_range("no"); }); }));
     const int n = *s.submit({}).get() + *s.submit_versioned(1, {}).get();
     take_snapshot(s);
     return n;
@@ -151,6 +164,9 @@ int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fa
     options.defaults = fixture_defaults();
     counter::refuses = false;
     assert(service(options).query({}).get() == 2);
+
+    create_directory(options.dir = "constructed");
+    assert(service(options, counter{true}).read("", [](const counter &c) { return c.durable; }));
 
     options.n_peers = 2;
     outlast_exceptions(options);

@@ -1,0 +1,115 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RAFTGUARD_ERROR_HPP
+#define RAFTGUARD_ERROR_HPP
+
+/* This header turns the errors of the C library into exceptions, and exceptions back into errors. */
+#include <raftguard/options.h>
+
+#include <cerrno>
+#include <cstdio>
+#include <new>
+#include <string>
+#include <system_error>
+
+namespace raftguard {
+
+/* Converts an error of the C library. */
+inline std::error_code code(int error) noexcept
+{
+    static const struct : std::error_category
+    {
+        const char *name() const noexcept override
+        {
+            return "raftguard";
+        }
+        std::string message(int value) const override
+        {
+            return rguard_strerror(value);
+        }
+    } category;
+    return {error, category};
+}
+
+/* The command may have been applied, or may still be. After any other std::system_error it was not
+ * applied, and never will be. */
+struct outcome_unknown : std::system_error
+{
+    outcome_unknown() : std::system_error(raftguard::code(RGUARD_ELOST))
+    {
+    }
+};
+
+/* restore() or load() throws this for a snapshot that only a newer engine can read, so that it is not
+ * tried again. */
+struct unsupported_format : std::system_error
+{
+    unsupported_format() : std::system_error(raftguard::code(RGUARD_EUNSUPPORTED))
+    {
+    }
+};
+
+/* An engine on disk throws this wherever it meets a corrupt file, also in apply() and in a query. It
+ * stands for RGUARD_ECORRUPT, so the state is rebuilt (docs/guide/disk-engines.md). */
+struct corrupt_file : std::system_error
+{
+    explicit corrupt_file(const std::string &what)
+        : std::system_error(raftguard::code(RGUARD_ECORRUPT), what)
+    {
+    }
+};
+
+/* This namespace is no part of the interface. */
+namespace wrapper_detail {
+
+inline void throw_if(int error)
+{
+    if (error != 0) {
+        throw std::system_error(code(error));
+    }
+}
+
+/* Returns the negative error that @thrown stands for. */
+inline int error_of(const std::error_code &thrown) noexcept
+{
+    const std::error_condition c = thrown.default_error_condition();
+    if (c.category() == code(0).category() && c.value() < 0) {
+        return c.value();
+    }
+    return c.category() == std::generic_category() && c.value() > 0 ? -c.value() : -EINVAL;
+}
+
+/* Logs that the callback @name has thrown, because the C library sees only a number. */
+inline void report(const char *name, const char *what) noexcept
+{
+    char line[512];
+    std::snprintf(line, sizeof line, "%s() has thrown: %s", name, what);
+    rguard_log_stderr(nullptr, RGUARD_LOG_ERROR, line);
+}
+
+/* Runs @body for the callback @name. Returns 0, or the error that its exception stands for. */
+template <class Body>
+int status_of(const char *name, Body body) noexcept
+{
+    try {
+        body();
+        return 0;
+    } catch (const std::system_error &e) {
+        if (e.code() != code(RGUARD_ECANCELED)) {
+            report(name, e.what());
+        }
+        return error_of(e.code());
+    } catch (const std::bad_alloc &) {
+        return -ENOMEM;
+    } catch (const std::exception &e) {
+        report(name, e.what());
+        return -EINVAL;
+    } catch (...) {
+        report(name, "something that is no std::exception");
+        return -EINVAL;
+    }
+}
+
+} /* namespace wrapper_detail */
+} /* namespace raftguard */
+
+#endif
