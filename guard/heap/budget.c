@@ -60,9 +60,16 @@ void rguard__charge(const struct rguard__heap_block *b, ptrdiff_t sign)
     }
 }
 
+/* A load then gets at least the quarter by which the applies could exceed the budget. */
 void rguard__budget_raise(size_t bytes)
 {
-    RGUARD__STORE(extra, bytes - rguard__min(bytes, rguard__heap_settings.most_padding));
+    const size_t most = rguard__heap_settings.most_padding;
+    RGUARD__STORE(extra, bytes > most + most / 4 ? bytes - most : most / 4);
+}
+
+bool rguard__budget_can_rise(void)
+{
+    return RGUARD__LOAD(n_refused) > 0 && RGUARD__LOAD(extra) == 0;
 }
 
 uint64_t rguard__heap_over_budget(void)
@@ -70,7 +77,7 @@ uint64_t rguard__heap_over_budget(void)
     return RGUARD__LOAD(n_refused);
 }
 
-/* ---- the cost of wider padding --------------------------------------------------------------- */
+/* ---- the cost of a wider mitigation ---------------------------------------------------------- */
 
 /* Returns the number of slots that blocks of @len bytes may lie in. */
 static size_t slots_for(size_t len)
@@ -100,7 +107,7 @@ static unsigned affordable_step(size_t len, unsigned flags)
 
 /* Returns true if a block of @len bytes, which the @stack has allocated at the site of the error @v, would be in
  * the scope of the mitigation against that. A stack that is too short for a scope counts only for an older block,
- * whose like a load allocates all at once. */
+ * whose like a load allocates all at once. A block that has moved may be such a one. */
 static bool would_be_padded(const struct rguard_violation *v, const struct rguard__diagnosis *d,
                             size_t len, const uint64_t *stack)
 {
@@ -109,7 +116,7 @@ static bool would_be_padded(const struct rguard_violation *v, const struct rguar
                    rule = rguard__rule_of(&rguard__heap_rules, d->site);
     const size_t known = rguard__min(rguard__min(n, v->n_alloc_frames), RGUARD__SCOPE_CALLERS + 1);
     bool is_alike = rguard__size_bit(len) == rguard__size_bit(d->len) &&
-                    (d->is_old || known > RGUARD__SCOPE_CALLERS);
+                    (d->is_old || rguard__uses_moved_block(d) || known > RGUARD__SCOPE_CALLERS);
     for (size_t i = 1; i < known; i++) {
         is_alike = is_alike && frames[i] == v->alloc_frames[i];
     }
@@ -145,24 +152,35 @@ static size_t further_cost(const struct rguard_violation *v, const struct rguard
     return sum * units / SAMPLED_SLOTS;
 }
 
+/* Returns true if the budget cannot pay for the flags @added at the site of the error @v. A new block may exceed
+ * the budget, so for such a one that matters only if other blocks have padding or room to lose. */
+static bool exceeds_budget(const struct rguard_violation *v, const struct rguard__diagnosis *d,
+                           unsigned added)
+{
+    const unsigned wider =
+        rguard__flags_join(rguard__rules_own(&rguard__heap_rules, d->site), added);
+    const size_t most = rguard__heap_settings.most_padding;
+    const size_t left = most - rguard__min(RGUARD__LOAD(spent), most);
+    const size_t most_blocks = RGUARD__LOAD(rguard__slab_region.used) / RGUARD__ALIGN;
+    return (d->is_old || left < most) && most_blocks * cost_of(wider) > left &&
+           further_cost(v, d, wider) > left;
+}
+
 void rguard__budget_diagnose(const struct rguard_violation *v, unsigned flags,
                              struct rguard__diagnosis *d)
 {
+    if (d->error == RGUARD__USE_AFTER_FREE) {
+        d->is_unaffordable = rguard__uses_moved_block(d) && exceeds_budget(v, d, RGUARD__ROOM);
+        return;
+    }
     const unsigned step = (unsigned)rguard__min(
         (size_t)__builtin_ctzll(rguard__padding_needed(d) / rguard__padding_bytes(1)) + 1,
         RGUARD__LAST_STEP);
     const bool before = d->error == RGUARD__UNDERRUN;
-    const unsigned wider =
-        rguard__flags_join(rguard__rules_own(&rguard__heap_rules, d->site),
-                           rguard__with_steps(0, before ? 0 : step, before ? step : 0));
-    const size_t most = rguard__heap_settings.most_padding;
-    const size_t left = most - rguard__min(RGUARD__LOAD(spent), most);
-    const size_t most_blocks = RGUARD__LOAD(rguard__slab_region.used) / RGUARD__ALIGN;
     d->affordable_step = affordable_step(d->len, flags) & 15;
-    /* A new block may exceed the budget, so that matters only if others have padding to lose. An older one gets its
-     * padding by a restart of each member, which is not worth it if even the widest is too short. */
-    const bool exceeds_budget = (d->is_old || left < most) && most_blocks * cost_of(wider) > left &&
-                                further_cost(v, d, wider) > left;
+    /* An older block gets its padding by a restart of each member, which is not worth it if even the widest is
+     * too short. */
     d->is_unaffordable =
-        exceeds_budget || (d->is_old && rguard__padding_needed(d) > rguard__padding_bytes(step));
+        exceeds_budget(v, d, rguard__with_steps(0, before ? 0 : step, before ? step : 0)) ||
+        (d->is_old && rguard__padding_needed(d) > rguard__padding_bytes(step));
 }

@@ -19,9 +19,11 @@ unsigned rguard__within_budget(unsigned flags, size_t len);
 void rguard__charge(const struct rguard__heap_block *b, ptrdiff_t sign);
 /* Lets blocks have padding and room of at least so many @bytes. A diagnosis still goes by the settings. */
 void rguard__budget_raise(size_t bytes);
+/* Returns true if the budget has run out, and has not been raised. */
+bool rguard__budget_can_rise(void);
 /* Implements rguard__heap.over_budget(). */
 uint64_t rguard__heap_over_budget(void);
-/* Adds to the diagnosis @d what padding against the overrun or underrun @v would cost. Its block has the
+/* Adds to the diagnosis @d what the padding or room against the error @v would cost. Its block has the
  * @flags. This is signal-safe. */
 void rguard__budget_diagnose(const struct rguard_violation *v, unsigned flags,
                              struct rguard__diagnosis *d);

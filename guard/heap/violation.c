@@ -276,7 +276,8 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
                                       .flags = flags & RGUARD__COARSE_FLAGS,
                                       .in_heap = 1,
                                       .by_chance = is_ours && is_by_chance(v, b),
-                                      .over_budget = rguard__heap_over_budget() > 0};
+                                      .over_budget = rguard__heap_over_budget() > 0,
+                                      .can_raise_budget = rguard__budget_can_rise()};
     if (v->kind == RGUARD_V_DOUBLE_FREE) {
         out->error = RGUARD__DOUBLE_FREE;
     } else if (b.start != NULL && v->kind != RGUARD_V_USE_AFTER_FREE) {
@@ -293,6 +294,7 @@ void rguard__heap_diagnose(const struct rguard_violation *v, struct rguard__diag
     } else if (b.start != NULL) {
         /* A held block is reported only if it has moved. */
         out->has_moved = (b.live && b.held) || (freer_of(b) & RGUARD__FAMILY) == RGUARD__BY_MOVE;
+        rguard__budget_diagnose(v, flags, out);
     }
 }
 

@@ -148,7 +148,7 @@ struct rguard__heap
     /* From now on, what is freed between a begin() and an end() keeps its contents for much longer. It is checked
      * like any freed block, so that hides no bug. */
     void (*lengthen_quarantine)(void);
-    /* Lets padding and room take a quarter of the memory that the process may have, if their budget is less. */
+    /* Raises the budget for padding and room by a quarter, or to a quarter of the memory if that is more. */
     void (*raise_budget)(void);
 };
 

@@ -47,10 +47,12 @@ struct rguard__diagnosis
     uint8_t by_chance;
     /* This is 1 if the guarded heap has refused padding to a block that needed it. */
     uint8_t over_budget : 1;
-    /* This is 1 if the heap cannot afford the padding against this error, and the command or query may
-     * be refused instead. Releases up to 0.7 take it for the field before. */
+    /* This is 1 if the heap cannot afford the padding or room against this error, and the command or query
+     * may be refused instead. Releases up to 0.7 take it for the field before. */
     uint8_t is_unaffordable : 1;
-    uint8_t unused : 6;
+    /* This is 1 if the heap is over its budget, and that has not been raised yet. */
+    uint8_t can_raise_budget : 1;
+    uint8_t unused : 5;
     /* This is 1 for such an overrun in the heap, if the block's site had padding by then. */
     uint8_t was_expected;
     /* The remaining fields are 0 for an arena, and releases up to 0.5 ignore them. The level of the

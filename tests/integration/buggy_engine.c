@@ -356,6 +356,11 @@ static bool use_value(const char *deed, size_t i, size_t by)
         memcpy(bytes, values[i] + len, by);
         return memchr(bytes, 0, by) == NULL && bytes[0] == 'x' &&
                malloc_usable_size(values[i]) == len;
+    } else if (strcmp(deed, "move") == 0) {
+        volatile char *before = values[i];
+        values[i] = realloc(values[i], len + by);
+        before[1] = 'x';
+        return values[i][1] == 'x';
     } else if (strcmp(deed, "extend") == 0) {
         values[i] = realloc(values[i], len + by);
         return values[i][len] == 'x' && values[i][len + by - 1] == 'x';

@@ -307,6 +307,30 @@ class StoredData(test_warnings.Warned):
             node.shows(count=4)
             self.assertEqual(set(test_tolerate.paddings(node)), {128})
 
+    def test_room_that_would_take_the_padding_of_an_earlier_entry_makes_a_new_command_deadly(self):
+        nodes = self.cluster("", env=HEAP | {"RGUARD_PADDING_MIB": "128"})
+        self.put(nodes, "values")
+        self.put(nodes, "value copy 190000 100")
+        self.propose(nodes, "value move 180000 2000")
+        for node in nodes:
+            node.shows(rejected=1, state="serving", mitigations=1)
+        self.put(nodes, "value check 190000 100")
+        for node in nodes:
+            node.shows(count=4)
+
+    def test_a_replay_that_has_failed_before_is_tried_with_the_raised_budget(self):
+        node = self.alone("", env=HEAP)
+        self.put([node], "values")
+        self.put([node], "value copy 190000 100")
+        self.stop(node)
+        node.start("defaults=700", env=HEAP | {"RGUARD_PADDING_MIB": "16"})
+        node.shows(state="blocked")
+        self.stop(node)
+        before = len(node.said())
+        node.start("", env=HEAP | {"RGUARD_PADDING_MIB": "16"})
+        node.shows(state="serving", count=3)
+        self.assertNotIn("blocked: entry", node.said()[before:])
+
     def test_an_overrun_that_is_longer_than_any_padding_is_rejected(self):
         nodes = self.cluster("", env=HEAP)
         self.put(nodes, "few_values")

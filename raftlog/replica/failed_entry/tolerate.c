@@ -51,10 +51,11 @@ static void add_need(struct rguard_text *t, const struct rguard__diagnosis *d)
                          rguard__padding_needed(d));
     }
     rguard__text_add(t, "%s",
-                     d->over_budget ? "; " RGUARD_OVER_BUDGET
-                     : d->is_unaffordable
-                         ? ", which exceeds 64 KiB or the budget RGUARD_PADDING_MIB"
-                         : "");
+                     d->over_budget        ? "; " RGUARD_OVER_BUDGET
+                     : !d->is_unaffordable ? ""
+                     : rguard__uses_moved_block(d)
+                         ? "; room for all such blocks exceeds the budget RGUARD_PADDING_MIB"
+                         : ", which exceeds 64 KiB or the budget RGUARD_PADDING_MIB");
 }
 
 /* A known bug need not strike twice: a block that lacks its mitigation gets it by the first rollback. */
@@ -154,12 +155,12 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
     return step;
 }
 
-void rguard__heap_prepare_retry(rguard_replica *rep, const struct rguard__crash *crash,
+bool rguard__heap_prepare_retry(rguard_replica *rep, const struct rguard__crash *crash,
                                 bool in_entry)
 {
     const struct rguard__heap *heap = rguard__heap(NULL);
     if (heap == NULL) {
-        return;
+        return false;
     }
     /* A stale pointer may have led to a block that was reused, and thus zeroed. */
     if (crash->diagnosis.error == RGUARD__NO_DIAGNOSIS &&
@@ -172,11 +173,13 @@ void rguard__heap_prepare_retry(rguard_replica *rep, const struct rguard__crash 
         rguard__does(&rep->node, RGUARD_RAISES_PADDING_BUDGET)) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     RGUARD_OVER_BUDGET " at entry %" PRIu64
-                                       ", which may have been acknowledged; until "
-                                       "the next start, padding may take a quarter of the memory",
+                                       ", which may have been acknowledged; it is raised until "
+                                       "the next start",
                     crash->v.index);
         heap->raise_budget();
+        return crash->diagnosis.can_raise_budget;
     }
+    return false;
 }
 
 void rguard__incurable_text(const rguard_replica *rep, char line[RGUARD_BUG_LINE])

@@ -83,8 +83,9 @@ enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failur
                                        const struct rguard_violation *v,
                                        const struct rguard__crash *crash);
 /* Has the guarded heap spend more memory in this process image, if that may keep @crash from repeating. That has
- * struck @in_entry, or elsewhere. Nothing of it is stored or sent. */
-void rguard__heap_prepare_retry(rguard_replica *rep, const struct rguard__crash *crash,
+ * struck @in_entry, or elsewhere. Nothing of it is stored or sent. Returns true if the budget for padding is now
+ * higher than it was at the crash. */
+bool rguard__heap_prepare_retry(rguard_replica *rep, const struct rguard__crash *crash,
                                 bool in_entry);
 /* Finds the mitigation of one site that would be added for the memory error @d behind @v, without
  * adding it. Returns false if there is none. */
