@@ -121,7 +121,8 @@ static int open_channel(rguard_host *h, char *errmsg, size_t cap)
         .timeout_ms = 5 * MAX(o->election_ms, 1000),
         .max_retry_ms = MIN(o->election_ms, 1000) / 2,
         .errmsg = errmsg,
-        .errmsg_cap = cap};
+        .errmsg_cap = cap,
+        .starts_pool_late = !rguard__does(node, RGUARD_STARTS_POOL)};
     config.events.timer = rguard__host_timer;
     config.events.readable = on_readable;
     config.events.log = on_log;
