@@ -356,6 +356,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
         p->status = trim_log(st, p, f);
     }
     st->compaction.is_due = false;
+    st->compaction.error = p->installs ? 0 : p->status;
     if (p->status == 0) {
         rguard__snapshot_base(st->libraft, s);
         st->libraft->replication.too_old =

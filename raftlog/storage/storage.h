@@ -39,6 +39,8 @@ struct rguard_compaction
     /* This was the applied index when a snapshot last failed, or 0. On a full disk the next attempt
      * waits until a later entry is applied. */
     uint64_t failed_at;
+    /* The node's last snapshot of its own state has ended with this error, or with 0. */
+    int error;
     /* True if a snapshot has found no space since the last one was stored. The log then preallocates
      * nothing while space is short. */
     bool yielded;

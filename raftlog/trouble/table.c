@@ -48,7 +48,8 @@ static const struct rguard_trouble rows[] = {
     {"start_failed", HAPPENS, WARNING, "The member could not start from its directory.",
      "Follow the message, and start the member again."},
     {"storage_failed", HAPPENS, CRITICAL, "A write to the disk has failed.",
-     "Check the device that holds {dir}, and the kernel's log."},
+     "Check the device that holds {dir}, and the kernel's log. If permission was denied, check the "
+     "owner and the mode of that directory."},
     {"write_retried", HAPPENS, WARNING,
      "A write to the disk has failed, and a second one has succeeded.",
      "Check the device that holds {dir}, and the kernel's log."},
@@ -103,7 +104,8 @@ static const struct rguard_trouble rows[] = {
      "Give it the cluster's key or a valid certificate, and check that this command has the same "
      "(--key-file, or --cert, --cert-key and --ca). It reads changed files without a restart. To "
      "add a key or certificates to a running cluster, restart every member with them. Writes stop "
-     "while no majority runs with the same kind."},
+     "while no majority runs with the same kind. A member that hangs up although the credentials "
+     "are right may have reached its limit on open files, which its log then says."},
     {"foreign", ASKED, CRITICAL, "Another node answers at the member's address.",
      "Stop that node, and keep its directory. Start member {id} there on its own directory. If "
      "that is lost, start it on a new one, with --founding never."},
@@ -194,7 +196,8 @@ static const struct rguard_trouble rows[] = {
      "The leader holds data back from a member that is too old for it.",
      "Restart that member with the newer engine or release; it then catches up."},
     {"snapshot_fails", LASTS, WARNING, "The member's last snapshot has failed.",
-     "Fix the engine, or add space if that is lacking. Until a snapshot is stored, the log grows."},
+     "Fix the engine if the error is its own. Otherwise check the space, the owner and the mode "
+     "of {dir}. Until a snapshot is stored, the log grows."},
     {"snapshot_hangs", LASTS, WARNING, "The process that takes a snapshot makes no progress.",
      "Look at that process with a debugger: snapshot() may wait for another thread's lock. If you "
      "kill it, the member tries again."},

@@ -26,6 +26,18 @@ class Incidents(test_status.StatusTest):
         leader.kill()
         until(lambda: status(other.address)["leader"] != leader.id)
 
+    def test_a_snapshot_that_the_disk_refuses(self) -> None:
+        node, *_ = self.healthy(self.start())
+        snapshot = f"rguard-member {node.address} snapshot {node.id}"
+        self.arm(node, "raftlog/snapshot.put", "return(EACCES)")
+        until(lambda: node.ask("SET a 1") == "+OK")
+        self.assertNotEqual(run(snapshot)[0], 0)
+        self.assertIn("owner", self.named("snapshot_fails", node, node.address, text="Permission denied")["remedy"])
+        self.assertEqual(self.seen["exit"], 2)
+        self.arm(node, "raftlog/snapshot.put", "off")
+        until(lambda: run(snapshot)[0] == 0)
+        self.healthy([node])
+
     def test_an_empty_member_advises_the_safe_way_of_founding(self) -> None:
         node = MainNode(self)
         node.start("--founding never", peers([node, MainNode(self, 2)]))

@@ -379,7 +379,8 @@ static void of_membership(const rguard_replica *rep, struct rguard_status_reply 
 /* A shortage has troubles of its own, and an engine may be busy for a while. */
 static void of_refusals(const rguard_replica *rep, struct rguard_status_reply *out)
 {
-    const int error = rep->saving.refusal;
+    const int error = rep->saving.refusal, of_disk = rep->storage.compaction.error;
+    const bool is_errno = of_disk < 0 && of_disk > RGUARD_EVIOLATION;
     FOR_EACH_PEER (c, &rep->peers) {
         char text[RGUARD_WITHHELD_TEXT];
         if (c->boot.needs_version != 0 && rguard__leads(rep->raft) &&
@@ -402,6 +403,9 @@ static void of_refusals(const rguard_replica *rep, struct rguard_status_reply *o
              callback);
     } else if (rguard__marker(&rep->node, RGUARD_MARKER_OVERSIZED) != 0) {
         TROUBLE("snapshot_fails", "its last snapshot did not fit on its disk");
+    } else if (is_errno && of_disk != -ENOSPC) {
+        TROUBLE("snapshot_fails", "its last snapshot could not be stored: %s",
+                rguard_strerror(of_disk));
     }
     if (rep->transfers.refusal != 0 && rep->transfers.receiver != NULL) {
         TROUBLE("snapshot_refused", "its engine refuses to load a snapshot: %s",
