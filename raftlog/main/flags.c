@@ -36,10 +36,12 @@ static const struct shared
      "raft addresses of all nodes, this one included; an empty directory\n"
      "joins or bootstraps with them. Handover messages use UDP on the\n"
      "same port. Given more than once, the lists add up"},
-    {"founding", "auto|all-empty|never", CHOICE, FIELD(founding), "all-empty, auto or never",
+    {"founding", "auto|all-empty|never|from-state", CHOICE, FIELD(founding),
+     "from-state, all-empty, auto or never",
      "never: an empty directory waits for a leader. Use it for\n"
      "every start after the cluster's first. all-empty: it founds a cluster\n"
      "only if all peers answer that they are empty. auto: if a majority does.\n"
+     "from-state: the data that this node's engine has founds the cluster.\n"
      "Default all-empty, unless the program chooses (rguard-kv: auto)"},
     {"address", "HOST:PORT", ADDRESS, FIELD(address), NULL,
      "instead of --peers: this node's raft address"},
@@ -221,8 +223,8 @@ static const char *take_peers(const char *text, struct rguard_replica_options *o
 static const char *take_choice(const struct shared *f, const char *text,
                                struct rguard_replica_options *o)
 {
-    static const int foundings[] = {RGUARD_FOUNDING_ALL_EMPTY, RGUARD_FOUNDING_MAJORITY,
-                                    RGUARD_FOUNDING_NEVER};
+    static const int foundings[] = {RGUARD_FOUNDING_FROM_STATE, RGUARD_FOUNDING_ALL_EMPTY,
+                                    RGUARD_FOUNDING_MAJORITY, RGUARD_FOUNDING_NEVER};
     /* The SQLite example has always taken two further words for --repair off. */
     const bool is_off = f->field == FIELD(repair) && rguard__choice(text, "never or none") >= 0;
     const int choice = rguard__choice(is_off ? "off" : text, f->choices);

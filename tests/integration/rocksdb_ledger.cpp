@@ -12,7 +12,7 @@
  *
  *     OPTIONS, DB_OPTIONS   RocksDB's options for the first family, and for the database
  *     FAMILIES              how many families it has; with one, none of its code runs inside a write
- *     FOLDER, FOUNDS        where the database lies, and whether the cluster begins with its data
+ *     FOLDER                where the database lies
  *     PLAIN                 it only stores a key in each family of FOLDER, without raftguard */
 #include <raftguard/rocksdb.hpp>
 
@@ -229,9 +229,6 @@ int main(int argc, char **argv)
     program.check = check;
     program.configure = [](void *, rguard_replica_options *options) {
         options->policy = RGUARD_POLICY_RESTART; /* A sanitizer replaces the guarded heap. */
-        if (getenv("FOUNDS") != nullptr) {
-            options->founding = RGUARD_FOUNDING_FROM_STATE;
-        }
         return store.configure(options);
     };
     return rguard_main(&program, argc, argv);

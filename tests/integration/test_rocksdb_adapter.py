@@ -142,7 +142,8 @@ class Three(ClusterTest):
         os.rename("CURRENT", "old/CURRENT")
         self.expect(1, "keeps it", f"env FOLDER={folder} {Ledger(self).line('')}")
         self.expect(0, "^$", f"env FOLDER={folder} PLAIN=b rocksdb-ledger")
-        first.start("", peers(nodes), FOLDER=folder, FOUNDS="1")
+        self.expect(1, "odl has no database", f"env FOLDER=odl {Ledger(self).line('--founding from-state')}")
+        first.start("--founding from-state", peers(nodes), FOLDER=folder)
         for node in others:
             node.start("", peers(nodes))
         first.answer("W erase 1 a -")

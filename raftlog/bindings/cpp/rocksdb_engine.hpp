@@ -71,14 +71,26 @@ struct Engine
         };
     }
 
+    /* A mistyped folder must not bootstrap an empty cluster. An interrupted load has left "incoming". */
+    std::string objection_to_folder(const rguard_replica_options &options) const
+    {
+        std::error_code missing;
+        if (fs::equivalent(folder, options.dir, missing)) {
+            return "the folder must not be the node's directory";
+        }
+        if (options.founding == RGUARD_FOUNDING_FROM_STATE &&
+            !fs::exists(folder / "CURRENT", missing) && !fs::exists(folder / "incoming", missing)) {
+            return folder.string() + " has no database from which a cluster could be founded";
+        }
+        return {};
+    }
+
     int configure(rguard_replica_options &options)
     {
         const auto log = options.log != nullptr ? options.log : rguard_log_stderr;
-        std::error_code missing;
         folder = fs::path(options.dir) / setup.folder;
-        const std::string why = fs::equivalent(folder, options.dir, missing)
-                                    ? "the folder must not be the node's directory"
-                                    : objection(setup);
+        const std::string of_folder = objection_to_folder(options),
+                          why = of_folder.empty() ? objection(setup) : of_folder;
         if (!why.empty()) {
             log(options.log_user, RGUARD_LOG_ERROR, ("RocksDB: " + why).c_str());
             return -EINVAL;
