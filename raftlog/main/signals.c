@@ -89,15 +89,18 @@ static void on_wake(uv_async_t *wake)
     }
 }
 
+/* Go requires SA_ONSTACK of every handler in its process, because the stack of a goroutine is small. */
+static const struct sigaction action = {.sa_handler = on_signal,
+                                        .sa_flags = SA_RESTART | SA_ONSTACK};
+
 void rguard__signals_starting(void)
 {
-    sigaction(SIGHUP, &(struct sigaction){.sa_handler = on_signal, .sa_flags = SA_RESTART}, NULL);
+    sigaction(SIGHUP, &action, NULL);
 }
 
 int rguard_signals_open(uv_loop_t *loop, rguard_service *svc, void (*cb)(void *user, int signum),
                         void *user)
 {
-    const struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
     if (loop == NULL || cb == NULL) {
         return -EINVAL;
     }
