@@ -175,4 +175,4 @@ SOURCES = $(shell git ls-files -co --exclude-standard '*.c' '*.h' '*.cpp' '*.hpp
 format: $(BUILD)/has-lint
 	clang-format-19 -i $(SOURCES)
 	! command -v rustfmt >/dev/null || rustfmt --config-path raftlog/bindings/rust $$(git ls-files -co --exclude-standard '*.rs')
-	! command -v gofmt >/dev/null || gofmt -w examples/cgo
+	! command -v gofmt >/dev/null || gofmt -w examples/cgo examples/go
