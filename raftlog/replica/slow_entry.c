@@ -2,7 +2,12 @@
 /* This file keeps one slow entry from costing an election. slow_entry.h has the rules. */
 #include "raftlog/replica/replica.h"
 
+#include <inttypes.h>
+#include <stdio.h>
 #include <sys/param.h>
+
+/* An entry that has run for this many election timeouts is named on standard error. */
+#define LONG_TIMEOUTS 10u
 
 void rguard__slow_entry_begin(rguard_replica *rep, uint64_t index)
 {
@@ -51,6 +56,19 @@ void rguard__slow_entry_end(rguard_replica *rep)
     }
 }
 
+/* Only the loop may call options.log, and the entry holds it up. A simulated node has no standard error. */
+static void say_long(const struct rguard_node *node, uint64_t index, uint64_t ms)
+{
+    char line[128];
+    if (node->seams.die == NULL && rguard__does(node, RGUARD_NOTES_SLOWNESS)) {
+        snprintf(line, sizeof line,
+                 "raftguard: entry %" PRIu64 " has been in apply() for %" PRIu64
+                 " ms, and holds up member %" PRIu64,
+                 index, ms, node->opt.id);
+        rguard_log_stderr(NULL, RGUARD_LOG_WARN, line);
+    }
+}
+
 void rguard__slow_entry_watch(void *replica, uint64_t ms)
 {
     rguard_replica *rep = replica;
@@ -62,7 +80,11 @@ void rguard__slow_entry_watch(void *replica, uint64_t ms)
         .term = s->term, .index = index, .ms = s->seen_ms, .commits = s->commits};
     /* An entry that is seen for the first time may have only just begun. */
     if (index != 0 && index == s->index && k.ms > ms && k.ms >= rep->node.opt.election_ms / 3) {
+        const uint64_t long_ms = (uint64_t)LONG_TIMEOUTS * rep->node.opt.election_ms;
         rguard__keepalive_send(&s->sender, &rep->node, k);
+        if (k.ms >= long_ms && k.ms - ms < long_ms) {
+            say_long(&rep->node, index, k.ms);
+        }
     }
 }
 

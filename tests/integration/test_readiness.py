@@ -124,6 +124,7 @@ class Writes(Test):
             for wrong in ("--key-file wrong", "") if key else ():
                 self.assertEqual(status(wrong, "--timeout 0.1", leader.address)["exit"], 1)
             self.named("hung", leader, key, "--timeout 0.1", leader.address)
+            until(lambda: key or f"ms, and holds up member {leader.id}" in leader.log.read_text())
             Path("hold").unlink()
             self.assertEqual(patient.result()["members"][leader.id]["state"], "up", "the loop adopts the connection")
         self.healthy(nodes, key)
