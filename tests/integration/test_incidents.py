@@ -29,7 +29,7 @@ class Incidents(test_status.StatusTest):
     def test_a_snapshot_that_the_disk_refuses(self) -> None:
         node, *_ = self.healthy(self.start())
         snapshot = f"rguard-member {node.address} snapshot {node.id}"
-        self.arm(node, "raftlog/snapshot.put", "return(EACCES)")
+        self.arm(node, "raftlog/snapshot.put", "errno(EACCES)")
         until(lambda: node.ask("SET a 1") == "+OK")
         self.assertNotEqual(run(snapshot)[0], 0)
         self.assertIn("owner", self.named("snapshot_fails", node, node.address, text="Permission denied")["remedy"])

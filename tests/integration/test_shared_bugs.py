@@ -326,10 +326,9 @@ class StoredData(test_warnings.Warned):
         node.start("defaults=700", env=HEAP | {"RGUARD_PADDING_MIB": "16"})
         node.shows(state="blocked")
         self.stop(node)
-        before = len(node.said())
         node.start("", env=HEAP | {"RGUARD_PADDING_MIB": "16"})
         node.shows(state="serving", count=3)
-        self.assertNotIn("blocked: entry", node.said()[before:])
+        self.assertNotIn("blocked: entry", node.said())
 
     def test_an_overrun_that_is_longer_than_any_padding_is_rejected(self):
         nodes = self.cluster("", env=HEAP)
