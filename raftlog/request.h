@@ -61,7 +61,9 @@ typedef void (*rguard_done_cb)(void *user, int status);
 RGUARD_API int rguard_submit(rguard_service *svc, const void *cmd, size_t len, uint32_t timeout_ms,
                              rguard_result_cb copy, void *user);
 
-/* Works as rguard_submit(), but returns at once. The command is copied.
+/* Works as rguard_submit(), but returns at once. The command is copied. The commands of one service
+ * that succeed get their @done in the order in which they are applied, also across a change of leader.
+ * An error may be reported before the outcome of an earlier command.
  *
  * Returns: 0 if @done, which may be NULL, will run with @user. After an error no callback will.
  * Errors:  RGUARD_EBUSY if the queue is full; RGUARD_ETOOBIG; RGUARD_EDRAINING; RGUARD_ECANCELED;

@@ -245,6 +245,7 @@ static void faults_that_meet(void **state)
     passes("blocked_leader_is_cut_off");
     passes("culprit_without_peers");
     passes("busy_leader_replaces_bad_snapshot");
+    passes("successes_in_order");
 }
 
 static void wrong_content(void **state)

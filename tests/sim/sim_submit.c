@@ -2,7 +2,7 @@
 /* After a `submit` step the clients use the requests of a service (raftlog/replica/service/), on any
  * node. The usual oracles then show that no write is applied twice, or after a refusal. This file
  * adds that the result comes from the command's own entry, in the right state, and that no command
- * passes an earlier one of its node.
+ * passes an earlier one of its node, in the log or with the report of its success.
  *
  * If the setup says `concurrent`, the body of a query takes time beside the loop. It meets its faults when it begins,
  * and reads its value then, when it ends, or in the middle of a commit. */
@@ -219,6 +219,16 @@ static void check_result(const struct submitted *s)
     }
 }
 
+static void check_none_is_passed(const struct submitted *s, const struct rguard_request_list *list)
+{
+    for (const struct rguard_request *r = TAILQ_FIRST(list); r != NULL; r = TAILQ_NEXT(r, link)) {
+        if (!r->is_query && r->status == 0 && r->place < s->request.place) {
+            world_fail(s->op->node->w, RUN_SAFETY, "op %llu is reported before an earlier success",
+                       (unsigned long long)s->op->id);
+        }
+    }
+}
+
 static void done(struct rguard_request *r, int status)
 {
     struct submitted *s = (struct submitted *)r;
@@ -229,6 +239,9 @@ static void done(struct rguard_request *r, int status)
         /* Here RGUARD_ECANCELED is a refusal too, which op_done() would take for a doubt. */
         op_done(s->op, status == RGUARD_ECANCELED ? RGUARD_ESTATE : status, r->index);
     } else if (!r->is_query) {
+        const rguard_replica *rep = s->op->node->raft->data;
+        check_none_is_passed(s, &rep->submits.applied);
+        check_none_is_passed(s, &rep->submits.over);
         op_done(s->op, 0, s->index);
         check_result(s);
     } else if (r->body == RGUARD_BODY_HELD) {

@@ -579,10 +579,11 @@ static void on_own_entry(rguard_replica *rep, bool counts)
     }
     decide(rep, r, ap->command.index, 0);
     (void)r->run(r, ap->result);
-    /* A leader's own result counts at once, as for rguard_propose(), whatever the next entry does. */
+    /* A leader's own result counts at once, as for rguard_propose(), whatever the next entry does.
+     * It confirms the results before it, which this member may have taken as a follower. */
     if (rguard__leads(rep->raft) && ap->command.term == rguard__term(rep->raft) &&
         rguard__is_trusted(&rep->node)) {
-        finish(s, &s->applied, r, 0);
+        rguard__submits_confirm(rep, r->index);
     }
 }
 
