@@ -240,6 +240,9 @@ void rguard__campaign_if_alone(struct raft *r);
 void rguard__libraft_send_all(struct rguard_libraft *lr);
 /* Sends the pieces that were left for a later loop step. Call it at RGUARD_TIMER_SOON. */
 void rguard__libraft_send_more(struct rguard_libraft *lr);
+/* Has a leader that has fallen idle send its commit index to the followers that lack it. Call it at
+ * the end of each loop step. Returns in how many ms it needs another step, or -1 if it needs none. */
+int rguard__libraft_send_commit(struct rguard_libraft *lr);
 /* Has a leader send @peer its next AppendEntries now, instead of at the next heartbeat. */
 void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer);
 /* Resets the leader's progress for @peer, which has lost entries that it had acknowledged. */

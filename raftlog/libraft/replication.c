@@ -13,6 +13,8 @@
  * A lost message needs no timer. Every later message, and so the next heartbeat, names the entry
  * before `next`, and the follower rejects it.
  *
+ * The commit index travels with the next entries. If none follow, an early heartbeat carries it.
+ *
  * Invariant: between calls, libraft takes each follower that is served from the log for one that
  * has just been sent everything. So it never walks a backlog. When it appends an entry by itself,
  * its AppendEntries is dropped, and only prompts this file to send.
@@ -31,6 +33,9 @@
 #define PIECE (1u << 20)
 /* The window is set so that a backlog delays other messages by a round trip and this many ms. */
 #define QUEUE_MS 25u
+/* A leader counts as idle when all its entries have been committed for this many ms. A client that
+ * sends one command after another is back sooner. */
+#define IDLE_MS 3u
 
 static bool is_served(const struct raft *r, unsigned i);
 static struct rguard_flow *flow_of(struct rguard_libraft *lr, uint64_t peer);
@@ -78,6 +83,35 @@ void rguard__libraft_send_to(struct rguard_libraft *lr, uint64_t peer)
         rguard__peer(lr->raft, peer)->last_send = 0; /* This makes libraft's heartbeat overdue. */
         rguard__replication_tick(lr);
     }
+}
+
+/* A follower takes the commit index of an empty message only up to the entries that it has stored.
+ * So it is told after its acknowledgement. A message that is lost is left to the next heartbeat. */
+int rguard__libraft_send_commit(struct rguard_libraft *lr)
+{
+    struct rguard_replication *all = &lr->replication;
+    const struct raft *r = lr->raft;
+    const raft_index commit = r->commit_index;
+    if (!rguard__takes_proposals(r) || commit != rguard__last_proposed(lr)) {
+        return -1;
+    }
+    const uint64_t now = rguard__now(lr->node);
+    if (all->idle_index != commit) {
+        all->idle_index = commit;
+        all->idle_since_ms = now;
+    }
+    for (struct rguard_flow *f = all->flows; f < all->flows + RGUARD_MAX_MEMBERS; f++) {
+        if (f->peer == 0 || f->term != r->current_term || f->probing || f->acked < commit ||
+            f->told_commit >= commit) {
+            continue;
+        }
+        if (now < all->idle_since_ms + IDLE_MS) {
+            return (int)(all->idle_since_ms + IDLE_MS - now);
+        }
+        f->told_commit = commit;
+        rguard__libraft_send_to(lr, f->peer);
+    }
+    return -1;
 }
 
 static bool has_evicted_entry(const struct raft_append_entries *a)
@@ -383,6 +417,9 @@ static bool send_entries(struct rguard_libraft *lr, struct rguard_flow *f,
     const uint64_t now = rguard__now(lr->node);
     if (rv == 0 || (rv != RAFT_BUSY && n == 0)) {
         f->heartbeat_ms = now + r->heartbeat_timeout;
+    }
+    if (rv == 0 && !f->probing && f->acked >= r->commit_index) {
+        f->told_commit = r->commit_index;
     }
     if (rv != 0 && rv != RAFT_BUSY) {
         begin_probing(lr, f, f->next);

@@ -25,6 +25,8 @@ struct rguard_flow
     raft_index rewound;    /* The last loss of a message has set @next back to this index. */
     /* True if that message was lost again, and no heartbeat has been sent since. */
     bool awaits_heartbeat;
+    /* The follower was last sent this commit index at a time when it had acknowledged that entry. */
+    raft_index told_commit;
 
     /* The entries after @acked and before @next are in flight, and cost @in_flight bytes. No more
      * are sent while that reaches @window. */
@@ -55,6 +57,9 @@ struct rguard_replication
     /* The AppendEntries that has just been given to raft_io has left with this many entries. */
     unsigned n_left;
     bool continues; /* True if some follower is to get another piece in the next loop step. */
+    /* The leader has last committed all of its log at this index, and at this time. */
+    raft_index idle_index;
+    uint64_t idle_since_ms;
 };
 
 #endif

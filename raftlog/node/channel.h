@@ -33,7 +33,8 @@
 /* These are the channel's timers. Each fires once after it is started, and can be restarted. */
 enum rguard_timer {
     RGUARD_TIMER_TICK, /* This timer drives libraft's tick, once per heartbeat. */
-    /* This timer fires when the WAL's next timeout, rguard_wal_timeout_ms(), is due. */
+    /* This timer fires when the WAL's next timeout, rguard_wal_timeout_ms(), is due. It also
+     * ends a leader's wait with a proposal batch, or with its commit index. */
     RGUARD_TIMER_WAL,
     /* This timer delays a follower's campaign after a handover message, and a candidate's retry
      * after a split vote. It also limits how long a closing leader waits for its successor. */

@@ -37,7 +37,7 @@ static void process_pending_work(rguard_replica *rep);
 static void process_once(rguard_replica *rep);
 static struct fingerprint fingerprint(const rguard_replica *rep);
 static bool same(const struct fingerprint *a, const struct fingerprint *b);
-static void arm_wal(rguard_replica *rep);
+static void arm_wal(rguard_replica *rep, int latest_ms);
 static void follow_role(rguard_replica *rep);
 static void end_if_failed(rguard_replica *rep);
 
@@ -145,7 +145,8 @@ static void process_pending_work(rguard_replica *rep)
     if (passes == MOST_PASSES) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
-    arm_wal(rep);
+    const bool talks = rguard__may(&rep->node, RGUARD_MAY_TALK);
+    arm_wal(rep, talks ? rguard__libraft_send_commit(&rep->libraft) : -1);
     if (rguard__is_closing(&rep->node) && !rguard__leads(rep->raft)) {
         rguard__replica_finish_close(rep);
     }
@@ -245,11 +246,15 @@ void rguard__loop_run_wal(rguard_replica *rep)
     }
 }
 
-static void arm_wal(rguard_replica *rep)
+/* Schedules the step that the log needs next, or one after @latest_ms, unless that is -1. */
+static void arm_wal(rguard_replica *rep, int latest_ms)
 {
     int ms = rguard_wal_timeout_ms(rep->node.wal);
     if (rep->batch.first != 0 && ms != 0) {
         ms = 1; /* A proposal batch is held back, so look again soon whether it is due. */
+    }
+    if (latest_ms >= 0 && (ms < 0 || latest_ms < ms)) {
+        ms = latest_ms;
     }
     if (ms < 0) {
         rguard__disarm(&rep->node, RGUARD_TIMER_WAL);

@@ -8,7 +8,7 @@
  *
  * The line of settings may end with "defaults 500", which is the nodes' options.defaults. After
  * that, "memory 512" says how many bytes of its log a node keeps in memory. The next line may be a
- * setup (general/setup.h). */
+ * setup (general/setup.h), and the one after that "early_commits". */
 #include "sim.h"
 
 #include "raftlog/node/defaults.h"
@@ -83,6 +83,9 @@ void step_text(const struct step *s, char *text, size_t cap)
     }
 }
 
+/* With this line before its steps, a schedule lets an idle leader send its commit index at once. */
+#define EARLY_COMMITS "early_commits"
+
 void schedule_print(const struct schedule *s, FILE *to)
 {
     char text[160];
@@ -101,6 +104,7 @@ void schedule_print(const struct schedule *s, FILE *to)
     }
     fputc('\n', to);
     setup_print(&s->setup, to);
+    fputs(s->has_late_commits ? "" : EARLY_COMMITS "\n", to);
     for (size_t i = 0; i < s->n; i++) {
         step_text(&s->steps[i], text, sizeof text);
         fprintf(to, "%llu.%06llu %s\n", (unsigned long long)(s->steps[i].at / MS),
@@ -317,6 +321,7 @@ int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap)
     const char *wrong = NULL;
     unsigned number = 0, taken = 0;
     memset(s, 0, sizeof *s);
+    s->has_late_commits = true;
     for (; wrong == NULL && fgets(buffer, sizeof buffer, from) != NULL; number++) {
         const bool too_long = strlen(buffer) == sizeof buffer - 1;
         char *line = trimmed(buffer);
@@ -324,6 +329,8 @@ int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap)
             wrong = "too long";
         } else if (*line != '\0' && ++taken == 1) {
             wrong = strcmp(line, "rguard-sim schedule") != 0 ? no_title : NULL;
+        } else if (taken > 2 && strcmp(line, EARLY_COMMITS) == 0) {
+            s->has_late_commits = false;
         } else if (*line != '\0') {
             const bool is_setup =
                 taken == 3 && strncmp(line, "setup", 5) == 0 && strchr(BLANKS, line[5]) != NULL;

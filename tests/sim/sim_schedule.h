@@ -218,6 +218,8 @@ struct schedule
     /* A node keeps this many bytes of its log in memory; 0 means the replica's default. */
     unsigned memory;
     unsigned defaults; /* The nodes get this number as options.defaults. */
+    /* True if the commit index waits for a heartbeat, as the timing of most stored schedules needs. */
+    bool has_late_commits;
     struct setup setup;
     struct step *steps; /* The steps are sorted by time. */
     size_t n, capacity;

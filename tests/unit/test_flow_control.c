@@ -32,7 +32,7 @@ static struct model
     uint64_t bytes_per_ms, answer_ms; /* The latter is a round trip and a sync. */
     uint64_t idle_at_us;              /* The link will have carried all messages at this time. */
     uint64_t longest_wait_ms;         /* A message has waited this long for the link. */
-    raft_index follower_has, most_acked;
+    raft_index follower_has, most_acked, told_commit;
     unsigned entries_sent, to_lose, n_answers, n_answered;
     struct answer answers[MESSAGES];
 } m;
@@ -46,6 +46,7 @@ static int carry(struct raft_io *io, struct raft_io_send *req, const struct raft
     (void)io, (void)req, (void)cb;
     rguard__libraft_outgoing(&m.s.rep.libraft, &copy);
     m.entries_sent += a->n_entries;
+    m.told_commit = a->leader_commit;
     m.idle_at_us = MAX(m.idle_at_us, now_us);
     m.longest_wait_ms = MAX(m.longest_wait_ms, (m.idle_at_us - now_us) / 1000);
     m.idle_at_us += UINT64_C(1000) * a->n_entries * ENTRY / m.bytes_per_ms;
@@ -253,6 +254,46 @@ static void test_d29_a_rejection_does_not_end_a_snapshot(void **state)
     assert_int_equal(m.progress[1].match_index, 102);
 }
 
+/* Commits an entry that the follower acknowledges at once, and lets @pause_ms pass. */
+static void commit_one(unsigned pause_ms)
+{
+    append(1);
+    rguard__libraft_send_all(&m.s.rep.libraft);
+    run(1);
+    m.s.raft.commit_index = rguard__log_last(&m.s.raft);
+    for (unsigned ms = 0; (void)rguard__libraft_send_commit(&m.s.rep.libraft), ms < pause_ms;
+         ms++) {
+        run(1);
+    }
+}
+
+static void test_only_an_idle_leader_sends_its_commit_index_alone(void **state)
+{
+    (void)state;
+    begin(1000000, 0, 0);
+    run(5);
+    const unsigned before = m.n_answers;
+    for (unsigned i = 0; i < 100; i++) {
+        commit_one(i % 3);
+    }
+    assert_int_equal(m.n_answers - before, 100);
+    commit_one(50);
+    assert_int_equal(m.n_answers - before, 102);
+    assert_int_equal(m.told_commit, m.s.raft.commit_index);
+}
+
+static void test_a_slow_follower_gets_the_commit_index_once_it_has_stored_the_entry(void **state)
+{
+    (void)state;
+    begin(1000000, 20, 0);
+    run(25);
+    commit_one(10);
+    assert_true(m.told_commit < m.s.raft.commit_index);
+    run(10);
+    assert_int_equal(rguard__libraft_send_commit(&m.s.rep.libraft), -1);
+    assert_int_equal(m.told_commit, m.s.raft.commit_index);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -265,6 +306,8 @@ int main(void)
         cmocka_unit_test(test_a_lost_message_is_sent_again),
         cmocka_unit_test_teardown(test_the_window_reopens_without_acknowledgements, teardown),
         cmocka_unit_test(test_d29_a_rejection_does_not_end_a_snapshot),
+        cmocka_unit_test(test_only_an_idle_leader_sends_its_commit_index_alone),
+        cmocka_unit_test(test_a_slow_follower_gets_the_commit_index_once_it_has_stored_the_entry),
     };
     return cmocka_run_group_tests_name("flow_control", tests, NULL, NULL);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests that a member which comes back takes part without waiting for a timer. Heartbeats are so
- * rare here that none is due before the test gives up, so the test starts each election itself. */
+/* Tests that a member which comes back takes part without waiting for a timer, and that followers
+ * learn of a commit without one. Heartbeats are so rare here that none is due before the test gives
+ * up, so the test starts each election itself. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -122,6 +123,15 @@ static void test_a_restarted_follower_hears_of_its_leader(void **state)
     assert_true(cluster_until(c, all_follow, WAIT_MS));
 }
 
+static void test_followers_apply_a_lone_write(void **state)
+{
+    struct cluster *c = *state;
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_commit(c, 1, 1);
+        assert_true(cluster_until(c, cluster_has_converged, WAIT_MS));
+    }
+}
+
 /* The voter has no connection to the candidate yet when the request comes, so its first answer is
  * lost. */
 static void test_a_candidate_that_has_just_started_gets_its_answer(void **state)
@@ -167,6 +177,7 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_a_candidate_that_has_just_started_gets_its_answer,
                                         setup, teardown),
         cmocka_unit_test_setup_teardown(test_a_former_leader_with_stale_entries, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_followers_apply_a_lone_write, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file gives a node the options of its setup, and checks what the program's callbacks are told.
  * tests/lib/simulated.py holds that each option is set here, or is listed as not simulated. */
+#include "raftlog/libraft/libraft.h"
 #include "tests/lib/defaults.h"
 #include "tests/sim/sim.h"
 
@@ -104,4 +105,10 @@ bool options_are_default(const struct schedule *s)
         are = are && (x->kind != STEP_REPEAT || x->arg[0] == REPEAT_DEFAULT);
     }
     return are;
+}
+
+WRAP(int, rguard__libraft_send_commit, struct rguard_libraft *lr)
+{
+    const struct node *n = lr->node->seams.user;
+    return n->w->schedule->has_late_commits ? -1 : __real_rguard__libraft_send_commit(lr);
 }
