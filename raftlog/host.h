@@ -27,7 +27,8 @@ struct rguard_host_options
     const char *dir;
     uint64_t id; /* The node has this id in each of its groups. */
     const char *address, *announce, *bind;
-    /* The election timeout and the heartbeat interval must be the same on all hosts. */
+    /* The election timeout and the heartbeat interval must be the same on all hosts. rguard-status
+     * says so if they are not. */
     unsigned election_ms, heartbeat_ms;
 
     size_t max_entry_bytes;

@@ -75,6 +75,8 @@ static void sum_up(rguard_host *h, struct rguard_status_reply *out)
     if (extents > 0) {
         rguard__status_trouble(out, "log_damaged", "its log is damaged in %zu places", extents);
     }
+    rguard__status_line(out, "common election_ms=%u heartbeat_ms=%u", h->opt.election_ms,
+                        h->opt.heartbeat_ms);
     rguard__status_of_node(out, node);
     rguard__status_of_peer(out, node, h->opt.id);
     rguard__status_line(out, "troubled %zu", list_groups(h, out));

@@ -203,6 +203,12 @@ static int settle_on_repeat(struct rguard_replica_options *o, bool has_heap, cha
     return 0;
 }
 
+const char *rguard__on_repeat_name(const rguard_replica *rep)
+{
+    static const char *const names[] = {"default", "stop", "tolerate", "reject", "reject_deadly"};
+    return names[rep->node.opt.on_repeat];
+}
+
 static void copy_options(rguard_replica *rep, const struct rguard_replica_options *o)
 {
     rep->node.opt = *o;
@@ -277,7 +283,7 @@ void rguard__options_trace(const rguard_replica *rep, const struct rguard_replic
     (void)rguard__take_struct(&o, sizeof o, given, FIRST_OPTIONS);
     rguard__options_trace_words("defaults=%" PRIu64 " election_ms=%u heartbeat_ms=%u on_repeat=%s",
                                 in_effect->defaults, in_effect->election_ms,
-                                in_effect->heartbeat_ms, repeats[in_effect->on_repeat]);
+                                in_effect->heartbeat_ms, rguard__on_repeat_name(rep));
     if (o.policy != 0) {
         rguard__options_trace_words(" policy=%s", policies[o.policy]);
     }

@@ -166,6 +166,10 @@ static const struct rguard_trouble rows[] = {
     {"versions_differ", ASKED, INFO,
      "The members differ in their releases, defaults or engine versions.",
      "Finish the upgrade, one member at a time."},
+    {"options_differ", ASKED, INFO,
+     "The members differ in election_ms, heartbeat_ms, digest_every or on_repeat.",
+     "Give all members the same values, one member at a time. Until then, elections may be more "
+     "frequent, digests may go uncompared, and a failing entry may not be rejected."},
     {"leader_flaps", ASKED, INFO, "The leader has changed often in the last ten minutes.",
      "Give all members the same heartbeat and election timeout, and check the network and the load "
      "on their machines. The option --history has the reason for each change."},

@@ -71,6 +71,14 @@ class Remedies(test_readiness.Test):
         self.assertEqual(new.send("2"), "2")
         self.assertNotIn("versions_differ", str(status(new.address)))
 
+    def test_options_that_should_agree_are_compared(self) -> None:
+        first, _, odd = nodes = self.cluster()
+        self.deploy([odd], nodes, RGUARD_ON_REPEAT="tolerate")
+        self.named("options_differ", odd, first.address, text="digest_every=1024 on_repeat=tolerate")
+        self.deploy([odd], nodes)
+        self.healthy(nodes)
+        self.assertNotIn("options_differ", str(status(first.address)))
+
     @lengthy
     def test_a_lost_member_is_replaced(self) -> None:
         leader, other, lost = self.cluster()

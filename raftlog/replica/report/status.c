@@ -87,6 +87,8 @@ static void of_versions(rguard_replica *rep, const struct rguard_report *r,
     const struct rguard_replica_options *o = r->options;
     LINE("defaults %" PRIu64, o->defaults);
     LINE("engine %" PRIu64, r->engine_version);
+    LINE("common election_ms=%u heartbeat_ms=%u digest_every=%u on_repeat=%s", o->election_ms,
+         o->heartbeat_ms, o->digest_every, rguard__on_repeat_name(rep));
     if (id != 0 && rguard__now(&rep->node) - rep->requests.refused_ms < RECENT_MS) {
         LINE("outdated %" PRIu64, id);
         TROUBLE("new_commands_fail",

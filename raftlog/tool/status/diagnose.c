@@ -399,6 +399,24 @@ static void list_unready(struct st_diagnosis *d, const struct st_member *m)
     }
 }
 
+/* Notes each member's values of the options that should be the same on all, if they are not. */
+static void list_options(struct st_diagnosis *d)
+{
+    const char *last = NULL;
+    bool differ = false;
+    FOR_EACH_MEMBER (m, d) {
+        if (m->reply != NULL && m->reply->common != NULL) {
+            differ = differ || (last != NULL && !is(m->reply->common, last));
+            last = m->reply->common;
+        }
+    }
+    FOR_EACH_MEMBER (m, d) {
+        if (differ && m->reply != NULL && m->reply->common != NULL) {
+            find(d, m, NOTE, "options_differ", "it runs with %s", m->reply->common);
+        }
+    }
+}
+
 /* Notes what each member runs, if that is not the same on all. */
 static void list_versions(struct st_diagnosis *d)
 {
@@ -582,6 +600,7 @@ bool st_diagnose(const struct st_survey *s, struct st_diagnosis *d)
     }
     list_refusal(d);
     list_versions(d);
+    list_options(d);
     list_strays(d, s);
     return true;
 }

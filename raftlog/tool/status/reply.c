@@ -133,6 +133,7 @@ static void parse_field(struct st_reply *reply, const char *key, const char *val
         {"unready", .text = &reply->unready},
         {"no_writes", .text = &reply->no_writes},
         {"options", .text = &reply->options},
+        {"common", .text = &reply->common},
         {"said", .text = &reply->said},
         {"bundle", .text = &reply->bundle},
         {"error", .text = &reply->error},

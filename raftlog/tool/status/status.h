@@ -120,6 +120,8 @@ struct st_reply
         failing; /* This entry has failed in earlier processes, and does not block this one yet. */
     /* These are options.defaults and engine.version, or UINT64_MAX before release 0.8. */
     uint64_t defaults, engine;
+    /* These options should be the same on all members. The text is NULL before release 0.8. */
+    const char *common;
     uint64_t outdated; /* A leader refuses newer commands because of the member with this id. */
     /* In a tie this is 0 if all the node's snapshots are confirmed, and UINT64_MAX before release 0.8. */
     uint64_t unconfirmed;
