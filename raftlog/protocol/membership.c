@@ -233,9 +233,12 @@ void rguard__reach(struct rguard_peers *ps, uint64_t id)
         return;
     }
     ps->node->net->peer(ps->node->channel, id, address);
-    /* A member's address is kept, so that the member is disconnected once it has left. */
-    const bool is_member = rguard__conf_find(rguard__newest_members(ps), id) != NULL;
-    struct rguard_peer_state *c = is_member ? rguard__peer_record(ps, id) : NULL;
+    /* A member's address is kept, so that the member is disconnected once it has left. A group does
+     * so for all of options.peers, because its host reports each peer that it cannot reach. A lone
+     * replica stays in touch with those, so that an empty one learns that it has to be added. */
+    const bool is_kept =
+        ps->node->opt.host != NULL || rguard__conf_find(rguard__newest_members(ps), id) != NULL;
+    struct rguard_peer_state *c = is_kept ? rguard__peer_record(ps, id) : NULL;
     if (c != NULL && strlen(address) < sizeof c->address) {
         strcpy(c->address, address);
     }
