@@ -36,6 +36,10 @@ struct rguard_bundle_share
 /* Returns what this replica shares with other groups for its bundles, or @own if it is on no host. */
 struct rguard_bundle_share *rguard__shared_bundles(const struct rguard_node *node,
                                                    struct rguard_bundle_share *own);
+/* Works as the channel's work(), but runs @work only after a call of the heap's @check_all that has
+ * begun after this call. The groups of a host share those calls. */
+int rguard__work_after_heap_check(const struct rguard_node *node, void (*check_all)(void),
+                                  void (*work)(void *), void (*done)(void *), void *user);
 /* Returns the data directory of the whole process, which is the host's if there is one. It is written
  * into @path, which has PATH_MAX bytes. */
 const char *rguard__top_dir(const struct rguard_node *node, char *path);

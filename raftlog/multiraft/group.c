@@ -161,48 +161,54 @@ static uint64_t group_now_ms(struct rguard_channel *c)
 
 /* ---- work ------------------------------------------------------------------------------------ */
 
-struct work
+static void job_run(void *user)
 {
-    struct group *group;
-    void (*work)(void *user), (*done)(void *user);
-    void *user;
-};
-
-static void work_run(void *user)
-{
-    const struct work *w = user;
-    w->work(w->user);
+    const struct group_job *job = user;
+    job->work(job->user);
 }
 
-static void work_done(void *user)
+static void job_done(void *user)
 {
-    struct work *w = user;
-    RGUARD_ASSERT(w->group->works > 0);
-    w->done(w->user);
-    w->group->works--;
-    rguard__group_schedule(w->group);
-    free(w);
+    struct group_job *job = user;
+    RGUARD_ASSERT(job->group->works > 0);
+    job->done(job->user);
+    job->group->works--;
+    rguard__group_schedule(job->group);
+    free(job);
 }
 
 /* Term and vote are flushed first, because no file may be of a later term than the log knows. */
+int rguard__group_job_new(struct group *g, void (*work)(void *), void (*done)(void *), void *user,
+                          struct group_job **out)
+{
+    const int rv = rguard__vote_is_durable(g) ? 0 : rguard__shared_flush(g->host->shared);
+    struct group_job *job = rv == 0 ? malloc(sizeof *job) : NULL;
+    if (job == NULL) {
+        return rv != 0 ? rv : -ENOMEM;
+    }
+    *job = (struct group_job){.group = g, .work = work, .done = done, .user = user};
+    g->works++;
+    rguard__wake(g);
+    *out = job;
+    return 0;
+}
+
+int rguard__group_job_start(struct group_job *job)
+{
+    const struct rguard_node *node = &job->group->host->node;
+    return node->net->work(node->channel, job_run, job_done, job);
+}
+
 static int group_work(struct rguard_channel *c, void (*work)(void *), void (*done)(void *),
                       void *user)
 {
-    struct group *g = group_of(c);
-    int rv = rguard__vote_is_durable(g) ? 0 : rguard__shared_flush(g->host->shared);
-    struct work *w = rv == 0 ? malloc(sizeof *w) : NULL;
-    if (w == NULL) {
-        return rv != 0 ? rv : -ENOMEM;
+    struct group_job *job = NULL;
+    int rv = rguard__group_job_new(group_of(c), work, done, user, &job);
+    if (rv == 0 && (rv = rguard__group_job_start(job)) != 0) {
+        group_of(c)->works--;
+        free(job);
     }
-    *w = (struct work){g, work, done, user};
-    rv = real(c)->ops->work(real(c), work_run, work_done, w);
-    if (rv != 0) {
-        free(w);
-        return rv;
-    }
-    g->works++;
-    rguard__wake(g);
-    return 0;
+    return rv;
 }
 
 /* ---- passed on to the host's channel --------------------------------------------------------- */

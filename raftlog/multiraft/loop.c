@@ -99,6 +99,8 @@ void rguard__host_step(uv_idle_t *idle)
 
     const int ms = rguard__shared_timeout_ms(h->shared);
     next = ms >= 0 ? MIN(next, now + (uint64_t)ms) : next;
+    const uint64_t check_ms = rguard__heap_check_process(h, now);
+    next = MIN(next, check_ms);
     if (next != UINT64_MAX) {
         rguard__arm(&h->node, RGUARD_TIMER_WAL, next - now);
     }

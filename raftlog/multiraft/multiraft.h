@@ -9,6 +9,7 @@
  *     group.c       is the channel that a replica calls
  *     transport.c   tracks the other hosts, and sends and receives batches of messages
  *     quiesce.c     stops the ticks of idle groups
+ *     heap_check.c  checks the heap once for the snapshots of many groups
  *     handover.c    hands over all groups with one datagram
  *     repair.c      scrubs the directory, and salvages a damaged shared log
  *     status.c      answers rguard-status
@@ -113,6 +114,25 @@ struct group
     unsigned quarantine;
 };
 
+/* A job is a piece of a group's work: @work runs on a worker thread, and then @done on the loop. */
+struct group_job
+{
+    struct group *group;
+    void (*work)(void *user), (*done)(void *user);
+    void *user;
+    STAILQ_ENTRY(group_job) link; /* This links the job into a list of struct heap_check. */
+};
+
+/* This is the state of the passes over the heap that the groups' snapshots share (heap_check.c). */
+struct heap_check
+{
+    void (*check_all)(void);
+    /* The @covered jobs wait for the pass that runs, and the @waiting ones for the next. */
+    STAILQ_HEAD(group_jobs, group_job) covered, waiting;
+    uint64_t due_ms;  /* The next pass begins at this time, if a job waits for it. */
+    uint64_t cost_ms; /* The last pass has taken this much processor time. */
+};
+
 /* This is the state of one multi-Raft host. */
 struct rguard_host
 {
@@ -124,6 +144,7 @@ struct rguard_host
     const char *given_dir; /* The program has named this directory; opt.dir differs in a replay. */
     struct rguard_bundle_share bundles;
     struct rguard_shared *shared;
+    struct heap_check heap_check;
     int stuck;      /* This error last kept old segments from being freed, and was logged. */
     bool said_full; /* True once it was logged that there are too many neighbours. */
     struct neighbour neighbours[NEIGHBOURS];
@@ -272,6 +293,11 @@ void rguard__quiesce_on_send(struct group *g, const struct neighbour *to, uint32
  * group. Returns false for such a result while @g is quiesced; the caller then drops it. */
 bool rguard__quiesce_on_receive(struct group *g, const struct neighbour *from, uint32_t type);
 
+/* ---- heap_check.c ---------------------------------------------------------------------------- */
+
+/* Begins a pass over the heap if one is due at @now. Returns when the next is due, or UINT64_MAX. */
+uint64_t rguard__heap_check_process(rguard_host *h, uint64_t now);
+
 /* ---- handover.c ------------------------------------------------------------------------------ */
 
 /* Maps the page for the handover messages, the datagrams that tell the other hosts that this one is
@@ -310,6 +336,11 @@ size_t rguard__host_status(rguard_host *h, uint64_t from,
 
 /* These operations make a struct group a channel. */
 extern const struct rguard_channel_ops rguard__group_ops;
+/* Makes a job of @g. The group neither quiesces nor finishes its close until the job is done. */
+int rguard__group_job_new(struct group *g, void (*work)(void *), void (*done)(void *), void *user,
+                          struct group_job **out);
+/* Hands @job to a worker thread. After an error the job is still the caller's. */
+int rguard__group_job_start(struct group_job *job);
 /* Returns the channel callbacks for all that arrives from other hosts. */
 struct rguard_channel_events rguard__inbox_events(rguard_host *h);
 /* Runs one loop step of the host that owns @idle. */

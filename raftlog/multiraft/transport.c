@@ -15,6 +15,8 @@ void rguard__transport_init(rguard_host *h)
 {
     TAILQ_INIT(&h->groups);
     TAILQ_INIT(&h->ready);
+    STAILQ_INIT(&h->heap_check.covered);
+    STAILQ_INIT(&h->heap_check.waiting);
     for (unsigned i = 0; i < NEIGHBOURS; i++) {
         struct neighbour *n = &h->neighbours[i];
         *n = (struct neighbour){.host = h, .slot = i, .bit = 1u << i};

@@ -13,6 +13,7 @@
  * send.c and receive.c carry a snapshot to a follower, and loader.c gives it to the engine. */
 #include "guard/support/testing.h"
 #include "guard/violation/exit.h"
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/replay/bundle.h"
 #include "raftlog/replica/replica.h"
 
@@ -186,6 +187,18 @@ static uint32_t serial(const struct put *p, enum rguard__callback callback)
     return p->rep->apply.guard.entry.calls.serial[callback];
 }
 
+static bool has_heap_to_check(const struct rguard_apply *ap)
+{
+    return ap->guard.heap != NULL && !RGUARD_TEST_OFF("heap_snapshot");
+}
+
+/* The last part gives the file its name, and a state from a damaged heap must not get one. */
+static bool needs_heap_check(const struct put *p)
+{
+    return p->file.status == 0 && p->file.last && !p->file.installs && !p->forks &&
+           has_heap_to_check(&p->rep->apply);
+}
+
 /* Hands the next part to the worker. Loop and worker alternate, so that the loop's other work comes
  * between two slices. */
 static int put_next(struct put *p)
@@ -205,6 +218,10 @@ static int put_next(struct put *p)
         rguard__contain_damage(rep, &v);
         p->file.status = RGUARD_ECANCELED;
     }
+    if (needs_heap_check(p)) {
+        return rguard__work_after_heap_check(&rep->node, rep->apply.guard.heap->check_all, put_work,
+                                             put_done, p);
+    }
     return rep->node.net->work(rep->node.channel, put_work, put_done, p);
 }
 
@@ -219,13 +236,6 @@ static void write_unless_dying(struct put *p)
     rguard__put_write(&p->file);
 }
 
-static void check_heap(const struct rguard_apply *ap)
-{
-    if (ap->guard.heap != NULL && !RGUARD_TEST_OFF("heap_snapshot")) {
-        ap->guard.heap->check_all();
-    }
-}
-
 static void write_view(struct put *p)
 {
     struct rguard_apply *ap = &p->rep->apply;
@@ -237,8 +247,8 @@ static void write_view(struct put *p)
                          .linking = &rguard__linking};
     p->file.status = rguard__view_write(ap, &out);
     p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
-    if (p->forks && p->refusal == -ECHILD) {
-        check_heap(ap); /* The child may have ended at damage that it had inherited. */
+    if (p->forks && p->refusal == -ECHILD && has_heap_to_check(ap)) {
+        ap->guard.heap->check_all(); /* The child may have ended at damage that it had inherited. */
     }
     if (p->file.status != 0 && out.status == 0) {
         p->failed_in = serial(p, RGUARD__CALLBACK_DIGEST_SNAPSHOT) != checks
@@ -254,10 +264,6 @@ static void put_work(void *user)
 {
     struct put *p = user;
     struct rguard_apply *ap = &p->rep->apply;
-    /* The last part gives the file its name, and a state from a damaged heap must not get one. */
-    if (p->file.status == 0 && p->file.last && !p->file.installs && !p->forks) {
-        check_heap(ap);
-    }
     rguard__stop_if_restarting();
     write_unless_dying(p);
     if (p->file.status == 0 && p->views) {
