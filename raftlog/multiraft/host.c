@@ -24,7 +24,6 @@
 /* struct rguard_host_options had this size in its first release, so no caller may pass less. */
 #define FIRST_OPTIONS   (offsetof(struct rguard_host_options, log_user) + sizeof(void *))
 #define GROUP_LOG_BYTES (256u << 10)
-#define LARGEST_RECORD  (256u << 20) /* No log takes a larger record. */
 
 static void directory_close(rguard_host *h);
 static int directory_open(rguard_host *h, char *errmsg, size_t cap);
@@ -43,7 +42,8 @@ static int check_options(const struct rguard_host_options *o, char *errmsg, size
     NEEDED("address", o->address != NULL && strlen(o->address) < RGUARD_MAX_ADDRESS)
     NEEDED("announce", o->announce == NULL || strlen(o->announce) < RGUARD_MAX_ADDRESS)
     NEEDED("heartbeat_ms must be below election_ms", o->heartbeat_ms < o->election_ms)
-    NEEDED("max_entry_bytes", o->max_entry_bytes <= LARGEST_RECORD - RGUARD_GROUP_LOG_OVERHEAD)
+    NEEDED("max_entry_bytes",
+           o->max_entry_bytes <= RGUARD_LARGEST_ENTRY - RGUARD_GROUP_LOG_OVERHEAD)
     NEEDED("cert_file, cert_key_file and ca_file go together",
            (o->cert_file == NULL) == (o->cert_key_file == NULL) &&
                (o->cert_file == NULL) == (o->ca_file == NULL))
@@ -67,8 +67,6 @@ static int take_options(rguard_host *h, const struct rguard_host_options *given,
     o->max_entry_bytes = o->max_entry_bytes != 0 ? o->max_entry_bytes : RGUARD_ENTRY_BYTES;
     o->group_log_bytes = o->group_log_bytes != 0 ? o->group_log_bytes : GROUP_LOG_BYTES;
     rguard__set_phase(&h->node, RGUARD_PHASE_RUNNING);
-    /* The shared log takes records of any length, because it copies those that were written
-     * under other options. */
     h->node.opt =
         (struct rguard_replica_options){.dir = h->log_dir,
                                         .loop = o->loop,
@@ -77,7 +75,7 @@ static int take_options(rguard_host *h, const struct rguard_host_options *given,
                                         .watch = o->watch,
                                         .stall_ms = o->stall_ms,
                                         .id = o->id,
-                                        .max_entry_bytes = LARGEST_RECORD,
+                                        .max_entry_bytes = o->max_entry_bytes,
                                         .wal_backend = o->wal_backend,
                                         .scrub_bytes_per_second = o->scrub_bytes_per_second,
                                         .wal_segment_bytes = o->wal_segment_bytes,
@@ -114,7 +112,7 @@ static int open_channel(rguard_host *h, char *errmsg, size_t cap)
         .nonce = node->nonce,
         .address = o->address,
         .announce = o->announce,
-        .max_frame = rguard__outbox_limit(h),
+        .max_frame = MAX_BATCH,
         .events = rguard__inbox_events(h),
         .bind = o->bind,
         .tls = {o->key_file, o->cert_file, o->cert_key_file, o->ca_file},

@@ -249,8 +249,9 @@ bool rguard__message_next(const uint8_t **at, const uint8_t *end, struct message
 
 /* ---- transport.c: sending -------------------------------------------------------------------- */
 
-/* Returns the largest size that a message batch can have. */
-size_t rguard__outbox_limit(const rguard_host *h);
+#define FULL_BATCH (64u << 10) /* A message batch of this many bytes takes no more messages. */
+#define MAX_BATCH  (RGUARD_MAX_FRAME + 2 * FULL_BATCH) /* No message batch is larger. */
+
 /* Tells whether the term and vote of @g are durable, so that its messages may leave. */
 bool rguard__vote_is_durable(const struct group *g);
 /* Queues a message from @g to @n. It behaves like a channel's send(). */

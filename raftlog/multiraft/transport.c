@@ -189,7 +189,6 @@ bool rguard__message_next(const uint8_t **at, const uint8_t *end, struct message
  * Invariant: no message leaves before the term and vote of its sender are durable. A single
  * replica waits for the disk. Here the batch waits, so that a thousand votes share one write. */
 
-#define FULL       (64u << 10) /* A message batch of this many bytes takes no more messages. */
 #define MAX_QUEUED (32u << 20) /* This many bytes may be queued for one neighbour. */
 /* A message of up to this many bytes, such as a heartbeat or a vote, is still accepted until the
  * queue reaches 1.5 times MAX_QUEUED. */
@@ -219,11 +218,6 @@ struct batch
     size_t n_receipts, receipts_cap;
 };
 
-size_t rguard__outbox_limit(const rguard_host *h)
-{
-    return h->opt.max_entry_bytes + RGUARD_FRAME_CHUNK + (1u << 20) + 2 * FULL;
-}
-
 bool rguard__vote_is_durable(const struct group *g)
 {
     return rguard__group_log_vote_index(g->log) <= rguard__shared_durable(g->host->shared);
@@ -237,7 +231,7 @@ bool rguard__vote_is_durable(const struct group *g)
 static struct batch *open_batch(struct neighbour *n)
 {
     struct batch *c = TAILQ_LAST(&n->waiting, batches);
-    if (c != NULL && !c->sealed && c->len < FULL && c->serial == n->serial_out) {
+    if (c != NULL && !c->sealed && c->len < FULL_BATCH && c->serial == n->serial_out) {
         return c;
     }
     c = calloc(1, sizeof *c);
@@ -278,7 +272,7 @@ static int refusal(const struct neighbour *n, size_t len)
     if (n == NULL || !n->up) {
         return -ENOTCONN;
     }
-    if (len > rguard__outbox_limit(n->host) - 2 * FULL) {
+    if (len > RGUARD_MAX_FRAME) {
         return RGUARD_ETOOBIG;
     }
     return n->queued > MAX_QUEUED + (len <= SHORT ? MAX_QUEUED / 2 : 0) ? RGUARD_EBUSY : 0;

@@ -55,6 +55,8 @@ enum {
 /* An AppendEntries is split into frames of about this many bytes. */
 #define RGUARD_FRAME_CHUNK (1u << 20)
 #define RGUARD_MAX_ENTRIES 65536u /* One frame holds at most this many entries. */
+/* A frame has room for the largest entry, behind a full chunk of smaller ones and their headers. */
+#define RGUARD_MAX_FRAME (RGUARD_LARGEST_ENTRY + RGUARD_FRAME_CHUNK + (1u << 20))
 
 /* A peer that does not support chunks gets a snapshot in one frame, of at most this many bytes. */
 #define RGUARD_MAX_ONE_PIECE ((size_t)1 << 30)

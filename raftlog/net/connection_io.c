@@ -328,20 +328,21 @@ static size_t take_frame(struct connection *conn, const uint8_t *bytes, size_t h
 
 /* Sets a deadline for the rest of a partly received plain-text frame; @begun is true if it is a new
  * one. The checksum can be verified only on a whole frame. So a length that was corrupted upwards
- * would swallow the frames after it, for hours on a quiet connection. TLS detects such corruption
- * by itself, and only TLS may cross a slow network. */
-static void await_rest(struct connection *conn, bool begun)
+ * would swallow the frames after it, for hours on a quiet connection. For the same reason, the
+ * deadline is extended for the @arrived bytes, and not for the length that the frame claims. TLS
+ * detects such corruption by itself, and only TLS may cross a slow network. */
+static void await_rest(struct connection *conn, bool begun, size_t arrived)
 {
     if (conn->c->tls != NULL || conn->session.is_client || conn->peer == NULL ||
         conn->state != CONN_READY) {
         return;
     }
-    const int64_t claimed = rguard__frame_measure(&conn->c->cfg, true, conn->buf, conn->have);
-    if (claimed <= 0) {
+    if (rguard__frame_measure(&conn->c->cfg, true, conn->buf, conn->have) <= 0) {
         conn->deadline_ms = 0;
     } else if (begun || conn->deadline_ms == 0) {
-        rguard__connection_deadline(conn,
-                                    conn->c->cfg.timeout_ms + (unsigned)(claimed / SLOWEST_PER_MS));
+        rguard__connection_deadline(conn, conn->c->cfg.timeout_ms);
+    } else {
+        conn->deadline_ms += arrived / SLOWEST_PER_MS;
     }
 }
 
@@ -361,7 +362,7 @@ static void take_text(struct connection *conn, size_t len)
         memmove(conn->buf, conn->buf + at, conn->have - at);
         conn->have -= at;
     }
-    await_rest(conn, at > 0);
+    await_rest(conn, at > 0, len);
 }
 
 /* Returns the free part of the read buffer, after resizing it if need be. The result is empty if

@@ -257,7 +257,7 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
         .nonce = rep->node.nonce,
         .address = o->address,
         .announce = o->announce,
-        .max_frame = o->max_entry_bytes + RGUARD_FRAME_CHUNK + (1u << 20),
+        .max_frame = RGUARD_MAX_FRAME,
         .max_snapshot = RGUARD_MAX_ONE_PIECE,
         .events = rguard__events(rep),
         .bind = o->bind,

@@ -151,6 +151,7 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     if (rv != 0) {
         return rv;
     }
+    NEEDED("max_entry_bytes is at most 256 MiB", o->max_entry_bytes <= RGUARD_LARGEST_ENTRY)
     NEEDED("repair", o->repair == RGUARD_REPAIR_AUTO || o->repair == RGUARD_REPAIR_OFF)
     NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
     NEEDED("founding",
@@ -276,7 +277,6 @@ static void trace_if_set(const char *name, int64_t value)
 /* Paths, addresses and callbacks are left out, because they differ from node to node. */
 void rguard__options_trace(const rguard_replica *rep, const struct rguard_replica_options *given)
 {
-    static const char *const repeats[] = {"default", "stop", "tolerate", "reject", "reject_deadly"};
     static const char *const policies[] = {"abort", "rewind", "restart", "always_abort"};
     const struct rguard_replica_options *in_effect = &rep->node.opt;
     struct rguard_replica_options o = {0};

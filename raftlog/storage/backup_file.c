@@ -392,7 +392,7 @@ static int get_next(struct rguard_backup *b, struct rguard_wal_record *e)
                        (b->is_bundle && e->type == RGUARD_BUNDLE_REJECTED);
     bool sane = e->term > 0 && e->term >= before && known &&
                 (e->index > 1 || e->type == RAFT_CHANGE) && e->len <= b->left &&
-                e->len <= RGUARD_BACKUP_MAX_ENTRY;
+                e->len <= RGUARD_LARGEST_ENTRY;
     return sane ? 0 : RGUARD_ECHECKSUM;
 }
 

@@ -9,7 +9,6 @@
 
 #include <stdio.h>
 
-#define RGUARD_BACKUP_MAX_ENTRY (256u << 20) /* No log takes a larger entry. */
 /* An entry takes this many bytes of the file beside its data. */
 #define RGUARD_BACKUP_ENTRY_OVERHEAD 24u
 

@@ -221,7 +221,7 @@ static int fill(struct restore *r, const char *file)
 {
     const struct rguard_wal_options options = {.size = sizeof options,
                                                .node_id = r->to->id,
-                                               .max_record_bytes = RGUARD_BACKUP_MAX_ENTRY,
+                                               .max_record_bytes = RGUARD_LARGEST_ENTRY,
                                                .backend = "sync"};
     const struct rguard_wal_member member = {
         .size = sizeof member, .cluster = r->cluster, .company = r->conf.n > 1};

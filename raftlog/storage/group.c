@@ -15,8 +15,6 @@
 #include <string.h>
 #include <unistd.h>
 
-#define LARGEST_RECORD (256u << 20) /* No log takes a larger record. */
-
 /* ---- telling a group's folder from a lone replica's directory -------------------------------- */
 
 static bool has(const char *dir, const char *name)
@@ -220,7 +218,7 @@ static int open_shared(const char *log_dir, struct rguard_wal_options options, r
 {
     options.size = sizeof options;
     options.backend = "sync";
-    options.max_record_bytes = LARGEST_RECORD;
+    options.max_record_bytes = RGUARD_LARGEST_ENTRY;
     return rguard_wal_open(log_dir, &options, out, report);
 }
 

@@ -305,7 +305,7 @@ struct rguard_wal_options rguard__log_options(const struct rguard_node *node)
     return (struct rguard_wal_options){.size = sizeof(struct rguard_wal_options),
                                        .node_id = node->opt.id,
                                        .segment_bytes = node->opt.wal_segment_bytes,
-                                       .max_record_bytes = node->opt.max_entry_bytes,
+                                       .max_record_bytes = RGUARD_LARGEST_ENTRY,
                                        .backend = node->opt.wal_backend};
 }
 

@@ -433,8 +433,6 @@ static void set_log_methods(struct raft_io *io)
 /* The adapters are kept in a list, because a struct raft_io has no field for another pointer:
  * `impl` is raft_uv's, and `data` is libraft's. */
 
-#define LARGEST_ENTRY ((size_t)256 << 20) /* No log takes a larger entry. */
-
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct rguard_uv_storage *all;
 
@@ -466,13 +464,12 @@ static struct rguard_uv_storage *storage_new(struct raft_io *io, uv_loop_t *loop
     if (o == NULL) {
         return NULL;
     }
-    *o = (struct rguard_uv_storage){
-        .io = io,
-        .stock = *io,
-        .loop = loop,
-        .node.opt = {.dir = o->dir, .max_entry_bytes = LARGEST_ENTRY, .log = print},
-        .storage.node = &o->node,
-        .users = 1};
+    *o = (struct rguard_uv_storage){.io = io,
+                                    .stock = *io,
+                                    .loop = loop,
+                                    .node.opt = {.dir = o->dir, .log = print},
+                                    .storage.node = &o->node,
+                                    .users = 1};
     rguard__set_phase(&o->node, RGUARD_PHASE_RUNNING);
     snprintf(o->dir, sizeof o->dir, "%s", dir);
     for (size_t n = strlen(o->dir); n > 1 && o->dir[n - 1] == '/'; n--) {

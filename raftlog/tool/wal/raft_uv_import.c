@@ -19,8 +19,6 @@ struct importer
     rguard_wal *wal;
     /* This many bytes have been appended since the last flush. */
     size_t queued;
-    /* This is the length of the longest entry, with its envelope. */
-    size_t longest;
 };
 
 /* Sets the node id, which raft_uv does not store. It comes from --id, or is that of the only
@@ -117,7 +115,6 @@ static int append(struct importer *im, struct rguard_wal_record entry)
         free(copy);
         return rv;
     }
-    im->longest = entry.len > im->longest ? entry.len : im->longest;
     im->queued += sizeof entry + entry.len;
     return im->queued < QUEUE_BYTES ? 0 : flush(im);
 }
@@ -204,9 +201,6 @@ static int fill(struct migration *m)
     code = code != CODE_CLEAN ? code : choose_id(m, &im.scan.members);
     code = code != CODE_CLEAN ? code : write_log(&im);
     code = code != CODE_CLEAN ? code : write_fence_and_snapshot(m, im.scan.snapshot.text);
-    if (m->args->replica && im.longest > RGUARD_ENTRY_BYTES) {
-        report_add(&m->notes, "every replica needs a max_entry_bytes of at least %zu", im.longest);
-    }
     uv_scan_free(&im.scan);
     return code;
 }
