@@ -14,7 +14,7 @@ and slow; leader, follower or all; or once, seconds or lasting.
   --sample N         run only N of the cells
   --seed N           decides the choice of cells; default: 1
   --list             print the cells, and run none
-  --jobs N           clusters side by side; default: 8 for each processor, and at most 32
+  --jobs N           the most clusters side by side; default: 8 for each processor, up to 32
   --election MS      the election timeout, with which all other times grow; default: 150
   --dir DIR          where the clusters run; default: /dev/shm if it has 2 GiB free, or else TMPDIR
   --out DIR          for report.txt, junit.xml and the logs of failed cells; default: matrix-reports
@@ -41,6 +41,7 @@ from typing import NoReturn
 
 import cells
 import report
+from admission import Admission
 from member import Times
 from trial import NotTried, Trial, callbacks_of
 
@@ -149,14 +150,15 @@ async def main(args: argparse.Namespace) -> int:
     # The longest cells go first, so that the run does not end by waiting for one of them.
     began, waiting = time.monotonic(), iter(sorted(chosen, key=lambda cell: -cells.SPAN.index(cell.span)))
     results: list[report.Result] = []
+    admission = Admission()
 
-    async def work(n: int) -> None:
-        await asyncio.sleep(n / 4)  # Starts cost the most processor time, so they are spread.
+    async def work() -> None:
         for cell in waiting:
-            results.append(await run_cell(cell, args))
+            async with admission.place():
+                results.append(await run_cell(cell, args))
             print(f"{len(results):4}/{len(chosen)} {results[-1]}", flush=True)
 
-    await asyncio.gather(*map(work, range(min(args.jobs, len(chosen)))))
+    await asyncio.gather(*(work() for _ in range(min(args.jobs, len(chosen)))))
     results.sort()
     failed = sum(bool(result.findings) for result in results)
     summary = (f"\n{report.grid(results)}\n\nmatrix: {len(results) - failed} passed, {failed} failed, "
