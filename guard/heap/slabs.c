@@ -383,6 +383,9 @@ static const uint8_t *lasting_damage(const struct rguard__slab *s, const uint8_t
     return damage;
 }
 
+/* A pass over a large heap waits for memory, so it asks for each slot this many slots in advance. */
+#define SLOTS_AHEAD ((size_t)32)
+
 void rguard__slab_verify(const uint8_t *from, const uint8_t *to, uintptr_t caller)
 {
     struct rguard__slab *s = rguard__slab(rguard__unit_of(&rguard__slab_region, from));
@@ -391,6 +394,7 @@ void rguard__slab_verify(const uint8_t *from, const uint8_t *to, uintptr_t calle
     const size_t n = rguard__min(RGUARD__LOAD(s->n_used), c->n_slots);
     size_t i = from < first ? 0 : (size_t)(from - first) * c->reciprocal >> 40;
     for (const uint8_t *slot = first + i * c->size; slot < to && i < n; slot += c->size, i++) {
+        __builtin_prefetch(slot + SLOTS_AHEAD * c->size);
         const uint8_t *damage =
             is_intact(slot, c->size, RGUARD__LOAD(s->tags[i])) ? NULL : lasting_damage(s, slot);
         if (damage != NULL) {
