@@ -54,7 +54,8 @@ struct counter
     {
         std::abort();
     }
-    void load(const std::string &)
+    template <class Archive>
+    void load(Archive &)
     {
     }
     bool durable = false;

@@ -136,6 +136,7 @@ namespace wrapper_detail {
 RAFTGUARD_MEMBER_(apply, (std::string_view()))
 RAFTGUARD_MEMBER_(query, (std::string_view()))
 RAFTGUARD_MEMBER_(snapshot, ())
+RAFTGUARD_MEMBER_(open_view, (std::uint64_t()))
 RAFTGUARD_MEMBER_(load, (std::declval<snapshot_reader &>()))
 RAFTGUARD_MEMBER_(digest_snapshot, (std::declval<snapshot_reader &>()))
 RAFTGUARD_MEMBER_(prepare_view, ())
@@ -204,7 +205,9 @@ class engine_adapter
         if constexpr (has_immutable_files<Engine>) {
             callbacks.immutable_files = Engine::immutable_files;
         }
-        if constexpr (calls_load<Engine>) {
+        /* A small state may have a load() of its own that takes any type, as for cereal. */
+        constexpr bool has_views = calls_load<Engine> && has_open_view<Engine>;
+        if constexpr (has_views) {
             add_views();
             add_load();
         } else {
@@ -214,7 +217,7 @@ class engine_adapter
             add_snapshots(defaults);
         }
         /* A small state may use the names commit, durable and rollback for its own purposes. */
-        if constexpr (calls_load<Engine> || calls_commit<Engine>) {
+        if constexpr (has_views || calls_commit<Engine>) {
             add_transactions();
         }
     }

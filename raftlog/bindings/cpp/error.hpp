@@ -16,7 +16,7 @@ namespace raftguard {
 /* Converts an error of the C library. */
 inline std::error_code code(int error) noexcept
 {
-    static const struct : std::error_category
+    struct category : std::error_category
     {
         const char *name() const noexcept override
         {
@@ -26,8 +26,11 @@ inline std::error_code code(int error) noexcept
         {
             return rguard_strerror(value);
         }
-    } category;
-    return {error, category};
+    };
+    /* The category is never destroyed, because threads may report errors during exit(). */
+    alignas(category) static unsigned char room[sizeof(category)];
+    static const category *const lasting = new (room) category;
+    return {error, *lasting};
 }
 
 /* The command may have been applied, or may still be. After any other std::system_error it was not

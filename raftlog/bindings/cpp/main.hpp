@@ -30,7 +30,8 @@ class program
 {
   public:
     /* serve() runs on a thread of its own. That and the threads that it starts may outlive main(), so
-     * they must not use its variables unless stop() waits for them. The service_ref stays valid. */
+     * they must not use its variables unless stop() waits for them. The service_ref stays valid,
+     * unless configure() has set options.loop: then it must not be used after stop(). */
     std::function<void(service_ref<Engine> service, int listener)> serve;
 
     /* These two make the program a node for the test tools, when it is linked with their library. */

@@ -15,9 +15,11 @@ fn link(library: &str) {
 }
 
 /// The linker drops the first three libraries from a program that does not use `Program`. `make lib`
-/// does not build the first.
+/// does not build the first, and such a program must also link on a machine without the others.
 fn link_node(dir: &str) {
-    if Path::new(dir).join("libraftguard-main.a").exists() {
+    let exist = Command::new("pkg-config").args(["--exists", "libmicrohttpd", "libuv"]).status();
+    let are_missing = matches!(exist, Ok(status) if !status.success());
+    if Path::new(dir).join("libraftguard-main.a").exists() && !are_missing {
         link("raftguard-main");
         link("microhttpd");
         link("uv");
