@@ -225,15 +225,15 @@ static void repair_while_running(rguard_replica *rep)
         return;
     }
     const bool helped = rguard__fetch_from_memory(&rep->peers);
-    for (unsigned i = 1; helped && rep->node.opt.host != NULL && i < GROUP_ROUNDS; i++) {
+    const bool is_group = rep->node.opt.host != NULL;
+    for (unsigned i = 1; helped && is_group && i < GROUP_ROUNDS; i++) {
         if (!rguard__fetch_from_memory(&rep->peers)) {
             break;
         }
     }
     repair_offered(rep, lack);
     /* A group may stay idle for ever, so it does not wait for compaction to drop the records. */
-    if (!helped &&
-        (rep->node.opt.host == NULL || rguard__cover_by_snapshot(&rep->node, rep->node.wal) != 0)) {
+    if (!helped && (!is_group || rguard__cover_by_snapshot(&rep->node, rep->node.wal) != 0)) {
         rguard__fetch_ask(&rep->peers, &rep->repair.fetch);
     }
     /* If neither memory nor a peer has the entries, only the state still has their effect. */
