@@ -61,6 +61,7 @@ class Unit(ClusterTest):
         (HOME / ".config/systemd/user/tally@.service").write_text(unit)
         self.node = Tally(self)
         self.node.log = HOME / "log"
+        self.node.log.touch()
         Path("node.log").symlink_to(self.node.log)  # A failure shows the logs in this folder.
         self.start_manager(parent / f"raftguard-test-{os.getpid()}")
 
@@ -75,6 +76,8 @@ class Unit(ClusterTest):
         self.addCleanup(manager.kill)
         self.enter = ["nsenter", f"--pid=/proc/{manager.pid}/ns/pid_for_children",
                       f"--mount=/proc/{manager.pid}/ns/mnt"]
+        # A process that enters the namespace before the manager's would become its process 1.
+        until(Path(ENV["XDG_RUNTIME_DIR"], "systemd/private").exists, "systemd's socket")
         until(lambda: self.systemctl("is-system-running") in ("running", "degraded"), "systemd")
 
     def systemctl(self, *words: str) -> str:
@@ -92,7 +95,6 @@ class Unit(ClusterTest):
             f"[Service]\nUser=\nEnvironmentFile=\nWorkingDirectory={HOME}\nStandardError=append:{self.node.log}\n"
             f'Environment="OPTIONS={flags}" "PROGRAM={way}" APPLY_TIMEOUT_MS={apply_timeout_ms}\n'
             f"WatchdogSec={WATCHDOG_SECONDS}\nTimeoutStartSec=3\n")
-        self.node.log.touch()
         self.systemctl("daemon-reload")
         self.systemctl("start", "--no-block", UNIT)
 
