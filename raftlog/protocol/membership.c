@@ -239,7 +239,7 @@ void rguard__reach(struct rguard_peers *ps, uint64_t id)
     const bool is_kept =
         ps->node->opt.host != NULL || rguard__conf_find(rguard__newest_members(ps), id) != NULL;
     struct rguard_peer_state *c = is_kept ? rguard__peer_record(ps, id) : NULL;
-    if (c != NULL && strlen(address) < sizeof c->address) {
+    if (c != NULL && address != c->address && strlen(address) < sizeof c->address) {
         strcpy(c->address, address);
     }
 }
