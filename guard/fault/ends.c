@@ -270,7 +270,8 @@ void rguard__ends_now(struct rguard__ends *e, struct rguard__call call)
     for (unsigned task = 0; task < RGUARD__TASKS; task++) {
         e->record.running[task] = task == TASK(NONE) ? call : (struct rguard__call){0};
     }
-    e->record.unexplained = e->ahead = 0;
+    e->ahead = 0;
+    e->record.unexplained = 0;
     store(e);
     /* The program's handlers may yet close the replica, which must not erase the call. */
     e->pid = call.callback != RGUARD__CALLBACK_NONE ? 0 : e->pid;
