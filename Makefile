@@ -109,7 +109,7 @@ OPT_asan := -O1 -g1
 OPT_tsan := -O1 -g1
 OPT_coverage := -Og -g1
 # The static rguard-kv is optimised for size and has no symbols. It does without ISA-L, of which Debian has no archive.
-OPT_small := -Os
+OPT_small := -Oz -flto
 ifeq ($(VARIANT),small)
 HAVE_ISAL :=
 endif
@@ -140,6 +140,10 @@ ifdef SANITIZE_$(VARIANT)
 SANITIZE := $(SANITIZE_$(VARIANT))
 CFLAGS   += $(SANITIZE)
 LDFLAGS  += $(SANITIZE)
+endif
+
+ifeq ($(VARIANT),small)
+CFLAGS   += -fno-pic
 endif
 
 ifeq ($(VARIANT),coverage)

@@ -135,7 +135,7 @@ static: $(BUILD)/has-build headers
 
 $(B)/bin/rguard-kv-static: deploy/static.sh $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call say,ld,$@) sh $< $(COMPILE) $(filter-out -rdynamic,$(LDFLAGS)) \
+	$(call say,ld,$@) bash $< $(COMPILE) -flto=auto $(filter-out -rdynamic,$(LDFLAGS)) \
 	    $(filter %.o %.a,$^) $(patsubst -luv,-luv_a,$(LDLIBS)) -llz4 -ljson-c -lmicrohttpd -llmdb -o $@
 
 # ---- checks

@@ -1,4 +1,4 @@
-#!/bin/sh
+#!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Links rguard-kv into one small file. usage: static.sh COMPILER ARGUMENTS...
 set -eu
@@ -10,10 +10,14 @@ echo 'SECTIONS { /DISCARD/ : { EXCLUDE_FILE(*libc.a: *libgcc*.a: *crt*.o) *(.eh_
 # libmicrohttpd refers to GnuTLS, which Debian's archives do not suffice to link. For plain HTTP it only starts and
 # ends it; any other call aborts.
 "$("$1" -print-prog-name=nm)" --quiet -u "$("$1" -print-file-name=libmicrohttpd.a)" | grep -o 'gnutls_.*' | sort -u |
-    sed 's/gnutls_global_.*/int &(void) { return 0; }/; t; s/.*/void &(void) { __builtin_abort(); }/' >"$work/no-gnutls.c"
+    sed 's/gnutls_global_.*/int &(void) { return 0; }/; t; s/.*/void &(void) { __builtin_abort(); }/' >"$work/unused.c"
+
+# libraft compresses snapshots at LZ4's default level, so any call of the slow compressor aborts too.
+"$("$1" -print-prog-name=nm)" --quiet -u "$("$1" -print-file-name=liblz4.a)" | grep -o 'LZ4_.*\(HC\|favorDecompression\|CompressionLevel\).*' |
+    sort -u | sed 's/.*/void &(void) { __builtin_abort(); }/' >>"$work/unused.c"
 
 # glibc warns of each function that could load a module. It has those for /etc/hosts and DNS built in.
 status=0
-"$@" "$work/no-gnutls.c" -static -s -Wl,--gc-sections,--sort-section=alignment -T "$work/small.ld" 2>"$work/said" || status=$?
+"$1" "$work/unused.c" "${@:2}" -static -s -Wl,--gc-sections,--sort-section=alignment -T "$work/small.ld" 2>"$work/said" || status=$?
 grep -v -e 'in statically linked applications' -e ': in function' "$work/said" >&2 || :
 exit $status

@@ -41,6 +41,17 @@ for engine in arena lmdb; do
     echo "ok   static, $engine"
 done
 
+# Stock libraft compresses its snapshots, with the part of LZ4 that is linked.
+bare=("${kv[@]}" --raft bare --snapshot-threshold 8 --id 1 --dir /bare --listen "$host:7201" --peers "1=$host:7101")
+for value in first second; do
+    "${bare[@]}" 2>>"$work/log" &
+    [ $value = first ] || soon_prints first ask 1 GET key1
+    for i in {1..20}; do soon_prints OK ask 1 SET "key$i" $value; done
+    soon_prints '*snapshot-*.meta*' ls "$work/root/bare"
+    kill $!; wait $!
+done
+echo "ok   static, bare"
+
 # There is no /dev/null to stand in for closed streams; still no file of the node may get their numbers.
 "${kv[@]}" --id 1 --dir /closed --listen "$host:7201" --peers "1=$host:7101" <&- >&- 2>&- &
 soon_prints OK ask 1 SET key value

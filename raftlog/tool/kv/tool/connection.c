@@ -80,7 +80,7 @@ static bool transfer(struct kv_conn *conn, char *bytes, size_t len, bool sending
 enum kv_reply kv_conn_receive(struct kv_conn *conn)
 {
     char bytes[sizeof conn->text] = "";
-    struct resp_reply r;
+    struct resp_reply r = {0};
     long parsed = 0;
     for (size_t n = 0; parsed == 0 && n < sizeof bytes; n++) {
         if (!transfer(conn, bytes + n, 1, false)) {
