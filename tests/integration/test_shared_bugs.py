@@ -410,6 +410,6 @@ class Sample(ScriptTest):
     def test_no_bug_of_a_seeded_sample_needs_an_operator(self):
         out = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-")))
         said = self.script(TREE / "tests/system/engines/detect_cluster.py", "--build", BIN.parent, "--out", out,
-                           *"--sample 2 --seed 0 --executions 30 --jobs 8".split())
-        self.assertRegex(said, r"need an operator\*\* \| of \d+ \| 0 \| \d+ \| 0 \|")
+                           *"--sample 2 --seed 0 --executions 30 --jobs 6".split())
+        self.assertRegex(said, r"need an operator\*\* \| of \d+ \| 0 \| \d+ \| \d+ \| 0 \|")
         self.assertNotIn("it needs an operator", said)

@@ -21,7 +21,10 @@ from matrix import Broken, run_all
 from three_nodes import ThreeNodes
 
 PLACES = ("command", "query")
-ALLOCATORS = ("ours", "glibc")
+# Each column has a place and an allocator. Only a command can be rejected.
+COLUMNS = {("command", "ours"): "command, guarded heap", ("command", "glibc"): "command, glibc",
+           ("command", "rejecting"): "command, glibc with rejection",
+           ("query", "ours"): "query, guarded heap", ("query", "glibc"): "query, glibc"}
 QUIET = 1.5  # A cluster has recovered after so many seconds without a restart, in which the sweep has passed.
 GIVE_UP = 15  # One that has not by then needs an operator.
 # These shapes need a first round that leaves their block behind, and those that write damage an older block.
@@ -104,15 +107,13 @@ def cell(cost: Cost) -> str:
 
 def table(costs: list[Cost], shapes: list[Shape], title: str) -> str:
     of = {(c.trial.shape, c.trial.place, c.allocator): c for c in costs}
-    columns = [(place, allocator) for place in PLACES for allocator in ALLOCATORS]
-    rows = [[title, "real bugs", *(f"{place}, {'guarded heap' if a == 'ours' else a}" for place, a in columns)],
-            ["---"] * (2 + len(columns))]
-    rows += [[shape.title, str(shape.weight), *(cell(of[shape, *column]) for column in columns)] for shape in shapes]
+    rows = [[title, "real bugs", *COLUMNS.values()], ["---"] * (2 + len(COLUMNS))]
+    rows += [[shape.title, str(shape.weight), *(cell(of[shape, *column]) for column in COLUMNS)] for shape in shapes]
     sums: dict[str, Callable[[Cost], bool]] = {"need an operator": lambda c: c.needs_operator,
                                                "restart a majority": lambda c: sorted(c.restarts)[1] > 0,
                                                "give a wrong answer": lambda c: c.wrong > 0}
     rows += [[f"**bugs that {what}**", f"of {sum(shape.weight for shape in shapes)}",
-              *(str(sum(shape.weight for shape in shapes if counts(of[shape, *column]))) for column in columns)]
+              *(str(sum(shape.weight for shape in shapes if counts(of[shape, *column]))) for column in COLUMNS)]
              for what, counts in sums.items()]
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
@@ -143,11 +144,14 @@ def main() -> str | None:
     names = random.Random(args.seed).sample(args.shapes, args.sample) if args.sample else args.shapes
     groups = {title: [shape for shape in shapes if shape.name in names]
               for title, shapes in {"the bug": SHAPES, "a bug of SQLite or Janet": COSTLY}.items()}
-    trials = [Trial(shape, place, args.site, args.executions, args.seconds)
-              for shapes in groups.values() for shape in shapes for place in PLACES]
-    print(f"{len(trials) * len(ALLOCATORS)} clusters, {args.jobs} at a time", file=sys.stderr)
+    chosen = [shape for shapes in groups.values() for shape in shapes]
+    print(f"{len(chosen) * len(COLUMNS)} clusters, {args.jobs} at a time", file=sys.stderr)
+    costs: list[Cost] = []
     try:
-        costs = run_all(partial(measure, args.build.resolve()), trials, ALLOCATORS, args.jobs)
+        for place in PLACES:
+            trials = [Trial(shape, place, args.site, args.executions, args.seconds) for shape in chosen]
+            allocators = [allocator for of, allocator in COLUMNS if of == place]
+            costs += run_all(partial(measure, args.build.resolve()), trials, allocators, args.jobs)
     except (Broken, OSError) as error:
         return f"detect-cluster: {error}"
     page = "\n\n".join([*(table(costs, shapes, title) for title, shapes in groups.items() if shapes),

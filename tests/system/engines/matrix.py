@@ -133,6 +133,8 @@ def environment(build: Path, allocator: str) -> dict[str, str]:
     """Every allocator has its default settings. To save time, nothing looks for leaks or for source lines."""
     if allocator == "glibc":
         return {}
+    if allocator == "rejecting":  # This is glibc's heap too.
+        return {"RGUARD_ON_REPEAT": "reject"}
     if allocator == "scudo":
         return {"LD_PRELOAD": str(scudo())}
     if allocator == "asan":
