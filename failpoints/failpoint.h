@@ -288,7 +288,7 @@ RGUARD_API uint64_t rguard_fp_context(enum rguard_fp_key key, uint64_t value);
  *   RGUARD_FAILPOINTS_FILE      path of a config that is armed first
  *   RGUARD_FAILPOINTS_SEED      a number of 64 bits; random when absent
  *   RGUARD_FAILPOINTS_NODE      name of this node
- *   RGUARD_FAILPOINTS_ALLOW     "safe": nothing that damages or ends anything; "none": nothing;
+ *   RGUARD_FAILPOINTS_ALLOW     "safe": nothing that corrupts or ends anything; "none": nothing;
  *                               "destructive", the default: everything
  *   RGUARD_FAILPOINTS_JOURNAL   path of a journal of firings; %p is the process id, %n the node
  *   RGUARD_FAILPOINTS_SOCK      path of the control socket; the same
@@ -417,7 +417,7 @@ RGUARD_API void rguard_fp_fini(void);
         }                                                                                      \
     } while (0)
 
-/* This site damages a buffer, and evaluates to the action that fired (uint32_t). The macro applies
+/* This site corrupts a buffer, and evaluates to the action that fired (uint32_t). The macro applies
  * bitflip, torn, zero, garbage and overrun to @buf; the caller handles any other action that it
  * declared in @caps, e.g. RGUARD_FP_CAN_DOUBLE_FREE. @buf and @len are evaluated only when
  * something fired. Overrun writes upwards from the end of @buf: what lies there is the site's
@@ -439,7 +439,7 @@ RGUARD_API void rguard_fp_fini(void);
  * fields. */
 struct rguard_fp_io
 {
-    /* The buffer is damaged in place, so pass a copy if its bytes are still needed. */
+    /* The buffer is corrupted in place, so pass a copy if its bytes are still needed. */
     void *buf;
     size_t len;
     /* This is the offset in the file, which misdirect changes. */
@@ -477,7 +477,7 @@ struct rguard_fp_hit
      * is the argument of exit. */
     uint8_t ending;
     uint8_t status;
-    /* For an action that damages data, this is its number of bytes or bits. UINT32_MAX means the
+    /* For an action that corrupts data, this is its number of bytes or bits. UINT32_MAX means the
      * default of torn, truncate and short (random) or of zero and garbage (all). */
     uint32_t len;
     /* This is the value or the text's address for RETURN, a positive errno for ERRNO, the distance
@@ -491,7 +491,7 @@ struct rguard_fp_hit
  * site must do. It preserves errno. Neither it nor the next three functions take a lock. */
 RGUARD_FP_COLD_ struct rguard_fp_hit rguard_fp_eval(struct rguard_fp_site *site);
 
-/* rguard_fp_mutate() damages a buffer as @hit says. rguard_fp_cut() damages or truncates a buffer
+/* rguard_fp_mutate() corrupts a buffer as @hit says. rguard_fp_cut() corrupts or truncates a buffer
  * as @hit says. rguard_fp_io() applies @hit to a read or a write. They return the values of
  * RGUARD_FP_MUTATE, RGUARD_FP_CUT and RGUARD_FP_IO. */
 RGUARD_FP_COLD_ uint32_t rguard_fp_mutate(struct rguard_fp_hit hit, void *buf, size_t len);

@@ -33,7 +33,7 @@
  * Structs: the caller sets `size` to the struct's sizeof, also in a struct that the library fills.
  *          Fields that a caller compiled against an older header does not have are left out.
  * Threads: only one thread at a time may use a window, or an arena and its images. Nothing locks
- *          them: two threads in one arena damage it unnoticed. Guard pages act on all threads.
+ *          them: two threads in one arena corrupt it unnoticed. Guard pages act on all threads.
  * Signals: a signal handler may call only rguard_violation_kind_name() and
  *          rguard_violation_class_name(). */
 
@@ -73,7 +73,7 @@ typedef struct rguard_window rguard_window;
     X(RGUARD_V_ENVELOPE, 10, "envelope")                                      \
     /* The failpoint raftlog/rollback or raftlog/reelect fired. */            \
     X(RGUARD_V_INJECTED, 11, "injected")                                      \
-    /* The undo log is damaged or incomplete. */                              \
+    /* The undo log is corrupt or incomplete. */                              \
     X(RGUARD_V_UNDO, 12, "undo")                                              \
     /* The state's digest differs from that of the quorum. */                 \
     X(RGUARD_V_DIGEST, 13, "digest")                                          \
@@ -112,16 +112,16 @@ enum rguard_violation_kind {
 
 /* The class of a violation says what can still be trusted after it. */
 enum rguard_violation_class {
-    /* Nothing was damaged, and the violation is only reported. FOREIGN_CALL has this class. */
+    /* Nothing was corrupted, and the violation is only reported. FOREIGN_CALL has this class. */
     RGUARD_CLASS_NONE = 0,
     /* The fault was stopped before it did damage, and the window was rolled back and verified. The
      * state is as before the window, except for what was written without rguard_touch() (see
      * rguard_window_run()). */
     RGUARD_CLASS_PRECISE = 1,
-    /* Memory may have been damaged before the violation was detected, so rolling back the window is
+    /* Memory may have been corrupted before the violation was detected, so rolling back the window is
      * not enough. Trust only an image (rguard_image), the Raft log or a peer. */
     RGUARD_CLASS_IMPRECISE = 2,
-    /* The write-ahead log on disk is damaged. Only the replica (raftlog.h) assigns this class. */
+    /* The write-ahead log on disk is corrupt. Only the replica (raftlog.h) assigns this class. */
     RGUARD_CLASS_LOG = 3,
     /* The states of the replicas differ. Only the replica (raftlog.h) assigns this class. */
     RGUARD_CLASS_DIVERGED = 4,
@@ -165,7 +165,7 @@ struct rguard_violation
      * the slot's object: 0 is the first byte past it. It is 0 for other kinds. */
     int64_t slot_offset;
     /* This is the address that faulted, the pointer given to a refused free, or the address at
-     * which a check found damage. It is 0 if there is none. */
+     * which a check found corruption. It is 0 if there is none. */
     uint64_t address;
     /* This is the program counter of the faulting access, or of the caller of the function that
      * found the violation, such as rguard_free(). It may be 0 if a window's own check found it. */
@@ -178,7 +178,7 @@ struct rguard_violation
     uint64_t term, index;
     /* This is the time of detection, on CLOCK_MONOTONIC. */
     uint64_t monotonic_ns;
-    /* This is the gettid(2) of the thread that faulted or found the damage. */
+    /* This is the gettid(2) of the thread that faulted or found the corruption. */
     uint32_t tid;
     /* This counts the consecutive earlier violations on the same log entry. */
     uint32_t repeat;
@@ -219,7 +219,7 @@ RGUARD_API int rguard_violation_json(const struct rguard_violation *v, char *buf
  * rguard_violation_text() does. */
 RGUARD_API int rguard_violation_report(const struct rguard_violation *v, char *buf, size_t cap);
 
-/* Prints one line that names the damaged slot and the remedy, for UNDECLARED_WRITE and PAGE_DIGEST;
+/* Prints one line that names the corrupt slot and the remedy, for UNDECLARED_WRITE and PAGE_DIGEST;
  * for other kinds it prints "". Call it before the arena changes again. Returns as
  * rguard_violation_text() does. */
 RGUARD_API int rguard_violation_advice(const struct rguard_violation *v, char *buf, size_t cap);
@@ -471,7 +471,7 @@ RGUARD_API int rguard_seal(rguard_arena *a);
  *
  * @len:   1 byte to 16 MiB.
  * Errors: -EINVAL, RGUARD_ETOOBIG, RGUARD_EARENAFULL; RGUARD_ESTATE when @a is sealed, or does not
- *         belong to the open window; RGUARD_ECANARY when the next free slot is damaged, which in a
+ *         belong to the open window; RGUARD_ECANARY when the next free slot is corrupt, which in a
  *         running window is a violation and does not return.
  * Cost:   with its free: packed ~6 ns; guarded ~12 ns recycled, ~4 us new; ~55 ns in a window.
  *         Sealed and ALIAS arenas and the other kinds: as in a window, and what the kind costs. */
@@ -556,7 +556,7 @@ enum rguard_check_depth {
     RGUARD_CHECK_FULL = 1
 };
 
-/* Verifies the arena. Damage is recorded like any violation, but does not end a window.
+/* Verifies the arena. Corruption is recorded like any violation, but does not end a window.
  *
  * Errors: -EINVAL; RGUARD_ECANARY, with @out filled unless it is NULL.
  * Cost:   FAST ~6 ns; FULL ~10 ns a packed slot, ~200 ns a guarded one. */
@@ -606,7 +606,7 @@ RGUARD_API void rguard_image_destroy(rguard_image *image);
 
 /* Updates @image to the present state of its arena, and labels it with @term and @index.
  *
- * Errors: RGUARD_ECANARY when a magic word is damaged, or a slot on a changed page; after the
+ * Errors: RGUARD_ECANARY when a magic word is corrupt, or a slot on a changed page; after the
  *         latter @image is not valid any more. RGUARD_EVIOLATION when an AUDIT arena was written
  *         without rguard_touch() since its last audit: UNDECLARED_WRITE is recorded, and @image
  *         stays as it was. That is reported once; the next image has those writes in it. */
@@ -624,7 +624,7 @@ RGUARD_API int rguard_image_step(rguard_image *image, size_t max_pages, uint64_t
 /* Restores the arena from @image, with its free lists, guards, quarantine and magic words. The
  * pointers that were valid when the image was taken are valid again, and no others.
  *
- * @scope: after damage only RGUARD_IMAGE_ALL is safe.
+ * @scope: after corruption only RGUARD_IMAGE_ALL is safe.
  * Errors: RGUARD_ESTATE when @image is not valid, RGUARD_ECHECKSUM when a page of it fails its
  *         checksum: nothing was changed. After any other error, reset the arena. */
 RGUARD_API int rguard_image_restore(rguard_image *image, int scope);
@@ -681,10 +681,10 @@ RGUARD_API void rguard_window_destroy(rguard_window *w);
 /* Runs @body(@user) inside the window, on this thread. The section "inside a window" says what
  * @body may do.
  *
- * 1. The magic words of all arenas are checked. Damage is a violation, and @body does not run.
+ * 1. The magic words of all arenas are checked. Corruption is a violation, and @body does not run.
  * 2. @body runs. A trapped store, a refused free or a wild fault ends it at once.
  * 3. The magic words are checked again, and every slot that was declared, allocated or freed: its
- *    canaries and its right neighbour's header, or the slack before a guarded object. Damage to a
+ *    canaries and its right neighbour's header, or the slack before a guarded object. Corruption of a
  *    slot is a CANARY violation, also when it is older than the window.
  * 4. If @body returned 0, the window commits. Otherwise it is rewound, and the thread gets back its
  *    floating point modes. After a violation the undo log and the slots on every touched page are
@@ -756,7 +756,7 @@ RGUARD_API int rguard_touch(void *p, size_t len);
 /* Ends the window that is running on this thread with a violation, and does not return.
  *
  * @kind:  ENVELOPE, INJECTED, SELFTEST, DOUBLE_FREE and WRONG_ARENA are PRECISE when nothing else
- *         is damaged; other kinds are IMPRECISE.
+ *         is corrupt; other kinds are IMPRECISE.
  * Errors: RGUARD_ESTATE when no window is running. */
 RGUARD_API int rguard_window_raise(uint32_t kind);
 
@@ -843,7 +843,7 @@ RGUARD_API void rguard_foreign_call(const char *what, const void *pc);
  *   forked.
  * - Where a window was open, on any thread, the copy is sealed again but shows the middle of the
  *   window. Reset it or go back to an image; one that was being taken is not valid.
- * - ALIAS arenas are sealed as with MPROTECT and have no contents, which counts as damage until
+ * - ALIAS arenas are sealed as with MPROTECT and have no contents, which counts as corruption until
  *   rguard_arena_reset().
  * - AUDIT arenas are tracked anew from the child's first window over them. An undeclared write
  *   between the parent's last audit and that window is not found. */

@@ -27,7 +27,7 @@ struct rguard_backup_info
     /* The backup holds the entries after the snapshot, up to and including the one of this index
      * and term. */
     uint64_t last_index, last_term;
-    /* rguard_backup_save() has found the node's newest snapshot, at this index, damaged, and has
+    /* rguard_backup_save() has found the node's newest snapshot, at this index, corrupt, and has
      * taken an older one and more entries instead. Otherwise this is 0. */
     uint64_t damaged_snapshot;
 };
@@ -40,7 +40,7 @@ struct rguard_backup_info
  *                     (a recovering member, shown as "learner")
  *   -ESTALE           the node has removed a snapshot of linked files while it was being read,
  *                     because its disk was full or its state was replaced; call again
- *   an error of rguard_wal_open(), if the directory is damaged */
+ *   an error of rguard_wal_open(), if the directory is corrupt */
 RGUARD_API int rguard_backup_save(const char *dir, const char *file,
                                   struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
 
@@ -53,7 +53,7 @@ RGUARD_API int rguard_backup_save_oldest(const char *dir, const char *file,
 /* Reads all of the backup @file and verifies it. It returns 0, or:
  *   RGUARD_EFOREIGN       the file is not a backup
  *   RGUARD_EUNSUPPORTED   a later release wrote it
- *   RGUARD_ECHECKSUM      it is damaged or cut short */
+ *   RGUARD_ECHECKSUM      it is corrupt or cut short */
 RGUARD_API int rguard_backup_check(const char *file, struct rguard_backup_info *info, char *errmsg,
                                    size_t errmsg_cap);
 

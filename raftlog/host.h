@@ -50,10 +50,10 @@ struct rguard_host_options
     bool watch;
     unsigned stall_ms;
 
-    /* The host reads its shared log and the groups' snapshots at this rate, in search of damage.
+    /* The host reads its shared log and the groups' snapshots at this rate, in search of corruption.
      * Of a group's own option only UINT64_MAX counts, which leaves its snapshots out. */
     uint64_t scrub_bytes_per_second;
-    /* With RGUARD_REPAIR_OFF the host does not scrub, and refuses a damaged shared log. That is
+    /* With RGUARD_REPAIR_OFF the host does not scrub, and refuses a corrupt shared log. That is
      * then also the setting of all its groups. */
     int repair;
 
@@ -61,7 +61,7 @@ struct rguard_host_options
     uint64_t defaults;
 };
 
-/* Opens a multi-Raft host's directory, verifies the log and binds the sockets. A damaged log is
+/* Opens a multi-Raft host's directory, verifies the log and binds the sockets. A corrupt log is
  * salvaged, and the groups that it has hurt repair themselves when they are started. The struct is
  * copied; its strings must outlive the host. On failure nothing is left open and @errmsg (may be
  * NULL) explains. */
@@ -100,7 +100,7 @@ struct rguard_host_info
     uint64_t stalls;
     /* The scrub has read the whole shared log this many times. */
     uint64_t scrub_rounds;
-    /* The scrub has found this many damaged extents in the shared log that are not repaired yet. */
+    /* The scrub has found this many corrupt extents in the shared log that are not repaired yet. */
     uint64_t log_damage;
 };
 

@@ -53,7 +53,7 @@ typedef void (*rguard_done_cb)(void *user, int status);
  *          RGUARD_EBLOCKED if that was the obstacle. -ETIMEDOUT also before the deadline, if the
  *          commands ahead of this one leave too little time for it. RGUARD_EREJECTED, RGUARD_EREFUSED,
  *          RGUARD_ETOOBIG and -ENOSPC, as for rguard_propose_once(). RGUARD_ECHECKSUM if the
- *          command was damaged in memory while it waited. RGUARD_EDRAINING if the service
+ *          command was corrupted in memory while it waited. RGUARD_EDRAINING if the service
  *          drains, and RGUARD_ECANCELED if it is stopped; RGUARD_ESTATE if the replica is poisoned
  *          or removed; -EDEADLK on the loop's thread; -EINVAL; -ENOMEM.
  * Thread:  any but the loop's.

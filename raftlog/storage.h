@@ -22,7 +22,7 @@ struct uv_loop_s;
  *
  * @dir may hold the program's own files, too. It is read and locked during raft_bootstrap() and
  * raft_recover(), and from raft_start() to the end of raft_close(). These calls fail if it has
- * raft_uv's data, or damage that no peer can make up for. Findings also go to standard error.
+ * raft_uv's data, or corruption that no peer can make up for. Findings also go to standard error.
  *
  * A failed write to the log ends the process by abort().
  *

@@ -18,7 +18,7 @@
  * So is a log whose newest segment is missing or cut short, however recently it was written.
  *
  * What no local log can know: batches above the high-water mark may have been acknowledged although
- * they look torn, or are zeros. They are dropped only if their damaged sectors are zero or stale;
+ * they look torn, or are zeros. They are dropped only if their corrupt sectors are zero or stale;
  * otherwise the verdict is SUSPECT_TAIL. The report says which case applies, and raftlog decides
  * whether the node may vote afterwards.
  *
@@ -78,7 +78,7 @@ struct rguard_wal_options
     /* For tests: a nonzero seed makes the log's UUID and the random salts of its checksums
      * repeatable. With 0 they are random. */
     uint64_t seed;
-    /* If true, a damaged log is opened for reading and repair; see rguard_wal_faults(). */
+    /* If true, a corrupt log is opened for reading and repair; see rguard_wal_faults(). */
     bool open_damaged;
 };
 
@@ -86,8 +86,8 @@ struct rguard_wal_options
  *
  *   CLEAN_END     Nothing is wrong.
  *   TORN_TAIL     The last batch was incomplete and unacknowledged, and has been dropped.
- *   SUSPECT_TAIL  The last batch is damaged, but not as a torn write would be. It is kept.
- *   CORRUPT       There is damage below an acknowledged LSN. It is kept.
+ *   SUSPECT_TAIL  The last batch is corrupt, but not as a torn write would be. It is kept.
+ *   CORRUPT       There is corruption below an acknowledged LSN. It is kept.
  *   UNREADABLE    The device returned EIO. Nothing was changed.
  *   FOREIGN       The directory belongs to another node or to another program.
  *   UNSUPPORTED   The log has the format version of another release. */
@@ -138,11 +138,11 @@ struct rguard_wal_report
      * dropped, or 0 if it is not known. */
     uint64_t dropped_records;
     /* With the verdict CORRUPT or SUSPECT_TAIL, the indexes of the first and last record
-     * (inclusive) in the damaged write batches. That includes intact records; rguard_wal_faults()
+     * (inclusive) in the corrupt write batches. That includes intact records; rguard_wal_faults()
      * lists only the missing ones. Both are 0 if the range is not known. Only damage_last_index is
      * 0 if just its end is not known. */
     uint64_t damage_first_index, damage_last_index;
-    /* The name of the damaged file, and the offset of the damage in it, in bytes. */
+    /* The name of the corrupt file, and the offset of the corruption in it, in bytes. */
     char file[64];
     uint64_t offset;
     /* One sentence for the operator: what was found, where, and what to do. */
@@ -204,7 +204,7 @@ typedef void (*rguard_wal_append_cb)(void *user, int status);
  *   -EINVAL              no record, a gap in the indexes, a decreasing term, a type above 65535
  *   RGUARD_ETOOBIG       longer than max_record_bytes
  *   RGUARD_EPOISONED     an earlier write has failed
- *   RGUARD_ECORRUPT      the log is damaged, and not repaired yet
+ *   RGUARD_ECORRUPT      the log is corrupt, and not repaired yet
  *   RGUARD_ESTATE        the log is being closed
  *   -EROFS               the log was opened read-only
  *   -ENOMEM              no memory to queue the records */
@@ -274,7 +274,7 @@ RGUARD_API uint64_t rguard_wal_last_index(const rguard_wal *w);
 /* Describes a durable record from memory: fills in every field of @out except the data.
  *
  *   -ENOENT              no such record, or it is not durable yet
- *   RGUARD_ECORRUPT      the record is damaged, and not repaired yet */
+ *   RGUARD_ECORRUPT      the record is corrupt, and not repaired yet */
 RGUARD_API int rguard_wal_stat(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out);
 
 /* Reads a durable record into @buf and verifies it. Each read goes to the device, not to the page
@@ -282,7 +282,7 @@ RGUARD_API int rguard_wal_stat(const rguard_wal *w, uint64_t index, struct rguar
  *
  *   -ENOENT              no such record
  *   -ENOSPC              @cap is too small; @out->len says how much is needed
- *   RGUARD_ECHECKSUM     damaged since the open: rguard_wal_scrub_step() lists it, and
+ *   RGUARD_ECHECKSUM     corrupted since the open: rguard_wal_scrub_step() lists it, and
  *                        rguard_wal_repair_put() repairs it
  *   -EIO                 likewise */
 RGUARD_API int rguard_wal_read(rguard_wal *w, uint64_t index, struct rguard_wal_record *out,
@@ -324,15 +324,15 @@ RGUARD_API int rguard_wal_member_set(rguard_wal *w, const struct rguard_wal_memb
 /* Fills in @member with the stored member state, as far as its size goes. */
 RGUARD_API void rguard_wal_member_get(const rguard_wal *w, struct rguard_wal_member *member);
 
-/* ---- damaged logs ---------------------------------------------------------------------------- */
+/* ---- corrupt logs ---------------------------------------------------------------------------- */
 
 /* With options.open_damaged, a log whose verdict is SUSPECT_TAIL, CORRUPT or UNREADABLE is opened
  * as well, unless term and vote are lost or stale, valid batches contradict each other, or a
  * segment file is lost that does not lie between two surviving ones. Intact records can be read,
- * even in a damaged batch, and term and vote can be set. Reads of damaged records, appends and
+ * even in a corrupt batch, and term and vote can be set. Reads of corrupt records, appends and
  * truncations return RGUARD_ECORRUPT, and the close leaves everything as it was.
  *
- * Each damaged extent of the log is called a fault. The open repairs a fault in which no record is
+ * Each corrupt extent of the log is called a fault. The open repairs a fault in which no record is
  * missing; any other is repaired when its records have been put back. When no fault is left, the
  * log takes appends. The report describes the log as it was found, and does not say whether the
  * last batch was torn as well. So the caller must restrict voting as after TORN_TAIL, or after
@@ -343,30 +343,30 @@ RGUARD_API void rguard_wal_member_get(const rguard_wal *w, struct rguard_wal_mem
  * Term and vote mean nothing then, and records that had been truncated may be visible. */
 
 enum rguard_wal_fault_kind {
-    /* Only record data is damaged. The index, term and CRC of each record are known. */
+    /* Only record data is corrupt. The index, term and CRC of each record are known. */
     RGUARD_WAL_FAULT_PAYLOAD = 1,
-    /* The batch header or record table is damaged. The range of indexes is known from the
+    /* The batch header or record table is corrupt. The range of indexes is known from the
      * neighbouring batches. */
     RGUARD_WAL_FAULT_TABLE = 2,
-    /* No batch header has survived in the damaged extent, so at most its position and the range of
+    /* No batch header has survived in the corrupt extent, so at most its position and the range of
      * its indexes are known. */
     RGUARD_WAL_FAULT_LOST = 3,
-    /* The device returns EIO for a part of the damaged extent. */
+    /* The device returns EIO for a part of the corrupt extent. */
     RGUARD_WAL_FAULT_UNREADABLE = 4,
     /* A misdirected write has put a valid batch into the extent that belongs elsewhere. */
     RGUARD_WAL_FAULT_MISDIRECTED = 5
 };
 
-/* A fault is one damaged extent of the log. */
+/* A fault is one corrupt extent of the log. */
 struct rguard_wal_fault
 {
     size_t size;
-    /* What is damaged, as an enum rguard_wal_fault_kind. */
+    /* What is corrupt, as an enum rguard_wal_fault_kind. */
     uint32_t kind;
-    /* RGUARD_WAL_SUSPECT_TAIL if the damage is at the end of the log and may never have been
+    /* RGUARD_WAL_SUSPECT_TAIL if the corruption is at the end of the log and may never have been
      * reported durable, and otherwise RGUARD_WAL_CORRUPT. */
     uint32_t verdict;
-    /* The byte offset in the log (LSN) and the length in bytes of the damaged write batch, or run
+    /* The byte offset in the log (LSN) and the length in bytes of the corrupt write batch, or run
      * of batches. */
     uint64_t lsn, bytes;
     /* The indexes of the first and last record (inclusive) that rguard_wal_repair_put() must
@@ -375,7 +375,7 @@ struct rguard_wal_fault
     uint64_t first_index, last_index;
     /* The term of the record at last_index, or 0 if it is not known. */
     uint64_t term;
-    /* The file, offset and amount of the damaged bytes, narrowed down to 512-byte sectors. */
+    /* The file, offset and amount of the corrupt bytes, narrowed down to 512-byte sectors. */
     char file[64];
     uint64_t offset;
     uint64_t damaged_bytes;
@@ -383,21 +383,21 @@ struct rguard_wal_fault
     char text[128];
 };
 
-/* Copies up to @cap faults (damaged extents of the log) into @out, oldest first, and sets *@n to
+/* Copies up to @cap faults (corrupt extents of the log) into @out, oldest first, and sets *@n to
  * the total number of faults. @out may be NULL if @cap is 0. Faults that the scrubber has found are
  * included. The call does no I/O. */
 RGUARD_API int rguard_wal_faults(const rguard_wal *w, struct rguard_wal_fault *out, size_t cap,
                                  size_t *n);
 
-/* Fills in the identity of the damaged record @index: its term, type, len and crc.
+/* Fills in the identity of the corrupt record @index: its term, type, len and crc.
  *
- *   -ENOENT              the record is not damaged, or its identity is lost */
+ *   -ENOENT              the record is not corrupt, or its identity is lost */
 RGUARD_API int rguard_wal_fault_record(const rguard_wal *w, uint64_t index,
                                        struct rguard_wal_record *out);
 
-/* Replaces a damaged record by a peer's copy. The call blocks for a write to the repair journal,
+/* Replaces a corrupt record by a peer's copy. The call blocks for a write to the repair journal,
  * the file `repair`. For the last missing record of a fault it also rewrites the batch and reads it
- * back. The call may be repeated: a crash leaves either the damage or the repair, and records that
+ * back. The call may be repeated: a crash leaves either the corruption or the repair, and records that
  * were put are still there.
  *
  * If the identity of the record has survived, only a record with the same index, term, type and CRC
@@ -417,13 +417,13 @@ RGUARD_API int rguard_wal_fault_record(const rguard_wal *w, uint64_t index,
  *   RGUARD_ECORRUPT      @prev_term is not ours: a lost truncation had removed records that seem
  *                        intact. Restart this member with an empty directory
  *   RGUARD_ENOTSUP       a file is missing or the extent is unknown. Restart likewise
- *   -ENOENT              no damage at this index
+ *   -ENOENT              no corruption at this index
  *   -EINVAL              the lost tail needs another index first
  *   -EIO                 the device does not return what was written */
 RGUARD_API int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record,
                                      uint64_t prev_term, uint64_t committed);
 
-/* Tells a log that was opened damaged that a durable snapshot covers everything up to record
+/* Tells a log that was corrupt at the open that a durable snapshot covers everything up to record
  * @index, which has @term. The log drops those records and repairs the extents that held them. The
  * call reads every segment.
  *
@@ -432,7 +432,7 @@ RGUARD_API int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_reco
  *                        itself failed
  *   -EINVAL              no record at @index, or one of another term
  *   -EROFS               the log could be repaired, but was opened read-only
- *   RGUARD_ESTATE        the log is not damaged */
+ *   RGUARD_ESTATE        the log is not corrupt */
 RGUARD_API int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term);
 
 /* Writes new metadata for the log in @dir, which has lost its metadata and nothing else. The new
@@ -441,12 +441,12 @@ RGUARD_API int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term);
  *
  *   0                    the log can be opened, or could be
  *   RGUARD_ESTATE        the metadata is not lost
- *   any other error      the log has further damage; @report says how */
+ *   any other error      the log has further corruption; @report says how */
 RGUARD_API int rguard_wal_renew_meta(const char *dir, bool dry_run,
                                      struct rguard_wal_report *report);
 
 /* Cuts the log in @dir, which must not be in use, after the last intact batch before the first
- * damage. All that is dropped is copied to `quarantine-<lsn>` first. @dry_run changes nothing. The
+ * corruption. All that is dropped is copied to `quarantine-<lsn>` first. @dry_run changes nothing. The
  * call reads every segment.
  *
  *   0                    cut, or nothing to cut
@@ -458,12 +458,12 @@ RGUARD_API int rguard_wal_drop_tail(const char *dir, bool accept_data_loss, bool
 
 /* Scrubs the log: verifies the next @max_bytes of durable, acknowledged batches on the device, and
  * starts over after the last one. *@done is set to 1 when a pass has just ended. The caller limits
- * the rate. On damage the call reads the whole segment, and the log stays in use. A fault in which
+ * the rate. On corruption the call reads the whole segment, and the log stays in use. A fault in which
  * no record is missing is repaired at once. For other faults, rguard_wal_repair_put() takes the
  * records, whose identity is known from memory.
  *
  *   RGUARD_ECORRUPT      a new fault was found; or, at once and with *@done 0, the log was
- *                        opened damaged and is not repaired yet */
+ *                        corrupt at the open, and is not repaired yet */
 RGUARD_API int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done);
 
 /* ---- a disk that fills up -------------------------------------------------------------------- */
