@@ -27,6 +27,14 @@ def ask(node, request, seconds=PATIENCE):
     return next(lines(node, request, seconds), "")
 
 
+def write(nodes, request):
+    """Returns the first reply that is no error. The request may be applied more than once."""
+    def attempt():
+        reply = ask(random.choice(nodes), request)
+        return reply.startswith(("OK", "CONFLICT", "GONE", "NONE")) and reply
+    return until(attempt, request)
+
+
 def listing(node, prefix=""):
     """Returns the lines of the keys, and the revision."""
     found = []
@@ -109,16 +117,9 @@ class Locks(CppTest):
         self.assertRegex(ask(node, "WATCH 0"), "^ERR .*compacted")
         self.assertRegex(ask(node, "WATCH 1"), "^2 PUT k")
 
-    def write(self, nodes, request):
-        """Returns the first reply that is no error. The request may be applied more than once."""
-        def attempt():
-            reply = ask(random.choice(nodes), request)
-            return reply.startswith(("OK", "CONFLICT", "GONE", "NONE")) and reply
-        return until(attempt, request)
-
     def outlast_a_lease(self, nodes, key):
         """Takes a lock whose lease nobody renews, and waits until these nodes have released it."""
-        until(lambda: self.write(nodes, f"CAS {key} 0 {self.write(nodes, f'GRANT {TTL_MS}')[3:]} x") != "GONE")
+        until(lambda: write(nodes, f"CAS {key} 0 {write(nodes, f'GRANT {TTL_MS}')[3:]} x") != "GONE")
         until(lambda: ask(nodes[0], f"GET {key}") == "NONE", "the lease to expire", pause=0.1)
 
     def depose_leaders(self, nodes):
@@ -135,16 +136,16 @@ class Locks(CppTest):
 
     def test_leases_and_watches_outlast_paused_and_killed_leaders(self):
         nodes = self.main_cluster(FLAGS, self.kind)
-        self.write(nodes, "CAS count 0 0 0")
-        clients = Clients(nodes, self.write(nodes, f"GRANT {TTL_MS}")[3:])
+        write(nodes, "CAS count 0 0 0")
+        clients = Clients(nodes, write(nodes, f"GRANT {TTL_MS}")[3:])
         with ThreadPoolExecutor(9) as pool, contextlib.ExitStack() as stack:
             stack.callback(clients.done.set)
             threads = [pool.submit(job, n) for job in (clients.renew, clients.count, clients.watch) for n in nodes]
-            self.write(nodes, f"CAS lock 0 {clients.lease} mine")
+            write(nodes, f"CAS lock 0 {clients.lease} mine")
             self.depose_leaders(nodes)
-            last = self.write(nodes, "CAS last 0 0 x").split()[1]
+            last = write(nodes, "CAS last 0 0 x").split()[1]
             until(lambda: all(f"{last} PUT last 0 x" in seen for seen in clients.seen), "the watchers")
-            self.assertRegex(self.write(nodes, "GET lock"), rf"^OK \d+ PUT lock {clients.lease} mine$")
+            self.assertRegex(write(nodes, "GET lock"), rf"^OK \d+ PUT lock {clients.lease} mine$")
             self.assertNotIn("GONE", clients.renewals)
         for thread in threads:
             thread.result()
@@ -166,3 +167,23 @@ class Locks(CppTest):
         if os.environ.get("RGUARD_TEST_BRIEF"):
             self.skipTest("runs only with .ci/run --all")
         self.shell(f"rguard-converge --node {self.link('test-node')} --fault kill --runs 1 --rate 100 --out report")
+
+
+class CrashingLocks(CppTest):
+    source = "tests/integration/crashing_locks.cpp"
+
+    def test_no_watcher_hears_of_a_rejected_command(self):
+        nodes = self.main_cluster(FLAGS, self.kind)
+        clients = Clients(nodes, None)
+        with ThreadPoolExecutor(3) as pool, contextlib.ExitStack() as stack:
+            stack.callback(clients.done.set)
+            threads = [pool.submit(clients.watch, node) for node in nodes]
+            write(nodes, "CAS first 0 0 x")
+            until(lambda: all(clients.seen), "the watchers")
+            self.assertNotRegex(ask(nodes[0], "CAS second 0 0 deadly"), "^OK")
+            write(nodes, "CAS last 0 0 x")
+            until(lambda: all(len(seen) > 1 for seen in clients.seen), "the watchers")
+        for thread in threads:
+            thread.result()
+        self.assertEqual(clients.seen, 3 * [["1 PUT first 0 x", "2 PUT last 0 x"]])
+        self.assertTrue(any("the planted bug" in node.log.read_text() for node in nodes))
