@@ -6,6 +6,7 @@
  *     get F KEY -      scan F FIRST END     back F FIRST END     two F FIRST END (stops after two pairs)
  *     put F KEY VALUE  erase F KEY -        cut F FIRST END      add F KEY NUMBER
  *     grow F FIRST END (writes during a scan)    spoil F KEY - (changes the value in RocksDB's memory)
+ *     mangle F KEY - (changes the key there, whose value must be short)
  *     shuffle F KEY KEY (members differ in the order of writes)  slip F KEY ID (that member errs once)
  *
  * These variables change it:
@@ -84,8 +85,9 @@ void look(rocks::Reader &reader, const Step &s, string &found)
     }
     int count = 0;
     const auto visit = [&](string_view key, string_view value) {
-        if (s.verb == "spoil") {
-            *const_cast<char *>(value.data()) ^= 1;
+        if (s.verb == "spoil" || s.verb == "mangle") {
+            /* In a memtable, the key is followed by 8 bytes of sequence and type, and the value's length. */
+            *const_cast<char *>(value.data() - (s.verb == "mangle" ? 10 : 0)) ^= 1;
             return false;
         }
         found.append(" ").append(key).append("=").append(value);
@@ -205,8 +207,9 @@ void store_plainly(rocks::Setup &setup)
 int main(int argc, char **argv)
 {
     rocks::Setup &setup = store.setup;
-    setup.families.emplace_back("journal", rocks::family_options()).options.comparator =
-        new ByLength;
+    const auto journal =
+        getenv("FOLDS") != nullptr ? rocksdb::ColumnFamilyOptions() : rocks::family_options();
+    setup.families.emplace_back("journal", journal).options.comparator = new ByLength;
     setup.families.emplace_back("blobs", rocks::family_options()).options.enable_blob_files = true;
     setup.families.resize(strtoul(variable("FAMILIES", "3"), nullptr, 10));
     setup.folder = variable("FOLDER", "db");

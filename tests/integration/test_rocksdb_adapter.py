@@ -18,9 +18,12 @@ if not (BIN / "rocksdb-ledger").exists():
 
 BRIEF = bool(os.environ.get("RGUARD_TEST_BRIEF"))
 LONG = unittest.skipIf(BRIEF, "it runs only without RGUARD_TEST_BRIEF")
+SMALL_MEMTABLE, FILLER = "write_buffer_size=65536", "W put 0 z " + 70000 * "x"
 EVERYTHING = "R scan 0 - - scan 1 - - scan 2 - -"
 # With this library, the sync of a table makes the file "held", and waits while the file "hold" exists.
+# It then fails if the file "full" exists.
 HELD_SYNCS = """
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -32,6 +35,8 @@ int fdatasync(int fd)
     sprintf(link, "/proc/self/fd/%d", fd);
     while (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ".sst") && access("hold", F_OK) == 0)
         mkdir("held", 0700), usleep(1000);
+    if (strstr(path, ".sst") && access("full", F_OK) == 0)
+        return errno = ENOSPC, -1;
     return syscall(SYS_fdatasync, fd);
 }
 """
@@ -95,7 +100,8 @@ class Alone(ClusterTest):
         family = ["compaction_filter=RemoveEmptyValueCompactionFilter", "compaction_style=kCompactionStyleFIFO",
                   "merge_operator=uint64add", "inplace_update_support=true", "memtable_factory=vector",
                   "table_factory=PlainTable", "experimental_mempurge_threshold=1"]
-        database = ["wal_dir=log", "paranoid_checks=false", "best_efforts_recovery=true", "unordered_write=true"]
+        database = ["wal_dir=log", "paranoid_checks=false", "best_efforts_recovery=true", "unordered_write=true",
+                    "flush_verify_memtable_count=false"]
         line = f"{BIN}/{Ledger(self).line('')}"
         for variable, options in ("OPTIONS", family), ("DB_OPTIONS", database):
             for option in options:
@@ -112,9 +118,28 @@ class Alone(ClusterTest):
         self.expect(1, "lacks a family of the database: blobs", f"env FAMILIES=2 {BIN}/{node.line('')}")
         self.assertEqual(node.start().answer(EVERYTHING), "b=2 a=1 c=3")
 
-    def test_writes_go_on_while_a_snapshot_waits_for_its_tables(self) -> None:
+    def with_held_syncs(self, **env: str) -> Ledger:
         self.assertEqual(run("cc -shared -fPIC -x c - -o held.so", HELD_SYNCS), (0, ""))
-        node = Ledger(self).start(LD_PRELOAD="./held.so", ASAN_OPTIONS="verify_asan_link_order=0")
+        return Ledger(self).start(LD_PRELOAD="./held.so", ASAN_OPTIONS="verify_asan_link_order=0", **env)
+
+    def test_a_full_disk_is_not_blamed_on_the_command_that_reads(self) -> None:
+        node = self.with_held_syncs(FAMILIES="1", OPTIONS=SMALL_MEMTABLE)
+        node.answer(FILLER)
+        Path("hold").touch()
+        node.answer(FILLER)
+        until(Path("held").exists)
+        node.answer("W add 0 n 1")
+        os.rename("hold", "full")
+        until(lambda: "No space" in node.log.read_text())
+        with contextlib.suppress(ConnectionError):
+            self.assertNotRegex(node.send("W add 0 n 1"), "^OK")
+        self.assertRegex(node.log.read_text(), r"cannot commit entry \d+: No space")
+        node.kill()
+        Path("full").unlink()
+        self.assertEqual(node.start(FAMILIES="1").answer("R get 0 n -"), "2")
+
+    def test_writes_go_on_while_a_snapshot_waits_for_its_tables(self) -> None:
+        node = self.with_held_syncs()
         node.answer("W add 0 n 1 add 1 n 1")
         Path("hold").touch()
         with ThreadPoolExecutor() as pool:
@@ -176,6 +201,15 @@ class Three(ClusterTest):
                 node.snapshot()
             self.assertEqual(node.answer(f"R get 0 {key} -"), "1000")
 
+    def test_reads_alone_heal_a_key_that_a_flush_has_found_changed(self) -> None:
+        leader, victim, _ = self.ledgers(OPTIONS=SMALL_MEMTABLE)
+        leader.answer("W put 0 a 1000")
+        victim.answer("R mangle 0 a -")
+        leader.answer(FILLER)
+        leader.answer("W put 0 b 1")
+        until(lambda: "Corruption" in victim.log.read_text(), "the flush")
+        self.assertEqual(victim.answer("R get 0 a -"), "1000")
+
     @LONG
     def test_a_crash_in_the_comparator_falls_on_its_own_command(self) -> None:
         nodes = self.ledgers()
@@ -199,7 +233,7 @@ class Three(ClusterTest):
                 self.assertLess(last_start, end, count)
 
     def count_through_faults(self, families: int) -> list[tuple[int, bool, float, float]]:
-        env = {"FAMILIES": str(families), "OPTIONS": "write_buffer_size=65536"}
+        env = {"FAMILIES": str(families), "OPTIONS": SMALL_MEMTABLE}
         nodes, done, tries = self.ledgers("--snapshot-threshold 150", **env), threading.Event(), itertools.count()
         seen: list[tuple[int, bool, float, float]] = []
 

@@ -305,6 +305,13 @@ class Writer : public Database
         }
     }
 
+    /* Tells whether a write has failed, so that every commit will. */
+    bool has_failed()
+    {
+        const std::lock_guard held(mutex);
+        return error != 0;
+    }
+
     /* Prepares a command's read of @key, or of any keys if that is null. */
     void before_read(const std::string_view *key)
     {

@@ -126,8 +126,14 @@ struct Engine
             completed.apply(*transaction, command);
             check(transaction->error);
         });
-        rv == 0 ? transaction->seal() : transaction->clear();
-        return rv;
+        if (rv == 0) {
+            transaction->seal();
+            return 0;
+        }
+        transaction->clear();
+        /* A read may have failed to write earlier entries. That is no fault of this one, so commit()
+         * reports it. */
+        return rv != RGUARD_ECORRUPT && database->has_failed() ? 0 : rv;
     }
 
     /* This also reports a failure of RocksDB's own threads, such as a compaction that has met corruption. */
@@ -156,6 +162,8 @@ struct Engine
     int read(Body &body) const
     {
         return catching([&] {
+            /* RocksDB would go on serving a memtable that its flush has found corrupt. */
+            check(view->background_error == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0);
             opened().write();
             rocksdb::ManagedSnapshot moment(database->db.get());
             Reader reader(*database);
@@ -186,6 +194,7 @@ struct Engine
         if (database) {
             catching([&] { database->write(); }); /* The Raft log has what a failure loses. */
         }
+        view->await_deletions();
         transaction.reset();
         database.reset();
     }

@@ -110,6 +110,10 @@ inline std::string objection(const rocksdb::DBOptions &o)
          "snapshots and loads need the default file system"},
         {o.error_if_exists, "error_if_exists", "a restart opens the database again"},
         {!o.paranoid_checks, "paranoid_checks = false", UNCHECKED},
+        {!o.flush_verify_memtable_count, "flush_verify_memtable_count = false", UNCHECKED},
+#if RGUARD_ROCKSDB_SINCE(8, 5)
+        {!o.compaction_verify_record_count, "compaction_verify_record_count = false", UNCHECKED},
+#endif
         {o.best_efforts_recovery, "best_efforts_recovery", UNCHECKED},
         {o.row_cache != nullptr, "row_cache", UNCHECKED},
         {o.unordered_write, "unordered_write", INCONSISTENT},
@@ -131,8 +135,6 @@ inline std::string objection(const rocksdb::ColumnFamilyOptions &o)
     if (tables == nullptr) {
         return "table_factory is refused: only block-based tables have checksums";
     }
-    const bool hashes_keys = tables->filter_policy || o.memtable_prefix_bloom_size_ratio > 0 ||
-                             tables->index_type == Tables::kHashSearch;
     return first_broken({
         {o.compaction_filter != nullptr, "compaction_filter", DROPS_DATA},
         {o.compaction_filter_factory != nullptr, "compaction_filter_factory", DROPS_DATA},
@@ -146,9 +148,9 @@ inline std::string objection(const rocksdb::ColumnFamilyOptions &o)
         {!o.memtable_factory || !o.memtable_factory->IsInstanceOf("SkipListFactory"),
          "memtable_factory", "scans need a skip list"},
         {o.comparator->timestamp_size() != 0, "a comparator with timestamps", "writes have none"},
-        {hashes_keys && o.comparator->CanKeysWithDifferentByteContentsBeEqual(),
+        {o.comparator->CanKeysWithDifferentByteContentsBeEqual(),
          "a comparator whose CanKeysWithDifferentByteContentsBeEqual() is true",
-         "a Bloom filter or a hash index would miss such keys; return false, or use neither"},
+         "which of two equal keys a read finds would depend on flushes; let it return false"},
         {!o.force_consistency_checks, "force_consistency_checks = false", UNCHECKED},
         {o.blob_cache != nullptr, "blob_cache", UNCHECKED},
         {tables->checksum == rocksdb::kNoChecksum, "checksum = kNoChecksum", UNCHECKED},

@@ -14,6 +14,7 @@
 #include <fcntl.h>
 #include <unistd.h>
 #include <fstream>
+#include <thread>
 
 namespace raftguard::rocks::detail {
 
@@ -101,19 +102,27 @@ class View : public rocksdb::EventListener
         for (const std::string &name : files) {
             add(database->db->GetName() + name, folder);
         }
-        close(); /* So the worker, and not the loop, deletes what has become obsolete. */
     }
 
+    /* RocksDB deletes obsolete files on the thread that unpins them, which therefore is not the loop. */
     void close()
     {
         std::unique_lock held(mutex);
         if (phase.exchange(Phase::IDLE) == Phase::PINNED) {
             held.unlock();
-#if RGUARD_ROCKSDB_SINCE(9, 0)
-            database->db->EnableFileDeletions().PermitUncheckedError();
-#else
-            database->db->EnableFileDeletions(false).PermitUncheckedError();
-#endif
+            await_deletions();
+            try {
+                deleter = std::thread(unpin, database->db.get());
+            } catch (const std::exception &) {
+                unpin(database->db.get()); /* Memory or threads have run out. */
+            }
+        }
+    }
+
+    void await_deletions()
+    {
+        if (deleter.joinable()) {
+            deleter.join();
         }
     }
 
@@ -146,6 +155,16 @@ class View : public rocksdb::EventListener
     std::vector<std::string> files;
     uint64_t manifest_bytes = 0;
     int error = 0;
+    std::thread deleter;
+
+    static void unpin(rocksdb::DB *db)
+    {
+#if RGUARD_ROCKSDB_SINCE(9, 0)
+        db->EnableFileDeletions().PermitUncheckedError();
+#else
+        db->EnableFileDeletions(false).PermitUncheckedError();
+#endif
+    }
 
     /* With several threads for flushes, a later one can overtake. The snapshot is then tried again. A
      * position of another origin has come with the data, and says nothing about the order. */
