@@ -20,7 +20,7 @@ namespace detail {
 
 struct Engine
 {
-    static constexpr size_t MOST_BATCHED = 256;
+    static constexpr size_t MOST_BATCHED = 48;
 
     /* The first setup is the program's, and configure() makes the second from it. */
     Setup setup, completed;

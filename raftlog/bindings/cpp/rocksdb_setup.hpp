@@ -38,6 +38,7 @@ inline rocksdb::ColumnFamilyOptions family_options()
     tables.block_cache = rocksdb::NewLRUCache(32 << 20);
     tables.index_type = rocksdb::BlockBasedTableOptions::kTwoLevelIndexSearch;
     tables.enable_index_compression = false;
+    tables.block_size = 16 << 10;
     tables.filter_policy.reset(rocksdb::NewBloomFilterPolicy(10));
     rocksdb::ColumnFamilyOptions family;
     family.table_factory.reset(rocksdb::NewBlockBasedTableFactory(tables));
