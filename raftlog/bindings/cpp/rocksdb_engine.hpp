@@ -20,6 +20,7 @@ namespace detail {
 
 struct Engine
 {
+    /* All clients wait while the leader writes a batch, so a longer one would leave processors idle. */
     static constexpr size_t MOST_BATCHED = 48;
 
     /* The first setup is the program's, and configure() makes the second from it. */

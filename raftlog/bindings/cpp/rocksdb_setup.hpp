@@ -31,7 +31,8 @@ namespace raftguard::rocks {
 class Transaction;
 
 /* Returns options that suit a replicated family. A rebuild opens the database, which a partitioned index
- * makes quick. Snapshots add small tables, so compactions wait for more of them. */
+ * makes quick. Snapshots add small tables, so compactions wait for more of them. Large blocks make flushes,
+ * compactions and verification cheaper. */
 inline rocksdb::ColumnFamilyOptions family_options()
 {
     rocksdb::BlockBasedTableOptions tables;
