@@ -47,12 +47,14 @@ ROCKSDB_NODES := example-rocksdb-node rocksdb-ledger-node
 rocksdb: $(BUILD)/has-rocksdb built
 	+@$(PARALLEL) $(ROCKSDB_NODES:%=$(B)/bin/%)
 	+@$(PARALLEL) VARIANT=asan $(ROCKSDB_NODES:%=$(BUILD)/asan/bin/%)
+	+@$(PARALLEL) VARIANT=tsan $(ROCKSDB_NODES:%=$(BUILD)/tsan/bin/%)
 	rm -rf $(BUILD)/$@
 	set -e; PATH=$(abspath $(B)/bin):$$PATH; for node in $(ROCKSDB_NODES); do \
 	    rguard-converge --node $(B)/bin/$$node --runs 1 --out $(BUILD)/$@/converge-$$node \
 	        --election 600 --heartbeat 30 --fault oob_write,use_after_free,wild_pointer,kill,directory_gone; \
 	    rguard-chaos --node $(B)/bin/$$node --out $(BUILD)/$@/chaos-$$node; \
-	    asan-ci/run --asan $(BUILD)/asan/bin/$$node --out $(BUILD)/$@/sanitize-$$node; done
+	    asan-ci/run --asan $(BUILD)/asan/bin/$$node --tsan $(BUILD)/tsan/bin/$$node \
+	        --out $(BUILD)/$@/sanitize-$$node; done
 	$(B)/bin/rguard-chaos matrix --node $(B)/bin/rocksdb-ledger-node --out $(BUILD)/$@/matrix
 
 rocksdb-flips: $(BUILD)/has-rocksdb
