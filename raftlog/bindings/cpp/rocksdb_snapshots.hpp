@@ -102,6 +102,7 @@ class View : public rocksdb::EventListener
         for (const std::string &name : files) {
             add(database->db->GetName() + name, folder);
         }
+        close(); /* Obsolete files would otherwise stay until the snapshot has been verified. */
     }
 
     /* RocksDB deletes obsolete files on the thread that unpins them, which therefore is not the loop. */
