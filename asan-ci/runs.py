@@ -136,7 +136,9 @@ def fault_run(cluster, fault):
     arm(victim, fault)
     cluster.write(BATCH)
     cluster.until("the victim to end or get level", lambda: victim.status() or cluster.is_level())
-    if victim.failpoints(f"wait {fault.site.name} fired 1 1").get("ok") is False:
+    # A process that has restarted in place counts anew.
+    if victim.failpoints(f"wait {fault.site.name} fired 1 1").get("ok") is False and \
+            not any("has been restarted in place" in line for line in findings.lines_of(victim.log)):
         raise Unfit(f"no SET reaches the failpoint {fault.site.name}")
     cluster.stop(victim, any_status=True)  # a leak is reported only now
     cluster.rejoin(victim)

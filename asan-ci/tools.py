@@ -72,6 +72,7 @@ def environment():
     """Our options, then the user's, then what findings.py relies on. For all sanitizers: a program may have several."""
     ours = {name: options_of(name) for name in ("asan", "ubsan", "tsan")}
     ours["lsan"] = [f'suppressions="{HERE}/supp/lsan.supp"', "print_suppressions=0"]
+    ours["tsan"].append(f'suppressions="{HERE}/supp/tsan.supp"')
     needed = ["log_path=stderr", "color=never", 'stack_trace_format="    #%n %f\t%L"']
     env = dict(os.environ)
     for name, options in ours.items():
