@@ -36,14 +36,14 @@ class Case(unittest.TestCase):
         (self.dir / "link").symlink_to("in stalled/run")
         shutil.copytree(BUILD / "include", self.dir / "include")
 
-    def build(self, tool, right="", wrong="", library=None, source="tests/system/sanitizers/notes.c"):
+    def build(self, tool, right="", wrong="", library=None, source="tests/system/sanitizers/notes.c", more=""):
         text = (TREE / source).read_text()
         self.assertIn(right, text)
-        (self.home / SOURCE).write_text(text.replace(right, wrong))
+        (self.home / SOURCE).write_text(text.replace(right, wrong) + more)
         flag, library = BUILDS[tool][0], library or BUILDS[tool][1]
         subprocess.run(["cc", "-g", "-w", flag, "-I../include", SOURCE, f"-L{library}", f"-L{BUILD}",
-                        f"-Wl,-rpath,{library}", "-lraftguard-test-node", "-lraftguard", "-luv", "-o", f"notes-{tool}"],
-                       cwd=self.home, check=True)
+                        f"-Wl,-rpath,{library}", "-lraftguard-test-node", "-lraftguard", "-luv", "-lmicrohttpd",
+                        "-o", f"notes-{tool}"], cwd=self.home, check=True)
 
     def run_it(self, code, *words):
         done = subprocess.run([self.dir / "link", "--writes", "30", "--out", "out", *words], cwd=self.home, text=True,
@@ -217,6 +217,14 @@ class Planted(Case):
     def test_each_tool(self):
         for tool in "asan", "tsan", "valgrind":
             self.passes(tool)
+
+    def test_a_program_that_restarts_in_place(self):
+        line = "const struct rguard_program program = {"
+        self.build("asan", line, "int configure(void *, struct rguard_replica_options *);" + line
+                   + ".configure = configure,", source="examples/tally.c",
+                   more="int configure(void *u, struct rguard_replica_options *o) "
+                        "{ o->policy = RGUARD_POLICY_RESTART; return 0; }")
+        self.run_it(0, "--asan", "./notes-asan")
 
     def test_an_engine_that_cannot_save(self):
         self.build("ubsan", source="tests/integration/node_engine.c")
