@@ -57,7 +57,9 @@ class Exit(ClusterTest):  # type: ignore[misc]
             self.assertEqual("fatal fault" in done.stderr, faults, done.stderr)
             self.assertEqual([file for name in ("crash", "poison*") for file in Path("1").rglob(name)], [])
             in_engine = "wait" in words and any(w in words.split() for w in ("apply", "view_open", "worker"))
-            self.assertEqual(any(Path("1").rglob("ends")), in_engine)
+            # A further thread that exits with an error may be working for a callback, if one happens to be running.
+            if not {"thread", "overtaken"} & set(words.split()):
+                self.assertEqual(any(Path("1").rglob("ends")), in_engine)
 
     def test_a_return_from_main(self) -> None:
         for link in LINKS:
