@@ -30,4 +30,5 @@ struct crashing_store : store
 } /* namespace locks */
 
 #define store crashing_store
+/* NOLINTNEXTLINE(bugprone-suspicious-include): the server must be compiled with this store. */
 #include "../../examples/locks/server.cpp"
