@@ -31,8 +31,9 @@ namespace raftguard::rocks {
 class Transaction;
 
 /* Returns options that suit a replicated family. A rebuild opens the database, which a partitioned index
- * makes quick. Snapshots add small tables, so compactions wait for more of them. Large blocks make flushes,
- * compactions and verification cheaper. */
+ * makes quick. Snapshots add small tables, so compactions wait for more of them. Level 1 has room for all
+ * of these, which saves compactions and so the disk space of tables that only snapshots still hold. Large
+ * blocks make flushes, compactions and verification cheaper. */
 inline rocksdb::ColumnFamilyOptions family_options()
 {
     rocksdb::BlockBasedTableOptions tables;
@@ -46,6 +47,8 @@ inline rocksdb::ColumnFamilyOptions family_options()
     family.memtable_whole_key_filtering = true;
     family.memtable_prefix_bloom_size_ratio = 0.005;
     family.level0_file_num_compaction_trigger = 8;
+    family.max_bytes_for_level_base =
+        size_t(family.level0_file_num_compaction_trigger) * family.write_buffer_size;
     return family;
 }
 
