@@ -398,6 +398,32 @@ static void test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed(v
     tear_down(&f);
 }
 
+static void test_members_that_are_away_get_the_whole_budget(void **state)
+{
+    static const char data[ENTRY];
+    const uint64_t last = 50;
+    struct fixture f;
+    struct rguard_node *node = &f.s.rep.node;
+    (void)state;
+    set_up_linking(&f, last);
+    node->opt.defaults = RGUARD_DEFAULTS_0_8;
+    node->opt.snapshot_threshold = UINT_MAX;
+    for (uint64_t index = 1; index <= last; index++) {
+        const struct rguard_wal_record record = {
+            .index = index, .term = 2, .data = data, .len = sizeof data};
+        assert_int_equal(rguard_wal_append(node->wal, &record, 1, NULL, NULL), 0);
+        assert_int_equal(rguard_wal_flush(node->wal), 0);
+    }
+    based(&f, 10, 0);
+    /* Each entry takes 4 KiB with its padding. The newest one is kept in any case. */
+    for (uint64_t kib = 8; kib < 4 * last; kib++) {
+        node->seams.log_budget = kib * KIB;
+        assert_int_equal(rguard__compaction_staying(&f.s.rep.storage, last, last, &f.followers),
+                         kib / 4 + 1);
+    }
+    tear_down(&f);
+}
+
 /* Ends the storing of a snapshot at 10, of whose linked files the engine has @shared bytes too. */
 static void stored(struct fixture *f, uint64_t shared)
 {
@@ -442,6 +468,7 @@ int main(void)
         cmocka_unit_test(test_space_is_kept_for_the_snapshot_that_frees_dropped_files),
         cmocka_unit_test(test_a_pinned_snapshot_is_not_replaced_at_its_own_entry),
         cmocka_unit_test(test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed),
+        cmocka_unit_test(test_members_that_are_away_get_the_whole_budget),
         cmocka_unit_test(test_a_start_remembers_that_files_are_copied),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
