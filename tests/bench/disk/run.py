@@ -89,6 +89,11 @@ class Server:
     def rebuilds(self) -> int:
         return len(re.findall(r"the engine's state at entry \d+ is replaced", self.node.log.read_text()))
 
+    def replayed(self) -> int:
+        """Returns about how many bytes of log lay behind the snapshot at the last start."""
+        snapshot, last = re.findall(r"snapshot at (\d+), log \d+\.\.(\d+)", self.node.log.read_text())[-1]
+        return (int(last) - int(snapshot)) * VALUE * PAIRS
+
     def order(self, verb: str) -> None:
         command = [self.command[0].with_name("rguard-member"), self.address, verb, str(self.node.id)]
 
@@ -221,6 +226,7 @@ class Run:
             f"{(server.written() - before) / MB:.0f} MB, {seconds:.1f} s"
         self.rows["of that, outside RocksDB's tables"] = \
             f"{(server.written() - before - server.in_tables()) / MB:.0f} MB"
+        self.rows["the log that it has replayed"] = f"{server.replayed() / MB:.0f} MB"
 
     def absence(self, missed: int) -> None:
         *others, away = self.servers
