@@ -46,7 +46,9 @@ inline rocksdb::ColumnFamilyOptions family_options()
     family.table_factory.reset(rocksdb::NewBlockBasedTableFactory(tables));
     family.memtable_whole_key_filtering = true;
     family.memtable_prefix_bloom_size_ratio = 0.005;
-    family.level0_file_num_compaction_trigger = 8;
+    family.level0_file_num_compaction_trigger = 12;
+    family.level0_slowdown_writes_trigger = 28;
+    family.level0_stop_writes_trigger = 44;
     family.max_bytes_for_level_base =
         size_t(family.level0_file_num_compaction_trigger) * family.write_buffer_size;
     return family;
