@@ -19,7 +19,7 @@ from test_rocksdb import Server
 SEED = os.environ.get("SEED") or "1"
 FLIPS = os.environ.get("FLIPS") or "2"
 FILES = {"table": "*.sst", "manifest": "MANIFEST-*", "options": "OPTIONS-*"}
-TABLES_PER_COMPACTION = 8
+TABLES_PER_COMPACTION = 12
 
 
 class Case(NamedTuple):
