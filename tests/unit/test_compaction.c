@@ -401,13 +401,13 @@ static void test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed(v
 static void test_members_that_are_away_get_the_whole_budget(void **state)
 {
     static const char data[ENTRY];
-    const uint64_t last = 50;
+    const unsigned last = 50;
     struct fixture f;
     struct rguard_node *node = &f.s.rep.node;
     (void)state;
     set_up_linking(&f, last);
     node->opt.defaults = RGUARD_DEFAULTS_0_8;
-    node->opt.snapshot_threshold = UINT_MAX;
+    node->opt.snapshot_threshold = UINT32_MAX;
     for (uint64_t index = 1; index <= last; index++) {
         const struct rguard_wal_record record = {
             .index = index, .term = 2, .data = data, .len = sizeof data};
@@ -416,7 +416,7 @@ static void test_members_that_are_away_get_the_whole_budget(void **state)
     }
     based(&f, 10, 0);
     /* Each entry takes 4 KiB with its padding. The newest one is kept in any case. */
-    for (uint64_t kib = 8; kib < 4 * last; kib++) {
+    for (unsigned kib = 8; kib < 4 * last; kib++) {
         node->seams.log_budget = kib * KIB;
         assert_int_equal(rguard__compaction_staying(&f.s.rep.storage, last, last, &f.followers),
                          kib / 4 + 1);
