@@ -300,6 +300,23 @@ void rguard__disk_full_outgoing(rguard_replica *rep, struct raft_message *m)
 
 /* ---- a follower ------------------------------------------------------------------------------ */
 
+/* A follower that lacks the space for its leader's snapshot can free its log only with a snapshot of its own.
+ * After a start, that waits until libraft has committed the entry of a durable engine's state. The leader's
+ * heartbeats cannot commit it, because they begin after this log's end. So @m is turned into the heartbeat for
+ * that entry, which the leader has too, since it was committed before the engine got it. */
+static void commit_kept_state(rguard_replica *rep, struct raft_message *m)
+{
+    struct raft_append_entries *a = &m->append_entries;
+    const uint64_t kept = rep->apply.durable.kept;
+    if (rep->full.file != 0 && rguard__committed(rep->raft) < kept &&
+        kept <= MIN(rguard__stored(rep->raft), a->leader_commit) &&
+        a->prev_log_index > rguard__log_last(rep->raft)) {
+        rguard__rpc_keep_entries(m, 0);
+        a->prev_log_index = kept;
+        a->prev_log_term = rguard__log_term(rep->raft, kept);
+    }
+}
+
 /* Without its entries the message is a heartbeat. The leader hears of the free space before it gets
  * the answer to that. */
 void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
@@ -310,6 +327,7 @@ void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
     }
     const uint64_t space = rguard__log_space(&rep->storage, UINT32_MAX);
     rep->full.leader_commit = a->leader_commit;
+    commit_kept_state(rep, m);
     rguard__rpc_keep_entries(m, that_fit(rep, a, space));
     rguard__free_space_report(&rep->peers, m->server_id, space);
 }
