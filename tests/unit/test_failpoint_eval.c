@@ -511,7 +511,7 @@ static bool all_above(const long hits[4], long n)
 
 /* Programs come and go under threads that evaluate and sleep in them; ASan and TSan look on. It
  * ends when every thread has come through often enough: one that stays asleep in a program that was
- * taken away would sleep 10 s. */
+ * taken away would sleep 100 s, which is far longer than the loop takes in a busy emulator. */
 static void arming_races_with_hits(void **state)
 {
     (void)state;
@@ -522,10 +522,10 @@ static void arming_races_with_hits(void **state)
     }
     int64_t start = rguard__fp_now_ns();
     for (int i = 0; i < 1500 || !all_above(hits, 20); i++) {
-        assert_true(rguard__fp_now_ns() - start < 8000000000);
+        assert_true(rguard__fp_now_ns() - start < 80000000000);
         set("eval/if", i % 3 ? "10%return->5*return(0)" : "off");
         set("eval/errno", "50%2*errno(EIO)");
-        set("eval/point", "20%sleep(20us)->1*sleep(10s)");
+        set("eval/point", "20%sleep(20us)->1*sleep(100s)");
         if (i % 7 == 0) {
             rguard_fp_off_all();
         }
