@@ -128,6 +128,19 @@ class Durable(Test):
         (node.home / "durable_aborts").unlink()
         self.assertEqual(node.start("durable").put(), 2)
 
+    def test_the_pause_goes_on_growing_in_the_next_process(self):
+        """The first process has ended three times, the last time by the failed start."""
+        words = "durable defaults=800"
+        node, = self.services(words, size=1)
+        (node.close().home / "durable_aborts").touch()
+
+        def last_pause():
+            self.assertEqual(node.start(words, ready=False).exit_code(), 3, node.said())
+            return events(node, "restart")[-1]["pause_ms"]
+
+        self.assertEqual(last_pause(), 100)
+        self.assertIn(last_pause(), range(101, 801))
+
     def aborts(self, node, words, times):
         for _ in range(times):
             self.assertEqual(node.start(words, ready=False).exit_code(), -signal.SIGABRT, node.said())
