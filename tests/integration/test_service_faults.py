@@ -117,6 +117,22 @@ class Worker(Test):
         self.assertFalse(events(node, "blocked"))
 
 
+class Kill(Test):
+    def test_it_counts_although_the_log_is_as_a_clean_stop_has_left_it(self):
+        """Without its peers the node writes nothing into its log. Only a run after a kill keeps the file "ends"."""
+        *others, node = self.services()
+        node.close()
+        for other in others:
+            other.kill()
+        history, ends = node.home / "data/kept-history", node.home / "data/ends"
+        stopped = history.read_bytes()
+        node.start()
+        until(lambda: history.read_bytes() != stopped and not ends.exists())
+        node.kill()
+        await_event(node.start(), "last_end", code="unclean_end")
+        self.assertTrue(ends.exists())
+
+
 class Durable(Test):
     def test_the_start_fails_after_two_aborts_in_a_row(self):
         node, = self.services("durable", size=1)
