@@ -155,6 +155,8 @@ static void rare_cases_are_judged_by_their_limits(void **state)
     rests_on("both_followers_need_rotten_table", "damaged_source");
     rests_on("two_leaders_send_damage", "damaged_source");
     rests_on("caller_resumes_while_cut_off", "unnoticed_cut");
+    rests_on("old_build_is_needed", "no_majority");
+    rests_on("old_build_on_disk_is_needed", "no_majority");
 }
 
 /* Requires the schedule @name to pass, with a process that ends for the cause with these @words. */

@@ -240,7 +240,8 @@ bool lasting_can_read(const struct node *n, uint64_t index);
 void lasting_enforce(struct world *w);
 /* Tells whether some node is lost, cut off from another, slow, or on an old build for good. */
 bool lasting_has_fault(struct world *w);
-/* Ends the lasting faults, as an operator would. Returns false if there were none. */
+/* Ends the lasting faults, as an operator would, who starts a node with an old build anew. Returns false if
+ * there were none. */
 bool lasting_end(struct world *w);
 /* Fails the run if a node does not vote although it keeps up with a leader that commits. Call it often, once
  * only the lasting faults are left. */

@@ -127,6 +127,14 @@ bool lasting_has_fault(struct world *w)
     return has;
 }
 
+/* Another build runs only in a new process, which inherits no history from the last one. That holds too
+ * if @n is down between two restarts in place. */
+static void upgrade(struct node *n)
+{
+    node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
+    heap_next_image(n, false);
+}
+
 bool lasting_end(struct world *w)
 {
     const bool had = lasting_has_fault(w);
@@ -134,6 +142,9 @@ bool lasting_end(struct world *w)
         set_links(n, false);
         if (n->lasting.is_lost) {
             world_at(w, w->now + MS, EV_BOOT, n);
+        }
+        if (n->lasting.old_since != 0) {
+            upgrade(n);
         }
         n->lasting = (struct lasting){.disk = n->lasting.disk};
     }
