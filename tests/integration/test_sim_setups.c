@@ -233,6 +233,8 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     found("bad_request_keeps_database", "keeps_database", LIVENESS);
     passes("quick_retry_keeps_database");
     passes("second_bad_request_keeps_database");
+    passes("rebuilds_in_turn_load_slowly");
+    passes("due_rebuild_replays_slowly");
     passes("engine_fault_costs_database");
     found("retry_innocent_entry", "retries_block", LIVENESS);
     passes("retry_without_end");

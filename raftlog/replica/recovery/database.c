@@ -89,6 +89,11 @@ static void rebuild(rguard_replica *rep)
     rguard__rebuild(rep, applied, RGUARD_END_DATABASE_IN_DOUBT);
 }
 
+bool rguard__database_is_due(const rguard_replica *rep)
+{
+    return rguard__marker(&rep->node, RGUARD_MARKER_KEPT) >= DUE;
+}
+
 void rguard__database_tick(rguard_replica *rep)
 {
     struct rguard_node *node = &rep->node;
@@ -98,8 +103,8 @@ void rguard__database_tick(rguard_replica *rep)
     }
     if (rep->apply.durable.kept == 0) {
         rguard__marker_drop(node, RGUARD_MARKER_KEPT); /* The database has been replaced. */
-    } else if (step >= DUE && rguard__may(node, RGUARD_MAY_CHANGE) && rguard__is_trusted(node) &&
-               !rguard__stores_snapshot(rep->raft) &&
+    } else if (rguard__database_is_due(rep) && rguard__may(node, RGUARD_MAY_CHANGE) &&
+               rguard__is_trusted(node) && !rguard__stores_snapshot(rep->raft) &&
                rguard__may_remedy(rep, RGUARD_REMEDY_REBUILD_DATABASE, 0)) {
         rguard__marker_drop(node, RGUARD_MARKER_KEPT);
         rebuild(rep);

@@ -57,6 +57,8 @@ bool rguard__may_keep_database(const rguard_replica *rep);
  * apply(). Otherwise the caller gives it up. */
 bool rguard__database_follow_fault(rguard_replica *rep, const struct rguard__crash *crash);
 bool rguard__database_follow_error(rguard_replica *rep, int error);
+/* Returns true if the state has been kept twice, and has yet to be rebuilt. */
+bool rguard__database_is_due(const rguard_replica *rep);
 /* Rebuilds a state that was kept twice, when the cluster can spare this replica. Call it at every tick. */
 void rguard__database_tick(rguard_replica *rep);
 

@@ -249,6 +249,9 @@ static const char *lack(const struct phase *p, const struct node *n, vtime since
     if (save_bug_is_open(n)) {
         return "repeat the snapshot that has crashed";
     }
+    if (spared_owes_rebuild(n)) {
+        return "rebuild the database that it has kept twice";
+    }
     return n->caller.unread != 0 ? "give every key to its caller" : NULL;
 }
 

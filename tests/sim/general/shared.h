@@ -205,6 +205,9 @@ struct spared
 void spared_observe(struct node *n);
 /* Tells whether a majority of the voters has lately been ready without @n. */
 bool spared_lately(const struct node *n);
+/* Tells whether @n has kept its database over two faults, and has to rebuild it now, because a majority of the
+ * voters is ready without it and has no lasting fault. */
+bool spared_owes_rebuild(const struct node *n);
 /* Tells whether a majority of the voters has lately been running without the leader @n, or @n
  * is too new to know. */
 bool spared_from_leading(const struct node *n);

@@ -84,6 +84,19 @@ bool spared_lately(const struct node *n)
     return others_were_ready(n, lately(n));
 }
 
+/* A member with a lasting fault or a short disk may never tell @n that it is ready. */
+bool spared_owes_rebuild(const struct node *n)
+{
+    uint32_t ready = 0;
+    FOR_EACH_NODE (x, n->w) {
+        const bool replies = x->spared.ready_until == NEVER && lasting_must_serve(x) &&
+                             !lasting_are_severed(n, x) && !lasting_is_short(x);
+        ready |= (uint32_t)replies << x->id;
+    }
+    return n->remedies.outside_faults > 1 && rguard__database_is_due(replica_of(n)) &&
+           suffice(world_members(n->w), ready, n);
+}
+
 bool spared_from_leading(const struct node *n)
 {
     uint32_t running = 0;
