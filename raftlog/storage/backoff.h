@@ -10,6 +10,7 @@
  *                         and lasts up to twice as long while the cluster cannot spare the member
  *
  * Any end of the process counts as a crash. So does that of a forked child, but its first is an error.
+ * A snapshot that a replay has confirmed cannot be begun anew, so it is never measured (snapshot/store.c).
  *
  * Invariant: every pause ends, since nothing but a snapshot can compact the log. */
 #ifndef RGUARD_RAFTLOG_STORAGE_BACKOFF_H

@@ -43,6 +43,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("lagging_member_has_answered");
     passes("install_counts_only_unwritten_end");
     passes("kept_state_frees_log_for_install");
+    passes("replayed_snapshot_is_only_measured");
     passes("founder_has_torn_tail");
     passes("waiting_member_misses_removal");
     passes("only_first_state_is_damaged");

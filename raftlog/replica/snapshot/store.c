@@ -165,6 +165,8 @@ void rguard__snapshot_resume(rguard_replica *rep)
         rep->peers.confirmation.state = RGUARD_CONFIRMATION_CLOSED;
     }
     p->file.alone = p->file.alone && decision == RGUARD_SNAPSHOT_TRUST;
+    /* A replay confirms only this snapshot, and not the one that would follow its measurement. */
+    p->measures = p->measures && !rep->unconfirmed.is_replayed;
     if (decision == RGUARD_SNAPSHOT_WITHHOLD) {
         rguard__backfill_retain(rep, &p->file);
     }
