@@ -44,7 +44,7 @@ static uint64_t now_ms(void)
 
 static bool is_empty(const struct rguard__ends_record *r)
 {
-    uint64_t any = r->unexplained | (now_ms() - r->when_ms < ROW_MS ? r->in_a_row : 0);
+    uint64_t any = r->unexplained | r->is_open | (now_ms() - r->when_ms < ROW_MS ? r->in_a_row : 0);
     for (unsigned task = 0; task < RGUARD__TASKS; task++) {
         any |= r->of[task].count | r->running[task].callback;
     }
@@ -199,6 +199,7 @@ struct rguard__end rguard__ends_follow(struct rguard__ends *e, struct rguard__la
     for (unsigned task = 0; task < RGUARD__TASKS; task++) {
         r->running[task] = (struct rguard__call){0};
     }
+    r->is_open = run.may_write_ahead && run.is_log_closed;
     if (run.may_write_ahead && !RGUARD_TEST_OFF("writes_ahead")) {
         r->unexplained += run.how == RGUARD__RUN_VANISHED && end.count == 0;
         plan_writing_ahead(e, run);

@@ -40,6 +40,9 @@ struct rguard__ends_record
     uint64_t in_a_row, when_ms;
     /* So many runs in turn have ended in no known call, before the end of their log. */
     uint64_t unexplained;
+    /* This is 1 during a run that has found its log closed. The log says so until the first write, so it
+     * may not show that this run was killed. */
+    uint64_t is_open;
     struct rguard__end of[RGUARD__TASKS];
     /* These calls are running. The timeout thread uses the place of RGUARD__TASK_NONE. */
     struct rguard__call running[RGUARD__TASKS];
@@ -77,6 +80,8 @@ struct rguard__last_run
     struct rguard__call call;
     /* Its log ends at this index. */
     uint64_t last_index;
+    /* True if its log is intact, and says that it was closed. */
+    bool is_log_closed;
     /* True if this run may write calls down beforehand, which takes a descriptor. */
     bool may_write_ahead;
 };

@@ -46,8 +46,6 @@ void rguard__troubles_now(rguard_describer *describe, rguard_replica *replica,
 
 /* Opens the history in @dir for @node. It is not written before the node starts, unless the last process has crashed. */
 void rguard__life_open(struct rguard_node *node, const char *dir);
-/* Returns true if the history has neither a stop nor an end for the last process. Call it before rguard__life_begins(). */
-bool rguard__last_has_vanished(const struct rguard_node *node);
 /* Records how the last process has ended, by its @crash record and its counted @end, and that this one starts. */
 void rguard__life_begins(const struct rguard_node *node, const struct rguard__crash *crash,
                          struct rguard__end end);

@@ -60,7 +60,7 @@ static void describe_crash(const struct rguard_node *node, const struct rguard__
 }
 
 /* A process that has written no entry leaves its log clean, so only the history shows that it was killed. */
-bool rguard__last_has_vanished(const struct rguard_node *node)
+static bool has_vanished(const struct rguard_node *node)
 {
     struct rguard_recorder *h = node->seams.recorder;
     const uint64_t started = rguard__recorder_newest(h, "started");
@@ -83,7 +83,7 @@ static bool record_last_end(const struct rguard_node *node, const struct rguard_
         crash->flags != 0 && (node->owns_recorder || call.callback != RGUARD__CALLBACK_NONE);
     if (has_crashed) {
         describe_crash(node, crash, call, &t);
-    } else if (end.count > 0 || rguard__last_has_vanished(node)) {
+    } else if (end.count > 0 || has_vanished(node)) {
         rguard__text_add(&t, "its process has ended");
         add_call(&t, call);
         rguard__text_add(

@@ -119,18 +119,14 @@ class Worker(Test):
 
 class Kill(Test):
     def test_it_counts_although_the_log_is_as_a_clean_stop_has_left_it(self):
-        """Without its peers the node writes nothing into its log. Only a run after a kill keeps the file "ends"."""
-        *others, node = self.services()
-        node.close()
-        for other in others:
-            other.kill()
-        history, ends = node.home / "data/kept-history", node.home / "data/ends"
-        stopped = history.read_bytes()
-        node.start()
-        until(lambda: history.read_bytes() != stopped and not ends.exists())
-        node.kill()
-        await_event(node.start(), "last_end", code="unclean_end")
-        self.assertTrue(ends.exists())
+        """The replay comes before the first write. Only a run after a kill writes its calls down."""
+        node, = self.services(size=1)
+        (node.close().home / "apply_kills").touch()
+        for _ in range(2):
+            self.assertEqual(node.start(ready=False).exit_code(), -signal.SIGKILL, node.said())
+        (node.home / "apply_kills").unlink()
+        await_event(node.start(), "killed", in_a_row=1)
+        self.assertEqual(node.put(), 2)
 
 
 class Durable(Test):

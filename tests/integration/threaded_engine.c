@@ -20,6 +20,7 @@
  *     load_fails        has an errno and an index, from which on load() fails with that error
  *     load_spills       load() needs 1.5 MiB of space in the data directory
  *     durable_aborts    durable() calls abort(), as it does once if it can remove "armed"
+ *     apply_kills       apply() raises SIGKILL
  *     subdirectory      view_files() makes one */
 #include <raftguard/service.h>
 
@@ -29,6 +30,7 @@
 #include <inttypes.h>
 #include <pthread.h>
 #include <semaphore.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -94,6 +96,9 @@ static void *work(void *unused)
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)user, (void)index, (void)len, (void)result;
+    if (exists("apply_kills")) {
+        raise(SIGKILL);
+    }
     task = cmd;
     sem_post(&todo);
     take(&done);
