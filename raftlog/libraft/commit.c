@@ -77,6 +77,11 @@ void rguard__release_successes(struct rguard_libraft *lr)
         strcpy(address, lr->held_address[lr->n_held]);
         m.server_address = address;
         lr->recv_cb(&lr->io, &m);
+        /* Each further result would make libraft apply an entry that has been put off, before the
+         * loop has polled. So they count as lost, and the next heartbeat asks again. */
+        if (rguard__has_deferred_commit(lr)) {
+            lr->n_held = 0;
+        }
     }
 }
 

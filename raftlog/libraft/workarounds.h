@@ -45,7 +45,7 @@ struct raft_progress *rguard__peer(const struct raft *r, raft_id peer);
  * terms by counting replicas (libraft defect D11). */
 void rguard__hold_success(struct rguard_libraft *lr, struct raft_message *m);
 /* Gives libraft the AppendEntries results that rguard__hold_success() has saved, once the leader's
- * no-op entry is durable (libraft defect D11). */
+ * no-op entry is durable (libraft defect D11). The rest are dropped if a commit has been put off. */
 void rguard__release_successes(struct rguard_libraft *lr);
 /* Notes when the leader was heard, and how far its message @m proves that the logs match (libraft
  * defect D13). */

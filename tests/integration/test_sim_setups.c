@@ -38,6 +38,7 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("old_difference_after_probation");
     passes("lead_returns_within_tick");
     passes("leader_is_deaf_for_each_entry");
+    passes("held_results_each_apply");
     passes("dead_link_after_own_removal");
     passes("mended_load_forgets_complaints");
     passes("lagging_member_has_answered");
