@@ -6,7 +6,7 @@ import signal
 import subprocess
 
 import test_restart
-from cluster import free_port, run, until
+from cluster import free_port, run, stays, until
 from observe import await_event, events
 from test_restart import BUILD, SCRATCH, Engine, compiled
 
@@ -127,6 +127,27 @@ class Kill(Test):
         (node.home / "apply_kills").unlink()
         await_event(node.start(), "killed", in_a_row=1)
         self.assertEqual(node.put(), 2)
+
+    def test_a_blocked_member_that_drains_keeps_its_database(self):
+        """Its peers are down until it drains, so that it cannot get their state sooner."""
+        words = "durable defaults=800"
+        *others, node = self.services(words)
+        (node.close().home / "apply_kills").touch()
+        others[0].put()
+        for _ in range(3):
+            self.assertEqual(node.start(words, ready=False).exit_code(), -signal.SIGKILL, node.said())
+        for other in others:
+            other.close()
+        node.start(words).info("drain")
+        for other in others:
+            other.start(words)
+        node.shows(state="blocked")
+        until(lambda: any(events(other, "snapshot", outcome="taken") for other in others))
+        stays(lambda: not events(node, "filled"), "no state of a peer")
+        node.kill()
+        (node.home / "apply_kills").unlink()
+        node.start(words).shows(state="serving", count=2)
+        self.assertIn("is kept", node.said())
 
 
 class Durable(Test):

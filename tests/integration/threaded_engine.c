@@ -10,6 +10,7 @@
  *     info N            does nothing else
  *     put COMMAND N     submits the command, which adds 1 to the counter
  *     send COMMAND N    does not wait for the outcome
+ *     drain N           begins to drain the service
  *     close             closes the service and ends the program, without an answer
  *
  * The command "null" makes the worker follow a null pointer, and "once" does so if it can remove
@@ -286,6 +287,8 @@ static void serve(rguard_service *svc, const char *line)
         rv = rguard_submit(svc, cmd, strlen(cmd) + 1, 20000, NULL, NULL);
     } else if (sscanf(line, "send %15s", cmd) == 1) {
         rv = rguard_submit_async(svc, cmd, strlen(cmd) + 1, 20000, NULL, ignore_outcome, NULL);
+    } else if (strncmp(line, "drain", 5) == 0) {
+        (void)rguard_service_drain(svc);
     }
     snprintf(ending, sizeof ending, "status=%s %s", rguard_err_name(rv), line);
     rguard_service_call(svc, describe, ending);
