@@ -6,6 +6,7 @@
 #include <stddef.h>
 
 #include "shell.h"
+#include "wal/log/log.h"
 
 #include <cmocka.h>
 #include <errno.h>
@@ -172,6 +173,21 @@ static void test_a_failed_storage_mutes_every_state(void **state)
     }
 }
 
+static void test_a_refusal_by_a_failed_log_names_the_first_error(void **state)
+{
+    struct shell s;
+    char dir[256];
+    (void)state;
+    shell_init(&s, 1, 3);
+    sh_make_dir(dir, sizeof dir);
+    shell_open(&s, dir, "sync");
+    rguard__wal_poison(s.rep.node.wal, -EIO);
+    rguard__storage_failed(&s.rep, RGUARD_EPOISONED, "log append");
+    assert_non_null(strstr(s.log, strerror(EIO)));
+    shell_fini(&s);
+    assert_int_equal(sh_remove_dir(dir), 0);
+}
+
 /* A snapshot from the leader is being stored: libraft's log is a promise until it is. As a leader
  * its barrier went to the old end of the log on disk. */
 static void test_no_candidate_while_installing(void **state)
@@ -234,6 +250,7 @@ int main(void)
         cmocka_unit_test(test_names),
         cmocka_unit_test(test_what_the_states_allow),
         cmocka_unit_test(test_a_failed_storage_mutes_every_state),
+        cmocka_unit_test(test_a_refusal_by_a_failed_log_names_the_first_error),
         cmocka_unit_test(test_no_candidate_while_installing),
         cmocka_unit_test(test_illegal_move_ends_the_process),
     };
