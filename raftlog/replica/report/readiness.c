@@ -56,17 +56,12 @@ static bool has_caught_up(const rguard_replica *rep)
            rguard__may(&rep->node, RGUARD_MAY_INSPECT);
 }
 
-bool rguard__drains(const rguard_replica *rep)
-{
-    return rep->monitor.requests != NULL && rep->monitor.requests->drains;
-}
-
 const char *rguard_replica_not_ready(rguard_replica *rep)
 {
     if (rguard__is_closing(&rep->node)) {
         return "closing";
     }
-    if (rguard__drains(rep)) {
+    if (rguard__drains(rep->monitor.requests)) {
         return "draining";
     }
     if (rep->node.state.recovery != RGUARD_LADDER_SERVING) {

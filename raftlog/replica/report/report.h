@@ -96,8 +96,6 @@ const char *rguard__state_word(const rguard_replica *rep);
 const char *rguard__no_state_word(const rguard_replica *rep);
 /* Returns true if this follower hears its leader, which has not answered it for a while. */
 bool rguard__is_cut_off(const rguard_replica *rep);
-/* Returns true if the service of this replica drains, or has gone on to close. */
-bool rguard__drains(const rguard_replica *rep);
 /* Returns NULL if this leader admits commands and no entry is overdue, and otherwise a static sentence. */
 const char *rguard__refuses_writes(rguard_replica *rep);
 /* Returns the leader's id, or 0 if it is not known. */

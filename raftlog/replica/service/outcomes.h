@@ -28,6 +28,12 @@ struct rguard_request_counts
     atomic_bool drains; /* True once the service refuses all new requests. */
 };
 
+/* Returns true if the service drains, or has gone on to close. A replica without a service has no @counts. */
+static inline bool rguard__drains(const struct rguard_request_counts *counts)
+{
+    return counts != NULL && counts->drains;
+}
+
 /* Returns the outcome of a request for which the library has the @status. */
 enum rguard_request_outcome rguard__request_outcome(int status);
 /* Returns the label of @outcome in the metrics. */
