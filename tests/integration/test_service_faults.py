@@ -142,8 +142,9 @@ class Kill(Test):
         for other in others:
             other.start(words)
         node.shows(state="blocked")
-        until(lambda: any(events(other, "snapshot", outcome="taken") for other in others))
-        stays(lambda: not events(node, "filled"), "no state of a peer")
+        until(lambda: any(other.info()["role"] == "leader" for other in others))
+        stays(lambda: not any(events(other, "snapshot") for other in others), "no snapshot for it", 3)
+        self.assertFalse(events(node, "filled"))
         node.kill()
         (node.home / "apply_kills").unlink()
         node.start(words).shows(state="serving", count=2)

@@ -228,8 +228,9 @@ static void report_to_all(rguard_replica *rep)
     struct rguard_blocked *b = &rep->blocked;
     const struct raft_configuration *members = rguard__members(rep->raft);
     struct rguard_entry_report report = own_report(rep, b->needs);
+    const bool wants_state = !rguard__puts_off_fill(rep) && !rguard__keeps_own_state(rep);
     const uint64_t source =
-        rguard__puts_off_fill(rep) ? 0 : rguard__fill_source(rep, rguard__receiver_source(rep));
+        wants_state ? rguard__fill_source(rep, rguard__receiver_source(rep)) : 0;
     const bool is_news = b->reported_term != report.term && b->barrier_term != report.term;
     b->reported_term = report.term;
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {

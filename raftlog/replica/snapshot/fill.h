@@ -40,6 +40,9 @@ struct rguard_fill
     uint64_t behind_ms, peak_ms, peak;
 };
 
+/* Returns true if this replica has a state and drains, so that it neither asks for another nor takes one. It is
+ * about to stop, perhaps to get a fixed engine. The stop would cut a load short, and leave it with neither state. */
+bool rguard__keeps_own_state(const rguard_replica *rep);
 /* Returns true if this replica wants a member's snapshot at @index. */
 bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
 /* Returns the peer that this replica asks for its state, or 0. A blocked one stays with @sender, whose
