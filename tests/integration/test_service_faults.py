@@ -150,6 +150,36 @@ class Kill(Test):
         node.start(words).shows(state="serving", count=2)
         self.assertIn("is kept", node.said())
 
+    def test_the_newest_database_is_kept_while_every_entry_fails(self):
+        """Each member has lost commits, as a crash may do. So no peer can confirm the newest state."""
+        words = "durable defaults=800"
+        newest, *others = nodes = self.services(words)
+        states = {node: (node.home / "state").read_bytes() for node in others}
+        newest.put()
+        states[newest] = (newest.home / "state").read_bytes()
+        newest.put()
+        for node in nodes:
+            (node.close().home / "state").write_bytes(states[node])
+            (node.home / "apply_kills").touch()
+
+        def supervise():
+            """Restarts the members that have ended, and tells whether all are blocked."""
+            self.assertNotIn("this replica reloads", newest.said())
+            for node in nodes:
+                if node.process.poll() is not None:
+                    node.start(words, ready=False)
+            return all("blocked: entry" in node.said() for node in nodes)
+
+        until(supervise, ignoring=())
+        stays(lambda: supervise() is not None, "its database", 3)
+        for node in nodes:
+            node.kill()
+            (node.home / "apply_kills").unlink()
+        for node in nodes:
+            self.assertIn("is kept", node.start(words).said())
+        for node in nodes:
+            node.shows(state="serving", count=3)
+
 
 class Durable(Test):
     def test_the_start_fails_after_two_aborts_in_a_row(self):

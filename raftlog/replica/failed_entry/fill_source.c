@@ -9,6 +9,8 @@
  *     is confirmed by no peer           until a replay gives the same digest (snapshot/unconfirmed.c)
  *     has no digest that is compared    once
  *
+ * A member that is blocked itself does not give up a database that is merely unconfirmed.
+ *
  * Invariant: a file records each rebuild before it begins, so that restarts cannot loop. */
 #include "guard/support/testing.h"
 #include "raftlog/apply/durable.h"
@@ -164,6 +166,15 @@ static bool is_in_doubt(const rguard_replica *rep)
     return rep->node.divergence.index != 0 && !is_needed;
 }
 
+/* An engine that fails on a later entry here, and on an earlier one elsewhere, may fail on every entry. A replay
+ * would then cost the newest database of the cluster, and confirm nothing. */
+static bool keeps_database(const rguard_replica *rep)
+{
+    return rep->blocked.why == RGUARD_BLOCK_FAILED && !rguard__state_is_disputed(&rep->peers) &&
+           rguard__may_keep_database(rep) &&
+           rguard__does(&rep->node, RGUARD_KEEPS_DATABASE_IN_CALLS);
+}
+
 void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     const bool has_result =
@@ -183,7 +194,7 @@ void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
         return; /* The peer asks again at its next tick. */
     } else if (has_result) {
         undo_result(rep);
-    } else if (due.count != 0) {
+    } else if (due.count != 0 && !keeps_database(rep)) {
         recompute(rep, due, index);
     }
 }
