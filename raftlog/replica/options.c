@@ -106,12 +106,14 @@ static int check_engine(const struct rguard_replica_options *o, char *errmsg, si
                                     o->engine->load_begin == NULL && o->engine->load_end == NULL))
     NEEDED("engine->view_prepare needs view_open",
            o->engine->view_prepare == NULL || o->engine->view_open != NULL)
-    NEEDED(
-        "engine.flags",
-        (o->engine->flags &
-         ~(uint64_t)(RGUARD_ENGINE_FORK | RGUARD_ENGINE_UNDECLARED | RGUARD_ENGINE_LOAD_UNVERIFIED |
-                     RGUARD_ENGINE_LOAD_MEANWHILE | RGUARD_ENGINE_LINK_ALONE |
-                     RGUARD_ENGINE_VERIFY_AFTER_LOAD | RGUARD_ENGINE_CONCURRENT_QUERIES)) == 0)
+    NEEDED("engine.flags",
+           (o->engine->flags &
+            ~(uint64_t)(RGUARD_ENGINE_FORK | RGUARD_ENGINE_UNDECLARED |
+                        RGUARD_ENGINE_LOAD_UNVERIFIED | RGUARD_ENGINE_LOAD_MEANWHILE |
+                        RGUARD_ENGINE_LINK_ALONE | RGUARD_ENGINE_VERIFY_AFTER_LOAD |
+                        RGUARD_ENGINE_CONCURRENT_QUERIES | RGUARD_ENGINE_DURABLE_LOAD)) == 0)
+    NEEDED("RGUARD_ENGINE_DURABLE_LOAD needs durable",
+           (o->engine->flags & RGUARD_ENGINE_DURABLE_LOAD) == 0 || o->engine->durable != NULL)
     NEEDED("RGUARD_ENGINE_CONCURRENT_QUERIES needs commit, and no arenas or RGUARD_ENGINE_FORK",
            (o->engine->flags & RGUARD_ENGINE_CONCURRENT_QUERIES) == 0 ||
                (o->engine->commit != NULL && o->engine->n_arenas == 0 &&

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import random
+import re
 import shutil
 import threading
 import time
@@ -117,6 +118,24 @@ class Alone(ClusterTest):
             node.kill()
         self.expect(1, "lacks a family of the database: blobs", f"env FAMILIES=2 {BIN}/{node.line('')}")
         self.assertEqual(node.start().answer(EVERYTHING), "b=2 a=1 c=3")
+
+    def test_a_kill_after_a_load_costs_no_second_one(self) -> None:
+        """No flush follows the load, so the tables have only the position that the snapshot has brought."""
+        node = Ledger(self).start()
+        node.answer("W put 0 a 1")
+        node.snapshot()
+        node.answer("W put 0 b 2")
+        node.kill()
+        shutil.rmtree(f"{node.port}/db")
+        self.assertEqual(node.start().answer(EVERYTHING), "a=1 b=2")
+        for is_noted in True, False:
+            node.kill()
+            if not is_noted:
+                marker, = Path(str(node.port)).glob("**/loaded-*")
+                marker.unlink()
+            self.assertEqual(node.start().answer(EVERYTHING), "a=1 b=2")
+            fate = re.findall(r"state at entry \d+ is (\w+)", node.log.read_text())[-1]
+            self.assertEqual(fate, "kept" if is_noted else "replaced")
 
     def with_held_syncs(self, **env: str) -> Ledger:
         self.assertEqual(run("cc -shared -fPIC -x c - -o held.so", HELD_SYNCS), (0, ""))

@@ -48,6 +48,7 @@ static const struct rguard_dir_row rows[] = {
     ROW(MARKER(ROOM),                 "0.7", DROP,   NOTHING, STAYS,       COPIED),
     ROW(MARKER(UNSUPPORTED),          "0.8", DROP,   NOTHING, STAYS,       LEFT),
     ROW(MARKER(OVERSIZED),            "0.8", DROP,   NOTHING, STAYS,       LEFT),
+    ROW(MARKER(LOADED),               "0.8", DROP,   NOTHING, STAYS,       LEFT),
     ROW(SEGMENT,                      "0.1", IS_LOG, NOTHING, QUARANTINED, LEFT),
     ROW(RGUARD_FILE_META,             "0.1", IS_LOG, ITS_TMP, STAYS,       LEFT),
     ROW(RGUARD_FILE_LOCK,             "0.1", KEEP,   NOTHING, STAYS,       LEFT),

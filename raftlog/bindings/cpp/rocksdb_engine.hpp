@@ -43,8 +43,9 @@ struct Engine
         callbacks.size = sizeof callbacks;
         callbacks.user = this;
         callbacks.immutable_files = "*.sst *.blob";
-        /* RocksDB checks each block that it reads, and any thread may read. */
-        callbacks.flags = RGUARD_ENGINE_VERIFY_AFTER_LOAD | RGUARD_ENGINE_CONCURRENT_QUERIES;
+        /* RocksDB checks each block that it reads, any thread may read, and opening syncs the folder. */
+        callbacks.flags = RGUARD_ENGINE_VERIFY_AFTER_LOAD | RGUARD_ENGINE_CONCURRENT_QUERIES |
+                          RGUARD_ENGINE_DURABLE_LOAD;
         callbacks.apply = [](void *user, uint64_t, const void *command, size_t len, void **result) {
             return of(user).apply({static_cast<const char *>(command), len}, *result);
         };

@@ -386,6 +386,8 @@ void snapshots_callbacks(const struct engine *e, struct rguard_engine *out)
         out->flags |= s->link_alone ? RGUARD_ENGINE_LINK_ALONE : 0;
         out->flags |= s->verified_later && s->checksums ? RGUARD_ENGINE_VERIFY_AFTER_LOAD : 0;
     }
+    /* An engine of this kind resembles the RocksDB adapter. Every load on disk ends with a flush. */
+    out->flags |= s->on_disk && s->verified_later ? RGUARD_ENGINE_DURABLE_LOAD : 0;
     out->digest_snapshot = s->checks_snapshots ? digest_snapshot : NULL;
     out->restore = loads ? NULL : restore;
     out->load = loads ? load : NULL;

@@ -152,6 +152,7 @@ pub const RGUARD_ENGINE_FORK: rguard_engine_flag = 8;
 pub const RGUARD_ENGINE_LINK_ALONE: rguard_engine_flag = 16;
 pub const RGUARD_ENGINE_VERIFY_AFTER_LOAD: rguard_engine_flag = 32;
 pub const RGUARD_ENGINE_CONCURRENT_QUERIES: rguard_engine_flag = 64;
+pub const RGUARD_ENGINE_DURABLE_LOAD: rguard_engine_flag = 128;
 pub type rguard_engine_flag = c::c_uint;
 extern "C" {
     pub fn rguard_stream_write(
