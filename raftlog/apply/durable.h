@@ -26,8 +26,8 @@ void rguard__durable_before_snapshot(struct rguard_apply *ap);
 /* Notes on disk that the state may bear another directory's position at @index and @term. Call it
  * before the snapshot with these is loaded. An error is logged and returned. */
 int rguard__durable_expect(struct rguard_apply *ap, uint64_t index, uint64_t term);
-/* Notes on disk that a start may keep the state as a load has left it, if the engine's loads are durable.
- * Call it when the digest has been compared, and the snapshot is stored. */
-void rguard__durable_loaded(struct rguard_apply *ap);
+/* Notes on disk that a start may keep the state that was loaded from the snapshot at @index and @term, if the
+ * engine's loads are durable. Call it once the replica has accepted that state, and stored the snapshot. */
+void rguard__durable_loaded(struct rguard_apply *ap, uint64_t index, uint64_t term);
 
 #endif

@@ -4,7 +4,6 @@ import contextlib
 import itertools
 import os
 import random
-import re
 import shutil
 import threading
 import time
@@ -119,23 +118,33 @@ class Alone(ClusterTest):
         self.expect(1, "lacks a family of the database: blobs", f"env FAMILIES=2 {BIN}/{node.line('')}")
         self.assertEqual(node.start().answer(EVERYTHING), "b=2 a=1 c=3")
 
-    def test_a_kill_after_a_load_costs_no_second_one(self) -> None:
-        """No flush follows the load, so the tables have only the position that the snapshot has brought."""
+    def loaded(self, value: str) -> Ledger:
+        """Returns a node that was killed after a load. Its tables have only the snapshot's position."""
         node = Ledger(self).start()
-        node.answer("W put 0 a 1")
+        node.answer(f"W put 0 a {value}")
         node.snapshot()
         node.answer("W put 0 b 2")
         node.kill()
         shutil.rmtree(f"{node.port}/db")
+        node.start().answer("R")
+        until(lambda: not list(Path(str(node.port)).glob("unverified-*")))
+        node.kill()
+        return node
+
+    def test_a_kill_after_a_load_costs_no_second_one(self) -> None:
+        node = self.loaded("1")
         self.assertEqual(node.start().answer(EVERYTHING), "a=1 b=2")
-        for is_noted in True, False:
-            node.kill()
-            if not is_noted:
-                marker, = Path(str(node.port)).glob("**/loaded-*")
-                marker.unlink()
-            self.assertEqual(node.start().answer(EVERYTHING), "a=1 b=2")
-            fate = re.findall(r"state at entry \d+ is (\w+)", node.log.read_text())[-1]
-            self.assertEqual(fate, "kept" if is_noted else "replaced")
+        self.assertIn("is kept", node.log.read_text())
+
+    def test_the_loaded_database_of_another_cluster_is_not_kept(self) -> None:
+        def positions(node: Ledger) -> list[str]:
+            return sorted(file.name for file in Path(str(node.port)).glob("snapshot-*"))
+
+        node = self.loaded("1")
+        other = until(lambda: positions(made := self.loaded("9")) == positions(node) and made)
+        shutil.rmtree(f"{node.port}/db")
+        os.rename(f"{other.port}/db", f"{node.port}/db")
+        self.assertEqual(node.start().answer(EVERYTHING), "a=1 b=2")
 
     def with_held_syncs(self, **env: str) -> Ledger:
         self.assertEqual(run("cc -shared -fPIC -x c - -o held.so", HELD_SYNCS), (0, ""))

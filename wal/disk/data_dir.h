@@ -133,8 +133,8 @@
 /* "oversized-<index>" says that no snapshot has been stored since the one at this index found no space
  * (raftlog/storage/backoff.h). */
 #define RGUARD_MARKER_OVERSIZED "oversized"
-/* "loaded-<generation>" says that the load which began this generation of the engine's state has
- * succeeded, and is on the disk (raftlog/apply/durable.c). */
+/* "loaded-<hash>" identifies the state that the engine's last load has left on the disk
+ * (raftlog/apply/durable.c). */
 #define RGUARD_MARKER_LOADED "loaded"
 /* There are this many kinds of marker. */
 #define RGUARD_MARKERS 21u

@@ -9,7 +9,7 @@
  *     is confirmed by no peer           until a replay gives the same digest (snapshot/unconfirmed.c)
  *     has no digest that is compared    once
  *
- * A member that is blocked itself does not give up a database that is merely unconfirmed.
+ * A member that is blocked itself, and has kept its database, waits for a peer to confirm that instead.
  *
  * Invariant: a file records each rebuild before it begins, so that restarts cannot loop. */
 #include "guard/support/testing.h"
@@ -63,6 +63,15 @@ static struct rguard_recomputation next_recomputation(const rguard_replica *rep,
     return rguard__recomputation_due(rep, index, waited_ms / timeouts / rep->node.opt.election_ms);
 }
 
+/* An engine that fails on a later entry here, and on an earlier one elsewhere, may fail on every entry. A replay
+ * would then cost the newest database of the cluster, and confirm nothing. A database that this process has
+ * built itself shows that a replay works. */
+static bool keeps_database(const rguard_replica *rep)
+{
+    return rep->blocked.why == RGUARD_BLOCK_FAILED && rep->apply.durable.kept != 0 &&
+           rguard__does(&rep->node, RGUARD_KEEPS_DATABASE_IN_CALLS);
+}
+
 /* Returns the recomputation that is due, if any, because the state was computed only once and the
  * entry @index blocks a member. */
 static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64_t index)
@@ -76,7 +85,7 @@ static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64
     if (!rguard__compares_digests(&rep->peers)) {
         return RGUARD_TEST_OFF("computed_anew") ? none : rguard__recomputation_due(rep, index, 1);
     }
-    if (c->refused < index || rguard__state_is_disputed(&rep->peers)) {
+    if (c->refused < index || rguard__state_is_disputed(&rep->peers) || keeps_database(rep)) {
         return none;
     }
     const uint64_t waited_ms = rguard__now(&rep->node) - c->refused_ms;
@@ -166,15 +175,6 @@ static bool is_in_doubt(const rguard_replica *rep)
     return rep->node.divergence.index != 0 && !is_needed;
 }
 
-/* An engine that fails on a later entry here, and on an earlier one elsewhere, may fail on every entry. A replay
- * would then cost the newest database of the cluster, and confirm nothing. */
-static bool keeps_database(const rguard_replica *rep)
-{
-    return rep->blocked.why == RGUARD_BLOCK_FAILED && !rguard__state_is_disputed(&rep->peers) &&
-           rguard__may_keep_database(rep) &&
-           rguard__does(&rep->node, RGUARD_KEEPS_DATABASE_IN_CALLS);
-}
-
 void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     const bool has_result =
@@ -194,7 +194,7 @@ void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
         return; /* The peer asks again at its next tick. */
     } else if (has_result) {
         undo_result(rep);
-    } else if (due.count != 0 && !keeps_database(rep)) {
+    } else if (due.count != 0) {
         recompute(rep, due, index);
     }
 }
