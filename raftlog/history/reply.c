@@ -109,12 +109,14 @@ static void note(struct rguard_status_reply *out, const struct rguard_node *node
     if (recent.count > 1) {
         snprintf(times, sizeof times, "%u times, the last ", recent.count);
     }
-    rguard__status_note(out, "healed", "%s, %s%" PRId64 " %s ago: %s", r.code, times,
+    /* A trouble's words leave the status with it, because scripts look for them. */
+    const bool is_incident = r.phase != RGUARD_RECORD_BEGINS && r.phase != RGUARD_RECORD_ENDS;
+    rguard__status_note(out, "healed", "%s, %s%" PRId64 " %s ago%s%s", r.code, times,
                         age > 0 ? age / unit : 0,
                         unit == 1    ? "s"
                         : unit == 60 ? "min"
                                      : "h",
-                        r.text);
+                        is_incident ? ": " : "", is_incident ? r.text : "");
 }
 
 void rguard__status_of_healed(struct rguard_status_reply *out, const struct rguard_node *node)

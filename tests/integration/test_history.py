@@ -106,7 +106,7 @@ class History(ClusterTest):
         Path(str(node.port), FILE).write_bytes(slot(f"1 {now - 9 * 3600}000 1 0 0 begins disk_full full")
                                                + slot(f"2 {now - 3 * 3600 - 60}000 1 0 0 ends disk_full over"))
         node.start()
-        until(lambda: "disk_full, 3 h ago: full" in str(ask(node.address)))
+        until(lambda: "disk_full, 3 h ago" in str(ask(node.address)))
 
     def test_release_0_7_takes_the_file_beside_a_log_and_alone(self) -> None:
         old, node = release("0.7") / "bin", KvNode(self).start()

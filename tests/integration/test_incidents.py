@@ -22,7 +22,7 @@ class Incidents(test_status.StatusTest):
         self.expect(4, "timed out", f"rguard-member --timeout 0.1 {other.address} lead {other.id}")
         until(lambda: records(leader.port, code="no_descriptors"))
         resource.prlimit(leader.process.pid, resource.RLIMIT_NOFILE, limits)
-        self.named("healed", leader, other.address, text="no_descriptors")
+        self.assertRegex(self.named("healed", leader, other.address, text="no_descriptors")["text"], " ago$")
         leader.kill()
         until(lambda: status(other.address)["leader"] != leader.id)
 

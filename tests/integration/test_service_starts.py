@@ -228,7 +228,7 @@ class Subdirectory(Test):
         node.reports(f"TROUBLE snapshot_fails: member 1: its last snapshot has failed: {why}")
         (node.home / "subdirectory").unlink()
         self.save(node)
-        self.assertNotIn("TROUBLE snapshot_fails", node.status())
+        self.assertNotIn(why, node.status())
         self.assertEqual(node.close().start("files").put(), 3)
 
 
