@@ -396,9 +396,11 @@ class Rejection(StatusTest):
         until(lambda: any("keeps failing" in node.ask("SET guilty 1") for node in nodes))
         until(lambda: (s := status(nodes[0].address, *words)).get("leader") and s["exit"] == 3
               and [t["code"] for t in s["troubles"]].count("blocked") == len(nodes), "the block")
-        for node in nodes:
-            self.arm(node, "kv/stray", "off")
-        return self.named("blocked", nodes[0], nodes[0].address, *words)["remedy"].splitlines()[-1]
+        command = self.named("blocked", nodes[0], nodes[0].address, *words)["remedy"].splitlines()[-1]
+        index = command.split("--index ")[1].split()[0]
+        for node in nodes:  # A further try of that entry must fail too.
+            self.arm(node, "kv/stray", f"return(sealed_write)[index={index}]")
+        return command
 
     def test_the_printed_command_mends_the_cluster(self):
         self.expect(0, "^$", "rguard-kv keygen key")

@@ -287,8 +287,10 @@ static void serve(rguard_service *svc, const char *line)
         rv = rguard_submit(svc, cmd, strlen(cmd) + 1, 20000, NULL, NULL);
     } else if (sscanf(line, "send %15s", cmd) == 1) {
         rv = rguard_submit_async(svc, cmd, strlen(cmd) + 1, 20000, NULL, ignore_outcome, NULL);
+#ifdef RGUARD_DEFAULTS_0_7 /* Tests also build this program on older releases. */
     } else if (strncmp(line, "drain", 5) == 0) {
         (void)rguard_service_drain(svc);
+#endif
     }
     snprintf(ending, sizeof ending, "status=%s %s", rguard_err_name(rv), line);
     rguard_service_call(svc, describe, ending);
