@@ -32,10 +32,12 @@ class BadSnapshot(ClusterTest):
         for node in self.nodes:
             node.kill()
         self.off = off
-        leader, *_ = self.nodes = self.settled_cluster(FLAGS, off)
+        self.nodes = self.settled_cluster(FLAGS, off)
         # libraft 0.22 sends an empty follower the log while it has all of it, so that must outgrow what is kept.
         for value in [10 * VALUE] * 9 * good + [VALUE]:
-            self.assertEqual(leader.ask(f"SET large {value}"), "+OK")
+            # On a busy machine, these large writes can outlast the short election timeout.
+            leader = until(lambda: next((n for n in self.nodes if n.ask(f"SET large {value}") == "+OK"), None))
+        self.nodes = sorted(self.nodes, key=lambda node: node is not leader)
         for _ in range(good):
             self.next_snapshot(leader)
         self.arm(leader, "kv/snapshot", "1*bitflip")
