@@ -28,7 +28,7 @@ struct rguard_request_counts
     atomic_bool drains; /* True once the service refuses all new requests. */
 };
 
-/* Returns true if the service drains, or has gone on to close. A replica without a service has no @counts. */
+/* Returns true if the service refuses new requests, as before a stop. @counts is NULL if there is no service. */
 static inline bool rguard__drains(const struct rguard_request_counts *counts)
 {
     return counts != NULL && counts->drains;
