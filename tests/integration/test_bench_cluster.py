@@ -97,7 +97,7 @@ class BenchCluster(ScriptTest):
                           "--kv-options", "--snapshot-threshold 100 --election 300")
         self.assertEqual(said.count("\n| "), 6)
         for row in json.loads((self.out / "pauses.json").read_text())["restarts"]:
-            self.assertTrue(row["is_whole_cycle"])
+            self.assertTrue(row["is_whole_cycle"], row)
             if row["way"] == "lone writes":  # The others may not have applied the last batch yet.
                 self.assertGreater(row["entries"], 90)
             self.assertEqual(row["goal_s"], 2 * row["fresh_s"][0] + 3)

@@ -23,6 +23,7 @@ import systems
 from loads import HOST, Failure
 
 SHARE = 0.2  # The load is this share of what the cluster can carry.
+LEAST_WRITES = 100  # That capacity is measured on at least so many writes of each client, so no single stall sets it.
 GOAL_TIMES, GOAL_MORE = 2, 3  # The worst restart may take so many times the best, and so many seconds more.
 SQLITE_SHARE = 100 / 267  # SQLite's state is this share of the table's size.
 LEVEL = 0.1  # A member has caught up once it is no more than so many seconds behind.
@@ -182,7 +183,7 @@ def measure_row(args: Namespace, members: Members, way: Way, end: float) -> Row:
     report.say(f"measuring restarts of {members.name}, in {way.name}")
     with writing(members, way) as writers:
         time.sleep(args.seconds / 2)
-        members.wait_for("a write", writers.achieved)
+        members.wait_for("enough writes", lambda: min(writers.acknowledged) >= LEAST_WRITES)
         capacity = writers.achieved()
     members.level()
     with writing(members, way, SHARE * capacity) as writers:
