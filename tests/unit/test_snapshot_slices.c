@@ -127,12 +127,19 @@ static void test_a_violation_abandons_the_snapshot(void **state)
     assert_int_equal(files_in_the_end(), 0);
 }
 
+/* A reload that takes long pauses for the loop, so it may outlast the abandoned snapshot. */
+static bool has_reloaded(struct cluster *cluster)
+{
+    return cluster_info(cluster, 0).reloads > 0;
+}
+
 static void test_damage_in_a_slice_causes_a_reload(void **state)
 {
     (void)state;
     begin();
     assert_int_equal(rguard_fp_set("test/slice", "4*off->1*return(1)", NULL), 0);
     assert_int_equal(files_in_the_end(), 0);
+    assert_true(cluster_until(&c, has_reloaded, 20000));
     assert_int_equal(cluster_info(&c, 0).reloads, 1);
 }
 
