@@ -45,7 +45,7 @@ static void poison_missing(struct fixture *f, enum fault fault, size_t missing, 
     }
     assert_int_equal(queue_record(w, 11, 1, 900000, &data[0], &first), 0);
     assert_int_equal(queue_record(w, 12, 1, 900000, &data[1], &second), 0); /* a second batch */
-    for (int i = 0; i < 2000 && second.calls == 0; i++) {
+    for (int i = 0; i < 20000 && second.calls == 0; i++) {
         (void)rguard_wal_process(w);
         poll(NULL, 0, 1);
     }

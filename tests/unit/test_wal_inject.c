@@ -27,7 +27,7 @@ static int append_and_die(struct fixture *f, const char *name, const char *progr
         if (queue_record(w, 11, 1, 9000, &data, &last) != 0) {
             _exit(96);
         }
-        for (int i = 0; i < 2000 && last.calls == 0; i++) {
+        for (int i = 0; i < 20000 && last.calls == 0; i++) {
             (void)rguard_wal_process(w);
             poll(NULL, 0, 1);
         }

@@ -78,7 +78,8 @@ static void a_batch_waits_for_its_segment_in_the_queue(void **state)
     x->hold = true; /* The worker is very slow. */
     for (uint64_t i = 1; i <= 40; i++) {
         assert_int_equal(queue_record(w, i, 1, 8000, &data[i - 1], &out), 0);
-        for (int k = 0; k < 20 && out.calls < (int)i && i <= 20; k++) {
+        for (int ms = 0; i <= 20 && out.calls < (int)i; ms++) {
+            assert_true(ms < 20000);
             assert_int_equal(rguard_wal_process(w), 0);
             poll(NULL, 0, 1);
         }

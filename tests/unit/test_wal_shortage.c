@@ -139,12 +139,12 @@ static void yield_releases_the_spare_segment(void **state)
     struct rguard_wal_options o = small(f);
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 12, 1, 5000, 1); /* more than a quarter of the first segment */
-    for (int i = 0; i < 1000 && !exists(f->dir, SECOND); i++) {
+    for (int i = 0; i < 20000 && !exists(f->dir, SECOND); i++) {
         assert_int_equal(rguard_wal_process(w), 0);
         (void)poll(NULL, 0, 1);
     }
     rguard_wal_yield(w);
-    for (int i = 0; i < 1000 && exists(f->dir, SECOND); i++) {
+    for (int i = 0; i < 20000 && exists(f->dir, SECOND); i++) {
         assert_int_equal(rguard_wal_process(w), 0);
         (void)poll(NULL, 0, 1);
     }

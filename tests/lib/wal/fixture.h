@@ -26,6 +26,7 @@
 #include <unistd.h>
 
 #include "sh.h"
+#include "wal/log/log.h"
 
 #define UNUSED __attribute__((unused))
 
@@ -289,9 +290,9 @@ UNUSED static void run_until_idle(rguard_wal *w)
         struct pollfd p = {.fd = rguard_wal_fd(w), .events = POLLIN};
         int timeout = rguard_wal_timeout_ms(w);
         bool rest = timeout < 0 || timeout > 100;
-        /* The worker may still finish a job in these 30 ms. */
         int n = poll(&p, 1, rest ? 30 : timeout);
-        if (n == 0 && rest) {
+        /* Silence alone proves nothing, since a write or a job may take any time. */
+        if (n == 0 && rest && !w->in_flight && !worker_is_busy(w)) {
             return;
         }
         assert_int_equal(rguard_wal_process(w), 0);
