@@ -127,7 +127,7 @@ static void test_a_violation_abandons_the_snapshot(void **state)
     assert_int_equal(files_in_the_end(), 0);
 }
 
-/* A reload that takes long pauses for the loop, so it may outlast the abandoned snapshot. */
+/* The state is rebuilt in steps on the event loop, which may go on after the snapshot is abandoned. */
 static bool has_reloaded(struct cluster *cluster)
 {
     return cluster_info(cluster, 0).reloads > 0;
