@@ -37,6 +37,10 @@
  * keeps twice what is live, up to 32 times that much, for programs that free in waves. */
 #define KEPT_SAMPLED_BYTES ((size_t)1 << 20)
 #define KEPT_LARGE_BYTES   ((size_t)4 << 20)
+/* The sample may divide an eighth of the region into spans, and half of it in a thorough heap. A span keeps
+ * its size for good, so the rest is left to the blocks that cannot lie in a slab. */
+#define SAMPLE_PART          8u
+#define THOROUGH_SAMPLE_PART 2u
 /* A span that stays busy for this many ns belongs to a thread that a fork has left behind. */
 #define BUSY_NS UINT64_C(10000000000)
 /* Where a guard page is missing, this many bytes of it hold the pattern. */
@@ -50,6 +54,8 @@ static RGUARD__PER_THREAD volatile bool has_lock;
 /* This thread is summing or zeroing the freed block of this span, or it is NULL. */
 static RGUARD__PER_THREAD const struct rguard__span *volatile working_on;
 static struct rguard__span *free_spans[ORDERS];
+/* This many bytes of the region have been divided into spans for the sample. */
+static size_t divided_for_sample;
 /* Large blocks, small ones of the sample and large ones of the sample each have a quarantine, so
  * that none pushes the others out. */
 static struct quarantine
@@ -446,11 +452,12 @@ void rguard__guarded_free(struct rguard__span *s, uint32_t site, uintptr_t calle
 
 /* Returns the bytes with which @s counts in its quarantine. The smallest of the sample's large blocks
  * count with a quarter of their spans, so that each waits for some dozens of others. Its small ones count
- * without their spare address space. */
+ * without their spare address space, which at most doubles a span, but with what an alignment has added. */
 static size_t charge_of(const struct rguard__span *s)
 {
     if (s->context != 0 && s->len <= RGUARD__SMALL_MAX) {
-        return (size_t)1 << order_for(block_bytes(s));
+        const uint8_t needed = order_for(block_bytes(s));
+        return (size_t)1 << (s->order > needed + 1 ? s->order : needed);
     }
     const bool is_light = s->context != 0 && s->order <= RGUARD__UNIT_SHIFT;
     return (size_t)1 << (is_light ? s->order - 2 : s->order);
@@ -531,15 +538,20 @@ static void enter_quarantine(struct rguard__span *s, enum rguard__span_pages pag
     unlock();
 }
 
-/* Divides new address space into spans of @order. */
-static void add_spans(uint8_t order)
+/* Divides new address space into spans of @order, unless they are @for_sample and exceed its part. */
+static void add_spans(uint8_t order, bool for_sample)
 {
     struct rguard__region *r = &rguard__guarded_region;
     const size_t size = (size_t)1 << order, bytes = size > RGUARD__UNIT ? size : RGUARD__UNIT;
+    const size_t part = rguard__heap_settings.thorough ? THOROUGH_SAMPLE_PART : SAMPLE_PART;
+    if (for_sample && divided_for_sample + bytes > r->reserved / part) {
+        return;
+    }
     const size_t first = rguard__region_grow(r, bytes);
     if (first == SIZE_MAX) {
         return;
     }
+    divided_for_sample += for_sample ? bytes : 0;
     struct rguard__span *spans = (void *)(r->books + first * r->stride);
     for (size_t i = bytes / size; i-- > 0;) {
         spans[i].order = order;
@@ -552,7 +564,8 @@ static void add_spans(uint8_t order)
 }
 
 /* Returns a busy span of @order that reads as zeros: one that has waited long enough in @q, or else
- * a free one. When address space runs out, the quarantines give up what they have. */
+ * a free one. When address space runs out, the quarantines give up what they have, but not for the
+ * sample, whose blocks can lie elsewhere. */
 static struct rguard__span *take_span(uint8_t order, struct quarantine *q)
 {
     enum rguard__span_pages was;
@@ -568,10 +581,11 @@ static struct rguard__span *take_span(uint8_t order, struct quarantine *q)
             return recycle(s, was, true) ? s : NULL;
         }
     }
+    const bool for_sample = q != &of_large;
     if (free_spans[order] == NULL) {
-        add_spans(order);
+        add_spans(order, for_sample);
     }
-    if (free_spans[order] == NULL) {
+    if (free_spans[order] == NULL && !for_sample) {
         shorten(&of_large, 0, 0);
         shorten(&of_sampled, 0, 0);
         shorten(&of_large_sampled, 0, 0);

@@ -42,6 +42,11 @@ class Probe(unittest.TestCase):
         done = probe(steps, **env)
         self.assertEqual((done.returncode, done.stderr), (0, ""), steps)
 
+    def passes_under_a_limit(self, steps, **env):
+        """The limit on address space leaves 160 MiB to the blocks that have a guard page."""
+        done = run(["sh", "-c", 'ulimit -v 500000 && exec "$@"', "sh", BIN / "heap-probe", *steps.split()], **env)
+        self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
+
     def finds(self, kind, steps, **env):
         """Requires that the last step is the one that finds a violation of this kind, and returns the report."""
         done = probe(steps, **env)
@@ -451,8 +456,15 @@ class Correct(Probe):
         self.passes("grow=16 check-all")
 
     def test_it_runs_under_a_limit_on_address_space(self):
-        done = run(["sh", "-c", 'ulimit -v 500000 && exec "$0" contract sizes=48', BIN / "heap-probe"])
-        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        self.passes_under_a_limit("contract sizes=48")
+
+    def test_the_sample_leaves_address_space_to_large_blocks(self):
+        # The sample would take 128 KiB for each small block, and the large ones need 64 MiB.
+        self.passes_under_a_limit("length=70000 lasting=1300 length=2000000 lasting=16", RGUARD_HEAP="thorough")
+
+    def test_freed_blocks_with_a_large_alignment_give_their_address_space_back(self):
+        # Each aligned block takes 8 MiB, and the large ones need 112 MiB.
+        self.passes_under_a_limit("length=4194304 aligned=100 length=2000000 lasting=28", RGUARD_HEAP="thorough")
 
     def test_an_unknown_setting_is_refused(self):
         done = run([BIN / "heap-probe"], RGUARD_HEAP="thorough,strict")
