@@ -219,8 +219,9 @@ static int run_ledger(void)
             ledgers[i].neighbour->sum += is("outside") ? 7 : has("flips");
             (void)rguard_replica_scrub(c.nodes[i].rep, 0);
         }
-        if (*ledgers[0].entries >= WRITES || !cluster_until(&c, at_rest, PATIENCE) ||
-            stopped(&c) > 0) {
+        /* A rebuild may take several turns of the loop, and the count is too low until it ends. */
+        if (!cluster_until(&c, at_rest, PATIENCE) || stopped(&c) > 0 ||
+            *ledgers[0].entries >= WRITES) {
             break;
         }
         cluster_write(&c, 1, 1);
