@@ -229,10 +229,16 @@ class Service(ClusterTest):
         node, = self.servers(1)
         node.answers(f"SET filler {os.urandom(5000).hex()} key 1")  # The start reads only the first block.
         node.snapshot()
+        # At the first read after a further write, RocksDB rewrites its oldest table. It does that only once.
+        flushed, = node.dir.glob("db/*.sst")
+        node.answers("SET later 1")
+        node.answers("GET other")
+        until(lambda: not flushed.exists(), "a compaction")
+        table, = node.dir.glob("db/*.sst")
+        node.snapshot()
         node.kill()
         node.start({"LD_PRELOAD": Path("failing.so").resolve()})
         node.answers("GET other")
-        table, = node.dir.glob("db/*.sst")
         os.link(table, "failing")
         Path("error").write_bytes(bytes(errno.ENOMEM))
         self.assertRegex(node.ask("GET key"), "^ERR ")
