@@ -291,7 +291,7 @@ UNUSED static void run_until_idle(rguard_wal *w)
         int timeout = rguard_wal_timeout_ms(w);
         bool rest = timeout < 0 || timeout > 100;
         int n = poll(&p, 1, rest ? 30 : timeout);
-        /* A slow disk may cause no event for long, so the log must also have no disk work under way. */
+        /* A slow write or sync causes no event either, so the log is idle only if none is pending. */
         if (n == 0 && rest && !w->in_flight && !worker_is_busy(w)) {
             return;
         }
