@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import test_readiness
-from cluster import BIN, NO_WATCHDOG, free_port, member_list, peers, run, until
+from cluster import BIN, DEFAULTS, NO_WATCHDOG, free_port, member_list, peers, run, until
 from test_readiness import Troubled, lengthy
 from test_status import status
 
@@ -62,7 +62,7 @@ class Remedies(test_readiness.Test):
     def test_an_upgrade_lets_new_commands_succeed(self) -> None:
         new, other, old = nodes = self.cluster()
         self.deploy([new, other], nodes, VERSION="2")
-        self.named("versions_differ", old, new.address, text="with the defaults 800 and engine.version 1")
+        self.named("versions_differ", old, new.address, text=f"with the defaults {DEFAULTS} and engine.version 1")
         self.healthy(nodes)
         until(lambda: new.send("2").startswith("ERR") and "new_commands_fail" in str(status(new.address)))
         self.assertIn("Upgrade", self.named("new_commands_fail", old, new.address, text="version 2")["remedy"])

@@ -325,11 +325,11 @@ class Production(ClusterTest):
 
     def test_a_program_gets_the_defaults_that_it_asks_for(self) -> None:
         line = Tally(self).line("")
-        for asked, got in (0, 600), (500, 500), (600, 600), (700, 700), (800, 800):
+        for asked, got in (0, 600), (500, 500), (600, 600), (700, 700), (800, 800), (900, 900):
             self.expect(0, f"\ndefaults={got}\n", f"env PROGRAM=shows DEFAULTS={asked} {line}")
         self.expect(0, "\ndefaults=500\n", f"env PROGRAM=shows DEFAULTS=700 CONFIGURED_DEFAULTS=500 {line}")
         for way in "shows", "parts":
-            self.expect(70, "defaults must be 0, .*RGUARD_DEFAULTS_0_8", f"env PROGRAM={way} DEFAULTS=7 {line}")
+            self.expect(70, "defaults must be 0, .*RGUARD_DEFAULTS_0_9", f"env PROGRAM={way} DEFAULTS=7 {line}")
 
     def test_the_header_is_for_cpp_too(self) -> None:
         needs("g++")

@@ -9,7 +9,7 @@
 
 /* This is the highest RGUARD_DEFAULTS_*. It is spelled as a number, because cluster.py reads it, and
  * because some engines are also compiled against the headers of earlier releases. */
-#define NEWEST_DEFAULTS 800
+#define NEWEST_DEFAULTS 900
 
 /* Returns options.defaults for a test that names none: $RGUARD_TEST_DEFAULTS, or else the newest. */
 static inline uint64_t fixture_defaults(void)

@@ -136,7 +136,8 @@ static void draw_options(struct maker *m, struct setup *s)
                                      RGUARD_DEFAULTS_0_5,
                                      RGUARD_DEFAULTS_0_6,
                                      RGUARD_DEFAULTS_0_6,
-                                     RGUARD_DEFAULTS_0_7};
+                                     RGUARD_DEFAULTS_0_7,
+                                     RGUARD_DEFAULTS_0_8};
     s->proposes = is_set(m);
     s->meanwhile = s->proposes && one_in(m, 2);
     s->own_raft = is_set(m);

@@ -43,6 +43,9 @@ pub const DEFAULTS_0_7: u64 = sys::RGUARD_DEFAULTS_0_7 as u64;
 /// This value of [`Options::defaults`] asks for the defaults that release 0.8 recommends.
 pub const DEFAULTS_0_8: u64 = sys::RGUARD_DEFAULTS_0_8 as u64;
 
+/// This value of [`Options::defaults`] asks for the defaults that release 0.9 recommends.
+pub const DEFAULTS_0_9: u64 = sys::RGUARD_DEFAULTS_0_9 as u64;
+
 /// This reference makes the linker keep the guarded heap, whatever else the program calls.
 #[used]
 static KEEPS_THE_HEAP: unsafe extern "C" fn() -> callback::Ptr = rguard_heap_interface;

@@ -17,6 +17,7 @@ pub const RGUARD_DEFAULTS_0_5: u32 = 500;
 pub const RGUARD_DEFAULTS_0_6: u32 = 600;
 pub const RGUARD_DEFAULTS_0_7: u32 = 700;
 pub const RGUARD_DEFAULTS_0_8: u32 = 800;
+pub const RGUARD_DEFAULTS_0_9: u32 = 900;
 pub const RGUARD_EVIOLATION: rguard_error = -20001;
 pub const RGUARD_EDOUBLEFREE: rguard_error = -20002;
 pub const RGUARD_EWRONGARENA: rguard_error = -20003;
