@@ -101,6 +101,6 @@ int tally_main(int argc, char **argv)
                                            .serve = serveClients,
                                            .command = command,
                                            .check = check,
-                                           .defaults = RGUARD_DEFAULTS_0_8};
+                                           .defaults = RGUARD_DEFAULTS_0_9};
     return rguard_main(&program, argc, argv);
 }

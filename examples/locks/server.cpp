@@ -152,7 +152,7 @@ static bool check(const store &s, std::uint64_t n, std::uint64_t count)
 int main(int argc, char **argv)
 {
     store engine;
-    raftguard::program<store> program(engine, RGUARD_DEFAULTS_0_8);
+    raftguard::program<store> program(engine, RGUARD_DEFAULTS_0_9);
     program.serve = serve;
     program.command = command;
     program.check = check;

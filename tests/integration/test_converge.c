@@ -408,7 +408,7 @@ static void the_default_path_has_two_times_and_names_its_options(void **state)
             out),
         0);
     sh_printed(" --defaults --election 1000 --heartbeat 100 ");
-    sh_printed("Options: those of rguard_main() with RGUARD_DEFAULTS_0_8\n");
+    sh_printed("Options: those of rguard_main() with RGUARD_DEFAULTS_0_9\n");
     char defaults[32];
     snprintf(defaults, sizeof defaults, "defaults=%d ", NEWEST_DEFAULTS);
     sh_printed(defaults);

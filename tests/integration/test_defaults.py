@@ -7,7 +7,7 @@ from pathlib import Path
 from cluster import PLAIN_BIN, TREE, Cluster, ClusterTest, Node, free_port, stays, until
 
 LIB = PLAIN_BIN.parent
-LINE = ".defaults = RGUARD_DEFAULTS_0_8,"
+LINE = ".defaults = RGUARD_DEFAULTS_0_9,"
 WITHOUT_ONE = "founds a new, empty cluster, though 1 of 2 peers did not answer"
 
 

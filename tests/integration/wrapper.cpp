@@ -111,7 +111,7 @@ static int count_until_snapshot(service &&s)
 template <class Body>
 static void with_pair(rguard_replica_options options, Body body)
 {
-    options.defaults = RGUARD_DEFAULTS_0_8;
+    options.defaults = RGUARD_DEFAULTS_0_9;
     options.snapshot_trailing = 1;
     options.election_ms = 200;
     options.heartbeat_ms = 20;
@@ -160,7 +160,7 @@ int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fa
     counter::refuses = true;
     options.defaults = RGUARD_DEFAULTS_0_7;
     assert(throws<std::system_error>([&] { service s(options); }));
-    options.defaults = RGUARD_DEFAULTS_0_8; /* These replay the log, which is still whole. */
+    options.defaults = RGUARD_DEFAULTS_0_9; /* These replay the log, which is still whole. */
     assert(service(options).query({}).get() == 2);
     options.defaults = fixture_defaults();
     counter::refuses = false;

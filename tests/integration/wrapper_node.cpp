@@ -206,7 +206,7 @@ template <class Engine>
 static int run(int argc, char **argv)
 {
     Engine engine;
-    raftguard::program<Engine> program(engine, RGUARD_DEFAULTS_0_8);
+    raftguard::program<Engine> program(engine, RGUARD_DEFAULTS_0_9);
     program.flags = {{"fail-serving", nullptr, "lets serve() throw", nullptr},
                      {"other-defaults", nullptr, "lets configure() change the defaults", nullptr}};
     program.configure = [&](rguard_replica_options &options) {

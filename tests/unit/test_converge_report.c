@@ -262,7 +262,7 @@ static void each_report_has_both_times_and_names_an_option(void **state)
         writers[i / 2](&report, &t);
         has(&t, "777");
         assert_int_equal(count(t.data, "with the option bind"), options.defaults);
-        assert_int_equal(count(t.data, "RGUARD_DEFAULTS_0_8, election_ms") != 0, options.defaults);
+        assert_int_equal(count(t.data, "RGUARD_DEFAULTS_0_9, election_ms") != 0, options.defaults);
         cv_text_free(&t);
     }
 }

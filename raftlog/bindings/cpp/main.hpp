@@ -7,7 +7,7 @@
  *     int main(int argc, char **argv)
  *     {
  *         counter engine;
- *         raftguard::program<counter> program(engine, RGUARD_DEFAULTS_0_8);
+ *         raftguard::program<counter> program(engine, RGUARD_DEFAULTS_0_9);
  *         program.serve = [](raftguard::service_ref<counter> service, int listener) { ... };
  *         return program.run(argc, argv);
  *     }
@@ -49,7 +49,7 @@ class program
     /* metrics() returns Prometheus text, with which /metrics begins. */
     std::function<std::string(const Engine &engine)> metrics;
 
-    /* The program borrows @engine. A new one gives RGUARD_DEFAULTS_0_8 as @defaults. */
+    /* The program borrows @engine. A new one gives RGUARD_DEFAULTS_0_9 as @defaults. */
     program(Engine &engine, std::uint64_t defaults)
         : state(engine), chosen(defaults != 0 ? defaults : RGUARD_DEFAULTS_0_6)
     {

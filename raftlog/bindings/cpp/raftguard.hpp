@@ -21,7 +21,7 @@ class service : public service_ref<Engine>
 {
   public:
     /* Starts the member, or throws std::system_error. What @options points to must outlive it.
-     * Leave size, engine, loop and host zero. A new program sets defaults to RGUARD_DEFAULTS_0_8. */
+     * Leave size, engine, loop and host zero. A new program sets defaults to RGUARD_DEFAULTS_0_9. */
     explicit service(rguard_replica_options options)
         : service_ref<Engine>(nullptr, &engine), adapter(engine, options.defaults)
     {

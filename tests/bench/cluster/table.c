@@ -464,7 +464,7 @@ int main(int argc, char **argv)
                                    .restore = restore,
                                    .digest = digest};
     struct rguard_replica_options o = {
-        .size = sizeof o, .engine = &engine, .defaults = RGUARD_DEFAULTS_0_8};
+        .size = sizeof o, .engine = &engine, .defaults = RGUARD_DEFAULTS_0_9};
     char why[512];
     take_options(&o, &engine, argc, argv);
     if (rguard_fp_init_from_env(NULL) != 0) {

@@ -40,7 +40,7 @@ static HAS_RUN: AtomicBool = AtomicBool::new(false);
 static HAS_FLAGS: AtomicBool = AtomicBool::new(false);
 
 impl<E: Replicated> Program<E> {
-    /// A new program gives `DEFAULTS_0_8` as `defaults`. `serve` runs on a thread of its own once the
+    /// A new program gives `DEFAULTS_0_9` as `defaults`. `serve` runs on a thread of its own once the
     /// member is open, and need not return. Its error ends the node, and its panic is a crash.
     pub fn new(
         defaults: u64,
