@@ -16,7 +16,7 @@
 #define MAX_SNAPSHOT_SENDS 8u   /* This many groups may send a snapshot to one peer at a time. */
 
 /* The groups of a host do without these behaviours. docs/guide/multi-raft.md lists them for users. */
-static const enum rguard_behaviour groups_lack[] = {
+static const enum rguard_lone_behaviour groups_lack[] = {
     /* A group's handover message is not async-signal-safe, so it leaves from the loop. */
     RGUARD_HANDS_OVER_IN_HANDLER,
     /* A keepalive speaks for one group, and a long apply stops all groups. */
@@ -42,9 +42,9 @@ static const enum rguard_behaviour groups_lack[] = {
     RGUARD_LOGS_LEADERS_END,
     RGUARD_NOTES_SLOWNESS,
     /* The groups share one loop, so the handover of one of them would not help. */
-    RGUARD_TAKES_TURNS,
+    RGUARD_PAUSES_ALONE,
     /* The groups share the writes of the log, and so the padding of those writes. */
-    RGUARD_COUNTS_PADDING,
+    RGUARD_OWNS_PADDING,
 };
 
 /* ---- admitting a replica: its options and its seams ------------------------------------------ */
@@ -212,7 +212,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     seams->log_budget = g->host->opt.group_log_bytes;
     seams->digest_ring = DIGEST_RING;
     for (size_t i = 0; i < sizeof groups_lack / sizeof *groups_lack; i++) {
-        seams->lacks |= RGUARD_BEHAVIOUR_BIT(groups_lack[i]);
+        seams->lacks |= RGUARD_LONE_BIT(groups_lack[i]);
     }
     return 0;
 }

@@ -182,7 +182,8 @@ static void of_descriptors(struct rguard_status_reply *out)
 void rguard__status_of_node(struct rguard_status_reply *out, const struct rguard_node *node)
 {
     const struct rguard_channel_ops *net = node->net;
-    const bool measures = net->round_trip_ms != NULL && rguard__does(node, RGUARD_NOTES_SLOWNESS);
+    const bool measures =
+        net->round_trip_ms != NULL && rguard__host_allows(node, RGUARD_NOTES_SLOWNESS);
     const unsigned round_trip_ms = measures ? net->round_trip_ms(node->channel) : 0;
     if (node->last_violation.text[0] != '\0') {
         const int64_t ago = time(NULL) - node->last_violation.time;

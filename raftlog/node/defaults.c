@@ -8,10 +8,14 @@
 #include <errno.h>
 #include <inttypes.h>
 
+bool rguard__host_allows(const struct rguard_node *node, enum rguard_lone_behaviour what)
+{
+    return (node->seams.lacks & RGUARD_LONE_BIT(what)) == 0;
+}
+
 bool rguard__does(const struct rguard_node *node, enum rguard_behaviour what)
 {
-    return rguard__defaults_have(node->opt.defaults, what) &&
-           (node->seams.lacks & RGUARD_BEHAVIOUR_BIT(what)) == 0;
+    return rguard__defaults_have(node->opt.defaults, what);
 }
 
 int rguard__defaults_apply(struct rguard_replica_options *o, char *errmsg, size_t cap)

@@ -129,7 +129,7 @@ bool rguard__early_election_process(struct rguard_peers *ps)
     if (!rguard__schedule_campaign(ps, s->term, s->leader, n.ahead + (unsigned)steps)) {
         return false; /* The leader's handover message has come first. */
     }
-    if (!s->has_said_so && rguard__does(ps->node, RGUARD_LOGS_LEADERS_END)) {
+    if (!s->has_said_so && rguard__host_allows(ps->node, RGUARD_LOGS_LEADERS_END)) {
         rguard__say(ps->node, RGUARD_LOG_INFO,
                     "%u voters have seen the process of leader %" PRIu64 " end: electing another",
                     n.witnesses, s->leader);

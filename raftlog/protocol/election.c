@@ -20,7 +20,7 @@ enum rguard_send_order rguard__send_order(struct rguard_peers *ps, const struct 
         return RGUARD_SEND_AT_ONCE;
     }
     if (m->type != RAFT_IO_REQUEST_VOTE || m->request_vote.pre_vote ||
-        !rguard__does(ps->node, RGUARD_ASKS_BEFORE_OWN_VOTE)) {
+        !rguard__host_allows(ps->node, RGUARD_ASKS_BEFORE_OWN_VOTE)) {
         return RGUARD_SEND_AFTER_VOTE;
     }
     if (nonce_for_votes(ps, m->server_id) != 0) {

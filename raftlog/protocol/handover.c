@@ -180,7 +180,7 @@ static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX]
     unsigned reached = 0;
     /* A message that no handler sends needs no prepared sockets, and goes through the channel. */
     const bool uses_channel =
-        !rguard__does(ps->node, RGUARD_HANDS_OVER_IN_HANDLER) && ps->node->channel != NULL;
+        !rguard__host_allows(ps->node, RGUARD_HANDS_OVER_IN_HANDLER) && ps->node->channel != NULL;
     for (uint32_t i = 0; i < n && uses_channel; i++) {
         reached += ps->node->net->handover(ps->node->channel, g->hint_id[i], bytes, len) == 0;
     }
@@ -233,7 +233,8 @@ static unsigned send_everywhere(struct rguard_peers *ps, bool is_willing)
     }
     const unsigned reached = send_message(ps, bytes, iov.iov_len, NULL);
     /* A message that has gone through the channel has used the connections already. */
-    if (!rguard__does(node, RGUARD_HANDS_OVER_IN_HANDLER) || !rguard__may(node, RGUARD_MAY_TALK)) {
+    if (!rguard__host_allows(node, RGUARD_HANDS_OVER_IN_HANDLER) ||
+        !rguard__may(node, RGUARD_MAY_TALK)) {
         return reached;
     }
     unsigned queued = 0;
@@ -268,7 +269,8 @@ static void arm(struct rguard_peers *ps, struct message_page *page)
     RGUARD_TEST_ASSERT(page->armed);
     page->n = page->warned = 0;
     memset(page->keys, 0, sizeof page->keys);
-    for (uint32_t i = 0; i < g->n_hints && rguard__does(node, RGUARD_HANDS_OVER_IN_HANDLER); i++) {
+    for (uint32_t i = 0; i < g->n_hints && rguard__host_allows(node, RGUARD_HANDS_OVER_IN_HANDLER);
+         i++) {
         struct rguard_receiver to = {.fd = node->net->handover_fd(node->channel, g->hint_id[i])};
         if (to.fd < 0) {
             continue;
@@ -626,7 +628,7 @@ int rguard__handover_open(struct rguard_peers *ps)
     if (g == NULL) {
         return -ENOMEM;
     }
-    g->bytes = rguard__does(ps->node, RGUARD_HANDS_OVER_IN_HANDLER) ? 4096 : 0;
+    g->bytes = rguard__host_allows(ps->node, RGUARD_HANDS_OVER_IN_HANDLER) ? 4096 : 0;
     _Static_assert(sizeof(struct message_page) <= 4096, "the message fits one page");
     g->page = g->bytes == 0 ? malloc(sizeof *g->page)
                             : mmap(NULL, g->bytes, PROT_READ | PROT_WRITE,

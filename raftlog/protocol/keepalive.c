@@ -23,7 +23,8 @@ void rguard__keepalive_prepare(struct rguard_keepalive_sender *s, const struct r
     pthread_mutex_lock(&s->lock);
     s->n = 0;
     FOR_EACH_PEER (c, ps) {
-        if (rguard__does(node, RGUARD_SENDS_KEEPALIVES) && rguard__may(node, RGUARD_MAY_FINISH) &&
+        if (rguard__host_allows(node, RGUARD_SENDS_KEEPALIVES) &&
+            rguard__may(node, RGUARD_MAY_FINISH) &&
             rguard__peer_can(ps, c->peer, RGUARD_CAN_WARN)) {
             s->to[s->n].fd = node->net->handover_fd(node->channel, c->peer);
             s->n += s->to[s->n].fd >= 0 &&

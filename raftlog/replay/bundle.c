@@ -553,7 +553,7 @@ static void note_crash(struct rguard_bundles *all)
     if ((crash.flags & RGUARD__CRASH_IN_ENTRY) != 0) {
         rguard__bundle_note(all, &crash.v);
     } else if ((crash.flags & RGUARD__CRASH_FAULT) != 0 &&
-               rguard__does(all->node, RGUARD_COUNTS_ALL_FAULTS)) {
+               rguard__host_allows(all->node, RGUARD_COUNTS_ALL_FAULTS)) {
         note(all,
              (struct rguard_bundle_record){
                  .index = end_of(all, &crash), .callback = (uint8_t)crash.callback, .v = crash.v});

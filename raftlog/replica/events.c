@@ -38,7 +38,7 @@ static void send_again(rguard_replica *rep, uint64_t peer)
         rguard__ask_vote_again(&rep->peers, peer);
     }
     if (rguard__may(node, RGUARD_MAY_STEP | RGUARD_MAY_TALK) &&
-        rguard__does(node, RGUARD_HEARTBEAT_ON_CONNECT) && rguard__leads(rep->raft) &&
+        rguard__host_allows(node, RGUARD_HEARTBEAT_ON_CONNECT) && rguard__leads(rep->raft) &&
         !RGUARD_TEST_OFF("connect_heartbeat")) {
         rguard__loop_step_begin(rep);
         rguard__libraft_send_to(&rep->libraft, peer);

@@ -60,7 +60,7 @@ void rguard__slow_entry_end(rguard_replica *rep)
 static void say_long(const struct rguard_node *node, uint64_t index, uint64_t ms)
 {
     char line[128];
-    if (node->seams.die == NULL && rguard__does(node, RGUARD_NOTES_SLOWNESS)) {
+    if (node->seams.die == NULL && rguard__host_allows(node, RGUARD_NOTES_SLOWNESS)) {
         snprintf(line, sizeof line,
                  "raftguard: entry %" PRIu64 " has been in apply() for %" PRIu64
                  " ms, and holds up member %" PRIu64,

@@ -146,7 +146,7 @@ static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64
     }
     /* A reload would repeat a wrong tolerated result. Only a start has the peers judge it again. */
     if (r.count > 1 && rguard__mitigation_count(rep) > 0 &&
-        rguard__does(&rep->node, RGUARD_RESTARTS_TO_REBUILD_AGAIN)) {
+        rguard__host_allows(&rep->node, RGUARD_RESTARTS_TO_REBUILD_AGAIN)) {
         (void)rguard__durable_invalidate(&rep->apply);
         rguard__node_end(&rep->node, cause);
     }

@@ -116,7 +116,7 @@ void rguard__warn(rguard_replica *rep, const struct rguard_violation *v)
         0; /* While the report is written, no keepalive may have the peers try the entry. */
     compose(rep, v, &w);
     const bool warns = w.kind != 0 && !RGUARD_TEST_OFF("warn");
-    if (rguard__does(&rep->node, RGUARD_HANDS_OVER_IN_HANDLER)) {
+    if (rguard__host_allows(&rep->node, RGUARD_HANDS_OVER_IN_HANDLER)) {
         rguard__handover_warn(&rep->peers, warns ? &w : NULL);
     }
     if (warns) {

@@ -167,7 +167,7 @@ static void reload_again(rguard_replica *rep)
         return;
     }
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND &&
-        (!rguard__does(&rep->node, RGUARD_RESTARTS_TO_REBUILD_AGAIN) ||
+        (!rguard__host_allows(&rep->node, RGUARD_RESTARTS_TO_REBUILD_AGAIN) ||
          !rguard__recomputation_record(rep, rguard__recomputation_due(rep, index, pauses)))) {
         return;
     }

@@ -269,7 +269,8 @@ void rguard__disk_repair_tick(rguard_replica *rep)
     rguard__end_if_link_is_damaged(rep);
     if (rguard__repairs_itself(&rep->node) && !backs_off(rep)) {
         /* Without a state, the snapshots are being read anyway, or are known to be bad. */
-        if (rguard__does(&rep->node, RGUARD_SCRUBS_ITSELF) && !rguard__lacks_state(&rep->node) &&
+        if (rguard__host_allows(&rep->node, RGUARD_SCRUBS_ITSELF) &&
+            !rguard__lacks_state(&rep->node) &&
             !rguard__scrub_tick(&rep->storage, &rep->repair.scrub)) {
             rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
             return;
@@ -409,7 +410,7 @@ void rguard__disk_repair_open(rguard_replica *rep)
     if (rep->node.seams.open_unrepairable == NULL) {
         return;
     }
-    if (!rguard__does(&rep->node, RGUARD_SCRUBS_ITSELF)) {
+    if (!rguard__host_allows(&rep->node, RGUARD_SCRUBS_ITSELF)) {
         rguard__group_scrubs_with(&rep->node, scrub_for_host, &rep->storage.compaction.state_bytes);
     }
     h->since_ms = h->count_changed_ms = rguard__now(&rep->node);
@@ -435,7 +436,7 @@ void rguard__disk_repair_open(rguard_replica *rep)
 bool rguard__resync(rguard_replica *rep)
 {
     const bool can = rguard__repairs_itself(&rep->node) &&
-                     rguard__does(&rep->node, RGUARD_RESYNCS_WHILE_RUNNING);
+                     rguard__host_allows(&rep->node, RGUARD_RESYNCS_WHILE_RUNNING);
     if (can && rep->node.divergence.step == RGUARD_DIVERGENCE_RELOAD) {
         rep->node.divergence.step = RGUARD_DIVERGENCE_RESYNC;
     }
@@ -447,7 +448,7 @@ void rguard__resync_at_next_start(rguard_replica *rep, bool expects_grant)
 {
     struct rguard_notes *notes = &rep->repair.notes;
     if (!rguard__repairs_itself(&rep->node) ||
-        !rguard__does(&rep->node, RGUARD_RESYNCS_WHILE_RUNNING) || has_no_cluster_id(rep) ||
+        !rguard__host_allows(&rep->node, RGUARD_RESYNCS_WHILE_RUNNING) || has_no_cluster_id(rep) ||
         !has_space_to_repair(rep) || !(expects_grant || fits_beside_quarantine(rep))) {
         return;
     }

@@ -220,7 +220,7 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
     *out = (struct rguard_report){
         .info.size = sizeof out->info,
         .options = &node->opt,
-        .notes_slowness = rguard__does(node, RGUARD_NOTES_SLOWNESS),
+        .notes_slowness = rguard__host_allows(node, RGUARD_NOTES_SLOWNESS),
         .monitor = &rep->monitor,
         .slow = &rep->slow,
         .leads = rguard__leads(rep->raft),
