@@ -96,6 +96,19 @@ groups:
           summary: "{{ $labels.instance }} has run out of disk space"
           runbook_url: "docs/reference/troubles.md#disk_full"
 
+      # A node needs room for its next snapshot, which is about half of what its two snapshot files take.
+      - alert: RaftguardDiskFillsUp
+        expr: (raftguard_disk_free_bytes < 0.1 * raftguard_disk_size_bytes
+          or raftguard_disk_free_bytes < 0.6 * raftguard_snapshot_bytes
+          or (raftguard_disk_free_bytes < 0.4 * raftguard_disk_size_bytes
+          and predict_linear(raftguard_disk_free_bytes[6h], 24 * 3600) < 0))
+          unless raftguard_disk_full == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon run out of disk space, of which {{ $value | humanize1024 }}B are free"
+          runbook_url: "docs/operate/monitoring.md#alerts"
+
       - alert: RaftguardContentInDoubt
         expr: raftguard_content_doubt == 1
         for: 1m

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The recorder keeps the history of a data directory: the last RGUARD_RECORDS records, in memory and
- * in a file. A thread of its own writes the file, and never syncs it.
+ * in a file. A thread of its own writes the file, and never syncs it. It also measures the free
+ * space of the directory's disk, so that the metrics need not wait for that.
  *
  *     the loop --add--> records in memory --thread--> the file --open--> the next process
  *                              |                          |
@@ -42,6 +43,18 @@ uint64_t rguard__recorder_newest(struct rguard_recorder *h, const char *code);
 bool rguard__recorder_was_intact(const struct rguard_recorder *h);
 /* Returns the error with which the last write has failed, or 0. */
 int rguard__recorder_error(struct rguard_recorder *h);
+
+/* This is the space of a file system, in bytes. Both numbers are 0 if it is not known. */
+struct rguard_disk_space
+{
+    uint64_t free; /* This leaves out what the file system reserves for root. */
+    uint64_t size;
+};
+
+/* Has the directory's disk measured soon, unless that was asked for within the last second. */
+void rguard__recorder_measure(struct rguard_recorder *h);
+/* Returns the result of the last measurement that has ended. It never waits for the disk. */
+struct rguard_disk_space rguard__recorder_space(struct rguard_recorder *h);
 
 /* This struct sums up the recent records that have the code of one row of the table. */
 struct rguard_recent

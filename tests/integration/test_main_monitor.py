@@ -153,7 +153,8 @@ class Metrics(ClusterTest):
         for id in 1, 2, 3:
             labels = f'job="raftguard",instance="{id}"'
             series.append({"series": f"up{{{labels}}}", "values": " ".join(str(int(bool(s[id]))) for s in scrapes)})
-            for name in {name for s in scrapes for name in s[id] if "_duration_" not in name}:
+            # The free space of the machine's disk does not depend on the restarts.
+            for name in {name for s in scrapes for name in s[id] if "_duration_" not in name} - {"disk_free_bytes"}:
                 family, _, own = name.rstrip("}").partition("{")
                 series.append({"series": f"raftguard_{family}{{{labels},{own}}}",
                                "values": " ".join(f"{s[id][name]:f}" if name in s[id] else "stale" for s in scrapes)})

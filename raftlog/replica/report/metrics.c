@@ -345,6 +345,18 @@ static void of_process(struct page *p, const struct rguard_report *r)
     histogram(p, "sync_duration_seconds", &r->monitor->writes, "Of a durable write to the log.");
 }
 
+static void of_space(struct page *p, const struct rguard_report *r)
+{
+    const bool is_known = r->disk.size > 0;
+    const struct row rows[] = {
+        {"disk_free_bytes", is_known ? r->disk.free : UNKNOWN,
+         "Free space on the file system of the data directory."},
+        {"disk_size_bytes", is_known ? r->disk.size : UNKNOWN, "Size of that file system."},
+        {"snapshot_state_bytes", r->snapshot_state_bytes,
+         "Whole size of the newest snapshot, with its linked files."}};
+    table(p, rows, sizeof rows / sizeof rows[0]);
+}
+
 static void of_requests(struct page *p, const struct rguard_request_counts *counts)
 {
     char labels[96];
@@ -407,6 +419,7 @@ static size_t write_page(const struct rguard_report *r, struct page *p)
               "From a command's commit until all that were committed with it are applied.");
     if (p->form != AS_IN_0_6) {
         of_process(p, r);
+        of_space(p, r);
         of_troubles(p, r);
     }
     if (p->form != AS_IN_0_6 && r->monitor->requests != NULL) {

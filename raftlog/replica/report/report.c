@@ -189,6 +189,8 @@ static void fill_for_metrics(rguard_replica *rep, struct rguard_report *r)
     r->snapshot_withheld = rguard__first_withheld(&rep->storage) != 0;
     r->snapshot_crashes = rep->storage.backoff.crashes;
     r->snapshot_index = rguard__snapshot_index(rep->raft);
+    r->snapshot_state_bytes = rep->storage.compaction.state_bytes;
+    r->disk = rguard__recorder_space(node->seams.recorder);
     r->disk_filled = rep->full.times;
     r->refused_for_space = rep->full.refused;
     r->records_served = rep->repair.fetch.served;

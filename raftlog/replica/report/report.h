@@ -74,6 +74,8 @@ struct rguard_report
     uint64_t log_repairs, meta_repairs, snapshot_repairs, resyncs, disk_scrub_rounds;
     uint64_t disk_scrub_age_ms; /* The last pass has ended so long ago, if there was one. */
     uint64_t arena_bytes, scrub_age_ns, survived_reads, survived_writes, lost_writes;
+    uint64_t snapshot_state_bytes;
+    struct rguard_disk_space disk;
     int64_t clock_offset_ms;
     struct rguard_wal_stats log_stats;
     struct rguard__heap_stats heap;
