@@ -71,11 +71,12 @@ $(patsubst %,$(B)/tests/integration/test_%,links links_transfer space_metrics da
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
 $(B)/tests/integration/test_release $(B)/tests/integration/test_blocked_retries: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_release $(B)/tests/integration/test_upgrade_rocksdb: | $(call have,rocksdb/c.h,$(B)/bin/example-rocksdb $(B)/bin/rocksdb-ledger)
 
 # The programs of earlier releases load the shared library that has the test switches.
 # OLDER names the programs of all releases but the last.
-OLDER    := examples_of_0_6 interface_of_0_6 examples_of_0_5 interface_of_0_5 programs_of_0_4
-OLD_PROGRAMS := $(addprefix test_,examples_of_0_7 interface_of_0_7 $(OLDER))
+OLDER    := examples_of_0_7 interface_of_0_7 examples_of_0_6 interface_of_0_6 examples_of_0_5 interface_of_0_5 programs_of_0_4
+OLD_PROGRAMS := $(addprefix test_,examples_of_0_8 interface_of_0_8 $(OLDER))
 $(OLD_PROGRAMS:%=$(B)/tests/integration/%) $(B)/tests/integration/test_older_blocks: | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
 
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
@@ -90,7 +91,7 @@ $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 QUICK    := shipped replica linear restart tolerate reject warnings disk_repair members kv_watchdog
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := sim_setups sim_schedules sim sim_defects wal_oracle chaos_tool heap interface_of_0_7 examples_of_0_7 $(OLDER) manual converge guard_tools kv_cluster languages
+LONG     := sim_setups sim_schedules sim sim_defects wal_oracle chaos_tool heap interface_of_0_8 examples_of_0_8 $(OLDER) manual converge guard_tools kv_cluster languages
 
 integration = $(1:%=$(B)/tests/integration/test_%)
 in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))
@@ -125,7 +126,7 @@ tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/l
 
 # Programs built against an earlier release, and data that it wrote, must go on working. Each has its ABI on file.
 RELEASES := $(patsubst tests/fixtures/%.abi,release-%,$(wildcard tests/fixtures/*.abi))
-FIRST_AND_LAST := release-4f00214 release-4e176879
+FIRST_AND_LAST := release-4f00214 release-61fd5466
 .PHONY: $(RELEASES)
 releases: $(if $(RGUARD_TEST_BRIEF),$(FIRST_AND_LAST),$(RELEASES))
 $(RELEASES): MAKEOVERRIDES :=
@@ -137,7 +138,7 @@ $(RELEASES): release-%: $(BUILD)/has-check
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
     $(call needed_by,test_release test_upgrade test_upgrade_engines test_service_linear test_identity test_status test_member_tool \
     test_survive test_older_blocks test_sqlite test_languages test_succession test_chaos_tool test_links test_links_transfer test_damage_reports \
-    test_history $(OLD_PROGRAMS),releases)
+    test_history test_upgrade_rocksdb $(OLD_PROGRAMS),releases)
 
 # ---- running them
 

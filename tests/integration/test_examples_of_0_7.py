@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The examples of release 0.7 and its test library, with their tests of that time, on today's library."""
+"""The examples of release 0.7 and its test library, with their tests of that time, on today's library. What release
+0.8 has kept runs in test_examples_of_0_8.py."""
 from pathlib import Path
 
 import old_programs
-from old_programs import ALL, HAS_NO_SWITCHES, BUILT_WAYS, shell
+from old_programs import ALL, HAS_NO_SWITCHES
 
 ROCKSDB = "examples/rocksdb/*.cpp {} HEAP -lrocksdb -lmicrohttpd -lstdc++ -lm"
 
@@ -16,31 +17,16 @@ class Examples(old_programs.Examples, old_programs.RustExample):
                 "example-sqlite": "examples/sqlite/*.c -lraftguard-main HEAP -lsqlite3 -lmicrohttpd",
                 "example-rocksdb": ROCKSDB.format("-lraftguard-main"),
                 "example-rocksdb-node": ROCKSDB.format("TEST_LIBRARY"),
-                "test-node-engine": "tests/integration/node_engine.c TEST_LIBRARY",
-                "guard": "examples/guard.c",
-                "wal": "examples/wal.c",
-                "heap": "examples/heap.c HEAP",
-                "failpoints": "examples/failpoints.c"}
+                "test-node-engine": "tests/integration/node_engine.c TEST_LIBRARY"}
     IN_PYTHON = {"sqlite": ["example-sqlite"], "shards": ["shards"], "languages": [],
                  "test_node": ["test-node-engine", "example-node"]}
     if Path("/usr/include/rocksdb/c.h").exists():
         IN_PYTHON["rocksdb"] = ["example-rocksdb", "example-rocksdb-node"] if ALL else ["example-rocksdb"]
     LEFT_OUT = HAS_NO_SWITCHES | {
-        f"languages:Languages.test_{name}": "Today's test_languages.py runs the same program."
-        for name in ("the_cpp_example_of_0_3_still_builds_and_runs", "a_copy_of_the_cpp_example_of_0_4_still_builds")}
+        f"languages:Languages.test_{name}": "A later release runs the same case on the same program."
+        for name in ("go", "the_cpp_example_of_0_3_still_builds_and_runs",
+                     "a_copy_of_the_cpp_example_of_0_4_still_builds")}
     # These cases are about SQLite, RocksDB, older releases and the tools, more than about the library.
     COSTLY = ["sqlite:Three.test_varied_statements_*", "sqlite:Three.*_0_[3-6]*", "test_node:Measured.*",
               "rocksdb:Tools.*", "rocksdb:Service.test_a_snapshot_after_one_write_*"]
     SLOW_TO_COMPILE = ["rocksdb"]
-    # Today's test_languages.py runs the same example in Go, and RustExample compiles the test of the Rust wrapper.
-    BUILT_ELSEWHERE = ["*:languages:*.test_go", "*:languages:*.test_the_rust_wrapper", "recompiled:sqlite:Three.*"]
-
-    def test_the_examples_of_the_parts(self) -> None:
-        for way in BUILT_WAYS:
-            for name, line, says in [("guard", "{}", "slot_guard: the balance is still 7"),
-                                     ("wal", f"mkdir {way} && {{0}} {way} one && {{0}} {way} two", "one\none\ntwo\n"),
-                                     ("heap", "{} Ada || true", "write just past the end of a block of 3 bytes"),
-                                     ("failpoints", "RGUARD_FAILPOINTS='demo/save=@at(2)errno(EIO)' {}",
-                                      "success\nInput/output error\nsuccess")]:
-                with self.subTest(name, way=way):
-                    self.assertIn(says, shell(line.format(self.build(way).program(name)), self.here))

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Release 0.7's tests of the public interface, on today's library."""
+"""Release 0.7's tests of the public interface, on today's library. What release 0.8 has kept runs in
+test_interface_of_0_8.py.
+
+That is little, because the engines and fixtures of 0.8 ask for the newest defaults. Most of these have older ones."""
 import old_programs
 from old_programs import ALL, RELINKED
 
@@ -13,26 +16,22 @@ class Interface(old_programs.TestsInC):
                 "main-program-test": MAIN_PROGRAM.format("TEST_LIBRARY"),
                 "example-tally-test": "examples/tally.c TEST_LIBRARY HEAP -lmicrohttpd",
                 "concurrent-program": "tests/integration/concurrent_program.c -lraftguard-main -lmicrohttpd",
-                "uv-guarded": "tests/integration/uv_guarded.c HEAP",
                 "counting-node": FRONT_END + "counting_engine.c",
                 "table-node": FRONT_END + "table_engine.c",
                 "service-node": FRONT_END + "list_engine.c"}
     IN_PYTHON = {"main": ["main-program", "main-program-test", "example-tally-test"],
                  "service_linear": ["service-node"], "links": ["table-node"], "links_transfer": ["table-node"],
-                 "founding_data": ["counting-node"], "existing_data": ["counting-node"], "uv_guarded": ["uv-guarded"],
+                 "founding_data": ["counting-node"], "existing_data": ["counting-node"],
                  "exit": [], "defaults": [], "restart": [], "loads": [], "forked_snapshot": [], "ordinary_server": [],
                  "service_faults": [], "service_starts": [], "damage_reports": ["table-node"],
                  "concurrent_queries": ["concurrent-program"]}
-    IN_C = ["integration/test_durable", "unit/test_trace", "unit/test_window", "unit/test_window_model",
-            "unit/test_window_overrun"]
+    IN_C = ["integration/test_durable"]
     ON_CLUSTERS = ["integration/test_service", "integration/test_replica", "integration/test_retries",
                    "integration/test_snapshot_request", "unit/test_engine_from_fsm"]
     if ALL:
         IN_PYTHON |= {"bundle": [], "tolerate": [], "reject": [], "donor": [], "remedies": []}
         ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
     LEFT_OUT = {}
-    BUILT_ELSEWHERE = [f"recompiled:{name}:*"
-                       for name in ("loads", "service_starts", "links_transfer", "damage_reports", "existing_data")]
 
     def test_todays_rguard_main_takes_its_structs(self) -> None:
         """Together the listed cases use each callback of struct rguard_program, and its flags."""

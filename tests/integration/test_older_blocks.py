@@ -340,6 +340,9 @@ class Releases(Older):
     def test_release_7_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
         self.keep_the_padding(release("0.7"), "defaults=700")
 
+    def test_release_8_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
+        self.keep_the_padding(release("0.8"), "defaults=800")
+
     def keep_the_padding(self, earlier: Path, words: str) -> None:
         path = linked("shared", BUILD / "libraftguard.so")
         new, old = ({"LD_LIBRARY_PATH": str(of), "LD_PRELOAD": f"{of}/librguard-heap.so"} for of in (BUILD, earlier))

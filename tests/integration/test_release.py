@@ -5,6 +5,7 @@ import shutil
 import socket
 from pathlib import Path
 
+import test_forked_snapshot
 import test_restart
 import test_service_faults
 from cluster import (BIN, PLAIN_BIN, ClusterTest, KvCluster, KvNode, MainNode, free_port, libraft, peers, release, run,
@@ -84,6 +85,10 @@ class Programs07(Programs03):
     VERSION = "0.7"
 
 
+class Programs08(Programs03):
+    VERSION = "0.8"
+
+
 def await_address(host):
     until(lambda: not socket.create_server((host, 7101)).close(), "another run to end", ignoring=OSError)
 
@@ -154,7 +159,8 @@ class Data(Fixtures):
         for fixture, host, *content in [("91e05c13-killed", 11, 322), ("91e05c13-lmdb", 12, 300, "lmdb"),
                                         ("e69a474c-killed", 15, 320), ("e69a474c-lmdb", 16, 300, "lmdb"),
                                         ("7d4577fd-killed", 20, 330), ("7d4577fd-lmdb", 21, 300, "lmdb"),
-                                        ("4e176879-killed", 32, 324), ("4e176879-lmdb", 33, 300, "lmdb")]:
+                                        ("4e176879-killed", 32, 324), ("4e176879-lmdb", 33, 300, "lmdb"),
+                                        ("61fd5466-killed", 41, 323), ("61fd5466-lmdb", 42, 300, "lmdb")]:
             with self.subTest(fixture):
                 self.unpack(fixture)
                 self.shell("rguard-wal verify 1")
@@ -254,6 +260,7 @@ class Data(Fixtures):
         self.groups_go_on("e69a474c-groups", "127.20.1.17")
         self.groups_go_on("7d4577fd-groups", "127.20.1.22")
         self.groups_go_on("4e176879-groups", "127.20.1.34")
+        self.groups_go_on("61fd5466-groups", "127.20.1.43")
 
     def groups_go_on(self, fixture, host):
         """Group g has added up 1 to 15 g. Each start adds 1000 to every group, as soon as it has a leader."""
@@ -426,3 +433,77 @@ class DataOf07(Fixtures):
         for node in nodes:
             node.shows(count=4, state="serving")
         until(lambda: not self.markers(nodes[2], "complained"), "the markers to go")
+
+
+class DataOf08(Fixtures):
+    """These directories have what release 0.8 was the first to store."""
+
+    def test_a_node_of_rguard_main_and_its_history(self):
+        self.tally_goes_on("61fd5466-tally", "127.20.1.44")
+        self.shell("rguard-status --history 1", 0, r"(?s)0\.8\.0.*without a stop")
+
+    def saving(self, folder):
+        self.unpack("61fd5466-bugs")
+        return self.at_home(Engine, f"1/{folder}", 47)
+
+    def test_the_crashes_of_another_build_put_no_snapshot_off(self):
+        node = self.saving("crashing").start("", path=test_forked_snapshot.program())
+        node.shows(count=1, state="serving", restarts=0)
+        self.assertNotIn("snapshot_fails", test_forked_snapshot.status(node))
+        self.assertEqual(test_forked_snapshot.save(node), 0)
+
+    def test_a_bundle_names_its_callback(self):
+        self.saving("crashing")
+        self.shell(f"printf crash >snapshot; RGUARD_REPLAY=1/crashing/data/bundle-3 {test_forked_snapshot.program()} "
+                   f"1 127.0.0.1:{free_port()}", 1, r"came after entry 3, in snapshot\(")
+
+    def test_a_snapshot_that_did_not_fit_is_reported_until_one_is_stored(self):
+        node = self.saving("oversized").start("", path=test_forked_snapshot.program())
+        self.assertIn("did not fit", test_forked_snapshot.status(node))
+        self.assertEqual(test_forked_snapshot.save(node), 0)
+        self.assertFalse(list(node.home.glob("data/oversized-*")))
+
+    def test_an_entry_that_was_given_up_untried_is_rejected_and_costs_no_database(self):
+        self.unpack_crashes("61fd5466-bugs")
+        nodes = [self.at_home(Engine, f"1/{id}", 48, 49, 50, id=id).start("durable", env=HEAP) for id in (3, 1, 2)]
+        self.assertIn("is kept", nodes[0].said())
+        for node in nodes:
+            node.shows(count=1, state="serving", rejected=1)
+
+
+class RocksDBOf08(Fixtures):
+    """The adapter of release 0.8 has written these databases."""
+
+    def opens_whole(self, program, name, host, ask, pairs, outside=False):
+        """The node keeps its database at two starts, since a rebuild would hide that it cannot be opened. It then
+        starts from the fixture's snapshot alone, once without a database, and once with one that does not open."""
+        if not (BIN / program).exists():
+            self.skipTest("needs librocksdb-dev")
+        node, folder = MainNode(self), Path(f"1/{name}-db" if outside else f"1/{name}/db").resolve()
+        node.program, node.address = program, f"127.20.1.{host}:7101"
+        for state in "as it was", "opened before", "lost", "corrupt":
+            if state != "opened before":
+                self.unpack("61fd5466-rocksdb")
+            if state == "lost":
+                shutil.rmtree(folder)
+            if state == "corrupt":
+                (folder / "CURRENT").write_text("damaged")
+            await_address(f"127.20.1.{host}")
+            node.start(f"--dir 1/{name}", FOLDER=str(folder) if outside else None)
+            self.assertEqual(node.send(ask), pairs, state)
+            node.stop()
+            self.assertEqual("is kept" in node.log.read_text(), state not in ("lost", "corrupt"), node.log.read_text())
+
+    def test_the_example(self):
+        self.opens_whole("example-rocksdb", "example", 45, "SCAN a z 9", "OK 2 c 3 d 4")
+
+    def test_the_example_with_the_digest_of_0_7(self):
+        self.opens_whole("example-rocksdb", "content", 36, "SCAN a z 9", "OK 2 d 4 e 5")
+
+    def test_three_families_outside_the_directory(self):
+        self.opens_whole("rocksdb-ledger", "families", 46, "R scan 0 - - scan 1 - - scan 2 - -",
+                         "OK a=1 e=5 c=3 f=6 bb=2 d=4 g=7", outside=True)
+
+    def test_a_database_that_has_founded_its_cluster(self):
+        self.opens_whole("rocksdb-ledger", "imported", 46, "R scan 0 - - scan 1 - - scan 2 - -",
+                         "OK a=default b=2 a=blobs", outside=True)

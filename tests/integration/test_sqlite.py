@@ -425,6 +425,9 @@ class Three(ClusterTest):
     def test_a_member_can_go_back_to_0_7(self):
         self.goes_back_to("0.7")
 
+    def test_a_member_can_go_back_to_0_8(self):
+        self.goes_back_to("0.8")
+
     def goes_back_to(self, version):
         nodes = self.upgraded(version, "CREATE TABLE t(n INTEGER PRIMARY KEY, x); CREATE VIEW v AS SELECT pow(2, 3)")
         for n in range(20):

@@ -262,3 +262,11 @@ class From07(From04):
 
 class From07OnLmdb(From04OnLmdb):
     VERSION = "0.7"
+
+
+class From08(From04):
+    VERSION = "0.8"
+
+
+class From08OnLmdb(From04OnLmdb):
+    VERSION = "0.8"

@@ -104,6 +104,10 @@ class Snapshots07(Snapshots06):
     VERSION = "0.7"
 
 
+class Snapshots08(Snapshots06):
+    VERSION = "0.8"
+
+
 class WithoutAState(Mixed):
     """A member of 0.5 does not send its snapshot to one that asks for it."""
 
@@ -220,6 +224,10 @@ class Links07(Links):
     VERSION = "0.7"
 
 
+class Links08(Links):
+    VERSION = "0.8"
+
+
 class Services(test_service_starts.Test):
     def go_back(self, node: Service) -> None:
         """Release 0.5 has no threaded_engine.c, so today's is compiled against it."""
@@ -262,3 +270,7 @@ class Services06(test_service_starts.Test):
 
 class Services07(Services06):
     VERSION = "0.7"
+
+
+class Services08(Services06):
+    VERSION = "0.8"

@@ -41,7 +41,7 @@ BIN = Path(os.environ.get("RGUARD_TESTING_BIN", "build/testing/bin")).resolve()
 PLAIN_BIN = Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve()
 RELEASES = Path(os.environ.get("RGUARD_RELEASES", "build")).resolve()
 COMMITS = {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323", "0.4": "91e05c13", "0.5": "e69a474c",
-           "0.6": "7d4577fd", "0.7": "4e176879"}
+           "0.6": "7d4577fd", "0.7": "4e176879", "0.8": "61fd5466"}
 NEWEST_DEFAULTS = int((TREE / "tests/lib/defaults.h").read_text().split("#define NEWEST_DEFAULTS")[1].split()[0])
 # A replica has these defaults, unless its test names others.
 DEFAULTS = int(os.environ.get("RGUARD_TEST_DEFAULTS") or NEWEST_DEFAULTS)

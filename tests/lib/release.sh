@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # make releases: builds an earlier release from the history, into BUILD/COMMIT: include/, libraftguard.*, bin/rguard-kv,
 # its guarded heap, bin/example-sqlite and the two archives of rguard_main() if it has them, and its sources in src/.
+# From 0.8 on it builds bin/example-rocksdb too, if RocksDB is installed.
 # The tests of run-tests.sh find these folders in RGUARD_RELEASES. Without the history (a tarball, a shallow clone)
 # nothing is built, and the tests that need it are skipped. A release is built on the same libraft as this tree, except
 # the first, which knows only the system's 0.15.
@@ -11,6 +12,11 @@ commit=$2; to=$1/$commit
 skip() { echo "raftguard: release $commit $1; tests against it are skipped"; exit 0; }
 
 [ ! -d "$to/src/examples/sqlite" ] || [ -e "$to/bin/example-sqlite" ] || rm -f "$to/complete"
+# lacks_rocksdb: whether the release has the adapter, and its example can be built but is missing
+lacks_rocksdb() {
+    [ -e "$to/src/raftlog/bindings/cpp/rocksdb.hpp" ] && [ -e /usr/include/rocksdb/c.h ] && [ ! -e "$to/bin/example-rocksdb" ]
+}
+! lacks_rocksdb || rm -f "$to/complete"
 libraft=$(sh raftlog/libraft/find.sh "${LIBRAFT-}" | grep LIBRAFT_VERSION)
 grep -qsxF "$libraft" "$to/config.mk" || rm -f "$to/complete"
 [ ! -e "$to/complete" ] || exit 0
@@ -30,8 +36,9 @@ echo "  cc  release $commit, for tests against it"
 heap=; [ ! -d "$to/src/guard/heap" ] || heap=../librguard-heap.so
 sqlite=; [ ! -d "$to/src/examples/sqlite" ] || sqlite=../bin/example-sqlite
 main=; [ ! -e "$to/src/raftlog/main.h" ] || main=yes
+rocksdb=; ! lacks_rocksdb || rocksdb=../bin/example-rocksdb
 # The optimiser would take most of the time, and a release cannot heed the warnings of a later compiler.
 ${MAKE:-make} --no-print-directory -C "$to/src" BUILD=.. VARIANT= OPT='-O0 -w' \
     ../libraftguard.a ../libraftguard.so.0 ../bin/rguard-kv ${heap:+"$heap"} ${sqlite:+"$sqlite"} \
-    ${main:+../libraftguard-main.a ../libraftguard-test-node.a} >"$to/log"
+    ${rocksdb:+"$rocksdb"} ${main:+../libraftguard-main.a ../libraftguard-test-node.a} >"$to/log"
 touch "$to/complete"

@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Release 0.8's tests of the public interface, on today's library."""
+from pathlib import Path
+
+import old_programs
+from old_programs import ALL, BRIEF, RELINKED
+
+FRONT_END = "tests/integration/front_end.c tests/integration/"
+MAIN_PROGRAM = "-iquote . tests/integration/main_program.c {} -Wl,--wrap=rguard_service_open -lmicrohttpd"
+
+
+class Interface(old_programs.TestsInC):
+    VERSION = "0.8"
+    PROGRAMS = {"main-program": MAIN_PROGRAM.format("-lraftguard-main"),
+                "main-program-test": MAIN_PROGRAM.format("TEST_LIBRARY"),
+                "example-tally-test": "examples/tally.c TEST_LIBRARY HEAP -lmicrohttpd",
+                "concurrent-program": "tests/integration/concurrent_program.c -lraftguard-main -lmicrohttpd",
+                "failing-program": "tests/integration/failing_program.c -lraftguard-main -lmicrohttpd",
+                "rocksdb-ledger": "tests/integration/rocksdb_ledger.cpp -lraftguard-main HEAP -lrocksdb -lmicrohttpd "
+                                  "-lstdc++ -lm",
+                "uv-guarded": "tests/integration/uv_guarded.c HEAP",
+                "counting-node": FRONT_END + "counting_engine.c",
+                "table-node": FRONT_END + "table_engine.c",
+                "service-node": FRONT_END + "list_engine.c"}
+    IN_PYTHON = {"main": ["main-program", "main-program-test", "example-tally-test"],
+                 "service_linear": ["service-node"], "links": ["table-node"], "links_transfer": ["table-node"],
+                 "founding_data": ["counting-node"], "existing_data": ["counting-node"], "uv_guarded": ["uv-guarded"],
+                 "exit": [], "defaults": [], "restart": [], "loads": [], "forked_snapshot": [], "ordinary_server": [],
+                 "service_faults": [], "service_starts": [], "damage_reports": ["table-node"],
+                 "concurrent_queries": ["concurrent-program"]}
+    IN_C = ["integration/test_durable", "unit/test_trace", "unit/test_window", "unit/test_window_model",
+            "unit/test_window_overrun"]
+    ON_CLUSTERS = ["integration/test_service", "integration/test_replica", "integration/test_retries",
+                   "integration/test_snapshot_request", "unit/test_engine_from_fsm"]
+    if not BRIEF:
+        IN_PYTHON |= {"cpp_node": [], "failed_callbacks": ["failing-program"], "unsupported": []}
+    if not BRIEF and Path("/usr/include/rocksdb/c.h").exists():
+        IN_PYTHON["rocksdb_adapter"] = ["rocksdb-ledger"]
+    if ALL:
+        IN_PYTHON |= {"bundle": [], "tolerate": [], "reject": [], "donor": [], "remedies": [],
+                      "failed_snapshots": [], "blocked_retries": []}
+        ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
+    LEFT_OUT = {}
+    BUILT_ELSEWHERE = [f"recompiled:{name}:*"
+                       for name in ("loads", "service_starts", "links_transfer", "damage_reports", "existing_data")]
+
+    def test_todays_rguard_main_takes_its_structs(self) -> None:
+        """Together the listed cases use each callback of struct rguard_program, and its flags."""
+        self.run_cases("main", self.build(RELINKED), self.cases("main") if ALL else [
+            "Production.test_a_cluster_serves_and_a_removed_member_ends",
+            "Production.test_signals_and_notices_in_each_way_to_run",
+            "Production.test_the_program_has_flags_of_its_own",
+            "Production.test_sigterm_refuses_new_requests_and_answers_the_open_ones",
+            "TestBuild.test_only_the_test_build_serves_the_tools",
+            "TestBuild.test_the_check_at_the_end_finds_a_wrong_state",
+            "TestBuild.test_both_builds_have_equal_options"])

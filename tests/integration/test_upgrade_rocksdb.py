@@ -1,0 +1,180 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Programs on the adapter for RocksDB go from release 0.8 to this one and back, one member at a time, while a client
+writes. The older binaries are built from that release's sources, headers and library."""
+import contextlib
+import itertools
+import os
+import shutil
+import subprocess
+import tempfile
+import threading
+import unittest
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import BIN, NO_WATCHDOG, ClusterTest, MainNode, peers, release, run, until
+
+if not (BIN / "example-rocksdb").exists():
+    raise unittest.SkipTest("needs librocksdb-dev")
+
+LONG = unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "runs only with .ci/run --all")
+
+
+class Rolling(ClusterTest):
+    """A subclass speaks the protocol of its program. Each key is written once, and its value is the key itself."""
+    nodes: list[MainNode]
+
+    def put(self, node: MainNode, key: str) -> str:
+        raise NotImplementedError
+
+    def keys(self, node: MainNode) -> list[str] | None:
+        """Returns all keys after checking their values, or None if the node cannot answer now."""
+        raise NotImplementedError
+
+    def folder(self, node: MainNode) -> Path:
+        return Path(f"{node.port}/db")
+
+    def start(self, node: MainNode, program: Path) -> None:
+        node.program = str(program)
+        node.start(NO_WATCHDOG + "--election 1000 --digest-every 16", peers(self.nodes), **self.variables(node))
+
+    def variables(self, node: MainNode) -> dict[str, str]:
+        return {}
+
+    def found(self, program: Path) -> None:
+        self.nodes = [MainNode(self, id) for id in (1, 2, 3)]
+        self.acknowledged: list[str] = []
+        self.numbers = itertools.count()
+        for node in self.nodes:
+            self.start(node, program)
+        with self.load():
+            pass
+        self.check()
+
+    @contextlib.contextmanager
+    def load(self) -> Iterator[None]:
+        """Writes to the members in turn. Some writes are acknowledged before the block, and some after it."""
+        def write() -> None:
+            for node in itertools.cycle(self.nodes):
+                if done.wait(0.01):
+                    return
+                key = f"k{next(self.numbers)}"
+                with contextlib.suppress(ConnectionError):
+                    if self.put(node, key) == "OK":
+                        self.acknowledged.append(key)
+
+        def await_writes() -> None:
+            enough = len(self.acknowledged) + 10
+            until(lambda: writer.done() or len(self.acknowledged) >= enough, "writes")
+
+        done = threading.Event()
+        with ThreadPoolExecutor() as pool:
+            writer = pool.submit(write)
+            try:
+                await_writes()
+                yield
+                await_writes()
+            finally:
+                done.set()
+            writer.result()
+
+    def check(self) -> None:
+        """A snapshot is kept only if a peer has the same digest, so the releases also agree on that."""
+        for node in self.nodes:
+            self.assertEqual(set(self.acknowledged) - set(until(lambda: self.keys(node), "its keys")), set())
+            until(lambda: run(f"rguard-member {node.address} snapshot {node.id}")[0] == 0, "a snapshot")
+            self.assertNotRegex(node.log.read_text(), "diverge|a tie|Corruption|damaged|re-sync")
+
+    def change(self, node: MainNode, program: Path, how: str) -> None:
+        """The member is "stopped" or "killed", and must then keep its database, since a rebuild would hide that one
+        release cannot open that of the other. One that is "rebuilt" loses it, and loads the other's snapshot."""
+        until(lambda: node.get("/stoppable")[0] == 200, "a member that can be spared")
+        with self.load():
+            node.stop() if how == "stopped" else node.kill()
+            if how == "rebuilt":
+                shutil.rmtree(self.folder(node))
+            self.start(node, program)
+        self.check()
+        if how != "rebuilt":
+            self.assertRegex(node.log.read_text(), r"the engine's state at entry \d+ is kept")
+
+    def goes_up_and_back(self, old: Path, new: Path) -> None:
+        """Each member opens a database that the other release has made by a load, or has only written to."""
+        self.found(old)
+        for program, ways in (new, "stopped killed rebuilt"), (old, "rebuilt stopped killed"), (new, "killed"):
+            for node, how in zip(self.nodes, ways.split()):
+                self.change(node, program, how)
+
+    def goes_back(self, old: Path, new: Path) -> None:
+        """The cluster was made by this release. An emptied member of each release gets its state from the other."""
+        self.found(new)
+        for node, how in zip(self.nodes, ("stopped", "killed")):
+            self.change(node, old, how)
+        self.refill(self.nodes[2], new)
+        self.change(self.nodes[0], new, "stopped")
+        self.refill(self.nodes[1], old)
+
+    def refill(self, node: MainNode, program: Path) -> None:
+        with self.load():
+            node.stop()
+            shutil.rmtree(self.folder(node))
+            shutil.rmtree(str(node.port))
+            self.start(node, program)
+        self.check()
+
+
+class Example(Rolling):
+    def put(self, node: MainNode, key: str) -> str:
+        return node.send(f"SET {key} {key}")
+
+    def keys(self, node: MainNode) -> list[str] | None:
+        status, *words = node.send("SCAN k l 1000000").split()
+        if status != "OK":
+            return None
+        self.assertEqual(words[1::2], words[2::2])
+        return words[1::2]
+
+    def test_a_rolling_upgrade_from_0_8_and_back_loses_nothing(self) -> None:
+        self.goes_up_and_back(release("0.8") / "bin/example-rocksdb", BIN / "example-rocksdb")
+
+    @LONG
+    def test_a_new_cluster_can_go_back_to_0_8(self) -> None:
+        self.goes_back(release("0.8") / "bin/example-rocksdb", BIN / "example-rocksdb")
+
+
+@LONG
+class Ledger(Rolling):
+    """rocksdb_ledger.cpp has three families. Here its database lies outside the node's directory."""
+    old: Path
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        old = release("0.8")
+        cls.old = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="rguard-old-"))) / "ledger"
+        subprocess.run(["c++", "-std=c++17", f"-I{old}/include", old / "src/tests/integration/rocksdb_ledger.cpp",
+                        f"-L{old}", "-lraftguard-main", f"-Wl,-rpath,{old},--no-as-needed", "-lrguard-heap",
+                        "-lraftguard", "-luv", "-lmicrohttpd", "-lrocksdb", "-o", cls.old], check=True)
+
+    def folder(self, node: MainNode) -> Path:
+        return Path(f"{node.port}-db").resolve()
+
+    def variables(self, node: MainNode) -> dict[str, str]:
+        return {"FOLDER": str(self.folder(node))}
+
+    def put(self, node: MainNode, key: str) -> str:
+        return node.send("W" + "".join(f" put {family} {key} {key}" for family in range(3)))
+
+    def keys(self, node: MainNode) -> list[str] | None:
+        status, *pairs = node.send("R scan 0 - - scan 1 - - scan 2 - -").split()
+        if status != "OK":
+            return None
+        keys = sorted({pair.partition("=")[0] for pair in pairs})
+        self.assertEqual(sorted(pairs), sorted(f"{key}={key}" for key in 3 * keys))
+        return keys
+
+    def test_a_rolling_upgrade_from_0_8_and_back_loses_nothing(self) -> None:
+        self.goes_up_and_back(self.old, BIN / "rocksdb-ledger")
+
+    def test_a_new_cluster_can_go_back_to_0_8(self) -> None:
+        self.goes_back(self.old, BIN / "rocksdb-ledger")
