@@ -7,11 +7,11 @@ set -u
 . asan-ci/lib.sh
 begin "${1:-build}"
 
-# The workers of log, snapshots and channel; the watcher; hosts; services; the lock-free parts of guard and failpoints.
+# The workers of log, snapshots, history and channel; the watcher; hosts; services; the lock-free parts of guard and failpoints.
 THREADS='unit/test_groups integration/test_shards integration/test_durable unit/test_wal_prealloc unit/test_watch
     unit/test_snapshot unit/test_channel_uv unit/test_channel_network unit/test_trace unit/test_trap unit/test_violation_sources
     unit/test_violation unit/test_failpoint_control unit/test_failpoint_hazard integration/test_service
-    unit/test_tsan_descriptors integration/test_concurrent_queries'
+    unit/test_tsan_descriptors unit/test_recorder integration/test_concurrent_queries'
 tools=
 case ${2:-} in
     threads) tests=$THREADS; tools=$build/tsan/bin/shards ;;

@@ -132,7 +132,7 @@ void rguard__troubles_watch(struct rguard_trouble_watch *w, const struct rguard_
     }
     w->looked_ms = now;
     rguard__recorder_start(node->seams.recorder);
-    rguard__recorder_measure(node->seams.recorder);
+    rguard__recorder_tick(node->seams.recorder);
     describe(replica,
              &(struct rguard_status_reply){
                  .brief = !node->owns_recorder, .see = see, .user = &(struct look){w, node}});

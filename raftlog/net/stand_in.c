@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file has the thread that answers rguard-status while the loop is held (stand_in.h). */
+/* This file has the thread that answers rguard-status while a loop is held (stand_in.h).
+ *
+ * Invariant: during a visit the thread holds only the lock of that stand-in, so no other loop waits for it. */
 #include "raftlog/net/stand_in.h"
 
 #include "guard/fault/apply_guard.h"
@@ -19,7 +21,7 @@
 
 /* The loop counts as held when it has not turned for this many ms. */
 #define HELD_MS 1000u
-/* The thread sleeps for the first number of ms while the loop turns, and else for the second. */
+/* The thread sleeps for the first number of ms while all loops turn, and else for the second. */
 #define NAP_MS      250u
 #define HELD_NAP_MS 10u
 /* A caller has this many ms for its handshake and its request. The loop waits no longer for the lock. */
@@ -31,13 +33,14 @@ struct rguard_stand_in
 {
     const struct rguard_channel_config *cfg;
     pid_t pid;
-    pthread_t thread;
     atomic_bool has_turned;
+    uint64_t turned_ms; /* The thread has last seen @has_turned at this time. */
+    /* The lock of struct stand_ins protects these two. */
+    struct rguard_stand_in *next;
+    bool is_visited;
 
-    /* The lock protects the remaining fields. The thread holds it unless it sleeps. */
+    /* The lock protects the remaining fields. The thread holds it during a visit. */
     pthread_mutex_t lock;
-    pthread_cond_t stopped;
-    bool stops;
     int listener;
     struct rguard_tls *tls;
     int parked[MOST_PARKED];
@@ -45,6 +48,17 @@ struct rguard_stand_in
     char lines[RGUARD_QUERY_BYTES];
     size_t len;
 };
+
+/* These are the stand-ins of the process. The thread runs while there is one. */
+static struct stand_ins
+{
+    pthread_mutex_t lock;
+    pthread_cond_t emptied, visited;
+    struct rguard_stand_in *first;
+    pthread_t thread;
+} all = {.lock = PTHREAD_MUTEX_INITIALIZER,
+         .emptied = PTHREAD_COND_INITIALIZER,
+         .visited = PTHREAD_COND_INITIALIZER};
 
 /* This is the connection with one caller. Its session has no credentials if it is in plain text. */
 struct talk
@@ -57,25 +71,57 @@ struct talk
     size_t have;
 };
 
-static void *stand_in(void *user);
+static void *stand_in(void *unused);
+
+static uint64_t now_ms(void)
+{
+    return rguard__clock_ns(CLOCK_MONOTONIC) / 1000000;
+}
+
+/* The child of a fork begins without stand-ins, and starts a thread for those that it opens. */
+static void forget_all(void)
+{
+    all = (struct stand_ins){.lock = PTHREAD_MUTEX_INITIALIZER,
+                             .emptied = PTHREAD_COND_INITIALIZER,
+                             .visited = PTHREAD_COND_INITIALIZER};
+}
+
+static void watch_forks(void)
+{
+    (void)pthread_atfork(NULL, NULL, forget_all);
+}
+
+static bool start_thread(void)
+{
+    sigset_t blocked, before;
+    sigfillset(&blocked);
+    pthread_sigmask(SIG_SETMASK, &blocked, &before);
+    const int error = pthread_create(&all.thread, NULL, stand_in, NULL);
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    return error == 0;
+}
 
 struct rguard_stand_in *rguard__stand_in_open(const struct rguard_channel_config *cfg)
 {
-    sigset_t all, before;
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
     struct rguard_stand_in *s = malloc(sizeof *s);
     if (s == NULL) {
         return NULL;
     }
     *s = (struct rguard_stand_in){.cfg = cfg,
                                   .pid = getpid(),
+                                  .turned_ms = now_ms(),
                                   .lock = PTHREAD_MUTEX_INITIALIZER,
-                                  .stopped = PTHREAD_COND_INITIALIZER,
                                   .listener = -1};
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
-    const int error = pthread_create(&s->thread, NULL, stand_in, s);
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
-    if (error != 0) {
+    pthread_once(&once, watch_forks);
+    pthread_mutex_lock(&all.lock);
+    const bool has_thread = all.first != NULL || start_thread();
+    if (has_thread) {
+        s->next = all.first;
+        all.first = s;
+    }
+    pthread_mutex_unlock(&all.lock);
+    if (!has_thread) {
         free(s);
         return NULL;
     }
@@ -88,13 +134,31 @@ static bool lock(struct rguard_stand_in *s)
     return s != NULL && s->pid == getpid() && pthread_mutex_lock(&s->lock) == 0;
 }
 
+/* Takes @s off the list once its visit is over, and ends the thread if it was the last. */
+static void withdraw(struct rguard_stand_in *s)
+{
+    pthread_mutex_lock(&all.lock);
+    while (s->is_visited) {
+        pthread_cond_wait(&all.visited, &all.lock);
+    }
+    struct rguard_stand_in **link = &all.first;
+    while (*link != s) {
+        link = &(*link)->next;
+    }
+    *link = s->next;
+    const bool was_last = all.first == NULL;
+    const pthread_t thread = all.thread;
+    pthread_mutex_unlock(&all.lock);
+    if (was_last) {
+        pthread_cond_broadcast(&all.emptied);
+        pthread_join(thread, NULL);
+    }
+}
+
 void rguard__stand_in_close(struct rguard_stand_in *s)
 {
-    if (lock(s)) {
-        s->stops = true;
-        pthread_cond_signal(&s->stopped);
-        pthread_mutex_unlock(&s->lock);
-        pthread_join(s->thread, NULL);
+    if (s != NULL && s->pid == getpid()) {
+        withdraw(s);
         while (s->n_parked > 0) {
             close(s->parked[--s->n_parked]);
         }
@@ -163,11 +227,6 @@ bool rguard__asks_for_stand_in(const uint8_t *bytes, size_t len)
 }
 
 /* ---- one caller ------------------------------------------------------------------------------ */
-
-static uint64_t now_ms(void)
-{
-    return rguard__clock_ns(CLOCK_MONOTONIC) / 1000000;
-}
 
 /* All that is sent fits into the buffer of a new socket. */
 static bool emit(void *talk, const void *bytes, size_t len)
@@ -284,28 +343,54 @@ static int next_caller(struct rguard_stand_in *s)
     return -1;
 }
 
-static void *stand_in(void *user)
+/* Answers at most one caller of @s, so that the others get their turn. Returns true if its loop is held. */
+static bool visit(struct rguard_stand_in *s)
 {
-    struct rguard_stand_in *s = user;
-    uint64_t turned_ms = now_ms();
-    (void)pthread_setname_np(pthread_self(), "rguard-stand-in");
-    rguard__unblock_faults();
+    if (atomic_exchange(&s->has_turned, false)) {
+        s->turned_ms = now_ms();
+    }
+    const uint64_t held_ms = now_ms() - s->turned_ms;
+    if (held_ms < HELD_MS) {
+        return false;
+    }
     pthread_mutex_lock(&s->lock);
-    while (!s->stops) {
-        turned_ms = atomic_exchange(&s->has_turned, false) ? now_ms() : turned_ms;
-        const uint64_t held_ms = now_ms() - turned_ms;
-        const struct rguard__call call = held_ms >= HELD_MS && s->len > 0 && s->listener >= 0
-                                             ? call_on_loop(s->cfg->guard)
-                                             : (struct rguard__call){0};
-        const bool is_held = call.callback != RGUARD__CALLBACK_NONE;
-        const int fd = is_held ? next_caller(s) : -1;
-        if (fd >= 0) {
-            answer(s, fd, call, held_ms);
-        }
-        const uint64_t ms = now_ms() + (is_held ? HELD_NAP_MS : NAP_MS);
-        const struct timespec until = {(time_t)(ms / 1000), (long)(ms % 1000) * 1000000};
-        (void)pthread_cond_clockwait(&s->stopped, &s->lock, CLOCK_MONOTONIC, &until);
+    const struct rguard__call call =
+        s->len > 0 && s->listener >= 0 ? call_on_loop(s->cfg->guard) : (struct rguard__call){0};
+    const bool is_held = call.callback != RGUARD__CALLBACK_NONE;
+    const int fd = is_held ? next_caller(s) : -1;
+    if (fd >= 0) {
+        answer(s, fd, call, held_ms);
     }
     pthread_mutex_unlock(&s->lock);
-    return NULL;
+    return is_held;
+}
+
+/* Visits each stand-in, and releases the list's lock meanwhile. Returns true if any loop is held. */
+static bool visit_all(void)
+{
+    bool is_any_held = false;
+    for (struct rguard_stand_in *s = all.first; s != NULL; s = s->next) {
+        s->is_visited = true;
+        pthread_mutex_unlock(&all.lock);
+        is_any_held |= visit(s);
+        pthread_mutex_lock(&all.lock);
+        s->is_visited = false;
+        pthread_cond_broadcast(&all.visited);
+    }
+    return is_any_held;
+}
+
+static void *stand_in(void *unused)
+{
+    (void)pthread_setname_np(pthread_self(), "rguard-stand-in");
+    rguard__unblock_faults();
+    pthread_mutex_lock(&all.lock);
+    /* A stand-in that opens just after the last one has closed starts a new thread. */
+    while (all.first != NULL && pthread_equal(all.thread, pthread_self())) {
+        const uint64_t nap_ms = visit_all() ? HELD_NAP_MS : NAP_MS, ms = now_ms() + nap_ms;
+        const struct timespec until = {(time_t)(ms / 1000), (long)(ms % 1000) * 1000000};
+        (void)pthread_cond_clockwait(&all.emptied, &all.lock, CLOCK_MONOTONIC, &until);
+    }
+    pthread_mutex_unlock(&all.lock);
+    return unused;
 }

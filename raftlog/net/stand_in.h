@@ -8,6 +8,8 @@
  * The tool asks by a second protocol name in its TLS hello, or without TLS by the flag `force` in its
  * request. The loop ignores both, and so do earlier releases.
  *
+ * The stand-ins of a process share one thread, which visits them in turn. It runs while any of them is open.
+ *
  * The thread that times applies cannot do this, because TLS allocates, and a stuck engine may hold the
  * allocator's lock.
  *
@@ -23,7 +25,7 @@ struct rguard_stand_in;
 /* Starts a stand-in for the channel with the settings @cfg, which must outlive it. Returns NULL if memory or
  * threads are short. */
 struct rguard_stand_in *rguard__stand_in_open(const struct rguard_channel_config *cfg);
-/* Ends the thread, closes the connections that it holds, and frees @s. */
+/* Closes the connections that @s holds, and frees it. The last one ends the thread. */
 void rguard__stand_in_close(struct rguard_stand_in *s);
 /* Sets the listening socket, or -1, and the credentials. The last ones may be closed afterwards. */
 void rguard__stand_in_use(struct rguard_stand_in *s, int listener, struct rguard_tls *tls);

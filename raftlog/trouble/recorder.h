@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The recorder keeps the history of a data directory: the last RGUARD_RECORDS records, in memory and
- * in a file. A thread of its own writes the file, and never syncs it. It also measures the free
+ * in a file. A writer (writers.h) writes the file, and never syncs it. It also measures the free
  * space of the directory's disk, so that the metrics need not wait for that.
  *
- *     the loop --add--> records in memory --thread--> the file --open--> the next process
+ *     the loop --add--> records in memory --writer--> the file --open--> the next process
  *                              |                          |
  *                       status and metrics      rguard-status --history DIR
  *
  * Invariant: no decision of a replica depends on the history, and no failure of the file fails a call.
  *
- * Invariant: only rguard__recorder_open() allocates, so a lack of memory can be recorded. */
+ * Invariant: only rguard__recorder_open() needs memory, so a lack of memory can be recorded. */
 #ifndef RGUARD_RAFTLOG_TROUBLE_RECORDER_H
 #define RGUARD_RAFTLOG_TROUBLE_RECORDER_H
 
@@ -51,8 +51,9 @@ struct rguard_disk_space
     uint64_t size;
 };
 
-/* Has the directory's disk measured soon, unless that was asked for within the last second. */
-void rguard__recorder_measure(struct rguard_recorder *h);
+/* Has the directory's disk measured once a second, and sees to it that another recorder's stalled disk does not
+ * hold up this one. Call it regularly. */
+void rguard__recorder_tick(struct rguard_recorder *h);
 /* Returns the result of the last measurement that has ended. It never waits for the disk. */
 struct rguard_disk_space rguard__recorder_space(struct rguard_recorder *h);
 

@@ -1,14 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The recorder of the history, on a real directory. */
+#include <errno.h>
+#include <pthread.h>
+#include <semaphore.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 #include <cmocka.h>
 
 #include "raftlog/trouble/recorder.h"
+#include "raftlog/trouble/writers.h"
 #include "sh.h"
 
 static char dir[256];
@@ -102,16 +109,198 @@ static void test_nothing_is_written_before_the_start(void **state)
     sh_exited(sh_run("test -z \"$(ls -A %s)\"", dir), 0);
 }
 
+/* ---- several recorders in one process -------------------------------------------------------- */
+
+/* Opens and starts a further recorder, in the folder with this @number inside the directory. */
+static struct rguard_recorder *open_beside(unsigned number)
+{
+    char path[300];
+    snprintf(path, sizeof path, "%s/%u", dir, number);
+    (void)mkdir(path, 0700);
+    struct rguard_recorder *other = rguard__recorder_open(path);
+    rguard__recorder_start(other);
+    return other;
+}
+
+static void add_to(struct rguard_recorder *to)
+{
+    rguard__recorder_add(to, &(struct rguard_trouble_record){.code = "crash"}, "");
+}
+
+/* Opens and closes a further recorder, and returns the newest serial in its file. */
+static uint64_t stored_beside(unsigned number)
+{
+    struct rguard_recorder *other = open_beside(number);
+    const uint64_t serial =
+        rguard__recorder_was_intact(other) ? rguard__recorder_newest(other, "crash") : 0;
+    rguard__recorder_close(other);
+    return serial;
+}
+
+/* Ticks @r until @condition holds, for 30 s at most. */
+#define TICK_UNTIL(r, condition)                   \
+    for (unsigned ms = 0; !(condition); ms += 5) { \
+        assert_true(ms < 30000);                   \
+        rguard__recorder_tick(r);                  \
+        usleep(5000);                              \
+    }
+
+/* This chore stands for a write to a stalled disk. */
+struct stall
+{
+    struct rguard_chore chore;
+    sem_t begun, may_end;
+};
+
+static void hang(void *stall)
+{
+    sem_post(&((struct stall *)stall)->begun);
+    sem_wait(&((struct stall *)stall)->may_end);
+}
+
+static void begin_stall(struct stall *s)
+{
+    s->chore = (struct rguard_chore){.run = hang, .user = s};
+    sem_init(&s->begun, 0, 0);
+    sem_init(&s->may_end, 0, 0);
+    assert_true(rguard__writers_join(&s->chore));
+    rguard__writers_ask(&s->chore);
+    TICK_UNTIL(h, sem_trywait(&s->begun) == 0)
+}
+
+static void test_stalled_writers_hold_up_no_other_recorder(void **state)
+{
+    static struct stall stalls[3];
+    (void)state;
+    for (unsigned i = 0; i < 3; i++) {
+        begin_stall(&stalls[i]);
+        struct rguard_recorder *other = open_beside(1);
+        add_to(other);
+        rguard__recorder_close(other);
+        assert_int_equal(stored_beside(1), i + 1);
+    }
+    for (unsigned i = 0; i < 3; i++) {
+        sem_post(&stalls[i].may_end);
+        assert_true(rguard__writers_leave(&stalls[i].chore, 30000));
+    }
+}
+
+static void test_a_recorder_opens_after_the_last_one_has_left_a_stalled_writer(void **state)
+{
+    static struct stall stall;
+    (void)state;
+    begin_stall(&stall);
+    rguard__recorder_close(h);
+    assert_false(rguard__writers_leave(&stall.chore, 10));
+    h = rguard__recorder_open(dir);
+    rguard__recorder_start(h);
+    add("crash", "later", 0);
+    reopen();
+    assert_int_equal(count("later"), 1);
+    sem_post(&stall.may_end);
+}
+
+static void test_all_recorders_write_when_descriptors_have_run_out(void **state)
+{
+    struct rguard_recorder *others[] = {open_beside(0), open_beside(1), open_beside(2)};
+    struct rlimit before;
+    int taken[64], n = 0;
+    (void)state;
+    getrlimit(RLIMIT_NOFILE, &before);
+    assert_int_equal(setrlimit(RLIMIT_NOFILE, &(struct rlimit){64, before.rlim_max}), 0);
+    while ((taken[n] = dup(STDERR_FILENO)) >= 0) {
+        n++;
+    }
+    for (unsigned i = 0; i < 3; i++) {
+        char path[300];
+        struct stat file;
+        snprintf(path, sizeof path, "%s/%u/kept-history", dir, i);
+        add_to(others[i]);
+        TICK_UNTIL(others[i], stat(path, &file) == 0 && file.st_size == 262144)
+    }
+    while (n > 0) {
+        close(taken[--n]);
+    }
+    setrlimit(RLIMIT_NOFILE, &before);
+    for (unsigned i = 0; i < 3; i++) {
+        rguard__recorder_close(others[i]);
+        assert_int_equal(stored_beside(i), 1);
+    }
+}
+
+/* Returns a further recorder whose file has one record. */
+static struct rguard_recorder *written_beside(unsigned number)
+{
+    struct rguard_recorder *other = open_beside(number);
+    add_to(other);
+    TICK_UNTIL(other, stored_beside(number) == 1)
+    /* It has closed its file when the process has none open there. */
+    TICK_UNTIL(other, sh_run("ls -l /proc/%d/fd 2>&1 | grep -q %s", getpid(), dir) != 0)
+    return other;
+}
+
+static void test_a_deleted_file_is_written_whole(void **state)
+{
+    struct rguard_recorder *other = written_beside(1);
+    (void)state;
+    sh_exited(sh_run("rm %s/1/kept-history", dir), 0);
+    add_to(other);
+    rguard__recorder_close(other);
+    assert_int_equal(stored_beside(1), 2);
+}
+
+static void test_another_directory_at_the_same_path_is_left_alone(void **state)
+{
+    struct rguard_recorder *other = written_beside(1);
+    (void)state;
+    sh_exited(sh_run("cd %s && mv 1 2 && mkdir 1", dir), 0);
+    add_to(other);
+    TICK_UNTIL(other, rguard__recorder_error(other) == -ESTALE)
+    rguard__recorder_close(other);
+    sh_exited(sh_run("rmdir %s/1", dir), 0);
+}
+
+static void *come_and_go(void *number)
+{
+    for (unsigned i = 0; i < 30; i++) {
+        struct rguard_recorder *other = open_beside((unsigned)(uintptr_t)number);
+        add_to(other);
+        rguard__recorder_tick(other);
+        rguard__recorder_close(other);
+    }
+    return NULL;
+}
+
+static void test_recorders_come_and_go_on_several_threads(void **state)
+{
+    pthread_t threads[3];
+    (void)state;
+    rguard__recorder_close(h);
+    h = NULL;
+    for (uintptr_t i = 0; i < 3; i++) {
+        assert_int_equal(pthread_create(&threads[i], NULL, come_and_go, (void *)i), 0);
+    }
+    for (unsigned i = 0; i < 3; i++) {
+        pthread_join(threads[i], NULL);
+        assert_int_equal(stored_beside(i), 30);
+    }
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_a_storm_displaces_only_its_own_kind_over_restarts,
-                                        set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_the_start_of_this_process_never_gives_way, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(test_only_a_logged_line_is_not_repeated, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_nothing_is_written_before_the_start, set_up,
-                                        tear_down),
+        TEST(test_a_storm_displaces_only_its_own_kind_over_restarts),
+        TEST(test_the_start_of_this_process_never_gives_way),
+        TEST(test_only_a_logged_line_is_not_repeated),
+        TEST(test_nothing_is_written_before_the_start),
+        TEST(test_stalled_writers_hold_up_no_other_recorder),
+        TEST(test_a_recorder_opens_after_the_last_one_has_left_a_stalled_writer),
+        TEST(test_all_recorders_write_when_descriptors_have_run_out),
+        TEST(test_a_deleted_file_is_written_whole),
+        TEST(test_another_directory_at_the_same_path_is_left_alone),
+        TEST(test_recorders_come_and_go_on_several_threads),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
