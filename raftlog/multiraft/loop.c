@@ -7,6 +7,7 @@
  *
  * At each heartbeat every group that is not quiesced gets its tick. */
 #include "raftlog/multiraft/multiraft.h"
+#include "raftlog/trouble/recorder.h"
 
 #include <sys/param.h>
 
@@ -144,6 +145,7 @@ static void beat(rguard_host *h)
         rguard__quiesce_count_silence(n);
         rguard__outbox_beat(n);
     }
+    rguard__recorder_tick(h->node.seams.recorder); /* No group does, once all are quiesced. */
     rguard__host_scrub(h);
     tick_groups(h);
     say_if_stuck(h);

@@ -12,13 +12,30 @@ from test_main_monitor import metrics
 MIB = 1 << 20
 
 
+def metric(node: Tables, name: str) -> int:
+    return int(node.ask("metrics").split(f";raftguard_{name} ")[1].split(";")[0])
+
+
 class Disk(ClusterTest):
-    def test_the_metrics_follow_the_file_system(self) -> None:
-        node, new_mounts = MainNode(self), 0x20000
+    def mount(self, folder: object) -> None:
+        """Mounts 128 MiB, in a mount namespace that this process does not leave again."""
+        new_mounts = 0x20000
         if ctypes.CDLL(None).unshare(new_mounts) != 0 or run("mount --make-rprivate /")[0] != 0:
             self.skipTest("this machine allows no mount namespace")
-        self.shell(f"mkdir {node.port} && mount -t tmpfs -o size=128m,mode=700 tmpfs {node.port}")
-        self.addCleanup(self.shell, f"umount --lazy {node.port}")
+        self.shell(f"mkdir -p {folder} && mount -t tmpfs -o size=128m,mode=700 tmpfs {folder}")
+        self.addCleanup(self.shell, f"umount --lazy {folder}")
+
+    def test_a_host_measures_while_all_its_groups_are_quiesced(self) -> None:
+        node = Tables(self)
+        self.mount(node.home / "data")
+        node.start("host")
+        for mib in range(129, 133):  # Each step takes a second, and the groups quiesce after an election timeout.
+            self.shell(f"mount -o remount,size={mib}m {node.home}/data")
+            until(lambda: metric(node, "disk_size_bytes") == mib * MIB)
+
+    def test_the_metrics_follow_the_file_system(self) -> None:
+        node = MainNode(self)
+        self.mount(node.port)
         self.assertEqual(metrics(node.start())["disk_size_bytes"], 128 * MIB)
         Path(f"{node.port}/ballast").write_bytes(bytes(30 * MIB))
         until(lambda: metrics(node)["disk_free_bytes"] == shutil.disk_usage(str(node.port)).free)
@@ -34,10 +51,6 @@ class Disk(ClusterTest):
         self.assertGreater(metrics(node)["disk_free_bytes"], 0)
         self.assertEqual(node.send("5"), "5")
         stall.unlink()
-
-
-def metric(node: Tables, name: str) -> int:
-    return int(node.ask("metrics").split(f";raftguard_{name} ")[1].split(";")[0])
 
 
 class Snapshot(LinksTest):
