@@ -26,8 +26,8 @@ NEEDED_clients := python3 python3-redis redis-tools openssl $(if $(shell command
 WANTED_check += python3-yaml
 # The report of rguard-chaos is tested in a German locale.
 WANTED_check += locales
-# librguard-jemalloc is compared with this.
-WANTED_check += libjemalloc-dev
+# The guarded heap and librguard-jemalloc are compared with these.
+WANTED_check += libjemalloc-dev libmimalloc-dev
 # raft_uv compresses its snapshots.
 WANTED_check += lz4
 # systemd-analyze lists the system calls that a service may make.

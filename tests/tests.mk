@@ -58,7 +58,7 @@ $(B)/obj/tests/integration/probe.o: | $(BUILD)/has-tests
 $(call program,heap-probe,tests/integration/heap_probe*.c)
 $(B)/obj/tests/integration/heap_probe%o: override CFLAGS += -fno-builtin -U_FORTIFY_SOURCE
 $(B)/tests/integration/test_heap $(B)/tests/integration/test_system_service: | $(B)/bin/heap-probe $(B)/librguard-heap.so $(B)/librguard-heap.a
-$(addprefix $(B)/tests/integration/test_,checked heap_programs jemalloc): | $(HEAP:%=$(B)/%)
+$(addprefix $(B)/tests/integration/test_,allocators checked heap_programs jemalloc): | $(HEAP:%=$(B)/%)
 $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings $(B)/tests/integration/test_older_blocks: | $(B)/librguard-heap.so
 
 $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_failed_snapshots $(B)/tests/integration/test_forked_snapshot $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart: | $(B)/librguard-heap.so

@@ -49,7 +49,8 @@ extern void *__libc_stack_end;
     X(__ttyname_r_chk) X(__ptsname_r_chk) X(__getlogin_r_chk) X(__gethostname_chk) \
     X(__getdomainname_chk) X(__wctomb_chk) X(__wcrtomb_chk) X(__mbstowcs_chk) X(__mbsrtowcs_chk) \
     X(__mbsnrtowcs_chk) X(__wcstombs_chk) X(__wcsrtombs_chk) X(__wcsnrtombs_chk) \
-    X(__inet_ntop_chk) X(__inet_pton_chk)
+    X(__inet_ntop_chk) X(__inet_pton_chk) X(__libc_malloc) X(__libc_calloc) X(__libc_realloc) \
+    X(__libc_memalign) X(__libc_valloc) X(__libc_pvalloc) X(__libc_free)
 /* clang-format on */
 #define RGUARD__NEXT_ENUM(name) RGUARD__NEXT_##name,
 enum rguard__next { RGUARD__WRAPPED(RGUARD__NEXT_ENUM) RGUARD__NEXT_FUNCTIONS };

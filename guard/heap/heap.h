@@ -20,6 +20,7 @@
  * Invariant: no length, state or link is stored in the mapping that holds the blocks.
  *
  *     malloc.c, bad_alloc.c   the malloc family, new and delete: begin here
+ *     aliases.c, names.h      their further forms and names, which other allocators define too
  *     realign.c, jemalloc/    jemalloc's own functions, in a library of their own
  *     copy.c, io.c            the C library's copies and system calls, with bounds
  *     fortified.c             the further functions that _FORTIFY_SOURCE makes a program call
@@ -88,6 +89,11 @@ bool rguard__block_resize(uint8_t *p, size_t len, uintptr_t caller);
 
 /* Calls the C++ library's new handler. If there is none, it throws std::bad_alloc for @caller. */
 void rguard__new_failed(uintptr_t caller);
+/* Calls the new handler for a nothrow form of new. Returns false if there is none, or if it throws. */
+bool rguard__new_may_retry(uintptr_t caller);
+/* Returns the result of @make, a form of new that may throw, or NULL if it throws. */
+typedef void *rguard__operator_new(size_t len, size_t align);
+void *rguard__new_or_null(rguard__operator_new *make, size_t len, size_t align, uintptr_t caller);
 
 /* ---- copy.c, io.c, fortified.c --------------------------------------------------------------- */
 

@@ -39,10 +39,11 @@ CHECKS_FILES := $(B)/rguard-checks.specs $(B)/rguard-checks.flags
 CHECKS_CFLAGS := -specs=$(B)/rguard-checks.specs @$(B)/rguard-checks.flags
 CHECKS_LIBS := -L$(B) -Wl,-rpath,$(abspath $(B)) -Wl,--push-state,--no-as-needed,-lrguard-checks,-lrguard-heap,--pop-state
 
-# jemalloc's own functions must reach the heap by tail calls, whatever flags the rest is built with.
+# jemalloc's own functions and the aliases must reach the heap by tail calls, whatever flags the rest is built with.
 JEMALLOC_OBJ := $(call objects,guard/heap/jemalloc/*.c)
-$(JEMALLOC_OBJ): override CFLAGS := $(filter-out --coverage -pg -fprofile-% -finstrument-functions%,$(CFLAGS)) \
-    -O2 -foptimize-sibling-calls -fno-builtin -fno-stack-protector -fno-lto -fno-plt
+$(JEMALLOC_OBJ) $(call objects,guard/heap/aliases.c): override CFLAGS := \
+    $(filter-out --coverage -pg -fprofile-% -finstrument-functions%,$(CFLAGS)) \
+    -O2 -foptimize-sibling-calls -fno-builtin -fno-stack-protector -fno-lto -fno-plt -fexceptions -U_FORTIFY_SOURCE
 $(B)/librguard-jemalloc.so: $(JEMALLOC_OBJ)
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared -Wl,-z,defs,-z,now $^ -o $@
 

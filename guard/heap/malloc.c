@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The malloc family, and C++'s new and delete.
+/* The malloc family, and C++'s new and delete. aliases.c has the forms that only call one of these.
  *
  *     malloc()   takes the oldest slot of the thread's queue, and verifies its checksum. Then it
  *                zeroes the block, and writes the pattern after it and the slot's tag.
@@ -8,6 +8,7 @@
  *
  * Invariant: while a slot is being written, its tag says that a live block fills it, and the gap at
  * its end is never anything but the pattern. Another thread's check relies on both. */
+#include "guard/heap/names.h"
 #include "guard/heap/path.h"
 
 #include <errno.h>
@@ -460,9 +461,9 @@ static bool resize_in_place(uint8_t *p, size_t len, size_t *old_len, uintptr_t c
     return true;
 }
 
-/* As in glibc, a length of 0 frees the block. The C library builds reallocarray() on this. A block
- * keeps its mitigation. If it grows, it also keeps what an overrun has written into its padding. A block
- * that has grown into its gap counts as padded, so it moves and gets real padding. */
+/* As in glibc, a length of 0 frees the block. A block keeps its mitigation. If it grows, it also
+ * keeps what an overrun has written into its padding. A block that has grown into its gap counts as
+ * padded, so it moves and gets real padding. */
 RGUARD_API void *realloc(void *p, size_t len)
 {
     const uintptr_t caller = RGUARD__CALLER;
@@ -522,25 +523,33 @@ RGUARD_API size_t malloc_usable_size(void *p)
     return len;
 }
 
-/* ---- C++ ------------------------------------------------------------------------------------- */
+/* ---- the same functions, where a program cannot replace them --------------------------------- */
 
-/* These are the operators under their mangled names. The C++ library builds the aligned and nothrow
- * forms on them and on aligned_alloc(). */
-RGUARD__WRAPPER void *operator_new(size_t len) __asm__("_Znwm");
-RGUARD__WRAPPER void *operator_new_array(size_t len) __asm__("_Znam");
-RGUARD__WRAPPER void operator_delete(void *p) __asm__("_ZdlPv");
-RGUARD__WRAPPER void operator_delete_array(void *p) __asm__("_ZdaPv");
-RGUARD__WRAPPER void operator_delete_sized(void *p, size_t len) __asm__("_ZdlPvm");
-RGUARD__WRAPPER void operator_delete_array_sized(void *p, size_t len) __asm__("_ZdaPvm");
+/* The C library's headers give the originals attributes, which no caller of these needs. */
+#if !defined(__clang__)
+#pragma GCC diagnostic ignored "-Wmissing-attributes"
+#endif
+void *rguard__own_malloc(size_t len) __attribute__((alias("malloc")));
+void *rguard__own_calloc(size_t n, size_t each) __attribute__((alias("calloc")));
+void *rguard__own_realloc(void *p, size_t len) __attribute__((alias("realloc")));
+void *rguard__own_memalign(size_t align, size_t len) __attribute__((alias("memalign")));
+void *rguard__own_valloc(size_t len) __attribute__((alias("valloc")));
+void *rguard__own_pvalloc(size_t len) __attribute__((alias("pvalloc")));
+void rguard__own_free(void *p) __attribute__((alias("free")));
+static void *own_aligned_alloc(size_t align, size_t len) __attribute__((alias("aligned_alloc")));
+
+/* ---- C++ ------------------------------------------------------------------------------------- */
 
 static void *own_new(size_t len) __attribute__((alias("_Znwm")));
 static void *own_new_array(size_t len) __attribute__((alias("_Znam")));
+static void *own_new_aligned(size_t len, size_t align)
+    __attribute__((alias("_ZnwmSt11align_val_t")));
 static void own_delete(void *p) __attribute__((alias("_ZdlPv")));
 static void own_delete_array(void *p) __attribute__((alias("_ZdaPv")));
 
 enum operators {
     UNKNOWN,
-    /* The process uses all the operators here, so each knows the family of its blocks. */
+    /* The process uses the plain new, new[], delete and delete[] here, so each knows the family of its blocks. */
     OWN,
     /* The program has replaced some. The standard lets the others call those, and those may call
      * malloc() or free(), so all blocks count as that family. */
@@ -552,7 +561,14 @@ enum operators {
 /* The volatile pointers keep the compiler and the linker from assuming that the functions in use are
  * those of this file. */
 static void *(*const volatile malloc_in_use)(size_t) = malloc;
+static void *(*const volatile aligned_alloc_in_use)(size_t, size_t) = aligned_alloc;
 static void (*const volatile free_in_use)(void *) = free;
+static void *(*const volatile new_aligned_in_use)(size_t, size_t) = operator_new_aligned;
+
+bool rguard__has_own_malloc(void)
+{
+    return malloc_in_use == rguard__own_malloc;
+}
 
 bool rguard__heap_is_first(void)
 {
@@ -607,6 +623,82 @@ void *operator_new_array(size_t len)
     return operators() == OWN ? allocate_or_throw(len, RGUARD__CALLER | RGUARD__BY_NEW_ARRAY)
                               : operator_new(len);
 }
+
+/* Works as allocate_or_throw() on this heap, but returns NULL where that would throw. */
+RGUARD__HOT void *allocate_or_null(size_t len, uintptr_t caller)
+{
+    void *p;
+    do {
+        p = allocate(len, caller);
+    } while (RGUARD__UNLIKELY(p == NULL) && rguard__new_may_retry(caller & RGUARD__ADDRESS));
+    return p;
+}
+
+/* These two give the plain forms the type that rguard__new_or_null() takes. */
+static void *call_new(size_t len, size_t align)
+{
+    (void)align;
+    return operator_new(len);
+}
+
+static void *call_new_array(size_t len, size_t align)
+{
+    (void)align;
+    return operator_new_array(len);
+}
+
+void *operator_new_nothrow(size_t len, const void *tag)
+{
+    (void)tag;
+    return operators() == OWN ? allocate_or_null(len, RGUARD__CALLER | RGUARD__BY_NEW)
+                              : rguard__new_or_null(call_new, len, 0, RGUARD__CALLER);
+}
+
+void *operator_new_array_nothrow(size_t len, const void *tag)
+{
+    (void)tag;
+    return operators() == OWN ? allocate_or_null(len, RGUARD__CALLER | RGUARD__BY_NEW_ARRAY)
+                              : rguard__new_or_null(call_new_array, len, 0, RGUARD__CALLER);
+}
+
+/* Makes one try for an aligned form of new. As in the C++ libraries, the block is one of
+ * aligned_alloc(), and its length a multiple of @align. So it belongs to the family of malloc(). */
+RGUARD__HOT void *try_new_aligned(size_t len, size_t align, uintptr_t caller)
+{
+    if (__builtin_add_overflow(len > 0 ? len : 1, align - 1, &len)) {
+        return NULL;
+    }
+    len &= ~(align - 1);
+    if (operators() == FOREIGN || aligned_alloc_in_use != own_aligned_alloc) {
+        return aligned_alloc_in_use(align, len);
+    }
+    return allocate_aligned(len, align, caller);
+}
+
+void *operator_new_aligned(size_t len, size_t align)
+{
+    void *p;
+    while ((p = try_new_aligned(len, align, RGUARD__CALLER)) == NULL) {
+        rguard__new_failed(RGUARD__CALLER);
+    }
+    return p;
+}
+
+void *operator_new_aligned_nothrow(size_t len, size_t align, const void *tag)
+{
+    void *p;
+    (void)tag;
+    if (new_aligned_in_use != own_new_aligned) {
+        return rguard__new_or_null(new_aligned_in_use, len, align, RGUARD__CALLER);
+    }
+    do {
+        p = try_new_aligned(len, align, RGUARD__CALLER);
+    } while (p == NULL && rguard__new_may_retry(RGUARD__CALLER));
+    return p;
+}
+
+void *rguard__own_new_aligned_nothrow(size_t len, size_t align, const void *tag)
+    __attribute__((alias("_ZnwmSt11align_val_tRKSt9nothrow_t")));
 
 void operator_delete(void *p)
 {
