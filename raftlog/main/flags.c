@@ -6,6 +6,7 @@
 #include "raftlog/main/address.h"
 #include "raftlog/main/log_lines.h"
 #include "raftlog/node/defaults.h"
+#include "raftlog/node/peer_list.h"
 
 #include <getopt.h>
 #include <stdio.h>
@@ -176,27 +177,19 @@ static bool is_same_address(const char *a, const char *b)
 /* Adds to the peers of earlier --peers, which @text may repeat. Returns NULL, or what is wrong. */
 static const char *take_peers(const char *text, struct rguard_replica_options *o)
 {
-    char copy[RGUARD_MAX_MEMBERS * (ADDRESS_CAP + 24)], *save = NULL;
-    if (strlen(text) >= sizeof copy) {
-        return "too long";
-    }
-    strcpy(copy, text);
     const size_t before = o->n_peers;
-    for (char *one = strtok_r(copy, ",", &save); one != NULL; one = strtok_r(NULL, ",", &save)) {
-        char unused[ADDRESS_CAP], *equals = strchr(one, '=');
-        uint64_t id = 0;
-        if (rguard__word(one).len == 0) {
-            continue;
-        }
-        if (equals == NULL) {
+    const char *rest = text;
+    for (struct rguard__listed_peer one; rguard__next_peer(&rest, &one);) {
+        char unused[ADDRESS_CAP], address[ADDRESS_CAP];
+        const uint64_t id = one.id;
+        if (one.id_is == RGUARD__ID_ABSENT) {
             return "expected ID=HOST:PORT,ID=HOST:PORT,...";
         }
-        *equals = '\0';
-        if (!decimal_parse(rguard__trim(one), 1, UINT64_MAX, &id)) {
+        if (id == 0) {
             return "an id is a number from 1 on";
         }
-        const char *address = rguard__trim(equals + 1);
-        if (!address_normalize(address, unused) || strlen(address) >= ADDRESS_CAP) {
+        if (!rguard__peer_address(&one, address, sizeof address) ||
+            !address_normalize(address, unused)) {
             return "an address is " MALFORMED_ADDRESS;
         }
         bool is_known = false;

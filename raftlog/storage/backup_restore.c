@@ -17,8 +17,8 @@
  * Invariant: the file `restoring` exists before any other, and until all others are durable. No
  * node starts while it exists. */
 #include "guard/support/testing.h"
-#include "guard/support/words.h"
 #include "raftlog/node/address.h"
+#include "raftlog/node/peer_list.h"
 #include "raftlog/storage/backup_file.h"
 #include "raftlog/storage/group.h"
 #include "wal/disk/data_dir.h"
@@ -368,12 +368,8 @@ int rguard__backup_restore(const char *file, const struct rguard_restore *to,
 
 /* ---- lists of peers -------------------------------------------------------------------------- */
 
-/* An operator names the members for a directory whose node is not running:
- *
- *     list = id "=" address { "," id "=" address }
- *
- * Blanks around an id or an address do not matter. No name is looked up, because the machines may
- * not exist yet. */
+/* An operator names the members for a directory whose node is not running, each with its id
+ * (node/peer_list.h). No name is looked up, because the machines may not exist yet. */
 
 static bool is_address(const char *text)
 {
@@ -381,22 +377,62 @@ static bool is_address(const char *text)
     return rguard__address_parse(text, &e) == 0 && !rguard__is_wildcard(&e);
 }
 
-size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS])
+/* Parses one list into @peers. Returns their number, or 0 if it is malformed. */
+static size_t parse_list(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS])
 {
     size_t n = 0;
-    for (char *address; (address = strsep(&list, ",")) != NULL;) {
-        const struct rguard__word name = rguard__word(strsep(&address, "="));
-        uint64_t id = 0;
-        if (address == NULL || !rguard__word_number(name, UINT64_MAX, &id) || id == 0 ||
-            n == RGUARD_MAX_MEMBERS) {
+    const char *rest = list;
+    for (struct rguard__listed_peer one; rguard__next_peer(&rest, &one);) {
+        if (one.id == 0 || n == RGUARD_MAX_MEMBERS) {
             return 0;
         }
-        address = rguard__trim(address);
+        char *address = list + (one.address.text - list);
+        address[one.address.len] = '\0';
         if (strncmp(address, "localhost:", 10) == 0) {
             memcpy(address, "127.0.0.1:", 10); /* rguard-kv spells localhost this way too. */
         }
-        peers[n++] = (struct rguard_peer){id, address};
+        peers[n++] = (struct rguard_peer){one.id, address};
     }
+    return n;
+}
+
+/* Appends to the @n @peers those of the @n_more in @more that they lack. Returns their new number, or
+ * 0 if the two lists disagree about a member or have too many. */
+static size_t join_lists(struct rguard_peer peers[RGUARD_MAX_MEMBERS], size_t n,
+                         const struct rguard_peer *more, size_t n_more)
+{
+    const size_t before = n;
+    for (const struct rguard_peer *p = more; p < more + n_more; p++) {
+        bool is_known = false;
+        for (size_t i = 0; i < before; i++) {
+            if ((peers[i].id == p->id) != (strcmp(peers[i].address, p->address) == 0)) {
+                return 0;
+            }
+            is_known = is_known || peers[i].id == p->id;
+        }
+        if (is_known) {
+            continue;
+        }
+        if (n == RGUARD_MAX_MEMBERS) {
+            return 0;
+        }
+        peers[n++] = *p;
+    }
+    return n;
+}
+
+size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS], size_t before)
+{
+    struct rguard_peer listed[RGUARD_MAX_MEMBERS];
+    const size_t n = parse_list(list, listed);
+    if (n == 0) {
+        return 0;
+    }
+    const size_t joined = join_lists(peers, before, listed, n);
+    if (joined > 0) {
+        return joined;
+    }
+    memcpy(peers, listed, n * sizeof *listed);
     return n;
 }
 

@@ -540,9 +540,10 @@ int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes);
 
 /* ---- backup_restore.c ------------------------------------------------------------------------ */
 
-/* Parses "ID=ADDRESS,..." by cutting up @list, into which @peers then point. Returns their
- * number, or 0 if the list is malformed. */
-size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS]);
+/* Parses "ID=ADDRESS,..." by cutting up @list, into which @peers then point. As a node's --peers does, it
+ * adds to the @before peers of earlier lists. If it contradicts those, it replaces them. Returns the
+ * number of all, or 0 if the list is malformed. */
+size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS], size_t before);
 /* Checks @peers, which must include @own, and makes them the voters of @conf, sorted by id.
  * Close @conf even after an error. */
 int rguard__conf_of_peers(const struct rguard_peer *peers, size_t n, uint64_t own,

@@ -292,7 +292,7 @@ static int take_option(struct args *a, int c, const char *word)
             a->to.cluster = number(optarg, 16);
             return a->to.cluster != 0 ? GO_ON : misused("--cluster", "not 16 hex digits");
         case 'p':
-            a->to.n_peers = rguard__peers_parse(optarg, a->peers);
+            a->to.n_peers = rguard__peers_parse(optarg, a->peers, a->to.n_peers);
             return a->to.n_peers != 0 ? GO_ON : misused("--peers", "not 1 to 16 ID=HOST:PORT");
         case 't':
             a->to.last_index = number(optarg, 10);

@@ -50,8 +50,10 @@ static const char usage[] =
 struct args
 {
     const char *dir;
-    char *addresses;
-    struct rguard_peer own; /* With --new-cluster, this is the one member in --addresses. */
+    /* These are the members in --addresses. There are none if it is malformed. */
+    bool has_addresses;
+    struct rguard_peer peers[RGUARD_MAX_MEMBERS];
+    size_t n_peers;
     /* These stand for --json, --new-cluster and --accept-data-loss. */
     bool json, new_cluster, accept;
 };
@@ -125,13 +127,13 @@ static int take_address(const struct args *a, struct rguard_survivor *s)
 {
     struct raft_configuration checked;
     char why[512];
-    if (a->addresses != NULL) {
-        int rv = rguard__conf_of_peers(&a->own, 1, s->report.node_id, &checked, why, sizeof why);
+    if (a->has_addresses) {
+        int rv = rguard__conf_of_peers(a->peers, 1, s->report.node_id, &checked, why, sizeof why);
         raft_configuration_close(&checked);
         if (rv != 0) {
             return complain("--addresses", why, CODE_FAILED);
         }
-        s->address = a->own.address;
+        s->address = a->peers[0].address;
     }
     if (s->address == NULL) {
         snprintf(why, sizeof why,
@@ -177,13 +179,11 @@ static int bootstrap(const struct args *a, struct rguard_survivor *s)
 
 static int readdress(const struct args *a)
 {
-    struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     char why[512];
-    size_t n = rguard__peers_parse(a->addresses, peers);
-    if (n == 0 || a->json) {
+    if (a->n_peers == 0 || a->json) {
         return complain("--addresses", "1 to 16 ID=HOST:PORT, and no other option", CODE_USAGE);
     }
-    if (rguard_readdress(a->dir, peers, n, why, sizeof why) != 0) {
+    if (rguard_readdress(a->dir, a->peers, a->n_peers, why, sizeof why) != 0) {
         return complain(a->dir, why, CODE_FAILED);
     }
     (void)printf("%s has the new addresses; start the nodes when every directory has them\n",
@@ -203,8 +203,8 @@ static int run(const struct args *a)
     int code = a->new_cluster ? bootstrap(a, &s) : CODE_DONE;
     rv = rguard__survivor_close(&s);
     /* A list that an earlier --addresses has left would override the address in the log. */
-    if (rv == 0 && code == CODE_DONE && a->addresses != NULL) {
-        rv = rguard_readdress(a->dir, &a->own, 1, NULL, 0);
+    if (rv == 0 && code == CODE_DONE && a->has_addresses) {
+        rv = rguard_readdress(a->dir, a->peers, 1, NULL, 0);
     }
     return rv != 0 && code == CODE_DONE ? complain(a->dir, rguard_strerror(rv), CODE_FAILED) : code;
 }
@@ -228,7 +228,10 @@ static int parse(int argc, char **argv, struct args *a)
         a->new_cluster = a->new_cluster || c == 'n';
         a->accept = a->accept || c == 'a';
         a->json = a->json || c == 'j';
-        a->addresses = c == 'A' ? optarg : a->addresses;
+        if (c == 'A') {
+            a->has_addresses = true;
+            a->n_peers = rguard__peers_parse(optarg, a->peers, a->n_peers);
+        }
         if (c == 'h') {
             return fputs(usage, stdout) < 0 ? CODE_FAILED : CODE_DONE;
         }
@@ -252,12 +255,8 @@ static int parse(int argc, char **argv, struct args *a)
     if (a->accept && !a->new_cluster) {
         return complain("--accept-data-loss", "only together with --new-cluster", CODE_USAGE);
     }
-    if (a->new_cluster && a->addresses != NULL) {
-        struct rguard_peer peers[RGUARD_MAX_MEMBERS];
-        if (rguard__peers_parse(a->addresses, peers) != 1) {
-            return complain("--addresses", "with --new-cluster, one ID=HOST:PORT", CODE_USAGE);
-        }
-        a->own = peers[0];
+    if (a->new_cluster && a->has_addresses && a->n_peers != 1) {
+        return complain("--addresses", "with --new-cluster, one ID=HOST:PORT", CODE_USAGE);
     }
     a->dir = argv[optind];
     return -1;
@@ -267,7 +266,7 @@ int main(int argc, char **argv)
 {
     struct args a = {.dir = NULL};
     int code = parse(argc, argv, &a);
-    code = code >= 0 ? code : a.addresses != NULL && !a.new_cluster ? readdress(&a) : run(&a);
+    code = code >= 0 ? code : a.has_addresses && !a.new_cluster ? readdress(&a) : run(&a);
     if (fflush(stdout) != 0 || ferror(stdout)) {
         return complain("standard output", "could not be written", CODE_FAILED);
     }

@@ -24,7 +24,7 @@ static void as_peers(const uint8_t *data, size_t size)
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     struct raft_configuration conf;
     char *list = strndup((const char *)data, size);
-    const size_t n = rguard__peers_parse(list, peers);
+    const size_t n = rguard__peers_parse(list, peers, 0);
     if (rguard__conf_of_peers(peers, n, 1, &conf, NULL, 0) == 0) {
         RGUARD_ASSERT(rguard__conf_size(&conf) <= RGUARD_MAX_CONF_BYTES);
     }

@@ -46,6 +46,39 @@ class Spellings(TypedClusterTest):
         until(lambda: other.address in self.tool("rguard-kv", "member", "--at", at, "list").stdout)
         self.expect(64, "--guards maybe: on or off", node.line("--guards maybe"))
 
+    def test_the_tools_take_the_lists_of_peers_that_a_node_takes(self):
+        node = KvNode(self).start()
+        one, blanks = f"1={node.address}", " " * 400
+        until(lambda: self.tool("rguard-status", node.address).returncode == 0)
+        for lists in [f"{one},"], [f",, ,{one},\n"], [f"{blanks}01\t= {node.address}{blanks}"], 17 * [one]:
+            flags = [word for text in lists for word in ("--peers", text)]
+            for command in (["rguard-status", *flags], ["rguard-status", *lists], ["rguard-member", *lists, "list"],
+                            ["env", f"RGUARD_PEERS={lists[0]}", BIN / "rguard-status"]):
+                done = self.tool(*command) if command[0] != "env" else subprocess.run(command, capture_output=True)
+                self.assertEqual(done.returncode, 0, (command, done.stderr))
+        self.assertIn(node.address, self.tool("rguard-kv", "member", "--at", f",{node.at}, ,", "list").stdout)
+        for empty in "", " , ":
+            self.assertEqual(self.tool("rguard-status", "--peers", empty).returncode, 64)
+            self.assertEqual(self.tool("rguard-kv", "member", "--at", empty, "list").returncode, 64)
+
+    def test_a_directory_gets_the_members_that_a_node_would(self):
+        node = KvNode(self).start()
+        until(lambda: self.connect(node)("SET a 1") == "+OK")
+        node.stop()
+        self.expect(0, "^", f"rguard-backup save {node.port} saved")
+        one, two = f"1={node.address}", f"2={KvNode(self, 2).address}"
+        cases = [f"{one},{two},"], [f" ,{one} ,, {two}"], [one, two], [two, f"{one},{two}"]
+        for n, lists in enumerate((*cases, [f"3={node.address}", f"{one},{two}"])):
+            def each(flag):
+                return [word for text in lists for word in (flag, text)]
+            done = self.tool("rguard-backup", "restore", "saved", f"new{n}", "--id", "1", *each("--peers"))
+            self.assertEqual(done.returncode, 0, (lists, done.stderr))
+            # The new addresses must name exactly the restored members.
+            self.assertEqual(self.tool("rguard-recover", f"new{n}", "--addresses", one).returncode, 1)
+            done = self.tool("rguard-recover", f"new{n}", *each("--addresses"))
+            self.assertEqual(done.returncode, 0, (lists, done.stderr))
+        self.assertEqual(self.tool("rguard-recover", "new0", "--addresses", ",").returncode, 64)
+
     def test_the_tools(self):
         listed = self.tool("rguard-converge", "--fault", "KILL, oob_write", "--role", "Both", "--baseline", "off",
                            "--engine", "Arena , lmdb", "--list")

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Finds out which addresses a command asks, and with which credentials. What the command line lacks is
  * taken from the environment. */
-#include "guard/support/words.h"
 #include "raftlog/node/address.h"
+#include "raftlog/node/peer_list.h"
 #include "raftlog/tool/status/status.h"
 
 #include <stdlib.h>
@@ -34,33 +34,40 @@ static int take_credentials(struct st_options *o)
     return ST_GO_ON;
 }
 
+static bool is_listed(const struct st_addresses *list, const char *address)
+{
+    for (unsigned i = 0; i < list->n; i++) {
+        if (strcmp(list->each[i], address) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 const char *st_addresses_add(struct st_addresses *to, const char *list)
 {
-    for (const char *at = list; at != NULL;) {
-        char item[RGUARD_MAX_ADDRESS + 32], *rest = item;
+    bool is_empty = true;
+    for (struct rguard__listed_peer one; rguard__next_peer(&list, &one); is_empty = false) {
+        char address[RGUARD_MAX_ADDRESS];
         struct rguard_endpoints unused;
-        uint64_t id = 0;
-        const size_t len = strcspn(at, ",");
-        if (len >= sizeof item) {
-            return "not a HOST:PORT";
-        }
-        snprintf(item, sizeof item, "%.*s", (int)len, at);
-        if (strchr(item, '=') != NULL &&
-            !rguard__word_number(rguard__word(strsep(&rest, "=")), UINT64_MAX, &id)) {
+        if (one.id_is == RGUARD__ID_MALFORMED) {
             return "not a list of ID=HOST:PORT";
         }
-        rest = rguard__trim(rest);
-        if (strlen(rest) >= RGUARD_MAX_ADDRESS || rguard__address_parse(rest, &unused) != 0) {
+        if (!rguard__peer_address(&one, address, sizeof address) ||
+            rguard__address_parse(address, &unused) != 0) {
             return "not a HOST:PORT";
+        }
+        /* A node lets a further --peers repeat members, and counts each once. */
+        if (is_listed(to, address)) {
+            continue;
         }
         if (to->n == RGUARD_MAX_MEMBERS) {
             return "1 to 16 addresses are needed (--help)";
         }
-        to->each[to->n] = strcpy(to->text[to->n], rest);
+        to->each[to->n] = strcpy(to->text[to->n], address);
         to->n++;
-        at = at[len] == ',' ? at + len + 1 : NULL;
     }
-    return NULL;
+    return is_empty ? "not a HOST:PORT" : NULL;
 }
 
 int st_take_target(struct st_options *o)

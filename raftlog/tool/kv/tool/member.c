@@ -3,7 +3,7 @@
 /* rguard-kv member: its command line, and how it prints the list. */
 
 #include "admin.h"
-#include "guard/support/words.h"
+#include "raftlog/node/peer_list.h"
 #include "raftlog/tool/kv/support/options.h"
 #include "tools.h"
 
@@ -137,10 +137,18 @@ static int prepare(struct arguments *w, struct kv_admin *e)
     if (!decimal_parse(w->timeout, 1, 86400, &seconds)) {
         return log_complain(EXIT_USAGE, "--timeout", "not 1 to 86400 seconds");
     }
-    while (w->at != NULL) {
-        if (kv_admin_add_node(e, rguard__trim(strsep(&w->at, ","))) < 0) {
+    const char *rest = w->at;
+    for (struct rguard__listed_peer one; rguard__next_peer(&rest, &one);) {
+        char address[ADDRESS_CAP];
+        /* An id belongs to a list of peer ports, and --at takes client ports. */
+        if (one.id_is != RGUARD__ID_ABSENT ||
+            !rguard__peer_address(&one, address, sizeof address) ||
+            kv_admin_add_node(e, address) < 0) {
             return log_complain(EXIT_USAGE, "--at", MALFORMED_ADDRESS);
         }
+    }
+    if (e->n_nodes == 0) {
+        return log_complain(EXIT_USAGE, "--at", MALFORMED_ADDRESS);
     }
     const char *wrong = w->user != NULL ? load_password(w->password_file, &e->conn.password) : NULL;
     if (wrong != NULL) {
