@@ -18,8 +18,8 @@
 static void print_line(const struct fp_point *point, const char *text, bool panics)
 {
     text = text != NULL && *text != '\0' ? text : panics ? "panic" : "hit";
-    const char *const words[] = {"raftguard: failpoint ", point->name, ": ", text, "\n"};
-    rguard__output(words, sizeof words / sizeof words[0], panics);
+    const char *const words[] = {"raftguard: failpoint ", point->name, ": ", text};
+    rguard__output_line(words, sizeof words / sizeof words[0], panics);
 }
 
 static void call_back(struct fp_point *point)

@@ -2,15 +2,13 @@
 /* JSON strings, by the rule in json.h. No byte after the end of the text is read. */
 #include "guard/support/json.h"
 
-static size_t utf8_length(const unsigned char *p, size_t max);
-
 void rguard__json_string(const char *text, size_t max, rguard_json_sink *sink, void *user)
 {
     static const char hex[] = "0123456789abcdef";
     sink(user, "\"", 1);
     for (size_t at = 0; at < max && text[at] != '\0';) {
         const unsigned char *p = (const unsigned char *)text + at;
-        const size_t len = utf8_length(p, max - at);
+        const size_t len = rguard__utf8_length(p, max - at);
         if (*p == '"' || *p == '\\') {
             sink(user, (const char[]){'\\', text[at]}, 2);
         } else if (len == 0 || *p < 0x20 || *p == 0x7f) {
@@ -23,10 +21,9 @@ void rguard__json_string(const char *text, size_t max, rguard_json_sink *sink, v
     sink(user, "\"", 1);
 }
 
-/* Returns the length of the UTF-8 character at @p, or 0 if it is malformed or longer than @max.
- * The narrower ranges of the second byte exclude overlong forms, surrogates and code points above
+/* The narrower ranges of the second byte exclude overlong forms, surrogates and code points above
  * U+10FFFF. */
-static size_t utf8_length(const unsigned char *p, size_t max)
+size_t rguard__utf8_length(const unsigned char *p, size_t max)
 {
     if (p[0] < 0x80) {
         return 1;

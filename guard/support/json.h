@@ -22,4 +22,7 @@ typedef void rguard_json_sink(void *user, const char *bytes, size_t len);
  * calls only @sink, so it is as safe in a signal handler as @sink is. */
 void rguard__json_string(const char *text, size_t max, rguard_json_sink *sink, void *user);
 
+/* Returns the length of the UTF-8 character at @p, or 0 if it is malformed or longer than @max. */
+size_t rguard__utf8_length(const unsigned char *p, size_t max);
+
 #endif

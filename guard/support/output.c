@@ -11,6 +11,7 @@
  * begins a line of its own. */
 #include "guard/support/output.h"
 
+#include "guard/support/escape.h"
 #include "guard/support/support.h"
 #include "guard/support/syscall.h"
 
@@ -88,6 +89,33 @@ void rguard__output(const char *const words[], unsigned n, bool waits)
     }
     dropped += lost;
     untold += lost + (parts[NOTICE_WORDS - 1].iov_len > 0 ? earlier : 0);
+}
+
+/* This is not inlined, so that a line without an escape takes little of a signal handler's stack. */
+__attribute__((noinline)) static void output_escaped(const char *const words[], unsigned n,
+                                                     bool waits)
+{
+    char line[RGUARD__LINE_BYTES];
+    size_t len = 0;
+    for (unsigned i = 0; i < n; i++) {
+        len += rguard__escape(line + len, sizeof line - len, words[i]);
+    }
+    rguard__output((const char *[]){line, "\n"}, 2, waits);
+}
+
+void rguard__output_line(const char *const words[], unsigned n, bool waits)
+{
+    const char *line[RGUARD__OUTPUT_WORDS];
+    RGUARD_ASSERT(n < RGUARD__OUTPUT_WORDS);
+    for (unsigned i = 0; i < n; i++) {
+        if (!rguard__is_printable(words[i])) {
+            output_escaped(words, n, waits);
+            return;
+        }
+        line[i] = words[i];
+    }
+    line[n] = "\n";
+    rguard__output(line, n + 1, waits);
 }
 
 void rguard__output_ending(void)

@@ -175,11 +175,10 @@ void rguard__crash_to_stderr(bool on)
 void rguard__say_on_stderr(const char *const words[], unsigned n)
 {
     _Static_assert(RGUARD__MAX_WORDS + 2 <= RGUARD__OUTPUT_WORDS, "a line is one output");
-    const char *line[RGUARD__MAX_WORDS + 2] = {"raftguard: "};
+    const char *line[RGUARD__MAX_WORDS + 1] = {"raftguard: "};
     RGUARD_ASSERT(n <= RGUARD__MAX_WORDS);
     memcpy(line + 1, words, n * sizeof *words);
-    line[1 + n] = "\n";
-    rguard__output(line, n + 2, true);
+    rguard__output_line(line, n + 1, true);
 }
 
 bool rguard__may_use_stderr(void)

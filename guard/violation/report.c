@@ -12,6 +12,7 @@
  * size. */
 #include "guard/violation/report.h"
 
+#include "guard/support/escape.h"
 #include "guard/violation/crash.h"
 #include "guard/violation/stack.h"
 #include "guard/violation/text.h"
@@ -178,6 +179,16 @@ static void put_block(struct rguard__text *t, const struct rguard_violation *v)
     put_bytes(t, (uint64_t)v->offset - (uint64_t)v->slot_offset);
 }
 
+/* The program has chosen the arena's name. */
+static void put_arena(struct rguard__text *t, const struct rguard_violation *v)
+{
+    char name[sizeof v->arena + 1], escaped[4 * sizeof name];
+    rguard__put(&(struct rguard__text){name, sizeof name, 0}, "%.*s", (int)sizeof v->arena,
+                v->arena);
+    rguard__escape(escaped, sizeof escaped, name);
+    rguard__put(t, "arena %s, ", escaped);
+}
+
 static void put_head(struct rguard__text *t, const struct rguard_violation *v)
 {
     const char *event = event_words(v);
@@ -207,7 +218,7 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
         rguard__put(t, "address 0x%lx, ", v->address);
     }
     if (v->arena_id != 0 && !in_heap(v)) {
-        rguard__put(t, "arena %.*s, ", (int)sizeof v->arena, v->arena);
+        put_arena(t, v);
     }
     rguard__put(t, "thread %lu\n", (unsigned long)v->tid);
     if (has_block && rguard__may_blame_neighbour(v)) {

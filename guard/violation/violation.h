@@ -47,7 +47,7 @@ __attribute__((noreturn)) void rguard__die(struct rguard_violation *v);
 /* A line on standard error is made of at most this many strings. */
 #define RGUARD__MAX_WORDS 6u
 
-/* Writes "raftguard: ", the @n strings in @words and a newline to standard error, at once. */
+/* Writes "raftguard: ", the @n strings in @words, escaped, and a newline to standard error, at once. */
 void rguard__say_on_stderr(const char *const words[], unsigned n);
 
 /* Returns what rguard__crash_to_stderr() has set. */

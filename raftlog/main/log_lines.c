@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /* The node's log. Each line is one write, so the lines of nodes that share a terminal do not mix.
- * A line is dropped and counted if the reader has stalled. */
+ * rguard_log_stderr() escapes its control characters, and drops and counts it if the reader has stalled. */
 
 #include "log_lines.h"
 
@@ -30,19 +30,6 @@ void log_set_node(unsigned long long id)
     node = id;
 }
 
-/* Replaces the control characters of ASCII and UTF-8, by which a path or a name could forge a line
- * or drive a terminal. */
-static void mask_controls(char *line)
-{
-    for (unsigned char *c = (unsigned char *)line; *c != '\0'; c++) {
-        if (c[0] == 0xc2 && c[1] >= 0x80 && c[1] < 0xa0) {
-            c[0] = c[1] = '?';
-        } else if (*c < ' ' || *c == 0x7f) {
-            *c = '?';
-        }
-    }
-}
-
 void log_plain(const char *fmt, ...)
 {
     char line[4096];
@@ -51,7 +38,6 @@ void log_plain(const char *fmt, ...)
     va_start(ap, fmt);
     (void)vsnprintf(line + at, sizeof line - at, fmt, ap);
     va_end(ap);
-    mask_controls(line);
     rguard_log_stderr(NULL, RGUARD_LOG_ERROR, line);
 }
 
@@ -82,6 +68,5 @@ void log_vsay(int level, const char *fmt, va_list ap)
                            ".%03ldZ %.64s[%llu] %s: ", now.tv_nsec / 1000000, log_program(), node,
                            names[level & 3]);
     (void)vsnprintf(line + at, sizeof line - at, fmt, ap); /* A longer line is cut. */
-    mask_controls(line);
     rguard_log_stderr(NULL, level, line);
 }

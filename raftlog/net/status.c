@@ -9,6 +9,7 @@
  * Invariant: a reply consists of whole lines, whatever bytes a name or a message has. */
 #include "raftlog/net/status.h"
 
+#include "guard/support/escape.h"
 #include "guard/support/output.h"
 #include "guard/support/testing.h"
 #include "guard/violation/restart.h"
@@ -79,8 +80,11 @@ __attribute__((format(printf, 4, 0))) static void append(struct rguard_status_re
     const int head = snprintf(line, sizeof line, "%s%s%s", key, code, code[0] != '\0' ? " " : "");
     RGUARD_ASSERT(head >= 0 && (size_t)head < sizeof line);
     vsnprintf(line + head, sizeof line - (size_t)head, fmt, args);
+    /* The reader of a reply escapes what it prints, but the history stores this text as it is. */
     if (out->see != NULL) {
-        out->see(out->user, code, line + head);
+        char escaped[sizeof line];
+        rguard__escape(escaped, sizeof escaped, line + head);
+        out->see(out->user, code, escaped);
         return;
     }
     const size_t len = strlen(line);

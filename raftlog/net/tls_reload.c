@@ -269,7 +269,7 @@ static void say(const rguard_credentials *k, int level, const char *first, const
 {
     char line[768];
     snprintf(line, sizeof line, "%s%s", first, second);
-    k->o.log(k->o.user, level, line);
+    rguard_log_to(k->o.log, k->o.user, level, line);
 }
 
 /* Passes @loaded to the owner, and frees it if the owner refuses it. */

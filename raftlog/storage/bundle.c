@@ -5,6 +5,7 @@
  * Invariant: only files that are named like bundles are removed from a data directory. */
 #include "raftlog/storage/bundle.h"
 #include "guard/support/environment.h"
+#include "guard/support/output.h"
 #include "guard/support/testing.h"
 #include "wal/disk/data_dir.h"
 
@@ -283,11 +284,10 @@ void rguard__replay_remove(const char *scratch)
 
 __attribute__((format(printf, 1, 0))) static void say(const char *fmt, va_list args)
 {
+    char text[RGUARD__LINE_BYTES];
+    (void)vsnprintf(text, sizeof text, fmt, args);
     (void)fflush(NULL);
-    (void)fputs("raftguard: replay: ", stderr);
-    (void)vfprintf(stderr, fmt, args);
-    (void)fputs("\n", stderr);
-    (void)fflush(stderr);
+    rguard__output_line((const char *[]){"raftguard: replay: ", text}, 2, true);
 }
 
 void rguard__replay_say(const char *fmt, ...)

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `?wait` | The query makes the folder `waits`, and answers once there is a folder `go`. |
 //! | `?panic`, `?error` | The query fails in this way. |
+//! | `?forge` | The query panics with a message of two lines. |
 //! | `?nested` | The query makes another one. |
 //! | `666`, `667` | With `--bug true`, `apply` panics: for the first number once, for the second always. |
 
@@ -31,6 +32,7 @@ impl Reader for Committed {
     fn query(&self, question: &[u8]) -> io::Result<u64> {
         match question {
             b"panic" => panic!("in a query"),
+            b"forge" => panic!("in a query{}forged", "\n\0"),
             b"error" => return Err(io::Error::new(ErrorKind::InvalidInput, "a bad question")),
             b"nested" => {
                 let refusal = NESTED.lock().unwrap().as_ref().unwrap()().unwrap_err();

@@ -76,7 +76,7 @@ class CppNode(CppTest):
                 until(lambda: all(node.send("?") == "5" for node in nodes), "the state before the command")
                 logs = "".join(node.log.read_text() for node in nodes)
                 self.assertIn('"event":"restart"', logs)
-                self.assertEqual("a bug in apply" in logs, command == "throw")
+                self.assertEqual("a bug in apply\\x0aforged\n" in logs, command == "throw")
                 for node in nodes:
                     node.stop()
 
@@ -88,7 +88,7 @@ class CppNode(CppTest):
                 await_event(node, "restart")
                 until(lambda: node.send("?") == "5", "the rebuilt state")
                 self.assertEqual(calls(node, "applies"), 2 if request == "corrupt" else 1)
-                self.assertRegex(node.log.read_text(), rf"\(\) has thrown: {said}")
+                self.assertRegex(node.log.read_text(), rf"\(\) has thrown: {said}\\x0aforged")
 
     def test_a_proposal_needs_the_leader_of_its_term(self):
         nodes = self.main_cluster(FLAGS, self.kind)
@@ -110,6 +110,14 @@ class CppNode(CppTest):
         until(lambda: "hook reload" in node.log.read_text())
         self.assertEqual(node.end(), 0)
         self.assertEqual(re.findall(r"hook (\w+)", node.log.read_text()), ["reload", "drain", "stop"])
+
+    def test_the_message_of_an_uncaught_exception_stays_one_line(self):
+        node = self.kind(self).start(FLAGS, RELOAD_THROWS="1")
+        until(lambda: node.send("?").isdigit(), "the start", ignoring=OSError)
+        node.process.send_signal(signal.SIGHUP)
+        until(lambda: "forged" in node.log.read_text())
+        node.kill()
+        self.assertIn("runtime_error: a bug in a hook\\x0aforged\n", node.log.read_text())
 
     def test_an_exception_at_the_start_ends_the_node_with_its_reason(self):
         def line(flags=""):

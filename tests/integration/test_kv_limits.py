@@ -40,7 +40,7 @@ class Messages(ClusterTest):
         node.start(f"--dir {name}").stop()
         for said in (node.log.read_text(), run(node.line(f"--dir /dev/null/{name}"))[1],
                      run(node.line(f"--{name}"))[1]):
-            self.assertIn("a?[2J???é", said)
+            self.assertIn(r"a\x1b[2J\xc2\x9b\x07é", said)
             self.assertNotRegex(said, "[\x1b\x9b\x07]")
 
 

@@ -164,6 +164,14 @@ class Stores(Built):
                 self.assertEqual([node.send("5"), node.send("?")], ["5", "5"])
                 self.assertEqual(node.log.read_text().count("store: serves true"), 1)
 
+    def test_the_message_of_a_panic_or_an_error_stays_one_line(self):
+        node = self.alone("disk")
+        self.assertEqual(node.send("?forge"), "")
+        self.assertRegex(node.log.read_text(), r"panicked at .*store.rs:.*: in a query\\x0a\\x00forged\n")
+        other, = self.nodes(self.rust("store"))
+        line = other.line("--give-up 'tired\nforged'")
+        self.shell(f"{SETTINGS} STORE=disk timeout 60 {line}", 1, r"serve: tired\\x0aforged")
+
     def test_a_panic_in_apply_restarts_the_process_in_place(self):
         node = self.alone("disk", "--bug true")
         self.assertEqual(node.send("666"), "")

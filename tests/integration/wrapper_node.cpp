@@ -63,13 +63,13 @@ class ledger_base {
     std::string apply(std::uint64_t index, std::string_view command)
     {
         if (command == "throw") {
-            throw std::runtime_error("a bug in apply");
+            throw std::runtime_error("a bug in apply\nforged");
         }
         if (command == "abort") {
             std::abort();
         }
         if (command == "corrupt" && fs::create_directory(dir.string() + ".reported")) {
-            throw raftguard::corrupt_file("page 7");
+            throw raftguard::corrupt_file("page 7\nforged");
         }
         applies++;
         uncommitted = sum + std::strtoull(std::string(command).c_str(), nullptr, 10);
@@ -143,7 +143,7 @@ static std::string look(const ledger_base &l, const std::string &question)
             usleep(1000);
         }
     } else if (question == "?corrupt" && fs::create_directory(l.dir.string() + ".read")) {
-        throw raftguard::corrupt_file("page 8");
+        throw raftguard::corrupt_file("page 8\nforged");
     } else if (question == "?throw") {
         throw std::out_of_range("no such question");
     }
@@ -218,7 +218,12 @@ static int run(int argc, char **argv)
     };
     program.serve = serve<Engine>;
     program.metrics = metrics;
-    program.reload = [] { std::fputs("hook reload\n", stderr); };
+    program.reload = [] {
+        if (std::getenv("RELOAD_THROWS") != nullptr) {
+            throw std::runtime_error("a bug in a hook\nforged");
+        }
+        std::fputs("hook reload\n", stderr);
+    };
     program.drain = [] { std::fputs("hook drain\n", stderr); };
     program.stop = [] { std::fputs("hook stop\n", stderr); };
     program.command = [](std::uint64_t n) { return std::to_string(n + 1); };

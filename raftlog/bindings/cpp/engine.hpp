@@ -194,6 +194,7 @@ class engine_adapter
     engine_adapter(Engine &borrowed, std::uint64_t defaults) : engine(borrowed)
     {
         using namespace wrapper_detail;
+        escape_uncaught_exceptions();
         callbacks.size = sizeof callbacks;
         callbacks.user = this;
         callbacks.apply = apply;

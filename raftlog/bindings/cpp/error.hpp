@@ -7,9 +7,12 @@
 
 #include <cerrno>
 #include <cstdio>
+#include <cstdlib>
+#include <exception>
 #include <new>
 #include <string>
 #include <system_error>
+#include <typeinfo>
 
 namespace raftguard {
 
@@ -87,6 +90,43 @@ inline void report(const char *name, const char *what) noexcept
     char line[512];
     std::snprintf(line, sizeof line, "%s() has thrown: %s", name, what);
     rguard_log_stderr(nullptr, RGUARD_LOG_ERROR, line);
+}
+
+/* Returns the mangled name of the type of @e, as far as the compiler's flags let it be known. */
+inline const char *type_of([[maybe_unused]] const std::exception &e) noexcept
+{
+#ifdef __cpp_rtti
+    return typeid(e).name();
+#else
+    return "std::exception";
+#endif
+}
+
+/* libstdc++ prints the message of an uncaught exception with its line breaks, by which a client could
+ * forge a line. This replaces its handler, unless the program has set one of its own. */
+inline void escape_uncaught_exceptions() noexcept
+{
+#ifdef __GLIBCXX__
+    if (std::get_terminate() != __gnu_cxx::__verbose_terminate_handler) {
+        return;
+    }
+    std::set_terminate([] {
+        try {
+            if (std::current_exception() != nullptr) {
+                throw;
+            }
+        } catch (const std::exception &e) {
+            char line[1024];
+            std::snprintf(line, sizeof line,
+                          "terminate called after throwing an instance of %s: %s", type_of(e),
+                          e.what());
+            rguard_log_stderr(nullptr, RGUARD_LOG_ERROR, line);
+            std::abort();
+        } catch (...) { /* It has no message, so the usual handler may speak. */
+        }
+        __gnu_cxx::__verbose_terminate_handler();
+    });
+#endif
 }
 
 /* Runs @body for the callback @name. Returns 0, or the error that its exception stands for. */

@@ -10,7 +10,7 @@ mkdir "$work/raftguard"
 for layer in guard failpoints wal raftlog; do cp "$here/../../../$layer"/*.h "$work/raftguard"; done
 printf '#include <errno.h>\n#include <raftguard/main.h>\n' >"$work/all.h"
 
-types='engine|engine_flag|error|flag|load|mark|peer|policy|program|replica_options|(metrics|query|result)_cb'
+types='engine|engine_flag|error|flag|load|log_level|mark|peer|policy|program|replica_options|(metrics|query|result)_cb'
 opaque='arena|host|service|stream'
 functions='client_fits|flag_value|log_stderr|main_run|query|service_(open|stop|close)|stream_(read|write)'
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Prints a diagnosis for a person, or as JSON. Names and addresses have been checked by reply.c;
  * all other text from a reply is escaped here. */
+#include "guard/support/escape.h"
 #include "guard/tool/json.h"
 #include "raftlog/tool/status/status.h"
 
@@ -16,29 +17,15 @@
 #define FOR_EACH_FINDING(f, d) \
     for (const struct st_finding *f = (d)->findings; f < (d)->findings + (d)->n_findings; f++)
 
-/* Returns the length of the printable UTF-8 character at @c, or 0 if there is none. */
-static size_t printable(const unsigned char *c)
-{
-    const size_t len = c[0] < 0x80 ? 1 : c[0] < 0xc2 ? 0 : c[0] < 0xe0 ? 2 : c[0] < 0xf0 ? 3 : 4;
-    for (size_t i = 1; i < len; i++) {
-        if ((c[i] & 0xc0) != 0x80) {
-            return 0;
-        }
-    }
-    const bool controls = c[0] < ' ' || c[0] == 0x7f || (c[0] == 0xc2 && c[1] < 0xa0);
-    const bool overlong = (c[0] == 0xe0 && c[1] < 0xa0) || (c[0] == 0xf0 && c[1] < 0x90);
-    return controls || overlong || c[0] > 0xf4 ? 0 : len;
-}
-
 void st_print_escaped(FILE *to, const char *text)
 {
-    for (const unsigned char *c = (const unsigned char *)text; *c != '\0';) {
-        const size_t len = printable(c);
+    while (*text != '\0') {
+        const size_t len = rguard__printable(text);
         if (len == 0) {
-            fprintf(to, "\\x%02x", *c++);
+            fprintf(to, "\\x%02x", (unsigned char)*text++);
         } else {
-            fwrite(c, 1, len, to);
-            c += len;
+            fwrite(text, 1, len, to);
+            text += len;
         }
     }
 }

@@ -6,12 +6,12 @@
 //! library calls an engine one callback at a time, so these locks never wait. But no `&mut` depends
 //! on that, nor on the thread that a callback runs on.
 
-use crate::{error::code_of, sys::rguard_engine};
-use std::io::{self, Write};
+use crate::error::code_of;
+use crate::sys::{rguard_engine, rguard_log_stderr, RGUARD_LOG_ERROR};
 use std::os::raw::{c_int, c_void};
-use std::panic::{catch_unwind, AssertUnwindSafe};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::{cell::Cell, mem, path::Path, process, slice, thread};
+use std::panic::{self, catch_unwind, AssertUnwindSafe};
+use std::sync::{Mutex, MutexGuard, Once, PoisonError};
+use std::{cell::Cell, io, mem, path::Path, process, ptr, slice, thread};
 
 pub type Ptr = *mut c_void;
 
@@ -71,10 +71,52 @@ pub fn is_in_callback() -> bool {
     IN_CALLBACK.with(Cell::get)
 }
 
+thread_local!(static CALLED_BY_C: Cell<bool> = const { Cell::new(false) });
+
+/// Runs `body`, of which the library is the caller, and catches its panic.
+fn called_by_c<T>(body: impl FnOnce() -> T) -> thread::Result<T> {
+    let outer = CALLED_BY_C.with(|flag| flag.replace(true));
+    let result = catch_unwind(AssertUnwindSafe(body));
+    CALLED_BY_C.with(|flag| flag.set(outer));
+    result
+}
+
+/// Writes `text` to standard error as one line.
+fn log(text: &str) {
+    let line = text.replace('\0', "\\x00") + "\0";
+    // SAFETY: The line ends with its only NUL.
+    unsafe { rguard_log_stderr(ptr::null_mut(), RGUARD_LOG_ERROR as c_int, line.as_ptr().cast()) }
+}
+
+/// The usual hook prints a panic's message with its line breaks, by which a client could forge a line.
+/// So such a panic of a callback is logged here instead. All others go to the hook that was there.
+pub fn escape_panics() {
+    static HOOKED: Once = Once::new();
+    // No hook can be set during a panic.
+    if thread::panicking() {
+        return;
+    }
+    HOOKED.call_once(|| {
+        let earlier = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            let payload = info.payload();
+            let literal = payload.downcast_ref::<&str>().copied();
+            let message = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+            let breaks = |c: char| c.is_control() || c == '\u{2028}' || c == '\u{2029}';
+            match (message, info.location()) {
+                (Some(text), Some(at)) if CALLED_BY_C.with(Cell::get) && text.contains(breaks) => {
+                    log(&format!("raftguard: a callback panicked at {at}: {text}"))
+                }
+                _ => earlier(info),
+            }
+        }));
+    });
+}
+
 /// Runs code of the engine, so that no panic reaches C.
 pub fn caught<T>(body: impl FnOnce() -> T) -> thread::Result<T> {
     let outer = IN_CALLBACK.with(|flag| flag.replace(true));
-    let result = catch_unwind(AssertUnwindSafe(body));
+    let result = called_by_c(body);
     IN_CALLBACK.with(|flag| flag.set(outer));
     result
 }
@@ -94,7 +136,7 @@ pub unsafe fn bytes<'a>(data: *const c_void, len: usize) -> &'a [u8] {
 
 /// Turns a panic into an abort too, for code that is no part of the engine and may make requests.
 pub fn no_unwind<T>(body: impl FnOnce() -> T) -> T {
-    catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|_panic| process::abort())
+    called_by_c(body).unwrap_or_else(|_panic| process::abort())
 }
 
 /// Runs `body` as [`or_abort`] does, and returns its status.
@@ -106,7 +148,7 @@ pub fn status(callback: &str, body: impl FnOnce() -> io::Result<()>) -> c_int {
 pub fn status_of(callback: &str, result: io::Result<()>) -> c_int {
     let report = |error: io::Error| {
         if error.raw_os_error().is_none() {
-            let _ = writeln!(io::stderr(), "raftguard: {callback}: {error}");
+            log(&format!("raftguard: {callback}: {error}"));
         }
         code_of(&error)
     };

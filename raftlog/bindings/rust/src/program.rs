@@ -109,6 +109,7 @@ impl<E: Replicated> Program<E> {
     /// return its result.
     pub fn run(self) -> ExitCode {
         assert!(!HAS_RUN.swap(true, SeqCst), "a process runs only one Program");
+        escape_panics();
         let (node, flags): (&Node<E>, &[_]) = (Box::leak(Box::new(self.node)), self.flags.leak());
         let engine =
             rguard_engine { user: node as *const Node<E> as Ptr, ..E::callbacks(&node.state) };

@@ -53,6 +53,7 @@ impl<E: Replicated> Service<E> {
     /// Opens the directory, which must exist, and starts the member.
     pub fn open(options: &Options) -> Result<Self, Error> {
         Self::may_call()?;
+        escape_panics();
         let state = Box::into_raw(Box::new(E::State::default()));
         let mut this = Self { handle: ptr::null_mut(), state, strings: vec![], peers: vec![] };
         for (id, address) in &options.peers {

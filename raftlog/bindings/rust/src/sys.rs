@@ -259,6 +259,11 @@ pub const RGUARD_POLICY_REWIND: rguard_policy = 1;
 pub const RGUARD_POLICY_RESTART: rguard_policy = 2;
 pub const RGUARD_POLICY_ALWAYS_ABORT: rguard_policy = 3;
 pub type rguard_policy = c::c_uint;
+pub const RGUARD_LOG_DEBUG: rguard_log_level = 0;
+pub const RGUARD_LOG_INFO: rguard_log_level = 1;
+pub const RGUARD_LOG_WARN: rguard_log_level = 2;
+pub const RGUARD_LOG_ERROR: rguard_log_level = 3;
+pub type rguard_log_level = c::c_uint;
 extern "C" {
     pub fn rguard_log_stderr(user: *mut c::c_void, level: c::c_int, line: *const c::c_char);
 }
