@@ -15,7 +15,7 @@ class Interface(old_programs.TestsInC):
                 "main-program-test": MAIN_PROGRAM.format("TEST_LIBRARY"),
                 "example-tally-test": "examples/tally.c TEST_LIBRARY HEAP -lmicrohttpd",
                 "concurrent-program": "tests/integration/concurrent_program.c -lraftguard-main -lmicrohttpd",
-                "failing-program": "tests/integration/failing_program.c -lraftguard-main -lmicrohttpd",
+                "failing-program": "-iquote . tests/integration/failing_program.c -lraftguard-main -lmicrohttpd",
                 "rocksdb-ledger": "tests/integration/rocksdb_ledger.cpp -lraftguard-main HEAP -lrocksdb -lmicrohttpd "
                                   "-lstdc++ -lm",
                 "uv-guarded": "tests/integration/uv_guarded.c HEAP",
@@ -43,6 +43,7 @@ class Interface(old_programs.TestsInC):
     LEFT_OUT = {}
     BUILT_ELSEWHERE = [f"recompiled:{name}:*"
                        for name in ("loads", "service_starts", "links_transfer", "damage_reports", "existing_data")]
+    BUILT_ELSEWHERE += ["recompiled:main:Production.*", "recompiled:exit:*.test_a_*"]
 
     def test_todays_rguard_main_takes_its_structs(self) -> None:
         """Together the listed cases use each callback of struct rguard_program, and its flags."""
