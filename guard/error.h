@@ -42,7 +42,8 @@
     X(RGUARD_EBLOCKED, -20028, "an earlier entry keeps failing in the engine; nothing was done")   \
     X(RGUARD_EREJECTED, -20029,                                                                    \
       "the command kept failing in the engine, and was applied as nothing")                        \
-    X(RGUARD_EDRAINING, -20030, "the node is shutting down; nothing was done")
+    X(RGUARD_EDRAINING, -20030, "the node is shutting down; nothing was done")                     \
+    X(RGUARD_ENOTOURS, -20031, "the engine's data was written by another program")
 
 enum rguard_error {
 #define RGUARD_ERROR_ENUM(name, value, text) name = value,

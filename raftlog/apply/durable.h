@@ -8,8 +8,14 @@
 #include "raftlog/apply/apply.h"
 
 /* A replica starts on a directory that has taken part in a cluster, or on an empty one. With an
- * empty one it may be about to found a cluster from the engine's state. */
-enum rguard_start { RGUARD_START_AGAIN, RGUARD_START_FIRST, RGUARD_START_FROM_STATE };
+ * empty one it may be about to found a cluster from the engine's state, or to put back a copy of that
+ * state, which an interrupted start has left. */
+enum rguard_start {
+    RGUARD_START_AGAIN,
+    RGUARD_START_FIRST,
+    RGUARD_START_FROM_STATE,
+    RGUARD_START_PUTS_BACK
+};
 
 /* Asks the engine for its applied position. Returns RGUARD_EFOREIGN if its state belongs to another
  * data directory, or has content that the first start would destroy. @newest has the index and the term of the

@@ -125,6 +125,7 @@ void rguard__life_begins(const struct rguard_node *node, const struct rguard__cr
 
 int rguard__life_fails(const struct rguard_node *node, int error, const char *why)
 {
+    rguard__engine_lines_flush(node);
     rguard__incident(node, "start_failed", "its start has failed: %s",
                      why != NULL ? why : rguard_strerror(error));
     rguard__recorder_start(node->seams.recorder);
@@ -143,6 +144,7 @@ static bool has_failed_to_start(const struct rguard_node *node)
 
 void rguard__life_close(struct rguard_node *node)
 {
+    rguard__engine_lines_close(node);
     if (node->owns_recorder) {
         if (!has_failed_to_start(node)) {
             rguard__incident(node, "stopped", "it has been shut down");

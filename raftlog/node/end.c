@@ -109,6 +109,7 @@ void rguard__node_end(struct rguard_node *node, enum rguard_end cause)
     if (node->seams.die == NULL) { /* In a simulator only the node ends. */
         rguard__output_ending();
     }
+    rguard__engine_lines_flush(node);
     node->on_fatal(node, rule->words, restarts);
     rguard__recorder_start(node->seams.recorder);
     rguard__recorder_flush(node->seams.recorder);

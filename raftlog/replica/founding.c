@@ -69,7 +69,7 @@ int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
                                         : RGUARD_START_AGAIN;
     /* After an interrupted comparison with the empty state, the data is in the directory. */
     const bool interrupted = rep->apply.engine.durable != NULL && empty && is_kept(rep);
-    rv = rguard__durable_start(&rep->apply, interrupted ? RGUARD_START_FROM_STATE : start,
+    rv = rguard__durable_start(&rep->apply, interrupted ? RGUARD_START_PUTS_BACK : start,
                                newest_snapshot(rep), errmsg, cap);
     if (rv == 0 && interrupted) {
         rv = rep->apply.durable.found.index == 0 ? put_back(rep, errmsg, cap)

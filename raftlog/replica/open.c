@@ -228,6 +228,10 @@ static int open_directory(rguard_replica *rep, const struct rguard_seams *seams,
     if (is_real(&rep->node.seams) && !rep->replays) {
         rguard__life_open(&rep->node, rep->node.opt.dir);
     }
+    /* A simulated node may end without a close, and a replay has no tick. */
+    if (rep->node.seams.die == NULL && !rep->replays) {
+        rguard__engine_lines_open(&rep->node);
+    }
     int rv = rguard__storage_open(&rep->node, errmsg, cap);
     if (rv == -ENOSPC && is_real(seams)) {
         char dir[PATH_MAX];

@@ -24,6 +24,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
         }
     }
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->loop.tick_ms);
+    rguard__engine_lines_flush(&rep->node);
     rguard__catch_up_tick(rep);
     rguard__keepalive_prepare(&rep->slow.sender, &rep->peers);
     rguard__handshake_tick(&rep->peers);

@@ -6,6 +6,7 @@
  *     majority             RGUARD_FOUNDING_MAJORITY
  *     in_memory            it reads the file at the start, and never writes it
  *     silent               it does not report content that has no applied position
+ *     foreign              it reports such content as another program's
  *     forgetful            it loses its commits with the process
  *     spoils_loads         a load at the start fails halfway, and the empty state cannot be loaded
  *     overruns             the end of a view damages the heap
@@ -82,7 +83,8 @@ static int durable(void *user, struct rguard_mark *mark)
 {
     (void)user;
     *mark = db.mark;
-    return db.mark.index == 0 && db.count != 0 && !has("silent") ? -ENOTEMPTY : 0;
+    const int content = has("foreign") ? RGUARD_ENOTOURS : -ENOTEMPTY;
+    return db.mark.index == 0 && db.count != 0 && !has("silent") ? content : 0;
 }
 
 static int view_open(void *user, uint64_t index, void **view)

@@ -55,6 +55,25 @@ class FirstStartWithoutTheOption(CountingTest):
         self.write_on(1, 1)
         self.assertEqual(self.a.logged("is replaced", "it had been given up"), 1)
 
+    def test_content_of_another_program_only_founds_a_cluster(self):
+        """The used directory has itself been founded from a state."""
+        self.a.give()
+        self.a.refuses("the engine has data", "foreign alone")
+        self.a.start("source foreign alone")
+        self.write_on(DATA, 1)
+        self.a.kill()
+        self.a.give()
+        for words in "foreign alone", "source foreign alone":
+            self.a.refuses("data of another program", words)
+            self.assertEqual(self.a.stored(), Database(count=DATA))
+
+    def test_an_interrupted_comparison_is_not_put_back_over_such_content(self):
+        self.a.give()
+        self.a.ends(KILLED, "silent seed=7 kill_at=raftlog/found.compare")
+        self.a.give(Database(count=5))
+        self.a.refuses("data of another program", "foreign seed=7")
+        self.assertEqual(self.a.stored().count, 5)
+
     def test_an_empty_or_half_loaded_state_is_replaced(self):
         self.a.start("silent seed=7 alone")
         self.write_on(0, 2)

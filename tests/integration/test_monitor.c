@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Metrics and events: the library's text here, running nodes in test_kv_monitor.py. */
 #include <errno.h>
+#include <pthread.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -96,6 +97,90 @@ static void test_metrics_of_the_largest_cluster_fit(void **state)
     cluster_destroy(&c);
 }
 
+/* The log has had so many lines of the engine, and this count of further ones. */
+static struct
+{
+    pthread_t loop;
+    unsigned lines, left_out;
+} logged;
+
+static void count_line(void *user, int level, const char *line)
+{
+    (void)user;
+    assert_true(pthread_equal(pthread_self(), logged.loop));
+    logged.lines += level == RGUARD_LOG_WARN && strcmp(line, "of the engine") == 0;
+    logged.left_out += strstr(line, "further lines") != NULL ? (unsigned)atoi(line) : 0;
+}
+
+static size_t engine_metrics(void *user, char *buf, size_t cap)
+{
+    (void)user;
+    return (size_t)snprintf(buf, cap, "engine_tables 7");
+}
+
+static void speak_up(struct test_node *node, struct rguard_replica_options *o)
+{
+    node->engine.engine.metrics = engine_metrics;
+    o->log = count_line;
+}
+
+static void *log_forty(void *user)
+{
+    for (int i = 0; i < 40; i++) {
+        rguard_engine_log(user, RGUARD_LOG_WARN, "of the engine");
+    }
+    return NULL;
+}
+
+static bool has_logged(struct cluster *c)
+{
+    (void)c;
+    return logged.lines > 0;
+}
+
+static void test_lines_of_the_engines_threads_are_logged_on_the_loop_or_counted(void **state)
+{
+    static struct cluster c;
+    pthread_t thread;
+    (void)state;
+    logged.loop = pthread_self();
+    cluster_init(&c, 1);
+    c.prepare = speak_up;
+    cluster_up(&c, 0);
+    void *user = c.nodes[0].engine.engine.user;
+    assert_int_equal(pthread_create(&thread, NULL, log_forty, user), 0);
+    pthread_join(thread, NULL);
+    assert_true(cluster_until(&c, has_logged, 30000));
+    assert_int_equal(logged.lines, 32);
+    assert_int_equal(logged.left_out, 8);
+    rguard_engine_log(&c, RGUARD_LOG_WARN, "of the engine"); /* No replica has this engine. */
+    rguard_engine_log(user, RGUARD_LOG_WARN, "of the engine");
+    cluster_destroy(&c);
+    assert_int_equal(logged.lines, 33);
+}
+
+static void test_the_engines_metrics_follow_if_they_fit(void **state)
+{
+    static struct cluster c;
+    static char page[PAGE_BYTES];
+    (void)state;
+    logged.loop = pthread_self();
+    cluster_init(&c, 1);
+    c.prepare = speak_up;
+    cluster_up(&c, 0);
+    cluster_commit(&c, 1, 1);
+    const size_t len = (size_t)rguard_replica_metrics(c.nodes[0].rep, page, sizeof page);
+    assert_string_equal(page + len - strlen("\nengine_tables 7\n"), "\nengine_tables 7\n");
+    /* The library's own part may be a few digits longer or shorter each time. */
+    for (size_t cap = len - 40; cap < len + 40; cap++) {
+        const size_t needed = (size_t)rguard_replica_metrics(c.nodes[0].rep, page, cap);
+        const char *engines = strstr(page, "\nengine_");
+        assert_true(needed >= cap || strlen(page) == needed);
+        assert_true(engines == NULL || strcmp(engines, "\nengine_tables 7\n") == 0);
+    }
+    cluster_destroy(&c);
+}
+
 static void test_the_probe_is_in_the_program(void **state)
 {
     (void)state;
@@ -114,6 +199,8 @@ int main(void)
         cmocka_unit_test(test_metrics_are_cut_as_by_snprintf),
         cmocka_unit_test(test_metrics_fit_the_buffer_of_an_earlier_release),
         cmocka_unit_test(test_metrics_of_the_largest_cluster_fit),
+        cmocka_unit_test(test_lines_of_the_engines_threads_are_logged_on_the_loop_or_counted),
+        cmocka_unit_test(test_the_engines_metrics_follow_if_they_fit),
         cmocka_unit_test(test_the_probe_is_in_the_program),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -435,14 +435,9 @@ static size_t write_page(const struct rguard_report *r, struct page *p)
 /* A program for release 0.2 may have a buffer of this many bytes, which was promised to be enough. */
 #define EARLIER_PAGE_BYTES (16u << 10)
 
-int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
+/* Writes the library's metrics, and returns the length that they need. */
+static int write_own(rguard_replica *rep, char *buf, size_t cap)
 {
-    if (buf == NULL && cap > 0) {
-        return -EINVAL;
-    }
-    if (rguard__is_closing(&rep->node)) {
-        return RGUARD_ESTATE;
-    }
     struct rguard_report r;
     rguard__report_fill(rep, RGUARD_REPORT_METRICS, &r);
     rguard__troubles_now(rguard__describe, rep, r.troubles);
@@ -456,4 +451,48 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
         brief = write_page(&r, &(struct page){.text = {buf, cap, 0}, .form = AS_IN_0_6});
     }
     return (int)(brief < cap ? brief : len);
+}
+
+/* The engine may write @cap bytes at @buf, and has needed @len. */
+struct engine_page
+{
+    const struct rguard_engine *engine;
+    char *buf;
+    size_t cap, len;
+};
+
+static int ask_engine(void *page)
+{
+    struct engine_page *p = page;
+    p->len = p->engine->metrics(p->engine->user, p->buf, p->cap);
+    return 0;
+}
+
+/* Writes the engine's metrics at the end of the page, @end, which has @room bytes. Returns their length. */
+static size_t write_engines(rguard_replica *rep, char *end, size_t room)
+{
+    struct engine_page p = {&rep->apply.engine, end, room - 1,
+                            0}; /* A line break may be missing. */
+    const bool has_text = rguard_replica_read(rep, ask_engine, &p) == 0 && p.len < p.cap;
+    size_t len = has_text ? strnlen(end, p.len) : 0;
+    if (len > 0 && end[len - 1] != '\n') {
+        end[len++] = '\n';
+    }
+    end[len] = '\0';
+    return len;
+}
+
+int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
+{
+    if (buf == NULL && cap > 0) {
+        return -EINVAL;
+    }
+    if (rguard__is_closing(&rep->node)) {
+        return RGUARD_ESTATE;
+    }
+    const int len = write_own(rep, buf, cap);
+    if (rep->apply.engine.metrics == NULL || (size_t)len >= cap) {
+        return len;
+    }
+    return len + (int)write_engines(rep, buf + len, cap - (size_t)len);
 }

@@ -49,6 +49,12 @@ pub trait Store: Sized + Send + 'static {
     /// of the node. If the database is corrupt, open an empty one.
     fn open(dir: &Path) -> io::Result<(Self, Position)>;
 
+    /// Tells whether [`Position::ExistingData`] may be this store's own, such as half a load. Return false
+    /// if another program has written it. It is then never replaced, and can only found a cluster.
+    fn is_ours(&self) -> bool {
+        true
+    }
+
     /// Applies a command, and leaves its transaction open. It must be deterministic. An error restarts
     /// the process, so reply to a bad command.
     fn apply(&mut self, command: &[u8]) -> io::Result<Self::Reply>;
@@ -211,7 +217,10 @@ unsafe fn state<'a, S: Store>(user: Ptr) -> &'a State<S> {
 unsafe extern "C" fn durable<S: Store>(user: Ptr, mark: *mut rguard_mark) -> c_int {
     status("open", || match state::<S>(user).open()? {
         Position::None => Ok(()),
-        Position::ExistingData => Err(io_error(negated(ENOTEMPTY))),
+        Position::ExistingData => {
+            let is_ours = state::<S>(user).with_store(|store| Ok(store.is_ours()))?;
+            Err(io_error(if is_ours { negated(ENOTEMPTY) } else { RGUARD_ENOTOURS }))
+        }
         Position::At(Mark(bytes)) => {
             *mark = mem::transmute::<[u8; 32], rguard_mark>(bytes);
             Ok(())

@@ -48,6 +48,7 @@ pub const RGUARD_EOLDMEMBER: rguard_error = -20027;
 pub const RGUARD_EBLOCKED: rguard_error = -20028;
 pub const RGUARD_EREJECTED: rguard_error = -20029;
 pub const RGUARD_EDRAINING: rguard_error = -20030;
+pub const RGUARD_ENOTOURS: rguard_error = -20031;
 pub type rguard_error = c::c_int;
 extern "C" {
     pub fn rguard_strerror(err: c::c_int) -> *const c::c_char;
@@ -145,6 +146,9 @@ pub struct rguard_engine {
         Option<unsafe extern "C" fn(user: *mut c::c_void, cmd: *const c::c_void, len: usize)>,
     pub view_prepare: Option<unsafe extern "C" fn(user: *mut c::c_void)>,
     pub immutable_files: *const c::c_char,
+    pub metrics: Option<
+        unsafe extern "C" fn(user: *mut c::c_void, buf: *mut c::c_char, cap: usize) -> usize,
+    >,
 }
 pub const RGUARD_ENGINE_UNDECLARED: rguard_engine_flag = 1;
 pub const RGUARD_ENGINE_LOAD_UNVERIFIED: rguard_engine_flag = 2;
