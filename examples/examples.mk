@@ -18,17 +18,27 @@ tools: $(addprefix $(B)/bin/,example-node example-tally example-tally-test leade
 ## The example on RocksDB
 ## make rocksdb       run its test node, and a second program, under rguard-converge, rguard-chaos and rguard-sanitize (minutes)
 ## make rocksdb-flips flip a bit in each kind of its files, in all 72 cases of which make test runs two (SEED=1; minutes)
-.PHONY: rocksdb rocksdb-flips
+## make rocksdb-newest  the adapter's tests on the newest RocksDB of conda-forge, by micromamba (ROCKSDB_VERSION=9: another)
+##                    with any target, ROCKSDB=PREFIX uses the RocksDB in that folder; give it a BUILD of its own
+.PHONY: rocksdb rocksdb-flips rocksdb-newest
+
+# The headers of RocksDB 10 need C++20. Its prefix may bring a newer libstdc++ than the compiler's.
+ifneq ($(ROCKSDB),)
+ROCKSDB_CFLAGS := -isystem $(ROCKSDB)/include -std=c++20
+ROCKSDB_LINK   := $(wildcard $(ROCKSDB)/lib/librocksdb.so $(ROCKSDB)/lib/libstdc++.so.6) \
+    -Xlinker -rpath=$(ROCKSDB)/lib -Xlinker --allow-shlib-undefined
+endif
 
 # The C compiler's driver compiles the C++ too, so that both have the same sanitizer.
 COMPILE_CPP = $(CC) $(CPPFLAGS) $(filter-out -std=c11 -D_GNU_SOURCE -Wstrict-prototypes,$(CFLAGS)) -std=c++17
+$(B)/obj/%.cpp.o: private COMPILE_CPP += $(ROCKSDB_CFLAGS)
 $(B)/obj/%.cpp.o: %.cpp $(HEADERS_SEEN) $$(call if_changed,$$@.flags,$$(RECORDED)) | $(STAGED) $(BUILD)/has-rocksdb
 	@mkdir -p $(@D); rm -f $@.flags
 	$(call say,cc,$<) $(COMPILE_CPP) $(if $(SANITIZE),-fno-sanitize=vptr) -MMD -MP -c $< -o $@
 	@$(call record,$@.flags,$(RECORDED))
 
 ROCKSDB_OBJ  := $(B)/obj/examples/rocksdb
-ROCKSDB_LIBS := -lrocksdb -lstdc++ -lm -lmicrohttpd
+ROCKSDB_LIBS := $(or $(ROCKSDB_LINK),-lrocksdb) -lstdc++ -lm -lmicrohttpd
 $(call program,example-rocksdb,$(MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 $(call program,example-rocksdb-node,$(TEST_MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 ROCKSDB_EXAMPLES := $(B)/bin/example-rocksdb $(B)/bin/example-rocksdb-node
@@ -39,9 +49,15 @@ $(patsubst %,$(B)/tests/integration/test_%,rocksdb rocksdb_flips release): | $(c
 $(call program,rocksdb-ledger,$(MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 $(call program,rocksdb-ledger-node,$(TEST_MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 $(B)/bin/rocksdb-ledger $(B)/bin/rocksdb-ledger-node: $(B)/obj/tests/integration/rocksdb_ledger.cpp.o $(EXAMPLE_HEAP)
-# The optimiser would take most of the time of its tests.
-$(B)/obj/tests/integration/rocksdb_ledger.cpp.o: private COMPILE_CPP += -O0 -U_FORTIFY_SOURCE
-$(B)/tests/integration/test_rocksdb_adapter: | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
+$(patsubst %,$(B)/tests/integration/test_rocksdb_%,adapter import upkeep): | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
+
+# The first of these is a program from before the cluster, and the second tries options against a model.
+$(B)/bin/rocksdb-plain $(B)/bin/rocksdb-options: $(B)/bin/rocksdb-%: $(B)/obj/tests/integration/rocksdb_%.cpp.o $(B)/libraftguard.a
+	$(call link,$(ROCKSDB_LIBS))
+$(B)/tests/integration/test_rocksdb_import: | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-plain)
+$(B)/tests/integration/test_rocksdb_options: | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-options)
+# The optimiser would take most of the time of their tests.
+$(B)/obj/tests/integration/rocksdb_%.cpp.o: private COMPILE_CPP += -O0 -U_FORTIFY_SOURCE
 
 ROCKSDB_NODES := example-rocksdb-node rocksdb-ledger-node
 rocksdb: $(BUILD)/has-rocksdb built
@@ -59,5 +75,11 @@ rocksdb: $(BUILD)/has-rocksdb built
 
 rocksdb-flips: $(BUILD)/has-rocksdb
 	+@FLIPS=$(or $(FLIPS),all) SEED=$(SEED) RGUARD_TEST_SECONDS=3600 $(MAKE) --no-print-directory check T=rocksdb_flips
+
+OTHER_ROCKSDB := $(BUILD)/rocksdb-$(or $(ROCKSDB_VERSION),newest)
+rocksdb-newest:
+	[ -e $(OTHER_ROCKSDB)/prefix/lib/librocksdb.so ] || micromamba create -q -y -p $(abspath $(OTHER_ROCKSDB))/prefix \
+	    --override-channels -c conda-forge 'rocksdb$(ROCKSDB_VERSION:%==%)'
+	+@$(PARALLEL) check T=test_rocksdb BUILD=$(OTHER_ROCKSDB) ROCKSDB=$(abspath $(OTHER_ROCKSDB))/prefix
 
 include raftlog/tool/converge/baseline/sqlite.mk

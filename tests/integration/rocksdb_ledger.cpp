@@ -8,55 +8,31 @@
  *     grow F FIRST END (writes during a scan)    spoil F KEY - (changes the value in RocksDB's memory)
  *     mangle F KEY - (changes the key there, whose value must be short)
  *     shuffle F KEY KEY (members differ in the order of writes)  slip F KEY ID (that member errs once)
+ *     fill F FIRST COUNT (numbered keys with 1,000 random bytes)  clear F FIRST END (erases each key)
+ *     count F FIRST END    skips F FIRST END (the tombstones before the first pair)
+ *     pop F FIRST END (erases the first pair)    compact 0 - - (in a query, only on that member)
  *
  * These variables change it:
  *
  *     OPTIONS, DB_OPTIONS   RocksDB's options for the first family, and for the database
  *     FAMILIES              how many families it has; with one, none of its code runs inside a write
- *     FOLDER                where the database lies
- *     PLAIN                 it only stores a key in each family of FOLDER, without raftguard */
+ *     FOLDER                where the database lies */
+#include "rocksdb_families.hpp"
+
 #include <raftguard/rocksdb.hpp>
 
-#include <rocksdb/convenience.h>
-
 #include <sys/socket.h>
+#include <random>
 #include <sstream>
 #include <thread>
 
 namespace {
 
 namespace rocks = raftguard::rocks;
-using rocksdb::Slice;
 using std::string;
 using std::string_view;
 
 const rocks::Store store;
-
-/* Shorter keys come first. The key "boom" is deadly. */
-struct ByLength : rocksdb::Comparator
-{
-    const char *Name() const override
-    {
-        return "ByLength";
-    }
-    int Compare(const Slice &a, const Slice &b) const override
-    {
-        if (a == "boom" || b == "boom") {
-            std::abort();
-        }
-        return a.size() == b.size() ? a.compare(b) : a.size() < b.size() ? -1 : 1;
-    }
-    bool CanKeysWithDifferentByteContentsBeEqual() const override
-    {
-        return getenv("FOLDS") != nullptr;
-    }
-    void FindShortestSeparator(string *, const Slice &) const override
-    {
-    }
-    void FindShortSuccessor(string *) const override
-    {
-    }
-};
 
 struct Step
 {
@@ -83,7 +59,21 @@ void look(rocks::Reader &reader, const Step &s, string &found)
         found += " " + reader.get(s.a, s.family).value_or("-");
         return;
     }
+    if (s.verb == "compact") {
+        found += " " + std::to_string(store.compact());
+        return;
+    }
     int count = 0;
+    if (s.verb == "count" || s.verb == "skips") {
+        const uint64_t &skipped = rocksdb::get_perf_context()->internal_delete_skipped_count;
+        const uint64_t before = skipped;
+        reader.scan(
+            s.range(), [&](string_view, string_view) { return ++count > 0 && s.verb == "count"; },
+            s.family);
+        found +=
+            " " + (s.verb == "count" ? std::to_string(count) : std::to_string(skipped - before));
+        return;
+    }
     const auto visit = [&](string_view key, string_view value) {
         if (s.verb == "spoil" || s.verb == "mangle") {
             /* In a memtable, the key is followed by 8 bytes of sequence and type, and the value's length. */
@@ -94,6 +84,17 @@ void look(rocks::Reader &reader, const Step &s, string &found)
         return s.verb != "two" || ++count < 2;
     };
     reader.scan(s.range(), visit, s.family);
+}
+
+void fill(rocks::Transaction &t, const Step &s)
+{
+    const unsigned long first = stoul(s.a);
+    std::minstd_rand draw(first + 1);
+    for (unsigned long n = first; n < first + stoul(s.b); n++) {
+        string value(1000, ' ');
+        std::generate(value.begin(), value.end(), [&] { return char('0' + draw() % 64); });
+        t.put(std::to_string(1000000 + n), value, s.family);
+    }
 }
 
 void take_step(rocks::Transaction &t, const Step &s)
@@ -115,6 +116,16 @@ void take_step(rocks::Transaction &t, const Step &s)
             return true;
         };
         t.scan(s.range(), visit, s.family);
+    } else if (s.verb == "fill") {
+        fill(t, s);
+    } else if (s.verb == "clear" || s.verb == "pop") {
+        const auto visit = [&](string_view key, string_view) {
+            t.erase(key, s.family);
+            return s.verb == "clear";
+        };
+        t.scan(s.range(), visit, s.family);
+    } else if (s.verb == "compact") {
+        t.compact();
     } else if (s.verb == "shuffle") {
         t.put(id == "1" ? s.a : s.b, "1", s.family);
         t.put(id == "1" ? s.b : s.a, "1", s.family);
@@ -174,34 +185,6 @@ bool check(void *, uint64_t n, uint64_t count)
     return rv == 0 && holds;
 }
 
-const char *variable(const char *name, const char *otherwise)
-{
-    const char *value = getenv(name);
-    return value != nullptr ? value : otherwise;
-}
-
-void must(const rocksdb::Status &status)
-{
-    if (!status.ok()) {
-        fprintf(stderr, "%s\n", status.ToString().c_str());
-        _exit(2);
-    }
-}
-
-/* The last family gets a blob file, and the others' keys stay in RocksDB's own log. */
-void store_plainly(rocks::Setup &setup)
-{
-    std::vector<rocksdb::ColumnFamilyHandle *> handles;
-    rocksdb::DB *db = nullptr;
-    setup.options.create_if_missing = setup.options.create_missing_column_families = true;
-    must(rocksdb::DB::Open(setup.options, setup.folder, setup.families, &handles, &db));
-    for (auto *handle : handles) {
-        must(db->Put({}, handle, variable("PLAIN", ""), handle->GetName()));
-    }
-    must(db->Flush({}, handles.back()));
-    _exit(0);
-}
-
 }  // namespace
 
 int main(int argc, char **argv)
@@ -223,10 +206,7 @@ int main(int argc, char **argv)
             take_step(t, s);
         }
     };
-    if (getenv("PLAIN") != nullptr) {
-        store_plainly(setup);
-    }
-    rguard_program program = store.program(RGUARD_DEFAULTS_0_8);
+    rguard_program program = store.program(RGUARD_DEFAULTS_0_9);
     program.serve = serve;
     program.command = command;
     program.check = check;

@@ -476,7 +476,8 @@ class RocksDBOf08(Fixtures):
 
     def opens_whole(self, program, name, host, ask, pairs, outside=False):
         """The node keeps its database at two starts, since a rebuild would hide that it cannot be opened. It then
-        starts from the fixture's snapshot alone, once without a database, and once with one that does not open."""
+        starts from the fixture's snapshot alone, once without a database, and once with one that does not open.
+        Release 0.8 leaves no marker, so outside the directory that needs one start of this release first."""
         if not (BIN / program).exists():
             self.skipTest("needs librocksdb-dev")
         node, folder = MainNode(self), Path(f"1/{name}-db" if outside else f"1/{name}/db").resolve()
@@ -486,6 +487,9 @@ class RocksDBOf08(Fixtures):
                 self.unpack("61fd5466-rocksdb")
             if state == "lost":
                 shutil.rmtree(folder)
+            if state == "corrupt" and outside:
+                node.start(f"--dir 1/{name}", FOLDER=str(folder)).send(ask)
+                node.stop()
             if state == "corrupt":
                 (folder / "CURRENT").write_text("damaged")
             await_address(f"127.20.1.{host}")

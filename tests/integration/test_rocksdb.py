@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """examples/rocksdb: its server through kills and damage, and its test node under two of the tools."""
+import contextlib
 import errno
+import http.client
 import os
 import re
 import shutil
@@ -39,6 +41,7 @@ class Server(Node):
     def __init__(self, test, id, addresses, name=None):
         super().__init__(id, f"{name or id}.log")
         self.dir, self.port, self.addresses = Path(name or str(id)), free_port(), addresses
+        self.http = free_port()
         self.dir.mkdir(exist_ok=True)
         self.start()
         test.addCleanup(self.kill)
@@ -46,7 +49,14 @@ class Server(Node):
     def start(self, env=()):
         members = ",".join(f"{i + 1}={address}" for i, address in enumerate(self.addresses))
         self.spawn([self.program, "--id", self.id, "--dir", self.dir, "--listen", f"127.0.0.1:{self.port}",
-                    "--peers", members], env)
+                    "--metrics", f"127.0.0.1:{self.http}", "--peers", members], env)
+
+    def figure(self, name):
+        """Returns a metric of the adapter, or None while there is none."""
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.http, timeout=PATIENCE)) as connection:
+            connection.request("GET", "/metrics")
+            found = re.search(rf"(?m)^raftguard_rocksdb_{name} (\d+)$", connection.getresponse().read().decode())
+        return found and int(found[1])
 
     def ask(self, line):
         with socket.create_connection(("127.0.0.1", self.port), PATIENCE) as sock, sock.makefile() as replies:

@@ -100,7 +100,7 @@ class Alone(ClusterTest):
         family = ["compaction_filter=RemoveEmptyValueCompactionFilter", "compaction_style=kCompactionStyleFIFO",
                   "merge_operator=uint64add", "inplace_update_support=true", "memtable_factory=vector",
                   "table_factory=PlainTable", "experimental_mempurge_threshold=1"]
-        database = ["wal_dir=log", "paranoid_checks=false", "best_efforts_recovery=true", "unordered_write=true",
+        database = ["paranoid_checks=false", "best_efforts_recovery=true", "unordered_write=true",
                     "flush_verify_memtable_count=false"]
         line = f"{BIN}/{Ledger(self).line('')}"
         for variable, options in ("OPTIONS", family), ("DB_OPTIONS", database):
@@ -184,25 +184,6 @@ class Alone(ClusterTest):
 class Three(ClusterTest):
     def ledgers(self, flags: str = "", **env: str) -> list[Ledger]:
         return list(self.main_cluster(NO_WATCHDOG + flags, Ledger, **env))
-
-    @LONG
-    def test_an_existing_database_founds_a_cluster_and_is_otherwise_left_alone(self) -> None:
-        nodes = first, *others = [Ledger(self, id) for id in (1, 2, 3)]
-        folder = str(Path("old").resolve())
-        self.expect(0, "^$", f"env FOLDER={folder} PLAIN=a rocksdb-ledger")
-        os.rename("old/CURRENT", "CURRENT")
-        self.expect(1, "keeps it", f"env FOLDER={folder} {Ledger(self).line('')}")
-        os.rename("CURRENT", "old/CURRENT")
-        self.expect(1, "keeps it", f"env FOLDER={folder} {Ledger(self).line('')}")
-        self.expect(0, "^$", f"env FOLDER={folder} PLAIN=b rocksdb-ledger")
-        self.expect(1, "odl has no database", f"env FOLDER=odl {Ledger(self).line('--founding from-state')}")
-        first.start("--founding from-state", peers(nodes), FOLDER=folder)
-        for node in others:
-            node.start("", peers(nodes))
-        first.answer("W erase 1 a -")
-        for node in nodes:
-            self.assertEqual(node.answer(EVERYTHING), "a=default b=default b=journal a=blobs b=blobs")
-            node.snapshot()
 
     @LONG
     def test_the_digest_shows_a_wrong_write_and_not_the_order_of_keys(self) -> None:

@@ -73,20 +73,15 @@ class Flips(ClusterTest):
         self.order(self.victim, "snapshot")
 
     def compacted_table(self) -> Path:
-        """Returns the output of a compaction, which is in no snapshot yet.
-
-        After a read, RocksDB may compact its oldest tables early. So only its log tells when level 0 is full.
-        """
-        def tables_in_level_0() -> list[str]:
-            log = (self.victim.dir / "db/LOG").read_text(errors="replace")
-            return re.findall(r'"flush_finished".*"lsm_state": .(\d+)', log)
-
-        # An atomic flush logs the state before its own table.
-        while str(TABLES_PER_COMPACTION - 1) not in (before := tables_in_level_0()):
+        """Returns the output of a compaction, which is in no snapshot yet."""
+        self.add_table()  # RocksDB may rewrite the first table by itself, at any time.
+        while True:
             self.add_table()
-            until(lambda: len(tables_in_level_0()) > len(before), "a flush")
-        table, = until(lambda: len(found := self.tables()) == 1 and found, "a compaction")
-        return table
+            until(lambda: self.victim.figure("pending_compaction_bytes") == 0, "the compactions")
+            if self.victim.figure("tables") == 1:
+                table, = until(lambda: len(found := self.tables()) == 1 and found, "the removal of the others")
+                if table.stat().st_nlink == 1:
+                    return table
 
     def flip(self, case: Case) -> None:
         """The live manifest is always ahead of its snapshot, so "after" damages the snapshot's copy of it."""

@@ -8,7 +8,7 @@
  *     store.setup.apply = [](raftguard::rocks::Transaction &t, std::string_view command) {
  *         t.put("last", command);
  *     };
- *     rguard_program program = store.program(RGUARD_DEFAULTS_0_8);
+ *     rguard_program program = store.program(RGUARD_DEFAULTS_0_9);
  *     program.serve = serve;
  *     return rguard_main(&program, argc, argv);
  *
@@ -103,6 +103,15 @@ class Store
         static_assert(std::is_void_v<decltype(body(std::declval<Reader &>()))>,
                       "the body of a read returns nothing");
         return inner.read(body);
+    }
+
+    /* Begins a full compaction of this member's database, which frees the space of all erased data, and
+     * returns at once. Any thread may call it. Transaction::compact() does the same on all members.
+     *
+     * Errors:  RGUARD_ESTATE while no database is open; -EAGAIN without a thread. */
+    int compact() const
+    {
+        return inner.compactor->compact_all();
     }
 
     /* Tells which digest this member has at the moment. Any thread may ask. */

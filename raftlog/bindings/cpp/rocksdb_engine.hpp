@@ -2,11 +2,14 @@
 /* This part of rocksdb.hpp has the callbacks of engine.h.
  *
  * Invariant: whichever callback meets corruption returns RGUARD_ECORRUPT, and the replica then rebuilds
- * the database. Only a load removes data, so the replica alone decides whose that is. */
+ * the database.
+ *
+ * Invariant: only a load removes data, and only from a folder that durable() has found to be ours. */
 #pragma once
 
-#include <raftguard/rocksdb_snapshots.hpp>
-#include <raftguard/rocksdb_transaction.hpp>
+#include <raftguard/rocksdb_compaction.hpp>
+#include <raftguard/rocksdb_import.hpp>
+#include <raftguard/rocksdb_monitor.hpp>
 
 #include <rocksdb/snapshot.h>
 
@@ -25,9 +28,15 @@ struct Engine
 
     /* The first setup is the program's, and configure() makes the second from it. */
     Setup setup, completed;
-    fs::path folder;
+    fs::path node_dir, folder;
+    bool founds_from_state = false;
+    Content content = Content::UNKNOWN;
+    /* This is null unless a foreign database waits for the founding. */
+    std::unique_ptr<Import> import;
     rguard_engine callbacks = {};
     const std::shared_ptr<View> view = std::make_shared<View>();
+    const std::shared_ptr<Compactor> compactor = std::make_shared<Compactor>();
+    const std::shared_ptr<Metrics> metrics = std::make_shared<Metrics>();
     /* These two are null while no database is open. */
     std::unique_ptr<Writer> database;
     std::unique_ptr<Transaction> transaction;
@@ -50,11 +59,9 @@ struct Engine
             return of(user).apply({static_cast<const char *>(command), len}, *result);
         };
         callbacks.commit = [](void *user, const rguard_mark *mark) {
-            return catching([&] { of(user).commit(*mark); });
+            return with_files([&] { of(user).commit(*mark); });
         };
-        callbacks.digest = [](void *user) -> uint64_t {
-            return of(user).transaction ? of(user).transaction->next.digest : 0;
-        };
+        callbacks.digest = [](void *user) -> uint64_t { return of(user).digest(); };
         callbacks.view_open = [](void *user, uint64_t, void **) {
             return catching([&] { of(user).view->open(of(user).opened()); });
         };
@@ -66,22 +73,31 @@ struct Engine
             return with_files([&] { *digest = verify_snapshot(of(user).completed, *what); });
         };
         callbacks.load = [](void *user, const rguard_load *what) {
-            return with_files([&] { of(user).load(what->dir); });
+            return of(user).in_folder([&] { of(user).load(what->dir); });
         };
         callbacks.durable = [](void *user, rguard_mark *mark) {
-            return with_files([&] { *mark = of(user).durable(); });
+            return of(user).in_folder([&] { *mark = of(user).durable(); });
+        };
+        callbacks.metrics = [](void *user, char *buf, size_t cap) {
+            std::string text;
+            catching([&] { text = of(user).metrics->text(of(user).opened()); });
+            text.copy(buf, cap);
+            return text.size();
         };
     }
 
-    /* A mistyped folder must not bootstrap an empty cluster. An interrupted load has left "incoming". */
+    /* A mistyped folder must not bootstrap an empty cluster. An interrupted load leaves the marker. */
     std::string objection_to_folder(const rguard_replica_options &options) const
     {
         std::error_code missing;
         if (fs::equivalent(folder, options.dir, missing)) {
             return "the folder must not be the node's directory";
         }
+        if (!setup.options.wal_dir.empty() && options.defaults < RGUARD_DEFAULTS_0_9) {
+            return "wal_dir is refused: an import reads it only with RGUARD_DEFAULTS_0_9";
+        }
         if (options.founding == RGUARD_FOUNDING_FROM_STATE &&
-            !fs::exists(folder / "CURRENT", missing) && !fs::exists(folder / "incoming", missing)) {
+            !fs::exists(folder / "CURRENT", missing) && !fs::exists(folder / MARKER, missing)) {
             return folder.string() + " has no database from which a cluster could be founded";
         }
         return {};
@@ -89,21 +105,35 @@ struct Engine
 
     int configure(rguard_replica_options &options)
     {
-        const auto log = options.log != nullptr ? options.log : rguard_log_stderr;
-        folder = fs::path(options.dir) / setup.folder;
+        const auto log = [&](int level, const std::string &line) {
+            rguard_log_to(options.log, options.log_user, level, line.c_str());
+        };
+        node_dir = options.dir;
+        folder = node_dir / setup.folder;
+        founds_from_state = options.founding == RGUARD_FOUNDING_FROM_STATE;
         const std::string of_folder = objection_to_folder(options),
                           why = of_folder.empty() ? objection(setup) : of_folder;
         if (!why.empty()) {
-            log(options.log_user, RGUARD_LOG_ERROR, ("RocksDB: " + why).c_str());
+            log(RGUARD_LOG_ERROR, "RocksDB: " + why);
             return -EINVAL;
         }
         if (!CACHES_DATA) {
-            log(options.log_user, RGUARD_LOG_INFO,
+            log(RGUARD_LOG_INFO,
                 "block_cache gets no data blocks, which RocksDB before 8.3 cannot check there");
         }
         completed = setup;
-        complete(completed);
-        completed.options.listeners.push_back(view);
+        /* A program with older defaults may read the file LOG. */
+        const auto node_log =
+            options.defaults >= RGUARD_DEFAULTS_0_9 ? std::make_shared<NodeLog>(this) : nullptr;
+        for (const std::string &name : complete(completed, node_log)) {
+            log(RGUARD_LOG_INFO, "RocksDB: " + name + " has no effect on a replicated database");
+        }
+        for (auto &family : completed.families) {
+            family.options.table_properties_collector_factories.push_back(
+                std::make_shared<RangeCollectors>());
+        }
+        auto &listeners = completed.options.listeners;
+        listeners.insert(listeners.end(), {view, compactor, metrics});
         callbacks.version = setup.version;
         options.engine = &callbacks;
         return 0;
@@ -115,6 +145,14 @@ struct Engine
     {
         check(transaction ? 0 : RGUARD_ESTATE);
         return *database;
+    }
+
+    uint64_t digest() const
+    {
+        if (transaction) {
+            return transaction->next.digest;
+        }
+        return import ? import->digest : 0;
     }
 
     int apply(std::string_view command, void *&result)
@@ -141,9 +179,17 @@ struct Engine
     /* This also reports a failure of RocksDB's own threads, such as a compaction that has met corruption. */
     void commit(const rguard_mark &mark)
     {
+        /* The replica's only commit to a foreign database is the one that founds the cluster. */
+        if (import) {
+            return take_over(mark);
+        }
         Writer &writer = opened();
+        const bool wants_compaction = transaction->wants_compaction;
         transaction->commit(mark);
         publish_digest_kind();
+        if (wants_compaction) {
+            compactor->compact_all(); /* Without a thread, it follows the next flush. */
+        }
         if (view->background_error != 0) {
             writer.write();
         } else if (!view->awaits_flush() && writer.is_flush_due()) {
@@ -177,18 +223,37 @@ struct Engine
 
     /* ---- opening and loading ----------------------------------------------------------------- */
 
-    void open()
+    /* Works as with_files(), and logs a refusal. */
+    template <typename Work>
+    int in_folder(Work work) const
+    {
+        try {
+            return with_files(work);
+        } catch (const Refusal &refusal) {
+            report(refusal.text);
+            return refusal.error;
+        }
+    }
+
+    void report(const std::string &text) const
+    {
+        rguard_engine_log(this, RGUARD_LOG_ERROR,
+                          ("RocksDB: " + folder.string() + ' ' + text).c_str());
+    }
+
+    /* Returns false if the database is corrupt. */
+    bool open()
     {
         view->background_error = 0;
-        const int rv = catching([&] { database = std::make_unique<Writer>(completed, folder); });
-        if (rv == RGUARD_ECORRUPT && has_file(folder, is_too_new)) {
-            check(Status::NotSupported("the tables need a newer RocksDB"));
+        if (!opens(folder, [&] { database = std::make_unique<Writer>(completed, folder); })) {
+            return false;
         }
-        check(rv);
         /* A crash in the program's code must fall on the guilty entry, before that is acknowledged. */
         database->most_batched = has_code_in_writes(setup) ? 1 : MOST_BATCHED;
         transaction.reset(new Transaction(*database));
+        compactor->start(*database);
         publish_digest_kind();
+        return true;
     }
 
     void close()
@@ -197,77 +262,71 @@ struct Engine
             catching([&] { database->write(); }); /* The Raft log has what a failure loses. */
         }
         view->await_deletions();
+        compactor->stop();
         transaction.reset();
         database.reset();
+        import.reset();
     }
 
-    /* The database is opened here, because a new replica's directory must be empty before. Data without
-     * a readable position may be somebody else's, and -ENOTEMPTY keeps a first start from erasing it. */
+    /* The database is opened here, because a new replica's directory must be empty before. */
     rguard_mark durable()
     {
         fs::create_directories(folder);
-        const int rv = catching([&] {
-            if (!fs::exists(folder / "CURRENT") && has_file(folder, holds_data)) {
-                check(Status::Corruption("the file CURRENT is missing", folder.c_str()));
-            }
-            open();
-            if (database->record.mark.origin == 0) {
-                digest_existing_data();
-            }
-        });
-        if (rv == RGUARD_ECORRUPT) {
-            close();
-            check(has_file(folder, holds_data) ? -ENOTEMPTY : 0);
-            load(nullptr);
-        } else {
-            check(rv);
+        auto lock = std::make_unique<FolderLock>(folder);
+        content = content_of(completed, folder, node_dir);
+        if (!is_ours()) {
+            meet_foreign(std::move(lock));
+            throw Failure{RGUARD_ENOTOURS};
         }
-        return database->record.mark;
+        lock.reset();
+        claim(folder);
+        if (content == Content::OURS && open()) {
+            return database->record.mark;
+        }
+        /* The database is corrupt. With -ENOTEMPTY a new directory, which has no log to rebuild it from, keeps it. */
+        check(has_file(folder, holds_data) ? -ENOTEMPTY : 0);
+        load(nullptr);
+        return {};
     }
 
-    /* Data from before the cluster begins the digest. Reading it also shows that it is intact. */
-    void digest_existing_data()
+    bool is_ours() const
     {
-        uint64_t sum = 0, count = 0;
-        for (size_t family = 0; family < database->n_families(); family++) {
-            const auto add = [&](std::string_view key, std::string_view value) {
-                sum += completed.content_hash != nullptr
-                           ? completed.content_hash(key, value)
-                           : Transaction::mix(Transaction::mix(family, key), value);
-                count++;
-                return true;
-            };
-            Reader(*database).scan({}, add, family);
-        }
-        database->record.digest = sum;
-        transaction->clear();
-        check(count > 0 ? -ENOTEMPTY : 0);
+        return content == Content::OURS || content == Content::CORRUPT;
     }
 
-    /* Replaces the database with the files in @snapshot, or with none if that is null. They reach the
-     * database's file system before anything is deleted, because a copy can fail. The rest need not be
-     * atomic, because the replica never keeps a state that is half loaded. */
+    void meet_foreign(std::unique_ptr<FolderLock> lock)
+    {
+        if (content == Content::UNKNOWN) {
+            report("does not open, and is not known to be this member's; if it is, move it away");
+        }
+        if (founds_from_state) {
+            import = std::make_unique<Import>(setup, completed, folder, std::move(lock));
+        }
+    }
+
+    /* Does steps 2 and 3 of rocksdb_import.hpp, with the first position @mark. */
+    void take_over(const rguard_mark &mark)
+    {
+        const std::unique_ptr<Import> taken = std::move(import);
+        taken->flush_log();
+        check(open() ? 0 : RGUARD_ECORRUPT);
+        transaction->next.digest = taken->digest;
+        transaction->commit(mark);
+        database->write();
+        check(database->db->Flush({}, database->present()));
+        claim(folder);
+        content = Content::OURS;
+        publish_digest_kind();
+    }
+
+    /* Replaces the database with the files in @snapshot, or with none if that is null. */
     void load(const char *snapshot)
     {
-        const fs::path incoming = folder / "incoming";
-        fs::remove_all(incoming);
-        fs::create_directories(incoming);
-        if (snapshot != nullptr) {
-            for (const fs::path &file : files_in(snapshot)) {
-                link_or_copy(file, incoming / file.filename());
-            }
-        }
+        check(is_ours() ? 0 : RGUARD_ESTATE);
+        gather_files(folder, snapshot);
         close();
-        for (const fs::path &file : files_in(folder)) {
-            if (!fs::is_directory(file)) {
-                fs::remove(file);
-            }
-        }
-        for (const fs::path &file : files_in(incoming)) {
-            fs::rename(file, folder / file.filename());
-        }
-        fs::remove(incoming);
-        open();
+        replace_files(folder);
+        check(open() ? 0 : RGUARD_ECORRUPT);
         database->writable(database->record_family());
     }
 };

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <rocksdb/cache.h>
+#include <rocksdb/convenience.h>
 #include <rocksdb/db.h>
 #include <rocksdb/file_checksum.h>
 #include <rocksdb/filter_policy.h>
@@ -16,8 +17,11 @@
 
 #include <algorithm>
 #include <functional>
+#include <set>
 #include <string>
 #include <string_view>
+#include <unordered_map>
+#include <utility>
 #include <vector>
 
 #define RGUARD_ROCKSDB_SINCE(major, minor) \
@@ -63,8 +67,8 @@ struct Setup
     /* Reads and writes name a family by its place in this list. The first is "default", and any other is
      * created by its first write. */
     std::vector<rocksdb::ColumnFamilyDescriptor> families = {{"default", family_options()}};
-    /* The database lies in this folder, in which a load REMOVES EVERY FILE. A relative path begins at
-     * the node's directory. */
+    /* The database lies in this folder. A relative path begins at the node's directory. Another program's
+     * database in it is never replaced, and can only found a cluster. */
     std::string folder = "db";
     /* This number becomes engine.version. */
     uint64_t version = 0;
@@ -112,7 +116,6 @@ inline std::string objection(const rocksdb::DBOptions &o)
     const auto &sums = o.file_checksum_gen_factory;
     return first_broken({
         {!o.db_paths.empty(), "db_paths", ONE_FOLDER},
-        {!o.wal_dir.empty(), "wal_dir", ONE_FOLDER},
         {o.env->GetFileSystem() != rocksdb::Env::Default()->GetFileSystem(), "env",
          "snapshots and loads need the default file system"},
         {o.error_if_exists, "error_if_exists", "a restart opens the database again"},
@@ -199,15 +202,66 @@ inline bool has_code_in_writes(const Setup &setup)
         };
         return (o.comparator != rocksdb::BytewiseComparator() &&
                 o.comparator != rocksdb::ReverseBytewiseComparator()) ||
-               is_own(o.prefix_extractor) || is_own(o.memtable_insert_with_hint_prefix_extractor);
+               is_own(o.prefix_extractor);
     };
     return !setup.options.listeners.empty() ||
            std::any_of(setup.families.begin(), setup.families.end(), has_code);
 }
 
-inline void complete(rocksdb::ColumnFamilyOptions &o)
+/* These are the names of the program's options that the adapter has turned off. */
+using Dropped = std::set<std::string>;
+
+inline std::unordered_map<std::string, std::string> by_name(const rocksdb::DBOptions &options)
 {
-    auto tables = *o.table_factory->GetOptions<rocksdb::BlockBasedTableOptions>();
+    std::string text;
+    std::unordered_map<std::string, std::string> values;
+    rocksdb::GetStringFromDBOptions({}, options, &text).PermitUncheckedError();
+    rocksdb::StringToMap(text, &values).PermitUncheckedError();
+    return values;
+}
+
+/* Resets the options of the write-ahead log, which is off, and of the file LOG unless @has_text_log.
+ * Several of them fail without that log. Their names pick them, so that those of a later RocksDB count. */
+inline void reset_logs(rocksdb::DBOptions &o, bool has_text_log, Dropped &dropped)
+{
+    auto defaults = by_name({}); /* It lacks the options whose default is empty. */
+    std::unordered_map<std::string, std::string> resets;
+    for (const auto &[name, value] : by_name(o)) {
+        const auto has = [&name = name](const char *part) { return name.find(part) != name.npos; };
+        const bool is_of_wal = has("wal") || has("WAL") || has("recycle_log");
+        const bool is_of_text = has("log_file") || has("info_log");
+        if ((is_of_wal || (is_of_text && !has_text_log)) && defaults[name] != value) {
+            resets[name] = defaults[name];
+            dropped.insert(name);
+        }
+    }
+    if (!resets.empty()) {
+        rocksdb::GetDBOptionsFromMap({}, rocksdb::DBOptions(o), resets, &o).PermitUncheckedError();
+    }
+    /* This option has no text. */
+    if (std::exchange(o.wal_filter, nullptr) != nullptr) {
+        dropped.insert("wal_filter");
+    }
+}
+
+inline void complete(rocksdb::ColumnFamilyOptions &o, Dropped &dropped)
+{
+    using Tables = rocksdb::BlockBasedTableOptions;
+    Tables tables = *o.table_factory->GetOptions<Tables>();
+    /* RocksDB takes the prefix of each key for this index, also of one that is too short to have it. */
+    if (tables.index_type == Tables::kHashSearch) {
+        tables.index_type = Tables::kBinarySearch;
+        dropped.insert("index_type = kHashSearch");
+    }
+    /* Writes would stop for good once level 0 is full, because the program cannot compact it by itself. */
+    if (o.compaction_style == rocksdb::kCompactionStyleNone) {
+        o.compaction_style = rocksdb::kCompactionStyleLevel;
+        o.disable_auto_compactions = true;
+    }
+    /* RocksDB mixes up the hints for pairs with those for erased ranges. */
+    if (std::exchange(o.memtable_insert_with_hint_prefix_extractor, nullptr) != nullptr) {
+        dropped.insert("memtable_insert_with_hint_prefix_extractor");
+    }
     tables.format_version = std::min(tables.format_version, TABLE_FORMAT);
     o.table_factory.reset(rocksdb::NewBlockBasedTableFactory(tables));
     o.memtable_protection_bytes_per_key = std::max(o.memtable_protection_bytes_per_key, 4u);
@@ -218,15 +272,22 @@ inline void complete(rocksdb::ColumnFamilyOptions &o)
     o.max_write_buffer_number = std::max(o.max_write_buffer_number, 3);
 }
 
-/* Adds what the adapter needs to an accepted @setup. */
-inline void complete(Setup &setup)
+/* Adds what the adapter needs to an accepted @setup. RocksDB gets @node_log for its messages, unless that
+ * is null or the program has chosen a place for them. */
+inline Dropped complete(Setup &setup, const std::shared_ptr<rocksdb::Logger> &node_log)
 {
     rocksdb::DBOptions &o = setup.options;
+    Dropped dropped;
+    const bool has_text_log = node_log == nullptr || o.info_log != nullptr || !o.db_log_dir.empty();
+    reset_logs(o, has_text_log, dropped);
+    if (!has_text_log) {
+        o.info_log = node_log;
+    }
     if (setup.content_hash == nullptr) {
         setup.families.emplace_back(OWN_FAMILY, rocksdb::ColumnFamilyOptions());
     }
     for (auto &family : setup.families) {
-        complete(family.options);
+        complete(family.options, dropped);
         if (family.options.enable_blob_files) {
             o.file_checksum_gen_factory = rocksdb::GetFileChecksumGenCrc32cFactory();
         }
@@ -244,10 +305,35 @@ inline void complete(Setup &setup)
     o.allow_concurrent_memtable_write = false;
     o.avoid_unnecessary_blocking_io = true;
     o.skip_stats_update_on_db_open = true;
+    /* Each shard of the table cache may keep one table more than max_open_files allows. */
+    o.table_cache_numshardbits = std::min(o.table_cache_numshardbits, 4);
     /* Each snapshot copies the manifest. */
     if (o.max_manifest_file_size == rocksdb::DBOptions().max_manifest_file_size) {
         o.max_manifest_file_size = 256 << 10;
     }
+    return dropped;
+}
+
+/* Returns a setup that shares no cache with @live, and reads little of the tables that it does not need. */
+inline Setup for_glancing(const Setup &live)
+{
+    rocksdb::BlockBasedTableOptions tables;
+    tables.cache_index_and_filter_blocks = true;
+    rocksdb::ColumnFamilyOptions plain;
+    plain.table_factory.reset(rocksdb::NewBlockBasedTableFactory(tables));
+    Setup setup;
+    setup.content_hash = live.content_hash;
+    setup.options.max_open_files = 20;
+    setup.options.table_cache_numshardbits = 0;
+    setup.options.max_file_opening_threads = 1;
+    setup.options.skip_stats_update_on_db_open = true;
+    setup.families.clear();
+    for (const auto &family : live.families) {
+        plain.comparator = family.options.comparator;
+        plain.num_levels = std::max(family.options.num_levels, 2);
+        setup.families.emplace_back(family.name, plain);
+    }
+    return setup;
 }
 
 }  // namespace detail

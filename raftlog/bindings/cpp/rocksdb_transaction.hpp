@@ -9,6 +9,8 @@
 #include <raftguard/crc32c.h>
 #include <raftguard/rocksdb_database.hpp>
 
+#include <rocksdb/perf_context.h>
+
 #include <map>
 #include <memory_resource>
 #include <optional>
@@ -17,8 +19,26 @@
 namespace raftguard::rocks {
 
 namespace detail {
+
 struct Engine;
+
+/* Members of all releases must agree on the digest, so neither mix() ever changes, nor what is
+ * hashed. This one is a step of SplitMix64. */
+inline uint64_t mix(uint64_t x)
+{
+    x += 0x9e3779b97f4a7c15;
+    x = (x ^ x >> 30) * 0xbf58476d1ce4e5b9;
+    x = (x ^ x >> 27) * 0x94d049bb133111eb;
+    return x ^ x >> 31;
 }
+
+inline uint64_t mix(uint64_t hash, std::string_view bytes)
+{
+    return mix(hash ^
+               (uint64_t{bytes.size()} << 32 | rguard_crc32c(0, bytes.data(), bytes.size())));
+}
+
+}  // namespace detail
 
 /* A range has the keys from @first up to, but without, @end, in the order of their family. A missing
  * bound leaves that side open. A range that ends before it begins is empty. */
@@ -65,6 +85,8 @@ class Reader
         bounded.iterate_upper_bound = range.end ? &end : nullptr;
         bounded.total_order_seek = true; /* What a seek by prefix finds depends on the tables. */
         bounded.fill_cache = false;
+        const uint64_t &skipped = rocksdb::get_perf_context()->internal_delete_skipped_count;
+        const uint64_t skipped_before = skipped;
         const std::unique_ptr<rocksdb::Iterator> pair(database.db->NewIterator(bounded, handle));
         for (range.backward ? pair->SeekToLast() : pair->SeekToFirst(); pair->Valid();
              range.backward ? pair->Prev() : pair->Next()) {
@@ -74,6 +96,8 @@ class Reader
             }
         }
         check(pair->status());
+        /* A visitor may have reset this thread's counters. */
+        database.after_scan(family, skipped - std::min(skipped, skipped_before));
     }
 
     Reader(const Reader &) = delete;
@@ -209,6 +233,12 @@ class Transaction final : public Reader
         }
     }
 
+    /* Has every member compact its database fully after this command, as Store::compact() does. */
+    void compact()
+    {
+        wants_compaction = true;
+    }
+
     /* Ends the use of Setup::content_hash for good, so that a write needs no read. Older programs cannot
      * follow, so call it from a command that needs a new Setup::version. */
     void digest_history()
@@ -255,12 +285,13 @@ class Transaction final : public Reader
     /* This is the record that a commit will store, and the hash that the changes must still have then. */
     detail::Record next;
     uint64_t sealed_hash = 0;
+    bool wants_compaction = false;
 
     explicit Transaction(detail::Writer &opened) : Reader(opened), next(opened.record)
     {
         changes.reserve(database.n_families());
         for (size_t i = 0; i < database.n_families(); i++) {
-            changes.push_back({mix(0, database.setup.families[i].name),
+            changes.push_back({detail::mix(0, database.setup.families[i].name),
                                decltype(Changes::keys)(order_of(i), &memory),
                                {}});
         }
@@ -296,25 +327,10 @@ class Transaction final : public Reader
         }
     }
 
-    /* Members of all releases must agree on the digest, so the next four functions never change. This
-     * one is a step of SplitMix64. */
-    static uint64_t mix(uint64_t x)
-    {
-        x += 0x9e3779b97f4a7c15;
-        x = (x ^ x >> 30) * 0xbf58476d1ce4e5b9;
-        x = (x ^ x >> 27) * 0x94d049bb133111eb;
-        return x ^ x >> 31;
-    }
-
-    static uint64_t mix(uint64_t hash, std::string_view bytes)
-    {
-        return mix(hash ^
-                   (uint64_t{bytes.size()} << 32 | rguard_crc32c(0, bytes.data(), bytes.size())));
-    }
-
     /* The hash is a sum, so the order in which a command writes different keys does not count. */
     uint64_t hash_of_changes() const
     {
+        using detail::mix;
         uint64_t sum = 0;
         for (const Changes &own : changes) {
             for (const auto &[first, end] : own.ranges) {
@@ -332,7 +348,7 @@ class Transaction final : public Reader
     {
         sealed_hash = hash_of_changes();
         if (next.is_of_history && sealed_hash != 0) {
-            next.digest = mix(next.digest) + sealed_hash;
+            next.digest = detail::mix(next.digest) + sealed_hash;
         }
     }
 
@@ -364,6 +380,7 @@ class Transaction final : public Reader
         memory.release();
         next = database.record;
         sealed_hash = 0;
+        wants_compaction = false;
         error = 0;
     }
 };

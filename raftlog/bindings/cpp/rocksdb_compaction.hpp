@@ -1,0 +1,527 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This part of rocksdb.hpp adds the compactions that RocksDB leaves out. RocksDB compacts a level only when
+ * that is full, and moves a table that overlaps nothing down as it is. So erased data keeps its space, scans
+ * step over ever more tombstones, and the small table that each snapshot flushes stays for good.
+ *
+ * After each flush and compaction, a short-lived thread therefore looks for one of these steps:
+ *
+ *     tables that erase    go down one level, if that frees a good part of what it rewrites,
+ *                          or if scans have already spent more on tombstones than it costs
+ *     many small tables    are merged, if they lie side by side in one level
+ *
+ * Invariant: each step moves tombstones down, drops them, or leaves fewer tables. So the steps end. */
+#pragma once
+
+#include <raftguard/rocksdb_database.hpp>
+
+#include <rocksdb/convenience.h>
+#include <rocksdb/listener.h>
+
+#include <condition_variable>
+#include <numeric>
+#include <optional>
+#include <thread>
+#include <utility>
+
+namespace raftguard::rocks::detail {
+
+/* ---- what a table erases --------------------------------------------------------------------- */
+
+/* A table counts its erased ranges, but does not say where they are. This collector stores their bounds in
+ * two properties for each, which are numbered from 0. */
+class RangeCollector : public rocksdb::TablePropertiesCollector
+{
+    /* A memtable has no more, unless one command erases them all. */
+    static constexpr size_t MOST_RANGES = 256;
+    rocksdb::UserCollectedProperties bounds;
+
+  public:
+    static constexpr const char *NAME = "raftguard.erased";
+
+    static std::string property(size_t number)
+    {
+        return std::string(NAME) + '.' + std::to_string(number);
+    }
+
+    Status AddUserKey(const Slice &key, const Slice &value, rocksdb::EntryType type,
+                      rocksdb::SequenceNumber, uint64_t) override
+    {
+        if (type == rocksdb::kEntryRangeDeletion && bounds.size() < 2 * MOST_RANGES) {
+            bounds.emplace(property(bounds.size()), key.ToString());
+            bounds.emplace(property(bounds.size()), value.ToString());
+        }
+        return Status::OK();
+    }
+
+    Status Finish(rocksdb::UserCollectedProperties *properties) override
+    {
+        properties->insert(bounds.begin(), bounds.end());
+        return Status::OK();
+    }
+
+    rocksdb::UserCollectedProperties GetReadableProperties() const override
+    {
+        return {};
+    }
+
+    const char *Name() const override
+    {
+        return NAME;
+    }
+};
+
+struct RangeCollectors : rocksdb::TablePropertiesCollectorFactory
+{
+    rocksdb::TablePropertiesCollector *CreateTablePropertiesCollector(Context) override
+    {
+        return new RangeCollector;
+    }
+
+    const char *Name() const override
+    {
+        return RangeCollector::NAME;
+    }
+};
+
+struct Census
+{
+    uint64_t entries = 0, erased_keys = 0;
+    /* A step needs these only once, to estimate @erased_bytes. */
+    std::vector<std::pair<std::string, std::string>> ranges;
+    uint64_t erased_bytes = 0;
+
+    Census() = default;
+
+    explicit Census(const rocksdb::TableProperties &table)
+        : entries(table.num_entries),
+          erased_keys(table.num_deletions -
+                      std::min(table.num_deletions, table.num_range_deletions))
+    {
+        const auto &all = table.user_collected_properties;
+        for (size_t n = 0; all.count(RangeCollector::property(n + 1)) != 0; n += 2) {
+            ranges.emplace_back(all.at(RangeCollector::property(n)),
+                                all.at(RangeCollector::property(n + 1)));
+        }
+    }
+};
+
+/* ---- choosing a step ------------------------------------------------------------------------- */
+
+struct Table
+{
+    std::string name, first, last;
+    uint64_t bytes, entries, erased_keys, erased_bytes;
+};
+
+/* Level 0 comes first. In each other level, the tables are in the order of their keys. */
+using Levels = std::vector<std::vector<Table>>;
+
+/* A step compacts the @inputs, and the tables of @level that they overlap, into that level. */
+struct Step
+{
+    std::vector<std::string> inputs;
+    size_t level = 0;
+    bool stays_in_level = true;
+    /* These two are of all tables that are rewritten, and the further two of the inputs. */
+    uint64_t bytes = 0, entries = 0, erased_keys = 0, erased_bytes = 0;
+
+    void take(const Table &table)
+    {
+        inputs.push_back(table.name);
+        rewrite(table);
+        erased_keys += table.erased_keys;
+        erased_bytes += table.erased_bytes;
+    }
+
+    void rewrite(const Table &table)
+    {
+        bytes += table.bytes;
+        entries += table.entries;
+    }
+
+    /* Estimates which share of the rewritten data goes. A tombstone goes together with its pair. */
+    double gain() const
+    {
+        return 2.0 * double(erased_keys) / double(entries + 1) +
+               double(erased_bytes) / double(bytes + 1);
+    }
+};
+
+/* Returns the step that takes the tables from @first up to @end, of @level, to the next level in use. */
+inline Step step_down(const Levels &levels, const rocksdb::ColumnFamilyOptions &options,
+                      size_t level, const Table *first, const Table *end)
+{
+    const auto less = [&](Slice a, Slice b) { return options.comparator->Compare(a, b) < 0; };
+    Step step;
+    Slice lowest = first->first, highest = first->last;
+    for (const Table *table = first; table != end; table++) {
+        step.take(*table);
+        lowest = std::min<Slice>(lowest, table->first, less);
+        highest = std::max<Slice>(highest, table->last, less);
+    }
+    for (step.level = level + 1; step.level < levels.size(); step.level++) {
+        const std::vector<Table> &lower = levels[step.level];
+        auto table = std::partition_point(lower.begin(), lower.end(),
+                                          [&](const Table &t) { return less(t.last, lowest); });
+        for (; table != lower.end() && !less(highest, table->first); ++table) {
+            step.rewrite(*table);
+        }
+        if (!lower.empty()) {
+            step.stays_in_level = false;
+            return step;
+        }
+    }
+    /* Nothing lies below, so the tombstones can be dropped, though not within level 0. */
+    const size_t base = options.level_compaction_dynamic_level_bytes ? levels.size() - 1 : 1;
+    step.level = level == 0 ? base : level;
+    step.stays_in_level = level != 0;
+    return step;
+}
+
+/* Tells whether @step pays, in a family whose scans have stepped over so many @skipped tombstones. */
+inline bool pays(const Step &step, uint64_t skipped)
+{
+    /* Rewriting an entry takes about as long as stepping over so many tombstones. The syncs of a compaction
+     * take as long as so many entries. */
+    constexpr uint64_t SKIPS_PER_ENTRY = 4, ENTRIES_FOR_SYNCS = 1000;
+    if (step.erased_keys > 0 && skipped / SKIPS_PER_ENTRY >= step.entries + ENTRIES_FOR_SYNCS) {
+        return true;
+    }
+    /* So at most four bytes are written for each that is freed, and a few keys start no compaction. */
+    constexpr double LEAST_GAIN = 0.25, LEAST_FREED = 64 << 10;
+    return step.gain() >= LEAST_GAIN && step.gain() * double(step.bytes) >= LEAST_FREED;
+}
+
+/* Returns the step that gains most from erasures. The tables of level 0 overlap, and so go together. */
+inline std::optional<Step> best_erasure(const Levels &levels,
+                                        const rocksdb::ColumnFamilyOptions &options,
+                                        uint64_t skipped)
+{
+    std::optional<Step> best;
+    for (size_t level = 0; level < levels.size(); level++) {
+        const std::vector<Table> &tables = levels[level];
+        const size_t together = level == 0 ? tables.size() : 1;
+        for (size_t i = 0; i < tables.size(); i += together) {
+            Step step = step_down(levels, options, level, &tables[i], &tables[i] + together);
+            if (pays(step, skipped) && (!best || step.gain() > best->gain())) {
+                best = std::move(step);
+            }
+        }
+    }
+    return best;
+}
+
+/* Returns a step that merges small tables. It makes fewer than a next one would need. */
+inline std::optional<Step> small_tables(const Levels &levels,
+                                        const rocksdb::ColumnFamilyOptions &options)
+{
+    constexpr size_t FEWEST = 8;
+    const uint64_t whole = options.target_file_size_base;
+    for (size_t level = 1; level < levels.size(); level++) {
+        Step step;
+        for (const Table &table : levels[level]) {
+            const bool is_small = table.bytes < whole / 2;
+            if (step.inputs.size() >= FEWEST && (!is_small || step.bytes >= whole)) {
+                break;
+            }
+            if (is_small) {
+                step.take(table);
+            } else {
+                step = {};
+            }
+        }
+        if (step.inputs.size() >= FEWEST) {
+            step.level = level;
+            return step;
+        }
+    }
+    return {};
+}
+
+inline std::optional<Step> next_step(const Levels &levels,
+                                     const rocksdb::ColumnFamilyOptions &options, uint64_t skipped)
+{
+    if (std::optional<Step> erasure = best_erasure(levels, options, skipped)) {
+        return erasure;
+    }
+    /* The program's partitioner would cut a merged table into the same pieces. */
+    if (options.sst_partitioner_factory != nullptr) {
+        return {};
+    }
+    return small_tables(levels, options);
+}
+
+/* ---- taking the steps ------------------------------------------------------------------------ */
+
+class Compactor : public rocksdb::EventListener
+{
+  public:
+    /* Takes care of @opened until stop(). */
+    void start(Writer &opened)
+    {
+        const std::lock_guard held(mutex);
+        database = &opened;
+        is_stopping = false;
+    }
+
+    /* Abandons what is running, and waits for that. The database is then only fit to be closed. */
+    void stop()
+    {
+        std::unique_lock held(mutex);
+        Writer *const stopped = std::exchange(database, nullptr);
+        const bool is_busy = is_working;
+        std::thread last = std::move(worker);
+        is_stopping = true;
+        held.unlock();
+        has_news.notify_all();
+        if (is_busy && stopped != nullptr) {
+            rocksdb::CancelAllBackgroundWork(stopped->db.get(), false);
+        }
+        if (last.joinable()) {
+            last.join();
+        }
+        held.lock();
+        censuses.clear();
+    }
+
+    /* Has all families compacted fully. Returns 0, RGUARD_ESTATE without a database, or -EAGAIN. */
+    int compact_all()
+    {
+        return ask(Task::COMPACT_ALL);
+    }
+
+    void OnTableFileCreated(const rocksdb::TableFileCreationInfo &info) override
+    {
+        /* If memory is short, the next look asks the table itself. */
+        catching([&] {
+            const std::lock_guard held(mutex);
+            if (info.status.ok() && info.file_size > 0) {
+                censuses[fs::path(info.file_path).filename()] = Census(info.table_properties);
+            }
+        });
+    }
+
+    void OnTableFileDeleted(const rocksdb::TableFileDeletionInfo &info) override
+    {
+        catching([&] {
+            const std::lock_guard held(mutex);
+            censuses.erase(fs::path(info.file_path).filename());
+        });
+    }
+
+    void OnFlushCompleted(rocksdb::DB *, const rocksdb::FlushJobInfo &) override
+    {
+        ask(Task::LOOK);
+    }
+
+    void OnCompactionCompleted(rocksdb::DB *, const rocksdb::CompactionJobInfo &) override
+    {
+        ask(Task::LOOK);
+    }
+
+  private:
+    /* Each task includes those before it. */
+    enum class Task { NONE, LOOK, COMPACT_ALL };
+    enum class Outcome { NOTHING_TO_DO, DONE, REFUSED };
+
+    std::mutex mutex;
+    std::condition_variable has_news;
+    Writer *database = nullptr;
+    Task wanted = Task::NONE;
+    std::thread worker;
+    bool is_working = false;
+    std::atomic<bool> is_stopping = false;
+    /* This has an entry for the name of each table. */
+    std::unordered_map<std::string, Census> censuses;
+
+    int ask(Task task)
+    {
+        const std::lock_guard held(mutex);
+        if (database == nullptr) {
+            return RGUARD_ESTATE;
+        }
+        wanted = std::max(wanted, task);
+        if (is_working) {
+            has_news.notify_all();
+            return 0;
+        }
+        if (worker.joinable()) {
+            worker.join();
+        }
+        try {
+            worker = std::thread([this, opened = database] { work(*opened); });
+        } catch (const std::exception &) {
+            return -EAGAIN; /* Memory or threads have run out. The next flush tries again. */
+        }
+        is_working = true;
+        return 0;
+    }
+
+    void work(Writer &opened)
+    {
+        /* RocksDB reports the end of a compaction a moment before it frees that one's keys for others. */
+        constexpr std::chrono::milliseconds MOMENT(100);
+        std::unique_lock held(mutex);
+        for (bool is_retry = false; wanted != Task::NONE && !is_stopping;) {
+            const Task task = std::exchange(wanted, Task::NONE);
+            held.unlock();
+            Outcome outcome = Outcome::NOTHING_TO_DO;
+            /* A failed compaction also stops RocksDB's writes, and so reaches the replica. */
+            with_files(
+                [&] { outcome = task == Task::LOOK ? look(opened) : compact_fully(opened); });
+            held.lock();
+            is_retry = outcome == Outcome::REFUSED && !is_retry;
+            if (is_retry) {
+                has_news.wait_for(held, MOMENT,
+                                  [&] { return wanted != Task::NONE || is_stopping; });
+                is_retry = wanted == Task::NONE;
+            }
+            if (is_retry || outcome == Outcome::DONE) {
+                wanted = std::max(wanted, Task::LOOK);
+            }
+        }
+        is_working = false;
+    }
+
+    Outcome compact_fully(Writer &opened)
+    {
+        rocksdb::CompactRangeOptions fully;
+        fully.exclusive_manual_compaction = false;
+        fully.bottommost_level_compaction = rocksdb::BottommostLevelCompaction::kForceOptimized;
+        fully.canceled = &is_stopping;
+        opened.write();
+        for (rocksdb::ColumnFamilyHandle *family : opened.present()) {
+            const Status status = opened.db->CompactRange(fully, family, nullptr, nullptr);
+            check(is_stopping ? Status::OK() : status);
+        }
+        return Outcome::DONE;
+    }
+
+    /* Takes at most one step in each family. */
+    Outcome look(Writer &opened)
+    {
+        opened.bound_open_tables();
+        Outcome outcome = Outcome::NOTHING_TO_DO;
+        for (size_t family = 0; family < opened.n_families(); family++) {
+            const rocksdb::ColumnFamilyOptions &options = opened.setup.families[family].options;
+            if (opened.handles[family] == nullptr || !is_compacted_in_levels(options)) {
+                continue;
+            }
+            const std::optional<Step> step =
+                next_step(levels_of(opened, family), options, opened.skipped[family]);
+            if (step && has_room(opened, *step)) {
+                const bool is_done = take(opened, family, *step);
+                outcome = is_done || outcome == Outcome::DONE ? Outcome::DONE : Outcome::REFUSED;
+            }
+        }
+        return outcome;
+    }
+
+    /* Universal compaction merges all tables by itself, and a program that has turned compactions off
+     * gets none. */
+    static bool is_compacted_in_levels(const rocksdb::ColumnFamilyOptions &options)
+    {
+        return options.compaction_style == rocksdb::kCompactionStyleLevel &&
+               options.num_levels > 1 && !options.disable_auto_compactions;
+    }
+
+    /* A compaction that fills the disk stops all writes, and these can wait. */
+    static bool has_room(const Writer &opened, const Step &step)
+    {
+        const double kept = double(step.bytes) * std::max(1 - step.gain(), 0.1);
+        return double(fs::space(opened.db->GetName()).available) > 2 * kept;
+    }
+
+    /* Returns false if RocksDB has refused the step, as it does while it compacts the same keys. */
+    bool take(Writer &opened, size_t family, const Step &step)
+    {
+        rocksdb::CompactionOptions how;
+        how.compression = rocksdb::kDisableCompressionOption; /* The family's options decide. */
+        how.output_file_size_limit = opened.setup.families[family].options.target_file_size_base;
+        std::vector<std::string> made;
+        const Status status = opened.db->CompactFiles(how, opened.handles[family], step.inputs,
+                                                      int(step.level), -1, &made);
+        if (!status.ok()) {
+            return false;
+        }
+        opened.skipped[family] = 0;
+        /* A running query still needs any tombstones that are left. RocksDB drops them when it has ended. */
+        const std::lock_guard held(mutex);
+        for (const std::string &path : step.stays_in_level ? made : std::vector<std::string>()) {
+            if (const auto found = censuses.find(fs::path(path).filename());
+                found != censuses.end()) {
+                found->second.erased_keys = 0;
+                found->second.ranges.clear();
+            }
+        }
+        return true;
+    }
+
+    Levels levels_of(const Writer &opened, size_t family)
+    {
+        rocksdb::ColumnFamilyMetaData tree;
+        opened.db->GetColumnFamilyMetaData(opened.handles[family], &tree);
+        Levels levels(tree.levels.size());
+        for (const rocksdb::LevelMetaData &level : tree.levels) {
+            for (const rocksdb::SstFileMetaData &file : level.files) {
+                const Census census = census_of(opened, family, file.relative_filename);
+                levels[size_t(level.level)].push_back({file.relative_filename, file.smallestkey,
+                                                       file.largestkey, file.size, census.entries,
+                                                       census.erased_keys, census.erased_bytes});
+            }
+        }
+        return levels;
+    }
+
+    /* Returns the census of the table @name, with its erased bytes. That of a table which has gone is empty. */
+    Census census_of(const Writer &opened, size_t family, const std::string &name)
+    {
+        std::unique_lock held(mutex);
+        /* The tables from before the start have not been reported. */
+        if (censuses.count(name) == 0) {
+            rocksdb::TablePropertiesCollection tables;
+            held.unlock();
+            check(opened.db->GetPropertiesOfAllTables(opened.handles[family], &tables));
+            held.lock();
+            for (const auto &[path, table] : tables) {
+                censuses.try_emplace(fs::path(path).filename(), *table);
+            }
+        }
+        const auto found = censuses.find(name);
+        Census census = found != censuses.end() ? found->second : Census();
+        if (census.ranges.empty()) {
+            return census;
+        }
+        held.unlock();
+        census.erased_bytes = bytes_in(opened, family, std::exchange(census.ranges, {}));
+        held.lock();
+        if (censuses.count(name) != 0) {
+            censuses[name] = census;
+        }
+        return census;
+    }
+
+    /* Estimates what the tables hold in @ranges. Where those overlap, it counts once. */
+    static uint64_t bytes_in(const Writer &opened, size_t family,
+                             std::vector<std::pair<std::string, std::string>> ranges)
+    {
+        const rocksdb::Comparator &order = *opened.setup.families[family].options.comparator;
+        std::sort(ranges.begin(), ranges.end(), [&](const auto &a, const auto &b) {
+            return order.Compare(a.first, b.first) < 0;
+        });
+        std::vector<rocksdb::Range> apart;
+        for (const auto &[first, end] : ranges) {
+            if (apart.empty() || order.Compare(first, apart.back().limit) > 0) {
+                apart.emplace_back(first, end);
+            } else if (order.Compare(end, apart.back().limit) > 0) {
+                apart.back().limit = end;
+            }
+        }
+        std::vector<uint64_t> sizes(apart.size());
+        check(opened.db->GetApproximateSizes(opened.handles[family], apart.data(),
+                                             int(apart.size()), sizes.data()));
+        return std::accumulate(sizes.begin(), sizes.end(), uint64_t{0});
+    }
+};
+
+}  // namespace raftguard::rocks::detail

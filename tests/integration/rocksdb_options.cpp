@@ -1,0 +1,198 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This program of test_rocksdb_options.py calls the adapter's callbacks as a replica does, under the options
+ * in DB_OPTIONS and OPTIONS, and compares every read with a std::map. Its last line is the outcome:
+ *
+ *     unknown    this RocksDB has no such option
+ *     refused    the first start has failed
+ *     works      commands, snapshots, loads, a compaction and a restart have all agreed with the model
+ *
+ * With an argument it prints three lines instead: the default options of a database, a family and its tables. */
+#include "rocksdb_families.hpp"
+
+#include <raftguard/rocksdb.hpp>
+
+#include <iostream>
+#include <random>
+
+namespace {
+
+namespace fs = std::filesystem;
+namespace rocks = raftguard::rocks;
+using Model = std::map<std::string, std::string>;
+
+Model models[2];
+std::minstd_rand draw;
+
+[[noreturn]] void end(const std::string &outcome)
+{
+    std::cout << outcome << std::endl;
+    _exit(0);
+}
+
+void require(bool holds, const char *what)
+{
+    if (!holds) {
+        end(std::string("fails: ") + what);
+    }
+}
+
+/* Some keys are shorter than any prefix, and one is empty. */
+std::string some_key()
+{
+    const unsigned long number = draw() % 400;
+    return number == 0 ? "" : std::to_string(number < 10 ? number : number * 7919 % 100000);
+}
+
+void compare(rocks::Reader &reader, const rocks::Range &range, size_t family)
+{
+    const Model &model = models[family];
+    Model found;
+    reader.scan(
+        range, [&](auto key, auto value) { return found.emplace(key, value).second; }, family);
+    require(found == (range.first ? Model(model.lower_bound(std::string(*range.first)),
+                                          model.lower_bound(std::string(range.end.value_or(""))))
+                                  : model),
+            "a scan");
+}
+
+void take_step(rocks::Transaction &t)
+{
+    const size_t family = draw() % 2, kind = draw() % 100;
+    Model &model = models[family];
+    const std::string key = some_key(), end = std::max(key + "5", some_key().substr(0, 2));
+    if (kind < 60) {
+        t.put(key, model[key] = std::string(draw() % 700, char('a' + draw() % 26)), family);
+    } else if (kind < 75) {
+        t.erase(key, family);
+        model.erase(key);
+    } else if (kind < 76) {
+        t.erase_range(key, end, family);
+        model.erase(model.lower_bound(key), model.lower_bound(end));
+    } else if (kind < 78) {
+        compare(t, {key, end, draw() % 2 == 0}, family);
+    } else {
+        const auto found = model.find(key);
+        require(t.get(key, family) ==
+                    (found != model.end() ? std::optional(found->second) : std::nullopt),
+                "a get");
+    }
+}
+
+struct Member
+{
+    const rocks::Store store;
+    const rguard_engine *engine = nullptr;
+    rguard_mark mark = {};
+
+    explicit Member(const char *dir)
+    {
+        rocksdb::ConfigOptions strict;
+        strict.ignore_unsupported_options = false;
+        rocksdb::ColumnFamilyOptions small = rocks::family_options(), family;
+        small.write_buffer_size = small.target_file_size_base = 64 << 10;
+        small.level0_file_num_compaction_trigger = 2;
+        small.level0_slowdown_writes_trigger = small.level0_stop_writes_trigger = 5;
+        small.max_bytes_for_level_base = 128 << 10;
+        if (!GetDBOptionsFromString(strict, {}, variable("DB_OPTIONS", ""), &store.setup.options)
+                 .ok() ||
+            !GetColumnFamilyOptionsFromString(strict, small, variable("OPTIONS", ""), &family)
+                 .ok()) {
+            end("unknown");
+        }
+        store.setup.families = {{"default", family}, {"second", family}};
+        store.setup.apply = [](rocks::Transaction &t, std::string_view) {
+            for (size_t steps = draw() % 4; steps > 0; steps--) {
+                take_step(t);
+            }
+        };
+        rguard_replica_options options = {};
+        options.dir = dir;
+        options.defaults = RGUARD_DEFAULTS_0_9;
+        const bool is_new = fs::create_directories(dir);
+        if (store.configure(&options) != 0 ||
+            options.engine->durable(options.engine->user, &mark) != 0) {
+            end(is_new ? "refused" : "fails: a restart");
+        }
+        engine = options.engine;
+    }
+
+    void apply(uint64_t index)
+    {
+        void *result = nullptr;
+        mark = {index, 1, 2, 3};
+        require(engine->apply(engine->user, index, "", 0, &result) == 0, "apply()");
+        require(engine->commit(engine->user, &mark) == 0, "commit()");
+    }
+
+    void has_all() const
+    {
+        const auto both = [](rocks::Reader &reader) {
+            compare(reader, {}, 0);
+            compare(reader, {}, 1);
+        };
+        require(store.read(both) == 0, "a query");
+    }
+
+    /* Makes a snapshot, verifies it, and has @other load it. */
+    void send_to(const Member &other) const
+    {
+        const std::string dir = "snapshot-" + std::to_string(mark.index);
+        void *view = nullptr;
+        fs::create_directory(dir);
+        require(engine->view_open(engine->user, mark.index, &view) == 0, "view_open()");
+        require(engine->view_files(engine->user, view, dir.c_str()) == 0, "view_files()");
+        engine->view_close(engine->user, view);
+        std::vector<std::string> names;
+        for (const fs::path &file : rocks::detail::files_in(dir)) {
+            names.push_back(file.filename());
+        }
+        std::vector<const char *> list(names.size() + 1);
+        std::transform(names.begin(), names.end(), list.begin(), std::mem_fn(&std::string::c_str));
+        rguard_load what = {};
+        what.dir = dir.c_str();
+        what.new_files = list.data();
+        uint64_t digest = 0;
+        require(engine->digest_snapshot(engine->user, &what, &digest) == 0, "digest_snapshot()");
+        require(digest == engine->digest(engine->user), "the digest of a snapshot");
+        require(rocks::detail::files_in(dir).size() == names.size(), "a snapshot stays as it is");
+        require(other.engine->load(other.engine->user, &what) == 0, "load()");
+        require(digest == other.engine->digest(other.engine->user), "the digest of a load");
+        other.has_all();
+    }
+};
+
+}  // namespace
+
+int main(int argc, char **)
+{
+    if (argc > 1) {
+        std::string database, family;
+        must(rocksdb::GetStringFromDBOptions({}, {}, &database));
+        must(rocksdb::GetStringFromColumnFamilyOptions({}, rocks::family_options(), &family));
+        end(database + '\n' + family + '\n' +
+            rocks::family_options().table_factory->ToString({}).substr(1));
+    }
+    alarm(50); /* A stall must not outlast the test. */
+    Member first("first"), second("second");
+    const rguard_load empty = {};
+    require(first.engine->load(first.engine->user, &empty) == 0, "the empty state");
+    for (uint64_t index = 1; index <= 1500; index++) {
+        first.apply(index);
+        if (index % 500 == 0) {
+            first.send_to(second);
+        }
+    }
+    require(first.store.compact() == 0, "compact()");
+    for (uint64_t index = 1501; index <= 1700; index++) {
+        first.apply(index);
+    }
+    first.has_all();
+    first.store.close();
+    const Member again("first");
+    /* A program may forbid the flush at the close. The Raft log then has the rest. */
+    if (!again.store.setup.options.avoid_flush_during_shutdown) {
+        require(again.mark.index == 1700, "the position after a restart");
+        again.has_all();
+    }
+    end("works");
+}

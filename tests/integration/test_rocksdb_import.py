@@ -1,0 +1,301 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What the adapter for RocksDB has not written, it never changes: it imports all of it, or refuses it.
+
+The old program is rocksdb_plain.cpp, and its database is the folder "old/db". Whatever else it has lies in "old" too.
+RGUARD_TEST_SEEDS is the number of random databases.
+"""
+import collections
+import contextlib
+import itertools
+import os
+import random
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+from cluster import BIN, NO_WATCHDOG, PATIENCE, ClusterTest, peers, run, until
+from test_rocksdb_adapter import BRIEF, EVERYTHING, Ledger
+
+FOUNDS = "--founding from-state"
+SOME = "put 0 a 1  put 1 b 2  put 2 c 3  flush 0 - -  flush 2 - -  put 0 d 4 "
+SOME_PAIRS = "a=1 d=4 b=2 c=3"
+MERGES = "merge_operator=stringappend"
+# This library kills the process before its KILL_AT-th sync, rename or removal in the folder "old".
+KILLS = """
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+static void count(const char *path)
+{
+    static _Atomic int calls;
+    if (strstr(path, "/old/") && ++calls == atoi(getenv("KILL_AT")))
+        raise(SIGKILL), pause();
+}
+#define REAL(name) ((__typeof__(name) *)dlsym(RTLD_NEXT, #name))
+#define SYNC(name) int name(int fd) { \\
+    char link[40], path[4096] = ""; \\
+    sprintf(link, "/proc/self/fd/%d", fd), readlink(link, path, sizeof path - 1), count(path); \\
+    return REAL(name)(fd); }
+SYNC(fsync) SYNC(fdatasync)
+int rename(const char *from, const char *to) { return count(to), REAL(rename)(from, to); }
+int unlink(const char *path) { return count(path), REAL(unlink)(path); }
+"""
+
+
+def bytes_of(folder="old"):
+    return {file: file.is_file() and file.read_bytes() for file in Path(folder).rglob("*")}
+
+
+class ImportTest(ClusterTest):
+    def setUp(self):
+        super().setUp()
+        self.folder = str(Path("old/db").resolve())
+        self.wal_dir = f"wal_dir={Path('old/wal').resolve()}"
+
+    def plain(self, steps, **env):
+        Path("old").mkdir(exist_ok=True)
+        return subprocess.run([BIN / "rocksdb-plain"], input=steps, env=os.environ | {"FOLDER": self.folder} | env,
+                              text=True, errors="replace", capture_output=True, timeout=PATIENCE)
+
+    def write(self, steps, **env):
+        done = self.plain(steps, **env)
+        self.assertEqual(done.returncode, 0, done.stderr)
+
+    def old_pairs(self, **env):
+        """Returns what the old program reads, or None if it fails. Its files are put back afterwards."""
+        shutil.copytree("old", "saved")
+        done = self.plain("".join(f"scan {n} - - " for n in range(int(env.get("FAMILIES", 3)))), **env)
+        shutil.rmtree("old")
+        os.rename("saved", "old")
+        return " ".join(done.stdout.split()[1:]) if done.returncode == 0 else None
+
+    def launch(self, node, flags="", members=None, **env):
+        node.start(NO_WATCHDOG + flags, members, NOTIFY_SOCKET=None, **env)
+
+    def outcome(self, node):
+        """Returns the pairs that the node serves, or None if it has ended."""
+        said = until(lambda: not node.runs() and "ended" or (got := node.send(EVERYTHING)).startswith("OK") and got)
+        return None if said == "ended" else said[3:]
+
+    def used(self, founded=False):
+        """Returns a node whose directory is left from a trial, which may have begun with a copy of the database."""
+        node, env = Ledger(self), {}
+        if founded:
+            env = {"FOLDER": str(Path(f"trial{node.port}").resolve())}
+            self.write(SOME, **env)
+        node.start(FOUNDS * founded, **env).answer("W put 0 trial 1")
+        node.stop()
+        return node
+
+    def refuses(self, node, reason, flags="", **env):
+        before = bytes_of()
+        self.launch(node, flags, **{"FOLDER": self.folder} | env)
+        self.assertEqual(self.outcome(node), None)
+        self.assertEqual(node.process.returncode, 1, node.log.read_text())
+        self.assertRegex(node.log.read_text(), reason)
+        self.assertTrue(bytes_of() == before, "the refusal has changed the old files")
+
+    def imports(self, pairs, **env):
+        node = Ledger(self)
+        self.launch(node, FOUNDS, FOLDER=self.folder, **env)
+        self.assertEqual(self.outcome(node), pairs, node.log.read_text())
+        return node
+
+
+class RandomDatabases(ImportTest):
+    def make(self, draw):
+        """Makes a database, and returns the variables of the old program and of the node, and its flaws."""
+        family = [draw.choice(("", "compression=kNoCompression", "compression=kZSTD", "prefix_extractor=capped:2",
+                               "compaction_style=kCompactionStyleUniversal", "enable_blob_files=true",
+                               "block_based_table_factory={format_version=3;block_size=256}"))]
+        # RocksDB 7.8 itself crashes with both of these.
+        either = draw.choice(("recycle_log_file_num=2", "wal_recovery_mode=kSkipAnyCorruptedRecords"))
+        database = draw.sample((either, "wal_compression=kZSTD", "WAL_ttl_seconds=1000", "atomic_flush=true",
+                                "track_and_verify_wals_in_manifest=true", "max_open_files=20"), draw.randrange(3))
+        flaws = {flaw for flaw in ("merges", "forgets wal_dir", "db_paths", "bad block") if draw.random() < 0.15}
+        families, keeps_wal_dir = draw.randint(1, 3), draw.random() < 0.25 and "forgets wal_dir" not in flaws
+        new = {"FAMILIES": str(families), "OPTIONS": ";".join(family),
+               "DB_OPTIONS": ";".join(database + [self.wal_dir] * keeps_wal_dir)}
+        old = new | {"OPTIONS": ";".join(filter(None, family + [MERGES] * ("merges" in flaws))),
+                     "DB_OPTIONS": ";".join(database + [self.wal_dir] * (keeps_wal_dir or "forgets wal_dir" in flaws))}
+        old |= {"DB_PATHS": str(Path("old/tables").resolve())} if "db_paths" in flaws else {}
+        for _ in range(draw.randint(1, 2)):
+            steps = []
+            for verb in draw.choices(("put", "erase", "cut", "flush", "compact", "merge"),
+                                     (200, 40, 3, 5, 1, 3 * ("merges" in flaws)), k=draw.choice((3, 60, 400))):
+                key = draw.randrange(100, 300)
+                value = key + 9 if verb == "cut" else draw.randbytes(draw.randint(1, 90)).hex()
+                steps.append(f"{verb} {0 if verb == 'merge' else draw.randrange(families)} {key} {value} ")
+            self.write("".join(steps) + draw.choice(("", "crash 0 - -")), **old)
+        if "bad block" in flaws:
+            file = draw.choice(sorted(file for file, data in bytes_of().items() if data and (
+                file.suffix in (".sst", ".blob", ".log") or file.name.startswith("MANIFEST"))))
+            data = bytearray(file.read_bytes())
+            data[draw.randrange(len(data))] ^= 1 << draw.randrange(8)
+            file.write_bytes(data)
+        return old, new, flaws
+
+    def found(self, size, **env):
+        """Returns the pairs of each member, or None if the first one refuses to start."""
+        nodes = first, *others = [Ledger(self, id + 1) for id in range(size)]
+        self.launch(first, FOUNDS, peers(nodes), FOLDER=self.folder, **env)
+        for node in others:
+            node.start(NO_WATCHDOG, peers(nodes), **env)
+        everything = " ".join(EVERYTHING.split()[:1 + 4 * int(env["FAMILIES"])])
+        with contextlib.suppress(ConnectionError):
+            until(lambda: not first.runs() or first.send("R").startswith("OK"))
+        found = [node.answer(everything) for node in nodes] if first.runs() else None
+        for node in nodes:
+            node.kill()
+        return found
+
+    def test_each_is_imported_whole_or_keeps_its_bytes(self):
+        counts = collections.Counter()
+        used = [(self.used(founded), flags) for founded in (False, True) for flags in ("", FOUNDS)]
+        first = int(os.environ.get("RGUARD_TEST_SEED", 0))
+        for seed in range(first, first + int(os.environ.get("RGUARD_TEST_SEEDS", 16 if BRIEF else 80))):
+            with self.subTest(seed=seed):
+                shutil.rmtree("old", ignore_errors=True)
+                draw = random.Random(seed)
+                old, new, flaws = self.make(draw)
+                pairs = self.old_pairs(**old)
+                for node, flags in (Ledger(self), ""), used[seed % len(used)]:
+                    self.refuses(node, "keeps it|left as it is", flags, **new)
+                before, size = bytes_of(), draw.choice((1, 1, 3))
+                found = self.found(size, **new)
+                counts[found is None] += 1
+                if found is None:
+                    self.assertTrue(flaws, "a sound database is refused")
+                    self.assertTrue(bytes_of() == before, "the refusal has changed the old files")
+                else:
+                    self.assertEqual(found, [pairs] * size, flaws)
+        self.assertGreater(min(counts[True], counts[False]), 0)
+
+
+class Kills(ImportTest):
+    def test_the_next_start_completes_an_import_that_is_killed_at_any_point(self):
+        """The old program reads its database until the adapter has added its family."""
+        self.assertEqual(run("cc -shared -fPIC -w -x c - -o kills.so", KILLS), (0, ""))
+        env, readable = {"DB_OPTIONS": self.wal_dir}, []
+        self.write(SOME, **env)
+        shutil.copytree("old", "original")
+        for point in itertools.count(1, 3 if BRIEF else 1):
+            shutil.rmtree("old")
+            shutil.copytree("original", "old")
+            node = Ledger(self)
+            self.launch(node, FOUNDS, FOLDER=self.folder, LD_PRELOAD="./kills.so", KILL_AT=str(point),
+                        ASAN_OPTIONS="verify_asan_link_order=0", **env)
+            if self.outcome(node) is not None:
+                node.kill()
+                break
+            self.assertEqual(node.process.returncode, -signal.SIGKILL)
+            readable.append(self.old_pairs(**env))
+            self.assertIn(readable[-1], (SOME_PAIRS, None), point)
+            self.launch(node, FOUNDS, FOLDER=self.folder, **env)
+            self.assertEqual(self.outcome(node), SOME_PAIRS, f"{point}\n{node.log.read_text()}")
+            node.kill()
+        self.assertEqual(set(readable), {SOME_PAIRS, None})
+
+
+class Advice(ImportTest):
+    """Each refusal says what to do, and that works."""
+
+    def test_a_wal_dir_must_be_given_and_is_left_as_it_is(self):
+        self.write(SOME, DB_OPTIONS=self.wal_dir)
+        self.refuses(Ledger(self), "logged in .*old/wal; set options.wal_dir", FOUNDS)
+        self.refuses(Ledger(self), "has no write-ahead log", FOUNDS, DB_OPTIONS="wal_dir=old")
+        before = bytes_of("old/wal")
+        self.imports(SOME_PAIRS, DB_OPTIONS=self.wal_dir)
+        self.assertEqual(bytes_of("old/wal"), before)
+
+    def test_merge_operands_must_be_compacted(self):
+        """The first lies in the log, the second in a table, and the third below a newer value."""
+        for steps in "merge 0 a 2 put 0 e 5", "flush 0 - -", "put 0 a 1,2 flush 0 - -":
+            self.write(SOME * steps.startswith("merge") + steps, OPTIONS=MERGES)
+            self.refuses(Ledger(self), "merge operands.*CompactRange", FOUNDS)
+        self.write("compact 0 - -", OPTIONS=MERGES)
+        self.imports("a=1,2 d=4 e=5 b=2 c=3")
+
+    def test_tables_of_db_paths_must_be_moved(self):
+        self.write(SOME, DB_PATHS="old/tables")
+        self.refuses(Ledger(self), "db_paths.*move all tables", FOUNDS)
+        for file in Path("old/tables").iterdir():
+            shutil.move(file, "old/db")
+        self.imports(SOME_PAIRS)
+
+    def test_what_a_read_of_pairs_would_miss_is_refused(self):
+        for steps, env, reason in (("columns 0 a 1", {}, "wide columns"), ("put 0 a 1", {"TTL": "1"}, "DBWithTTL"),
+                                   ("put 2 a 1", {"THIRD": "raftguard"}, "reserves"),
+                                   ("put 2 a 1", {"THIRD": "other"}, "lacks a family")):
+            shutil.rmtree("old", ignore_errors=True)
+            self.write(steps, **env)
+            self.refuses(Ledger(self), reason, FOUNDS)
+
+    def test_a_mistyped_folder_founds_nothing(self):
+        self.refuses(Ledger(self), "odl has no database", FOUNDS, FOLDER="odl")
+
+
+class Ownership(ImportTest):
+    def test_a_database_in_use_is_refused(self):
+        self.write(SOME)
+        with subprocess.Popen([BIN / "rocksdb-plain"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                              env=os.environ | {"FOLDER": self.folder, "OPTIONS": "disable_auto_compactions=1"}) as old:
+            old.stdout.readline()
+            node = Ledger(self)
+            self.launch(node, FOUNDS, FOLDER=self.folder)
+            self.assertEqual(self.outcome(node), None)
+            self.assertIn("cannot be locked", node.log.read_text())
+        self.imports(SOME_PAIRS)
+
+    def test_a_founder_that_waits_for_its_peers_only_holds_the_lock(self):
+        self.write(SOME)
+        Path("old/db/000001.sst.trash").write_text("RocksDB removes this when it opens")
+        before, nodes = bytes_of(), [Ledger(self, id) for id in (1, 2)]
+        nodes[0].start(FOUNDS, peers(nodes), FOLDER=self.folder)
+        self.refuses(Ledger(self), "cannot be locked")
+        nodes[0].stop()
+        self.assertEqual(bytes_of(), before)
+
+    def test_a_database_that_has_taken_the_place_of_ours_is_kept(self):
+        """It lies in the node's directory, and beside the marker."""
+        node = self.used()
+        self.write(SOME)
+        for file in node.files("db/*"):
+            if file.name != "RAFTGUARD":
+                file.unlink()
+        shutil.copytree("old/db", f"{node.port}/db", dirs_exist_ok=True)
+        before = bytes_of(f"{node.port}/db")
+        self.refuses(node, "data of another program", FOLDER="db")
+        self.assertEqual(bytes_of(f"{node.port}/db"), before)
+
+    def test_a_link_in_the_directory_claims_nothing(self):
+        node = self.used()
+        self.write(SOME)
+        os.remove("old/db/CURRENT")
+        shutil.rmtree(f"{node.port}/db")
+        os.symlink(self.folder, f"{node.port}/db")
+        self.refuses(node, "not known to be this member's", FOLDER="db")
+
+    def test_an_empty_database_is_kept_too(self):
+        self.write("")
+        self.refuses(self.used(), "data of another program")
+
+    def test_ours_is_rebuilt_wherever_it_lies_and_other_files_stay(self):
+        """The second time it has lost the marker, as a database of 0.8 has none, and gets it from its record."""
+        self.write(SOME)
+        theirs = [Path("old/db", name) for name in ("notes.txt", "server.log", "export.sst", "incoming/000007.sst")]
+        for file in theirs:
+            file.parent.mkdir(exist_ok=True)
+            file.write_text("theirs")
+        node = self.imports(SOME_PAIRS)
+        for lost in "CURRENT", "RAFTGUARD", "[0-9]*.sst":
+            node.kill()
+            for file in Path("old/db").glob(lost):
+                file.unlink()
+            self.assertEqual(node.start(FOUNDS, FOLDER=self.folder).answer(EVERYTHING), SOME_PAIRS)
+        self.assertEqual({file.read_text() for file in theirs}, {"theirs"})

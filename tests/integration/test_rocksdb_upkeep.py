@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The adapter for RocksDB runs unattended: its tables, descriptors and space follow the live data, and it says so."""
+import json
+import re
+import resource
+import shutil
+from pathlib import Path
+
+from cluster import ClusterTest, run, until
+from test_rocksdb_adapter import Ledger
+
+ONE = {"FAMILIES": "1"}
+UNCOMPACTED = ONE | {"OPTIONS": "disable_auto_compactions=true"}
+
+
+def figure(node, name):
+    found = re.search(rf"(?m)^raftguard_rocksdb_{name} (\d+)$", node.get("/metrics")[1])
+    return found and int(found[1])
+
+
+def megabytes(node):
+    return sum(file.stat().st_size for file in node.files("db/*.sst")) / 1e6
+
+
+def shrinks(node, most):
+    until(lambda: megabytes(node) < most, "a compaction", ignoring=FileNotFoundError)
+
+
+class Upkeep(ClusterTest):
+    def filled(self, **env):
+        """Returns a node with 4 MB in one table, and the keys 1000000 to 1003999."""
+        node = Ledger(self).start(**env)
+        node.answer("W fill 0 0 4000")
+        node.snapshot()
+        self.assertGreater(megabytes(node), 3)
+        return node
+
+    def append(self, node, rounds):
+        for number in range(rounds):
+            node.answer(f"W fill 0 {number} 1")
+            node.snapshot()
+
+    def test_the_small_tables_of_rising_keys_are_merged(self):
+        node = Ledger(self).start(OPTIONS="level0_file_num_compaction_trigger=2", **ONE)
+        self.append(node, 30)
+        until(lambda: figure(node, "tables") < 15, "fewer tables")
+        self.assertEqual(node.answer("R count 0 - -"), "30")
+
+    def test_more_tables_than_descriptors_are_served(self):
+        """The limit is lowered for the first process, and the second one starts with it."""
+        node = Ledger(self)
+        for has_limit in False, True:
+            node.program = "/usr/bin/prlimit --nofile=120 " * has_limit + Ledger.program
+            node.start(**UNCOMPACTED)
+            resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (120, 120))
+            if not has_limit:
+                self.append(node, 100)
+            self.assertEqual([node.answer(f"R get 0 {1000000 + n} -") != "-" for n in range(100)], [True] * 100)
+            self.assertGreater(figure(node, "tables"), 100)
+            self.assertNotIn("Too many open files", node.log.read_text())
+            node.kill()
+
+    def test_erased_data_gives_its_space_back(self):
+        for verb in "cut", "clear":
+            node = self.filled(**ONE)
+            node.answer(f"W {verb} 0 1000100 1003900")
+            node.snapshot()
+            shrinks(node, 1)
+            self.assertEqual(node.answer("R count 0 - -"), "200")
+
+    def test_so_it_does_after_a_load_of_tables_that_erase(self):
+        node = self.filled(**UNCOMPACTED)
+        node.answer("W cut 0 1000100 1003900")
+        node.snapshot()
+        node.kill()
+        shutil.rmtree(f"{node.port}/db")
+        node.start(**ONE).answer("W put 0 a 1")
+        node.snapshot()
+        shrinks(node, 1)
+
+    def test_a_small_erasure_rewrites_nothing(self):
+        """The compaction of the second family shows that the first has been looked at."""
+        node = self.filled(FAMILIES="2")
+        table = max(node.files("db/*.sst"), key=lambda file: file.stat().st_size)
+        node.answer("W fill 1 0 4000")
+        node.snapshot()
+        node.answer("W cut 0 1000100 1000110 erase 0 1003000 - cut 1 0 99999999")
+        node.snapshot()
+        shrinks(node, 5)
+        self.assertTrue(table.exists())
+
+    def test_a_program_asks_for_a_compaction(self):
+        for line in "W compact 0 - -", "R compact 0 - -":
+            node = self.filled(**UNCOMPACTED)
+            node.answer("W cut 0 1000100 1003900")
+            node.answer(line)
+            shrinks(node, 1)
+            self.assertEqual(node.answer("R count 0 - -"), "200")
+
+    def test_a_queue_leaves_few_tombstones_in_its_way(self):
+        """It lies between other keys, which a compaction must rewrite."""
+        node = Ledger(self).start(**ONE)
+        node.answer("W fill 0 0 20000 put 0 z 1")
+        node.snapshot()
+        for first in range(100000, 104000, 10):
+            node.answer("W" + "".join(f" put 0 job{n} 1 pop 0 job joc" for n in range(first, first + 10)))
+        until(lambda: int(node.answer("R skips 0 job joc")) < 2000, "fewer tombstones")
+
+    def test_a_stall_shows_in_the_metrics_the_log_and_the_report(self):
+        stalling = "level0_file_num_compaction_trigger=1;level0_slowdown_writes_trigger=1"
+        node = self.filled(OPTIONS=stalling, **ONE)
+        until(lambda: figure(node, "write_stalls_total") > 0, "a stall")
+        until(lambda: re.search(r"warning: RocksDB: .*Stalling writes", node.log.read_text()), "its warning")
+        report = json.loads(run(f"rguard-status --collect {node.address}")[1])
+        self.assertIn("Stalling writes", json.dumps(report["history"]))
+        self.assertAlmostEqual(figure(node, "size_bytes") / 1e6, 4, delta=1)
+        until(lambda: [figure(node, name) for name in ("write_stalled", "pending_compaction_bytes")] == [0, 0])
+        self.assertFalse(Path(f"{node.port}/db/LOG").exists())
