@@ -11,7 +11,8 @@
 ##                    with SIZE=50M: writes a second and CPU in a store of that size (2 to 3 minutes)
 ## make bench-etcd    failover, writes a second and latency of a service, beside the etcd on PATH (SIZE=100M; 13 minutes)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
-## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3)
+## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3),
+##                    and under three lasting loads (BENCH='--only lasting' or '--only store' for one part)
 ## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes),
 ##                    and the slowest restart in a cycle of snapshots (8 more; BENCH='--rows restarts' or 'stops' for one)
 ## make bench-submit  the section service of bench-cluster alone: a filled store, leader and follower, a slow link (90 seconds)
@@ -96,7 +97,7 @@ benchmarks: $(call have,rocksdb/c.h,$(B)/bin/rguard-bench-disk)
 
 bench-disk: $(BUILD)/has-diskbench
 	+@$(PARALLEL) $(addprefix $(B)/,bin/rguard-bench-disk bin/rguard-member librguard-heap.so)
-	python3 -B tests/bench/disk/run.py --build $(B) $(SIZE:%=--size %) $(VOTERS:%=--voters %)
+	python3 -B tests/bench/disk/run.py --build $(B) $(SIZE:%=--size %) $(VOTERS:%=--voters %) $(BENCH)
 
 bench-submit: $(BUILD)/has-cluster
 	+@$(PARALLEL) $(B)/bin/rguard-bench-table $(B)/bin/rguard-bench-delay

@@ -91,11 +91,11 @@ class Example(lines.Rocksdb):
     def fill_memtable(self, keys: int) -> None:
         """Writes until just before a flush. A snapshot flushes too, so the count begins anew with each."""
         leader = self.ports.index(self.port)
-        first = last = self.flushes(leader)
+        first = last = self.newest_table(leader)
         written = 0
         while last == first or written < FULL * lines.WRITES_A_FLUSH:
             self.send(PIPELINED, keys, 1000)
-            now = self.flushes(leader)
+            now = self.newest_table(leader)
             last, written = now, written + 1000 if now == last else 0
 
 

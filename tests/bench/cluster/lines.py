@@ -113,8 +113,9 @@ class Rocksdb(systems.Measured):
     def serves(self, port: int) -> bool:
         return ask(port, b"GET key:%012d" % 0).startswith(b"OK ")
 
-    def flushes(self, i: int) -> int:
-        return int((self.dirs[i] / "db/LOG").read_bytes().count(b"flush_started"))
+    def newest_table(self, i: int) -> int:
+        """The number rises with each flush, and with the compactions that follow some."""
+        return max((int(file.stem) for file in self.dirs[i].glob("db/*.sst")), default=0)
 
 
 class Alone(Rocksdb):

@@ -1,10 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The linker puts these functions between examples/rocksdb and raftguard, so that the benchmark
- * measures the example's own code. They add two keys, and a mode without a replica:
+ * measures the example's own code. They add some keys, and a mode without a replica:
  *
  *     GET fault...     writes through a wild pointer in the body of a query, which costs the database
  *     GET checkpoint   without a replica, makes a checkpoint as for a snapshot, and keeps two
+ *     SET !queue JOB   adds a job, and erases the oldest
+ *     SET !cut A B x   erases the range from A to B
  *     ALONE=1          runs the store without a replica, on RocksDB's own synced log */
+#include "examples/rocksdb/store.hpp"
+
 #include <raftguard/service.h>
 #include <raftguard/rocksdb.hpp>
 
@@ -73,9 +77,29 @@ static void print_event(void *user, const char *json)
     rguard_log_stderr(user, RGUARD_LOG_INFO, json);
 }
 
+static void add_commands(raftguard::rocks::Setup &setup)
+{
+    setup.apply = [example = setup.apply](auto &t, std::string_view command) {
+        std::string_view rest = command;
+        const std::string_view verb = store::next_word(rest), first = store::next_word(rest);
+        if (verb == "!queue") {
+            t.put(first, "work");
+            t.scan({"job", "joc"}, [&](auto oldest, auto) { return t.erase(oldest), false; });
+        } else if (verb == "!cut") {
+            t.erase_range(first, store::next_word(rest));
+        } else {
+            example(t, command);
+        }
+    };
+}
+
 int wrapped_rguard_service_open(const rguard_replica_options *options, rguard_service **out,
                                 char *errmsg, size_t errmsg_cap)
 {
+    raftguard::rocks::Setup &setup = detail::Engine::of(options->engine->user).completed;
+    add_commands(setup);
+    /* The file LOG says how much RocksDB has written. */
+    setup.options.info_log = nullptr;
     if (getenv("ALONE") != nullptr) {
         alone = &detail::Engine::of(options->engine->user);
         snprintf(errmsg, errmsg_cap, "the database does not open");

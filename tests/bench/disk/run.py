@@ -3,6 +3,8 @@
 
 One client stores random values of 4,000 bytes under scattered keys, 50 in each command. A figure of the cluster is
 that of its worst node. The disk needs room for three times the size for each voter.
+
+Three further loads stand for long use. Each is measured after a length, and after ten times that length.
 """
 import argparse
 import base64
@@ -263,6 +265,81 @@ def running(program: Path, parent: Path, voters: int, interval: int = 0) -> Iter
         yield Run(servers, interval)
 
 
+def pipelined(server: Server, lines: list[str]) -> None:
+    """Sends 64 lines at a time, and repeats those that are refused."""
+    with socket.create_connection(("127.0.0.1", server.port), PATIENCE) as sock, sock.makefile("rb") as replies:
+        for first in range(0, len(lines), 64):
+            left = lines[first:first + 64]
+            while left:
+                sock.sendall("".join(line + "\n" for line in left).encode())
+                left = [line for line in left if replies.readline() != b"OK\n"]
+
+
+def rising_keys(run: Run, round: int) -> tuple[int, int]:
+    """A snapshot after each 2,000 writes stands for a slow load, whose log takes long to fill."""
+    keys = range(2000 * round, 2000 * (round + 1))
+    pipelined(run.servers[0], [f"SET event{n:015} {os.urandom(40).hex()}" for n in keys])
+    for server in run.servers:
+        server.snapshot()
+    return len(keys), 100 * keys.stop
+
+
+def queue(run: Run, round: int) -> tuple[int, int]:
+    """The queue never holds more than one job."""
+    pipelined(run.servers[0], [f"SET !queue job{n:015}" for n in range(2000 * round, 2000 * (round + 1))])
+    return 2000, 0
+
+
+def fill_and_erase(run: Run, round: int) -> tuple[int, int]:
+    """Stores 4 MB, and erases what is ten rounds old: in turns as a range, and key by key."""
+    def name(round: int, n: int = 0) -> str:
+        return f"day{round:09}-{n:04}"
+    lines = [f"SET {name(round, n)} {base64.b64encode(os.urandom(VALUE * 3 // 4)).decode()}" for n in range(1000)]
+    if round >= 10 and round % 2:
+        lines += [f"DEL {name(round - 10, n)}" for n in range(1000)]
+    elif round >= 10:
+        lines += [f"SET !cut {name(round - 10)} {name(round - 9)} x"]
+    pipelined(run.servers[0], lines)
+    return 1000, min(round + 1, 10) * 1000 * VALUE
+
+
+# Each of these does one round, and returns its writes and the live bytes afterwards.
+LASTING = {"rising keys": rising_keys, "a queue": queue, "filling and erasing": fill_and_erase}
+
+
+def lasting_rows(run: Run, name: str, length: int) -> Iterator[str]:
+    """Yields a row after `length` rounds, and after ten times as many. The costs are those of the last `length`."""
+    def cpu_seconds() -> float:
+        return float(sum(server.node.cpu_seconds() for server in run.servers))
+
+    def worst(figure: Callable[[Server], float]) -> str:
+        return f"{until(lambda: [max(map(figure, run.servers))], ignoring=FileNotFoundError)[0]:.0f}"
+
+    run.servers[0].await_answer("SET counter 0")
+    for tenth in range(10):
+        began, spent = time.monotonic(), cpu_seconds()
+        rounds = [LASTING[name](run, round) for round in range(tenth * length, (tenth + 1) * length)]
+        writes, seconds, spent = sum(n for n, _ in rounds), time.monotonic() - began, cpu_seconds() - spent
+        if tenth in (0, 9):
+            run.settle()
+            yield " | ".join([
+                f"| {name}", f"{writes * (tenth + 1):,}", f"{rounds[-1][1] / MB:.0f}",
+                worst(lambda s: sum(file.stat().st_size for file in s.dir.glob("db/*.sst")) / MB),
+                worst(lambda s: s.peak_disk / MB), worst(lambda s: len(list(s.dir.glob("db/*.sst")))),
+                worst(lambda s: len(list(s.node.proc("fd").iterdir()))),
+                worst(lambda s: s.node.kib("VmRSS") * 1024 / MB),
+                f"{1e6 * seconds / writes:.0f}", f"{1e6 * spent / writes:.0f} |"])
+
+
+def lasting(program: Path, build: Path, voters: int, length: int) -> None:
+    print("| load | writes | live MB | MB of tables | peak MB on disk | tables | descriptors | MB of memory "
+          f"| µs for a write | µs of CPU for a write |\n{'|---' * 10}|")
+    for name in LASTING:
+        with running(program, build, voters) as run:
+            for row in lasting_rows(run, name, length):
+                print(row, flush=True)
+
+
 def size_of(text: str) -> int:
     if not (match := re.fullmatch(r"(\d+)([MG])", text)) or int(match[1]) * 1000 ** (match[2] == "G") < 10:
         raise argparse.ArgumentTypeError("give at least 10M, as in 200M or 10G")
@@ -274,13 +351,24 @@ def main() -> None:
     parser.add_argument("--build", type=Path, default=Path("build"), help="has the programs, and gets the data")
     parser.add_argument("--size", type=size_of, default="1G", help="the bytes to store (1G)")
     parser.add_argument("--voters", type=int, choices=(1, 3), default=3, help="a sole voter asks to link (3)")
+    parser.add_argument("--length", type=int, default=50, help="the rounds of a lasting load (50)")
+    parser.add_argument("--only", choices=("store", "lasting"), help="leaves the other part out")
     args = parser.parse_args()
+    if args.length < 1:
+        parser.error("--length is at least 1")
     build = args.build.resolve()
     if shutil.disk_usage(build).free < (needed := 3 * args.size * args.voters):
         parser.error(f"{build} needs {needed // MB} MB of free space")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     program = build / "bin/rguard-bench-disk"
+    if args.only != "lasting":
+        store(program, build, args)
+    if args.only != "store":
+        lasting(program, build, args.voters, args.length)
+
+
+def store(program: Path, build: Path, args: argparse.Namespace) -> None:
     with running(program, build, args.voters) as tenth:
         tenth.servers[0].await_answer("GET counter")
         tenth.fill(args.size // 10)
