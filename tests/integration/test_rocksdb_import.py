@@ -262,21 +262,64 @@ class Ownership(ImportTest):
         self.assertEqual(bytes_of(), before)
 
     def test_a_database_that_has_taken_the_place_of_ours_is_kept(self):
-        """It lies in the node's directory, and beside the marker."""
+        """It lies in the node's directory, and beside the marker. Only its own options open the second and the
+        third, and the last has no options file."""
         node = self.used()
+        for steps, env, lost in ((SOME, {}, "none"), (SOME, {"DB_PATHS": "old/tables"}, "none"),
+                                 ("merge 0 a 1 put 1 b 2 flush 1 - -", {"OPTIONS": MERGES}, "none"),
+                                 (SOME, {}, "OPTIONS-*")):
+            shutil.rmtree("old", ignore_errors=True)
+            self.write(steps, **env)
+            shutil.rmtree(f"{node.port}/db")
+            shutil.copytree("old/db", f"{node.port}/db", ignore=shutil.ignore_patterns(lost))
+            Path(f"{node.port}/db/RAFTGUARD").touch()
+            before = bytes_of(f"{node.port}/db")
+            self.refuses(node, "data of another program", FOLDER="db")
+            self.assertTrue(bytes_of(f"{node.port}/db") == before, steps)
+
+    def test_a_database_to_which_its_program_has_returned_is_foreign_again(self):
+        env = {"FAMILIES": "2"}
+        self.write("put 0 a 1", **env)
+        node = Ledger(self).start(FOUNDS, FOLDER=self.folder, **env)
+        node.stop()
+        self.write("merge 0 a 2 put 1 b 3", THIRD="raftguard", OPTIONS=MERGES)
+        self.refuses(node, "data of another program", **env)
+        self.refuses(Ledger(self), "merge operands", FOUNDS, **env)
+        self.write("compact 0 - -", THIRD="raftguard", OPTIONS=MERGES)
+        node = Ledger(self).start(FOUNDS, FOLDER=self.folder, **env)
+        self.assertEqual(node.answer("R scan 0 - - scan 1 - -"), "a=1,2 b=3")
+
+    def test_the_corrupt_database_of_another_cluster_is_kept(self):
+        """Its record can be read, but its largest table does not open."""
+        Path("old").mkdir()
+        other = Ledger(self).start(FOLDER=self.folder)
+        for number in range(4):
+            other.answer(f"W fill 0 {100 * number} {99 - number}")
+            other.snapshot()
+        other.stop()
+        table = max(Path("old/db").glob("*.sst"), key=lambda file: file.stat().st_size)
+        table.write_bytes(table.read_bytes()[:-8] + bytes(8))
+        node, tables = self.used(), sorted(Path("old/db").glob("*.sst"))
+        self.launch(node, FOLDER=self.folder)
+        self.assertEqual(self.outcome(node), None)
+        self.assertEqual(sorted(Path("old/db").glob("*.sst")), tables)
+
+    def test_a_write_to_an_unlocked_copy_is_not_missed(self):
         self.write(SOME)
-        for file in node.files("db/*"):
-            if file.name != "RAFTGUARD":
-                file.unlink()
-        shutil.copytree("old/db", f"{node.port}/db", dirs_exist_ok=True)
-        before = bytes_of(f"{node.port}/db")
-        self.refuses(node, "data of another program", FOLDER="db")
-        self.assertEqual(bytes_of(f"{node.port}/db"), before)
+        os.remove("old/db/LOCK")
+        nodes = first, second = [Ledger(self, id) for id in (1, 2)]
+        first.start(FOUNDS, peers(nodes), FOLDER=self.folder)
+        self.write("merge 0 a 2 put 0 e 5", OPTIONS=MERGES)
+        before = bytes_of()
+        second.start("", peers(nodes))
+        self.assertNotEqual(first.process.wait(PATIENCE), 0)
+        self.assertTrue(bytes_of() == before)
 
     def test_a_link_in_the_directory_claims_nothing(self):
         node = self.used()
         self.write(SOME)
-        os.remove("old/db/CURRENT")
+        for file in Path("old/db/CURRENT"), *Path("old/db").glob("OPTIONS-*"):
+            file.unlink()
         shutil.rmtree(f"{node.port}/db")
         os.symlink(self.folder, f"{node.port}/db")
         self.refuses(node, "not known to be this member's", FOLDER="db")

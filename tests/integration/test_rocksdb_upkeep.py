@@ -68,7 +68,24 @@ class Upkeep(ClusterTest):
             shrinks(node, 1)
             self.assertEqual(node.answer("R count 0 - -"), "200")
 
-    def test_so_it_does_after_a_load_of_tables_that_erase(self):
+    def test_no_compaction_rewrites_a_large_database_at_once(self):
+        """The 12 MB lie in a low level, and the erasures are spread over all of them."""
+        small = "target_file_size_base=200000;max_compaction_bytes=800000;level_compaction_dynamic_level_bytes=false;"
+        node = Ledger(self).start(OPTIONS=small + "max_bytes_for_level_base=10000", **ONE)
+        node.answer("W fill 0 0 12000")
+        node.answer("W put 0 1 1 put 0 2 2 compact 0 - -")
+        until(lambda: figure(node, "tables") > 40 and figure(node, "pending_compaction_bytes") == 0, "many tables")
+        node.stop()
+        node.start(OPTIONS=small, DB_OPTIONS=f"db_log_dir={Path.cwd()}/logs", **ONE)
+        node.answer("W" + "".join(f" clear 0 {first} {first + 80}" for first in range(1000000, 1012000, 100)))
+        node.snapshot()
+        shrinks(node, 5)
+        self.assertEqual(node.answer("R count 0 - -"), "2402")
+        node.stop()
+        sizes = re.findall(r'"input_data_size": (\d+)', next(Path("logs").iterdir()).read_text(errors="replace"))
+        self.assertLess(max(map(int, sizes)), 3e6)
+
+    def test_loaded_tables_that_erase_are_compacted_too(self):
         node = self.filled(**UNCOMPACTED)
         node.answer("W cut 0 1000100 1003900")
         node.snapshot()

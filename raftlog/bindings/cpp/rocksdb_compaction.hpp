@@ -15,6 +15,7 @@
 #include <raftguard/rocksdb_database.hpp>
 
 #include <rocksdb/convenience.h>
+#include <rocksdb/experimental.h>
 #include <rocksdb/listener.h>
 
 #include <condition_variable>
@@ -122,13 +123,20 @@ struct Step
     std::vector<std::string> inputs;
     size_t level = 0;
     bool stays_in_level = true;
-    /* These two are of all tables that are rewritten, and the further two of the inputs. */
-    uint64_t bytes = 0, entries = 0, erased_keys = 0, erased_bytes = 0;
+    /* This key lies in one of the inputs. */
+    std::string key;
+    /* These are sums over the inputs. */
+    uint64_t input_bytes = 0, erased_keys = 0, erased_bytes = 0;
+    /* These are sums over all tables that are rewritten. */
+    uint64_t bytes = 0, entries = 0;
+    /* The output will overlap this much of the next level in use. */
+    uint64_t bytes_below = 0;
 
     void take(const Table &table)
     {
         inputs.push_back(table.name);
         rewrite(table);
+        input_bytes += table.bytes;
         erased_keys += table.erased_keys;
         erased_bytes += table.erased_bytes;
     }
@@ -159,23 +167,48 @@ inline Step step_down(const Levels &levels, const rocksdb::ColumnFamilyOptions &
         lowest = std::min<Slice>(lowest, table->first, less);
         highest = std::max<Slice>(highest, table->last, less);
     }
-    for (step.level = level + 1; step.level < levels.size(); step.level++) {
-        const std::vector<Table> &lower = levels[step.level];
-        auto table = std::partition_point(lower.begin(), lower.end(),
+    const auto next_in_use = [&](size_t above) {
+        while (++above < levels.size() && levels[above].empty()) {
+        }
+        return above;
+    };
+    const auto overlapped = [&](size_t lower) {
+        Step sum;
+        const std::vector<Table> &tables = levels[lower];
+        auto table = std::partition_point(tables.begin(), tables.end(),
                                           [&](const Table &t) { return less(t.last, lowest); });
-        for (; table != lower.end() && !less(highest, table->first); ++table) {
-            step.rewrite(*table);
+        for (; table != tables.end() && !less(highest, table->first); ++table) {
+            sum.rewrite(*table);
         }
-        if (!lower.empty()) {
-            step.stays_in_level = false;
-            return step;
-        }
+        return sum;
+    };
+    step.key = first->first;
+    step.level = next_in_use(level);
+    if (step.level < levels.size()) {
+        const Step lower = overlapped(step.level);
+        const size_t below = next_in_use(step.level);
+        step.bytes += lower.bytes;
+        step.entries += lower.entries;
+        step.bytes_below = below < levels.size() ? overlapped(below).bytes : 0;
+        step.stays_in_level = false;
+        return step;
     }
     /* Nothing lies below, so the tombstones can be dropped, though not within level 0. */
     const size_t base = options.level_compaction_dynamic_level_bytes ? levels.size() - 1 : 1;
     step.level = level == 0 ? base : level;
     step.stays_in_level = level != 0;
     return step;
+}
+
+/* Tells whether @step, or a later one of its output, is larger than RocksDB lets its own compactions be. Writes
+ * would stop meanwhile, since there may be only one compaction at a time. */
+inline bool is_too_large(const Step &step, const rocksdb::ColumnFamilyOptions &options)
+{
+    const uint64_t whole = std::max<uint64_t>(options.target_file_size_base, 1);
+    const uint64_t most =
+        options.max_compaction_bytes != 0 ? options.max_compaction_bytes : 25 * whole;
+    const uint64_t outputs = step.bytes / whole + 1;
+    return step.bytes - step.input_bytes > most || step.bytes_below / outputs > most;
 }
 
 /* Tells whether @step pays, in a family whose scans have stepped over so many @skipped tombstones. */
@@ -211,29 +244,26 @@ inline std::optional<Step> best_erasure(const Levels &levels,
     return best;
 }
 
-/* Returns a step that merges small tables. It makes fewer than a next one would need. */
-inline std::optional<Step> small_tables(const Levels &levels,
-                                        const rocksdb::ColumnFamilyOptions &options)
+/* Returns a step that merges some neighbours among the tables from @first up to @end, towards @whole bytes.
+ * It makes fewer tables than a next one would need. */
+inline std::optional<Step> merger(const Table *first, const Table *end, uint64_t whole)
 {
     constexpr size_t FEWEST = 8;
-    const uint64_t whole = options.target_file_size_base;
-    for (size_t level = 1; level < levels.size(); level++) {
+    while (size_t(end - first) >= FEWEST) {
         Step step;
-        for (const Table &table : levels[level]) {
-            const bool is_small = table.bytes < whole / 2;
-            if (step.inputs.size() >= FEWEST && (!is_small || step.bytes >= whole)) {
-                break;
-            }
-            if (is_small) {
-                step.take(table);
-            } else {
-                step = {};
-            }
+        const Table *largest = first, *table = first;
+        for (; table != end && (step.inputs.size() < FEWEST || step.bytes < whole); table++) {
+            step.take(*table);
+            largest = table->bytes > largest->bytes ? table : largest;
         }
-        if (step.inputs.size() >= FEWEST) {
-            step.level = level;
+        /* A table is rewritten only if it is small, and at least doubles by that. So that happens a few times. */
+        if (largest->bytes < std::min(whole, step.bytes) / 2) {
             return step;
         }
+        if (std::optional<Step> before = merger(first, largest, whole)) {
+            return before;
+        }
+        first = largest + 1;
     }
     return {};
 }
@@ -248,7 +278,15 @@ inline std::optional<Step> next_step(const Levels &levels,
     if (options.sst_partitioner_factory != nullptr) {
         return {};
     }
-    return small_tables(levels, options);
+    for (size_t level = 1; level < levels.size(); level++) {
+        const Table *first = levels[level].data();
+        if (auto step =
+                merger(first, first + levels[level].size(), options.target_file_size_base)) {
+            step->level = level;
+            return step;
+        }
+    }
+    return {};
 }
 
 /* ---- taking the steps ------------------------------------------------------------------------ */
@@ -309,6 +347,14 @@ class Compactor : public rocksdb::EventListener
         });
     }
 
+    /* RocksDB calls this on the thread that has asked for the flush, and lets no write in until all are sealed. */
+    void OnMemTableSealed(const rocksdb::MemTableInfo &) override
+    {
+        if (held_commits != nullptr) {
+            std::exchange(held_commits, nullptr)->unlock();
+        }
+    }
+
     void OnFlushCompleted(rocksdb::DB *, const rocksdb::FlushJobInfo &) override
     {
         ask(Task::LOOK);
@@ -324,6 +370,7 @@ class Compactor : public rocksdb::EventListener
     enum class Task { NONE, LOOK, COMPACT_ALL };
     enum class Outcome { NOTHING_TO_DO, DONE, REFUSED };
 
+    static inline thread_local std::unique_lock<std::mutex> *held_commits = nullptr;
     std::mutex mutex;
     std::condition_variable has_news;
     Writer *database = nullptr;
@@ -389,9 +436,17 @@ class Compactor : public rocksdb::EventListener
         fully.exclusive_manual_compaction = false;
         fully.bottommost_level_compaction = rocksdb::BottommostLevelCompaction::kForceOptimized;
         fully.canceled = &is_stopping;
-        opened.write();
+        fully.allow_write_stall = true; /* Otherwise it would wait with the commits held. */
         for (rocksdb::ColumnFamilyHandle *family : opened.present()) {
+            /* CompactRange() begins with a flush. Before RocksDB 8.1, that would leave out a family which gets
+             * its first write just then, and the tables would hold half an entry. */
+            std::unique_lock<std::mutex> commits = opened.hold_commits();
+            if (!commits) {
+                break;
+            }
+            held_commits = &commits;
             const Status status = opened.db->CompactRange(fully, family, nullptr, nullptr);
+            held_commits = nullptr;
             check(is_stopping ? Status::OK() : status);
         }
         return Outcome::DONE;
@@ -409,7 +464,12 @@ class Compactor : public rocksdb::EventListener
             }
             const std::optional<Step> step =
                 next_step(levels_of(opened, family), options, opened.skipped[family]);
-            if (step && has_room(opened, *step)) {
+            if (!step || !has_room(opened, *step)) {
+                continue;
+            }
+            if (is_too_large(*step, options)) {
+                suggest(opened, family, *step);
+            } else {
                 const bool is_done = take(opened, family, *step);
                 outcome = is_done || outcome == Outcome::DONE ? Outcome::DONE : Outcome::REFUSED;
             }
@@ -428,8 +488,19 @@ class Compactor : public rocksdb::EventListener
     /* A compaction that fills the disk stops all writes, and these can wait. */
     static bool has_room(const Writer &opened, const Step &step)
     {
-        const double kept = double(step.bytes) * std::max(1 - step.gain(), 0.1);
+        /* An erased range may have been filled again, by the inputs. */
+        const double lower = double(step.bytes - step.input_bytes);
+        const double kept = double(step.input_bytes) + lower * std::max(1 - step.gain(), 0.1);
         return double(fs::space(opened.db->GetName()).available) > 2 * kept;
+    }
+
+    /* Leaves @step to RocksDB, which cuts its output into narrow tables. Further steps then take those. */
+    static void suggest(Writer &opened, size_t family, const Step &step)
+    {
+        const Slice key = step.key;
+        check(rocksdb::experimental::SuggestCompactRange(opened.db.get(), opened.handles[family],
+                                                         &key, &key));
+        opened.skipped[family] = 0;
     }
 
     /* Returns false if RocksDB has refused the step, as it does while it compacts the same keys. */

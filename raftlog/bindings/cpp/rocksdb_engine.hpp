@@ -273,7 +273,8 @@ struct Engine
     {
         fs::create_directories(folder);
         auto lock = std::make_unique<FolderLock>(folder);
-        content = content_of(completed, folder, node_dir);
+        rguard_mark glanced = {};
+        content = content_of(completed, folder, node_dir, glanced);
         if (!is_ours()) {
             meet_foreign(std::move(lock));
             throw Failure{RGUARD_ENOTOURS};
@@ -283,7 +284,13 @@ struct Engine
         if (content == Content::OURS && open()) {
             return database->record.mark;
         }
-        /* The database is corrupt. With -ENOTEMPTY a new directory, which has no log to rebuild it from, keeps it. */
+        /* The database is corrupt. Its position lets the replica refuse that of another directory, and no
+         * generation of its own has it replaced. */
+        if (glanced.origin != 0) {
+            glanced.generation = ~glanced.generation;
+            return glanced;
+        }
+        /* With -ENOTEMPTY a new directory, which has no log to rebuild the database from, keeps it. */
         check(has_file(folder, holds_data) ? -ENOTEMPTY : 0);
         load(nullptr);
         return {};
@@ -313,7 +320,9 @@ struct Engine
         transaction->next.digest = taken->digest;
         transaction->commit(mark);
         database->write();
-        check(database->db->Flush({}, database->present()));
+        rocksdb::FlushOptions at_once;
+        at_once.allow_write_stall = true;
+        check(database->db->Flush(at_once, database->present()));
         claim(folder);
         content = Content::OURS;
         publish_digest_kind();

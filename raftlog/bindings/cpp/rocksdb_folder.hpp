@@ -3,7 +3,7 @@
  *
  *     the folder has                            claimed     not claimed
  *     no file of RocksDB                        OURS        OURS
- *     a database with a wal_dir                 FOREIGN     FOREIGN
+ *     the options of another program            FOREIGN     FOREIGN
  *     a database with our record                OURS        OURS
  *     a database with data, but no record       FOREIGN     FOREIGN
  *     a database with neither                   OURS        FOREIGN
@@ -140,6 +140,11 @@ class FolderLock
 
     FolderLock(const FolderLock &) = delete;
 
+    bool is_held() const
+    {
+        return held != nullptr;
+    }
+
     ~FolderLock()
     {
         if (held != nullptr) {
@@ -222,8 +227,28 @@ inline bool is_blank(const Database &database)
     return true;
 }
 
-/* Follows the table at the top. The caller holds the FolderLock. */
-inline Content content_of(const Setup &completed, const fs::path &folder, const fs::path &node_dir)
+/* Tells whether the stored options show that the last writer was not the adapter. */
+inline bool has_other_writer(const Setup &setup, const fs::path &folder)
+{
+    const StoredOptions stored = stored_options(folder);
+    if (!log_elsewhere(stored, folder).empty()) {
+        return true;
+    }
+    /* The example of releases before 0.8 did not set the further options. */
+    if (setup.content_hash != nullptr) {
+        return false;
+    }
+    /* complete() has turned these on in every release. */
+    const auto is_off = [&](const char *name) {
+        const auto found = stored.find(name);
+        return found != stored.end() && found->second == "false";
+    };
+    return is_off("atomic_flush") || is_off("strict_bytes_per_sync");
+}
+
+/* Follows the table at the top, and sets @mark to that of any record. The caller holds the FolderLock. */
+inline Content content_of(const Setup &completed, const fs::path &folder, const fs::path &node_dir,
+                          rguard_mark &mark)
 {
     if (!has_file(folder, is_of_rocksdb)) {
         return Content::OURS;
@@ -231,8 +256,8 @@ inline Content content_of(const Setup &completed, const fs::path &folder, const 
     const bool claimed = is_claimed(folder, node_dir);
     Content found = claimed ? Content::CORRUPT : Content::UNKNOWN;
     opens(folder, [&] {
-        /* The adapter never sets a wal_dir, and the folder alone would show only a part of the data. */
-        if (!log_elsewhere(stored_options(folder), folder).empty()) {
+        /* This comes first, because such a database may seem corrupt without its program's options. */
+        if (has_other_writer(completed, folder)) {
             found = Content::FOREIGN;
             return;
         }
@@ -241,7 +266,8 @@ inline Content content_of(const Setup &completed, const fs::path &folder, const 
         }
         const Setup setup = for_glancing(completed);
         const Database database(setup, folder, Database::Access::READ);
-        if (database.flushed_record().mark.origin != 0) {
+        mark = database.flushed_record().mark;
+        if (mark.origin != 0) {
             found = Content::OURS;
             return;
         }

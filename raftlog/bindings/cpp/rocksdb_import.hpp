@@ -85,6 +85,10 @@ class Import
     /* Does step 2. */
     void flush_log()
     {
+        /* A copy may have had no file to lock. The next start reads what has been written since. */
+        if (!held->is_held() && fs::exists(folder / "LOCK")) {
+            check(Status::Busy("a program has opened the database meanwhile", folder.c_str()));
+        }
         /* RocksDB would delete the logs in a wal_dir, which may be shared with the user's copy. */
         for (const fs::path &file : logs != folder ? files_in(logs) : std::vector<fs::path>()) {
             if (is_log(file)) {
@@ -182,6 +186,10 @@ class Import
             const std::string_view key = pair->key().ToStringView();
             const std::string_view value = pair->value().ToStringView();
             const rocksdb::WideColumns &columns = pair->columns();
+            /* An earlier cluster has left this record, and the founding replaces it. */
+            if (family == database.n_families() && key == RECORD_KEY) {
+                continue;
+            }
             if (family >= database.n_families() || database.is_reserved(key, family)) {
                 refuse("it has keys that the adapter reserves, in the family " +
                        setup.families[family].name + "; move them with your program");
