@@ -6,6 +6,7 @@
  *     GET checkpoint   without a replica, makes a checkpoint as for a snapshot, and keeps two
  *     SET !queue JOB   adds a job, and erases the oldest
  *     SET !cut A B x   erases the range from A to B
+ *     NEW_PROGRAM=1    leaves out what the example has for older data, such as the record among its keys
  *     ALONE=1          runs the store without a replica, on RocksDB's own synced log */
 #include "examples/rocksdb/store.hpp"
 
@@ -96,17 +97,23 @@ static void add_commands(raftguard::rocks::Setup &setup)
 int wrapped_rguard_service_open(const rguard_replica_options *options, rguard_service **out,
                                 char *errmsg, size_t errmsg_cap)
 {
-    raftguard::rocks::Setup &setup = detail::Engine::of(options->engine->user).completed;
+    detail::Engine &adapter = detail::Engine::of(options->engine->user);
+    rguard_replica_options changed = *options;
+    if (getenv("NEW_PROGRAM") != nullptr) {
+        adapter.setup.content_hash = nullptr;
+        adapter.setup.families[0].options = raftguard::rocks::family_options();
+        adapter.configure(changed);
+    }
+    raftguard::rocks::Setup &setup = adapter.completed;
     add_commands(setup);
     /* The file LOG says how much RocksDB has written. */
     setup.options.info_log = nullptr;
     if (getenv("ALONE") != nullptr) {
-        alone = &detail::Engine::of(options->engine->user);
+        alone = &adapter;
         snprintf(errmsg, errmsg_cap, "the database does not open");
         return detail::with_files(open_alone);
     }
     rguard_engine engine = *options->engine;
-    rguard_replica_options changed = *options;
     engine.flags |= RGUARD_ENGINE_LINK_ALONE;
     changed.engine = &engine;
     changed.event = print_event;

@@ -4,7 +4,8 @@
 One client stores random values of 4,000 bytes under scattered keys, 50 in each command. A figure of the cluster is
 that of its worst node. The disk needs room for three times the size for each voter.
 
-Three further loads stand for long use. Each is measured after a length, and after ten times that length.
+Three further loads stand for long use, on the adapter's defaults. Each is measured after a length, and after ten
+times that length.
 """
 import argparse
 import base64
@@ -23,6 +24,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "lib"))
@@ -243,7 +245,7 @@ class Run:
 
 
 @contextlib.contextmanager
-def running(program: Path, parent: Path, voters: int, interval: int = 0) -> Iterator[Run]:
+def running(program: Path, parent: Path, voters: int, interval: int = 0, **more: str) -> Iterator[Run]:
     done = threading.Event()
 
     def sample() -> None:
@@ -256,7 +258,7 @@ def running(program: Path, parent: Path, voters: int, interval: int = 0) -> Iter
         # The heap's shared library is preloaded, so that RocksDB alone runs on glibc.
         env = {"ALONE": "1"} if interval else {"LD_PRELOAD": str(program.parents[1] / "librguard-heap.so")}
         peers = [f"127.0.0.1:{free_port()}" for _ in range(voters)]
-        servers = [Server(program, Path(folder), id + 1, peers, env) for id in range(voters)]
+        servers = [Server(program, Path(folder), id + 1, peers, env | more) for id in range(voters)]
         for server in servers:
             server.start()
             stack.callback(server.node.kill)
@@ -279,8 +281,8 @@ def rising_keys(run: Run, round: int) -> tuple[int, int]:
     """A snapshot after each 2,000 writes stands for a slow load, whose log takes long to fill."""
     keys = range(2000 * round, 2000 * (round + 1))
     pipelined(run.servers[0], [f"SET event{n:015} {os.urandom(40).hex()}" for n in keys])
-    for server in run.servers:
-        server.snapshot()
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(Server.snapshot, run.servers))
     return len(keys), 100 * keys.stop
 
 
@@ -312,6 +314,9 @@ def lasting_rows(run: Run, name: str, length: int) -> Iterator[str]:
     def cpu_seconds() -> float:
         return float(sum(server.node.cpu_seconds() for server in run.servers))
 
+    def megabytes_resident(server: Server) -> float:
+        return float(server.node.kib("VmRSS") * 1024 / MB)
+
     def worst(figure: Callable[[Server], float]) -> str:
         return f"{until(lambda: [max(map(figure, run.servers))], ignoring=FileNotFoundError)[0]:.0f}"
 
@@ -320,6 +325,8 @@ def lasting_rows(run: Run, name: str, length: int) -> Iterator[str]:
         began, spent = time.monotonic(), cpu_seconds()
         rounds = [LASTING[name](run, round) for round in range(tenth * length, (tenth + 1) * length)]
         writes, seconds, spent = sum(n for n, _ in rounds), time.monotonic() - began, cpu_seconds() - spent
+        print(f"{name}, tenth {tenth + 1}: {worst(megabytes_resident)} MB of memory, "
+              f"{1e6 * spent / writes:.0f} µs of CPU for a write", file=sys.stderr)
         if tenth in (0, 9):
             run.settle()
             yield " | ".join([
@@ -327,7 +334,7 @@ def lasting_rows(run: Run, name: str, length: int) -> Iterator[str]:
                 worst(lambda s: sum(file.stat().st_size for file in s.dir.glob("db/*.sst")) / MB),
                 worst(lambda s: s.peak_disk / MB), worst(lambda s: len(list(s.dir.glob("db/*.sst")))),
                 worst(lambda s: len(list(s.node.proc("fd").iterdir()))),
-                worst(lambda s: s.node.kib("VmRSS") * 1024 / MB),
+                worst(megabytes_resident),
                 f"{1e6 * seconds / writes:.0f}", f"{1e6 * spent / writes:.0f} |"])
 
 
@@ -335,7 +342,7 @@ def lasting(program: Path, build: Path, voters: int, length: int) -> None:
     print("| load | writes | live MB | MB of tables | peak MB on disk | tables | descriptors | MB of memory "
           f"| µs for a write | µs of CPU for a write |\n{'|---' * 10}|")
     for name in LASTING:
-        with running(program, build, voters) as run:
+        with running(program, build, voters, NEW_PROGRAM="1") as run:
             for row in lasting_rows(run, name, length):
                 print(row, flush=True)
 
