@@ -29,7 +29,7 @@ struct rguard_line_queue
 };
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
-static LIST_HEAD(, rguard_engine_lines) all = LIST_HEAD_INITIALIZER(all);
+static LIST_HEAD(list, rguard_engine_lines) all = LIST_HEAD_INITIALIZER(all);
 
 static struct rguard_line_queue *queue_of(const void *user);
 static void add(struct rguard_line_queue *q, int level, const char *text);

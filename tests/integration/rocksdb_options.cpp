@@ -161,17 +161,17 @@ struct Member
     }
 };
 
-}  // namespace
-
-int main(int argc, char **)
+void print_defaults()
 {
-    if (argc > 1) {
-        std::string database, family;
-        must(rocksdb::GetStringFromDBOptions({}, {}, &database));
-        must(rocksdb::GetStringFromColumnFamilyOptions({}, rocks::family_options(), &family));
-        end(database + '\n' + family + '\n' +
-            rocks::family_options().table_factory->ToString({}).substr(1));
-    }
+    std::string database, family;
+    must(rocksdb::GetStringFromDBOptions({}, {}, &database));
+    must(rocksdb::GetStringFromColumnFamilyOptions({}, rocks::family_options(), &family));
+    end(database + '\n' + family + '\n' +
+        rocks::family_options().table_factory->ToString({}).substr(1));
+}
+
+void try_options()
+{
     alarm(50); /* A stall must not outlast the test. */
     Member first("first"), second("second");
     const rguard_load empty = {};
@@ -195,4 +195,15 @@ int main(int argc, char **)
         again.has_all();
     }
     end("works");
+}
+
+}  // namespace
+
+int main(int argc, char **)
+{
+    try {
+        argc > 1 ? print_defaults() : try_options();
+    } catch (...) {
+        return 1;
+    }
 }

@@ -121,7 +121,7 @@ inline std::string objection(const rocksdb::DBOptions &o)
         {o.error_if_exists, "error_if_exists", "a restart opens the database again"},
         {!o.paranoid_checks, "paranoid_checks = false", UNCHECKED},
         {!o.flush_verify_memtable_count, "flush_verify_memtable_count = false", UNCHECKED},
-#if RGUARD_ROCKSDB_SINCE(8, 5)
+#if RGUARD_ROCKSDB_SINCE(8, 6)
         {!o.compaction_verify_record_count, "compaction_verify_record_count = false", UNCHECKED},
 #endif
         {o.best_efforts_recovery, "best_efforts_recovery", UNCHECKED},
