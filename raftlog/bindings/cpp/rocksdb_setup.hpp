@@ -210,6 +210,7 @@ inline bool has_code_in_writes(const Setup &setup)
 
 /* These are the names of the program's options that the adapter has turned off. */
 using Dropped = std::set<std::string>;
+inline constexpr const char *EXCEPT_IMPORT = ", except in an import,";
 
 inline std::unordered_map<std::string, std::string> by_name(const rocksdb::DBOptions &options)
 {
@@ -232,7 +233,7 @@ inline void reset_logs(rocksdb::DBOptions &o, bool has_text_log, Dropped &droppe
         const bool is_of_text = has("log_file") || has("info_log");
         if ((is_of_wal || (is_of_text && !has_text_log)) && defaults[name] != value) {
             resets[name] = defaults[name];
-            dropped.insert(name);
+            dropped.insert(is_of_wal ? name + EXCEPT_IMPORT : name);
         }
     }
     if (!resets.empty()) {
@@ -240,7 +241,7 @@ inline void reset_logs(rocksdb::DBOptions &o, bool has_text_log, Dropped &droppe
     }
     /* This option has no text. */
     if (std::exchange(o.wal_filter, nullptr) != nullptr) {
-        dropped.insert("wal_filter");
+        dropped.insert(std::string("wal_filter") + EXCEPT_IMPORT);
     }
 }
 
