@@ -88,6 +88,8 @@ static void write_snapshots(unsigned n)
                rguard__snapshot_index(&c.nodes[right].raft) <= now) {
             assert_true(++writes < 2000);
             write_one();
+            /* A disputed snapshot waits for a confirmation, which no number of writes shortens. */
+            cluster_run(&c, writes > 100 ? 10 : 0);
         }
     }
 }
