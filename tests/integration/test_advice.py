@@ -172,6 +172,7 @@ class Arguments(test_readiness.Test):
         node = Troubled(self).start("--key-file key")
         self.healthy([node], "--key-file key")
         members = f"7=127.0.0.1:{free_port()},{member_list([node])}"
+        too_many = ",".join(f"127.0.0.1:{free_port()}" for _ in range(17))
         right, wrong = f"RGUARD_PEERS={members} RGUARD_KEY_FILE=key", "RGUARD_PEERS=nowhere RGUARD_CERT=absent"
         for env, line, code, said in ((right, "status", 0, "takes writes"),
                                       (right, "member list", 0, "leader"),
@@ -181,6 +182,7 @@ class Arguments(test_readiness.Test):
                                       (wrong, "status", 64, "RGUARD_PEERS: not a HOST:PORT"),
                                       (wrong, f"status {members}", 64, "in the environment"),
                                       (right, f"status x={node.address}", 64, "ID=HOST:PORT"),
-                                      (right, f"status {members},", 64, "HOST:PORT"),
-                                      (right, f"status {','.join([members] * 9)}", 64, "1 to 16")):
+                                      (right, f"status {members},", 0, "takes writes"),
+                                      (right, "status ,", 64, "HOST:PORT"),
+                                      (right, f"status {too_many}", 64, "1 to 16")):
             self.shell(f"{env} {BIN}/rguard-{line}", code, said)

@@ -272,7 +272,8 @@ static const char tiny[] =
 
 static const char library[] =
     "failpoints/language/*.c failpoints/sites/*.c failpoints/control/*.c "
-    "guard/support/error.c guard/support/json.c guard/support/output.c guard/support/trace.c "
+    "guard/support/error.c guard/support/escape.c guard/support/json.c guard/support/output.c "
+    "guard/support/trace.c "
     "guard/support/carried.c guard/support/injected.c guard/support/words.c";
 
 static const char flags[] =

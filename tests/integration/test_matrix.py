@@ -30,6 +30,7 @@ class Matrix(unittest.TestCase):
 
         cover = self.matrix(0, ENGINES, "--list").split()
         callbacks = re.findall(r"\(\*(\w+)\)\(void \*user", (TREE / "raftlog/engine.h").read_text())
+        callbacks.remove("metrics")  # It runs as the body of a read, for which "query" stands.
         self.assertEqual({cell.split(":")[1] for cell in cover}, {*callbacks, "query"})
         self.assertEqual(pairs(cover), pairs(self.matrix(0, ENGINES, "--list", "--every").split()))
         self.assertLess(len(cover), 9 * (len(callbacks) + 1) + 5)

@@ -471,8 +471,8 @@ static int ask_engine(void *page)
 /* Writes the engine's metrics at the end of the page, @end, which has @room bytes. Returns their length. */
 static size_t write_engines(rguard_replica *rep, char *end, size_t room)
 {
-    struct engine_page p = {&rep->apply.engine, end, room - 1,
-                            0}; /* A line break may be missing. */
+    /* One byte is kept for a line break that the text may lack. */
+    struct engine_page p = {&rep->apply.engine, end, room - 1, 0};
     const bool has_text = rguard_replica_read(rep, ask_engine, &p) == 0 && p.len < p.cap;
     size_t len = has_text ? strnlen(end, p.len) : 0;
     if (len > 0 && end[len - 1] != '\n') {
