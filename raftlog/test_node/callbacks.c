@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file puts a failpoint at the beginning of each of the engine's callbacks, and of a query. The text of
- * return() says how the callback fails:
+/* This file puts a failpoint into each of the engine's callbacks, and into a query. The text of return() names one
+ * of the ways of ways.c. The callback fails before its work, or after it if the text begins with "late_":
  *
  *     rguard-fp set raftlog/engine/snapshot '1*return(null)'
+ *     rguard-fp set raftlog/engine/commit '1*return(late_abort)'
  *
  * A failpoint forgets its count when its process is killed, and a forked child counts by itself. So
  * `rguard-chaos matrix` keeps the counts in a file, which the variable RGUARD_MATRIX_FILE names. An armed
- * failpoint then acts only while that file has faults left for it. */
-#include <dlfcn.h>
+ * failpoint then acts only while that file has faults left for it. The file also tells the tool what has become
+ * of the engine's database. */
 #include <err.h>
-#include <errno.h>
 #include <fcntl.h>
-#include <signal.h>
+#include <pthread.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,13 +21,14 @@
 
 #include "parts.h"
 
-/* A slow callback computes for WORK_NS and then sleeps for REST_US, which takes a tenth of a processor. */
-#define WORK_NS        2000000u
-#define REST_US        18000u
-#define SLOW_MS        3000u
-#define MOST_CALLBACKS 32u
+#define MOST_CALLBACKS 31u
+#define LATE           "late_"
+/* Only a command that contains this text reaches the failpoint raftlog/engine/command. */
+#define GUILTY         "guilty"
+#define THREAD_POLL_US 50000u
 
-/* failpoints/matrix/member.py maps the same file. The tool writes the two times and @left. */
+/* failpoints/matrix/member.py maps the same file. The tool writes the two times and @left. A program that was
+ * linked with the test library of 0.8 demands this size, and leaves @database zero. */
 static struct shared
 {
     uint64_t apply_timeout_ms, slow_ms;
@@ -40,76 +41,63 @@ static struct shared
         char name[16];
         _Atomic uint64_t left, fired;
     } of[MOST_CALLBACKS];
+    /* The database had the entries up to @position when its last @loads began. */
+    struct
+    {
+        _Atomic uint64_t position, loads, discards, unused;
+    } database;
 } *shared;
+
+_Static_assert(sizeof *shared == 1056, "the size of the file is fixed");
 
 static struct rguard_engine inner;
 
-/* ---- the ways to fail ------------------------------------------------------------------------ */
+/* ---- the database ---------------------------------------------------------------------------- */
 
-static void read_null(void)
-{
-    static const volatile char *volatile nowhere;
-    (void)*nowhere;
-}
+/* These are the callbacks that the next four functions wrap. */
+static struct rguard_engine unwatched;
 
-/* A program in C has no C++ runtime, so this loads one, and calls std::__throw_runtime_error(). */
-static void throw_exception(void)
+static int watch_durable(void *user, struct rguard_mark *mark)
 {
-    void (*thrower)(const char *what);
-    void *runtime = dlopen("libstdc++.so.6", RTLD_NOW);
-    void *found = runtime != NULL ? dlsym(runtime, "_ZSt21__throw_runtime_errorPKc") : NULL;
-    if (found == NULL) {
-        errx(EX_CONFIG, "a failpoint cannot throw: %s", dlerror());
+    const int rc = unwatched.durable(user, mark);
+    /* A load that was cut short has left a position that says nothing of what it has replaced. */
+    if (rc == 0 && shared->database.loads == 0) {
+        shared->database.position = mark->index;
     }
-    memcpy(&thrower, &found, sizeof thrower);
-    thrower("thrown by a failpoint");
+    return rc;
 }
 
-static void call_exit(void)
+static int watch_load(void *user, const struct rguard_load *what)
 {
-    exit(EXIT_FAILURE);
+    shared->database.loads++;
+    return unwatched.load(user, what);
 }
 
-static void kill_process(void)
+static int watch_restore(void *user, const void *data, size_t len)
 {
-    (void)raise(SIGKILL);
+    shared->database.loads++;
+    return unwatched.restore(user, data, len);
 }
 
-static void overrun_block(void)
+/* A database is discarded if a load has replaced it by a state that is no newer. */
+static int watch_commit(void *user, const struct rguard_mark *mark)
 {
-    enum { BYTES = 64, EXCESS = 16 };
-    volatile char *volatile block = malloc(BYTES);
-    for (size_t i = 0; block != NULL && i < BYTES + EXCESS; i++) {
-        block[i] = 'x';
-    }
-    free((void *)(uintptr_t)block);
+    const bool was_loaded = atomic_exchange(&shared->database.loads, 0) > 0;
+    const uint64_t before = atomic_exchange(&shared->database.position, mark->index);
+    shared->database.discards += was_loaded && before > 0 && mark->index <= before;
+    return unwatched.commit(user, mark);
 }
 
-static void hang(void)
+static void watch_database(struct rguard_engine *engine)
 {
-    for (;;) {
-        pause();
-    }
+    unwatched = *engine;
+    engine->durable = watch_durable;
+    engine->commit = engine->commit != NULL ? watch_commit : NULL;
+    engine->load = engine->load != NULL ? watch_load : NULL;
+    engine->restore = engine->restore != NULL ? watch_restore : NULL;
 }
 
-static uint64_t now_ns(clockid_t clock)
-{
-    struct timespec t = {0};
-    (void)clock_gettime(clock, &t);
-    return (uint64_t)t.tv_sec * 1000000000 + (uint64_t)t.tv_nsec;
-}
-
-static void work_slowly(void)
-{
-    const uint64_t ms = shared != NULL ? shared->slow_ms : SLOW_MS;
-    const uint64_t end = now_ns(CLOCK_MONOTONIC) + ms * 1000000;
-    while (now_ns(CLOCK_MONOTONIC) < end) {
-        const uint64_t rest_at = now_ns(CLOCK_THREAD_CPUTIME_ID) + WORK_NS;
-        while (now_ns(CLOCK_THREAD_CPUTIME_ID) < rest_at) {
-        }
-        usleep(REST_US);
-    }
-}
+/* ---- the faults ------------------------------------------------------------------------------ */
 
 /* Returns true if the callback @name is to fail now, and counts that. */
 static bool take_fault(const char *name)
@@ -127,34 +115,38 @@ static bool take_fault(const char *name)
     return shared == NULL;
 }
 
-/* Has the callback @name fail in the way @how, unless that is NULL. Returns 0 or the callback's error. */
-static int fail(const char *name, const char *how)
+/* A failpoint has given one call of the callback @name this @text, or NULL if it is not armed. */
+struct fault
 {
-    static const struct
-    {
-        const char *name;
-        void (*act)(void);
-    } ways[] = {{"null", read_null}, {"abort", abort},       {"throw", throw_exception},
-                {"exit", call_exit}, {"kill", kill_process}, {"overrun", overrun_block},
-                {"hang", hang},      {"slow", work_slowly}};
-    if (how == NULL || !take_fault(name)) {
+    const char *name, *text;
+};
+
+enum moment { BEFORE_WORK, AFTER_WORK };
+
+/* Commits the fault if this is its moment. Returns 0 or the callback's error. */
+static int strike(struct fault f, enum moment now)
+{
+    if (f.text == NULL) {
         return 0;
     }
-    for (size_t i = 0; i < sizeof ways / sizeof *ways; i++) {
-        if (strcmp(how, ways[i].name) == 0) {
-            ways[i].act();
-            return 0;
-        }
+    const bool is_late = strncmp(f.text, LATE, strlen(LATE)) == 0;
+    if (is_late != (now == AFTER_WORK) || !take_fault(f.name)) {
+        return 0;
     }
-    if (strcmp(how, "error") != 0) {
-        errx(EX_CONFIG, "raftlog/engine/%s: \"%s\" is no way to fail", name, how);
-    }
-    return -ENOMEM;
+    return rguard__test_fail(f.name, f.text + (is_late ? strlen(LATE) : 0));
+}
+
+/* Returns the result of a callback whose work has returned @rc. */
+static int strike_after(struct fault f, int rc)
+{
+    const int error = strike(f, AFTER_WORK);
+    return error != 0 ? error : rc;
 }
 
 /* ---- the callbacks --------------------------------------------------------------------------- */
 
-#define FAULT(name) fail(#name, RGUARD_FP_TEXT("raftlog/engine/" #name, "the callback begins"))
+#define FAULT(name) \
+    ((struct fault){#name, RGUARD_FP_TEXT("raftlog/engine/" #name, "the callback is called")})
 
 /* Each row has a callback's result, its name, its parameters, and the same as arguments. */
 /* clang-format off */
@@ -182,20 +174,69 @@ static int fail(const char *name, const char *how)
     X(STATUS, durable, (void *u, struct rguard_mark *mark), (u, mark))                             \
     X(STATUS, get_seat, (void *u, uint32_t seat, void *record), (u, seat, record))
 
-#define DEFINE_STATUS(name, parameters, arguments) \
-    static int failing_##name parameters { const int rc = FAULT(name); return rc != 0 ? rc : inner.name arguments; }
-#define DEFINE_NUMBER(name, parameters, arguments) \
-    static uint64_t failing_##name parameters { (void)FAULT(name); return inner.name arguments; }
-#define DEFINE_VOID(name, parameters, arguments) \
-    static void failing_##name parameters { (void)FAULT(name); inner.name arguments; }
+#define DEFINE_STATUS(name, parameters, arguments)                     \
+    static int failing_##name parameters                               \
+    {                                                                  \
+        const struct fault f = FAULT(name);                            \
+        const int rc = strike(f, BEFORE_WORK);                         \
+        return rc != 0 ? rc : strike_after(f, inner.name arguments);   \
+    }
+#define DEFINE_NUMBER(name, parameters, arguments)                     \
+    static uint64_t failing_##name parameters                          \
+    {                                                                  \
+        const struct fault f = FAULT(name);                            \
+        (void)strike(f, BEFORE_WORK);                                  \
+        const uint64_t number = inner.name arguments;                  \
+        (void)strike(f, AFTER_WORK);                                   \
+        return number;                                                 \
+    }
+#define DEFINE_VOID(name, parameters, arguments)                       \
+    static void failing_##name parameters                              \
+    {                                                                  \
+        const struct fault f = FAULT(name);                            \
+        (void)strike(f, BEFORE_WORK);                                  \
+        inner.name arguments;                                          \
+        (void)strike(f, AFTER_WORK);                                   \
+    }
 #define DEFINE(result, name, parameters, arguments) DEFINE_##result(name, parameters, arguments)
 /* clang-format on */
 
 CALLBACKS(DEFINE)
 
-int rguard__test_query_fault(void)
+static int failing_command(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
-    return FAULT(query);
+    const bool is_guilty = memmem(cmd, len, GUILTY, strlen(GUILTY)) != NULL;
+    const struct fault f = is_guilty ? FAULT(command) : (struct fault){0};
+    const int rc = strike(f, BEFORE_WORK);
+    return rc != 0 ? rc : strike_after(f, failing_apply(user, index, cmd, len, result));
+}
+
+int rguard__test_failing_query(const struct rguard_test_verb *verb, void *user, const void *cmd,
+                               size_t len, void **result)
+{
+    const struct fault f = FAULT(query);
+    const int rc = strike(f, BEFORE_WORK);
+    return rc != 0 ? rc : strike_after(f, verb->read(user, cmd, len, result));
+}
+
+/* This thread stands for one that the engine has started, and of which the library knows nothing. It ends at
+ * once if its failpoint is not armed. */
+static void *failing_thread(void *unused)
+{
+    for (struct fault f; (f = FAULT(thread)).text != NULL;) {
+        usleep(THREAD_POLL_US);
+        (void)strike(f, BEFORE_WORK);
+    }
+    return unused;
+}
+
+static void start_thread(void)
+{
+    pthread_t thread;
+    if (pthread_create(&thread, NULL, failing_thread, NULL) != 0) {
+        errx(EX_OSERR, "raftlog/engine/thread: no thread can be started");
+    }
+    (void)pthread_detach(thread);
 }
 
 /* ---- opening --------------------------------------------------------------------------------- */
@@ -229,6 +270,9 @@ void rguard__test_add_callback_faults(struct rguard_engine *engine,
     if (path != NULL) {
         map_shared(path);
     }
+    if (shared != NULL && engine->durable != NULL) {
+        watch_database(engine);
+    }
     inner = *engine;
 #define WRAP(result, name, parameters, arguments) \
     if (inner.name != NULL) {                     \
@@ -236,8 +280,13 @@ void rguard__test_add_callback_faults(struct rguard_engine *engine,
         announce(#name);                          \
     }
     CALLBACKS(WRAP)
+    engine->apply = failing_command;
     announce("query");
+    announce("command");
+    announce("thread");
     if (shared != NULL) {
+        start_thread();
+        rguard__test_slow_ms = shared->slow_ms;
         o->apply_timeout_ms = shared->apply_timeout_ms;
         shared->starts++;
     }

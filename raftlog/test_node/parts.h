@@ -62,13 +62,22 @@ const char *rguard__test_guard_of(const struct rguard_replica_options *o);
 int rguard__test_add_faults(struct rguard_engine *engine, const struct rguard_test_node *node,
                             void (*plant)(void), const char *guilty);
 
-/* Wraps @engine so that each of its callbacks begins with the failpoint raftlog/engine/NAME. Under
+/* Wraps @engine so that each of its callbacks passes the failpoint raftlog/engine/NAME. Under
  * `rguard-chaos matrix` it also shortens @o->apply_timeout_ms. After an error it ends the process. */
 void rguard__test_add_callback_faults(struct rguard_engine *engine,
                                       struct rguard_replica_options *o);
 
-/* Passes the failpoint raftlog/engine/query. Returns 0, or the error that the query is to return. */
-int rguard__test_query_fault(void);
+/* Calls @verb->read with the other arguments, and passes the failpoint raftlog/engine/query. Returns what the query
+ * is to return. */
+int rguard__test_failing_query(const struct rguard_test_verb *verb, void *user, const void *cmd,
+                               size_t len, void **result);
+
+/* Has the callback of that name fail in the @way. Returns 0 or the callback's error, if the way returns at all. A
+ * way that does not exist ends the process. */
+int rguard__test_fail(const char *callback, const char *way);
+
+/* The way "slow" takes so long. */
+extern uint64_t rguard__test_slow_ms;
 
 /* Wraps @engine so that it gets the numbered commands of @node, and gives @node the verbs SET and
  * GET. Returns 0 or a negative error. */

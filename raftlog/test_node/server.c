@@ -244,11 +244,8 @@ bool rguard_test_client_gone(void)
 static int query(void *request)
 {
     struct request *r = request;
-    const int rc = rguard__test_query_fault();
-    if (rc != 0) {
-        return rc;
-    }
-    return r->verb->read(front.node->engine->user, r->command.data, r->command.len, &r->result);
+    return rguard__test_failing_query(r->verb, front.node->engine->user, r->command.data,
+                                      r->command.len, &r->result);
 }
 
 static void on_readable(void *request, int status)

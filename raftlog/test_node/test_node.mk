@@ -4,7 +4,7 @@
 # The test library borrows the parsers of RESP, of addresses and of flags. It has its own copy of the parser of words,
 # which the shared library does not export. A program has one of these lists: the first for rguard_test_node_main(), or
 # the second, with libmicrohttpd, for rguard_main().
-TEST_PARTS    := $(addprefix raftlog/test_node/,callbacks.c faults.c numbered.c server.c wrap.c) raftlog/resp/resp.c
+TEST_PARTS    := $(addprefix raftlog/test_node/,callbacks.c faults.c numbered.c server.c ways.c wrap.c) raftlog/resp/resp.c
 TEST_NODE_SRC := $(TEST_PARTS) raftlog/test_node/main.c guard/support/words.c \
     $(addprefix raftlog/main/,flags.c process.c address.c log_lines.c)
 TEST_MAIN_SRC := $(TEST_PARTS) raftlog/test_node/service.c $(MAIN_BODY)
