@@ -9,7 +9,14 @@ A PATTERN picks cells by words, which colons or commas join, as in apply:exit,ki
 an engine's NAME; a callback, or query; one of error, null, abort, throw, exit, kill, overrun, hang
 and slow; leader, follower or all; or once, seconds or lasting.
 
+These words are tried only with --all-ways, or by a pattern that has one of them: the places command,
+thread and storage; the ways eio, enospc, division, stack, trap, wild, below, copy, free, spin, huge
+and full; early or late, for a fault before or after the callback's work; up or down, for the state
+of one other member.
+
   --node [NAME=]CMD  a program of rguard_main() with the test library; give it once for each engine
+  --all-ways         pick among all cells, and judge the time of a recovery too
+  --known FILE       failures that are reported, but let the run pass; a line has rules and a PATTERN
   --every            run every cell that is picked
   --sample N         run only N of the cells
   --seed N           decides the choice of cells; default: 1
@@ -40,10 +47,13 @@ from pathlib import Path
 from typing import NoReturn
 
 import cells
+import disks
 import report
+import verdict
 from admission import Admission
+from faults import NotTried
 from member import Times
-from trial import NotTried, Trial, callbacks_of
+from trial import Trial, callbacks_of
 
 
 def end(status: int, message: object) -> NoReturn:
@@ -67,7 +77,7 @@ def engines_of(nodes: list[str]) -> dict[str, list[str]]:
         if not words or not (program := shutil.which(words[0])):
             raise ValueError(f"--node {node}: no such program")
         name = named[1] if named else re.sub(r"[^\w.-]", "_", Path(program).name)
-        if name in (*engines, *cells.WHERE, *cells.HOW, *cells.WHO, *cells.SPAN):
+        if name in (*engines, *cells.BASIC_WHERE, *cells.BASIC_HOW, *cells.WHO, *cells.SPAN):
             raise ValueError(f"--node {node}: the name {name} is taken")
         engines[name] = [program, *words[1:]]
     return engines
@@ -80,7 +90,8 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--out", type=Path, default=Path("matrix-reports"))
     has_room = os.access("/dev/shm", os.W_OK) and shutil.disk_usage("/dev/shm").free >= 2 << 30
     parser.add_argument("--dir", default="/dev/shm" if has_room else None)
-    for flag in "--every", "--list", "--keep":
+    parser.add_argument("--known", type=Path)
+    for flag in "--all-ways", "--every", "--list", "--keep":
         parser.add_argument(flag, action="store_true")
     jobs = min(32, 8 * len(os.sched_getaffinity(0)))
     for flag, default in ("--sample", sys.maxsize), ("--seed", 1), ("--jobs", jobs), ("--election", 150):
@@ -91,7 +102,8 @@ def parse() -> argparse.Namespace:
     try:
         args.engines = engines_of(args.node)
         args.allowed = {pattern: cells.parse(pattern, list(args.engines)) for pattern in args.patterns}
-    except ValueError as wrong:
+        args.known = verdict.read_known(args.known) if args.known else []
+    except (ValueError, OSError) as wrong:
         parser.error(str(wrong))
     return args
 
@@ -102,16 +114,20 @@ async def choose(args: argparse.Namespace) -> tuple[list[cells.Cell], int]:
     for name, command in args.engines.items():
         with tempfile.TemporaryDirectory(prefix="rguard-matrix.") as folder:
             every += cells.of_engine(name, await callbacks_of(command, Path(folder), Times(args.election)))
+    if args.all_ways and (old := set(args.engines) - {cell.engine for cell in every if not cell.is_basic}):
+        end(2, f"{min(old)}: --all-ways needs a program with the test library of 0.9 or later")
+    basic = every if args.all_ways else [cell for cell in every if cell.is_basic]
     for pattern, allowed in args.allowed.items():
-        picked.append([cell for cell in every if cells.matches(cell, allowed)])
+        among = basic if cells.is_basic(pattern, list(args.engines)) else every
+        picked.append([cell for cell in among if cells.matches(cell, allowed)])
         if not picked[-1]:
             end(64, f"{pattern}: the engines have no such cell")
-    chosen = {cell for some in picked or [every] for cell in (some if args.every else cells.cover(some, args.seed))}
-    return random.Random(args.seed).sample(sorted(chosen), min(args.sample, len(chosen))), len(every)
+    chosen = {cell for some in picked or [basic] for cell in (some if args.every else cells.cover(some, args.seed))}
+    return random.Random(args.seed).sample(sorted(chosen), min(args.sample, len(chosen))), len(chosen.union(basic))
 
 
 async def run_cell(cell: cells.Cell, args: argparse.Namespace) -> report.Result:
-    began, kept = time.monotonic(), args.out / "-".join(cell)
+    began, kept = time.monotonic(), args.out / str(cell).replace(":", "-")
     shutil.rmtree(kept, ignore_errors=True)
     kept.mkdir()
     # A fix changes the program's file, which other clusters must not see.
@@ -123,11 +139,12 @@ async def run_cell(cell: cells.Cell, args: argparse.Namespace) -> report.Result:
             await trial.run()
         finally:
             shutil.rmtree(kept, ignore_errors=True)
-        if args.keep or trial.findings:
+        judged = verdict.judge(trial, args.known, is_timed=args.all_ways)
+        if args.keep or judged.word != "passed":
             # The test library's table is a sparse file of 1 GiB.
             left_out = shutil.ignore_patterns("*.counts", "test-node.table" if args.keep else "*.data")
             await asyncio.to_thread(shutil.copytree, folder, kept, ignore=left_out)
-    return report.Result(cell, trial.findings, time.monotonic() - began, sum(trial.fired()),
+    return report.Result(judged, time.monotonic() - began, sum(trial.fired()),
                          sum(member.restarts for member in trial.members))
 
 
@@ -139,6 +156,8 @@ async def main(args: argparse.Namespace) -> int:
     if args.list:
         print(*sorted(chosen), sep="\n")
         return 0
+    if any(cell.where == "storage" for cell in chosen):
+        disks.enter_namespace()
     args.out.mkdir(parents=True, exist_ok=True)
     try:
         fcntl.flock(os.open(args.out, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -160,8 +179,10 @@ async def main(args: argparse.Namespace) -> int:
 
     await asyncio.gather(*(work() for _ in range(min(args.jobs, len(chosen)))))
     results.sort()
-    failed = sum(bool(result.findings) for result in results)
-    summary = (f"\n{report.grid(results)}\n\nmatrix: {len(results) - failed} passed, {failed} failed, "
+    verdicts = [result.verdict for result in results]
+    words = [judged.word for judged in verdicts]
+    failed, known = words.count("FAILED"), f"{words.count('KNOWN')} known, " * bool(args.known)
+    summary = (f"\n{report.grid(verdicts)}\n\nmatrix: {words.count('passed')} passed, {failed} failed, {known}"
                f"{time.monotonic() - began:.0f} s; {args.out / 'report.txt'}")
     (args.out / "report.txt").write_text("".join(f"{line}\n" for line in [*results, summary]))
     report.write_junit(results, args.out / "junit.xml")

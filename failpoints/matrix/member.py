@@ -4,6 +4,7 @@ Restart=on-failure. The supervisor's own lines go into the member's log."""
 import asyncio
 import contextlib
 import ctypes
+import json
 import math
 import mmap
 import os
@@ -13,6 +14,7 @@ import socket
 import subprocess
 import time
 from pathlib import Path
+from typing import Any
 
 POLL = 0.05
 # The library pauses for up to so many seconds in a start that follows several faults.
@@ -42,7 +44,8 @@ class Counts(ctypes.Structure):
 class Shared(ctypes.Structure):
     """This is struct shared of raftlog/test_node/callbacks.c."""
     _fields_ = [("apply_timeout_ms", ctypes.c_uint64), ("slow_ms", ctypes.c_uint64), ("starts", ctypes.c_uint64),
-                ("faulty_start", ctypes.c_uint64), ("of", Counts * 32)]
+                ("faulty_start", ctypes.c_uint64), ("of", Counts * 31), ("position", ctypes.c_uint64),
+                ("loads", ctypes.c_uint64), ("discards", ctypes.c_uint64), ("unused", ctypes.c_uint64)]
 
 
 def free_host() -> str:
@@ -56,16 +59,18 @@ def free_host() -> str:
 class Member:
     def __init__(self, n: int, command: list[str], failpoints: str, folder: Path, host: str, times: Times) -> None:
         self.n, self.times, self.address = n, times, (host, CLIENT_PORT + n)
-        self.dir, self.log, self.events = folder / f"{n}.data", folder / f"{n}.log", folder / f"{n}.events"
-        self.events.touch()
+        self.peer_address = f"{host}:{PEER_PORT + n}"
+        self.dir, self.log, self.event_file = folder / f"{n}.data", folder / f"{n}.log", folder / f"{n}.events"
+        self.event_file.touch()
         with open(folder / f"{n}.counts", "w+b") as file:
             file.truncate(ctypes.sizeof(Shared))
             self.shared = Shared.from_buffer(mmap.mmap(file.fileno(), 0))
         self.shared.apply_timeout_ms, self.shared.slow_ms = int(1000 * times.apply_timeout), int(1000 * times.slow)
-        flags = {"id": n, "dir": self.dir, "listen": f"{host}:{CLIENT_PORT + n}", "events": self.events,
+        flags = {"id": n, "dir": self.dir, "listen": f"{host}:{CLIENT_PORT + n}", "events": self.event_file,
                  "peers": ",".join(f"{i}={host}:{PEER_PORT + i}" for i in IDS), "snapshot-threshold": 16,
                  "election": times.election_ms, "heartbeat": times.election_ms // 3, "watch": times.election_ms}
         self.command = command + [word for name, value in flags.items() for word in (f"--{name}", str(value))]
+        self.pid = 0  # This is the id of the process, while there is one.
         self.env = {name: value for name, value in os.environ.items() if name != "WATCHDOG_PID"} | {
             "RGUARD_MATRIX_FILE": file.name, "RGUARD_FAILPOINTS": failpoints,
             "WATCHDOG_USEC": str(int(1e6 * times.watchdog))}
@@ -86,8 +91,17 @@ class Member:
     def callbacks(self) -> dict[str, Counts]:
         return {counts.name.decode(): counts for counts in self.shared.of if counts.name}
 
+    def events(self, name: str, **fields: object) -> list[dict[str, Any]]:
+        """Returns the events of this name that have these fields, from all the member's processes."""
+        lines = self.event_file.read_bytes().split(b"\n")[:-1]
+        found = (json.loads(line) for line in lines if f'"event":"{name}"'.encode() in line)
+        return [event for event in found if fields.items() <= event.items()]
+
     def snapshots(self) -> int:
-        return self.events.read_bytes().count(b'"outcome":"taken"')
+        return self.event_file.read_bytes().count(b'"outcome":"taken"')
+
+    def history(self) -> bytes:
+        return b"".join(file.read_bytes() for file in self.dir.glob("kept-history"))
 
     def say(self, text: str) -> None:
         now = time.time()
@@ -109,6 +123,7 @@ class Member:
             self.supervisor.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await self.supervisor
+        self.supervisor = None
 
     async def supervise(self) -> None:
         while not self.is_stopping:
@@ -119,11 +134,12 @@ class Member:
                 process = subprocess.Popen(self.command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                                            start_new_session=True)
                 try:
+                    self.pid = process.pid
                     await self.watch(process.pid, notices, starts)
                     await asyncio.sleep(POLL if self.is_stopping else self.times.watchdog / 4)
                 finally:
                     os.killpg(process.pid, signal.SIGKILL)
-                    self.status = process.wait()
+                    self.status, self.pid = process.wait(), 0
             self.say(f"the process has ended with status {self.status}")
             if self.status in NOT_RESTARTED and self.timeouts == timeouts:
                 return

@@ -5,13 +5,15 @@ import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from cells import STARTING, WRITING, Cell
+from cells import BASIC_WHERE, DELAYS, STARTING, WRITING, Cell
 from client import Clients, ask
-from member import LONGEST_BACKOFF, Member
+from faults import Fault
+from member import LONGEST_BACKOFF, Member, Times
 
 # The grid shows a broken rule by its letter. The worst comes first.
 RULES = {
     "L": "an acknowledged write is lost",
+    "A": "a read has missed an acknowledged write",
     "F": "the cluster has not recovered after a fix",
     "D": "a majority has discarded intact logs or databases",
     "S": "the fault of one member has stopped another",
@@ -19,10 +21,12 @@ RULES = {
     "K": "a member was ended for a callback that is right",
     "U": "requests fail that do not need the callback",
     "R": "restarts do not become rare",
+    "T": "the recovery from a passing fault is slow",
     "N": "no log names the callback",
     "H": "no history names the fault",
     "?": "the cluster did not start, the fault never fired, or the machine was overloaded",
 }
+DATABASES = "have given up their databases"
 
 
 class Finding(NamedTuple):
@@ -49,37 +53,53 @@ def restless(faulty: list[Member]) -> Iterator[Finding]:
             yield Finding("R", f"{member} has restarted {member.restarts} times")
 
 
+def name_of(cell: Cell) -> str | None:
+    """Returns the call that the member must name, if the fault lies in one."""
+    if cell.is_right or cell.where not in (*BASIC_WHERE, "command"):
+        return None
+    return {"query": "a query", "command": "apply()"}.get(cell.where, f"{cell.where}()")
+
+
 def unnamed(cell: Cell, log_offsets: dict[Member, int]) -> Iterator[Finding]:
-    name = "a query" if cell.where == "query" else f"{cell.where}()"
-    pattern = re.compile(rb"\b" + re.escape(name.encode()))
-    if not cell.is_right and not any(pattern.search(m.log.read_bytes(), at) for m, at in log_offsets.items()):
-        yield Finding("N", f"no log says '{name}'")
+    if name := name_of(cell):
+        pattern = re.compile(rb"\b" + re.escape(name.encode()))
+        if not any(pattern.search(m.log.read_bytes(), at) for m, at in log_offsets.items()):
+            yield Finding("N", f"no log says '{name}'")
 
 
-def forgotten(cell: Cell, faulty: list[Member]) -> Iterator[Finding]:
-    """A healthy process does not write its calls down, so the callback of a single kill may not be known."""
-    name = "a query" if cell.where == "query" else f"{cell.where}()"
-    is_single_kill = cell.how == "kill" and all(m.callbacks()[cell.where].fired < 2 for m in faulty)
-    pattern = rb"\b" + re.escape(name.encode()) + (b"|unclean_end" if is_single_kill else b"")
-    histories = b"".join(file.read_bytes() for m in faulty for file in m.dir.glob("kept-history"))
-    if not cell.is_right and not re.search(pattern, histories):
-        yield Finding("H", f"no history says '{name}'")
+def forgotten(cell: Cell, faulty: list[Member], fault: Fault) -> Iterator[Finding]:
+    signs = [name] if (name := name_of(cell)) else []
+    # A healthy process does not write its calls down, so the callback of a single kill may not be known.
+    if name and cell.how == "kill" and all(fault.fired(member) < 2 for member in faulty):
+        signs.append("unclean_end")
+    signs += {"thread": ["crash", "unclean_end"], "storage": ["disk_full", "snapshot_fails"]}.get(cell.where, [])
+    histories = b"".join(member.history() for member in faulty)
+    if signs and not any(re.search(rb"\b" + re.escape(sign.encode()), histories) for sign in signs):
+        yield Finding("H", f"no history says '{signs[0]}'")
 
 
 def needlessly_down(cell: Cell, clients: list[Clients], since: float) -> Iterator[Finding]:
-    """A read waits for the writes before it, and a member that starts needs its state for both."""
-    if cell.where not in WRITING + STARTING:
-        for kind in ["write"] if cell.where == "query" else ["write", "read"]:
-            if not any(c.is_served(kind, since) for c in clients):
-                yield Finding("U", f"no member serves a {kind}")
+    if cell.where == "query":
+        kinds = ["write"]
+    elif cell.where == "storage":
+        kinds = ["read"]
+    # A read waits for the writes before it, and a member that starts needs its state for both.
+    elif cell.where in WRITING + STARTING or cell.where not in (*BASIC_WHERE, "command"):
+        kinds = []
+    else:
+        kinds = ["write", "read"]
+    for kind in kinds:
+        if not any(c.is_served(kind, since) for c in clients):
+            yield Finding("U", f"no member serves a {kind}")
 
 
-def spread(healthy: list[Clients], since: float) -> Iterator[Finding]:
+def spread(healthy: list[Clients], since: float, has_quorum: bool) -> Iterator[Finding]:
+    """Healthy members can serve without the faulty one only if they are a quorum."""
     for c in healthy:
         pause, kind = max((c.longest_pause(kind, since), kind) for kind in c.served)
         if c.member.restarts:
             yield Finding("S", f"the healthy {c.member} has restarted")
-        elif pause > c.member.times.some_seconds:
+        elif has_quorum and pause > c.member.times.some_seconds:
             yield Finding("S", f"the healthy {c.member} served no {kind} for {pause:.0f} s")
 
 
@@ -91,15 +111,38 @@ def ended_unjustly(cell: Cell, faulty: list[Member]) -> Iterator[Finding]:
             yield Finding("K", f"{member} has restarted")
 
 
-def discarded(cell: Cell, members: list[Member], with_intact_database: list[Member]) -> Iterator[Finding]:
-    """A rebuild does not count if the member has asked its peers whether they can spare it."""
-    if (n := sum(b'"event":"resync"' in m.events.read_bytes() for m in members)) > 1:
+def time_to_recover(cell: Cell, times: Times, first_start: float, stall: float) -> float:
+    """The cluster's first start and the tool's own stall show how fast the machine is just now."""
+    allowed = times.watchdog + 2 * first_start + 4 * stall
+    if cell.how in DELAYS:  # The last call still has to end, or to be ended.
+        allowed += times.apply_timeout + times.watchdog
+    if cell.span != "once":  # The pauses between tries have doubled for as long as the fault has lasted.
+        allowed += 2 * times.some_seconds
+    return allowed
+
+
+def slow(seconds: float, allowed: float) -> Iterator[Finding]:
+    if seconds > allowed:
+        yield Finding("T", f"all members served again after {seconds:.1f} s, of at most {allowed:.1f} s")
+
+
+def discarded(members: list[Member], with_bad_database: set[Member]) -> Iterator[Finding]:
+    """The engine counts the databases that it has lost. A rebuild for which a member has asked its peers does not
+    count, and its event says so."""
+    def unasked(member: Member) -> int:
+        asked = sum("kept over two faults" in event["reason"] for event in member.events("fatal"))
+        return int(member.shared.discards) - asked
+
+    if (n := sum(bool(member.events("resync")) for member in members)) > 1:
         yield Finding("D", f"{n} members have given up their logs")
-    replaced = re.compile(rb"state at entry \d+ is replaced: (?!the snapshot is newer)")
-    n = sum(len(replaced.findall(m.log.read_bytes())) > m.events.read_bytes().count(b"kept over two faults")
-            for m in with_intact_database)
-    if n > 1 and cell.how != "overrun":
-        yield Finding("D", f"{n} members have given up their databases")
+    if (n := sum(unasked(member) > 0 for member in members if member not in with_bad_database)) > 1:
+        yield Finding("D", f"{n} members {DATABASES}")
+
+
+def stale(clients: list[Clients]) -> Iterator[Finding]:
+    for c in clients:
+        for key, reply in list(c.misread.items())[:1]:
+            yield Finding("A", f"{c.member} has read {key} as {'missing' if reply == '$-1' else reply[1:]}")
 
 
 async def lost(member: Member, keys: set[str]) -> list[Finding]:

@@ -1,28 +1,25 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs one cell on a new cluster of three members:
 
-    serve and save -> provoke the fault -> it passes ----------> serve and save -> read all writes at each member
-                                        -> it lasts -> a fix ->
+    serve and save -> begin the fault -> it passes ----------> serve and save -> read all writes at each member
+                                      -> it lasts -> a fix ->
 
-A cluster that does not recover from a passing fault gets the fix too, so that its writes can still be checked."""
+A cluster that does not recover from a passing fault gets the fix too, so that its writes can still be checked. A
+member that is down in a cell goes down before the fault, and returns when that ends."""
 import asyncio
 import contextlib
 import itertools
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from pathlib import Path
 
+import faults
 import oracle
-from cells import LOADING, STARTING, Cell
-from client import Clients, info
+from cells import Cell
+from client import Clients, Writes, info
+from faults import Fault, NotTried, until
 from member import IDS, POLL, Member, Times, free_host
 from oracle import Finding
-
-FOR_EVER = 1 << 62
-
-
-class NotTried(Exception):
-    pass
 
 
 async def callbacks_of(command: list[str], folder: Path, times: Times) -> list[str]:
@@ -42,85 +39,99 @@ async def callbacks_of(command: list[str], folder: Path, times: Times) -> list[s
 
 
 class Trial:
-    def __init__(self, cell: Cell, command: list[str], folder: Path, times: Times) -> None:
+    def __init__(self, cell: Cell, command: list[str], folder: Path, times: Times, fault: Fault | None = None) -> None:
+        """A fix touches the program's file, so no other cluster may run that."""
         self.cell, self.times, self.program = cell, times, Path(command[0])
-        self.faults = {cell.where: cell.how} | ({"apply": "error"} if cell.where == "rollback" else {})
-        failpoints = ";".join(f"raftlog/engine/{where}=return({how})" for where, how in self.faults.items())
+        self.fault = fault or faults.of_cell(cell)
         host = free_host()
-        self.members = [Member(n, command, failpoints, folder, host, times) for n in IDS]
-        self.clients = [Clients(member) for member in self.members]
+        self.members = [Member(n, command, self.fault.failpoints, folder, host, times) for n in IDS]
+        self.writes = Writes()
+        self.clients = [Clients(member, self.writes) for member in self.members]
         self.faulty: list[Member] = []
-        self.with_intact_database = self.members
+        self.down: list[Member] = []
+        self.with_bad_database: set[Member] = set()  # The trial itself has given these a reason to discard it.
+        self.tasks: list[asyncio.Task[None]] = []
         self.findings: list[Finding] = []
+        self.first_start = self.recovery = 0.0  # It took so long until all members served.
 
     async def run(self) -> None:
-        try:
-            await self.begin()
-            await self.strike()
-            await self.read_back()
-            self.findings += oracle.discarded(self.cell, self.members, self.with_intact_database)
-            self.findings += await self.settle(lambda: oracle.forgotten(self.cell, self.faulty))
-        except NotTried as why:
-            self.findings.append(Finding("?", str(why)))
-        finally:
-            for clients in self.clients:
-                clients.stop()
-            await asyncio.gather(*(member.kill() for member in self.members))
-        stall = max(member.longest_poll for member in self.members)
-        if self.findings and stall > self.times.watchdog / 2:
-            self.findings.append(Finding("?", f"the tool itself stalled for {stall:.1f} s, so try fewer --jobs"))
+        with contextlib.ExitStack() as cleanup:
+            try:
+                self.fault.prepare(self.members, cleanup)
+                await self.found()
+                await self.strike()
+                await self.read_back()
+                self.findings += oracle.stale(self.clients)
+                self.findings += oracle.discarded(self.members, self.with_bad_database)
+                self.findings += await self.settle(lambda: oracle.forgotten(self.cell, self.faulty, self.fault))
+                await self.afterwards()
+            except NotTried as why:
+                self.findings.append(Finding("?", str(why)))
+            finally:
+                for clients in self.clients:
+                    clients.stop()
+                for task in self.tasks:
+                    task.cancel()
+                await asyncio.gather(*(member.kill() for member in self.members))
 
-    async def begin(self) -> None:
+    async def while_it_lasts(self) -> None:
+        """A subclass may look at the cluster here. The fault has struck, and ends only after this."""
+
+    async def afterwards(self) -> None:
+        """A subclass may look at the cluster here. It has recovered, and its clients have stopped."""
+
+    def meanwhile(self, work: Coroutine[None, None, None]) -> None:
+        """Runs the work beside the trial, at most until that ends."""
+        self.tasks.append(asyncio.create_task(work))
+
+    @property
+    def stall(self) -> float:
+        """The tool itself has once waited so long for a processor."""
+        return max(member.longest_poll for member in self.members)
+
+    async def found(self) -> None:
+        since = time.monotonic()
         for member in self.members:
             member.start()
         if wrong := await self.recover("?"):
             raise NotTried(f"before any fault, {wrong[0].text}")
+        self.first_start = self.time_to_serve(since)
+        if self.cell.others == "down":
+            self.down = [await self.member_in_role("follower")]
+            self.down[0].say("it is killed, and stays down")
+            await self.down[0].kill()
+        up = [member for member in self.members if member not in self.down]
+        self.faulty = up if self.cell.who == "all" else [await self.member_in_role(self.cell.who)]
+
+    async def member_in_role(self, role: str) -> Member:
         end = time.monotonic() + self.times.patience
-        while not self.faulty:
-            if time.monotonic() > end:
-                raise NotTried(f"there is no {self.cell.who}")
+        while time.monotonic() < end:
+            for member in self.members:
+                if (await info(member)).get("role") == role:
+                    return member
             await asyncio.sleep(POLL)
-            in_role = [m for m in self.members if (await info(m)).get("role") == self.cell.who]
-            self.faulty = self.members if self.cell.who == "all" else in_role[:1]
+        raise NotTried(f"there is no {role}")
 
     async def strike(self) -> None:
         began, log_offsets = time.monotonic(), {member: member.log.stat().st_size for member in self.faulty}
-        await self.provoke()
-        is_once = self.cell.span == "once"
-        await self.until(lambda: is_once and all(self.fired()), self.times.some_seconds)
+        for member in self.faulty:
+            member.say("the fault begins")
+        await self.fault.begin(self)
+        await until(lambda: self.cell.span == "once" and all(self.fired()), self.times.some_seconds)
         if self.cell.span == "seconds":
             await asyncio.sleep(self.times.some_seconds)
         if self.cell.span == "lasting":
             await self.endure(log_offsets)
-        else:
-            self.set_faults(self.faulty, 0)
-            self.findings += await self.recover("O")
-        needs_fix = self.cell.span == "lasting" or bool(self.findings)
+        await self.while_it_lasts()
+        needs_fix = self.cell.span == "lasting" and self.fault.needs_fix
+        if not needs_fix:
+            needs_fix = not await self.let_pass()
         self.findings += oracle.ended_unjustly(self.cell, self.faulty)
         if needs_fix:
             await self.fix()
             self.findings += await self.recover("F")
-        self.findings += oracle.spread([c for c in self.clients if c.member not in self.faulty], began)
-
-    async def provoke(self) -> None:
-        """The load reaches most callbacks. prefetch() needs entries in a row, and some callbacks need a start."""
-        where, count = self.cell.where, 1 if self.cell.span == "once" else FOR_EVER
-        for clients in self.clients:
-            clients.batch = 16 if where == "prefetch" else 1
-        # A start calls get_seat() only if a write has followed the last snapshot, so it may take several.
-        tries = 4 if where == "get_seat" else 1
-        for _ in range(tries):
-            stopped = self.faulty if where in STARTING else []
-            await asyncio.gather(*(member.stop() for member in stopped))
-            self.set_faults(self.faulty, count)
-            for member in stopped:
-                if where in LOADING:  # Without this file, a start replaces a database by a snapshot.
-                    (member.dir / "durable").unlink(missing_ok=True)
-                    self.with_intact_database = [m for m in self.members if m not in stopped]
-                member.start()
-            if await self.until(lambda: any(self.fired()), self.times.patience / tries):
-                return
-        raise NotTried("the fault has never fired")
+        healthy = [c for c in self.clients if c.member not in self.faulty + self.down]
+        self.findings += oracle.spread(healthy, began, has_quorum=not self.down)
 
     async def endure(self, log_offsets: dict[Member, int]) -> None:
         since = time.monotonic()
@@ -132,13 +143,35 @@ class Trial:
 
         self.findings += await self.settle(check)
 
+    async def let_pass(self) -> bool:
+        """Ends the fault, and returns True if the cluster then recovers by itself."""
+        await self.end_fault(self.faulty)
+        self.bring_back()
+        since = time.monotonic()
+        if wrong := await self.recover("O"):
+            self.findings += wrong
+            return False
+        self.recovery = self.time_to_serve(since)
+        return True
+
     async def fix(self) -> None:
+        self.bring_back()
         for member in self.faulty:
             await member.stop()
-            self.set_faults([member], 0)
+            await self.end_fault([member])
             self.program.touch()
             member.say("a fixed program is deployed")
             member.start()
+
+    async def end_fault(self, members: list[Member]) -> None:
+        await self.fault.end(members)
+        for member in members:
+            member.say("the fault ends")
+
+    def bring_back(self) -> None:
+        for member in self.down:
+            if not member.supervisor:
+                member.start()
 
     async def recover(self, rule: str) -> list[Finding]:
         since, snapshots = time.monotonic(), {member: member.snapshots() for member in self.members}
@@ -148,13 +181,18 @@ class Trial:
 
         return await self.settle(check)
 
+    def time_to_serve(self, since: float) -> float:
+        """Returns how long it took until each member had served each kind of request that was sent since then."""
+        return max(next(answered for sent, answered in served if sent >= since)
+                   for clients in self.clients for served in clients.served.values()) - since
+
     async def read_back(self) -> None:
         for clients in self.clients:
             clients.stop()
         is_down = any(finding.rule == "F" for finding in self.findings)
 
         async def read_at(member: Member) -> None:
-            keys = {key for clients in self.clients for key in clients.acknowledged}
+            keys = set(self.writes.acknowledged)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self.times.watchdog if is_down else self.times.patience):
                     while keys:
@@ -165,21 +203,9 @@ class Trial:
 
         await asyncio.gather(*map(read_at, self.members))
 
-    def set_faults(self, members: list[Member], count: int) -> None:
-        for member in members:
-            member.say("the fault begins" if count else "the fault ends")
-            for where in self.faults:
-                member.callbacks()[where].left = count
-
     def fired(self) -> list[int]:
-        return [member.callbacks()[self.cell.where].fired for member in self.faulty]
-
-    async def until(self, condition: Callable[[], bool], seconds: float) -> bool:
-        end = time.monotonic() + seconds
-        while not (holds := condition()) and time.monotonic() < end:
-            await asyncio.sleep(4 * POLL)
-        return holds
+        return [self.fault.fired(member) for member in self.faulty]
 
     async def settle(self, check: Callable[[], Iterable[Finding]]) -> list[Finding]:
         """Waits until the check finds nothing, and else returns what it still finds."""
-        return [] if await self.until(lambda: not any(check()), self.times.patience) else list(check())
+        return [] if await until(lambda: not any(check()), self.times.patience) else list(check())

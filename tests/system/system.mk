@@ -29,11 +29,12 @@ chaos: built
 $(B)/bin/matrix-engines: private LDFLAGS += -Wl,-S
 $(call program,matrix-engines,tests/system/matrix/engines.c $(TEST_MAIN_SRC),$(EXAMPLE_HEAP) -llmdb -lmicrohttpd)
 $(B)/bin/matrix-engines: $(EXAMPLE_HEAP)
-$(B)/tests/integration/test_matrix: | $(B)/bin/matrix-engines
+# Any test in Python may have rows (tests/lib/rows.py).
+$(PY_TESTS): | $(B)/bin/matrix-engines
 
 matrix: $(BUILD)/has-build $(BUILD)/has-cluster
 	+@$(PARALLEL) $(B)/bin/matrix-engines
-	@bash failpoints/chaos/run.sh matrix --out $(BUILD)/matrix $(MATRIX) \
+	@bash failpoints/chaos/run.sh matrix --out $(BUILD)/matrix --all-ways --known tests/system/matrix/known-failures.txt $(MATRIX) \
 	    $(foreach k,plain slices fork view disk concurrent,--node '$k=$(B)/bin/matrix-engines --kind $k')
 
 hosts: built $(BUILD)/has-hosts

@@ -128,7 +128,7 @@ static int transfer(const char *dir, uint64_t *sum, bool writes)
     }
     /* cppcheck-suppress IOWithoutPositioning ; Only one of the two calls is made. */
     const size_t n = writes ? fwrite(sum, sizeof *sum, 1, file) : fread(sum, sizeof *sum, 1, file);
-    return fclose(file) == 0 && n == 1 ? 0 : -EIO;
+    return fclose(file) != 0 ? -errno : n == 1 ? 0 : -EIO;
 }
 
 static int view_files(void *user, void *view, const char *dir)
