@@ -4,29 +4,23 @@
  *     test-probe command LINE         is a test program whose one test runs LINE
  *     test-probe is-off NAME [LIST]   sets RGUARD_TEST_OFF to LIST; exits with 1 if NAME is off
  */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
 
-#include <cmocka.h>
-
 #include "guard/support/testing.h"
 #include "sh.h"
+#include "unit.h"
 
 static const char *argument;
 
-static void probe_command(void **state)
+TEST(probe_command)
 {
-    (void)state;
     sh_exited(sh_run("%s", argument), 0);
 }
 
 int main(int argc, char **argv)
 {
-    const struct CMUnitTest command[] = {cmocka_unit_test(probe_command)};
     if (argc < 3) {
         return EX_USAGE;
     }
@@ -35,5 +29,5 @@ int main(int argc, char **argv)
         return (argc > 3 && setenv("RGUARD_TEST_OFF", argv[3], 1) != 0) ||
                rguard__test_off(argument);
     }
-    return cmocka_run_group_tests(command, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The lint of the ABI, on a copy of the headers: it allows growth at the end, and nothing else. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-
-#include <cmocka.h>
 
 #include "sh.h"
+#include "unit.h"
 
 /* After @edits of sed to all headers, and @renames to the bytes of the library. */
 static int lint(const char *edits, const char *renames)
@@ -24,18 +20,16 @@ static int lint(const char *edits, const char *renames)
         edits, renames);
 }
 
-static void growth_at_the_end_is_allowed(void **state)
+TEST(growth_at_the_end_is_allowed)
 {
-    (void)state;
     sh_exited(lint("/^struct rguard_window_options/,/^}/ s/^}/uint64_t planted; }/;"
                    "s/RGUARD_CHECK_FULL = 1/&, RGUARD_CHECK_PLANTED = 99/",
                    ""),
               0);
 }
 
-static void all_else_is_found(void **state)
+TEST(all_else_is_found)
 {
-    (void)state;
     sh_exited(lint("s/uint32_t audit_every;/& uint32_t planted;/;"
                    "/^struct rguard_peer/,/^}/ s/^}/uint64_t planted; }/;"
                    "s/live_slots, live_bytes/live_bytes, live_slots/;"
@@ -57,9 +51,5 @@ static void all_else_is_found(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(growth_at_the_end_is_allowed),
-        cmocka_unit_test(all_else_is_found),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

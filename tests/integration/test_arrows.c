@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The lint of the modules, on a copy of the tree: it is silent, and finds what is planted. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-
-#include <cmocka.h>
 
 #include "sh.h"
+#include "unit.h"
 
 static char dir[128];
 
@@ -39,9 +35,8 @@ static void plant_call(const char *module, const char *name, const char *callee)
               0);
 }
 
-static void an_include_upwards_in_each_module(void **state)
+TEST_WITH(an_include_upwards_in_each_module, set_up, tear_down)
 {
-    (void)state;
     sh_exited(lint(), 0);
     sh_exited(sh_run("cd %s && for top in guard/heap failpoints/tool wal/shared raftlog/tool "
                      "raftlog/tool/converge raftlog/tool/kv/server; do "
@@ -64,18 +59,16 @@ static void finds(const char *file, const char *line, const char *words)
     sh_exited(sh_run("rm %s/%s", dir, file), 0);
 }
 
-static void examples_and_bindings_know_only_installed_headers(void **state)
+TEST_WITH(examples_and_bindings_know_only_installed_headers, set_up, tear_down)
 {
-    (void)state;
     finds("examples/new/a.c", "#include \"guard/support/words.h\"",
           "new/a.c: must not know guard/");
     finds("raftlog/bindings/rust/a.h", "#include \"wal/log/log.h\"", "a.h: must not know wal/");
     finds("examples/a.cpp", "#include <raftguard/words.h>", "words.h>, which is not installed");
 }
 
-static void a_file_in_the_wrong_place(void **state)
+TEST_WITH(a_file_in_the_wrong_place, set_up, tear_down)
 {
-    (void)state;
     finds("wal/a.c", "", "wal/a.c: lies at the top of a layer");
     finds("wal/a.h", "void rguard__a(void);", "wal/a.h: is installed, and uses a private name");
     finds("raftlog/tool/kv/new/a.h", "", "new/a.h: lies in no module");
@@ -83,17 +76,15 @@ static void a_file_in_the_wrong_place(void **state)
     finds("new/a.rs", "", "new/a.rs: lies in no module");
 }
 
-static void a_call_sideways_without_a_header(void **state)
+TEST_WITH(a_call_sideways_without_a_header, set_up, tear_down)
 {
-    (void)state;
     plant_call("raftlog/protocol", "planted", "rguard__images_invalidate");
     sh_exited(lint(), 1);
     sh_printed("raftlog/protocol/planted.c: must not know raftlog/apply/images.c");
 }
 
-static void a_circle_of_four(void **state)
+TEST_WITH(a_circle_of_four, set_up, tear_down)
 {
-    (void)state;
     plant_call("wal/log", "a", "b");
     plant_call("wal/log", "b", "c");
     plant_call("wal/log", "c", "a");
@@ -106,13 +97,5 @@ static void a_circle_of_four(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(an_include_upwards_in_each_module, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(examples_and_bindings_know_only_installed_headers, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(a_file_in_the_wrong_place, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(a_call_sideways_without_a_header, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(a_circle_of_four, set_up, tear_down),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

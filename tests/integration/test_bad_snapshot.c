@@ -3,17 +3,14 @@
  * memory, with an incremental digest.
  * test_kv_bad_snapshot.py has the cases in which a process ends. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include <cmocka.h>
-
 #include "cluster.h"
 #include "sh.h"
+#include "unit.h"
 
 #define THRESHOLD   20u
 #define PATIENCE_MS 20000u
@@ -199,9 +196,8 @@ static void test_a_stray_write_is_found_and_undone(void **state)
     assert_int_equal(cluster_info(&cluster, 1).reloads + cluster_info(&cluster, 2).reloads, 0);
 }
 
-static void test_without_the_check_a_stray_write_is_stored(void **state)
+TEST_WITH(test_without_the_check_a_stray_write_is_stored, NULL, end)
 {
-    (void)state;
     /* The comparison after a load would refuse the stored snapshot, and so hide it. */
     setenv("RGUARD_TEST_OFF", "snapshot_content,load_digest", 1);
     begin(STREAM);
@@ -212,9 +208,8 @@ static void test_without_the_check_a_stray_write_is_stored(void **state)
     assert_true(sums[0].value > 1000000);
 }
 
-static void test_a_repair_takes_the_older_snapshot(void **state)
+TEST_WITH(test_a_repair_takes_the_older_snapshot, NULL, end)
 {
-    (void)state;
     begin(STREAM);
     const uint64_t behind_the_older = sums[0].view + 1;
     write_until_snapshot(0);
@@ -252,15 +247,13 @@ static bool keeps_the_bad_snapshot(void)
                   (unsigned long long)unloadable) == 0;
 }
 
-static void test_a_snapshot_that_does_not_load_goes_once_it_is_replaced(void **state)
+TEST_WITH(test_a_snapshot_that_does_not_load_goes_once_it_is_replaced, NULL, end)
 {
-    (void)state;
     assert_false(keeps_the_bad_snapshot());
 }
 
-static void test_a_node_whose_snapshots_do_not_load_takes_a_peers(void **state)
+TEST_WITH(test_a_node_whose_snapshots_do_not_load_takes_a_peers, NULL, end)
 {
-    (void)state;
     begin(STREAM);
     write_until_snapshot(0);
     cluster_down(&cluster, 0);
@@ -305,9 +298,8 @@ static void prepare_after_wrong_builds(struct test_node *node, struct rguard_rep
     sums[0].refuses_from = 0;
 }
 
-static void test_a_wrong_build_does_not_start_and_keeps_the_directory(void **state)
+TEST_WITH(test_a_wrong_build_does_not_start_and_keeps_the_directory, NULL, end)
 {
-    (void)state;
     begin(PIECE);
     write_until_snapshot(0);
     write_until_snapshot(0);
@@ -330,9 +322,8 @@ static void prepare_shortage(struct test_node *node, struct rguard_replica_optio
     node->engine.engine.digest_snapshot = run_short;
 }
 
-static void test_a_shortage_is_no_damage(void **state)
+TEST_WITH(test_a_shortage_is_no_damage, NULL, end)
 {
-    (void)state;
     begin(STREAM);
     cluster_down(&cluster, 0);
     cluster.prepare = prepare_shortage;
@@ -345,16 +336,10 @@ static void test_a_shortage_is_no_damage(void **state)
 int main(void)
 {
     static enum way ways[] = {PIECE, STREAM, FILES};
-    const struct CMUnitTest tests[] = {
-        {"a stray write, one piece", test_a_stray_write_is_found_and_undone, NULL, end, &ways[0]},
-        {"a stray write, a stream", test_a_stray_write_is_found_and_undone, NULL, end, &ways[1]},
-        {"a stray write, files", test_a_stray_write_is_found_and_undone, NULL, end, &ways[2]},
-        cmocka_unit_test_teardown(test_without_the_check_a_stray_write_is_stored, end),
-        cmocka_unit_test_teardown(test_a_repair_takes_the_older_snapshot, end),
-        cmocka_unit_test_teardown(test_a_snapshot_that_does_not_load_goes_once_it_is_replaced, end),
-        cmocka_unit_test_teardown(test_a_node_whose_snapshots_do_not_load_takes_a_peers, end),
-        cmocka_unit_test_teardown(test_a_wrong_build_does_not_start_and_keeps_the_directory, end),
-        cmocka_unit_test_teardown(test_a_shortage_is_no_damage, end),
-    };
-    return cmocka_run_group_tests_name("bad snapshot", tests, NULL, NULL);
+    ADD_TEST("a stray write, one piece", test_a_stray_write_is_found_and_undone, NULL, end,
+             &ways[0]);
+    ADD_TEST("a stray write, a stream", test_a_stray_write_is_found_and_undone, NULL, end,
+             &ways[1]);
+    ADD_TEST("a stray write, files", test_a_stray_write_is_found_and_undone, NULL, end, &ways[2]);
+    return run_all_tests(NULL, NULL);
 }

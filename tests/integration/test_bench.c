@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-bench as a user runs it: its rows, the file it leaves, its exit codes, and
  * that it leaves nothing else, however it ends. What the figures are is no matter here. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,13 +8,13 @@
 #include <sys/inotify.h>
 #include <sys/wait.h>
 
-#include <cmocka.h>
 #include <poll.h>
 #include <signal.h>
 #include <time.h>
 #include <unistd.h>
 
 #include "sh.h"
+#include "unit.h"
 
 static int setup(void **state)
 {
@@ -43,17 +40,15 @@ static int bench(const char *prefix, const char *args)
     return code;
 }
 
-static void test_the_list_has_each_row_with_its_anchor(void **state)
+TEST(test_the_list_has_each_row_with_its_anchor)
 {
-    (void)state;
     assert_int_equal(bench("", "--list"), 0);
     sh_printed("wal.append_4k_qd1               raw durable write of 4 KiB\n");
     sh_printed("raftlog.idle_cost ");
 }
 
-static void test_usage(void **state)
+TEST(test_usage)
 {
-    (void)state;
     assert_int_equal(bench("", "--help"), 0);
     sh_printed("--seconds");
     assert_int_equal(bench("", "-h"), 0);
@@ -70,7 +65,7 @@ static void test_usage(void **state)
     assert_string_equal(sh_output, "rguard-bench: -x: no such option (see rguard-bench --help)\n");
 }
 
-static void test_json_is_what_the_file_holds(void **state)
+TEST_WITH(test_json_is_what_the_file_holds, setup, teardown)
 {
     char args[300];
     static char printed[sizeof sh_output];
@@ -91,7 +86,7 @@ static void test_json_is_what_the_file_holds(void **state)
     assert_null(strstr(sh_output, "\"wal.scan_hot\""));
 }
 
-static void test_a_real_log_on_a_real_disk(void **state)
+TEST_WITH(test_a_real_log_on_a_real_disk, setup, teardown)
 {
     char args[300];
     snprintf(args, sizeof args, "--only append_4k_qd1 --seconds 0.1 --dir '%s'", (char *)*state);
@@ -101,7 +96,7 @@ static void test_a_real_log_on_a_real_disk(void **state)
     assert_false(sh_count_names(*state, "tmp-"));
 }
 
-static void test_a_row_that_cannot_run(void **state)
+TEST_WITH(test_a_row_that_cannot_run, setup, teardown)
 {
     char args[300];
     snprintf(args, sizeof args, "--only append_64x512 --seconds 0.1 --dir '%s'", (char *)*state);
@@ -166,26 +161,17 @@ static void interrupt_at(const char *dir, const char *prefix)
     assert_false(sh_count_names(dir, "bench.json")); /* half a run is no result */
 }
 
-static void test_interrupt_cleans_up(void **state)
+TEST_WITH(test_interrupt_cleans_up, setup, teardown)
 {
     interrupt_at(*state, "tmp-");
 }
 
-static void test_interrupt_before_the_first_row(void **state)
+TEST_WITH(test_interrupt_before_the_first_row, setup, teardown)
 {
     interrupt_at(*state, "calibration");
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_the_list_has_each_row_with_its_anchor),
-        cmocka_unit_test(test_usage),
-        cmocka_unit_test_setup_teardown(test_json_is_what_the_file_holds, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_a_real_log_on_a_real_disk, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_a_row_that_cannot_run, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_interrupt_cleans_up, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_interrupt_before_the_first_row, setup, teardown),
-    };
-    return cmocka_run_group_tests_name("bench", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

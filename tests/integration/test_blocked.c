@@ -1,13 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests what three real replicas do with an entry that keeps failing: they stay members, judge a
  * tolerated result, fill each other, and reject the entry only where that is safe. */
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stddef.h>
 
 #include "cluster.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -252,10 +249,9 @@ static void on_read(void *user, int status)
     on_answer(user, status, NULL, 0);
 }
 
-static void test_blocked_replicas_stay_members_until_an_operator_rejects(void **state)
+TEST(test_blocked_replicas_stay_members_until_an_operator_rejects)
 {
     char path[256], kept[sizeof(uint64_t)];
-    (void)state;
     begin(RGUARD_REPEAT_TOLERATE, FAILS);
     start();
     const uint64_t digest = cluster_info(&t.c, 0).digest, index = block();
@@ -297,9 +293,8 @@ static void test_blocked_replicas_stay_members_until_an_operator_rejects(void **
     cluster_destroy(&t.c);
 }
 
-static void test_a_replay_with_a_fixed_engine_skips_the_rejected_entry(void **state)
+TEST(test_a_replay_with_a_fixed_engine_skips_the_rejected_entry)
 {
-    (void)state;
     begin(RGUARD_REPEAT_REJECT, FAILS);
     start();
     const uint64_t digest = cluster_info(&t.c, 0).digest;
@@ -322,7 +317,7 @@ static void test_a_replay_with_a_fixed_engine_skips_the_rejected_entry(void **st
 }
 
 /* The command fills a frame, so the member that returns gets it before its rejection. */
-static void test_an_absent_member_takes_force_and_never_applies_the_entry(void **state)
+TEST(test_an_absent_member_takes_force_and_never_applies_the_entry)
 {
     char why[512];
     (void)state; /* The switches are "reject_all" and "reject_commit". */
@@ -345,7 +340,7 @@ static void test_an_absent_member_takes_force_and_never_applies_the_entry(void *
     cluster_destroy(&t.c);
 }
 
-static void test_a_write_that_a_new_build_fails_on_is_not_rejected(void **state)
+TEST(test_a_write_that_a_new_build_fails_on_is_not_rejected)
 {
     char why[512];
     (void)state; /* The switch is "never_applied". */
@@ -375,11 +370,10 @@ static void on_change(void *user, int status)
     on_answer(user, status, NULL, 0);
 }
 
-static void test_a_change_of_members_takes_force(void **state)
+TEST(test_a_change_of_members_takes_force)
 {
     const struct rguard_change removal = {sizeof removal, RGUARD_CHANGE_REMOVE, 3, 0, NULL};
     char why[512];
-    (void)state;
     begin(RGUARD_REPEAT_REJECT, FAILS);
     start();
     cluster_down(&t.c, 2);
@@ -395,7 +389,7 @@ static void test_a_change_of_members_takes_force(void **state)
 
 /* ---- one member has applied the entry -------------------------------------------------------- */
 
-static void test_the_others_are_filled_from_a_member_that_has_applied_it(void **state)
+TEST(test_the_others_are_filled_from_a_member_that_has_applied_it)
 {
     (void)state; /* The switch is "fill". */
     begin(RGUARD_REPEAT_REJECT, FAILS);
@@ -432,13 +426,12 @@ static bool third_is_blocked_later(struct cluster *c)
 }
 
 /* The others can ask for a state only once node 3 is blocked, so it has taken no snapshot before. */
-static void test_a_blocked_member_fills_those_that_are_blocked_earlier(void **state)
+TEST(test_a_blocked_member_fills_those_that_are_blocked_earlier)
 {
     static const uint64_t bad = BAD, worse = WORSE;
     const struct rguard_proposal both[] = {{&bad, sizeof bad, on_answer, NULL},
                                            {&worse, sizeof worse, on_answer, NULL}};
     size_t taken;
-    (void)state;
     begin(RGUARD_REPEAT_TOLERATE, FAILS);
     t.bug[2] = NO_BUG;
     t.no_restore[0] = t.no_restore[1] = true;
@@ -487,14 +480,14 @@ static void overrule_a_member(unsigned more)
     cluster_destroy(&t.c);
 }
 
-static void test_a_member_that_has_applied_a_rejected_entry_gives_it_up(void **state)
+TEST(test_a_member_that_has_applied_a_rejected_entry_gives_it_up)
 {
     (void)state; /* The switch is "reject_undo". */
     overrule_a_member(0);
     overrule_a_member(8);
 }
 
-static void test_an_entry_that_a_member_has_applied_cannot_be_rejected(void **state)
+TEST(test_an_entry_that_a_member_has_applied_cannot_be_rejected)
 {
     char why[512];
     (void)state; /* The switch is "reject_applied". */
@@ -513,10 +506,9 @@ static void test_an_entry_that_a_member_has_applied_cannot_be_rejected(void **st
 
 /* ---- tolerated results ----------------------------------------------------------------------- */
 
-static void test_a_tolerated_result_counts_when_a_majority_has_it(void **state)
+TEST(test_a_tolerated_result_counts_when_a_majority_has_it)
 {
     /* The switch is "tolerate". */
-    (void)state;
     begin(RGUARD_REPEAT_TOLERATE, OVERRUN);
     start();
     cluster_down(&t.c, 2);
@@ -532,9 +524,8 @@ static void test_a_tolerated_result_counts_when_a_majority_has_it(void **state)
 }
 
 /* Node 3 learns of the mitigation before the entry, and needs none. */
-static void test_a_member_that_meets_no_bug_keeps_its_result(void **state)
+TEST(test_a_member_that_meets_no_bug_keeps_its_result)
 {
-    (void)state;
     begin(RGUARD_REPEAT_REJECT, OVERRUN_AND_FAILS);
     t.bug[2] = NO_BUG;
     start();
@@ -546,7 +537,7 @@ static void test_a_member_that_meets_no_bug_keeps_its_result(void **state)
     cluster_destroy(&t.c);
 }
 
-static void test_tolerated_results_that_differ_do_not_count(void **state)
+TEST(test_tolerated_results_that_differ_do_not_count)
 {
     (void)state; /* The switches are "judge" and "judge_digest". */
     begin(RGUARD_REPEAT_REJECT, OVERRUN_AND_DRIFT);
@@ -563,19 +554,5 @@ static void test_tolerated_results_that_differ_do_not_count(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_blocked_replicas_stay_members_until_an_operator_rejects),
-        cmocka_unit_test(test_a_replay_with_a_fixed_engine_skips_the_rejected_entry),
-        cmocka_unit_test(test_an_absent_member_takes_force_and_never_applies_the_entry),
-        cmocka_unit_test(test_a_write_that_a_new_build_fails_on_is_not_rejected),
-        cmocka_unit_test(test_a_change_of_members_takes_force),
-        cmocka_unit_test(test_the_others_are_filled_from_a_member_that_has_applied_it),
-        cmocka_unit_test(test_a_blocked_member_fills_those_that_are_blocked_earlier),
-        cmocka_unit_test(test_a_member_that_has_applied_a_rejected_entry_gives_it_up),
-        cmocka_unit_test(test_an_entry_that_a_member_has_applied_cannot_be_rejected),
-        cmocka_unit_test(test_a_tolerated_result_counts_when_a_majority_has_it),
-        cmocka_unit_test(test_a_member_that_meets_no_bug_keeps_its_result),
-        cmocka_unit_test(test_tolerated_results_that_differ_do_not_count),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,16 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replica comes back with a tail that nobody else has, and has to catch up. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdio.h>
 
 #include <stdlib.h>
 #include <string.h>
 
-#include <cmocka.h>
-
 #include "cluster.h"
+#include "unit.h"
 
 static void on_cancelled(void *user, int status, void *result, uint64_t index)
 {
@@ -36,11 +32,10 @@ static void write_common(struct cluster *c, uint64_t value)
 
 /* What all have in common is more than one frame, so that the leader's first frames end before the
  * tail does. libraft 0.15 takes the leader's whole commit index from each of them. */
-static void test_old_leader_comes_back_with_a_tail(void **state)
+TEST(test_old_leader_comes_back_with_a_tail)
 {
     struct cluster c;
     unsigned acked = 0;
-    (void)state;
     cluster_init(&c, 3);
     c.election_ms = 500;
     c.heartbeat_ms = 25;
@@ -77,8 +72,5 @@ static void test_old_leader_comes_back_with_a_tail(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_old_leader_comes_back_with_a_tail),
-    };
-    return cmocka_run_group_tests_name("catchup", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

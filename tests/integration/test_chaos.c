@@ -4,6 +4,7 @@
  *
  * Every script works under a directory of the test's own. Only a failed one may leave files there. */
 #include "fp_util.h"
+#include "unit.h"
 
 #include <sys/stat.h>
 
@@ -70,40 +71,34 @@ static void fails(const char *negative, const char *why)
     nothing_is_left();
 }
 
-static void test_follower_rewind(void **state)
+TEST(test_follower_rewind)
 {
-    (void)state;
     passes(CHAOS "follower-rewind.sh");
 }
 
-static void test_handover_storm(void **state)
+TEST(test_handover_storm)
 {
-    (void)state;
     passes(CHAOS "handover-storm.sh");
 }
 
-static void test_fault_that_cannot_fire(void **state)
+TEST(test_fault_that_cannot_fire)
 {
-    (void)state;
     fails("nofire", "FAILED: raftlog/reelect on node ");
 }
 
-static void test_content(void **state)
+TEST(test_content)
 {
-    (void)state;
     fails("lost", "FAILED: acknowledged but lost: k999999");
     fails("refused", "FAILED: refused but there: k");
 }
 
-static void test_terms(void **state)
+TEST(test_terms)
 {
-    (void)state;
     fails("terms", "FAILED: two leaders in term ");
 }
 
-static void test_interrupted(void **state)
+TEST(test_interrupted)
 {
-    (void)state;
     assert_int_equal(run(CHAOS "handover-storm.sh", "", "raftlog/reelect=1*return"), 130);
     assert_null(strstr(out, "passed"));
     nothing_is_left();
@@ -126,11 +121,5 @@ static int remove_dir(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_follower_rewind),
-                                       cmocka_unit_test(test_handover_storm),
-                                       cmocka_unit_test(test_fault_that_cannot_fire),
-                                       cmocka_unit_test(test_content),
-                                       cmocka_unit_test(test_terms),
-                                       cmocka_unit_test(test_interrupted)};
-    return cmocka_run_group_tests_name("chaos", tests, make_dir, remove_dir);
+    return run_all_tests(make_dir, remove_dir);
 }

@@ -4,7 +4,6 @@
 #include <dirent.h>
 #include <fcntl.h>
 #include <limits.h>
-#include <setjmp.h>
 #include <signal.h>
 #include <stdarg.h>
 #include <stdbool.h>
@@ -16,10 +15,9 @@
 #include <time.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "defaults.h"
 #include "sh.h"
+#include "unit.h"
 
 static char dir[64];  /* of this test */
 static char out[96];  /* --out */
@@ -145,9 +143,8 @@ static unsigned processes(void)
 
 /* ---- usage ----------------------------------------------------------------------------------- */
 
-static void bad_usage_exits_with_64(void **state)
+TEST_WITH(bad_usage_exits_with_64, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("", "--fault nonsense"), 64);
     sh_printed("rguard-converge: --fault: 'nonsense' is no fault; known:");
     sh_printed("oob_write");
@@ -191,9 +188,8 @@ static void bad_usage_exits_with_64(void **state)
     assert_int_equal(access(out, F_OK), -1);
 }
 
-static void information_needs_no_cluster(void **state)
+TEST_WITH(information_needs_no_cluster, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("", "--list"), 0);
     sh_printed("oob_write");
     sh_printed("double_free");
@@ -209,9 +205,8 @@ static void information_needs_no_cluster(void **state)
     sh_printed("--baseline");
 }
 
-static void failure_to_run_exits_with_1(void **state)
+TEST_WITH(failure_to_run_exits_with_1, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("", "--out /proc/nowhere"), 1);
     sh_printed("rguard-converge: /proc/nowhere: ");
     setenv("RGUARD_KV", "/nowhere/rguard-kv", 1);
@@ -225,9 +220,8 @@ static void failure_to_run_exits_with_1(void **state)
 
 /* ---- runs ------------------------------------------------------------------------------------ */
 
-static void detectors_on_is_green(void **state)
+TEST_WITH(detectors_on_is_green, make_dir, remove_dir)
 {
-    (void)state;
     char path[128];
     sh_exited(run("", "--fault oob_write,double_free --runs 1 --seed 0x5eed --out %s", out), 0);
     sh_printed("2/2 raftguard runs correct, 0 acked writes lost");
@@ -247,31 +241,27 @@ static void detectors_on_is_green(void **state)
     assert_int_equal(processes(), 0);
 }
 
-static void without_guard_pages_it_is_unsafe(void **state)
+TEST_WITH(without_guard_pages_it_is_unsafe, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("guard_pages", "--fault oob_write --runs 1 --out %s", out), 5);
     sh_printed("nothing noticed it");
     assert_int_equal(sh_count_names(out, "run-"), 1); /* evidence stays */
 }
 
-static void without_the_trap_the_process_dies(void **state)
+TEST_WITH(without_the_trap_the_process_dies, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("trap", "--fault oob_write --runs 1 --out %s", out), 3);
     sh_printed("died unasked: signal 11");
 }
 
-static void without_the_refused_free_replicas_differ(void **state)
+TEST_WITH(without_the_refused_free_replicas_differ, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("double_free,expect", "--fault double_free --runs 1 --out %s", out), 5);
     sh_printed("digest");
 }
 
-static void a_killed_follower_and_the_baseline(void **state)
+TEST_WITH(a_killed_follower_and_the_baseline, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(
         run("", "--fault kill --role follower --runs 1 --baseline libraft --json --out %s", out),
         0);
@@ -279,9 +269,8 @@ static void a_killed_follower_and_the_baseline(void **state)
     sh_printed("\"role\": \"follower\"");
 }
 
-static void libraft_does_not_notice_a_double_free(void **state)
+TEST_WITH(libraft_does_not_notice_a_double_free, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("", "--fault double_free --runs 1 --baseline libraft --json --out %s", out), 0);
     sh_printed("rguard-kv without raftguard, double_free (leader): not noticed");
     sh_printed("\"detected\": null");
@@ -290,9 +279,8 @@ static void libraft_does_not_notice_a_double_free(void **state)
 }
 
 /* Whatever glibc makes of the double free, that row does not decide the exit code. */
-static void sqlite_restarts_in_place_beside_its_baseline(void **state)
+TEST_WITH(sqlite_restarts_in_place_beside_its_baseline, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(
         run("", "--fault double_free,bit_flip --engine sqlite --runs 1 --baseline libraft --out %s",
             out),
@@ -305,9 +293,8 @@ static void sqlite_restarts_in_place_beside_its_baseline(void **state)
     assert_int_equal(processes(), 0);
 }
 
-static void a_read_after_free_is_survived_on_the_heap_and_trapped_in_an_arena(void **state)
+TEST_WITH(a_read_after_free_is_survived_on_the_heap_and_trapped_in_an_arena, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(
         run("", "--fault read_after_free --engine sqlite,arena --runs 1 --json --out %s", out), 0);
     sh_printed("\"survived\": 1");
@@ -315,16 +302,14 @@ static void a_read_after_free_is_survived_on_the_heap_and_trapped_in_an_arena(vo
 }
 
 /* A fault that needs the scrubber cannot be injected into stock libraft, so that gets no row. */
-static void a_fault_without_a_baseline(void **state)
+TEST_WITH(a_fault_without_a_baseline, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("", "--fault bit_flip --runs 1 --baseline libraft --out %s", out), 0);
     sh_printed("1/1 raftguard runs correct");
 }
 
-static void each_kind_of_script_ends_as_required(void **state)
+TEST_WITH(each_kind_of_script_ends_as_required, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(
         run("", "--fault old_leader,hang,wal_bit_flip,poison_entry --engine lmdb --runs 1 --out %s",
             out),
@@ -336,9 +321,8 @@ static void each_kind_of_script_ends_as_required(void **state)
     assert_int_equal(processes(), 0);
 }
 
-static void a_snapshot_is_an_event(void **state)
+TEST_WITH(a_snapshot_is_an_event, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("", "--fault snapshot --runs 1 --election 1000 --heartbeat 20 --out %s", out), 0);
     sh_printed("The leader of 3 nodes took a snapshot. With raftguard, writes paused for ");
     sh_printed("(longest pause; stored after ");
@@ -351,9 +335,8 @@ static void a_snapshot_is_an_event(void **state)
     sh_printed("</span>saving</span>");
 }
 
-static void a_bug_on_every_node_is_tolerated_or_rejected(void **state)
+TEST_WITH(a_bug_on_every_node_is_tolerated_or_rejected, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("",
                   "--fault repeated_overrun,rejected_entry --runs 1 --election 1000 --heartbeat "
                   "200 --out %s",
@@ -374,9 +357,8 @@ static void a_bug_on_every_node_is_tolerated_or_rejected(void **state)
     assert_int_equal(processes(), 0);
 }
 
-static void a_filled_cluster_starts_from_its_snapshots(void **state)
+TEST_WITH(a_filled_cluster_starts_from_its_snapshots, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("",
                   "--engine sqlite --state 3MiB --fault rejected_entry --runs 1 --election 1000 "
                   "--heartbeat 200 --keep --out %s",
@@ -398,9 +380,8 @@ static void a_filled_cluster_starts_from_its_snapshots(void **state)
 }
 
 /* One fill serves both clusters. The timeouts are the library's own. */
-static void the_default_path_has_two_times_and_names_its_options(void **state)
+TEST_WITH(the_default_path_has_two_times_and_names_its_options, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(
         run("",
             "--engine sqlite --defaults --state 1MiB --fault old_off_by_one,slow_disk --runs 1 "
@@ -426,9 +407,8 @@ static void the_default_path_has_two_times_and_names_its_options(void **state)
     assert_int_equal(processes(), 0);
 }
 
-static void etcd_is_a_baseline(void **state)
+TEST_WITH(etcd_is_a_baseline, make_dir, remove_dir)
 {
-    (void)state;
     if (access("/usr/bin/etcd", X_OK) != 0) {
         sh_exited(run("", "--baseline etcd"), 64);
         sh_printed("etcd needs the package etcd-server");
@@ -440,9 +420,8 @@ static void etcd_is_a_baseline(void **state)
     assert_int_equal(processes(), 0);
 }
 
-static void a_campaign_resumes_where_it_stopped(void **state)
+TEST_WITH(a_campaign_resumes_where_it_stopped, make_dir, remove_dir)
 {
-    (void)state;
     const char *args = "--fault oob_write --strikes 5 --resume --out";
     sh_exited(run("", "--runs 2 %s %s", args, out), 0);
     sh_exited(run("", "--runs 5 %s %s", args, out), 0);
@@ -458,9 +437,8 @@ static void a_campaign_resumes_where_it_stopped(void **state)
     sh_printed("another build or other settings");
 }
 
-static void a_soak_leaves_a_history(void **state)
+TEST_WITH(a_soak_leaves_a_history, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run("", "--soak 1s --fault kill,delay,duplicate --role both --seed 7 --out %s", out),
               0);
     sh_printed("replay: rguard-converge --fault kill,delay,duplicate --role both --soak 1s ");
@@ -476,9 +454,8 @@ static int run_node(const char *node, const char *args)
                   args);
 }
 
-static void the_users_node_has_its_row(void **state)
+TEST_WITH(the_users_node_has_its_row, make_dir, remove_dir)
 {
-    (void)state;
     sh_exited(run_node("$RGUARD_BIN/example-node", "--fault oob_write"), 0);
     sh_printed("raftguard  own    oob_write");
     sh_printed("A restart from snapshots was correct.");
@@ -489,9 +466,8 @@ static void the_users_node_has_its_row(void **state)
     sh_printed("<tr><td>your node</td>");
 }
 
-static void a_wrong_node_is_told_what_is_wrong(void **state)
+TEST_WITH(a_wrong_node_is_told_what_is_wrong, make_dir, remove_dir)
 {
-    (void)state;
     static const char *const cases[][2] = {
         {"./nowhere", "ended with status 127 before the run began"},
         {"$RGUARD_BIN/example-node", "no failpoint kv/rest that takes 1*bitflip"},
@@ -516,9 +492,8 @@ static void wait_for_nodes(void)
     assert_int_equal(processes(), 3);
 }
 
-static void ctrl_c_leaves_nothing(void **state)
+TEST_WITH(ctrl_c_leaves_nothing, make_dir, remove_dir)
 {
-    (void)state;
     char args[160];
     snprintf(args, sizeof args, "--fault kill --runs 5 --out %s", out);
     pid_t pid = start("", args);
@@ -532,9 +507,8 @@ static void ctrl_c_leaves_nothing(void **state)
 
 /* The load is over and the tool waits for a node that says nothing: what it knows by then is no
  * verdict, neither printed nor kept as a failed run. */
-static void ctrl_c_reports_what_is_complete(void **state)
+TEST_WITH(ctrl_c_reports_what_is_complete, make_dir, remove_dir)
 {
-    (void)state;
     char args[160];
     snprintf(args, sizeof args, "--fault oob_write,kill --runs 50 --out %s", out);
     pid_t pid = start("", args);
@@ -551,9 +525,8 @@ static void ctrl_c_reports_what_is_complete(void **state)
     assert_int_equal(processes(), 0);
 }
 
-static void ctrl_c_before_the_evidence_is_in(void **state)
+TEST_WITH(ctrl_c_before_the_evidence_is_in, make_dir, remove_dir)
 {
-    (void)state;
     char args[160];
     snprintf(args, sizeof args, "--fault kill --role follower --runs 1 --out %s", out);
     pid_t pid = start("", args);
@@ -574,9 +547,8 @@ static void ctrl_c_before_the_evidence_is_in(void **state)
     assert_int_equal(sh_count_names(out, "run-"), 0);
 }
 
-static void nodes_die_with_a_killed_supervisor(void **state)
+TEST_WITH(nodes_die_with_a_killed_supervisor, make_dir, remove_dir)
 {
-    (void)state;
     char args[160];
     snprintf(args, sizeof args, "--fault kill --runs 5 --out %s", out);
     pid_t pid = start("", args);
@@ -589,37 +561,7 @@ static void nodes_die_with_a_killed_supervisor(void **state)
     assert_int_equal(processes(), 0);
 }
 
-#define RUN(f) cmocka_unit_test_setup_teardown(f, make_dir, remove_dir)
-
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        RUN(bad_usage_exits_with_64),
-        RUN(information_needs_no_cluster),
-        RUN(failure_to_run_exits_with_1),
-        RUN(detectors_on_is_green),
-        RUN(without_guard_pages_it_is_unsafe),
-        RUN(without_the_trap_the_process_dies),
-        RUN(without_the_refused_free_replicas_differ),
-        RUN(a_killed_follower_and_the_baseline),
-        RUN(libraft_does_not_notice_a_double_free),
-        RUN(sqlite_restarts_in_place_beside_its_baseline),
-        RUN(a_read_after_free_is_survived_on_the_heap_and_trapped_in_an_arena),
-        RUN(a_fault_without_a_baseline),
-        RUN(each_kind_of_script_ends_as_required),
-        RUN(a_snapshot_is_an_event),
-        RUN(a_bug_on_every_node_is_tolerated_or_rejected),
-        RUN(a_filled_cluster_starts_from_its_snapshots),
-        RUN(the_default_path_has_two_times_and_names_its_options),
-        RUN(etcd_is_a_baseline),
-        RUN(a_campaign_resumes_where_it_stopped),
-        RUN(a_soak_leaves_a_history),
-        RUN(the_users_node_has_its_row),
-        RUN(a_wrong_node_is_told_what_is_wrong),
-        RUN(ctrl_c_leaves_nothing),
-        RUN(ctrl_c_reports_what_is_complete),
-        RUN(ctrl_c_before_the_evidence_is_in),
-        RUN(nodes_die_with_a_killed_supervisor),
-    };
-    return cmocka_run_group_tests_name("converge", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Real replicas in one process repair real directories. Crashes and bad luck are the simulator's
  * (tests/sim/sim_repair.c). */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdio.h>
 
 #include <fcntl.h>
@@ -11,12 +8,11 @@
 #include <string.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
 #include "raftlog/watchdog/shared_page.h"
 #include "sh.h"
+#include "unit.h"
 #include "wal/log/log.h"
 
 #define PATIENCE_MS 20000
@@ -97,10 +93,9 @@ static void finish(struct cluster *c)
 
 /* ---- records --------------------------------------------------------------------------------- */
 
-static void test_all_repair_each_other_without_a_leader(void **state)
+TEST(test_all_repair_each_other_without_a_leader)
 {
     struct cluster c;
-    (void)state;
     start(&c, 0);
     for (unsigned i = 0; i < 3; i++) {
         scrub(&c, i, false);
@@ -134,10 +129,9 @@ static bool stores_nothing(struct cluster *c)
 #define SPOIL(files) \
     "for f in " files "; do printf spoilt | dd of=$f bs=1 seek=70 conv=notrunc,fsync; done"
 
-static void test_the_scrub_repairs_log_meta_and_snapshot(void **state)
+TEST(test_the_scrub_repairs_log_meta_and_snapshot)
 {
     struct cluster c;
-    (void)state;
     start(&c, 30);
     assert_true(cluster_until(&c, stores_nothing, PATIENCE_MS));
     damage(&c, 0, 33, 37, true);
@@ -157,10 +151,9 @@ static bool is_scrubbed_after_large_command(struct cluster *c)
     return rguard__wal_scrub_bytes(c->nodes[0].rep->node.wal) >= c->command_bytes;
 }
 
-static void test_the_scrub_keeps_its_rate_after_a_large_command(void **state)
+TEST(test_the_scrub_keeps_its_rate_after_a_large_command)
 {
     struct cluster c;
-    (void)state;
     cluster_init(&c, 1);
     c.heartbeat_ms = 3;
     c.command_bytes = 3u << 20;
@@ -190,10 +183,9 @@ static bool rests_for_minutes(struct cluster *c)
     return rguard__timeout_runs(&healing(c, 0)->scrub.rest, now + 600000);
 }
 
-static void test_the_scrub_of_an_idle_node_rests_until_a_write_unless_its_rate_is_set(void **state)
+TEST(test_the_scrub_of_an_idle_node_rests_until_a_write_unless_its_rate_is_set)
 {
     struct cluster c;
-    (void)state;
     cluster_init(&c, 1);
     c.heartbeat_ms = 3;
     cluster_up(&c, 0);
@@ -212,11 +204,10 @@ static void test_the_scrub_of_an_idle_node_rests_until_a_write_unless_its_rate_i
     finish(&c);
 }
 
-static void test_a_pass_of_the_scrub_ends_although_the_log_outgrows_it(void **state)
+TEST(test_a_pass_of_the_scrub_ends_although_the_log_outgrows_it)
 {
     struct cluster c;
     char text[1 << 15];
-    (void)state;
     cluster_init(&c, 1);
     c.command_bytes = 2 * RGUARD_SCRUB_STEP_BYTES;
     cluster_up(&c, 0);
@@ -237,10 +228,9 @@ static void test_a_pass_of_the_scrub_ends_although_the_log_outgrows_it(void **st
     finish(&c);
 }
 
-static void test_a_late_pass_of_the_scrub_speeds_up_unless_the_rate_is_set(void **state)
+TEST(test_a_late_pass_of_the_scrub_speeds_up_unless_the_rate_is_set)
 {
     struct cluster c;
-    (void)state;
     cluster_init(&c, 1);
     c.command_bytes = RGUARD_SCRUB_STEP_BYTES;
     cluster_up(&c, 0);
@@ -262,10 +252,9 @@ static void test_a_late_pass_of_the_scrub_speeds_up_unless_the_rate_is_set(void 
 }
 
 /* The scrub is put off for two hours in every four. */
-static void test_a_pass_of_the_scrub_over_any_size_ends_within_a_day(void **state)
+TEST(test_a_pass_of_the_scrub_over_any_size_ends_within_a_day)
 {
     const uint64_t hour = 3600000;
-    (void)state;
     for (uint64_t bytes = 1u << 20; bytes <= UINT64_C(1) << 50; bytes *= 4) {
         for (uint64_t tick = 100; tick <= 10000; tick *= 100) {
             uint64_t taken = 0;
@@ -294,10 +283,9 @@ static bool all_have_snapshots(struct cluster *c)
     return all;
 }
 
-static void test_an_old_segment_is_deleted_on_all_nodes(void **state)
+TEST(test_an_old_segment_is_deleted_on_all_nodes)
 {
     struct cluster c;
-    (void)state;
     cluster_init(&c, 3);
     c.heartbeat_ms = 3;
     c.prepare = small_segments;
@@ -349,21 +337,19 @@ static int starts_without_a_covered_segment(void)
     return state;
 }
 
-static void test_a_snapshot_makes_up_for_a_lost_segment(void **state)
+TEST(test_a_snapshot_makes_up_for_a_lost_segment)
 {
-    (void)state;
     assert_int_equal(starts_without_a_covered_segment(), RGUARD_LADDER_SERVING);
 }
 
 /* ---- re-sync --------------------------------------------------------------------------------- */
 
-static void test_an_unrepairable_log_waits_for_a_leader(void **state)
+TEST(test_an_unrepairable_log_waits_for_a_leader)
 {
     static const char *const harms[] = {"rm meta", "rm meta && " SPOIL("snapshot-*"),
                                         "rm meta 0*.wal", "rm 0*.wal"};
     struct cluster c;
     char page[32768];
-    (void)state;
     start(&c, 8);
     const char *dir = c.nodes[0].dir;
     c.spare = 3; /* no peers are given: what is left of the directory must tell */
@@ -401,10 +387,9 @@ static bool all_store_nothing(struct cluster *c)
 }
 
 /* No leader can grant a re-sync, because it would need the vote of a node that asks for one. */
-static void test_nodes_without_snapshots_elect_the_intact_one(void **state)
+TEST(test_nodes_without_snapshots_elect_the_intact_one)
 {
     struct cluster c;
-    (void)state;
     start(&c, 8);
     assert_true(cluster_until(&c, all_store_nothing, PATIENCE_MS));
     const unsigned whole = cluster_await_leader(&c);
@@ -461,9 +446,8 @@ static bool starts_with_a_floor(bool crashed)
 }
 
 /* Writes that a device has lost entirely leave a log that looks intact. */
-static void test_only_a_clean_close_spares_a_careful_node_the_wait(void **state)
+TEST(test_only_a_clean_close_spares_a_careful_node_the_wait)
 {
-    (void)state;
     assert_false(starts_with_a_floor(false));
     assert_true(starts_with_a_floor(true));
 }
@@ -479,10 +463,9 @@ static bool pauses_longer_than_a_turn(struct cluster *c)
     return rguard__remedy_pause(rep) > UINT64_C(4) * rep->node.opt.election_ms;
 }
 
-static void test_an_unused_resync_grant_goes_to_another_node(void **state)
+TEST(test_an_unused_resync_grant_goes_to_another_node)
 {
     struct cluster c;
-    (void)state;
     start(&c, 0);
     asker = rguard__leads(&c.nodes[0].raft) ? 1 : 0;
     sh_exited(sh_run("mkdir %s/healing", c.nodes[asker].dir), 0); /* no note can be stored */
@@ -506,10 +489,9 @@ static void listen_to(struct test_node *node, struct rguard_replica_options *o)
     o->wal_backend = "thread";
 }
 
-static void test_what_a_node_without_metadata_says(void **state)
+TEST(test_what_a_node_without_metadata_says)
 {
     struct cluster c;
-    (void)state;
     start(&c, 0);
     cluster_down(&c, 0);
     sh_exited(sh_run("rm %s/meta", c.nodes[0].dir), 0);
@@ -532,10 +514,9 @@ static bool withholds_nothing(struct cluster *c)
     return rguard__first_withheld(&c->nodes[0].rep->storage) == 0;
 }
 
-static void test_a_withheld_snapshot_is_renewed(void **state)
+TEST(test_a_withheld_snapshot_is_renewed)
 {
     struct cluster c;
-    (void)state;
     start(&c, 0);
     cluster_down(&c, 0);
     sh_exited(sh_run("touch %s/withheld-30", c.nodes[0].dir), 0);
@@ -549,10 +530,9 @@ static void test_a_withheld_snapshot_is_renewed(void **state)
     finish(&c);
 }
 
-static void test_a_backup_avoids_a_withheld_snapshot(void **state)
+TEST(test_a_backup_avoids_a_withheld_snapshot)
 {
     struct cluster c;
-    (void)state;
     start(&c, 30);
     assert_true(cluster_until(&c, stores_nothing, PATIENCE_MS));
     cluster_down(&c, 0);
@@ -578,10 +558,9 @@ static bool leader_stores_nothing(struct cluster *c)
 }
 
 /* The only peer that could confirm another snapshot is gone. */
-static void test_a_follower_gets_the_older_snapshot_and_the_log(void **state)
+TEST(test_a_follower_gets_the_older_snapshot_and_the_log)
 {
     struct cluster c;
-    (void)state;
     cluster_init(&c, 3);
     c.snapshot_threshold = 30;
     c.snapshot_trailing = 2;
@@ -626,10 +605,9 @@ static int note_patience(struct rguard_channel *ch, uint64_t to, uint16_t type,
     return honest->send(ch, to, type, iov, n, sent, user);
 }
 
-static void test_reading_for_a_peer_is_no_stall(void **state)
+TEST(test_reading_for_a_peer_is_no_stall)
 {
     struct cluster c;
-    (void)state;
     start(&c, 0);
     scrub(&c, 0, false);
     damage(&c, 0, 5, 5, false);
@@ -707,10 +685,9 @@ static bool has_refused_all(struct cluster *c)
     return healing(c, 0)->refused >= BAD_ANSWERS;
 }
 
-static void test_bad_answers_are_counted_and_do_nothing(void **state)
+TEST(test_bad_answers_are_counted_and_do_nothing)
 {
     struct cluster c;
-    (void)state;
     start(&c, 0);
     scrub(&c, 0, false);
     damage(&c, 0, 20, 30, false);
@@ -740,26 +717,5 @@ static void test_bad_answers_are_counted_and_do_nothing(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_all_repair_each_other_without_a_leader),
-        cmocka_unit_test(test_the_scrub_repairs_log_meta_and_snapshot),
-        cmocka_unit_test(test_the_scrub_keeps_its_rate_after_a_large_command),
-        cmocka_unit_test(test_the_scrub_of_an_idle_node_rests_until_a_write_unless_its_rate_is_set),
-        cmocka_unit_test(test_a_pass_of_the_scrub_ends_although_the_log_outgrows_it),
-        cmocka_unit_test(test_a_late_pass_of_the_scrub_speeds_up_unless_the_rate_is_set),
-        cmocka_unit_test(test_a_pass_of_the_scrub_over_any_size_ends_within_a_day),
-        cmocka_unit_test(test_an_old_segment_is_deleted_on_all_nodes),
-        cmocka_unit_test(test_a_snapshot_makes_up_for_a_lost_segment),
-        cmocka_unit_test(test_an_unrepairable_log_waits_for_a_leader),
-        cmocka_unit_test(test_nodes_without_snapshots_elect_the_intact_one),
-        cmocka_unit_test(test_only_a_clean_close_spares_a_careful_node_the_wait),
-        cmocka_unit_test(test_an_unused_resync_grant_goes_to_another_node),
-        cmocka_unit_test(test_what_a_node_without_metadata_says),
-        cmocka_unit_test(test_a_withheld_snapshot_is_renewed),
-        cmocka_unit_test(test_a_backup_avoids_a_withheld_snapshot),
-        cmocka_unit_test(test_a_follower_gets_the_older_snapshot_and_the_log),
-        cmocka_unit_test(test_reading_for_a_peer_is_no_stall),
-        cmocka_unit_test(test_bad_answers_are_counted_and_do_nothing),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

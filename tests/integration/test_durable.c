@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* An engine without arenas whose state outlives its process: a count of the entries that it was
  * given, in memory that the test shares with one child after another. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
 
-#include <cmocka.h>
 #include <raftguard/raftlog.h>
 #include <signal.h>
 #include <stdio.h>
@@ -19,6 +15,7 @@
 #include "defaults.h"
 #include "ports.h"
 #include "sh.h"
+#include "unit.h"
 
 #define REFUSED 3
 
@@ -261,9 +258,8 @@ static int end(void **state)
 
 /* ---- cases ----------------------------------------------------------------------------------- */
 
-static void test_nothing_is_applied_twice(void **state)
+TEST_WITH(test_nothing_is_applied_twice, begin, end)
 {
-    (void)state;
     RUN(0, .writes = 5);
     RUN(0, .writes = 25, .snapshot_every = 10);
     RUN(0, .writes = 5);
@@ -271,9 +267,8 @@ static void test_nothing_is_applied_twice(void **state)
     assert_int_equal(db->restores, 1);
 }
 
-static void test_commits_that_were_not_synced(void **state)
+TEST_WITH(test_commits_that_were_not_synced, begin, end)
 {
-    (void)state;
     RUN(0, .writes = 2);
     const struct database synced = *db;
     RUN(0, .writes = 3);
@@ -287,9 +282,8 @@ static void test_commits_that_were_not_synced(void **state)
     assert_int_equal(db->count, 31);
 }
 
-static void test_ahead_of_the_log(void **state)
+TEST_WITH(test_ahead_of_the_log, begin, end)
 {
-    (void)state;
     RUN(0, .writes = 2);
     shell("cp -a 1 old");
     RUN(0, .writes = 9);
@@ -299,9 +293,8 @@ static void test_ahead_of_the_log(void **state)
     assert_int_equal(db->count, 3);
 }
 
-static void test_a_foreign_state_is_left_alone(void **state)
+TEST_WITH(test_a_foreign_state_is_left_alone, begin, end)
 {
-    (void)state;
     RUN(0, .writes = 2);
     const struct database stranger = *db;
     empty_directory();
@@ -315,9 +308,8 @@ static void test_a_foreign_state_is_left_alone(void **state)
     assert_int_equal(db->count, 2);
 }
 
-static void test_the_durable_file_is_damaged(void **state)
+TEST_WITH(test_the_durable_file_is_damaged, begin, end)
 {
-    (void)state;
     RUN(0, .writes = 5);
     shell("printf spoilt | dd of=1/durable conv=notrunc");
     db->mark.origin++; /* a foreign state */
@@ -330,24 +322,22 @@ static void test_the_durable_file_is_damaged(void **state)
     sh_printed("is kept");
 }
 
-static void test_killed_in_a_restore(void **state)
+TEST_WITH(test_killed_in_a_restore, begin, end)
 {
-    (void)state;
     RUN(128 + SIGKILL, .writes = 5, .call = "read", .deed = find_damage_then_die_in_restore);
     RUN(0, .writes = 1);
     assert_int_equal(db->count, 6);
 }
 
-static void test_a_transaction_is_rolled_back(void **state)
+TEST_WITH(test_a_transaction_is_rolled_back, begin, end)
 {
-    (void)state;
     RUN(0, .writes = 3, .call = "apply", .deed = err_in_time);
     sh_printed("violation=injected class=precise");
     assert_int_equal(db->count, 3);
     assert_int_equal(db->restores, 1);
 }
 
-static void test_a_fault_in_any_call_is_named(void **state)
+TEST_WITH(test_a_fault_in_any_call_is_named, begin, end)
 {
     /* An entry that has failed in apply() must succeed before it fails in commit(), or it would be
      * given up. */
@@ -355,7 +345,6 @@ static void test_a_fault_in_any_call_is_named(void **state)
                                         "read",    "commit",  "snapshot"};
     char crash[128];
     struct rguard_violation v;
-    (void)state;
     snprintf(crash, sizeof crash, "%s/crash", dir);
     for (size_t i = 0; i < sizeof calls / sizeof calls[0]; i++) {
         RUN(128 + SIGSEGV, .writes = 3, .call = calls[i], .deed = store_wildly, .no_rollback = true,
@@ -372,9 +361,8 @@ static void test_a_fault_in_any_call_is_named(void **state)
     sh_printed("abort < give_up");
 }
 
-static void test_a_wild_store_costs_the_state(void **state)
+TEST_WITH(test_a_wild_store_costs_the_state, begin, end)
 {
-    (void)state;
 #ifdef __SANITIZE_ADDRESS__
     skip(); /* no fault ends just a window */
 #endif
@@ -389,18 +377,6 @@ static void test_a_wild_store_costs_the_state(void **state)
 
 int main(void)
 {
-#define CASE(name) cmocka_unit_test_setup_teardown(name, begin, end)
-    const struct CMUnitTest tests[] = {
-        CASE(test_nothing_is_applied_twice),
-        CASE(test_commits_that_were_not_synced),
-        CASE(test_ahead_of_the_log),
-        CASE(test_a_foreign_state_is_left_alone),
-        CASE(test_the_durable_file_is_damaged),
-        CASE(test_killed_in_a_restore),
-        CASE(test_a_transaction_is_rolled_back),
-        CASE(test_a_fault_in_any_call_is_named),
-        CASE(test_a_wild_store_costs_the_state),
-    };
     db = mmap(NULL, sizeof *db, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,19 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* An engine is rolled back below the engine.version that an acknowledged write needs. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
 
 #include "raftlog/net/status.h"
 #include "raftlog/replica/replica.h"
 #include "raftlog/replica/report/report.h"
 
-#include <cmocka.h>
 #include <errno.h>
 #include <string.h>
 
 #include "cluster.h"
+#include "unit.h"
 
 enum { OLD = 3, NEW = 5 };
 
@@ -132,9 +129,8 @@ static void assert_old_engine_is_refused(void)
     assert_false(was_advised_to_reject);
 }
 
-static void an_engine_older_than_its_log_or_snapshot_does_not_start(void **state)
+TEST(an_engine_older_than_its_log_or_snapshot_does_not_start)
 {
-    (void)state;
     for (unsigned n = 1; n <= 3; n += 2) {
         found(n);
         write_new_command();
@@ -166,9 +162,8 @@ static bool has_met_the_entry(struct cluster *cluster)
     return cluster_info(cluster, watched).ladder != RGUARD_LADDER_SERVING;
 }
 
-static void an_old_engine_that_meets_a_newer_entry_blames_itself(void **state)
+TEST(an_old_engine_that_meets_a_newer_entry_blames_itself)
 {
-    (void)state;
     found(3);
     watched = (cluster_await_leader(&c) + 1) % 3;
     cluster_down(&c, watched);
@@ -198,9 +193,5 @@ static void an_old_engine_that_meets_a_newer_entry_blames_itself(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(an_engine_older_than_its_log_or_snapshot_does_not_start),
-        cmocka_unit_test(an_old_engine_that_meets_a_newer_entry_blames_itself),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

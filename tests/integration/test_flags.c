@@ -1,13 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What the Makefile does with flags, on a copy of it and a library of one file. */
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdbool.h>
 #include <string.h>
 
-#include <cmocka.h>
-
 #include "sh.h"
+#include "unit.h"
 
 static char dir[128];
 
@@ -41,10 +38,9 @@ static int tear_down(void **state)
     return sh_remove_dir(dir);
 }
 
-static void the_users_flags_follow_ours(void **state)
+TEST_WITH(the_users_flags_follow_ours, set_up, tear_down)
 {
     const char *flags = "CFLAGS=\"-O1 -DA='a, %#b'\" CPPFLAGS=-DB";
-    (void)state;
     assert_true(compiles("", flags));
     sh_printed("-DB -std=c11");
     sh_printed("-pthread -O1 -DA='a, %#b' -MMD");
@@ -56,9 +52,8 @@ static void the_users_flags_follow_ours(void **state)
 }
 
 /* The linker takes no code for link-time optimisation from an archive for a name in assembly. */
-static void a_routine_that_only_assembly_names_is_machine_code(void **state)
+TEST_WITH(a_routine_that_only_assembly_names_is_machine_code, set_up, tear_down)
 {
-    (void)state;
     sh_exited(
         sh_run("mkdir %s/guard/fault && echo 'int two;' >%s/guard/fault/exception.c", dir, dir), 0);
     sh_exited(make("", "CFLAGS=-flto"), 0);
@@ -66,9 +61,8 @@ static void a_routine_that_only_assembly_names_is_machine_code(void **state)
     sh_exited(sh_run("readelf -S %s/build/obj/guard/fault/exception.o | grep lto_", dir), 1);
 }
 
-static void failpoints_can_be_left_out(void **state)
+TEST_WITH(failpoints_can_be_left_out, set_up, tear_down)
 {
-    (void)state;
     assert_false(compiles("", "FAILPOINTS=1"));
     assert_true(compiles("", "FAILPOINTS=0"));
     sh_printed("-DRGUARD_NO_FAILPOINTS");
@@ -76,9 +70,8 @@ static void failpoints_can_be_left_out(void **state)
     sh_printed("FAILPOINTS is 0 or 1");
 }
 
-static void a_warning_is_an_error_only_on_request(void **state)
+TEST_WITH(a_warning_is_an_error_only_on_request, set_up, tear_down)
 {
-    (void)state;
     assert_false(compiles("WERROR=1", ""));
     sh_exited(sh_run("echo 'static int unused;' >>%s/guard/one.c", dir), 0);
     sh_exited(make("WERROR=1", ""), 2);
@@ -90,9 +83,8 @@ static void a_warning_is_an_error_only_on_request(void **state)
     sh_printed("-Wunused-variable");
 }
 
-static void an_edit_rebuilds_only_if_it_changes_a_flag(void **state)
+TEST_WITH(an_edit_rebuilds_only_if_it_changes_a_flag, set_up, tear_down)
 {
-    (void)state;
     sh_exited(sh_run("echo '# nothing' >>%s/Makefile", dir), 0);
     sh_exited(make("", ""), 0);
     sh_printed("is up to date");
@@ -102,9 +94,8 @@ static void an_edit_rebuilds_only_if_it_changes_a_flag(void **state)
 }
 
 /* A default for MANUAL would make a measurement rewrite the user's checkout. */
-static void a_table_goes_into_the_manual_only_on_request(void **state)
+TEST_WITH(a_table_goes_into_the_manual_only_on_request, set_up, tear_down)
 {
-    (void)state;
     const char *show = "--eval 'show: ; $(info [$(into_manual)])' show";
     sh_exited(make("", show), 0);
     sh_printed("[]");
@@ -112,16 +103,5 @@ static void a_table_goes_into_the_manual_only_on_request(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(the_users_flags_follow_ours, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(a_routine_that_only_assembly_names_is_machine_code, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(failpoints_can_be_left_out, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(a_warning_is_an_error_only_on_request, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(an_edit_rebuilds_only_if_it_changes_a_flag, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(a_table_goes_into_the_manual_only_on_request, set_up,
-                                        tear_down),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -3,17 +3,14 @@
  *
  *     test_forgotten MISTAKE WORDS    is that ledger, on three replicas; has() shows the words
  *     test_forgotten                  runs it, and reads what it prints */
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include <cmocka.h>
-
 #include "cluster.h"
 #include "ports.h"
 #include "sh.h"
+#include "unit.h"
 
 #define WRITES   6u
 #define PATIENCE 20000u
@@ -259,9 +256,8 @@ static void need_audit(void)
     }
 }
 
-static void strict_mode_shows_the_line(void **state)
+TEST(strict_mode_shows_the_line)
 {
-    (void)state;
     for (size_t i = 0; i < N_MISTAKES; i++) {
         char line[64];
         sh_run("grep -n '; /. the %s' %s", strcmp(mistakes[i], "memcpy") == 0 ? "copy" : "store",
@@ -276,11 +272,10 @@ static void strict_mode_shows_the_line(void **state)
     }
 }
 
-static void strict_mode_takes_every_arena(void **state)
+TEST(strict_mode_takes_every_arena)
 {
     static const char *const arenas[] = {"alone,quarantine", "alone,alias", "alone,pkey",
                                          "alone,audit"};
-    (void)state;
     for (size_t i = 0; i < sizeof arenas / sizeof arenas[0]; i++) {
         expect("RGUARD_STRICT=1", "right", arenas[i], "stopped 0, sum 6, reloads 0");
         expect("RGUARD_STRICT=1", "short", arenas[i], "undeclared write to byte 12 of the slot");
@@ -288,9 +283,8 @@ static void strict_mode_takes_every_arena(void **state)
     expect("RGUARD_STRICT=1 RGUARD_FORCE=no-madv-guard", "right", arenas[0], "stopped 0, sum 6");
 }
 
-static void no_rewind_leaves_a_wrong_sum(void **state)
+TEST(no_rewind_leaves_a_wrong_sum)
 {
-    (void)state;
     for (size_t i = 0; i < N_MISTAKES; i++) {
         expect("", mistakes[i], "alone,fault,digest", "stopped 0, sum 6");
         sh_printed("call rguard_touch(slot, 16) before it");
@@ -300,31 +294,27 @@ static void no_rewind_leaves_a_wrong_sum(void **state)
     expect("RGUARD_TEST_OFF=examine", "missing", "alone,fault,digest", "sum 7");
 }
 
-static void no_rewind_without_a_digest(void **state)
+TEST(no_rewind_without_a_digest)
 {
-    (void)state;
     expect("RGUARD_TEST_OFF=examine", "missing", "alone,fault", "stopped 0, sum 6, reloads 1");
     sh_printed("the engine has no digest()");
     expect("RGUARD_TEST_OFF=examine,rewind_proof", "missing", "alone,fault", "sum 7");
 }
 
-static void an_engine_of_apply_alone_is_rewound(void **state)
+TEST(an_engine_of_apply_alone_is_rewound)
 {
-    (void)state;
     expect("", "right", "alone,fault,minimal", "stopped 0, sum 6, reloads 0");
 }
 
-static void no_image_leaves_a_wrong_sum(void **state)
+TEST(no_image_leaves_a_wrong_sum)
 {
-    (void)state;
     expect("", "rare", "alone,damage,digest,images", "stopped 0, sum 3");
     expect("", "right", "alone,damage,digest,images", "from the image");
     expect("RGUARD_TEST_OFF=image_proof", "rare", "alone,damage,digest,images", "sum 2");
 }
 
-static void the_scrubber_stops_all_at_its_first_finding(void **state)
+TEST(the_scrubber_stops_all_at_its_first_finding)
 {
-    (void)state;
     expect("", "missing", "scrub,digest", "stopped 3");
     sh_printed("reloads 0");
     sh_printed("undeclared write to byte 8 of the slot");
@@ -332,31 +322,27 @@ static void the_scrubber_stops_all_at_its_first_finding(void **state)
     expect("", "right", "alone,scrub,flips", "stopped 0, sum 6, reloads 7");
 }
 
-static void writes_outside_apply_end_the_reloads(void **state)
+TEST(writes_outside_apply_end_the_reloads)
 {
-    (void)state;
     expect("", "outside", "alone,scrub", "stopped 1");
     sh_printed("in arena ledger, or one of the 1 after it, has changed undeclared");
 }
 
-static void an_audit_stops_all(void **state)
+TEST(an_audit_stops_all)
 {
-    (void)state;
     need_audit();
     expect("", "missing", "audit,digest", "stopped 3");
     sh_printed("undeclared write to byte 8 of the slot");
 }
 
-static void the_last_one_stops_with_its_peers(void **state)
+TEST(the_last_one_stops_with_its_peers)
 {
-    (void)state;
     expect("", "missing", "scrub,two", "node 3: poisoned: two peers have stopped");
 }
 
-static void policy_abort_ends_one_process_only(void **state)
+TEST(policy_abort_ends_one_process_only)
 {
     char env[64];
-    (void)state;
     snprintf(env, sizeof env, "ADDRESS=127.0.0.1:%u", free_port());
     sh_exited(sh_run("mkdir %s/kept", dir), 0);
     expect(env, "missing", "alone,scrub,abort", "policy is abort");
@@ -368,19 +354,6 @@ static void policy_abort_ends_one_process_only(void **state)
 
 int main(int argc, char **argv)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(strict_mode_shows_the_line),
-        cmocka_unit_test(strict_mode_takes_every_arena),
-        cmocka_unit_test(no_rewind_leaves_a_wrong_sum),
-        cmocka_unit_test(no_rewind_without_a_digest),
-        cmocka_unit_test(an_engine_of_apply_alone_is_rewound),
-        cmocka_unit_test(no_image_leaves_a_wrong_sum),
-        cmocka_unit_test(the_scrubber_stops_all_at_its_first_finding),
-        cmocka_unit_test(writes_outside_apply_end_the_reloads),
-        cmocka_unit_test(an_audit_stops_all),
-        cmocka_unit_test(the_last_one_stops_with_its_peers),
-        cmocka_unit_test(policy_abort_ends_one_process_only),
-    };
     if (argc == 3) {
         mistake = argv[1];
         words = argv[2];
@@ -388,6 +361,6 @@ int main(int argc, char **argv)
     }
     self = argv[0];
     sh_make_dir(dir, sizeof dir);
-    int failed = cmocka_run_group_tests(tests, NULL, NULL);
+    int failed = run_all_tests(NULL, NULL);
     return sh_remove_dir(dir) != 0 ? 1 : failed;
 }

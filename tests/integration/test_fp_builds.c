@@ -3,6 +3,7 @@
  * are collected, a static archive, AddressSanitizer; in a header, in an archive, in a plug-in that
  * comes and goes. */
 #include "fp_util.h"
+#include "unit.h"
 
 static char dir[] = "/tmp/rguard-fp-builds-XXXXXX";
 static char bin[4096];
@@ -84,9 +85,8 @@ static void build_and_run(const char *cc, const char *how)
     }
 }
 
-static void every_build_lists_every_site(void **state)
+TEST(every_build_lists_every_site)
 {
-    (void)state;
     static const char *const hows[] = {"-O0",
                                        "-O2",
                                        "-O2 -flto",
@@ -111,9 +111,8 @@ static void every_build_lists_every_site(void **state)
 }
 
 /* A static link takes only the files that are named. They have to be enough. */
-static void the_least_program_is_served(void **state)
+TEST(the_least_program_is_served)
 {
-    (void)state;
     write_file(dir, "one.c",
                "#include \"h.h\"\n"
                "int main(void) { return rguard_fp_init_from_env(0) ? 78 : shared(); }\n");
@@ -136,9 +135,8 @@ static void the_least_program_is_served(void **state)
 }
 
 /* A release has the functions and nothing of the sites; `list` finds none. */
-static void a_release_has_no_site(void **state)
+TEST(a_release_has_no_site)
 {
-    (void)state;
     static const char text[] =
         "#include <raftguard/failpoint.h>\n"
         "#include <stdio.h>\n"
@@ -197,11 +195,6 @@ static int tear_down(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(every_build_lists_every_site),
-        cmocka_unit_test(the_least_program_is_served),
-        cmocka_unit_test(a_release_has_no_site),
-    };
     const char *env = getenv("RGUARD_BIN");
     char here[2048];
     char path[6300];
@@ -214,5 +207,5 @@ int main(void)
     setenv("I", path, 1);
     snprintf(path, sizeof path, "%s/%s/../libraftguard.a", root, bin);
     setenv("A", path, 1);
-    return cmocka_run_group_tests_name("fp_builds", tests, set_up, tear_down);
+    return run_all_tests(set_up, tear_down);
 }

@@ -2,6 +2,7 @@
 /* rguard-fp against processes that wait, and what makes a run repeatable: plans, seeds, journals and
  * replays. */
 #include "fp_util.h"
+#include "unit.h"
 
 static char dir[] = "/tmp/rguard-fp-drive-XXXXXX";
 static char self[4096];
@@ -102,9 +103,8 @@ static pid_t serve(const char *node)
 
 /* ---- waiting --------------------------------------------------------------------------------- */
 
-static void the_tool_waits(void **state)
+TEST(the_tool_waits)
 {
-    (void)state;
     pid_t pid = serve("n1");
 
     expect(0, "$F -d $D -n n1 pause drive/point", "");
@@ -135,9 +135,8 @@ static void the_tool_waits(void **state)
     assert_int_equal(ended(pid), -SIGKILL);
 }
 
-static void nodes_are_chosen(void **state)
+TEST(nodes_are_chosen)
 {
-    (void)state;
     pid_t a = serve("n1");
     pid_t b = serve("n2");
     expect(
@@ -165,9 +164,8 @@ static void nodes_are_chosen(void **state)
 }
 
 /* An old leader that was paused, and the one that took over. */
-static void two_leaders_are_named(void **state)
+TEST(two_leaders_are_named)
 {
-    (void)state;
     setenv("DRIVE_LEADS", "1", 1);
     pid_t a = serve("n1");
     pid_t b = serve("n2");
@@ -180,9 +178,8 @@ static void two_leaders_are_named(void **state)
 
 /* ---- plans ----------------------------------------------------------------------------------- */
 
-static void plans_are_functions_of_their_seed(void **state)
+TEST(plans_are_functions_of_their_seed)
 {
-    (void)state;
     static char first[sizeof out];
     for (int seed = 1; seed <= 20; seed++) {
         assert_int_equal(shell("$F plan --seed %d --nodes 5 --steps 60", seed), 0);
@@ -229,9 +226,8 @@ static void plans_are_functions_of_their_seed(void **state)
     "drive/errno=@every(10)5%%errno(EIO)->@at(3,77)errno(28);drive/"                    \
     "bytes=2%%bitflip(3)->1%%garbage"
 
-static void runs_repeat_and_replay(void **state)
+TEST(runs_repeat_and_replay)
 {
-    (void)state;
     expect(
         0,
         "export RGUARD_FAILPOINTS_SEED=42 RGUARD_FAILPOINTS_NODE=n1; "
@@ -263,9 +259,8 @@ static void runs_repeat_and_replay(void **state)
 }
 
 /* Whichever thread it was: the sorted journals of two runs are equal. */
-static void threads_fire_at_the_same_ordinals(void **state)
+TEST(threads_fire_at_the_same_ordinals)
 {
-    (void)state;
     for (int i = 1; i <= 2; i++) {
         assert_int_equal(
             shell("RGUARD_FAILPOINTS_SEED=7 RGUARD_FAILPOINTS_JOURNAL=$D/t%d "
@@ -279,9 +274,8 @@ static void threads_fire_at_the_same_ordinals(void **state)
     assert_true(atoi(out) > 150);
 }
 
-static void the_environment_is_validated(void **state)
+TEST(the_environment_is_validated)
 {
-    (void)state;
     expect(78, "RGUARD_FAILPOINTS_FILE=$D/none $S run", "RGUARD_FAILPOINTS_FILE");
     expect(
         78,
@@ -317,17 +311,8 @@ int main(int argc, char **argv)
     if (argc == 2) {
         return target(argv[1]);
     }
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_tool_waits),
-        cmocka_unit_test(nodes_are_chosen),
-        cmocka_unit_test(two_leaders_are_named),
-        cmocka_unit_test(plans_are_functions_of_their_seed),
-        cmocka_unit_test(runs_repeat_and_replay),
-        cmocka_unit_test(threads_fire_at_the_same_ordinals),
-        cmocka_unit_test(the_environment_is_validated),
-    };
     const char *bin = getenv("RGUARD_BIN");
     snprintf(fp, sizeof fp, "%s/rguard-fp", bin != NULL ? bin : "build/bin");
     ssize_t n = readlink("/proc/self/exe", self, sizeof self - 1);
-    return n <= 0 ? 1 : cmocka_run_group_tests_name("fp_control", tests, make_dir, remove_dir);
+    return n <= 0 ? 1 : run_all_tests(make_dir, remove_dir);
 }

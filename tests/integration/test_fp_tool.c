@@ -4,6 +4,7 @@
  * The process is this program itself, started again with "target" as its argument: it reads the
  * environment as a server does and goes through its sites until it is told to stop. */
 #include "fp_util.h"
+#include "unit.h"
 
 static char dir[] = "/tmp/rguard-fp-tool-XXXXXX";
 static char sock[64];
@@ -100,9 +101,8 @@ static int run_tool(const char *first, ...)
 
 /* ---- check ----------------------------------------------------------------------------------- */
 
-static void check_tests_only_the_syntax(void **state)
+TEST(check_tests_only_the_syntax)
 {
-    (void)state;
     assert_int_equal(fp("check", "20%3*return(9)->sleep(100)"), 0);
     assert_string_equal(out, "");
     assert_int_equal(fp("check", "no/such=1*overrun(16); other = off ;"), 0);
@@ -136,9 +136,8 @@ static void check_tests_only_the_syntax(void **state)
                "                                        ^~~~\n");
 }
 
-static void usage_is_printed(void **state)
+TEST(usage_is_printed)
 {
-    (void)state;
     assert_int_equal(fp("--help"), 0);
     assert_has(out, "usage: rguard-fp [-s SOCK | -d DIR");
     assert_int_equal(fp("--version"), 0);
@@ -168,9 +167,8 @@ static void usage_is_printed(void **state)
 
 /* ---- a process ------------------------------------------------------------------------------- */
 
-static void process_is_controlled(void **state)
+TEST(process_is_controlled)
 {
-    (void)state;
     struct process p = start_target();
     assert_int_equal(fp("-s", sock, "list"), 0);
     assert_has(out, "tool/errno");
@@ -217,9 +215,8 @@ static void process_is_controlled(void **state)
     unsetenv("RGUARD_FAILPOINTS_SOCK");
 }
 
-static void fatal_program_is_armed_and_reported(void **state)
+TEST(fatal_program_is_armed_and_reported)
 {
-    (void)state;
     for (int i = 0; i < 3; i++) { /* the second finds the socket that the first left behind */
         struct process p = start_target();
         assert_int_equal(fp("-s", sock, "set", "tool/point", "kill"), 0);
@@ -230,9 +227,8 @@ static void fatal_program_is_armed_and_reported(void **state)
     assert_int_equal(fp("-s", sock, "off-all"), 5);
 }
 
-static void bad_environment_is_exit_78(void **state)
+TEST(bad_environment_is_exit_78)
 {
-    (void)state;
     setenv("RGUARD_FAILPOINTS", "tool/if=return;tool/errno=errno(EI0)", 1);
     assert_int_equal(shell("'%s' target", self), 78);
     assert_has(out, "did you mean \"EIO\"?");
@@ -303,9 +299,8 @@ static void compile(const char *how, const char *sources, const char *to)
 }
 
 /* The same source twice. What one build has, the other must not have, by name. */
-static void without_failpoints_nothing_is_left(void **state)
+TEST(without_failpoints_nothing_is_left)
 {
-    (void)state;
     need_compiler();
     char source[80];
     snprintf(source, sizeof source, "%s/tiny.c", dir);
@@ -335,9 +330,8 @@ static void without_failpoints_nothing_is_left(void **state)
     shell("rm -f %s/with %s/without %s/tiny.c", dir, dir, dir);
 }
 
-static void tool_without_failpoints_checks(void **state)
+TEST(tool_without_failpoints_checks)
 {
-    (void)state;
     need_compiler();
     compile("-O1 -DRGUARD_NO_FAILPOINTS", "failpoints/tool/*.c guard/tool/json.c -ljson-c", "fp");
     assert_int_equal(shell("%s/fp check 5*return", dir), 0);
@@ -349,9 +343,8 @@ static void tool_without_failpoints_checks(void **state)
 }
 
 /* A program's own sites, with the library in a shared object: each has its own section. */
-static void sites_beside_a_shared_library(void **state)
+TEST(sites_beside_a_shared_library)
 {
-    (void)state;
     need_compiler();
     if (access("build/libraftguard.so", R_OK) != 0) {
         skip();
@@ -394,15 +387,5 @@ int main(int argc, char **argv)
     if (argc == 2 && strcmp(argv[1], "target") == 0) {
         return target();
     }
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(check_tests_only_the_syntax),
-        cmocka_unit_test(usage_is_printed),
-        cmocka_unit_test(process_is_controlled),
-        cmocka_unit_test(fatal_program_is_armed_and_reported),
-        cmocka_unit_test(bad_environment_is_exit_78),
-        cmocka_unit_test(without_failpoints_nothing_is_left),
-        cmocka_unit_test(tool_without_failpoints_checks),
-        cmocka_unit_test(sites_beside_a_shared_library),
-    };
-    return cmocka_run_group_tests_name("fp_tool", tests, set_up, tear_down);
+    return run_all_tests(set_up, tear_down);
 }

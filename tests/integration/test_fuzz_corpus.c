@@ -1,14 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Every input that a fuzz target has been given in the tree's corpus, without libFuzzer. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
 
-#include <cmocka.h>
 #include <stdio.h>
 
 #include "sh.h"
+#include "unit.h"
 
 static void replay(void **state)
 {
@@ -28,14 +25,13 @@ static void replay(void **state)
 
 int main(void)
 {
-#define TARGET(name) ((struct CMUnitTest){name, replay, NULL, NULL, (char[]){name}})
-    const struct CMUnitTest tests[] = {
-        TARGET("backup"),   TARGET("contacts"),    TARGET("failpoint"),   TARGET("frame"),
-        TARGET("groups"),   TARGET("handshake"),   TARGET("kv_text"),     TARGET("resp"),
-        TARGET("rpc"),      TARGET("settings"),    TARGET("wal_dir"),     TARGET("elf"),
-        TARGET("clients"),  TARGET("forward"),     TARGET("kv_commands"), TARGET("import"),
-        TARGET("transfer"), TARGET("mitigations"), TARGET("status"),      TARGET("test_node"),
-        TARGET("warning"),  TARGET("receive"),     TARGET("links"),       TARGET("history"),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    static char *const targets[] = {
+        "backup",  "contacts",  "failpoint",   "frame",    "groups",   "handshake",
+        "kv_text", "resp",      "rpc",         "settings", "wal_dir",  "elf",
+        "clients", "forward",   "kv_commands", "import",   "transfer", "mitigations",
+        "status",  "test_node", "warning",     "receive",  "links",    "history"};
+    for (size_t i = 0; i < sizeof targets / sizeof *targets; i++) {
+        ADD_TEST(targets[i], replay, NULL, NULL, targets[i]);
+    }
+    return run_all_tests(NULL, NULL);
 }

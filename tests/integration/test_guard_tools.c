@@ -2,9 +2,6 @@
 /* The guard under other tools: valgrind's memcheck must be quiet about a program in order, name a
  * bad store into an arena, and see the trap land. Its machine code must show a signal handler that
  * calls nothing unsafe. The program that both look at is this one. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,11 +9,10 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include <raftguard/guard.h>
 
 #include "sh.h"
+#include "unit.h"
 
 static rguard_arena *arenas[2];
 static rguard_window *window;
@@ -110,9 +106,8 @@ static void need_valgrind(void)
     }
 }
 
-static void test_memcheck(void **state)
+TEST(test_memcheck)
 {
-    (void)state;
     need_valgrind();
 #if !__has_include(<valgrind/memcheck.h>)
     print_message("# built without valgrind/memcheck.h\n");
@@ -130,9 +125,8 @@ static void test_memcheck(void **state)
 
 /* Some cells of the detection matrix: each takes half a second here. All of them take minutes, and
  * agree. */
-static void test_matrix(void **state)
+TEST(test_matrix)
 {
-    (void)state;
     need_valgrind();
     int rc = run("RGUARD_FORCE= RGUARD_MATRIX_STEP=37 valgrind -q", "/unit/test_guard_matrix", "");
     if (rc != 0 || strstr(sh_output, "# 18 cells, 0 not as expected") == NULL) {
@@ -140,9 +134,8 @@ static void test_matrix(void **state)
     }
 }
 
-static void test_handler_is_signal_safe(void **state)
+TEST(test_handler_is_signal_safe)
 {
-    (void)state;
     if (system("command -v python3 >/dev/null && command -v objdump >/dev/null") != 0) {
         print_message("# python3 or objdump is not installed\n");
         skip();
@@ -157,10 +150,5 @@ int main(int argc, char **argv)
     if (argc == 3 && strcmp(argv[1], "--program") == 0) {
         return program(argv[2]);
     }
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_memcheck),
-        cmocka_unit_test(test_matrix),
-        cmocka_unit_test(test_handler_is_signal_safe),
-    };
-    return cmocka_run_group_tests_name("guard_tools", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,18 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A snapshot that is larger than what may wait for one peer: the leader's heartbeats are behind it. */
-#include <setjmp.h>
 #include <signal.h>
-#include <stdarg.h>
-#include <stddef.h>
-
-#include <cmocka.h>
 
 #include "cluster.h"
+#include "unit.h"
 
-static void test_large_snapshot(void **state)
+TEST(test_large_snapshot)
 {
     struct cluster c;
-    (void)state;
     cluster_init(&c, 3);
     c.election_ms = 2000;
     c.heartbeat_ms = 20;
@@ -32,7 +27,6 @@ static void test_large_snapshot(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_large_snapshot)};
     signal(SIGPIPE, SIG_IGN);
-    return cmocka_run_group_tests_name("large_snapshot", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,18 +2,15 @@
 /* A start reads a large snapshot once, and a follower applies a long backlog in slices. The engine
  * counts its entries, and has RGUARD_ENGINE_LOAD_UNVERIFIED or restore(). */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
 #include "sh.h"
+#include "unit.h"
 
 #define PATIENCE_MS 20000u
 #define THRESHOLD   20u
@@ -196,13 +193,12 @@ static void expect_start_with(uint64_t count)
     assert_int_equal(counts[0], count);
 }
 
-static void test_an_intact_snapshot_loads(void **state)
+TEST_WITH(test_an_intact_snapshot_loads, NULL, teardown)
 {
-    (void)state;
     expect_start_with(begin_alone());
 }
 
-static void test_a_damaged_snapshot_gives_way_to_the_log(void **state)
+TEST_WITH(test_a_damaged_snapshot_gives_way_to_the_log, NULL, teardown)
 {
     (void)state; /* It goes red with the switch "snapshot_crc". */
     const uint64_t count = begin_alone();
@@ -211,9 +207,8 @@ static void test_a_damaged_snapshot_gives_way_to_the_log(void **state)
     assert_int_equal(wrong_loads, 1); /* So the file was not read before. */
 }
 
-static void test_a_damaged_snapshot_gives_way_to_the_older_one(void **state)
+TEST_WITH(test_a_damaged_snapshot_gives_way_to_the_older_one, NULL, teardown)
 {
-    (void)state;
     (void)begin_alone();
     const uint64_t count = run_until_snapshot();
     damage_newest_snapshot();
@@ -221,9 +216,8 @@ static void test_a_damaged_snapshot_gives_way_to_the_older_one(void **state)
 }
 
 /* A crash after a snapshot from the leader was stored leaves such a directory. */
-static void test_a_damaged_snapshot_does_not_replace_the_log(void **state)
+TEST_WITH(test_a_damaged_snapshot_does_not_replace_the_log, NULL, teardown)
 {
-    (void)state;
     const uint64_t count = begin_alone();
     sh_exited(sh_run("cd %s && cp -a 1 before", cluster.dir), 0);
     (void)run_until_snapshot();
@@ -233,9 +227,8 @@ static void test_a_damaged_snapshot_does_not_replace_the_log(void **state)
     assert_int_equal(wrong_loads, 0);
 }
 
-static void test_a_snapshot_is_read_once_for_restore(void **state)
+TEST_WITH(test_a_snapshot_is_read_once_for_restore, NULL, teardown)
 {
-    (void)state;
     const uint64_t count = begin_alone(), bytes = WORDS * sizeof(uint64_t);
     cluster.prepare = prepare_restore;
     expect_start_with(count);
@@ -243,7 +236,7 @@ static void test_a_snapshot_is_read_once_for_restore(void **state)
     assert_in_range(bytes_read, bytes, 2 * bytes - 1);
 }
 
-static void test_restore_gets_nothing_of_a_damaged_snapshot(void **state)
+TEST_WITH(test_restore_gets_nothing_of_a_damaged_snapshot, NULL, teardown)
 {
     (void)state; /* It goes red with the switch "snapshot_crc". */
     (void)begin_alone();
@@ -269,19 +262,18 @@ static void start_with_many_words(unsigned offset)
     assert_int_equal(restores, offset == 0);
 }
 
-static void test_restore_gets_all_of_a_huge_snapshot(void **state)
+TEST_WITH(test_restore_gets_all_of_a_huge_snapshot, NULL, teardown)
 {
-    (void)state;
     start_with_many_words(0);
 }
 
-static void test_restore_gets_no_huge_snapshot_with_early_damage(void **state)
+TEST_WITH(test_restore_gets_no_huge_snapshot_with_early_damage, NULL, teardown)
 {
     (void)state; /* It goes red with the switch "snapshot_crc". */
     start_with_many_words(6u << 20);
 }
 
-static void test_restore_gets_no_huge_snapshot_with_late_damage(void **state)
+TEST_WITH(test_restore_gets_no_huge_snapshot_with_late_damage, NULL, teardown)
 {
     (void)state; /* It goes red with the switch "snapshot_crc". */
     start_with_many_words(MANY_WORDS * sizeof(uint64_t) - 100);
@@ -305,10 +297,9 @@ static void prepare_patient(struct test_node *node, struct rguard_replica_option
     o->election_ms = o->id == 3 ? 3 * PATIENCE_MS : o->election_ms;
 }
 
-static void test_a_restarted_follower_applies_its_log_in_slices(void **state)
+TEST_WITH(test_a_restarted_follower_applies_its_log_in_slices, NULL, teardown)
 {
     static uv_check_t check;
-    (void)state;
     cluster_init(&cluster, 3);
     cluster.command_bytes = 32u << 10;
     cluster.snapshot_threshold = 100 * BACKLOG;
@@ -342,10 +333,9 @@ static bool slow_engine_has_begun(struct cluster *c)
     return *slow_count > 0 || cluster_leader(c) != slow_count - counts;
 }
 
-static void test_a_close_does_not_wait_for_a_long_backlog(void **state)
+TEST_WITH(test_a_close_does_not_wait_for_a_long_backlog, NULL, teardown)
 {
     unsigned answers = 0;
-    (void)state;
     cluster_init(&cluster, 3);
     cluster.prepare = prepare;
     for (unsigned i = 0; i < 3; i++) {
@@ -367,19 +357,5 @@ static void test_a_close_does_not_wait_for_a_long_backlog(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_teardown(name, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_an_intact_snapshot_loads),
-        TEST(test_a_damaged_snapshot_gives_way_to_the_log),
-        TEST(test_a_damaged_snapshot_gives_way_to_the_older_one),
-        TEST(test_a_damaged_snapshot_does_not_replace_the_log),
-        TEST(test_a_snapshot_is_read_once_for_restore),
-        TEST(test_restore_gets_nothing_of_a_damaged_snapshot),
-        TEST(test_restore_gets_all_of_a_huge_snapshot),
-        TEST(test_restore_gets_no_huge_snapshot_with_early_damage),
-        TEST(test_restore_gets_no_huge_snapshot_with_late_damage),
-        TEST(test_a_restarted_follower_applies_its_log_in_slices),
-        TEST(test_a_close_does_not_wait_for_a_long_backlog),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

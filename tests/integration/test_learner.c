@@ -1,19 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Members that are new, or have lost everything, beside changes of who is a member: real replicas in one
  * process. Each of these has once stopped a cluster for good, or made two of one. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdio.h>
 
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "cluster.h"
 #include "sh.h"
+#include "unit.h"
 
 /* ---- changing the members -------------------------------------------------------------------- */
 
@@ -98,19 +94,17 @@ static void grow(struct cluster *c, unsigned founders, unsigned n)
 
 /* ---- new voters ------------------------------------------------------------------------------ */
 
-static void test_one_grows_to_three(void **state)
+TEST(test_one_grows_to_three)
 {
     struct cluster c;
-    (void)state;
     grow(&c, 1, 3);
     cluster_commit(&c, 20, 1);
     cluster_destroy(&c);
 }
 
-static void test_a_dead_member_is_replaced(void **state)
+TEST(test_a_dead_member_is_replaced)
 {
     struct cluster c;
-    (void)state;
     cluster_init(&c, 4);
     c.n = 3;
     for (unsigned i = 0; i < 3; i++) {
@@ -130,10 +124,9 @@ static void test_a_dead_member_is_replaced(void **state)
 /* ---- lost directories ------------------------------------------------------------------------ */
 
 /* This works only while the leader stays in office: one of two cannot be elected alone. */
-static void test_one_of_two_loses_everything(void **state)
+TEST(test_one_of_two_loses_everything)
 {
     struct cluster c;
-    (void)state;
     cluster_init(&c, 2);
     cluster_up(&c, 0);
     cluster_up(&c, 1);
@@ -156,10 +149,9 @@ static bool is_being_filled(struct cluster *c)
 }
 
 /* What it is sent first is from the time when it was alone. */
-static void test_a_founder_does_not_take_itself_for_the_only_one(void **state)
+TEST(test_a_founder_does_not_take_itself_for_the_only_one)
 {
     struct cluster c;
-    (void)state;
     cluster_init(&c, 3);
     c.n = 1;
     c.command_bytes = 1u << 19; /* a frame holds two of them */
@@ -196,10 +188,9 @@ static bool two_have_founded(struct cluster *c)
 
 /* 2 and 3 of five lose everything and, as 1 is silent and they do not know the others, found a cluster. 1 comes
  * back, without the last writes. If the three were one cluster, those would be lost. */
-static void test_founders_give_way(void **state)
+TEST(test_founders_give_way)
 {
     struct cluster c;
-    (void)state;
     grow(&c, 3, 5);
     cluster_down(&c, 0);
     assert_true(cluster_until(&c, cluster_has_leader, 5000));
@@ -227,10 +218,9 @@ static void test_founders_give_way(void **state)
 }
 
 /* The others are up, and call: the two do not found anything, though nobody whom they know answers. */
-static void test_who_is_called_has_a_cluster(void **state)
+TEST(test_who_is_called_has_a_cluster)
 {
     struct cluster c;
-    (void)state;
     grow(&c, 3, 5);
     for (unsigned i = 0; i < 3; i++) {
         cluster_down(&c, i);
@@ -330,9 +320,8 @@ static bool has_told_elected(struct cluster *c)
 }
 
 /* The program has been told that the node does not lead, so it must hear that it does again. */
-static void test_a_stranded_leader_that_serves_again_says_so(void **state)
+TEST(test_a_stranded_leader_that_serves_again_says_so)
 {
-    (void)state;
     struct cluster c;
     cluster_init(&c, 3);
     c.prepare = with_elected;
@@ -359,10 +348,9 @@ static void test_a_stranded_leader_that_serves_again_says_so(void **state)
     cluster_destroy(&c);
 }
 
-static void test_requests_end_beside_a_dead_and_a_wiped_voter(void **state)
+TEST(test_requests_end_beside_a_dead_and_a_wiped_voter)
 {
     /* The wiped voter answers heartbeats, so the leader stays. This is red without "quorum_stall". */
-    (void)state;
     struct cluster c;
     bool stayed = false;
     grow(&c, 3, 3);
@@ -386,15 +374,5 @@ static void test_requests_end_beside_a_dead_and_a_wiped_voter(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_one_grows_to_three),
-        cmocka_unit_test(test_a_dead_member_is_replaced),
-        cmocka_unit_test(test_one_of_two_loses_everything),
-        cmocka_unit_test(test_a_founder_does_not_take_itself_for_the_only_one),
-        cmocka_unit_test(test_founders_give_way),
-        cmocka_unit_test(test_who_is_called_has_a_cluster),
-        cmocka_unit_test(test_requests_end_beside_a_dead_and_a_wiped_voter),
-        cmocka_unit_test(test_a_stranded_leader_that_serves_again_says_so),
-    };
-    return cmocka_run_group_tests_name("learner", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,14 +2,10 @@
 /* Changes of members on real replicas: nodes 1 to 3 bootstrap a cluster, which node 1 leads; 4 and
  * 5 are spare. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "cluster.h"
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 static struct cluster c;
 static char why[256], listing[128];
@@ -109,9 +105,8 @@ static int tear_down(void **state)
     return 0;
 }
 
-static void a_node_joins_by_a_follower_and_replaces_the_leader(void **state)
+TEST_WITH(a_node_joins_by_a_follower_and_replaces_the_leader, set_up, tear_down)
 {
-    (void)state;
     join(4, 2);
     AWAIT(members_are("1 2 3 4s"))
     assert_int_equal(change(RGUARD_CHANGE_REPLACE, 1, 4, NULL), 0);
@@ -125,9 +120,8 @@ static void a_node_joins_by_a_follower_and_replaces_the_leader(void **state)
     assert_int_equal(NODE(4)->removals, 0);
 }
 
-static void what_is_refused(void **state)
+TEST_WITH(what_is_refused, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(change(RGUARD_CHANGE_REMOVE, 9, 0, NULL), -ENOENT);
     assert_int_equal(change(RGUARD_CHANGE_ADD, 2, 0, NODE(4)->address), -EEXIST);
     assert_int_equal(change(RGUARD_CHANGE_ADD, 4, 0, NODE(2)->address), -EEXIST);
@@ -150,9 +144,8 @@ static void what_is_refused(void **state)
 }
 
 /* More of them than the channel has slots. */
-static void absent_non_voters_block_no_change(void **state)
+TEST_WITH(absent_non_voters_block_no_change, set_up, tear_down)
 {
-    (void)state;
     for (uint64_t id = 10; id < 30; id++) {
         assert_int_equal(change(RGUARD_CHANGE_ADD, id, 0, NODE(5)->address), 0);
         assert_int_equal(begin(RGUARD_CHANGE_PROMOTE, id, 0, NULL), RGUARD_EBUSY);
@@ -164,9 +157,8 @@ static void absent_non_voters_block_no_change(void **state)
     AWAIT(members_are("1 2 3 5s- 4"))
 }
 
-static void a_member_moves_and_finds_a_leader_that_it_never_knew(void **state)
+TEST_WITH(a_member_moves_and_finds_a_leader_that_it_never_knew, set_up, tear_down)
 {
-    (void)state;
     cluster_down(&c, 2);
     memcpy(NODE(3)->address, NODE(5)->address, sizeof NODE(3)->address);
     must(RGUARD_CHANGE_MOVE, 3);
@@ -179,9 +171,8 @@ static void a_member_moves_and_finds_a_leader_that_it_never_knew(void **state)
     AWAIT(members_are("1 2 3 4"))
 }
 
-static void a_leader_that_has_moved_is_found(void **state)
+TEST_WITH(a_leader_that_has_moved_is_found, set_up, tear_down)
 {
-    (void)state;
     join(4, 1);
     must(RGUARD_CHANGE_PROMOTE, 4);
     must(RGUARD_CHANGE_DEMOTE, 3);
@@ -199,9 +190,8 @@ static void a_leader_that_has_moved_is_found(void **state)
     all_take_writes();
 }
 
-static void a_new_node_with_a_members_id_calls_nobody(void **state)
+TEST_WITH(a_new_node_with_a_members_id_calls_nobody, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(change(RGUARD_CHANGE_ADD, 4, 0, NODE(5)->address), 0);
     NODE(4)->join = NODE(2)->address;
     cluster_up(&c, 3);
@@ -211,9 +201,8 @@ static void a_new_node_with_a_members_id_calls_nobody(void **state)
     }
 }
 
-static void the_next_leader_finishes_a_replacement(void **state)
+TEST_WITH(the_next_leader_finishes_a_replacement, set_up, tear_down)
 {
-    (void)state;
     join(4, 1);
     AWAIT(begin(RGUARD_CHANGE_REPLACE, 3, 4, NULL) == 0)
     while (!rguard__conf_votes(&NODE(1)->raft.configuration, 4)) {
@@ -225,7 +214,7 @@ static void the_next_leader_finishes_a_replacement(void **state)
 }
 
 /* A leader's reply that node 3 is no member, from before what node 3 has heard since. */
-static void a_stale_membership_reply_removes_nobody(void **state)
+TEST_WITH(a_stale_membership_reply_removes_nobody, set_up, tear_down)
 {
     struct rguard_peers *ps = &NODE(3)->rep->peers;
     const struct rguard_membership_msg old = {.final = true,
@@ -234,23 +223,10 @@ static void a_stale_membership_reply_removes_nobody(void **state)
                                               .last_index = 1,
                                               .echo = ps->libraft->leader_heard_ms,
                                               .members = {NODE(3)->raft.configuration.servers, 2}};
-    (void)state;
     assert_false(rguard__membership_on_reply(ps, 1, &old));
 }
 
-#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
-
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        TEST(a_node_joins_by_a_follower_and_replaces_the_leader),
-        TEST(what_is_refused),
-        TEST(absent_non_voters_block_no_change),
-        TEST(a_member_moves_and_finds_a_leader_that_it_never_knew),
-        TEST(a_leader_that_has_moved_is_found),
-        TEST(a_new_node_with_a_members_id_calls_nobody),
-        TEST(the_next_leader_finishes_a_replacement),
-        TEST(a_stale_membership_reply_removes_nobody),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

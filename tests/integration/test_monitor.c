@@ -2,15 +2,11 @@
 /* Metrics and events: the library's text here, running nodes in test_kv_monitor.py. */
 #include <errno.h>
 #include <pthread.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
-
-#include <cmocka.h>
 
 #include "cluster.h"
 #include "shell.h"
+#include "unit.h"
 
 /* raftlog.h promises that the metrics fit into this many bytes. */
 #define PAGE_BYTES (32 << 10)
@@ -21,22 +17,20 @@ static void keep(void *user, const char *json)
     snprintf(sh_output, sizeof sh_output, "%s", json);
 }
 
-static void test_an_event_is_json_whatever_its_text(void **state)
+TEST(test_an_event_is_json_whatever_its_text)
 {
     static rguard_replica rep = {.node.opt.event = keep};
     static char endless[2 * RGUARD_EVENT_BYTES];
-    (void)state;
     rguard__monitor_end(&rep, "a\"\\\n\xffü");
     sh_printed("\"reason\":\"a\\\"\\\\\\u000a\\u00ffü\"}");
     rguard__monitor_end(&rep, memset(endless, 'x', sizeof endless - 1));
     sh_printed("\"fatal\",\"truncated\":true}");
 }
 
-static void test_metrics_are_cut_as_by_snprintf(void **state)
+TEST(test_metrics_are_cut_as_by_snprintf)
 {
     static struct cluster c;
     char small[7];
-    (void)state;
     cluster_init(&c, 1);
     cluster_up(&c, 0);
     assert_in_range(rguard_replica_metrics(c.nodes[0].rep, NULL, 0), 1000, PAGE_BYTES);
@@ -47,12 +41,11 @@ static void test_metrics_are_cut_as_by_snprintf(void **state)
 }
 
 /* The further members have long ids, and never start. */
-static void test_metrics_fit_the_buffer_of_an_earlier_release(void **state)
+TEST(test_metrics_fit_the_buffer_of_an_earlier_release)
 {
     static struct cluster c;
     static char page[16 << 10];
     char address[32];
-    (void)state;
     cluster_init(&c, 1);
     cluster_up(&c, 0);
     for (uint64_t i = 1; i < RGUARD_MAX_MEMBERS; i++) {
@@ -72,14 +65,13 @@ static void test_metrics_fit_the_buffer_of_an_earlier_release(void **state)
 }
 
 /* Takes the page of a sole leader, and adds what the largest cluster and numbers would add. */
-static void test_metrics_of_the_largest_cluster_fit(void **state)
+TEST(test_metrics_of_the_largest_cluster_fit)
 {
     enum { DIGITS = 21, HEAP_AND_CERTIFICATES = 2048 };
     static const char of_members[] = "# TYPE raftguard_member_";
     static struct cluster c;
     static char page[PAGE_BYTES];
     size_t families = 0;
-    (void)state;
     cluster_init(&c, 1);
     cluster_up(&c, 0);
     assert_true(cluster_until(&c, cluster_has_leader, 30000));
@@ -138,11 +130,10 @@ static bool has_logged(struct cluster *c)
     return logged.lines > 0;
 }
 
-static void test_lines_of_the_engines_threads_are_logged_on_the_loop_or_counted(void **state)
+TEST(test_lines_of_the_engines_threads_are_logged_on_the_loop_or_counted)
 {
     static struct cluster c;
     pthread_t thread;
-    (void)state;
     logged.loop = pthread_self();
     cluster_init(&c, 1);
     c.prepare = speak_up;
@@ -159,11 +150,10 @@ static void test_lines_of_the_engines_threads_are_logged_on_the_loop_or_counted(
     assert_int_equal(logged.lines, 33);
 }
 
-static void test_the_engines_metrics_follow_if_they_fit(void **state)
+TEST(test_the_engines_metrics_follow_if_they_fit)
 {
     static struct cluster c;
     static char page[PAGE_BYTES];
-    (void)state;
     logged.loop = pthread_self();
     cluster_init(&c, 1);
     c.prepare = speak_up;
@@ -181,9 +171,8 @@ static void test_the_engines_metrics_follow_if_they_fit(void **state)
     cluster_destroy(&c);
 }
 
-static void test_the_probe_is_in_the_program(void **state)
+TEST(test_the_probe_is_in_the_program)
 {
-    (void)state;
 #if __has_include(<sys/sdt.h>)
     sh_exited(sh_run("readelf -n %s/rguard-kv", sh_testing_bin()), 0);
     sh_printed("Name: ladder");
@@ -194,14 +183,5 @@ static void test_the_probe_is_in_the_program(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_an_event_is_json_whatever_its_text),
-        cmocka_unit_test(test_metrics_are_cut_as_by_snprintf),
-        cmocka_unit_test(test_metrics_fit_the_buffer_of_an_earlier_release),
-        cmocka_unit_test(test_metrics_of_the_largest_cluster_fit),
-        cmocka_unit_test(test_lines_of_the_engines_threads_are_logged_on_the_loop_or_counted),
-        cmocka_unit_test(test_the_engines_metrics_follow_if_they_fit),
-        cmocka_unit_test(test_the_probe_is_in_the_program),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

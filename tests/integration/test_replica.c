@@ -2,9 +2,7 @@
 /* Three real replicas in one process: election, replication, restart, snapshots, and the way of one
  * fault. */
 #include <fcntl.h>
-#include <setjmp.h>
 #include <signal.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -12,13 +10,12 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include <raftguard/failpoint.h>
 #include <raftguard/wal.h>
 
 #include "cluster.h"
 #include "sh.h"
+#include "unit.h"
 
 /* The cluster outlives a test that fails, so that tear_down() can close its replicas. */
 static struct cluster cluster;
@@ -65,9 +62,8 @@ static int tear_down(void **state)
     return 0;
 }
 
-static void test_replicates_and_restarts(void **state)
+TEST_WITH(test_replicates_and_restarts, NULL, tear_down)
 {
-    (void)state;
     start_all(&cluster, 3);
     cluster_commit(&cluster, 300, 7);
     assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
@@ -98,9 +94,8 @@ static void read_when_cancelled(void *user, int status, void *result, uint64_t i
 }
 
 /* The only voter may commit a command before it has closed. Such a round shows nothing. */
-static void test_damage_is_met_while_closing(void **state)
+TEST_WITH(test_damage_is_met_while_closing, NULL, tear_down)
 {
-    (void)state;
     for (unsigned round = 0; round < 10; round++) {
         start_all(&cluster, 1);
         assert_int_equal(cluster_write(&cluster, 20, 1), 20);
@@ -126,9 +121,8 @@ static bool another_leads(struct cluster *c)
 }
 
 /* With a timeout of 1.5 s only a handover can explain a new leader within 0.7 s. */
-static void test_clean_close_hands_over(void **state)
+TEST_WITH(test_clean_close_hands_over, NULL, tear_down)
 {
-    (void)state;
     start_patient();
     cluster_commit(&cluster, 10, 3);
     old_leader = cluster_await_leader(&cluster);
@@ -160,25 +154,22 @@ static void fault_on_leader(const char *site, const char *program, unsigned viol
     assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
 }
 
-static void test_overrun_on_leader(void **state)
+TEST_WITH(test_overrun_on_leader, NULL, tear_down)
 {
-    (void)state;
 #ifdef __SANITIZE_ADDRESS__
     skip(); /* ASan reports the store before it traps, and ends the process: asan-ci/ judges that */
 #endif
     fault_on_leader("test/apply", "1*overrun(8)", 1);
 }
 
-static void test_double_free_on_leader(void **state)
+TEST_WITH(test_double_free_on_leader, NULL, tear_down)
 {
-    (void)state;
     fault_on_leader("test/apply", "1*double_free", 1);
 }
 
 /* Nobody has to be asked, and no leader's silence waited for: timeouts are of 1.5 to 3 s. */
-static void test_alone_it_leads_again_at_once(void **state)
+TEST_WITH(test_alone_it_leads_again_at_once, NULL, tear_down)
 {
-    (void)state;
     cluster_init(&cluster, 1);
     cluster.election_ms = 1500;
     cluster.heartbeat_ms = 50;
@@ -192,22 +183,19 @@ static void test_alone_it_leads_again_at_once(void **state)
     assert_int_equal(cluster_write(&cluster, 5, 5), 5);
 }
 
-static void test_rollback_site(void **state)
+TEST_WITH(test_rollback_site, NULL, tear_down)
 {
-    (void)state;
     fault_on_leader("raftlog/rollback", "1*return(1)", 1);
 }
 
-static void test_reelect_site(void **state)
+TEST_WITH(test_reelect_site, NULL, tear_down)
 {
-    (void)state;
     fault_on_leader("raftlog/reelect", "1*return(1)", 0);
 }
 
 /* A lagging follower is brought back by a snapshot; a restart loads snapshot and log. */
-static void test_snapshots(void **state)
+TEST_WITH(test_snapshots, NULL, tear_down)
 {
-    (void)state;
     cluster_init(&cluster, 3);
     cluster.snapshot_threshold = 50;
     cluster.snapshot_trailing = 10;
@@ -242,9 +230,8 @@ static bool read_done(struct cluster *c)
     return c->read_done;
 }
 
-static void test_reads(void **state)
+TEST_WITH(test_reads, NULL, tear_down)
 {
-    (void)state;
     start_patient();
     unsigned l = (unsigned)cluster_leader(&cluster);
     assert_int_equal(rguard_read_barrier(cluster.nodes[(l + 1) % 3].rep, on_read, &cluster),
@@ -298,21 +285,18 @@ static void failed_write(const char *site)
     }
 }
 
-static void test_failed_append_ends_the_process(void **state)
+TEST_WITH(test_failed_append_ends_the_process, NULL, tear_down)
 {
-    (void)state;
     failed_write("wal/append");
 }
 
-static void test_failed_write_ends_the_process(void **state)
+TEST_WITH(test_failed_write_ends_the_process, NULL, tear_down)
 {
-    (void)state;
     failed_write("wal/write");
 }
 
-static void test_failed_metadata_ends_the_process(void **state)
+TEST_WITH(test_failed_metadata_ends_the_process, NULL, tear_down)
 {
-    (void)state;
     failed_write("wal/meta");
 }
 
@@ -379,10 +363,9 @@ static void refusing_child(struct cluster *c, bool propose)
 
 /* Every replica's engine refuses the same entry: each ends its process once, and no more. Then
  * there is silence, with the log intact, and the replicas can be closed. */
-static void test_shared_engine_bug_ends_in_silence(void **state)
+TEST_WITH(test_shared_engine_bug_ends_in_silence, NULL, tear_down)
 {
     int status = 0, deaths = 0;
-    (void)state;
     cluster_init(&cluster, 3);
     for (;; deaths++) {
         fflush(NULL);
@@ -402,12 +385,11 @@ static void test_shared_engine_bug_ends_in_silence(void **state)
 /* ---- what a crash leaves, what a callback does ----------------------------------------------- */
 
 /* Killed after term 1 was written and before the first entry was. */
-static void test_bootstrap_cut_short(void **state)
+TEST_WITH(test_bootstrap_cut_short, NULL, tear_down)
 {
     struct rguard_wal_options options = {.size = sizeof options, .node_id = 1};
     struct rguard_wal_report report = {.size = sizeof report};
     rguard_wal *wal;
-    (void)state;
     cluster_init(&cluster, 1);
     assert_int_equal(rguard_wal_open(cluster.nodes[0].dir, &options, &wal, &report), 0);
     assert_int_equal(rguard_wal_meta_set(wal, 1, 0), 0);
@@ -451,14 +433,13 @@ static int try_open(struct cluster *c, char *err, size_t cap)
 
 /* A batch whose header is gone is repaired from what its successor has of it. Where a record is
  * missing the log stays as it is, and the node away. */
-static void test_damage_without_loss_is_repaired(void **state)
+TEST_WITH(test_damage_without_loss_is_repaired, NULL, tear_down)
 {
     struct rguard_wal_options options = {.size = sizeof options, .read_only = true};
     struct rguard_wal_report report = {.size = sizeof report};
     rguard_wal *wal;
     uint64_t last;
     char err[512] = "";
-    (void)state;
     cluster_init(&cluster, 1);
     cluster_up(&cluster, 0);
     assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
@@ -505,10 +486,9 @@ static void flip_record(struct cluster *c, uint64_t index)
 
 /* It refuses what a snapshot does not cover, and loses nothing of what came behind one that
  * does. */
-static void test_damage_before_a_snapshot_is_repaired(void **state)
+TEST_WITH(test_damage_before_a_snapshot_is_repaired, NULL, tear_down)
 {
     char err[512] = "";
-    (void)state;
     cluster_init(&cluster, 1);
     cluster.snapshot_threshold = 30;
     cluster.snapshot_trailing = 5;
@@ -561,9 +541,8 @@ static void on_lost(void *user, int status, void *result, uint64_t index)
 
 /* The quorum is gone and the leader steps down: libraft fails its requests while it still calls
  * itself the leader, but has freed what a leader needs. */
-static void test_proposal_from_a_callback(void **state)
+TEST_WITH(test_proposal_from_a_callback, NULL, tear_down)
 {
-    (void)state;
     start_all(&cluster, 3);
     cluster_commit(&cluster, 10, 1);
     assert_true(cluster_until(&cluster, cluster_has_leader, 5000));
@@ -578,11 +557,10 @@ static void test_proposal_from_a_callback(void **state)
     assert_int_equal(a.refusal, RGUARD_ENOTLEADER);
 }
 
-static void test_bad_options(void **state)
+TEST_WITH(test_bad_options, NULL, tear_down)
 {
     char err[256];
     rguard_replica *rep = NULL;
-    (void)state;
     start_all(&cluster, 1);
     struct rguard_engine engine = cluster.nodes[0].engine.engine;
     engine.n_arenas = 0;
@@ -633,11 +611,10 @@ static void make_file(const char *dir, const char *name)
 
 /* A new node does not begin among somebody's files. What a first start that was cut short leaves is
  * nobody's, and beside a log anything may lie. */
-static void test_a_new_node_needs_an_empty_directory(void **state)
+TEST_WITH(test_a_new_node_needs_an_empty_directory, NULL, tear_down)
 {
     char err[256], path[256];
     rguard_replica *rep = NULL;
-    (void)state;
     cluster_init(&cluster, 1);
     const char *dir = cluster.nodes[0].dir;
     snprintf(path, sizeof path, "%s/lost+found", dir);
@@ -666,9 +643,8 @@ static void test_a_new_node_needs_an_empty_directory(void **state)
     cluster_up(&cluster, 0);
 }
 
-static void test_a_member_that_has_lost_its_log_knows_its_own_files(void **state)
+TEST_WITH(test_a_member_that_has_lost_its_log_knows_its_own_files, NULL, tear_down)
 {
-    (void)state;
     start_all(&cluster, 3);
     cluster_down(&cluster, 2);
     sh_exited(sh_run("cd %s && rm -f meta *.wal && touch rejected-12 withheld-7 recomputed-1201",
@@ -680,29 +656,5 @@ static void test_a_member_that_has_lost_its_log_knows_its_own_files(void **state
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_teardown(name, tear_down)
-    const struct CMUnitTest tests[] = {
-        TEST(test_damage_is_met_while_closing),
-        TEST(test_replicates_and_restarts),
-        TEST(test_clean_close_hands_over),
-        TEST(test_overrun_on_leader),
-        TEST(test_double_free_on_leader),
-        TEST(test_alone_it_leads_again_at_once),
-        TEST(test_rollback_site),
-        TEST(test_reelect_site),
-        TEST(test_snapshots),
-        TEST(test_reads),
-        TEST(test_failed_append_ends_the_process),
-        TEST(test_failed_write_ends_the_process),
-        TEST(test_failed_metadata_ends_the_process),
-        TEST(test_shared_engine_bug_ends_in_silence),
-        TEST(test_bootstrap_cut_short),
-        TEST(test_damage_without_loss_is_repaired),
-        TEST(test_damage_before_a_snapshot_is_repaired),
-        TEST(test_proposal_from_a_callback),
-        TEST(test_bad_options),
-        TEST(test_a_new_node_needs_an_empty_directory),
-        TEST(test_a_member_that_has_lost_its_log_knows_its_own_files),
-    };
-    return cmocka_run_group_tests_name("replica", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

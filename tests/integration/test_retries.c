@@ -1,16 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writes that are tried again: the calls themselves. test_kv_retries.py has real nodes. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
 #include <stdlib.h>
-
-#include <cmocka.h>
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
 #include "sh.h"
+#include "unit.h"
 
 static struct answer
 {
@@ -38,12 +34,11 @@ static struct answer answer_to(struct cluster *c, int rv)
     return last;
 }
 
-static void an_answer_is_copied(void **state)
+TEST(an_answer_is_copied)
 {
     static struct cluster c;
     const uint64_t cmd = 1;
     struct rguard_once once = {.size = sizeof once, .number = 1, .answer_bytes = sizeof(uint64_t)};
-    (void)state;
     cluster_init(&c, 1);
     cluster_up(&c, 0);
     rguard_replica *rep = c.nodes[0].rep;
@@ -67,8 +62,5 @@ static void an_answer_is_copied(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(an_answer_is_copied),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

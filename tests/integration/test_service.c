@@ -1,15 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The calls of service.h, with each member on a thread of this process. test_service_linear.py has
  * kills, partitions and older releases, and the simulator has all other faults. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
-
-#include <cmocka.h>
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
+#include "unit.h"
 
 #include <raftguard/host.h>
 #include <raftguard/service.h>
@@ -202,11 +198,10 @@ static void copy_all(void *user, void *result)
     memcpy(user, result, sizeof(struct result));
 }
 
-static void every_command_is_applied_once_while_leaders_change(void **state)
+TEST_WITH(every_command_is_applied_once_while_leaders_change, NULL, tear_down)
 {
     static struct result sent, got;
     pthread_t threads[THREADS];
-    (void)state;
     prepare(3);
     up(0), up(1), up(2);
     for (unsigned i = 0; i < THREADS; i++) {
@@ -235,9 +230,8 @@ static void every_command_is_applied_once_while_leaders_change(void **state)
     assert_int_equal(rguard_query(follower->svc, NULL, 0, 20, read_count, follower), -ETIMEDOUT);
 }
 
-static void a_leader_that_drains_hands_over_and_still_takes_calls(void **state)
+TEST_WITH(a_leader_that_drains_hands_over_and_still_takes_calls, NULL, tear_down)
 {
-    (void)state;
     prepare(3);
     up(0), up(1), up(2);
     for (unsigned i = 0; i < 3; i++) {
@@ -258,10 +252,9 @@ static int narrow(void *user, rguard_replica *rep)
     return 0;
 }
 
-static void two_of_three_wait_out_a_busy_leader(void **state)
+TEST_WITH(two_of_three_wait_out_a_busy_leader, NULL, tear_down)
 {
     static const char cmd[5000];
-    (void)state;
     prepare(3);
     members[0].options.founding = members[1].options.founding = RGUARD_FOUNDING_MAJORITY;
     up(0), up(1);
@@ -301,16 +294,13 @@ static int lead(void *user, rguard_replica *rep)
     return rguard_members_change(rep, &change, NULL, NULL, NULL, 0);
 }
 
-static void make_leader(struct member *m)
-{
-    UNTIL(m->role == RGUARD_ROLE_LEADER ||
-          (rguard_service_call(with_role(RGUARD_ROLE_LEADER)->svc, lead, m), false))
-}
+static void make_leader(struct member *m){
+    UNTIL(m -> role == RGUARD_ROLE_LEADER ||
+          (rguard_service_call(with_role(RGUARD_ROLE_LEADER)->svc, lead, m), false))}
 
-static void a_new_command_waits_for_every_engine_and_bars_a_rollback(void **state)
+TEST_WITH(a_new_command_waits_for_every_engine_and_bars_a_rollback, NULL, tear_down)
 {
     struct member *old = &members[2];
-    (void)state;
     prepare(3);
     members[0].engine.version = members[1].engine.version = 1;
     up(0), up(1), up(2);
@@ -343,9 +333,8 @@ static void note_count(void *user, void *result)
 }
 
 /* The leader's inbox is full again and again, so it refuses some tries and has room for later ones. */
-static void forwarded_commands_keep_their_order(void **state)
+TEST_WITH(forwarded_commands_keep_their_order, NULL, tear_down)
 {
-    (void)state;
     prepare(3);
     up(0), up(1), up(2);
     struct member *follower = with_role(RGUARD_ROLE_FOLLOWER);
@@ -384,10 +373,9 @@ static void check_numbered(void *user, void *result)
 }
 
 /* The queue is refilled as it empties, so a job is used again for longer and for shorter commands. */
-static void full_queues_are_applied_once_and_in_order(void **state)
+TEST_WITH(full_queues_are_applied_once_and_in_order, NULL, tear_down)
 {
     enum { EACH = 2 * RGUARD_MAX_REQUESTS };
-    (void)state;
     prepare(3);
     up(0), up(1), up(2);
     results[0] = 0;
@@ -416,9 +404,8 @@ static int drop_next_frames(void *user, rguard_replica *rep)
     return 0;
 }
 
-static void a_command_that_vanishes_on_a_live_connection_is_sent_again(void **state)
+TEST_WITH(a_command_that_vanishes_on_a_live_connection_is_sent_again, NULL, tear_down)
 {
-    (void)state;
     prepare(3);
     up(0), up(1), up(2);
     struct member *follower = with_role(RGUARD_ROLE_FOLLOWER);
@@ -429,9 +416,8 @@ static void a_command_that_vanishes_on_a_live_connection_is_sent_again(void **st
 }
 
 /* No more than 25 of the commands can be applied within their deadline. */
-static void commands_that_would_be_late_are_not_applied(void **state)
+TEST_WITH(commands_that_would_be_late_are_not_applied, NULL, tear_down)
 {
-    (void)state;
     prepare(3);
     up(0), up(1), up(2);
     members[0].cost_us = members[1].cost_us = members[2].cost_us = 20000;
@@ -456,9 +442,8 @@ static int has_session(void *user, rguard_replica *rep)
     return rep->submits.session.client != 0;
 }
 
-static void a_member_has_its_session_before_its_first_command(void **state)
+TEST_WITH(a_member_has_its_session_before_its_first_command, NULL, tear_down)
 {
-    (void)state;
     prepare(3);
     members[2].options.defaults = 0;
     up(0), up(1), up(2);
@@ -504,11 +489,10 @@ static int damage(void *user, rguard_replica *rep)
     return (int)rep->recovery.reloads;
 }
 
-static void a_caller_outlives_a_rewind_and_arenas_are_scrubbed(void **state)
+TEST_WITH(a_caller_outlives_a_rewind_and_arenas_are_scrubbed, NULL, tear_down)
 {
     const struct rguard_arena_options arena = {
         .size = sizeof arena, .name = "count", .bytes = 1 << 16};
-    (void)state;
     prepare(3);
     for (unsigned i = 0; i < 3; i++) {
         struct member *m = &members[i];
@@ -548,11 +532,10 @@ static int open_requests(void *user, rguard_replica *rep)
     return (int)rep->submits.n;
 }
 
-static void the_queue_is_bounded_and_stopping_answers_everybody(void **state)
+TEST_WITH(the_queue_is_bounded_and_stopping_answers_everybody, NULL, tear_down)
 {
     static const char cmd[1001];
     pthread_t queued, without_room;
-    (void)state;
     prepare(3);
     members[0].options.max_inflight_bytes = 1000;
     rguard_service *svc = up(0);
@@ -585,11 +568,10 @@ static void the_queue_is_bounded_and_stopping_answers_everybody(void **state)
     assert_int_equal(n_wanted, n_done);
 }
 
-static void a_deadline_holds_while_the_engine_has_the_loop(void **state)
+TEST_WITH(a_deadline_holds_while_the_engine_has_the_loop, NULL, tear_down)
 {
     uint64_t late = 0;
     int rv;
-    (void)state;
     prepare(1);
     rguard_service *svc = up(0);
     assert_int_equal(increment(members), 1);
@@ -621,9 +603,8 @@ static int begin_slow_queries(void *svc, rguard_replica *rep)
     return rv;
 }
 
-static void the_loop_goes_on_between_slow_queries(void **state)
+TEST_WITH(the_loop_goes_on_between_slow_queries, NULL, tear_down)
 {
-    (void)state;
     prepare(1);
     rguard_service *svc = up(0);
     assert_int_equal(rguard_service_call(svc, begin_slow_queries, svc), 0);
@@ -647,10 +628,9 @@ static int evict_and_submit(void *user, rguard_replica *rep)
     return rv != 0 ? rv : rguard_submit_async(members->svc, "", 0, 0, copy_count, on_done, user);
 }
 
-static void an_evicted_session_is_replaced(void **state)
+TEST_WITH(an_evicted_session_is_replaced, NULL, tear_down)
 {
     static uint64_t count;
-    (void)state;
     prepare(1);
     rguard_service *svc = up(0);
     assert_int_equal(increment(members), 1);
@@ -693,10 +673,9 @@ static void count_thread_end(void *key, int role, uint64_t leader_id)
     (void)pthread_setspecific(*(pthread_key_t *)key, key);
 }
 
-static void a_callback_may_close_but_not_block(void **state)
+TEST_WITH(a_callback_may_close_but_not_block, NULL, tear_down)
 {
     static pthread_key_t key;
-    (void)state;
     prepare(1);
     assert_int_equal(pthread_key_create(&key, on_thread_end), 0);
     members->options.role_changed = count_thread_end;
@@ -709,9 +688,8 @@ static void a_callback_may_close_but_not_block(void **state)
     assert_int_equal(count_on(members), 1);
 }
 
-static void a_service_closes_in_a_process_without_standard_input(void **state)
+TEST_WITH(a_service_closes_in_a_process_without_standard_input, NULL, tear_down)
 {
-    (void)state;
     prepare(1);
     const int input = dup(STDIN_FILENO);
     assert_int_equal(close(STDIN_FILENO), 0);
@@ -721,9 +699,8 @@ static void a_service_closes_in_a_process_without_standard_input(void **state)
     assert_int_equal(close(input), 0);
 }
 
-static void a_service_runs_on_the_programs_loop(void **state)
+TEST_WITH(a_service_runs_on_the_programs_loop, NULL, tear_down)
 {
-    (void)state;
     prepare(1);
     members->options.loop = &c.loop;
     submit_and_close();
@@ -736,10 +713,9 @@ static bool all_are_done(struct cluster *cluster)
     return n_done == cluster->n;
 }
 
-static void the_groups_of_hosts_forward_too(void **state)
+TEST_WITH(the_groups_of_hosts_forward_too, NULL, tear_down)
 {
     rguard_host *hosts[3];
-    (void)state;
     prepare(3);
     for (unsigned i = 0; i < 3; i++) {
         struct rguard_replica_options *o = &members[i].options;
@@ -768,10 +744,9 @@ static void the_groups_of_hosts_forward_too(void **state)
     }
 }
 
-static void a_failed_open_says_why_and_leaves_nothing(void **state)
+TEST_WITH(a_failed_open_says_why_and_leaves_nothing, NULL, tear_down)
 {
     char why[512] = "";
-    (void)state;
     prepare(1);
     members->options.id = 0;
     assert_int_equal(rguard_service_open(&members->options, &members->svc, why, sizeof why),
@@ -788,27 +763,5 @@ static void a_failed_open_says_why_and_leaves_nothing(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_teardown(name, tear_down)
-    const struct CMUnitTest tests[] = {
-        TEST(every_command_is_applied_once_while_leaders_change),
-        TEST(a_leader_that_drains_hands_over_and_still_takes_calls),
-        TEST(two_of_three_wait_out_a_busy_leader),
-        TEST(a_new_command_waits_for_every_engine_and_bars_a_rollback),
-        TEST(forwarded_commands_keep_their_order),
-        TEST(full_queues_are_applied_once_and_in_order),
-        TEST(a_command_that_vanishes_on_a_live_connection_is_sent_again),
-        TEST(commands_that_would_be_late_are_not_applied),
-        TEST(a_member_has_its_session_before_its_first_command),
-        TEST(a_caller_outlives_a_rewind_and_arenas_are_scrubbed),
-        TEST(the_queue_is_bounded_and_stopping_answers_everybody),
-        TEST(a_deadline_holds_while_the_engine_has_the_loop),
-        TEST(the_loop_goes_on_between_slow_queries),
-        TEST(an_evicted_session_is_replaced),
-        TEST(a_callback_may_close_but_not_block),
-        TEST(a_service_closes_in_a_process_without_standard_input),
-        TEST(a_service_runs_on_the_programs_loop),
-        TEST(the_groups_of_hosts_forward_too),
-        TEST(a_failed_open_says_why_and_leaves_nothing),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A program asks for a snapshot with rguard_replica_snapshot(). */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
-
-#include <cmocka.h>
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
+#include "unit.h"
 
 #include <unistd.h>
 
@@ -37,9 +33,8 @@ static int take(unsigned i)
     return c.read_status;
 }
 
-static void every_member_takes_one_and_starts_from_it(void **state)
+TEST(every_member_takes_one_and_starts_from_it)
 {
-    (void)state;
     cluster_init(&c, 3);
     for (unsigned i = 0; i < 3; i++) {
         cluster_up(&c, i);
@@ -75,9 +70,8 @@ static void with_unwilling_engine(struct test_node *node, struct rguard_replica_
     node->engine.engine.snapshot = not_now;
 }
 
-static void a_request_ends_if_the_engine_makes_none(void **state)
+TEST(a_request_ends_if_the_engine_makes_none)
 {
-    (void)state;
     cluster_init(&c, 1);
     c.prepare = with_unwilling_engine;
     cluster_up(&c, 0);
@@ -95,9 +89,8 @@ static int slowly_not_now(void *user, void **data, size_t *len)
 }
 
 /* A planned snapshot is taken between two entries that are committed together. */
-static void its_time_is_not_charged_to_the_next_entry(void **state)
+TEST(its_time_is_not_charged_to_the_next_entry)
 {
-    (void)state;
     cluster_init(&c, 1);
     cluster_up(&c, 0);
     cluster_commit(&c, 1, 1);
@@ -112,10 +105,5 @@ static void its_time_is_not_charged_to_the_next_entry(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(every_member_takes_one_and_starts_from_it),
-        cmocka_unit_test(a_request_ends_if_the_engine_makes_none),
-        cmocka_unit_test(its_time_is_not_charged_to_the_next_entry),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,15 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* One replica computes one wrong result, and no further fault follows. The others must outvote it,
  * also if one of them was away for long, and also if nothing more is written. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdlib.h>
-
-#include <cmocka.h>
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
+#include "unit.h"
 
 #define PATIENCE_MS 20000
 #define QUIET_MS    1000 /* for which something must not happen */
@@ -136,10 +132,9 @@ static bool wrong_one_knows(struct cluster *all)
 }
 
 /* Once the tie is decided, a confirmed snapshot may bring the member the rest of the way. */
-static void test_the_returning_member_decides_from_the_log(void **state)
+TEST_WITH(test_the_returning_member_decides_from_the_log, NULL, finish)
 {
     /* The switch is "withheld". */
-    (void)state;
     long_tie("", 0);
     up(away);
     assert_true(cluster_until(&c, wrong_one_knows, PATIENCE_MS));
@@ -153,9 +148,8 @@ static void test_the_returning_member_decides_from_the_log(void **state)
     }
 }
 
-static void test_it_begins_at_the_last_confirmed_snapshot_also_after_a_restart(void **state)
+TEST_WITH(test_it_begins_at_the_last_confirmed_snapshot_also_after_a_restart, NULL, finish)
 {
-    (void)state;
     long_tie("", 3);
     cluster_down(&c, wrong);
     cluster_down(&c, right);
@@ -171,17 +165,15 @@ static bool was_sent_a_snapshot(struct cluster *all)
     return all->nodes[away].engine.restored > 0;
 }
 
-static void test_a_disputed_snapshot_spreads_unless_withheld(void **state)
+TEST_WITH(test_a_disputed_snapshot_spreads_unless_withheld, NULL, finish)
 {
-    (void)state;
     long_tie("withheld", 0);
     up(away);
     assert_true(cluster_until(&c, was_sent_a_snapshot, PATIENCE_MS));
 }
 
-static void test_no_log_is_retained_if_all_differ(void **state)
+TEST_WITH(test_no_log_is_retained_if_all_differ, NULL, finish)
 {
-    (void)state;
     begin("");
     errs_next[wrong] = errs_next[away] = true;
     write_snapshots(3);
@@ -202,10 +194,9 @@ static void err_in_the_last_entry(const char *off)
     write_one();
 }
 
-static void test_an_idle_cluster_compares_once(void **state)
+TEST_WITH(test_an_idle_cluster_compares_once, NULL, finish)
 {
     /* The switch is "idle_digest". */
-    (void)state;
     err_in_the_last_entry("");
     require_decided();
     cluster_run(&c, QUIET_MS / 2);
@@ -217,23 +208,13 @@ static void test_an_idle_cluster_compares_once(void **state)
                 cluster_info(&c, right).applied_index - applied + 1);
 }
 
-static void test_without_the_idle_comparison_a_wrong_result_stays(void **state)
+TEST_WITH(test_without_the_idle_comparison_a_wrong_result_stays, NULL, finish)
 {
-    (void)state;
     err_in_the_last_entry("idle_digest");
     assert_false(cluster_until(&c, cluster_alike, QUIET_MS));
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(test_the_returning_member_decides_from_the_log, finish),
-        cmocka_unit_test_teardown(
-            test_it_begins_at_the_last_confirmed_snapshot_also_after_a_restart, finish),
-        cmocka_unit_test_teardown(test_a_disputed_snapshot_spreads_unless_withheld, finish),
-        cmocka_unit_test_teardown(test_no_log_is_retained_if_all_differ, finish),
-        cmocka_unit_test_teardown(test_an_idle_cluster_compares_once, finish),
-        cmocka_unit_test_teardown(test_without_the_idle_comparison_a_wrong_result_stays, finish),
-    };
-    return cmocka_run_group_tests_name("tie", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,6 +2,7 @@
 /* A follower is killed, or loses power, at each step of receiving a snapshot with linked files. It
  * is a process of its own, and the other members run in this one. */
 #include "files_cluster.h"
+#include "unit.h"
 
 #include <spawn.h>
 #include <sys/syscall.h>
@@ -174,23 +175,17 @@ static void die_at_every_step(bool cuts_power)
     finish();
 }
 
-static void test_a_kill_at_every_step(void **state)
+TEST_WITH(test_a_kill_at_every_step, setup, teardown)
 {
-    (void)state;
     die_at_every_step(false);
 }
 
-static void test_a_power_cut_at_every_step(void **state)
+TEST_WITH(test_a_power_cut_at_every_step, setup, teardown)
 {
-    (void)state;
     die_at_every_step(true);
 }
 
 int main(int argc, char **argv)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_a_kill_at_every_step, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_a_power_cut_at_every_step, setup, teardown),
-    };
-    return argc == 8 ? be_follower(argv + 1) : cmocka_run_group_tests(tests, NULL, NULL);
+    return argc == 8 ? be_follower(argv + 1) : run_all_tests(NULL, NULL);
 }

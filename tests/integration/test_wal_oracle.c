@@ -2,18 +2,15 @@
 /* The model oracle of the log, a minute of it: with fixed seeds it must stay green, and turn red
  * within a stated number of cases for each bug that a test build can plant. `make soak` is the long
  * form. RGUARD_ORACLE_FACTOR=N multiplies the numbers of cases. */
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdbool.h>
-#include <stddef.h>
 #include <stdint.h>
 
-#include <cmocka.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "sh.h"
+#include "unit.h"
 
 /* Runs the oracle and returns its exit code; what it has printed is in sh_output. */
 static int oracle(const char *planted, const char *arguments)
@@ -36,10 +33,9 @@ static unsigned long cases(unsigned long usual)
     return sh_share_of(usual * (n > 0 ? n : 1));
 }
 
-static void power_failures(void **state)
+TEST(power_failures)
 {
     char classes[128];
-    (void)state;
     (void)snprintf(classes, sizeof classes, "--crash %lu --single 0 --double 0 --stale 0 --scrub 0",
                    cases(500));
     for (unsigned long seed = 1; seed <= 3; seed++) {
@@ -47,38 +43,35 @@ static void power_failures(void **state)
     }
 }
 
-static void faults_at_rest(void **state)
+TEST(faults_at_rest)
 {
     char classes[128];
-    (void)state;
     (void)snprintf(classes, sizeof classes,
                    "--crash 0 --stale 0 --scrub 0 --single %lu --double %lu", cases(40000),
                    cases(20000));
     green(classes, 1);
 }
 
-static void earlier_epochs(void **state)
+TEST(earlier_epochs)
 {
     char classes[128];
-    (void)state;
     (void)snprintf(classes, sizeof classes, "--crash 0 --single 0 --double 0 --scrub 0 --stale %lu",
                    cases(500));
     green(classes, 1);
 }
 
-static void rot_in_use(void **state)
+TEST(rot_in_use)
 {
     char classes[128];
-    (void)state;
     (void)snprintf(classes, sizeof classes, "--crash 0 --single 0 --double 0 --stale 0 --scrub %lu",
                    cases(20000));
     green(classes, 1);
 }
 
-/* The bug, the class of cases that finds it, and within how many. */
+/* The name of the test, the bug, the class of cases that finds it, and within how many. */
 struct planted
 {
-    const char *bug, *class;
+    const char *name, *bug, *class;
     unsigned within;
 };
 
@@ -106,10 +99,9 @@ static void red(void **state)
 }
 
 /* The same seed, the same case, the same story. */
-static void replays(void **state)
+TEST(replays)
 {
     char first[sizeof sh_output], arguments[128];
-    (void)state;
     assert_int_equal(
         oracle("early_ack", "--seed 7 --crash 100 --single 0 --double 0 --stale 0 --scrub 0"), 1);
     const char *again = strstr(sh_output, "again: rguard-wal-oracle ");
@@ -123,9 +115,8 @@ static void replays(void **state)
     assert_string_equal(first, sh_output);
 }
 
-static void usage(void **state)
+TEST(usage)
 {
-    (void)state;
     assert_int_equal(oracle("", "--nonsense"), 64);
     assert_int_equal(oracle("", "--case 1"), 64);
     assert_int_equal(oracle("", "--seed x"), 64);
@@ -135,33 +126,22 @@ static void usage(void **state)
 int main(void)
 {
     static struct planted bugs[] = {
-        {"no_sync", "crash", 20},           {"early_ack", "crash", 100},
-        {"second_vote", "crash", 100},      {"ignore_salt", "stale", 100},
-        {"drop_corrupt", "single", 100},    {"acked_lsn", "single", 100},
-        {"wal_crc", "single", 100},         {"wal_crc", "scrub", 100},
-        {"repair_identity", "single", 500}, {"high_water", "single", 5000},
-        {"newest_segment", "single", 5000}, {"short_segment", "single", 5000},
-        {"stale_is_blank", "crash", 20}};
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(power_failures),
-        cmocka_unit_test(faults_at_rest),
-        cmocka_unit_test(earlier_epochs),
-        cmocka_unit_test(rot_in_use),
-        {"planted_no_sync", red, NULL, NULL, &bugs[0]},
-        {"planted_early_ack", red, NULL, NULL, &bugs[1]},
-        {"planted_second_vote", red, NULL, NULL, &bugs[2]},
-        {"planted_ignore_salt", red, NULL, NULL, &bugs[3]},
-        {"planted_drop_corrupt", red, NULL, NULL, &bugs[4]},
-        {"planted_acked_lsn", red, NULL, NULL, &bugs[5]},
-        {"planted_wal_crc", red, NULL, NULL, &bugs[6]},
-        {"planted_wal_crc_in_use", red, NULL, NULL, &bugs[7]},
-        {"planted_repair_identity", red, NULL, NULL, &bugs[8]},
-        {"planted_high_water", red, NULL, NULL, &bugs[9]},
-        {"planted_newest_segment", red, NULL, NULL, &bugs[10]},
-        {"planted_short_segment", red, NULL, NULL, &bugs[11]},
-        {"planted_stale_is_blank", red, NULL, NULL, &bugs[12]},
-        cmocka_unit_test(replays),
-        cmocka_unit_test(usage),
+        {"planted_no_sync", "no_sync", "crash", 20},
+        {"planted_early_ack", "early_ack", "crash", 100},
+        {"planted_second_vote", "second_vote", "crash", 100},
+        {"planted_ignore_salt", "ignore_salt", "stale", 100},
+        {"planted_drop_corrupt", "drop_corrupt", "single", 100},
+        {"planted_acked_lsn", "acked_lsn", "single", 100},
+        {"planted_wal_crc", "wal_crc", "single", 100},
+        {"planted_wal_crc_in_use", "wal_crc", "scrub", 100},
+        {"planted_repair_identity", "repair_identity", "single", 500},
+        {"planted_high_water", "high_water", "single", 5000},
+        {"planted_newest_segment", "newest_segment", "single", 5000},
+        {"planted_short_segment", "short_segment", "single", 5000},
+        {"planted_stale_is_blank", "stale_is_blank", "crash", 20},
     };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    for (size_t i = 0; i < sizeof bugs / sizeof *bugs; i++) {
+        ADD_TEST(bugs[i].name, red, NULL, NULL, &bugs[i]);
+    }
+    return run_all_tests(NULL, NULL);
 }

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-wal fills, verifies and dumps a log, and refuses bad usage. */
+#include "unit.h"
 #include "wal_tool.h"
 
-static void fill_verify_dump(void **state)
+TEST_WITH(fill_verify_dump, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 1000 --size 512 --seed 7"));
     expect(0, run("$W verify $D"));
     assert_non_null(strstr(output, "clean_end: records 1 to 1000"));
@@ -29,9 +29,8 @@ static void fill_verify_dump(void **state)
 }
 
 /* One harmless finding of every kind that a flip makes, each with its place. */
-static void harmless_findings_are_named(void **state)
+TEST_WITH(harmless_findings_are_named, setup, NULL)
 {
-    (void)state;
     static const struct
     {
         const char *file;
@@ -67,9 +66,8 @@ static void harmless_findings_are_named(void **state)
     assert_non_null(strstr(output, "4 more harmless findings"));
 }
 
-static void json_is_json(void **state)
+TEST_WITH(json_is_json, setup, NULL)
 {
-    (void)state;
     if (run("python3 -c pass") != 0) {
         skip();
     }
@@ -88,9 +86,8 @@ static void json_is_json(void **state)
 }
 
 /* Also what could not be looked at, or begun, is one object, with the exit code and the reason. */
-static void every_answer_is_an_object(void **state)
+TEST_WITH(every_answer_is_an_object, setup, NULL)
 {
-    (void)state;
     static const struct
     {
         const char *command, *told;
@@ -113,9 +110,8 @@ static void every_answer_is_an_object(void **state)
     }
 }
 
-static void the_same_seed_makes_the_same_bytes(void **state)
+TEST_WITH(the_same_seed_makes_the_same_bytes, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 300 --size 1000 --seed 42 --batch 7"));
     expect(0, run("RGUARD_WAL_BACKEND=sync $W fill $D.2 --records 300 --size 1000 --seed 42 "
                   "--batch 7"));
@@ -127,9 +123,8 @@ static void the_same_seed_makes_the_same_bytes(void **state)
     assert_non_null(strstr(output, "records 1 to 305"));
 }
 
-static void one_flipped_bit_is_found_and_nothing_is_touched(void **state)
+TEST_WITH(one_flipped_bit_is_found_and_nothing_is_touched, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 1000 --size 512 --seed 7"));
     expect(0, run("$W dump $D --json"));
     uint64_t offset = value(strstr(output, "{\"index\": 500,"), "offset");
@@ -148,9 +143,8 @@ static void one_flipped_bit_is_found_and_nothing_is_touched(void **state)
 
 /* ---- where the log cannot be had ---- */
 
-static void a_missing_segment_is_named(void **state)
+TEST_WITH(a_missing_segment_is_named, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 3000 --size 4000 --batch 64")); /* 12 MB, 8 MiB to a file */
     expect(0, run("rm $D/" SEGMENT));
     remember();
@@ -163,9 +157,8 @@ static void a_missing_segment_is_named(void **state)
 }
 
 /* As somebody who may read, but not write: root may do everything, so it becomes nobody. */
-static void a_directory_that_cannot_be_written(void **state)
+TEST_WITH(a_directory_that_cannot_be_written, setup, NULL)
 {
-    (void)state;
     const char *as = geteuid() == 0 ? "setpriv --reuid=65534 --clear-groups" : "";
     expect(0, run("$W fill $D --records 20"));
     expect(0, run("chmod 755 %s; chmod 644 $D/*; chmod 555 $D", root));
@@ -190,9 +183,8 @@ static void a_directory_that_cannot_be_written(void **state)
 
 /* ---- damage: naming all of it ---- */
 
-static void verify_names_everything_that_is_damaged(void **state)
+TEST_WITH(verify_names_everything_that_is_damaged, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 1000 --size 512 --seed 7"));
     expect(0, run("$W dump $D --json"));
     uint64_t crc = value(strstr(output, "{\"index\": 200,"), "crc");
@@ -215,9 +207,8 @@ static void verify_names_everything_that_is_damaged(void **state)
 
 /* A file that has lost its end: what is intact of the batch that it ends in is offered, and exported,
  * whether more was lost behind that batch or not. */
-static void a_file_that_was_cut(void **state)
+TEST_WITH(a_file_that_was_cut, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 200 --size 512; $W export $D > $D.all; cp -r $D $D.2"));
     expect(0, run("truncate -s 155000 $D/" SEGMENT));
     expect(3, run("$W verify $D"));
@@ -237,9 +228,8 @@ static void a_file_that_was_cut(void **state)
     expect(0, run("$W verify $D.2; rm -r $D.*"));
 }
 
-static void tails(void **state)
+TEST_WITH(tails, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 32 --size 512 --no-close")); /* 12 KiB at 4096 and 16384 */
     expect(0, run("$W verify $D"));
     zero_sector(16384 + 8192);
@@ -257,9 +247,8 @@ static void tails(void **state)
     expect(2, run("$W dump $D"));
 }
 
-static void foreign_directories(void **state)
+TEST_WITH(foreign_directories, setup, NULL)
 {
-    (void)state;
     expect(0, run("mkdir $D"));
     expect(5, run("$W verify $D"));
     expect(0, run("touch $D/metadata1"));
@@ -275,9 +264,8 @@ static void foreign_directories(void **state)
     expect(4, run("$W fill $D/nothing/deeper"));
 }
 
-static void bad_usage(void **state)
+TEST_WITH(bad_usage, setup, NULL)
 {
-    (void)state;
     static const char *const bad[] = {"",
                                       "verify",
                                       "verify $D $D",
@@ -326,9 +314,8 @@ static void bad_usage(void **state)
     expect(4, run("$W --help > /dev/full")); /* what nobody has read was not said */
 }
 
-static void failures_while_filling(void **state)
+TEST_WITH(failures_while_filling, setup, NULL)
 {
-    (void)state;
     expect(4, run("RGUARD_FAILPOINTS='wal/write=errno(EIO)' $W fill $D"));
     assert_non_null(strstr(output, "Input/output error"));
     assert_non_null(strstr(output, "`rguard-wal verify` says what is there"));
@@ -362,9 +349,8 @@ static pid_t start_fill(const char *records)
     return pid;
 }
 
-static void a_log_in_use_is_read_without_harm(void **state)
+TEST_WITH(a_log_in_use_is_read_without_harm, setup, NULL)
 {
-    (void)state;
     int status;
     pid_t pid = start_fill("1000000");
     uint64_t last = 0;
@@ -387,9 +373,8 @@ static void a_log_in_use_is_read_without_harm(void **state)
     assert_non_null(strstr(output, "closed cleanly"));
 }
 
-static void a_killed_writer_leaves_a_good_log(void **state)
+TEST_WITH(a_killed_writer_leaves_a_good_log, setup, NULL)
 {
-    (void)state;
     int status;
     pid_t pid = start_fill("1000000");
     kill(pid, SIGKILL);
@@ -401,23 +386,5 @@ static void a_killed_writer_leaves_a_good_log(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(fill_verify_dump),
-        T(harmless_findings_are_named),
-        T(json_is_json),
-        T(every_answer_is_an_object),
-        T(the_same_seed_makes_the_same_bytes),
-        T(one_flipped_bit_is_found_and_nothing_is_touched),
-        T(a_missing_segment_is_named),
-        T(a_directory_that_cannot_be_written),
-        T(verify_names_everything_that_is_damaged),
-        T(a_file_that_was_cut),
-        T(tails),
-        T(foreign_directories),
-        T(bad_usage),
-        T(failures_while_filling),
-        T(a_log_in_use_is_read_without_harm),
-        T(a_killed_writer_leaves_a_good_log),
-    };
-    return cmocka_run_group_tests_name("wal_tool", tests, group_setup, group_teardown);
+    return run_all_tests(group_setup, group_teardown);
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-wal exports the records of a log, and a repair takes them back. */
+#include "unit.h"
 #include "wal_tool.h"
 
 /* What --binary writes before the data of each record. */
@@ -46,9 +47,8 @@ static void import(const char *name, uint64_t first, uint64_t last)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void exported_records_make_the_same_log(void **state)
+TEST_WITH(exported_records_make_the_same_log, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 200 --size 700 --seed 3"));
     remember();
     expect(0, run("$W export $D --from 50 --to 120 --binary > $D.bin"));
@@ -68,9 +68,8 @@ static void exported_records_make_the_same_log(void **state)
 }
 
 /* What was saved before a cut goes back behind it, in both forms. */
-static void an_export_is_private(void **state)
+TEST_WITH(an_export_is_private, setup, NULL)
 {
-    (void)state;
     expect(0, run("umask 0; $W fill $D --records 3; touch $D.old $D.old.part"));
     expect(0, run("umask 0; $W export $D --out $D.new && $W export $D --binary --out $D.old"));
     expect(0, run("stat -c %%a $D.new $D.old"));
@@ -78,9 +77,8 @@ static void an_export_is_private(void **state)
     expect(0, run("rm -rf $D.*"));
 }
 
-static void what_was_exported_goes_back(void **state)
+TEST_WITH(what_was_exported_goes_back, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 200 --size 512; $W export $D > $D.all"));
     expect(0, run("truncate -s 155000 $D/" SEGMENT));
     expect(3, run("$W verify $D"));
@@ -109,9 +107,8 @@ static void meta_term_1(const char *name)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void import_takes_nothing_else(void **state)
+TEST_WITH(import_takes_nothing_else, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 100 --size 30000; $W export $D > $D.all"));
     expect(0, run("$W fill $D.2 --records 1; mkdir $D.empty"));
     expect(4, run("$W import $D.2 < /dev/null"));
@@ -133,9 +130,8 @@ static void import_takes_nothing_else(void **state)
     expect(0, run("rm -r $D.*"));
 }
 
-static void export_says_what_it_cannot_give(void **state)
+TEST_WITH(export_says_what_it_cannot_give, setup, NULL)
 {
-    (void)state;
     expect(0, run("mkdir $D; $W fill $D --records 20 --size 5000"));
     remember();
     expect(64, run("$W export $D --from 5 --to 21"));
@@ -158,9 +154,8 @@ static void export_says_what_it_cannot_give(void **state)
 }
 
 /* What is no file is written to, not replaced; a link stays one. */
-static void export_into_what_is_there(void **state)
+TEST_WITH(export_into_what_is_there, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 20; $W export $D > $D.all"));
     expect(0, run("mkfifo $D.fifo; cat $D.fifo > $D.1 & $W export $D --out $D.fifo; wait"));
     expect(0, run("test -p $D.fifo && cmp $D.all $D.1"));
@@ -177,9 +172,8 @@ static void export_into_what_is_there(void **state)
     expect(0, run("rm -f $D.*"));
 }
 
-static void export_gives_what_is_intact(void **state)
+TEST_WITH(export_gives_what_is_intact, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 100 --size 512"));
     expect(0, run("$W export $D > $D.all"));
     damage(50);
@@ -196,9 +190,8 @@ static void export_gives_what_is_intact(void **state)
 }
 
 /* Also where the log itself is beyond repair, with a warning. */
-static void export_gives_what_verify_lists(void **state)
+TEST_WITH(export_gives_what_verify_lists, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 5000 --size 4000 --batch 64; $W export $D > $D.all"));
     expect(0, run("$W fill $D.2 --records 5 --seed 2; mv $D/meta $D.meta"));
     remember();
@@ -220,11 +213,5 @@ static void export_gives_what_verify_lists(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(exported_records_make_the_same_log), T(an_export_is_private),
-        T(what_was_exported_goes_back),        T(import_takes_nothing_else),
-        T(export_says_what_it_cannot_give),    T(export_into_what_is_there),
-        T(export_gives_what_is_intact),        T(export_gives_what_verify_lists),
-    };
-    return cmocka_run_group_tests_name("wal_tool_export", tests, group_setup, group_teardown);
+    return run_all_tests(group_setup, group_teardown);
 }

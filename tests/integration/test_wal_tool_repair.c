@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-wal repairs a damaged log, or says why it cannot. */
+#include "unit.h"
 #include "wal_tool.h"
 
-static void repair_of_a_corrupt_log(void **state)
+TEST_WITH(repair_of_a_corrupt_log, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 1000 --size 512 --seed 7"));
     expect(0, run("$W export $D --to 496 > $D.before"));
     damage(500);
@@ -41,9 +41,8 @@ static void repair_of_a_corrupt_log(void **state)
 
 /* Where no record is missing the log is made whole, and no cut is spoken of; a log in which both is
  * the case is mended as far as that goes, and the records that are left are counted. */
-static void repair_mends_what_needs_no_record(void **state)
+TEST_WITH(repair_mends_what_needs_no_record, setup, NULL)
 {
-    (void)state;
     const char *again = "`rguard-wal export ... --from 501 --to 1000` save them first";
     expect(0, run("$W fill $D --records 1000 --size 512 --seed 7; cp -r $D $D.2"));
     zero_sector(4096 + 12288 * 52); /* a header; the next batch has a copy */
@@ -84,9 +83,8 @@ static void repair_mends_what_needs_no_record(void **state)
     expect(0, run("rm -r $D.*"));
 }
 
-static void repair_of_tails(void **state)
+TEST_WITH(repair_of_tails, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 32 --size 512 --no-close"));
     flip(16384 + 5000, 2);
     remember();
@@ -112,9 +110,8 @@ static void repair_of_tails(void **state)
     assert_non_null(strstr(output, "records 1 to 16"));
 }
 
-static void repair_where_it_cannot_be(void **state)
+TEST_WITH(repair_where_it_cannot_be, setup, NULL)
 {
-    (void)state;
     expect(0, run("$W fill $D --records 1000 --size 512"));
     remember();
     expect(0, run("$W repair $D"));
@@ -139,11 +136,5 @@ static void repair_where_it_cannot_be(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(repair_of_a_corrupt_log),
-        T(repair_mends_what_needs_no_record),
-        T(repair_of_tails),
-        T(repair_where_it_cannot_be),
-    };
-    return cmocka_run_group_tests_name("wal_tool_repair", tests, group_setup, group_teardown);
+    return run_all_tests(group_setup, group_teardown);
 }

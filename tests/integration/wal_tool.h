@@ -142,6 +142,4 @@ static inline int group_teardown(void **state)
     return sh_remove_dir(root);
 }
 
-#define T(test) cmocka_unit_test_setup(test, setup)
-
 #endif

@@ -17,7 +17,6 @@
 #define KEY(file)             ((struct rguard_tls_files){.key = (file)})
 #define CERT(file, authority) ((struct rguard_tls_files){NULL, (file), "node.key", (authority)})
 #define PLAIN                 KEY(NULL)
-#define PAIR_TEST(name)       cmocka_unit_test_setup_teardown(name, setup_pair, teardown)
 
 #define AWAIT(w, condition)                                                                    \
     for (uint64_t end_ = uv_hrtime() + AWAIT_TIMEOUT_NS; !(condition); step(w)) {              \

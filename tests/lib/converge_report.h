@@ -149,6 +149,4 @@ static size_t count(const char *text, const char *words)
     return n;
 }
 
-#define RUN(f) cmocka_unit_test_setup_teardown(f, make_report, free_report)
-
 #endif

@@ -3,7 +3,7 @@
 #define RGUARD_TEST_FILES_CLUSTER_H
 
 /* This fixture runs three real replicas of files_engine.h in one process, or three hosts with many
- * groups if the test has a state. All have a snapshot, and then the member AWAY is closed. The
+ * groups after setup_groups(). All have a snapshot, and then the member AWAY is closed. The
  * fixture counts the bytes of snapshots that it is sent, and can hold them back or lose some. */
 #include <glob.h>
 #include <setjmp.h>
@@ -292,7 +292,15 @@ static inline void begin(unsigned groups)
 
 static inline int setup(void **state)
 {
-    begin(*state != NULL ? GROUPS : 1);
+    (void)state;
+    begin(1);
+    return 0;
+}
+
+static inline int setup_groups(void **state)
+{
+    (void)state;
+    begin(GROUPS);
     return 0;
 }
 

@@ -311,6 +311,4 @@ static inline int tear_down(void **state)
     return sh_remove_dir(top);
 }
 
-#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
-
 #endif

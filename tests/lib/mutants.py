@@ -234,7 +234,8 @@ def tests_naming(switch: str, source: str) -> list[str]:
     name = name_of(switch)
     if switch not in source:
         return []
-    functions = re.findall(r"^static void (\w+)\(void \*\*state\)\n(.*?)^}", source, re.M | re.S)
+    functions = re.findall(r"^TEST\w*\(\s*(\w+)(.*?)^}", source, re.M | re.S)
+    functions += re.findall(r"^static void (\w+)\(void \*\*state\)\n(.*?)^}", source, re.M | re.S)
     functions += re.findall(r"^    def (test\w+)\(self\):(.*?)(?=^ {0,4}\S|\Z)", source, re.M | re.S)
     return [switch] * (f'{{"{switch}",' in source) + [function for function, text in functions if name.search(text)]
 

@@ -168,6 +168,4 @@ static inline void near(double a, double b)
     }
 }
 
-#define RUN(f) cmocka_unit_test_setup_teardown(f, good_run, end_run)
-
 #endif

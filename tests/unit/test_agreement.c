@@ -1,13 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the periodic comparison of digests: when one begins, what ends it, and which replica
  * concludes that it has diverged. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define EVERY 10u
 #define OWN   0xaau
@@ -58,10 +54,9 @@ static bool open_at(const struct shell *s, uint64_t index)
            s->net.armed[RGUARD_TIMER_PROBE] == (index != 0);
 }
 
-static void test_every_so_many_entries(void **state)
+TEST(test_every_so_many_entries)
 {
     struct shell s;
-    (void)state;
     start(&s, 3);
     apply_up_to(&s, EVERY - 1);
     assert_int_equal(s.net.n_frames, 0);
@@ -84,10 +79,9 @@ static void test_every_so_many_entries(void **state)
     shell_fini(&s);
 }
 
-static void test_the_minority_has_diverged(void **state)
+TEST(test_the_minority_has_diverged)
 {
     struct shell s;
-    (void)state;
     start(&s, 5);
     apply_up_to(&s, EVERY);
     answer_from(&s, 2, EVERY, OTHER);
@@ -103,10 +97,9 @@ static void test_the_minority_has_diverged(void **state)
     shell_fini(&s);
 }
 
-static void test_nobody_knows(void **state)
+TEST(test_nobody_knows)
 {
     struct shell s;
-    (void)state;
     start(&s, 3);
     apply_up_to(&s, EVERY);
     answer_from(&s, 2, EVERY, OTHER);
@@ -119,10 +112,9 @@ static void test_nobody_knows(void **state)
 
 /* A peer that has restarted can never answer for an earlier entry, so the next
  * comparison decides. */
-static void test_peers_forget(void **state)
+TEST(test_peers_forget)
 {
     struct shell s;
-    (void)state;
     start(&s, 3);
     apply_up_to(&s, EVERY);
     answer_from(&s, 2, EVERY, OTHER);
@@ -139,10 +131,9 @@ static void test_peers_forget(void **state)
 }
 
 /* A snapshot that is being stored may hold the error, so the verdict waits for it. */
-static void test_waits_for_a_snapshot(void **state)
+TEST(test_waits_for_a_snapshot)
 {
     struct shell s;
-    (void)state;
     start(&s, 5);
     apply_up_to(&s, EVERY);
     RGUARD_RAFT_PUT(&s.raft).data = &s;
@@ -158,10 +149,9 @@ static void test_waits_for_a_snapshot(void **state)
 }
 
 /* Under load the next entry to compare is there before an answer about the last one is. */
-static void test_entries_faster_than_answers(void **state)
+TEST(test_entries_faster_than_answers)
 {
     struct shell s;
-    (void)state;
     start(&s, 3);
     apply_up_to(&s, EVERY);
     apply_up_to(&s, 5 * EVERY);
@@ -176,10 +166,9 @@ static void test_entries_faster_than_answers(void **state)
 }
 
 /* A rollback replaces the state that the comparison was about. */
-static void test_a_rollback_ends_the_comparison(void **state)
+TEST(test_a_rollback_ends_the_comparison)
 {
     struct shell s;
-    (void)state;
     start(&s, 3);
     apply_up_to(&s, EVERY);
     s.rep.node.state.recovery = RGUARD_LADDER_PROBATION;
@@ -193,16 +182,7 @@ static void test_a_rollback_ends_the_comparison(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_every_so_many_entries),
-        cmocka_unit_test(test_the_minority_has_diverged),
-        cmocka_unit_test(test_nobody_knows),
-        cmocka_unit_test(test_peers_forget),
-        cmocka_unit_test(test_waits_for_a_snapshot),
-        cmocka_unit_test(test_entries_faster_than_answers),
-        cmocka_unit_test(test_a_rollback_ends_the_comparison),
-    };
     sh_make_dir(dir, sizeof dir);
-    int failed = cmocka_run_group_tests_name("agreement", tests, NULL, NULL);
+    int failed = run_all_tests(NULL, NULL);
     return sh_remove_dir(dir) != 0 || failed != 0;
 }

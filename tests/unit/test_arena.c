@@ -2,6 +2,7 @@
 /* Arenas and slots outside windows: what is handed out, what is refused, what is noticed. The group
  * runs a second time with PROT_NONE guards, as on a kernel without lightweight ones. */
 #include "test_guard_util.h"
+#include "unit.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -41,9 +42,8 @@ static struct rguard_violation last_record(void)
 
 /* ---- what is handed out ---------------------------------------------------------------------- */
 
-static void test_packed_slots_of_every_length(void **state)
+TEST_WITH(test_packed_slots_of_every_length, setup, teardown)
 {
-    (void)state;
     enum { MAX = 5000 };
     static uint8_t *slots[MAX];
     for (size_t len = 1; len < MAX; len++) {
@@ -68,9 +68,8 @@ static void test_packed_slots_of_every_length(void **state)
     assert_int_equal(s.refused_frees, 0);
 }
 
-static void test_guarded_slots_end_at_their_guard(void **state)
+TEST_WITH(test_guarded_slots_end_at_their_guard, setup, teardown)
 {
-    (void)state;
     size_t page = (size_t)sysconf(_SC_PAGESIZE);
     for (size_t len = 1; len < 3 * page; len += len < 130 ? 1 : 123) {
         uint8_t *p = make_slot(guarded, len);
@@ -83,9 +82,8 @@ static void test_guarded_slots_end_at_their_guard(void **state)
     assert_int_equal(stats_of(guarded).live_slots, 0);
 }
 
-static void test_largest_slots(void **state)
+TEST_WITH(test_largest_slots, setup, teardown)
 {
-    (void)state;
     size_t max = (size_t)16 << 20;
     rguard_arena *both[] = {packed, guarded};
     for (int i = 0; i < 2; i++) {
@@ -101,9 +99,8 @@ static void test_largest_slots(void **state)
     }
 }
 
-static void test_full_arena_says_so_and_goes_on(void **state)
+TEST_WITH(test_full_arena_says_so_and_goes_on, setup, teardown)
 {
-    (void)state;
     for (int kind = RGUARD_SLOTS_PACKED; kind <= RGUARD_SLOTS_GUARDED; kind++) {
         rguard_arena *a = make_arena(kind, 16 * (size_t)sysconf(_SC_PAGESIZE));
         void *p = NULL;
@@ -125,9 +122,8 @@ static void test_full_arena_says_so_and_goes_on(void **state)
     }
 }
 
-static void test_reset_is_a_fresh_arena(void **state)
+TEST_WITH(test_reset_is_a_fresh_arena, setup, teardown)
 {
-    (void)state;
     for (int i = 0; i < 2; i++) {
         rguard_arena *a = i == 0 ? packed : guarded;
         uint8_t *first = make_slot(a, 100);
@@ -152,9 +148,8 @@ static void test_reset_is_a_fresh_arena(void **state)
     }
 }
 
-static void test_bad_options(void **state)
+TEST_WITH(test_bad_options, setup, teardown)
 {
-    (void)state;
     rguard_arena *a = NULL;
     struct rguard_arena_options good = {.size = sizeof good, .bytes = 4096};
     struct rguard_arena_options o = good;
@@ -188,9 +183,8 @@ static void test_bad_options(void **state)
 }
 
 /* Most places are filled without a mapping: not every kernel allows as many. */
-static void test_65536_arenas_and_no_more(void **state)
+TEST_WITH(test_65536_arenas_and_no_more, setup, teardown)
 {
-    (void)state;
     static rguard_arena *many[1000], unmapped;
     const uint32_t real = 1000 + 2; /* and the two of the set-up */
     struct rguard_arena_options o = {.size = sizeof o, .bytes = 4096};
@@ -213,9 +207,8 @@ static void test_65536_arenas_and_no_more(void **state)
 
 /* ---- what is refused ------------------------------------------------------------------------- */
 
-static void test_double_free_is_refused(void **state)
+TEST_WITH(test_double_free_is_refused, setup, teardown)
 {
-    (void)state;
     for (int i = 0; i < 2; i++) {
         rguard_arena *a = i == 0 ? packed : guarded;
         uint8_t *p = make_slot(a, 100);
@@ -240,9 +233,8 @@ static void test_double_free_is_refused(void **state)
 
 /* Nothing but the trailer tells a live slot from a free one, and that of a short one lies where the free
  * list keeps its link. */
-static void test_double_free_of_packed_slots_of_every_length(void **state)
+TEST_WITH(test_double_free_of_packed_slots_of_every_length, setup, teardown)
 {
-    (void)state;
     for (size_t len = 1; len < 300; len++) {
         uint8_t *p = make_slot(packed, len);
         uint8_t *below = make_slot(packed, len);
@@ -253,9 +245,8 @@ static void test_double_free_of_packed_slots_of_every_length(void **state)
     }
 }
 
-static void test_double_free_goes_through_with_the_detector_off(void **state)
+TEST_WITH(test_double_free_goes_through_with_the_detector_off, setup, teardown)
 {
-    (void)state;
     for (int kind = RGUARD_SLOTS_PACKED; kind <= RGUARD_SLOTS_GUARDED; kind++) {
         setenv("RGUARD_TEST_OFF", "double_free", 1);
         rguard_arena *a = make_arena(kind, 1 << 20);
@@ -274,9 +265,8 @@ static void test_double_free_goes_through_with_the_detector_off(void **state)
     }
 }
 
-static void test_addresses_that_are_no_slot_are_refused(void **state)
+TEST_WITH(test_addresses_that_are_no_slot_are_refused, setup, teardown)
 {
-    (void)state;
     int local;
     for (int i = 0; i < 2; i++) {
         rguard_arena *a = i == 0 ? packed : guarded;
@@ -315,9 +305,8 @@ static void expect_canary(rguard_arena *a, uint8_t *p)
     assert_int_equal(last_record().kind, RGUARD_V_CANARY);
 }
 
-static void test_one_byte_past_a_packed_slot_of_every_length(void **state)
+TEST_WITH(test_one_byte_past_a_packed_slot_of_every_length, setup, teardown)
 {
-    (void)state;
     for (size_t len = 1; len < 300; len++) {
         uint8_t *p = make_slot(packed, len);
         raw_store(p + len, 0); /* the terminator of a string */
@@ -330,9 +319,8 @@ static void test_one_byte_past_a_packed_slot_of_every_length(void **state)
     }
 }
 
-static void test_every_byte_of_a_packed_header(void **state)
+TEST_WITH(test_every_byte_of_a_packed_header, setup, teardown)
 {
-    (void)state;
     for (size_t back = 1; back <= 16; back++) {
         for (int bit = 0; bit < 8; bit++) {
             uint8_t *p = make_slot(packed, 40);
@@ -344,9 +332,8 @@ static void test_every_byte_of_a_packed_header(void **state)
     }
 }
 
-static void test_an_overrun_into_the_neighbour_is_reported_for_both(void **state)
+TEST_WITH(test_an_overrun_into_the_neighbour_is_reported_for_both, setup, teardown)
 {
-    (void)state;
     uint8_t *p = make_slot(packed, 40);
     uint8_t *next = make_slot(packed, 40);
     assert_ptr_equal(next, p + 64);
@@ -357,9 +344,8 @@ static void test_an_overrun_into_the_neighbour_is_reported_for_both(void **state
     assert_int_equal(rguard_free(packed, next), RGUARD_ECANARY);
 }
 
-static void test_overrun_is_not_noticed_with_canaries_off(void **state)
+TEST_WITH(test_overrun_is_not_noticed_with_canaries_off, setup, teardown)
 {
-    (void)state;
     setenv("RGUARD_TEST_OFF", "canary", 1);
     rguard_arena *a = make_arena(RGUARD_SLOTS_PACKED, 1 << 20);
     uint8_t *p = make_slot(a, 40);
@@ -374,9 +360,8 @@ static void test_overrun_is_not_noticed_with_canaries_off(void **state)
     rguard_arena_destroy(a);
 }
 
-static void test_underrun_of_a_guarded_slot(void **state)
+TEST_WITH(test_underrun_of_a_guarded_slot, setup, teardown)
 {
-    (void)state;
     size_t page = (size_t)sysconf(_SC_PAGESIZE);
     for (size_t back = 1; back <= page - 100; back += 41) {
         uint8_t *p = make_slot(guarded, 100);
@@ -389,9 +374,8 @@ static void test_underrun_of_a_guarded_slot(void **state)
     }
 }
 
-static void test_damaged_free_slot_is_not_handed_out(void **state)
+TEST_WITH(test_damaged_free_slot_is_not_handed_out, setup, teardown)
 {
-    (void)state;
     for (int i = 0; i < 2; i++) {
         rguard_arena *a = i == 0 ? packed : guarded;
         for (size_t at = 0; at < 16; at++) {
@@ -408,9 +392,8 @@ static void test_damaged_free_slot_is_not_handed_out(void **state)
     }
 }
 
-static void test_magic_words(void **state)
+TEST_WITH(test_magic_words, setup, teardown)
 {
-    (void)state;
     rguard_arena *a = packed;
     uint8_t *near[] = {a->body - 1, a->body - 8, a->body_end, a->body_end + 7};
     struct rguard_violation v;
@@ -442,9 +425,8 @@ static void test_magic_words(void **state)
 }
 
 /* The kernel raises no signal when it is told to write into a guard. */
-static void test_kernel_refuses_to_write_into_a_guard(void **state)
+TEST_WITH(test_kernel_refuses_to_write_into_a_guard, setup, teardown)
 {
-    (void)state;
     SKIP_UNDER_ASAN("AddressSanitizer checks the buffers of read()");
     int fd = open("/dev/zero", O_RDONLY);
     assert_true(fd >= 0);
@@ -461,9 +443,8 @@ static void test_kernel_refuses_to_write_into_a_guard(void **state)
 
 #define LIVE 512u
 
-static void test_random_legal_use_raises_no_alarm(void **state)
+TEST_WITH(test_random_legal_use_raises_no_alarm, setup, teardown)
 {
-    (void)state;
     uint64_t seed = 20240607;
     for (int i = 0; i < 2; i++) {
         rguard_arena *a = i == 0 ? packed : guarded;
@@ -506,31 +487,12 @@ static void test_random_legal_use_raises_no_alarm(void **state)
     assert_int_equal(rguard_violation_next(&v, NULL), 0);
 }
 
+TEST(test_again_with_mprotect_guards)
+{
+    assert_passes_forced("no-madv-guard");
+}
+
 int main(void)
 {
-#define TEST(fn) cmocka_unit_test_setup_teardown(fn, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_packed_slots_of_every_length),
-        TEST(test_guarded_slots_end_at_their_guard),
-        TEST(test_largest_slots),
-        TEST(test_full_arena_says_so_and_goes_on),
-        TEST(test_reset_is_a_fresh_arena),
-        TEST(test_bad_options),
-        TEST(test_65536_arenas_and_no_more),
-        TEST(test_double_free_is_refused),
-        TEST(test_double_free_of_packed_slots_of_every_length),
-        TEST(test_double_free_goes_through_with_the_detector_off),
-        TEST(test_addresses_that_are_no_slot_are_refused),
-        TEST(test_one_byte_past_a_packed_slot_of_every_length),
-        TEST(test_every_byte_of_a_packed_header),
-        TEST(test_an_overrun_into_the_neighbour_is_reported_for_both),
-        TEST(test_overrun_is_not_noticed_with_canaries_off),
-        TEST(test_underrun_of_a_guarded_slot),
-        TEST(test_damaged_free_slot_is_not_handed_out),
-        TEST(test_magic_words),
-        TEST(test_kernel_refuses_to_write_into_a_guard),
-        TEST(test_random_legal_use_raises_no_alarm),
-        cmocka_unit_test(test_again_with_mprotect_guards),
-    };
-    return cmocka_run_group_tests_name("arena", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,6 +2,7 @@
 /* Freed slots give up their pages, to other sizes and to the system. test_image_model.c combines
  * that with rewinds, images, seals and the scrub. */
 #include "test_guard_util.h"
+#include "unit.h"
 
 #include <sys/mman.h>
 
@@ -108,9 +109,8 @@ static bool sizes_take_turns(int kind, bool in_windows)
     return all;
 }
 
-static void test_a_change_of_size_does_not_exhaust_an_arena(void **state)
+TEST(test_a_change_of_size_does_not_exhaust_an_arena)
 {
-    (void)state;
     for (int kind = RGUARD_SLOTS_PACKED; kind <= RGUARD_SLOTS_QUARANTINED; kind++) {
         assert_true(sizes_take_turns(kind, true));
         assert_true(sizes_take_turns(kind, false));
@@ -136,9 +136,8 @@ static void expect_given_back(int kind, int seal, bool in_windows)
     close_arena();
 }
 
-static void test_freed_memory_goes_back_to_the_system(void **state)
+TEST(test_freed_memory_goes_back_to_the_system)
 {
-    (void)state;
     expect_given_back(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY, true);
     expect_given_back(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY, false);
     expect_given_back(RGUARD_SLOTS_PACKED, RGUARD_SEAL_ALIAS, true);
@@ -155,9 +154,8 @@ static int replace_one(void *user)
     return 0;
 }
 
-static void test_values_that_change_their_size_stay_on_the_same_pages(void **state)
+TEST(test_values_that_change_their_size_stay_on_the_same_pages)
 {
-    (void)state;
     open_arena(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY, 1024 * MIB, true);
     fill(2000, 1000);
     for (wanted_len = 2000; wanted_len < 8000; wanted_len += 100) {
@@ -169,9 +167,8 @@ static void test_values_that_change_their_size_stay_on_the_same_pages(void **sta
     close_arena();
 }
 
-static void test_free_slots_beside_live_ones_are_reused(void **state)
+TEST(test_free_slots_beside_live_ones_are_reused)
 {
-    (void)state;
     open_arena(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY, MIB, false);
     const size_t full = fill(100, MOST);
     for (size_t i = 0; i < full; i += 2) {
@@ -183,9 +180,8 @@ static void test_free_slots_beside_live_ones_are_reused(void **state)
     close_arena();
 }
 
-static void test_a_second_free_is_refused_after_the_pages_went_back(void **state)
+TEST(test_a_second_free_is_refused_after_the_pages_went_back)
 {
-    (void)state;
     for (int kind = RGUARD_SLOTS_PACKED; kind <= RGUARD_SLOTS_GUARDED; kind++) {
         open_arena(kind, RGUARD_SEAL_CANARY, MIB, false);
         uint8_t *stale = slot[fill(100, MOST) - 1];
@@ -199,9 +195,8 @@ static void test_a_second_free_is_refused_after_the_pages_went_back(void **state
     }
 }
 
-static void test_a_write_after_free_is_found_before_the_pages_go_back(void **state)
+TEST(test_a_write_after_free_is_found_before_the_pages_go_back)
 {
-    (void)state;
     for (int kind = RGUARD_SLOTS_PACKED; kind <= RGUARD_SLOTS_GUARDED; kind++) {
         void *p = NULL;
         open_arena(kind, RGUARD_SEAL_CANARY, MIB, false);
@@ -230,9 +225,8 @@ static int fill_free_and_change_size(void *user)
     return free_all(user) + change_size(user);
 }
 
-static void test_a_window_with_a_full_undo_log_may_reuse_its_own_pages(void **state)
+TEST(test_a_window_with_a_full_undo_log_may_reuse_its_own_pages)
 {
-    (void)state;
     open_arena(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY, MIB, false);
     window = make_window(&arena, 1, 8192);
     assert_int_equal(run(fill_free_and_change_size), 0);
@@ -247,9 +241,8 @@ static int fill_and_give_up(void *user)
     return RGUARD_EARENAFULL;
 }
 
-static void test_a_rewound_window_leaves_room_for_other_sizes(void **state)
+TEST(test_a_rewound_window_leaves_room_for_other_sizes)
 {
-    (void)state;
     for (int kind = RGUARD_SLOTS_PACKED; kind <= RGUARD_SLOTS_GUARDED; kind++) {
         open_arena(kind, RGUARD_SEAL_CANARY, MIB, true);
         assert_int_equal(run(fill_and_give_up), RGUARD_EARENAFULL);
@@ -258,18 +251,12 @@ static void test_a_rewound_window_leaves_room_for_other_sizes(void **state)
     }
 }
 
+TEST(test_again_with_mprotect_guards)
+{
+    assert_passes_forced("no-madv-guard");
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_a_change_of_size_does_not_exhaust_an_arena),
-        cmocka_unit_test(test_freed_memory_goes_back_to_the_system),
-        cmocka_unit_test(test_values_that_change_their_size_stay_on_the_same_pages),
-        cmocka_unit_test(test_free_slots_beside_live_ones_are_reused),
-        cmocka_unit_test(test_a_second_free_is_refused_after_the_pages_went_back),
-        cmocka_unit_test(test_a_write_after_free_is_found_before_the_pages_go_back),
-        cmocka_unit_test(test_a_window_with_a_full_undo_log_may_reuse_its_own_pages),
-        cmocka_unit_test(test_a_rewound_window_leaves_room_for_other_sizes),
-        cmocka_unit_test(test_again_with_mprotect_guards),
-    };
-    return cmocka_run_group_tests_name("arena_reuse", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

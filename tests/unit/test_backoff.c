@@ -1,13 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* These tests try the pauses after a failed snapshot (storage/backoff.h). */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
 
-#include <cmocka.h>
 #include <sys/param.h>
+
+#include "unit.h"
 
 static struct shell s;
 static struct rguard_storage *const st = &s.rep.storage;
@@ -43,9 +41,8 @@ static void crash(unsigned crashes, uint64_t ago_ms)
     rguard__backoff_after_crash(st, RGUARD_PAUSE_AFTER_CRASH, ago_ms);
 }
 
-static void the_pause_after_an_error_doubles_until_a_snapshot_is_stored(void **state)
+TEST_WITH(the_pause_after_an_error_doubles_until_a_snapshot_is_stored, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(wait_out(), 0);
     for (unsigned i = 0; i < 10; i++) {
         rguard__compaction_failed(st);
@@ -56,9 +53,8 @@ static void the_pause_after_an_error_doubles_until_a_snapshot_is_stored(void **s
     assert_int_equal(wait_out(), 0);
 }
 
-static void a_member_that_is_needed_waits_one_further_pause_after_a_crash(void **state)
+TEST_WITH(a_member_that_is_needed_waits_one_further_pause_after_a_crash, set_up, tear_down)
 {
-    (void)state;
     for (unsigned i = 0; i < 9; i++) {
         crash(2 + i, 0);
         assert_int_equal(rguard__backoff_left_ms(st), 6000u << MIN(i, 6));
@@ -66,9 +62,8 @@ static void a_member_that_is_needed_waits_one_further_pause_after_a_crash(void *
     }
 }
 
-static void the_time_before_a_start_counts(void **state)
+TEST_WITH(the_time_before_a_start_counts, set_up, tear_down)
 {
-    (void)state;
     crash(2, 4000);
     assert_int_equal(rguard__backoff_left_ms(st), 2000);
     crash(2, UINT64_MAX);
@@ -76,9 +71,8 @@ static void the_time_before_a_start_counts(void **state)
     assert_int_equal(wait_out(), 1001);
 }
 
-static void only_an_own_snapshot_ends_the_pause_after_a_crash(void **state)
+TEST_WITH(only_an_own_snapshot_ends_the_pause_after_a_crash, set_up, tear_down)
 {
-    (void)state;
     crash(2, 0);
     rguard__compaction_failed(st);
     rguard__compaction_retry_soon(st);
@@ -89,15 +83,7 @@ static void only_an_own_snapshot_ends_the_pause_after_a_crash(void **state)
     assert_int_equal(wait_out() + st->backoff.crashes, 0);
 }
 
-#define TEST(f) cmocka_unit_test_setup_teardown(f, set_up, tear_down)
-
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        TEST(the_pause_after_an_error_doubles_until_a_snapshot_is_stored),
-        TEST(a_member_that_is_needed_waits_one_further_pause_after_a_crash),
-        TEST(the_time_before_a_start_counts),
-        TEST(only_an_own_snapshot_ends_the_pause_after_a_crash),
-    };
-    return cmocka_run_group_tests_name("backoff", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

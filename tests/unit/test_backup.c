@@ -2,18 +2,15 @@
 /* Tests backup.h on small directories. tests/system/hosts/offline.py does so with running nodes. */
 #include "raftlog/storage/backup_file.h"
 #include "sh.h"
+#include "unit.h"
 
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
 #include <fcntl.h>
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-
-#include <cmocka.h>
 
 static char folder[256];
 static const struct rguard_peer self = {1, "127.0.0.1:7101"};
@@ -54,10 +51,9 @@ static int teardown(void **state)
     return chdir("/") | sh_remove_dir(folder);
 }
 
-static void test_what_is_restored_can_be_saved(void **state)
+TEST_WITH(test_what_is_restored_can_be_saved, setup, teardown)
 {
     struct rguard_backup_info made = {.size = sizeof made}, saved = made;
-    (void)state;
     assert_int_equal(rguard_backup_restore("backup", &to, &made, NULL, 0), 0);
     assert_int_equal(rguard_readdress("node", &(struct rguard_peer){1, "[::1]:1"}, 1, NULL, 0), 0);
     assert_int_equal(rguard_backup_save("node", "again", &saved, NULL, 0), 0);
@@ -101,17 +97,15 @@ static uint64_t rejected_after_two_restores(void)
     return e.len == 32 && memcmp(read, control, 32) == 0 ? rguard__get64(read + 16) : 0;
 }
 
-static void test_a_rejection_outlives_a_restore(void **state)
+TEST_WITH(test_a_rejection_outlives_a_restore, setup, teardown)
 {
-    (void)state;
     assert_int_equal(rejected_after_two_restores(), 8);
 }
 
-static void test_a_program_of_0_7_has_no_last_index(void **state)
+TEST_WITH(test_a_program_of_0_7_has_no_last_index, setup, teardown)
 {
     struct rguard_backup_info made = {.size = sizeof made};
     struct rguard_restore old = to;
-    (void)state;
     old.last_index = 6;
     assert_int_equal(rguard_backup_restore("backup", &old, &made, NULL, 0), -ERANGE);
     old.size = offsetof(struct rguard_restore, last_index);
@@ -133,11 +127,10 @@ static unsigned unnoticed_flips(int fd)
     return n;
 }
 
-static void test_every_flip_and_cut_is_found(void **state)
+TEST_WITH(test_every_flip_and_cut_is_found, setup, teardown)
 {
     const int fd = open("backup", O_RDWR);
     const off_t whole = lseek(fd, 0, SEEK_END);
-    (void)state;
     assert_int_equal(unnoticed_flips(fd), 0);
     setenv("RGUARD_TEST_OFF", "backup_crc", 1);
     assert_int_not_equal(unnoticed_flips(fd), 0);
@@ -148,11 +141,10 @@ static void test_every_flip_and_cut_is_found(void **state)
     close(fd);
 }
 
-static void test_half_a_restore_does_not_open(void **state)
+TEST_WITH(test_half_a_restore_does_not_open, setup, teardown)
 {
     struct rguard_wal_report report = {.size = sizeof report};
     rguard_wal *wal;
-    (void)state;
     assert_int_equal(rguard_fp_set("wal/file.rename", "1*errno(EIO)", NULL), 0);
     assert_int_equal(rguard_backup_restore("backup", &to, NULL, NULL, 0), -EIO);
     assert_int_equal(rguard__real_log(NULL, "node", NULL, &wal, &report), RGUARD_EREFUSED);
@@ -192,22 +184,12 @@ static unsigned lost_to_a_slow_reader(void)
     return lost;
 }
 
-static void test_segments_that_are_read_are_not_recycled(void **state)
+TEST_WITH(test_segments_that_are_read_are_not_recycled, setup, teardown)
 {
-    (void)state;
     assert_int_equal(lost_to_a_slow_reader(), 0);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_what_is_restored_can_be_saved, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_a_rejection_outlives_a_restore, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_a_program_of_0_7_has_no_last_index, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_every_flip_and_cut_is_found, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_half_a_restore_does_not_open, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_segments_that_are_read_are_not_recycled, setup,
-                                        teardown),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* After a forced rejection, some members wait for the state of a replica that a later entry blocks.
  * These tests show that the two sides do not wait for each other. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "sh.h"
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 enum { TERM = 2, ENTRY = 5 };
 
@@ -55,9 +51,8 @@ static bool keeps_result(unsigned waiting)
     return kept;
 }
 
-static void a_result_stays_if_its_judges_need_the_state(void **state)
+TEST(a_result_stays_if_its_judges_need_the_state)
 {
-    (void)state;
     assert_false(keeps_result(1)); /* The other voter can still make a majority. */
     assert_true(keeps_result(2));
 }
@@ -89,9 +84,8 @@ static uint64_t successor(enum rguard_block why, enum rguard_entry_state of_3)
     return id;
 }
 
-static void a_leader_that_needs_a_state_hands_over_to_a_blocked_voter(void **state)
+TEST(a_leader_that_needs_a_state_hands_over_to_a_blocked_voter)
 {
-    (void)state;
     assert_int_equal(successor(RGUARD_BLOCK_FAILED, RGUARD_ENTRY_APPLIED), 3);
     assert_int_equal(successor(RGUARD_BLOCK_FAILED, RGUARD_ENTRY_BEHIND), 0);
     assert_int_equal(successor(RGUARD_BLOCK_CONTAINS_REJECTED, RGUARD_ENTRY_PENDING), 0);
@@ -105,9 +99,8 @@ static int save_nothing(void *user, void **data, size_t *len)
 }
 
 /* libraft would give that snapshot its own applied index, which the state does not have. */
-static void a_waiting_peer_does_not_let_libraft_snapshot_a_blocked_state(void **state)
+TEST(a_waiting_peer_does_not_let_libraft_snapshot_a_blocked_state)
 {
-    (void)state;
     begin(RGUARD_BLOCK_FAILED);
     rguard__block(&s.rep, RGUARD_BLOCK_FAILED, ENTRY, ENTRY); /* The state lies before ENTRY. */
     assert_true(rguard__may(&s.rep.node, RGUARD_MAY_SAVE));
@@ -119,10 +112,5 @@ static void a_waiting_peer_does_not_let_libraft_snapshot_a_blocked_state(void **
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_result_stays_if_its_judges_need_the_state),
-        cmocka_unit_test(a_waiting_peer_does_not_let_libraft_snapshot_a_blocked_state),
-        cmocka_unit_test(a_leader_that_needs_a_state_hands_over_to_a_blocked_voter),
-    };
-    return cmocka_run_group_tests_name("blocked", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

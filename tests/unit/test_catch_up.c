@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A follower applies a backlog in slices. integration/test_large_state.c shows it with libraft. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 static struct shell s;
 
@@ -62,9 +58,8 @@ static raft_index step(void)
     return s.raft.last_applied;
 }
 
-static void test_it_goes_on_after_each_pause(void **state)
+TEST_WITH(test_it_goes_on_after_each_pause, setup, teardown)
 {
-    (void)state;
     heartbeat(20);
     assert_int_equal(step(), 9);
     assert_int_equal(step(), 9);
@@ -74,9 +69,8 @@ static void test_it_goes_on_after_each_pause(void **state)
     assert_int_equal(step(), 20);
 }
 
-static void test_it_pauses_however_long_the_backlog_lasts(void **state)
+TEST_WITH(test_it_pauses_however_long_the_backlog_lasts, setup, teardown)
 {
-    (void)state;
     heartbeat(20);
     heartbeat(30);
     assert_int_equal(step(), 10);
@@ -87,30 +81,27 @@ static void test_it_pauses_however_long_the_backlog_lasts(void **state)
     assert_int_equal(step(), 19);
 }
 
-static void test_a_slice_is_no_sign_of_the_leader(void **state)
+TEST_WITH(test_a_slice_is_no_sign_of_the_leader, setup, teardown)
 {
-    (void)state;
     heartbeat(20);
     s.net.now_ms += 100;
     assert_int_equal(step(), 9);
     assert_int_equal(s.raft.election_timer_start, 1000);
 }
 
-static void test_it_waits_for_the_log_of_a_new_leader_to_match(void **state)
+TEST_WITH(test_it_waits_for_the_log_of_a_new_leader_to_match, setup, teardown)
 {
-    (void)state;
     heartbeat(20);
     shell_follow(&s, 3, 3);
     assert_int_equal(step(), 1);
 }
 
-static void test_a_message_that_does_not_fit_the_log_commits_nothing(void **state)
+TEST_WITH(test_a_message_that_does_not_fit_the_log_commits_nothing, setup, teardown)
 {
     struct raft_message m = {
         .type = RAFT_IO_APPEND_ENTRIES,
         .append_entries = {
             .term = 2, .prev_log_index = 70, .prev_log_term = 2, .leader_commit = 70}};
-    (void)state;
     heartbeat(3);
     (void)rguard__libraft_incoming(&s.rep.libraft, &m, false);
     rguard__catch_up_incoming(&s.rep, &m);
@@ -120,13 +111,5 @@ static void test_a_message_that_does_not_fit_the_log_commits_nothing(void **stat
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_it_goes_on_after_each_pause),
-        TEST(test_it_pauses_however_long_the_backlog_lasts),
-        TEST(test_a_message_that_does_not_fit_the_log_commits_nothing),
-        TEST(test_a_slice_is_no_sign_of_the_leader),
-        TEST(test_it_waits_for_the_log_of_a_new_leader_to_match),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,6 +2,7 @@
 /* Tests host names, IPv6, peers that are down, and connections that send nothing. The resolver is
  * defined in this file, so no DNS query leaves the process. */
 #include "channel_pair.h"
+#include "unit.h"
 
 #include <dlfcn.h>
 #include <stdatomic.h>
@@ -38,7 +39,7 @@ static void assert_all_arrives(struct world *w)
     AWAIT(w, w->b.handovers == 1)
 }
 
-static void test_name_is_resolved_for_each_call(void **state)
+TEST_WITH(test_name_is_resolved_for_each_call, setup_pair, teardown)
 {
     static char longest[RGUARD_MAX_ADDRESS];
     struct world *w = *state;
@@ -64,7 +65,7 @@ static void count(void *times)
     ++*(atomic_uint *)times;
 }
 
-static void test_slow_resolver_holds_nothing_up(void **state)
+TEST_WITH(test_slow_resolver_holds_nothing_up, setup_pair, teardown)
 {
     struct world *w = *state;
     static atomic_uint steps;
@@ -81,7 +82,7 @@ static void test_slow_resolver_holds_nothing_up(void **state)
     resolver_hangs = false;
 }
 
-static void test_ipv6(void **state)
+TEST_WITH(test_ipv6, setup_pair, teardown)
 {
     struct world *w = *state;
     if (sh_run("grep -qw lo /proc/net/if_inet6") != 0) {
@@ -93,7 +94,7 @@ static void test_ipv6(void **state)
     assert_all_arrives(w);
 }
 
-static void test_bound_elsewhere(void **state)
+TEST_WITH(test_bound_elsewhere, setup_pair, teardown)
 {
     struct world *w = *state;
     char bound[32];
@@ -109,7 +110,7 @@ static void test_bound_elsewhere(void **state)
 
 /* ---- absent peers, idle strangers ------------------------------------------------------------ */
 
-static void test_peer_that_calls_is_called_at_once(void **state)
+TEST_WITH(test_peer_that_calls_is_called_at_once, setup_pair, teardown)
 {
     struct world *w = *state;
     w->a.more.max_retry_ms = 3600000;
@@ -122,7 +123,7 @@ static void test_peer_that_calls_is_called_at_once(void **state)
     assert_all_arrives(w);
 }
 
-static void test_idle_strangers_keep_nobody_out(void **state)
+TEST_WITH(test_idle_strangers_keep_nobody_out, setup_pair, teardown)
 {
     struct world *w = *state;
     int idle[100];
@@ -139,7 +140,7 @@ static void test_idle_strangers_keep_nobody_out(void **state)
     }
 }
 
-static void test_silence_has_a_deadline(void **state)
+TEST_WITH(test_silence_has_a_deadline, setup_pair, teardown)
 {
     struct world *w = *state;
     char byte;
@@ -165,7 +166,7 @@ static int send_raised_length(struct world *w)
     return fd;
 }
 
-static void test_a_raised_length_has_a_deadline(void **state)
+TEST_WITH(test_a_raised_length_has_a_deadline, setup_pair, teardown)
 {
     struct world *w = *state;
     char byte;
@@ -179,16 +180,5 @@ static void test_a_raised_length_has_a_deadline(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        PAIR_TEST(test_name_is_resolved_for_each_call),
-        PAIR_TEST(test_slow_resolver_holds_nothing_up),
-        PAIR_TEST(test_ipv6),
-        PAIR_TEST(test_bound_elsewhere),
-        PAIR_TEST(test_peer_that_calls_is_called_at_once),
-        PAIR_TEST(test_idle_strangers_keep_nobody_out),
-        PAIR_TEST(test_silence_has_a_deadline),
-        PAIR_TEST(test_a_raised_length_has_a_deadline),
-    };
-    return cmocka_run_group_tests_name("channel_network", tests, make_credentials,
-                                       remove_credentials);
+    return run_all_tests(make_credentials, remove_credentials);
 }

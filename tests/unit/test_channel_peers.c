@@ -5,6 +5,7 @@
 #include "channel_world.h"
 
 #include "raftlog/net/transport.h"
+#include "unit.h"
 
 #include <raftguard/crc32c.h>
 
@@ -83,7 +84,7 @@ static void assert_rejected(struct world *w, const struct raw *r, const char *wh
     assert_still_works(w);
 }
 
-static void test_raw_peer_can_talk(void **state)
+TEST_WITH(test_raw_peer_can_talk, setup, teardown)
 {
     struct world *w = *state;
     struct raw r;
@@ -107,7 +108,7 @@ static void test_raw_peer_can_talk(void **state)
     assert_int_equal(w->b.c->ops->nonce(w->b.c, 3), 0); /* gone with its connection */
 }
 
-static void test_a_stranger_is_counted_only_if_it_keeps_calling(void **state)
+TEST_WITH(test_a_stranger_is_counted_only_if_it_keeps_calling, setup, teardown)
 {
     struct world *w = *state;
     struct raw r = {.len = 0};
@@ -124,7 +125,7 @@ static void test_a_stranger_is_counted_only_if_it_keeps_calling(void **state)
     assert_rejected(w, &r, "HELLO of a stranger that has called for three seconds");
 }
 
-static void test_before_hello(void **state)
+TEST_WITH(test_before_hello, setup, teardown)
 {
     struct world *w = *state;
     struct raw r = {.len = 0};
@@ -155,7 +156,7 @@ static void test_before_hello(void **state)
     assert_rejected(w, &r, "zeros");
 }
 
-static void test_after_hello(void **state)
+TEST_WITH(test_after_hello, setup, teardown)
 {
     struct world *w = *state;
     struct raw r;
@@ -187,7 +188,7 @@ static void test_after_hello(void **state)
 }
 
 /* One connection has one HELLO. A second one must not leave two owners of it. */
-static void test_second_hello(void **state)
+TEST_WITH(test_second_hello, setup, teardown)
 {
     struct world *w = *state;
     struct raw r;
@@ -203,7 +204,7 @@ static void test_second_hello(void **state)
 }
 
 /* A newer connection of the same peer replaces the older one, which is closed without a count. */
-static void test_newer_connection_wins(void **state)
+TEST_WITH(test_newer_connection_wins, setup, teardown)
 {
     struct world *w = *state;
     struct raw r;
@@ -247,7 +248,7 @@ static unsigned flips_delivered(struct world *w, size_t body, bool padded)
     return delivered;
 }
 
-static void test_every_flipped_bit(void **state)
+TEST_WITH(test_every_flipped_bit, setup, teardown)
 {
     struct world *w = *state;
     assert_int_equal(flips_delivered(w, 24, true), 0);
@@ -255,7 +256,7 @@ static void test_every_flipped_bit(void **state)
     assert_still_works(w);
 }
 
-static void test_every_flipped_bit_switched_off(void **state)
+TEST_WITH(test_every_flipped_bit_switched_off, setup, teardown)
 {
     struct world *w = *state;
     switch_off("frame_crc");
@@ -265,7 +266,7 @@ static void test_every_flipped_bit_switched_off(void **state)
     assert_true(delivered >= (24 + 4 + 1) * 8);
 }
 
-static void test_random_garbage(void **state)
+TEST_WITH(test_random_garbage, setup, teardown)
 {
     struct world *w = *state;
     uint64_t rng = 11;
@@ -282,7 +283,7 @@ static void test_random_garbage(void **state)
 }
 
 /* Half a frame and a close, half a frame and silence: nothing is delivered, nothing is counted. */
-static void test_half_a_frame(void **state)
+TEST_WITH(test_half_a_frame, setup, teardown)
 {
     struct world *w = *state;
     struct raw r;
@@ -303,7 +304,7 @@ static void test_half_a_frame(void **state)
     assert_int_equal(w->b.c->ops->bad_frames(w->b.c), 0);
 }
 
-static void test_too_many_connections(void **state)
+TEST_WITH(test_too_many_connections, setup, teardown)
 {
     struct world *w = *state;
     int fds[80];
@@ -325,19 +326,5 @@ static void test_too_many_connections(void **state)
 
 int main(void)
 {
-#define CHANNEL_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        CHANNEL_TEST(test_raw_peer_can_talk),
-        CHANNEL_TEST(test_a_stranger_is_counted_only_if_it_keeps_calling),
-        CHANNEL_TEST(test_before_hello),
-        CHANNEL_TEST(test_after_hello),
-        CHANNEL_TEST(test_second_hello),
-        CHANNEL_TEST(test_newer_connection_wins),
-        CHANNEL_TEST(test_every_flipped_bit),
-        CHANNEL_TEST(test_every_flipped_bit_switched_off),
-        CHANNEL_TEST(test_random_garbage),
-        CHANNEL_TEST(test_half_a_frame),
-        CHANNEL_TEST(test_too_many_connections),
-    };
-    return cmocka_run_group_tests_name("channel_peers", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

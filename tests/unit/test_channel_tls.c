@@ -2,6 +2,7 @@
 /* Tests TLS between two nodes: who is accepted, what both sides log about a refusal, and key
  * changes. */
 #include "channel_pair.h"
+#include "unit.h"
 
 #include <openssl/x509v3.h>
 
@@ -38,7 +39,7 @@ static void assert_carries_all(struct world *w)
     assert_int_equal(counted(&w->a) + counted(&w->b), 0);
 }
 
-static void test_frames_and_queries(void **state)
+TEST_WITH(test_frames_and_queries, setup_pair, teardown)
 {
     struct world *w = *state;
     connect_both(w, PLAIN, PLAIN);
@@ -52,7 +53,7 @@ static void test_frames_and_queries(void **state)
     assert_carries_all(w);
 }
 
-static void test_close_in_the_middle_of_a_frame(void **state)
+TEST_WITH(test_close_in_the_middle_of_a_frame, setup_pair, teardown)
 {
     static uint8_t body[LARGE_FRAME];
     struct world *w = *state;
@@ -73,7 +74,7 @@ static void assert_refused(struct node *caller, struct node *callee, const char 
     assert_int_equal(said(callee, "HELLO"), 0);
 }
 
-static void test_one_line_on_both_sides(void **state)
+TEST_WITH(test_one_line_on_both_sides, setup_pair, teardown)
 {
     struct world *w = *state;
     const struct
@@ -98,7 +99,7 @@ static void test_one_line_on_both_sides(void **state)
     }
 }
 
-static void test_id_is_bound_to_the_certificate(void **state)
+TEST_WITH(test_id_is_bound_to_the_certificate, setup_pair, teardown)
 {
     struct world *w = *state;
     start_both(w, CERT("cert1", "ca"), CERT("cert2", "ca"));
@@ -145,7 +146,7 @@ static void assert_others_are_refused(struct world *w)
     assert_still_works(w);
 }
 
-static void test_other_programs(void **state)
+TEST_WITH(test_other_programs, setup_pair, teardown)
 {
     connect_both(*state, KEY("red"), KEY("red"));
     assert_others_are_refused(*state);
@@ -161,7 +162,7 @@ static int reload(struct node *n, const char *after)
     return n->c->ops->reload_keys(n->c, sh_output, sizeof sh_output);
 }
 
-static void test_key_is_changed(void **state)
+TEST_WITH(test_key_is_changed, setup_pair, teardown)
 {
     struct world *w = *state;
     sh_run("cp red a; cp red b");
@@ -178,7 +179,7 @@ static void test_key_is_changed(void **state)
     assert_still_works(w);
 }
 
-static void test_authority_is_changed(void **state)
+TEST_WITH(test_authority_is_changed, setup_pair, teardown)
 {
     struct world *w = *state;
     sh_run("cp cert1 a; cp cert2 b; cp ca trusted");
@@ -200,7 +201,7 @@ static void test_authority_is_changed(void **state)
     assert_still_works(w);
 }
 
-static void test_bad_key_files_change_nothing(void **state)
+TEST_WITH(test_bad_key_files_change_nothing, setup_pair, teardown)
 {
     static const char *const bad[][2] = {
         {": >b", "without a key"},
@@ -223,7 +224,7 @@ static void test_bad_key_files_change_nothing(void **state)
 }
 
 /* With an ACL that names a reader, the mode shows the ACL's mask, which is 0440 too. */
-static void test_a_group_may_read_the_key(void **state)
+TEST_WITH(test_a_group_may_read_the_key, setup_pair, teardown)
 {
     struct world *w = *state;
     sh_run("rm -f b; cp red b; chmod 440 b");
@@ -231,7 +232,7 @@ static void test_a_group_may_read_the_key(void **state)
     sh_run("rm -f b");
 }
 
-static void test_another_domain_takes_a_reload_by_hand(void **state)
+TEST_WITH(test_another_domain_takes_a_reload_by_hand, setup_pair, teardown)
 {
     struct world *w = *state;
     sh_run("cp cert1 a");
@@ -294,7 +295,7 @@ static bool joins(struct world *w, const char *of_a, const char *of_b)
     return both_connected(w);
 }
 
-static void test_a_stranger_at_a_members_address_is_forgotten(void **state)
+TEST_WITH(test_a_stranger_at_a_members_address_is_forgotten, setup_pair, teardown)
 {
     struct world *w = *state;
     assert_true(joins(w, ".zone,.prod", ".zone,.staging"));
@@ -309,7 +310,7 @@ static void test_a_stranger_at_a_members_address_is_forgotten(void **state)
     AWAIT(w, said(&w->b, "certificate") > before)
 }
 
-static void test_which_domains_belong_together(void **state)
+TEST_WITH(test_which_domains_belong_together, setup_pair, teardown)
 {
     struct world *w = *state;
     assert_false(joins(w, ",.prod.test", ",.staging.test"));
@@ -346,7 +347,7 @@ static void assert_expiry(struct world *w, const int *days, const char *warning)
     assert_true(warning == NULL || said(&w->a, warning));
 }
 
-static void test_expiry_is_told_weeks_before(void **state)
+TEST_WITH(test_expiry_is_told_weeks_before, setup_pair, teardown)
 {
     struct world *w = *state;
     reissue("ca", "trusted", "w", NULL, -300, 400);
@@ -371,20 +372,5 @@ static void test_expiry_is_told_weeks_before(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        PAIR_TEST(test_frames_and_queries),
-        PAIR_TEST(test_close_in_the_middle_of_a_frame),
-        PAIR_TEST(test_one_line_on_both_sides),
-        PAIR_TEST(test_id_is_bound_to_the_certificate),
-        PAIR_TEST(test_other_programs),
-        PAIR_TEST(test_key_is_changed),
-        PAIR_TEST(test_authority_is_changed),
-        PAIR_TEST(test_bad_key_files_change_nothing),
-        PAIR_TEST(test_a_group_may_read_the_key),
-        PAIR_TEST(test_another_domain_takes_a_reload_by_hand),
-        PAIR_TEST(test_a_stranger_at_a_members_address_is_forgotten),
-        PAIR_TEST(test_which_domains_belong_together),
-        PAIR_TEST(test_expiry_is_told_weeks_before),
-    };
-    return cmocka_run_group_tests_name("channel_tls", tests, make_credentials, remove_credentials);
+    return run_all_tests(make_credentials, remove_credentials);
 }

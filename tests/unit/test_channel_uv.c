@@ -5,6 +5,7 @@
 #include "channel_world.h"
 
 #include "raftlog/net/transport.h"
+#include "unit.h"
 
 /* ---- node 1 to node 2 ------------------------------------------------------------------------ */
 
@@ -20,7 +21,7 @@ static void on_ordered(void *user, uint64_t peer, uint16_t type, const uint8_t *
     n->expect++;
 }
 
-static void test_frames_in_order(void **state)
+TEST_WITH(test_frames_in_order, setup, teardown)
 {
     struct world *w = *state;
     uint8_t body[MAX_FRAME];
@@ -70,7 +71,7 @@ static void on_slow_frame(void *user, uint64_t peer, uint16_t type, const uint8_
 }
 
 /* Ten frames take a millisecond or more, and one further read has at most 32. */
-static void test_a_backlog_of_frames_lets_the_loop_poll(void **state)
+TEST_WITH(test_a_backlog_of_frames_lets_the_loop_poll, setup, teardown)
 {
     enum { FRAMES = 300 };
     static const uint8_t body[MAX_FRAME];
@@ -89,7 +90,7 @@ static void test_a_backlog_of_frames_lets_the_loop_poll(void **state)
     assert_in_range(most, 1, 10 + 32);
 }
 
-static void test_what_peers_know_of_each_other(void **state)
+TEST_WITH(test_what_peers_know_of_each_other, setup, teardown)
 {
     struct world *w = *state;
     assert_int_equal(w->a.c->ops->nonce(w->a.c, 2), NONCE(2));
@@ -102,7 +103,7 @@ static void test_what_peers_know_of_each_other(void **state)
     assert_int_equal(w->b.c->ops->bad_frames(w->b.c), 0);
 }
 
-static void test_what_cannot_be_sent(void **state)
+TEST_WITH(test_what_cannot_be_sent, setup, teardown)
 {
     struct world *w = *state;
     static uint8_t body[2 * MAX_FRAME + 1];
@@ -134,7 +135,7 @@ static int try_address(struct world *w, const char *address)
     return rv;
 }
 
-static void test_addresses(void **state)
+TEST_WITH(test_addresses, setup, teardown)
 {
     struct world *w = *state;
     static const char *const malformed[] = {"",
@@ -168,7 +169,7 @@ static void test_addresses(void **state)
     assert_int_equal(try_address(w, address), 0);
 }
 
-static void test_busy_port(void **state)
+TEST_WITH(test_busy_port, setup, teardown)
 {
     struct world *w = *state;
     char address[32];
@@ -192,7 +193,7 @@ static bool a_lost_b(struct world *w)
     return w->a.downs > 0;
 }
 
-static void test_peer_restarts(void **state)
+TEST_WITH(test_peer_restarts, setup, teardown)
 {
     struct world *w = *state;
     assert_int_equal(w->a.ups, 1);
@@ -216,7 +217,7 @@ static void test_peer_restarts(void **state)
 }
 
 /* A peer whose address changes is called at the new one; the old connection ends. */
-static void test_peer_moves(void **state)
+TEST_WITH(test_peer_moves, setup, teardown)
 {
     struct world *w = *state;
     char old[32];
@@ -236,7 +237,7 @@ static void test_peer_moves(void **state)
     assert_still_works(w);
 }
 
-static void test_close_with_sends_in_flight(void **state)
+TEST_WITH(test_close_with_sends_in_flight, setup_large, teardown)
 {
     struct world *w = *state;
     size_t len = 4u << 20;
@@ -272,7 +273,7 @@ static bool b_noticed(struct world *w)
     return w->b.handovers > 0;
 }
 
-static void test_handover_datagrams(void **state)
+TEST_WITH(test_handover_datagrams, setup, teardown)
 {
     struct world *w = *state;
     int fd = w->a.c->ops->handover_fd(w->a.c, 2);
@@ -293,7 +294,7 @@ static bool a_timer_fired(struct world *w)
     return w->a.timers > 0;
 }
 
-static void test_timers(void **state)
+TEST_WITH(test_timers, setup, teardown)
 {
     struct world *w = *state;
     const struct rguard_channel_ops *ops = w->a.c->ops;
@@ -340,7 +341,7 @@ static bool job_is_done(struct world *w)
     return job.done > 0;
 }
 
-static void test_work(void **state)
+TEST_WITH(test_work, setup, teardown)
 {
     struct world *w = *state;
     uv_thread_t self = uv_thread_self();
@@ -362,7 +363,7 @@ static void test_work(void **state)
 }
 
 /* The socket takes the first frames whole, one in part and the others not at all. */
-static void test_the_sender_may_reuse_its_bytes_at_once(void **state)
+TEST_WITH(test_the_sender_may_reuse_its_bytes_at_once, setup_large, teardown)
 {
     struct world *w = *state;
     static uint8_t body[1000003];
@@ -380,22 +381,5 @@ static void test_the_sender_may_reuse_its_bytes_at_once(void **state)
 
 int main(void)
 {
-#define CHANNEL_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        CHANNEL_TEST(test_frames_in_order),
-        CHANNEL_TEST(test_a_backlog_of_frames_lets_the_loop_poll),
-        CHANNEL_TEST(test_what_peers_know_of_each_other),
-        CHANNEL_TEST(test_what_cannot_be_sent),
-        CHANNEL_TEST(test_addresses),
-        CHANNEL_TEST(test_busy_port),
-        CHANNEL_TEST(test_peer_restarts),
-        CHANNEL_TEST(test_peer_moves),
-        cmocka_unit_test_setup_teardown(test_close_with_sends_in_flight, setup_large, teardown),
-        cmocka_unit_test_setup_teardown(test_the_sender_may_reuse_its_bytes_at_once, setup_large,
-                                        teardown),
-        CHANNEL_TEST(test_handover_datagrams),
-        CHANNEL_TEST(test_timers),
-        CHANNEL_TEST(test_work),
-    };
-    return cmocka_run_group_tests_name("channel_uv", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

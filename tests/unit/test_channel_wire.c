@@ -2,6 +2,7 @@
 /* Tests an unreliable network between two nodes that share a key. The test carries node 1's bytes
  * and handover messages to node 2, and sometimes alters them. */
 #include "channel_pair.h"
+#include "unit.h"
 
 #define TEXT   "attack at dawn"
 #define RECORD (HEAD + sizeof TEXT + 22) /* of a frame with that text */
@@ -72,7 +73,7 @@ static void assert_dropped_after(struct world *w, struct wire *x, unsigned sound
     close(x->to);
 }
 
-static void test_altered_and_cut(void **state)
+TEST_WITH(test_altered_and_cut, setup_pair, teardown)
 {
     /* No KeyUpdate lies between the records, as it would with "lasting_keys" switched off. */
     struct wire x;
@@ -92,7 +93,7 @@ static void test_altered_and_cut(void **state)
     }
 }
 
-static void test_repeated_and_reordered(void **state)
+TEST_WITH(test_repeated_and_reordered, setup_pair, teardown)
 {
     static const size_t orders[][3] = {{0, 0, 1}, {0, 2, 1}};
     struct wire x;
@@ -107,7 +108,7 @@ static void test_repeated_and_reordered(void **state)
     }
 }
 
-static void test_whole_connection_repeated(void **state)
+TEST_WITH(test_whole_connection_repeated, setup_pair, teardown)
 {
     struct world *w = *state;
     struct wire x;
@@ -174,7 +175,7 @@ static bool is_taken(const struct world *w)
                                     w->b.last_handover_len);
 }
 
-static void test_handover_message_is_good_once(void **state)
+TEST_WITH(test_handover_message_is_good_once, setup_leader, teardown_leader)
 {
     for (int i = 0; i < 2; i++) {
         catch_notice(*state);
@@ -183,7 +184,7 @@ static void test_handover_message_is_good_once(void **state)
     }
 }
 
-static void test_handover_message_altered(void **state)
+TEST_WITH(test_handover_message_altered, setup_leader, teardown_leader)
 {
     struct world *w = *state;
     catch_notice(w);
@@ -215,7 +216,8 @@ static bool takes_warning(struct world *w, size_t back)
     return h->warner == 1 && memcmp(&h->warning, &sent, sizeof sent) == 0;
 }
 
-static void test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it(void **state)
+TEST_WITH(test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it, setup_leader,
+          teardown_leader)
 {
     struct world *w = *state;
     assert_false(takes_warning(w, 0));
@@ -242,7 +244,7 @@ static void test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it(vo
     assert_int_equal(follower.rep.peers.handover.warner, 0);
 }
 
-static void test_a_followers_warning_is_authenticated_and_counts_once(void **state)
+TEST_WITH(test_a_followers_warning_is_authenticated_and_counts_once, setup_leader, teardown_leader)
 {
     struct world *w = *state;
     const struct rguard_warning sent = {.kind = RGUARD_WARNING_QUERY, .fingerprint = 17};
@@ -278,7 +280,7 @@ static void test_a_followers_warning_is_authenticated_and_counts_once(void **sta
     assert_int_equal(sender->serial, 1);
 }
 
-static void test_handover_message_reflected_or_of_another_term(void **state)
+TEST_WITH(test_handover_message_reflected_or_of_another_term, setup_leader, teardown_leader)
 {
     struct world *w = *state;
     const struct rguard_channel_ops *ops = w->a.c->ops;
@@ -298,7 +300,7 @@ static void new_sessions(struct world *w)
     AWAIT(w, both_connected(w))
 }
 
-static void test_handover_message_belongs_to_its_session(void **state)
+TEST_WITH(test_handover_message_belongs_to_its_session, setup_leader, teardown_leader)
 {
     catch_notice(*state);
     new_sessions(*state);
@@ -307,7 +309,7 @@ static void test_handover_message_belongs_to_its_session(void **state)
     assert_true(is_taken(*state));
 }
 
-static void test_handover_message_outlives_the_connections(void **state)
+TEST_WITH(test_handover_message_outlives_the_connections, setup_leader, teardown_leader)
 {
     struct world *w = *state;
     catch_notice(w);
@@ -316,7 +318,7 @@ static void test_handover_message_outlives_the_connections(void **state)
     assert_true(is_taken(w));
 }
 
-static void test_handover_message_to_a_forgotten_peer(void **state)
+TEST_WITH(test_handover_message_to_a_forgotten_peer, setup_leader, teardown_leader)
 {
     struct world *w = *state;
     int fd = w->a.c->ops->handover_fd(w->a.c, 2);
@@ -331,19 +333,5 @@ static void test_handover_message_to_a_forgotten_peer(void **state)
 
 int main(void)
 {
-#define NOTICE_TEST(name) cmocka_unit_test_setup_teardown(name, setup_leader, teardown_leader)
-    const struct CMUnitTest tests[] = {
-        PAIR_TEST(test_altered_and_cut),
-        PAIR_TEST(test_repeated_and_reordered),
-        PAIR_TEST(test_whole_connection_repeated),
-        NOTICE_TEST(test_handover_message_is_good_once),
-        NOTICE_TEST(test_handover_message_altered),
-        NOTICE_TEST(test_a_followers_warning_is_authenticated_and_counts_once),
-        NOTICE_TEST(test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it),
-        NOTICE_TEST(test_handover_message_reflected_or_of_another_term),
-        NOTICE_TEST(test_handover_message_belongs_to_its_session),
-        NOTICE_TEST(test_handover_message_outlives_the_connections),
-        NOTICE_TEST(test_handover_message_to_a_forgotten_peer),
-    };
-    return cmocka_run_group_tests_name("channel_wire", tests, make_credentials, remove_credentials);
+    return run_all_tests(make_credentials, remove_credentials);
 }

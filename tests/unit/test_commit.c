@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests what a leader commits while its own disk is ahead of the others (D30). */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 /* The leader is one of five, in term 3. Entries 1 and 2 are of term 2. It has stored 10 of 12
  * entries, and server 2 has @second. */
@@ -32,18 +28,16 @@ static raft_index after(raft_index second, uint64_t from, struct raft_append_ent
 
 #define RESULT(of, rejected, last) ((struct raft_append_entries_result){.term = of, rejected, last})
 
-static void test_commits_what_a_majority_has(void **state)
+TEST(test_commits_what_a_majority_has)
 {
-    (void)state;
     assert_int_equal(after(8, 3, RESULT(3, 0, 7)), 7);
     switch_off("d30");
     assert_int_equal(after(8, 3, RESULT(3, 0, 7)), 0);
     switch_on();
 }
 
-static void test_commits_nothing_else(void **state)
+TEST(test_commits_nothing_else)
 {
-    (void)state;
     assert_int_equal(after(0, 3, RESULT(3, 0, 7)), 0);   /* two of four voters */
     assert_int_equal(after(8, 2, RESULT(3, 0, 7)), 0);   /* the same one twice */
     assert_int_equal(after(8, 5, RESULT(3, 0, 7)), 0);   /* a non-voter */
@@ -53,12 +47,11 @@ static void test_commits_nothing_else(void **state)
     assert_int_equal(after(12, 3, RESULT(3, 0, 12)), 0); /* not on its own disk */
 }
 
-static void test_commits_the_acknowledged_part_of_its_append(void **state)
+TEST(test_commits_the_acknowledged_part_of_its_append)
 {
     struct raft_progress progress[3] = {{.match_index = 10}};
     const raft_index acknowledged[] = {2, 7, 12}, committed[] = {0, 7, 10};
     struct shell s;
-    (void)state;
     shell_init(&s, 1, 3);
     assert_int_equal(rguard__hook_violations(&s.rep), 0);
     for (unsigned i = 1; i <= 12; i++) {
@@ -76,10 +69,5 @@ static void test_commits_the_acknowledged_part_of_its_append(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_commits_what_a_majority_has),
-        cmocka_unit_test(test_commits_nothing_else),
-        cmocka_unit_test(test_commits_the_acknowledged_part_of_its_append),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

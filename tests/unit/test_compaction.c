@@ -1,17 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests when a snapshot is due, how many trailing entries the log keeps, and what follows a
  * failure to store one. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
 
-#include <cmocka.h>
 #include <fcntl.h>
 #include <sys/file.h>
 
 #include "raftlog/storage/snapshot.h"
+#include "unit.h"
 
 #if RGUARD_LIBRAFT < 22
 #define HEARD recent_recv
@@ -70,10 +67,9 @@ static bool due(struct fixture *f)
     return rguard__compaction_step(&f->s.rep.storage);
 }
 
-static void test_due_by_size(void **state)
+TEST(test_due_by_size)
 {
     struct fixture f;
-    (void)state;
     set_up(&f, 9, ENTRY);
     assert_false(due(&f)); /* 18 KiB */
     shell_append(&f.s, 2, true);
@@ -85,10 +81,9 @@ static void test_due_by_size(void **state)
     shell_fini(&f.s);
 }
 
-static void test_budget_grows_with_the_state(void **state)
+TEST(test_budget_grows_with_the_state)
 {
     struct fixture f;
-    (void)state;
     set_up(&f, 40, ENTRY); /* 80 KiB */
     based(&f, 0, 100 * KIB);
     assert_true(due(&f));
@@ -100,10 +95,9 @@ static void test_budget_grows_with_the_state(void **state)
     shell_fini(&f.s);
 }
 
-static void test_a_snapshot_that_links_is_due_whatever_the_state(void **state)
+TEST(test_a_snapshot_that_links_is_due_whatever_the_state)
 {
     const struct rguard_engine engine = {.immutable_files = "*.sst"};
-    (void)state;
     for (unsigned i = 0; i < 4; i++) {
         struct fixture f;
         set_up(&f, 39 + i % 2, ENTRY); /* Four times the base budget are 40 entries. */
@@ -114,14 +108,13 @@ static void test_a_snapshot_that_links_is_due_whatever_the_state(void **state)
     }
 }
 
-static void test_heavy_load_postpones_a_snapshot_within_a_bound(void **state)
+TEST(test_heavy_load_postpones_a_snapshot_within_a_bound)
 {
     static const struct
     {
         unsigned extra_kib, passed_ms, tight;
         bool due;
     } cases[] = {{61, 0, 0, false}, {60, 0, 0, true}, {61, 1, 0, true}, {99, 0, 1, true}};
-    (void)state;
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         struct fixture f;
         struct rguard_compaction *c = &f.s.rep.storage.compaction;
@@ -135,10 +128,9 @@ static void test_heavy_load_postpones_a_snapshot_within_a_bound(void **state)
 }
 
 /* What was written while the snapshot was stored counts for the next one. */
-static void test_counts_from_the_snapshot_on(void **state)
+TEST(test_counts_from_the_snapshot_on)
 {
     struct fixture f;
-    (void)state;
     set_up(&f, 20, ENTRY);
     assert_true(due(&f));
     based(&f, 12, 0);
@@ -150,10 +142,9 @@ static void test_counts_from_the_snapshot_on(void **state)
 
 /* An entry larger than the whole budget is still kept: zero trailing entries would mean that the
  * snapshot replaces the log. */
-static void test_one_entry_is_kept(void **state)
+TEST(test_one_entry_is_kept)
 {
     struct fixture f;
-    (void)state;
     set_up(&f, 10, 1u << 20);
     assert_int_equal(kept(&f, 10), 1);
     f.s.rep.node.opt.snapshot_trailing = 4;
@@ -161,10 +152,9 @@ static void test_one_entry_is_kept(void **state)
     shell_fini(&f.s);
 }
 
-static void test_kept_for_a_peer(void **state)
+TEST(test_kept_for_a_peer)
 {
     struct fixture f;
-    (void)state;
     set_up(&f, 50, ENTRY);
     lead(&f);
     assert_int_equal(kept(&f, 50), 5);
@@ -182,10 +172,9 @@ static void test_kept_for_a_peer(void **state)
 
 /* The peer is being sent a snapshot, or stores one. libraft knows only of the sending, and
  * forgets it after two seconds. */
-static void test_kept_for_a_peer_that_loads_a_snapshot(void **state)
+TEST(test_kept_for_a_peer_that_loads_a_snapshot)
 {
     struct fixture f;
-    (void)state;
     set_up(&f, 50, ENTRY);
     lead(&f);
     f.progress[2] = (struct raft_progress){.snapshot_index = 40, .HEARD = 1};
@@ -198,10 +187,9 @@ static void test_kept_for_a_peer_that_loads_a_snapshot(void **state)
 }
 
 /* libraft has cleared its flag that the peer answers. */
-static void test_kept_for_a_silent_peer(void **state)
+TEST(test_kept_for_a_silent_peer)
 {
     struct fixture f;
-    (void)state;
     set_up(&f, 50, ENTRY);
     lead(&f);
     f.s.net.now_ms = 100000;
@@ -234,9 +222,8 @@ static unsigned entries_until_due(uint64_t id, bool first)
     return n;
 }
 
-static void test_members_stagger_their_snapshots(void **state)
+TEST(test_members_stagger_their_snapshots)
 {
-    (void)state;
     assert_int_equal(entries_until_due(1, true), 10);
     assert_int_equal(entries_until_due(2, true), 7);
     assert_int_equal(entries_until_due(3, true), 3);
@@ -283,7 +270,7 @@ static void tear_down(struct fixture *f)
     sh_exited(sh_run("rm -r %s", dir), 0);
 }
 
-static void test_space_is_kept_for_the_snapshot_that_frees_dropped_files(void **state)
+TEST(test_space_is_kept_for_the_snapshot_that_frees_dropped_files)
 {
     static const struct
     {
@@ -294,7 +281,6 @@ static void test_space_is_kept_for_the_snapshot_that_frees_dropped_files(void **
                  {RGUARD_DEFAULTS_0_5, 0, 0}};
     struct fixture f;
     struct rguard_storage *st = &f.s.rep.storage;
-    (void)state;
     set_up_linking(&f, 20);
     assert_false(due(&f)); /* The log has 20 KiB more than the snapshot. */
     free_on_disk = 2 * MIB;
@@ -314,13 +300,12 @@ static int has_no_state(void *user, struct rguard_mark *mark)
     return 0;
 }
 
-static void test_the_log_and_the_snapshots_leave_a_database_an_eighth_of_its_size(void **state)
+TEST(test_the_log_and_the_snapshots_leave_a_database_an_eighth_of_its_size)
 {
     static const struct rguard_engine database = {.immutable_files = "*.sst",
                                                   .durable = has_no_state};
     struct fixture f;
     struct rguard_storage *st = &f.s.rep.storage;
-    (void)state;
     set_up_linking(&f, 10);
     f.s.rep.node.opt.engine = &database;
     f.s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_7;
@@ -342,11 +327,10 @@ static bool wants_to_free_space(struct fixture *f)
     return (f->s.rep.schedule.reasons >> RGUARD_SNAPSHOT_FREES_SPACE & 1) != 0;
 }
 
-static void test_a_pinned_snapshot_is_not_replaced_at_its_own_entry(void **state)
+TEST(test_a_pinned_snapshot_is_not_replaced_at_its_own_entry)
 {
     struct fixture f;
     char name[64], path[sizeof dir + sizeof name];
-    (void)state;
     set_up_linking(&f, 11);
     rguard__snapshot_name(name, 10, 2);
     snprintf(path, sizeof path, "%s/%s", dir, name);
@@ -373,14 +357,13 @@ static void await_spare(rguard_wal *wal, bool has_spare)
     }
 }
 
-static void test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed(void **state)
+TEST(test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed)
 {
     static const char data[MIB / 3];
     const struct rguard_wal_record record = {
         .index = 1, .term = 1, .data = data, .len = sizeof data};
     struct fixture f;
     struct rguard_storage *st = &f.s.rep.storage;
-    (void)state;
     set_up_linking(&f, 10);
     rguard_wal *wal = f.s.rep.node.wal;
     assert_int_equal(rguard_wal_append(wal, &record, 1, NULL, NULL), 0);
@@ -398,13 +381,12 @@ static void test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed(v
     tear_down(&f);
 }
 
-static void test_members_that_are_away_get_the_whole_budget(void **state)
+TEST(test_members_that_are_away_get_the_whole_budget)
 {
     static const char data[ENTRY];
     const unsigned last = 50;
     struct fixture f;
     struct rguard_node *node = &f.s.rep.node;
-    (void)state;
     set_up_linking(&f, last);
     node->opt.defaults = RGUARD_DEFAULTS_0_8;
     node->opt.snapshot_threshold = UINT32_MAX;
@@ -436,10 +418,9 @@ static void stored(struct fixture *f, uint64_t shared)
     rguard__put_end(&f->s.rep.storage, &p, &f->followers);
 }
 
-static void test_a_start_remembers_that_files_are_copied(void **state)
+TEST(test_a_start_remembers_that_files_are_copied)
 {
     struct fixture f;
-    (void)state;
     set_up_linking(&f, 50); /* A snapshot that links is due after 40 entries. */
     for (unsigned links = 0; links < 2; links++) {
         stored(&f, links ? STATE : 0);
@@ -453,23 +434,5 @@ static void test_a_start_remembers_that_files_are_copied(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_due_by_size),
-        cmocka_unit_test(test_heavy_load_postpones_a_snapshot_within_a_bound),
-        cmocka_unit_test(test_a_snapshot_that_links_is_due_whatever_the_state),
-        cmocka_unit_test(test_members_stagger_their_snapshots),
-        cmocka_unit_test(test_budget_grows_with_the_state),
-        cmocka_unit_test(test_counts_from_the_snapshot_on),
-        cmocka_unit_test(test_one_entry_is_kept),
-        cmocka_unit_test(test_kept_for_a_peer),
-        cmocka_unit_test(test_kept_for_a_peer_that_loads_a_snapshot),
-        cmocka_unit_test(test_kept_for_a_silent_peer),
-        cmocka_unit_test(test_the_log_and_the_snapshots_leave_a_database_an_eighth_of_its_size),
-        cmocka_unit_test(test_space_is_kept_for_the_snapshot_that_frees_dropped_files),
-        cmocka_unit_test(test_a_pinned_snapshot_is_not_replaced_at_its_own_entry),
-        cmocka_unit_test(test_the_log_leaves_its_next_segment_to_a_snapshot_that_has_failed),
-        cmocka_unit_test(test_members_that_are_away_get_the_whole_budget),
-        cmocka_unit_test(test_a_start_remembers_that_files_are_copied),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

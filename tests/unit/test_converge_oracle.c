@@ -2,14 +2,14 @@
 /* Times and oracles over hand-made runs: one that is right, and for every oracle one lie planted in
  * it that must be found. */
 #include "converge_run.h"
+#include "unit.h"
 
 #include <errno.h>
 
 /* ---- times ----------------------------------------------------------------------------------- */
 
-static void the_good_run_is_correct(void **state)
+TEST_WITH(the_good_run_is_correct, good_run, end_run)
 {
-    (void)state;
     expect(CV_CORRECT, NULL);
     assert_int_equal(j.n_reasons, 0);
     assert_true(j.acked == 4 && j.lost == 0);
@@ -22,26 +22,23 @@ static void the_good_run_is_correct(void **state)
     assert_true(isnan(cv_ms(0, m.first_ack)));
 }
 
-static void an_ack_of_the_old_term_is_no_recovery(void **state)
+TEST_WITH(an_ack_of_the_old_term_is_no_recovery, good_run, end_run)
 {
-    (void)state;
     op(1, 0.01, 0.02, CV_SET, CV_OK, -1); /* sent after the fault, answered by the old leader */
     op(3, 0.5, 1.0, CV_SET, CV_OK, -1);   /* by a node that never led */
     judge();
     near(cv_ms(m.fault, m.first_ack), 3.5);
 }
 
-static void a_write_sent_before_the_fault_is_no_recovery(void **state)
+TEST_WITH(a_write_sent_before_the_fault_is_no_recovery, good_run, end_run)
 {
-    (void)state;
     op(2, -0.1, 2.5, CV_SET, CV_OK, -1);
     judge();
     near(cv_ms(m.fault, m.first_ack), 3.5);
 }
 
-static void any_ack_counts_when_a_follower_was_hit(void **state)
+TEST_WITH(any_ack_counts_when_a_follower_was_hit, good_run, end_run)
 {
-    (void)state;
     t.leader_fault = false;
     op(1, 0.01, 0.3, CV_SET, CV_OK, -1);
     cv_measure(&t, &m);
@@ -49,9 +46,8 @@ static void any_ack_counts_when_a_follower_was_hit(void **state)
     assert_int_equal(m.winner, 0);
 }
 
-static void a_timeout_is_not_a_handover(void **state)
+TEST_WITH(a_timeout_is_not_a_handover, good_run, end_run)
 {
-    (void)state;
     for (size_t i = 0; i < t.ev[1].n; i++) {
         if (t.ev[1].v[i].event == RGUARD_TRACE_CANDIDATE) {
             t.ev[1].v[i].a = 0;
@@ -68,9 +64,8 @@ static void a_timeout_is_not_a_handover(void **state)
     assert_false(m.by_notice);
 }
 
-static void no_convergence_without_rollback(void **state)
+TEST_WITH(no_convergence_without_rollback, good_run, end_run)
 {
-    (void)state;
     for (size_t i = 0; i < t.ev[0].n; i++) {
         if (t.ev[0].v[i].event == RGUARD_TRACE_ROLLED_BACK) {
             t.ev[0].v[i].event = RGUARD_TRACE_LADDER;
@@ -80,9 +75,8 @@ static void no_convergence_without_rollback(void **state)
     assert_true(m.converged == 0);
 }
 
-static void no_convergence_while_one_lags(void **state)
+TEST_WITH(no_convergence_while_one_lags, good_run, end_run)
 {
-    (void)state;
     for (size_t i = 0; i < t.ev[2].n; i++) {
         if (t.ev[2].v[i].event == RGUARD_TRACE_APPLIED && t.ev[2].v[i].index >= 1000) {
             t.ev[2].v[i].event = RGUARD_TRACE_LADDER;
@@ -91,9 +85,8 @@ static void no_convergence_while_one_lags(void **state)
     expect(CV_UNAVAILABLE, "one digest at one index");
 }
 
-static void a_killed_leader_converges_from_its_new_start(void **state)
+TEST_WITH(a_killed_leader_converges_from_its_new_start, good_run, end_run)
 {
-    (void)state;
     t.fault_class = CV_FAULT_PROCESS;
     t.inject_ns = T0;
     t.violation[0] = '\0';
@@ -111,9 +104,8 @@ static void a_killed_leader_converges_from_its_new_start(void **state)
     assert_true(isnan(cv_ms(m.fault, m.detected)));
 }
 
-static void a_restart_in_place_is_timed_from_the_last_record(void **state)
+TEST_WITH(a_restart_in_place_is_timed_from_the_last_record, good_run, end_run)
 {
-    (void)state;
     struct cv_run run = {0};
     event(1, 0.1, RGUARD_TRACE_DIED, 2, 0, 0);
     event(1, 4, RGUARD_TRACE_START, 2, 0, 1);
@@ -126,9 +118,8 @@ static void a_restart_in_place_is_timed_from_the_last_record(void **state)
 }
 
 /* Writes are acknowledged at 3.5, 4.5, 12 and 40 ms. The last pause begins after the snapshot. */
-static void a_snapshot_costs_its_longest_pause_and_must_be_stored(void **state)
+TEST_WITH(a_snapshot_costs_its_longest_pause_and_must_be_stored, good_run, end_run)
 {
-    (void)state;
     struct cv_run run = {0};
     t.takes_snapshot = true;
     expect(CV_UNAVAILABLE, "node 1 has not stored the snapshot");
@@ -146,34 +137,30 @@ static void a_snapshot_costs_its_longest_pause_and_must_be_stored(void **state)
 
 /* ---- planted lies ---------------------------------------------------------------------------- */
 
-static void lost_in_a_log(void **state)
+TEST_WITH(lost_in_a_log, good_run, end_run)
 {
-    (void)state;
     forget_bit(&t.in_log[2], new_write);
     expect(CV_UNSAFE, "not in the log of node 3");
     assert_true(j.lost == 1);
 }
 
-static void lost_in_the_state(void **state)
+TEST_WITH(lost_in_the_state, good_run, end_run)
 {
-    (void)state;
     uint32_t seq = op(2, 6, 6.5, CV_SET, CV_OK, -1);
     forget_bit(&t.in_state, seq);
     expect(CV_UNSAFE, "cannot be read at the final leader");
     assert_true(j.lost == 1);
 }
 
-static void a_log_that_cannot_be_read(void **state)
+TEST_WITH(a_log_that_cannot_be_read, good_run, end_run)
 {
-    (void)state;
     t.log_read[1] = false;
     snprintf(t.log_error[1], sizeof t.log_error[1], "segment 1: checksum");
     expect(CV_UNSAFE, "log of node 2 cannot be read: segment 1");
 }
 
-static void digests_differ_at_an_index(void **state)
+TEST_WITH(digests_differ_at_an_index, good_run, end_run)
 {
-    (void)state;
     for (size_t i = 0; i < t.ev[0].n; i++) {
         if (t.ev[0].v[i].event == RGUARD_TRACE_APPLIED && t.ev[0].v[i].index == 1007) {
             t.ev[0].v[i].a ^= 1;
@@ -182,53 +169,46 @@ static void digests_differ_at_an_index(void **state)
     expect(CV_UNSAFE, "at index 1007");
 }
 
-static void digests_differ_at_the_end(void **state)
+TEST_WITH(digests_differ_at_the_end, good_run, end_run)
 {
-    (void)state;
     t.final[2].digest ^= 1;
     expect(CV_UNSAFE, "at the end, index 1020");
 }
 
-static void a_node_does_not_answer(void **state)
+TEST_WITH(a_node_does_not_answer, good_run, end_run)
 {
-    (void)state;
     t.final[1].answered = false;
     expect(CV_UNAVAILABLE, "node 2 did not answer");
 }
 
-static void a_node_stays_behind(void **state)
+TEST_WITH(a_node_stays_behind, good_run, end_run)
 {
-    (void)state;
     t.final[1].applied--;
     expect(CV_UNAVAILABLE, "node 2 at 1019");
 }
 
-static void two_leaders_in_one_term(void **state)
+TEST_WITH(two_leaders_in_one_term, good_run, end_run)
 {
-    (void)state;
     event(3, 2.2, RGUARD_TRACE_LEADER, 3, 0, 0);
     expect(CV_UNSAFE, "nodes 2 and 3 both led term 3");
 }
 
-static void applied_while_contained(void **state)
+TEST_WITH(applied_while_contained, good_run, end_run)
 {
-    (void)state;
     event(1, 0.5, RGUARD_TRACE_APPLIED, 2, 1001, digest_at(1001));
     expect(CV_UNSAFE, "recorded 'applied' while it was contained");
 }
 
-static void acknowledged_before_it_has_rejoined(void **state)
+TEST_WITH(acknowledged_before_it_has_rejoined, good_run, end_run)
 {
-    (void)state;
     event(1, 4.4, RGUARD_TRACE_ACK, 2, 1000, 6); /* was on its way before the fault */
     expect(CV_CORRECT, NULL);
     event(1, 4.5, RGUARD_TRACE_ACK, 2, 1001, 7); /* after the rollback, still muted */
     expect(CV_UNSAFE, "recorded 'ack' while it was contained");
 }
 
-static void rolled_back_to_another_state(void **state)
+TEST_WITH(rolled_back_to_another_state, good_run, end_run)
 {
-    (void)state;
     for (size_t i = 0; i < t.ev[0].n; i++) {
         if (t.ev[0].v[i].event == RGUARD_TRACE_ROLLED_BACK) {
             t.ev[0].v[i].a ^= 1;
@@ -238,52 +218,45 @@ static void rolled_back_to_another_state(void **state)
     expect(CV_UNSAFE, "at index 1000");
 }
 
-static void acknowledged_while_contained(void **state)
+TEST_WITH(acknowledged_while_contained, good_run, end_run)
 {
-    (void)state;
     op(1, 0.1, 0.6, CV_SET, CV_OK, -1);
     expect(CV_UNSAFE, "while it was contained");
 }
 
-static void an_answer_in_flight_does_not_break_containment(void **state)
+TEST_WITH(an_answer_in_flight_does_not_break_containment, good_run, end_run)
 {
-    (void)state;
     op(1, -0.2, 0.6, CV_SET, CV_OK, -1); /* sent before the containment */
     expect(CV_CORRECT, NULL);
 }
 
-static void stale_read(void **state)
+TEST_WITH(stale_read, good_run, end_run)
 {
-    (void)state;
     op(1, 4, 4.2, CV_GET_REGISTER, CV_OK, old_write);
     expect(CV_UNSAFE, "stale read at node 1");
 }
 
-static void nil_after_a_write_is_stale(void **state)
+TEST_WITH(nil_after_a_write_is_stale, good_run, end_run)
 {
-    (void)state;
     op(1, 4, 4.2, CV_GET_REGISTER, CV_OK, -1);
     expect(CV_UNSAFE, "returned write -1");
 }
 
-static void concurrent_read_may_be_old(void **state)
+TEST_WITH(concurrent_read_may_be_old, good_run, end_run)
 {
-    (void)state;
     op(1, 3.4, 4.2, CV_GET_REGISTER, CV_OK, old_write); /* began before the ack at 3.5 */
     op(2, 4, 4.2, CV_GET_REGISTER, CV_OK, new_write);
     expect(CV_CORRECT, NULL);
 }
 
-static void old_final_register(void **state)
+TEST_WITH(old_final_register, good_run, end_run)
 {
-    (void)state;
     t.final_register = old_write;
     expect(CV_UNSAFE, "final register");
 }
 
-static void a_value_that_nobody_wrote(void **state)
+TEST_WITH(a_value_that_nobody_wrote, good_run, end_run)
 {
-    (void)state;
     const int64_t values[] = {CV_GARBAGE, 1000, op(2, 3.6, 3.7, CV_SET, CV_OK, -1),
                               op(1, 3.6, 3.7, CV_SET_REGISTER, CV_MOVED, -1),
                               op(1, 3.6, 3.6, CV_SET_REGISTER, CV_DOWN, -1)};
@@ -298,9 +271,8 @@ static void a_value_that_nobody_wrote(void **state)
     }
 }
 
-static void a_write_of_unknown_outcome_may_be_read(void **state)
+TEST_WITH(a_write_of_unknown_outcome_may_be_read, good_run, end_run)
 {
-    (void)state;
     const uint32_t doubtful = op(2, 5, 6, CV_SET_REGISTER, CV_LOST, -1);
     op(2, 4, 5.5, CV_GET_REGISTER, CV_OK, doubtful);
     expect(CV_CORRECT, NULL);
@@ -308,11 +280,10 @@ static void a_write_of_unknown_outcome_may_be_read(void **state)
     expect(CV_UNSAFE, "nobody wrote");
 }
 
-static void a_reply_with_one_wrong_byte_is_garbage(void **state)
+TEST_WITH(a_reply_with_one_wrong_byte_is_garbage, good_run, end_run)
 {
     char value[128];
     const size_t len = (size_t)cv_load_value(value, sizeof value, 9, 17);
-    (void)state;
     assert_int_equal(cv_load_read(value, len, 9), 17);
     assert_int_equal(cv_load_read(value, len, 8), CV_GARBAGE);
     assert_int_equal(cv_load_read(value, len - 1, 9), CV_GARBAGE);
@@ -320,9 +291,8 @@ static void a_reply_with_one_wrong_byte_is_garbage(void **state)
     assert_int_equal(cv_load_read(value, len, 9), CV_GARBAGE);
 }
 
-static void an_undetected_fault_is_unsafe(void **state)
+TEST_WITH(an_undetected_fault_is_unsafe, good_run, end_run)
 {
-    (void)state;
     t.violation[0] = '\0';
     for (size_t i = 0; i < t.ev[0].n; i++) {
         if (t.ev[0].v[i].event == RGUARD_TRACE_DETECTED) {
@@ -332,9 +302,8 @@ static void an_undetected_fault_is_unsafe(void **state)
     expect(CV_UNSAFE, "nothing noticed it");
 }
 
-static void a_baseline_that_serves_on_is_not_unavailable(void **state)
+TEST_WITH(a_baseline_that_serves_on_is_not_unavailable, good_run, end_run)
 {
-    (void)state;
     t.guarded = false;
     t.term0 = 3; /* nobody leads a newer one */
     for (size_t i = 0; i < t.ev[0].n; i++) {
@@ -349,9 +318,8 @@ static void a_baseline_that_serves_on_is_not_unavailable(void **state)
     expect(CV_UNAVAILABLE, "no write was acknowledged");
 }
 
-static void an_error_on_the_heap_is_found_before_the_answer(void **state)
+TEST_WITH(an_error_on_the_heap_is_found_before_the_answer, good_run, end_run)
 {
-    (void)state;
     t.before_answer = true;
     event(1, 0.005, RGUARD_TRACE_ACK, 2, 1000, 0);
     expect(CV_CORRECT, NULL);
@@ -359,16 +327,14 @@ static void an_error_on_the_heap_is_found_before_the_answer(void **state)
     expect(CV_UNSAFE, "acknowledged entry 1001 before it found the fault");
 }
 
-static void record_without_the_address(void **state)
+TEST_WITH(record_without_the_address, good_run, end_run)
 {
-    (void)state;
     memcpy(strstr(t.violation, "pc="), "xx=", 3);
     expect(CV_UNAVAILABLE, "'pc='");
 }
 
-static void the_fault_did_not_happen(void **state)
+TEST_WITH(the_fault_did_not_happen, good_run, end_run)
 {
-    (void)state;
     for (size_t i = 0; i < t.ev[0].n; i++) {
         if (t.ev[0].v[i].event == RGUARD_TRACE_FAULT) {
             t.ev[0].v[i].event = RGUARD_TRACE_LADDER;
@@ -377,9 +343,8 @@ static void the_fault_did_not_happen(void **state)
     expect(CV_UNAVAILABLE, "never carried out");
 }
 
-static void an_unexpected_exit_is_unavailable(void **state)
+TEST_WITH(an_unexpected_exit_is_unavailable, good_run, end_run)
 {
-    (void)state;
     t.died_wrongly = 1;
     snprintf(t.death, sizeof t.death, "node 3 died unasked: signal 13");
     expect(CV_UNAVAILABLE, "signal 13");
@@ -387,16 +352,14 @@ static void an_unexpected_exit_is_unavailable(void **state)
     expect(CV_CORRECT, NULL);
 }
 
-static void overrun_ring_is_not_silent(void **state)
+TEST_WITH(overrun_ring_is_not_silent, good_run, end_run)
 {
-    (void)state;
     t.lost_records = 3;
     expect(CV_UNAVAILABLE, "3 records were not seen");
 }
 
-static void no_convergence_while_the_fault_lasts(void **state)
+TEST_WITH(no_convergence_while_the_fault_lasts, good_run, end_run)
 {
-    (void)state;
     t.lifted_ns = T0 + 12 * MS;
     expect(CV_CORRECT, NULL);
     near(cv_ms(m.fault, m.converged), 12.99);
@@ -404,9 +367,8 @@ static void no_convergence_while_the_fault_lasts(void **state)
     expect(CV_UNAVAILABLE, "no full member");
 }
 
-static void a_node_that_is_down_may_lack_what_a_majority_has(void **state)
+TEST_WITH(a_node_that_is_down_may_lack_what_a_majority_has, good_run, end_run)
 {
-    (void)state;
     t.final[0].answered = t.final[2].answered = false;
     forget_bit(&t.in_log[0], new_write);
     expect(CV_UNAVAILABLE, "did not answer");
@@ -414,9 +376,8 @@ static void a_node_that_is_down_may_lack_what_a_majority_has(void **state)
     expect(CV_UNSAFE, "not in the log");
 }
 
-static void only_damage_that_was_planted_is_not_unsafe(void **state)
+TEST_WITH(only_damage_that_was_planted_is_not_unsafe, good_run, end_run)
 {
-    (void)state;
     t.damaged[0] = true;
     t.log_error[0][0] = '?';
     expect(CV_UNAVAILABLE, "cannot be read");
@@ -424,9 +385,8 @@ static void only_damage_that_was_planted_is_not_unsafe(void **state)
     expect(CV_UNSAFE, "cannot be read");
 }
 
-static void a_poisoned_entry_has_to_end_quietly(void **state)
+TEST_WITH(a_poisoned_entry_has_to_end_quietly, good_run, end_run)
 {
-    (void)state;
     t.must_stop = 1;
     expect(CV_UNAVAILABLE, "only 0 replicas gave up");
     event(1, 30, RGUARD_TRACE_LADDER, 3, 0, 0);
@@ -440,9 +400,8 @@ static void a_poisoned_entry_has_to_end_quietly(void **state)
     expect(CV_UNSAFE, "after it was poisoned");
 }
 
-static void the_history_has_unknown_writes_that_were_read(void **state)
+TEST_WITH(the_history_has_unknown_writes_that_were_read, good_run, end_run)
 {
-    (void)state;
     struct cv_text text = {0};
     t.ops.n = 0;
     op(1, 1, 2, CV_SET_REGISTER, CV_LOST, -1);
@@ -458,49 +417,5 @@ static void the_history_has_unknown_writes_that_were_read(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        RUN(the_good_run_is_correct),
-        RUN(an_ack_of_the_old_term_is_no_recovery),
-        RUN(a_write_sent_before_the_fault_is_no_recovery),
-        RUN(any_ack_counts_when_a_follower_was_hit),
-        RUN(a_timeout_is_not_a_handover),
-        RUN(no_convergence_without_rollback),
-        RUN(no_convergence_while_the_fault_lasts),
-        RUN(a_node_that_is_down_may_lack_what_a_majority_has),
-        RUN(only_damage_that_was_planted_is_not_unsafe),
-        RUN(a_poisoned_entry_has_to_end_quietly),
-        RUN(the_history_has_unknown_writes_that_were_read),
-        RUN(no_convergence_while_one_lags),
-        RUN(a_killed_leader_converges_from_its_new_start),
-        RUN(lost_in_a_log),
-        RUN(lost_in_the_state),
-        RUN(a_log_that_cannot_be_read),
-        RUN(digests_differ_at_an_index),
-        RUN(digests_differ_at_the_end),
-        RUN(a_node_does_not_answer),
-        RUN(a_node_stays_behind),
-        RUN(two_leaders_in_one_term),
-        RUN(applied_while_contained),
-        RUN(acknowledged_while_contained),
-        RUN(acknowledged_before_it_has_rejoined),
-        RUN(rolled_back_to_another_state),
-        RUN(an_answer_in_flight_does_not_break_containment),
-        RUN(stale_read),
-        RUN(nil_after_a_write_is_stale),
-        RUN(concurrent_read_may_be_old),
-        RUN(old_final_register),
-        RUN(a_value_that_nobody_wrote),
-        RUN(a_write_of_unknown_outcome_may_be_read),
-        RUN(a_reply_with_one_wrong_byte_is_garbage),
-        RUN(an_undetected_fault_is_unsafe),
-        RUN(a_baseline_that_serves_on_is_not_unavailable),
-        RUN(record_without_the_address),
-        RUN(an_error_on_the_heap_is_found_before_the_answer),
-        RUN(a_restart_in_place_is_timed_from_the_last_record),
-        RUN(a_snapshot_costs_its_longest_pause_and_must_be_stored),
-        RUN(the_fault_did_not_happen),
-        RUN(an_unexpected_exit_is_unavailable),
-        RUN(overrun_ring_is_not_silent),
-    };
-    return cmocka_run_group_tests_name("converge_oracle", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This tests the short chart that rguard-converge draws of how long clients cannot write. */
 #include "converge_report.h"
+#include "unit.h"
 
-static void the_outage_picture_has_two_bars_for_each_fault(void **state)
+TEST_WITH(the_outage_picture_has_two_bars_for_each_fault, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_report_outage(&report, &t);
     has(&t, ">How long clients cannot write after a fault in the leader</text>");
@@ -18,9 +18,8 @@ static void the_outage_picture_has_two_bars_for_each_fault(void **state)
     cv_text_free(&t);
 }
 
-static void the_outage_picture_takes_the_first_four_faults_in_the_leader(void **state)
+TEST_WITH(the_outage_picture_takes_the_first_four_faults_in_the_leader, make_report, free_report)
 {
-    (void)state;
     static const char *const names[] = {"old_overrun", "abort", "stop",
                                         "kill",        "hang",  "oob_write"};
     struct cv_row pairs[2 * 6];
@@ -47,9 +46,8 @@ static void the_outage_picture_takes_the_first_four_faults_in_the_leader(void **
     cv_text_free(&t);
 }
 
-static void the_outage_picture_says_in_words_what_has_no_time(void **state)
+TEST_WITH(the_outage_picture_says_in_words_what_has_no_time, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     rows[1].unnoticed = rows[3].unnoticed = rows[3].unsafe = rows[3].diverged = 12;
     rows[3].correct = 0;
@@ -63,9 +61,8 @@ static void the_outage_picture_says_in_words_what_has_no_time(void **state)
     cv_text_free(&t);
 }
 
-static void the_outage_picture_draws_only_the_pause_of_a_late_crash(void **state)
+TEST_WITH(the_outage_picture_draws_only_the_pause_of_a_late_crash, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     for (size_t i = 0; i < rows[1].n_runs; i++) {
         cv_samples_add(&rows[1].crash, 300);
@@ -78,11 +75,5 @@ static void the_outage_picture_draws_only_the_pause_of_a_late_crash(void **state
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        RUN(the_outage_picture_has_two_bars_for_each_fault),
-        RUN(the_outage_picture_takes_the_first_four_faults_in_the_leader),
-        RUN(the_outage_picture_says_in_words_what_has_no_time),
-        RUN(the_outage_picture_draws_only_the_pause_of_a_late_crash),
-    };
-    return cmocka_run_group_tests_name("converge_outage", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

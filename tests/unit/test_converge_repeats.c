@@ -2,6 +2,7 @@
 /* These tests judge runs with a bug that every node has, and the stalls of the machine that spoil
  * such runs. */
 #include "converge_run.h"
+#include "unit.h"
 
 #include <signal.h>
 #include <unistd.h>
@@ -33,17 +34,15 @@ static void make_it_repeat(int repeat)
     expect(CV_CORRECT, NULL);
 }
 
-static void a_tolerated_bug_strikes_on_every_node_every_time(void **state)
+TEST_WITH(a_tolerated_bug_strikes_on_every_node_every_time, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_TOLERATED);
     t.ev[2].n--;
     expect(CV_UNAVAILABLE, "struck only 9999 times on node 3");
 }
 
-static void a_rejected_entry_has_failed_on_two_nodes(void **state)
+TEST_WITH(a_rejected_entry_has_failed_on_two_nodes, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_REJECTED);
     t.ev[2].n--;
     expect(CV_CORRECT, NULL);
@@ -54,9 +53,8 @@ static void a_rejected_entry_has_failed_on_two_nodes(void **state)
     expect(CV_UNAVAILABLE, "tried on only 1 of the nodes");
 }
 
-static void every_node_counts_what_it_tolerates(void **state)
+TEST_WITH(every_node_counts_what_it_tolerates, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_TOLERATED);
     t.final[1].tolerated = 1;
     expect(CV_UNAVAILABLE, "node 2 counts only 1 tolerated");
@@ -66,9 +64,8 @@ static void every_node_counts_what_it_tolerates(void **state)
     expect(CV_UNAVAILABLE, "node 3 counts 1 rejected");
 }
 
-static void every_node_counts_one_rejection(void **state)
+TEST_WITH(every_node_counts_one_rejection, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_REJECTED);
     t.final[0].rejected = 0;
     expect(CV_UNAVAILABLE, "node 1 counts 0 rejected");
@@ -76,9 +73,8 @@ static void every_node_counts_one_rejection(void **state)
     expect(CV_UNAVAILABLE, "node 1 counts 2 rejected");
 }
 
-static void a_tolerated_write_is_there(void **state)
+TEST_WITH(a_tolerated_write_is_there, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_TOLERATED);
     forget_bit(&t.in_state, guilty);
     expect(CV_UNSAFE, "the tolerated write");
@@ -86,9 +82,8 @@ static void a_tolerated_write_is_there(void **state)
     expect(CV_UNAVAILABLE, "no log has a write at index 1001");
 }
 
-static void a_rejected_write_is_neither_there_nor_acknowledged(void **state)
+TEST_WITH(a_rejected_write_is_neither_there_nor_acknowledged, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_REJECTED);
     t.ops.v[guilty].outcome = CV_OK;
     expect(CV_UNSAFE, "was acknowledged");
@@ -97,9 +92,8 @@ static void a_rejected_write_is_neither_there_nor_acknowledged(void **state)
     expect(CV_UNSAFE, "can be read");
 }
 
-static void the_further_writes_are_all_acknowledged(void **state)
+TEST_WITH(the_further_writes_are_all_acknowledged, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_TOLERATED);
     t.ops.v[t.ops.n - 1].outcome = CV_ERROR;
     expect(CV_UNAVAILABLE, "only 9999 writes followed");
@@ -119,9 +113,8 @@ static int never_reloaded(void)
     return run.never_reloaded;
 }
 
-static void a_restart_or_a_reload_is_counted_and_a_rewind_is_not(void **state)
+TEST_WITH(a_restart_or_a_reload_is_counted_and_a_rewind_is_not, good_run, end_run)
 {
-    (void)state;
     event(2, -5, RGUARD_TRACE_START, 0, 0, 2);
     assert_int_equal(never_reloaded(), 3);
     event(2, 80, RGUARD_TRACE_START, 0, 0, 2);
@@ -133,9 +126,8 @@ static void a_restart_or_a_reload_is_counted_and_a_rewind_is_not(void **state)
     assert_int_equal(never_reloaded(), 1);
 }
 
-static void the_further_writes_need_no_election(void **state)
+TEST_WITH(the_further_writes_need_no_election, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_TOLERATED);
     event(3, 35, RGUARD_TRACE_CANDIDATE, 3, 0, 0); /* A pre-vote changes no term. */
     event(3, 90, RGUARD_TRACE_CANDIDATE, 4, 0, 1); /* The leader is closed after the load. */
@@ -144,9 +136,8 @@ static void the_further_writes_need_no_election(void **state)
     expect(CV_UNAVAILABLE, "node 3 began term 4");
 }
 
-static void a_bug_that_a_peer_found_first_is_not_unnoticed(void **state)
+TEST_WITH(a_bug_that_a_peer_found_first_is_not_unnoticed, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_TOLERATED);
     for (struct rguard_trace_record *r = t.ev[0].v; r < t.ev[0].v + t.ev[0].n; r++) {
         r->event = r->event == RGUARD_TRACE_DETECTED ? RGUARD_TRACE_STOP : r->event;
@@ -169,9 +160,8 @@ static bool is_spoilt_by(int64_t from_ms, int64_t to_ms)
     return cv_spoiling_stall(&j, &(struct cv_stalls){.v = &stall, .n = 1}, 150) != NULL;
 }
 
-static void only_a_long_stall_just_before_an_election_spoils_a_run(void **state)
+TEST_WITH(only_a_long_stall_just_before_an_election_spoils_a_run, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_TOLERATED);
     assert_false(is_spoilt_by(0, 35));
     event(1, 37, RGUARD_TRACE_FOLLOWER, 4, 0, 0);
@@ -181,9 +171,8 @@ static void only_a_long_stall_just_before_an_election_spoils_a_run(void **state)
     assert_null(cv_spoiling_stall(&j, &(struct cv_stalls){0}, 150));
 }
 
-static void a_stall_excuses_no_other_failure(void **state)
+TEST_WITH(a_stall_excuses_no_other_failure, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_TOLERATED);
     t.died_wrongly = 1;
     assert_false(is_spoilt_by(0, 35));
@@ -196,9 +185,8 @@ static void a_stall_excuses_no_other_failure(void **state)
     assert_int_equal(j.verdict, CV_UNSAFE);
 }
 
-static void the_probes_measure_a_real_stall(void **state)
+TEST_WITH(the_probes_measure_a_real_stall, good_run, end_run)
 {
-    (void)state;
     struct cv_stalls s = {0};
     assert_int_equal(cv_stalls_start(&s, "/tmp"), 0);
     const pid_t probe = s.probes[CV_STALL_SCHEDULER];
@@ -218,9 +206,8 @@ static void the_probes_measure_a_real_stall(void **state)
     assert_int_equal(kill(probe, 0), -1);
 }
 
-static void agreement_before_the_guilty_entry_is_no_convergence(void **state)
+TEST_WITH(agreement_before_the_guilty_entry_is_no_convergence, good_run, end_run)
 {
-    (void)state;
     make_it_repeat(CV_TOLERATED);
     t.guilty_index = 1010;
     judge();
@@ -245,9 +232,8 @@ static void make_it_an_older_block(void)
     assert_int_equal(m.fault, T0);
 }
 
-static void each_node_finds_an_older_blocks_overrun_and_restarts_at_most_once(void **state)
+TEST_WITH(each_node_finds_an_older_blocks_overrun_and_restarts_at_most_once, good_run, end_run)
 {
-    (void)state;
     make_it_an_older_block();
     t.final[2].tolerated = 0;
     expect(CV_UNSAFE, "node 3 has not found the overrun");
@@ -259,9 +245,8 @@ static void each_node_finds_an_older_blocks_overrun_and_restarts_at_most_once(vo
     expect(CV_UNAVAILABLE, "not all nodes have caught up");
 }
 
-static void a_node_that_lags_has_converged_but_not_caught_up(void **state)
+TEST_WITH(a_node_that_lags_has_converged_but_not_caught_up, good_run, end_run)
 {
-    (void)state;
     judge();
     assert_true(m.converged != 0 && m.caught_up > m.converged);
     for (struct rguard_trace_record *r = t.ev[0].v; r < t.ev[0].v + t.ev[0].n; r++) {
@@ -281,23 +266,5 @@ static void a_node_that_lags_has_converged_but_not_caught_up(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        RUN(a_tolerated_bug_strikes_on_every_node_every_time),
-        RUN(a_rejected_entry_has_failed_on_two_nodes),
-        RUN(every_node_counts_what_it_tolerates),
-        RUN(every_node_counts_one_rejection),
-        RUN(a_tolerated_write_is_there),
-        RUN(a_rejected_write_is_neither_there_nor_acknowledged),
-        RUN(the_further_writes_are_all_acknowledged),
-        RUN(a_restart_or_a_reload_is_counted_and_a_rewind_is_not),
-        RUN(the_further_writes_need_no_election),
-        RUN(a_bug_that_a_peer_found_first_is_not_unnoticed),
-        RUN(only_a_long_stall_just_before_an_election_spoils_a_run),
-        RUN(a_stall_excuses_no_other_failure),
-        RUN(the_probes_measure_a_real_stall),
-        RUN(agreement_before_the_guilty_entry_is_no_convergence),
-        RUN(each_node_finds_an_older_blocks_overrun_and_restarts_at_most_once),
-        RUN(a_node_that_lags_has_converged_but_not_caught_up),
-    };
-    return cmocka_run_group_tests_name("converge_repeats", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

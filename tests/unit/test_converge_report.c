@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The files that rguard-converge writes, made from hand-made runs. */
 #include "converge_report.h"
+#include "unit.h"
 
-static void the_first_line_gives_the_result(void **state)
+TEST_WITH(the_first_line_gives_the_result, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_report_text(&report, &t);
     has(&t, "replay: rguard-converge --seed 0x5eed");
@@ -30,9 +30,8 @@ static void the_first_line_gives_the_result(void **state)
 }
 
 /* A flipped bit waits for the scrubber; clients do not. */
-static void time_until_detection_is_no_outage(void **state)
+TEST_WITH(time_until_detection_is_no_outage, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     for (size_t i = 0; i < 12; i++) {
         rows[0].detect.v[i] = 200;
@@ -44,9 +43,8 @@ static void time_until_detection_is_no_outage(void **state)
     cv_text_free(&t);
 }
 
-static void load_is_explained_and_published_figures_are_a_footnote(void **state)
+TEST_WITH(load_is_explained_and_published_figures_are_a_footnote, make_report, free_report)
 {
-    (void)state;
     for (int html = 0; html < 2; html++) {
         struct cv_text t = {0};
         (html ? cv_report_html : cv_report_text)(&report, &t);
@@ -59,9 +57,8 @@ static void load_is_explained_and_published_figures_are_a_footnote(void **state)
     }
 }
 
-static void an_interrupted_report_is_marked_partial(void **state)
+TEST_WITH(an_interrupted_report_is_marked_partial, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_report_json(&report, &t);
     has(&t, "\"partial\": false");
@@ -92,9 +89,8 @@ static long bar(const char *line, int n)
     return p - line;
 }
 
-static void columns_stand_below_each_other(void **state)
+TEST_WITH(columns_stand_below_each_other, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     rows[2].fault = cv_fault_find("undeclared_write", 16); /* the longest name */
     cv_report_text(&report, &t);
@@ -116,9 +112,8 @@ static void columns_stand_below_each_other(void **state)
 }
 
 /* No colour has to be looked up. */
-static void every_curve_is_named(void **state)
+TEST_WITH(every_curve_is_named, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_report_html(&report, &t);
     assert_int_equal(count(t.data, "class='curve raftguard'"), 3);
@@ -132,9 +127,8 @@ static void every_curve_is_named(void **state)
     cv_text_free(&t);
 }
 
-static void all_pictures_have_one_scale(void **state)
+TEST_WITH(all_pictures_have_one_scale, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_report_html(&report, &t);
     /* The summary, three distributions, six timelines; any other axis says what it is. */
@@ -150,9 +144,8 @@ static void all_pictures_have_one_scale(void **state)
 }
 
 /* Letters shrink with a picture that has a viewBox, and a wide table hides its end. */
-static void the_page_fits_a_phone(void **state)
+TEST_WITH(the_page_fits_a_phone, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_report_html(&report, &t);
     assert_int_equal(count(t.data, "viewBox"), count(t.data, "'none'><path"));
@@ -164,9 +157,8 @@ static void the_page_fits_a_phone(void **state)
 }
 
 /* A run lasts until it has recovered, so the slower system acknowledges more writes. */
-static void counts_of_writes_are_not_shown_side_by_side(void **state)
+TEST_WITH(counts_of_writes_are_not_shown_side_by_side, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_report_html(&report, &t);
     has(&t, "acknowledged 64800 writes");
@@ -174,9 +166,8 @@ static void counts_of_writes_are_not_shown_side_by_side(void **state)
     cv_text_free(&t);
 }
 
-static void a_column_without_figures_is_left_out(void **state)
+TEST_WITH(a_column_without_figures_is_left_out, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_report_html(&report, &t);
     assert_null(strstr(t.data, "<th>p99"));
@@ -187,9 +178,8 @@ static void a_column_without_figures_is_left_out(void **state)
     cv_text_free(&t);
 }
 
-static void failures_of_a_baseline_are_listed_apart(void **state)
+TEST_WITH(failures_of_a_baseline_are_listed_apart, make_report, free_report)
 {
-    (void)state;
     add_run(&rows[1], 77, 400, CV_UNSAFE);
     for (int ours = 0; ours < 2; ours++) {
         for (int html = 0; html < 2; html++) {
@@ -206,9 +196,8 @@ static void failures_of_a_baseline_are_listed_apart(void **state)
     }
 }
 
-static void only_raftguard_gets_a_verdict(void **state)
+TEST_WITH(only_raftguard_gets_a_verdict, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     add_run(&rows[1], 77, 400, CV_UNSAFE);
     cv_report_junit(&report, &t);
@@ -228,9 +217,8 @@ static void only_raftguard_gets_a_verdict(void **state)
     cv_text_free(&t);
 }
 
-static void the_summary_stands_alone(void **state)
+TEST_WITH(the_summary_stands_alone, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     add_run(&rows[4], 12, 400, CV_UNSAFE);
     cv_report_svg(&report, &t);
@@ -249,9 +237,8 @@ static void the_summary_stands_alone(void **state)
     cv_text_free(&t);
 }
 
-static void each_report_has_both_times_and_names_an_option(void **state)
+TEST_WITH(each_report_has_both_times_and_names_an_option, make_report, free_report)
 {
-    (void)state;
     void (*const writers[])(const struct cv_report *, struct cv_text *) = {
         cv_report_screen, cv_report_svg, cv_report_html, cv_report_text};
     rows[4].fault = rows[5].fault = cv_fault_find("partition", 9);
@@ -269,9 +256,8 @@ static void each_report_has_both_times_and_names_an_option(void **state)
 
 /* The allocator under the baseline's engine records the second free, and nobody listens. */
 /* On glibc an error may end the process long after it. Until then writes go on. */
-static void a_late_crash_of_plain_sqlite_is_no_outage(void **state)
+TEST_WITH(a_late_crash_of_plain_sqlite_is_no_outage, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     rows[0].engine = rows[1].engine = CV_SQLITE;
     for (size_t i = 0; i < rows[1].n_runs; i++) {
@@ -289,9 +275,8 @@ static void a_late_crash_of_plain_sqlite_is_no_outage(void **state)
     cv_text_free(&t);
 }
 
-static void what_libraft_never_noticed_is_not_detected(void **state)
+TEST_WITH(what_libraft_never_noticed_is_not_detected, make_report, free_report)
 {
-    (void)state;
     struct cv_text out = {0};
     struct cv_op write = {.invoke = 2 * T0, .reply = 2 * T0, .node = 1, .outcome = CV_OK};
     struct cv_trial t = {.nodes = 3,
@@ -328,9 +313,8 @@ static void what_libraft_never_noticed_is_not_detected(void **state)
 }
 
 /* Without a handover message, the phase until a new leader is called an election. */
-static void a_timeout_is_an_election(void **state)
+TEST_WITH(a_timeout_is_an_election, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_svg_phases(&report, &rows[0], &t);
     has(&t, "hand over 1.8");
@@ -344,9 +328,8 @@ static void a_timeout_is_an_election(void **state)
     }
 }
 
-static void json_has_the_contract(void **state)
+TEST_WITH(json_has_the_contract, make_report, free_report)
 {
-    (void)state;
     static const char *const keys[] = {"\"schema\": \"raftguard.converge/1\"",
                                        "\"version\"",
                                        "\"commit\"",
@@ -404,9 +387,8 @@ static void json_has_the_contract(void **state)
     cv_text_free(&t);
 }
 
-static void html_is_self_contained_and_escaped(void **state)
+TEST_WITH(html_is_self_contained_and_escaped, make_report, free_report)
 {
-    (void)state;
     add_run(&rows[0], 12, 3, CV_UNSAFE);
     struct cv_text t = {0};
     cv_report_html(&report, &t);
@@ -424,9 +406,8 @@ static void html_is_self_contained_and_escaped(void **state)
 }
 
 /* A replica can say twice in an instant that it follows. */
-static void an_event_is_named_once(void **state)
+TEST_WITH(an_event_is_named_once, make_report, free_report)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_svg_timeline(&report, &rows[0], &t);
     assert_int_equal(count(t.data, "follower 5.2"), 1);
@@ -434,9 +415,8 @@ static void an_event_is_named_once(void **state)
 }
 
 /* A row in which nothing ever worked must still be drawn. */
-static void html_of_failures_only(void **state)
+TEST_WITH(html_of_failures_only, make_report, free_report)
 {
-    (void)state;
     cv_row_free(&rows[0]);
     rows[0] = (struct cv_row){.fault = &cv_faults[0]};
     struct cv_trial t = {.nodes = 3, .victim = 1, .leader0 = 1, .leader_fault = true};
@@ -455,9 +435,8 @@ static void html_of_failures_only(void **state)
     cv_text_free(&out);
 }
 
-static void exit_codes(void **state)
+TEST_WITH(exit_codes, make_report, free_report)
 {
-    (void)state;
     assert_int_equal(cv_exit_code(&report), 0);
     add_run(&rows[1], 12, 3, CV_UNSAFE); /* a baseline row never counts */
     assert_int_equal(cv_exit_code(&report), 0);
@@ -469,9 +448,8 @@ static void exit_codes(void **state)
     assert_int_equal(cv_exit_code(&report), 5);
 }
 
-static void a_run_that_did_not_fire_is_redone(void **state)
+TEST_WITH(a_run_that_did_not_fire_is_redone, make_report, free_report)
 {
-    (void)state;
     struct cv_run run = {.fired = false};
     struct cv_trial t = {.nodes = 3};
     cv_row_add(&rows[0], &run, &t);
@@ -487,9 +465,8 @@ static void a_run_that_did_not_fire_is_redone(void **state)
     cv_text_free(&out);
 }
 
-static void fast_means_a_handover_before_the_timeout(void **state)
+TEST_WITH(fast_means_a_handover_before_the_timeout, make_report, free_report)
 {
-    (void)state;
     struct cv_trial t = {.nodes = 3, .victim = 1, .leader_fault = true};
     struct cv_run run = {.times = {.fault = T0, .first_ack = T0 + 119000000, .by_notice = true}};
     cv_run_derive(&run, &t, &options);
@@ -503,9 +480,8 @@ static void fast_means_a_handover_before_the_timeout(void **state)
 }
 
 /* Only an axis has labels side by side. */
-static void labels_never_overlap(void **state)
+TEST(labels_never_overlap)
 {
-    (void)state;
     for (double ms = 0.1; ms < 1e6; ms *= 1.07) {
         struct cv_scale s = cv_scale_for(ms);
         assert_true(s.end >= ms && s.end < 2 * ms);
@@ -513,16 +489,14 @@ static void labels_never_overlap(void **state)
     }
 }
 
-static void faults_and_names(void **state)
+TEST(faults_and_names)
 {
-    (void)state;
     assert_non_null(cv_fault_find("oob_write,kill", 9));
     assert_null(cv_fault_find("oob_writ", 8));
 }
 
-static void the_load_and_the_timeouts_follow_the_engine(void **state)
+TEST(the_load_and_the_timeouts_follow_the_engine)
 {
-    (void)state;
     static const unsigned cases[][4] = {/* write_us, read_us, rate, election_ms */
                                         {0, 0, 1000, 150},       {300, 3000, 1000, 150},
                                         {301, 0, 500, 150},      {6500, 3000, 50, 300},
@@ -546,9 +520,8 @@ static void the_load_and_the_timeouts_follow_the_engine(void **state)
     assert_int_equal(service.rate, 200);
 }
 
-static void rows_with_other_options_are_named(void **state)
+TEST_WITH(rows_with_other_options_are_named, make_report, free_report)
 {
-    (void)state;
     struct cv_text said = {0};
     strcpy(rows[0].runs->node_options.text, "defaults=600");
     cv_say_node_options(&report, CV_ENGINES, &said);
@@ -561,35 +534,5 @@ static void rows_with_other_options_are_named(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        RUN(the_first_line_gives_the_result),
-        RUN(an_interrupted_report_is_marked_partial),
-        RUN(columns_stand_below_each_other),
-        RUN(every_curve_is_named),
-        RUN(time_until_detection_is_no_outage),
-        RUN(load_is_explained_and_published_figures_are_a_footnote),
-        RUN(all_pictures_have_one_scale),
-        RUN(the_page_fits_a_phone),
-        RUN(counts_of_writes_are_not_shown_side_by_side),
-        RUN(a_column_without_figures_is_left_out),
-        RUN(failures_of_a_baseline_are_listed_apart),
-        RUN(only_raftguard_gets_a_verdict),
-        RUN(the_summary_stands_alone),
-        RUN(each_report_has_both_times_and_names_an_option),
-        RUN(what_libraft_never_noticed_is_not_detected),
-        RUN(a_late_crash_of_plain_sqlite_is_no_outage),
-        RUN(a_timeout_is_an_election),
-        RUN(json_has_the_contract),
-        RUN(an_event_is_named_once),
-        RUN(html_is_self_contained_and_escaped),
-        RUN(html_of_failures_only),
-        RUN(exit_codes),
-        RUN(rows_with_other_options_are_named),
-        cmocka_unit_test(the_load_and_the_timeouts_follow_the_engine),
-        RUN(a_run_that_did_not_fire_is_redone),
-        RUN(fast_means_a_handover_before_the_timeout),
-        cmocka_unit_test(labels_never_overlap),
-        cmocka_unit_test(faults_and_names),
-    };
-    return cmocka_run_group_tests_name("converge_report", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The trace ring as the supervisor reads it, and the replies it parses. */
 #include <errno.h>
-#include <setjmp.h>
 #include <signal.h>
-#include <stdarg.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,11 +10,10 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "load.h"
 #include "reply.h"
 #include "ring.h"
+#include "unit.h"
 
 #define CAPACITY 16u
 
@@ -41,9 +38,8 @@ static void write_records(const struct cv_ring *r, uint64_t first, unsigned n)
     assert_true(WIFSIGNALED(status));
 }
 
-static void records_survive_the_writer(void **state)
+TEST(records_survive_the_writer)
 {
-    (void)state;
     struct cv_ring r;
     struct cv_events e = {0};
     assert_int_equal(cv_ring_create(&r, CAPACITY), 0);
@@ -61,9 +57,8 @@ static void records_survive_the_writer(void **state)
     cv_ring_close(&r);
 }
 
-static void overrun_is_counted(void **state)
+TEST(overrun_is_counted)
 {
-    (void)state;
     struct cv_ring r;
     struct cv_events e = {0};
     assert_int_equal(cv_ring_create(&r, CAPACITY), 0);
@@ -75,9 +70,8 @@ static void overrun_is_counted(void **state)
     cv_ring_close(&r);
 }
 
-static void unfinished_record_is_given_up(void **state)
+TEST(unfinished_record_is_given_up)
 {
-    (void)state;
     struct cv_ring r;
     struct cv_events e = {0};
     assert_int_equal(cv_ring_create(&r, CAPACITY), 0);
@@ -98,9 +92,8 @@ static void unfinished_record_is_given_up(void **state)
     cv_ring_close(&r);
 }
 
-static void a_restart_in_place_ends_the_wait_for_a_record(void **state)
+TEST(a_restart_in_place_ends_the_wait_for_a_record)
 {
-    (void)state;
     struct cv_ring r;
     struct cv_events e = {0};
     assert_int_equal(cv_ring_create(&r, CAPACITY), 0);
@@ -117,9 +110,8 @@ static void a_restart_in_place_ends_the_wait_for_a_record(void **state)
     cv_ring_close(&r);
 }
 
-static void slow_writer_is_waited_for(void **state)
+TEST(slow_writer_is_waited_for)
 {
-    (void)state;
     struct cv_ring r;
     struct cv_events e = {0};
     assert_int_equal(cv_ring_create(&r, CAPACITY), 0);
@@ -145,9 +137,8 @@ static void slow_writer_is_waited_for(void **state)
 
 /* ---- replies --------------------------------------------------------------------------------- */
 
-static void an_incomplete_reply_is_not_parsed(void **state)
+TEST(an_incomplete_reply_is_not_parsed)
 {
-    (void)state;
     static const char *const whole[] = {"+OK\r\n",    "-MOVED 0 127.0.0.1:7\r\n",
                                         ":12\r\n",    "$-1\r\n",
                                         "$0\r\n\r\n", "$5\r\na\r\nbc\r\n"};
@@ -164,9 +155,8 @@ static void an_incomplete_reply_is_not_parsed(void **state)
     assert_true(resp_reply_starts(&r, "MOVED") && !resp_reply_starts(&r, "MOVEDX"));
 }
 
-static void garbage_is_no_reply(void **state)
+TEST(garbage_is_no_reply)
 {
-    (void)state;
     struct resp_reply r;
     static const char *const bad[] = {"HTTP/1.1\r\n",     "\n",    "$x\r\n", "$-2\r\n",
                                       "$99999999999\r\n", "+OK\n", "*1\r\n"};
@@ -179,9 +169,8 @@ static void garbage_is_no_reply(void **state)
     assert_int_equal(resp_parse_reply(endless, sizeof endless, &r), -1);
 }
 
-static void info_fields(void **state)
+TEST(info_fields)
 {
-    (void)state;
     const char *info = "# Replica\r\nrole:leader\r\nterm:7\r\nxterm:8\r\ndigest:00ff\r\nbad:1x\r\n";
     char role[16];
     uint64_t v;
@@ -193,9 +182,8 @@ static void info_fields(void **state)
     assert_false(cv_info_uint(info, "missing", 10, &v));
 }
 
-static void values_are_found_among_other_bytes(void **state)
+TEST(values_are_found_among_other_bytes)
 {
-    (void)state;
     char data[400] = "\x01\x02=9.1=", value[80];
     for (uint32_t seq = 0; seq < 3; seq++) {
         (void)cv_load_value(value, sizeof value, 41, seq * 1000);
@@ -213,16 +201,5 @@ static void values_are_found_among_other_bytes(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(records_survive_the_writer),
-        cmocka_unit_test(overrun_is_counted),
-        cmocka_unit_test(unfinished_record_is_given_up),
-        cmocka_unit_test(slow_writer_is_waited_for),
-        cmocka_unit_test(a_restart_in_place_ends_the_wait_for_a_record),
-        cmocka_unit_test(an_incomplete_reply_is_not_parsed),
-        cmocka_unit_test(garbage_is_no_reply),
-        cmocka_unit_test(info_fields),
-        cmocka_unit_test(values_are_found_among_other_bytes),
-    };
-    return cmocka_run_group_tests_name("converge_ring", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

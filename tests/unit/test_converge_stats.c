@@ -1,22 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Statistics, text and JSON of rguard-converge. */
 #include <math.h>
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "stats.h"
 #include "text.h"
+#include "unit.h"
 
-static void quantiles_are_samples(void **state)
+TEST(quantiles_are_samples)
 {
-    (void)state;
     struct cv_samples s = {0};
     for (int i = 20; i >= 1; i--) {
         cv_samples_add(&s, i);
@@ -28,9 +24,8 @@ static void quantiles_are_samples(void **state)
     cv_samples_free(&s);
 }
 
-static void one_sample_is_every_quantile(void **state)
+TEST(one_sample_is_every_quantile)
 {
-    (void)state;
     struct cv_samples s = {0};
     cv_samples_add(&s, 7.5);
     struct cv_summary m = cv_summarise(&s);
@@ -38,16 +33,14 @@ static void one_sample_is_every_quantile(void **state)
     cv_samples_free(&s);
 }
 
-static void no_sample_no_figure(void **state)
+TEST(no_sample_no_figure)
 {
-    (void)state;
     struct cv_summary m = cv_summarise(&(struct cv_samples){0});
     assert_true(isnan(m.min) && isnan(m.p50) && isnan(m.p95) && isnan(m.p99) && isnan(m.max));
 }
 
-static void p99_needs_a_thousand(void **state)
+TEST(p99_needs_a_thousand)
 {
-    (void)state;
     struct cv_samples s = {0};
     for (int i = 1; i < CV_P99_SAMPLES; i++) {
         cv_samples_add(&s, i);
@@ -58,9 +51,8 @@ static void p99_needs_a_thousand(void **state)
     cv_samples_free(&s);
 }
 
-static void seed_decides_the_stream(void **state)
+TEST(seed_decides_the_stream)
 {
-    (void)state;
     uint64_t a = 5, b = 5, c = 6;
     for (int i = 0; i < 100; i++) {
         uint64_t x = cv_random(&a);
@@ -69,9 +61,8 @@ static void seed_decides_the_stream(void **state)
     }
 }
 
-static void json_is_well_formed(void **state)
+TEST(json_is_well_formed)
 {
-    (void)state;
     struct cv_text t = {0};
     json_object *list = json_array();
     json_append(list, json_number(1.5, 2));
@@ -89,18 +80,16 @@ static void json_is_well_formed(void **state)
     cv_text_free(&t);
 }
 
-static void html_is_escaped(void **state)
+TEST(html_is_escaped)
 {
-    (void)state;
     struct cv_text t = {0};
     cv_text_html(&t, "<b>&\"x\"");
     assert_string_equal(t.data, "&lt;b&gt;&amp;&quot;x&quot;");
     cv_text_free(&t);
 }
 
-static void files_appear_atomically(void **state)
+TEST(files_appear_atomically)
 {
-    (void)state;
     char dir[] = "/tmp/test-converge-XXXXXX", path[64], tmp[80], back[16] = "";
     assert_non_null(mkdtemp(dir));
     snprintf(path, sizeof path, "%s/x.txt", dir);
@@ -122,11 +111,5 @@ static void files_appear_atomically(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(quantiles_are_samples),   cmocka_unit_test(one_sample_is_every_quantile),
-        cmocka_unit_test(no_sample_no_figure),     cmocka_unit_test(p99_needs_a_thousand),
-        cmocka_unit_test(seed_decides_the_stream), cmocka_unit_test(json_is_well_formed),
-        cmocka_unit_test(html_is_escaped),         cmocka_unit_test(files_appear_atomically),
-    };
-    return cmocka_run_group_tests_name("converge_stats", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

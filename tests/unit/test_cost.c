@@ -1,18 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The estimate of what commands cost, what it decides, and when a follower sends a command again. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
 
 #include <raftguard/crc32c.h>
 #include <raftguard/service.h>
 
 #include <errno.h>
 #include <limits.h>
+
+#include "unit.h"
 
 enum { TERM = 3, LEADER = 2, CLIENT = 9, PENDING = 1, REQUESTS = 400 };
 
@@ -146,9 +143,8 @@ static void hear_refusal(uint64_t number, int error)
 
 /* ---- the estimate ---------------------------------------------------------------------------- */
 
-static void the_estimate_ignores_one_slow_entry_and_outlasts_idle_time(void **state)
+TEST_WITH(the_estimate_ignores_one_slow_entry_and_outlasts_idle_time, set_up, tear_down)
 {
-    (void)state;
     spend(10000, 0);
     spend(1, 3000);
     assert_int_equal(s.rep.catch_up.cost.entry_us, 0);
@@ -160,9 +156,8 @@ static void the_estimate_ignores_one_slow_entry_and_outlasts_idle_time(void **st
     assert_int_equal(s.rep.catch_up.cost.entry_us, 1000);
 }
 
-static void rare_slow_entries_count_with_their_share(void **state)
+TEST_WITH(rare_slow_entries_count_with_their_share, set_up, tear_down)
 {
-    (void)state;
     for (unsigned i = 0; i < 3; i++) {
         spend(99, 0);
         spend(1, 1000);
@@ -172,9 +167,8 @@ static void rare_slow_entries_count_with_their_share(void **state)
 
 /* ---- admission ------------------------------------------------------------------------------- */
 
-static void a_leader_takes_five_seconds_of_work(void **state)
+TEST_WITH(a_leader_takes_five_seconds_of_work, set_up, tear_down)
 {
-    (void)state;
     spend(2, 500);
     assert_false(rguard__is_overloaded(&s.rep, true));
     for (unsigned i = 0; i < 10; i++) {
@@ -184,9 +178,8 @@ static void a_leader_takes_five_seconds_of_work(void **state)
     assert_true(rguard__is_overloaded(&s.rep, true));
 }
 
-static void only_the_new_defaults_refuse_a_proposal_on_an_old_estimate(void **state)
+TEST_WITH(only_the_new_defaults_refuse_a_proposal_on_an_old_estimate, set_up, tear_down)
 {
-    (void)state;
     spend(2, 3000);
     tick(1000);
     shell_append(&s, TERM, true);
@@ -196,9 +189,8 @@ static void only_the_new_defaults_refuse_a_proposal_on_an_old_estimate(void **st
     assert_true(rguard__is_overloaded(&s.rep, false));
 }
 
-static void only_the_newest_defaults_refuse_a_proposal_during_a_short_replay(void **state)
+TEST_WITH(only_the_newest_defaults_refuse_a_proposal_during_a_short_replay, set_up, tear_down)
 {
-    (void)state;
     s.rep.catch_up.is_long = true;
     s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
     assert_false(rguard__is_overloaded(&s.rep, false));
@@ -206,9 +198,8 @@ static void only_the_newest_defaults_refuse_a_proposal_during_a_short_replay(voi
     assert_true(rguard__is_overloaded(&s.rep, false));
 }
 
-static void a_follower_forwards_a_full_queue_of_small_commands_at_once(void **state)
+TEST_WITH(a_follower_forwards_a_full_queue_of_small_commands_at_once, set_up, tear_down)
 {
-    (void)state;
     spend(RGUARD_MAX_REQUESTS, 0);
     submit(RGUARD_MAX_REQUESTS, false, 0);
     assert_int_equal(forwarded(NULL), RGUARD_MAX_REQUESTS);
@@ -221,18 +212,16 @@ static void a_follower_forwards_a_full_queue_of_small_commands_at_once(void **st
     assert_int_equal(with_status(-ETIMEDOUT), RGUARD_MAX_REQUESTS / 4);
 }
 
-static void a_follower_forwards_four_mib_at_most(void **state)
+TEST_WITH(a_follower_forwards_four_mib_at_most, set_up, tear_down)
 {
-    (void)state;
     command_len = sizeof command;
     spend(RGUARD_MAX_REQUESTS, 0);
     submit(1100, false, 0);
     assert_in_range(forwarded(NULL) * command_len, 3 << 20, 4 << 20);
 }
 
-static void each_request_ends_at_its_own_deadline(void **state)
+TEST_WITH(each_request_ends_at_its_own_deadline, set_up, tear_down)
 {
-    (void)state;
     const uint32_t tick_ms = s.rep.node.opt.heartbeat_ms;
     submit(1, false, 4 * tick_ms);
     submit(1, false, 0);
@@ -245,9 +234,8 @@ static void each_request_ends_at_its_own_deadline(void **state)
     }
 }
 
-static void a_command_that_would_be_late_stays_out_of_the_log(void **state)
+TEST_WITH(a_command_that_would_be_late_stays_out_of_the_log, set_up, tear_down)
 {
-    (void)state;
     spend(20, 20);
     submit(50, false, 400);
     assert_int_equal(forwarded(NULL), 20);
@@ -260,17 +248,15 @@ static void a_command_that_would_be_late_stays_out_of_the_log(void **state)
     assert_int_equal(forwarded(NULL), 1);
 }
 
-static void a_burst_that_just_fits_its_deadline_is_admitted(void **state)
+TEST_WITH(a_burst_that_just_fits_its_deadline_is_admitted, set_up, tear_down)
 {
-    (void)state;
     spend(50, 10);
     submit(40, false, 500);
     assert_int_equal(forwarded(NULL), 40);
 }
 
-static void time_is_left_to_spare_for_a_while_after_a_command_was_late(void **state)
+TEST_WITH(time_is_left_to_spare_for_a_while_after_a_command_was_late, set_up, tear_down)
 {
-    (void)state;
     spend(50, 10);
     s.rep.catch_up.cost.recent_own = 50;
     submit(1, false, 500);
@@ -283,9 +269,8 @@ static void time_is_left_to_spare_for_a_while_after_a_command_was_late(void **st
     assert_int_equal(forwarded(NULL), 40);
 }
 
-static void a_few_slow_commands_fail_none_of_the_many_behind_them(void **state)
+TEST_WITH(a_few_slow_commands_fail_none_of_the_many_behind_them, set_up, tear_down)
 {
-    (void)state;
     submit(100, false, 5000);
     assert_int_equal(forwarded(NULL), 32);
     spend(3, 300);
@@ -296,9 +281,8 @@ static void a_few_slow_commands_fail_none_of_the_many_behind_them(void **state)
     assert_int_equal(forwarded(NULL), 68);
 }
 
-static void the_backlog_that_a_burst_finds_fails_none_of_it(void **state)
+TEST_WITH(the_backlog_that_a_burst_finds_fails_none_of_it, set_up, tear_down)
 {
-    (void)state;
     spend(100, 50);
     submit(4, false, 0);
     submit(50, false, 1000);
@@ -311,9 +295,8 @@ static void the_backlog_that_a_burst_finds_fails_none_of_it(void **state)
     assert_int_equal(forwarded(NULL), 34);
 }
 
-static void a_command_behind_a_long_backlog_is_given_up_before_that_is_applied(void **state)
+TEST_WITH(a_command_behind_a_long_backlog_is_given_up_before_that_is_applied, set_up, tear_down)
 {
-    (void)state;
     spend(100, 20);
     submit(50, false, 0);
     submit(1, false, 1000);
@@ -325,9 +308,8 @@ static void a_command_behind_a_long_backlog_is_given_up_before_that_is_applied(v
     assert_int_equal(statuses[50], -ETIMEDOUT);
 }
 
-static void an_old_estimate_fails_no_command(void **state)
+TEST_WITH(an_old_estimate_fails_no_command, set_up, tear_down)
 {
-    (void)state;
     spend(2, 3000);
     submit(20, false, 1000);
     assert_int_equal(forwarded(NULL), 1);
@@ -336,9 +318,8 @@ static void an_old_estimate_fails_no_command(void **state)
     assert_int_equal(forwarded(NULL), 19);
 }
 
-static void a_burst_leaves_in_growing_portions(void **state)
+TEST_WITH(a_burst_leaves_in_growing_portions, set_up, tear_down)
 {
-    (void)state;
     spend(1000, 0);
     tick(400);
     submit(REQUESTS, false, 0);
@@ -348,10 +329,9 @@ static void a_burst_leaves_in_growing_portions(void **state)
     assert_int_equal(forwarded(NULL), 128);
 }
 
-static void a_leader_refuses_a_forwarded_command_that_would_be_late(void **state)
+TEST_WITH(a_leader_refuses_a_forwarded_command_that_would_be_late, set_up, tear_down)
 {
     uint8_t body[RGUARD_FORWARD_HEAD + RGUARD_TRY_HEAD];
-    (void)state;
     shell_lead(&s, TERM);
     shell_append(&s, TERM, true);
     spend(2, 500);
@@ -385,9 +365,8 @@ static bool is_settled(uint64_t number)
     return rguard__try_propose(&s.rep, 2, &t) == 0;
 }
 
-static void a_late_command_holds_up_no_other_unless_an_earlier_one_is_missing(void **state)
+TEST_WITH(a_late_command_holds_up_no_other_unless_an_earlier_one_is_missing, set_up, tear_down)
 {
-    (void)state;
     shell_lead(&s, TERM);
     shell_append(&s, TERM, true);
     spend(2, 500);
@@ -400,9 +379,8 @@ static void a_late_command_holds_up_no_other_unless_an_earlier_one_is_missing(vo
     assert_int_equal(s.net.n_frames, 3);
 }
 
-static void a_late_command_of_an_older_release_may_be_tried_again(void **state)
+TEST_WITH(a_late_command_of_an_older_release_may_be_tried_again, set_up, tear_down)
 {
-    (void)state;
     shell_meet(&s, 2, 4, RGUARD_CAN_FORWARD);
     shell_lead(&s, TERM);
     shell_append(&s, TERM, true);
@@ -420,18 +398,16 @@ static void skip_a_command(void)
     rguard__submits_process(&s.rep);
 }
 
-static void a_skipped_command_times_out_although_its_refusal_is_lost(void **state)
+TEST_WITH(a_skipped_command_times_out_although_its_refusal_is_lost, set_up, tear_down)
 {
-    (void)state;
     skip_a_command();
     assert_int_equal(statuses[0], -ETIMEDOUT);
     assert_int_equal(forwarded(NULL), 2);
     assert_int_equal(s.rep.catch_up.cost.recent_own, 1);
 }
 
-static void a_command_that_an_older_leader_skips_is_sent_again(void **state)
+TEST_WITH(a_command_that_an_older_leader_skips_is_sent_again, set_up, tear_down)
 {
-    (void)state;
     shell_meet(&s, LEADER, 4, RGUARD_CAN_FORWARD);
     skip_a_command();
     assert_int_equal(statuses[0], PENDING);
@@ -449,24 +425,21 @@ static unsigned share_beside(unsigned foreign)
     return forwarded(NULL);
 }
 
-static void a_member_leaves_others_more_room_than_they_have_had(void **state)
+TEST_WITH(a_member_leaves_others_more_room_than_they_have_had, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(share_beside(10), 19);
 }
 
-static void a_member_gets_in_where_another_has_taken_all_that_it_may(void **state)
+TEST_WITH(a_member_gets_in_where_another_has_taken_all_that_it_may, set_up, tear_down)
 {
-    (void)state;
     for (unsigned i = 0; i < 28; i++) {
         shell_append(&s, TERM, true);
     }
     assert_int_equal(share_beside(50), 28 / 3 + 1);
 }
 
-static void a_refusal_for_the_deadline_ends_a_command_with_its_last_try(void **state)
+TEST_WITH(a_refusal_for_the_deadline_ends_a_command_with_its_last_try, set_up, tear_down)
 {
-    (void)state;
     submit(1, false, 5000);
     rguard__submits_on_connect(&s.rep, LEADER);
     rguard__submits_process(&s.rep);
@@ -490,9 +463,8 @@ static unsigned answer_barrier(void)
     return with_status(0);
 }
 
-static void queries_get_as_much_time_as_commands_have_kept_them_waiting(void **state)
+TEST_WITH(queries_get_as_much_time_as_commands_have_kept_them_waiting, set_up, tear_down)
 {
-    (void)state;
     spend(1, 500);
     submit(200, true, 0);
     assert_int_equal(answer_barrier(), 5);
@@ -513,9 +485,8 @@ static unsigned seconds_until_snapshot(void)
     return n;
 }
 
-static void older_defaults_take_a_snapshot_after_thirty_seconds_in_apply(void **state)
+TEST_WITH(older_defaults_take_a_snapshot_after_thirty_seconds_in_apply, set_up, tear_down)
 {
-    (void)state;
     s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_5;
     assert_int_equal(seconds_until_snapshot(), 30);
     /* The next replay includes what is applied while the snapshot is stored. */
@@ -529,9 +500,8 @@ static void older_defaults_take_a_snapshot_after_thirty_seconds_in_apply(void **
     assert_int_equal(seconds_until_snapshot(), 100);
 }
 
-static void the_newest_defaults_balance_a_replay_against_a_load(void **state)
+TEST_WITH(the_newest_defaults_balance_a_replay_against_a_load, set_up, tear_down)
 {
-    (void)state;
     s.rep.storage.load_ms = 500;
     assert_int_equal(seconds_until_snapshot(), 3);
     assert_int_equal(s.rep.schedule.reasons, 1u << RGUARD_SNAPSHOT_CHEAPER_LOAD);
@@ -550,26 +520,23 @@ static int nothing_is_durable(void *user, struct rguard_mark *out)
     return 0;
 }
 
-static void an_engine_on_disk_keeps_the_thirty_seconds(void **state)
+TEST_WITH(an_engine_on_disk_keeps_the_thirty_seconds, set_up, tear_down)
 {
-    (void)state;
     s.rep.apply.engine.durable = nothing_is_durable;
     assert_int_equal(seconds_until_snapshot(), 30);
 }
 
-static void a_threshold_of_the_program_replaces_the_time(void **state)
+TEST_WITH(a_threshold_of_the_program_replaces_the_time, set_up, tear_down)
 {
-    (void)state;
     s.rep.node.opt.snapshot_threshold = 1000;
     assert_int_equal(seconds_until_snapshot(), 1000);
 }
 
 /* ---- sending again --------------------------------------------------------------------------- */
 
-static void a_silent_leader_is_asked_and_sent_nothing_again(void **state)
+TEST_WITH(a_silent_leader_is_asked_and_sent_nothing_again, set_up, tear_down)
 {
     unsigned questions = 0;
-    (void)state;
     submit(2, false, 0);
     assert_int_equal(forwarded(&questions), 2);
     tick(100);
@@ -581,9 +548,8 @@ static void a_silent_leader_is_asked_and_sent_nothing_again(void **state)
     assert_in_range(questions, 1, 5);
 }
 
-static void a_connection_a_leader_or_a_refusal_has_commands_sent_again(void **state)
+TEST_WITH(a_connection_a_leader_or_a_refusal_has_commands_sent_again, set_up, tear_down)
 {
-    (void)state;
     submit(2, false, 0);
     tick(10);
     assert_int_equal(forwarded(NULL), 2);
@@ -601,9 +567,8 @@ static void a_connection_a_leader_or_a_refusal_has_commands_sent_again(void **st
     assert_int_equal(forwarded(NULL), 2);
 }
 
-static void a_refused_question_leaves_the_outcome_unknown(void **state)
+TEST_WITH(a_refused_question_leaves_the_outcome_unknown, set_up, tear_down)
 {
-    (void)state;
     submit(1, false, 0);
     tick(10);
     hear_refusal(1, RGUARD_EBUSY);
@@ -611,9 +576,8 @@ static void a_refused_question_leaves_the_outcome_unknown(void **state)
     assert_int_equal(statuses[0], RGUARD_ELOST);
 }
 
-static void a_damaged_command_is_not_sent_for_ever(void **state)
+TEST_WITH(a_damaged_command_is_not_sent_for_ever, set_up, tear_down)
 {
-    (void)state;
     submit(1, false, 0);
     command[0] ^= 1;
     hear_refusal(1, RGUARD_ECHECKSUM);
@@ -622,41 +586,5 @@ static void a_damaged_command_is_not_sent_for_ever(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
-    const struct CMUnitTest tests[] = {
-        TEST(the_estimate_ignores_one_slow_entry_and_outlasts_idle_time),
-        TEST(rare_slow_entries_count_with_their_share),
-        TEST(a_leader_takes_five_seconds_of_work),
-        TEST(only_the_new_defaults_refuse_a_proposal_on_an_old_estimate),
-        TEST(only_the_newest_defaults_refuse_a_proposal_during_a_short_replay),
-        TEST(a_command_that_would_be_late_stays_out_of_the_log),
-        TEST(a_burst_that_just_fits_its_deadline_is_admitted),
-        TEST(time_is_left_to_spare_for_a_while_after_a_command_was_late),
-        TEST(a_few_slow_commands_fail_none_of_the_many_behind_them),
-        TEST(the_backlog_that_a_burst_finds_fails_none_of_it),
-        TEST(a_command_behind_a_long_backlog_is_given_up_before_that_is_applied),
-        TEST(an_old_estimate_fails_no_command),
-        TEST(a_follower_forwards_a_full_queue_of_small_commands_at_once),
-        TEST(a_follower_forwards_four_mib_at_most),
-        TEST(each_request_ends_at_its_own_deadline),
-        TEST(a_burst_leaves_in_growing_portions),
-        TEST(a_leader_refuses_a_forwarded_command_that_would_be_late),
-        TEST(a_late_command_holds_up_no_other_unless_an_earlier_one_is_missing),
-        TEST(a_late_command_of_an_older_release_may_be_tried_again),
-        TEST(a_skipped_command_times_out_although_its_refusal_is_lost),
-        TEST(a_command_that_an_older_leader_skips_is_sent_again),
-        TEST(a_member_leaves_others_more_room_than_they_have_had),
-        TEST(a_member_gets_in_where_another_has_taken_all_that_it_may),
-        TEST(a_refusal_for_the_deadline_ends_a_command_with_its_last_try),
-        TEST(queries_get_as_much_time_as_commands_have_kept_them_waiting),
-        TEST(older_defaults_take_a_snapshot_after_thirty_seconds_in_apply),
-        TEST(a_threshold_of_the_program_replaces_the_time),
-        TEST(the_newest_defaults_balance_a_replay_against_a_load),
-        TEST(an_engine_on_disk_keeps_the_thirty_seconds),
-        TEST(a_silent_leader_is_asked_and_sent_nothing_again),
-        TEST(a_connection_a_leader_or_a_refusal_has_commands_sent_again),
-        TEST(a_refused_question_leaves_the_outcome_unknown),
-        TEST(a_damaged_command_is_not_sent_for_ever),
-    };
-    return cmocka_run_group_tests_name("cost", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -3,14 +3,11 @@
  * length, alignment and split, and the chooser passes over one that does not. */
 #include "guard/support/crc32c_backend.h"
 #include "guard/support/crc32c_combine.h"
+#include "unit.h"
 
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include <cmocka.h>
 #include <pthread.h>
 #include <raftguard/crc32c.h>
 
@@ -68,9 +65,8 @@ static int list_backends(void **state)
     } while (0)
 
 /* @source RFC 3720, appendix B.4. */
-static void test_published_vectors(void **state)
+TEST(test_published_vectors)
 {
-    (void)state;
     uint8_t zeros[32] = {0}, ones[32], up[32], down[32];
     for (uint8_t i = 0; i < 32; i++) {
         ones[i] = 0xff;
@@ -91,9 +87,8 @@ static void test_published_vectors(void **state)
 
 /* The data moves instead of the sum's start, so that one pass of the definition serves all sixteen
  * alignments of a length. */
-static void test_every_length_and_alignment(void **state)
+TEST(test_every_length_and_alignment)
 {
-    (void)state;
     _Alignas(64) static uint8_t room[LONGEST + 64];
     static uint8_t data[LONGEST];
     static uint32_t want[LONGEST + 1];
@@ -114,9 +109,8 @@ static void test_every_length_and_alignment(void **state)
 }
 
 /* Each piece by another back end, so that states are interchangeable. */
-static void test_random_splits(void **state)
+TEST(test_random_splits)
 {
-    (void)state;
     static uint8_t data[20000];
     fill(data, sizeof data);
     for (int round = 0; round < 3000; round++) {
@@ -136,9 +130,8 @@ static void test_random_splits(void **state)
     }
 }
 
-static void test_every_split_of_a_short_input(void **state)
+TEST(test_every_split_of_a_short_input)
 {
-    (void)state;
     uint8_t data[600];
     fill(data, sizeof data);
     uint32_t want = by_definition(~0u, data, sizeof data);
@@ -153,9 +146,8 @@ static void test_every_split_of_a_short_input(void **state)
     }
 }
 
-static void test_large_buffer(void **state)
+TEST(test_large_buffer)
 {
-    (void)state;
     size_t len = (1u << 20) + 13;
     uint8_t *data = malloc(len);
     assert_non_null(data);
@@ -167,9 +159,8 @@ static void test_large_buffer(void **state)
     free(data);
 }
 
-static void test_any_flipped_bit_shows(void **state)
+TEST(test_any_flipped_bit_shows)
 {
-    (void)state;
     uint8_t data[64];
     fill(data, sizeof data);
     uint32_t sum = rguard_crc32c(0, data, sizeof data);
@@ -225,9 +216,8 @@ static const char *choice_of(const struct crc32c_backend *first)
     return rguard__crc32c_choose(list)->name;
 }
 
-static void test_a_back_end_that_fails_its_test_is_not_used(void **state)
+TEST(test_a_back_end_that_fails_its_test_is_not_used)
 {
-    (void)state;
     const struct crc32c_backend bad[] = {{"start", yes, wrong_from_the_start},
                                          {"long", yes, wrong_when_long},
                                          {"unaligned", yes, wrong_when_unaligned},
@@ -242,10 +232,9 @@ static void test_a_back_end_that_fails_its_test_is_not_used(void **state)
     }
 }
 
-static void test_combining_equals_reading(void **state)
+TEST(test_combining_equals_reading)
 {
     static uint8_t data[1 << 20];
-    (void)state;
     for (size_t len = 0; len < sizeof data; len += len / 3 + 1) {
         const uint32_t before = (uint32_t)len * 0x9e3779b9u + 1;
         data[len / 2] = (uint8_t)before;
@@ -262,9 +251,8 @@ static void *ask(void *name)
 }
 
 /* First in the group: the first call of the process is made by four threads. */
-static void test_first_calls_at_once(void **state)
+TEST(test_first_calls_at_once)
 {
-    (void)state;
     pthread_t threads[4];
     const char *names[4];
     for (size_t i = 0; i < 4; i++) {
@@ -278,16 +266,5 @@ static void test_first_calls_at_once(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_first_calls_at_once),
-        cmocka_unit_test(test_published_vectors),
-        cmocka_unit_test(test_every_length_and_alignment),
-        cmocka_unit_test(test_random_splits),
-        cmocka_unit_test(test_every_split_of_a_short_input),
-        cmocka_unit_test(test_large_buffer),
-        cmocka_unit_test(test_combining_equals_reading),
-        cmocka_unit_test(test_any_flipped_bit_shows),
-        cmocka_unit_test(test_a_back_end_that_fails_its_test_is_not_used),
-    };
-    return cmocka_run_group_tests_name("crc32c", tests, list_backends, NULL);
+    return run_all_tests(list_backends, NULL);
 }

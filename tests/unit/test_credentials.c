@@ -2,6 +2,7 @@
 /* Tests how credentials follow their files. The credentials here are one letter in each of two
  * files, and they are sound if the letters are the same. */
 #include "channel_pair.h"
+#include "unit.h"
 
 #include <semaphore.h>
 #include <signal.h>
@@ -118,7 +119,7 @@ static bool is_stale(void)
     return rguard_credentials_info(k, &info) == 0 && info.stale;
 }
 
-static void test_files_are_swapped_or_replaced_in_turn(void **state)
+TEST_WITH(test_files_are_swapped_or_replaced_in_turn, set_up, end)
 {
     struct world *w = *state;
     begin(w);
@@ -138,7 +139,7 @@ static void test_files_are_swapped_or_replaced_in_turn(void **state)
     assert_string_equal(used, "abc");
 }
 
-static void test_refused_files_are_tried_again(void **state)
+TEST_WITH(test_refused_files_are_tried_again, set_up, end)
 {
     struct world *w = *state;
     begin(w);
@@ -165,14 +166,14 @@ static void assert_ends_with(struct world *w, const char *letters)
     assert_string_equal(used, letters);
 }
 
-static void test_files_that_change_during_a_load_are_not_used(void **state)
+TEST_WITH(test_files_that_change_during_a_load_are_not_used, set_up, end)
 {
     hold(*state);
     swap('c');
     assert_ends_with(*state, "ac");
 }
 
-static void test_a_slow_load_does_not_undo_a_later_reload(void **state)
+TEST_WITH(test_a_slow_load_does_not_undo_a_later_reload, set_up, end)
 {
     struct world *w = *state;
     hold(w);
@@ -185,14 +186,14 @@ static void test_a_slow_load_does_not_undo_a_later_reload(void **state)
 }
 
 /* A fault whose signal is blocked ends the process without a handover or a record. */
-static void test_a_fault_on_the_thread_reaches_the_handler(void **state)
+TEST_WITH(test_a_fault_on_the_thread_reaches_the_handler, set_up, end)
 {
     hold(*state);
     assert_false(blocks_faults);
     assert_ends_with(*state, "ab");
 }
 
-static void test_the_loop_does_not_wait_for_a_file_system(void **state)
+TEST_WITH(test_the_loop_does_not_wait_for_a_file_system, set_up, end)
 {
     struct world *w = *state;
     hold(w);
@@ -207,8 +208,6 @@ static void test_the_loop_does_not_wait_for_a_file_system(void **state)
     assert_string_equal(used, "a");
 }
 
-#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, end)
-
 static int make_folder(void **state)
 {
     (void)state;
@@ -218,13 +217,5 @@ static int make_folder(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        TEST(test_files_are_swapped_or_replaced_in_turn),
-        TEST(test_refused_files_are_tried_again),
-        TEST(test_files_that_change_during_a_load_are_not_used),
-        TEST(test_a_slow_load_does_not_undo_a_later_reload),
-        TEST(test_a_fault_on_the_thread_reaches_the_handler),
-        TEST(test_the_loop_does_not_wait_for_a_file_system),
-    };
-    return cmocka_run_group_tests_name("credentials", tests, make_folder, remove_credentials);
+    return run_all_tests(make_folder, remove_credentials);
 }

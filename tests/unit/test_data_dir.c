@@ -1,16 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tries each row of the table of the data directory on a real directory, and the markers. */
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "raftlog/storage/storage.h"
 #include "sh.h"
+#include "unit.h"
 #include "wal/disk/data_dir.h"
 #include "wal/repair/repair.h"
 
@@ -59,10 +56,9 @@ static int open_and_close(void)
     return rv != 0 ? rv : rguard_wal_close(wal);
 }
 
-static void test_no_row_hides_another(void **state)
+TEST(test_no_row_hides_another)
 {
     unsigned i = 0;
-    (void)state;
     FOR_EACH_ROW (r) {
         assert_ptr_equal(rguard__dir_row(example_of(r)), r);
         const bool is_marker =
@@ -73,9 +69,8 @@ static void test_no_row_hides_another(void **state)
     }
 }
 
-static void test_each_name_of_the_header_has_a_row(void **state)
+TEST(test_each_name_of_the_header_has_a_row)
 {
-    (void)state;
     sh_exited(sh_run("sed -n 's/^#define RGUARD_\\(FILE\\|FOLDER\\|PREFIX\\|MARKER\\)_[A-Z_]* *"
                      "\"\\(.*\\)\"$/\\2/p' wal/disk/data_dir.h"),
               0);
@@ -91,9 +86,8 @@ static void test_each_name_of_the_header_has_a_row(void **state)
     }
 }
 
-static void test_each_row_without_a_log(void **state)
+TEST(test_each_row_without_a_log)
 {
-    (void)state;
     FOR_EACH_ROW (r) {
         const char *name = example_of(r);
         const bool opens = r->without_log == RGUARD_DIR_KEEP || r->without_log == RGUARD_DIR_DROP;
@@ -110,9 +104,8 @@ static void test_each_row_without_a_log(void **state)
     }
 }
 
-static void test_a_marker_stays_with_its_snapshot(void **state)
+TEST(test_a_marker_stays_with_its_snapshot)
 {
-    (void)state;
     empty_the_directory();
     touch("", "withheld-30");
     touch("", "snapshot-00000000000000000030-00000000000000000002");
@@ -120,9 +113,8 @@ static void test_a_marker_stays_with_its_snapshot(void **state)
     assert_true(has("", "withheld-30"));
 }
 
-static void test_each_row_is_cleaned(void **state)
+TEST(test_each_row_is_cleaned)
 {
-    (void)state;
     empty_the_directory();
     assert_int_equal(open_and_close(), 0);
     touch(RGUARD_PREFIX_TMP, "notes");
@@ -137,11 +129,10 @@ static void test_each_row_is_cleaned(void **state)
     assert_true(has(RGUARD_PREFIX_TMP, "notes") && has(RGUARD_PREFIX_TMP, "rejected-mail"));
 }
 
-static void test_each_row_in_a_resync(void **state)
+TEST(test_each_row_in_a_resync)
 {
     struct rguard_disk *disk;
     rguard_wal *old;
-    (void)state;
     FOR_EACH_ROW (r) {
         const char *name = example_of(r);
         empty_the_directory();
@@ -159,9 +150,8 @@ static void test_each_row_in_a_resync(void **state)
     }
 }
 
-static void test_each_row_is_in_the_manual(void **state)
+TEST(test_each_row_is_in_the_manual)
 {
-    (void)state;
     FOR_EACH_ROW (r) {
         const bool is_segment = r->pattern[0] == '#';
         const char *word = is_segment ? "<20 digits>" : r->pattern;
@@ -172,11 +162,10 @@ static void test_each_row_is_in_the_manual(void **state)
     }
 }
 
-static void test_earlier_releases_wrote_only_their_rows(void **state)
+TEST(test_earlier_releases_wrote_only_their_rows)
 {
     static const char *const releases[][2] = {
         {"4f00214-killed", "0.1"}, {"206130a-killed", "0.2"}, {"6a032323-bugs", "0.3"}};
-    (void)state;
     for (size_t i = 0; i < sizeof releases / sizeof releases[0]; i++) {
         sh_exited(sh_run("tar tf tests/fixtures/%s.tar.gz | grep -v '/$' | sed 's|.*/||' | sort -u",
                          releases[i][0]),
@@ -191,10 +180,9 @@ static void test_earlier_releases_wrote_only_their_rows(void **state)
     }
 }
 
-static void test_markers_are_answered_from_memory(void **state)
+TEST(test_markers_are_answered_from_memory)
 {
     static struct rguard_node node;
-    (void)state;
     empty_the_directory();
     sh_exited(sh_run("cd %s && touch torn-3 torn-12 torn-099 torn-99x source-2", dir), 0);
     assert_int_equal(rguard__real_disk(NULL, dir, &node.disk), 0);
@@ -217,18 +205,7 @@ static void test_markers_are_answered_from_memory(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_no_row_hides_another),
-        cmocka_unit_test(test_each_name_of_the_header_has_a_row),
-        cmocka_unit_test(test_each_row_without_a_log),
-        cmocka_unit_test(test_a_marker_stays_with_its_snapshot),
-        cmocka_unit_test(test_each_row_is_cleaned),
-        cmocka_unit_test(test_each_row_in_a_resync),
-        cmocka_unit_test(test_each_row_is_in_the_manual),
-        cmocka_unit_test(test_earlier_releases_wrote_only_their_rows),
-        cmocka_unit_test(test_markers_are_answered_from_memory),
-    };
     sh_make_dir(dir, sizeof dir);
-    const int failed = cmocka_run_group_tests(tests, NULL, NULL);
+    const int failed = run_all_tests(NULL, NULL);
     return sh_remove_dir(dir) != 0 || failed;
 }

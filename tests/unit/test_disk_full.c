@@ -1,13 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What a node with a full disk takes. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 enum { LEFT };
 
@@ -55,13 +51,12 @@ static void hear(uint64_t kind, uint64_t a, uint64_t b)
     }
 }
 
-static void test_only_what_fits_is_taken_and_sent(void **state)
+TEST_WITH(test_only_what_fits_is_taken_and_sent, set_up, tear_down)
 {
     struct raft_entry entries[] = {{.buf.len = 500000}, {.buf.len = 500000}};
     struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES,
                              .server_id = 2,
                              .append_entries = {.entries = entries, .n_entries = 2}};
-    (void)state;
     rguard__disk_full_incoming(&s.rep, &m);
     assert_int_equal(m.append_entries.n_entries, 1);
     hear(LEFT, 100000, 0);
@@ -71,26 +66,23 @@ static void test_only_what_fits_is_taken_and_sent(void **state)
     assert_int_equal(rguard__free_space_of(&s.rep.peers, 2), UINT64_MAX);
 }
 
-static void test_no_snapshot_is_installed_without_space(void **state)
+TEST_WITH(test_no_snapshot_is_installed_without_space, set_up, tear_down)
 {
     const struct raft_install_snapshot snapshot = {
         .term = 2, .last_index = 9, .last_term = 2, .data.len = 1u << 20};
-    (void)state;
     assert_false(rguard__snapshot_admit(&s.rep, &snapshot));
     free_bytes = 2u << 20;
     assert_true(rguard__disk_full_may_install(&s.rep, snapshot.data.len, 256u << 10));
 }
 
-static void test_a_proposal_that_does_not_fit(void **state)
+TEST_WITH(test_a_proposal_that_does_not_fit, set_up, tear_down)
 {
-    (void)state;
     s.rep.storage.compaction.failed_at = UINT64_MAX; /* no snapshot will help */
     assert_int_equal(rguard__disk_full_admit(&s.rep, 4u << 20), -ENOSPC);
 }
 
-static void test_a_snapshot_whose_digest_no_peer_remembers(void **state)
+TEST_WITH(test_a_snapshot_whose_digest_no_peer_remembers, set_up, tear_down)
 {
-    (void)state;
     s.rep.peers.confirmation =
         (struct rguard_confirmation){.own.index = 9, .replies = {.other = 1, .unknown = 1}};
     assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_DISCARD);
@@ -113,9 +105,8 @@ static void lead_behind_the_last_leader(void)
 }
 
 /* The disk has had no room for an entry of the new term. */
-static void test_a_lone_voter_is_ready_without_a_barrier(void **state)
+TEST_WITH(test_a_lone_voter_is_ready_without_a_barrier, set_up, tear_down)
 {
-    (void)state;
     lead_behind_the_last_leader();
     s.raft.configuration.n = 1;
     assert_string_equal(rguard_replica_not_ready(&s.rep), "catching up");
@@ -123,16 +114,7 @@ static void test_a_lone_voter_is_ready_without_a_barrier(void **state)
     assert_null(rguard_replica_not_ready(&s.rep));
 }
 
-#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
-
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        TEST(test_only_what_fits_is_taken_and_sent),
-        TEST(test_no_snapshot_is_installed_without_space),
-        TEST(test_a_proposal_that_does_not_fit),
-        TEST(test_a_snapshot_whose_digest_no_peer_remembers),
-        TEST(test_a_lone_voter_is_ready_without_a_barrier),
-    };
-    return cmocka_run_group_tests_name("full", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests which messages may leave before term and vote are durable, and that a vote counts only for
  * the process that has asked for it. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "raftlog/protocol/election.h"
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define ALL (RGUARD_CAN_CLUSTER | RGUARD_CAN_VOTE_NONCE)
 
@@ -39,9 +35,8 @@ static enum rguard_send_order order(unsigned short type, uint64_t to, bool pre_v
     return rguard__send_order(&s.rep.peers, &m);
 }
 
-static void only_a_request_for_a_voter_of_this_release_leaves_early(void **state)
+TEST_WITH(only_a_request_for_a_voter_of_this_release_leaves_early, setup, teardown)
 {
-    (void)state;
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AT_ONCE);
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 3, false), RGUARD_SEND_AFTER_VOTE);
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, true), RGUARD_SEND_AFTER_VOTE);
@@ -59,9 +54,8 @@ static void only_a_request_for_a_voter_of_this_release_leaves_early(void **state
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE, 2, false), RGUARD_SEND_AFTER_VOTE);
 }
 
-static void a_request_that_reaches_nobody_is_kept_for_the_next_handshake(void **state)
+TEST_WITH(a_request_that_reaches_nobody_is_kept_for_the_next_handshake, setup, teardown)
 {
-    (void)state;
     const struct raft_message m = {
         .type = RAFT_IO_REQUEST_VOTE, .server_id = 2, .request_vote.term = 3};
     struct raft_io io = {.impl = &s.rep};
@@ -90,9 +84,8 @@ static bool vote_reaches(uint64_t peer, size_t bytes, uint64_t receiver)
            m.request_vote_result.term == 3 && m.request_vote_result.vote_granted;
 }
 
-static void a_vote_counts_only_for_the_process_that_has_asked(void **state)
+TEST_WITH(a_vote_counts_only_for_the_process_that_has_asked, setup, teardown)
 {
-    (void)state;
     assert_true(vote_reaches(2, 24, 2000));
     assert_false(vote_reaches(2, 24, 2002));
     assert_true(vote_reaches(3, 16, 3002)); /* Release 0.2 gets the answer that it knows. */
@@ -102,13 +95,5 @@ static void a_vote_counts_only_for_the_process_that_has_asked(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(only_a_request_for_a_voter_of_this_release_leaves_early,
-                                        setup, teardown),
-        cmocka_unit_test_setup_teardown(
-            a_request_that_reaches_nobody_is_kept_for_the_next_handshake, setup, teardown),
-        cmocka_unit_test_setup_teardown(a_vote_counts_only_for_the_process_that_has_asked, setup,
-                                        teardown),
-    };
-    return cmocka_run_group_tests_name("election", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,18 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The count of ends (guard/fault/ends.h). Each run is a real process, which is killed in a call. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "guard/fault/call.h"
 
-#include <cmocka.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
+
+#include "unit.h"
 
 enum { LAST = 100000 };
 
@@ -60,7 +58,7 @@ static struct rguard__end last_end(void)
     return end;
 }
 
-static void a_kill_counts_against_each_callback_but_not_after_it(void **state)
+TEST_WITH(a_kill_counts_against_each_callback_but_not_after_it, fresh, fresh)
 {
     for (enum rguard__callback c = RGUARD__CALLBACK_APPLY; c < RGUARD__CALLBACKS; c++) {
         fresh(state);
@@ -74,24 +72,22 @@ static void a_kill_counts_against_each_callback_but_not_after_it(void **state)
     }
 }
 
-static void another_entry_begins_another_count(void **state)
+TEST_WITH(another_entry_begins_another_count, fresh, fresh)
 {
-    (void)state;
     killed(RGUARD__CALLBACK_APPLY, LAST, true);
     killed(RGUARD__CALLBACK_APPLY, LAST + 1, true);
     assert_int_equal(last_end().count, 1);
 }
 
-static void one_callback_does_not_repeat_the_end_in_another(void **state)
+TEST_WITH(one_callback_does_not_repeat_the_end_in_another, fresh, fresh)
 {
-    (void)state;
     killed(RGUARD__CALLBACK_VIEW_PREPARE, LAST, true);
     killed(RGUARD__CALLBACK_GET_SEAT, LAST, true);
     killed(RGUARD__CALLBACK_VIEW_PREPARE, LAST, true);
     assert_int_equal(last_end().repeated, 1u << RGUARD__CALLBACK_VIEW_PREPARE);
 }
 
-static void the_tail_grows_until_it_has_the_entry(void **state)
+TEST_WITH(the_tail_grows_until_it_has_the_entry, fresh, fresh)
 {
     for (unsigned kills = 1; kills <= 6; kills++) {
         fresh(state);
@@ -102,9 +98,8 @@ static void the_tail_grows_until_it_has_the_entry(void **state)
     }
 }
 
-static void a_healthy_run_writes_down_only_its_loads(void **state)
+TEST_WITH(a_healthy_run_writes_down_only_its_loads, fresh, fresh)
 {
-    (void)state;
     (void)start(true);
     for (enum rguard__callback c = RGUARD__CALLBACK_APPLY; c < RGUARD__CALLBACKS; c++) {
         const enum rguard__task task = rguard__callback_task(c);
@@ -116,9 +111,8 @@ static void a_healthy_run_writes_down_only_its_loads(void **state)
     rguard__ends_close(&g.ends);
 }
 
-static void a_snapshots_count_outlasts_a_close_but_not_a_build(void **state)
+TEST_WITH(a_snapshots_count_outlasts_a_close_but_not_a_build, fresh, fresh)
 {
-    (void)state;
     killed(RGUARD__CALLBACK_SNAPSHOT, 7, true);
     assert_int_equal(last_end().count, 1);
     killed(RGUARD__CALLBACK_VIEW_WRITE, 8, true);
@@ -128,9 +122,8 @@ static void a_snapshots_count_outlasts_a_close_but_not_a_build(void **state)
     assert_int_equal(last_end().count, 1);
 }
 
-static void a_damaged_file_blames_nothing(void **state)
+TEST_WITH(a_damaged_file_blames_nothing, fresh, fresh)
 {
-    (void)state;
     for (long at = 0; at < (long)sizeof g.ends.record; at += 7) {
         killed(RGUARD__CALLBACK_APPLY, LAST, true);
         FILE *f = fopen(path, "r+");
@@ -140,9 +133,8 @@ static void a_damaged_file_blames_nothing(void **state)
     }
 }
 
-static void only_ends_in_calls_bring_a_pause(void **state)
+TEST_WITH(only_ends_in_calls_bring_a_pause, fresh, fresh)
 {
-    (void)state;
     for (int inside = 0; inside < 2; inside++) {
         for (int i = 0; i < 12; i++) {
             killed(RGUARD__CALLBACK_RESTORE, 7, inside);
@@ -153,19 +145,7 @@ static void only_ends_in_calls_bring_a_pause(void **state)
     }
 }
 
-#define CASE(name) cmocka_unit_test_setup_teardown(name, fresh, fresh)
-
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        CASE(a_kill_counts_against_each_callback_but_not_after_it),
-        CASE(another_entry_begins_another_count),
-        CASE(one_callback_does_not_repeat_the_end_in_another),
-        CASE(the_tail_grows_until_it_has_the_entry),
-        CASE(a_healthy_run_writes_down_only_its_loads),
-        CASE(a_snapshots_count_outlasts_a_close_but_not_a_build),
-        CASE(a_damaged_file_blames_nothing),
-        CASE(only_ends_in_calls_bring_a_pause),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,13 +2,9 @@
 /* These tests try the decisions of apply/errors.c on each cell of the table that opens engine.h, for
  * engines with and without files, and on the cells that older defaults change. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "raftlog/apply/apply.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 enum kind { IN_MEMORY, DURABLE, VIEWS_FILES, KINDS };
 
@@ -39,9 +35,8 @@ static struct rguard_apply *member(enum kind kind, uint64_t defaults, unsigned v
     return &ap;
 }
 
-static void apply_and_queries_rebuild_only_for_a_corrupt_file(void **state)
+TEST(apply_and_queries_rebuild_only_for_a_corrupt_file)
 {
-    (void)state;
     for (enum kind kind = IN_MEMORY; kind < KINDS; kind++) {
         const struct rguard_apply *ap = member(kind, RGUARD_DEFAULTS_0_8, 2);
         assert_false(rguard__is_damage_report(ap, 0));
@@ -51,9 +46,8 @@ static void apply_and_queries_rebuild_only_for_a_corrupt_file(void **state)
     }
 }
 
-static void commit_rebuilds_for_both_errors_with_any_engine(void **state)
+TEST(commit_rebuilds_for_both_errors_with_any_engine)
 {
-    (void)state;
     for (enum kind kind = IN_MEMORY; kind < KINDS; kind++) {
         const struct rguard_apply *ap = member(kind, RGUARD_DEFAULTS_0_8, 2);
         assert_false(rguard__commit_reports_damage(ap, -ENOMEM));
@@ -62,9 +56,8 @@ static void commit_rebuilds_for_both_errors_with_any_engine(void **state)
     }
 }
 
-static void a_failed_snapshot_rebuilds_for_a_damaged_state_or_file(void **state)
+TEST(a_failed_snapshot_rebuilds_for_a_damaged_state_or_file)
 {
-    (void)state;
     assert_false(rguard__blames_state(-ENOMEM));
     assert_true(rguard__blames_state(RGUARD_ECHECKSUM));
     assert_true(rguard__blames_state(RGUARD_ECANARY));
@@ -74,9 +67,8 @@ static void a_failed_snapshot_rebuilds_for_a_damaged_state_or_file(void **state)
         rguard__is_damage_report(member(VIEWS_FILES, RGUARD_DEFAULTS_0_8, 2), RGUARD_ECORRUPT));
 }
 
-static void a_load_takes_another_snapshot_unless_it_lacks_something(void **state)
+TEST(a_load_takes_another_snapshot_unless_it_lacks_something)
 {
-    (void)state;
     assert_false(rguard__blames_snapshot(0));
     assert_false(rguard__blames_snapshot(-ENOMEM));
     assert_false(rguard__blames_snapshot(RGUARD_EUNSUPPORTED));
@@ -84,9 +76,8 @@ static void a_load_takes_another_snapshot_unless_it_lacks_something(void **state
     assert_true(rguard__blames_snapshot(RGUARD_ECORRUPT));
 }
 
-static void reports_of_a_corrupt_file_begin_with_0_6(void **state)
+TEST(reports_of_a_corrupt_file_begin_with_0_6)
 {
-    (void)state;
     assert_false(
         rguard__is_damage_report(member(DURABLE, RGUARD_DEFAULTS_0_5, 2), RGUARD_ECORRUPT));
     assert_true(rguard__is_damage_report(member(DURABLE, RGUARD_DEFAULTS_0_6, 2), RGUARD_ECORRUPT));
@@ -99,9 +90,8 @@ static bool commit_rebuilds(uint64_t defaults, unsigned voters, uint64_t flags)
     return rguard__commit_reports_damage(ap, RGUARD_ECORRUPT);
 }
 
-static void before_0_6_a_sole_voter_that_links_keeps_its_state(void **state)
+TEST(before_0_6_a_sole_voter_that_links_keeps_its_state)
 {
-    (void)state;
     assert_false(commit_rebuilds(RGUARD_DEFAULTS_0_5, 1, RGUARD_ENGINE_LINK_ALONE));
     assert_true(commit_rebuilds(RGUARD_DEFAULTS_0_6, 1, RGUARD_ENGINE_LINK_ALONE));
     assert_true(commit_rebuilds(RGUARD_DEFAULTS_0_5, 2, RGUARD_ENGINE_LINK_ALONE));
@@ -110,13 +100,5 @@ static void before_0_6_a_sole_voter_that_links_keeps_its_state(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(apply_and_queries_rebuild_only_for_a_corrupt_file),
-        cmocka_unit_test(commit_rebuilds_for_both_errors_with_any_engine),
-        cmocka_unit_test(a_failed_snapshot_rebuilds_for_a_damaged_state_or_file),
-        cmocka_unit_test(a_load_takes_another_snapshot_unless_it_lacks_something),
-        cmocka_unit_test(reports_of_a_corrupt_file_begin_with_0_6),
-        cmocka_unit_test(before_0_6_a_sole_voter_that_links_keeps_its_state),
-    };
-    return cmocka_run_group_tests_name("engine_errors", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

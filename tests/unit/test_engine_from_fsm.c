@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A struct raft_fsm of each version is the engine of a real cluster, which has no struct raft of
  * the program's. Its state is a sum and a count, and a snapshot has one buffer for each. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
 
-#include <cmocka.h>
 #include <errno.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -14,6 +10,7 @@
 #include <string.h>
 
 #include "cluster.h"
+#include "unit.h"
 
 #define PATIENCE_MS 20000
 
@@ -210,17 +207,15 @@ static void run_version(int of_version)
     assert_int_equal(blocks, 0);
 }
 
-static void test_each_version_is_replicated(void **state)
+TEST(test_each_version_is_replicated)
 {
-    (void)state;
     for (int v = 1; v <= 3; v++) {
         run_version(v);
     }
 }
 
-static void test_an_older_snapshot_replaces_one_that_is_refused(void **state)
+TEST(test_an_older_snapshot_replaces_one_that_is_refused)
 {
-    (void)state;
     begin(1, 2);
     c.snapshot_trailing = 100;
     cluster_up(&c, 0);
@@ -236,16 +231,15 @@ static void test_an_older_snapshot_replaces_one_that_is_refused(void **state)
     assert_int_equal(blocks, 0);
 }
 
-static void test_the_empty_state_is_not_passed_on(void **state)
+TEST(test_the_empty_state_is_not_passed_on)
 {
     struct raft_fsm fsm = {.version = 1, .apply = apply, .snapshot = snapshot, .restore = restore};
     struct rguard_engine engine = {.size = sizeof engine};
-    (void)state;
     assert_int_equal(rguard_engine_from_fsm(&fsm, &engine), 0);
     assert_int_equal(engine.restore(engine.user, NULL, 0), RGUARD_ENOTSUP);
 }
 
-static void test_wrong_arguments_are_refused(void **state)
+TEST(test_wrong_arguments_are_refused)
 {
     struct raft_fsm wrong[] = {{.version = 0, .apply = apply},
                                {.version = 4, .apply = apply},
@@ -253,7 +247,6 @@ static void test_wrong_arguments_are_refused(void **state)
                                {.version = 1, .apply = apply, .snapshot = snapshot}};
     struct raft_fsm least = {.version = 1, .apply = apply};
     struct rguard_engine engine = {.size = sizeof engine};
-    (void)state;
     for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++) {
         assert_int_equal(rguard_engine_from_fsm(&wrong[i], &engine), -EINVAL);
     }
@@ -266,13 +259,7 @@ int main(void)
 {
     static struct raft_heap heap = {NULL,         heap_malloc,        heap_free,        heap_calloc,
                                     heap_realloc, heap_aligned_alloc, heap_aligned_free};
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_each_version_is_replicated),
-        cmocka_unit_test(test_an_older_snapshot_replaces_one_that_is_refused),
-        cmocka_unit_test(test_the_empty_state_is_not_passed_on),
-        cmocka_unit_test(test_wrong_arguments_are_refused),
-    };
     raft_heap_set(&heap);
     loop_thread = pthread_self();
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,13 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests members whose limits on commands differ. A limit applies only where a command is admitted. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
+#include "unit.h"
 
-#include <cmocka.h>
 #include <raftguard/crc32c.h>
 
 #define WAIT_MS 30000u
@@ -103,9 +100,8 @@ static void commit_on_node_0(size_t len)
 }
 
 /* The first entry is too large for the follower's limit, and the second also for a frame of that limit. */
-static void test_a_follower_stores_and_replays_entries_above_its_limit(void **state)
+TEST_WITH(test_a_follower_stores_and_replays_entries_above_its_limit, NULL, tear_down)
 {
-    (void)state;
     begin(LOW, 0, 0);
     commit_on_node_0(2 * LOW);
     commit_on_node_0(LARGE);
@@ -128,27 +124,19 @@ static void assert_refused_by_leader(void)
     assert_int_equal(submit(0, 8), 0);
 }
 
-static void test_a_leader_refuses_a_forwarded_command_above_its_limit(void **state)
+TEST_WITH(test_a_leader_refuses_a_forwarded_command_above_its_limit, NULL, tear_down)
 {
-    (void)state;
     begin(LOW, 0, 1);
     assert_refused_by_leader();
 }
 
-static void test_a_leader_refuses_a_forwarded_command_that_could_never_be_in_flight(void **state)
+TEST_WITH(test_a_leader_refuses_a_forwarded_command_that_could_never_be_in_flight, NULL, tear_down)
 {
-    (void)state;
     begin(0, LOW, 1);
     assert_refused_by_leader();
 }
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_teardown(name, tear_down)
-    const struct CMUnitTest tests[] = {
-        TEST(test_a_follower_stores_and_replays_entries_above_its_limit),
-        TEST(test_a_leader_refuses_a_forwarded_command_above_its_limit),
-        TEST(test_a_leader_refuses_a_forwarded_command_that_could_never_be_in_flight),
-    };
-    return cmocka_run_group_tests_name("entry_limit", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

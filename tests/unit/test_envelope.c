@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the envelope around a command: damage to any bit is found wherever it is checked. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define COMMAND 64u
 #define BYTES   (RGUARD_ENVELOPE_BYTES + COMMAND)
@@ -19,10 +15,9 @@ static void fill(uint8_t envelope[BYTES])
     rguard__envelope_write(envelope, envelope + RGUARD_ENVELOPE_BYTES, COMMAND);
 }
 
-static void test_intact(void **state)
+TEST(test_intact)
 {
     uint8_t bytes[BYTES];
-    (void)state;
     fill(bytes);
     assert_int_equal(rguard__envelope_check(bytes, BYTES), 0);
     rguard__envelope_write(bytes, NULL, 0);
@@ -43,15 +38,13 @@ static unsigned flips_found(void)
     return found;
 }
 
-static void test_every_bit(void **state)
+TEST(test_every_bit)
 {
-    (void)state;
     assert_int_equal(flips_found(), BYTES * 8);
 }
 
-static void test_every_bit_switched_off(void **state)
+TEST(test_every_bit_switched_off)
 {
-    (void)state;
     switch_off("envelope");
     unsigned found = flips_found();
     switch_on();
@@ -59,10 +52,9 @@ static void test_every_bit_switched_off(void **state)
 }
 
 /* At this length a CRC32C finds every pair of flipped bits, anywhere in the envelope. */
-static void test_pairs_of_bits(void **state)
+TEST(test_pairs_of_bits)
 {
     uint8_t bytes[BYTES];
-    (void)state;
     fill(bytes);
     for (unsigned a = 0; a < BYTES * 8; a++) {
         bytes[a / 8] ^= (uint8_t)(1u << (a % 8));
@@ -77,10 +69,9 @@ static void test_pairs_of_bits(void **state)
 
 /* Refused are a buffer that is too short, too long or all zeros, and another command under this
  * header. */
-static void test_wrong_shape(void **state)
+TEST(test_wrong_shape)
 {
     uint8_t bytes[BYTES + 1] = {0}, other[BYTES];
-    (void)state;
     for (size_t len = 0; len <= BYTES; len++) {
         assert_int_equal(rguard__envelope_check(bytes, len), RGUARD_ECHECKSUM);
     }
@@ -98,12 +89,5 @@ static void test_wrong_shape(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_intact),
-        cmocka_unit_test(test_every_bit),
-        cmocka_unit_test(test_every_bit_switched_off),
-        cmocka_unit_test(test_pairs_of_bits),
-        cmocka_unit_test(test_wrong_shape),
-    };
-    return cmocka_run_group_tests_name("envelope", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

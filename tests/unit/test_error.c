@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "test_guard_util.h"
+#include "unit.h"
 
 #include <errno.h>
 #include <raftguard/error.h>
@@ -11,9 +12,8 @@ static const int all[] = {
 };
 #define N (sizeof all / sizeof all[0])
 
-static void test_every_code_has_its_own_number_name_and_text(void **state)
+TEST(test_every_code_has_its_own_number_name_and_text)
 {
-    (void)state;
     for (size_t i = 0; i < N; i++) {
         assert_true(all[i] < 0);
         assert_memory_equal(rguard_err_name(all[i]), "RGUARD_E", 8);
@@ -26,26 +26,23 @@ static void test_every_code_has_its_own_number_name_and_text(void **state)
     }
 }
 
-static void test_codes_are_outside_errno(void **state)
+TEST(test_codes_are_outside_errno)
 {
-    (void)state;
     for (size_t i = 0; i < N; i++) {
         assert_true(all[i] < -4096);
     }
 }
 
-static void test_errno_is_passed_through(void **state)
+TEST(test_errno_is_passed_through)
 {
-    (void)state;
     assert_string_equal(rguard_err_name(-EIO), "EIO");
     assert_string_equal(rguard_strerror(-ENOSPC), strerror(ENOSPC));
     assert_string_equal(rguard_err_name(0), "OK");
     assert_string_equal(rguard_strerror(0), "success");
 }
 
-static void test_nonsense_is_unknown(void **state)
+TEST(test_nonsense_is_unknown)
 {
-    (void)state;
     static const int nonsense[] = {1, EIO, -99999, -20000 - (int)N - 1, INT32_MAX, INT32_MIN + 1};
     for (size_t i = 0; i < sizeof nonsense / sizeof nonsense[0]; i++) {
         assert_string_equal(rguard_err_name(nonsense[i]), "UNKNOWN");
@@ -53,9 +50,8 @@ static void test_nonsense_is_unknown(void **state)
     }
 }
 
-static void test_version(void **state)
+TEST(test_version)
 {
-    (void)state;
     char want[32];
     snprintf(want, sizeof want, "%d.%d.%d", RGUARD_VERSION_MAJOR, RGUARD_VERSION_MINOR,
              RGUARD_VERSION_PATCH);
@@ -87,21 +83,12 @@ static void child_assert(void)
     CHECK(strstr(text, "test_error.c:") != NULL && strstr(text, ": 1 + 1 == 3\n") != NULL);
 }
 
-static void test_failed_assertion_names_its_place_and_aborts(void **state)
+TEST(test_failed_assertion_names_its_place_and_aborts)
 {
-    (void)state;
     assert_exits(in_child(child_assert), 0);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_every_code_has_its_own_number_name_and_text),
-        cmocka_unit_test(test_codes_are_outside_errno),
-        cmocka_unit_test(test_errno_is_passed_through),
-        cmocka_unit_test(test_nonsense_is_unknown),
-        cmocka_unit_test(test_version),
-        cmocka_unit_test(test_failed_assertion_names_its_place_and_aborts),
-    };
-    return cmocka_run_group_tests_name("error", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,14 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The decisions about a failed entry, on all their inputs. Each property is a promise of
  * docs/concepts/repeating-bugs.md, or of the options on_repeat, policy and apply_timeout_ms. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "raftlog/replica/failed_entry/failed_entry.h"
 
-#include <cmocka.h>
 #include <limits.h>
+
+#include "unit.h"
 
 #define IMPLIES(a, b) assert_true(!(a) || (b))
 
@@ -23,10 +21,9 @@ static unsigned digit(unsigned *number, unsigned n)
     return d;
 }
 
-static void holds_for_all_inputs(void **state)
+static void holds_for_all_inputs(property *holds)
 {
     static const unsigned counts[] = {0, 1, 2, 3, 0xffff, UINT_MAX};
-    property *holds = *(property **)*state;
     for (unsigned i = 0;; i++) {
         unsigned n = i;
         struct rguard_failure f = {.callback = RGUARD__CALLBACK_NONE};
@@ -49,10 +46,16 @@ static void holds_for_all_inputs(void **state)
     }
 }
 
-#define PROPERTY(name)                                                   \
-    static void name(__attribute__((unused)) struct rguard_failure f,    \
-                     __attribute__((unused)) enum rguard_next_step step, \
-                     __attribute__((unused)) enum rguard_rollback how)
+/* Defines a case whose body must hold for all inputs. */
+#define TEST_PROPERTY(name)                                                      \
+    static property name##_holds;                                                \
+    TEST(name)                                                                   \
+    {                                                                            \
+        holds_for_all_inputs(name##_holds);                                      \
+    }                                                                            \
+    static void name##_holds(__attribute__((unused)) struct rguard_failure f,    \
+                             __attribute__((unused)) enum rguard_next_step step, \
+                             __attribute__((unused)) enum rguard_rollback how)
 
 static bool gives_up(enum rguard_next_step step)
 {
@@ -73,41 +76,41 @@ static bool is_entrys_fault(struct rguard_failure f)
 
 /* ---- the step -------------------------------------------------------------------------------- */
 
-PROPERTY(a_single_failure_is_only_retried_or_mitigated)
+TEST_PROPERTY(a_single_failure_is_only_retried_or_mitigated)
 {
     const bool is_single = f.count < 2 && !f.site_repeats;
     IMPLIES(is_single && !(f.proves_bug && f.tolerates), step == RGUARD_NEXT_RETRY);
     IMPLIES(is_single, !gives_up(step));
 }
 
-PROPERTY(a_new_build_gets_its_try)
+TEST_PROPERTY(a_new_build_gets_its_try)
 {
     IMPLIES(f.is_of_old_build, step == RGUARD_NEXT_RETRY);
 }
 
-PROPERTY(no_bug_is_retried_unchanged_for_ever)
+TEST_PROPERTY(no_bug_is_retried_unchanged_for_ever)
 {
     const bool is_bug = is_entrys_fault(f) || f.kind == RGUARD_FAILURE_BAD_RELOAD;
     IMPLIES(is_bug && repeats(f), step != RGUARD_NEXT_RETRY);
     IMPLIES(f.cannot_mitigate, step != RGUARD_NEXT_MITIGATE);
 }
 
-PROPERTY(the_mode_stop_neither_mitigates_nor_blocks)
+TEST_PROPERTY(the_mode_stop_neither_mitigates_nor_blocks)
 {
     IMPLIES(!f.tolerates, step == RGUARD_NEXT_RETRY || step == RGUARD_NEXT_POISON);
 }
 
-PROPERTY(other_modes_poison_only_where_no_entry_is_to_blame)
+TEST_PROPERTY(other_modes_poison_only_where_no_entry_is_to_blame)
 {
     IMPLIES(f.tolerates && step == RGUARD_NEXT_POISON, f.kind == RGUARD_FAILURE_BAD_RELOAD);
 }
 
-PROPERTY(only_an_entry_that_has_failed_twice_itself_blocks)
+TEST_PROPERTY(only_an_entry_that_has_failed_twice_itself_blocks)
 {
     IMPLIES(step == RGUARD_NEXT_BLOCK, is_entrys_fault(f) && repeats(f));
 }
 
-PROPERTY(a_memory_error_that_repeats_is_mitigated_if_it_can_be)
+TEST_PROPERTY(a_memory_error_that_repeats_is_mitigated_if_it_can_be)
 {
     const bool may_be_memory_error =
         f.kind != RGUARD_FAILURE_ERROR && f.kind != RGUARD_FAILURE_BAD_ROLLBACK &&
@@ -117,20 +120,20 @@ PROPERTY(a_memory_error_that_repeats_is_mitigated_if_it_can_be)
                      may_be_memory_error && again && f.tolerates && !f.cannot_mitigate);
 }
 
-PROPERTY(a_second_finding_at_a_site_poisons_in_the_mode_stop)
+TEST_PROPERTY(a_second_finding_at_a_site_poisons_in_the_mode_stop)
 {
     IMPLIES(!f.tolerates && f.kind == RGUARD_FAILURE_CRASH && f.site_repeats && !f.is_of_old_build,
             step == RGUARD_NEXT_POISON);
 }
 
-PROPERTY(nothing_is_held_against_an_innocent_entry)
+TEST_PROPERTY(nothing_is_held_against_an_innocent_entry)
 {
     const bool is_innocent = !is_entrys_fault(f) && f.kind != RGUARD_FAILURE_BAD_RELOAD;
     assert_int_equal(rguard__failure_counts(f), !is_innocent);
     IMPLIES(is_innocent, !gives_up(step));
 }
 
-PROPERTY(it_does_not_matter_where_a_fault_was_caught)
+TEST_PROPERTY(it_does_not_matter_where_a_fault_was_caught)
 {
     struct rguard_failure fatal = f;
     fatal.kind = RGUARD_FAILURE_CRASH;
@@ -139,7 +142,7 @@ PROPERTY(it_does_not_matter_where_a_fault_was_caught)
     IMPLIES(f.kind == RGUARD_FAILURE_ERROR, rguard__next_step(fatal) == step);
 }
 
-PROPERTY(the_step_does_not_depend_on_the_rollback)
+TEST_PROPERTY(the_step_does_not_depend_on_the_rollback)
 {
     f.extent = RGUARD_EXTENT_NONE;
     f.policy = RGUARD_POLICY_ABORT;
@@ -149,7 +152,7 @@ PROPERTY(the_step_does_not_depend_on_the_rollback)
 
 /* ---- the rollback ---------------------------------------------------------------------------- */
 
-PROPERTY(no_damage_stays_in_a_state_that_is_used)
+TEST_PROPERTY(no_damage_stays_in_a_state_that_is_used)
 {
     const bool is_used = step != RGUARD_NEXT_POISON;
     IMPLIES(is_used && how == RGUARD_ROLLBACK_NONE, f.extent == RGUARD_EXTENT_NONE);
@@ -157,19 +160,19 @@ PROPERTY(no_damage_stays_in_a_state_that_is_used)
     IMPLIES(how == RGUARD_ROLLBACK_RELOAD, f.extent != RGUARD_EXTENT_PROCESS);
 }
 
-PROPERTY(neither_a_new_image_nor_a_poisoned_replica_ends)
+TEST_PROPERTY(neither_a_new_image_nor_a_poisoned_replica_ends)
 {
     IMPLIES(f.extent == RGUARD_EXTENT_NONE || step == RGUARD_NEXT_POISON,
             how == RGUARD_ROLLBACK_NONE);
 }
 
-PROPERTY(only_the_policy_rewind_rolls_back_in_the_process)
+TEST_PROPERTY(only_the_policy_rewind_rolls_back_in_the_process)
 {
     IMPLIES(how == RGUARD_ROLLBACK_REWIND || how == RGUARD_ROLLBACK_RELOAD,
             f.policy == RGUARD_POLICY_REWIND);
 }
 
-PROPERTY(the_cheapest_rollback_is_chosen)
+TEST_PROPERTY(the_cheapest_rollback_is_chosen)
 {
     IMPLIES(how == RGUARD_ROLLBACK_RELOAD, f.extent == RGUARD_EXTENT_STATE || f.needs_snapshot);
     IMPLIES(how == RGUARD_ROLLBACK_RESTART || how == RGUARD_ROLLBACK_EXIT,
@@ -180,7 +183,7 @@ PROPERTY(the_cheapest_rollback_is_chosen)
 
 /* ---- the callback ---------------------------------------------------------------------------- */
 
-PROPERTY(a_callback_that_keeps_failing_costs_only_its_own_task)
+TEST_PROPERTY(a_callback_that_keeps_failing_costs_only_its_own_task)
 {
     for (f.callback = RGUARD__CALLBACK_APPLY; f.callback < RGUARD__CALLBACKS; f.callback++) {
         const enum rguard__task task = rguard__callback_task(f.callback);
@@ -198,33 +201,7 @@ PROPERTY(a_callback_that_keeps_failing_costs_only_its_own_task)
     }
 }
 
-#define CASE(name)                                             \
-    {                                                          \
-        #name, holds_for_all_inputs, NULL, NULL, &(property *) \
-        {                                                      \
-            name                                               \
-        }                                                      \
-    }
-
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        CASE(a_single_failure_is_only_retried_or_mitigated),
-        CASE(a_new_build_gets_its_try),
-        CASE(no_bug_is_retried_unchanged_for_ever),
-        CASE(the_mode_stop_neither_mitigates_nor_blocks),
-        CASE(other_modes_poison_only_where_no_entry_is_to_blame),
-        CASE(only_an_entry_that_has_failed_twice_itself_blocks),
-        CASE(a_memory_error_that_repeats_is_mitigated_if_it_can_be),
-        CASE(a_second_finding_at_a_site_poisons_in_the_mode_stop),
-        CASE(nothing_is_held_against_an_innocent_entry),
-        CASE(it_does_not_matter_where_a_fault_was_caught),
-        CASE(the_step_does_not_depend_on_the_rollback),
-        CASE(no_damage_stays_in_a_state_that_is_used),
-        CASE(neither_a_new_image_nor_a_poisoned_replica_ends),
-        CASE(only_the_policy_rewind_rolls_back_in_the_process),
-        CASE(a_callback_that_keeps_failing_costs_only_its_own_task),
-        CASE(the_cheapest_rollback_is_chosen),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -3,6 +3,7 @@
  * misbehave can not do to it. */
 #include "failpoints/language/language.h"
 #include "fp_util.h"
+#include "unit.h"
 
 #include <poll.h>
 #include <sys/socket.h>
@@ -98,9 +99,8 @@ static const char *ask(const char *line)
 
 /* ---- what it answers ------------------------------------------------------------------------- */
 
-static void commands_answer(void **state)
+TEST_WITH(commands_answer, NULL, off_all)
 {
-    (void)state;
     int fd = dial();
     assert_string_equal(ask_on(fd, "check 5*return"), "{\"ok\":true}");
     assert_string_equal(ask_on(fd, "check a=off;b=5*return->off"), "{\"ok\":true}");
@@ -137,9 +137,8 @@ static void commands_answer(void **state)
     close(fd);
 }
 
-static void list_shows_every_site(void **state)
+TEST_WITH(list_shows_every_site, NULL, off_all)
 {
-    (void)state;
     char expected[256];
     ask("set control/site 5*return(0)");
     ask("list");
@@ -152,9 +151,8 @@ static void list_shows_every_site(void **state)
     assert_has(reply, "\"can\":[],\"program\":\"\",\"hits\":0,\"fired\":0,\"last_ns\":0,");
 }
 
-static void requests_may_be_sent_ahead(void **state)
+TEST_WITH(requests_may_be_sent_ahead, NULL, off_all)
 {
-    (void)state;
     int fd = dial();
     static const char batch[] =
         "\n \nset control/site 1*return\noff control/site\ncheck off\n\r\nlis";
@@ -178,9 +176,8 @@ static void requests_may_be_sent_ahead(void **state)
 }
 
 /* The reply comes, and then the end, although the program kills the process at its next hit. */
-static void reply_comes_before_the_fault(void **state)
+TEST_WITH(reply_comes_before_the_fault, NULL, off_all)
 {
-    (void)state;
     SKIP_UNDER_TSAN();
     char own[80];
     snprintf(own, sizeof own, "%s/child", dir);
@@ -216,9 +213,8 @@ static void still_serves(void)
     assert_string_equal(ask("check off"), "{\"ok\":true}");
 }
 
-static void garbage_is_answered(void **state)
+TEST_WITH(garbage_is_answered, NULL, off_all)
 {
-    (void)state;
     int fd = dial();
     char noise[512];
     uint64_t x = 3;
@@ -241,9 +237,8 @@ static void garbage_is_answered(void **state)
     close(fd);
 }
 
-static void long_lines_are_refused(void **state)
+TEST_WITH(long_lines_are_refused, NULL, off_all)
 {
-    (void)state;
     int fd = dial();
     char *line = malloc(3 * FP_MAX_TEXT);
     memset(line, ' ', 3 * FP_MAX_TEXT);
@@ -267,9 +262,8 @@ static void long_lines_are_refused(void **state)
     close(fd);
 }
 
-static void disconnects_are_harmless(void **state)
+TEST_WITH(disconnects_are_harmless, NULL, off_all)
 {
-    (void)state;
     rguard_fp_off_all();
     for (int i = 0; i < 200; i++) {
         int fd = dial();
@@ -292,9 +286,8 @@ static void disconnects_are_harmless(void **state)
 }
 
 /* One who asks and never reads stops itself; the others do not notice, and memory stays bounded. */
-static void a_client_that_does_not_read_blocks_only_itself(void **state)
+TEST_WITH(a_client_that_does_not_read_blocks_only_itself, NULL, off_all)
 {
-    (void)state;
     int fd = dial();
     fcntl(fd, F_SETFL, O_NONBLOCK);
     size_t sent = 0;
@@ -314,9 +307,8 @@ static void a_client_that_does_not_read_blocks_only_itself(void **state)
     still_serves();
 }
 
-static void many_clients_are_served(void **state)
+TEST_WITH(many_clients_are_served, NULL, off_all)
 {
-    (void)state;
     enum { MANY = 200 };
     static int fds[MANY];
     for (int i = 0; i < MANY; i++) { /* more than there are places; the idle make room */
@@ -347,9 +339,8 @@ static void *ask_often(void *arg)
     return NULL;
 }
 
-static void clients_in_parallel(void **state)
+TEST_WITH(clients_in_parallel, NULL, off_all)
 {
-    (void)state;
     pthread_t threads[8];
     long bad[8] = {0};
     for (int i = 0; i < 8; i++) {
@@ -363,9 +354,8 @@ static void clients_in_parallel(void **state)
 
 /* ---- who may, and where ---------------------------------------------------------------------- */
 
-static void file_is_private(void **state)
+TEST_WITH(file_is_private, NULL, off_all)
 {
-    (void)state;
     struct stat st;
     assert_int_equal(lstat(path, &st), 0);
     assert_true(S_ISSOCK(st.st_mode));
@@ -373,9 +363,8 @@ static void file_is_private(void **state)
 }
 
 /* Root can become somebody else, and open the file wide: the credentials still say who it is. */
-static void other_users_are_refused(void **state)
+TEST_WITH(other_users_are_refused, NULL, off_all)
 {
-    (void)state;
     if (geteuid() != 0) {
         skip();
     }
@@ -403,9 +392,8 @@ static void other_users_are_refused(void **state)
     assert_false(site());
 }
 
-static void only_a_dead_socket_is_removed(void **state)
+TEST_WITH(only_a_dead_socket_is_removed, NULL, off_all)
 {
-    (void)state;
     SKIP_UNDER_TSAN();
     char other[80];
     snprintf(other, sizeof other, "%s/other", dir);
@@ -437,9 +425,8 @@ static void only_a_dead_socket_is_removed(void **state)
 }
 
 /* A fork in the middle of everything: the child has no socket, the parent's goes on. */
-static void forks_leave_it_alone(void **state)
+TEST_WITH(forks_leave_it_alone, NULL, off_all)
 {
-    (void)state;
     int fd = dial();
     assert_has(ask_on(fd, "check off"), "true");
     for (int i = 0; i < 20; i++) {
@@ -459,9 +446,8 @@ static void forks_leave_it_alone(void **state)
     still_serves();
 }
 
-static void thread_leaves_signals_to_the_program(void **state)
+TEST_WITH(thread_leaves_signals_to_the_program, NULL, off_all)
 {
-    (void)state;
     char blocked[32] = "";
     bool found = false;
     for (int tid = getpid(); tid < getpid() + 400 && !found; tid++) {
@@ -512,22 +498,5 @@ static int close_socket(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(commands_answer, off_all),
-        cmocka_unit_test_teardown(list_shows_every_site, off_all),
-        cmocka_unit_test_teardown(requests_may_be_sent_ahead, off_all),
-        cmocka_unit_test_teardown(reply_comes_before_the_fault, off_all),
-        cmocka_unit_test_teardown(garbage_is_answered, off_all),
-        cmocka_unit_test_teardown(long_lines_are_refused, off_all),
-        cmocka_unit_test_teardown(disconnects_are_harmless, off_all),
-        cmocka_unit_test_teardown(a_client_that_does_not_read_blocks_only_itself, off_all),
-        cmocka_unit_test_teardown(many_clients_are_served, off_all),
-        cmocka_unit_test_teardown(clients_in_parallel, off_all),
-        cmocka_unit_test_teardown(file_is_private, off_all),
-        cmocka_unit_test_teardown(other_users_are_refused, off_all),
-        cmocka_unit_test_teardown(only_a_dead_socket_is_removed, off_all),
-        cmocka_unit_test_teardown(forks_leave_it_alone, off_all),
-        cmocka_unit_test_teardown(thread_leaves_signals_to_the_program, off_all),
-    };
-    return cmocka_run_group_tests_name("failpoint_control", tests, open_socket, close_socket);
+    return run_all_tests(open_socket, close_socket);
 }

@@ -4,6 +4,7 @@
 #include "failpoints/sites/journal.h"
 #include "failpoints/sites/program.h"
 #include "fp_util.h"
+#include "unit.h"
 
 #include <sys/mman.h>
 #include <sys/stat.h>
@@ -53,9 +54,8 @@ static int start(void)
     return fired ? 1 : 0;
 }
 
-static void config_arms(void **state)
+TEST(config_arms)
 {
-    (void)state;
     assert_int_equal(in_child(start), 0);
     assert_int_equal(in_child(start, "RGUARD_FAILPOINTS", ""), 0);
     assert_int_equal(in_child(start, "RGUARD_FAILPOINTS", "env/site=return"), 1);
@@ -63,9 +63,8 @@ static void config_arms(void **state)
     assert_int_equal(in_child(start, "RGUARD_FAILPOINTS", "env/site=1*off->return"), 0);
 }
 
-static void bad_environment_arms_nothing(void **state)
+TEST(bad_environment_arms_nothing)
 {
-    (void)state;
     static const struct
     {
         const char *name;
@@ -118,9 +117,8 @@ static int pattern(void)
     return bits;
 }
 
-static void seed_and_node_decide(void **state)
+TEST(seed_and_node_decide)
 {
-    (void)state;
     int seen[4];
     static const char *const seeds[] = {"42", "0x2a", "42", "43"};
     static const char *const nodes[] = {"n1", "n1", "n2", "n1"};
@@ -149,9 +147,8 @@ static int socket_is_named(void)
     return access(expected, F_OK) == 0 ? 3 : 0;
 }
 
-static void socket_path_is_expanded(void **state)
+TEST(socket_path_is_expanded)
 {
-    (void)state;
     char tmpl[96];
     snprintf(tmpl, sizeof tmpl, "%s/%%n-%%p%%%%.sock", dir);
     assert_int_equal(
@@ -212,9 +209,8 @@ static void check_run(const struct fp_journal_header *h, uint64_t first, uint32_
     assert_string_equal(r[2]->name, "env/point");
 }
 
-static void journal_survives(void **state)
+TEST(journal_survives)
 {
-    (void)state;
     static const struct
     {
         const char *config;
@@ -254,9 +250,8 @@ static int fire_around(void)
     return 0;
 }
 
-static void journal_is_a_ring(void **state)
+TEST(journal_is_a_ring)
 {
-    (void)state;
     assert_int_equal(in_child(fire_around, "RGUARD_FAILPOINTS", "env/site=return",
                               "RGUARD_FAILPOINTS_JOURNAL", journal_path),
                      0);
@@ -271,9 +266,8 @@ static void journal_is_a_ring(void **state)
     assert_int_equal(unlink(journal_path), 0);
 }
 
-static void foreign_journal_is_left_alone(void **state)
+TEST(foreign_journal_is_left_alone)
 {
-    (void)state;
     FILE *f = fopen(journal_path, "w");
     assert_non_null(f);
     fputs("precious", f);
@@ -308,14 +302,5 @@ static int remove_dir(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(config_arms),
-        cmocka_unit_test(bad_environment_arms_nothing),
-        cmocka_unit_test(seed_and_node_decide),
-        cmocka_unit_test(socket_path_is_expanded),
-        cmocka_unit_test(journal_survives),
-        cmocka_unit_test(journal_is_a_ring),
-        cmocka_unit_test(foreign_journal_is_left_alone),
-    };
-    return cmocka_run_group_tests_name("failpoint_env", tests, make_dir, remove_dir);
+    return run_all_tests(make_dir, remove_dir);
 }

@@ -3,6 +3,7 @@
  * forks, mutations, and what ends the process. */
 #include "failpoints/sites/program.h"
 #include "fp_util.h"
+#include "unit.h"
 
 #include <raftguard/trace.h>
 
@@ -50,9 +51,8 @@ static bool site_twin_b(void)
 
 /* ---- one thread ------------------------------------------------------------------------------ */
 
-static void nothing_is_armed_at_first(void **state)
+TEST_WITH(nothing_is_armed_at_first, NULL, off_all)
 {
-    (void)state;
     char byte = 'x';
     assert_true(rguard_fp_compiled());
     assert_false(site_if());
@@ -62,9 +62,8 @@ static void nothing_is_armed_at_first(void **state)
     assert_int_equal(stat_of("eval/if").hits, 0);
 }
 
-static void first_term_that_fires_wins(void **state)
+TEST_WITH(first_term_that_fires_wins, NULL, off_all)
 {
-    (void)state;
     static const struct
     {
         const char *program;
@@ -91,18 +90,16 @@ static void first_term_that_fires_wins(void **state)
     }
 }
 
-static void a_number_may_be_longer_than_a_text(void **state)
+TEST_WITH(a_number_may_be_longer_than_a_text, NULL, off_all)
 {
-    (void)state;
     char program[1024];
     snprintf(program, sizeof program, "return(%0900d)", 7);
     set("eval/value", program);
     assert_int_equal(site_value(), 7);
 }
 
-static void counters_count(void **state)
+TEST_WITH(counters_count, NULL, off_all)
 {
-    (void)state;
     struct rguard_fp_stat before = stat_of("eval/if");
     int64_t start = rguard__fp_now_ns();
     set("eval/if", "2*off->3*return");
@@ -121,9 +118,8 @@ static void counters_count(void **state)
     assert_int_equal(rguard_fp_stat("eval/none", &after), RGUARD_EUNKNOWN);
 }
 
-static void errno_is_kept(void **state)
+TEST_WITH(errno_is_kept, NULL, off_all)
 {
-    (void)state;
     set("eval/errno", "errno(ENOSPC)");
     set("eval/point", "sleep(1us)");
     errno = 4242;
@@ -132,9 +128,8 @@ static void errno_is_kept(void **state)
     assert_int_equal(errno, 4242);
 }
 
-static void one_name_is_one_point(void **state)
+TEST_WITH(one_name_is_one_point, NULL, off_all)
 {
-    (void)state;
     set("eval/twin", "1*return");
     assert_true(site_twin_b());
     assert_false(site_twin_a());
@@ -144,9 +139,8 @@ static void one_name_is_one_point(void **state)
     assert_int_equal(stat_of("eval/twin").fired, 2);
 }
 
-static void sites_refuse_what_they_cannot(void **state)
+TEST_WITH(sites_refuse_what_they_cannot, NULL, off_all)
 {
-    (void)state;
     static const struct
     {
         const char *name;
@@ -195,9 +189,8 @@ static unsigned popcount_diff(const unsigned char *a, const unsigned char *b, si
     return n;
 }
 
-static void mutations_mutate(void **state)
+TEST_WITH(mutations_mutate, NULL, off_all)
 {
-    (void)state;
     unsigned char buf[64];
     unsigned char was[64];
     static const struct
@@ -242,9 +235,8 @@ static void on_fault(int sig, siginfo_t *info, void *context)
 
 /* The first byte past the end is the one that faults, and a jump out of it leaves nothing behind:
  * the next hit is counted and decided as ever. In a child, for cmocka has its own handlers. */
-static void overrun_faults_at_the_end(void **state)
+TEST_WITH(overrun_faults_at_the_end, NULL, off_all)
 {
-    (void)state;
     pid_t child = fork();
     if (child == 0) {
         size_t page = (size_t)sysconf(_SC_PAGESIZE);
@@ -279,9 +271,8 @@ static void overrun_faults_at_the_end(void **state)
 
 #define HITS 1000000
 
-static void percentages_hold(void **state)
+TEST_WITH(percentages_hold, NULL, off_all)
 {
-    (void)state;
     static const struct
     {
         const char *program;
@@ -312,9 +303,8 @@ static void sample(const char *program, unsigned char fired[SAMPLE])
     }
 }
 
-static void seeds_decide(void **state)
+TEST_WITH(seeds_decide, NULL, off_all)
 {
-    (void)state;
     unsigned char a[SAMPLE];
     unsigned char b[SAMPLE];
     rguard__fp_set_seed(42, "n1");
@@ -337,9 +327,8 @@ static void seeds_decide(void **state)
     assert_memory_equal(a, b, SAMPLE);
 }
 
-static void bits_are_chosen_by_the_seed(void **state)
+TEST_WITH(bits_are_chosen_by_the_seed, NULL, off_all)
 {
-    (void)state;
     unsigned char a[256] = {0};
     unsigned char b[256] = {0};
     rguard__fp_set_seed(42, "n1");
@@ -371,9 +360,8 @@ static void *hit_many(void *arg)
 }
 
 /* 5 as promised; 50000, so that threads also meet in the middle of counting down. */
-static void counts_are_exact_under_threads(void **state)
+TEST_WITH(counts_are_exact_under_threads, NULL, off_all)
 {
-    (void)state;
     static const struct
     {
         const char *program;
@@ -433,9 +421,8 @@ static void disarm_by_set(void)
     assert_int_equal(rguard_fp_off("eval/point"), 0);
 }
 
-static void off_wakes_sleepers(void **state)
+TEST_WITH(off_wakes_sleepers, NULL, off_all)
 {
-    (void)state;
     void (*const ways[])(void) = {disarm_by_off, disarm_by_set, rguard_fp_off_all};
     for (size_t way = 0; way < 3; way++) {
         pthread_t threads[3];
@@ -463,9 +450,8 @@ static void ignore_signal(int sig)
     site_point(); /* inside another site: does nothing */
 }
 
-static void sleep_lasts_through_signals(void **state)
+TEST_WITH(sleep_lasts_through_signals, NULL, off_all)
 {
-    (void)state;
     struct sigaction sa = {.sa_handler = ignore_signal};
     struct sigaction old;
     assert_int_equal(sigaction(SIGUSR1, &sa, &old), 0);
@@ -512,9 +498,8 @@ static bool all_above(const long hits[4], long n)
 /* Programs come and go under threads that evaluate and sleep in them; ASan and TSan look on. It
  * ends when every thread has come through often enough: one that stays asleep in a program that was
  * taken away would sleep 100 s, which is far longer than the loop takes in a busy emulator. */
-static void arming_races_with_hits(void **state)
+TEST_WITH(arming_races_with_hits, NULL, off_all)
 {
-    (void)state;
     pthread_t threads[4];
     long hits[4] = {0, 0, 0, 0};
     for (int i = 0; i < 4; i++) {
@@ -539,9 +524,8 @@ static void arming_races_with_hits(void **state)
 
 /* ---- processes ------------------------------------------------------------------------------- */
 
-static void forked_child_keeps_the_program(void **state)
+TEST_WITH(forked_child_keeps_the_program, NULL, off_all)
 {
-    (void)state;
     set("eval/value", "1*return(1)->2*return(2)->return(3)");
     struct sleeper s = {0};
     pthread_t thread;
@@ -584,9 +568,8 @@ static int run_child(const char *program)
     return ended(child);
 }
 
-static void last_actions(void **state)
+TEST_WITH(last_actions, NULL, off_all)
 {
-    (void)state;
     assert_int_equal(run_child("print(hello there)"), 0);
     assert_string_equal(out, "raftguard: failpoint eval/point: hello there\n");
     assert_int_equal(run_child("print"), 0);
@@ -608,9 +591,8 @@ static void on_abort(int sig)
 }
 
 /* The guard's trap jumps out of a SIGABRT handler; the site must not be left half entered. */
-static void abort_can_be_left_by_a_jump(void **state)
+TEST_WITH(abort_can_be_left_by_a_jump, NULL, off_all)
 {
-    (void)state;
     pid_t child = fork();
     if (child == 0) {
         struct sigaction sa = {.sa_handler = on_abort};
@@ -630,9 +612,8 @@ static void abort_can_be_left_by_a_jump(void **state)
 }
 
 /* The fault is in the trace ring although nothing ran after it. */
-static void firing_is_traced_before_it_is_done(void **state)
+TEST_WITH(firing_is_traced_before_it_is_done, NULL, off_all)
 {
-    (void)state;
     char path[] = "/tmp/rguard-fp-trace-XXXXXX";
     int fd = mkstemp(path);
     assert_true(fd >= 0);
@@ -684,9 +665,8 @@ static void see(void *user, const struct rguard_fp_site *site, const char *spec)
     assert_true(site->line > 0 && site->desc[0] != '\0' && site->function[0] != '\0');
 }
 
-static void sites_are_listed(void **state)
+TEST_WITH(sites_are_listed, NULL, off_all)
 {
-    (void)state;
     struct seen s = {0, 0, "", ""};
     set("eval/if", "  5*return  ");
     rguard_fp_foreach(see, &s);
@@ -697,28 +677,5 @@ static void sites_are_listed(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(nothing_is_armed_at_first, off_all),
-        cmocka_unit_test_teardown(first_term_that_fires_wins, off_all),
-        cmocka_unit_test_teardown(a_number_may_be_longer_than_a_text, off_all),
-        cmocka_unit_test_teardown(counters_count, off_all),
-        cmocka_unit_test_teardown(errno_is_kept, off_all),
-        cmocka_unit_test_teardown(one_name_is_one_point, off_all),
-        cmocka_unit_test_teardown(sites_refuse_what_they_cannot, off_all),
-        cmocka_unit_test_teardown(mutations_mutate, off_all),
-        cmocka_unit_test_teardown(overrun_faults_at_the_end, off_all),
-        cmocka_unit_test_teardown(percentages_hold, off_all),
-        cmocka_unit_test_teardown(seeds_decide, off_all),
-        cmocka_unit_test_teardown(bits_are_chosen_by_the_seed, off_all),
-        cmocka_unit_test_teardown(counts_are_exact_under_threads, off_all),
-        cmocka_unit_test_teardown(off_wakes_sleepers, off_all),
-        cmocka_unit_test_teardown(sleep_lasts_through_signals, off_all),
-        cmocka_unit_test_teardown(arming_races_with_hits, off_all),
-        cmocka_unit_test_teardown(forked_child_keeps_the_program, off_all),
-        cmocka_unit_test_teardown(last_actions, off_all),
-        cmocka_unit_test_teardown(abort_can_be_left_by_a_jump, off_all),
-        cmocka_unit_test_teardown(firing_is_traced_before_it_is_done, off_all),
-        cmocka_unit_test_teardown(sites_are_listed, off_all),
-    };
-    return cmocka_run_group_tests_name("failpoint_eval", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -4,13 +4,11 @@
  * fail(9)): each parses to what its model says it means, or is one of the declared differences. */
 #include "failpoints/language/language.h"
 
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include <cmocka.h>
+#include "unit.h"
 
 /* What is the same but for its spelling. */
 static const struct same
@@ -71,9 +69,8 @@ static const char config_of_readmes[] =
     "SomeFuncString=return(\"x\");"
     "read-dir=panic;main/testPanic=return(true);setup_and_teardown1=pause;";
 
-static void models_examples_mean_the_same(void **state)
+TEST(models_examples_mean_the_same)
 {
-    (void)state;
     struct fp_spec *spec = malloc(sizeof *spec);
     if (spec == NULL) {
         abort();
@@ -119,9 +116,8 @@ static const struct difference
     {"fail(9): the star is ignored", "1%*sleep(50)", 2},
 };
 
-static void differences_are_declared(void **state)
+TEST(differences_are_declared)
 {
-    (void)state;
     for (size_t i = 0; i < sizeof differences / sizeof *differences; i++) {
         struct rguard_fp_error err = {99, 0, ""};
         int rv = rguard_fp_check(differences[i].spec, &err);
@@ -138,9 +134,8 @@ static const char *site_text(void)
 }
 
 /* The tables of values of gofail's and pingcap's term tests; NULL: the site did not fire. */
-static void texts_come_in_the_models_order(void **state)
+TEST(texts_come_in_the_models_order)
 {
-    (void)state;
     static const struct
     {
         const char *spec;
@@ -174,10 +169,5 @@ static void texts_come_in_the_models_order(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(models_examples_mean_the_same),
-        cmocka_unit_test(differences_are_declared),
-        cmocka_unit_test(texts_come_in_the_models_order),
-    };
-    return cmocka_run_group_tests_name("failpoint_golden", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

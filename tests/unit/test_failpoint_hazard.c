@@ -8,6 +8,7 @@
 #include <sys/syscall.h>
 
 #include "common.h"
+#include "unit.h"
 
 static bool site(void)
 {
@@ -47,9 +48,8 @@ static void *hit_in_rounds(void *arg)
     return NULL;
 }
 
-static void owned_counters_become_shared(void **state)
+TEST_WITH(owned_counters_become_shared, NULL, off_all)
 {
-    (void)state;
     struct hitter h[2] = {{0, 0}, {3000, 0}};
     pthread_t threads[2];
     assert_int_equal(pthread_barrier_init(&line, NULL, 3), 0);
@@ -82,9 +82,8 @@ static void *hit_once(void *done)
 }
 
 /* The test is the owner, in the middle of counting: it has read the ordinal and not yet written it. */
-static void nobody_counts_beside_an_owner(void **state)
+TEST_WITH(nobody_counts_beside_an_owner, NULL, off_all)
 {
-    (void)state;
     static struct fp_hazard owner;
     pthread_t thread;
     uint32_t done = 0;
@@ -150,9 +149,8 @@ static int gather(int n)
     return slots;
 }
 
-static void threads_without_a_hazard_slot_count_too(void **state)
+TEST_WITH(threads_without_a_hazard_slot_count_too, NULL, off_all)
 {
-    (void)state;
     int slots = gather(CROWD);
     assert_in_range(slots, 200, 256);
     /* Those of threads that have ended are given away again. */
@@ -162,9 +160,8 @@ static void threads_without_a_hazard_slot_count_too(void **state)
 /* ---- a kernel that has no barriers ----------------------------------------------------------- */
 
 /* In a child; what fails there ends it with another status. */
-static void without_barriers(void **state)
+TEST_WITH(without_barriers, NULL, off_all)
 {
-    (void)state;
     for (int late = 0; late < 2; late++) {
         pid_t child = fork();
         if (child == 0) {
@@ -186,11 +183,5 @@ static void without_barriers(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(owned_counters_become_shared, off_all),
-        cmocka_unit_test_teardown(nobody_counts_beside_an_owner, off_all),
-        cmocka_unit_test_teardown(threads_without_a_hazard_slot_count_too, off_all),
-        cmocka_unit_test_teardown(without_barriers, off_all),
-    };
-    return cmocka_run_group_tests_name("failpoint_hazard", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,13 +2,11 @@
 /* The grammar: what good specs mean, and where exactly bad ones are wrong. */
 #include "failpoints/language/language.h"
 
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include <cmocka.h>
+#include "unit.h"
 
 /* Each term as "chance count" in billionths of a percent, and each step as "action value len text". */
 static void render(const char *text, const struct fp_spec *spec, char *out, size_t cap)
@@ -123,9 +121,8 @@ static const struct good
      "20000000000 3 return 9 0 | " ALWAYS " 0 sleep 100000000 0"},
 };
 
-static void good_specs_mean_what_they_say(void **state)
+TEST(good_specs_mean_what_they_say)
 {
-    (void)state;
     for (size_t i = 0; i < sizeof goods / sizeof *goods; i++) {
         static struct fp_spec spec;
         size_t off;
@@ -304,9 +301,8 @@ static const struct bad
     {"a==off", 2, 1, "found \"=\""},
 };
 
-static void bad_specs_are_wrong_at_one_place(void **state)
+TEST(bad_specs_are_wrong_at_one_place)
 {
-    (void)state;
     for (size_t i = 0; i < sizeof bads / sizeof *bads; i++) {
         struct rguard_fp_error err = {99, 99, ""};
         int rv = rguard_fp_check(bads[i].spec, &err);
@@ -320,9 +316,8 @@ static void bad_specs_are_wrong_at_one_place(void **state)
 }
 
 /* Every bad program and config, given to a process that has the site, arms nothing at all. */
-static void bad_specs_arm_nothing(void **state)
+TEST(bad_specs_arm_nothing)
 {
-    (void)state;
     for (size_t i = 0; i < sizeof bads / sizeof *bads; i++) {
         struct rguard_fp_error err;
         assert_int_not_equal(rguard_fp_set("parse/site", bads[i].spec, &err), 0);
@@ -345,9 +340,8 @@ static void bad_specs_arm_nothing(void **state)
     assert_int_equal(stat.hits, 0);
 }
 
-static void configs_bind_names(void **state)
+TEST(configs_bind_names)
 {
-    (void)state;
     static const char text[] = " wal/append = 5*return(1) -> off ;\n kv/apply=1*overrun(16); ";
     struct fp_config config;
     assert_int_equal(rguard__fp_parse_config(text, &config, NULL), 0);
@@ -361,9 +355,8 @@ static void configs_bind_names(void **state)
 }
 
 /* Files: a line each, comments, a program that goes on in the next line, places and order lines. */
-static void configs_have_lines(void **state)
+TEST(configs_have_lines)
 {
-    (void)state;
     static const char text[] =
         "# a comment; not a line\n"
         "\n"
@@ -402,9 +395,8 @@ static void configs_have_lines(void **state)
 }
 
 /* What was printed says the same, and printing that says it in the same bytes. */
-static void printing_and_parsing_are_inverse(void **state)
+TEST(printing_and_parsing_are_inverse)
 {
-    (void)state;
     static const struct
     {
         const char *spec;
@@ -453,9 +445,8 @@ static void printing_and_parsing_are_inverse(void **state)
     }
 }
 
-static void caps_hold(void **state)
+TEST(caps_hold)
 {
-    (void)state;
     struct rguard_fp_error err;
     char terms[FP_MAX_TERMS * 5 + 32] = "off";
     for (unsigned i = 1; i < FP_MAX_TERMS; i++) {
@@ -500,9 +491,8 @@ static void caps_hold(void **state)
 }
 
 /* Any bytes at all: an answer, and an offset inside the text. */
-static void random_text_is_parsed_or_refused(void **state)
+TEST(random_text_is_parsed_or_refused)
 {
-    (void)state;
     static const char *const pieces[] = {
         "@after(2)", "@at(1,2)", "[",     "]",    "+",   "role=leader", "term>=", "order a < b",
         "\n",        "#",        "@",     "ppm",  "off", "return",      "(",      ")",
@@ -529,15 +519,5 @@ static void random_text_is_parsed_or_refused(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(good_specs_mean_what_they_say),
-        cmocka_unit_test(bad_specs_are_wrong_at_one_place),
-        cmocka_unit_test(bad_specs_arm_nothing),
-        cmocka_unit_test(configs_bind_names),
-        cmocka_unit_test(configs_have_lines),
-        cmocka_unit_test(printing_and_parsing_are_inverse),
-        cmocka_unit_test(caps_hold),
-        cmocka_unit_test(random_text_is_parsed_or_refused),
-    };
-    return cmocka_run_group_tests_name("failpoint_parse", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -3,6 +3,7 @@
  * hit is meant: windows, keys, filters, several actions in a term. */
 #include "failpoints/sites/registry.h"
 #include "fp_util.h"
+#include "unit.h"
 
 static bool site_if(void)
 {
@@ -50,9 +51,8 @@ static void expect_hits(const char *program, const char *pattern)
     }
 }
 
-static void windows_choose_hits(void **state)
+TEST_WITH(windows_choose_hits, NULL, off_all)
 {
-    (void)state;
     expect_hits("@after(3)return", "...xxxx");
     expect_hits("@every(3)return", "..x..x..x");
     expect_hits("@after(2)@every(2)return", "...x.x.x");
@@ -65,9 +65,8 @@ static void windows_choose_hits(void **state)
     expect_hits("@every(2)2*return->@at(7)return", ".x.x..x.");
 }
 
-static void filters_choose_hits(void **state)
+TEST_WITH(filters_choose_hits, NULL, off_all)
 {
-    (void)state;
     char program[64];
     (void)rguard_fp_context(RGUARD_FP_KEY_ROLE, RGUARD_FP_ROLE_LEADER);
     (void)rguard_fp_context(RGUARD_FP_KEY_TERM, 7);
@@ -100,9 +99,8 @@ static void filters_choose_hits(void **state)
     assert_false(site_if());
 }
 
-static void keys_have_their_own_counts(void **state)
+TEST_WITH(keys_have_their_own_counts, NULL, off_all)
 {
-    (void)state;
     set("wait/if", "@per(term)@once return");
     for (uint64_t term = 1; term <= 600; term++) {
         (void)rguard_fp_context(RGUARD_FP_KEY_TERM, term);
@@ -116,9 +114,8 @@ static void keys_have_their_own_counts(void **state)
     }
 }
 
-static void steps_are_done_in_order(void **state)
+TEST_WITH(steps_are_done_in_order, NULL, off_all)
 {
-    (void)state;
     set("wait/errno", "1*sleep(30ms)+errno(EIO)->off");
     int64_t start_ns = rguard__fp_now_ns();
     assert_int_equal(site_errno(), -EIO);
@@ -142,9 +139,8 @@ static void call(void *arg)
     assert_int_equal(rguard_fp_off("wait/point"), 0);
 }
 
-static void callbacks_are_called(void **state)
+TEST_WITH(callbacks_are_called, NULL, off_all)
 {
-    (void)state;
     int arg = 3;
     assert_int_equal(rguard_fp_set("wait/point", "callback", NULL), RGUARD_EREFUSED);
     assert_int_equal(rguard_fp_callback("wait/nosuch", call, &arg), RGUARD_EUNKNOWN);
@@ -157,9 +153,8 @@ static void callbacks_are_called(void **state)
     assert_int_equal(rguard_fp_callback("wait/point", NULL, NULL), 0);
 }
 
-static void patterns_and_places_arm_some(void **state)
+TEST_WITH(patterns_and_places_arm_some, NULL, off_all)
 {
-    (void)state;
     struct rguard_fp_error err;
     assert_int_equal(rguard_fp_configure("wait/*=sleep(0)", &err), 0);
     assert_int_equal(rguard_fp_armed(), 5);
@@ -177,9 +172,8 @@ static void patterns_and_places_arm_some(void **state)
 
 /* ---- pauses ---------------------------------------------------------------------------------- */
 
-static void pauses_end_by_release(void **state)
+TEST_WITH(pauses_end_by_release, NULL, off_all)
 {
-    (void)state;
     uint64_t before = stat_of("wait/point").released;
     set("wait/point", "pause");
     pthread_t t[3];
@@ -220,9 +214,8 @@ static void nothing(void)
 {
 }
 
-static void pauses_end_by_everything_else(void **state)
+TEST_WITH(pauses_end_by_everything_else, NULL, off_all)
 {
-    (void)state;
     static const struct
     {
         const char *program;
@@ -276,9 +269,8 @@ static void wait_until_waiting(void)
     }
 }
 
-static void waiters_are_woken(void **state)
+TEST_WITH(waiters_are_woken, NULL, off_all)
 {
-    (void)state;
     static const struct
     {
         const char *program;
@@ -322,9 +314,8 @@ static void waiters_are_woken(void **state)
     assert_int_equal(rguard_fp_wait("wait/point", RGUARD_FP_EVENT_HIT, 1, -1), -EINVAL);
 }
 
-static void a_term_expires_with_its_ttl(void **state)
+TEST_WITH(a_term_expires_with_its_ttl, NULL, off_all)
 {
-    (void)state;
     set("wait/if", "@ttl(40ms)return");
     assert_true(site_if());
     assert_int_equal(rguard_fp_armed(), 1);
@@ -345,9 +336,8 @@ static void *hit_b(void *arg)
     return arg;
 }
 
-static void order_holds_the_second_back(void **state)
+TEST_WITH(order_holds_the_second_back, NULL, off_all)
 {
-    (void)state;
     struct timespec ts = {0, 30000000};
     void (*const ways[])(void) = {site_a, rguard_fp_off_all, NULL};
     for (size_t i = 0; i < 3; i++) {
@@ -375,9 +365,8 @@ static void order_holds_the_second_back(void **state)
     pthread_join(t, NULL);
 }
 
-static void order_cycles_are_refused(void **state)
+TEST_WITH(order_cycles_are_refused, NULL, off_all)
 {
-    (void)state;
     struct rguard_fp_error err;
     assert_int_equal(rguard_fp_configure("order wait/a < wait/a", &err), RGUARD_ESPEC);
     assert_int_equal(rguard_fp_configure("order wait/a < wait/b; order wait/b < wait/if;"
@@ -419,9 +408,8 @@ static uint64_t fired_by_eight(const char *program)
     return sum;
 }
 
-static void eight_threads_count_exactly(void **state)
+TEST_WITH(eight_threads_count_exactly, NULL, off_all)
 {
-    (void)state;
     assert_int_equal(fired_by_eight("5*return"), 5);
     assert_int_equal(fired_by_eight("1%500*return"), 500);
     assert_int_equal(fired_by_eight("@at(1,7,799999,800000,800001)return"), 4);
@@ -431,9 +419,8 @@ static void eight_threads_count_exactly(void **state)
 }
 
 /* Ten million hits of each: within five standard deviations, and the same number for the same seed. */
-static void probabilities_hold(void **state)
+TEST_WITH(probabilities_hold, NULL, off_all)
 {
-    (void)state;
     static const struct
     {
         const char *program;
@@ -460,21 +447,5 @@ static void probabilities_hold(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(windows_choose_hits, off_all),
-        cmocka_unit_test_teardown(filters_choose_hits, off_all),
-        cmocka_unit_test_teardown(keys_have_their_own_counts, off_all),
-        cmocka_unit_test_teardown(steps_are_done_in_order, off_all),
-        cmocka_unit_test_teardown(callbacks_are_called, off_all),
-        cmocka_unit_test_teardown(patterns_and_places_arm_some, off_all),
-        cmocka_unit_test_teardown(pauses_end_by_release, off_all),
-        cmocka_unit_test_teardown(pauses_end_by_everything_else, off_all),
-        cmocka_unit_test_teardown(waiters_are_woken, off_all),
-        cmocka_unit_test_teardown(a_term_expires_with_its_ttl, off_all),
-        cmocka_unit_test_teardown(order_holds_the_second_back, off_all),
-        cmocka_unit_test_teardown(order_cycles_are_refused, off_all),
-        cmocka_unit_test_teardown(eight_threads_count_exactly, off_all),
-        cmocka_unit_test_teardown(probabilities_hold, off_all),
-    };
-    return cmocka_run_group_tests_name("failpoint_wait", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

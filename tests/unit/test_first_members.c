@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the comparison of first configurations: who is refused, what is said, and the decoder. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 /* This is node 1 with an empty log, which makes it a founder, and its peer 2. */
 struct fixture
@@ -62,7 +58,7 @@ static enum rguard_members_difference compare(struct fixture *f)
     return rguard__first_members_compare(&f->s.rep.peers, f->peer, f->text);
 }
 
-static void test_a_founder_refuses_another_list(void **state)
+TEST_WITH(test_a_founder_refuses_another_list, setup, teardown)
 {
     struct fixture *f = *state;
     assert_false(refuses(f));
@@ -74,7 +70,7 @@ static void test_a_founder_refuses_another_list(void **state)
     assert_false(refuses(f));
 }
 
-static void test_roles_count(void **state)
+TEST_WITH(test_roles_count, setup, teardown)
 {
     struct fixture *f = *state;
     f->peer->handshake.first.voters = 3;
@@ -83,7 +79,7 @@ static void test_roles_count(void **state)
     assert_non_null(strstr(f->text, "has 1,2,3 (no vote)"));
 }
 
-static void test_addresses_only_warn(void **state)
+TEST_WITH(test_addresses_only_warn, setup, teardown)
 {
     struct fixture *f = *state;
     f->peer->handshake.first.addresses++;
@@ -91,7 +87,7 @@ static void test_addresses_only_warn(void **state)
     assert_int_equal(compare(f), RGUARD_MEMBERS_DIFFER_IN_ADDRESSES);
 }
 
-static void test_a_running_cluster_refuses_only_a_founder(void **state)
+TEST_WITH(test_a_running_cluster_refuses_only_a_founder, setup, teardown)
 {
     struct fixture *f = *state;
     f->s.rep.node.member.cluster = 0xc1;
@@ -102,7 +98,7 @@ static void test_a_running_cluster_refuses_only_a_founder(void **state)
     assert_true(refuses(f));
 }
 
-static void test_only_equal_indexes_are_compared(void **state)
+TEST_WITH(test_only_equal_indexes_are_compared, setup, teardown)
 {
     struct fixture *f = *state;
     f->peer->handshake.first = voters(5);
@@ -113,7 +109,7 @@ static void test_only_equal_indexes_are_compared(void **state)
     }
 }
 
-static void test_the_longest_list_is_decoded_whole_or_not_at_all(void **state)
+TEST_WITH(test_the_longest_list_is_decoded_whole_or_not_at_all, setup, teardown)
 {
     struct fixture *f = *state;
     uint8_t bytes[RGUARD_FIRST_MEMBERS_BYTES];
@@ -129,7 +125,7 @@ static void test_the_longest_list_is_decoded_whole_or_not_at_all(void **state)
 }
 
 /* Each input has a block of its own, so that a sanitizer sees a read beyond its end. */
-static void test_random_bytes_are_decoded_within_their_length(void **state)
+TEST_WITH(test_random_bytes_are_decoded_within_their_length, setup, teardown)
 {
     struct fixture *f = *state;
     uint64_t seed = 1;
@@ -152,15 +148,5 @@ static void test_random_bytes_are_decoded_within_their_length(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_a_founder_refuses_another_list),
-        TEST(test_roles_count),
-        TEST(test_addresses_only_warn),
-        TEST(test_a_running_cluster_refuses_only_a_founder),
-        TEST(test_only_equal_indexes_are_compared),
-        TEST(test_the_longest_list_is_decoded_whole_or_not_at_all),
-        TEST(test_random_bytes_are_decoded_within_their_length),
-    };
-    return cmocka_run_group_tests_name("first_members", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

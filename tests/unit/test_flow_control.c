@@ -1,14 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests a leader's flow control against a model of a link and a follower, on a clock of its own.
  * tests/integration/test_kv_flow_control.py does so with real processes. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "raftlog/libraft/workarounds.h"
 #include "shell.h"
+#include "unit.h"
 
-#include <cmocka.h>
 #include <sys/param.h>
 
 #define TERM     7u
@@ -130,9 +127,8 @@ static int teardown(void **state)
 }
 
 /* The load is 200 MB/s from the first moment, and then 500 MB/s. */
-static void test_a_healthy_follower_is_never_throttled(void **state)
+TEST(test_a_healthy_follower_is_never_throttled)
 {
-    (void)state;
     begin(1000000, 2 + 2, 0);
     run(10);
     for (unsigned ms = 0; ms < 1000; ms++) {
@@ -143,9 +139,8 @@ static void test_a_healthy_follower_is_never_throttled(void **state)
 }
 
 /* The link carries 10 Mbit/s, and so needs 16 s for the backlog. */
-static void test_a_slow_link_is_busy_and_its_queue_is_short(void **state)
+TEST_WITH(test_a_slow_link_is_busy_and_its_queue_is_short, NULL, teardown)
 {
-    (void)state;
     begin(1250, 2, 2000);
     run(16500);
     assert_in_range(m.longest_wait_ms, 0, 250);
@@ -159,17 +154,15 @@ static void test_a_slow_link_is_busy_and_its_queue_is_short(void **state)
 }
 
 /* The link carries 100 MB/s, and so needs 4 s for the backlog. */
-static void test_a_far_follower_gets_the_whole_link(void **state)
+TEST(test_a_far_follower_gets_the_whole_link)
 {
-    (void)state;
     begin(100000, 100, 40000);
     run(5000);
     assert_int_equal(m.progress[1].match_index, 40001);
 }
 
-static void test_a_disk_that_has_become_slow_does_not_shut_the_window(void **state)
+TEST(test_a_disk_that_has_become_slow_does_not_shut_the_window)
 {
-    (void)state;
     begin(1000000, 1, 0);
     run(10);
     m.answer_ms = 200;
@@ -178,9 +171,8 @@ static void test_a_disk_that_has_become_slow_does_not_shut_the_window(void **sta
     assert_int_equal(m.progress[1].match_index, 10001);
 }
 
-static void test_a_backlog_leaves_in_one_piece_a_step(void **state)
+TEST(test_a_backlog_leaves_in_one_piece_a_step)
 {
-    (void)state;
     begin(1000000, 2, 10000);
     run(20);
     m.answer_ms = 1000;
@@ -194,9 +186,8 @@ static void test_a_backlog_leaves_in_one_piece_a_step(void **state)
     }
 }
 
-static void test_a_backlog_of_small_entries_leaves_in_short_pieces(void **state)
+TEST(test_a_backlog_of_small_entries_leaves_in_short_pieces)
 {
-    (void)state;
     begin(1000000, 1000, 10000);
     for (unsigned i = 0; i < ENTRIES; i++) {
         m.entries[i].buf.len = 8;
@@ -210,9 +201,8 @@ static void test_a_backlog_of_small_entries_leaves_in_short_pieces(void **state)
 }
 
 /* Nothing but a heartbeat follows the lost message. */
-static void test_a_lost_message_is_sent_again(void **state)
+TEST(test_a_lost_message_is_sent_again)
 {
-    (void)state;
     begin(1000000, 2, 0);
     run(10);
     m.to_lose = 1;
@@ -230,15 +220,13 @@ static bool reaches_a_follower_that_acknowledges_nothing(void)
     return m.follower_has == 301 && m.entries_sent == 300;
 }
 
-static void test_the_window_reopens_without_acknowledgements(void **state)
+TEST_WITH(test_the_window_reopens_without_acknowledgements, NULL, teardown)
 {
-    (void)state;
     assert_true(reaches_a_follower_that_acknowledges_nothing());
 }
 
-static void test_d29_a_rejection_does_not_end_a_snapshot(void **state)
+TEST(test_d29_a_rejection_does_not_end_a_snapshot)
 {
-    (void)state;
     begin(1000000, 2, 100);
     m.progress[1].state = RGUARD_SNAPSHOT;
     m.progress[1].snapshot_index = 101;
@@ -267,9 +255,8 @@ static void commit_one(unsigned pause_ms)
     }
 }
 
-static void test_only_an_idle_leader_sends_its_commit_index_alone(void **state)
+TEST(test_only_an_idle_leader_sends_its_commit_index_alone)
 {
-    (void)state;
     begin(1000000, 0, 0);
     run(5);
     const unsigned before = m.n_answers;
@@ -282,9 +269,8 @@ static void test_only_an_idle_leader_sends_its_commit_index_alone(void **state)
     assert_int_equal(m.told_commit, m.s.raft.commit_index);
 }
 
-static void test_a_slow_follower_gets_the_commit_index_once_it_has_stored_the_entry(void **state)
+TEST(test_a_slow_follower_gets_the_commit_index_once_it_has_stored_the_entry)
 {
-    (void)state;
     begin(1000000, 20, 0);
     run(25);
     commit_one(10);
@@ -296,18 +282,5 @@ static void test_a_slow_follower_gets_the_commit_index_once_it_has_stored_the_en
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_a_healthy_follower_is_never_throttled),
-        cmocka_unit_test_teardown(test_a_slow_link_is_busy_and_its_queue_is_short, teardown),
-        cmocka_unit_test(test_a_far_follower_gets_the_whole_link),
-        cmocka_unit_test(test_a_disk_that_has_become_slow_does_not_shut_the_window),
-        cmocka_unit_test(test_a_backlog_leaves_in_one_piece_a_step),
-        cmocka_unit_test(test_a_backlog_of_small_entries_leaves_in_short_pieces),
-        cmocka_unit_test(test_a_lost_message_is_sent_again),
-        cmocka_unit_test_teardown(test_the_window_reopens_without_acknowledgements, teardown),
-        cmocka_unit_test(test_d29_a_rejection_does_not_end_a_snapshot),
-        cmocka_unit_test(test_only_an_idle_leader_sends_its_commit_index_alone),
-        cmocka_unit_test(test_a_slow_follower_gets_the_commit_index_once_it_has_stored_the_entry),
-    };
-    return cmocka_run_group_tests_name("flow_control", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

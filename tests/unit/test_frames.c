@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests which frames the table in replica/events.c lets through, and to which handler. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 enum { FREE_SPACE, ROUND, TERM = 2 };
 
@@ -37,9 +33,8 @@ static void hear(uint64_t peer, uint16_t type, uint64_t first, uint64_t second, 
     rguard__on_frame(&s.rep, peer, type, body, len);
 }
 
-static void the_first_word_tells_free_space_from_a_round(void **state)
+TEST_WITH(the_first_word_tells_free_space_from_a_round, setup, teardown)
 {
-    (void)state;
     hear(2, RGUARD_FRAME_READ_ROUND, ROUND, TERM, 24);
     assert_int_equal(s.net.n_frames, 1);
     assert_int_equal(rguard__free_space_of(&s.rep.peers, 2), UINT64_MAX);
@@ -48,9 +43,8 @@ static void the_first_word_tells_free_space_from_a_round(void **state)
     assert_int_equal(rguard__free_space_of(&s.rep.peers, 2), TERM);
 }
 
-static void a_frame_needs_its_length_its_capability_and_a_member(void **state)
+TEST_WITH(a_frame_needs_its_length_its_capability_and_a_member, setup, teardown)
 {
-    (void)state;
     hear(2, RGUARD_FRAME_DISK_FULL, FREE_SPACE, 5, 23);
     hear(3, RGUARD_FRAME_DISK_FULL, FREE_SPACE, 5, 24);
     rguard__peer_find(&s.rep.peers, 2)->boot.status = RGUARD_PEER_REFUSED;
@@ -59,9 +53,8 @@ static void a_frame_needs_its_length_its_capability_and_a_member(void **state)
     assert_int_equal(rguard__free_space_of(&s.rep.peers, 3), UINT64_MAX);
 }
 
-static void only_an_unknown_type_is_logged(void **state)
+TEST_WITH(only_an_unknown_type_is_logged, setup, teardown)
 {
-    (void)state;
     hear(2, RGUARD_FRAME_HANDSHAKE, 0, 0, 24);
     assert_string_equal(s.log, "");
     hear(2, 99, 0, 0, 24);
@@ -71,12 +64,5 @@ static void only_an_unknown_type_is_logged(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(the_first_word_tells_free_space_from_a_round, setup,
-                                        teardown),
-        cmocka_unit_test_setup_teardown(a_frame_needs_its_length_its_capability_and_a_member, setup,
-                                        teardown),
-        cmocka_unit_test_setup_teardown(only_an_unknown_type_is_logged, setup, teardown),
-    };
-    return cmocka_run_group_tests_name("frames", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Proposals on three real replicas: they travel together, and keep their order. */
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
-
-#include <cmocka.h>
 
 #include <raftguard/failpoint.h>
 
@@ -16,6 +12,7 @@
 #include "guard/window/window.h"
 #include "raftlog/libraft/workarounds.h"
 #include "raftlog/replica/replica.h"
+#include "unit.h"
 
 static struct cluster c;
 
@@ -88,9 +85,8 @@ static void propose_all(void)
                      N);
 }
 
-static void test_one_message_in_the_next_pass(void **state)
+TEST_WITH(test_one_message_in_the_next_pass, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(cluster_write(&c, 1, 1), 1);
     propose_all();
     uv_run(&c.loop, UV_RUN_NOWAIT);
@@ -116,9 +112,8 @@ static bool some_are_answered(struct cluster *cluster)
     return answered > 0;
 }
 
-static void test_a_batch_waits_for_the_one_before(void **state)
+TEST_WITH(test_a_batch_waits_for_the_one_before, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(rguard_fp_set("raftlog/receive", "return(1)", NULL), 0);
     propose_two_rounds();
     cluster_run(&c, 20);
@@ -129,9 +124,8 @@ static void test_a_batch_waits_for_the_one_before(void **state)
     assert_true(cluster_until(&c, some_are_answered, 5000));
 }
 
-static void test_a_waiting_batch_is_sent_before_a_fault(void **state)
+TEST_WITH(test_a_waiting_batch_is_sent_before_a_fault, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
     propose_two_rounds();
     assert_true(cluster_until(&c, some_are_answered, 5000));
@@ -148,16 +142,14 @@ static bool remembers_over_a_long_round(void)
     return rguard__digest_at(&leader->rep->apply.digests, asked) != NULL;
 }
 
-static void test_digests_outlast_a_long_batch(void **state)
+TEST_WITH(test_digests_outlast_a_long_batch, set_up, tear_down)
 {
-    (void)state;
     assert_true(remembers_over_a_long_round());
 }
 
-static void test_libraft_does_not_overtake_a_batch(void **state)
+TEST_WITH(test_libraft_does_not_overtake_a_batch, set_up, tear_down)
 {
     static struct raft_barrier barrier;
-    (void)state;
     leader->rep->node.seams.always_stages = false; /* This program calls libraft by itself. */
     propose_all();
     assert_int_equal(raft_barrier(&leader->raft, &barrier, NULL), 0);
@@ -189,10 +181,9 @@ static uint64_t stage_all(void)
     return last + 1;
 }
 
-static void test_staged_commands_are_one_append_before_a_later_entry(void **state)
+TEST_WITH(test_staged_commands_are_one_append_before_a_later_entry, set_up, tear_down)
 {
     static struct raft_barrier barrier;
-    (void)state;
     const uint64_t first = stage_all();
     leader->rep->libraft.io.append = count_appends;
     assert_int_equal(rguard__barrier(&leader->rep->libraft, &barrier), first + N);
@@ -203,9 +194,8 @@ static void test_staged_commands_are_one_append_before_a_later_entry(void **stat
     }
 }
 
-static void test_staged_commands_fail_when_the_leader_steps_down(void **state)
+TEST_WITH(test_staged_commands_fail_when_the_leader_steps_down, set_up, tear_down)
 {
-    (void)state;
     const uint64_t first = stage_all();
     rguard__step_down(&leader->rep->libraft);
     assert_int_equal(answered, N);
@@ -215,9 +205,8 @@ static void test_staged_commands_fail_when_the_leader_steps_down(void **state)
     assert_int_equal(leader->rep->requests.inflight_bytes, 0);
 }
 
-static void test_commands_that_are_being_stored_fail_when_the_leader_steps_down(void **state)
+TEST_WITH(test_commands_that_are_being_stored_fail_when_the_leader_steps_down, set_up, tear_down)
 {
-    (void)state;
     const uint64_t first = stage_all();
     rguard__loop_step_begin(leader->rep);
     rguard__step_down(&leader->rep->libraft);
@@ -231,10 +220,9 @@ static void test_commands_that_are_being_stored_fail_when_the_leader_steps_down(
     assert_true(cluster_until(&c, cluster_has_converged, 10000));
 }
 
-static void test_staged_commands_fail_when_a_transfer_has_begun(void **state)
+TEST_WITH(test_staged_commands_fail_when_a_transfer_has_begun, set_up, tear_down)
 {
     static struct raft_transfer transfer;
-    (void)state;
     const uint64_t first = stage_all();
     const raft_id successor = c.nodes[leader == c.nodes].raft.id;
     rguard__forget_progress(&leader->rep->libraft, successor); /* The transfer has to wait. */
@@ -247,9 +235,8 @@ static void test_staged_commands_fail_when_a_transfer_has_begun(void **state)
 }
 
 /* A truncated entry keeps its bucket in libraft's table for as long as it is being written. */
-static void test_a_command_is_not_staged_for_the_index_of_an_entry_in_use(void **state)
+TEST_WITH(test_a_command_is_not_staged_for_the_index_of_an_entry_in_use, set_up, tear_down)
 {
-    (void)state;
     const uint64_t index = stage_all() + N;
     struct raft_entry_ref *ref = rguard__log_bucket(RGUARD_RAFT_LOG(&leader->raft), index);
     *ref =
@@ -314,9 +301,8 @@ static enum outcome append_with_a_failure(uint64_t first, int successes)
 }
 
 /* An append does no I/O, so each try can run in a child. */
-static void test_without_memory_no_part_of_the_staged_commands_is_kept(void **state)
+TEST_WITH(test_without_memory_no_part_of_the_staged_commands_is_kept, set_up, tear_down)
 {
-    (void)state;
     const uint64_t first = stage_all();
     int status = 0, refusals = 0;
     for (int successes = 0; WEXITSTATUS(status) != NO_FAILURE; successes++) {
@@ -331,10 +317,9 @@ static void test_without_memory_no_part_of_the_staged_commands_is_kept(void **st
     assert_true(refusals > 0);
 }
 
-static void test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it(void **state)
+TEST_WITH(test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it, set_up, tear_down)
 {
     char fault[64];
-    (void)state;
     const uint64_t first = stage_all();
     assert_true(cluster_until(&c, all_answered, 5000) &&
                 cluster_until(&c, cluster_has_converged, 5000));
@@ -399,9 +384,8 @@ static void stall(struct test_engine *e)
 }
 
 /* An underrun raises no signal, and every entry of the run declares the same slot. */
-static void test_damage_in_the_middle_of_a_run_names_its_entry(void **state)
+TEST_WITH(test_damage_in_the_middle_of_a_run_names_its_entry, set_up, tear_down)
 {
-    (void)state;
     const struct test_node *follower = &c.nodes[leader == c.nodes];
     follower->rep->apply.engine.restore = restore_with_new_scratch;
     const uint64_t index = strike_in_a_run(follower, underrun);
@@ -409,9 +393,8 @@ static void test_damage_in_the_middle_of_a_run_names_its_entry(void **state)
     assert_int_equal(follower->rep->apply.window->violation.index, index);
 }
 
-static void test_a_slow_entry_in_the_middle_of_a_run_ends_it(void **state)
+TEST_WITH(test_a_slow_entry_in_the_middle_of_a_run_ends_it, set_up, tear_down)
 {
-    (void)state;
     const struct test_node *follower = &c.nodes[leader == c.nodes];
     const uint64_t index = strike_in_a_run(follower, stall);
     const struct rguard_slow_entry *slow = &follower->rep->slow;
@@ -424,9 +407,8 @@ static void note_count(void *user, int status, void *count, uint64_t index)
     indexes[answered++] = status == 0 ? *(const uint64_t *)count : 0;
 }
 
-static void test_each_proposer_of_a_run_sees_the_state_after_its_own_entry(void **state)
+TEST_WITH(test_each_proposer_of_a_run_sees_the_state_after_its_own_entry, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(cluster_propose(&c, (unsigned)(leader - c.nodes), N, 1, note_count, NULL), N);
     assert_true(cluster_until(&c, all_answered, 5000));
     for (unsigned i = 0; i < N; i++) {
@@ -434,10 +416,9 @@ static void test_each_proposer_of_a_run_sees_the_state_after_its_own_entry(void 
     }
 }
 
-static void test_staged_commands_do_not_outgrow_the_space_of_the_peers(void **state)
+TEST_WITH(test_staged_commands_do_not_outgrow_the_space_of_the_peers, set_up, tear_down)
 {
     uint8_t report[24] = {0};
-    (void)state;
     (void)stage_all();
     assert_true(cluster_until(&c, all_answered, 5000));
     rguard__put64(report + 8, rguard__log_reserve(&leader->rep->storage) / 4 + 1000);
@@ -448,20 +429,18 @@ static void test_staged_commands_do_not_outgrow_the_space_of_the_peers(void **st
                     1000 / RGUARD_ENVELOPE_BYTES);
 }
 
-static void test_a_batch_is_sent_before_a_voluntary_handover(void **state)
+TEST_WITH(test_a_batch_is_sent_before_a_voluntary_handover, set_up, tear_down)
 {
-    (void)state;
     propose_all();
     assert_int_equal(rguard_handover(leader->rep), 0);
     assert_int_equal(longest, N);
 }
 
-static void test_a_vector_is_taken_whole_or_refused(void **state)
+TEST_WITH(test_a_vector_is_taken_whole_or_refused, set_up, tear_down)
 {
     static char cmd[1u << 20];
     struct rguard_proposal small[N], large[N];
     size_t taken;
-    (void)state;
     for (unsigned i = 0; i < N; i++) {
         small[i] = (struct rguard_proposal){cmd, 8, note_index, &indexes[i]};
         large[i] = (struct rguard_proposal){cmd, sizeof cmd, note_index, &indexes[i]};
@@ -484,38 +463,5 @@ static void test_a_vector_is_taken_whole_or_refused(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_one_message_in_the_next_pass, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_libraft_does_not_overtake_a_batch, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_staged_commands_are_one_append_before_a_later_entry,
-                                        set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_staged_commands_fail_when_the_leader_steps_down,
-                                        set_up, tear_down),
-        cmocka_unit_test_setup_teardown(
-            test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(
-            test_commands_that_are_being_stored_fail_when_the_leader_steps_down, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_staged_commands_fail_when_a_transfer_has_begun, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(
-            test_a_command_is_not_staged_for_the_index_of_an_entry_in_use, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_without_memory_no_part_of_the_staged_commands_is_kept,
-                                        set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_a_batch_is_sent_before_a_voluntary_handover, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(test_damage_in_the_middle_of_a_run_names_its_entry, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(test_a_slow_entry_in_the_middle_of_a_run_ends_it, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(
-            test_each_proposer_of_a_run_sees_the_state_after_its_own_entry, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_staged_commands_do_not_outgrow_the_space_of_the_peers,
-                                        set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_a_vector_is_taken_whole_or_refused, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_a_batch_waits_for_the_one_before, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_a_waiting_batch_is_sent_before_a_fault, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(test_digests_outlast_a_long_batch, set_up, tear_down),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

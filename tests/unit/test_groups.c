@@ -2,16 +2,16 @@
 /* Tests the quiescence, the handovers and the repairs of multi-Raft hosts. */
 #include "groups.h"
 #include "raftlog/net/transport.h"
+#include "unit.h"
 #include "wal/log/log.h"
 #include "wal/log/read.h"
 
 #include <fcntl.h>
 #include <sys/resource.h>
 
-static void test_a_memory_fault_steps_down_one_group(void **state)
+TEST_WITH(test_a_memory_fault_steps_down_one_group, set_up, tear_down)
 {
     uint64_t terms[GROUPS + 1];
-    (void)state;
     found(GROUPS);
     struct machine *m = leader(1);
     for (uint64_t g = 1; g <= GROUPS; g++) {
@@ -28,9 +28,8 @@ static void test_a_memory_fault_steps_down_one_group(void **state)
     }
 }
 
-static void test_one_datagram_hands_over_all_groups(void **state)
+TEST_WITH(test_one_datagram_hands_over_all_groups, set_up, tear_down)
 {
-    (void)state;
     found(GROUPS);
     struct machine *m = leader(1);
     m->stands_still = true;
@@ -45,9 +44,8 @@ static void test_one_datagram_hands_over_all_groups(void **state)
                 info(beside(m, 2), 1).elections_by_notice);
 }
 
-static void test_the_groups_of_a_killed_host_elect_early(void **state)
+TEST_WITH(test_the_groups_of_a_killed_host_elect_early, set_up, tear_down)
 {
-    (void)state;
     found(GROUPS);
     struct machine *m = leader(1);
     const struct transport *c = transport_of(m->host->node.channel);
@@ -77,10 +75,9 @@ static bool stays_quiesced_over_a_probe(const rguard_host *h)
     return probe->udp_known && TAILQ_FIRST(&h->groups)->quiesced_since_ms == since_ms;
 }
 
-static void test_the_host_probes_for_groups_that_stay_quiesced(void **state)
+TEST_WITH(test_the_host_probes_for_groups_that_stay_quiesced, set_up, tear_down)
 {
     static char page[1 << 15];
-    (void)state;
     found(2);
     UNTIL(stays_quiesced_over_a_probe(machines[0].host));
     for (uint64_t g = 1; g <= 2; g++) {
@@ -104,9 +101,8 @@ static bool try_to_read(const struct machine *m, uint64_t g)
     return status == 0;
 }
 
-static void test_each_member_of_a_quiesced_group_serves_reads(void **state)
+TEST_WITH(test_each_member_of_a_quiesced_group_serves_reads, set_up, tear_down)
 {
-    (void)state;
     found(1);
     UNTIL(try_to_set(1, 5));
     for (const struct machine *m = machines; m < machines + FOUNDERS; m++) {
@@ -117,10 +113,9 @@ static void test_each_member_of_a_quiesced_group_serves_reads(void **state)
     UNTIL(all_quiesced());
 }
 
-static void test_silence_wakes_followers_and_leaders(void **state)
+TEST_WITH(test_silence_wakes_followers_and_leaders, set_up, tear_down)
 {
     /* The switch is "host_wakes". */
-    (void)state;
     found(1);
     struct machine *m = leader(1);
     m->stands_still = true;
@@ -133,9 +128,8 @@ static void test_silence_wakes_followers_and_leaders(void **state)
 }
 
 /* Its MESSAGE_QUIESCE has not left yet, and the queues take nothing after it. */
-static void test_followers_wake_if_the_leaders_close_is_lost(void **state)
+TEST_WITH(test_followers_wake_if_the_leaders_close_is_lost, set_up, tear_down)
 {
-    (void)state;
     found(2); /* the other one keeps the connections */
     struct machine *m = leader(1);
     struct group *g = rguard__group_log_owner(m->host->shared, 1);
@@ -170,17 +164,15 @@ static bool a_vote_overtakes_its_write(void)
     return info(m, 1).term > term;
 }
 
-static void test_no_message_leaves_before_the_vote_is_durable(void **state)
+TEST_WITH(test_no_message_leaves_before_the_vote_is_durable, set_up, tear_down)
 {
-    (void)state;
     found(1);
     assert_false(a_vote_overtakes_its_write());
 }
 
-static void test_a_group_is_closed_deleted_and_sent_a_snapshot(void **state)
+TEST_WITH(test_a_group_is_closed_deleted_and_sent_a_snapshot, set_up, tear_down)
 {
     struct machine *m = &machines[1];
-    (void)state;
     snapshot_bytes = 3 << 20; /* more than a batch takes */
     found(2);
     for (uint64_t value = 1; value <= 20; value++) {
@@ -201,12 +193,11 @@ static void test_a_group_is_closed_deleted_and_sent_a_snapshot(void **state)
     UNTIL(info(m, 2).digest == 20 && info(m, 2).standing == RGUARD_STANDING_MEMBER);
 }
 
-static void test_a_group_catches_up_from_the_shared_log(void **state)
+TEST_WITH(test_a_group_catches_up_from_the_shared_log, set_up, tear_down)
 {
     struct rguard_wal_record record;
     struct rguard_wal_place place;
     uint8_t data[256];
-    (void)state;
     found(2);
     close_replica(&machines[2].shards[2]);
     machines[0].shards[2].rep->node.seams.log_memory = 1;
@@ -228,14 +219,13 @@ static void test_a_group_catches_up_from_the_shared_log(void **state)
     UNTIL(info(&machines[2], 2).digest == 4);
 }
 
-static void test_without_repair_a_group_that_lacks_its_snapshots_does_not_start(void **state)
+TEST_WITH(test_without_repair_a_group_that_lacks_its_snapshots_does_not_start, set_up, tear_down)
 {
     const struct rguard_replica_options o = {.host = machines->host,
                                              .group = 1,
                                              .peers = founders,
                                              .n_peers = FOUNDERS,
                                              .repair = RGUARD_REPAIR_OFF};
-    (void)state;
     found(1);
     const struct group *g = rguard__group_log_owner(o.host->shared, 1);
     UNTIL(try_to_set(1, 7) && rguard_wal_first_index(g->log) > 1);
@@ -248,7 +238,7 @@ static void test_without_repair_a_group_that_lacks_its_snapshots_does_not_start(
     UNTIL(info(machines, 1).digest == 7);
 }
 
-static void test_without_repair_a_log_that_has_lost_its_end_must_be_cut(void **state)
+TEST_WITH(test_without_repair_a_log_that_has_lost_its_end_must_be_cut, set_up, tear_down)
 {
     static const char *const harms[] = {
         "rm $f", "truncate -s 8192 $f",
@@ -257,7 +247,6 @@ static void test_without_repair_a_log_that_has_lost_its_end_must_be_cut(void **s
     struct rguard_host_options o = host_options(m);
     const rguard_wal *trunk = m->host->node.wal;
     char log[sizeof m->dir + 8];
-    (void)state;
     o.repair = RGUARD_REPAIR_OFF;
     found(1);
     UNTIL(try_to_set(1, 7) && trunk->last.segment == 2 &&
@@ -288,9 +277,8 @@ static bool has_file(const struct machine *m, const char *name)
 }
 
 /* Group 2 is idle, so all its entries lie in the segment that is deleted. */
-static void test_a_deleted_segment_is_made_good_by_the_scrub_and_at_the_start(void **state)
+TEST_WITH(test_a_deleted_segment_is_made_good_by_the_scrub_and_at_the_start, set_up, tear_down)
 {
-    (void)state;
     found(2);
     UNTIL(try_to_set(2, 9));
     for (struct machine *m = machines; m < machines + 2; m++) {
@@ -312,9 +300,8 @@ static void test_a_deleted_segment_is_made_good_by_the_scrub_and_at_the_start(vo
     assert_true(info(&machines[0], 2).digest == 9 && info(&machines[1], 2).digest == 9);
 }
 
-static void test_a_deletion_that_was_cut_short_is_finished(void **state)
+TEST_WITH(test_a_deletion_that_was_cut_short_is_finished, set_up, tear_down)
 {
-    (void)state;
     open_group(machines, 1);
     open_group(machines, 2);
     close_host(machines);
@@ -325,10 +312,9 @@ static void test_a_deletion_that_was_cut_short_is_finished(void **state)
 }
 
 /* The log that has the DELETE record is cut back to before it. */
-static void test_a_salvage_does_not_bring_a_deleted_group_back(void **state)
+TEST_WITH(test_a_salvage_does_not_bring_a_deleted_group_back, set_up, tear_down)
 {
     struct machine *m = machines;
-    (void)state;
     open_group(m, 1);
     open_group(m, 2);
     close_replica(&m->shards[2]);
@@ -354,9 +340,8 @@ static void lose_the_logs_of_all_founders(void)
 }
 
 /* Group 2 is new, and shows that there has been time to found a cluster. */
-static void test_groups_in_doubt_found_no_empty_cluster(void **state)
+TEST_WITH(test_groups_in_doubt_found_no_empty_cluster, set_up, tear_down)
 {
-    (void)state;
     found(1);
     lose_the_logs_of_all_founders();
     for (struct machine *m = machines; m < machines + FOUNDERS; m++) {
@@ -396,13 +381,12 @@ static void rot(const struct machine *m, uint64_t value)
 
 /* The re-sync leaves the founder with a log in which it is the only member. The others stand still
  * from then on, so that it is opened again in that state. */
-static void test_a_resync_may_cut_the_log_back_to_a_lone_founder(void **state)
+TEST_WITH(test_a_resync_may_cut_the_log_back_to_a_lone_founder, set_up, tear_down)
 {
     const uint64_t value = 0x1122334455667788;
     struct machine *m = machines;
     struct rguard_replica_options o = {
         .host = m->host, .group = 1, .peers = founders, .n_peers = 1};
-    (void)state;
     open_replica(&m->shards[1], o);
     UNTIL(try_to_set(1, value));
     for (struct machine *other = m + 1; other < machines + FOUNDERS; other++) {
@@ -438,10 +422,9 @@ static bool try_to_replace(uint64_t g)
     return info(machines, g).standing == RGUARD_STANDING_REMOVED;
 }
 
-static void test_groups_move_to_a_new_host(void **state)
+TEST_WITH(test_groups_move_to_a_new_host, set_up, tear_down)
 {
     struct machine *m = &machines[FOUNDERS];
-    (void)state;
     found(3);
     open_group(m, 1);
     open_group(m, 2);
@@ -463,9 +446,8 @@ static bool has_metric(const char *line)
            strstr(page, line) != NULL;
 }
 
-static void test_a_host_follows_its_key_file(void **state)
+TEST_WITH(test_a_host_follows_its_key_file, set_up, tear_down)
 {
-    (void)state;
     found(1);
     assert_true(has_metric("\nraftguard_credentials_stale 0"));
     assert_int_equal(truncate(key, 10), 0);
@@ -473,13 +455,12 @@ static void test_a_host_follows_its_key_file(void **state)
     UNTIL(try_to_set(1, 7));
 }
 
-static void test_what_is_refused(void **state)
+TEST_WITH(test_what_is_refused, set_up, tear_down)
 {
     struct rguard_host_options h = host_options(machines);
     struct rguard_replica_options o = {.size = sizeof o, .host = machines->host};
     rguard_replica *rep;
     rguard_host *host;
-    (void)state;
     assert_int_equal(rguard_host_open(&h, &host, why, sizeof why), RGUARD_ELOCKED);
     h.dir = top;
     assert_int_equal(rguard_host_open(&h, &host, why, sizeof why), RGUARD_EFOREIGN);
@@ -496,12 +477,11 @@ static void test_what_is_refused(void **state)
 }
 
 /* They do not scrub: on a busy disk, each loop step would wait for a hundred reads. */
-static void test_a_hundred_replicas_without_a_host(void **state)
+TEST_WITH(test_a_hundred_replicas_without_a_host, set_up, tear_down)
 {
     static struct shard lone[100];
     static char dirs[100][300], addresses[100][32];
     struct rlimit files;
-    (void)state;
     getrlimit(RLIMIT_NOFILE, &files);
     files.rlim_cur = files.rlim_max;
     if (files.rlim_max < 4096 || setrlimit(RLIMIT_NOFILE, &files) != 0) {
@@ -529,28 +509,5 @@ static void test_a_hundred_replicas_without_a_host(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        TEST(test_a_memory_fault_steps_down_one_group),
-        TEST(test_one_datagram_hands_over_all_groups),
-        TEST(test_the_groups_of_a_killed_host_elect_early),
-        TEST(test_the_host_probes_for_groups_that_stay_quiesced),
-        TEST(test_each_member_of_a_quiesced_group_serves_reads),
-        TEST(test_silence_wakes_followers_and_leaders),
-        TEST(test_followers_wake_if_the_leaders_close_is_lost),
-        TEST(test_no_message_leaves_before_the_vote_is_durable),
-        TEST(test_a_group_is_closed_deleted_and_sent_a_snapshot),
-        TEST(test_a_group_catches_up_from_the_shared_log),
-        TEST(test_without_repair_a_group_that_lacks_its_snapshots_does_not_start),
-        TEST(test_without_repair_a_log_that_has_lost_its_end_must_be_cut),
-        TEST(test_a_deleted_segment_is_made_good_by_the_scrub_and_at_the_start),
-        TEST(test_a_deletion_that_was_cut_short_is_finished),
-        TEST(test_a_salvage_does_not_bring_a_deleted_group_back),
-        TEST(test_groups_in_doubt_found_no_empty_cluster),
-        TEST(test_a_resync_may_cut_the_log_back_to_a_lone_founder),
-        TEST(test_groups_move_to_a_new_host),
-        TEST(test_a_host_follows_its_key_file),
-        TEST(test_what_is_refused),
-        TEST(test_a_hundred_replicas_without_a_host),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

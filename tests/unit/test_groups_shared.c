@@ -2,6 +2,7 @@
 /* Tests what the groups of a host have in common: the limit on entries, the other hosts, and the
  * passes over the heap. */
 #include "groups.h"
+#include "unit.h"
 
 #include <stdatomic.h>
 
@@ -21,11 +22,10 @@ static void try_to_propose(struct machine *m, const void *cmd, size_t len)
     }
 }
 
-static void test_a_host_takes_entries_above_its_own_limit(void **state)
+TEST_WITH(test_a_host_takes_entries_above_its_own_limit, set_up, tear_down)
 {
     static uint64_t large[(3u << 20) / 8] = {7};
     struct rguard_host_options o = host_options(machines);
-    (void)state;
     o.max_entry_bytes = 0;
     reopen_host(machines, &o);
     for (struct machine *m = machines; m < machines + FOUNDERS; m++) {
@@ -51,10 +51,9 @@ static void open_with(struct machine *m, uint64_t g, int founding)
 }
 
 /* This follows docs/guide/multi-raft.md. */
-static void test_a_majority_creates_a_group_and_nobody_does_so_again(void **state)
+TEST_WITH(test_a_majority_creates_a_group_and_nobody_does_so_again, set_up, tear_down)
 {
     struct machine *late = &machines[2], *wiped = &machines[1];
-    (void)state;
     close_host(late);
     open_with(machines, 1, RGUARD_FOUNDING_MAJORITY);
     open_with(wiped, 1, RGUARD_FOUNDING_MAJORITY);
@@ -98,11 +97,10 @@ static void try_to_remove(uint64_t id)
     }
 }
 
-static void test_a_removed_founder_is_forgotten_unless_another_group_has_it(void **state)
+TEST_WITH(test_a_removed_founder_is_forgotten_unless_another_group_has_it, set_up, tear_down)
 {
     struct machine *m = machines;
     const struct rguard_host_options o = host_options(m);
-    (void)state;
     found(2);
     UNTIL((try_to_remove(3), !has_member(m, 3) && !has_member(&machines[1], 3)));
     reopen_host(m, &o);
@@ -147,11 +145,10 @@ static unsigned waiting_for_next_pass(void)
     return n;
 }
 
-static void test_snapshots_share_a_pass_that_begins_after_them(void **state)
+TEST_WITH(test_snapshots_share_a_pass_that_begins_after_them, set_up, tear_down)
 {
     static const struct rguard__heap heap = {.check_all = pass};
     struct shard *shards = machines->shards;
-    (void)state;
     for (uint64_t g = 1; g <= GROUPS; g++) {
         open_replica(&shards[g],
                      (struct rguard_replica_options){
@@ -177,11 +174,5 @@ static void test_snapshots_share_a_pass_that_begins_after_them(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        TEST(test_a_host_takes_entries_above_its_own_limit),
-        TEST(test_a_majority_creates_a_group_and_nobody_does_so_again),
-        TEST(test_a_removed_founder_is_forgotten_unless_another_group_has_it),
-        TEST(test_snapshots_share_a_pass_that_begins_after_them),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

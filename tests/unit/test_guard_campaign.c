@@ -4,6 +4,7 @@
  *
  * RGUARD_FLIPS (2000; 100000 before a release) and RGUARD_FAULTS (20000; 1000000) make them longer. */
 #include "test_trap_util.h"
+#include "unit.h"
 
 static uint64_t seed = 0x2545f4914f6cdd1du;
 
@@ -106,9 +107,8 @@ static void child_flips_unscrubbed(void)
     CHECK(found[NOBODY] > 0 && found[SCRUB] == 0);
 }
 
-static void test_bit_flips(void **state)
+TEST(test_bit_flips)
 {
-    (void)state;
     assert_exits(in_child(child_flips), 0);
     assert_exits(in_child_off("scrub", child_flips_unscrubbed), 0);
 }
@@ -195,9 +195,8 @@ static void child_overrun(void)
     }
 }
 
-static void test_after_an_overrun_image_and_replay_equal_a_replay(void **state)
+TEST(test_after_an_overrun_image_and_replay_equal_a_replay)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_overrun), 0);
 }
@@ -253,19 +252,13 @@ static void child_faults(void)
     print_message("# %u faults caught in a row\n", n);
 }
 
-static void test_faults_in_a_row_leave_nothing_behind(void **state)
+TEST(test_faults_in_a_row_leave_nothing_behind)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_faults), 0);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_bit_flips),
-        cmocka_unit_test(test_after_an_overrun_image_and_replay_equal_a_replay),
-        cmocka_unit_test(test_faults_in_a_row_leave_nothing_behind),
-    };
-    return cmocka_run_group_tests_name("guard_campaign", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

@@ -8,6 +8,7 @@
  * What is expected follows from rules, not from a list of results: expected(). The group runs again
  * with facilities forced away. RGUARD_MATRIX=1 prints every cell, RGUARD_MATRIX_STEP=n tries one in n. */
 #include "test_trap_util.h"
+#include "unit.h"
 
 #include <liburing.h>
 
@@ -307,9 +308,8 @@ static void child_cell(void)
     }
 }
 
-static void test_every_cell(void **state)
+TEST(test_every_cell)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     const char *step = getenv("RGUARD_MATRIX_STEP");
     unsigned each = step != NULL && atoi(step) > 0 ? (unsigned)atoi(step) : 1;
@@ -343,9 +343,8 @@ static void test_every_cell(void **state)
     assert_int_equal(wrong, 0);
 }
 
-static void test_again_without_each_facility(void **state)
+TEST(test_again_without_each_facility)
 {
-    (void)state;
     assert_passes_forced("no-madv-guard");
     assert_passes_forced("no-uffd");
     assert_passes_forced("no-memfd");
@@ -353,9 +352,5 @@ static void test_again_without_each_facility(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_every_cell),
-        cmocka_unit_test(test_again_without_each_facility),
-    };
-    return cmocka_run_group_tests_name("guard_matrix", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

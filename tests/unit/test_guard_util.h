@@ -119,12 +119,6 @@ static inline void assert_passes_forced(const char *what)
     assert_exits(run_again("RGUARD_FORCE", what, STDOUT_FILENO, NULL, NULL), 0);
 }
 
-static inline void test_again_with_mprotect_guards(void **state)
-{
-    (void)state;
-    assert_passes_forced("no-madv-guard");
-}
-
 /* In a child, for a child of its own. */
 static inline void expect_child_exits(pid_t pid)
 {

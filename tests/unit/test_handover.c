@@ -2,14 +2,10 @@
 /* Tests a failing leader's handover message, over real datagrams, and a follower's reaction to it.
  * Node 1 leads in term 7, and nodes 2 and 3 follow. What the leader has sent is read from the
  * socket at the peer's end and given to a follower's shell. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <sys/mman.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define TERM      7u
 #define HEAD      40u /* A handover message has so many bytes before its hints. */
@@ -87,7 +83,7 @@ static bool campaigns(struct shell *s)
 
 /* ---- the leader's side ----------------------------------------------------------------------- */
 
-static void test_handover_message_reaches_everybody_twice(void **state)
+TEST_WITH(test_handover_message_reaches_everybody_twice, setup, teardown)
 {
     struct pair *p = *state;
     assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 2);
@@ -104,7 +100,7 @@ static void shake_hands(struct shell *s, uint64_t peer)
     c->handshake.can = RGUARD_CAN_WARN;
 }
 
-static void test_a_keepalive_counts_once_and_only_intact(void **state)
+TEST_WITH(test_a_keepalive_counts_once_and_only_intact, setup, teardown)
 {
     struct pair *p = *state;
     rguard_replica *rep = &p->leader.rep;
@@ -127,7 +123,7 @@ static void test_a_keepalive_counts_once_and_only_intact(void **state)
     assert_false(rguard__keepalive_receive(ps, p->notice, p->len, &k));
 }
 
-static void test_once_a_term(void **state)
+TEST_WITH(test_once_a_term, setup, teardown)
 {
     struct pair *p = *state;
     assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 2);
@@ -140,7 +136,7 @@ static void test_once_a_term(void **state)
     assert_int_equal(p->leader.rep.peers.handover.notices_sent, 2);
 }
 
-static void test_only_a_leader_sends_one(void **state)
+TEST_WITH(test_only_a_leader_sends_one, setup, teardown)
 {
     struct pair *p = *state;
     assert_int_equal(rguard__handover_send(&p->follower.rep.peers), 0);
@@ -149,7 +145,7 @@ static void test_only_a_leader_sends_one(void **state)
     assert_int_equal(datagrams(&p->leader, 2), 0);
 }
 
-static void test_told_to_tell_nobody(void **state)
+TEST_WITH(test_told_to_tell_nobody, setup, teardown)
 {
     struct pair *p = *state;
     p->leader.rep.node.opt.no_notice = true;
@@ -163,7 +159,7 @@ static void test_told_to_tell_nobody(void **state)
 }
 
 /* Non-voters and nodes without a socket get no message, and the returned count shows that. */
-static void test_voters_only(void **state)
+TEST_WITH(test_voters_only, setup, teardown)
 {
     struct pair *p = *state;
     p->leader.servers[2].role = RAFT_STANDBY;
@@ -183,7 +179,7 @@ static void scribble(void *user)
     *(volatile uint8_t *)user = 1;
 }
 
-static void test_page_is_read_only(void **state)
+TEST_WITH(test_page_is_read_only, setup, teardown)
 {
     struct pair *p = *state;
     char text[256];
@@ -192,7 +188,7 @@ static void test_page_is_read_only(void **state)
 }
 
 /* Damage that gets past the mapping: no bit of the page may be wrong. */
-static void test_scribbled_page_sends_nothing(void **state)
+TEST_WITH(test_scribbled_page_sends_nothing, setup, teardown)
 {
     struct pair *p = *state;
     uint8_t *page = notice_page(&p->leader);
@@ -240,7 +236,7 @@ static void die_in_child(void *user)
 }
 
 /* The child shares the sockets: what it sends arrives here. */
-static void test_every_fatal_signal_sends_one(void **state)
+TEST_WITH(test_every_fatal_signal_sends_one, setup, teardown)
 {
     struct pair *p = *state;
     static const int how[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGKILL};
@@ -263,7 +259,7 @@ static void test_every_fatal_signal_sends_one(void **state)
 
 /* ---- the follower's side --------------------------------------------------------------------- */
 
-static void test_first_rank_campaigns_at_once(void **state)
+TEST_WITH(test_first_rank_campaigns_at_once, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 2);
@@ -281,7 +277,7 @@ static void test_first_rank_campaigns_at_once(void **state)
     assert_false(campaigns(&p->follower)); /* once */
 }
 
-static void test_duplicates_are_ignored(void **state)
+TEST_WITH(test_duplicates_are_ignored, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 2);
@@ -307,7 +303,7 @@ static uint64_t wait_of(struct pair *p, uint64_t id)
 }
 
 /* Whoever acknowledged more goes first; of equals, the lower id. */
-static void test_ranks(void **state)
+TEST_WITH(test_ranks, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 2);
@@ -350,7 +346,7 @@ static uint64_t first_successor(struct pair *p)
     return is_2 ? 2 : 3;
 }
 
-static void test_readiness_goes_before_priority_and_that_before_the_log(void **state)
+TEST_WITH(test_readiness_goes_before_priority_and_that_before_the_log, setup, teardown)
 {
     struct pair *p = *state;
     acknowledge(p, 2, 90,
@@ -381,7 +377,7 @@ static void test_readiness_goes_before_priority_and_that_before_the_log(void **s
     assert_int_equal(first_successor(p), 2);
 }
 
-static void test_rank_waits_its_turn(void **state)
+TEST_WITH(test_rank_waits_its_turn, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 3);
@@ -402,7 +398,7 @@ static unsigned far_away(struct rguard_channel *c)
     return 100;
 }
 
-static void test_a_step_includes_the_round_trip(void **state)
+TEST_WITH(test_a_step_includes_the_round_trip, setup, teardown)
 {
     struct pair *p = *state;
     static struct rguard_channel_ops ops;
@@ -431,7 +427,7 @@ static bool stands_in_the_next_term(struct pair *p, raft_id vote, raft_term hear
     return campaigns(s);
 }
 
-static void test_who_refused_the_successor_campaigns(void **state)
+TEST_WITH(test_who_refused_the_successor_campaigns, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 3);
@@ -441,7 +437,7 @@ static void test_who_refused_the_successor_campaigns(void **state)
 }
 
 /* Nonsense in the hints can cost time, never more. */
-static void test_hints_are_only_hints(void **state)
+TEST_WITH(test_hints_are_only_hints, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 2);
@@ -457,7 +453,7 @@ static void test_hints_are_only_hints(void **state)
     }
 }
 
-static void test_waits_for_its_own_disk(void **state)
+TEST_WITH(test_waits_for_its_own_disk, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 2);
@@ -471,7 +467,7 @@ static void test_waits_for_its_own_disk(void **state)
     assert_true(campaigns(&p->follower));
 }
 
-static void test_gives_up_after_an_election_timeout(void **state)
+TEST_WITH(test_gives_up_after_an_election_timeout, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 2);
@@ -485,7 +481,7 @@ static void test_gives_up_after_an_election_timeout(void **state)
 
 /* Before this node's rank is due, another node leads or requests votes, or this node has
  * a fault. */
-static void test_what_calls_it_off(void **state)
+TEST_WITH(test_what_calls_it_off, setup, teardown)
 {
     struct pair *p = *state;
     struct shell *s = &p->follower;
@@ -523,7 +519,7 @@ static void test_what_calls_it_off(void **state)
 
 /* ---- invalid handover messages --------------------------------------------------------------- */
 
-static void test_not_from_my_leader(void **state)
+TEST_WITH(test_not_from_my_leader, setup, teardown)
 {
     struct pair *p = *state;
     struct shell *s = &p->follower;
@@ -548,7 +544,7 @@ static void test_not_from_my_leader(void **state)
 }
 
 /* The message comes from an earlier boot of the leader, or from a peer that is not connected. */
-static void test_wrong_nonce(void **state)
+TEST_WITH(test_wrong_nonce, setup, teardown)
 {
     struct pair *p = *state;
     struct shell *s = &p->follower;
@@ -570,7 +566,7 @@ static void test_wrong_nonce(void **state)
     assert_int_equal(s->rep.peers.handover.notices_received, 0);
 }
 
-static void test_truncated_and_longer(void **state)
+TEST_WITH(test_truncated_and_longer, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 2);
@@ -586,7 +582,7 @@ static void test_truncated_and_longer(void **state)
     assert_int_equal(p->follower.rep.peers.handover.notices_received, 1);
 }
 
-static void test_every_bit_of_the_head(void **state)
+TEST_WITH(test_every_bit_of_the_head, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 2);
@@ -599,7 +595,7 @@ static void test_every_bit_of_the_head(void **state)
 }
 
 /* Garbage of any length, a quarter of it behind a magic word and version that are right. */
-static void test_garbage(void **state)
+TEST_WITH(test_garbage, setup, teardown)
 {
     struct pair *p = *state;
     uint64_t rng = 7;
@@ -622,7 +618,7 @@ static void test_garbage(void **state)
 }
 
 /* A head that is intact, with more hints than there can be, and as many as it says. */
-static void test_too_many_hints(void **state)
+TEST_WITH(test_too_many_hints, setup, teardown)
 {
     struct pair *p = *state;
     take_notice(p, 2);
@@ -640,34 +636,5 @@ static void test_too_many_hints(void **state)
 
 int main(void)
 {
-#define HANDOVER_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        HANDOVER_TEST(test_handover_message_reaches_everybody_twice),
-        HANDOVER_TEST(test_once_a_term),
-        HANDOVER_TEST(test_a_keepalive_counts_once_and_only_intact),
-        HANDOVER_TEST(test_only_a_leader_sends_one),
-        HANDOVER_TEST(test_told_to_tell_nobody),
-        HANDOVER_TEST(test_voters_only),
-        HANDOVER_TEST(test_page_is_read_only),
-        HANDOVER_TEST(test_scribbled_page_sends_nothing),
-        HANDOVER_TEST(test_every_fatal_signal_sends_one),
-        HANDOVER_TEST(test_first_rank_campaigns_at_once),
-        HANDOVER_TEST(test_duplicates_are_ignored),
-        HANDOVER_TEST(test_ranks),
-        HANDOVER_TEST(test_readiness_goes_before_priority_and_that_before_the_log),
-        HANDOVER_TEST(test_rank_waits_its_turn),
-        HANDOVER_TEST(test_who_refused_the_successor_campaigns),
-        HANDOVER_TEST(test_hints_are_only_hints),
-        HANDOVER_TEST(test_waits_for_its_own_disk),
-        HANDOVER_TEST(test_gives_up_after_an_election_timeout),
-        HANDOVER_TEST(test_what_calls_it_off),
-        HANDOVER_TEST(test_not_from_my_leader),
-        HANDOVER_TEST(test_wrong_nonce),
-        HANDOVER_TEST(test_truncated_and_longer),
-        HANDOVER_TEST(test_every_bit_of_the_head),
-        HANDOVER_TEST(test_garbage),
-        HANDOVER_TEST(test_too_many_hints),
-        HANDOVER_TEST(test_a_step_includes_the_round_trip),
-    };
-    return cmocka_run_group_tests_name("handover", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,16 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* These tests try the decision of replica/handover.c on all its inputs. */
 #include "raftlog/replica/handover.h"
+#include "unit.h"
 
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-
-#include <cmocka.h>
-
-static void only_a_handover_by_choice_waits_for_every_condition(void **state)
+TEST(only_a_handover_by_choice_waits_for_every_condition)
 {
-    (void)state;
     for (unsigned r = 0; r < RGUARD_HANDOVER_REASONS; r++) {
         const bool is_by_choice = r == RGUARD_HANDOVER_SLOW_SNAPSHOT ||
                                   r == RGUARD_HANDOVER_CUT_OFF ||
@@ -26,8 +20,5 @@ static void only_a_handover_by_choice_waits_for_every_condition(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(only_a_handover_by_choice_waits_for_every_condition),
-    };
-    return cmocka_run_group_tests_name("handover_reasons", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,13 +2,9 @@
 /* Tests the handshake. Nodes 1 and 2 have real logs, and the test hands each one's frames to the
  * other, so that both verdicts are seen. What counts is whether libraft gets the peer's messages.
  * Where a rule can be switched off, the same two nodes come to the opposite verdict without it. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define TERM       2u
 #define OURS       0xc1u /* cluster ids */
@@ -216,7 +212,7 @@ static uint64_t cluster_of(const struct node *n)
 /* ---- ids ------------------------------------------------------------------------------------- */
 
 /* Where both have an id, nothing else matters. */
-static void test_one_id(void **state)
+TEST_WITH(test_one_id, setup, teardown)
 {
     struct pair *p = *state;
     write_log(&p->a, 1, 9, TERM, 0);
@@ -228,7 +224,7 @@ static void test_one_id(void **state)
     assert_int_equal(p->a.s.rep.peers.refusals + p->b.s.rep.peers.refusals, 0);
 }
 
-static void test_two_ids(void **state)
+TEST_WITH(test_two_ids, setup, teardown)
 {
     struct pair *p = *state;
     write_both(p, 9);
@@ -244,7 +240,7 @@ static void test_two_ids(void **state)
 }
 
 /* Node 2 is started again and again. */
-static void test_a_refusal_is_logged_once(void **state)
+TEST_WITH(test_a_refusal_is_logged_once, setup, teardown)
 {
     struct pair *p = *state;
     rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
@@ -261,7 +257,7 @@ static void test_a_refusal_is_logged_once(void **state)
 }
 
 /* A refused node restarts with an empty directory, and joins the cluster as a recovering member. */
-static void test_a_stranger_that_starts_anew(void **state)
+TEST_WITH(test_a_stranger_that_starts_anew, setup, teardown)
 {
     struct pair *p = *state;
     write_both(p, 9);
@@ -281,7 +277,7 @@ static void test_a_stranger_that_starts_anew(void **state)
 }
 
 /* Release 0.1 sends no handshake, and none is expected. A cluster that has an id refuses it. */
-static void test_first_release(void **state)
+TEST_WITH(test_first_release, setup, teardown)
 {
     struct pair *p = *state;
     struct node *n = &p->a;
@@ -321,7 +317,7 @@ static void settle(struct pair *p)
 }
 
 /* Every member had the id in its log before the id became final. */
-static void test_an_id_that_is_in_the_log(void **state)
+TEST_WITH(test_an_id_that_is_in_the_log, setup, teardown)
 {
     struct pair *p = *state;
     write_both(p, 9);
@@ -336,7 +332,7 @@ static void test_an_id_that_is_in_the_log(void **state)
 }
 
 /* Node 2 runs on another cluster's directory, or on an old copy of its own. */
-static void test_records_that_are_of_no_cluster(void **state)
+TEST_WITH(test_records_that_are_of_no_cluster, setup, teardown)
 {
     struct pair *p = *state;
     write_both(p, 9);
@@ -353,7 +349,7 @@ static void test_records_that_are_of_no_cluster(void **state)
 
 /* Both were founding a cluster when they met, or node 2 has been emptied: it may have forgotten what it promised
  * to a cluster that was there before. */
-static void test_a_founder_beside_a_cluster(void **state)
+TEST_WITH(test_a_founder_beside_a_cluster, setup, teardown)
 {
     struct pair *p = *state;
     write_log(&p->b, 1, 1, TERM, 0);
@@ -378,7 +374,7 @@ static void test_a_founder_beside_a_cluster(void **state)
 }
 
 /* Node 2 has begun to found another one, and nobody has been answered there: it gives way. */
-static void test_a_cluster_that_gives_way(void **state)
+TEST_WITH(test_a_cluster_that_gives_way, setup, teardown)
 {
     struct pair *p = *state;
     write_log(&p->a, 1, 9, TERM + 1, 0);
@@ -391,7 +387,7 @@ static void test_a_cluster_that_gives_way(void **state)
     assert_int_equal(cluster_of(&p->b), OURS);
 }
 
-static void test_a_cluster_that_does_not(void **state)
+TEST_WITH(test_a_cluster_that_does_not, setup, teardown)
 {
     struct pair *p = *state;
     write_log(&p->a, 1, 9, TERM, 0);
@@ -406,7 +402,7 @@ static void test_a_cluster_that_does_not(void **state)
 
 #define LAST 200u
 
-static void test_one_log_continues_the_other(void **state)
+TEST_WITH(test_one_log_continues_the_other, setup, teardown)
 {
     struct pair *p = *state;
     write_log(&p->a, 1, LAST, TERM, 0);
@@ -419,7 +415,7 @@ static void test_one_log_continues_the_other(void **state)
 
 /* Node 2 has the founding entry alone: it may have lost the others, or have founded a cluster beside node 1's. Not so
  * where both have the same proposal from the founding. */
-static void test_a_founder_beside_records(void **state)
+TEST_WITH(test_a_founder_beside_records, setup, teardown)
 {
     struct pair *p = *state;
     write_log(&p->a, 1, LAST, TERM, 0);
@@ -436,7 +432,7 @@ static void test_a_founder_beside_records(void **state)
 
 /* Node 2 has the token with which the id of node 1 begins. With the founding entry alone it has only
  * missed the first election. Committed entries are those of a second cluster. */
-static void test_a_founder_knows_its_cluster_by_the_token(void **state)
+TEST_WITH(test_a_founder_knows_its_cluster_by_the_token, setup, teardown)
 {
     const uint64_t token = UINT64_C(0xf00d) << 32;
     struct pair *p = *state;
@@ -457,7 +453,7 @@ static void test_a_founder_knows_its_cluster_by_the_token(void **state)
 }
 
 /* Every member has written the founding entry by itself. */
-static void test_founding_entries_may_differ(void **state)
+TEST_WITH(test_founding_entries_may_differ, setup, teardown)
 {
     struct pair *p = *state;
     write_log(&p->a, 1, 9, TERM, 0);
@@ -467,7 +463,7 @@ static void test_founding_entries_may_differ(void **state)
 }
 
 /* Two leaders have gone on from the same entry: Raft will put that right. */
-static void test_forks(void **state)
+TEST_WITH(test_forks, setup, teardown)
 {
     struct pair *p = *state;
     write_both(p, LAST);
@@ -479,7 +475,7 @@ static void test_forks(void **state)
 }
 
 /* Snapshots cover entry 90 in both, and no leader truncates what is committed. */
-static void test_forks_in_what_is_committed(void **state)
+TEST_WITH(test_forks_in_what_is_committed, setup, teardown)
 {
     struct pair *p = *state;
     write_both(p, LAST);
@@ -495,7 +491,7 @@ static void test_forks_in_what_is_committed(void **state)
 }
 
 /* No leader writes two entries of one term to one place. */
-static void test_two_contents(void **state)
+TEST_WITH(test_two_contents, setup, teardown)
 {
     struct pair *p = *state;
     write_both(p, LAST);
@@ -512,7 +508,7 @@ static void test_two_contents(void **state)
 }
 
 /* The logs have more records than one range query covers. */
-static void test_long_logs(void **state)
+TEST_WITH(test_long_logs, setup, teardown)
 {
     const uint64_t last = 70000, place = 67000;
     struct pair *p = *state;
@@ -541,7 +537,7 @@ static void begin_to_compare(struct pair *p, unsigned times)
 }
 
 /* What one of them asks for, or has asked for, goes behind a snapshot. */
-static void test_records_are_trimmed_meanwhile(void **state)
+TEST_WITH(test_records_are_trimmed_meanwhile, setup, teardown)
 {
     struct pair *p = *state;
     write_both(p, LAST);
@@ -557,7 +553,7 @@ static void test_records_are_trimmed_meanwhile(void **state)
 }
 
 /* An answer needs records that are durable; the next question finds them so. */
-static void test_records_are_being_written(void **state)
+TEST_WITH(test_records_are_being_written, setup, teardown)
 {
     struct pair *p = *state;
     uint64_t data = 10;
@@ -583,7 +579,7 @@ static const struct rguard_handshake *known_of(struct node *n)
 }
 
 /* A peer's handshake acknowledges the last one that it has received. */
-static void test_repeated_until_heard(void **state)
+TEST_WITH(test_repeated_until_heard, setup, teardown)
 {
     struct pair *p = *state;
     struct node *n = &p->a;
@@ -602,7 +598,7 @@ static void test_repeated_until_heard(void **state)
     assert_int_equal(n->s.net.n_frames, 0);
 }
 
-static void test_an_older_one_comes_late(void **state)
+TEST_WITH(test_an_older_one_comes_late, setup, teardown)
 {
     struct pair *p = *state;
     struct node *n = &p->a;
@@ -619,7 +615,7 @@ static void test_an_older_one_comes_late(void **state)
 }
 
 /* A member that has lost its log no longer has what it had acknowledged. */
-static void test_a_leader_starts_over_with_a_peer(void **state)
+TEST_WITH(test_a_leader_starts_over_with_a_peer, setup, teardown)
 {
     struct pair *p = *state;
     struct raft_progress progress[2] = {{.match_index = 9}, {.next_index = 10, .match_index = 9}};
@@ -643,7 +639,7 @@ static void test_a_leader_starts_over_with_a_peer(void **state)
 }
 
 /* A muted node answers nobody. It is asked again when it next sends something. */
-static void test_muted(void **state)
+TEST_WITH(test_muted, setup, teardown)
 {
     struct pair *p = *state;
     struct node *n = &p->a;
@@ -675,7 +671,7 @@ static size_t scribble(uint8_t *body, size_t cap, uint64_t *rng)
 }
 
 /* Garbage frames can at worst get their sender refused until it restarts. */
-static void test_garbage(void **state)
+TEST_WITH(test_garbage, setup, teardown)
 {
     static const uint16_t types[] = {RGUARD_FRAME_HANDSHAKE, RGUARD_FRAME_RECORDS_ASK,
                                      RGUARD_FRAME_RECORDS};
@@ -701,7 +697,7 @@ static void test_garbage(void **state)
 }
 
 /* A leader overwrites the records while they are being compared. */
-static void test_records_are_truncated_meanwhile(void **state)
+TEST_WITH(test_records_are_truncated_meanwhile, setup, teardown)
 {
     static const uint64_t from[] = {2, 50, FORK, LAST};
     struct pair *p = *state;
@@ -722,7 +718,7 @@ static void test_records_are_truncated_meanwhile(void **state)
 
 /* The member could not be compared with at first: its log began too late. Now
  * both have one id. */
-static void test_a_refusal_ends_with_the_id(void **state)
+TEST_WITH(test_a_refusal_ends_with_the_id, setup, teardown)
 {
     struct pair *p = *state;
     write_log(&p->a, 1, 40, TERM, 0);
@@ -740,35 +736,5 @@ static void test_a_refusal_ends_with_the_id(void **state)
 
 int main(void)
 {
-#define CONTACTS_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        CONTACTS_TEST(test_one_id),
-        CONTACTS_TEST(test_two_ids),
-        CONTACTS_TEST(test_a_refusal_is_logged_once),
-        CONTACTS_TEST(test_a_stranger_that_starts_anew),
-        CONTACTS_TEST(test_first_release),
-        CONTACTS_TEST(test_an_id_that_is_in_the_log),
-        CONTACTS_TEST(test_records_that_are_of_no_cluster),
-        CONTACTS_TEST(test_a_founder_beside_a_cluster),
-        CONTACTS_TEST(test_a_cluster_that_gives_way),
-        CONTACTS_TEST(test_a_cluster_that_does_not),
-        CONTACTS_TEST(test_one_log_continues_the_other),
-        CONTACTS_TEST(test_a_founder_beside_records),
-        CONTACTS_TEST(test_a_founder_knows_its_cluster_by_the_token),
-        CONTACTS_TEST(test_founding_entries_may_differ),
-        CONTACTS_TEST(test_forks),
-        CONTACTS_TEST(test_forks_in_what_is_committed),
-        CONTACTS_TEST(test_two_contents),
-        CONTACTS_TEST(test_long_logs),
-        CONTACTS_TEST(test_records_are_trimmed_meanwhile),
-        CONTACTS_TEST(test_records_are_being_written),
-        CONTACTS_TEST(test_repeated_until_heard),
-        CONTACTS_TEST(test_an_older_one_comes_late),
-        CONTACTS_TEST(test_a_leader_starts_over_with_a_peer),
-        CONTACTS_TEST(test_muted),
-        CONTACTS_TEST(test_garbage),
-        CONTACTS_TEST(test_records_are_truncated_meanwhile),
-        CONTACTS_TEST(test_a_refusal_ends_with_the_id),
-    };
-    return cmocka_run_group_tests_name("contacts", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,15 +2,12 @@
 /* Tests the control entries that assign the cluster id and announce a member's return, and what a
  * recovering member may do. The node is node 1 of 3, with a real log. The entries are encoded as
  * protocol/cluster_id.c describes. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
 
 #include <raftguard/crc32c.h>
 
-#include <cmocka.h>
+#include "unit.h"
 
 #define TERM    5u
 #define OURS    0xc1u /* cluster ids */
@@ -171,7 +168,7 @@ static void restart(struct node *n)
     raft_free(entries);
 }
 
-static void test_an_id_is_taken_when_it_counts(void **state)
+TEST_WITH(test_an_id_is_taken_when_it_counts, setup, teardown)
 {
     struct node *n = *state;
     uint64_t at = receive(n, SAYS_CLUSTER, OURS, 0);
@@ -183,7 +180,7 @@ static void test_an_id_is_taken_when_it_counts(void **state)
 }
 
 /* A leader that has stored the id drops the frames of a peer whose handshake does not expect it. */
-static void test_the_peers_are_told_of_an_id_before_it_counts(void **state)
+TEST_WITH(test_the_peers_are_told_of_an_id_before_it_counts, setup, teardown)
 {
     struct node *n = *state;
     rguard__identity_process(&n->s.rep.peers);
@@ -195,7 +192,7 @@ static void test_the_peers_are_told_of_an_id_before_it_counts(void **state)
 }
 
 /* Whoever has answered a client has the id in its directory. */
-static void test_the_id_comes_before_the_next_command(void **state)
+TEST_WITH(test_the_id_comes_before_the_next_command, setup, teardown)
 {
     struct node *n = *state;
     struct raft_buffer buf = {.base = raft_malloc(BYTES), .len = BYTES};
@@ -208,7 +205,7 @@ static void test_the_id_comes_before_the_next_command(void **state)
     assert_int_equal(n->cluster_when_applied, OURS);
 }
 
-static void test_known_again_after_a_restart(void **state)
+TEST_WITH(test_known_again_after_a_restart, setup, teardown)
 {
     struct node *n = *state;
     uint64_t at = receive(n, SAYS_CLUSTER, OURS, 0);
@@ -219,7 +216,7 @@ static void test_known_again_after_a_restart(void **state)
 }
 
 /* Two leaders have named the cluster; each follower has both entries, in this order, or only one of them. */
-static void test_the_first_id_counts(void **state)
+TEST_WITH(test_the_first_id_counts, setup, teardown)
 {
     struct node *n = *state;
     receive(n, SAYS_CLUSTER, OURS, 0);
@@ -229,7 +226,7 @@ static void test_the_first_id_counts(void **state)
     assert_int_equal(cluster_of(n), OURS);
 }
 
-static void test_truncated_entries_say_nothing(void **state)
+TEST_WITH(test_truncated_entries_say_nothing, setup, teardown)
 {
     struct node *n = *state;
     uint64_t at = receive(n, SAYS_CLUSTER, OURS, 0);
@@ -253,7 +250,7 @@ static bool says_something(struct node *n, uint8_t *bytes, size_t len)
     return noted;
 }
 
-static void test_damaged_entries_say_nothing(void **state)
+TEST_WITH(test_damaged_entries_say_nothing, setup, teardown)
 {
     struct node *n = *state;
     uint8_t bytes[RGUARD_CONTROL_ENTRY_BYTES];
@@ -273,7 +270,7 @@ static void test_damaged_entries_say_nothing(void **state)
 }
 
 /* libraft 0.15 gives its barriers eight bytes that nobody has set. */
-static void test_other_barriers_say_nothing(void **state)
+TEST_WITH(test_other_barriers_say_nothing, setup, teardown)
 {
     struct node *n = *state;
     uint64_t rng = 3;
@@ -355,7 +352,7 @@ static void assert_said(struct node *n, uint32_t kind, uint64_t a, uint64_t b)
     assert_memory_equal(own->buf.base, expected, sizeof expected);
 }
 
-static void test_a_new_cluster_gets_its_id(void **state)
+TEST_WITH(test_a_new_cluster_gets_its_id, setup, teardown)
 {
     struct node *n = *state;
     lead(n);
@@ -383,7 +380,7 @@ static uint64_t first_id(struct node *n, uint32_t random)
 }
 
 /* A founder that has missed the first history may lead the first term of a second one. */
-static void test_the_first_leader_draws_a_fresh_id(void **state)
+TEST_WITH(test_the_first_leader_draws_a_fresh_id, setup, teardown)
 {
     struct node *n = *state;
     rguard__cluster_id_propose(&n->s.rep.peers, TOKEN);
@@ -399,7 +396,7 @@ static const struct rguard_handshake founder = {.can = RGUARD_CAN_CLUSTER,
 
 /* A first leader may fail with the only copy of its entry. It keeps its vote if its successor gives
  * the same id, which is right only if no voter can have lost anything. */
-static void test_first_leaders_with_one_token_give_one_id(void **state)
+TEST_WITH(test_first_leaders_with_one_token_give_one_id, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_peers *ps = &n->s.rep.peers;
@@ -416,7 +413,7 @@ static void test_first_leaders_with_one_token_give_one_id(void **state)
 
 /* After a split vote the leader has a later term. Release 0.1 may have led before it only if this
  * node or its one present peer could vote for that. */
-static void test_a_later_first_leader_gives_an_id_unless_the_first_release_has_stood(void **state)
+TEST_WITH(test_a_later_first_leader_gives_an_id_unless_the_first_release_has_stood, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_peers *ps = &n->s.rep.peers;
@@ -437,7 +434,7 @@ static void test_a_later_first_leader_gives_an_id_unless_the_first_release_has_s
 }
 
 /* All founders know the token, but that does not make it an id that they have agreed on. */
-static void test_a_later_leader_proposes_a_fresh_id(void **state)
+TEST_WITH(test_a_later_leader_proposes_a_fresh_id, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_peers *ps = &n->s.rep.peers;
@@ -452,7 +449,7 @@ static void test_a_later_leader_proposes_a_fresh_id(void **state)
 
 /* An absent member may have led and have entries that nobody else knows. It could then not be told
  * from a node of another cluster. */
-static void test_a_cluster_that_is_not_new(void **state)
+TEST_WITH(test_a_cluster_that_is_not_new, setup, teardown)
 {
     struct node *n = *state;
     lead(n);
@@ -462,7 +459,7 @@ static void test_a_cluster_that_is_not_new(void **state)
 }
 
 /* Members of the first release could not follow. */
-static void test_no_id_while_a_member_runs_the_first_release(void **state)
+TEST_WITH(test_no_id_while_a_member_runs_the_first_release, setup, teardown)
 {
     struct node *n = *state;
     lead(n);
@@ -474,7 +471,7 @@ static void test_no_id_while_a_member_runs_the_first_release(void **state)
 }
 
 /* The disk refuses: libraft gets its own bytes back, and frees them. */
-static void test_an_entry_that_is_refused(void **state)
+TEST_WITH(test_an_entry_that_is_refused, setup, teardown)
 {
     struct node *n = *state;
     lead(n);
@@ -499,7 +496,7 @@ static void commit(struct node *n)
 
 /* A cluster of the first release that has been upgraded, node by node. Each step waits until all have the one before:
  * who is away when the id begins to count has it in its log. */
-static void test_an_old_cluster_gets_its_id_in_two_steps(void **state)
+TEST_WITH(test_an_old_cluster_gets_its_id_in_two_steps, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_identity *i = &n->s.rep.peers.identity;
@@ -545,7 +542,7 @@ static void test_an_old_cluster_gets_its_id_in_two_steps(void **state)
 
 /* A leader announces a member's return once that member stores something, and once more when a
  * snapshot has taken it past that entry. */
-static void test_a_leader_announces_a_return(void **state)
+TEST_WITH(test_a_leader_announces_a_return, setup, teardown)
 {
     struct node *n = *state;
     rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
@@ -568,7 +565,7 @@ static void test_a_leader_announces_a_return(void **state)
     assert_said(n, SAYS_BACK, 3, 6);
 }
 
-static void test_only_its_own_announcement_ends_recovery(void **state)
+TEST_WITH(test_only_its_own_announcement_ends_recovery, setup, teardown)
 {
     struct node *n = *state;
     rguard__identity_mark_lost(&n->s.rep.peers);
@@ -589,7 +586,7 @@ static void test_only_its_own_announcement_ends_recovery(void **state)
 }
 
 /* Of two voters the other one has everything, so its announcement counts once it is on the disk. */
-static void test_of_two_voters_a_stored_announcement_counts(void **state)
+TEST_WITH(test_of_two_voters_a_stored_announcement_counts, setup, teardown)
 {
     struct node *n = *state;
     rguard__identity_mark_lost(&n->s.rep.peers);
@@ -610,7 +607,7 @@ static void test_of_two_voters_a_stored_announcement_counts(void **state)
 }
 
 /* The change that has left two voters may yet be overruled by the third. */
-static void test_two_voters_count_only_by_a_committed_change(void **state)
+TEST_WITH(test_two_voters_count_only_by_a_committed_change, setup, teardown)
 {
     struct node *n = *state;
     n->s.raft.configuration.n = 2;
@@ -628,7 +625,7 @@ static void test_two_voters_count_only_by_a_committed_change(void **state)
     assert_said(n, SAYS_BACK_2, 2, 6);
 }
 
-static void test_a_truncated_announcement_does_not_count(void **state)
+TEST_WITH(test_a_truncated_announcement_does_not_count, setup, teardown)
 {
     struct node *n = *state;
     rguard__identity_mark_lost(&n->s.rep.peers);
@@ -653,7 +650,7 @@ static uint64_t acknowledges(struct node *n)
 
 /* A recovering member may have acknowledged entries that it has lost, so it counts for
  * no commit. */
-static void test_a_recovering_member_acknowledges_what_is_committed(void **state)
+TEST_WITH(test_a_recovering_member_acknowledges_what_is_committed, setup, teardown)
 {
     struct node *n = *state;
     n->s.rep.libraft.matched_term = TERM;
@@ -677,7 +674,7 @@ static bool considers_a_vote(struct node *n)
 }
 
 /* A recovering member may have voted already, in any term. */
-static void test_a_recovering_member_has_no_vote(void **state)
+TEST_WITH(test_a_recovering_member_has_no_vote, setup, teardown)
 {
     struct node *n = *state;
     assert_true(considers_a_vote(n));
@@ -696,7 +693,7 @@ static void test_a_recovering_member_has_no_vote(void **state)
 /* ---- an empty directory ---------------------------------------------------------------------- */
 
 /* An empty node asks before it bootstraps. One that has voted, or is alone, need not ask. */
-static void test_who_asks(void **state)
+TEST_WITH(test_who_asks, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
@@ -724,7 +721,7 @@ static void on_put(struct raft_io_snapshot_put *req, int status)
 
 /* Neither a snapshot nor a restart makes a member forget a proposed id, on which the
  * leader relies. */
-static void test_a_proposal_is_remembered(void **state)
+TEST_WITH(test_a_proposal_is_remembered, setup, teardown)
 {
     struct node *n = *state;
     struct raft_io *io = &n->s.rep.libraft.io;
@@ -746,34 +743,5 @@ static void test_a_proposal_is_remembered(void **state)
 
 int main(void)
 {
-#define IDENTITY_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        IDENTITY_TEST(test_an_id_is_taken_when_it_counts),
-        IDENTITY_TEST(test_the_peers_are_told_of_an_id_before_it_counts),
-        IDENTITY_TEST(test_the_id_comes_before_the_next_command),
-        IDENTITY_TEST(test_known_again_after_a_restart),
-        IDENTITY_TEST(test_the_first_id_counts),
-        IDENTITY_TEST(test_truncated_entries_say_nothing),
-        IDENTITY_TEST(test_damaged_entries_say_nothing),
-        IDENTITY_TEST(test_other_barriers_say_nothing),
-        IDENTITY_TEST(test_a_new_cluster_gets_its_id),
-        IDENTITY_TEST(test_the_first_leader_draws_a_fresh_id),
-        IDENTITY_TEST(test_first_leaders_with_one_token_give_one_id),
-        IDENTITY_TEST(test_a_later_first_leader_gives_an_id_unless_the_first_release_has_stood),
-        IDENTITY_TEST(test_a_later_leader_proposes_a_fresh_id),
-        IDENTITY_TEST(test_a_cluster_that_is_not_new),
-        IDENTITY_TEST(test_no_id_while_a_member_runs_the_first_release),
-        IDENTITY_TEST(test_an_entry_that_is_refused),
-        IDENTITY_TEST(test_an_old_cluster_gets_its_id_in_two_steps),
-        IDENTITY_TEST(test_a_leader_announces_a_return),
-        IDENTITY_TEST(test_only_its_own_announcement_ends_recovery),
-        IDENTITY_TEST(test_of_two_voters_a_stored_announcement_counts),
-        IDENTITY_TEST(test_two_voters_count_only_by_a_committed_change),
-        IDENTITY_TEST(test_a_truncated_announcement_does_not_count),
-        IDENTITY_TEST(test_a_recovering_member_acknowledges_what_is_committed),
-        IDENTITY_TEST(test_a_recovering_member_has_no_vote),
-        IDENTITY_TEST(test_who_asks),
-        IDENTITY_TEST(test_a_proposal_is_remembered),
-    };
-    return cmocka_run_group_tests_name("identity", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

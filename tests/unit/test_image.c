@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Images and scrub: what damage does is found, what an image gives back is what was. */
 #include "test_trap_util.h"
+#include "unit.h"
 
 static rguard_arena *arena;
 static rguard_image *image;
@@ -111,9 +112,8 @@ static void child_all_kinds(void)
     }
 }
 
-static void test_an_image_gives_back_what_was(void **state)
+TEST(test_an_image_gives_back_what_was)
 {
-    (void)state;
     assert_exits(in_child(child_all_kinds), 0);
 }
 
@@ -204,15 +204,13 @@ static void child_fork_in_take(void)
     CHECK(rguard_image_restore(image, RGUARD_IMAGE_ALL) == 0 && p[0] == 2 && p[19999] == 2);
 }
 
-static void test_an_image_that_is_being_taken_is_not_valid(void **state)
+TEST(test_an_image_that_is_being_taken_is_not_valid)
 {
-    (void)state;
     assert_exits(in_child(child_fork_in_take), 0);
 }
 
-static void test_images_are_verified_and_sealed(void **state)
+TEST(test_images_are_verified_and_sealed)
 {
-    (void)state;
     assert_exits(in_child(child_declared), 0);
     assert_exits(in_child(child_damaged_image), 0);
     SKIP_UNDER_ASAN(NO_LANDING);
@@ -267,9 +265,8 @@ static void child_back_and_forth(void)
     }
 }
 
-static void test_two_images_of_one_arena(void **state)
+TEST(test_two_images_of_one_arena)
 {
-    (void)state;
     assert_exits(in_child(child_back_and_forth), 0);
 }
 
@@ -298,9 +295,8 @@ static void child_undeclared(void)
     CHECK(rguard_window_run(window, 3, 53, nothing, NULL, NULL) == 0);
 }
 
-static void test_an_image_has_nothing_undeclared(void **state)
+TEST(test_an_image_has_nothing_undeclared)
 {
-    (void)state;
     assert_exits(in_child(child_undeclared), 0);
 }
 
@@ -364,9 +360,8 @@ static void child_left_dying(void)
     CHECK(rguard_scrub_step(arena, 0, NULL) == 0);
 }
 
-static void test_slots_without_contents(void **state)
+TEST(test_slots_without_contents)
 {
-    (void)state;
     assert_exits(in_child(child_leave_quarantine), 0);
     assert_exits(in_child(child_left_dying), 0);
 }
@@ -429,26 +424,23 @@ static void child_scrub_rate(void)
     CHECK(stats_of(arena).scrub_passes == 0);
 }
 
-static void test_scrub(void **state)
+TEST(test_scrub)
 {
-    (void)state;
     assert_exits(in_child(child_scrub), 0);
     assert_exits(in_child_off("scrub", child_scrub_off), 0);
     assert_exits(in_child(child_scrub_rate), 0);
     assert_int_equal(rguard_scrub_step(NULL, 0, NULL), -EINVAL);
 }
 
-static void test_again_without_each_facility(void **state)
+TEST(test_again_without_each_facility)
 {
-    (void)state;
     assert_passes_forced("no-madv-guard");
     assert_passes_forced("no-memfd");
     assert_passes_forced("no-uffd");
 }
 
-static void test_steps_copy_each_changed_page_once(void **state)
+TEST(test_steps_copy_each_changed_page_once)
 {
-    (void)state;
     fill(RGUARD_SLOTS_GUARDED, RGUARD_SEAL_CANARY);
     for (size_t i = 1; i <= 5; i++) {
         assert_int_equal(rguard_touch(slots[i], 1), 0);
@@ -472,16 +464,5 @@ static void test_steps_copy_each_changed_page_once(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_an_image_gives_back_what_was),
-        cmocka_unit_test(test_images_are_verified_and_sealed),
-        cmocka_unit_test(test_an_image_that_is_being_taken_is_not_valid),
-        cmocka_unit_test(test_two_images_of_one_arena),
-        cmocka_unit_test(test_an_image_has_nothing_undeclared),
-        cmocka_unit_test(test_slots_without_contents),
-        cmocka_unit_test(test_scrub),
-        cmocka_unit_test(test_again_without_each_facility),
-        cmocka_unit_test(test_steps_copy_each_changed_page_once),
-    };
-    return cmocka_run_group_tests_name("image", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

@@ -4,6 +4,7 @@
  * from there. Two runs for each slot kind and seal: one with room, and one in an arena so small that its
  * pages keep passing from one size class to another. */
 #include "test_guard_util.h"
+#include "unit.h"
 
 #include <errno.h>
 
@@ -292,42 +293,36 @@ static void child_all_seals(void)
     }
 }
 
-static void test_packed(void **state)
+TEST(test_packed)
 {
-    (void)state;
     slots = RGUARD_SLOTS_PACKED;
     assert_exits(in_child(child_all_seals), 0);
 }
 
-static void test_guarded(void **state)
+TEST(test_guarded)
 {
-    (void)state;
     slots = RGUARD_SLOTS_GUARDED;
     assert_exits(in_child(child_all_seals), 0);
 }
 
-static void test_sampled(void **state)
+TEST(test_sampled)
 {
-    (void)state;
     slots = RGUARD_SLOTS_SAMPLED;
     assert_exits(in_child(child_all_seals), 0);
 }
 
-static void test_quarantined(void **state)
+TEST(test_quarantined)
 {
-    (void)state;
     slots = RGUARD_SLOTS_QUARANTINED;
     assert_exits(in_child(child_all_seals), 0);
 }
 
+TEST(test_again_with_mprotect_guards)
+{
+    assert_passes_forced("no-madv-guard");
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_packed),
-        cmocka_unit_test(test_guarded),
-        cmocka_unit_test(test_sampled),
-        cmocka_unit_test(test_quarantined),
-        cmocka_unit_test(test_again_with_mprotect_guards),
-    };
-    return cmocka_run_group_tests_name("image_model", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

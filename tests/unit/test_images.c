@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* How much of the loop's time a replica gives to images. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 static int restore(void *user, const void *data, size_t len)
 {
@@ -42,23 +38,17 @@ static uint64_t time_to_an_image(bool restores)
     return ms;
 }
 
-static void test_images_are_taken_in_steps_with_pauses(void **state)
+TEST(test_images_are_taken_in_steps_with_pauses)
 {
-    (void)state;
     assert_int_equal(time_to_an_image(true), 2 * 256);
 }
 
-static void test_an_engine_without_restore_is_imaged_at_once(void **state)
+TEST(test_an_engine_without_restore_is_imaged_at_once)
 {
-    (void)state;
     assert_int_equal(time_to_an_image(false), 0);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_images_are_taken_in_steps_with_pauses),
-        cmocka_unit_test(test_an_engine_without_restore_is_imaged_at_once),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,15 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The rule for JSON strings that all layers share. */
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include <cmocka.h>
-
 #include "guard/support/json.h"
 #include "guard/tool/json.h"
+#include "unit.h"
 
 static char output[256];
 
@@ -32,9 +29,8 @@ static const char *quoted(const char *text)
     return quoted_up_to(text, SIZE_MAX);
 }
 
-static void valid_utf8_passes_unchanged(void **state)
+TEST(valid_utf8_passes_unchanged)
 {
-    (void)state;
     assert_string_equal(quoted(""), "\"\"");
     assert_string_equal(quoted("Müller"), "\"Müller\"");
     assert_string_equal(quoted("€ 日本 😀"), "\"€ 日本 😀\"");
@@ -43,14 +39,13 @@ static void valid_utf8_passes_unchanged(void **state)
     assert_string_equal(quoted(EDGES), "\"" EDGES "\"");
 }
 
-static void quotes_and_control_characters_are_escaped(void **state)
+TEST(quotes_and_control_characters_are_escaped)
 {
-    (void)state;
     assert_string_equal(quoted("a\"b\\c/"), "\"a\\\"b\\\\c/\"");
     assert_string_equal(quoted("\x01\n\x1f \x7f"), "\"\\u0001\\u000a\\u001f \\u007f\"");
 }
 
-static void invalid_bytes_are_escaped_one_by_one(void **state)
+TEST(invalid_bytes_are_escaped_one_by_one)
 {
     static const char *const cases[][2] = {
         {"M\xfcller", "\"M\\u00fcller\""},                        /* Latin-1 */
@@ -63,15 +58,13 @@ static void invalid_bytes_are_escaped_one_by_one(void **state)
         {"\xf4\x90\x80\x80", "\"\\u00f4\\u0090\\u0080\\u0080\""}, /* above U+10FFFF */
         {"\xf5\x80\x80\x80", "\"\\u00f5\\u0080\\u0080\\u0080\""},
     };
-    (void)state;
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         assert_string_equal(quoted(cases[i][0]), cases[i][1]);
     }
 }
 
-static void a_truncated_character_is_escaped(void **state)
+TEST(a_truncated_character_is_escaped)
 {
-    (void)state;
     assert_string_equal(quoted("M\xc3"), "\"M\\u00c3\"");
     assert_string_equal(quoted("\xf0\x9f\x98"), "\"\\u00f0\\u009f\\u0098\"");
     assert_string_equal(quoted_up_to("Müller", 0), "\"\"");
@@ -87,9 +80,8 @@ static json_object *even_numbers(const struct json_generator *g, size_t i)
     return i % 2 == 0 ? JSON_OBJECT({"i", json_uint(i)}, {"none", json_array()}) : NULL;
 }
 
-static void the_tools_escape_alike_and_print_an_element_on_each_line(void **state)
+TEST(the_tools_escape_alike_and_print_an_element_on_each_line)
 {
-    (void)state;
     char *text;
     size_t len;
     FILE *to = open_memstream(&text, &len);
@@ -105,12 +97,5 @@ static void the_tools_escape_alike_and_print_an_element_on_each_line(void **stat
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(valid_utf8_passes_unchanged),
-        cmocka_unit_test(quotes_and_control_characters_are_escaped),
-        cmocka_unit_test(invalid_bytes_are_escaped_one_by_one),
-        cmocka_unit_test(a_truncated_character_is_escaped),
-        cmocka_unit_test(the_tools_escape_alike_and_print_an_element_on_each_line),
-    };
-    return cmocka_run_group_tests_name("json", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

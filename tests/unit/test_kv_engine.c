@@ -3,6 +3,7 @@
 /* The arena engine: against a model, against bad input, and in a window that is rolled back. */
 
 #include "test_kv_util.h"
+#include "unit.h"
 
 #include "guard/memory/arena.h" /* where an arena's bytes are */
 
@@ -21,11 +22,10 @@ static int read_value(const struct kv_engine *engine, struct kv_slice key, void 
     return rc != 0 ? rc : 1;
 }
 
-static void test_commands(void **state)
+TEST(test_commands)
 {
     struct kv_engine *e = open_engine();
     struct kv_engine_stats stats;
-    (void)state;
     assert_int_equal(set(e, text("a"), text("1")), KV_OK);
     assert_int_equal(set(e, text("b"), text("two")), KV_OK);
     assert_int_equal(set(e, text("a"), text("longer than before")), KV_OK);
@@ -55,14 +55,13 @@ static void test_commands(void **state)
 #define MODEL_KEYS 50
 
 /* Random commands against a plain array; digest and snapshot on the way. */
-static void test_against_a_model(void **state)
+TEST(test_against_a_model)
 {
     struct kv_engine *e = open_engine();
     struct kv_engine *copy = open_engine();
     static char values[MODEL_KEYS][9000];
     static char value[9000];
     uint64_t seed = 5;
-    (void)state;
     for (int round = 0; round < 4000; round++) {
         char key[16];
         uint64_t k = next_random(&seed) % MODEL_KEYS, what = next_random(&seed) % 100;
@@ -102,11 +101,10 @@ static void test_against_a_model(void **state)
 }
 
 /* Equal content, different past. */
-static void test_digest_is_of_content(void **state)
+TEST(test_digest_is_of_content)
 {
     struct kv_engine *a = open_engine();
     struct kv_engine *b = open_engine();
-    (void)state;
     set(a, text("k"), text("v"));
     set(a, text("l"), text("w"));
     set(b, text("l"), text("w2"));
@@ -123,13 +121,12 @@ static void test_digest_is_of_content(void **state)
     kv_engine_close(a);
 }
 
-static void test_limits_refuse(void **state)
+TEST(test_limits_refuse)
 {
     const struct kv_engine_limits limits = {.keys = 4, .pages = 3};
     struct kv_engine *e = NULL;
     char two_pages[4097] = "";
     struct kv_slice big = {two_pages, sizeof two_pages};
-    (void)state;
     assert_int_equal(kv_engine_open(&limits, &e), 0);
     assert_int_equal(set(e, text("a"), big), KV_OK);
     assert_int_equal(set(e, text("b"), big), KV_FULL);
@@ -157,9 +154,8 @@ static void expect_malformed(struct kv_engine *e, const void *cmd, size_t len)
 }
 
 /* The first test: the library asks its process once what the kernel can do. */
-static void test_guard_pages_are_no_limit(void **state)
+TEST(test_guard_pages_are_no_limit)
 {
-    (void)state;
     fflush(NULL);
     pid_t pid = fork();
     assert_true(pid >= 0);
@@ -185,14 +181,13 @@ static void test_guard_pages_are_no_limit(void **state)
     assert_int_equal(status, 0);
 }
 
-static void test_malformed_commands(void **state)
+TEST(test_malformed_commands)
 {
     struct kv_engine *e = open_engine();
     const struct kv_slice args[] = {text("key"), text("value")};
     size_t len;
     unsigned char *cmd = encode(KV_OP_SET, args, 2, &len);
     uint64_t seed = 3;
-    (void)state;
     set(e, text("k"), text("v"));
     uint64_t before = kv_engine_digest(e);
     for (size_t cut = 0; cut < 24; cut++) { /* 24: the first byte of padding */
@@ -235,13 +230,12 @@ static void test_malformed_commands(void **state)
     kv_engine_close(e);
 }
 
-static void test_a_bad_snapshot_changes_nothing(void **state)
+TEST(test_a_bad_snapshot_changes_nothing)
 {
     struct kv_engine *from = open_engine();
     struct kv_engine *e = open_engine();
     void *data = NULL;
     size_t len = 0;
-    (void)state;
     set(from, text("a"), text("some value"));
     set(from, text("b"), text("another"));
     set(e, text("mine"), text("kept"));
@@ -274,13 +268,12 @@ static void test_a_bad_snapshot_changes_nothing(void **state)
 }
 
 /* A bit that flips in memory: the two digests part, and no snapshot carries it away. */
-static void test_a_flip_shows(void **state)
+TEST(test_a_flip_shows)
 {
     struct kv_engine *e = open_engine();
     struct kv_slice value = {0};
     void *data = NULL;
     size_t len = 0;
-    (void)state;
     set(e, text("k"), text("value"));
     assert_true(kv_engine_get(e, "k", 1, &value));
     unsigned char *stored = (unsigned char *)(uintptr_t)value.data;
@@ -393,9 +386,8 @@ static int err_in_window(const char *deed, const char *detect, uint32_t kind, ui
     return v.kind == kind && v.class_ == class_ ? 0 : 5;
 }
 
-static void test_the_engine_errs_and_it_is_found(void **state)
+TEST(test_the_engine_errs_and_it_is_found)
 {
-    (void)state;
     struct rguard_guard_caps caps = {.size = sizeof caps};
     assert_int_equal(rguard_guard_caps(&caps), 0);
     bool audits = caps.userfaultfd_wp && caps.pagemap_scan;
@@ -668,11 +660,10 @@ static int use_damaged_key(void)
     return damage_then_use("kv/node");
 }
 
-static void test_no_damage_is_read(void **state)
+TEST(test_no_damage_is_read)
 {
     static int (*const cases[])(void) = {use_damaged_value, use_damaged_key, flip_every_bit};
     size_t n = sizeof cases / sizeof cases[0];
-    (void)state;
 #ifdef __SANITIZE_ADDRESS__
     n--; /* ASan ends the process where a length is damaged */
 #endif
@@ -684,9 +675,8 @@ static void test_no_damage_is_read(void **state)
     }
 }
 
-static void test_an_overrun_is_rolled_back(void **state)
+TEST(test_an_overrun_is_rolled_back)
 {
-    (void)state;
 #ifdef __SANITIZE_ADDRESS__
     skip(); /* ASan reports first and ends the process */
 #endif
@@ -728,31 +718,27 @@ static int overrun_outside_the_sample(void)
                                                                                : WRONG;
 }
 
-static void test_an_overrun_outside_the_sample_meets_a_canary_and_then_a_guard(void **state)
+TEST(test_an_overrun_outside_the_sample_meets_a_canary_and_then_a_guard)
 {
-    (void)state;
 #ifdef __SANITIZE_ADDRESS__
     skip(); /* ASan reports first and ends the process */
 #endif
     assert_int_equal(child_of(overrun_outside_the_sample, NULL), ROLLED_BACK);
 }
 
-static void test_a_double_free_is_rolled_back(void **state)
+TEST(test_a_double_free_is_rolled_back)
 {
-    (void)state;
     assert_int_equal(in_child("double_free", NULL, RGUARD_V_DOUBLE_FREE), ROLLED_BACK);
 }
 
-static void test_a_flip_is_stored_and_digested(void **state)
+TEST(test_a_flip_is_stored_and_digested)
 {
-    (void)state;
     assert_int_equal(in_child("bitflip", NULL, RGUARD_V_NONE), COMMITTED);
 }
 
 /* Without its detector each fault goes through. */
-static void test_detectors_off(void **state)
+TEST(test_detectors_off)
 {
-    (void)state;
 #ifdef RGUARD_TESTING
     assert_int_not_equal(in_child("overrun(1)", "guard_pages", RGUARD_V_SLOT_GUARD), ROLLED_BACK);
     assert_int_not_equal(in_child("double_free", "double_free", RGUARD_V_DOUBLE_FREE), ROLLED_BACK);
@@ -762,31 +748,12 @@ static void test_detectors_off(void **state)
 #endif
 }
 
-static void test_every_command_can_be_undone(void **state)
+TEST(test_every_command_can_be_undone)
 {
-    (void)state;
     assert_int_equal(in_child(NULL, NULL, RGUARD_V_NONE), ROLLED_BACK);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_guard_pages_are_no_limit),
-        cmocka_unit_test(test_commands),
-        cmocka_unit_test(test_against_a_model),
-        cmocka_unit_test(test_digest_is_of_content),
-        cmocka_unit_test(test_limits_refuse),
-        cmocka_unit_test(test_malformed_commands),
-        cmocka_unit_test(test_a_bad_snapshot_changes_nothing),
-        cmocka_unit_test(test_a_flip_shows),
-        cmocka_unit_test(test_no_damage_is_read),
-        cmocka_unit_test(test_an_overrun_is_rolled_back),
-        cmocka_unit_test(test_an_overrun_outside_the_sample_meets_a_canary_and_then_a_guard),
-        cmocka_unit_test(test_a_double_free_is_rolled_back),
-        cmocka_unit_test(test_a_flip_is_stored_and_digested),
-        cmocka_unit_test(test_the_engine_errs_and_it_is_found),
-        cmocka_unit_test(test_detectors_off),
-        cmocka_unit_test(test_every_command_can_be_undone),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -4,16 +4,13 @@
 
 #include "raftlog/resp/resp.h"
 
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include <cmocka.h>
-
 #include "common.h"
+#include "unit.h"
 
 static void feed(struct resp_parser *p, const char *data, size_t len)
 {
@@ -78,7 +75,7 @@ static void check_samples(const struct sample *samples, size_t n)
 }
 #define CHECK(samples) check_samples(samples, sizeof samples / sizeof samples[0])
 
-static void test_requests_in_any_pieces(void **state)
+TEST(test_requests_in_any_pieces)
 {
     static const struct sample samples[] = {
         {"*1\r\n$4\r\nPING\r\n", "[PING]"},
@@ -94,11 +91,10 @@ static void test_requests_in_any_pieces(void **state)
         {"*1\r\n$4\r\nPIN", ""},
         {"PIN", ""},
     };
-    (void)state;
     CHECK(samples);
 }
 
-static void test_the_first_bad_byte_ends_it(void **state)
+TEST(test_the_first_bad_byte_ends_it)
 {
     static const struct sample samples[] = {
         {"*x\r\n", "!invalid multibulk length"},
@@ -121,17 +117,15 @@ static void test_the_first_bad_byte_ends_it(void **state)
         {"set \"a\r\n", "!unbalanced quotes in request"},
         {"set \"a\"b\r\n", "!unbalanced quotes in request"},
     };
-    (void)state;
     CHECK(samples);
 }
 
 /* A length is believed only as far as the bytes that came. */
-static void test_announced_lengths_cost_nothing(void **state)
+TEST(test_announced_lengths_cost_nothing)
 {
     static const char head[] = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048576\r\n";
     struct resp_parser p;
     struct resp_request r;
-    (void)state;
     resp_init(&p);
     feed(&p, head, sizeof head - 1);
     assert_int_equal(resp_next(&p, &r), RESP_MORE);
@@ -179,21 +173,19 @@ static void pass_over(unsigned argc, size_t len)
     resp_free(&p);
 }
 
-static void test_requests_have_a_size_in_all(void **state)
+TEST(test_requests_have_a_size_in_all)
 {
-    (void)state;
     pass_over(1024, 65536);
     pass_over(2, 3 * RESP_MAX_REQUEST);
     pass_over(RESP_MAX_ARGS + 1, 1);
 }
 
-static void test_inline_has_a_size(void **state)
+TEST(test_inline_has_a_size)
 {
     struct resp_parser p;
     struct resp_request r;
     int status = RESP_MORE;
     char bytes[1000];
-    (void)state;
     memset(bytes, 'a', sizeof bytes);
     resp_init(&p);
     for (int i = 0; i < 100 && status == RESP_MORE; i++) {
@@ -207,14 +199,13 @@ static void test_inline_has_a_size(void **state)
 
 /* Garbage from an alphabet that reaches deep: the same in one piece and in odd ones, every argument
  * inside the buffer, no crash (the sanitizer builds watch the rest). */
-static void test_garbage(void **state)
+TEST(test_garbage)
 {
     static const char *const words[] = {"*1\r\n", "*3\r\n", "$3\r\n", "$0\r\n", "abc",  "\r\n",
                                         "\n",     "\"",     "'",      "\\x4",   " ",    "*",
                                         "$",      "-1",     "SET",    "\r",     "9999", "\0"};
     uint64_t seed = 7;
     unsigned requests = 0, errors = 0;
-    (void)state;
     for (int round = 0; round < 20000; round++) {
         char input[256], whole[1024], pieces[1024];
         size_t len = 0;
@@ -234,10 +225,9 @@ static void test_garbage(void **state)
     assert_true(errors > 1000);
 }
 
-static void test_random_bytes(void **state)
+TEST(test_random_bytes)
 {
     uint64_t seed = 99;
-    (void)state;
     for (int round = 0; round < 5000; round++) {
         struct resp_parser p;
         struct resp_request r;
@@ -258,12 +248,11 @@ static void test_random_bytes(void **state)
     }
 }
 
-static void test_idle_keeps_no_large_buffer(void **state)
+TEST(test_idle_keeps_no_large_buffer)
 {
     static char value[2000000];
     struct resp_parser p;
     struct resp_request r;
-    (void)state;
     resp_init(&p);
     for (int i = 0; i < 2; i++) {
         feed(&p, "*1\r\n$2000000\r\n", 14);
@@ -276,10 +265,9 @@ static void test_idle_keeps_no_large_buffer(void **state)
     resp_free(&p);
 }
 
-static void test_replies(void **state)
+TEST(test_replies)
 {
     struct resp_out o = {0};
-    (void)state;
     resp_simple(&o, "OK");
     resp_error(&o, "ERR unknown command '%s'", "a\r\n+OK");
     resp_integer(&o, -7);
@@ -296,16 +284,5 @@ static void test_replies(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_requests_in_any_pieces),
-        cmocka_unit_test(test_the_first_bad_byte_ends_it),
-        cmocka_unit_test(test_announced_lengths_cost_nothing),
-        cmocka_unit_test(test_requests_have_a_size_in_all),
-        cmocka_unit_test(test_inline_has_a_size),
-        cmocka_unit_test(test_garbage),
-        cmocka_unit_test(test_random_bytes),
-        cmocka_unit_test(test_idle_keeps_no_large_buffer),
-        cmocka_unit_test(test_replies),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

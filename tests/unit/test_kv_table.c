@@ -5,6 +5,7 @@
 #include "test_kv_util.h"
 
 #include "raftlog/tool/kv/server/context.h"
+#include "unit.h"
 
 #include <sys/mman.h>
 #include <unistd.h>
@@ -33,12 +34,11 @@ static struct rguard_arena_stats arena_stats(struct kv_engine *e, size_t which)
     return stats;
 }
 
-static void test_memory_follows_the_bytes(void **state)
+TEST(test_memory_follows_the_bytes)
 {
     enum { KEYS = 150000, VALUE = 64 };
     struct kv_engine *e = open_with((struct kv_engine_limits){0});
     struct kv_slice value;
-    (void)state;
     for (uint64_t key = 0; key < KEYS; key++) {
         memcpy(bytes, &key, sizeof key);
         assert_int_equal(set_as(e, KV_OP_SET_WIDE, key, VALUE), KV_OK);
@@ -78,14 +78,13 @@ static bool is_faulted_in_ahead(struct kv_engine *e, uint64_t keys)
     return resident % 2 != 0;
 }
 
-static void test_a_large_load_has_its_pages_faulted_in_ahead(void **state)
+TEST(test_a_large_load_has_its_pages_faulted_in_ahead)
 {
     enum { KEYS = 3600, VALUE = 10000 };
     const struct kv_engine_limits limits = {.unguarded = true};
     struct kv_engine *e = open_with(limits), *copy = open_with(limits);
     void *data;
     size_t len;
-    (void)state;
     for (uint64_t key = 0; key < KEYS; key++) {
         memcpy(bytes, &key, sizeof key);
         assert_int_equal(set_as(e, KV_OP_SET_WIDE, key, VALUE), KV_OK);
@@ -119,18 +118,16 @@ static uint64_t most_freed_at_once(void)
     return most;
 }
 
-static void test_a_large_table_is_freed_in_slices(void **state)
+TEST(test_a_large_table_is_freed_in_slices)
 {
-    (void)state;
     assert_in_range(most_freed_at_once(), 1, 2100);
 }
 
 /* A replica whose leader has no garbage is sent no entries that free it. */
-static void test_writes_alone_keep_garbage_down(void **state)
+TEST(test_writes_alone_keep_garbage_down)
 {
     enum { KEYS = 200 };
     struct kv_engine *e = open_with((struct kv_engine_limits){.buckets = 32});
-    (void)state;
     for (uint64_t i = 1; i <= 20 * KEYS; i++) {
         assert_int_equal(set_as(e, KV_OP_SET_WIDE, i, 1), KV_OK);
         if (i % KEYS == 0) {
@@ -143,10 +140,9 @@ static void test_writes_alone_keep_garbage_down(void **state)
 }
 
 /* The snapshot goes on in the detached table, while entries free that, or clear the next one. */
-static void test_a_snapshot_outlasts_a_flush(void **state)
+TEST(test_a_snapshot_outlasts_a_flush)
 {
     const struct kv_engine_limits limits = {.buckets = 128};
-    (void)state;
     for (unsigned slices = 0; slices < 4; slices++) {
         struct kv_engine *e = open_with(limits), *copy = open_with(limits);
         size_t size;
@@ -175,12 +171,11 @@ static void test_a_snapshot_outlasts_a_flush(void **state)
     }
 }
 
-static void test_wide_only_where_needed_and_understood(void **state)
+TEST(test_wide_only_where_needed_and_understood)
 {
     struct kv_engine *e = open_with((struct kv_engine_limits){.keys = 4, .bytes = 6 * 20});
     const struct kv_context ctx = {.store = kv_store_arena(e)};
     struct kv_backend_info said = {.role = RGUARD_ROLE_LEADER};
-    (void)state;
     said.upgraded = true;
     assert_int_equal(kv_set_op(&ctx, &said, 0), KV_OP_SET);
     assert_int_equal(kv_set_op(&ctx, &said, 4), KV_OP_SET_WIDE);
@@ -253,16 +248,14 @@ static unsigned freeze_and_change(unsigned snapshots)
     return wrong;
 }
 
-static void test_a_frozen_table_is_read_as_it_was(void **state)
+TEST(test_a_frozen_table_is_read_as_it_was)
 {
-    (void)state;
     assert_int_equal(freeze_and_change(100), 0);
 }
 
 /* Still there, or overwritten since, so that only the digest knows. */
-static void test_no_slices_of_damage(void **state)
+TEST(test_no_slices_of_damage)
 {
-    (void)state;
     for (int overwritten = 0; overwritten < 2; overwritten++) {
         struct kv_engine *e = open_with((struct kv_engine_limits){0});
         struct kv_slice value;
@@ -292,11 +285,10 @@ static char run(struct kv_engine *e, const struct kv_slice *argv, unsigned argc)
     return kv_result_answer(result)->bytes[0];
 }
 
-static void test_a_full_store_takes_all_or_nothing(void **state)
+TEST(test_a_full_store_takes_all_or_nothing)
 {
     struct kv_engine *e = open_with((struct kv_engine_limits){.bytes = 2 + KV_PAIR_BYTES});
     const struct kv_slice a = text("a"), b = text("b");
-    (void)state;
     set(e, a, a);
     assert_int_equal(run(e, (struct kv_slice[]){text("MSET"), a, b, b, b}, 5), '-');
     assert_int_equal(run(e, (struct kv_slice[]){text("RENAME"), a, text("aa")}, 3), '-');
@@ -327,12 +319,11 @@ static struct kv_slice exec(struct kv_engine *e, unsigned flags, int64_t now,
     return (struct kv_slice){kv_store_arena(e)->workspace->reply, kv_result_answer(result)->len};
 }
 
-static void test_a_full_store_discards_a_transaction(void **state)
+TEST(test_a_full_store_discards_a_transaction)
 {
     static const char oom[] = "-EXECABORT Transaction discarded because of: OOM ";
     const char *const grows[] = {"FLUSHALL", "SET b 1", "SET c 1", "SET d 1", NULL};
     struct kv_engine *e = open_with((struct kv_engine_limits){.bytes = 2 * (2 + KV_PAIR_BYTES)});
-    (void)state;
     set(e, text("a"), text("1"));
     const uint64_t digest = kv_engine_digest(e);
     assert_memory_equal(exec(e, KV_ATOMIC, 1, grows).data, oom, strlen(oom));
@@ -345,7 +336,7 @@ static void test_a_full_store_discards_a_transaction(void **state)
     kv_engine_close(e);
 }
 
-static void test_the_stage_answers_as_the_store_does(void **state)
+TEST(test_the_stage_answers_as_the_store_does)
 {
     static const char *const forms[] = {"SET # 12",
                                         "SET # abcdefgh PX 2",
@@ -374,7 +365,6 @@ static void test_the_stage_answers_as_the_store_does(void **state)
                                         "FLUSHALL"};
     struct kv_engine *staged = open_engine(), *direct = open_engine();
     uint64_t seed = 1;
-    (void)state;
     for (int64_t now = 1; now < 3000; now++) {
         char words[12][32];
         const char *lines[13] = {NULL};
@@ -412,11 +402,10 @@ static uint64_t plain_hash(uint64_t h, const void *data, size_t len)
     }
 }
 
-static void test_the_digest_of_pairs_is_that_of_earlier_releases(void **state)
+TEST(test_the_digest_of_pairs_is_that_of_earlier_releases)
 {
     struct kv_pair p[KV_BATCH];
     uint64_t seed = 1;
-    (void)state;
     for (size_t i = 0; i < 200; i++) {
         bytes[i] = (unsigned char)next_random(&seed);
     }
@@ -440,19 +429,5 @@ static void test_the_digest_of_pairs_is_that_of_earlier_releases(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_memory_follows_the_bytes),
-        cmocka_unit_test(test_a_large_load_has_its_pages_faulted_in_ahead),
-        cmocka_unit_test(test_a_large_table_is_freed_in_slices),
-        cmocka_unit_test(test_writes_alone_keep_garbage_down),
-        cmocka_unit_test(test_a_snapshot_outlasts_a_flush),
-        cmocka_unit_test(test_wide_only_where_needed_and_understood),
-        cmocka_unit_test(test_a_frozen_table_is_read_as_it_was),
-        cmocka_unit_test(test_a_full_store_takes_all_or_nothing),
-        cmocka_unit_test(test_a_full_store_discards_a_transaction),
-        cmocka_unit_test(test_the_stage_answers_as_the_store_does),
-        cmocka_unit_test(test_no_slices_of_damage),
-        cmocka_unit_test(test_the_digest_of_pairs_is_that_of_earlier_releases),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

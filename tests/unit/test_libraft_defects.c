@@ -10,14 +10,10 @@
  * it no longer does, the workaround has lost its reason. Logs are short, because the fixture copies
  * all of them at every step. */
 #include <raft/fixture.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
+#include "unit.h"
 #include "versions.h"
-
-#include <cmocka.h>
 
 #define SERVERS  3
 #define COMMANDS 32
@@ -447,9 +443,8 @@ static void others_go_on(void)
     }
 }
 
-static void test_d1_bare(void **state)
+TEST_WITH(test_d1_bare, NULL, teardown)
 {
-    (void)state;
     boot(0);
     struct command *second = failing_append();
     report_held_append(&w.servers[0]);
@@ -468,9 +463,8 @@ static void test_d1_bare(void **state)
 
 /* The failure is never reported: the process ends, the client does not know. test_raft_io.c shows
  * that a replica does that. */
-static void test_d1_worked_around(void **state)
+TEST_WITH(test_d1_worked_around, NULL, teardown)
 {
-    (void)state;
     boot(ALL_CURES);
     struct command *second = failing_append();
     others_go_on();
@@ -478,9 +472,8 @@ static void test_d1_worked_around(void **state)
 }
 
 /* Stepping down first, as a rewind does, would do as well: then the report does no harm. */
-static void test_d1_step_down(void **state)
+TEST_WITH(test_d1_step_down, NULL, teardown)
 {
-    (void)state;
     boot(OURS);
     struct command *second = failing_append();
     rguard__step_down(&w.servers[0].rep.libraft);
@@ -511,9 +504,8 @@ static double leaderless(unsigned workarounds)
     return timeouts;
 }
 
-static void test_d8(void **state)
+TEST_WITH(test_d8, NULL, teardown)
 {
-    (void)state;
     double bare = leaderless(0), cured = leaderless(CURE_D8);
     double off = leaderless(OURS);
     print_message("# D8: leaderless for %.2f election timeouts bare, %.2f cured\n", bare, cured);
@@ -523,9 +515,8 @@ static void test_d8(void **state)
 }
 
 /* A leader that lives is not disrupted: one that hears nothing from it is still turned away. */
-static void test_d8_living_leader_stays(void **state)
+TEST_WITH(test_d8_living_leader_stays, NULL, teardown)
 {
-    (void)state;
     boot(CURE_D8);
     raft_term term = w.servers[0].raft->current_term;
     cut(0, 2);
@@ -576,26 +567,23 @@ static void figure_8(unsigned workarounds)
     assert_false(has_applied(2, 'X'));
 }
 
-static void test_d11_bare(void **state)
+TEST_WITH(test_d11_bare, NULL, teardown)
 {
-    (void)state;
     figure_8(0);
     assert_true(has_applied(0, 'X')); /* committed, and gone */
     assert_false(one_history());
 }
 
 /* The barrier of the new term is not enough: its leader must not count before it is durable. */
-static void test_d11_switched_off(void **state)
+TEST_WITH(test_d11_switched_off, NULL, teardown)
 {
-    (void)state;
     figure_8(CURE_D8 | BARRIER);
     assert_true(has_applied(0, 'X'));
     assert_false(one_history());
 }
 
-static void test_d11_worked_around(void **state)
+TEST_WITH(test_d11_worked_around, NULL, teardown)
 {
-    (void)state;
     figure_8(CURE_D8 | CURE_D11);
     assert_false(has_applied(0, 'X'));
     assert_true(one_history());
@@ -643,9 +631,8 @@ static unsigned acknowledged(uint64_t from, uint64_t to)
     return n;
 }
 
-static void test_d13_bare(void **state)
+TEST_WITH(test_d13_bare, NULL, teardown)
 {
-    (void)state;
     leftovers(0);
     assert_int_equal(acknowledged(11, 13), 3);
     assert_int_equal(lost_at(0), 3); /* status 0, on one server only, which is dead */
@@ -654,17 +641,15 @@ static void test_d13_bare(void **state)
     assert_false(one_history());
 }
 
-static void test_d13_switched_off(void **state)
+TEST_WITH(test_d13_switched_off, NULL, teardown)
 {
-    (void)state;
     leftovers(CURE_D8);
     assert_int_equal(lost_at(0), 3);
     assert_false(one_history());
 }
 
-static void test_d13_worked_around(void **state)
+TEST_WITH(test_d13_worked_around, NULL, teardown)
 {
-    (void)state;
     leftovers(CURE_D8 | CURE_D13);
     assert_int_equal(acknowledged(11, 13), 3); /* later, and for a reason: server 0 has them */
     assert_int_equal(lost_at(0), 0);
@@ -675,9 +660,8 @@ static void test_d13_worked_around(void **state)
 
 /* ---- everything at once: nothing is made worse ----------------------------------------------- */
 
-static void test_all_schedules_with_all_workarounds(void **state)
+TEST_WITH(test_all_schedules_with_all_workarounds, NULL, teardown)
 {
-    (void)state;
     leftovers(ALL_CURES);
     assert_int_equal(lost_at(0), 0);
     assert_int_equal(lost_at(2), 0);
@@ -718,10 +702,9 @@ static void transfer_and_notice(void *user)
     _exit(leaders == 1 ? 0 : 79 + (int)leaders);
 }
 
-static void test_d14(void **state)
+TEST_WITH(test_d14, NULL, teardown)
 {
     char text[4096];
-    (void)state;
     boot(0);
     assert_true(died_of(forked(transfer_and_notice, NULL, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "are both leaders in term"));
@@ -734,21 +717,5 @@ static void test_d14(void **state)
 
 int main(void)
 {
-#define DEFECT_TEST(name) cmocka_unit_test_teardown(name, teardown)
-    const struct CMUnitTest tests[] = {
-        DEFECT_TEST(test_d1_bare),
-        DEFECT_TEST(test_d1_worked_around),
-        DEFECT_TEST(test_d1_step_down),
-        DEFECT_TEST(test_d8),
-        DEFECT_TEST(test_d8_living_leader_stays),
-        DEFECT_TEST(test_d11_bare),
-        DEFECT_TEST(test_d11_switched_off),
-        DEFECT_TEST(test_d11_worked_around),
-        DEFECT_TEST(test_d13_bare),
-        DEFECT_TEST(test_d13_switched_off),
-        DEFECT_TEST(test_d13_worked_around),
-        DEFECT_TEST(test_d14),
-        DEFECT_TEST(test_all_schedules_with_all_workarounds),
-    };
-    return cmocka_run_group_tests_name("libraft_defects", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,17 +2,13 @@
 /* D7: a peer that dies takes the survivors with it, by SIGPIPE, unless the process ignores it. Seen
  * on real processes: one that writes to a closed socket, with and without a replica open. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <sys/socket.h>
 #include <uv.h>
 
 #include "shell.h"
 
-#include <cmocka.h>
-
 #include "common.h"
+#include "unit.h"
 
 enum { BARE, WITH_REPLICA, KEEPS_SIGPIPE };
 
@@ -84,9 +80,8 @@ static int sigpipe(int how)
     return status;
 }
 
-static void test_d7(void **state)
+TEST(test_d7)
 {
-    (void)state;
     assert_true(died_of(sigpipe(BARE), SIGPIPE));
     assert_true(WIFEXITED(sigpipe(WITH_REPLICA)));
     assert_true(died_of(sigpipe(KEEPS_SIGPIPE), SIGPIPE)); /* the host asked for it */
@@ -94,6 +89,5 @@ static void test_d7(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_d7)};
-    return cmocka_run_group_tests_name("libraft_defects_sigpipe", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,14 +2,10 @@
 /* Which defects the libraft of this build has. Each is a short story, told to one stock server, that
  * returns whether it went wrong. The outcome must be what the tables of raftlog/libraft/README.md
  * say, where the symptoms are. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "puppet.h"
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 static bool d1(void)
 {
@@ -411,10 +407,9 @@ static void is_as_the_manual_says(void **state)
     assert_string_equal(sh_output, has);
 }
 
-static void test_the_adapter_works_around_its_defects(void **state)
+TEST(test_the_adapter_works_around_its_defects)
 {
     bool (*const stories[])(void) = {d31, d32, d33, d34, d35, d36};
-    (void)state;
     for (size_t i = 0; i < sizeof stories / sizeof *stories; i++) {
         assert_string_equal(outcome(stories[i], true), "no");
     }
@@ -426,29 +421,23 @@ static void differs(bool (*story)(void), bool stock_does)
     assert_string_equal(outcome(story, true), "no");
 }
 
-static void test_the_adapter_keeps_the_order(void **state)
+TEST(test_the_adapter_keeps_the_order)
 {
-    (void)state;
     differs(leader_applies_unstored, RGUARD_LIBRAFT >= 18);
     differs(follower_applies_unstored, RGUARD_LIBRAFT == 22);
     differs(first_leader_appends, RGUARD_LIBRAFT == 18);
 }
 
+#define D(n) {"D" #n, d##n}
+
 int main(void)
 {
-#define D(n)                                                       \
-    {                                                              \
-        "D" #n, is_as_the_manual_says, NULL, NULL, &(struct story) \
-        {                                                          \
-            "D" #n, d##n                                           \
-        }                                                          \
+    static struct story stories[] = {D(1),  D(2),  D(8),  D(11), D(13), D(14), D(15), D(16),
+                                     D(17), D(18), D(19), D(20), D(22), D(23), D(24), D(25),
+                                     D(26), D(27), D(28), D(29), D(30), D(31), D(32), D(33),
+                                     D(34), D(35), D(36), D(37), D(38), D(39), D(40), D(41)};
+    for (size_t i = 0; i < sizeof stories / sizeof *stories; i++) {
+        ADD_TEST(stories[i].name, is_as_the_manual_says, NULL, NULL, &stories[i]);
     }
-    const struct CMUnitTest stock[] = {D(1),  D(2),  D(8),  D(11), D(13), D(14), D(15), D(16),
-                                       D(17), D(18), D(19), D(20), D(22), D(23), D(24), D(25),
-                                       D(26), D(27), D(28), D(29), D(30), D(31), D(32), D(33),
-                                       D(34), D(35), D(36), D(37), D(38), D(39), D(40), D(41)};
-    const struct CMUnitTest adapted[] = {
-        cmocka_unit_test(test_the_adapter_works_around_its_defects),
-        cmocka_unit_test(test_the_adapter_keeps_the_order)};
-    return cmocka_run_group_tests(stock, NULL, NULL) + cmocka_run_group_tests(adapted, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -5,8 +5,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,10 +12,9 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "raftlog/storage/snapshot.h"
 #include "sh.h"
+#include "unit.h"
 #include "wal/disk/data_dir.h"
 
 #include <raftguard/crc32c.h>
@@ -237,10 +234,9 @@ static int receive(uint64_t index, size_t piece, uint8_t lies, unsigned *held)
 
 /* ---- storing and reading --------------------------------------------------------------------- */
 
-static void test_the_data_is_the_packed_stream(void **state)
+TEST_WITH(test_the_data_is_the_packed_stream, setup, teardown)
 {
     static uint8_t whole[MOST_DATA], in_pieces[MOST_DATA];
-    (void)state;
     assert_int_equal(store(&here, 2), 0);
     assert_int_equal(count_files(here.dir, ""), 1 + TABLES);
     assert_int_equal(read_all(&here, 2, MOST_DATA, whole), 0);
@@ -254,9 +250,8 @@ static void test_the_data_is_the_packed_stream(void **state)
         sh_run("sha256sum <%s | grep ^%s", table(4), strrchr(stored(&here, 2, 2), '-') + 1), 0);
 }
 
-static void test_damage_is_not_hashed_into_the_next_snapshot(void **state)
+TEST_WITH(test_damage_is_not_hashed_into_the_next_snapshot, setup, teardown)
 {
-    (void)state;
     assert_int_equal(store(&here, 4), 0);
     flip(table(5), 8000);
     assert_int_equal(store(&here, 5), 0);
@@ -272,9 +267,8 @@ static bool has_checked(const char *expected)
            strspn(expected, checked.names) == strlen(expected);
 }
 
-static void test_a_file_is_new_until_a_snapshot_with_it_has_passed(void **state)
+TEST_WITH(test_a_file_is_new_until_a_snapshot_with_it_has_passed, setup, teardown)
 {
-    (void)state;
     assert_int_equal(store(&here, 1), 0);
     assert_true(has_checked("123C"));
     checked.result = RGUARD_ECORRUPT;
@@ -287,18 +281,16 @@ static void test_a_file_is_new_until_a_snapshot_with_it_has_passed(void **state)
     assert_true(has_checked("45C"));
 }
 
-static void test_damage_after_the_check_is_not_hashed(void **state)
+TEST_WITH(test_damage_after_the_check_is_not_hashed, setup, teardown)
 {
-    (void)state;
     checked.damages = "2.sst";
     assert_int_equal(store(&here, 1), 0);
     checked.damages = NULL;
     assert_int_equal(verify(&here, 1), RGUARD_ECORRUPT);
 }
 
-static void test_a_file_that_has_grown_is_refused(void **state)
+TEST_WITH(test_a_file_that_has_grown_is_refused, setup, teardown)
 {
-    (void)state;
     assert_int_equal(store(&here, 4), 0);
     assert_int_equal(truncate(table(6), 10000), 0);
     assert_int_equal(store(&here, 5), RGUARD_ECORRUPT);
@@ -307,11 +299,10 @@ static void test_a_file_that_has_grown_is_refused(void **state)
     assert_int_equal(verify(&here, 4), RGUARD_ECORRUPT);
 }
 
-static void test_damage_beside_the_files_spares_the_engine(void **state)
+TEST_WITH(test_damage_beside_the_files_spares_the_engine, setup, teardown)
 {
     char name[64];
     struct rguard_snapshot_reader r;
-    (void)state;
     assert_int_equal(store(&here, 4), 0);
     assert_int_equal(rguard__reader_open(&r, here.disk, 4, 1), 0);
     const off_t len = (off_t)(80 + r.head.conf_bytes + r.links.begin + r.head.list_bytes + 12);
@@ -329,11 +320,10 @@ static void test_damage_beside_the_files_spares_the_engine(void **state)
     assert_false(here.disk->has_damaged_link);
 }
 
-static void test_a_snapshot_that_is_being_read_is_pinned(void **state)
+TEST_WITH(test_a_snapshot_that_is_being_read_is_pinned, setup, teardown)
 {
     struct rguard_snapshot_reader r;
     struct listing l;
-    (void)state;
     assert_int_equal(store(&here, 4), 0);
     assert_int_equal(store(&here, 5), 0);
     assert_int_equal(rguard__reader_open(&r, here.disk, 4, 1), 0);
@@ -345,9 +335,8 @@ static void test_a_snapshot_that_is_being_read_is_pinned(void **state)
     rguard__reader_close(&r);
 }
 
-static void test_files_follow_their_snapshot_into_quarantine(void **state)
+TEST_WITH(test_files_follow_their_snapshot_into_quarantine, setup, teardown)
 {
-    (void)state;
     assert_int_equal(store(&here, 4), 0);
     sh_exited(sh_run("cd %s && touch linked-notes && mv snap* quarantine-$(echo snap*)", here.dir),
               0);
@@ -358,10 +347,9 @@ static void test_files_follow_their_snapshot_into_quarantine(void **state)
 
 /* ---- receiving ------------------------------------------------------------------------------- */
 
-static void test_only_intact_files_are_held(void **state)
+TEST_WITH(test_only_intact_files_are_held, setup, teardown)
 {
     unsigned held;
-    (void)state;
     for (uint64_t index = 1; index <= 5; index++) {
         assert_int_equal(store(&there, index), 0);
     }
@@ -545,10 +533,9 @@ static unsigned load(uint64_t index, const char *patterns)
     return shared;
 }
 
-static void test_a_power_cut_at_any_step_loses_nothing_and_leaves_nothing(void **state)
+TEST_WITH(test_a_power_cut_at_any_step_loses_nothing_and_leaves_nothing, setup, teardown)
 {
     unsigned held;
-    (void)state;
     assert_int_equal(store(&there, 4), 0);
     synced.is_on = true;
     for (uint64_t index = 1; index <= 2; index++) {
@@ -575,11 +562,10 @@ static void test_a_power_cut_at_any_step_loses_nothing_and_leaves_nothing(void *
 
 /* ---- the format ------------------------------------------------------------------------------ */
 
-static void test_the_fixture_is_read(void **state)
+TEST_WITH(test_the_fixture_is_read, setup, teardown)
 {
     struct rguard_snapshot_reader r;
     struct listing l;
-    (void)state;
     sh_exited(sh_run("tar -xzf tests/fixtures/linked-snapshot.tar.gz -C %s", here.dir), 0);
     assert_true(rguard__snapshots_list(here.disk, &l) == 0 && l.n == 1);
     assert_int_equal(rguard__reader_open(&r, here.disk, l.files[0].index, l.files[0].term), 0);
@@ -590,12 +576,11 @@ static void test_the_fixture_is_read(void **state)
     rguard__reader_close(&r);
 }
 
-static void test_a_list_has_only_plain_names(void **state)
+TEST(test_a_list_has_only_plain_names)
 {
     static const char *const names[] = {"b", ".", "..", "../b", "b/", "/b", "!", " "};
     uint8_t list[256];
     struct rguard_links out;
-    (void)state;
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
         struct rguard_link two[] = {{.name = (char[]){"!"}}, {.name = strdup(names[i])}};
         const struct rguard_links l = {.each = two, .n = 2};
@@ -611,20 +596,5 @@ static void test_a_list_has_only_plain_names(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_the_data_is_the_packed_stream),
-        TEST(test_damage_is_not_hashed_into_the_next_snapshot),
-        TEST(test_a_file_is_new_until_a_snapshot_with_it_has_passed),
-        TEST(test_damage_after_the_check_is_not_hashed),
-        TEST(test_a_file_that_has_grown_is_refused),
-        TEST(test_damage_beside_the_files_spares_the_engine),
-        TEST(test_a_snapshot_that_is_being_read_is_pinned),
-        TEST(test_files_follow_their_snapshot_into_quarantine),
-        TEST(test_only_intact_files_are_held),
-        TEST(test_a_power_cut_at_any_step_loses_nothing_and_leaves_nothing),
-        TEST(test_the_fixture_is_read),
-        cmocka_unit_test(test_a_list_has_only_plain_names),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,6 +2,7 @@
 /* Snapshots with linked files travel among real replicas. The tests count the bytes that are sent,
  * and the engine (files_engine.h) checks every byte that it loads. */
 #include "files_cluster.h"
+#include "unit.h"
 
 /* Lets the transfer run until the follower has written so many whole @tables. */
 static void hold_after(unsigned tables)
@@ -37,9 +38,8 @@ static bool scrub_step(unsigned node)
 
 /* ---- tests ----------------------------------------------------------------------------------- */
 
-static void test_only_the_missing_files_are_sent(void **state)
+TEST_WITH(test_only_the_missing_files_are_sent, setup, teardown)
 {
-    (void)state;
     miss(3);
     come_back();
     finish();
@@ -52,9 +52,8 @@ static void test_only_the_missing_files_are_sent(void **state)
     assert_sent(3 + 1);
 }
 
-static void test_no_file_is_missing(void **state)
+TEST_WITH(test_no_file_is_missing, setup, teardown)
 {
-    (void)state;
     miss(0);
     come_back();
     finish();
@@ -63,9 +62,8 @@ static void test_no_file_is_missing(void **state)
 }
 
 /* The leader's tables then have exactly the names and sizes of the follower's. */
-static void test_files_are_not_matched_by_name(void **state)
+TEST_WITH(test_files_are_not_matched_by_name, setup, teardown)
 {
-    (void)state;
     miss(22);
     come_back();
     finish();
@@ -74,9 +72,8 @@ static void test_files_are_not_matched_by_name(void **state)
 
 /* The scrub is in the damaged file when the state is replaced, and must not hold that against the
  * new state. The test takes the scrub's steps itself, so no tick lets it see the load. */
-static void test_a_damaged_file_is_not_reused(void **state)
+TEST_WITH(test_a_damaged_file_is_not_reused, setup, teardown)
 {
-    (void)state;
     miss(3);
     t.most = 0;
     come_back();
@@ -97,9 +94,8 @@ static void test_a_damaged_file_is_not_reused(void **state)
 }
 
 /* A new snapshot would link the damaged file too, and push out an older one that is intact. */
-static void test_no_snapshot_is_stored_once_damage_is_known(void **state)
+TEST_WITH(test_no_snapshot_is_stored_once_damage_is_known, setup, teardown)
 {
-    (void)state;
     advance(FILES_STEP, AWAY);
     UNTIL(is_calm())
     rguard__disarm(&rep(0)->node, RGUARD_TIMER_TICK); /* The next tick would end the process. */
@@ -128,9 +124,8 @@ static int view_rising_files(void *user, void *view, const char *dir)
     return rv;
 }
 
-static void test_the_scrub_returns_to_old_files_however_fast_new_ones_come(void **state)
+TEST_WITH(test_the_scrub_returns_to_old_files_however_fast_new_ones_come, setup, teardown)
 {
-    (void)state;
     rep(0)->node.opt.repair = RGUARD_REPAIR_OFF; /* No tick ends the pass between two steps. */
     rep(0)->apply.engine.view_files = view_rising_files;
     advance(1, 1);
@@ -140,9 +135,8 @@ static void test_the_scrub_returns_to_old_files_however_fast_new_ones_come(void 
     }
 }
 
-static void test_a_list_in_many_chunks_some_of_which_are_lost(void **state)
+TEST_WITH(test_a_list_in_many_chunks_some_of_which_are_lost, setup, teardown)
 {
-    (void)state;
     miss(0);
     rep(0)->node.seams.chunk_bytes = 16;
     t.loses = 5;
@@ -152,18 +146,16 @@ static void test_a_list_in_many_chunks_some_of_which_are_lost(void **state)
     assert_sent(0);
 }
 
-static void test_lost_chunks_between_held_files(void **state)
+TEST_WITH(test_lost_chunks_between_held_files, setup, teardown)
 {
-    (void)state;
     miss(3);
     t.loses = 7;
     come_back();
     finish();
 }
 
-static void test_a_peer_without_links_gets_the_whole_stream(void **state)
+TEST_WITH(test_a_peer_without_links_gets_the_whole_stream, setup, teardown)
 {
-    (void)state;
     miss(1);
     switch_off("can_links");
     come_back();
@@ -172,9 +164,8 @@ static void test_a_peer_without_links_gets_the_whole_stream(void **state)
     assert_int_equal(t.listed, 0);
 }
 
-static void test_the_peer_goes_back_while_it_gets_the_list(void **state)
+TEST_WITH(test_the_peer_goes_back_while_it_gets_the_list, setup, teardown)
 {
-    (void)state;
     miss(1);
     rep(0)->node.seams.chunk_bytes = t.most = 200;
     come_back();
@@ -188,9 +179,8 @@ static void test_the_peer_goes_back_while_it_gets_the_list(void **state)
     assert_sent(FILES_TABLES);
 }
 
-static void test_a_sender_outlives_newer_snapshots(void **state)
+TEST_WITH(test_a_sender_outlives_newer_snapshots, setup, teardown)
 {
-    (void)state;
     miss(5);
     hold_after(1);
     for (int i = 0; i < 3; i++) {
@@ -201,9 +191,8 @@ static void test_a_sender_outlives_newer_snapshots(void **state)
 }
 
 /* Of the third table a part is sent twice. */
-static void test_a_newer_snapshot_keeps_the_files_that_have_arrived(void **state)
+TEST_WITH(test_a_newer_snapshot_keeps_the_files_that_have_arrived, setup, teardown)
 {
-    (void)state;
     miss(5);
     hold_after(2);
     const uint64_t index = rguard__snapshot_index(rep(0)->raft);
@@ -215,9 +204,8 @@ static void test_a_newer_snapshot_keeps_the_files_that_have_arrived(void **state
 }
 
 /* Its snapshot has the same index and term, but other names. */
-static void test_a_new_leader_keeps_the_files_that_have_arrived(void **state)
+TEST_WITH(test_a_new_leader_keeps_the_files_that_have_arrived, setup, teardown)
 {
-    (void)state;
     miss(5);
     hold_after(2);
     assert_int_equal(rguard_handover(rep(0)), 0);
@@ -226,9 +214,8 @@ static void test_a_new_leader_keeps_the_files_that_have_arrived(void **state)
     assert_in_range(t.sent, 5 * FILES_BYTES, 6 * FILES_BYTES + 1000);
 }
 
-static void test_a_close_leaves_no_file(void **state)
+TEST_WITH(test_a_close_leaves_no_file, setup, teardown)
 {
-    (void)state;
     const size_t before = names(AWAY, "linked-*");
     miss(5);
     hold_after(2);
@@ -237,9 +224,8 @@ static void test_a_close_leaves_no_file(void **state)
     assert_int_equal(names(AWAY, "tmp-*"), 0);
 }
 
-static void test_a_chunk_that_is_damaged_unnoticed(void **state)
+TEST_WITH(test_a_chunk_that_is_damaged_unnoticed, setup, teardown)
 {
-    (void)state;
     miss(3);
     switch_off("chunk_crc");
     assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "@at(1,7)bitflip(3)", NULL), 0);
@@ -250,9 +236,8 @@ static void test_a_chunk_that_is_damaged_unnoticed(void **state)
     assert_int_equal(t.members[0][AWAY].files.loads, 2);
 }
 
-static void test_a_full_disk(void **state)
+TEST_WITH(test_a_full_disk, setup, teardown)
 {
-    (void)state;
     miss(3);
     assert_int_equal(rguard_fp_set("raftlog/snapshot.receive", "@at(3)errno(ENOSPC)", NULL), 0);
     come_back();
@@ -263,9 +248,8 @@ static void test_a_full_disk(void **state)
 }
 
 /* A follower may ask for any range that the decoder lets pass. */
-static void test_requests_at_the_edges(void **state)
+TEST_WITH(test_requests_at_the_edges, setup, teardown)
 {
-    (void)state;
     miss(3);
     hold_after(0);
     struct rguard_snapshot_reader r;
@@ -292,9 +276,8 @@ static void test_requests_at_the_edges(void **state)
 }
 
 /* There are more groups than may send at once. Leaders may change, and then send bytes again. */
-static void test_many_groups(void **state)
+TEST_WITH(test_many_groups, setup_groups, teardown)
 {
-    (void)state;
     miss(1);
     come_back();
     finish();
@@ -304,26 +287,5 @@ static void test_many_groups(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_only_the_missing_files_are_sent),
-        TEST(test_no_file_is_missing),
-        TEST(test_files_are_not_matched_by_name),
-        TEST(test_a_damaged_file_is_not_reused),
-        TEST(test_no_snapshot_is_stored_once_damage_is_known),
-        TEST(test_the_scrub_returns_to_old_files_however_fast_new_ones_come),
-        TEST(test_a_list_in_many_chunks_some_of_which_are_lost),
-        TEST(test_lost_chunks_between_held_files),
-        TEST(test_a_peer_without_links_gets_the_whole_stream),
-        TEST(test_the_peer_goes_back_while_it_gets_the_list),
-        TEST(test_a_sender_outlives_newer_snapshots),
-        TEST(test_a_newer_snapshot_keeps_the_files_that_have_arrived),
-        TEST(test_a_new_leader_keeps_the_files_that_have_arrived),
-        TEST(test_a_close_leaves_no_file),
-        TEST(test_a_chunk_that_is_damaged_unnoticed),
-        TEST(test_a_full_disk),
-        TEST(test_requests_at_the_edges),
-        cmocka_unit_test_prestate_setup_teardown(test_many_groups, setup, teardown, &t),
-    };
-    return cmocka_run_group_tests_name("linked transfer", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,19 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Real replicas whose logs are longer than their budget in memory: what they keep, how they start,
  * and what a follower is sent. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdio.h>
 
 #include <fcntl.h>
 #include <sys/param.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
+#include "unit.h"
 #include "wal/log/log.h"
 #include "wal/log/read.h"
 #include "wal/log/truncate.h"
@@ -129,9 +125,8 @@ static int stop(void **state)
 
 /* ---- memory ---------------------------------------------------------------------------------- */
 
-static void test_a_start_loads_little_of_a_long_log_and_applies_all(void **state)
+TEST_WITH(test_a_start_loads_little_of_a_long_log_and_applies_all, NULL, stop)
 {
-    (void)state;
     start(3, 0);
     commit(300);
     const uint64_t digest = cluster_info(&c, 0).digest;
@@ -151,9 +146,8 @@ static void test_a_start_loads_little_of_a_long_log_and_applies_all(void **state
     assert_int_equal(cluster_info(&c, 0).digest, digest);
 }
 
-static void test_a_lone_voter_applies_its_log_during_the_start(void **state)
+TEST_WITH(test_a_lone_voter_applies_its_log_during_the_start, NULL, stop)
 {
-    (void)state;
     start(1, 0);
     commit(100);
     take_snapshots();
@@ -219,17 +213,15 @@ static void restart_without_peers(unsigned n)
     cluster_up(&c, 0);
 }
 
-static void test_a_start_does_not_read_evicted_entries_again(void **state)
+TEST_WITH(test_a_start_does_not_read_evicted_entries_again, NULL, stop)
 {
-    (void)state;
     restart_without_peers(100);
     cluster_down(&c, 0);
     assert_int_equal(try_start(50), 0);
 }
 
-static void test_a_wrong_envelope_in_an_evicted_entry_ends_the_start(void **state)
+TEST_WITH(test_a_wrong_envelope_in_an_evicted_entry_ends_the_start, NULL, stop)
 {
-    (void)state;
     uint8_t data[2 * KIB];
     struct rguard_wal_record record;
     restart_without_peers(100);
@@ -274,9 +266,8 @@ static bool has_replayed(struct cluster *all)
     return all_keep_the_budget(all) && rep(0)->libraft.replay.n == 0;
 }
 
-static void test_only_intact_entries_are_read_ahead(void **state)
+TEST_WITH(test_only_intact_entries_are_read_ahead, NULL, stop)
 {
-    (void)state;
     restart_without_peers(400);
     flip_a_bit(0, 351);
     rguard__disk_entries_ahead(&rep(0)->libraft, 2);
@@ -292,9 +283,8 @@ static void test_only_intact_entries_are_read_ahead(void **state)
 
 /* ---- followers ------------------------------------------------------------------------------- */
 
-static void test_a_follower_gets_evicted_entries(void **state)
+TEST_WITH(test_a_follower_gets_evicted_entries, NULL, stop)
 {
-    (void)state;
     start(3, 0);
     cluster_down(&c, 2);
     commit(300);
@@ -319,24 +309,21 @@ static uint64_t snapshots_sent_with_a_state_of(size_t bytes)
     return come_back();
 }
 
-static void test_the_log_is_sent_if_the_snapshot_is_larger(void **state)
+TEST_WITH(test_the_log_is_sent_if_the_snapshot_is_larger, NULL, stop)
 {
-    (void)state;
     assert_int_equal(snapshots_sent_with_a_state_of(500 * KIB), 0);
 }
 
-static void test_the_snapshot_is_sent_if_the_log_is_larger(void **state)
+TEST_WITH(test_the_snapshot_is_sent_if_the_log_is_larger, NULL, stop)
 {
-    (void)state;
     assert_int_equal(snapshots_sent_with_a_state_of(100 * KIB), 1);
 }
 
 /* ---- damage ---------------------------------------------------------------------------------- */
 
 /* No member has the entry any more, and no snapshot covers it yet. */
-static void test_a_snapshot_replaces_an_entry_that_cannot_be_read(void **state)
+TEST_WITH(test_a_snapshot_replaces_an_entry_that_cannot_be_read, NULL, stop)
 {
-    (void)state;
     start(3, 0);
     cluster_down(&c, 2);
     commit(100);
@@ -354,9 +341,8 @@ static bool has_whole_log(struct cluster *all)
     return rguard_wal_read(all->nodes[0].rep->node.wal, 50, &record, data, sizeof data) == 0;
 }
 
-static void test_a_peer_repairs_an_evicted_entry(void **state)
+TEST_WITH(test_a_peer_repairs_an_evicted_entry, NULL, stop)
 {
-    (void)state;
     start(3, 0);
     commit(100);
     rep(0)->node.opt.scrub_bytes_per_second = 1u << 30;
@@ -370,9 +356,8 @@ static bool has_a_snapshot(struct cluster *all)
     return rguard__snapshot_index(&all->nodes[0].raft) > 0;
 }
 
-static void test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot(void **state)
+TEST_WITH(test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot, NULL, stop)
 {
-    (void)state;
     start(1, 0);
     commit(100);
     const uint64_t digest = cluster_info(&c, 0).digest;
@@ -417,42 +402,23 @@ static uint64_t disk_bytes_of_lone_writes(uint64_t defaults, uint64_t blocked_ms
     return most;
 }
 
-static void test_the_newest_defaults_count_the_padding_of_lone_writes(void **state)
+TEST_WITH(test_the_newest_defaults_count_the_padding_of_lone_writes, NULL, stop)
 {
-    (void)state;
     assert_in_range(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_6, 1), 64 * KIB, 3 * 64 * KIB);
 }
 
-static void test_padding_is_not_worth_a_frequent_pause(void **state)
+TEST_WITH(test_padding_is_not_worth_a_frequent_pause, NULL, stop)
 {
-    (void)state;
     assert_true(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_6, 400) > 6 * 64 * KIB);
 }
 
-static void test_older_defaults_take_no_snapshot_for_padding(void **state)
+TEST_WITH(test_older_defaults_take_no_snapshot_for_padding, NULL, stop)
 {
-    (void)state;
     assert_true(disk_bytes_of_lone_writes(RGUARD_DEFAULTS_0_5, 1) > 1000 * KIB);
     assert_int_equal(rguard__snapshot_index(rep(0)->raft), 0);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(test_a_start_loads_little_of_a_long_log_and_applies_all, stop),
-        cmocka_unit_test_teardown(test_a_lone_voter_applies_its_log_during_the_start, stop),
-        cmocka_unit_test_teardown(test_a_start_does_not_read_evicted_entries_again, stop),
-        cmocka_unit_test_teardown(test_a_wrong_envelope_in_an_evicted_entry_ends_the_start, stop),
-        cmocka_unit_test_teardown(test_only_intact_entries_are_read_ahead, stop),
-        cmocka_unit_test_teardown(test_a_follower_gets_evicted_entries, stop),
-        cmocka_unit_test_teardown(test_the_log_is_sent_if_the_snapshot_is_larger, stop),
-        cmocka_unit_test_teardown(test_the_snapshot_is_sent_if_the_log_is_larger, stop),
-        cmocka_unit_test_teardown(test_a_snapshot_replaces_an_entry_that_cannot_be_read, stop),
-        cmocka_unit_test_teardown(test_a_peer_repairs_an_evicted_entry, stop),
-        cmocka_unit_test_teardown(test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot, stop),
-        cmocka_unit_test_teardown(test_the_newest_defaults_count_the_padding_of_lone_writes, stop),
-        cmocka_unit_test_teardown(test_padding_is_not_worth_a_frequent_pause, stop),
-        cmocka_unit_test_teardown(test_older_defaults_take_no_snapshot_for_padding, stop),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -8,6 +8,7 @@
 #include "guard/violation/violation.h"
 #include "raftlog/net/status.h"
 #include "raftlog/node/node.h"
+#include "unit.h"
 
 #include <sys/mman.h>
 
@@ -49,7 +50,7 @@ static void see(void *user, const char *code, const char *text)
     hear(user, RGUARD_LOG_WARN, text);
 }
 
-static void only_what_could_forge_a_line_is_escaped(void **state)
+TEST(only_what_could_forge_a_line_is_escaped)
 {
     static const char *const cases[][2] = {
         {"", ""},
@@ -59,7 +60,6 @@ static void only_what_could_forge_a_line_is_escaped(void **state)
         {"\xe2\x80\xa8\xe2\x80\xa9", "\\xe2\\x80\\xa8\\xe2\\x80\\xa9"},
         {"\x9b \xc0\x8a \xe2\n", "\\x9b \\xc0\\x8a \\xe2\\x0a"},
         {"\xf0\x9f", "\\xf0\\x9f"}};
-    (void)state;
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         assert_int_equal(rguard__escape(heard, sizeof heard, cases[i][0]), strlen(cases[i][1]));
         assert_string_equal(heard, cases[i][1]);
@@ -68,19 +68,17 @@ static void only_what_could_forge_a_line_is_escaped(void **state)
     }
 }
 
-static void a_text_is_cut_between_characters(void **state)
+TEST(a_text_is_cut_between_characters)
 {
     static const size_t lengths[] = {0, 0, 0, 3, 3, 3, 3, 7, 8, 8};
-    (void)state;
     for (size_t cap = 1; cap <= sizeof lengths / sizeof *lengths; cap++) {
         assert_int_equal(rguard__escape(heard, cap, "€\n."), lengths[cap - 1]);
         assert_int_equal(strlen(heard), lengths[cap - 1]);
     }
 }
 
-static void standard_error_gets_one_line(void **state)
+TEST(standard_error_gets_one_line)
 {
-    (void)state;
     listen_to_stderr();
     rguard_log_stderr(NULL, RGUARD_LOG_WARN, FORGED);
     rguard_log_to(NULL, NULL, RGUARD_LOG_WARN, FORGED);
@@ -89,10 +87,9 @@ static void standard_error_gets_one_line(void **state)
     assert_string_equal(written(), ESCAPED "\n" ESCAPED "\n\nraftguard: thrown: " ESCAPED "\n");
 }
 
-static void a_long_line_is_cut_only_if_it_has_an_escape(void **state)
+TEST(a_long_line_is_cut_only_if_it_has_an_escape)
 {
     char text[2 * RGUARD__LINE_BYTES] = "";
-    (void)state;
     memset(text, 'x', sizeof text - 1);
     listen_to_stderr();
     rguard_log_stderr(NULL, RGUARD_LOG_WARN, text);
@@ -104,28 +101,25 @@ static void a_long_line_is_cut_only_if_it_has_an_escape(void **state)
     assert_int_equal(strlen(heard), RGUARD__LINE_BYTES);
 }
 
-static void a_callback_gets_one_line(void **state)
+TEST(a_callback_gets_one_line)
 {
     static struct rguard_node node = {.opt = {.log = hear, .log_user = heard}};
-    (void)state;
     rguard_log_to(hear, heard, RGUARD_LOG_WARN, FORGED);
     assert_string_equal(heard, ESCAPED);
     rguard__say(&node, RGUARD_LOG_WARN, "it says %s", FORGED);
     assert_string_equal(heard, "it says " ESCAPED);
 }
 
-static void the_history_gets_one_line_of_a_trouble(void **state)
+TEST(the_history_gets_one_line_of_a_trouble)
 {
     struct rguard_status_reply reply = {.see = see, .user = heard};
-    (void)state;
     rguard__status_trouble(&reply, "disk_full", "%s", FORGED);
     assert_string_equal(heard, ESCAPED);
 }
 
-static void a_report_keeps_its_own_lines_and_gets_no_others(void **state)
+TEST(a_report_keeps_its_own_lines_and_gets_no_others)
 {
     const struct rguard_violation v = {.kind = RGUARD_V_MAGIC, .arena_id = 1, .arena = "a\nb"};
-    (void)state;
     listen_to_stderr();
     rguard__print_report(&v, true);
     assert_non_null(strstr(written(), "\n  arena a\\x0ab, thread 0\n  "));
@@ -133,13 +127,5 @@ static void a_report_keeps_its_own_lines_and_gets_no_others(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(only_what_could_forge_a_line_is_escaped),
-        cmocka_unit_test(a_text_is_cut_between_characters),
-        cmocka_unit_test(standard_error_gets_one_line),
-        cmocka_unit_test(a_long_line_is_cut_only_if_it_has_an_escape),
-        cmocka_unit_test(a_callback_gets_one_line),
-        cmocka_unit_test(the_history_gets_one_line_of_a_trouble),
-        cmocka_unit_test(a_report_keeps_its_own_lines_and_gets_no_others)};
-    return cmocka_run_group_tests_name("log_text", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -4,6 +4,7 @@
 #include "test_guard_util.h"
 
 #include "guard/memory/mitigations.h"
+#include "unit.h"
 
 static rguard_arena *arena;
 static rguard_window *window;
@@ -127,9 +128,8 @@ static void cure_all(void)
     cure(RGUARD_SLOTS_QUARANTINED, RGUARD__USE_AFTER_FREE);
 }
 
-static void test_each_bug_is_cured_for_every_length_but_only_at_its_site(void **state)
+TEST(test_each_bug_is_cured_for_every_length_but_only_at_its_site)
 {
-    (void)state;
     SKIP_UNDER_ASAN("the bugs fault");
     assert_exits(in_child(cure_all), 0);
 }
@@ -159,9 +159,8 @@ static void widen(void)
     CHECK(run(buggy) == RGUARD_EVIOLATION && step() == RGUARD__STEP_WIDENED && run(buggy) == 0);
 }
 
-static void test_an_access_beyond_the_padding_is_caught_and_widens_it(void **state)
+TEST(test_an_access_beyond_the_padding_is_caught_and_widens_it)
 {
-    (void)state;
     SKIP_UNDER_ASAN("the bugs fault");
     assert_exits(in_child(widen), 0);
 }
@@ -176,9 +175,8 @@ static void hit_an_old_slot(void)
     CHECK(run(buggy) == 0 && arena->hits[RGUARD__OVERRUN] == 1);
 }
 
-static void test_an_old_slot_has_the_whole_arena_mitigated(void **state)
+TEST(test_an_old_slot_has_the_whole_arena_mitigated)
 {
-    (void)state;
     assert_exits(in_child(hit_an_old_slot), 0);
 }
 
@@ -196,9 +194,8 @@ static void read_zeros(void)
     CHECK(make_slot(arena, 40) == dirty + 64 && rguard__raw_is(dirty, 0, 168));
 }
 
-static void test_a_slot_and_its_padding_read_as_zeros(void **state)
+TEST(test_a_slot_and_its_padding_read_as_zeros)
 {
-    (void)state;
     assert_exits(in_child(read_zeros), 0);
 }
 
@@ -221,9 +218,8 @@ static void rewind_each_error(void)
     }
 }
 
-static void test_a_rewind_takes_a_tolerated_error_back(void **state)
+TEST(test_a_rewind_takes_a_tolerated_error_back)
 {
-    (void)state;
     assert_exits(in_child(rewind_each_error), 0);
 }
 
@@ -256,9 +252,8 @@ static void write_where_it_is_tolerated(void)
     }
 }
 
-static void test_audit_and_scrub_excuse_padding_and_held_slots(void **state)
+TEST(test_audit_and_scrub_excuse_padding_and_held_slots)
 {
-    (void)state;
     SKIP_UNDER_ASAN("an examined window faults");
     assert_exits(in_child(write_where_it_is_tolerated), 0);
 }
@@ -292,9 +287,8 @@ static void hold_for_a_while(void)
     }
 }
 
-static void test_held_slots_are_bounded_and_come_back_with_an_image(void **state)
+TEST(test_held_slots_are_bounded_and_come_back_with_an_image)
 {
-    (void)state;
     assert_exits(in_child(hold_for_a_while), 0);
 }
 
@@ -315,9 +309,8 @@ static void pad_half_an_arena(void)
     }
 }
 
-static void test_padding_takes_a_quarter_of_an_arena_at_most(void **state)
+TEST(test_padding_takes_a_quarter_of_an_arena_at_most)
 {
-    (void)state;
     assert_exits(in_child(pad_half_an_arena), 0);
 }
 
@@ -343,9 +336,8 @@ static void take_the_room_of_held_slots(void)
     CHECK(stats_of(arena).live_slots == 0 && rguard_check(arena, RGUARD_CHECK_FULL, NULL) == 0);
 }
 
-static void test_held_slots_give_way_unless_a_rewind_needs_them(void **state)
+TEST(test_held_slots_give_way_unless_a_rewind_needs_them)
 {
-    (void)state;
     assert_exits(in_child(take_the_room_of_held_slots), 0);
 }
 
@@ -362,9 +354,8 @@ static void free_with_written_padding(void)
     }
 }
 
-static void test_the_free_of_a_padded_slot_is_no_damage_to_the_scrub(void **state)
+TEST(test_the_free_of_a_padded_slot_is_no_damage_to_the_scrub)
 {
-    (void)state;
     assert_exits(in_child(free_with_written_padding), 0);
 }
 
@@ -378,9 +369,8 @@ static enum rguard__step step_at(uint64_t index, uint64_t offset, uint8_t error,
     return rguard__mitigations_step(&table, index, false, &d, &m, &at);
 }
 
-static void test_a_block_from_before_its_mitigation_is_retried_twice(void **state)
+TEST(test_a_block_from_before_its_mitigation_is_retried_twice)
 {
-    (void)state;
     table = (struct rguard__mitigations){.n = 0};
     assert_int_equal(step_at(5, 100, RGUARD__DOUBLE_FREE, 0), RGUARD__STEP_WIDENED);
     assert_int_equal(step_at(7, 100, RGUARD__DOUBLE_FREE, 0), RGUARD__STEP_RETRY);
@@ -406,15 +396,13 @@ static void move_from_site_to_site(void)
     CHECK(steps == RGUARD__MITIGATION_STEPS);
 }
 
-static void test_sites_that_keep_changing_widen_to_all_in_few_steps(void **state)
+TEST(test_sites_that_keep_changing_widen_to_all_in_few_steps)
 {
-    (void)state;
     assert_exits(in_child(move_from_site_to_site), 0);
 }
 
-static void test_bugs_in_different_queries_stay_at_their_sites(void **state)
+TEST(test_bugs_in_different_queries_stay_at_their_sites)
 {
-    (void)state;
     const struct rguard__diagnosis d = {.error = RGUARD__USE_AFTER_FREE};
     table = (struct rguard__mitigations){.n = 0};
     for (unsigned site = 0; site < 8; site++) {
@@ -443,9 +431,8 @@ static bool misses(uint64_t caller, uint64_t len)
     return true;
 }
 
-static void test_a_scope_reaches_the_whole_site_in_few_misses_and_merges(void **state)
+TEST(test_a_scope_reaches_the_whole_site_in_few_misses_and_merges)
 {
-    (void)state;
     for (uint64_t callers = 1; callers < 20; callers++) {
         unsigned n = 0;
         table = (struct rguard__mitigations){.n = 0};
@@ -482,11 +469,10 @@ static size_t padding_after(uint8_t error, uint64_t by, unsigned affordable)
     return is_over ? rguard__padding_behind(has) : rguard__padding_before(has);
 }
 
-static void test_padding_follows_the_distance_on_each_side(void **state)
+TEST(test_padding_follows_the_distance_on_each_side)
 {
     static const size_t first[][2] = {{1, 64},      {64, 64},     {65, 128},
                                       {2048, 2048}, {2100, 4096}, {1 << 20, 65536}};
-    (void)state;
     for (unsigned i = 0; i < 6; i++) {
         table = (struct rguard__mitigations){.n = 0};
         assert_int_equal(padding_after(RGUARD__OVERRUN, first[i][0], 1), first[i][1]);
@@ -504,9 +490,8 @@ static void test_padding_follows_the_distance_on_each_side(void **state)
 }
 
 /* Those releases read only the coarse flags. They leave the steps zero, or copy them unread. */
-static void test_a_table_means_no_less_padding_to_releases_up_to_5(void **state)
+TEST(test_a_table_means_no_less_padding_to_releases_up_to_5)
 {
-    (void)state;
     for (unsigned step = 1; step <= RGUARD__LAST_STEP; step++) {
         const size_t bytes = rguard__padding_bytes(step);
         const unsigned level = bytes <= 64 ? 1 : bytes <= 2048 ? 2 : 3;
@@ -536,36 +521,20 @@ static void damage_each_byte(void)
     }
 }
 
-static void test_a_damaged_table_is_refused(void **state)
+TEST(test_a_damaged_table_is_refused)
 {
-    (void)state;
     assert_exits(in_child(damage_each_byte), 0);
 #ifdef RGUARD_TESTING
     assert_exits(in_child_off("mitigation_crc", damage_each_byte), 99);
 #endif
 }
 
+TEST(test_again_with_mprotect_guards)
+{
+    assert_passes_forced("no-madv-guard");
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_each_bug_is_cured_for_every_length_but_only_at_its_site),
-        cmocka_unit_test(test_an_access_beyond_the_padding_is_caught_and_widens_it),
-        cmocka_unit_test(test_an_old_slot_has_the_whole_arena_mitigated),
-        cmocka_unit_test(test_a_slot_and_its_padding_read_as_zeros),
-        cmocka_unit_test(test_a_rewind_takes_a_tolerated_error_back),
-        cmocka_unit_test(test_audit_and_scrub_excuse_padding_and_held_slots),
-        cmocka_unit_test(test_held_slots_are_bounded_and_come_back_with_an_image),
-        cmocka_unit_test(test_padding_takes_a_quarter_of_an_arena_at_most),
-        cmocka_unit_test(test_held_slots_give_way_unless_a_rewind_needs_them),
-        cmocka_unit_test(test_the_free_of_a_padded_slot_is_no_damage_to_the_scrub),
-        cmocka_unit_test(test_a_block_from_before_its_mitigation_is_retried_twice),
-        cmocka_unit_test(test_sites_that_keep_changing_widen_to_all_in_few_steps),
-        cmocka_unit_test(test_bugs_in_different_queries_stay_at_their_sites),
-        cmocka_unit_test(test_a_scope_reaches_the_whole_site_in_few_misses_and_merges),
-        cmocka_unit_test(test_padding_follows_the_distance_on_each_side),
-        cmocka_unit_test(test_a_table_means_no_less_padding_to_releases_up_to_5),
-        cmocka_unit_test(test_a_damaged_table_is_refused),
-        cmocka_unit_test(test_again_with_mprotect_guards),
-    };
-    return cmocka_run_group_tests_name("mitigations", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A member gives up its list of new addresses once a peer shows that the cluster has them. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
 
+#include "unit.h"
 #include "wal/disk/data_dir.h"
-
-#include <cmocka.h>
 
 #define LISTED "127.0.0.1:9102"
 #define LATER  "127.0.0.1:9202"
@@ -45,15 +41,13 @@ static bool gives_up_its_list(struct rguard_membership_msg card)
     return follows;
 }
 
-static void test_a_leaders_reply_ends_the_list(void **state)
+TEST(test_a_leaders_reply_ends_the_list)
 {
-    (void)state;
     assert_true(gives_up_its_list((struct rguard_membership_msg){.final = true}));
 }
 
-static void test_a_reply_with_old_addresses_does_not(void **state)
+TEST(test_a_reply_with_old_addresses_does_not)
 {
-    (void)state;
     assert_false(gives_up_its_list((struct rguard_membership_msg){.final = true, .moving = true}));
     assert_false(gives_up_its_list((struct rguard_membership_msg){.final = false}));
 }
@@ -81,19 +75,13 @@ static bool puts_its_list_into_the_log(struct rguard_membership_msg card)
     return due;
 }
 
-static void test_a_leader_asks_whether_its_list_is_outdated(void **state)
+TEST(test_a_leader_asks_whether_its_list_is_outdated)
 {
-    (void)state;
     assert_true(puts_its_list_into_the_log((struct rguard_membership_msg){.moving = true}));
     assert_false(puts_its_list_into_the_log((struct rguard_membership_msg){.moving = false}));
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_a_leaders_reply_ends_the_list),
-        cmocka_unit_test(test_a_reply_with_old_addresses_does_not),
-        cmocka_unit_test(test_a_leader_asks_whether_its_list_is_outdated),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -4,6 +4,7 @@
 #include "test_guard_util.h"
 
 #include "guard/support/output.h"
+#include "unit.h"
 
 #include <errno.h>
 #include <pty.h>
@@ -61,10 +62,9 @@ static bool line_arrives(void)
 }
 
 /* On a busy machine the lock may be held for too long, so the test counts many tries. */
-static void test_a_line_outlasts_another_writer(void **state)
+TEST(test_a_line_outlasts_another_writer)
 {
     unsigned arrived = 0;
-    (void)state;
     need_terminal();
     for (unsigned i = 0; i < 500 && arrived < 5; i++) {
         arrived += line_arrives();
@@ -74,10 +74,9 @@ static void test_a_line_outlasts_another_writer(void **state)
 
 int main(int argc, char **argv)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_a_line_outlasts_another_writer)};
     if (argc > 1 && strcmp(argv[1], "write") == 0) {
         rguard__output((const char *[]){"a line\n"}, 1, false);
         _exit(rguard__output_dropped() != 0);
     }
-    return cmocka_run_group_tests_name("output", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests what the peer table keeps and forgets. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 static struct shell s;
 static struct rguard_peers *const ps = &s.rep.peers;
@@ -25,9 +21,8 @@ static int teardown(void **state)
     return 0;
 }
 
-static void a_restart_clears_what_a_lost_connection_keeps(void **state)
+TEST_WITH(a_restart_clears_what_a_lost_connection_keeps, setup, teardown)
 {
-    (void)state;
     struct rguard_peer_state *c = shell_meet(&s, 2, 2000, RGUARD_CAN_READY);
     c->boot.read.acked = c->sent_snapshot = 7;
 
@@ -46,9 +41,8 @@ static void a_restart_clears_what_a_lost_connection_keeps(void **state)
     assert_true(rguard__peer_supported(ps, 2, RGUARD_CAN_READY));
 }
 
-static void a_full_table_gives_up_only_a_disconnected_peer(void **state)
+TEST_WITH(a_full_table_gives_up_only_a_disconnected_peer, setup, teardown)
 {
-    (void)state;
     shell_meet(&s, 2, 2000, 0);
     for (uint64_t id = 100; ps->n_states < RGUARD_CHANNEL_MAX_PEERS; id++) {
         rguard__peer_record(ps, id)->sent_snapshot = 7;
@@ -61,11 +55,5 @@ static void a_full_table_gives_up_only_a_disconnected_peer(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(a_restart_clears_what_a_lost_connection_keeps, setup,
-                                        teardown),
-        cmocka_unit_test_setup_teardown(a_full_table_gives_up_only_a_disconnected_peer, setup,
-                                        teardown),
-    };
-    return cmocka_run_group_tests_name("peer", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

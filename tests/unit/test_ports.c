@@ -1,17 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file tests that the nodes of a test never get the same port. */
 #include "ports.h"
+#include "unit.h"
 
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-
-#include <cmocka.h>
-
-static void test_ports_differ_before_any_is_bound(void **state)
+TEST(test_ports_differ_before_any_is_bound)
 {
     static unsigned last_call[UINT16_MAX + 1];
-    (void)state;
     for (unsigned call = 1; call <= 3 * DISTINCT_PORTS; call++) {
         const uint16_t port = free_port();
         assert_true(last_call[port] == 0 || call - last_call[port] >= DISTINCT_PORTS);
@@ -21,6 +15,5 @@ static void test_ports_differ_before_any_is_bound(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_ports_differ_before_any_is_bound)};
-    return cmocka_run_group_tests_name("ports", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests probation: which replies end it, which do not, and that a disagreement ends the process. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 static uint64_t any_digest(void *user)
 {
@@ -54,10 +50,9 @@ static bool over(const struct shell *s)
     return s->rep.node.state.recovery == RGUARD_LADDER_SERVING;
 }
 
-static void test_asks_everybody_from_the_loop(void **state)
+TEST(test_asks_everybody_from_the_loop)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     assert_int_equal(s.net.n_frames, 0); /* begin is called inside libraft */
     assert_true(s.net.armed[RGUARD_TIMER_PROBE]);
@@ -74,10 +69,9 @@ static void test_asks_everybody_from_the_loop(void **state)
     shell_fini(&s);
 }
 
-static void test_one_of_three_is_enough(void **state)
+TEST(test_one_of_three_is_enough)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     rguard__probe_digests(&s.rep);
     answer_from(&s, 3, 10, digest_of(10), 1);
@@ -86,10 +80,9 @@ static void test_one_of_three_is_enough(void **state)
     shell_fini(&s);
 }
 
-static void test_two_of_five(void **state)
+TEST(test_two_of_five)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 5);
     rguard__probe_digests(&s.rep);
     assert_int_equal(s.net.n_frames, 4);
@@ -104,10 +97,9 @@ static void test_two_of_five(void **state)
     shell_fini(&s);
 }
 
-static void test_alone(void **state)
+TEST(test_alone)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 1);
     rguard__probe_digests(&s.rep);
     assert_true(over(&s));
@@ -116,10 +108,9 @@ static void test_alone(void **state)
 }
 
 /* The only voter is a majority, but a non-voter is no part of it. */
-static void test_non_voter_needs_the_only_voter(void **state)
+TEST(test_non_voter_needs_the_only_voter)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 2);
     s.servers[0].role = RAFT_STANDBY;
     s.rep.node.divergence.index = 5;
@@ -148,10 +139,9 @@ static void wait_beside(struct shell *s, uint64_t last)
 
 /* A diverged replica leads unconfirmed only if all voters run, and the last one has had time to
  * disagree. */
-static void test_returning_voter_gets_time_to_disagree(void **state)
+TEST(test_returning_voter_gets_time_to_disagree)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     s.rep.node.divergence.index = 5;
     for (uint64_t peer = 2; peer <= 3; peer++) {
@@ -169,11 +159,10 @@ static void test_returning_voter_gets_time_to_disagree(void **state)
 }
 
 /* Not known, another index, a shape that is wrong: none of it counts, for or against. */
-static void test_what_does_not_count(void **state)
+TEST(test_what_does_not_count)
 {
     struct shell s;
     uint8_t body[64] = {0};
-    (void)state;
     on_probation(&s, 3);
     rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 9, digest_of(9), 0);
@@ -198,10 +187,9 @@ static void test_what_does_not_count(void **state)
 }
 
 /* A peer that has started anew knows nothing of an entry from before: another one is asked about. */
-static void test_peers_forget(void **state)
+TEST(test_peers_forget)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, 0, 0);
@@ -214,10 +202,9 @@ static void test_peers_forget(void **state)
     shell_fini(&s);
 }
 
-static void test_one_forgets_the_others_count(void **state)
+TEST(test_one_forgets_the_others_count)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 5);
     rguard__probe_digests(&s.rep);
     answer_from(&s, 3, 10, digest_of(10), 1);
@@ -237,11 +224,10 @@ static void ask_again(void *user)
 
 /* The peer has installed a snapshot beyond what this replica has applied, and its log is too short
  * to lead. A restarted process is not on probation, so a diverged one would be wrong again. */
-static void test_nothing_in_common_and_nobody_leads(void **state)
+TEST(test_nothing_in_common_and_nobody_leads)
 {
     struct shell s;
     char text[1024];
-    (void)state;
     on_probation(&s, 3);
     rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, 0, 0);
@@ -259,10 +245,9 @@ static void test_nothing_in_common_and_nobody_leads(void **state)
 
 /* Only this replica knows that entry 10 is committed, and so nobody else can lead: what the others have
  * applied is enough when nobody has led for long. */
-static void test_older_index_when_nobody_leads(void **state)
+TEST(test_older_index_when_nobody_leads)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     rguard__probe_digests(&s.rep);
     s.net.now_ms += 3 * s.rep.node.opt.election_ms - 1;
@@ -288,11 +273,10 @@ static void disagree(void *user)
 }
 
 /* The next process is not on probation: it must not start from a snapshot that may hold the same state. */
-static void test_disagreement_ends_the_process(void **state)
+TEST(test_disagreement_ends_the_process)
 {
     struct shell s;
     char text[1024], dir[128];
-    (void)state;
     on_probation(&s, 5);
     sh_make_dir(dir, sizeof dir);
     shell_open(&s, dir, "sync");
@@ -308,10 +292,9 @@ static void test_disagreement_ends_the_process(void **state)
 }
 
 /* The next process would come to the same state. It does not lead until somebody agrees. */
-static void test_rebuilt_and_still_diverged(void **state)
+TEST(test_rebuilt_and_still_diverged)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     s.rep.node.divergence.index = true;
     rguard__probe_digests(&s.rep);
@@ -326,10 +309,9 @@ static void test_rebuilt_and_still_diverged(void **state)
 }
 
 /* What was wrong at the entry may be overwritten since: a newer one is asked about. */
-static void test_diverged_and_right_again(void **state)
+TEST(test_diverged_and_right_again)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     s.rep.node.divergence.index = true;
     rguard__probe_digests(&s.rep);
@@ -347,11 +329,10 @@ static void hear_of_entry_5(void *user)
 }
 
 /* Nobody leads, and what the peer has is older than anything that is known here. */
-static void test_peer_is_too_old(void **state)
+TEST(test_peer_is_too_old)
 {
     struct shell s;
     char text[1024];
-    (void)state;
     on_probation(&s, 3);
     rguard__probe_digests(&s.rep);
     s.rep.apply.digests.ring[5] = (struct rguard_digest_at){0, 0};
@@ -362,10 +343,9 @@ static void test_peer_is_too_old(void **state)
     shell_fini(&s);
 }
 
-static void test_disagreement_outside_probation_is_somebody_elses(void **state)
+TEST(test_disagreement_outside_probation_is_somebody_elses)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, digest_of(10), 1);
@@ -384,10 +364,9 @@ static uint64_t asked_about(struct shell *s)
 }
 
 /* The same index again and again, until nobody can be expected to remember it. */
-static void test_index_is_chosen_again(void **state)
+TEST(test_index_is_chosen_again)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 5);
     assert_int_equal(asked_about(&s), 10);
     answer_from(&s, 2, 10, digest_of(10), 1);
@@ -409,10 +388,9 @@ static void test_index_is_chosen_again(void **state)
 }
 
 /* Barriers and configurations have no digest: the command before them is asked about. */
-static void test_last_entry_was_no_command(void **state)
+TEST(test_last_entry_was_no_command)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     applied(&s, 11, false);
     applied(&s, 12, false);
@@ -422,10 +400,9 @@ static void test_last_entry_was_no_command(void **state)
 
 /* An entry that is not a command has the digest of the command before it, wherever a loop step has
  * ended, because a peer may have stopped at such an entry. */
-static void test_every_entry_has_a_digest(void **state)
+TEST(test_every_entry_has_a_digest)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     s.rep.apply.digests.present = 77;
     s.rep.apply.digests.index = 0; /* as after a snapshot: nobody knows what lies before */
@@ -443,10 +420,9 @@ static void test_every_entry_has_a_digest(void **state)
     shell_fini(&s);
 }
 
-static void test_without_a_digest(void **state)
+TEST(test_without_a_digest)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     s.rep.apply.engine.digest = NULL;
     rguard__probe_digests(&s.rep);
@@ -455,10 +431,9 @@ static void test_without_a_digest(void **state)
     shell_fini(&s);
 }
 
-static void test_stays_silent_when_not_asked_for(void **state)
+TEST(test_stays_silent_when_not_asked_for)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     rguard__probe_digests(&s.rep); /* a timer that was late */
@@ -500,10 +475,9 @@ static void ask(struct shell *s, uint64_t peer, uint64_t index)
 }
 
 /* What is not applied yet is answered when it is; only the last question of a peer counts. */
-static void test_answers_later_what_it_does_not_know_yet(void **state)
+TEST(test_answers_later_what_it_does_not_know_yet)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     fake_channel_drain(&s.net, 0);
@@ -532,10 +506,9 @@ static void test_answers_later_what_it_does_not_know_yet(void **state)
     shell_fini(&s);
 }
 
-static void test_answers_what_it_knows(void **state)
+TEST(test_answers_what_it_knows)
 {
     struct shell s;
-    (void)state;
     on_probation(&s, 3);
     s.rep.node.state.recovery = RGUARD_LADDER_SERVING;
     assert_reply(&s, 10, true);
@@ -552,30 +525,5 @@ static void test_answers_what_it_knows(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_asks_everybody_from_the_loop),
-        cmocka_unit_test(test_one_of_three_is_enough),
-        cmocka_unit_test(test_two_of_five),
-        cmocka_unit_test(test_alone),
-        cmocka_unit_test(test_non_voter_needs_the_only_voter),
-        cmocka_unit_test(test_returning_voter_gets_time_to_disagree),
-        cmocka_unit_test(test_what_does_not_count),
-        cmocka_unit_test(test_peers_forget),
-        cmocka_unit_test(test_one_forgets_the_others_count),
-        cmocka_unit_test(test_nothing_in_common_and_nobody_leads),
-        cmocka_unit_test(test_older_index_when_nobody_leads),
-        cmocka_unit_test(test_disagreement_ends_the_process),
-        cmocka_unit_test(test_rebuilt_and_still_diverged),
-        cmocka_unit_test(test_diverged_and_right_again),
-        cmocka_unit_test(test_peer_is_too_old),
-        cmocka_unit_test(test_disagreement_outside_probation_is_somebody_elses),
-        cmocka_unit_test(test_index_is_chosen_again),
-        cmocka_unit_test(test_last_entry_was_no_command),
-        cmocka_unit_test(test_every_entry_has_a_digest),
-        cmocka_unit_test(test_without_a_digest),
-        cmocka_unit_test(test_stays_silent_when_not_asked_for),
-        cmocka_unit_test(test_answers_what_it_knows),
-        cmocka_unit_test(test_answers_later_what_it_does_not_know_yet),
-    };
-    return cmocka_run_group_tests_name("probation", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

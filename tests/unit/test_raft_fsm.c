@@ -2,13 +2,9 @@
 /* raft_fsm around an engine that says no: to an entry once (a new process may do better), to the
  * same entry again (it is poison: quiet, intact, nothing is applied any more), to a snapshot. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define TERM    5u
 #define INDEX   7u
@@ -120,7 +116,7 @@ static void refuse_once(struct node *n)
 
 /* ---- an entry -------------------------------------------------------------------------------- */
 
-static void test_first_refusal_is_recorded(void **state)
+TEST_WITH(test_first_refusal_is_recorded, setup, teardown)
 {
     struct node *n = *state;
     assert_int_equal(n->s.rep.apply.poison.count, 0);
@@ -130,7 +126,7 @@ static void test_first_refusal_is_recorded(void **state)
     assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_SERVING);
 }
 
-static void test_second_refusal_is_poison(void **state)
+TEST_WITH(test_second_refusal_is_poison, setup, teardown)
 {
     struct node *n = *state;
     refuse_once(n);
@@ -150,7 +146,7 @@ static void test_second_refusal_is_poison(void **state)
 }
 
 /* A leader steps down before it falls silent, and does not start an election about it again. */
-static void test_poison_on_a_leader(void **state)
+TEST_WITH(test_poison_on_a_leader, setup, teardown)
 {
     struct node *n = *state;
     uint8_t datagram[512];
@@ -166,7 +162,7 @@ static void test_poison_on_a_leader(void **state)
 }
 
 /* The engine was fixed, or the disk has space again: the failure count goes. */
-static void test_a_fixed_engine_clears_the_failure_count(void **state)
+TEST_WITH(test_a_fixed_engine_clears_the_failure_count, setup, teardown)
 {
     struct node *n = *state;
     refuse_once(n);
@@ -181,7 +177,7 @@ static void test_a_fixed_engine_clears_the_failure_count(void **state)
 }
 
 /* What is noted is one entry. Another one that is refused has its own first time. */
-static void test_another_entry_is_not_the_same(void **state)
+TEST_WITH(test_another_entry_is_not_the_same, setup, teardown)
 {
     struct node *n = *state;
     refuse_once(n);
@@ -198,7 +194,7 @@ static void test_another_entry_is_not_the_same(void **state)
 }
 
 /* A damaged failure count is ignored: the engine is asked again, and nothing is poisoned. */
-static void test_a_damaged_failure_count_is_ignored(void **state)
+TEST_WITH(test_a_damaged_failure_count_is_ignored, setup, teardown)
 {
     struct node *n = *state;
     char path[192];
@@ -229,7 +225,7 @@ static int status_of_restore(struct node *n, char text[1024])
 }
 
 /* libraft would go on with a log that the state does not fit. */
-static void test_snapshot_that_cannot_be_restored(void **state)
+TEST_WITH(test_snapshot_that_cannot_be_restored, setup, teardown)
 {
     struct node *n = *state;
     char text[1024];
@@ -241,7 +237,7 @@ static void test_snapshot_that_cannot_be_restored(void **state)
 }
 
 /* What it was asked about, and found to be wrong, is gone. */
-static void test_snapshot_from_the_leader(void **state)
+TEST_WITH(test_snapshot_from_the_leader, setup, teardown)
 {
     struct node *n = *state;
     struct raft_buffer buf = {raft_malloc(4), 4};
@@ -254,16 +250,5 @@ static void test_snapshot_from_the_leader(void **state)
 
 int main(void)
 {
-#define FSM_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        FSM_TEST(test_first_refusal_is_recorded),
-        FSM_TEST(test_second_refusal_is_poison),
-        FSM_TEST(test_poison_on_a_leader),
-        FSM_TEST(test_a_fixed_engine_clears_the_failure_count),
-        FSM_TEST(test_another_entry_is_not_the_same),
-        FSM_TEST(test_a_damaged_failure_count_is_ignored),
-        FSM_TEST(test_snapshot_that_cannot_be_restored),
-        FSM_TEST(test_snapshot_from_the_leader),
-    };
-    return cmocka_run_group_tests_name("fsm", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -3,14 +3,11 @@
  * what reaches libraft, and that a write that failed is the last thing that this node says. */
 #include <errno.h>
 #include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
+#include "unit.h"
 
 #include <raftguard/failpoint.h>
-
-#include <cmocka.h>
 
 #define TERM 5u
 
@@ -98,7 +95,7 @@ static void assert_on_disk(struct node *n, uint64_t term, uint64_t vote)
     assert_int_equal(v, vote);
 }
 
-static void test_one_vote_a_term(void **state)
+TEST_WITH(test_one_vote_a_term, setup, teardown)
 {
     struct node *n = *state;
     struct raft_io *io = &n->s.rep.libraft.io;
@@ -116,7 +113,7 @@ static void test_one_vote_a_term(void **state)
 }
 
 /* Both in one durable write, and before the message that speaks of them. */
-static void test_nothing_overtakes_the_vote(void **state)
+TEST_WITH(test_nothing_overtakes_the_vote, setup, teardown)
 {
     struct node *n = *state;
     struct raft_io *io = &n->s.rep.libraft.io;
@@ -129,7 +126,7 @@ static void test_nothing_overtakes_the_vote(void **state)
     assert_int_equal(n->s.net.n_frames, 1);
 }
 
-static void test_vote_that_cannot_be_written(void **state)
+TEST_WITH(test_vote_that_cannot_be_written, setup, teardown)
 {
     struct node *n = *state;
     struct raft_io *io = &n->s.rep.libraft.io;
@@ -150,7 +147,7 @@ static void test_vote_that_cannot_be_written(void **state)
 
 /* ---- messages out ---------------------------------------------------------------------------- */
 
-static void test_callback_from_the_loop(void **state)
+TEST_WITH(test_callback_from_the_loop, setup, teardown)
 {
     struct node *n = *state;
     struct raft_message m = vote_for(n, 3), in;
@@ -170,7 +167,7 @@ static void test_callback_from_the_loop(void **state)
 }
 
 /* libraft 0.15 frees an AppendEntries twice when its answer fails at once: it never does. */
-static void test_failure_is_reported_later(void **state)
+TEST_WITH(test_failure_is_reported_later, setup, teardown)
 {
     struct node *n = *state;
     struct raft_message m = vote_for(n, 2);
@@ -186,7 +183,7 @@ static void test_failure_is_reported_later(void **state)
     assert_int_equal(n->sent_calls, 1);
 }
 
-static void test_what_never_leaves(void **state)
+TEST_WITH(test_what_never_leaves, setup, teardown)
 {
     struct node *n = *state;
     struct raft_message timeout_now = {
@@ -202,7 +199,7 @@ static void test_what_never_leaves(void **state)
 }
 
 /* D13 on its way out. */
-static void test_results_are_clamped(void **state)
+TEST_WITH(test_results_are_clamped, setup, teardown)
 {
     struct node *n = *state;
     struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES_RESULT,
@@ -219,7 +216,7 @@ static void test_results_are_clamped(void **state)
 }
 
 /* Five entries of 400 KiB: two fit a frame, each frame continues where the one before ended. */
-static void test_long_append_is_split(void **state)
+TEST_WITH(test_long_append_is_split, setup, teardown)
 {
     struct node *n = *state;
     size_t len = 400u << 10;
@@ -260,7 +257,7 @@ static void test_long_append_is_split(void **state)
 }
 
 /* One that is larger than a frame should be goes alone; a heartbeat is one frame too. */
-static void test_shortest_and_longest(void **state)
+TEST_WITH(test_shortest_and_longest, setup, teardown)
 {
     struct node *n = *state;
     size_t len = 3u << 20;
@@ -290,7 +287,7 @@ static unsigned votes_asked(const struct node *n)
 }
 
 /* A candidate asks again on a fresh connection, in the words of its present candidacy only. */
-static void test_request_vote_is_repeated_on_a_new_connection(void **state)
+TEST_WITH(test_request_vote_is_repeated_on_a_new_connection, setup, teardown)
 {
     struct node *n = *state;
     struct raft_message m = vote_for(n, 2);
@@ -340,7 +337,7 @@ static int append(struct node *n, uint8_t *bytes, struct raft_io_append *req)
     return n->s.rep.libraft.io.append(&n->s.rep.libraft.io, req, &entry, 1, on_appended);
 }
 
-static void test_append(void **state)
+TEST_WITH(test_append, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
@@ -386,7 +383,7 @@ static int truncate_configuration(struct node *n)
 }
 
 /* libraft would keep the configuration of an entry that is gone (D15). */
-static void test_truncated_configuration(void **state)
+TEST_WITH(test_truncated_configuration, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_wal_record recs[2] = {{.index = 1, .term = 1, .type = RAFT_CHANGE},
@@ -429,7 +426,7 @@ static int overrule_third(struct node *n, raft_index committed_configuration)
 
 /* Entries 2 and 3 both change the members, and this node has not heard yet that 2 is committed:
  * libraft would go back to the configuration of entry 1 (D15). */
-static void test_truncated_configuration_after_another(void **state)
+TEST_WITH(test_truncated_configuration_after_another, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_wal_record recs[3];
@@ -463,7 +460,7 @@ static int send_snapshot(struct node *n, raft_index last, raft_term last_term)
 
 /* Entries 2 and 3 are leftovers of term 3; the snapshot ends at an entry of term 2. libraft would
  * answer that it has everything (D26). */
-static void test_snapshot_behind_leftovers(void **state)
+TEST_WITH(test_snapshot_behind_leftovers, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_wal_record recs[3];
@@ -484,7 +481,7 @@ static void test_snapshot_behind_leftovers(void **state)
     assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 1);
 }
 
-static void test_nothing_is_sent_after_a_failed_write(void **state)
+TEST_WITH(test_nothing_is_sent_after_a_failed_write, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
@@ -511,7 +508,7 @@ static void test_nothing_is_sent_after_a_failed_write(void **state)
     assert_int_equal(n->s.net.n_frames, 0);
 }
 
-static void test_muted_appends_nothing(void **state)
+TEST_WITH(test_muted_appends_nothing, setup, teardown)
 {
     struct node *n = *state;
     struct raft_io_append req;
@@ -543,7 +540,7 @@ static void append_damaged(void *user)
 }
 
 /* D12: a command that was intact when it was proposed: this node's memory is bad. */
-static void test_damage_before_the_append(void **state)
+TEST_WITH(test_damage_before_the_append, setup, teardown)
 {
     struct damaged d = {*state, NULL};
     char text[1024];
@@ -576,7 +573,7 @@ static void append_apart(void *user)
 
 /* An entry goes to the index that libraft gave it, or nowhere: shifted by one it would still match
  * after a restart. */
-static void test_logs_that_have_come_apart(void **state)
+TEST_WITH(test_logs_that_have_come_apart, setup, teardown)
 {
     struct apart a = {*state, 0};
     char text[1024];
@@ -604,7 +601,7 @@ static void receive(struct node *n, uint64_t peer, bool flip)
     free(out.bytes);
 }
 
-static void test_delivery(void **state)
+TEST_WITH(test_delivery, setup, teardown)
 {
     struct node *n = *state;
     receive(n, 2, false);
@@ -617,7 +614,7 @@ static void test_delivery(void **state)
 }
 
 /* D12, at the follower: dropped and counted before libraft sees it. */
-static void test_damage_on_arrival(void **state)
+TEST_WITH(test_damage_on_arrival, setup, teardown)
 {
     struct node *n = *state;
     receive(n, 2, true);
@@ -630,7 +627,7 @@ static void test_damage_on_arrival(void **state)
 }
 
 /* Muted, dead, not started, closing, from a stranger, malformed. */
-static void test_what_is_not_delivered(void **state)
+TEST_WITH(test_what_is_not_delivered, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
@@ -654,7 +651,7 @@ static void test_what_is_not_delivered(void **state)
 
 /* A candidate that was rolled back does not lead by votes that it had asked for; refusals end the
  * candidacy. */
-static void test_votes_for_a_replica_on_probation(void **state)
+TEST_WITH(test_votes_for_a_replica_on_probation, setup, teardown)
 {
     struct node *n = *state;
     struct raft_message m = {.type = RAFT_IO_REQUEST_VOTE_RESULT,
@@ -701,7 +698,7 @@ static struct loaded load(struct node *n)
     return l;
 }
 
-static void test_bootstrap_once(void **state)
+TEST_WITH(test_bootstrap_once, setup, teardown)
 {
     struct node *n = *state;
     struct raft_io *io = &n->s.rep.libraft.io;
@@ -733,7 +730,7 @@ static int bootstrap_after(struct node *n, uint64_t term, uint64_t vote)
 }
 
 /* Killed between term 1 and the first entry: no vote, no entry, nobody was told anything. */
-static void test_bootstrap_cut_short(void **state)
+TEST_WITH(test_bootstrap_cut_short, setup, teardown)
 {
     struct node *n = *state;
     assert_int_equal(bootstrap_after(n, 1, 0), 0);
@@ -744,14 +741,14 @@ static void test_bootstrap_cut_short(void **state)
 }
 
 /* An empty log is one thing, what this node has promised another. */
-static void test_bootstrap_of_a_node_that_voted(void **state)
+TEST_WITH(test_bootstrap_of_a_node_that_voted, setup, teardown)
 {
     struct node *n = *state;
     assert_int_equal(bootstrap_after(n, 1, 2), RAFT_CANTBOOTSTRAP);
     assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 0);
 }
 
-static void test_bootstrap_of_a_later_term(void **state)
+TEST_WITH(test_bootstrap_of_a_later_term, setup, teardown)
 {
     struct node *n = *state;
     assert_int_equal(bootstrap_after(n, 2, 0), RAFT_CANTBOOTSTRAP);
@@ -759,7 +756,7 @@ static void test_bootstrap_of_a_later_term(void **state)
 }
 
 /* Damaged before it was written, so that the log's own checksum is right. */
-static void test_damaged_command_in_the_log(void **state)
+TEST_WITH(test_damaged_command_in_the_log, setup, teardown)
 {
     struct node *n = *state;
     uint8_t bytes[BYTES];
@@ -776,35 +773,5 @@ static void test_damaged_command_in_the_log(void **state)
 
 int main(void)
 {
-#define IO_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        IO_TEST(test_one_vote_a_term),
-        IO_TEST(test_nothing_overtakes_the_vote),
-        IO_TEST(test_vote_that_cannot_be_written),
-        IO_TEST(test_callback_from_the_loop),
-        IO_TEST(test_failure_is_reported_later),
-        IO_TEST(test_what_never_leaves),
-        IO_TEST(test_results_are_clamped),
-        IO_TEST(test_long_append_is_split),
-        IO_TEST(test_shortest_and_longest),
-        IO_TEST(test_request_vote_is_repeated_on_a_new_connection),
-        IO_TEST(test_append),
-        IO_TEST(test_truncated_configuration),
-        IO_TEST(test_truncated_configuration_after_another),
-        IO_TEST(test_snapshot_behind_leftovers),
-        IO_TEST(test_nothing_is_sent_after_a_failed_write),
-        IO_TEST(test_muted_appends_nothing),
-        IO_TEST(test_damage_before_the_append),
-        IO_TEST(test_logs_that_have_come_apart),
-        IO_TEST(test_delivery),
-        IO_TEST(test_damage_on_arrival),
-        IO_TEST(test_what_is_not_delivered),
-        IO_TEST(test_votes_for_a_replica_on_probation),
-        IO_TEST(test_bootstrap_once),
-        IO_TEST(test_bootstrap_cut_short),
-        IO_TEST(test_bootstrap_of_a_node_that_voted),
-        IO_TEST(test_bootstrap_of_a_later_term),
-        IO_TEST(test_damaged_command_in_the_log),
-    };
-    return cmocka_run_group_tests_name("io", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

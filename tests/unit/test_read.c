@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Linearizable reads: who is asked, whose word counts, and what a leader or a follower waits for. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 enum { ROUND = 1, ACK = 2, TERM = 3, PENDING = 1 };
 
@@ -212,9 +208,8 @@ static bool awaits_earlier_proposals(void)
     return waits && status == 0;
 }
 
-static void test_when_a_leader_reads(void **state)
+TEST(test_when_a_leader_reads)
 {
-    (void)state;
     only_with("roll_call", awaits_a_majority);
     assert_true(ignores_non_voters());
     assert_true(a_removed_leader_does_not_count_itself());
@@ -226,9 +221,8 @@ static void test_when_a_leader_reads(void **state)
     assert_true(awaits_earlier_proposals());
 }
 
-static void test_reads_that_wait_share_a_round_and_fail_with_the_term(void **state)
+TEST(test_reads_that_wait_share_a_round_and_fail_with_the_term)
 {
-    (void)state;
     lead(3);
     for (int i = 0; i < 9; i++) {
         assert_int_equal(rguard_read_barrier(&s.rep, on_read, NULL), 0);
@@ -290,9 +284,8 @@ static bool falls_back_on_an_entry(void)
     return needs && status == 0;
 }
 
-static void test_who_is_asked(void **state)
+TEST(test_who_is_asked)
 {
-    (void)state;
     assert_true(asks_the_fastest_and_then_the_rest());
     assert_true(falls_back_on_an_entry());
 }
@@ -337,9 +330,8 @@ static bool gives_no_index_before_a_rejection(void)
     return sent(RGUARD_FRAME_READ_ANSWER) == 0;
 }
 
-static void test_when_a_follower_gets_a_read_index(void **state)
+TEST(test_when_a_follower_gets_a_read_index)
 {
-    (void)state;
     assert_true(a_query_counts_as_one_voter());
     assert_true(a_blocked_leader_gives_no_index());
     assert_true(gives_no_index_before_a_rejection());
@@ -436,9 +428,8 @@ static bool shows_nothing_on_probation(void)
            rguard_follower_read_barrier(&s.rep, on_read, NULL) == RGUARD_ENOTLEADER;
 }
 
-static void test_when_a_follower_reads(void **state)
+TEST(test_when_a_follower_reads)
 {
-    (void)state;
     assert_true(confirms_only_its_own_term());
     only_with("read_floor", confirms_nothing_after_losing_its_term);
     assert_true(takes_only_the_answer_to_its_query());
@@ -449,9 +440,8 @@ static void test_when_a_follower_reads(void **state)
     assert_true(shows_nothing_on_probation());
 }
 
-static void test_an_older_leader_is_not_asked(void **state)
+TEST(test_an_older_leader_is_not_asked)
 {
-    (void)state;
     follow();
     s.rep.peers.states[0].handshake.can = RGUARD_CAN_DISK_FULL;
     assert_int_equal(rguard_follower_read_barrier(&s.rep, on_read, NULL), RGUARD_ENOTLEADER);
@@ -479,9 +469,8 @@ static void submit(bool is_query)
     rguard__submits_process(&s.rep);
 }
 
-static void test_a_query_waits_for_a_follower_that_advances(void **state)
+TEST(test_a_query_waits_for_a_follower_that_advances)
 {
-    (void)state;
     follow();
     s.raft.last_applied = 1;
     submit(true);
@@ -497,9 +486,8 @@ static void test_a_query_waits_for_a_follower_that_advances(void **state)
     assert_int_equal(status, 0);
 }
 
-static void test_a_lasting_refusal_ends_a_command_whose_first_try_was_lost(void **state)
+TEST(test_a_lasting_refusal_ends_a_command_whose_first_try_was_lost)
 {
-    (void)state;
     follow();
     rguard__peer_state(&s.rep.peers, 2)->handshake.can |= RGUARD_CAN_FORWARD;
     s.rep.submits.session.client = s.rep.submits.session.index = 9;
@@ -585,17 +573,15 @@ static bool an_answer_serves_only_earlier_reads(void)
     return served_since() == 2;
 }
 
-static void test_a_read_needs_a_request_that_began_after_it(void **state)
+TEST(test_a_read_needs_a_request_that_began_after_it)
 {
-    (void)state;
     only_with("read_later_round", a_round_confirms_only_earlier_reads);
     only_with("read_later_round", an_entry_confirms_only_earlier_rounds);
     only_with("read_later_query", an_answer_serves_only_earlier_reads);
 }
 
-static void test_a_round_overlaps_only_an_overdue_one_and_goes_to_all_voters(void **state)
+TEST(test_a_round_overlaps_only_an_overdue_one_and_goes_to_all_voters)
 {
-    (void)state;
     lead(3);
     start_read();
     hear_ack(3);
@@ -612,9 +598,8 @@ static void test_a_round_overlaps_only_an_overdue_one_and_goes_to_all_voters(voi
     assert_true(status == PENDING && s.net.armed[RGUARD_TIMER_READ]);
 }
 
-static void test_rounds_and_queries_under_way_are_bounded(void **state)
+TEST(test_rounds_and_queries_under_way_are_bounded)
 {
-    (void)state;
     lead(3);
     read_slowly(MOST + 3);
     assert_int_equal(s.rep.peers.read_index.round, MOST);
@@ -635,9 +620,8 @@ static void test_rounds_and_queries_under_way_are_bounded(void **state)
     assert_int_equal(s.rep.peers.read_index.queries, 1);
 }
 
-static void test_no_round_or_answer_outlives_its_term(void **state)
+TEST(test_no_round_or_answer_outlives_its_term)
 {
-    (void)state;
     lead(3);
     read_slowly(3);
     s.raft.current_term = TERM + 2;
@@ -668,9 +652,8 @@ static uint64_t answered_after(uint64_t round)
     return rguard__get64(s.net.frames[last].body + 16);
 }
 
-static void test_a_later_query_does_not_put_off_an_earlier_one(void **state)
+TEST(test_a_later_query_does_not_put_off_an_earlier_one)
 {
-    (void)state;
     lead(5);
     for (uint64_t number = 1; number <= MOST + 3; number++) {
         fake_channel_drain(&s.net, 0);
@@ -685,9 +668,8 @@ static void test_a_later_query_does_not_put_off_an_earlier_one(void **state)
     assert_int_equal(answered_after(MOST + 1), MOST + 3);
 }
 
-static void test_a_batch_keeps_its_index_behind_another(void **state)
+TEST(test_a_batch_keeps_its_index_behind_another)
 {
-    (void)state;
     follow();
     s.raft.last_applied = 2;
     read_slowly(3);
@@ -699,10 +681,9 @@ static void test_a_batch_keeps_its_index_behind_another(void **state)
     assert_int_equal(served_since(), 2);
 }
 
-static void test_a_query_of_a_service_waits_for_its_own_barrier(void **state)
+TEST(test_a_query_of_a_service_waits_for_its_own_barrier)
 {
     static struct rguard_request r[3];
-    (void)state;
     lead(3);
     served = 0;
     for (unsigned i = 0; i < 3; i++) {
@@ -726,10 +707,9 @@ static int run_for_long(struct rguard_request *r, void *result)
 }
 
 /* One acknowledgement ends all barriers. The loop must get to its heartbeats between the queries. */
-static void test_slow_queries_do_not_run_in_a_row_when_their_barriers_end_together(void **state)
+TEST(test_slow_queries_do_not_run_in_a_row_when_their_barriers_end_together)
 {
     static struct rguard_request r[MOST];
-    (void)state;
     lead(3);
     served = 0;
     for (unsigned i = 0; i < MOST; i++) {
@@ -752,23 +732,5 @@ static void test_slow_queries_do_not_run_in_a_row_when_their_barriers_end_togeth
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_when_a_leader_reads),
-        cmocka_unit_test(test_reads_that_wait_share_a_round_and_fail_with_the_term),
-        cmocka_unit_test(test_who_is_asked),
-        cmocka_unit_test(test_when_a_follower_gets_a_read_index),
-        cmocka_unit_test(test_when_a_follower_reads),
-        cmocka_unit_test(test_an_older_leader_is_not_asked),
-        cmocka_unit_test(test_a_query_waits_for_a_follower_that_advances),
-        cmocka_unit_test(test_a_lasting_refusal_ends_a_command_whose_first_try_was_lost),
-        cmocka_unit_test(test_a_read_needs_a_request_that_began_after_it),
-        cmocka_unit_test(test_a_round_overlaps_only_an_overdue_one_and_goes_to_all_voters),
-        cmocka_unit_test(test_rounds_and_queries_under_way_are_bounded),
-        cmocka_unit_test(test_no_round_or_answer_outlives_its_term),
-        cmocka_unit_test(test_a_later_query_does_not_put_off_an_earlier_one),
-        cmocka_unit_test(test_a_batch_keeps_its_index_behind_another),
-        cmocka_unit_test(test_a_query_of_a_service_waits_for_its_own_barrier),
-        cmocka_unit_test(test_slow_queries_do_not_run_in_a_row_when_their_barriers_end_together),
-    };
-    return cmocka_run_group_tests_name("read", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -3,8 +3,6 @@
 #include <errno.h>
 #include <pthread.h>
 #include <semaphore.h>
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -12,11 +10,10 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
 #include "raftlog/trouble/recorder.h"
 #include "raftlog/trouble/writers.h"
 #include "sh.h"
+#include "unit.h"
 
 static char dir[256];
 static struct rguard_recorder *h;
@@ -60,9 +57,8 @@ static unsigned count(const char *text)
     return n;
 }
 
-static void test_a_storm_displaces_only_its_own_kind_over_restarts(void **state)
+TEST_WITH(test_a_storm_displaces_only_its_own_kind_over_restarts, set_up, tear_down)
 {
-    (void)state;
     add("crash", "rare", 0);
     add("log", "rare", 1);
     for (unsigned i = 1; i <= 2000; i++) {
@@ -80,9 +76,8 @@ static void test_a_storm_displaces_only_its_own_kind_over_restarts(void **state)
     sh_exited(sh_run("test $(cat %s/* | wc -c) = 262144", dir), 0);
 }
 
-static void test_the_start_of_this_process_never_gives_way(void **state)
+TEST_WITH(test_the_start_of_this_process_never_gives_way, set_up, tear_down)
 {
-    (void)state;
     add("started", "start", 0);
     for (unsigned i = 0; i < 4 * RGUARD_RECORDS; i++) {
         add("starte", "dstart", i); /* This record is of the same kind. */
@@ -90,9 +85,8 @@ static void test_the_start_of_this_process_never_gives_way(void **state)
     assert_int_equal(rguard__recorder_newest(h, "started"), 1);
 }
 
-static void test_only_a_logged_line_is_not_repeated(void **state)
+TEST_WITH(test_only_a_logged_line_is_not_repeated, set_up, tear_down)
 {
-    (void)state;
     for (unsigned i = 0; i < 3; i++) {
         add("log", "line", 0);
         add("crash", "incident", 0);
@@ -101,9 +95,8 @@ static void test_only_a_logged_line_is_not_repeated(void **state)
     assert_int_equal(count("incident"), 3);
 }
 
-static void test_nothing_is_written_before_the_start(void **state)
+TEST_WITH(test_nothing_is_written_before_the_start, set_up, tear_down)
 {
-    (void)state;
     add("crash", "incident", 0);
     reopen();
     sh_exited(sh_run("test -z \"$(ls -A %s)\"", dir), 0);
@@ -168,10 +161,9 @@ static void begin_stall(struct stall *s)
     TICK_UNTIL(h, sem_trywait(&s->begun) == 0)
 }
 
-static void test_stalled_writers_hold_up_no_other_recorder(void **state)
+TEST_WITH(test_stalled_writers_hold_up_no_other_recorder, set_up, tear_down)
 {
     static struct stall stalls[3];
-    (void)state;
     for (unsigned i = 0; i < 3; i++) {
         begin_stall(&stalls[i]);
         struct rguard_recorder *other = open_beside(1);
@@ -185,10 +177,9 @@ static void test_stalled_writers_hold_up_no_other_recorder(void **state)
     }
 }
 
-static void test_a_recorder_opens_after_the_last_one_has_left_a_stalled_writer(void **state)
+TEST_WITH(test_a_recorder_opens_after_the_last_one_has_left_a_stalled_writer, set_up, tear_down)
 {
     static struct stall stall;
-    (void)state;
     begin_stall(&stall);
     rguard__recorder_close(h);
     assert_false(rguard__writers_leave(&stall.chore, 10));
@@ -200,12 +191,11 @@ static void test_a_recorder_opens_after_the_last_one_has_left_a_stalled_writer(v
     sem_post(&stall.may_end);
 }
 
-static void test_all_recorders_write_when_descriptors_have_run_out(void **state)
+TEST_WITH(test_all_recorders_write_when_descriptors_have_run_out, set_up, tear_down)
 {
     struct rguard_recorder *others[] = {open_beside(0), open_beside(1), open_beside(2)};
     struct rlimit before;
     int taken[64], n = 0;
-    (void)state;
     getrlimit(RLIMIT_NOFILE, &before);
     assert_int_equal(setrlimit(RLIMIT_NOFILE, &(struct rlimit){64, before.rlim_max}), 0);
     while ((taken[n] = dup(STDERR_FILENO)) >= 0) {
@@ -239,20 +229,18 @@ static struct rguard_recorder *written_beside(unsigned number)
     return other;
 }
 
-static void test_a_deleted_file_is_written_whole(void **state)
+TEST_WITH(test_a_deleted_file_is_written_whole, set_up, tear_down)
 {
     struct rguard_recorder *other = written_beside(1);
-    (void)state;
     sh_exited(sh_run("rm %s/1/kept-history", dir), 0);
     add_to(other);
     rguard__recorder_close(other);
     assert_int_equal(stored_beside(1), 2);
 }
 
-static void test_another_directory_at_the_same_path_is_left_alone(void **state)
+TEST_WITH(test_another_directory_at_the_same_path_is_left_alone, set_up, tear_down)
 {
     struct rguard_recorder *other = written_beside(1);
-    (void)state;
     sh_exited(sh_run("cd %s && mv 1 2 && mkdir 1", dir), 0);
     add_to(other);
     TICK_UNTIL(other, rguard__recorder_error(other) == -ESTALE)
@@ -271,10 +259,9 @@ static void *come_and_go(void *number)
     return NULL;
 }
 
-static void test_recorders_come_and_go_on_several_threads(void **state)
+TEST_WITH(test_recorders_come_and_go_on_several_threads, set_up, tear_down)
 {
     pthread_t threads[3];
-    (void)state;
     rguard__recorder_close(h);
     h = NULL;
     for (uintptr_t i = 0; i < 3; i++) {
@@ -286,21 +273,7 @@ static void test_recorders_come_and_go_on_several_threads(void **state)
     }
 }
 
-#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
-
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        TEST(test_a_storm_displaces_only_its_own_kind_over_restarts),
-        TEST(test_the_start_of_this_process_never_gives_way),
-        TEST(test_only_a_logged_line_is_not_repeated),
-        TEST(test_nothing_is_written_before_the_start),
-        TEST(test_stalled_writers_hold_up_no_other_recorder),
-        TEST(test_a_recorder_opens_after_the_last_one_has_left_a_stalled_writer),
-        TEST(test_all_recorders_write_when_descriptors_have_run_out),
-        TEST(test_a_deleted_file_is_written_whole),
-        TEST(test_another_directory_at_the_same_path_is_left_alone),
-        TEST(test_recorders_come_and_go_on_several_threads),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,14 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The recovery states: every pair of states is allowed or not as written down here, a move that is
  * not allowed ends the process, and each state allows what it should. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
+#include "unit.h"
 #include "wal/log/log.h"
 
-#include <cmocka.h>
 #include <errno.h>
 
 #define STATES 11u
@@ -80,9 +77,8 @@ static bool is_drawn(uint32_t from, uint32_t to)
     return false;
 }
 
-static void test_which_state_may_follow_which(void **state)
+TEST(test_which_state_may_follow_which)
 {
-    (void)state;
     for (uint32_t from = 0; from < STATES; from++) {
         for (uint32_t to = 0; to < STATES; to++) {
             if (rguard__recovery_state_allows(from, to) != is_drawn(from, to)) {
@@ -94,9 +90,8 @@ static void test_which_state_may_follow_which(void **state)
     }
 }
 
-static void test_unknown_states_are_refused(void **state)
+TEST(test_unknown_states_are_refused)
 {
-    (void)state;
     for (uint32_t s = 0; s < STATES; s++) {
         assert_false(rguard__recovery_state_allows(s, STATES));
         assert_false(rguard__recovery_state_allows(s, UINT32_MAX));
@@ -106,18 +101,15 @@ static void test_unknown_states_are_refused(void **state)
     assert_string_equal(rguard_ladder_state_name(STATES), "?");
 }
 
-static void test_names(void **state)
-{
+TEST(test_names){
 #define NAME(name, value, text) assert_string_equal(rguard_ladder_state_name(name), text);
-    (void)state;
     RGUARD_LADDER_STATES(NAME)
 #undef NAME
 }
 
 /* These rules hold in every combination of phase, recovery state, storage and engine. */
-static void test_what_the_states_allow(void **state)
+TEST(test_what_the_states_allow)
 {
-    (void)state;
     const unsigned others = RGUARD_PHASES * STATES * RGUARD_STORAGE_STATES;
     for (unsigned i = 0; i < others * RGUARD_ENGINE_STATES; i++) {
         const enum rguard_engine_state e = i / others;
@@ -158,10 +150,9 @@ static void test_what_the_states_allow(void **state)
     }
 }
 
-static void test_a_failed_storage_mutes_every_state(void **state)
+TEST(test_a_failed_storage_mutes_every_state)
 {
     static const uint32_t talking[] = {SERVING, PROBATION, BLOCKED};
-    (void)state;
     for (size_t i = 0; i < sizeof talking / sizeof talking[0]; i++) {
         struct shell s;
         shell_init(&s, 1, 3);
@@ -173,11 +164,10 @@ static void test_a_failed_storage_mutes_every_state(void **state)
     }
 }
 
-static void test_a_refusal_by_a_failed_log_names_the_first_error(void **state)
+TEST(test_a_refusal_by_a_failed_log_names_the_first_error)
 {
     struct shell s;
     char dir[256];
-    (void)state;
     shell_init(&s, 1, 3);
     sh_make_dir(dir, sizeof dir);
     shell_open(&s, dir, "sync");
@@ -190,11 +180,10 @@ static void test_a_refusal_by_a_failed_log_names_the_first_error(void **state)
 
 /* A snapshot from the leader is being stored: libraft's log is a promise until it is. As a leader
  * its barrier went to the old end of the log on disk. */
-static void test_no_candidate_while_installing(void **state)
+TEST(test_no_candidate_while_installing)
 {
     struct shell s;
     struct raft_snapshot own = {.index = 9, .term = 2};
-    (void)state;
     shell_init(&s, 1, 3);
     RGUARD_RAFT_PUT(&s.raft).data = &own;
     s.raft.last_stored = 0;
@@ -220,11 +209,10 @@ static void move_in_child(void *user)
     rguard__set_recovery_state(&a->s->rep, a->move.to);
 }
 
-static void test_illegal_move_ends_the_process(void **state)
+TEST(test_illegal_move_ends_the_process)
 {
     struct shell s;
     char text[512];
-    (void)state;
     shell_init(&s, 1, 3);
     for (uint32_t from = 0; from < STATES; from++) {
         for (uint32_t to = 0; to <= STATES; to++) {
@@ -244,15 +232,5 @@ static void test_illegal_move_ends_the_process(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_which_state_may_follow_which),
-        cmocka_unit_test(test_unknown_states_are_refused),
-        cmocka_unit_test(test_names),
-        cmocka_unit_test(test_what_the_states_allow),
-        cmocka_unit_test(test_a_failed_storage_mutes_every_state),
-        cmocka_unit_test(test_a_refusal_by_a_failed_log_names_the_first_error),
-        cmocka_unit_test(test_no_candidate_while_installing),
-        cmocka_unit_test(test_illegal_move_ends_the_process),
-    };
-    return cmocka_run_group_tests_name("ladder", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,14 +2,10 @@
 /* Tests that a member which comes back takes part without waiting for a timer, and that followers
  * learn of a commit without one. Heartbeats are so rare here that none is due before the test gives
  * up, so the test starts each election itself. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "cluster.h"
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define STALE   100u
 #define WAIT_MS 30000u
@@ -108,7 +104,7 @@ static bool all_follow(struct cluster *c)
            cluster_info(c, 2).leader_id != 0;
 }
 
-static void test_a_restarted_follower_hears_of_its_leader(void **state)
+TEST_WITH(test_a_restarted_follower_hears_of_its_leader, setup, teardown)
 {
     struct cluster *c = *state;
     const unsigned follower = ((unsigned)cluster_leader(c) + 1) % c->n;
@@ -123,7 +119,7 @@ static void test_a_restarted_follower_hears_of_its_leader(void **state)
     assert_true(cluster_until(c, all_follow, WAIT_MS));
 }
 
-static void test_followers_apply_a_lone_write(void **state)
+TEST_WITH(test_followers_apply_a_lone_write, setup, teardown)
 {
     struct cluster *c = *state;
     for (unsigned i = 0; i < 3; i++) {
@@ -134,7 +130,7 @@ static void test_followers_apply_a_lone_write(void **state)
 
 /* The voter has no connection to the candidate yet when the request comes, so its first answer is
  * lost. */
-static void test_a_candidate_that_has_just_started_gets_its_answer(void **state)
+TEST_WITH(test_a_candidate_that_has_just_started_gets_its_answer, setup, teardown)
 {
     /* The switch "answer_lost" makes this test fail. */
     struct cluster *c = *state;
@@ -149,7 +145,7 @@ static void test_a_candidate_that_has_just_started_gets_its_answer(void **state)
     assert_true(cluster_until(c, cluster_has_leader, WAIT_MS));
 }
 
-static void test_a_former_leader_with_stale_entries(void **state)
+TEST_WITH(test_a_former_leader_with_stale_entries, setup, teardown)
 {
     struct cluster *c = *state;
     former_leader = (unsigned)cluster_leader(c);
@@ -171,13 +167,5 @@ static void test_a_former_leader_with_stale_entries(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_a_restarted_follower_hears_of_its_leader, setup,
-                                        teardown),
-        cmocka_unit_test_setup_teardown(test_a_candidate_that_has_just_started_gets_its_answer,
-                                        setup, teardown),
-        cmocka_unit_test_setup_teardown(test_a_former_leader_with_stale_entries, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_followers_apply_a_lone_write, setup, teardown),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

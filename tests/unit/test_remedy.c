@@ -2,15 +2,11 @@
 /* These tests try the decisions of recovery/remedy.c on all their inputs, and the question whether a member can
  * be spared on a real cluster. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define ALL_GROUNDS (2u * RGUARD_IS_SPARED - 1)
 
@@ -41,9 +37,8 @@ static bool is_permitted(enum rguard_remedy remedy, enum rguard_place place, uns
     }
 }
 
-static void the_peers_are_asked_only_if_their_answer_decides(void **state)
+TEST(the_peers_are_asked_only_if_their_answer_decides)
 {
-    (void)state;
     for (unsigned remedy = 0; remedy < RGUARD_REMEDIES; remedy++) {
         for (unsigned place = 0; place < RGUARD_PLACES; place++) {
             for (unsigned grounds = 0; grounds <= ALL_GROUNDS; grounds++) {
@@ -101,9 +96,8 @@ static bool both_are_spared(void)
     return both;
 }
 
-static void of_two_that_ask_the_lower_id_goes_first(void **state)
+TEST_WITH(of_two_that_ask_the_lower_id_goes_first, set_up, tear_down)
 {
-    (void)state;
     assert_false(both_are_spared());
     switch_off("askers_yield");
     assert_true(both_are_spared());
@@ -115,9 +109,8 @@ static bool first_is_spared(struct cluster *cluster)
     return is_spared(0);
 }
 
-static void nobody_is_spared_while_a_member_is_down(void **state)
+TEST_WITH(nobody_is_spared_while_a_member_is_down, set_up, tear_down)
 {
-    (void)state;
     cluster_down(&c, 2);
     assert_false(cluster_until(&c, first_is_spared, 3 * c.election_ms));
     cluster_up(&c, 2);
@@ -126,10 +119,5 @@ static void nobody_is_spared_while_a_member_is_down(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_peers_are_asked_only_if_their_answer_decides),
-        cmocka_unit_test_setup_teardown(of_two_that_ask_the_lower_id_goes_first, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(nobody_is_spared_while_a_member_is_down, set_up, tear_down),
-    };
-    return cmocka_run_group_tests_name("remedy", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,16 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A server whose removal is in its log, and not known to be committed, still stands for election.
  * It needs a majority of the remaining voters, and its own vote is not one of theirs. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
 #include <sys/wait.h>
 
 #include "puppet.h"
 #include "raftlog/libraft/workarounds.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 static void grant(raft_id from, bool pre_vote)
 {
@@ -53,26 +49,20 @@ static int votes_needed(unsigned remaining, const char *off)
     return WEXITSTATUS(status);
 }
 
-static void test_it_needs_a_majority_of_the_others(void **state)
+TEST(test_it_needs_a_majority_of_the_others)
 {
-    (void)state;
     for (unsigned remaining = 1; remaining <= 5; remaining++) {
         assert_int_equal(votes_needed(remaining, NULL), remaining / 2 + 1);
     }
 }
 
-static void test_half_of_them_elect_it_if_it_counts_itself(void **state)
+TEST(test_half_of_them_elect_it_if_it_counts_itself)
 {
-    (void)state;
     assert_int_equal(votes_needed(2, "removed_vote"), 1);
     assert_int_equal(votes_needed(4, "removed_vote"), 2);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_it_needs_a_majority_of_the_others),
-        cmocka_unit_test(test_half_of_them_elect_it_if_it_counts_itself),
-    };
-    return cmocka_run_group_tests_name("removed_candidate", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

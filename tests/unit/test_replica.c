@@ -3,15 +3,11 @@
  * structs are understood: those of programs that were compiled for another release. What the
  * replica does otherwise is tested on real ones, in tests/integration. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
 
-#include <cmocka.h>
-
 #include "common.h"
+#include "unit.h"
 
 static void on_applied(void *user, int status, void *result, uint64_t index)
 {
@@ -51,10 +47,9 @@ static void start(struct shell *s)
     s->rep.node.opt.max_inflight_bytes = 8192;
 }
 
-static void test_no_leader(void **state)
+TEST(test_no_leader)
 {
     struct shell s;
-    (void)state;
     start(&s);
     shell_follow(&s, 2, 5);
     assert_refused(&s, RGUARD_ENOTLEADER);
@@ -65,10 +60,9 @@ static void test_no_leader(void **state)
 
 /* libraft 0.15 steps down: it fails its requests, still calling itself the leader, of the next term
  * even; a callback that proposes then would meet what is freed. */
-static void test_leader_that_steps_down(void **state)
+TEST(test_leader_that_steps_down)
 {
     struct shell s;
-    (void)state;
     start(&s);
     s.raft.leader_state.progress = NULL;
     assert_refused(&s, RGUARD_ENOTLEADER);
@@ -77,10 +71,9 @@ static void test_leader_that_steps_down(void **state)
     shell_fini(&s);
 }
 
-static void test_a_muted_or_closing_leader_refuses(void **state)
+TEST(test_a_muted_or_closing_leader_refuses)
 {
     struct shell s;
-    (void)state;
     start(&s);
     s.rep.node.state.recovery = RGUARD_LADDER_CONTAINED;
     assert_refused(&s, RGUARD_ESTATE);
@@ -94,11 +87,10 @@ static void test_a_muted_or_closing_leader_refuses(void **state)
 }
 
 /* The same leader with none of that: a read waits for its barrier. */
-static void test_leader_serves(void **state)
+TEST(test_leader_serves)
 {
     struct shell s;
     unsigned calls = 0;
-    (void)state;
     start(&s);
     assert_int_equal(rguard_read_barrier(&s.rep, on_read, &calls), 0);
     assert_int_equal(s.rep.reads.n_running, 1);
@@ -107,12 +99,11 @@ static void test_leader_serves(void **state)
     shell_fini(&s);
 }
 
-static void test_bounds(void **state)
+TEST(test_bounds)
 {
     static uint8_t bytes[8192];
     struct shell s;
     unsigned calls = 0;
-    (void)state;
     start(&s);
     size_t most = 4096 - RGUARD_ENVELOPE_BYTES;
     assert_int_equal(rguard_propose(&s.rep, bytes, most + 1, on_applied, &calls), RGUARD_ETOOBIG);
@@ -124,12 +115,11 @@ static void test_bounds(void **state)
 }
 
 /* Only a voter forgets a leader by itself, when it campaigns. */
-static void test_silent_leader_is_not_named(void **state)
+TEST(test_silent_leader_is_not_named)
 {
     struct shell s;
     struct rguard_replica_info info = {.size = sizeof info};
     struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES, .server_id = 2};
-    (void)state;
     start(&s);
     shell_follow(&s, 2, 5);
     m.append_entries.term = 5;
@@ -212,12 +202,11 @@ static int open_with(size_t options, size_t engine, uint64_t later, char *why, s
     return rv;
 }
 
-static void test_options_of_another_release(void **state)
+TEST(test_options_of_another_release)
 {
     const size_t options = sizeof(struct rguard_replica_options);
     const size_t engine = sizeof(struct rguard_engine);
     char why[256];
-    (void)state;
     assert_int_equal(open_with(options, engine, 1, why, sizeof why), -ENOSPC);
     assert_int_equal(open_with(FIRST_OPTIONS, FIRST_ENGINE, 1, why, sizeof why), -ENOSPC);
     assert_int_equal(open_with(options + 8, engine + 8, 0, why, sizeof why), -ENOSPC);
@@ -227,11 +216,10 @@ static void test_options_of_another_release(void **state)
     assert_string_equal(why, "options.engine: a field is set that this release does not have");
 }
 
-static void test_options_of_no_release(void **state)
+TEST(test_options_of_no_release)
 {
     static const size_t sizes[] = {0, 8, FIRST_ENGINE - 1, 1u << 20, SIZE_MAX};
     char why[256];
-    (void)state;
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
         assert_int_equal(open_with(sizes[i], FIRST_ENGINE, 0, why, sizeof why), -EINVAL);
         assert_non_null(strstr(why, "options: size is not that of the struct"));
@@ -242,7 +230,7 @@ static void test_options_of_no_release(void **state)
 }
 
 /* Whatever the caller has behind its struct is the caller's. */
-static void test_info_of_another_release(void **state)
+TEST(test_info_of_another_release)
 {
     static const size_t sizes[] = {FIRST_INFO, FIRST_INFO + 8, sizeof(struct rguard_replica_info),
                                    sizeof(struct rguard_replica_info) + 8};
@@ -252,7 +240,6 @@ static void test_info_of_another_release(void **state)
         uint8_t bytes[sizeof(struct rguard_replica_info) + 64];
     } out;
     struct shell s;
-    (void)state;
     start(&s);
     s.rep.peers.refusals = 7;
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
@@ -277,16 +264,5 @@ static void test_info_of_another_release(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_no_leader),
-        cmocka_unit_test(test_leader_that_steps_down),
-        cmocka_unit_test(test_a_muted_or_closing_leader_refuses),
-        cmocka_unit_test(test_leader_serves),
-        cmocka_unit_test(test_bounds),
-        cmocka_unit_test(test_silent_leader_is_not_named),
-        cmocka_unit_test(test_options_of_another_release),
-        cmocka_unit_test(test_options_of_no_release),
-        cmocka_unit_test(test_info_of_another_release),
-    };
-    return cmocka_run_group_tests_name("replica", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -15,6 +15,7 @@
 #include <sys/syscall.h>
 
 #include "common.h"
+#include "unit.h"
 
 #define NOINLINE __attribute__((noinline))
 #define BLOCK(at, len)                                                              \
@@ -226,9 +227,8 @@ static void need(const char *command)
     }
 }
 
-static void says_what_happened(void **state)
+TEST(says_what_happened)
 {
-    (void)state;
     run("PATH=/nowhere", "words");
     assert_memory_equal(sh_output, "raftguard: canary: ", 19);
     for (size_t i = 0; i < N_WORDINGS; i++) {
@@ -239,10 +239,9 @@ static void says_what_happened(void **state)
     sh_printed("status 0");
 }
 
-static void shows_lines_and_demangled_names(void **state)
+TEST(shows_lines_and_demangled_names)
 {
     char line[64];
-    (void)state;
     need("command -v addr2line");
     run("", "free");
     sh_printed("it happened at:\n    #0 Store::put(int) at ");
@@ -254,9 +253,8 @@ static void shows_lines_and_demangled_names(void **state)
     sh_printed("status 0");
 }
 
-static void names_functions_without_addr2line(void **state)
+TEST(names_functions_without_addr2line)
 {
-    (void)state;
     run("PATH=/nowhere", "free");
     sh_printed("#0 _ZN5Store3putEi (test_report+0x");
     sh_printed("(libc.so.6+0x");
@@ -264,25 +262,22 @@ static void names_functions_without_addr2line(void **state)
     sh_printed("#0 make_block");
 }
 
-static void reports_where_no_process_can_be_started(void **state)
+TEST(reports_where_no_process_can_be_started)
 {
-    (void)state;
     run("", "alone");
     sh_printed("raftguard: double_free: ");
     sh_printed("#0 _ZN5Store3putEi (test_report+0x");
     sh_printed("status 0");
 }
 
-static void survives_a_closed_standard_error(void **state)
+TEST(survives_a_closed_standard_error)
 {
-    (void)state;
     run("PATH=/nowhere", "unread");
     sh_printed("status 0");
 }
 
-static void survives_a_smashed_stack(void **state)
+TEST(survives_a_smashed_stack)
 {
-    (void)state;
     if (RGUARD__ASAN || RGUARD__TSAN) {
         skip();
     }
@@ -306,9 +301,8 @@ static void plant_tool(void)
         dir);
 }
 
-static void is_finished_after_an_exec(void **state)
+TEST(is_finished_after_an_exec)
 {
-    (void)state;
     plant_tool();
     run("PATH=$PWD LD_PRELOAD=libm.so.6", "exec");
     sh_printed("#0 Store::put(int) at ");
@@ -318,9 +312,8 @@ static void is_finished_after_an_exec(void **state)
     assert_string_equal(sh_output, "run []\nrun []\n"); /* These are the program and libc. */
 }
 
-static void leaves_no_zombie_to_process_1(void **state)
+TEST(leaves_no_zombie_to_process_1)
 {
-    (void)state;
     plant_tool();
     need("unshare -Urpf true");
     run("unshare -Urpf env PATH=$PWD", "exec");
@@ -328,7 +321,7 @@ static void leaves_no_zombie_to_process_1(void **state)
     sh_printed("no child");
 }
 
-static void demangles_without_a_tool(void **state)
+TEST(demangles_without_a_tool)
 {
     static const char *const cases[][2] = {
         {"_ZNSt6vectorIiSaIiEE9push_backERKi", "std::vector::push_back"},
@@ -340,7 +333,6 @@ static void demangles_without_a_tool(void **state)
         {"_RB_", "_RB_"},
         {"_ZN99cut", "_ZN99cut"}};
     char name[64];
-    (void)state;
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         rguard__put_demangled(&(struct rguard__text){name, sizeof name, 0}, cases[i][0]);
         assert_string_equal(name, cases[i][1]);
@@ -349,20 +341,11 @@ static void demangles_without_a_tool(void **state)
 
 int main(int argc, char **argv)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(says_what_happened),
-                                       cmocka_unit_test(shows_lines_and_demangled_names),
-                                       cmocka_unit_test(demangles_without_a_tool),
-                                       cmocka_unit_test(names_functions_without_addr2line),
-                                       cmocka_unit_test(reports_where_no_process_can_be_started),
-                                       cmocka_unit_test(survives_a_closed_standard_error),
-                                       cmocka_unit_test(survives_a_smashed_stack),
-                                       cmocka_unit_test(is_finished_after_an_exec),
-                                       cmocka_unit_test(leaves_no_zombie_to_process_1)};
     CHECK(readlink("/proc/self/exe", self, sizeof self - 1) > 0);
     if (argc > 1) {
         return play(argv[1]);
     }
     sh_make_dir(dir, sizeof dir);
-    const int failed = cmocka_run_group_tests(tests, NULL, NULL);
+    const int failed = run_all_tests(NULL, NULL);
     return sh_remove_dir(dir) != 0 ? 1 : failed;
 }

@@ -2,15 +2,11 @@
 /* Reloads on a real log, real snapshots and a real arena: whatever has happened to the state, what
  * comes out of a reload is the sum of the entries; where that cannot be had, the process ends. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
+#include "unit.h"
 
 #include <raftguard/crc32c.h>
-
-#include <cmocka.h>
 
 #define TERM    3u
 #define ENTRIES 12u
@@ -245,7 +241,7 @@ static void is_healed(struct node *n, uint64_t reloads)
 /* ---- cases ----------------------------------------------------------------------------------- */
 
 /* Contained at once; the rest waits until libraft has returned, or wants to apply something. */
-static void test_from_the_log(void **state)
+TEST_WITH(test_from_the_log, setup, teardown)
 {
     struct node *n = *state;
     damage(n);
@@ -259,7 +255,7 @@ static void test_from_the_log(void **state)
     assert_int_equal(rguard__digest_at(&n->s.rep.apply.digests, BARRIER)->digest, sum_of(BARRIER));
 }
 
-static void test_before_the_next_apply(void **state)
+TEST_WITH(test_before_the_next_apply, setup, teardown)
 {
     struct node *n = *state;
     damage(n);
@@ -275,7 +271,7 @@ static void damage_when_durable(void *user, int status)
 
 /* The end of a loop step runs completions, and what libraft does then may be what finds the damage:
  * a snapshot. */
-static void test_damage_found_during_pending_work(void **state)
+TEST_WITH(test_damage_found_during_pending_work, setup, teardown)
 {
     struct node *n = *state;
     const struct rguard_wal_record r = {.index = ENTRIES + 1,
@@ -291,7 +287,7 @@ static void test_damage_found_during_pending_work(void **state)
     is_healed(n, 1);
 }
 
-static void test_from_a_snapshot(void **state)
+TEST_WITH(test_from_a_snapshot, setup, teardown)
 {
     struct node *n = *state;
     put_snapshot(n, 3, 1000 + sum_of(3)); /* so that it shows where the state came from */
@@ -304,7 +300,7 @@ static void test_from_a_snapshot(void **state)
 
 /* The newest one may be as wrong as the state: the log reaches back to the first entry, so none is
  * needed, and what is not trusted does not stay. */
-static void test_after_a_divergence(void **state)
+TEST_WITH(test_after_a_divergence, setup, teardown)
 {
     struct node *n = *state;
     struct raft_snapshot *left;
@@ -330,7 +326,7 @@ static void test_after_a_divergence(void **state)
 }
 
 /* What a leader has applied may be on the disks of the others only. */
-static void test_leader_with_an_entry_in_memory(void **state)
+TEST_WITH(test_leader_with_an_entry_in_memory, setup, teardown)
 {
     struct node *n = *state;
     uint8_t datagram[512];
@@ -347,7 +343,7 @@ static void test_leader_with_an_entry_in_memory(void **state)
 }
 
 /* An entry whose apply has smashed a canary: a reload, then the entry once more. */
-static void test_imprecise_in_apply(void **state)
+TEST_WITH(test_imprecise_in_apply, setup, teardown)
 {
     struct node *n = *state;
     n->deed = SMASH;
@@ -384,7 +380,7 @@ static void dies(struct node *n, void (*fn)(void *user), const char *words)
     }
 }
 
-static void test_a_missing_entry_ends_the_process(void **state)
+TEST_WITH(test_a_missing_entry_ends_the_process, setup, teardown)
 {
     struct node *n = *state;
     assert_int_equal(rguard_wal_truncate_prefix(n->s.rep.node.wal, 2), 0);
@@ -392,7 +388,7 @@ static void test_a_missing_entry_ends_the_process(void **state)
 }
 
 /* The leader's snapshot is stored, and is about to replace log and state. */
-static void test_snapshot_from_the_future(void **state)
+TEST_WITH(test_snapshot_from_the_future, setup, teardown)
 {
     struct node *n = *state;
     put_snapshot(n, ENTRIES, 0);
@@ -400,7 +396,7 @@ static void test_snapshot_from_the_future(void **state)
     dies(n, reload_in_child, "the state cannot be rebuilt");
 }
 
-static void test_policy_abort(void **state)
+TEST_WITH(test_policy_abort, setup, teardown)
 {
     struct node *n = *state;
     n->s.rep.node.opt.policy = RGUARD_POLICY_ABORT;
@@ -415,7 +411,7 @@ static void diverge_in_child(void *user)
 }
 
 /* Else the next process would load what the replica has just been told is wrong. */
-static void test_abort_after_a_divergence(void **state)
+TEST_WITH(test_abort_after_a_divergence, setup, teardown)
 {
     struct node *n = *state;
     struct raft_snapshot *left;
@@ -443,7 +439,7 @@ static void behind_the_snapshot(void *user)
 }
 
 /* Only this replica can lead, and nobody can confirm its state: a new process need not ask. */
-static void test_a_peer_behind_the_snapshot(void **state)
+TEST_WITH(test_a_peer_behind_the_snapshot, setup, teardown)
 {
     struct node *n = *state;
     put_snapshot(n, 10, sum_of(10));
@@ -466,7 +462,7 @@ static void diverge_without_memory(void *user)
 }
 
 /* The same when the state cannot be rebuilt here. */
-static void test_failure_after_a_divergence(void **state)
+TEST_WITH(test_failure_after_a_divergence, setup, teardown)
 {
     struct node *n = *state;
     struct raft_snapshot *left;
@@ -479,7 +475,7 @@ static void test_failure_after_a_divergence(void **state)
 }
 
 /* A second fault on one entry, now that everything else is right: it is the entry. */
-static void test_second_fault_is_poison(void **state)
+TEST_WITH(test_second_fault_is_poison, setup, teardown)
 {
     struct node *n = *state;
     n->deed = SMASH;
@@ -498,7 +494,7 @@ static int always_fail(void *user, uint64_t index, const void *cmd, size_t len, 
     return index > ENTRIES ? rguard_window_raise(RGUARD_V_INJECTED) : 0;
 }
 
-static void test_an_entry_stays_given_up_behind_an_earlier_one(void **state)
+TEST_WITH(test_an_entry_stays_given_up_behind_an_earlier_one, setup, teardown)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -523,7 +519,7 @@ static int store_position(void *user, const struct rguard_mark *mark)
     return 0;
 }
 
-static void test_a_kept_database_knows_whether_it_has_a_rejected_entry(void **state)
+TEST_WITH(test_a_kept_database_knows_whether_it_has_a_rejected_entry, setup, teardown)
 {
     struct node *n = *state;
     struct rguard_apply *ap = &n->s.rep.apply;
@@ -565,7 +561,7 @@ static int apply_with_prefetch(struct node *n)
     return apply(n);
 }
 
-static void test_a_fault_in_prefetch_blames_no_entry(void **state)
+TEST_WITH(test_a_fault_in_prefetch_blames_no_entry, setup, teardown)
 {
     struct node *n = *state;
     assert_int_equal(apply_with_prefetch(n), 0);
@@ -607,7 +603,7 @@ static void image_of_last(struct node *n)
     assert_int_equal(rep->apply.images.index, ENTRIES); /* not yet the next one */
 }
 
-static void test_from_an_image(void **state)
+TEST_WITH(test_from_an_image, setup, teardown)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -621,7 +617,7 @@ static void test_from_an_image(void **state)
 }
 
 /* What is no longer what it was, or another replica's majority calls wrong, is not gone back to. */
-static void test_images_that_are_not_used(void **state)
+TEST_WITH(test_images_that_are_not_used, setup, teardown)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -645,7 +641,7 @@ static void test_images_that_are_not_used(void **state)
 
 /* So it is when an entry's proposer is called back: libraft counts that entry as applied only
  * afterwards. */
-static void test_a_read_from_a_proposal_callback(void **state)
+TEST_WITH(test_a_read_from_a_proposal_callback, setup, teardown)
 {
     struct node *n = *state;
     struct raft_buffer buf = {n->bytes[ENTRIES + 1], BYTES};
@@ -661,7 +657,7 @@ static void test_a_read_from_a_proposal_callback(void **state)
 }
 
 /* An image that was taken of a wrong value has it, too. */
-static void test_a_value_is_not_looked_for_in_images(void **state)
+TEST_WITH(test_a_value_is_not_looked_for_in_images, setup, teardown)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -686,7 +682,7 @@ static int apply_checked(void *user, uint64_t index, const void *cmd, size_t len
 
 /* The same when an entry meets it. From the image it would be met again, and the entry be called
  * poison. */
-static void test_an_entry_meets_a_value_that_an_image_has(void **state)
+TEST_WITH(test_an_entry_meets_a_value_that_an_image_has, setup, teardown)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -703,7 +699,7 @@ static void test_an_entry_meets_a_value_that_an_image_has(void **state)
 }
 
 /* No canary shows it, and the next window's audit does not see it any more. */
-static void test_an_undeclared_write_before_an_image(void **state)
+TEST_WITH(test_an_undeclared_write_before_an_image, setup_audited, teardown)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -741,7 +737,7 @@ __attribute__((no_sanitize("address"))) static int apply_over_the_edge(void *use
 }
 
 /* Every replica has it, and each would reload its state after every entry, and hand over. */
-static void test_damage_by_the_engine_is_poison(void **state)
+TEST_WITH(test_damage_by_the_engine_is_poison, setup, teardown)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -757,7 +753,7 @@ static void test_damage_by_the_engine_is_poison(void **state)
 }
 
 /* An engine that stores to a wild address may have hit more than the arenas. */
-static void test_a_wild_store_ends_the_process(void **state)
+TEST_WITH(test_a_wild_store_ends_the_process, setup, teardown)
 {
 #ifdef __SANITIZE_ADDRESS__
     skip();
@@ -780,7 +776,7 @@ static int read_badly(void *user)
 
 /* Damage causes a reload, and the read that met it is answered. A read that fails on intact memory
  * would do so everywhere: it costs one reload and one election, not one each time. */
-static void test_reads(void **state)
+TEST_WITH(test_reads, setup, teardown)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -828,7 +824,7 @@ static void finish_reload(struct node *n)
 }
 
 /* Further damage begins the reload anew. */
-static void test_a_long_reload_pauses(void **state)
+TEST_WITH(test_a_long_reload_pauses, setup, teardown)
 {
     struct node *n = *state;
     slow_down(n);
@@ -841,7 +837,7 @@ static void test_a_long_reload_pauses(void **state)
     is_healed(n, 1);
 }
 
-static void test_an_entry_is_retried_after_a_long_reload(void **state)
+TEST_WITH(test_an_entry_is_retried_after_a_long_reload, setup, teardown)
 {
     struct node *n = *state;
     slow_down(n);
@@ -857,7 +853,7 @@ static void test_an_entry_is_retried_after_a_long_reload(void **state)
 }
 
 /* The caller repeats the read, and that costs no second reload. */
-static void test_a_read_fails_again_after_a_long_reload(void **state)
+TEST_WITH(test_a_read_fails_again_after_a_long_reload, setup, teardown)
 {
     struct node *n = *state;
     unsigned bad = 100;
@@ -871,7 +867,7 @@ static void test_a_read_fails_again_after_a_long_reload(void **state)
 
 /* Where owners of requests are called back, libraft has not returned: the leader steps down
  * afterwards, but every read of this step is answered, from the state that was reloaded. */
-static void test_reads_inside_a_loop_step(void **state)
+TEST_WITH(test_reads_inside_a_loop_step, setup, teardown)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -909,7 +905,7 @@ static void read_in_step_down(struct raft_io *io, struct raft_message *m)
     n->read_rv = rguard_replica_read(&n->s.rep, read_well, NULL);
 }
 
-static void test_no_read_while_stepping_down(void **state)
+TEST_WITH(test_no_read_while_stepping_down, setup, teardown)
 {
     struct node *n = *state;
     shell_lead(&n->s, TERM);
@@ -928,40 +924,5 @@ static void test_no_read_while_stepping_down(void **state)
 
 int main(void)
 {
-#define RELOAD_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        RELOAD_TEST(test_from_the_log),
-        RELOAD_TEST(test_before_the_next_apply),
-        RELOAD_TEST(test_damage_found_during_pending_work),
-        RELOAD_TEST(test_from_a_snapshot),
-        RELOAD_TEST(test_a_long_reload_pauses),
-        RELOAD_TEST(test_an_entry_is_retried_after_a_long_reload),
-        RELOAD_TEST(test_a_read_fails_again_after_a_long_reload),
-        RELOAD_TEST(test_after_a_divergence),
-        RELOAD_TEST(test_leader_with_an_entry_in_memory),
-        RELOAD_TEST(test_imprecise_in_apply),
-        RELOAD_TEST(test_a_missing_entry_ends_the_process),
-        RELOAD_TEST(test_snapshot_from_the_future),
-        RELOAD_TEST(test_a_peer_behind_the_snapshot),
-        RELOAD_TEST(test_policy_abort),
-        RELOAD_TEST(test_abort_after_a_divergence),
-        RELOAD_TEST(test_failure_after_a_divergence),
-        RELOAD_TEST(test_second_fault_is_poison),
-        RELOAD_TEST(test_an_entry_stays_given_up_behind_an_earlier_one),
-        RELOAD_TEST(test_a_kept_database_knows_whether_it_has_a_rejected_entry),
-        RELOAD_TEST(test_a_fault_in_prefetch_blames_no_entry),
-        RELOAD_TEST(test_from_an_image),
-        RELOAD_TEST(test_images_that_are_not_used),
-        cmocka_unit_test_setup_teardown(test_an_undeclared_write_before_an_image, setup_audited,
-                                        teardown),
-        RELOAD_TEST(test_damage_by_the_engine_is_poison),
-        RELOAD_TEST(test_a_wild_store_ends_the_process),
-        RELOAD_TEST(test_reads),
-        RELOAD_TEST(test_reads_inside_a_loop_step),
-        RELOAD_TEST(test_a_read_from_a_proposal_callback),
-        RELOAD_TEST(test_a_value_is_not_looked_for_in_images),
-        RELOAD_TEST(test_an_entry_meets_a_value_that_an_image_has),
-        RELOAD_TEST(test_no_read_while_stepping_down),
-    };
-    return cmocka_run_group_tests_name("reload", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

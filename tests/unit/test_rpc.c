@@ -5,14 +5,10 @@
  * Allocations of the decoder go through libraft's heap, which is replaced here by one that counts:
  * what is alive, and how much one call asked for. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <sys/mman.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define MUTATIONS 250000
 
@@ -226,11 +222,10 @@ static void samples_free(struct sample s[SAMPLES])
 
 /* ---- round trips ----------------------------------------------------------------------------- */
 
-static void test_fixed_messages(void **state)
+TEST_WITH(test_fixed_messages, heap_setup, heap_teardown)
 {
     struct rguard_rpc_out out = {0};
     struct raft_message in;
-    (void)state;
     struct raft_message result = {.type = RAFT_IO_APPEND_ENTRIES_RESULT,
                                   .append_entries_result = {.term = UINT64_MAX, 1ull << 40, 77}};
     assert_int_equal(rguard__rpc_encode(&out, &result, 0, 0), 0);
@@ -266,12 +261,11 @@ static void test_fixed_messages(void **state)
 }
 
 /* TimeoutNow lets a server vote twice (D14): it can neither be written nor read. */
-static void test_timeout_now_refused(void **state)
+TEST_WITH(test_timeout_now_refused, heap_setup, heap_teardown)
 {
     struct rguard_rpc_out out = {0};
     struct raft_message m = {.type = RAFT_IO_TIMEOUT_NOW, .timeout_now = {.term = 3, 4, 2}}, in;
     uint8_t bytes[64] = {0};
-    (void)state;
     assert_int_equal(rguard__rpc_encode(&out, &m, 0, 0), -EINVAL);
     for (size_t len = 0; len <= sizeof bytes; len++) {
         assert_int_equal(rguard__rpc_decode(RAFT_IO_TIMEOUT_NOW, bytes, len, &in), RGUARD_EPROTO);
@@ -288,12 +282,11 @@ static void check_entry(const struct raft_entry *got, const struct raft_entry *w
 }
 
 /* Every window [first, first + n) of the entries, with the previous index and term that fit it. */
-static void test_append_chunks(void **state)
+TEST_WITH(test_append_chunks, heap_setup, heap_teardown)
 {
     struct raft_entry entries[SAMPLE_ENTRIES];
     struct rguard_rpc_out out = {0};
     struct raft_message in;
-    (void)state;
     sample_entries(entries);
     struct raft_message m = append_message(entries, SAMPLE_ENTRIES);
     for (unsigned first = 0; first <= SAMPLE_ENTRIES; first++) {
@@ -318,13 +311,12 @@ static void test_append_chunks(void **state)
     free(out.bytes);
 }
 
-static void test_large_entries_are_not_copied(void **state)
+TEST_WITH(test_large_entries_are_not_copied, heap_setup, heap_teardown)
 {
     static const size_t lens[] = {5000, 4096, 3, 0, 9001, 4095, 4097};
     static uint8_t data[10000];
     struct raft_entry entries[7];
     struct rguard_rpc_out out = {0}, whole = {0};
-    (void)state;
     for (size_t i = 0; i < sizeof data; i++) {
         data[i] = (uint8_t)(i % 251);
     }
@@ -350,9 +342,8 @@ static void test_large_entries_are_not_copied(void **state)
 }
 
 /* Whatever the heap held before: every member writes the first entry for itself, and it is one. */
-static void test_configuration_entry(void **state)
+TEST_WITH(test_configuration_entry, heap_setup, heap_teardown)
 {
-    (void)state;
     for (unsigned n = 1; n <= 16; n++) {
         struct raft_configuration conf = conf_of(n);
         struct raft_buffer a, b;
@@ -370,9 +361,8 @@ static void test_configuration_entry(void **state)
     assert_int_equal(heap.live, 0);
 }
 
-static void test_configurations(void **state)
+TEST_WITH(test_configurations, heap_setup, heap_teardown)
 {
-    (void)state;
     for (unsigned n = 0; n <= 64; n++) {
         struct raft_configuration conf = conf_of(n), back;
         size_t len = rguard__conf_size(&conf);
@@ -388,9 +378,8 @@ static void test_configurations(void **state)
 }
 
 /* libraft's own bytes; a part of them is none. */
-static void test_configuration_of_an_entry(void **state)
+TEST_WITH(test_configuration_of_an_entry, heap_setup, heap_teardown)
 {
-    (void)state;
     for (unsigned n = 0; n <= 64; n += 1 + n / 3) {
         struct raft_configuration conf = conf_of(n), back;
         struct raft_buffer buf;
@@ -414,11 +403,10 @@ static void test_configuration_of_an_entry(void **state)
     assert_int_equal(heap.live, 0);
 }
 
-static void test_install_snapshot(void **state)
+TEST_WITH(test_install_snapshot, heap_setup, heap_teardown)
 {
     struct rguard_rpc_out out = {0};
     struct raft_message in;
-    (void)state;
     for (size_t data = 0; data < 40; data += 13) {
         struct raft_configuration conf = conf_of(3);
         struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
@@ -485,10 +473,9 @@ static int decode_copy(uint16_t type, const uint8_t *bytes, size_t len)
 }
 
 /* No proper prefix is a message, except of a snapshot, whose data may be of any length. */
-static void test_every_truncation(void **state)
+TEST_WITH(test_every_truncation, heap_setup, heap_teardown)
 {
     struct sample s[SAMPLES];
-    (void)state;
     samples_take(s);
     for (int i = 0; i < SAMPLES; i++) {
         size_t data = i == 5 ? 13 : 0;
@@ -502,13 +489,12 @@ static void test_every_truncation(void **state)
 }
 
 /* A count or a length that the bytes do not bear out is refused before anything is allocated. */
-static void test_absurd_counts(void **state)
+TEST_WITH(test_absurd_counts, heap_setup, heap_teardown)
 {
     static const uint32_t absurd[] = {
         0xffffffffu,        0x80000000u, 0x7fffffffu, 0x10000000u, RGUARD_MAX_ENTRIES + 1,
         RGUARD_MAX_ENTRIES, 1u << 20,    4096};
     struct sample s[SAMPLES];
-    (void)state;
     samples_take(s);
     for (size_t k = 0; k < sizeof absurd / sizeof absurd[0]; k++) {
         struct
@@ -541,10 +527,9 @@ static void test_absurd_counts(void **state)
 }
 
 /* Two lengths that cancel each other modulo 2^32 do not add up. */
-static void test_lengths_do_not_wrap(void **state)
+TEST_WITH(test_lengths_do_not_wrap, heap_setup, heap_teardown)
 {
     struct sample s[SAMPLES];
-    (void)state;
     samples_take(s);
     uint8_t *table = s[0].bytes + 36;
     rguard__put32(table + 12, 0xffffffffu);
@@ -554,11 +539,10 @@ static void test_lengths_do_not_wrap(void **state)
 }
 
 /* As many entries as one frame may have, and one more: all there, all empty. */
-static void test_most_entries(void **state)
+TEST_WITH(test_most_entries, heap_setup, heap_teardown)
 {
     size_t len = 36 + (RGUARD_MAX_ENTRIES + 1) * 16;
     uint8_t *bytes = calloc(1, len);
-    (void)state;
     for (size_t i = 0; i <= RGUARD_MAX_ENTRIES; i++) {
         rguard__put32(bytes + 36 + i * 16 + 8, RAFT_BARRIER);
     }
@@ -570,11 +554,10 @@ static void test_most_entries(void **state)
 }
 
 /* An address has room for its NUL or is none; nothing follows the last server. */
-static void test_ends_of_a_configuration(void **state)
+TEST_WITH(test_ends_of_a_configuration, heap_setup, heap_teardown)
 {
     struct raft_configuration conf;
     uint8_t bytes[4 + 16 + RGUARD_MAX_ADDRESS + 1] = {0};
-    (void)state;
     for (size_t len = 0; len <= RGUARD_MAX_ADDRESS; len++) {
         bool fits = len > 0 && len < RGUARD_MAX_ADDRESS;
         uint8_t *p = rguard__put64(rguard__put32(bytes, 1), 7);
@@ -591,10 +574,9 @@ static void test_ends_of_a_configuration(void **state)
 }
 
 /* A member twice, no id, a role or an entry type that does not exist. */
-static void test_impossible_values(void **state)
+TEST_WITH(test_impossible_values, heap_setup, heap_teardown)
 {
     struct sample s[SAMPLES];
-    (void)state;
     samples_take(s);
     uint8_t *first = s[5].bytes + 40;
     uint8_t *second = first + 16 + 14;
@@ -622,14 +604,13 @@ static void test_impossible_values(void **state)
 }
 
 /* One to four changes: a flipped bit, a random byte, an extreme word, a cut or a longer end. */
-static void test_mutations(void **state)
+TEST_WITH(test_mutations, heap_setup, heap_teardown)
 {
     static const uint32_t extreme[] = {0, 1, 0x7fffffffu, 0x80000000u, 0xffffffffu, 16, 64, 65536};
     struct sample s[SAMPLES];
     uint64_t rng = 20240;
     unsigned accepted = 0;
     uint8_t bytes[1024];
-    (void)state;
     samples_take(s);
     for (int round = 0; round < MUTATIONS; round++) {
         const struct sample *v = &s[draw(&rng) % SAMPLES];
@@ -688,14 +669,13 @@ static void *no_realloc(void *data, void *p, size_t size)
     return (*left)-- > 0 ? count_realloc(NULL, p, size) : NULL;
 }
 
-static void test_out_of_memory(void **state)
+TEST_WITH(test_out_of_memory, heap_setup, heap_teardown)
 {
     static long left;
     static struct raft_heap failing = {&left,      no_malloc,     count_free,        no_calloc,
                                        no_realloc, count_aligned, count_aligned_free};
     struct sample s[SAMPLES];
     struct raft_message m;
-    (void)state;
     samples_take(s);
     raft_heap_set(&failing);
     static const int with_memory[] = {0, 5};
@@ -719,25 +699,5 @@ static void test_out_of_memory(void **state)
 
 int main(void)
 {
-#define RPC_TEST(name) cmocka_unit_test_setup_teardown(name, heap_setup, heap_teardown)
-    const struct CMUnitTest tests[] = {
-        RPC_TEST(test_fixed_messages),
-        RPC_TEST(test_timeout_now_refused),
-        RPC_TEST(test_append_chunks),
-        RPC_TEST(test_configurations),
-        RPC_TEST(test_large_entries_are_not_copied),
-        RPC_TEST(test_configurations),
-        RPC_TEST(test_configuration_entry),
-        RPC_TEST(test_configuration_of_an_entry),
-        RPC_TEST(test_install_snapshot),
-        RPC_TEST(test_every_truncation),
-        RPC_TEST(test_absurd_counts),
-        RPC_TEST(test_lengths_do_not_wrap),
-        RPC_TEST(test_most_entries),
-        RPC_TEST(test_ends_of_a_configuration),
-        RPC_TEST(test_impossible_values),
-        RPC_TEST(test_mutations),
-        RPC_TEST(test_out_of_memory),
-    };
-    return cmocka_run_group_tests_name("rpc", tests, fence_setup, fence_teardown);
+    return run_all_tests(fence_setup, fence_teardown);
 }

@@ -2,12 +2,9 @@
 /* These tests try the decision of replica/snapshot/schedule.c on all its inputs. */
 #include "raftlog/replica/snapshot/schedule.h"
 
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-
-#include <cmocka.h>
 #include <sys/param.h>
+
+#include "unit.h"
 
 #define BIT(name) (1u << RGUARD_SNAPSHOT_##name)
 #define ALL       ((1u << RGUARD_SNAPSHOT_REASONS) - 1)
@@ -40,9 +37,8 @@ static const struct
      RGUARD_STEP_PREPARE_VIEW},
 };
 
-static void a_reason_gets_as_far_as_its_first_obstacle(void **state)
+TEST(a_reason_gets_as_far_as_its_first_obstacle)
 {
-    (void)state;
     for (unsigned reason = 1; reason <= ALL; reason <<= 1) {
         for (unsigned obstacles = 0; obstacles <= RGUARD_OBSTACLES; obstacles++) {
             enum rguard_snapshot_step expected = RGUARD_STEP_BEGIN;
@@ -57,10 +53,9 @@ static void a_reason_gets_as_far_as_its_first_obstacle(void **state)
 }
 
 /* Each set is compared with its lowest reason and the rest, which have been tried before. */
-static void several_reasons_get_as_far_as_the_furthest(void **state)
+TEST(several_reasons_get_as_far_as_the_furthest)
 {
     static uint8_t steps[ALL + 1];
-    (void)state;
     for (unsigned obstacles = 0; obstacles <= RGUARD_OBSTACLES; obstacles++) {
         assert_int_equal(rguard__snapshot_next(0, obstacles), RGUARD_STEP_NOTHING);
         unsigned wrong = 0;
@@ -73,10 +68,9 @@ static void several_reasons_get_as_far_as_the_furthest(void **state)
     }
 }
 
-static void only_damage_outlasts_a_failed_attempt(void **state)
+TEST(only_damage_outlasts_a_failed_attempt)
 {
     struct rguard_schedule s = {.reasons = ALL, .tried_at = 7};
-    (void)state;
     rguard__snapshot_attempted(&s, false);
     assert_int_equal(s.reasons, BIT(DAMAGE));
     assert_int_equal(s.tried_at, 7);
@@ -86,10 +80,5 @@ static void only_damage_outlasts_a_failed_attempt(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_reason_gets_as_far_as_its_first_obstacle),
-        cmocka_unit_test(several_reasons_get_as_far_as_the_furthest),
-        cmocka_unit_test(only_damage_outlasts_a_failed_attempt),
-    };
-    return cmocka_run_group_tests_name("schedule", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,6 +2,7 @@
 /* Seals: what a store outside its window meets, and that a window in order meets nothing. The group
  * runs again with each facility forced away; what then takes the seal's place is tested too. */
 #include "test_trap_util.h"
+#include "unit.h"
 
 #include <sys/syscall.h>
 
@@ -120,9 +121,8 @@ static void child_unsealed(void)
     CHECK(raw_load(inside) == 2);
 }
 
-static void test_a_store_into_a_sealed_arena(void **state)
+TEST(test_a_store_into_a_sealed_arena)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_strays_packed), 0);
     assert_exits(in_child(child_strays_guarded), 0);
@@ -165,9 +165,8 @@ static void child_brackets(void)
     rguard_arena_destroy(sealed);
 }
 
-static void test_brackets_nest(void **state)
+TEST(test_brackets_nest)
 {
-    (void)state;
     assert_exits(in_child(child_brackets), 0);
 }
 
@@ -218,9 +217,8 @@ static void child_alias(void)
     rguard_arena_destroy(sealed);
 }
 
-static void test_alias(void **state)
+TEST(test_alias)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     struct rguard_arena_options o = {
         .size = sizeof o, .bytes = 4096, .slots = RGUARD_SLOTS_GUARDED, .seal = RGUARD_SEAL_ALIAS};
@@ -250,9 +248,8 @@ static void child_pkey(void)
     }
 }
 
-static void test_pkey_or_its_fallback(void **state)
+TEST(test_pkey_or_its_fallback)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_pkey), 0);
 }
@@ -324,9 +321,8 @@ static void child_not_audited(void)
     CHECK(rguard_window_run(own, 1, 1, undeclared, other + 9000, NULL) == 0);
 }
 
-static void test_an_undeclared_write_is_named_by_its_page(void **state)
+TEST(test_an_undeclared_write_is_named_by_its_page)
 {
-    (void)state;
     assert_exits(in_child(child_undeclared_packed), 0);
     assert_exits(in_child(child_undeclared_guarded), 0);
     assert_exits(in_child(child_undeclared_quarantined), 0);
@@ -393,9 +389,8 @@ static void child_audit_more(void)
     CHECK(s.undeclared_pages >= 3 && s.audits >= 5);
 }
 
-static void test_audit_in_batches_aborts_and_violations(void **state)
+TEST(test_audit_in_batches_aborts_and_violations)
 {
-    (void)state;
     assert_exits(in_child(child_audit_more), 0);
 }
 
@@ -453,9 +448,8 @@ static void child_declared_before(void)
     }
 }
 
-static void test_what_was_declared_before_a_window(void **state)
+TEST(test_what_was_declared_before_a_window)
 {
-    (void)state;
     assert_exits(in_child(child_declared_before), 0);
 }
 
@@ -495,9 +489,8 @@ static void child_audit_brackets(void)
     CHECK(rguard_seal(sealed) == 0);
 }
 
-static void test_audit_in_brackets(void **state)
+TEST(test_audit_in_brackets)
 {
-    (void)state;
     assert_exits(in_child(child_audit_brackets), 0);
 }
 
@@ -529,9 +522,8 @@ static void child_batch_faults(void)
     CHECK(after.ru_minflt - before.ru_minflt < 800); /* 1600 when each window protects them again */
 }
 
-static void test_a_batch_pays_once_for_a_page(void **state)
+TEST(test_a_batch_pays_once_for_a_page)
 {
-    (void)state;
     assert_exits(in_child(child_batch_faults), 0);
 }
 
@@ -584,9 +576,8 @@ static void child_audit_parent(void)
     }
 }
 
-static void test_a_child_leaves_the_parents_audit_alone(void **state)
+TEST(test_a_child_leaves_the_parents_audit_alone)
 {
-    (void)state;
     assert_exits(in_child(child_audit_parent), 0);
 }
 
@@ -611,9 +602,8 @@ static void child_audit_locked(void)
     CHECK(rv == (audited() ? RGUARD_EVIOLATION : 5));
 }
 
-static void test_audit_of_locked_memory(void **state)
+TEST(test_audit_of_locked_memory)
 {
-    (void)state;
     assert_exits(in_child(child_audit_locked), 0);
 }
 
@@ -641,9 +631,8 @@ static void child_audit_fork(void)
     }
 }
 
-static void test_audit_after_a_fork(void **state)
+TEST(test_audit_after_a_fork)
 {
-    (void)state;
     assert_exits(in_child(child_audit_fork), 0);
 }
 
@@ -692,9 +681,8 @@ static void child_fork_in_a_window(void)
     }
 }
 
-static void test_a_fork_in_a_window_leaves_sealed_arenas_sealed(void **state)
+TEST(test_a_fork_in_a_window_leaves_sealed_arenas_sealed)
 {
-    (void)state;
     assert_exits(in_child(child_fork_in_a_window), 0);
 }
 
@@ -726,9 +714,8 @@ static void child_return_from_a_fork(void)
     }
 }
 
-static void test_a_forked_child_returns_from_the_body(void **state)
+TEST(test_a_forked_child_returns_from_the_body)
 {
-    (void)state;
     assert_exits(in_child(child_return_from_a_fork), 0);
 }
 
@@ -801,9 +788,8 @@ static void child_fork_beside_quarantined(void)
     fork_beside(RGUARD_SEAL_CANARY, RGUARD_SLOTS_QUARANTINED);
 }
 
-static void test_a_fork_beside_another_threads_window(void **state)
+TEST(test_a_fork_beside_another_threads_window)
 {
-    (void)state;
     assert_exits(in_child(child_fork_beside_sealed), 0);
     assert_exits(in_child(child_fork_beside_quarantined), 0);
 }
@@ -837,15 +823,13 @@ static void child_fork_with_an_alias(void)
     _exit(0);
 }
 
-static void test_a_forked_child_finds_alias_arenas_empty(void **state)
+TEST(test_a_forked_child_finds_alias_arenas_empty)
 {
-    (void)state;
     assert_exits(in_child(child_fork_with_an_alias), 0);
 }
 
-static void test_again_without_each_facility(void **state)
+TEST(test_again_without_each_facility)
 {
-    (void)state;
     assert_passes_forced("no-madv-guard");
     assert_passes_forced("no-memfd");
     assert_passes_forced("no-uffd");
@@ -855,24 +839,5 @@ static void test_again_without_each_facility(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_a_store_into_a_sealed_arena),
-        cmocka_unit_test(test_brackets_nest),
-        cmocka_unit_test(test_alias),
-        cmocka_unit_test(test_pkey_or_its_fallback),
-        cmocka_unit_test(test_an_undeclared_write_is_named_by_its_page),
-        cmocka_unit_test(test_audit_in_batches_aborts_and_violations),
-        cmocka_unit_test(test_what_was_declared_before_a_window),
-        cmocka_unit_test(test_audit_in_brackets),
-        cmocka_unit_test(test_a_batch_pays_once_for_a_page),
-        cmocka_unit_test(test_audit_after_a_fork),
-        cmocka_unit_test(test_a_child_leaves_the_parents_audit_alone),
-        cmocka_unit_test(test_audit_of_locked_memory),
-        cmocka_unit_test(test_a_fork_in_a_window_leaves_sealed_arenas_sealed),
-        cmocka_unit_test(test_a_forked_child_returns_from_the_body),
-        cmocka_unit_test(test_a_fork_beside_another_threads_window),
-        cmocka_unit_test(test_a_forked_child_finds_alias_arenas_empty),
-        cmocka_unit_test(test_again_without_each_facility),
-    };
-    return cmocka_run_group_tests_name("seal", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

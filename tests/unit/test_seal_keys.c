@@ -3,6 +3,7 @@
  * threads that are older than they are. Few processors have keys; emulated ones do
  * (qemu-system-x86_64 -cpu max). */
 #include "test_trap_util.h"
+#include "unit.h"
 
 #define SKIP_WITHOUT_KEYS()                                                 \
     do {                                                                    \
@@ -91,9 +92,8 @@ static void child_reads_after_a_fault(void)
     CHECK(rguard_window_run(over_one, 1, 1, store, in_one, &v) == 0);
 }
 
-static void test_after_a_fault_all_arenas_can_be_read(void **state)
+TEST(test_after_a_fault_all_arenas_can_be_read)
 {
-    (void)state;
     SKIP_WITHOUT_KEYS();
     assert_exits(in_child(child_reads_after_a_fault), 0);
 }
@@ -115,9 +115,8 @@ static void child_stores_after_a_fault_while_reading(void)
     raw_store(in_one, 2);
 }
 
-static void test_after_a_fault_no_arena_can_be_written(void **state)
+TEST(test_after_a_fault_no_arena_can_be_written)
 {
-    (void)state;
     SKIP_WITHOUT_KEYS();
     assert_dies_of(in_child(child_stores_after_a_fault), SIGSEGV);
     assert_dies_of(in_child(child_stores_after_a_fault_while_reading), SIGSEGV);
@@ -190,17 +189,15 @@ static void child_older_reads_and_writes(void)
     with_older_thread(writes, &made, true);
 }
 
-static void test_an_older_thread_reads(void **state)
+TEST(test_an_older_thread_reads)
 {
-    (void)state;
     SKIP_WITHOUT_KEYS();
     assert_exits(in_child(child_older_reads), 0);
     assert_exits(in_child(child_older_without_signals), 0);
 }
 
-static void test_an_older_thread_does_not_write(void **state)
+TEST(test_an_older_thread_does_not_write)
 {
-    (void)state;
     SKIP_WITHOUT_KEYS();
     assert_dies_of(in_child(child_older_writes), SIGSEGV);
     assert_dies_of(in_child(child_older_reads_and_writes), SIGSEGV);
@@ -208,11 +205,5 @@ static void test_an_older_thread_does_not_write(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_after_a_fault_all_arenas_can_be_read),
-        cmocka_unit_test(test_after_a_fault_no_arena_can_be_written),
-        cmocka_unit_test(test_an_older_thread_reads),
-        cmocka_unit_test(test_an_older_thread_does_not_write),
-    };
-    return cmocka_run_group_tests_name("seal_keys", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

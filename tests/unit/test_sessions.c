@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A full table of sessions evicts the same client as a search of the whole table, which is what
  * members of earlier releases do. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
 
-#include <cmocka.h>
-
 #include "raftlog/apply/apply.h"
+#include "unit.h"
 
 #include <stdlib.h>
 
@@ -83,10 +79,9 @@ static int empty(void **state)
     return 0;
 }
 
-static void the_least_recently_used_session_is_evicted(void **state)
+TEST_WITH(the_least_recently_used_session_is_evicted, fill, empty)
 {
     struct raft_buffer table;
-    (void)state;
     evict(600);
     /* After a load the indexes may go on from a lower one. */
     assert_int_equal(rguard__sessions_save(&ap, &table), 0);
@@ -102,9 +97,8 @@ static void the_least_recently_used_session_is_evicted(void **state)
 }
 
 /* Reading the damaged session would end the process. */
-static void an_eviction_seldom_reads_the_whole_table(void **state)
+TEST_WITH(an_eviction_seldom_reads_the_whole_table, fill, empty)
 {
-    (void)state;
     uint8_t *newest =
         (uint8_t *)ap.sessions.table.base + (register_client() + 1) * RGUARD_SEAT_BYTES;
     *newest ^= 1;
@@ -113,9 +107,8 @@ static void an_eviction_seldom_reads_the_whole_table(void **state)
     }
 }
 
-static void a_damaged_list_of_old_sessions_changes_no_eviction(void **state)
+TEST_WITH(a_damaged_list_of_old_sessions_changes_no_eviction, fill, empty)
 {
-    (void)state;
     for (size_t at = 0; at < 24; at++) {
         evict(1);
         ((uint8_t *)ap.sessions.oldest)[at] ^= 0x10;
@@ -124,9 +117,8 @@ static void a_damaged_list_of_old_sessions_changes_no_eviction(void **state)
 }
 
 /* That session is compared with a copy, instead of its checksum. */
-static void any_damage_to_the_session_that_was_used_last_is_noticed(void **state)
+TEST_WITH(any_damage_to_the_session_that_was_used_last_is_noticed, fill, empty)
 {
-    (void)state;
     static uint8_t entry[RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES];
     uint8_t *session =
         (uint8_t *)ap.sessions.table.base + ap.sessions.table.len % RGUARD_SEAT_BYTES;
@@ -146,12 +138,5 @@ static void any_damage_to_the_session_that_was_used_last_is_noticed(void **state
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, fill, empty)
-    const struct CMUnitTest tests[] = {
-        TEST(the_least_recently_used_session_is_evicted),
-        TEST(an_eviction_seldom_reads_the_whole_table),
-        TEST(a_damaged_list_of_old_sessions_changes_no_eviction),
-        TEST(any_damage_to_the_session_that_was_used_last_is_noticed),
-    };
-    return cmocka_run_group_tests_name("sessions", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,6 +2,7 @@
 /* Sampled and quarantined slots, who owns an address, who allocated and freed it. The group runs a
  * second time with PROT_NONE guards. */
 #include "test_trap_util.h"
+#include "unit.h"
 
 static rguard_arena *make_kind(int slots, uint32_t every, size_t quarantine)
 {
@@ -21,9 +22,8 @@ static bool mapped(const void *p)
 
 /* ---- sampled --------------------------------------------------------------------------------- */
 
-static void test_one_in_n_is_sampled(void **state)
+TEST(test_one_in_n_is_sampled)
 {
-    (void)state;
     rguard_arena *a = make_kind(RGUARD_SLOTS_SAMPLED, 20, 0);
     enum { N = 4000 };
     static uint8_t *p[N];
@@ -47,9 +47,8 @@ static void test_one_in_n_is_sampled(void **state)
     rguard_arena_destroy(a);
 }
 
-static void test_every_allocation_sampled_still_never_refuses(void **state)
+TEST(test_every_allocation_sampled_still_never_refuses)
 {
-    (void)state;
     rguard_arena *a = make_kind(RGUARD_SLOTS_SAMPLED, 1, 0);
     for (int i = 0; i < 5000; i++) { /* far more than there is room for samples */
         memset(make_slot(a, 300), 1, 300);
@@ -61,9 +60,8 @@ static void test_every_allocation_sampled_still_never_refuses(void **state)
 
 /* ---- quarantine ------------------------------------------------------------------------------ */
 
-static void test_a_freed_slot_is_held_and_comes_back_last(void **state)
+TEST(test_a_freed_slot_is_held_and_comes_back_last)
 {
-    (void)state;
     rguard_arena *a = make_kind(RGUARD_SLOTS_QUARANTINED, 0, 8 * rguard__page);
     uint8_t *p[12];
     for (int i = 0; i < 12; i++) {
@@ -89,9 +87,8 @@ static void test_a_freed_slot_is_held_and_comes_back_last(void **state)
     rguard_arena_destroy(a);
 }
 
-static void test_a_slot_larger_than_the_quarantine(void **state)
+TEST(test_a_slot_larger_than_the_quarantine)
 {
-    (void)state;
     rguard_arena *a = make_kind(RGUARD_SLOTS_QUARANTINED, 0, 4 * rguard__page);
     uint8_t *small = make_slot(a, 100), *large = make_slot(a, 8 * rguard__page);
     assert_int_equal(rguard_free(a, small), 0);
@@ -105,9 +102,8 @@ static void test_a_slot_larger_than_the_quarantine(void **state)
     rguard_arena_destroy(a);
 }
 
-static void test_a_full_arena_takes_from_the_quarantine(void **state)
+TEST(test_a_full_arena_takes_from_the_quarantine)
 {
-    (void)state;
     rguard_arena *a = make_kind(RGUARD_SLOTS_QUARANTINED, 0, (size_t)4 << 20);
     void *p = NULL;
     unsigned n = 0;
@@ -126,9 +122,8 @@ static void test_a_full_arena_takes_from_the_quarantine(void **state)
     rguard_arena_destroy(a);
 }
 
-static void test_the_quarantine_is_not_emptied_for_nothing(void **state)
+TEST(test_the_quarantine_is_not_emptied_for_nothing)
 {
-    (void)state;
     rguard_arena *a = make_kind(RGUARD_SLOTS_QUARANTINED, 0, 0);
     uint8_t *small[] = {make_slot(a, 100), make_slot(a, 100)}, *large = make_slot(a, scaled(5000));
     void *p = NULL;
@@ -155,9 +150,8 @@ static int free_it(void *user)
     return free_result;
 }
 
-static void test_an_abort_brings_the_contents_back(void **state)
+TEST(test_an_abort_brings_the_contents_back)
 {
-    (void)state;
     arenas[0] = make_kind(RGUARD_SLOTS_QUARANTINED, 0, 0);
     window = make_window(arenas, 1, 0);
     uint8_t *p = make_slot(arenas[0], 5000);
@@ -253,26 +247,23 @@ static void child_not_held(void)
           rguard_window_run(w, 1, 1, stale_load, p, NULL) == 6);
 }
 
-static void test_use_after_free_traps(void **state)
+TEST(test_use_after_free_traps)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_quarantined), 0);
     assert_exits(in_child(child_sampled), 0);
 }
 
-static void test_with_the_quarantine_off_it_goes_through(void **state)
+TEST(test_with_the_quarantine_off_it_goes_through)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child_off("quarantine", child_not_held), 0);
 }
 
 /* ---- who owns an address --------------------------------------------------------------------- */
 
-static void test_owner(void **state)
+TEST(test_owner)
 {
-    (void)state;
     rguard_arena *a = make_kind(RGUARD_SLOTS_PACKED, 0, 0);
     rguard_arena *q = make_kind(RGUARD_SLOTS_QUARANTINED, 0, 0);
     uint8_t *p = make_slot(a, 100);
@@ -307,9 +298,8 @@ static void test_owner(void **state)
 }
 
 /* A caller that was compiled before the newer fields existed. */
-static void test_an_older_caller(void **state)
+TEST(test_an_older_caller)
 {
-    (void)state;
     struct rguard_arena_options o;
     memset(&o, 0xff, sizeof o);
     o.size = offsetof(struct rguard_arena_options, sample_every);
@@ -350,28 +340,17 @@ static void child_sample_behind_packed(void)
     }
 }
 
-static void test_no_header_is_looked_for_in_a_hidden_page(void **state)
+TEST(test_no_header_is_looked_for_in_a_hidden_page)
 {
-    (void)state;
     assert_exits(in_child(child_sample_behind_packed), 0);
+}
+
+TEST(test_again_with_mprotect_guards)
+{
+    assert_passes_forced("no-madv-guard");
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_one_in_n_is_sampled),
-        cmocka_unit_test(test_every_allocation_sampled_still_never_refuses),
-        cmocka_unit_test(test_a_freed_slot_is_held_and_comes_back_last),
-        cmocka_unit_test(test_a_slot_larger_than_the_quarantine),
-        cmocka_unit_test(test_a_full_arena_takes_from_the_quarantine),
-        cmocka_unit_test(test_the_quarantine_is_not_emptied_for_nothing),
-        cmocka_unit_test(test_an_abort_brings_the_contents_back),
-        cmocka_unit_test(test_use_after_free_traps),
-        cmocka_unit_test(test_with_the_quarantine_off_it_goes_through),
-        cmocka_unit_test(test_owner),
-        cmocka_unit_test(test_an_older_caller),
-        cmocka_unit_test(test_again_with_mprotect_guards),
-        cmocka_unit_test(test_no_header_is_looked_for_in_a_hidden_page),
-    };
-    return cmocka_run_group_tests_name("slots", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

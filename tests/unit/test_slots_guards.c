@@ -2,6 +2,7 @@
 /* Guarded slots where every guard page costs mappings: more objects than guards, and a kernel that refuses
  * one at any moment. All of it in children, which are the first of their process to use the library. */
 #include "test_guard_util.h"
+#include "unit.h"
 
 #include <errno.h>
 #include <sys/mman.h>
@@ -121,9 +122,8 @@ static void child_million(void)
     expect_overrun(packed, RGUARD_V_CANARY, RGUARD_CLASS_IMPRECISE);
 }
 
-static void test_a_million_values(void **state)
+TEST(test_a_million_values)
 {
-    (void)state;
     assert_exits(in_child(child_million), 0);
 }
 
@@ -144,9 +144,8 @@ static void child_without_canaries(void)
     CHECK(rguard_window_run(window, 1, 1, overrun, outlived(), NULL) == 0);
 }
 
-static void test_with_canaries_off_an_overrun_without_a_guard_goes_through(void **state)
+TEST(test_with_canaries_off_an_overrun_without_a_guard_goes_through)
 {
-    (void)state;
     assert_exits(in_child_off("canary", child_without_canaries), 0);
 }
 
@@ -173,9 +172,8 @@ static void child_images(void)
     CHECK(rguard_slot_len(arena, q) == 8 && stats_of(arena).guard_pages > 1000);
 }
 
-static void test_images_bring_back_contents_and_no_guards(void **state)
+TEST(test_images_bring_back_contents_and_no_guards)
 {
-    (void)state;
     assert_exits(in_child(child_images), 0);
 }
 
@@ -201,9 +199,8 @@ static void child_shares(void)
     CHECK(stats_of(arena).guard_pages == alone);
 }
 
-static void test_arenas_share_the_guard_budget(void **state)
+TEST(test_arenas_share_the_guard_budget)
 {
-    (void)state;
     assert_exits(in_child(child_shares), 0);
 }
 
@@ -224,9 +221,8 @@ static void child_forks(void)
     CHECK(waitpid(pid, &status, 0) == pid && status == 0);
 }
 
-static void test_a_forked_child_leaves_room_for_itself(void **state)
+TEST(test_a_forked_child_leaves_room_for_itself)
 {
-    (void)state;
     assert_exits(in_child(child_forks), 0);
 }
 
@@ -291,11 +287,10 @@ static void child_refused(void)
     rguard_arena_destroy(arena);
 }
 
-static void test_allocation_survives_a_failed_guard_page(void **state)
+TEST(test_allocation_survives_a_failed_guard_page)
 {
     static const int kinds[] = {RGUARD_SLOTS_GUARDED, RGUARD_SLOTS_SAMPLED,
                                 RGUARD_SLOTS_QUARANTINED};
-    (void)state;
     for (unsigned k = 0; k < 3; k++) {
         for (every = 1; every < 8; every++) {
             kind = kinds[k];
@@ -307,13 +302,5 @@ static void test_allocation_survives_a_failed_guard_page(void **state)
 int main(void)
 {
     setenv("RGUARD_FORCE", "no-madv-guard", 1);
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_a_million_values),
-        cmocka_unit_test(test_with_canaries_off_an_overrun_without_a_guard_goes_through),
-        cmocka_unit_test(test_images_bring_back_contents_and_no_guards),
-        cmocka_unit_test(test_arenas_share_the_guard_budget),
-        cmocka_unit_test(test_a_forked_child_leaves_room_for_itself),
-        cmocka_unit_test(test_allocation_survives_a_failed_guard_page),
-    };
-    return cmocka_run_group_tests_name("slots_guards", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

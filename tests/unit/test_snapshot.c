@@ -5,16 +5,12 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <sys/stat.h>
 
 #include "shell.h"
+#include "unit.h"
 
 #include <raftguard/failpoint.h>
-
-#include <cmocka.h>
 
 #define CONFIGURATION_INDEX 2u
 #define DATA                "forty bytes of a state machine, no less."
@@ -151,7 +147,7 @@ static void assert_snapshot(const struct store *t, uint64_t index, uint64_t term
     assert_memory_equal(bytes, data, strlen(data));
 }
 
-static void test_nothing_there(void **state)
+TEST_WITH(test_nothing_there, setup, teardown)
 {
     struct store *t = *state;
     assert_int_equal(load(t), 0);
@@ -160,7 +156,7 @@ static void test_nothing_there(void **state)
 }
 
 /* Release 0.1 reads a snapshot as a whole file, and later ones go by the length in its trailer. */
-static void test_the_recorded_digest_is_no_part_of_the_contents(void **state)
+TEST_WITH(test_the_recorded_digest_is_no_part_of_the_contents, setup, teardown)
 {
     struct store *t = *state;
     struct rguard_disk *d = t->s.rep.node.disk;
@@ -195,7 +191,7 @@ static void test_the_recorded_digest_is_no_part_of_the_contents(void **state)
     }
 }
 
-static void test_round_trip(void **state)
+TEST_WITH(test_round_trip, setup, teardown)
 {
     struct store *t = *state;
     assert_int_equal(put(t, 77, 5, 0, DATA, 1), 0);
@@ -231,7 +227,7 @@ static void path_of(struct store *t, char path[256], uint64_t index, uint64_t te
     snprintf(path, 256, "%s/%s", t->dir, name);
 }
 
-static void test_two_are_kept(void **state)
+TEST_WITH(test_two_are_kept, setup, teardown)
 {
     struct store *t = *state;
     char path[256];
@@ -250,7 +246,7 @@ static uint64_t one_mebibyte(struct rguard_disk *disk)
     return 1u << 20;
 }
 
-static void test_one_is_kept_on_a_nearly_full_disk(void **state)
+TEST_WITH(test_one_is_kept_on_a_nearly_full_disk, setup, teardown)
 {
     struct store *t = *state;
     static struct rguard_disk_ops nearly_full;
@@ -276,7 +272,7 @@ static void flip(const char *path, off_t byte, unsigned bit)
     close(fd);
 }
 
-static void test_damaged_newest_falls_back(void **state)
+TEST_WITH(test_damaged_newest_falls_back, setup, teardown)
 {
     struct store *t = *state;
     char newest[256], older[256];
@@ -299,7 +295,7 @@ static void test_damaged_newest_falls_back(void **state)
 }
 
 /* Flips every bit of what was written, and a few of the padding after it, which proves nothing. */
-static void test_every_bit_on_disk(void **state)
+TEST_WITH(test_every_bit_on_disk, setup, teardown)
 {
     struct store *t = *state;
     char path[256];
@@ -332,7 +328,7 @@ static void test_every_bit_on_disk(void **state)
 /* Flips bits in a file whose outer checksum was made to match, to show that the snapshot's own
  * three checksums hold too. Each try is a durable write, so it takes every bit of the header and
  * one bit of each later byte. */
-static void test_every_bit_of_the_contents(void **state)
+TEST_WITH(test_every_bit_of_the_contents, setup, teardown)
 {
     struct store *t = *state;
     char name[64];
@@ -375,7 +371,7 @@ static void copy_as(struct store *t, const char *from, const char *to)
 
 /* A snapshot is what its name says, or it is damaged; what is not named like one is not looked at.
  */
-static void test_other_names(void **state)
+TEST_WITH(test_other_names, setup, teardown)
 {
     struct store *t = *state;
     char name[64];
@@ -394,7 +390,7 @@ static void test_other_names(void **state)
 }
 
 /* What a crash in the middle of put leaves behind does not get in the way of the next one. */
-static void test_leftover_is_overwritten(void **state)
+TEST_WITH(test_leftover_is_overwritten, setup, teardown)
 {
     struct store *t = *state;
     char path[512];
@@ -408,7 +404,7 @@ static void test_leftover_is_overwritten(void **state)
     assert_int_not_equal(access(path, F_OK), 0);
 }
 
-static void test_put_that_fails(void **state)
+TEST_WITH(test_put_that_fails, setup, teardown)
 {
     struct store *t = *state;
     char path[512];
@@ -423,7 +419,7 @@ static void test_put_that_fails(void **state)
 }
 
 /* If no worker is available, the call fails at once and no callback follows. */
-static void test_no_worker(void **state)
+TEST_WITH(test_no_worker, setup, teardown)
 {
     struct store *t = *state;
     struct raft_io_snapshot_put put_req = {.data = t};
@@ -502,7 +498,7 @@ static void assert_start(struct store *t, uint64_t snapshot, uint64_t from, size
     assert_int_equal(l.n, n);
 }
 
-static void test_log_reaches_back_to_the_older_one(void **state)
+TEST_WITH(test_log_reaches_back_to_the_older_one, setup, teardown)
 {
     struct store *t = *state;
     char newest[256];
@@ -522,7 +518,7 @@ static void test_log_reaches_back_to_the_older_one(void **state)
     assert_start(t, 95, 86, 15);
 }
 
-static void test_short_log_is_not_trimmed(void **state)
+TEST_WITH(test_short_log_is_not_trimmed, setup, teardown)
 {
     struct store *t = *state;
     t->s.rep.node.opt.snapshot_trailing = 10;
@@ -533,7 +529,7 @@ static void test_short_log_is_not_trimmed(void **state)
 }
 
 /* With zero trailing entries, the snapshot came from the leader and replaces the log. */
-static void test_installed_snapshot_replaces_the_log(void **state)
+TEST_WITH(test_installed_snapshot_replaces_the_log, setup, teardown)
 {
     struct store *t = *state;
     append(t, 1, 30, 2);
@@ -546,7 +542,7 @@ static void test_installed_snapshot_replaces_the_log(void **state)
 }
 
 /* A crash between an installed snapshot and the reset of the log that it replaces. */
-static void test_log_of_another_history_is_dropped(void **state)
+TEST_WITH(test_log_of_another_history_is_dropped, setup, teardown)
 {
     struct store *t = *state;
     append(t, 1, 30, 2);
@@ -555,7 +551,7 @@ static void test_log_of_another_history_is_dropped(void **state)
     assert_int_equal(last(t), 20);
 }
 
-static void test_log_that_ends_before_the_snapshot(void **state)
+TEST_WITH(test_log_that_ends_before_the_snapshot, setup, teardown)
 {
     struct store *t = *state;
     append(t, 1, 30, 2);
@@ -565,7 +561,7 @@ static void test_log_that_ends_before_the_snapshot(void **state)
 }
 
 /* Entries that are neither in the snapshot nor in the log are missing: never to be papered over. */
-static void test_gaps_are_corrupt(void **state)
+TEST_WITH(test_gaps_are_corrupt, setup, teardown)
 {
     struct store *t = *state;
     char path[256];
@@ -580,7 +576,7 @@ static void test_gaps_are_corrupt(void **state)
     assert_int_equal(first(t), 501); /* and nothing was cut */
 }
 
-static void test_only_a_damaged_snapshot(void **state)
+TEST_WITH(test_only_a_damaged_snapshot, setup, teardown)
 {
     struct store *t = *state;
     char path[256];
@@ -608,7 +604,7 @@ static int counted_sync_dir(struct rguard_disk *d)
 
 /* Dropped snapshots hold a state that is known to be wrong. The next start must not find them,
  * whatever happened in between. */
-static void test_dropped_ones_do_not_come_back(void **state)
+TEST_WITH(test_dropped_ones_do_not_come_back, setup, teardown)
 {
     struct store *t = *state;
     put(t, 3, 1, 10, DATA, 1);
@@ -654,7 +650,7 @@ static void fail_to_put(void *user)
 /* Trailing 0: libraft 0.15 has emptied its log for a snapshot that is nowhere, and would go on
  * behind it: after a restart the shifted log matched, and acknowledged writes were gone. One of its
  * own is tried again later, and a node that closes does not go on. */
-static void test_install_that_fails_ends_the_process(void **state)
+TEST_WITH(test_install_that_fails_ends_the_process, setup, teardown)
 {
     static const char why[] = "a snapshot that replaces the log could not be stored";
     struct failing f = {.t = *state};
@@ -667,7 +663,7 @@ static void test_install_that_fails_ends_the_process(void **state)
     assert_non_null(strstr(text, why));
 }
 
-static void test_other_failures_do_not(void **state)
+TEST_WITH(test_other_failures_do_not, setup, teardown)
 {
     struct failing f = {.t = *state, .trailing = 1};
     char text[1024];
@@ -681,7 +677,7 @@ static void test_other_failures_do_not(void **state)
 }
 
 /* The header is written last, and the checksum in the file's trailer has to follow. */
-static void test_the_trailer_of_a_long_file_covers_its_header(void **state)
+TEST_WITH(test_the_trailer_of_a_long_file_covers_its_header, setup, teardown)
 {
     static char text[300001];
     struct store *t = *state;
@@ -698,31 +694,5 @@ static void test_the_trailer_of_a_long_file_covers_its_header(void **state)
 
 int main(void)
 {
-#define SNAPSHOT_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        SNAPSHOT_TEST(test_nothing_there),
-        SNAPSHOT_TEST(test_round_trip),
-        SNAPSHOT_TEST(test_the_recorded_digest_is_no_part_of_the_contents),
-        SNAPSHOT_TEST(test_the_trailer_of_a_long_file_covers_its_header),
-        SNAPSHOT_TEST(test_two_are_kept),
-        SNAPSHOT_TEST(test_one_is_kept_on_a_nearly_full_disk),
-        SNAPSHOT_TEST(test_damaged_newest_falls_back),
-        SNAPSHOT_TEST(test_every_bit_on_disk),
-        SNAPSHOT_TEST(test_every_bit_of_the_contents),
-        SNAPSHOT_TEST(test_other_names),
-        SNAPSHOT_TEST(test_leftover_is_overwritten),
-        SNAPSHOT_TEST(test_put_that_fails),
-        SNAPSHOT_TEST(test_no_worker),
-        SNAPSHOT_TEST(test_log_reaches_back_to_the_older_one),
-        SNAPSHOT_TEST(test_short_log_is_not_trimmed),
-        SNAPSHOT_TEST(test_installed_snapshot_replaces_the_log),
-        SNAPSHOT_TEST(test_log_of_another_history_is_dropped),
-        SNAPSHOT_TEST(test_log_that_ends_before_the_snapshot),
-        SNAPSHOT_TEST(test_gaps_are_corrupt),
-        SNAPSHOT_TEST(test_only_a_damaged_snapshot),
-        SNAPSHOT_TEST(test_dropped_ones_do_not_come_back),
-        SNAPSHOT_TEST(test_install_that_fails_ends_the_process),
-        SNAPSHOT_TEST(test_other_failures_do_not),
-    };
-    return cmocka_run_group_tests_name("snapshot", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,18 +2,15 @@
 /* Snapshots in slices on a real replica: entries pass between them, and one that is abandoned
  * leaves no file. */
 #include <glob.h>
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
-
-#include <cmocka.h>
 
 #include "raftlog/libraft/access.h"
 
 #include <raftguard/failpoint.h>
 
 #include "cluster.h"
+#include "unit.h"
 
 static struct cluster c;
 
@@ -80,9 +77,8 @@ static size_t files_in_the_end(void)
     return files();
 }
 
-static void test_entries_are_applied_between_slices(void **state)
+TEST_WITH(test_entries_are_applied_between_slices, set_up, tear_down)
 {
-    (void)state;
     begin();
     assert_int_equal(cluster_write(&c, 5, 2), 5);
     assert_in_range(engine->frozen_read, 1, 1u << 20);
@@ -105,9 +101,8 @@ static bool has_shed(struct cluster *cluster)
     return log->offset == log->snapshot.last_index - 10;
 }
 
-static void test_compacted_entries_leave_memory_in_steps(void **state)
+TEST_WITH(test_compacted_entries_leave_memory_in_steps, set_up, tear_down)
 {
-    (void)state;
     cluster_down(&c, 0);
     c.snapshot_threshold = 4000;
     c.snapshot_trailing = 10;
@@ -118,9 +113,8 @@ static void test_compacted_entries_leave_memory_in_steps(void **state)
     assert_true(cluster_until(&c, has_shed, 20000));
 }
 
-static void test_a_violation_abandons_the_snapshot(void **state)
+TEST_WITH(test_a_violation_abandons_the_snapshot, set_up, tear_down)
 {
-    (void)state;
     begin();
     assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
     (void)cluster_write(&c, 1, 2);
@@ -133,9 +127,8 @@ static bool has_reloaded(struct cluster *cluster)
     return cluster_info(cluster, 0).reloads > 0;
 }
 
-static void test_damage_in_a_slice_causes_a_reload(void **state)
+TEST_WITH(test_damage_in_a_slice_causes_a_reload, set_up, tear_down)
 {
-    (void)state;
     begin();
     assert_int_equal(rguard_fp_set("test/slice", "4*off->1*return(1)", NULL), 0);
     assert_int_equal(files_in_the_end(), 0);
@@ -143,18 +136,16 @@ static void test_damage_in_a_slice_causes_a_reload(void **state)
     assert_int_equal(cluster_info(&c, 0).reloads, 1);
 }
 
-static void test_a_failed_write_thaws(void **state)
+TEST_WITH(test_a_failed_write_thaws, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(rguard_fp_set("wal/file", "3*off->errno(EIO)", NULL), 0);
     assert_int_equal(cluster_write(&c, THRESHOLD, 1), THRESHOLD);
     assert_true(cluster_until(&c, is_over, 20000));
     assert_int_equal(files_in_the_end(), 0);
 }
 
-static void test_closing_does_not_wait_for_all_slices(void **state)
+TEST_WITH(test_closing_does_not_wait_for_all_slices, set_up, tear_down)
 {
-    (void)state;
     begin();
     rguard_fp_off_all();
     cluster_down(&c, 0);
@@ -172,34 +163,19 @@ __attribute__((no_sanitize("address"))) static size_t files_after_an_overrun(voi
     return files_in_the_end();
 }
 
-static void test_damaged_arenas_become_no_snapshot(void **state)
+TEST_WITH(test_damaged_arenas_become_no_snapshot, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(files_after_an_overrun(), 0);
     assert_int_equal(cluster_info(&c, 0).violations, 1);
 }
 
-static void test_without_the_check_damaged_arenas_are_saved(void **state)
+TEST_WITH(test_without_the_check_damaged_arenas_are_saved, set_up, tear_down)
 {
-    (void)state;
     setenv("RGUARD_TEST_OFF", "frozen_check", 1);
     assert_int_equal(files_after_an_overrun(), 1);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_compacted_entries_leave_memory_in_steps, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(test_entries_are_applied_between_slices, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_a_violation_abandons_the_snapshot, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_damage_in_a_slice_causes_a_reload, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_a_failed_write_thaws, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_closing_does_not_wait_for_all_slices, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(test_damaged_arenas_become_no_snapshot, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_without_the_check_damaged_arenas_are_saved, set_up,
-                                        tear_down),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -4,17 +4,13 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <glob.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "cluster.h"
 #include "shell.h"
+#include "unit.h"
 
 #include <raftguard/backup.h>
 #include <raftguard/failpoint.h>
-
-#include <cmocka.h>
 
 #define STATE 24u /* bytes of the engine's */
 #define WORDS 300000u
@@ -285,9 +281,8 @@ static void damage_state(unsigned i)
 
 /* ---- tests ----------------------------------------------------------------------------------- */
 
-static void test_load_at_start_from_the_leader_and_for_a_reload(void **state)
+TEST_WITH(test_load_at_start_from_the_leader_and_for_a_reload, setup, teardown)
 {
-    (void)state;
     come_back();
     finish();
     assert_int_equal(t.last.reason, RGUARD_LOAD_LEADER);
@@ -302,8 +297,14 @@ static void test_load_at_start_from_the_leader_and_for_a_reload(void **state)
     finish();
 }
 
+static int setup_files(void **state)
+{
+    *state = &t;
+    return setup(state);
+}
+
 /* The backup has to keep the snapshot's form. */
-static void test_files(void **state)
+TEST_WITH(test_files, setup_files, teardown)
 {
     char path[256];
     test_load_at_start_from_the_leader_and_for_a_reload(state);
@@ -323,9 +324,8 @@ static void test_files(void **state)
     UNTIL(cluster_info(&c, 0).digest == digest)
 }
 
-static void test_resumes(void **state)
+TEST_WITH(test_resumes, setup, teardown)
 {
-    (void)state;
     hold_half_way();
     real->forget(rep(leader)->node.channel, away + 1);
     assert_int_equal(real->peer(rep(leader)->node.channel, away + 1, c.nodes[away].address), 0);
@@ -334,10 +334,9 @@ static void test_resumes(void **state)
     assert_in_range(t.sent, BYTES, BYTES + 2 * RGUARD_WINDOW_CHUNKS * CHUNK);
 }
 
-static void test_outlives_newer_snapshots(void **state)
+TEST_WITH(test_outlives_newer_snapshots, setup, teardown)
 {
     char path[256];
-    (void)state;
     hold_half_way();
     for (int i = 0; i < 3; i++) {
         next_snapshot();
@@ -349,9 +348,8 @@ static void test_outlives_newer_snapshots(void **state)
     assert_int_equal(files(leader, "snapshot-*", path), 2);
 }
 
-static void test_damaged_chunk(void **state)
+TEST_WITH(test_damaged_chunk, setup, teardown)
 {
-    (void)state;
     assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "1*bitflip(3)", NULL), 0);
     come_back();
     finish();
@@ -359,9 +357,8 @@ static void test_damaged_chunk(void **state)
 }
 
 /* Without the chunk's own checksum, that of the whole finds it, and all is sent again. */
-static void test_damaged_chunk_unchecked(void **state)
+TEST_WITH(test_damaged_chunk_unchecked, setup, teardown)
 {
-    (void)state;
     switch_off("chunk_crc");
     assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "1*bitflip(3)", NULL), 0);
     come_back();
@@ -378,10 +375,9 @@ static void keep_failure(void *user, const char *json)
     }
 }
 
-static void test_a_failed_transfer_has_an_event(void **state)
+TEST_WITH(test_a_failed_transfer_has_an_event, setup, teardown)
 {
     char fields[64];
-    (void)state;
     switch_off("chunk_crc");
     assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "1*bitflip(3)", NULL), 0);
     come_back();
@@ -393,10 +389,9 @@ static void test_a_failed_transfer_has_an_event(void **state)
 }
 
 /* Nothing can be committed without the follower that waits for it. */
-static void test_damaged_file(void **state)
+TEST_WITH(test_damaged_file, setup, teardown)
 {
     char path[256];
-    (void)state;
     cluster_down(&c, 1);
     UNTIL(files(leader, "snapshot-*", path) == 2)
     int fd = open(path, O_WRONLY | O_CLOEXEC);
@@ -407,19 +402,17 @@ static void test_damaged_file(void **state)
     assert_int_equal(t.begun, 1);
 }
 
-static void test_dropped_files(void **state)
+TEST_WITH(test_dropped_files, setup, teardown)
 {
-    (void)state;
     cluster_down(&c, 1);
     rguard__snapshot_drop_after(&rep(leader)->storage, 0);
     come_back();
     finish();
 }
 
-static void test_refused(void **state)
+TEST_WITH(test_refused, setup, teardown)
 {
     char path[256];
-    (void)state;
     t.refuses = true;
     come_back();
     const uint64_t last = cluster_info(&c, away).last_index;
@@ -431,10 +424,9 @@ static void test_refused(void **state)
     assert_int_equal(t.sent, BYTES);
 }
 
-static void test_answers_while_it_loads(void **state)
+TEST_WITH(test_answers_while_it_loads, setup, teardown)
 {
     char path[256];
-    (void)state;
     t.loads_wait = true;
     come_back();
     UNTIL(t.waiting)
@@ -450,9 +442,8 @@ static void test_answers_while_it_loads(void **state)
     assert_int_equal(t.sent, 2 * BYTES);
 }
 
-static void test_view_is_abandoned(void **state)
+TEST_WITH(test_view_is_abandoned, setup, teardown)
 {
-    (void)state;
     UNTIL(cluster_has_converged(&c) && !rguard__stores_snapshot(rep(1)->raft))
     const uint64_t before = rguard__snapshot_index(rep(1)->raft);
     t.views_wait = true;
@@ -464,9 +455,8 @@ static void test_view_is_abandoned(void **state)
 }
 
 /* A chunk for each tick before which an entry was applied. */
-static void test_throttled(void **state)
+TEST_WITH(test_throttled, setup, teardown)
 {
-    (void)state;
     hold_half_way();
     rep(leader)->node.opt.transfer_bytes_per_second = (CHUNK - 100) * 1000 / c.heartbeat_ms;
     rguard__disarm(&rep(leader)->node, RGUARD_TIMER_TICK);
@@ -485,9 +475,8 @@ static void test_throttled(void **state)
     finish();
 }
 
-static void test_one_piece(void **state)
+TEST_WITH(test_one_piece, setup, teardown)
 {
-    (void)state;
     switch_off("chunks");
     come_back();
     finish();
@@ -496,22 +485,5 @@ static void test_one_piece(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_load_at_start_from_the_leader_and_for_a_reload),
-        cmocka_unit_test_prestate_setup_teardown(test_files, setup, teardown, &t),
-        TEST(test_resumes),
-        TEST(test_outlives_newer_snapshots),
-        TEST(test_damaged_chunk),
-        TEST(test_damaged_chunk_unchecked),
-        TEST(test_a_failed_transfer_has_an_event),
-        TEST(test_damaged_file),
-        TEST(test_dropped_files),
-        TEST(test_refused),
-        TEST(test_answers_while_it_loads),
-        TEST(test_view_is_abandoned),
-        TEST(test_throttled),
-        TEST(test_one_piece),
-    };
-    return cmocka_run_group_tests_name("transfer", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

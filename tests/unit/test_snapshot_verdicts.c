@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* These tests try the table of storage/verdicts.c, and the records of snapshots. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <string.h>
 
 #include "raftlog/storage/verdicts.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define V(name) RGUARD_SNAP_##name
 
@@ -25,9 +21,8 @@ static bool allows(unsigned v, char letter)
     return strchr(allowed[v], letter) != NULL;
 }
 
-static void a_use_needs_the_consent_of_every_verdict(void **state)
+TEST(a_use_needs_the_consent_of_every_verdict)
 {
-    (void)state;
     for (unsigned a = 0; a < V(VERDICTS); a++) {
         for (unsigned b = 0; b < V(VERDICTS); b++) {
             struct rguard_snapshot_records r = {0};
@@ -46,10 +41,9 @@ static void a_use_needs_the_consent_of_every_verdict(void **state)
     }
 }
 
-static void the_records_never_run_out(void **state)
+TEST(the_records_never_run_out)
 {
     struct rguard_snapshot_records r = {0};
-    (void)state;
     for (uint64_t base = 1000; base >= 100; base -= 100) {
         for (unsigned v = 1; v < V(VERDICTS); v++) {
             rguard__snap_judge(&r, base + v, v);
@@ -61,10 +55,9 @@ static void the_records_never_run_out(void **state)
     }
 }
 
-static void only_a_read_error_gets_a_second_try(void **state)
+TEST(only_a_read_error_gets_a_second_try)
 {
     struct rguard_snapshot_records r = {0};
-    (void)state;
     for (unsigned tries = 1; tries <= 2; tries++) {
         rguard__snap_judge_load(&r, 30, V(DAMAGED), -EIO);
         assert_int_equal(rguard__snap_may(&r, 30, RGUARD_USE_LOAD), tries == 1);
@@ -77,20 +70,18 @@ static void only_a_read_error_gets_a_second_try(void **state)
     assert_false(rguard__snap_search_goes_on(&r, 10));
 }
 
-static void a_verdict_on_the_empty_state_reaches_all_snapshots(void **state)
+TEST(a_verdict_on_the_empty_state_reaches_all_snapshots)
 {
     struct rguard_snapshot_records r = {0};
-    (void)state;
     rguard__snap_judge(&r, 0, V(DISTRUSTED));
     assert_true(rguard__snap_any(&r, V(DISTRUSTED)));
     assert_int_equal(rguard__snap_limit(&r, RGUARD_USE_LOAD), 0);
     assert_int_equal(rguard__snap_deletable(&r), 1);
 }
 
-static void another_round_leaves_an_unsupported_snapshot_out(void **state)
+TEST(another_round_leaves_an_unsupported_snapshot_out)
 {
     struct rguard_snapshot_records r = {0};
-    (void)state;
     rguard__snap_judge(&r, 30, V(UNSUPPORTED));
     rguard__snap_judge(&r, 20, V(REFUSED));
     rguard__snap_retry_loads(&r);
@@ -99,12 +90,5 @@ static void another_round_leaves_an_unsupported_snapshot_out(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_use_needs_the_consent_of_every_verdict),
-        cmocka_unit_test(another_round_leaves_an_unsupported_snapshot_out),
-        cmocka_unit_test(the_records_never_run_out),
-        cmocka_unit_test(only_a_read_error_gets_a_second_try),
-        cmocka_unit_test(a_verdict_on_the_empty_state_reaches_all_snapshots),
-    };
-    return cmocka_run_group_tests_name("snapshot_verdicts", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

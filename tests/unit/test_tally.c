@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The tally of digests is tried on every set of replies in clusters of up to six voters. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "raftlog/protocol/tally.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 /* A peer has this replica's digest or one of two others, has forgotten its own, or is silent. */
 enum { OWN, B, C, FORGOTTEN, SILENT, CHOICES };
@@ -38,9 +34,8 @@ static void check(unsigned voters, bool votes, unsigned choices)
                      votes ? agreed : t.same > 0 && t.same >= voters / 2);
 }
 
-static void test_every_set_of_replies_gets_its_verdict(void **state)
+TEST(test_every_set_of_replies_gets_its_verdict)
 {
-    (void)state;
     for (unsigned voters = 1, sets = CHOICES; voters <= 6; voters++, sets *= CHOICES) {
         for (unsigned choices = 0; choices < sets; choices++) {
             check(voters, false, choices);
@@ -52,8 +47,5 @@ static void test_every_set_of_replies_gets_its_verdict(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_every_set_of_replies_gets_its_verdict),
-    };
-    return cmocka_run_group_tests_name("tally", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,19 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the timeout with back-off. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "raftlog/node/timeout.h"
+#include "unit.h"
 
-#include <cmocka.h>
-
-static void the_pause_doubles_up_to_its_limit(void **state)
+TEST(the_pause_doubles_up_to_its_limit)
 {
     static const uint64_t pauses[] = {10, 20, 40, 50, 50};
     struct rguard_timeout t = {0};
     uint64_t backoff_ms = 0;
-    (void)state;
     assert_false(rguard__timeout_runs(&t, 0));
     for (size_t i = 0; i < sizeof pauses / sizeof *pauses; i++) {
         rguard__timeout_start(&t, 1000, 3); /* A plain start leaves the back-off as it is. */
@@ -25,6 +20,5 @@ static void the_pause_doubles_up_to_its_limit(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(the_pause_doubles_up_to_its_limit)};
-    return cmocka_run_group_tests_name("timeout", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

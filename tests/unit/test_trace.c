@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "test_guard_util.h"
+#include "unit.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -44,17 +45,15 @@ static uint64_t read_ring(struct rguard_trace_record *records, uint64_t capacity
     return h.head;
 }
 
-static void test_without_a_ring_nothing_happens(void **state)
+TEST(test_without_a_ring_nothing_happens)
 {
-    (void)state;
     rguard_trace(RGUARD_TRACE_START, 1, 2, 3, 4);
     rguard_trace_close();
     rguard_trace_close();
 }
 
-static void test_records_are_in_the_file_in_order(void **state)
+TEST(test_records_are_in_the_file_in_order)
 {
-    (void)state;
     unlink(path);
     assert_int_equal(rguard_trace_open(path, 8), 0);
     for (uint64_t i = 0; i < 5; i++) {
@@ -76,9 +75,8 @@ static void test_records_are_in_the_file_in_order(void **state)
     rguard_trace_close();
 }
 
-static void test_the_ring_wraps_and_is_continued_by_a_second_process(void **state)
+TEST(test_the_ring_wraps_and_is_continued_by_a_second_process)
 {
-    (void)state;
     unlink(path);
     for (int run = 0; run < 2; run++) {
         assert_int_equal(rguard_trace_open(path, 8), 0);
@@ -101,9 +99,8 @@ static void child_killed(void)
     kill(getpid(), SIGKILL);
 }
 
-static void test_records_survive_sigkill(void **state)
+TEST(test_records_survive_sigkill)
 {
-    (void)state;
     unlink(path);
     assert_dies_of(in_child(child_killed), SIGKILL);
     struct rguard_trace_record r[8];
@@ -123,9 +120,8 @@ static void *writer(void *arg)
     return NULL;
 }
 
-static void test_concurrent_writers_lose_nothing(void **state)
+TEST(test_concurrent_writers_lose_nothing)
 {
-    (void)state;
     unlink(path);
     static struct rguard_trace_record r[32768];
     assert_int_equal(rguard_trace_open(path, 32768), 0);
@@ -146,10 +142,9 @@ static void test_concurrent_writers_lose_nothing(void **state)
     rguard_trace_close();
 }
 
-static void test_a_capacity_of_0_takes_the_default(void **state)
+TEST(test_a_capacity_of_0_takes_the_default)
 {
     static struct rguard_trace_record records[262144];
-    (void)state;
     unlink(path);
     assert_int_equal(rguard_trace_open(path, 0), 0);
     rguard_trace(RGUARD_TRACE_START, 1, 2, 3, 4);
@@ -158,9 +153,8 @@ static void test_a_capacity_of_0_takes_the_default(void **state)
     assert_int_equal(records[0].index, 2);
 }
 
-static void test_bad_arguments_and_foreign_files(void **state)
+TEST(test_bad_arguments_and_foreign_files)
 {
-    (void)state;
     assert_int_equal(rguard_trace_open(NULL, 8), -EINVAL);
     assert_int_equal(rguard_trace_open(path, UINT64_MAX), -EINVAL);
     assert_int_equal(rguard_trace_open("/nonexistent/ring", 8), -ENOENT);
@@ -184,9 +178,8 @@ static void test_bad_arguments_and_foreign_files(void **state)
     close(fd);
 }
 
-static void test_event_names(void **state)
+TEST(test_event_names)
 {
-    (void)state;
     assert_string_equal(rguard_trace_event_name(RGUARD_TRACE_DETECTED), "detected");
     assert_string_equal(rguard_trace_event_name(RGUARD_TRACE_DIED), "died");
     assert_string_equal(rguard_trace_event_name(0), "?");
@@ -195,15 +188,5 @@ static void test_event_names(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_without_a_ring_nothing_happens),
-        cmocka_unit_test(test_records_are_in_the_file_in_order),
-        cmocka_unit_test(test_the_ring_wraps_and_is_continued_by_a_second_process),
-        cmocka_unit_test(test_records_survive_sigkill),
-        cmocka_unit_test(test_concurrent_writers_lose_nothing),
-        cmocka_unit_test(test_a_capacity_of_0_takes_the_default),
-        cmocka_unit_test(test_bad_arguments_and_foreign_files),
-        cmocka_unit_test(test_event_names),
-    };
-    return cmocka_run_group_tests_name("trace", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

@@ -2,6 +2,7 @@
 /* The trap, with real faults in forked children: where it lands. Everything that depends on landing
  * is skipped under ASan, which keeps the fault. */
 #include "test_trap_util.h"
+#include "unit.h"
 
 #include <fenv.h>
 
@@ -23,9 +24,8 @@ static void child_slot_guard(void)
     CHECK(v.access == RGUARD_ACCESS_READ || v.access == RGUARD_ACCESS_UNKNOWN);
 }
 
-static void test_slot_guard_is_precise(void **state)
+TEST(test_slot_guard_is_precise)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_slot_guard), 0);
 }
@@ -37,9 +37,8 @@ static void child_force_mprotect(void)
     CHECK(!rguard__madv_guard);
 }
 
-static void test_slot_guard_with_mprotect(void **state)
+TEST(test_slot_guard_with_mprotect)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_force_mprotect), 0);
 }
@@ -67,9 +66,8 @@ static void child_locked(void)
     }
 }
 
-static void test_slot_guard_in_locked_memory(void **state)
+TEST(test_slot_guard_in_locked_memory)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_locked), 0);
 }
@@ -82,9 +80,8 @@ static void child_without_guards(void)
     CHECK(raw_load(object + 64) == 3);
 }
 
-static void test_with_guards_off_the_store_lands(void **state)
+TEST(test_with_guards_off_the_store_lands)
 {
-    (void)state;
     assert_exits(in_child_off("guard_pages", child_without_guards), 0);
 }
 
@@ -115,9 +112,8 @@ static void child_imprecise(void)
     }
 }
 
-static void test_other_faults_in_a_window_are_imprecise(void **state)
+TEST(test_other_faults_in_a_window_are_imprecise)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_imprecise), 0);
 }
@@ -196,9 +192,8 @@ static void child_overrun_from_within(void)
     }
 }
 
-static void test_an_overrun_through_what_was_not_declared(void **state)
+TEST(test_an_overrun_through_what_was_not_declared)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_overrun_from_within), 0);
 }
@@ -243,9 +238,8 @@ static void child_demoted(void)
     CHECK(v.kind == RGUARD_V_SIGNAL && v.class_ == RGUARD_CLASS_IMPRECISE && v.signo == OF_TRAP);
 }
 
-static void test_damage_elsewhere_demotes(void **state)
+TEST(test_damage_elsewhere_demotes)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_demoted), 0);
 }
@@ -261,9 +255,8 @@ static void child_stack_overflow(void)
     }
 }
 
-static void test_stack_overflow_is_handled_on_the_alternate_stack(void **state)
+TEST(test_stack_overflow_is_handled_on_the_alternate_stack)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_stack_overflow), 0);
 }
@@ -324,9 +317,8 @@ static void child_modes(void)
     }
 }
 
-static void test_a_failed_window_leaves_the_floating_point_modes(void **state)
+TEST(test_a_failed_window_leaves_the_floating_point_modes)
 {
-    (void)state;
     assert_exits(in_child(child_modes), 0);
     assert_exits(in_child(child_modes_without_landing), 0);
 }
@@ -352,9 +344,8 @@ static void child_dying_arena(void)
     }
 }
 
-static void test_an_arena_that_goes_away_hurts_nobody_else(void **state)
+TEST(test_an_arena_that_goes_away_hurts_nobody_else)
 {
-    (void)state;
     assert_exits(in_child(child_dying_arena), 0);
 }
 
@@ -398,9 +389,8 @@ static void child_ten_thousand(void)
     CHECK(rguard_check(arenas[1], RGUARD_CHECK_FULL, NULL) == 0);
 }
 
-static void test_ten_thousand_faults_in_a_row(void **state)
+TEST(test_ten_thousand_faults_in_a_row)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_ten_thousand), 0);
 }
@@ -452,9 +442,8 @@ static void child_threads(void)
     }
 }
 
-static void test_threads_fault_side_by_side(void **state)
+TEST(test_threads_fault_side_by_side)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_threads), 0);
 }
@@ -497,16 +486,14 @@ static void child_blocked(void)
     CHECK(rguard_guard_selftest(&why) == RGUARD_ESTATE && why != NULL); /* and does not die */
 }
 
-static void test_a_thread_that_blocks_all_signals_lands(void **state)
+TEST(test_a_thread_that_blocks_all_signals_lands)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_blocked), 0);
 }
 
-static void test_an_arena_in_an_open_window_is_held(void **state)
+TEST(test_an_arena_in_an_open_window_is_held)
 {
-    (void)state;
     assert_exits(in_child(child_held), 0);
 }
 
@@ -529,31 +516,13 @@ static void child_fork(void)
     }
 }
 
-static void test_parent_and_forked_child_both_land(void **state)
+TEST(test_parent_and_forked_child_both_land)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_fork), 0);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_slot_guard_is_precise),
-        cmocka_unit_test(test_slot_guard_with_mprotect),
-        cmocka_unit_test(test_slot_guard_in_locked_memory),
-        cmocka_unit_test(test_with_guards_off_the_store_lands),
-        cmocka_unit_test(test_other_faults_in_a_window_are_imprecise),
-        cmocka_unit_test(test_damage_elsewhere_demotes),
-        cmocka_unit_test(test_an_overrun_through_what_was_not_declared),
-        cmocka_unit_test(test_stack_overflow_is_handled_on_the_alternate_stack),
-        cmocka_unit_test(test_a_failed_window_leaves_the_floating_point_modes),
-        cmocka_unit_test(test_an_arena_that_goes_away_hurts_nobody_else),
-        cmocka_unit_test(test_ten_thousand_faults_in_a_row),
-        cmocka_unit_test(test_threads_fault_side_by_side),
-        cmocka_unit_test(test_a_thread_that_blocks_all_signals_lands),
-        cmocka_unit_test(test_an_arena_in_an_open_window_is_held),
-        cmocka_unit_test(test_parent_and_forked_child_both_land),
-    };
-    return cmocka_run_group_tests_name("trap", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

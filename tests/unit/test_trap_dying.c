@@ -2,6 +2,7 @@
 /* The trap where it must not land: what a dying process leaves behind, hooks, previous handlers,
  * alternate stacks, and what ASan must report instead. Real faults in forked children. */
 #include "test_trap_util.h"
+#include "unit.h"
 
 #define AUTODISARM ((int)(1u << 31)) /* SS_AUTODISARM of linux/signal.h */
 
@@ -78,9 +79,8 @@ static void child_trap_off(void)
     rguard_window_run(window, 3, 9, do_deed, &d, NULL);
 }
 
-static void test_faults_that_must_not_land_kill_with_their_signal(void **state)
+TEST(test_faults_that_must_not_land_kill_with_their_signal)
 {
-    (void)state;
     SKIP_UNDER_ASAN("the crash file's kind and the exit status are AddressSanitizer's");
     assert_dies_of(in_child(child_outside), SIGSEGV);
     expect_last_words(RGUARD_V_SLOT_GUARD, SIGSEGV, 0);
@@ -98,9 +98,8 @@ static void test_faults_that_must_not_land_kill_with_their_signal(void **state)
     expect_last_words(RGUARD_V_SIGNAL, SIGABRT, 0);
 }
 
-static void test_with_the_trap_off_the_fault_kills(void **state)
+TEST(test_with_the_trap_off_the_fault_kills)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_dies_of(in_child_off("trap", child_trap_off), SIGSEGV);
     expect_last_words(RGUARD_V_SLOT_GUARD, SIGSEGV, 9);
@@ -128,9 +127,8 @@ static void child_stranger_overflows(void)
 }
 
 /* The kind decides how long the program's own handler may take (handlers_timeout.c). */
-static void test_stack_overflow_on_an_unprepared_thread(void **state)
+TEST(test_stack_overflow_on_an_unprepared_thread)
 {
-    (void)state;
     if (RGUARD__ASAN || RGUARD__TSAN) {
         print_message("# a sanitizer's threads need larger stacks\n");
         skip();
@@ -155,9 +153,8 @@ static void child_frame(void)
     rguard_window_run(window, 3, 9, smash_frame_canaries, NULL, NULL);
 }
 
-static void test_a_damaged_frame_is_not_returned_through(void **state)
+TEST(test_a_damaged_frame_is_not_returned_through)
 {
-    (void)state;
     assert_dies_of(in_child(child_frame), SIGABRT);
     struct rguard_violation v;
     assert_int_equal(rguard_crash_read(crash_path, &v), 0);
@@ -179,9 +176,8 @@ static void child_keeps_signals(void)
     rguard_window_run(window, 1, 1, do_deed, &d, NULL);
 }
 
-static void test_keep_signals_installs_nothing(void **state)
+TEST(test_keep_signals_installs_nothing)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_dies_of(in_child(child_keeps_signals), SIGSEGV);
 }
@@ -215,9 +211,8 @@ static void child_hooked(void)
     raw_store((uint8_t *)8, 1);
 }
 
-static void test_hooks_run_in_the_handler_also_when_dying(void **state)
+TEST(test_hooks_run_in_the_handler_also_when_dying)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     int fds[2];
     assert_int_equal(pipe(fds), 0);
@@ -243,9 +238,8 @@ static void child_bad_hook(void)
     rguard_window_run(window, 3, 8, do_deed, &d, NULL);
 }
 
-static void test_a_fault_in_a_hook_kills_at_once(void **state)
+TEST(test_a_fault_in_a_hook_kills_at_once)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_dies_of(in_child(child_bad_hook), SIGSEGV);
 }
@@ -302,15 +296,13 @@ static void child_exchanges_hooks(void)
     CHECK(wrong_users == 0);
 }
 
-static void test_a_hook_is_called_with_its_own_user(void **state)
+TEST(test_a_hook_is_called_with_its_own_user)
 {
-    (void)state;
     assert_exits(in_child(child_exchanges_hooks), 0);
 }
 #else
-static void test_a_hook_is_called_with_its_own_user(void **state)
+TEST(test_a_hook_is_called_with_its_own_user)
 {
-    (void)state;
     print_message("# takes single steps of an x86 without sanitizers\n");
     skip();
 }
@@ -467,9 +459,8 @@ static void child_installs_again(void)
     raw_store((uint8_t *)8, 1);
 }
 
-static void test_handlers_do_not_call_each_other_in_a_circle(void **state)
+TEST(test_handlers_do_not_call_each_other_in_a_circle)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_installs_again), 42);
 }
@@ -489,9 +480,8 @@ static void child_aborts_all_the_same(void)
     abort();
 }
 
-static void test_previous_handlers_are_called(void **state)
+TEST(test_previous_handlers_are_called)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_chain_info), 42);
     assert_exits(in_child(child_chain_jumps), 0);
@@ -521,9 +511,8 @@ static void child_counts(void)
     CHECK(rguard_guard_selftest(NULL) == (RGUARD__ASAN ? RGUARD_ENOTSUP : 0));
 }
 
-static void test_init_counts_and_fini_restores(void **state)
+TEST(test_init_counts_and_fini_restores)
 {
-    (void)state;
     assert_exits(in_child(child_counts), 0);
 }
 
@@ -560,9 +549,8 @@ static void child_disarmed_alt_stack(void)
     CHECK(sigaltstack(NULL, &now) == 0 && (now.ss_flags & SS_DISABLE) == 0); /* for the next one */
 }
 
-static void test_alternate_stacks(void **state)
+TEST(test_alternate_stacks)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_dies_of(in_child(child_alt_stack), SIGSEGV);
     assert_exits(in_child(child_own_alt_stack), 0);
@@ -634,9 +622,8 @@ static void child_asan_reset(void)
     again[0] = 1; /* not poisoned any more */
 }
 
-static void test_asan_reports_instrumented_bad_stores_itself(void **state)
+TEST(test_asan_reports_instrumented_bad_stores_itself)
 {
-    (void)state;
     if (!RGUARD__ASAN) {
         skip();
     }
@@ -677,9 +664,8 @@ static int recovered_program(const char *where)
     return 42;
 }
 
-static void test_a_report_that_asan_survives_is_imprecise(void **state)
+TEST(test_a_report_that_asan_survives_is_imprecise)
 {
-    (void)state;
     if (!RGUARD__ASAN) {
         print_message("# only AddressSanitizer reports\n");
         skip();
@@ -694,21 +680,5 @@ int main(int argc, char **argv)
     if (argc == 3 && strcmp(argv[1], "--recover") == 0) {
         return recovered_program(argv[2]);
     }
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_faults_that_must_not_land_kill_with_their_signal),
-        cmocka_unit_test(test_with_the_trap_off_the_fault_kills),
-        cmocka_unit_test(test_stack_overflow_on_an_unprepared_thread),
-        cmocka_unit_test(test_a_damaged_frame_is_not_returned_through),
-        cmocka_unit_test(test_keep_signals_installs_nothing),
-        cmocka_unit_test(test_hooks_run_in_the_handler_also_when_dying),
-        cmocka_unit_test(test_a_fault_in_a_hook_kills_at_once),
-        cmocka_unit_test(test_a_hook_is_called_with_its_own_user),
-        cmocka_unit_test(test_previous_handlers_are_called),
-        cmocka_unit_test(test_handlers_do_not_call_each_other_in_a_circle),
-        cmocka_unit_test(test_init_counts_and_fini_restores),
-        cmocka_unit_test(test_alternate_stacks),
-        cmocka_unit_test(test_asan_reports_instrumented_bad_stores_itself),
-        cmocka_unit_test(test_a_report_that_asan_survives_is_imprecise),
-    };
-    return cmocka_run_group_tests_name("trap_dying", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

@@ -2,6 +2,7 @@
 /* Faults outside windows that the program's own handler may repair, as those of language runtimes do: when
  * it does, nothing has happened; when it does not, the fault is noticed and the process ends of it. */
 #include "test_trap_util.h"
+#include "unit.h"
 
 #include <time.h>
 #include <ucontext.h>
@@ -142,9 +143,8 @@ static void child_jumps(void)
     CHECK(rguard_violation_next(&v, NULL) == 0);
 }
 
-static void test_what_is_repaired_is_no_fault(void **state)
+TEST(test_what_is_repaired_is_no_fault)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     static void (*const children[])(void) = {child_maps, child_goes_elsewhere, child_jumps};
     for (size_t i = 0; i < sizeof children / sizeof children[0]; i++) {
@@ -225,11 +225,10 @@ static void child_jumps_then_aborts(void)
     abort();
 }
 
-static void test_what_is_not_repaired_is_noticed(void **state)
+TEST(test_what_is_not_repaired_is_noticed)
 {
     int status;
     struct rguard_violation v;
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     expect_dead(child_nothing, SIGSEGV, RGUARD_V_WILD);
     expect_dead(child_aborts, SIGABRT, RGUARD_V_WILD);
@@ -302,10 +301,9 @@ static void child_computes_after_a_jump(void)
     compute(30);
 }
 
-static void test_a_crash_report_is_not_a_repair(void **state)
+TEST(test_a_crash_report_is_not_a_repair)
 {
     int status;
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_int_equal(notices(child_reports_and_leaves, &status), 1);
     assert_exits(status, 42);
@@ -347,9 +345,8 @@ static void child_not_deferred(void)
     raw_store((uint8_t *)8, 1);
 }
 
-static void test_other_faults_are_noticed_first(void **state)
+TEST(test_other_faults_are_noticed_first)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     static void (*const children[])(void) = {child_hits_an_arena, child_raises, child_not_deferred};
     for (size_t i = 0; i < sizeof children / sizeof children[0]; i++) {
@@ -361,11 +358,5 @@ static void test_other_faults_are_noticed_first(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_what_is_repaired_is_no_fault),
-        cmocka_unit_test(test_what_is_not_repaired_is_noticed),
-        cmocka_unit_test(test_a_crash_report_is_not_a_repair),
-        cmocka_unit_test(test_other_faults_are_noticed_first),
-    };
-    return cmocka_run_group_tests_name("trap_repair", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

@@ -1,12 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Under ThreadSanitizer, a descriptor that libuv has closed on one thread must pass to another
  * without the report of a race. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
-
-#include <cmocka.h>
 
 #include <fcntl.h>
 #include <pthread.h>
@@ -14,6 +9,8 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 #include <uv.h>
+
+#include "unit.h"
 
 /* This is the descriptor that the other thread has closed, or -1. Its accesses are relaxed, so that
  * they do not order the threads. */
@@ -28,11 +25,10 @@ static void *open_and_close_a_loop(void *user)
     return user;
 }
 
-static void a_closed_descriptor_has_no_history(void **state)
+TEST(a_closed_descriptor_has_no_history)
 {
     pthread_t thread;
     int fd;
-    (void)state;
     assert_int_equal(syscall(SYS_getpid), getpid());
     assert_int_equal(pthread_create(&thread, NULL, open_and_close_a_loop, NULL), 0);
     while ((fd = atomic_load_explicit(&closed, memory_order_relaxed)) < 0) {
@@ -45,6 +41,5 @@ static void a_closed_descriptor_has_no_history(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(a_closed_descriptor_has_no_history)};
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests what a leader does when its own engine has no state, or those of its followers are slow. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 enum { TERM = 3, BACKLOG_BITS = 3, BACKLOG = 1 << BACKLOG_BITS };
 
@@ -63,9 +59,8 @@ static unsigned admitted(unsigned n, bool all_store)
     return i;
 }
 
-static void the_backlog_of_two_slow_followers_is_bounded(void **state)
+TEST_WITH(the_backlog_of_two_slow_followers_is_bounded, set_up, tear_down)
 {
-    (void)state;
     s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_7;
     assert_int_equal(admitted(30, true), BACKLOG + 1);
     assert_int_equal(admitted(30, true), 0);
@@ -76,9 +71,8 @@ static void the_backlog_of_two_slow_followers_is_bounded(void **state)
 }
 
 /* The followers need five to ten seconds for 256 entries, and so at most an election timeout for 25. */
-static void a_majority_is_kept_close_enough_to_be_ready(void **state)
+TEST_WITH(a_majority_is_kept_close_enough_to_be_ready, set_up, tear_down)
 {
-    (void)state;
     s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_8;
     s.rep.node.opt.election_ms = 1000;
     fitness(2)->backlog_bits = fitness(3)->backlog_bits = 8;
@@ -89,17 +83,15 @@ static void a_majority_is_kept_close_enough_to_be_ready(void **state)
     assert_int_equal(admitted(25, true), 25);
 }
 
-static void one_slow_follower_holds_nobody_up(void **state)
+TEST_WITH(one_slow_follower_holds_nobody_up, set_up, tear_down)
 {
-    (void)state;
     fitness(2)->backlog_bits = 0;
     assert_int_equal(admitted(30, true), 30);
 }
 
 /* Node 2 is blocked but completes the majority, and the disk of node 3 is full. */
-static void a_follower_that_cannot_store_is_not_taken_for_slow(void **state)
+TEST_WITH(a_follower_that_cannot_store_is_not_taken_for_slow, set_up, tear_down)
 {
-    (void)state;
     fitness(2)->waits = true;
     assert_int_equal(admitted(30, false), 30);
 }
@@ -115,9 +107,8 @@ static bool gives_way(void)
     return s.n_got > before;
 }
 
-static void it_gives_way_to_a_voter_with_a_state_and_the_log(void **state)
+TEST_WITH(it_gives_way_to_a_voter_with_a_state_and_the_log, set_up, tear_down)
 {
-    (void)state;
     shell_append(&s, TERM, true);
     assert_false(gives_way());
     progress[1].match_index = 2;
@@ -130,9 +121,8 @@ static void it_gives_way_to_a_voter_with_a_state_and_the_log(void **state)
     assert_true(gives_way());
 }
 
-static void it_sends_no_snapshot(void **state)
+TEST_WITH(it_sends_no_snapshot, set_up, tear_down)
 {
-    (void)state;
     s.rep.node.state.engine = RGUARD_ENGINE_ABSENT;
     assert_int_equal(rguard__sender_begin(&s.rep, 2), RGUARD_EBUSY);
     assert_null(s.rep.transfers.senders);
@@ -140,14 +130,5 @@ static void it_sends_no_snapshot(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
-    const struct CMUnitTest tests[] = {
-        TEST(the_backlog_of_two_slow_followers_is_bounded),
-        TEST(a_majority_is_kept_close_enough_to_be_ready),
-        TEST(one_slow_follower_holds_nobody_up),
-        TEST(a_follower_that_cannot_store_is_not_taken_for_slow),
-        TEST(it_gives_way_to_a_voter_with_a_state_and_the_log),
-        TEST(it_sends_no_snapshot),
-    };
-    return cmocka_run_group_tests_name("unusable_state", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

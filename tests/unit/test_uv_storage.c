@@ -1,15 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard_storage_init() on a real directory. The test stands in for libraft and the network.
  * The switches "floor_votes" and "floor_stands" each turn a case red. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
-
-#include <cmocka.h>
 
 #include "raftlog/uv_storage/uv_storage.h"
 #include "sh.h"
+#include "unit.h"
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
@@ -227,9 +223,29 @@ static bool stands(void)
 
 /* ---- cases ---- */
 
-static void test_raft_uvs_directory_is_refused(void **state)
+static int set_up(void **state)
 {
     (void)state;
+    memset(&t, 0, sizeof t);
+    sh_make_dir(t.dir, sizeof t.dir);
+    return uv_loop_init(&t.loop) || sh_run("touch %s/open-files.yaml", t.dir) ||
+           raft_configuration_add(&t.alone, 1, "one", RAFT_VOTER) ||
+           rguard__conf_copy(&t.alone, &t.both) ||
+           raft_configuration_add(&t.both, 2, "two", RAFT_VOTER);
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    stop();
+    raft_configuration_close(&t.alone);
+    raft_configuration_close(&t.both);
+    return uv_loop_close(&t.loop) || sh_count_names(t.dir, "open-files") != 1 ||
+           sh_remove_dir(t.dir);
+}
+
+TEST_WITH(test_raft_uvs_directory_is_refused, set_up, tear_down)
+{
     OK(init(false));
     OK(t.io.bootstrap(&t.io, &t.both));
     assert_int_equal(restart(), RAFT_IOERR);
@@ -239,18 +255,16 @@ static void test_raft_uvs_directory_is_refused(void **state)
     assert_int_equal(sh_count_names(t.dir, "meta"), 0);
 }
 
-static void test_raft_uv_refuses_ours(void **state)
+TEST_WITH(test_raft_uv_refuses_ours, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     assert_int_not_equal(init(false), 0);
     OK(restart());
     assert_int_equal(t.last, 4);
 }
 
-static void test_it_votes_as_if_it_had_lost_nothing(void **state)
+TEST_WITH(test_it_votes_as_if_it_had_lost_nothing, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     damage("third", "*1.wal");
     OK(restart());
@@ -280,9 +294,8 @@ static void has_floor_at_end_of_term(void)
     assert_true(stands());
 }
 
-static void test_a_lost_end(void **state)
+TEST_WITH(test_a_lost_end, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     stop();
     OK(
@@ -310,37 +323,32 @@ static void loses_its_end_in_a_crash(const char *harm)
     has_floor_at_end_of_term();
 }
 
-static void test_a_crash_and_a_missing_segment(void **state)
+TEST_WITH(test_a_crash_and_a_missing_segment, set_up, tear_down)
 {
-    (void)state;
     loses_its_end_in_a_crash("rm $f");
 }
 
-static void test_a_crash_and_a_short_segment(void **state)
+TEST_WITH(test_a_crash_and_a_short_segment, set_up, tear_down)
 {
-    (void)state;
     loses_its_end_in_a_crash("truncate -s 8192 $f");
 }
 
-static void test_a_crash_and_a_zeroed_end(void **state)
+TEST_WITH(test_a_crash_and_a_zeroed_end, set_up, tear_down)
 {
-    (void)state;
     loses_its_end_in_a_crash("dd if=/dev/zero of=$f bs=4096 seek=2 count=16 conv=notrunc");
 }
 
-static void test_a_cut_by_hand(void **state)
+TEST_WITH(test_a_cut_by_hand, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     damage("third", "*1.wal");
     OK(rguard_wal_drop_tail(t.dir, true, false, NULL));
     has_floor_at_end_of_term();
 }
 
-static void test_a_founder_is_not_alone_again(void **state)
+TEST_WITH(test_a_founder_is_not_alone_again, set_up, tear_down)
 {
     struct raft_entry joined = {.term = 1, .type = RAFT_CHANGE};
-    (void)state;
     four_entries(&t.alone);
     OK(rguard__conf_entry(&t.both, &joined.buf));
     submit(joined);
@@ -356,9 +364,8 @@ static void test_a_founder_is_not_alone_again(void **state)
     assert_false(stands() || votes_for(1, 4));
 }
 
-static void test_the_only_copy_is_given_up_only_by_hand(void **state)
+TEST_WITH(test_the_only_copy_is_given_up_only_by_hand, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.alone);
     damage("third", "*1.wal");
     assert_int_equal(restart(), RAFT_CORRUPT);
@@ -371,9 +378,8 @@ static void test_the_only_copy_is_given_up_only_by_hand(void **state)
     assert_true(t.last == 3 && stands());
 }
 
-static void test_one_vote_a_term(void **state)
+TEST_WITH(test_one_vote_a_term, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     OK(t.io.set_term(&t.io, 9));
     OK(t.io.set_vote(&t.io, 3));
@@ -384,9 +390,8 @@ static void test_one_vote_a_term(void **state)
     assert_int_equal(restart(), RAFT_CORRUPT);
 }
 
-static void test_damaged_snapshots(void **state)
+TEST_WITH(test_damaged_snapshots, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     OK(snapshot(1, 0) || snapshot(2, 0) || snapshot(3, 0));
     assert_int_equal(sh_count_names(t.dir, "snapshot"), 2);
@@ -402,9 +407,8 @@ static void test_damaged_snapshots(void **state)
     assert_true(stands());
 }
 
-static void test_changes_wait_for_a_leaders_snapshot_also_in_a_close(void **state)
+TEST_WITH(test_changes_wait_for_a_leaders_snapshot_also_in_a_close, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     submit(command(1, "void"));
     begin_snapshot(50, 0);
@@ -417,9 +421,8 @@ static void test_changes_wait_for_a_leaders_snapshot_also_in_a_close(void **stat
 }
 
 /* On libraft 0.18 a leader may apply what only its followers have stored. */
-static void test_its_own_snapshot_may_be_ahead_of_the_disk(void **state)
+TEST_WITH(test_its_own_snapshot_may_be_ahead_of_the_disk, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     submit(command(1, "fifth"));
     submit(command(1, "sixth"));
@@ -428,9 +431,8 @@ static void test_its_own_snapshot_may_be_ahead_of_the_disk(void **state)
     assert_true(t.snapshot == 5 && t.last == 6);
 }
 
-static void test_a_full_disk_does_not_cost_the_whole_log(void **state)
+TEST_WITH(test_a_full_disk_does_not_cost_the_whole_log, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     damage("third", "*1.wal");
     OK(rguard_fp_set("wal/quarantine", "errno(ENOSPC)", NULL));
@@ -441,9 +443,8 @@ static void test_a_full_disk_does_not_cost_the_whole_log(void **state)
     assert_true(t.last == 2 && votes_for(1, 4) && !votes_for(1, 3));
 }
 
-static void test_the_old_log_is_not_deleted_for_space(void **state)
+TEST_WITH(test_the_old_log_is_not_deleted_for_space, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     OK(snapshot(50, 0));
     damage("state", "snapshot-*");
@@ -454,9 +455,8 @@ static void test_the_old_log_is_not_deleted_for_space(void **state)
     OK(sh_run("cd %s && grep -q Xtate quarantine-snapshot-*50-* && ls quarantine-*.wal", t.dir));
 }
 
-static void test_a_log_that_is_gone_is_no_new_one(void **state)
+TEST_WITH(test_a_log_that_is_gone_is_no_new_one, set_up, tear_down)
 {
-    (void)state;
     four_entries(&t.both);
     stop();
     OK(sh_run("cd %s && rm meta *.wal", t.dir));
@@ -464,11 +464,10 @@ static void test_a_log_that_is_gone_is_no_new_one(void **state)
     assert_int_not_equal(t.io.bootstrap(&t.io, &t.alone), 0);
 }
 
-static void test_what_is_large(void **state)
+TEST_WITH(test_what_is_large, set_up, tear_down)
 {
     enum { BYTES = 9 << 20 }; /* more than a segment */
     char *large = memset(calloc(1, BYTES + 1), 'x', BYTES);
-    (void)state;
     four_entries(&t.both);
     append(1, large);
     OK(raft_configuration_add(&t.both, 3, large + BYTES - 300, RAFT_SPARE));
@@ -478,10 +477,9 @@ static void test_what_is_large(void **state)
     assert_true(t.snapshot == 0 && t.last == 5);
 }
 
-static void test_a_failed_write_ends_the_process(void **state)
+TEST_WITH(test_a_failed_write_ends_the_process, set_up, tear_down)
 {
     int status;
-    (void)state;
     const pid_t child = fork();
     if (child == 0) {
         OK(uv_loop_fork(&t.loop));
@@ -494,51 +492,7 @@ static void test_a_failed_write_ends_the_process(void **state)
     assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGABRT);
 }
 
-static int set_up(void **state)
-{
-    (void)state;
-    memset(&t, 0, sizeof t);
-    sh_make_dir(t.dir, sizeof t.dir);
-    return uv_loop_init(&t.loop) || sh_run("touch %s/open-files.yaml", t.dir) ||
-           raft_configuration_add(&t.alone, 1, "one", RAFT_VOTER) ||
-           rguard__conf_copy(&t.alone, &t.both) ||
-           raft_configuration_add(&t.both, 2, "two", RAFT_VOTER);
-}
-
-static int tear_down(void **state)
-{
-    (void)state;
-    stop();
-    raft_configuration_close(&t.alone);
-    raft_configuration_close(&t.both);
-    return uv_loop_close(&t.loop) || sh_count_names(t.dir, "open-files") != 1 ||
-           sh_remove_dir(t.dir);
-}
-
-#define CASE(test) cmocka_unit_test_setup_teardown(test, set_up, tear_down)
-
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        CASE(test_raft_uvs_directory_is_refused),
-        CASE(test_raft_uv_refuses_ours),
-        CASE(test_it_votes_as_if_it_had_lost_nothing),
-        CASE(test_a_lost_end),
-        CASE(test_a_crash_and_a_missing_segment),
-        CASE(test_a_crash_and_a_short_segment),
-        CASE(test_a_crash_and_a_zeroed_end),
-        CASE(test_a_cut_by_hand),
-        CASE(test_a_founder_is_not_alone_again),
-        CASE(test_the_only_copy_is_given_up_only_by_hand),
-        CASE(test_one_vote_a_term),
-        CASE(test_damaged_snapshots),
-        CASE(test_changes_wait_for_a_leaders_snapshot_also_in_a_close),
-        CASE(test_its_own_snapshot_may_be_ahead_of_the_disk),
-        CASE(test_a_full_disk_does_not_cost_the_whole_log),
-        CASE(test_the_old_log_is_not_deleted_for_space),
-        CASE(test_a_log_that_is_gone_is_no_new_one),
-        CASE(test_what_is_large),
-        CASE(test_a_failed_write_ends_the_process),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,13 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The verdict on a tolerated result, for all that the other members can report in a cluster of up to
  * five voters and one non-voter, and for all that the replica can know of itself. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "raftlog/replica/failed_entry/verdict.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 #define IMPLIES(a, b) assert_true(!(a) || (b))
 #define MAX_VOTERS    5u
@@ -84,12 +80,22 @@ static void try_counts(property *holds, struct rguard_entry_count c, enum report
     }
 }
 
-static void holds_for_all_inputs(void **state)
+static void holds_for_all_inputs(property *holds)
 {
-    property *holds = *(property **)*state;
     try_counts(holds, (struct rguard_entry_count){.voters = 1, .agree = 1}, 0);
     try_counts(holds, (struct rguard_entry_count){.voters = 0}, 0); /* The replica does not vote. */
 }
+
+/* Defines a case whose body must hold for all inputs. */
+#define TEST_PROPERTY(name)                                                        \
+    static property name##_holds;                                                  \
+    TEST(name)                                                                     \
+    {                                                                              \
+        holds_for_all_inputs(name##_holds);                                        \
+    }                                                                              \
+    static void name##_holds(__attribute__((unused)) struct rguard_entry_count c,  \
+                             __attribute__((unused)) struct rguard_own_result own, \
+                             __attribute__((unused)) enum rguard_judgement v)
 
 static bool is_majority(struct rguard_entry_count c, unsigned n)
 {
@@ -106,32 +112,24 @@ static bool doubts(enum rguard_judgement v)
     return v == RGUARD_JUDGE_OVERRULED || v == RGUARD_JUDGE_SUSPECT;
 }
 
-static void only_a_majority_makes_a_result_count(struct rguard_entry_count c,
-                                                 struct rguard_own_result own,
-                                                 enum rguard_judgement v)
+TEST_PROPERTY(only_a_majority_makes_a_result_count)
 {
     assert_true((v == RGUARD_JUDGE_COUNTS) == (is_majority(c, c.agree) && !own.may_be_rejected));
 }
 
-static void no_result_is_shown_that_may_be_rejected(struct rguard_entry_count c,
-                                                    struct rguard_own_result own,
-                                                    enum rguard_judgement v)
+TEST_PROPERTY(no_result_is_shown_that_may_be_rejected)
 {
     (void)c;
     IMPLIES(own.may_be_rejected, v == RGUARD_JUDGE_WAIT || v == RGUARD_JUDGE_GIVE_WAY);
 }
 
-static void only_a_tie_lets_a_contradicted_result_stay(struct rguard_entry_count c,
-                                                       struct rguard_own_result own,
-                                                       enum rguard_judgement v)
+TEST_PROPERTY(only_a_tie_lets_a_contradicted_result_stay)
 {
     IMPLIES(keeps(v) && (c.applied.other > 0 || own.result == RGUARD_RESULT_OVERRULED),
             c.outweighs_tie);
 }
 
-static void a_result_stays_only_if_no_majority_can_judge_it(struct rguard_entry_count c,
-                                                            struct rguard_own_result own,
-                                                            enum rguard_judgement v)
+TEST_PROPERTY(a_result_stays_only_if_no_majority_can_judge_it)
 {
     IMPLIES(keeps(v), c.outweighs_tie || c.applied.unknown > 0 ||
                           !is_majority(c, c.voters - c.cannot_rebuild) ||
@@ -139,9 +137,7 @@ static void a_result_stays_only_if_no_majority_can_judge_it(struct rguard_entry_
                            !is_majority(c, c.voters - c.dissent)));
 }
 
-static void a_suspect_result_waits_for_a_state_but_not_for_ever(struct rguard_entry_count c,
-                                                                struct rguard_own_result own,
-                                                                enum rguard_judgement v)
+TEST_PROPERTY(a_suspect_result_waits_for_a_state_but_not_for_ever)
 {
     const bool is_suspect = own.result == RGUARD_RESULT_SUSPECT && !own.may_be_rejected;
     IMPLIES(is_suspect && own.has_source && own.expects_state && !c.outweighs_tie, !keeps(v));
@@ -150,9 +146,7 @@ static void a_suspect_result_waits_for_a_state_but_not_for_ever(struct rguard_en
             is_suspect || own.result == RGUARD_RESULT_OVERRULED);
 }
 
-static void no_result_is_given_up_that_a_majority_can_confirm(struct rguard_entry_count c,
-                                                              struct rguard_own_result own,
-                                                              enum rguard_judgement v)
+TEST_PROPERTY(no_result_is_given_up_that_a_majority_can_confirm)
 {
     const unsigned lost = c.dissent + c.behind + (own.is_stuck ? c.absent : 0);
     IMPLIES(v == RGUARD_JUDGE_GIVE_UP, !is_majority(c, c.voters - c.dissent) && !own.has_source);
@@ -160,16 +154,13 @@ static void no_result_is_given_up_that_a_majority_can_confirm(struct rguard_entr
                                                  !is_majority(c, c.voters - lost)));
 }
 
-static void a_replica_waits_only_for_what_can_come(struct rguard_entry_count c,
-                                                   struct rguard_own_result own,
-                                                   enum rguard_judgement v)
+TEST_PROPERTY(a_replica_waits_only_for_what_can_come)
 {
     IMPLIES(v == RGUARD_JUDGE_WAIT,
             own.may_be_rejected || own.has_source || is_majority(c, c.voters - c.dissent));
 }
 
-static void a_result_comes_into_doubt_once(struct rguard_entry_count c,
-                                           struct rguard_own_result own, enum rguard_judgement v)
+TEST_PROPERTY(a_result_comes_into_doubt_once)
 {
     own.result = v == RGUARD_JUDGE_OVERRULED ? RGUARD_RESULT_OVERRULED : RGUARD_RESULT_SUSPECT;
     IMPLIES(doubts(v), !doubts(rguard__judge(c, own)));
@@ -185,33 +176,13 @@ static void note_verdict(struct rguard_entry_count c, struct rguard_own_result o
     reached |= 1u << v;
 }
 
-static void every_verdict_is_reached(void **state)
+TEST(every_verdict_is_reached)
 {
-    (void)state;
     try_counts(note_verdict, (struct rguard_entry_count){.voters = 1, .agree = 1}, 0);
     assert_int_equal(reached, (1u << RGUARD_JUDGEMENTS) - 1);
 }
 
-#define CASE(name)                                             \
-    {                                                          \
-        #name, holds_for_all_inputs, NULL, NULL, &(property *) \
-        {                                                      \
-            name                                               \
-        }                                                      \
-    }
-
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        CASE(only_a_majority_makes_a_result_count),
-        CASE(no_result_is_shown_that_may_be_rejected),
-        CASE(only_a_tie_lets_a_contradicted_result_stay),
-        CASE(a_result_stays_only_if_no_majority_can_judge_it),
-        CASE(a_suspect_result_waits_for_a_state_but_not_for_ever),
-        CASE(no_result_is_given_up_that_a_majority_can_confirm),
-        CASE(a_replica_waits_only_for_what_can_come),
-        CASE(a_result_comes_into_doubt_once),
-        cmocka_unit_test(every_verdict_is_reached),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,14 +2,11 @@
 /* An engine prepares its view on a worker, and the watchdog allows for what is left to view_open().
  * The replicas are real. */
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
+#include "unit.h"
 
-#include <cmocka.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -139,9 +136,8 @@ static void hold_a_worker(void)
 
 /* ---- preparing ------------------------------------------------------------------------------- */
 
-static void test_entries_are_applied_meanwhile_and_the_snapshot_needs_no_more(void **state)
+TEST_WITH(test_entries_are_applied_meanwhile_and_the_snapshot_needs_no_more, NULL, teardown)
 {
-    (void)state;
     hold_a_worker();
     cluster_commit(&c, 3 * EVERY, 7);
     assert_int_equal(t.opened, 0);
@@ -156,9 +152,8 @@ static void test_entries_are_applied_meanwhile_and_the_snapshot_needs_no_more(vo
     assert_int_equal(t.prepared, 2);
 }
 
-static void test_a_request_outlasts_a_long_preparation(void **state)
+TEST_WITH(test_a_request_outlasts_a_long_preparation, NULL, teardown)
 {
-    (void)state;
     start(1);
     t.holds = true;
     assert_int_equal(rguard_replica_snapshot(rep(0), answered, NULL), 0);
@@ -172,9 +167,8 @@ static void test_a_request_outlasts_a_long_preparation(void **state)
     assert_int_equal(t.prepared, 1);
 }
 
-static void test_a_snapshot_for_a_repair_waits_for_the_worker(void **state)
+TEST_WITH(test_a_snapshot_for_a_repair_waits_for_the_worker, NULL, teardown)
 {
-    (void)state;
     hold_a_worker();
     cluster_snapshot_now(rep(0));
     assert_int_equal(t.opened, 1);
@@ -183,9 +177,8 @@ static void test_a_snapshot_for_a_repair_waits_for_the_worker(void **state)
     assert_int_equal(t.opened, 1);
 }
 
-static void test_a_load_waits_for_the_worker(void **state)
+TEST_WITH(test_a_load_waits_for_the_worker, NULL, teardown)
 {
-    (void)state;
     hold_a_worker();
     rep(0)->apply.engine.load_begin = refuse_load;
     assert_int_equal(rguard__loading_begin(&rep(0)->apply, RGUARD_LOAD_LEADER, 99, 0),
@@ -193,9 +186,8 @@ static void test_a_load_waits_for_the_worker(void **state)
     assert_int_equal(t.prepared, 1);
 }
 
-static void test_a_close_waits_for_the_worker_and_opens_no_view(void **state)
+TEST_WITH(test_a_close_waits_for_the_worker_and_opens_no_view, NULL, teardown)
 {
-    (void)state;
     hold_a_worker();
     cluster_down(&c, 0);
     assert_int_equal(t.prepared, 1);
@@ -216,9 +208,8 @@ static int watch_send(struct rguard_channel *ch, uint64_t peer, uint16_t type,
 }
 
 /* Busy peers forget the entry during a flush, and the snapshot would be given up. */
-static void test_the_peers_are_asked_for_their_digests_before_the_flush(void **state)
+TEST_WITH(test_the_peers_are_asked_for_their_digests_before_the_flush, NULL, teardown)
 {
-    (void)state;
     static struct rguard_channel_ops watched;
     start(3);
     UNTIL(cluster_has_converged(&c))
@@ -252,9 +243,8 @@ static bool stalls(unsigned open_ms, unsigned election_ms)
 
 /* A busy machine can stall the loop elsewhere, or keep the watchdog from running, so each half has
  * several attempts. */
-static void test_a_flush_is_no_stall_but_a_hang_is(void **state)
+TEST_WITH(test_a_flush_is_no_stall_but_a_hang_is, NULL, teardown)
 {
-    (void)state;
     start(3);
     for (unsigned i = 1; stalls(200, 60000); i++) {
         assert_true(i < ATTEMPTS);
@@ -266,15 +256,5 @@ static void test_a_flush_is_no_stall_but_a_hang_is(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_teardown(name, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_entries_are_applied_meanwhile_and_the_snapshot_needs_no_more),
-        TEST(test_a_request_outlasts_a_long_preparation),
-        TEST(test_a_snapshot_for_a_repair_waits_for_the_worker),
-        TEST(test_a_load_waits_for_the_worker),
-        TEST(test_a_close_waits_for_the_worker_and_opens_no_view),
-        TEST(test_the_peers_are_asked_for_their_digests_before_the_flush),
-        TEST(test_a_flush_is_no_stall_but_a_hang_is),
-    };
-    return cmocka_run_group_tests_name("view_prepare", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

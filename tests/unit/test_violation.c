@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "test_guard_util.h"
+#include "unit.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -28,9 +29,8 @@ static struct rguard_violation sample(void)
     return v;
 }
 
-static void test_text(void **state)
+TEST(test_text)
 {
-    (void)state;
     struct rguard_violation v = sample();
     char buf[512];
     const char *want =
@@ -46,9 +46,8 @@ static void test_text(void **state)
     assert_int_equal(rguard_violation_text(&v, NULL, 5), -EINVAL);
 }
 
-static void test_json(void **state)
+TEST(test_json)
 {
-    (void)state;
     struct rguard_violation v = sample();
     char buf[1024];
     const char *want =
@@ -68,9 +67,8 @@ static void test_json(void **state)
     }
 }
 
-static void test_hostile_fields_stay_on_their_line(void **state)
+TEST(test_hostile_fields_stay_on_their_line)
 {
-    (void)state;
     struct rguard_violation v = sample();
     memset(v.arena, '\n', sizeof v.arena); /* not even terminated */
     v.arena[1] = '"';
@@ -88,18 +86,16 @@ static void test_hostile_fields_stay_on_their_line(void **state)
     assert_null(strchr(buf, '\\'));
 }
 
-static void test_names(void **state)
+TEST(test_names)
 {
-    (void)state;
     assert_string_equal(rguard_violation_kind_name(RGUARD_V_DOUBLE_FREE), "double_free");
     assert_string_equal(rguard_violation_kind_name(1000), "?");
     assert_string_equal(rguard_violation_class_name(RGUARD_CLASS_FATAL), "fatal");
     assert_string_equal(rguard_violation_class_name(6), "?");
 }
 
-static void test_ring_keeps_the_newest_64_in_order(void **state)
+TEST(test_ring_keeps_the_newest_64_in_order)
 {
-    (void)state;
     struct rguard_violation v;
     uint64_t lost = 0;
     forget_violations();
@@ -134,9 +130,8 @@ static void *flood(void *arg)
     return NULL;
 }
 
-static void test_ring_under_two_writers_never_gives_a_torn_or_repeated_record(void **state)
+TEST(test_ring_under_two_writers_never_gives_a_torn_or_repeated_record)
 {
-    (void)state;
     struct rguard_violation v;
     uint64_t lost0 = 0;
     rguard_violation_next(&v, &lost0);
@@ -166,9 +161,8 @@ static void test_ring_under_two_writers_never_gives_a_torn_or_repeated_record(vo
     assert_int_equal(taken + (lost - lost0), 2 * RECORDS);
 }
 
-static void test_crash_file_is_read_or_refused(void **state)
+TEST(test_crash_file_is_read_or_refused)
 {
-    (void)state;
     char dir[] = "/tmp/rguard-crash-XXXXXX";
     assert_non_null(mkdtemp(dir));
     char path[64];
@@ -205,9 +199,8 @@ static void test_crash_file_is_read_or_refused(void **state)
     rmdir(dir);
 }
 
-static void test_report_and_json_tell_about_the_slot(void **state)
+TEST(test_report_and_json_tell_about_the_slot)
 {
-    (void)state;
     struct rguard_violation v = sample();
     char buf[4096];
     assert_int_equal(rguard_violation_report(NULL, buf, sizeof buf), -EINVAL);
@@ -236,9 +229,8 @@ static void test_report_and_json_tell_about_the_slot(void **state)
 }
 
 /* perf list, bpftrace and systemtap read this note. */
-static void test_the_probe_is_in_the_program(void **state)
+TEST(test_the_probe_is_in_the_program)
 {
-    (void)state;
 #if __has_include(<sys/sdt.h>)
     char out[64] = "";
     FILE *f = popen("readelf -n /proc/$PPID/exe 2>/dev/null | grep -c 'Provider: raftguard'", "r");
@@ -254,16 +246,5 @@ static void test_the_probe_is_in_the_program(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_text),
-        cmocka_unit_test(test_json),
-        cmocka_unit_test(test_hostile_fields_stay_on_their_line),
-        cmocka_unit_test(test_names),
-        cmocka_unit_test(test_ring_keeps_the_newest_64_in_order),
-        cmocka_unit_test(test_ring_under_two_writers_never_gives_a_torn_or_repeated_record),
-        cmocka_unit_test(test_crash_file_is_read_or_refused),
-        cmocka_unit_test(test_report_and_json_tell_about_the_slot),
-        cmocka_unit_test(test_the_probe_is_in_the_program),
-    };
-    return cmocka_run_group_tests_name("violation", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

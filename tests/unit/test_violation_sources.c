@@ -2,6 +2,7 @@
 /* What raises no signal, or another one than expected: buffers that the kernel refused, calls that
  * are not allowed in a window, read windows, stacks that end, memory that is gone (SIGBUS). */
 #include "test_trap_util.h"
+#include "unit.h"
 
 #include <liburing.h>
 #include <poll.h>
@@ -112,9 +113,8 @@ static void child_io_off(void)
     CHECK(rguard_io_check(p, 65, read_zeros(p, 65), NULL) == 0);
 }
 
-static void test_what_the_kernel_refuses_is_a_violation(void **state)
+TEST(test_what_the_kernel_refuses_is_a_violation)
 {
-    (void)state;
     SKIP_UNDER_ASAN("AddressSanitizer checks the buffers of read()");
     zero = open("/dev/zero", O_RDONLY | O_CLOEXEC);
     assert_true(zero >= 0);
@@ -171,9 +171,8 @@ static void child_reading(void)
     CHECK(rguard_window_run(r, 3, 9, store_it, s->body, &v) == 0); /* ordinary again */
 }
 
-static void test_read_windows(void **state)
+TEST(test_read_windows)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_reading), 0);
 }
@@ -212,9 +211,8 @@ static void child_overflow_off(void)
     overflow_everywhere(RGUARD_V_WILD);
 }
 
-static void test_stack_overflow_is_named(void **state)
+TEST(test_stack_overflow_is_named)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_overflow), 0);
     assert_exits(in_child_off("stack", child_overflow_off), 0);
@@ -244,9 +242,8 @@ static void child_bus(void)
     (void)w;
 }
 
-static void test_sigbus_from_memory_that_is_gone(void **state)
+TEST(test_sigbus_from_memory_that_is_gone)
 {
-    (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_bus), 0);
 }
@@ -287,9 +284,8 @@ static int foreign_program(const char *where)
     return 3;
 }
 
-static void test_foreign_calls_are_named(void **state)
+TEST(test_foreign_calls_are_named)
 {
-    (void)state;
     if (RGUARD__ASAN || RGUARD__TSAN) {
         print_message("# a sanitizer must be in front itself\n");
         skip();
@@ -310,12 +306,5 @@ int main(int argc, char **argv)
     if (argc == 3 && strcmp(argv[1], "--foreign") == 0) {
         return foreign_program(argv[2]);
     }
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_what_the_kernel_refuses_is_a_violation),
-        cmocka_unit_test(test_read_windows),
-        cmocka_unit_test(test_stack_overflow_is_named),
-        cmocka_unit_test(test_sigbus_from_memory_that_is_gone),
-        cmocka_unit_test(test_foreign_calls_are_named),
-    };
-    return cmocka_run_group_tests_name("violation_sources", tests, setup, teardown);
+    return run_all_tests(setup, teardown);
 }

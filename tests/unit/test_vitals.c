@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests what a replica concludes from the samples of its ticks. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "raftlog/trouble/vitals.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 static struct rguard_vitals v;
 static struct rguard_vital_sample now;
@@ -36,9 +32,8 @@ static bool is_overloaded(void)
     return rguard__vitals_overloaded(&v, now.total.ms, &(struct rguard_work){0});
 }
 
-static void a_follower_is_cut_off_until_its_leader_answers(void **state)
+TEST_WITH(a_follower_is_cut_off_until_its_leader_answers, set_up, NULL)
 {
-    (void)state;
     now.unanswered_ms = 1;
     ticks(20, 0, 0);
     assert_false(rguard__vitals_cut_off(&v, 1));
@@ -50,9 +45,8 @@ static void a_follower_is_cut_off_until_its_leader_answers(void **state)
     assert_false(rguard__vitals_cut_off(&v, 1));
 }
 
-static void a_pause_a_full_link_and_a_busy_leader_are_no_partition(void **state)
+TEST_WITH(a_pause_a_full_link_and_a_busy_leader_are_no_partition, set_up, NULL)
 {
-    (void)state;
     now.unanswered_ms = now.total.ms = 60000;
     ticks(1, 0, 0);
     assert_false(rguard__vitals_cut_off(&v, 60000));
@@ -63,9 +57,8 @@ static void a_pause_a_full_link_and_a_busy_leader_are_no_partition(void **state)
     assert_false(rguard__vitals_cut_off(&v, 60000));
 }
 
-static void only_an_entry_that_waits_is_overdue(void **state)
+TEST_WITH(only_an_entry_that_waits_is_overdue, set_up, NULL)
 {
-    (void)state;
     ticks(100, 0, 0);
     now.has_backlog = true;
     ticks(1, 0, 0);
@@ -77,18 +70,16 @@ static void only_an_entry_that_waits_is_overdue(void **state)
     assert_int_equal(rguard__vitals_overdue_ms(&v, now.applied + 1, now.total.ms), 0);
 }
 
-static void an_overload_ends_with_its_load(void **state)
+TEST_WITH(an_overload_ends_with_its_load, set_up, NULL)
 {
-    (void)state;
     ticks(50, 1, 2);
     assert_true(is_overloaded());
     ticks(80, 0, 0);
     assert_false(is_overloaded());
 }
 
-static void an_outage_a_burst_and_rare_timeouts_are_no_overload(void **state)
+TEST_WITH(an_outage_a_burst_and_rare_timeouts_are_no_overload, set_up, NULL)
 {
-    (void)state;
     ticks(100, 0, 5);
     assert_false(is_overloaded());
     ticks(15, 1, 100);
@@ -99,13 +90,5 @@ static void an_outage_a_burst_and_rare_timeouts_are_no_overload(void **state)
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup(name, set_up)
-    const struct CMUnitTest tests[] = {
-        TEST(a_follower_is_cut_off_until_its_leader_answers),
-        TEST(a_pause_a_full_link_and_a_busy_leader_are_no_partition),
-        TEST(only_an_entry_that_waits_is_overdue),
-        TEST(an_overload_ends_with_its_load),
-        TEST(an_outage_a_burst_and_rare_timeouts_are_no_overload),
-    };
-    return cmocka_run_group_tests_name("vitals", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,15 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The vote floor of node 1 of 3, with a real directory. Its log has ENTRIES entries of term 2, and
  * its own term is TERM. Rule 5 is tested in test_identity.py. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "shell.h"
 
+#include "unit.h"
 #include "wal/disk/data_dir.h"
-
-#include <cmocka.h>
 
 #define TERM    5u
 #define ENTRIES 4u
@@ -123,7 +119,7 @@ static uint32_t answer_to(struct node *n, uint64_t term)
     return n->s.net.n_frames == 1 && rguard__repair_msg_decode(f->body, f->len, &a) ? a.kind : 0;
 }
 
-static void test_it_votes_as_with_the_log_that_it_had(void **state)
+TEST_WITH(test_it_votes_as_with_the_log_that_it_had, setup, teardown)
 {
     struct node *n = *state;
     give_up(n, 2);
@@ -136,7 +132,7 @@ static void test_it_votes_as_with_the_log_that_it_had(void **state)
     assert_true(considers(n, 2, ENTRIES - 1));
 }
 
-static void test_without_a_noted_floor_it_votes_for_nobody(void **state)
+TEST_WITH(test_without_a_noted_floor_it_votes_for_nobody, setup, teardown)
 {
     struct node *n = *state;
     switch_off("floor_raise");
@@ -144,7 +140,7 @@ static void test_without_a_noted_floor_it_votes_for_nobody(void **state)
     assert_false(considers(n, 2, ENTRIES));
 }
 
-static void test_it_campaigns_once_its_log_is_back(void **state)
+TEST_WITH(test_it_campaigns_once_its_log_is_back, setup, teardown)
 {
     struct node *n = *state;
     give_up(n, ENTRIES - 1);
@@ -156,7 +152,7 @@ static void test_it_campaigns_once_its_log_is_back(void **state)
     assert_false(rguard__has_floor(n->node) || rguard__is_recovering(n->node));
 }
 
-static void test_a_second_loss_does_not_lower_the_floor(void **state)
+TEST_WITH(test_a_second_loss_does_not_lower_the_floor, setup, teardown)
 {
     struct node *n = *state;
     give_up(n, 3);
@@ -164,7 +160,7 @@ static void test_a_second_loss_does_not_lower_the_floor(void **state)
     assert_false(considers(n, 2, ENTRIES - 1));
 }
 
-static void test_a_damaged_floor_is_out_of_reach(void **state)
+TEST_WITH(test_a_damaged_floor_is_out_of_reach, setup, teardown)
 {
     struct node *n = *state;
     give_up(n, 2);
@@ -174,7 +170,7 @@ static void test_a_damaged_floor_is_out_of_reach(void **state)
 }
 
 /* A release that knows no floors has let the node catch up, and has then cut its log again. */
-static void test_the_floor_of_an_earlier_loss_does_not_count(void **state)
+TEST_WITH(test_the_floor_of_an_earlier_loss_does_not_count, setup, teardown)
 {
     struct node *n = *state;
     give_up(n, 2);
@@ -184,7 +180,7 @@ static void test_the_floor_of_an_earlier_loss_does_not_count(void **state)
     assert_false(considers(n, 2, ENTRIES));
 }
 
-static void test_no_floor_stays_if_nothing_was_given_up(void **state)
+TEST_WITH(test_no_floor_stays_if_nothing_was_given_up, setup, teardown)
 {
     struct node *n = *state;
     assert_int_equal(rguard__floor_raise(n->node), 0);
@@ -192,7 +188,7 @@ static void test_no_floor_stays_if_nothing_was_given_up(void **state)
     assert_false(rguard__has_floor(n->node));
 }
 
-static void test_only_a_precaution_does_without_a_damaged_voter(void **state)
+TEST_WITH(test_only_a_precaution_does_without_a_damaged_voter, setup, teardown)
 {
     struct node *n = *state;
     tear(n);
@@ -209,7 +205,7 @@ static void test_only_a_precaution_does_without_a_damaged_voter(void **state)
     assert_false(rguard__has_floor(n->node));
 }
 
-static void test_a_deleted_floor_is_out_of_reach(void **state)
+TEST_WITH(test_a_deleted_floor_is_out_of_reach, setup, teardown)
 {
     struct node *n = *state;
     give_up(n, 2);
@@ -219,7 +215,7 @@ static void test_a_deleted_floor_is_out_of_reach(void **state)
     assert_false(considers(n, TERM + 1, 999) || rguard__counts_for_commit(n->node));
 }
 
-static void test_a_torn_node_does_not_campaign(void **state)
+TEST_WITH(test_a_torn_node_does_not_campaign, setup, teardown)
 {
     struct node *n = *state;
     tear(n);
@@ -228,7 +224,7 @@ static void test_a_torn_node_does_not_campaign(void **state)
     assert_true(rguard__may_campaign(&n->s.rep));
 }
 
-static void test_a_leader_lowers_the_floor(void **state)
+TEST_WITH(test_a_leader_lowers_the_floor, setup, teardown)
 {
     struct node *n = *state;
     tear(n);
@@ -240,7 +236,7 @@ static void test_a_leader_lowers_the_floor(void **state)
     assert_true(rguard__may_campaign(&n->s.rep));
 }
 
-static void test_all_other_voters_lower_the_floor(void **state)
+TEST_WITH(test_all_other_voters_lower_the_floor, setup, teardown)
 {
     struct node *n = *state;
     tear(n);
@@ -252,7 +248,7 @@ static void test_all_other_voters_lower_the_floor(void **state)
 }
 
 /* The entries that it has given up may have named other voters. */
-static void test_a_recovering_member_needs_a_leader(void **state)
+TEST_WITH(test_a_recovering_member_needs_a_leader, setup, teardown)
 {
     struct node *n = *state;
     give_up(n, 2);
@@ -261,7 +257,7 @@ static void test_a_recovering_member_needs_a_leader(void **state)
     assert_false(considers(n, 2, 1));
 }
 
-static void test_an_answer_to_another_process_is_refused(void **state)
+TEST_WITH(test_an_answer_to_another_process_is_refused, setup, teardown)
 {
     struct node *n = *state;
     const struct rguard_repair_msg a = {.kind = RGUARD_REPAIR_MSG_LEADS,
@@ -269,7 +265,7 @@ static void test_an_answer_to_another_process_is_refused(void **state)
     assert_false(rguard__log_ends_on_reply(n->peers, 2, &a));
 }
 
-static void test_a_leader_of_an_older_term_answers_as_any_voter(void **state)
+TEST_WITH(test_a_leader_of_an_older_term_answers_as_any_voter, setup, teardown)
 {
     struct node *n = *state;
     shell_lead(&n->s, TERM);
@@ -279,7 +275,7 @@ static void test_a_leader_of_an_older_term_answers_as_any_voter(void **state)
     assert_int_equal(answer_to(n, TERM + 1), RGUARD_REPAIR_MSG_LEADS);
 }
 
-static void test_a_recovering_member_does_not_say_where_its_log_ends(void **state)
+TEST_WITH(test_a_recovering_member_does_not_say_where_its_log_ends, setup, teardown)
 {
     struct node *n = *state;
     assert_int_equal(answer_to(n, TERM), RGUARD_REPAIR_MSG_ENDS);
@@ -291,24 +287,5 @@ static void test_a_recovering_member_does_not_say_where_its_log_ends(void **stat
 
 int main(void)
 {
-#define FLOOR_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        FLOOR_TEST(test_it_votes_as_with_the_log_that_it_had),
-        FLOOR_TEST(test_without_a_noted_floor_it_votes_for_nobody),
-        FLOOR_TEST(test_it_campaigns_once_its_log_is_back),
-        FLOOR_TEST(test_a_second_loss_does_not_lower_the_floor),
-        FLOOR_TEST(test_a_damaged_floor_is_out_of_reach),
-        FLOOR_TEST(test_the_floor_of_an_earlier_loss_does_not_count),
-        FLOOR_TEST(test_no_floor_stays_if_nothing_was_given_up),
-        FLOOR_TEST(test_only_a_precaution_does_without_a_damaged_voter),
-        FLOOR_TEST(test_a_deleted_floor_is_out_of_reach),
-        FLOOR_TEST(test_a_torn_node_does_not_campaign),
-        FLOOR_TEST(test_a_leader_lowers_the_floor),
-        FLOOR_TEST(test_all_other_voters_lower_the_floor),
-        FLOOR_TEST(test_a_recovering_member_needs_a_leader),
-        FLOOR_TEST(test_an_answer_to_another_process_is_refused),
-        FLOOR_TEST(test_a_leader_of_an_older_term_answers_as_any_voter),
-        FLOOR_TEST(test_a_recovering_member_does_not_say_where_its_log_ends),
-    };
-    return cmocka_run_group_tests_name("vote_floor", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

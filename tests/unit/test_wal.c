@@ -3,9 +3,10 @@
  * every back end. */
 #include "tests/lib/wal/fixture.h"
 
+#include "unit.h"
 #include "wal/log/format.h"
 
-static void round_trip(void **state)
+TEST_EACH_BACK_END(round_trip)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -36,7 +37,7 @@ static void round_trip(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void callbacks_run_from_the_loop_and_a_mark_follows(void **state)
+TEST_EACH_BACK_END(callbacks_run_from_the_loop_and_a_mark_follows)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -63,7 +64,7 @@ static void callbacks_run_from_the_loop_and_a_mark_follows(void **state)
     free(data);
 }
 
-static void queued_appends_share_one_batch(void **state)
+TEST_EACH_BACK_END(queued_appends_share_one_batch)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -92,7 +93,7 @@ static void queued_appends_share_one_batch(void **state)
 }
 
 /* One append may be larger than a batch, a record larger than a segment. */
-static void large_appends(void **state)
+TEST_EACH_BACK_END(large_appends)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -125,7 +126,7 @@ static void large_appends(void **state)
     free(data);
 }
 
-static void invalid_appends_are_refused(void **state)
+TEST_EACH_BACK_END(invalid_appends_are_refused)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -154,7 +155,7 @@ static void invalid_appends_are_refused(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void truncate_suffix_then_append_then_reopen(void **state)
+TEST_EACH_BACK_END(truncate_suffix_then_append_then_reopen)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -185,7 +186,7 @@ static void truncate_suffix_then_append_then_reopen(void **state)
 }
 
 /* Records that are still queued, or in flight, when they are truncated never become visible. */
-static void truncation_of_what_is_not_yet_durable(void **state)
+TEST_EACH_BACK_END(truncation_of_what_is_not_yet_durable)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -219,7 +220,7 @@ static void truncation_of_what_is_not_yet_durable(void **state)
     }
 }
 
-static void prefix_truncation_removes_whole_segments(void **state)
+TEST_EACH_BACK_END(prefix_truncation_removes_whole_segments)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -266,7 +267,7 @@ static void prefix_truncation_removes_whole_segments(void **state)
 }
 
 /* Segments whose records were truncated later may go before those that hold the truncation. */
-static void prefix_truncation_after_suffix_truncation(void **state)
+TEST_EACH_BACK_END(prefix_truncation_after_suffix_truncation)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -282,7 +283,7 @@ static void prefix_truncation_after_suffix_truncation(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void reset_replaces_the_log(void **state)
+TEST_EACH_BACK_END(reset_replaces_the_log)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -314,7 +315,7 @@ static void reset_replaces_the_log(void **state)
     free(data);
 }
 
-static void term_and_vote(void **state)
+TEST_EACH_BACK_END(term_and_vote)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -379,7 +380,7 @@ static void nested_second(void *user, int status)
     x->order[x->n++] = 2;
 }
 
-static void callbacks_may_call_back(void **state)
+TEST_EACH_BACK_END(callbacks_may_call_back)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -424,7 +425,7 @@ static void pass_on(void *user, int status)
 }
 
 /* A blocking call waits only for what was queued before it, or it would wait for ever. */
-static void a_flush_ends_although_callbacks_keep_appending(void **state)
+TEST_EACH_BACK_END(a_flush_ends_although_callbacks_keep_appending)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -442,7 +443,7 @@ static void a_flush_ends_although_callbacks_keep_appending(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void read_only_writes_nothing(void **state)
+TEST_EACH_BACK_END(read_only_writes_nothing)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -470,7 +471,7 @@ static void read_only_writes_nothing(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void options_are_checked(void **state)
+TEST_EACH_BACK_END(options_are_checked)
 {
     struct fixture *f = *state;
     struct rguard_wal_report rep = {.size = sizeof rep};
@@ -511,7 +512,7 @@ static void options_are_checked(void **state)
 }
 
 /* A struct whose size was forgotten is refused, or even its read_only would be ignored. */
-static void a_struct_without_a_size_is_refused(void **state)
+TEST_EACH_BACK_END(a_struct_without_a_size_is_refused)
 {
     struct fixture *f = *state;
     struct rguard_wal_report rep = {.size = sizeof rep}, blank = {.size = 0};
@@ -564,10 +565,9 @@ void *aligned_alloc(size_t alignment, size_t size)
 }
 #endif
 
-static void appending_allocates_nothing(void **state)
+TEST_EACH_BACK_END(appending_allocates_nothing)
 {
 #if defined(__SANITIZE_ADDRESS__) || defined(__SANITIZE_THREAD__)
-    (void)state;
     skip();
 #else
     struct fixture *f = *state;
@@ -597,24 +597,5 @@ static void appending_allocates_nothing(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        EACH(round_trip),
-        EACH(callbacks_run_from_the_loop_and_a_mark_follows),
-        EACH(queued_appends_share_one_batch),
-        EACH(large_appends),
-        EACH(invalid_appends_are_refused),
-        EACH(truncate_suffix_then_append_then_reopen),
-        EACH(truncation_of_what_is_not_yet_durable),
-        EACH(prefix_truncation_removes_whole_segments),
-        EACH(prefix_truncation_after_suffix_truncation),
-        EACH(reset_replaces_the_log),
-        EACH(term_and_vote),
-        EACH(callbacks_may_call_back),
-        EACH(a_flush_ends_although_callbacks_keep_appending),
-        EACH(read_only_writes_nothing),
-        EACH(options_are_checked),
-        EACH(a_struct_without_a_size_is_refused),
-        EACH(appending_allocates_nothing),
-    };
-    return cmocka_run_group_tests_name("wal", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

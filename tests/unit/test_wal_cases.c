@@ -3,6 +3,7 @@
  * a refused log has not changed. */
 #include "tests/lib/wal/fault_disk.h"
 #include "tests/lib/wal/sample.h"
+#include "unit.h"
 
 #include <sys/resource.h>
 
@@ -11,7 +12,7 @@
 #define LAST_BLOCK (92u * 1024u)
 
 /* One copy is enough, whichever; it is written anew by the next open. */
-static void one_header_of_a_segment_is_damaged(void **state)
+TEST_WITH(one_header_of_a_segment_is_damaged, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -61,7 +62,7 @@ static void damage_headers(const char *dir, unsigned sequence)
     flip(dir, name, LAST_BLOCK + 66, 0);
 }
 
-static void both_headers_of_a_segment_are_damaged(void **state)
+TEST_WITH(both_headers_of_a_segment_are_damaged, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -78,7 +79,7 @@ static void both_headers_of_a_segment_are_damaged(void **state)
 }
 
 /* An empty newest segment without headers is what a crash during preallocation leaves. */
-static void both_headers_of_an_empty_spare_are_damaged(void **state)
+TEST_WITH(both_headers_of_an_empty_spare_are_damaged, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -107,7 +108,7 @@ static void both_headers_of_an_empty_spare_are_damaged(void **state)
 }
 
 /* The newest segment looks empty too, but a batch in it was acknowledged. */
-static void a_zeroed_newest_segment_is_corrupt(void **state)
+TEST_WITH(a_zeroed_newest_segment_is_corrupt, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -122,7 +123,7 @@ static void a_zeroed_newest_segment_is_corrupt(void **state)
 
 /* ---- misdirected blocks ---- */
 
-static void a_batch_of_another_segment(void **state)
+TEST_WITH(a_batch_of_another_segment, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -142,7 +143,7 @@ static void a_batch_of_another_segment(void **state)
 }
 
 /* Our log with a foreign block in it is a damaged log, not a foreign one. */
-static void a_batch_of_another_log(void **state)
+TEST_WITH(a_batch_of_another_log, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -171,7 +172,7 @@ static void a_batch_of_another_log(void **state)
 /* ---- writes that were lost ---- */
 
 /* What was in the blocks before: zeros in a new file, an earlier epoch in a recycled one. */
-static void a_lost_write_leaves_what_was_there(void **state)
+TEST_WITH(a_lost_write_leaves_what_was_there, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -207,7 +208,7 @@ static void a_lost_write_leaves_what_was_there(void **state)
 }
 
 /* Term and vote are good and old: both copies of the newest generation were lost. */
-static void metadata_older_than_the_log(void **state)
+TEST_WITH(metadata_older_than_the_log, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -264,7 +265,7 @@ static void forge(struct fixture *f, uint64_t first_index, uint64_t term)
     patch(f->dir, FIRST_SEGMENT, batch_at[4], buf, sizeof buf);
 }
 
-static void an_index_gap_without_a_hole(void **state)
+TEST_WITH(an_index_gap_without_a_hole, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -274,7 +275,7 @@ static void an_index_gap_without_a_hole(void **state)
     assert_int_equal(r.offset, batch_at[4]);
 }
 
-static void an_index_that_repeats(void **state)
+TEST_WITH(an_index_that_repeats, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -283,7 +284,7 @@ static void an_index_that_repeats(void **state)
     assert_non_null(strstr(r.message, "gap or repeat"));
 }
 
-static void a_term_that_decreases(void **state)
+TEST_WITH(a_term_that_decreases, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -297,7 +298,7 @@ static void a_term_that_decreases(void **state)
 /* ---- the end ---- */
 
 /* CLOSE holds no record, and the metadata proves that nothing else is missing. */
-static void only_close_is_damaged(void **state)
+TEST_WITH(only_close_is_damaged, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -324,7 +325,7 @@ static void only_close_is_damaged(void **state)
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "more than CLOSE");
 }
 
-static void a_crash_while_close_is_missing(void **state)
+TEST_WITH(a_crash_while_close_is_missing, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -354,7 +355,7 @@ static void a_crash_while_close_is_missing(void **state)
 
 /* ---- files ---- */
 
-static void files_of_garbage(void **state)
+TEST_WITH(files_of_garbage, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -408,7 +409,7 @@ static int opened(struct fixture *f)
 }
 
 /* The memory for a file is bounded by its real size, plus what it may have lost. */
-static void a_segment_claims_to_be_larger_than_it_is(void **state)
+TEST_WITH(a_segment_claims_to_be_larger_than_it_is, setup, teardown)
 {
     struct fixture *f = *state;
     static const struct
@@ -443,23 +444,6 @@ static void a_segment_claims_to_be_larger_than_it_is(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(one_header_of_a_segment_is_damaged),
-        T(both_headers_of_a_segment_are_damaged),
-        T(both_headers_of_an_empty_spare_are_damaged),
-        T(a_zeroed_newest_segment_is_corrupt),
-        T(a_batch_of_another_segment),
-        T(a_batch_of_another_log),
-        T(a_lost_write_leaves_what_was_there),
-        T(metadata_older_than_the_log),
-        T(an_index_gap_without_a_hole),
-        T(an_index_that_repeats),
-        T(a_term_that_decreases),
-        T(only_close_is_damaged),
-        T(a_crash_while_close_is_missing),
-        T(files_of_garbage),
-        T(a_segment_claims_to_be_larger_than_it_is),
-    };
     in_memory = true;
-    return cmocka_run_group_tests_name("wal_cases", tests, NULL, remove_originals);
+    return run_all_tests(NULL, remove_originals);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Logs that are opened with their damage, and logs that are cut before it. */
 #include "tests/lib/wal/peer.h"
+#include "unit.h"
 
 /* Opens with the damage, read-only or not, and lists it. */
 static rguard_wal *open_and_list(const char *dir, bool read_only, struct rguard_wal_report *r,
@@ -36,7 +37,7 @@ static void check_identity(rguard_wal *w, uint64_t index, uint32_t len)
 
 /* ---- what is listed ---- */
 
-static void one_record_is_damaged_the_others_are_read(void **state)
+TEST_WITH(one_record_is_damaged_the_others_are_read, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -86,7 +87,7 @@ static void one_record_is_damaged_the_others_are_read(void **state)
     }
 }
 
-static void metadata_of_a_damaged_log(void **state)
+TEST_WITH(metadata_of_a_damaged_log, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -110,7 +111,7 @@ static void metadata_of_a_damaged_log(void **state)
 }
 
 /* The successor of a lost batch tells which records it held, but not their contents. */
-static void a_batch_that_is_gone_is_named_by_its_successor(void **state)
+TEST_WITH(a_batch_that_is_gone_is_named_by_its_successor, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -135,7 +136,7 @@ static void a_batch_that_is_gone_is_named_by_its_successor(void **state)
 }
 
 /* Its first sector is destroyed, table and data are not: everything is still known. */
-static void a_damaged_header_loses_no_record(void **state)
+TEST_WITH(a_damaged_header_loses_no_record, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -155,7 +156,7 @@ static void a_damaged_header_loses_no_record(void **state)
 
 /* Tests two separate extents, and then two neighbouring batches. The first of those is unknown
  * unless its header, or the copy in its successor, survives. */
-static void several_damaged_extents(void **state)
+TEST_WITH(several_damaged_extents, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -199,7 +200,7 @@ static void several_damaged_extents(void **state)
     }
 }
 
-static void what_cannot_be_opened_at_all(void **state)
+TEST_WITH(what_cannot_be_opened_at_all, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -218,7 +219,7 @@ static void what_cannot_be_opened_at_all(void **state)
 }
 
 /* A read-only open gets the records even without metadata, and can neither vote nor append. */
-static void what_can_only_be_read(void **state)
+TEST_WITH(what_can_only_be_read, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -283,7 +284,7 @@ static void check_quarantine(const char *dir, uint64_t lsn, const uint8_t *befor
     }
 }
 
-static void drop_tail_cuts_before_the_first_damage(void **state)
+TEST_WITH(drop_tail_cuts_before_the_first_damage, setup, teardown)
 {
     struct fixture *f = *state;
     static uint8_t all[96 * 1024];
@@ -322,7 +323,7 @@ static void drop_tail_cuts_before_the_first_damage(void **state)
     }
 }
 
-static void drop_tail_of_torn_and_lost_tails(void **state)
+TEST_WITH(drop_tail_of_torn_and_lost_tails, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -342,7 +343,7 @@ static void drop_tail_of_torn_and_lost_tails(void **state)
 }
 
 /* A snapshot covered more than is left: the log goes on behind it, not behind what is left. */
-static void drop_tail_below_the_base(void **state)
+TEST_WITH(drop_tail_below_the_base, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -381,7 +382,7 @@ static void lose_the_end_before_a_base(struct fixture *f, bool another)
     zero(f->dir, FIRST_SEGMENT, from, to - from);
 }
 
-static void drop_tail_revives_nothing(void **state)
+TEST_WITH(drop_tail_revives_nothing, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -398,7 +399,7 @@ static void drop_tail_revives_nothing(void **state)
 }
 
 /* The records behind a snapshot outlive damage before it, wherever that lies. */
-static void a_snapshot_covers_what_is_damaged(void **state)
+TEST_WITH(a_snapshot_covers_what_is_damaged, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -442,7 +443,7 @@ static void a_snapshot_covers_what_is_damaged(void **state)
 }
 
 /* A log that has lost only its term and vote can get new metadata. */
-static void lost_metadata_is_rebuilt(void **state)
+TEST_WITH(lost_metadata_is_rebuilt, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -493,7 +494,7 @@ static void lost_metadata_is_rebuilt(void **state)
     }
 }
 
-static void drop_tail_over_several_segments(void **state)
+TEST_WITH(drop_tail_over_several_segments, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -523,7 +524,7 @@ static void drop_tail_over_several_segments(void **state)
     }
 }
 
-static void drop_tail_leaves_intact_locked_and_foreign_logs_alone(void **state)
+TEST_WITH(drop_tail_leaves_intact_locked_and_foreign_logs_alone, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -548,23 +549,6 @@ static void drop_tail_leaves_intact_locked_and_foreign_logs_alone(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(one_record_is_damaged_the_others_are_read),
-        T(metadata_of_a_damaged_log),
-        T(a_batch_that_is_gone_is_named_by_its_successor),
-        T(a_damaged_header_loses_no_record),
-        T(several_damaged_extents),
-        T(what_cannot_be_opened_at_all),
-        T(what_can_only_be_read),
-        T(drop_tail_cuts_before_the_first_damage),
-        T(drop_tail_of_torn_and_lost_tails),
-        T(drop_tail_below_the_base),
-        T(drop_tail_revives_nothing),
-        T(a_snapshot_covers_what_is_damaged),
-        T(lost_metadata_is_rebuilt),
-        T(drop_tail_over_several_segments),
-        T(drop_tail_leaves_intact_locked_and_foreign_logs_alone),
-    };
     in_memory = true;
-    return cmocka_run_group_tests_name("wal_damaged", tests, NULL, remove_originals);
+    return run_all_tests(NULL, remove_originals);
 }

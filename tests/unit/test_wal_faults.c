@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What the log does while the disk fails, the process is killed, or the kernel says no. */
 #include "tests/lib/wal/fault_disk.h"
+#include "unit.h"
 
 #include <linux/magic.h>
 #include <raftguard/failpoint.h>
@@ -67,18 +68,18 @@ static void poison(struct fixture *f, enum fault fault, const char *site)
     poison_missing(f, fault, 0, site);
 }
 
-static void a_failed_sync_after_a_good_write_poisons(void **state)
+TEST_EACH_BACK_END(a_failed_sync_after_a_good_write_poisons)
 {
     poison(*state, FAIL_WRITE, NULL);
 }
 
-static void a_failed_write_poisons(void **state)
+TEST_EACH_BACK_END(a_failed_write_poisons)
 {
     poison_missing(*state, SHORT_WRITE, SIZE_MAX, NULL); /* nothing arrives */
 }
 
 /* Every number of sectors of a batch of three blocks: never acknowledged, and a tear afterwards. */
-static void a_write_that_is_short_by_any_number_of_sectors(void **state)
+TEST_EACH_BACK_END_WITH(a_write_that_is_short_by_any_number_of_sectors, setup_in_memory)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -108,23 +109,23 @@ static void a_write_that_is_short_by_any_number_of_sectors(void **state)
     }
 }
 
-static void a_short_write_poisons(void **state)
+TEST_EACH_BACK_END(a_short_write_poisons)
 {
     poison(*state, SHORT_WRITE, NULL);
 }
 
-static void failpoint_write(void **state)
+TEST_EACH_BACK_END(failpoint_write)
 {
     poison(*state, NO_FAULT, "wal/write");
 }
 
-static void failpoint_append(void **state)
+TEST_EACH_BACK_END(failpoint_append)
 {
     poison(*state, NO_FAULT, "wal/append");
 }
 
 /* The log has begun a segment for the refused record, and the next record is too large for it. */
-static void a_refused_batch_leaves_no_empty_segment(void **state)
+TEST_EACH_BACK_END(a_refused_batch_leaves_no_empty_segment)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -170,13 +171,13 @@ static void metadata_failures(struct fixture *f, enum fault fault, const char *s
     rguard_wal_close(w);
 }
 
-static void failed_metadata_poisons(void **state)
+TEST_EACH_BACK_END(failed_metadata_poisons)
 {
     metadata_failures(*state, FAIL_META, NULL);
     metadata_failures(*state, NO_FAULT, "wal/meta");
 }
 
-static void close_cancels_what_a_poisoned_log_still_holds(void **state)
+TEST_EACH_BACK_END(close_cancels_what_a_poisoned_log_still_holds)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -196,7 +197,7 @@ static void close_cancels_what_a_poisoned_log_still_holds(void **state)
 
 /* ---- a device that cannot be read ---- */
 
-static void a_read_error_is_never_the_end_of_the_log(void **state)
+TEST_EACH_BACK_END(a_read_error_is_never_the_end_of_the_log)
 {
     static const uint64_t bad[] = {4096, 12288, 40960}; /* first, middle, last batch */
     struct fixture *f = *state;
@@ -235,7 +236,7 @@ static void a_read_error_is_never_the_end_of_the_log(void **state)
 }
 
 /* What a failed write-back leaves in the page cache is no answer: reads go round it. */
-static void reads_do_not_come_from_the_page_cache(void **state)
+TEST_EACH_BACK_END(reads_do_not_come_from_the_page_cache)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -368,7 +369,7 @@ static void check_crashed(struct fixture *f, const struct model *m, int op)
 }
 
 /* No crash loses what was acknowledged, and none looks like damage. */
-static void a_crash_at_every_operation(void **state)
+TEST_EACH_BACK_END_WITH(a_crash_at_every_operation, setup_in_memory)
 {
     struct fixture *f = *state;
     int lives = 0;
@@ -435,7 +436,7 @@ static void writer_main(struct fixture *f, int fd)
     }
 }
 
-static void sigkill_loses_nothing_acknowledged(void **state)
+TEST_EACH_BACK_END(sigkill_loses_nothing_acknowledged)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -565,7 +566,7 @@ static int log_behind_a_failed_submit(struct fixture *f)
 }
 
 /* A write that was refused must not be submitted later, when its buffer may be gone. */
-static void a_ring_submits_nothing_after_a_failed_submit(void **state)
+TEST_ON_URING(a_ring_submits_nothing_after_a_failed_submit)
 {
     static int (*const parts[])(struct fixture *) = {write_behind_a_failed_submit,
                                                      log_behind_a_failed_submit};
@@ -596,7 +597,7 @@ static int short_by_limit(struct fixture *f)
     return out.calls == 1 && out.status == -EIO && rguard_wal_last_index(w) == 2 ? 0 : 1;
 }
 
-static void a_short_write_of_the_kernel_is_a_failure(void **state)
+TEST_EACH_BACK_END(a_short_write_of_the_kernel_is_a_failure)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -621,7 +622,7 @@ static int as_nobody(struct fixture *f)
     return rc == -EACCES && strstr(r.message, f->dir) != NULL ? 0 : 1;
 }
 
-static void a_directory_that_cannot_be_written(void **state)
+TEST_EACH_BACK_END(a_directory_that_cannot_be_written)
 {
     struct fixture *f = *state;
     assert_int_equal(chmod(f->dir, 0555), 0);
@@ -635,7 +636,7 @@ static void a_directory_that_cannot_be_written(void **state)
 
 /* ---- whole files ---- */
 
-static void whole_files(void **state)
+TEST_EACH_BACK_END(whole_files)
 {
     struct fixture *f = *state;
     static const size_t sizes[] = {0,    1,       4071,    4072,    4073,
@@ -674,7 +675,7 @@ static uint64_t three_pages(struct rguard_disk *d)
 }
 
 /* Such a file must not take disk space even for a while, because the log may need it. */
-static void a_file_that_does_not_fit_is_not_begun(void **state)
+TEST_EACH_BACK_END(a_file_that_does_not_fit_is_not_begun)
 {
     const struct fixture *f = *state;
     static uint8_t data[3 * 4096 + 1];
@@ -692,26 +693,5 @@ static void a_file_that_does_not_fit_is_not_begun(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        EACH(a_failed_write_poisons),
-        EACH(a_failed_sync_after_a_good_write_poisons),
-        EACH_WITH(a_write_that_is_short_by_any_number_of_sectors, setup_in_memory),
-        EACH(a_short_write_poisons),
-        EACH(failpoint_write),
-        EACH(failpoint_append),
-        EACH(a_refused_batch_leaves_no_empty_segment),
-        EACH(failed_metadata_poisons),
-        EACH(close_cancels_what_a_poisoned_log_still_holds),
-        EACH(a_read_error_is_never_the_end_of_the_log),
-        EACH(reads_do_not_come_from_the_page_cache),
-        EACH_WITH(a_crash_at_every_operation, setup_in_memory),
-        EACH(sigkill_loses_nothing_acknowledged),
-        {"a_ring_submits_nothing_after_a_failed_submit",
-         a_ring_submits_nothing_after_a_failed_submit, setup, teardown, "uring"},
-        EACH(a_short_write_of_the_kernel_is_a_failure),
-        EACH(a_directory_that_cannot_be_written),
-        EACH(whole_files),
-        EACH(a_file_that_does_not_fit_is_not_begun),
-    };
-    return cmocka_run_group_tests_name("wal_faults", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

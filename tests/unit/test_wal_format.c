@@ -2,6 +2,7 @@
 /* Encoding and checking of single batches and headers, without files. */
 #include "tests/lib/wal/fixture.h"
 
+#include "unit.h"
 #include "wal/log/format.h"
 
 static const uint8_t uuid[WAL_UUID] = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16};
@@ -37,9 +38,8 @@ static uint8_t *encode(uint32_t n, uint32_t len, uint32_t *length)
     return buf;
 }
 
-static void sizes(void **state)
+TEST(sizes)
 {
-    (void)state;
     for (uint64_t n = 0; n < 3000; n = n * 3 + 1) {
         for (uint64_t payload = 0; payload < 3000000; payload = payload * 2 + 1000) {
             uint64_t bytes = rguard__wal_batch_bytes(n, payload);
@@ -51,9 +51,8 @@ static void sizes(void **state)
     }
 }
 
-static void encoded_is_valid_only_where_it_belongs(void **state)
+TEST(encoded_is_valid_only_where_it_belongs)
 {
-    (void)state;
     static const uint32_t lens[] = {0, 1, 8, 511, 4096, 100001};
     for (size_t i = 0; i < sizeof lens / sizeof lens[0]; i++) {
         uint32_t length;
@@ -92,9 +91,8 @@ static void encoded_is_valid_only_where_it_belongs(void **state)
     }
 }
 
-static void every_bit_of_a_batch_is_covered(void **state)
+TEST(every_bit_of_a_batch_is_covered)
 {
-    (void)state;
     uint32_t length;
     struct wal_batch_header h;
     uint8_t *buf = encode(3, 1000, &length);
@@ -120,9 +118,8 @@ static void every_bit_of_a_batch_is_covered(void **state)
     free(buf);
 }
 
-static void sectors_say_where_the_damage_is(void **state)
+TEST(sectors_say_where_the_damage_is)
 {
-    (void)state;
     uint32_t length;
     struct wal_batch_header h;
     uint8_t *buf = encode(40, 3000, &length); /* the array takes the sectors 0 to 2 */
@@ -163,9 +160,8 @@ static void sectors_say_where_the_damage_is(void **state)
     free(buf);
 }
 
-static void headers(void **state)
+TEST(headers)
 {
-    (void)state;
     struct wal_segment_header g = {.sequence = 3, .salt = 4, .first_lsn = 8192, .bytes = 65536};
     struct wal_segment_header back;
     struct wal_meta m = {.slot = 2, .generation = 5, .term = 7, .vote = 2};
@@ -195,12 +191,5 @@ static void headers(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(sizes),
-        cmocka_unit_test(encoded_is_valid_only_where_it_belongs),
-        cmocka_unit_test(every_bit_of_a_batch_is_covered),
-        cmocka_unit_test(sectors_say_where_the_damage_is),
-        cmocka_unit_test(headers),
-    };
-    return cmocka_run_group_tests_name("wal_format", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A log that has lost its end is damaged, and one that was cut on purpose is not. */
 #include "tests/lib/wal/fault_disk.h"
+#include "unit.h"
 
 #define LEN           3000u /* A record of this length fills a batch of one block. */
 #define PER_SEGMENT   62u
@@ -110,23 +111,23 @@ static void is_found(struct fixture *f, int (*lose)(struct fixture *), const cha
     assert_int_equal(r.last_index, first - 1);
 }
 
-static void a_zeroed_end_is_damage(void **state)
+TEST_EACH_BACK_END(a_zeroed_end_is_damage)
 {
     is_found(*state, zeroed, "high_water", 5, "ends below an address that was acknowledged");
 }
 
-static void a_new_term_does_not_hide_a_lost_end(void **state)
+TEST_EACH_BACK_END(a_new_term_does_not_hide_a_lost_end)
 {
     is_found(*state, zeroed_and_voted, "high_water", 5,
              "ends below an address that was acknowledged");
 }
 
-static void a_missing_segment_is_damage_from_its_first_record_on(void **state)
+TEST_EACH_BACK_END(a_missing_segment_is_damage_from_its_first_record_on)
 {
     is_found(*state, removed, "newest_segment", PER_SEGMENT + 1, "segment 2, which is missing");
 }
 
-static void a_short_segment_is_damage(void **state)
+TEST_WITH(a_short_segment_is_damage, setup, teardown)
 {
     is_found(*state, cut_short, "short_segment", 5, "segment 1 is cut short");
 }
@@ -142,7 +143,7 @@ static int serves_another_history(struct fixture *f)
     return matches;
 }
 
-static void a_peer_with_another_history_gives_no_record(void **state)
+TEST_WITH(a_peer_with_another_history_gives_no_record, setup, teardown)
 {
     struct fixture *f = *state;
     assert_int_equal(in_child_without("anchor", serves_another_history, f), 1);
@@ -150,7 +151,7 @@ static void a_peer_with_another_history_gives_no_record(void **state)
     assert_int_equal(serves_another_history(f), 0);
 }
 
-static void a_peer_refills_a_short_segment(void **state)
+TEST_WITH(a_peer_refills_a_short_segment, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -172,7 +173,7 @@ static void a_peer_refills_a_short_segment(void **state)
 
 /* ---- what the mark costs ---- */
 
-static void an_idle_log_writes_nothing(void **state)
+TEST_WITH(an_idle_log_writes_nothing, setup, teardown)
 {
     struct fixture *f = *state;
     const struct rguard_wal_options o = small(f);
@@ -185,7 +186,7 @@ static void an_idle_log_writes_nothing(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void an_append_does_not_wait_for_a_mark(void **state)
+TEST_WITH(an_append_does_not_wait_for_a_mark, setup, teardown)
 {
     struct fixture *f = *state;
     const struct rguard_wal_options o = small(f);
@@ -205,7 +206,7 @@ static void an_append_does_not_wait_for_a_mark(void **state)
 
 /* ---- trouble with the mark itself ---- */
 
-static void a_damaged_mark_is_a_warning_and_is_replaced(void **state)
+TEST_WITH(a_damaged_mark_is_a_warning_and_is_replaced, setup, teardown)
 {
     struct fixture *f = *state;
     ten_records_and_a_mark(f);
@@ -217,7 +218,7 @@ static void a_damaged_mark_is_a_warning_and_is_replaced(void **state)
     assert_int_equal(verify(f).warnings, 0);
 }
 
-static void the_scrub_replaces_a_lost_mark(void **state)
+TEST_WITH(the_scrub_replaces_a_lost_mark, setup, teardown)
 {
     struct fixture *f = *state;
     ten_records_and_a_mark(f);
@@ -230,7 +231,7 @@ static void the_scrub_replaces_a_lost_mark(void **state)
     assert_int_equal(verify(f).verdict, RGUARD_WAL_CORRUPT);
 }
 
-static void what_the_scrub_has_found_is_found_again_after_a_crash(void **state)
+TEST_WITH(what_the_scrub_has_found_is_found_again_after_a_crash, setup, teardown)
 {
     struct fixture *f = *state;
     int done;
@@ -244,7 +245,7 @@ static void what_the_scrub_has_found_is_found_again_after_a_crash(void **state)
 
 /* ---- releases that know nothing of marks ---- */
 
-static void a_log_without_marks_gets_one_for_its_newest_segment_when_it_opens(void **state)
+TEST_WITH(a_log_without_marks_gets_one_for_its_newest_segment_when_it_opens, setup, teardown)
 {
     struct fixture *f = *state;
     rguard_wal *w = open_untimed(f);
@@ -268,7 +269,7 @@ static int write_without_space(struct rguard_disk *d, struct rguard_file *file, 
     return grows ? -ENOSPC : real_write(d, file, buf, len, offset);
 }
 
-static void a_full_disk_without_space_for_marks_uses_the_metadata(void **state)
+TEST_WITH(a_full_disk_without_space_for_marks_uses_the_metadata, setup, teardown)
 {
     struct fixture *f = *state;
     const struct rguard_wal_options o = small(f);
@@ -290,7 +291,7 @@ static void a_full_disk_without_space_for_marks_uses_the_metadata(void **state)
 }
 
 /* Such a release leaves the marks in the file as they were. */
-static void a_mark_from_before_a_cut_is_ignored(void **state)
+TEST_WITH(a_mark_from_before_a_cut_is_ignored, setup, teardown)
 {
     struct fixture *f = *state;
     uint8_t marks[WAL_HIGH_WATER_BYTES];
@@ -330,29 +331,12 @@ static int vote_beside_a_mark(struct fixture *f)
     return rc == 0 && o.calls == 2 && o.status == 0;
 }
 
-static void a_vote_does_not_start_a_batch_beside_a_mark(void **state)
+TEST_WITH(a_vote_does_not_start_a_batch_beside_a_mark, setup, teardown)
 {
     assert_int_equal(vote_beside_a_mark(*state), 1);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        EACH(a_zeroed_end_is_damage),
-        EACH(a_new_term_does_not_hide_a_lost_end),
-        EACH(a_missing_segment_is_damage_from_its_first_record_on),
-        T(a_short_segment_is_damage),
-        T(a_peer_with_another_history_gives_no_record),
-        T(a_peer_refills_a_short_segment),
-        T(an_idle_log_writes_nothing),
-        T(an_append_does_not_wait_for_a_mark),
-        T(a_vote_does_not_start_a_batch_beside_a_mark),
-        T(a_damaged_mark_is_a_warning_and_is_replaced),
-        T(the_scrub_replaces_a_lost_mark),
-        T(what_the_scrub_has_found_is_found_again_after_a_crash),
-        T(a_log_without_marks_gets_one_for_its_newest_segment_when_it_opens),
-        T(a_full_disk_without_space_for_marks_uses_the_metadata),
-        T(a_mark_from_before_a_cut_is_ignored),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

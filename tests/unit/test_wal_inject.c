@@ -3,6 +3,7 @@
  * the writer must get the result that it would have given, and the next open must find the
  * fault. */
 #include "tests/lib/wal/fixture.h"
+#include "unit.h"
 
 #include <raftguard/failpoint.h>
 
@@ -42,9 +43,8 @@ static int append_and_die(struct fixture *f, const char *name, const char *progr
 /* What the next open finds: eleven records; ten; ten and a torn eleventh; or damage. */
 enum found { WHOLE, CUT, TORN, FOUND };
 
-static void every_injected_write_fault_is_found(void **state)
+TEST(every_injected_write_fault_is_found)
 {
-    (void)state;
     static const struct
     {
         const char *program;
@@ -109,9 +109,8 @@ static void set_vote_and_die(const struct fixture *f, const char *program)
 }
 
 /* Of the two copies of term and vote one may be lost, torn or rotten: the other one is read. */
-static void one_bad_copy_of_the_vote_is_survived(void **state)
+TEST(one_bad_copy_of_the_vote_is_survived)
 {
-    (void)state;
     static const char *const programs[] = {"1*lost",    "1*torn(16)", "1*bitflip(3)", "1*zero",
                                            "1*garbage", "@at(2)lost", "@at(2)garbage"};
     for (size_t i = 0; i < sizeof programs / sizeof *programs; i++) {
@@ -136,9 +135,5 @@ static void one_bad_copy_of_the_vote_is_survived(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(every_injected_write_fault_is_found),
-        cmocka_unit_test(one_bad_copy_of_the_vote_is_survived),
-    };
-    return cmocka_run_group_tests_name("wal_inject", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,6 +2,7 @@
 /* Tests segments that recovery reads ahead in several pieces. Wherever the damage is, nothing at
  * the boundary of two pieces is lost, taken twice or trusted too early. */
 #include "tests/lib/wal/fault_disk.h"
+#include "unit.h"
 
 #define SEGMENT (5u * 1024u * 1024u) /* two pieces of 2 MiB and a rest */
 #define BYTES   60000u
@@ -36,7 +37,7 @@ static void make_log(const struct fixture *f)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void every_record_is_found(void **state)
+TEST_EACH_BACK_END(every_record_is_found)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = large(f);
@@ -50,7 +51,7 @@ static void every_record_is_found(void **state)
 }
 
 /* The same damage gets the same verdict, whether or not the disk reads ahead. */
-static void damage_is_found_where_it_is(void **state)
+TEST_EACH_BACK_END(damage_is_found_where_it_is)
 {
     static const char *const names[] = {"00000000000000000001.wal", "00000000000000000002.wal",
                                         "00000000000000000003.wal"};
@@ -84,7 +85,7 @@ static void damage_is_found_where_it_is(void **state)
     rguard_wal_close(w);
 }
 
-static void unreadable_sectors_in_every_piece(void **state)
+TEST_EACH_BACK_END(unreadable_sectors_in_every_piece)
 {
     static const uint64_t bad[] = {4096, 2u << 20, (4u << 20) + 4096};
     struct fixture *f = *state;
@@ -107,7 +108,7 @@ static void unreadable_sectors_in_every_piece(void **state)
 }
 
 /* A file that ends within a piece, and within the one that is read ahead. */
-static void files_that_have_lost_their_ends(void **state)
+TEST_EACH_BACK_END(files_that_have_lost_their_ends)
 {
     static const off_t sizes[] = {5000, 1u << 20, 2u << 20, (2u << 20) + 4096, (4u << 20) + 512};
     struct fixture *f = *state;
@@ -126,7 +127,7 @@ static void files_that_have_lost_their_ends(void **state)
 
 /* The first segment is large, so that it is read ahead of, and the one behind it is one piece: what
  * fails there must not be taken for the end of the log. */
-static void a_small_segment_that_cannot_be_read(void **state)
+TEST_EACH_BACK_END(a_small_segment_that_cannot_be_read)
 {
     static const int errors[] = {-ENOMEM, -EACCES};
     struct fixture *f = *state;
@@ -160,7 +161,7 @@ static void a_small_segment_that_cannot_be_read(void **state)
 }
 
 /* Direct reads return the block layer's own error codes for what a device cannot read. */
-static void every_device_error_counts_as_eio(void **state)
+TEST_EACH_BACK_END(every_device_error_counts_as_eio)
 {
     static const int errors[] = {EIO, ENODATA, EREMOTEIO, EILSEQ, ENOLINK, ETIMEDOUT};
     struct fixture *f = *state;
@@ -186,13 +187,5 @@ static void every_device_error_counts_as_eio(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        EACH(every_record_is_found),
-        EACH(damage_is_found_where_it_is),
-        EACH(unreadable_sectors_in_every_piece),
-        EACH(files_that_have_lost_their_ends),
-        EACH(a_small_segment_that_cannot_be_read),
-        EACH(every_device_error_counts_as_eio),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* One process writes: whatever becomes of the file `lock`, and of the children of the one that did. */
 #include "tests/lib/wal/fault_disk.h"
+#include "unit.h"
 
 #include <signal.h>
 #include <sys/file.h>
@@ -18,7 +19,7 @@ static void remove_lock(const struct fixture *f)
     assert_int_equal(unlink(PATH(f->dir, "lock")), 0);
 }
 
-static void a_lock_file_that_is_removed_changes_nothing(void **state)
+TEST_EACH_BACK_END(a_lock_file_that_is_removed_changes_nothing)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -32,7 +33,7 @@ static void a_lock_file_that_is_removed_changes_nothing(void **state)
 }
 
 /* The first releases lock nothing but the file. */
-static void the_file_alone_keeps_others_out(void **state)
+TEST_EACH_BACK_END(the_file_alone_keeps_others_out)
 {
     struct fixture *f = *state;
     assert_int_equal(try_open(f), 0);
@@ -71,7 +72,7 @@ static pid_t die_with_a_child(const struct fixture *f)
     return child;
 }
 
-static void a_child_that_outlives_its_parent_holds_nothing(void **state)
+TEST_EACH_BACK_END(a_child_that_outlives_its_parent_holds_nothing)
 {
     struct fixture *f = *state;
     pid_t child = die_with_a_child(f);
@@ -105,7 +106,7 @@ static int drop_in_a_child(struct fixture *f)
     _exit(0);
 }
 
-static void a_child_closes_nothing_twice(void **state)
+TEST_WITH(a_child_closes_nothing_twice, setup, teardown)
 {
     assert_int_equal(in_child(drop_in_a_child, *state), 0);
 }
@@ -128,19 +129,12 @@ static int take_again_beside_a_child(struct fixture *f)
     return rc;
 }
 
-static void a_dropped_lock_is_free_whoever_shares_its_files(void **state)
+TEST_EACH_BACK_END(a_dropped_lock_is_free_whoever_shares_its_files)
 {
     assert_int_equal(take_again_beside_a_child(*state), 0);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        EACH(a_lock_file_that_is_removed_changes_nothing),
-        EACH(the_file_alone_keeps_others_out),
-        EACH(a_child_that_outlives_its_parent_holds_nothing),
-        EACH(a_dropped_lock_is_free_whoever_shares_its_files),
-        {"a_child_closes_nothing_twice", a_child_closes_nothing_twice, setup, teardown, NULL},
-    };
-    return cmocka_run_group_tests_name("wal_lock", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

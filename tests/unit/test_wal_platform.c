@@ -15,6 +15,7 @@
 
 #include "common.h"
 #include "defaults.h"
+#include "unit.h"
 
 /* ---- files ---- */
 
@@ -39,7 +40,7 @@ static int open_files(const char *dir)
 }
 
 /* io_uring takes O_NONBLOCK of a file for leave to fail with -EAGAIN, under kernels before 6.5. */
-static void writes_wait_for_the_device(void **state)
+TEST_EACH_BACK_END(writes_wait_for_the_device)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -65,7 +66,7 @@ static int open_fifo(struct fixture *f)
     return d->ops->open(d, FIRST_SEGMENT, O_RDONLY, &file) == -EINVAL ? 0 : 2;
 }
 
-static void a_fifo_does_not_hold_up_the_open(void **state)
+TEST_EACH_BACK_END(a_fifo_does_not_hold_up_the_open)
 {
     assert_int_equal(in_child(open_fifo, *state), 0);
 }
@@ -73,7 +74,7 @@ static void a_fifo_does_not_hold_up_the_open(void **state)
 /* ---- event loops ---- */
 
 /* libuv sets O_NONBLOCK on whatever it is given to watch. */
-static void a_flush_waits_on_a_descriptor_that_does_not_block(void **state)
+TEST_EACH_BACK_END(a_flush_waits_on_a_descriptor_that_does_not_block)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -129,7 +130,7 @@ static int log_without_io_uring(struct fixture *f)
     return rguard_wal_open(f->dir, &o, &w, NULL) == told ? 0 : 5;
 }
 
-static void a_thread_writes_where_io_uring_is_refused(void **state)
+TEST_WITH(a_thread_writes_where_io_uring_is_refused, setup, teardown)
 {
     for (size_t i = 0; i < sizeof refusals / sizeof refusals[0]; i++) {
         refusal = &refusals[i];
@@ -147,7 +148,7 @@ static void a_thread_writes_where_io_uring_is_refused(void **state)
 }
 
 /* What is wrong with the directory is not put down to the ring. */
-static void a_missing_directory_is_no_refusal(void **state)
+TEST_WITH(a_missing_directory_is_no_refusal, setup, teardown)
 {
     const struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -215,7 +216,7 @@ static int replica_without_io_uring(struct fixture *f)
                : 2;
 }
 
-static void a_replica_logs_its_back_end(void **state)
+TEST_WITH(a_replica_logs_its_back_end, setup, teardown)
 {
     int rc = in_child(replica_without_io_uring, *state);
     if (rc == 77) {
@@ -286,7 +287,9 @@ static uint64_t append_until_refused(rguard_wal *w, uint64_t from)
 
 /* The space for appends was allocated with the segment, also on a copy-on-write file system
  * (btrfs). The test runs in RGUARD_TEST_DIR, or else on a btrfs made for it. */
-static void preallocated_space_survives_a_full_disk(void **state)
+TEST_ADDED_BY(preallocated_space_survives_a_full_disk,
+              ADD_ON("uring", preallocated_space_survives_a_full_disk, setup, unmount);
+              ADD_ON("thread", preallocated_space_survives_a_full_disk, setup, unmount))
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -320,19 +323,5 @@ static void preallocated_space_survives_a_full_disk(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        EACH(writes_wait_for_the_device),
-        EACH(a_fifo_does_not_hold_up_the_open),
-        EACH(a_flush_waits_on_a_descriptor_that_does_not_block),
-        {"a_thread_writes_where_io_uring_is_refused", a_thread_writes_where_io_uring_is_refused,
-         setup, teardown, NULL},
-        {"a_replica_logs_its_back_end", a_replica_logs_its_back_end, setup, teardown, NULL},
-        {"preallocated_space_survives_a_full_disk (uring)", preallocated_space_survives_a_full_disk,
-         setup, unmount, "uring"},
-        {"preallocated_space_survives_a_full_disk (thread)",
-         preallocated_space_survives_a_full_disk, setup, unmount, "thread"},
-        {"a_missing_directory_is_no_refusal", a_missing_directory_is_no_refusal, setup, teardown,
-         NULL},
-    };
-    return cmocka_run_group_tests_name("wal_platform", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

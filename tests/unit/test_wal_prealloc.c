@@ -2,6 +2,7 @@
 /* Tests the preallocator: segments are made in the background, waited for in the queue and
  * recycled, also on a full disk. */
 #include "tests/lib/wal/fault_disk.h"
+#include "unit.h"
 #include "wal/log/truncate.h"
 
 #include <sched.h>
@@ -13,7 +14,7 @@
 /* ---- making ---- */
 
 /* A log gets its next segment ready, so that the switch finds it. */
-static void a_spare_is_preallocated_in_the_background(void **state)
+TEST_EACH_BACK_END(a_spare_is_preallocated_in_the_background)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -42,7 +43,7 @@ static void a_spare_is_preallocated_in_the_background(void **state)
 }
 
 /* The same calls leave the same bytes, with any back end and however fast the worker is. */
-static void every_back_end_leaves_the_same_bytes(void **state)
+TEST_EACH_BACK_END(every_back_end_leaves_the_same_bytes)
 {
     struct fixture *f = *state;
     uint32_t sums[2];
@@ -67,7 +68,7 @@ static void every_back_end_leaves_the_same_bytes(void **state)
 }
 
 /* A batch that finds no segment waits in the queue; nothing blocks, and nothing is lost. */
-static void a_batch_waits_for_its_segment_in_the_queue(void **state)
+TEST_EACH_BACK_END(a_batch_waits_for_its_segment_in_the_queue)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -106,7 +107,7 @@ static void a_batch_waits_for_its_segment_in_the_queue(void **state)
 }
 
 /* A worker thread blocks all signals but those that its own faults raise. */
-static void workers_take_no_signals(void **state)
+TEST_EACH_BACK_END(workers_take_no_signals)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -146,7 +147,7 @@ static void workers_take_no_signals(void **state)
 
 /* ---- recycling ---- */
 
-static void freed_segments_come_back(void **state)
+TEST_EACH_BACK_END_WITH(freed_segments_come_back, setup_in_memory)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -173,7 +174,7 @@ static void freed_segments_come_back(void **state)
 }
 
 /* A file that an earlier process has written is zeroed, because its contents are not known. */
-static void a_recycled_spare_holds_nothing_but_its_headers(void **state)
+TEST_EACH_BACK_END(a_recycled_spare_holds_nothing_but_its_headers)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -198,7 +199,7 @@ static void a_recycled_spare_holds_nothing_but_its_headers(void **state)
 }
 
 /* A file of another size is of no use as a segment of the usual one. */
-static void a_freed_file_of_another_size_is_removed(void **state)
+TEST_EACH_BACK_END(a_freed_file_of_another_size_is_removed)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -219,7 +220,7 @@ static void a_freed_file_of_another_size_is_removed(void **state)
 
 /* ---- no space ---- */
 
-static void appends_use_preallocated_space_on_a_full_disk(void **state)
+TEST_EACH_BACK_END(appends_use_preallocated_space_on_a_full_disk)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -264,7 +265,7 @@ static void appends_use_preallocated_space_on_a_full_disk(void **state)
 }
 
 /* A request cannot be refused once half of it is durable, or readers have seen its truncation. */
-static void a_full_disk_poisons_a_half_done_request(void **state)
+TEST_EACH_BACK_END(a_full_disk_poisons_a_half_done_request)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -384,7 +385,7 @@ static int full_tmpfs(struct fixture *f)
     return 0;
 }
 
-static void a_full_disk_is_reported_as_such(void **state)
+TEST_EACH_BACK_END(a_full_disk_is_reported_as_such)
 {
     assert_int_equal(in_child(full_by_limit, *state), 0);
     int rc = in_child(full_tmpfs, *state);
@@ -407,10 +408,9 @@ static off_t spare_bytes_after(const struct fixture *f, rguard_wal *w, uint64_t 
 }
 
 /* With a frozen clock, only the growth of the log drives the zeroing. */
-static void zeros_keep_pace_with_the_log(void **state)
+TEST(zeros_keep_pace_with_the_log)
 {
     struct fixture f = {.backend = "sync"};
-    (void)state;
     make_dir(f.dir);
     struct rguard_wal_options o = small(&f);
     struct fault_disk *x = fault_disk(&f);
@@ -450,14 +450,14 @@ static bool shrinks_as_it_goes(const struct fixture *f, enum other_user other)
     return shrank;
 }
 
-static void a_large_file_is_freed_in_pieces_unless_it_is_in_use(void **state)
+TEST_EACH_BACK_END(a_large_file_is_freed_in_pieces_unless_it_is_in_use)
 {
     assert_true(shrinks_as_it_goes(*state, NOBODY));
     assert_false(shrinks_as_it_goes(*state, A_READER));
     assert_false(shrinks_as_it_goes(*state, A_LINK));
 }
 
-static void compaction_waits_only_for_what_it_needs(void **state)
+TEST_EACH_BACK_END(compaction_waits_only_for_what_it_needs)
 {
     struct rguard_wal_options o = small(*state);
     struct outcome out = {0, 0};
@@ -488,20 +488,5 @@ static void compaction_waits_only_for_what_it_needs(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        EACH(a_spare_is_preallocated_in_the_background),
-        EACH(every_back_end_leaves_the_same_bytes),
-        EACH(a_batch_waits_for_its_segment_in_the_queue),
-        EACH(compaction_waits_only_for_what_it_needs),
-        EACH(workers_take_no_signals),
-        EACH_WITH(freed_segments_come_back, setup_in_memory),
-        EACH(a_recycled_spare_holds_nothing_but_its_headers),
-        EACH(a_freed_file_of_another_size_is_removed),
-        EACH(appends_use_preallocated_space_on_a_full_disk),
-        EACH(a_full_disk_poisons_a_half_done_request),
-        EACH(a_full_disk_is_reported_as_such),
-        cmocka_unit_test(zeros_keep_pace_with_the_log),
-        EACH(a_large_file_is_freed_in_pieces_unless_it_is_in_use),
-    };
-    return cmocka_run_group_tests_name("wal_prealloc", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

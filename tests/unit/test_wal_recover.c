@@ -2,6 +2,7 @@
 /* Recovery against damaged directories. Every case asserts the verdict and, where the log is
  * refused, that not one byte of any file has changed. */
 #include "tests/lib/wal/sample.h"
+#include "unit.h"
 
 #include <sys/resource.h>
 
@@ -23,9 +24,8 @@ static const struct
 };
 #define ROWS (sizeof expected_rows / sizeof expected_rows[0])
 
-static void every_combination_has_the_verdict_of_its_first_row(void **state)
+TEST_WITH(every_combination_has_the_verdict_of_its_first_row, setup, teardown)
 {
-    (void)state;
     uint32_t condition, verdict, beats, all = 0;
     for (size_t i = 0; i < ROWS; i++) {
         assert_true(rguard__wal_verdict_row(i, &condition, &verdict, &beats));
@@ -47,9 +47,8 @@ static void every_combination_has_the_verdict_of_its_first_row(void **state)
 
 /* The order of two rows can be seen in some combination exactly if the upper one's `beats`, which
  * its paragraph explains, has the lower one's condition. */
-static void the_order_of_rows_matters_exactly_where_the_table_says(void **state)
+TEST_WITH(the_order_of_rows_matters_exactly_where_the_table_says, setup, teardown)
 {
-    (void)state;
     uint32_t condition[ROWS], verdict[ROWS], beats[ROWS];
     for (size_t i = 0; i < ROWS; i++) {
         assert_true(rguard__wal_verdict_row(i, &condition[i], &verdict[i], &beats[i]));
@@ -74,7 +73,7 @@ static void the_order_of_rows_matters_exactly_where_the_table_says(void **state)
     }
 }
 
-static void undamaged(void **state)
+TEST_WITH(undamaged, setup, teardown)
 {
     struct fixture *f = *state;
     for (int e = KILLED; e <= CLOSED; e++) {
@@ -89,7 +88,7 @@ static void undamaged(void **state)
 
 /* ---- torn tails ---- */
 
-static void last_batch_cut_at_every_sector(void **state)
+TEST_WITH(last_batch_cut_at_every_sector, setup, teardown)
 {
     struct fixture *f = *state;
     uint32_t sectors = (uint32_t)(batch_at[5] - batch_at[4]) / 512;
@@ -105,7 +104,7 @@ static void last_batch_cut_at_every_sector(void **state)
     }
 }
 
-static void last_batch_with_any_sectors_missing(void **state)
+TEST_WITH(last_batch_with_any_sectors_missing, setup, teardown)
 {
     struct fixture *f = *state;
     uint32_t sectors = (uint32_t)(batch_at[5] - batch_at[4]) / 512;
@@ -128,7 +127,7 @@ static void last_batch_with_any_sectors_missing(void **state)
     }
 }
 
-static void the_report_counts_what_was_dropped(void **state)
+TEST_WITH(the_report_counts_what_was_dropped, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -142,7 +141,7 @@ static void the_report_counts_what_was_dropped(void **state)
 }
 
 /* What was dropped is zero, and a marker says so durably before the log is handed out. */
-static void a_cut_leaves_zeros_and_a_marker(void **state)
+TEST_WITH(a_cut_leaves_zeros_and_a_marker, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -172,7 +171,7 @@ static bool is_padding(int batch, uint64_t offset)
 
 /* Header, predecessor's header, sector CRCs, table, payload, of the first batch and of those in the
  * middle; one of them bit by bit. */
-static void one_flipped_bit_with_a_batch_behind_it(void **state)
+TEST_WITH(one_flipped_bit_with_a_batch_behind_it, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -203,7 +202,7 @@ static void one_flipped_bit_with_a_batch_behind_it(void **state)
     assert_int_equal(verify(f->dir, &r), 0);
 }
 
-static void corruption_in_the_last_batch_is_suspect_unless_something_follows(void **state)
+TEST_WITH(corruption_in_the_last_batch_is_suspect_unless_something_follows, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -219,7 +218,7 @@ static void corruption_in_the_last_batch_is_suspect_unless_something_follows(voi
     }
 }
 
-static void zeroed_blocks_and_sectors_in_the_middle(void **state)
+TEST_WITH(zeroed_blocks_and_sectors_in_the_middle, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -255,7 +254,7 @@ static void swap(const char *dir, uint64_t a, uint64_t b, size_t len)
     free(x);
 }
 
-static void misdirected_batches(void **state)
+TEST_WITH(misdirected_batches, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -296,7 +295,7 @@ static size_t stale_batch(const char *dir, uint8_t *out)
     return h.length;
 }
 
-static void stale_bytes_are_no_records(void **state)
+TEST_WITH(stale_bytes_are_no_records, setup, teardown)
 {
     struct fixture *f = *state;
     uint8_t *stale = aligned_alloc(4096, 65536);
@@ -338,7 +337,7 @@ static int absurd_in_child(const char *dir)
     return verify(dir, &r) == RGUARD_ECORRUPT ? 0 : 1;
 }
 
-static void absurd_lengths_are_not_trusted(void **state)
+TEST_WITH(absurd_lengths_are_not_trusted, setup, teardown)
 {
     struct fixture *f = *state;
     static const struct
@@ -380,7 +379,7 @@ static void absurd_lengths_are_not_trusted(void **state)
 
 /* ---- contradictions ---- */
 
-static void a_batch_that_does_not_follow_its_predecessor(void **state)
+TEST_WITH(a_batch_that_does_not_follow_its_predecessor, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -397,7 +396,7 @@ static void a_batch_that_does_not_follow_its_predecessor(void **state)
 
 /* ---- versions, owners ---- */
 
-static void later_versions_are_unsupported(void **state)
+TEST_WITH(later_versions_are_unsupported, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -426,7 +425,7 @@ static void later_versions_are_unsupported(void **state)
     refused(f->dir, RGUARD_WAL_UNSUPPORTED, &r, "meta");
 }
 
-static void foreign_directories_are_refused(void **state)
+TEST_WITH(foreign_directories_are_refused, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -475,7 +474,7 @@ static void foreign_directories_are_refused(void **state)
 
 /* ---- metadata ---- */
 
-static void damaged_metadata(void **state)
+TEST_WITH(damaged_metadata, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -527,7 +526,7 @@ static unsigned write_long_log(struct fixture *f)
     return segments;
 }
 
-static void missing_segments(void **state)
+TEST_WITH(missing_segments, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -557,7 +556,7 @@ static void missing_segments(void **state)
     assert_int_equal(r.offset, 0);
 }
 
-static void unfinished_segment_files(void **state)
+TEST_WITH(unfinished_segment_files, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -594,7 +593,7 @@ static void unfinished_segment_files(void **state)
 }
 
 /* Bytes behind a clean end are nobody's records, but nothing may be appended over them. */
-static void corruption_after_a_clean_close(void **state)
+TEST_WITH(corruption_after_a_clean_close, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -648,7 +647,7 @@ static void inject(const char *dir, int round, char *name, size_t len)
 
 /* No acknowledged record is lost silently. With a MARK or CLOSE after them, either all records
  * are there and right, or the log is refused and untouched. */
-static void any_single_fault(void **state)
+TEST_WITH(any_single_fault, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -702,7 +701,7 @@ static int open_and_look(struct fixture *f)
     return result;
 }
 
-static void without_crcs_a_flipped_bit_goes_unnoticed(void **state)
+TEST_WITH(without_crcs_a_flipped_bit_goes_unnoticed, setup, teardown)
 {
     struct fixture *f = *state;
     for (int off = 0; off < 2; off++) {
@@ -712,7 +711,7 @@ static void without_crcs_a_flipped_bit_goes_unnoticed(void **state)
     }
 }
 
-static void without_acked_lsn_acknowledged_records_are_cut(void **state)
+TEST_WITH(without_acked_lsn_acknowledged_records_are_cut, setup, teardown)
 {
     struct fixture *f = *state;
     for (int off = 0; off < 2; off++) {
@@ -724,31 +723,6 @@ static void without_acked_lsn_acknowledged_records_are_cut(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(every_combination_has_the_verdict_of_its_first_row),
-        T(the_order_of_rows_matters_exactly_where_the_table_says),
-        T(undamaged),
-        T(last_batch_cut_at_every_sector),
-        T(last_batch_with_any_sectors_missing),
-        T(the_report_counts_what_was_dropped),
-        T(a_cut_leaves_zeros_and_a_marker),
-        T(one_flipped_bit_with_a_batch_behind_it),
-        T(corruption_in_the_last_batch_is_suspect_unless_something_follows),
-        T(zeroed_blocks_and_sectors_in_the_middle),
-        T(misdirected_batches),
-        T(stale_bytes_are_no_records),
-        T(absurd_lengths_are_not_trusted),
-        T(a_batch_that_does_not_follow_its_predecessor),
-        T(later_versions_are_unsupported),
-        T(foreign_directories_are_refused),
-        T(damaged_metadata),
-        T(missing_segments),
-        T(unfinished_segment_files),
-        T(corruption_after_a_clean_close),
-        T(any_single_fault),
-        T(without_crcs_a_flipped_bit_goes_unnoticed),
-        T(without_acked_lsn_acknowledged_records_are_cut),
-    };
     in_memory = true;
-    return cmocka_run_group_tests_name("wal_recover", tests, NULL, remove_originals);
+    return run_all_tests(NULL, remove_originals);
 }

@@ -2,10 +2,11 @@
 /* Damaged records are put back, and nothing else is. */
 #include "tests/lib/wal/fault_disk.h"
 #include "tests/lib/wal/peer.h"
+#include "unit.h"
 
 /* ---- identity known ---- */
 
-static void only_the_identical_record_is_accepted(void **state)
+TEST_WITH(only_the_identical_record_is_accepted, setup, teardown)
 {
     struct fixture *f = *state;
     for (int b = 0; b < 5; b++) {
@@ -46,7 +47,7 @@ static void only_the_identical_record_is_accepted(void **state)
     }
 }
 
-static void a_read_only_log_is_not_repaired(void **state)
+TEST_WITH(a_read_only_log_is_not_repaired, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = damaged_options();
@@ -61,7 +62,7 @@ static void a_read_only_log_is_not_repaired(void **state)
 
 /* ---- identity lost ---- */
 
-static void an_uncommitted_record_without_identity_is_refused(void **state)
+TEST_WITH(an_uncommitted_record_without_identity_is_refused, setup, teardown)
 {
     struct fixture *f = *state;
     uint8_t byte = 1;
@@ -105,7 +106,7 @@ static int put_three(rguard_wal *w, uint64_t term)
     return rc;
 }
 
-static void a_rejected_term_is_forgotten(void **state)
+TEST_WITH(a_rejected_term_is_forgotten, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_record r[12];
@@ -132,7 +133,7 @@ static void a_rejected_term_is_forgotten(void **state)
 
 /* Two neighbouring batches are lost, the first with its header. A stand-in replaces that one,
  * and the second is restored byte for byte. */
-static void a_stand_in_replaces_a_batch_whose_header_is_lost(void **state)
+TEST_WITH(a_stand_in_replaces_a_batch_whose_header_is_lost, setup, teardown)
 {
     struct fixture *f = *state;
     for (int reopen = 0; reopen < 2; reopen++) {
@@ -162,7 +163,7 @@ static void a_stand_in_replaces_a_batch_whose_header_is_lost(void **state)
 
 /* ---- no record is missing ---- */
 
-static void what_needs_no_peer_is_repaired_by_the_open(void **state)
+TEST_WITH(what_needs_no_peer_is_repaired_by_the_open, setup, teardown)
 {
     struct fixture *f = *state;
     static const uint64_t at[] = {0, 12, 40, 160, 250, 300, 512, 513, 530};
@@ -197,7 +198,7 @@ static void what_needs_no_peer_is_repaired_by_the_open(void **state)
 }
 
 /* A truncation is lost: it is carried out all the same, and what it cut does not come back. */
-static void a_lost_truncation_is_not_forgotten(void **state)
+TEST_WITH(a_lost_truncation_is_not_forgotten, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -238,7 +239,7 @@ static void a_lost_truncation_is_not_forgotten(void **state)
 }
 
 /* Records that were truncated later have no peer to come from; they are not missed either. */
-static void truncated_records_are_not_asked_for(void **state)
+TEST_WITH(truncated_records_are_not_asked_for, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -275,7 +276,7 @@ static void truncated_records_are_not_asked_for(void **state)
 }
 
 /* A copy of another batch behind the end: nothing is missing, but it must go. */
-static void a_stray_copy_behind_the_end(void **state)
+TEST_WITH(a_stray_copy_behind_the_end, setup, teardown)
 {
     struct fixture *f = *state;
     uint8_t batch[4096];
@@ -293,7 +294,7 @@ static void a_stray_copy_behind_the_end(void **state)
 }
 
 /* The last batch was misdirected. Its header, found elsewhere, tells what belongs here. */
-static void a_misdirected_last_batch(void **state)
+TEST_WITH(a_misdirected_last_batch, setup, teardown)
 {
     struct fixture *f = *state;
     uint8_t batch[12288];
@@ -322,7 +323,7 @@ static void remove_spare(const struct fixture *f)
     (void)unlink(PATH(f->dir, NTH_SEGMENT(2)));
 }
 
-static void unreadable_sectors(void **state)
+TEST_WITH(unreadable_sectors, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = damaged_options();
@@ -356,7 +357,7 @@ static void unreadable_sectors(void **state)
 }
 
 /* The first sector of every file may be unreadable, because metadata and headers have a copy. */
-static void unreadable_headers(void **state)
+TEST_WITH(unreadable_headers, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -379,7 +380,7 @@ static void unreadable_headers(void **state)
 }
 
 /* A segment's second header counts for a repair, too, when a sector beside it is bad. */
-static void an_unreadable_sector_beside_a_header(void **state)
+TEST_WITH(an_unreadable_sector_beside_a_header, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = damaged_options();
@@ -445,7 +446,7 @@ static void damage(struct fixture *f, int kind)
     }
 }
 
-static void a_crash_at_every_operation_of_a_repair(void **state)
+TEST_WITH(a_crash_at_every_operation_of_a_repair, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -495,7 +496,7 @@ static int drop_on(struct fault_disk *x, struct rguard_wal_report *r)
     return rguard__wal_drop_tail_disk(&x->base, &o, true, r);
 }
 
-static void a_crash_at_every_operation_of_a_cut(void **state)
+TEST_WITH(a_crash_at_every_operation_of_a_cut, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -612,7 +613,7 @@ static bool put_all(rguard_wal *w)
 
 /* With one to three faults, each log opens, or reports why not, or becomes intact with a peer's
  * records. No record ever reads wrong. */
-static void any_damage_is_repaired_or_reported(void **state)
+TEST_WITH(any_damage_is_repaired_or_reported, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = damaged_options();
@@ -682,7 +683,7 @@ static int put_the_wrong_one(struct fixture *f)
     return rc == 0 ? 1 : 0;
 }
 
-static void without_identity_any_record_would_do(void **state)
+TEST_WITH(without_identity_any_record_would_do, setup, teardown)
 {
     struct fixture *f = *state;
     for (int off = 0; off < 2; off++) {
@@ -693,7 +694,7 @@ static void without_identity_any_record_would_do(void **state)
 }
 
 /* A damaged log writes no batch and preallocates no segment, so it needs no timer. */
-static void a_damaged_log_sets_no_timer(void **state)
+TEST_WITH(a_damaged_log_sets_no_timer, setup, teardown)
 {
     struct fixture *f = *state;
     fresh(f, MARKED);
@@ -705,7 +706,7 @@ static void a_damaged_log_sets_no_timer(void **state)
 }
 
 /* The repair succeeds, but the handle cannot take the log over afterwards. */
-static void a_failed_rescan_after_a_repair_poisons(void **state)
+TEST_WITH(a_failed_rescan_after_a_repair_poisons, setup, teardown)
 {
     struct fixture *f = *state;
     static const char *const names[] = {"meta", FIRST_SEGMENT};
@@ -738,27 +739,6 @@ static void a_failed_rescan_after_a_repair_poisons(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(only_the_identical_record_is_accepted),
-        T(a_read_only_log_is_not_repaired),
-        T(an_uncommitted_record_without_identity_is_refused),
-        T(a_rejected_term_is_forgotten),
-        T(a_stand_in_replaces_a_batch_whose_header_is_lost),
-        T(what_needs_no_peer_is_repaired_by_the_open),
-        T(a_lost_truncation_is_not_forgotten),
-        T(truncated_records_are_not_asked_for),
-        T(a_stray_copy_behind_the_end),
-        T(a_misdirected_last_batch),
-        T(unreadable_sectors),
-        T(unreadable_headers),
-        T(an_unreadable_sector_beside_a_header),
-        T(a_crash_at_every_operation_of_a_repair),
-        T(a_crash_at_every_operation_of_a_cut),
-        T(any_damage_is_repaired_or_reported),
-        T(a_damaged_log_sets_no_timer),
-        T(a_failed_rescan_after_a_repair_poisons),
-        T(without_identity_any_record_would_do),
-    };
     in_memory = true;
-    return cmocka_run_group_tests_name("wal_repair", tests, NULL, remove_originals);
+    return run_all_tests(NULL, remove_originals);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Segments that are reused without being zeroed: what recovery makes of their stale sectors, what a
  * clean close leaves of them, and the pool of old files. */
+#include "unit.h"
 #include "wal/fixture.h"
 #include "wal/log/log.h"
 
@@ -120,7 +121,7 @@ static void assert_whole(const struct fixture *f, uint64_t last_index)
 
 /* ---- stale sectors ---- */
 
-static void stale_sectors_are_a_clean_end_whatever_they_imitate(void **state)
+TEST_WITH(stale_sectors_are_a_clean_end_whatever_they_imitate, setup, teardown)
 {
     const struct fixture *f = *state;
     static _Alignas(8) uint8_t old[LEN], batch[WAL_BLOCK];
@@ -150,7 +151,7 @@ static void tear(const struct fixture *f, uint32_t missing)
     patch(f->dir, last.file, last.offset, torn, BATCH);
 }
 
-static void a_write_torn_over_stale_sectors_is_dropped(void **state)
+TEST_WITH(a_write_torn_over_stale_sectors_is_dropped, setup, teardown)
 {
     const struct fixture *f = *state;
     write_over_other_data(f);
@@ -171,7 +172,7 @@ static void a_write_torn_over_stale_sectors_is_dropped(void **state)
     assert_whole(f, last.index - 1);
 }
 
-static void a_lost_write_is_seen_below_the_high_water_mark(void **state)
+TEST_WITH(a_lost_write_is_seen_below_the_high_water_mark, setup, teardown)
 {
     const struct fixture *f = *state;
     write_over_other_data(f);
@@ -205,7 +206,7 @@ static void write_over_other_rows(const struct fixture *f, uint8_t data[LEN])
 
 #define SECOND_BLOCK 0xff00u
 
-static void a_tear_that_keeps_every_crc_is_dropped(void **state)
+TEST_WITH(a_tear_that_keeps_every_crc_is_dropped, setup, teardown)
 {
     const struct fixture *f = *state;
     static uint8_t data[LEN];
@@ -218,7 +219,7 @@ static void a_tear_that_keeps_every_crc_is_dropped(void **state)
     assert_int_equal(look(f, "payload_hash").last_index, last.index);
 }
 
-static void a_lost_block_that_keeps_every_crc_is_repaired(void **state)
+TEST_WITH(a_lost_block_that_keeps_every_crc_is_repaired, setup, teardown)
 {
     const struct fixture *f = *state;
     static uint8_t data[LEN], got[LEN];
@@ -242,7 +243,7 @@ static void a_lost_block_that_keeps_every_crc_is_repaired(void **state)
 
 /* ---- one flipped bit ---- */
 
-static void a_flipped_bit_is_not_stale(void **state)
+TEST_WITH(a_flipped_bit_is_not_stale, setup, teardown)
 {
     const struct fixture *f = *state;
     write_over_other_data(f);
@@ -256,7 +257,7 @@ static void a_flipped_bit_is_not_stale(void **state)
     assert_int_equal(look(f, "fingerprint").verdict, RGUARD_WAL_TORN_TAIL);
 }
 
-static void a_flipped_bit_that_restores_a_stale_sector_is_no_tear(void **state)
+TEST_WITH(a_flipped_bit_that_restores_a_stale_sector_is_no_tear, setup, teardown)
 {
     const struct fixture *f = *state;
     static uint8_t old[LEN], data[LEN];
@@ -285,7 +286,7 @@ static void flip_and_collide(const struct fixture *f, uint64_t at)
     patch(f->dir, last.file, last.table + number * 4, &fingerprint, 4);
 }
 
-static void a_flipped_bit_is_no_tear_even_if_fingerprints_collide(void **state)
+TEST_WITH(a_flipped_bit_is_no_tear_even_if_fingerprints_collide, setup, teardown)
 {
     const struct fixture *f = *state;
     write_over_other_data(f);
@@ -320,7 +321,7 @@ static int reused_after_a_close(struct fixture *f)
     return count_reused(f, 16);
 }
 
-static void a_clean_close_leaves_version_2(void **state)
+TEST_WITH(a_clean_close_leaves_version_2, setup, teardown)
 {
     struct fixture *f = *state;
     write_over_other_data(f);
@@ -338,7 +339,7 @@ static int reused_in_one_life(struct fixture *f)
     return rguard_wal_close(w) == 0 ? reused : -1;
 }
 
-static void only_files_with_known_contents_are_not_zeroed(void **state)
+TEST_WITH(only_files_with_known_contents_are_not_zeroed, setup, teardown)
 {
     struct fixture *f = *state;
     static uint8_t data[LEN];
@@ -348,7 +349,7 @@ static void only_files_with_known_contents_are_not_zeroed(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void a_record_that_needs_the_whole_file_gets_a_zeroed_one(void **state)
+TEST_WITH(a_record_that_needs_the_whole_file_gets_a_zeroed_one, setup, teardown)
 {
     const struct fixture *f = *state;
     static uint8_t data[LEN];
@@ -403,7 +404,7 @@ static rguard_wal *free_many(const struct fixture *f, uint64_t space)
     return w;
 }
 
-static void a_busy_log_makes_no_new_files(void **state)
+TEST_EACH_BACK_END(a_busy_log_makes_no_new_files)
 {
     const struct fixture *f = *state;
     rguard_wal *w = free_many(f, UINT64_MAX);
@@ -429,13 +430,13 @@ static int files_after_idling(struct fixture *f)
     return rguard_wal_close(w) == 0 ? files : -1;
 }
 
-static void the_pool_shrinks_when_the_log_is_idle(void **state)
+TEST_WITH(the_pool_shrinks_when_the_log_is_idle, setup, teardown)
 {
     struct fixture *f = *state;
     assert_int_equal(files_after_idling(f), 4); /* The current one, the spare and two old ones. */
 }
 
-static void the_pool_is_given_up_when_space_is_short(void **state)
+TEST_WITH(the_pool_is_given_up_when_space_is_short, setup, teardown)
 {
     const struct fixture *f = *state;
     rguard_wal *w = free_many(f, 1u << 30);
@@ -451,22 +452,6 @@ static void the_pool_is_given_up_when_space_is_short(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(stale_sectors_are_a_clean_end_whatever_they_imitate),
-        T(a_write_torn_over_stale_sectors_is_dropped),
-        T(a_lost_write_is_seen_below_the_high_water_mark),
-        T(a_tear_that_keeps_every_crc_is_dropped),
-        T(a_lost_block_that_keeps_every_crc_is_repaired),
-        T(a_flipped_bit_is_not_stale),
-        T(a_flipped_bit_that_restores_a_stale_sector_is_no_tear),
-        T(a_flipped_bit_is_no_tear_even_if_fingerprints_collide),
-        T(a_clean_close_leaves_version_2),
-        T(only_files_with_known_contents_are_not_zeroed),
-        T(a_record_that_needs_the_whole_file_gets_a_zeroed_one),
-        EACH(a_busy_log_makes_no_new_files),
-        T(the_pool_shrinks_when_the_log_is_idle),
-        T(the_pool_is_given_up_when_space_is_short),
-    };
     in_memory = true;
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

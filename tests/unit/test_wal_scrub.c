@@ -3,6 +3,7 @@
  * and the log goes on. */
 #include "tests/lib/wal/fault_disk.h"
 #include "tests/lib/wal/peer.h"
+#include "unit.h"
 
 static int put_known(rguard_wal *w, uint64_t index, uint32_t len)
 {
@@ -24,7 +25,7 @@ static int scrub_pass(rguard_wal *w, size_t bytes, int *steps)
     return found;
 }
 
-static void nothing_is_found_in_a_healthy_log(void **state)
+TEST_WITH(nothing_is_found_in_a_healthy_log, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -59,7 +60,7 @@ static uint64_t data_of(rguard_wal *w, uint64_t index)
     return rguard__wal_index_get(&w->index, index)->lsn;
 }
 
-static void corruption_is_found_and_repaired_online(void **state)
+TEST_WITH(corruption_is_found_and_repaired_online, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -102,7 +103,7 @@ static void corruption_is_found_and_repaired_online(void **state)
 }
 
 /* Any sector of any batch, and whole batches, over several segments. */
-static void any_damage_is_found(void **state)
+TEST_WITH(any_damage_is_found, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -158,7 +159,7 @@ static void any_damage_is_found(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static void a_device_that_cannot_read(void **state)
+TEST_WITH(a_device_that_cannot_read, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -184,7 +185,7 @@ static void a_device_that_cannot_read(void **state)
 }
 
 /* What was damaged has been dropped behind a snapshot: it is not missed. */
-static void damage_that_is_dropped(void **state)
+TEST_WITH(damage_that_is_dropped, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -206,7 +207,7 @@ static void damage_that_is_dropped(void **state)
 }
 
 /* What was damaged has been truncated: it is not missed, and nobody has it any more. */
-static void damage_that_is_truncated(void **state)
+TEST_WITH(damage_that_is_truncated, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -231,7 +232,7 @@ static void damage_that_is_truncated(void **state)
 }
 
 /* A truncation that is not durable yet has removed nothing on disk: the power may fail first. */
-static void a_truncation_that_is_queued(void **state)
+TEST_WITH(a_truncation_that_is_queued, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -278,7 +279,7 @@ static void append_two(rguard_wal *w, const uint8_t *data, uint32_t len1, uint32
 }
 
 /* The bytes of an empty record may begin where its batch ends. */
-static void an_empty_record_at_the_very_end(void **state)
+TEST_WITH(an_empty_record_at_the_very_end, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -319,7 +320,7 @@ static void an_empty_record_at_the_very_end(void **state)
 }
 
 /* All of the damage and nothing else, wherever it lies in a log of two segments. */
-static void what_is_healthy_is_not_listed(void **state)
+TEST_WITH(what_is_healthy_is_not_listed, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -340,7 +341,7 @@ static void what_is_healthy_is_not_listed(void **state)
 }
 
 /* Nothing of the batch is left, and its successor, which tells what it was, is two files away. */
-static void one_batch_to_a_segment(void **state)
+TEST_WITH(one_batch_to_a_segment, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -364,7 +365,7 @@ static void one_batch_to_a_segment(void **state)
 }
 
 /* The last batches have no successor to tell of them, but they are known in memory. */
-static void the_last_batches_are_known_from_memory(void **state)
+TEST_WITH(the_last_batches_are_known_from_memory, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -394,7 +395,7 @@ static void the_last_batches_are_known_from_memory(void **state)
 }
 
 /* Both copies of a header, and that of the segment that is next. */
-static void damaged_segment_headers_are_rewritten(void **state)
+TEST_WITH(damaged_segment_headers_are_rewritten, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -421,7 +422,7 @@ static void damaged_segment_headers_are_rewritten(void **state)
 }
 
 /* What a file has lost of its end reads as zeros; where zeros were, nothing is damaged. */
-static void a_file_that_lost_nothing_but_zeros(void **state)
+TEST_WITH(a_file_that_lost_nothing_but_zeros, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -439,21 +440,6 @@ static void a_file_that_lost_nothing_but_zeros(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(nothing_is_found_in_a_healthy_log),
-        T(corruption_is_found_and_repaired_online),
-        T(any_damage_is_found),
-        T(a_device_that_cannot_read),
-        T(damage_that_is_dropped),
-        T(damage_that_is_truncated),
-        T(a_truncation_that_is_queued),
-        T(an_empty_record_at_the_very_end),
-        T(what_is_healthy_is_not_listed),
-        T(one_batch_to_a_segment),
-        T(the_last_batches_are_known_from_memory),
-        T(damaged_segment_headers_are_rewritten),
-        T(a_file_that_lost_nothing_but_zeros),
-    };
     in_memory = true;
-    return cmocka_run_group_tests_name("wal_scrub", tests, NULL, remove_originals);
+    return run_all_tests(NULL, remove_originals);
 }

@@ -2,16 +2,13 @@
 /* Tests group logs in a shared log against a model, on a simulated disk. Wherever the power
  * fails, they must be as they were after some call, and not one before the last flush. */
 #include "tests/sim/disk_sim.h"
+#include "unit.h"
 #include "wal/repair/repair.h"
 #include "wal/shared/shared.h"
 
 #include <errno.h>
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
-
-#include <cmocka.h>
 
 enum { GROUPS = 5, IDLE = 1, CALLS = 1500, SEGMENT = 16384 };
 
@@ -250,25 +247,45 @@ static void work(void)
 
 /* ---- tests ---- */
 
-static void test_no_power_failure_loses_anything_and_an_idle_group_holds_no_segment(void **state)
+static int set_up(void **state)
 {
     (void)state;
+    const char *seed = getenv("RGUARD_LANES_SEED");
+    srandom(seed != NULL ? (unsigned)atoi(seed) : 1);
+    memset(&w, 0, sizeof w);
+    w.segment = SEGMENT;
+    w.disk = sim_disk_new(1);
+    sim_disk_latency(w.disk, 4);
+    note();
+    start();
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    stop();
+    sim_disk_free(w.disk);
+    return unsetenv("RGUARD_TEST_OFF");
+}
+
+TEST_WITH(test_no_power_failure_loses_anything_and_an_idle_group_holds_no_segment, set_up,
+          tear_down)
+{
     work();
     assert_int_equal(w.losses, 0);
     assert_true(w.log.wal->segments.v[0].sequence > 50 && w.log.wal->segments.n < 10);
 }
 
-static void test_without_copies_the_oracle_sees_a_loss(void **state)
+TEST_WITH(test_without_copies_the_oracle_sees_a_loss, set_up, tear_down)
 {
-    (void)state;
     setenv("RGUARD_TEST_OFF", "lane_copy", 1);
     work();
     assert_int_not_equal(w.losses, 0);
 }
 
-static void test_a_failed_write_poisons_all(void **state)
+TEST_WITH(test_a_failed_write_poisons_all, set_up, tear_down)
 {
-    (void)state;
     flush();
     sim_disk_plan(w.disk, SIM_WRITE, SIM_EIO, 0);
     assert_int_equal(rguard_wal_meta_set(w.groups[0], 1, 2), 0);
@@ -301,9 +318,8 @@ static void rot(struct sim_disk *disk, uint64_t value)
     }
 }
 
-static void test_compaction_stops_at_a_damaged_live_record(void **state)
+TEST_WITH(test_compaction_stops_at_a_damaged_live_record, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(append(0), 0);
     flush();
     rot(w.disk, w.models[0].values[1]);
@@ -326,9 +342,8 @@ static uint64_t returning_after_restart(void)
     return m.returning;
 }
 
-static void test_a_cut_of_the_shared_log_is_a_loss_in_every_group(void **state)
+TEST_WITH(test_a_cut_of_the_shared_log_is_a_loss_in_every_group, set_up, tear_down)
 {
-    (void)state;
     const struct rguard_wal_member cut = {.size = sizeof cut, .returning = 7};
     assert_int_equal(rguard_wal_member_set(w.log.wal, &cut), 0);
     assert_int_equal(returning_after_restart(), 7);
@@ -394,17 +409,15 @@ static bool purges_with_space_of(uint64_t segments)
     return purge();
 }
 
-static void test_a_purge_frees_the_front_as_it_goes(void **state)
+TEST_WITH(test_a_purge_frees_the_front_as_it_goes, set_up, tear_down)
 {
-    (void)state;
     assert_true(purges_with_space_of(8));
     flush();
     assert_int_equal(w.losses, 0);
 }
 
-static void test_a_purge_waits_for_space_and_leaves_the_rest_to_the_groups(void **state)
+TEST_WITH(test_a_purge_waits_for_space_and_leaves_the_rest_to_the_groups, set_up, tear_down)
 {
-    (void)state;
     assert_false(purges_with_space_of(1));
     assert_int_equal(rguard__shared_stuck(w.log.shared), -ENOSPC);
     assert_int_equal(append(1), 0);
@@ -441,11 +454,10 @@ static bool repair_blocks(void)
     return s->durable != durable;
 }
 
-static void test_a_deleted_segment_costs_one_search_and_no_blocking_write(void **state)
+TEST_WITH(test_a_deleted_segment_costs_one_search_and_no_blocking_write, set_up, tear_down)
 {
     struct rguard_wal_record r;
     uint64_t value;
-    (void)state;
     assert_false(repair_blocks());
     assert_int_equal(rguard_wal_read(w.groups[0], 1, &r, &value, sizeof value), 0);
     assert_true(purge());
@@ -592,9 +604,8 @@ static struct outcome damage_everywhere(size_t spared)
     return o;
 }
 
-static void test_a_salvage_keeps_only_what_a_group_had(void **state)
+TEST_WITH(test_a_salvage_keeps_only_what_a_group_had, set_up, tear_down)
 {
-    (void)state;
     follow_leaders();
     /* The log's last write is a close, so that no zeroed batch passes for a torn one. */
     setenv("RGUARD_TEST_OFF", "checkpoint", 1);
@@ -607,9 +618,8 @@ static void test_a_salvage_keeps_only_what_a_group_had(void **state)
     assert_int_not_equal(damage_everywhere(0).wrong, 0);
 }
 
-static void test_damage_before_a_checkpoint_puts_no_group_in_doubt(void **state)
+TEST_WITH(test_damage_before_a_checkpoint_puts_no_group_in_doubt, set_up, tear_down)
 {
-    (void)state;
     follow_leaders();
     assert_int_not_equal(damage_everywhere(2).in_doubt, 0);
     assert_int_equal(rguard__shared_checkpoint(w.log.shared), 0);
@@ -638,9 +648,8 @@ static int salvage_without_segment_2(void)
     return rc;
 }
 
-static void test_a_segment_that_cannot_be_opened_does_not_empty_the_groups(void **state)
+TEST_WITH(test_a_segment_that_cannot_be_opened_does_not_empty_the_groups, set_up, tear_down)
 {
-    (void)state;
     follow_leaders();
     assert_int_equal(salvage_without_segment_2(), -EIO);
 }
@@ -674,9 +683,8 @@ static int open_after_a_cover(void)
     return rc;
 }
 
-static void test_a_snapshot_is_not_joined_to_entries_of_an_earlier_term(void **state)
+TEST_WITH(test_a_snapshot_is_not_joined_to_entries_of_an_earlier_term, set_up, tear_down)
 {
-    (void)state;
     assert_int_equal(open_after_a_cover(), 0);
 }
 
@@ -693,51 +701,12 @@ static uint64_t returning_after_giving_up(void)
     return returning;
 }
 
-static void test_a_group_that_gives_up_its_log_keeps_its_vote_and_is_recovering(void **state)
+TEST_WITH(test_a_group_that_gives_up_its_log_keeps_its_vote_and_is_recovering, set_up, tear_down)
 {
-    (void)state;
     assert_int_not_equal(returning_after_giving_up(), 0);
-}
-
-static int set_up(void **state)
-{
-    (void)state;
-    const char *seed = getenv("RGUARD_LANES_SEED");
-    srandom(seed != NULL ? (unsigned)atoi(seed) : 1);
-    memset(&w, 0, sizeof w);
-    w.segment = SEGMENT;
-    w.disk = sim_disk_new(1);
-    sim_disk_latency(w.disk, 4);
-    note();
-    start();
-    return 0;
-}
-
-static int tear_down(void **state)
-{
-    (void)state;
-    stop();
-    sim_disk_free(w.disk);
-    return unsetenv("RGUARD_TEST_OFF");
 }
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
-    const struct CMUnitTest tests[] = {
-        TEST(test_no_power_failure_loses_anything_and_an_idle_group_holds_no_segment),
-        TEST(test_without_copies_the_oracle_sees_a_loss),
-        TEST(test_a_failed_write_poisons_all),
-        TEST(test_compaction_stops_at_a_damaged_live_record),
-        TEST(test_a_purge_frees_the_front_as_it_goes),
-        TEST(test_a_purge_waits_for_space_and_leaves_the_rest_to_the_groups),
-        TEST(test_a_deleted_segment_costs_one_search_and_no_blocking_write),
-        TEST(test_a_segment_that_cannot_be_opened_does_not_empty_the_groups),
-        TEST(test_a_snapshot_is_not_joined_to_entries_of_an_earlier_term),
-        TEST(test_a_salvage_keeps_only_what_a_group_had),
-        TEST(test_damage_before_a_checkpoint_puts_no_group_in_doubt),
-        TEST(test_a_group_that_gives_up_its_log_keeps_its_vote_and_is_recovering),
-        TEST(test_a_cut_of_the_shared_log_is_a_loss_in_every_group),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

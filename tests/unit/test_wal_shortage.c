@@ -3,6 +3,7 @@
  * standard streams. */
 #include "tests/lib/wal/fault_disk.h"
 
+#include "unit.h"
 #include "wal/disk/posix.h"
 
 #include <pthread.h>
@@ -13,7 +14,7 @@
 
 /* ---- waiting ---- */
 
-static void a_shortage_of_descriptors_is_waited_out(void **state)
+TEST_EACH_BACK_END(a_shortage_of_descriptors_is_waited_out)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -50,7 +51,7 @@ static void a_shortage_of_descriptors_is_waited_out(void **state)
 }
 
 /* Where nothing has been submitted, a flush tries again, in order. */
-static void a_flush_retries_during_a_shortage(void **state)
+TEST_EACH_BACK_END(a_flush_retries_during_a_shortage)
 {
     struct fixture *f = *state;
     static const int shortages[] = {-ENOMEM, -ENFILE, -EMFILE};
@@ -75,7 +76,7 @@ static void a_flush_retries_during_a_shortage(void **state)
 
 /* The caller of a flush may itself hold the resource. So the append is refused in the end, and
  * the log goes on. */
-static void a_flush_does_not_wait_for_ever(void **state)
+TEST_EACH_BACK_END(a_flush_does_not_wait_for_ever)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -100,7 +101,7 @@ static void a_flush_does_not_wait_for_ever(void **state)
 }
 
 /* An append may wait, for example while a snapshot is stored that will free space. */
-static void an_append_may_wait_for_disk_space(void **state)
+TEST_EACH_BACK_END(an_append_may_wait_for_disk_space)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -133,7 +134,7 @@ static void an_append_may_wait_for_disk_space(void **state)
 }
 
 /* rguard_wal_yield() gives up the disk space of the spare segment. */
-static void yield_releases_the_spare_segment(void **state)
+TEST_EACH_BACK_END(yield_releases_the_spare_segment)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -162,7 +163,7 @@ static uint64_t passing_time(struct rguard_disk *d)
 }
 
 /* A shortage that never ends must become an error, or the process would seem to be running. */
-static void an_endless_shortage_is_an_error(void **state)
+TEST_EACH_BACK_END(an_endless_shortage_is_an_error)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -208,7 +209,7 @@ static void *start_without_memory(void *arg)
 }
 
 /* What could not be submitted is not submitted later either, and the ring stays good. */
-static void a_ring_survives_a_shortage_of_memory(void **state)
+TEST_ON_URING(a_ring_survives_a_shortage_of_memory)
 {
     struct fixture *f = *state;
     static _Alignas(4096) uint8_t ones[4096], found[8192];
@@ -322,7 +323,7 @@ static int without_descriptors(struct fixture *f)
     return rguard_wal_close(w);
 }
 
-static void a_disk_has_descriptors_in_reserve(void **state)
+TEST_EACH_BACK_END(a_disk_has_descriptors_in_reserve)
 {
     assert_int_equal(in_child(without_descriptors, *state), 0);
 }
@@ -349,7 +350,7 @@ static int without_streams(struct fixture *f)
     return streams_are_closed() ? rguard_wal_close(w) : 2;
 }
 
-static void no_file_becomes_a_standard_stream(void **state)
+TEST_EACH_BACK_END(no_file_becomes_a_standard_stream)
 {
     assert_int_equal(in_child(without_streams, *state), 0);
 }
@@ -393,7 +394,7 @@ static int beyond_the_limit(struct fixture *f)
     return rguard_wal_open(f->dir, &o, &w, &r) == -EFBIG ? 0 : 4;
 }
 
-static void a_file_size_limit_is_an_error(void **state)
+TEST_EACH_BACK_END(a_file_size_limit_is_an_error)
 {
     /* The switch is "file_limit". */
     assert_int_equal(in_child(beyond_the_limit, *state), 0);
@@ -415,7 +416,7 @@ static void make_file(const struct fixture *f, const char *name)
     close(fd);
 }
 
-static void temporary_files_are_removed(void **state)
+TEST_EACH_BACK_END(temporary_files_are_removed)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -445,7 +446,7 @@ static void temporary_files_are_removed(void **state)
     }
 }
 
-static void temporary_files_are_removed_before_a_quarantine(void **state)
+TEST_WITH(temporary_files_are_removed_before_a_quarantine, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -463,7 +464,7 @@ static void temporary_files_are_removed_before_a_quarantine(void **state)
 }
 
 /* Some file systems report no size, such as ramfs and many in user space. They are not full. */
-static void a_file_system_without_a_size_is_not_full(void **state)
+TEST_EACH_BACK_END(a_file_system_without_a_size_is_not_full)
 {
     struct fixture *f = *state;
     struct rguard_disk *d;
@@ -472,7 +473,7 @@ static void a_file_system_without_a_size_is_not_full(void **state)
     d->ops->destroy(d);
 }
 
-static void temporary_files_are_removed_before_the_log_needs_space(void **state)
+TEST_EACH_BACK_END(temporary_files_are_removed_before_the_log_needs_space)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -487,23 +488,5 @@ static void temporary_files_are_removed_before_the_log_needs_space(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        EACH(a_shortage_of_descriptors_is_waited_out),
-        EACH(a_flush_retries_during_a_shortage),
-        EACH(a_flush_does_not_wait_for_ever),
-        EACH(an_append_may_wait_for_disk_space),
-        EACH(yield_releases_the_spare_segment),
-        EACH(an_endless_shortage_is_an_error),
-        {"a_ring_survives_a_shortage_of_memory", a_ring_survives_a_shortage_of_memory, setup,
-         teardown, "uring"},
-        EACH(a_disk_has_descriptors_in_reserve),
-        EACH(no_file_becomes_a_standard_stream),
-        EACH(a_file_size_limit_is_an_error),
-        EACH(temporary_files_are_removed),
-        EACH(a_file_system_without_a_size_is_not_full),
-        EACH(temporary_files_are_removed_before_the_log_needs_space),
-        {"temporary_files_are_removed_before_a_quarantine",
-         temporary_files_are_removed_before_a_quarantine, setup, teardown, NULL},
-    };
-    return cmocka_run_group_tests_name("wal_shortage", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

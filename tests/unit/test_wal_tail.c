@@ -2,10 +2,11 @@
 /* Tests the repair of a log whose end is lost: what it may have held, and who can tell. */
 #include "tests/lib/wal/fault_disk.h"
 #include "tests/lib/wal/peer.h"
+#include "unit.h"
 
 /* The last batch is garbage from its first byte on; nothing is behind it. Its records, however many
  * there were, are those that a peer has committed. */
-static void a_tail_of_which_nothing_is_known(void **state)
+TEST_WITH(a_tail_of_which_nothing_is_known, setup, teardown)
 {
     struct fixture *f = *state;
     uint8_t garbage[12288];
@@ -34,7 +35,7 @@ static void a_tail_of_which_nothing_is_known(void **state)
 }
 
 /* It was closed cleanly, and the end is gone without a trace: the metadata knows that it was. */
-static void a_tail_that_was_acknowledged(void **state)
+TEST_WITH(a_tail_that_was_acknowledged, setup, teardown)
 {
     struct fixture *f = *state;
     fresh(f, CLOSED);
@@ -59,7 +60,7 @@ static void a_tail_that_was_acknowledged(void **state)
 
 /* The file was cut in the middle of a batch: what is intact of that one is read, and counted when
  * the tail is to be dropped; how many came behind it nobody knows. */
-static void a_batch_that_lost_its_end(void **state)
+TEST_WITH(a_batch_that_lost_its_end, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -91,7 +92,7 @@ static void a_batch_that_lost_its_end(void **state)
 }
 
 /* More is committed than fits into the tail. The rest was never here, and comes by appending. */
-static void a_tail_takes_no_more_than_it_can_have_held(void **state)
+TEST_WITH(a_tail_takes_no_more_than_it_can_have_held, setup, teardown)
 {
     struct fixture *f = *state;
     uint8_t data[4000];
@@ -149,7 +150,7 @@ static void lose_a_truncation(struct fixture *f)
     assert_int_equal(r.damage_first_index, 16);
 }
 
-static void a_lost_truncation_is_noticed(void **state)
+TEST_WITH(a_lost_truncation_is_noticed, setup, teardown)
 {
     struct fixture *f = *state;
     lose_a_truncation(f);
@@ -171,7 +172,7 @@ static int put_after_truncated_records(struct fixture *f)
     return rc == 0 ? 1 : 0;
 }
 
-static void without_prev_term_two_logs_would_mix(void **state)
+TEST_WITH(without_prev_term_two_logs_would_mix, setup, teardown)
 {
     struct fixture *f = *state;
     for (int off = 0; off < 2; off++) {
@@ -182,7 +183,7 @@ static void without_prev_term_two_logs_would_mix(void **state)
 }
 
 /* A crash in the middle of putting, or a caller that starts again, changes nothing. */
-static void a_tail_may_be_put_twice(void **state)
+TEST_WITH(a_tail_may_be_put_twice, setup, teardown)
 {
     struct fixture *f = *state;
     uint8_t garbage[12288];
@@ -213,7 +214,7 @@ static void a_tail_may_be_put_twice(void **state)
 }
 
 /* The record before the tail was lost, too, and came back with a term that nobody had known. */
-static void the_record_before_a_lost_tail_was_put(void **state)
+TEST_WITH(the_record_before_a_lost_tail_was_put, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -246,7 +247,7 @@ static void the_record_before_a_lost_tail_was_put(void **state)
 
 /* The batch before the tail is damaged and has records of two terms. Its header has the last
  * term. */
-static void the_batch_before_a_lost_tail_is_damaged(void **state)
+TEST_WITH(the_batch_before_a_lost_tail_is_damaged, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -273,7 +274,7 @@ static void the_batch_before_a_lost_tail_is_damaged(void **state)
 
 /* A RESET is lost, but the metadata knows the base. The stand-in must let the log continue
  * there. */
-static void a_lost_reset(void **state)
+TEST_WITH(a_lost_reset, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -302,7 +303,7 @@ static void a_lost_reset(void **state)
 }
 
 /* The truncation is lost, and the segment with the truncated records has been freed. */
-static void the_metadata_reveals_a_lost_truncation(void **state)
+TEST_WITH(the_metadata_reveals_a_lost_truncation, setup, teardown)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -332,19 +333,6 @@ static void the_metadata_reveals_a_lost_truncation(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        T(a_tail_of_which_nothing_is_known),
-        T(a_tail_that_was_acknowledged),
-        T(a_batch_that_lost_its_end),
-        T(a_tail_takes_no_more_than_it_can_have_held),
-        T(a_lost_truncation_is_noticed),
-        T(without_prev_term_two_logs_would_mix),
-        T(a_tail_may_be_put_twice),
-        T(the_record_before_a_lost_tail_was_put),
-        T(the_batch_before_a_lost_tail_is_damaged),
-        T(a_lost_reset),
-        T(the_metadata_reveals_a_lost_truncation),
-    };
     in_memory = true;
-    return cmocka_run_group_tests_name("wal_tail", tests, NULL, remove_originals);
+    return run_all_tests(NULL, remove_originals);
 }

@@ -2,6 +2,7 @@
 /* Tests a vote whose two copies are written at the same time. It must be durable when the call
  * returns, whatever else the disk is doing, and outlive the loss of either copy. */
 #include "tests/lib/wal/fixture.h"
+#include "unit.h"
 #include "wal/log/log.h"
 #include "wal/log/meta.h"
 
@@ -75,9 +76,8 @@ static bool vote_is_kept(const char *backend, unsigned busy, const char *program
     return term == 7 && vote == 2;
 }
 
-static void either_copy_may_be_lost_whatever_is_in_flight(void **state)
+TEST(either_copy_may_be_lost_whatever_is_in_flight)
 {
-    (void)state;
     static const char *const backends[] = {NULL, "thread", "sync"};
     for (size_t i = 0; i < sizeof backends / sizeof *backends; i++) {
         for (unsigned busy = 0; busy <= (BATCH | MARK); busy++) {
@@ -88,13 +88,12 @@ static void either_copy_may_be_lost_whatever_is_in_flight(void **state)
 }
 
 /* A failed high-water mark is made up for by a new generation of the metadata. */
-static void a_failed_mark_does_not_overwrite_the_vote(void **state)
+TEST(a_failed_mark_does_not_overwrite_the_vote)
 {
-    (void)state;
     assert_true(vote_is_kept("sync", MARK, "off", true));
 }
 
-static void the_failure_of_either_copy_poisons_the_log(void **state)
+TEST_WITH(the_failure_of_either_copy_poisons_the_log, setup, teardown)
 {
     static const char *const programs[] = {"@at(1)errno(EIO)", "@at(2)errno(EIO)"};
     const struct rguard_wal_options o = small(*state);
@@ -113,11 +112,5 @@ static void the_failure_of_either_copy_poisons_the_log(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(either_copy_may_be_lost_whatever_is_in_flight),
-        cmocka_unit_test(a_failed_mark_does_not_overwrite_the_vote),
-        cmocka_unit_test_setup_teardown(the_failure_of_either_copy_poisons_the_log, setup,
-                                        teardown),
-    };
-    return cmocka_run_group_tests_name("wal_vote", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the watchdog beside a program: what it sends, and that the program does not notice it. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 #include <stdint.h>
-
-#include <cmocka.h>
 
 #include "raftlog/watchdog/shared_page.h"
 #include "raftlog/watchdog/watchdog.h"
+#include "unit.h"
 
 #include <errno.h>
 #include <string.h>
@@ -77,10 +73,9 @@ static char hear(int flags)
     return first;
 }
 
-static void test_one_for_a_loop_and_unseen(void **state)
+TEST_WITH(test_one_for_a_loop_and_unseen, setup, teardown)
 {
     sigset_t child, pending;
-    (void)state;
     sigemptyset(&child);
     sigaddset(&child, SIGCHLD);
     sigprocmask(SIG_BLOCK, &child, NULL);
@@ -94,9 +89,8 @@ static void test_one_for_a_loop_and_unseen(void **state)
     assert_int_equal(hear(MSG_DONTWAIT), 0);
 }
 
-static void test_a_loop_that_spins(void **state)
+TEST_WITH(test_a_loop_that_spins, setup, teardown)
 {
-    (void)state;
     open_both(25);
     while (hear(MSG_DONTWAIT) != 'b') {
     }
@@ -105,9 +99,8 @@ static void test_a_loop_that_spins(void **state)
     close_both();
 }
 
-static void test_a_coarse_pulse_is_renewed_and_ends_an_extension(void **state)
+TEST_WITH(test_a_coarse_pulse_is_renewed_and_ends_an_extension, setup, teardown)
 {
-    (void)state;
     open_both(600000);
     const struct shared_page *page =
         ((const struct starter *)(void *)nodes[0].seams.watchdog)->shared_page;
@@ -145,27 +138,17 @@ static void damage_first(void)
     k->shared_page->slots[0].datagram.head[9] ^= 1;
 }
 
-static void test_a_closed_node_is_not_spoken_for(void **state)
+TEST_WITH(test_a_closed_node_is_not_spoken_for, setup, teardown)
 {
-    (void)state;
     assert_int_equal(first_heard_after(close_first), 'b');
 }
 
-static void test_a_damaged_datagram_is_not_sent(void **state)
+TEST_WITH(test_a_damaged_datagram_is_not_sent, setup, teardown)
 {
-    (void)state;
     assert_int_equal(first_heard_after(damage_first), 'b');
 }
 
 int main(void)
 {
-#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_one_for_a_loop_and_unseen),
-        TEST(test_a_loop_that_spins),
-        TEST(test_a_coarse_pulse_is_renewed_and_ends_an_extension),
-        TEST(test_a_closed_node_is_not_spoken_for),
-        TEST(test_a_damaged_datagram_is_not_sent),
-    };
-    return cmocka_run_group_tests_name("watch", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,6 +2,7 @@
 /* Windows without faults: undo, deferred frees, refused operations, checks, the settled class. Real
  * faults are in test_trap.c. Nothing here needs a signal, so it all runs under ASan as well. */
 #include "test_guard_util.h"
+#include "unit.h"
 
 #include <errno.h>
 #include <raftguard/trace.h>
@@ -94,9 +95,8 @@ static struct script two_slots(void)
     return s;
 }
 
-static void test_error_from_the_body_undoes_everything(void **state)
+TEST_WITH(test_error_from_the_body_undoes_everything, setup, teardown)
 {
-    (void)state;
     struct script s = two_slots();
     struct rguard_violation v;
     s.result = 42;
@@ -106,10 +106,9 @@ static void test_error_from_the_body_undoes_everything(void **state)
     expect_untouched(&s);
 }
 
-static void test_raise_undoes_everything_and_is_precise(void **state)
+TEST_WITH(test_raise_undoes_everything_and_is_precise, setup, teardown)
 {
     /* The switch is "undo". */
-    (void)state;
     struct script s = two_slots();
     struct rguard_violation v;
     s.raise = RGUARD_V_INJECTED;
@@ -128,9 +127,8 @@ static void test_raise_undoes_everything_and_is_precise(void **state)
     assert_int_equal(recorded.class_, RGUARD_CLASS_PRECISE);
 }
 
-static void test_a_damaging_raise_is_imprecise(void **state)
+TEST_WITH(test_a_damaging_raise_is_imprecise, setup, teardown)
 {
-    (void)state;
     struct script s = two_slots();
     struct rguard_violation v;
     s.raise = RGUARD_V_DIGEST;
@@ -138,9 +136,8 @@ static void test_a_damaging_raise_is_imprecise(void **state)
     assert_int_equal(v.class_, RGUARD_CLASS_IMPRECISE);
 }
 
-static void test_commit_keeps_and_hands_freed_slots_back(void **state)
+TEST_WITH(test_commit_keeps_and_hands_freed_slots_back, setup, teardown)
 {
-    (void)state;
     struct script s = two_slots();
     struct rguard_violation v;
     assert_int_equal(run(write_alloc_free, &s, &v), 0);
@@ -159,9 +156,8 @@ static int free_then_alloc(void *user)
     return 0;
 }
 
-static void test_a_freed_slot_is_not_handed_out_before_commit(void **state)
+TEST_WITH(test_a_freed_slot_is_not_handed_out_before_commit, setup, teardown)
 {
-    (void)state;
     struct script s = two_slots();
     struct rguard_violation v;
     assert_int_equal(run(free_then_alloc, &s, &v), 0);
@@ -170,9 +166,8 @@ static void test_a_freed_slot_is_not_handed_out_before_commit(void **state)
     assert_ptr_equal(make_slot(arenas[0], 100), s.p);
 }
 
-static void test_after_an_abort_the_same_calls_give_the_same_addresses(void **state)
+TEST_WITH(test_after_an_abort_the_same_calls_give_the_same_addresses, setup, teardown)
 {
-    (void)state;
     struct script s = two_slots();
     struct rguard_violation v;
     uint8_t *got[2][6];
@@ -201,9 +196,8 @@ static int use_a_foreign_arena(void *user)
 }
 
 /* The log of a window speaks of its own arenas only: what it cannot undo is not done. */
-static void test_arenas_of_no_window_keep_their_slots(void **state)
+TEST_WITH(test_arenas_of_no_window_keep_their_slots, setup, teardown)
 {
-    (void)state;
     struct script s = {.p = make_slot(arenas[1], 100)};
     struct rguard_violation v;
     rguard_window_destroy(window);
@@ -214,9 +208,8 @@ static void test_arenas_of_no_window_keep_their_slots(void **state)
     assert_int_equal(rguard_free(arenas[1], s.p), 0);
 }
 
-static void test_with_undo_off_the_bytes_stay(void **state)
+TEST_WITH(test_with_undo_off_the_bytes_stay, setup, teardown)
 {
-    (void)state;
     setenv("RGUARD_TEST_OFF", "undo", 1);
     rguard_window_destroy(window);
     window = make_window(arenas, 2, 0);
@@ -263,9 +256,8 @@ static int alloc_damaged(void *user)
     return 0;
 }
 
-static void test_refused_frees_end_the_window(void **state)
+TEST_WITH(test_refused_frees_end_the_window, setup, teardown)
 {
-    (void)state;
     struct script s = two_slots();
     struct rguard_violation v;
     s.got = 1234;
@@ -285,9 +277,8 @@ static void test_refused_frees_end_the_window(void **state)
     assert_int_equal(s.got, 1234);
 }
 
-static void test_double_free_commits_with_the_detector_off(void **state)
+TEST_WITH(test_double_free_commits_with_the_detector_off, setup, teardown)
 {
-    (void)state;
     setenv("RGUARD_TEST_OFF", "double_free", 1);
     rguard_arena *a = make_arena(RGUARD_SLOTS_PACKED, 1 << 20);
     rguard_arena *keep = arenas[0];
@@ -302,9 +293,8 @@ static void test_double_free_commits_with_the_detector_off(void **state)
     rguard_arena_destroy(a);
 }
 
-static void test_damaged_free_slot_ends_the_window(void **state)
+TEST_WITH(test_damaged_free_slot_ends_the_window, setup, teardown)
 {
-    (void)state;
     struct script s = {.p = make_slot(arenas[0], 100), .got = 1234};
     struct rguard_violation v;
     assert_int_equal(rguard_free(arenas[0], s.p), 0);
@@ -326,9 +316,8 @@ static int damage_neighbour_then_raise(void *user)
     return 0;
 }
 
-static void test_damage_near_a_touched_slot_makes_it_imprecise(void **state)
+TEST_WITH(test_damage_near_a_touched_slot_makes_it_imprecise, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script s = {.p = make_slot(arenas[0], 100)};
     uint8_t *other = make_slot(arenas[0], 100); /* same page */
@@ -343,9 +332,8 @@ static void test_damage_near_a_touched_slot_makes_it_imprecise(void **state)
     assert_int_equal(v.class_, RGUARD_CLASS_IMPRECISE);
 }
 
-static void test_damage_far_away_is_not_looked_for(void **state)
+TEST_WITH(test_damage_far_away_is_not_looked_for, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script s = {.p = make_slot(arenas[0], 100)};
     uint8_t *far = make_slot(arenas[0], 20000);
@@ -367,9 +355,8 @@ static int damage_log_then_return(void *user)
     return s->result;
 }
 
-static void test_every_byte_of_the_undo_log_is_checked(void **state)
+TEST_WITH(test_every_byte_of_the_undo_log_is_checked, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script s = {.p = make_slot(arenas[0], 64), .result = 1};
     for (s.len = 0; s.len < 24 + 64; s.len++) {
@@ -406,9 +393,8 @@ static int damage_log_then_free(void *user)
     return rguard_free(arenas[1], s->q);
 }
 
-static void test_commit_does_not_free_by_a_damaged_record(void **state)
+TEST_WITH(test_commit_does_not_free_by_a_damaged_record, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     for (size_t byte = 0; byte < 24; byte++) {
         struct script s = {.p = make_slot(arenas[0], 64), .len = byte};
@@ -419,9 +405,8 @@ static void test_commit_does_not_free_by_a_damaged_record(void **state)
 }
 
 /* What was declared is hashed once, and again only when it has to be undone. */
-static void test_commit_reads_only_the_records_of_frees(void **state)
+TEST_WITH(test_commit_reads_only_the_records_of_frees, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script s = two_slots();
     s.len = 24 + 10;
@@ -444,9 +429,8 @@ static int touch_a_lot(void *user)
     return s->result;
 }
 
-static void test_overflow_of_the_undo_log(void **state)
+TEST_WITH(test_overflow_of_the_undo_log, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script s = two_slots();
     rguard_window *small = make_window(arenas, 2, 4096);
@@ -476,9 +460,8 @@ static int alloc_free_a_lot(void *user)
     return 0;
 }
 
-static void test_allocation_goes_on_when_the_log_is_full(void **state)
+TEST_WITH(test_allocation_goes_on_when_the_log_is_full, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script s = two_slots();
     rguard_window *small = make_window(arenas, 2, 4096);
@@ -507,9 +490,8 @@ static int touch_and_give_up(void *user)
     return touch_range(user) == 0 ? 9 : 0;
 }
 
-static void test_touch_outside_a_live_slot(void **state)
+TEST_WITH(test_touch_outside_a_live_slot, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script two = two_slots();
     uint8_t *p = two.p;
@@ -566,9 +548,8 @@ static int change_for_good(void *user)
     return s->result;
 }
 
-static void test_no_arena_is_changed_for_good_in_a_window(void **state)
+TEST_WITH(test_no_arena_is_changed_for_good_in_a_window, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script s = two_slots();
     s.result = 5;
@@ -594,9 +575,8 @@ static int damage_magic(void *user)
     return s->result;
 }
 
-static void test_magic_is_checked_before_and_after(void **state)
+TEST_WITH(test_magic_is_checked_before_and_after, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script s = two_slots();
     for (s.result = 0; s.result < 2; s.result++) { /* found whether it commits or aborts */
@@ -614,9 +594,8 @@ static void test_magic_is_checked_before_and_after(void **state)
     assert_int_equal(run(touch_range, &s, &v), 0);
 }
 
-static void test_magic_goes_unnoticed_with_the_detector_off(void **state)
+TEST_WITH(test_magic_goes_unnoticed_with_the_detector_off, setup, teardown)
 {
-    (void)state;
     setenv("RGUARD_TEST_OFF", "magic", 1);
     rguard_window *w = make_window(arenas, 2, 0);
     struct script s = two_slots();
@@ -628,9 +607,8 @@ static void test_magic_goes_unnoticed_with_the_detector_off(void **state)
 
 /* ---- the bracket without the trap; states ---------------------------------------------------- */
 
-static void test_bracket(void **state)
+TEST_WITH(test_bracket, setup, teardown)
 {
-    (void)state;
     struct rguard_violation v;
     struct script s = two_slots();
     assert_int_equal(rguard_window_commit(window, &v), RGUARD_ESTATE);
@@ -663,18 +641,16 @@ static int open_another(void *user)
     return 0;
 }
 
-static void test_windows_do_not_nest(void **state)
+TEST_WITH(test_windows_do_not_nest, setup, teardown)
 {
-    (void)state;
     struct script s = {.got = 0};
     struct rguard_violation v;
     assert_int_equal(run(open_another, &s, &v), 0);
     assert_int_equal(s.got, RGUARD_ESTATE);
 }
 
-static void test_bad_window_options(void **state)
+TEST_WITH(test_bad_window_options, setup, teardown)
 {
-    (void)state;
     rguard_window *w = NULL;
     struct rguard_window_options good = {.size = sizeof good, .arenas = arenas, .n_arenas = 2};
     struct rguard_window_options o = good;
@@ -711,9 +687,8 @@ static void hook(void *user, const struct rguard_violation *v)
     hook_saw = *v;
 }
 
-static void test_hooks_see_every_violation_at_once(void **state)
+TEST_WITH(test_hooks_see_every_violation_at_once, setup, teardown)
 {
-    (void)state;
     unsigned one = 1;
     struct script s = two_slots();
     struct rguard_violation v;
@@ -746,34 +721,5 @@ static void test_hooks_see_every_violation_at_once(void **state)
 
 int main(void)
 {
-#define TEST(fn) cmocka_unit_test_setup_teardown(fn, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        TEST(test_error_from_the_body_undoes_everything),
-        TEST(test_raise_undoes_everything_and_is_precise),
-        TEST(test_a_damaging_raise_is_imprecise),
-        TEST(test_commit_keeps_and_hands_freed_slots_back),
-        TEST(test_a_freed_slot_is_not_handed_out_before_commit),
-        TEST(test_after_an_abort_the_same_calls_give_the_same_addresses),
-        TEST(test_arenas_of_no_window_keep_their_slots),
-        TEST(test_with_undo_off_the_bytes_stay),
-        TEST(test_refused_frees_end_the_window),
-        TEST(test_double_free_commits_with_the_detector_off),
-        TEST(test_damaged_free_slot_ends_the_window),
-        TEST(test_damage_near_a_touched_slot_makes_it_imprecise),
-        TEST(test_damage_far_away_is_not_looked_for),
-        TEST(test_every_byte_of_the_undo_log_is_checked),
-        TEST(test_commit_does_not_free_by_a_damaged_record),
-        TEST(test_commit_reads_only_the_records_of_frees),
-        TEST(test_overflow_of_the_undo_log),
-        TEST(test_allocation_goes_on_when_the_log_is_full),
-        TEST(test_touch_outside_a_live_slot),
-        TEST(test_no_arena_is_changed_for_good_in_a_window),
-        TEST(test_magic_is_checked_before_and_after),
-        TEST(test_magic_goes_unnoticed_with_the_detector_off),
-        TEST(test_bracket),
-        TEST(test_windows_do_not_nest),
-        TEST(test_bad_window_options),
-        TEST(test_hooks_see_every_violation_at_once),
-    };
-    return cmocka_run_group_tests_name("window", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

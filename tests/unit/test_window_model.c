@@ -3,6 +3,7 @@
  * One run for each pair of arena kinds; RGUARD_MODEL_OPS makes it longer (ten million before a
  * release). */
 #include "test_guard_util.h"
+#include "unit.h"
 
 static rguard_arena *arenas[2];
 static rguard_window *window;
@@ -170,47 +171,35 @@ static void run_model(int kind_a, int seal_a, int kind_b, int seal_b)
     rguard_arena_destroy(arenas[1]);
 }
 
-static void test_packed_and_guarded(void **state)
+TEST(test_packed_and_guarded)
 {
-    (void)state;
     run_model(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY, RGUARD_SLOTS_GUARDED, RGUARD_SEAL_CANARY);
 }
 
-static void test_sampled_and_quarantined(void **state)
+TEST(test_sampled_and_quarantined)
 {
-    (void)state;
     run_model(RGUARD_SLOTS_SAMPLED, RGUARD_SEAL_CANARY, RGUARD_SLOTS_QUARANTINED,
               RGUARD_SEAL_CANARY);
 }
 
-static void test_sealed_by_mprotect(void **state)
+TEST(test_sealed_by_mprotect)
 {
-    (void)state;
     run_model(RGUARD_SLOTS_PACKED, RGUARD_SEAL_MPROTECT, RGUARD_SLOTS_QUARANTINED,
               RGUARD_SEAL_MPROTECT);
 }
 
-static void test_alias_and_pkey(void **state)
+TEST(test_alias_and_pkey)
 {
-    (void)state;
     run_model(RGUARD_SLOTS_PACKED, RGUARD_SEAL_ALIAS, RGUARD_SLOTS_GUARDED, RGUARD_SEAL_PKEY);
 }
 
-static void test_audited(void **state)
+TEST(test_audited)
 {
-    (void)state;
     run_model(RGUARD_SLOTS_PACKED, RGUARD_SEAL_AUDIT, RGUARD_SLOTS_GUARDED, RGUARD_SEAL_AUDIT);
     run_model(RGUARD_SLOTS_SAMPLED, RGUARD_SEAL_AUDIT, RGUARD_SLOTS_QUARANTINED, RGUARD_SEAL_AUDIT);
 }
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_packed_and_guarded),
-        cmocka_unit_test(test_sampled_and_quarantined),
-        cmocka_unit_test(test_sealed_by_mprotect),
-        cmocka_unit_test(test_alias_and_pkey),
-        cmocka_unit_test(test_audited),
-    };
-    return cmocka_run_group_tests_name("window_model", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

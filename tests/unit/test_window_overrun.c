@@ -2,6 +2,7 @@
 /* What went too far in a window is found when that closes: before the write is acknowledged. Every case
  * runs a second time without the check, and then commits. */
 #include "test_guard_util.h"
+#include "unit.h"
 
 #include <errno.h>
 
@@ -127,23 +128,20 @@ static void every_case(int slots, size_t first_deed, enum origin first, enum ori
     }
 }
 
-static void test_packed(void **state)
+TEST(test_packed)
 {
     /* The switch is "commit_check". */
-    (void)state;
     every_case(RGUARD_SLOTS_PACKED, 0, FRESH, FREED);
 }
 
-static void test_sampled(void **state)
+TEST(test_sampled)
 {
-    (void)state;
     every_case(RGUARD_SLOTS_SAMPLED, 0, FRESH, FREED);
 }
 
 /* Past the end is their guard page. */
-static void test_guarded_before_the_object(void **state)
+TEST(test_guarded_before_the_object)
 {
-    (void)state;
     every_case(RGUARD_SLOTS_GUARDED, 5, FRESH, FREED);
     every_case(RGUARD_SLOTS_QUARANTINED, 5, DECLARED,
                DECLARED); /* others are held when they are freed */
@@ -157,9 +155,8 @@ static int declare_mine(void *user)
     return rguard_touch(mine, 1);
 }
 
-static void test_damage_from_before_the_window(void **state)
+TEST(test_damage_from_before_the_window)
 {
-    (void)state;
     struct rguard_violation v;
     scene(RGUARD_SLOTS_PACKED);
     damage(mine + LEN, 1);
@@ -182,9 +179,8 @@ static int declare_nothing(void *user)
 }
 
 /* The price is that of what was declared, not of the arena. */
-static void test_slots_that_were_not_declared_are_not_looked_at(void **state)
+TEST(test_slots_that_were_not_declared_are_not_looked_at)
 {
-    (void)state;
     struct rguard_violation v;
     scene(RGUARD_SLOTS_PACKED);
     assert_int_equal(run(declare_nothing, &v), 0);
@@ -203,9 +199,8 @@ static int overrun_then_give_up(void *user)
 }
 
 /* To undo it would leave the damage behind, and pass for the state of before. */
-static void test_a_window_that_is_undone(void **state)
+TEST(test_a_window_that_is_undone)
 {
-    (void)state;
     struct rguard_violation v;
     scene(RGUARD_SLOTS_PACKED);
     assert_int_equal(run(overrun_then_give_up, &v), RGUARD_EVIOLATION);
@@ -232,9 +227,8 @@ static int declare_many(void *user)
     return rv;
 }
 
-static void test_one_of_many(void **state)
+TEST(test_one_of_many)
 {
-    (void)state;
     struct rguard_violation v;
     scene(RGUARD_SLOTS_PACKED);
     for (int i = 0; i < MANY; i++) {
@@ -256,9 +250,8 @@ static void test_one_of_many(void **state)
 }
 
 /* Across the end of a page, and of a span, as well. */
-static void test_every_neighbour(void **state)
+TEST(test_every_neighbour)
 {
-    (void)state;
     struct rguard_violation v;
     scene(RGUARD_SLOTS_PACKED);
     int neighbours = 0;
@@ -296,9 +289,8 @@ static int free_two_then_overrun(void *user)
 }
 
 /* First all checks, then the frees: or a slot would be handed out that the undone state still uses. */
-static void test_nothing_is_freed_by_a_window_that_fails(void **state)
+TEST(test_nothing_is_freed_by_a_window_that_fails)
 {
-    (void)state;
     struct rguard_violation v;
     scene(RGUARD_SLOTS_PACKED);
     assert_int_equal(run(free_two_then_overrun, &v), RGUARD_EVIOLATION);
@@ -320,9 +312,8 @@ static int overflow_then_overrun(void *user)
     return rv;
 }
 
-static void test_a_log_that_is_full(void **state)
+TEST(test_a_log_that_is_full)
 {
-    (void)state;
     struct rguard_violation v;
     for (int early = 0; early < 2; early++) {
         scene(RGUARD_SLOTS_PACKED);
@@ -343,9 +334,8 @@ static int bad_range_then_overrun(void *user)
     return rv;
 }
 
-static void test_a_range_that_was_refused_hides_nothing(void **state)
+TEST(test_a_range_that_was_refused_hides_nothing)
 {
-    (void)state;
     struct rguard_violation v;
     scene(RGUARD_SLOTS_PACKED);
     assert_int_equal(run(bad_range_then_overrun, &v), RGUARD_EVIOLATION);
@@ -355,18 +345,5 @@ static void test_a_range_that_was_refused_hides_nothing(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_packed),
-        cmocka_unit_test(test_sampled),
-        cmocka_unit_test(test_guarded_before_the_object),
-        cmocka_unit_test(test_damage_from_before_the_window),
-        cmocka_unit_test(test_slots_that_were_not_declared_are_not_looked_at),
-        cmocka_unit_test(test_a_window_that_is_undone),
-        cmocka_unit_test(test_one_of_many),
-        cmocka_unit_test(test_every_neighbour),
-        cmocka_unit_test(test_nothing_is_freed_by_a_window_that_fails),
-        cmocka_unit_test(test_a_log_that_is_full),
-        cmocka_unit_test(test_a_range_that_was_refused_hides_nothing),
-    };
-    return cmocka_run_group_tests_name("window_overrun", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

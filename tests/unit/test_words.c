@@ -1,19 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The parser for the words and lists in variables and flags. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-
-#include <cmocka.h>
 
 #include "guard/support/words.h"
+#include "unit.h"
 
-static void a_switch_has_the_usual_spellings(void **state)
+TEST(a_switch_has_the_usual_spellings)
 {
     static const char *const on[] = {"1", "true", "YES", " On\r\n"};
     static const char *const off[] = {"0", "False", "no ", "\tOFF"};
     static const char *const neither[] = {NULL, "", " ", "or", "o", "onn", "2", "on,off", "o n"};
-    (void)state;
     for (size_t i = 0; i < 4; i++) {
         assert_int_equal(rguard__choice(on[i], "off or on"), 1);
         assert_int_equal(rguard__choice(off[i], "off or on"), 0);
@@ -27,19 +22,17 @@ static void a_switch_has_the_usual_spellings(void **state)
     assert_int_equal(rguard__choice("Reject", "stop, tolerate or reject"), 2);
 }
 
-static void a_list_may_have_blanks(void **state)
+TEST(a_list_may_have_blanks)
 {
-    (void)state;
     assert_true(rguard__lists(",seal , AUDIT,", "audit"));
     assert_true(rguard__lists("seal audit", "audit"));
     assert_false(rguard__lists("audits,aud", "audit"));
     assert_false(rguard__lists(NULL, "audit"));
 }
 
-static void a_number_has_a_limit(void **state)
+TEST(a_number_has_a_limit)
 {
     uint64_t n = 0;
-    (void)state;
     assert_true(rguard__word_number(rguard__word(" 18446744073709551615 "), UINT64_MAX, &n));
     assert_false(rguard__word_number(rguard__word("18446744073709551616"), UINT64_MAX, &n));
     assert_false(rguard__word_number(rguard__word("7"), 6, &n));
@@ -50,10 +43,5 @@ static void a_number_has_a_limit(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_switch_has_the_usual_spellings),
-        cmocka_unit_test(a_list_may_have_blanks),
-        cmocka_unit_test(a_number_has_a_limit),
-    };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -2,14 +2,10 @@
 /* Tests that each workaround changes, holds back or leaves alone a message exactly where it
  * must. The same question is asked again with the workaround switched off.
  * test_libraft_defects.c shows that the defects are real. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "raftlog/libraft/workarounds.h"
 #include "shell.h"
-
-#include <cmocka.h>
+#include "unit.h"
 
 static int setup(void **state)
 {
@@ -75,7 +71,7 @@ static void hear_leader(struct shell *s)
     rguard__before_receiving(&s->rep, &m);
 }
 
-static void test_d8_after_an_election_timeout(void **state)
+TEST_WITH(test_d8_after_an_election_timeout, setup, teardown)
 {
     struct shell *s = *state;
     shell_follow(s, 2, 2);
@@ -92,7 +88,7 @@ static void test_d8_after_an_election_timeout(void **state)
     assert_false(disrupts(s));
 }
 
-static void test_d8_snapshot_is_a_sign_of_life(void **state)
+TEST_WITH(test_d8_snapshot_is_a_sign_of_life, setup, teardown)
 {
     struct shell *s = *state;
     struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
@@ -105,7 +101,7 @@ static void test_d8_snapshot_is_a_sign_of_life(void **state)
 }
 
 /* The message of a leader that has been replaced says nothing about the present one. */
-static void test_d8_stale_leader_is_no_sign_of_life(void **state)
+TEST_WITH(test_d8_stale_leader_is_no_sign_of_life, setup, teardown)
 {
     struct shell *s = *state;
     shell_follow(s, 2, 5);
@@ -121,7 +117,7 @@ static void test_d8_stale_leader_is_no_sign_of_life(void **state)
 }
 
 /* A leader never hears from a leader, and a candidate is asked by rivals, not by successors. */
-static void test_d8_followers_only(void **state)
+TEST_WITH(test_d8_followers_only, setup, teardown)
 {
     struct shell *s = *state;
     shell_lead(s, 2);
@@ -134,7 +130,7 @@ static void test_d8_followers_only(void **state)
 }
 
 /* The flag is only ever added, because a transfer or a handover may have set it. */
-static void test_d8_keeps_the_flag_of_others(void **state)
+TEST_WITH(test_d8_keeps_the_flag_of_others, setup, teardown)
 {
     struct shell *s = *state;
     struct raft_message m = vote_request(3);
@@ -147,7 +143,7 @@ static void test_d8_keeps_the_flag_of_others(void **state)
 
 /* A large AppendEntries arrives in several frames, each with the whole commit index: what this one did
  * not bring is not committed by it, whatever an old leader has left behind here. */
-static void test_commit_reaches_no_further_than_the_message(void **state)
+TEST_WITH(test_commit_reaches_no_further_than_the_message, setup, teardown)
 {
     struct shell *s = *state;
     static const struct
@@ -191,7 +187,7 @@ static bool passes(struct shell *s, struct raft_message m)
     return m.append_entries_result.last_log_index == acked;
 }
 
-static void test_d11_success_waits_for_the_barrier(void **state)
+TEST_WITH(test_d11_success_waits_for_the_barrier, setup, teardown)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -210,7 +206,7 @@ static void test_d11_success_waits_for_the_barrier(void **state)
     assert_true(passes(s, result_of(3, 3, 0, 4))); /* from now on nothing waits */
 }
 
-static void test_d11_switched_off(void **state)
+TEST_WITH(test_d11_switched_off, setup, teardown)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -220,7 +216,7 @@ static void test_d11_switched_off(void **state)
 }
 
 /* Before the barrier is even proposed its index is 0: that is no reason to let anything through. */
-static void test_d11_before_the_barrier_exists(void **state)
+TEST_WITH(test_d11_before_the_barrier_exists, setup, teardown)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -230,7 +226,7 @@ static void test_d11_before_the_barrier_exists(void **state)
     assert_int_equal(s->n_got, 0);
 }
 
-static void test_d11_rejections_and_other_terms_pass(void **state)
+TEST_WITH(test_d11_rejections_and_other_terms_pass, setup, teardown)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -242,7 +238,7 @@ static void test_d11_rejections_and_other_terms_pass(void **state)
     assert_true(passes(s, result_of(2, 3, 0, 4)));
 }
 
-static void test_d11_latest_of_each_peer(void **state)
+TEST_WITH(test_d11_latest_of_each_peer, setup, teardown)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -271,7 +267,7 @@ static void remember_address(struct raft_io *io, struct raft_message *m)
 }
 
 /* The address belongs to the channel's call and is gone when the message is delivered. */
-static void test_d11_keeps_the_address(void **state)
+TEST_WITH(test_d11_keeps_the_address, setup, teardown)
 {
     struct shell *s = *state;
     char address[] = "127.0.0.1:9002";
@@ -286,7 +282,7 @@ static void test_d11_keeps_the_address(void **state)
     assert_string_equal(seen_address, "127.0.0.1:9002");
 }
 
-static void test_d11_lost_leadership_drops_them(void **state)
+TEST_WITH(test_d11_lost_leadership_drops_them, setup, teardown)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -302,7 +298,7 @@ static void test_d11_lost_leadership_drops_them(void **state)
     assert_int_equal(s->n_got, 0);
 }
 
-static void test_d11_nothing_reaches_a_muted_node(void **state)
+TEST_WITH(test_d11_nothing_reaches_a_muted_node, setup, teardown)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -315,7 +311,7 @@ static void test_d11_nothing_reaches_a_muted_node(void **state)
 
 /* With too many peers, or too long an address, the message counts as lost. The next heartbeat
  * asks again. */
-static void test_d11_no_slot_to_hold_a_result(void **state)
+TEST_WITH(test_d11_no_slot_to_hold_a_result, setup, teardown)
 {
     struct shell *s = *state;
     char longer[RGUARD_MAX_ADDRESS + 8];
@@ -357,7 +353,7 @@ static void leftovers(struct shell *s)
     shell_follow(s, 2, 3);
 }
 
-static void test_d13_leftovers_are_not_acknowledged(void **state)
+TEST_WITH(test_d13_leftovers_are_not_acknowledged, setup, teardown)
 {
     struct shell *s = *state;
     leftovers(s);
@@ -367,7 +363,7 @@ static void test_d13_leftovers_are_not_acknowledged(void **state)
     assert_int_equal(sent_index(s, 3, 5), 5);
 }
 
-static void test_d13_what_matched_is(void **state)
+TEST_WITH(test_d13_what_matched_is, setup, teardown)
 {
     struct shell *s = *state;
     leftovers(s);
@@ -378,7 +374,7 @@ static void test_d13_what_matched_is(void **state)
     assert_int_equal(sent_index(s, 3, 4), 4); /* a repeated older message takes nothing back */
 }
 
-static void test_d13_mismatch_matches_nothing(void **state)
+TEST_WITH(test_d13_mismatch_matches_nothing, setup, teardown)
 {
     struct shell *s = *state;
     leftovers(s);
@@ -389,7 +385,7 @@ static void test_d13_mismatch_matches_nothing(void **state)
 }
 
 /* What one leader matched is no evidence about the next one's log. */
-static void test_d13_a_term_of_its_own(void **state)
+TEST_WITH(test_d13_a_term_of_its_own, setup, teardown)
 {
     struct shell *s = *state;
     leftovers(s);
@@ -403,7 +399,7 @@ static void test_d13_a_term_of_its_own(void **state)
     assert_int_equal(sent_index(s, 4, 5), 1);
 }
 
-static void test_d13_rejections_are_hints(void **state)
+TEST_WITH(test_d13_rejections_are_hints, setup, teardown)
 {
     struct shell *s = *state;
     leftovers(s);
@@ -416,7 +412,7 @@ static void test_d13_rejections_are_hints(void **state)
     assert_memory_equal(&vote, &copy, sizeof vote);
 }
 
-static void test_d13_snapshot_matches(void **state)
+TEST_WITH(test_d13_snapshot_matches, setup, teardown)
 {
     struct shell *s = *state;
     struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
@@ -428,7 +424,7 @@ static void test_d13_snapshot_matches(void **state)
 }
 
 /* libraft keeps its own entry when it has one of a higher term there: nothing was matched. */
-static void test_d13_snapshot_that_does_not_fit(void **state)
+TEST_WITH(test_d13_snapshot_that_does_not_fit, setup, teardown)
 {
     struct shell *s = *state;
     struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
@@ -440,7 +436,7 @@ static void test_d13_snapshot_that_does_not_fit(void **state)
 }
 
 /* The entry at its last index is a leftover, which it replaces; not while libraft is busy with another one. */
-static void test_d13_snapshot_over_a_leftover(void **state)
+TEST_WITH(test_d13_snapshot_over_a_leftover, setup, teardown)
 {
     struct shell *s = *state;
     struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
@@ -469,7 +465,7 @@ static raft_term answered_term(struct shell *s, raft_term term, bool granted)
     return m.request_vote_result.term;
 }
 
-static void test_d18_a_refusal_carries_the_term(void **state)
+TEST_WITH(test_d18_a_refusal_carries_the_term, setup, teardown)
 {
     struct shell *s = *state;
     shell_follow(s, 2, 6);
@@ -520,7 +516,7 @@ static void drop(struct raft_append_entries *a)
     }
 }
 
-static void test_d19_a_message_begins_at_the_snapshot(void **state)
+TEST_WITH(test_d19_a_message_begins_at_the_snapshot, setup, teardown)
 {
     struct shell *s = *state;
     behind_snapshot(s, 3);
@@ -538,7 +534,7 @@ static void test_d19_a_message_begins_at_the_snapshot(void **state)
     assert_int_equal(sent_index(s, 3, 103), 102); /* what was matched above, and not less */
 }
 
-static void test_d19_other_messages_stay(void **state)
+TEST_WITH(test_d19_other_messages_stay, setup, teardown)
 {
     struct shell *s = *state;
     behind_snapshot(s, 3);
@@ -572,7 +568,7 @@ static bool change_must_wait(struct shell *s)
 }
 
 /* rguard_members_change() opens the gate that holds libraft's own calls, so it must check for itself. */
-static void test_d20_a_change_waits_for_a_commit_of_the_own_term(void **state)
+TEST_WITH(test_d20_a_change_waits_for_a_commit_of_the_own_term, setup, teardown)
 {
     static struct raft_progress progress[3];
     struct shell *s = *state;
@@ -590,7 +586,7 @@ static void test_d20_a_change_waits_for_a_commit_of_the_own_term(void **state)
 
 /* ---- D22 ---- */
 
-static void test_d22_a_non_voter_answers_a_vote_request(void **state)
+TEST_WITH(test_d22_a_non_voter_answers_a_vote_request, setup, teardown)
 {
     struct shell *s = *state;
     const struct raft_configuration own = s->raft.configuration;
@@ -628,7 +624,7 @@ static void lone(struct shell *s, uint64_t voter)
 }
 
 /* The only voter leads a term of its own, and has voted for itself. */
-static void test_d16_a_new_term_first(void **state)
+TEST_WITH(test_d16_a_new_term_first, setup, teardown)
 {
     struct shell *s = *state;
     lone(s, 1);
@@ -648,7 +644,7 @@ static void test_d16_a_new_term_first(void **state)
     assert_true(s->rep.storage.vote_dirty);
 }
 
-static void test_d16_only_the_only_voter(void **state)
+TEST_WITH(test_d16_only_the_only_voter, setup, teardown)
 {
     struct shell *s = *state;
     lone(s, 3);
@@ -663,7 +659,7 @@ static void test_d16_only_the_only_voter(void **state)
 }
 
 /* Started as the leader of the term that it had stopped in. */
-static void test_d16_after_a_start(void **state)
+TEST_WITH(test_d16_after_a_start, setup, teardown)
 {
     struct shell *s = *state;
     lone(s, 1);
@@ -678,7 +674,7 @@ static void test_d16_after_a_start(void **state)
     assert_int_equal(s->raft.election_timer_start, s->net.now_ms - 2 * s->rep.node.opt.election_ms);
 }
 
-static void test_d29_a_snapshot_is_on_its_way(void **state)
+TEST_WITH(test_d29_a_snapshot_is_on_its_way, setup, teardown)
 {
     struct shell *s = *state;
     shell_lead(s, 7);
@@ -693,7 +689,7 @@ static void test_d29_a_snapshot_is_on_its_way(void **state)
 }
 
 /* Peers that have left while they were sent a snapshot do not use up the slots. */
-static void test_d29_peers_that_left(void **state)
+TEST_WITH(test_d29_peers_that_left, setup, teardown)
 {
     struct shell *s = *state;
     shell_lead(s, 7);
@@ -705,7 +701,7 @@ static void test_d29_peers_that_left(void **state)
     assert_non_null(rguard__install_begin(&s->rep.libraft, 2));
 }
 
-static void test_d1_step_down(void **state)
+TEST_WITH(test_d1_step_down, setup, teardown)
 {
     struct shell *s = *state;
     shell_lead(s, 7);
@@ -717,7 +713,7 @@ static void test_d1_step_down(void **state)
     assert_int_equal(s->got[0].append_entries_result.last_log_index, 0);
 }
 
-static void test_d1_nobody_else_steps_down(void **state)
+TEST_WITH(test_d1_nobody_else_steps_down, setup, teardown)
 {
     struct shell *s = *state;
     static const unsigned short others[] = {RAFT_FOLLOWER, RAFT_CANDIDATE, RAFT_UNAVAILABLE};
@@ -736,7 +732,7 @@ static void let_learn(struct shell *s)
     shell_meet(s, 3, SHELL_NONCE(3), 0)->handshake.returning = 5;
 }
 
-static void test_no_change_while_a_voter_recovers(void **state)
+TEST_WITH(test_no_change_while_a_voter_recovers, setup, teardown)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -749,7 +745,7 @@ static void test_no_change_while_a_voter_recovers(void **state)
     assert_int_equal(s->raft.configuration_uncommitted_index, 0);
 }
 
-static void test_a_recovering_member_is_not_promoted(void **state)
+TEST_WITH(test_a_recovering_member_is_not_promoted, setup, teardown)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -765,45 +761,5 @@ static void test_a_recovering_member_is_not_promoted(void **state)
 
 int main(void)
 {
-#define CURE_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {
-        CURE_TEST(test_d16_a_new_term_first),
-        CURE_TEST(test_d16_only_the_only_voter),
-        CURE_TEST(test_d16_after_a_start),
-        CURE_TEST(test_d8_after_an_election_timeout),
-        CURE_TEST(test_d8_snapshot_is_a_sign_of_life),
-        CURE_TEST(test_d8_stale_leader_is_no_sign_of_life),
-        CURE_TEST(test_d8_followers_only),
-        CURE_TEST(test_d8_keeps_the_flag_of_others),
-        CURE_TEST(test_commit_reaches_no_further_than_the_message),
-        CURE_TEST(test_d11_success_waits_for_the_barrier),
-        CURE_TEST(test_d11_switched_off),
-        CURE_TEST(test_d11_before_the_barrier_exists),
-        CURE_TEST(test_d11_rejections_and_other_terms_pass),
-        CURE_TEST(test_d11_latest_of_each_peer),
-        CURE_TEST(test_d11_keeps_the_address),
-        CURE_TEST(test_d11_lost_leadership_drops_them),
-        CURE_TEST(test_d11_nothing_reaches_a_muted_node),
-        CURE_TEST(test_d11_no_slot_to_hold_a_result),
-        CURE_TEST(test_d13_leftovers_are_not_acknowledged),
-        CURE_TEST(test_d13_what_matched_is),
-        CURE_TEST(test_d13_mismatch_matches_nothing),
-        CURE_TEST(test_d13_a_term_of_its_own),
-        CURE_TEST(test_d13_rejections_are_hints),
-        CURE_TEST(test_d13_snapshot_matches),
-        CURE_TEST(test_d13_snapshot_that_does_not_fit),
-        CURE_TEST(test_d13_snapshot_over_a_leftover),
-        CURE_TEST(test_d20_a_change_waits_for_a_commit_of_the_own_term),
-        CURE_TEST(test_d22_a_non_voter_answers_a_vote_request),
-        CURE_TEST(test_d18_a_refusal_carries_the_term),
-        CURE_TEST(test_d19_a_message_begins_at_the_snapshot),
-        CURE_TEST(test_d19_other_messages_stay),
-        CURE_TEST(test_d29_a_snapshot_is_on_its_way),
-        CURE_TEST(test_d29_peers_that_left),
-        CURE_TEST(test_d1_step_down),
-        CURE_TEST(test_d1_nobody_else_steps_down),
-        CURE_TEST(test_no_change_while_a_voter_recovers),
-        CURE_TEST(test_a_recovering_member_is_not_promoted),
-    };
-    return cmocka_run_group_tests_name("workarounds", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

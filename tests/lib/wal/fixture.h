@@ -4,12 +4,6 @@
 
 /* The groups test_wal*.c share these helpers: temporary directories, records whose contents follow
  * from their index and term, and logs that are written and read back in one call. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-#include <stdint.h>
-
-#include <cmocka.h>
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -26,6 +20,7 @@
 #include <unistd.h>
 
 #include "sh.h"
+#include "tests/lib/unit.h"
 #include "wal/log/log.h"
 
 #define UNUSED __attribute__((unused))
@@ -379,15 +374,18 @@ UNUSED static int setup_in_memory(void **state)
     return rc;
 }
 
-#define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
+/* Adds the case "@name (@back_end)". Its @before must call setup(), which reads the back end. */
+#define ADD_ON(back_end, name, before, after) \
+    ADD_TEST(#name " (" back_end ")", name, before, after, back_end)
 
-/* Lists a test once for each back end. */
-/* clang-format off */
-#define EACH_WITH(test, init)                          \
-    {#test " (uring)", test, init, teardown, "uring"}, \
-    {#test " (thread)", test, init, teardown, "thread"}, \
-    {#test " (sync)", test, init, teardown, "sync"}
-/* clang-format on */
-#define EACH(test) EACH_WITH(test, setup)
+/* Defines a case for each back end. */
+#define TEST_EACH_BACK_END(name) TEST_EACH_BACK_END_WITH(name, setup)
+#define TEST_EACH_BACK_END_WITH(name, before)                    \
+    TEST_ADDED_BY(name, ADD_ON("uring", name, before, teardown); \
+                  ADD_ON("thread", name, before, teardown);      \
+                  ADD_ON("sync", name, before, teardown))
+
+/* Defines a case for io_uring alone. */
+#define TEST_ON_URING(name) TEST_ADDED_BY(name, ADD_TEST(#name, name, setup, teardown, "uring"))
 
 #endif
