@@ -1,0 +1,141 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These tests show what a crash file tells the next process about a real fault: where it was, whom it
+ * blames, and whether a database may be kept (guard/violation/fatal.c and crash.c). */
+#include "stored_shell.h"
+
+#include <pthread.h>
+
+enum way { ABORT, NULL_READ, BELOW_NULL_READ, WILD_READ, TRAP, ON_PURPOSE, WAYS };
+enum place { OUTSIDE, APPLY, REPLAY, PREFETCH, BESIDE_APPLY, SAVE, LOAD, LOAD_AGAIN, OPEN, PLACES };
+enum { ENTRY = 7, SNAPSHOT = 5, SENDER = 3 };
+
+struct crash_case
+{
+    enum way way;
+    enum place place;
+    bool heap_is_intact, keeps_files;
+};
+
+static struct crash_case now;
+
+static bool check_heap(void)
+{
+    return now.heap_is_intact;
+}
+
+__attribute__((no_sanitize("address", "undefined", "thread"))) static void *fault(void *unused)
+{
+    static const uintptr_t addresses[WAYS] = {
+        [NULL_READ] = 65535, [BELOW_NULL_READ] = (uintptr_t)-8, [WILD_READ] = 65536};
+    if (now.way == ABORT) {
+        abort();
+    } else if (now.way == TRAP) {
+        __builtin_trap();
+    } else if (now.way == ON_PURPOSE) {
+        rguard__abort_on_purpose();
+    }
+    (void)*(volatile char *)addresses[now.way];
+    return unused;
+}
+
+static void run_and_fault(void *dir)
+{
+    static struct rguard__apply_guard g;
+    pthread_t other;
+    g = (struct rguard__apply_guard){.dir = dir, .every_fault = true};
+    if (rguard_guard_init(NULL) != 0 || rguard__apply_guard_open(&g) != 0) {
+        return;
+    }
+    rguard__fatal_checks_with(check_heap);
+    g.entry.keeps_files = now.keeps_files;
+    g.entry.never_applied = now.place == APPLY;
+    if (now.place >= APPLY && now.place <= BESIDE_APPLY) {
+        rguard__entry_begin(&g, TERM, ENTRY);
+    }
+    if (now.place == BESIDE_APPLY && pthread_create(&other, NULL, fault, NULL) == 0) {
+        pthread_join(other, NULL);
+    } else if (now.place == PREFETCH) {
+        RGUARD__CALL(&g, PREFETCH, ENTRY + 1, fault(NULL));
+    } else if (now.place == SAVE) {
+        RGUARD__CALL(&g, SNAPSHOT, ENTRY, fault(NULL));
+    } else if (now.place == LOAD || now.place == LOAD_AGAIN) {
+        g.entry.snapshot = SNAPSHOT;
+        g.entry.sender = SENDER;
+        g.entry.load_has_crashed = now.place == LOAD_AGAIN;
+        RGUARD__CALL(&g, LOAD, SNAPSHOT, fault(NULL));
+    } else if (now.place == OPEN) {
+        g.entry.opening = 1;
+        RGUARD__CALL(&g, DURABLE, 0, fault(NULL));
+    }
+    fault(NULL);
+}
+
+/* Lets a child process fail as @c says, and returns the record that it has left. */
+static struct rguard__crash crash_of(struct crash_case c)
+{
+    char path[sizeof stored.dir + 8], said[4096];
+    struct rguard__crash crash;
+    now = c;
+    snprintf(path, sizeof path, "%s/crash", stored.dir);
+    assert_true(WIFSIGNALED(forked(run_and_fault, stored.dir, said, sizeof said)));
+    assert_int_equal(rguard__crash_load(path, &crash), 0);
+    assert_int_equal(unlink(path), 0);
+    return crash;
+}
+
+TEST_SHELL(a_crash_file_blames_only_the_call_that_has_failed)
+{
+    static const struct
+    {
+        uint32_t flags;
+        enum rguard__callback callback;
+    } expected[PLACES] = {
+        [OUTSIDE] = {0, RGUARD__CALLBACK_NONE},
+        [APPLY] = {RGUARD__CRASH_IN_ENTRY | RGUARD__CRASH_NEVER_APPLIED, RGUARD__CALLBACK_APPLY},
+        [REPLAY] = {RGUARD__CRASH_IN_ENTRY, RGUARD__CALLBACK_APPLY},
+        [PREFETCH] = {RGUARD__CRASH_IN_ENTRY | RGUARD__CRASH_PREFETCHING,
+                      RGUARD__CALLBACK_PREFETCH},
+        [BESIDE_APPLY] = {RGUARD__CRASH_BESIDE_ENTRY, RGUARD__CALLBACK_NONE},
+        [SAVE] = {0, RGUARD__CALLBACK_SNAPSHOT},
+        [LOAD] = {RGUARD__CRASH_LOADING, RGUARD__CALLBACK_LOAD},
+        [LOAD_AGAIN] = {RGUARD__CRASH_LOADING | RGUARD__CRASH_LOADING_AGAIN, RGUARD__CALLBACK_LOAD},
+        [OPEN] = {RGUARD__CRASH_OPENING, RGUARD__CALLBACK_DURABLE}};
+    new_shell(1);
+    for (enum place place = OUTSIDE; place < PLACES; place++) {
+        const struct rguard__crash crash =
+            crash_of((struct crash_case){NULL_READ, place, true, true});
+        const bool is_outside = expected[place].callback == RGUARD__CALLBACK_NONE;
+        assert_case(place, crash.flags,
+                    RGUARD__CRASH_FAULT | expected[place].flags |
+                        (is_outside ? RGUARD__CRASH_OUTSIDE : RGUARD__CRASH_INTACT));
+        assert_case(place, crash.callback, expected[place].callback);
+        if (place >= APPLY && place <= BESIDE_APPLY) {
+            assert_true(crash.v.term == TERM && crash.v.index == ENTRY);
+        } else if (place == LOAD || place == LOAD_AGAIN) {
+            assert_true(crash.snapshot == SNAPSHOT && crash.sender == SENDER);
+        }
+        /* An end on purpose is no fault, wherever it comes. */
+        assert_case(place, crash_of((struct crash_case){ON_PURPOSE, place, true, true}).flags, 0);
+    }
+}
+
+TEST_SHELL(only_a_fault_that_shows_no_damage_beside_an_intact_heap_excuses_a_database)
+{
+    new_shell(1);
+    for (unsigned number = 0; number < ON_PURPOSE * 2 * 2 * 2; number++) {
+        unsigned n = number;
+        struct crash_case c = {.way = digit(&n, ON_PURPOSE)};
+        c.place = digit(&n, 2) ? APPLY : OUTSIDE;
+        c.heap_is_intact = digit(&n, 2);
+        c.keeps_files = digit(&n, 2);
+        const uint32_t flags = crash_of(c).flags;
+        assert_case(number, flags & RGUARD__CRASH_FAULT, RGUARD__CRASH_FAULT);
+        assert_case(number, (flags & (RGUARD__CRASH_OUTSIDE | RGUARD__CRASH_INTACT)) != 0,
+                    (c.way == ABORT || c.way == NULL_READ) && c.heap_is_intact && c.keeps_files);
+    }
+}
+
+int main(void)
+{
+    return run_all_tests(NULL, NULL);
+}
