@@ -1,0 +1,203 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* These tests show which replies tell a member that the cluster can spare it (recovery/spared.c), and
+ * when it holds its queries back for want of them (failed_entry/deadly_query.c). */
+#include "stored_shell.h"
+
+#define YIELDS (UINT64_C(1) << 63)
+
+static bool is_spared(void)
+{
+    return rguard__may_remedy(rep, RGUARD_REMEDY_RELOAD, 0);
+}
+
+/* Lets a heartbeat interval pass, and asks again as a tick would. */
+static bool is_spared_at_next_tick(void)
+{
+    s.net.now_ms += rep->node.opt.heartbeat_ms;
+    fake_channel_drain(&s.net, 0);
+    return is_spared();
+}
+
+/* Makes one of three voters, which has asked and which both others have answered. */
+static void begin_spared(void)
+{
+    new_shell(3);
+    assert_false(is_spared());
+    assert_true(reply_ready(2) && reply_ready(3));
+    assert_true(is_spared());
+}
+
+TEST_SHELL(a_member_is_spared_if_a_majority_of_the_voters_is_ready_without_it)
+{
+    enum { READY, SILENT, GONE, STANDBY, OLD_RELEASE, KINDS };
+    for (unsigned members = 1, cases = 1; members <= SHELL_SERVERS; members++, cases *= KINDS) {
+        new_shell(members);
+        for (unsigned number = 0; number < cases; number++) {
+            unsigned n = number, voters = 1, ready = 0, kinds[SHELL_SERVERS + 1];
+            uint64_t round = 0;
+            for (unsigned id = 2; id <= members; id++) {
+                kinds[id] = digit(&n, KINDS);
+                meet(id, kinds[id] == OLD_RELEASE ? RGUARD_CAN_REJECT : ALL_CAPABILITIES);
+                s.servers[id - 1].role = kinds[id] == STANDBY ? RAFT_STANDBY : RAFT_VOTER;
+                voters += kinds[id] != STANDBY;
+                /* A release that cannot be asked counts while it is connected. */
+                ready += kinds[id] == READY || kinds[id] == OLD_RELEASE;
+            }
+            rguard__question_withdraw(rep);
+            (void)rguard__is_spared_since(rep, &round);
+            (void)is_spared_at_next_tick();
+            for (unsigned id = 2; id <= members; id++) {
+                if (kinds[id] != SILENT && kinds[id] != OLD_RELEASE) {
+                    hear_ready(id, rep->question.round);
+                }
+                if (kinds[id] == GONE) {
+                    disconnect(id);
+                }
+            }
+            assert_case(number, is_spared(), 2 * ready > voters);
+            assert_case(number, rguard__is_spared_since(rep, &round), 2 * ready > voters);
+        }
+    }
+}
+
+TEST_SHELL(a_member_without_a_vote_is_always_spared)
+{
+    new_shell(3);
+    s.servers[0].role = RAFT_STANDBY;
+    assert_true(is_spared());
+}
+
+TEST_SHELL(a_reply_counts_for_about_an_election_timeout)
+{
+    /* A slow engine makes the ticks rare. */
+    for (unsigned beats = 1; beats <= 30; beats++) {
+        begin_spared();
+        const uint64_t replied_ms = s.net.now_ms;
+        while (s.net.now_ms < replied_ms + 3 * SHELL_ELECTION) {
+            s.net.now_ms += (beats - 1) * rep->node.opt.heartbeat_ms;
+            const bool counts = is_spared_at_next_tick();
+            const uint64_t age_ms = s.net.now_ms - replied_ms;
+            if (age_ms <= SHELL_ELECTION || age_ms > 2 * SHELL_ELECTION + beats * 30) {
+                assert_case(beats, counts, age_ms <= SHELL_ELECTION);
+            }
+        }
+    }
+}
+
+TEST_SHELL(a_reply_does_not_count_for_a_later_question_or_for_one_that_was_never_put)
+{
+    uint64_t round = 0;
+    begin_spared();
+    assert_false(rguard__is_spared_since(rep, &round));
+    hear_ready(2, round + 1);
+    hear_ready(3, round + 1);
+    assert_false(rguard__is_spared_since(rep, &round));
+    assert_true(reply_ready(2) && reply_ready(3));
+    assert_true(rguard__is_spared_since(rep, &round));
+    rguard__question_withdraw(rep);
+    assert_false(is_spared());
+}
+
+/* Delivers the question @round of @peer. Returns true if the shell says that it is ready. */
+static bool answers(uint64_t peer, uint64_t round, bool is_ready)
+{
+    uint8_t body[16];
+    rguard__put64(rguard__put64(body, 0), round);
+    fake_channel_drain(&s.net, 0);
+    rguard__question_frame(rep, peer, body, is_ready);
+    const struct fake_frame *reply = last_frame(peer, RGUARD_FRAME_READY);
+    assert_true(reply == NULL ||
+                (rguard__is_ready_reply(reply->body) && rguard__get64(reply->body + 8) == round));
+    return reply != NULL;
+}
+
+TEST_SHELL(a_member_that_says_it_is_ready_is_no_longer_spared)
+{
+    for (unsigned number = 0; number < 2 * 2; number++) {
+        unsigned n = number;
+        const bool is_ready = digit(&n, 2), yields = digit(&n, 2);
+        begin_spared();
+        /* The shell has the lowest id, so it goes first if both ask for a remedy. */
+        const bool replies = is_ready && !yields;
+        assert_case(number, answers(2, 5 | (yields ? YIELDS : 0), is_ready), replies);
+        assert_case(number, is_spared(), !replies);
+        wait_timeouts(3);
+        assert_case(number, answers(2, 6 | YIELDS, is_ready), is_ready);
+    }
+}
+
+/* ---- deadly queries -------------------------------------------------------------------------- */
+
+static uint64_t query(char text)
+{
+    return rguard__fingerprint(&text, 1);
+}
+
+static void strike(char text, uint64_t victim)
+{
+    const struct rguard_warning w = {
+        .kind = RGUARD_WARNING_QUERY, .victim = victim, .fingerprint = query(text)};
+    rguard__query_has_struck(rep, &w, true);
+}
+
+TEST_SHELL(queries_are_held_only_after_two_different_ones_have_ended_two_members_within_a_minute)
+{
+    static const uint64_t defaults[] = {RGUARD_DEFAULTS_0_6, RGUARD_DEFAULTS_0_7, NEWEST_DEFAULTS};
+    for (unsigned number = 0; number < 2 * 2 * 2 * 3 * 2; number++) {
+        unsigned n = number;
+        const bool is_other_query = digit(&n, 2), is_other_member = digit(&n, 2);
+        const bool is_late = digit(&n, 2);
+        const uint64_t since = defaults[digit(&n, 3)];
+        const unsigned voters = 2 + digit(&n, 2);
+        new_shell(voters);
+        rep->node.opt.defaults = since;
+        strike('a', 2);
+        assert_case(number, rguard__query_admit(rep, query('a')), RGUARD_EREFUSED);
+        assert_case(number, rguard__query_admit(rep, query('z')), 0);
+        s.net.now_ms += is_late ? 61000 : 59000;
+        strike(is_other_query ? 'b' : 'a', is_other_member ? 1 : 2);
+        const bool holds = is_other_query && !is_late && voters > 2 &&
+                           since >= RGUARD_DEFAULTS_0_7 &&
+                           (is_other_member || since < RGUARD_DEFAULTS_0_8);
+        assert_case(number, rguard__query_admit(rep, query('z')), holds ? RGUARD_ESTATE : 0);
+    }
+}
+
+TEST_SHELL(a_hold_ends_when_the_cluster_can_spare_the_member_or_after_sixty_timeouts)
+{
+    for (unsigned ready = 0; ready <= 2; ready++) {
+        new_shell(3);
+        rep->node.opt.defaults = NEWEST_DEFAULTS;
+        strike('a', 2);
+        strike('b', 3);
+        wait_timeouts(59);
+        assert_case(ready, rguard__query_admit(rep, query('b')), RGUARD_EREFUSED);
+        assert_case(ready, rguard__holds_queries(rep), true);
+        for (unsigned i = 0; i < ready; i++) {
+            assert_true(reply_ready(2 + i));
+        }
+        assert_case(ready, rguard__holds_queries(rep), ready < 2);
+        wait_timeouts(2);
+        assert_case(ready, rguard__query_admit(rep, query('b')), 0);
+    }
+}
+
+TEST_SHELL(a_member_that_queries_keep_ending_refuses_the_last_and_then_pauses_all)
+{
+    for (unsigned ends = 1; ends <= 8; ends++) {
+        new_shell(3);
+        rep->node.opt.defaults = NEWEST_DEFAULTS;
+        rep->recovery.last_end = (struct rguard__end){
+            .callback = RGUARD__CALLBACK_QUERY, .subject = query('a'), .count = ends};
+        rguard__queries_start(rep);
+        assert_case(ends, rguard__query_admit(rep, query('z')), ends > 2 ? RGUARD_ESTATE : 0);
+        wait_timeouts(ends > 2 ? 129 : 1);
+        assert_case(ends, rguard__query_admit(rep, query('z')), 0);
+        assert_case(ends, rguard__query_admit(rep, query('a')), ends > 1 ? RGUARD_EREFUSED : 0);
+    }
+}
+
+int main(void)
+{
+    return run_all_tests(NULL, NULL);
+}
