@@ -384,6 +384,17 @@ class Mitigations(Probe):
             self.passes(f"mitigate-finely={self.ROOM} begin at-site={old} realloc={new} "
                         f"store={old - 1} end lost=1 hits=0")
 
+    def test_a_late_write_to_a_held_block_is_noticed_before_the_block_is_reused(self):
+        """The queue of held blocks is bounded by their number, which small ones reach first, and by their bytes."""
+        held, room = f"mitigate-finely={self.HOLD}", f"mitigate-finely={self.ROOM}"
+        for length, more in (40, 8200), (65528, 1100):
+            begin, evict = f"begin at-site={length}", f"churn-site={more}"
+            self.passes(f"{held} {begin} free end store=39 {evict} lost=0 hits=10")
+            for look in evict, "check-all":
+                self.passes(f"{room} {begin} realloc=65529 end store=39 {look} lost=1 hits=0")
+        for look in "churn-site=8200", "check-all":
+            self.finds("use_after_free", f"{held} begin at-site=40 realloc=400 end store=39 {look}")
+
     def test_a_block_that_is_older_than_its_rule_is_held_too(self):
         for length in SMALL, LARGE:
             self.passes(f"at-site={length} mitigate-finely={self.ALL} begin free free store=0 end hits=11 check-all")
