@@ -13,11 +13,6 @@ static int outcome;
 
 #define NODE(id) (&c.nodes[(id) - 1])
 #define PENDING  1
-#define AWAIT(condition)                                \
-    for (unsigned waited = 0; !(condition); waited++) { \
-        assert_true(waited < 4000);                     \
-        cluster_run(&c, 5);                             \
-    }
 
 static unsigned leader(void)
 {
@@ -40,8 +35,8 @@ static int begin(int kind, uint64_t id, uint64_t by, const char *address)
 static int change(int kind, uint64_t id, uint64_t by, const char *address)
 {
     int rv;
-    AWAIT((rv = begin(kind, id, by, address)) != RGUARD_EBUSY)
-    AWAIT(rv != 0 || outcome != PENDING)
+    AWAIT(&c, (rv = begin(kind, id, by, address)) != RGUARD_EBUSY);
+    AWAIT(&c, rv != 0 || outcome != PENDING);
     return rv != 0 ? rv : outcome;
 }
 
@@ -68,14 +63,15 @@ static bool members_are(const char *expected)
 static void all_take_writes(void)
 {
     cluster_commit(&c, 30, 1);
-    AWAIT(cluster_has_converged(&c))
+    AWAIT(&c, cluster_has_converged(&c));
 }
 
 static void join(unsigned id, unsigned via)
 {
     NODE(id)->join = NODE(via)->address;
     cluster_up(&c, id - 1);
-    AWAIT(cluster_has_converged(&c) && cluster_info(&c, id - 1).standing == RGUARD_STANDING_MEMBER)
+    AWAIT(&c,
+          cluster_has_converged(&c) && cluster_info(&c, id - 1).standing == RGUARD_STANDING_MEMBER);
 }
 
 static int set_up(void **state)
@@ -89,7 +85,7 @@ static int set_up(void **state)
     for (unsigned i = 0; i < 3; i++) {
         cluster_up(&c, i);
     }
-    AWAIT(members_are("1 2 3") && cluster_info(&c, 2).cluster != 0)
+    AWAIT(&c, members_are("1 2 3") && cluster_info(&c, 2).cluster != 0);
     if (leader() != 1) {
         must(RGUARD_CHANGE_LEAD, 1);
     }
@@ -108,9 +104,9 @@ static int tear_down(void **state)
 TEST_WITH(a_node_joins_by_a_follower_and_replaces_the_leader, set_up, tear_down)
 {
     join(4, 2);
-    AWAIT(members_are("1 2 3 4s"))
+    AWAIT(&c, members_are("1 2 3 4s"));
     assert_int_equal(change(RGUARD_CHANGE_REPLACE, 1, 4, NULL), 0);
-    AWAIT(members_are("2 3 4") && NODE(1)->removals == 1)
+    AWAIT(&c, members_are("2 3 4") && NODE(1)->removals == 1);
     assert_int_equal(cluster_info(&c, 0).standing, RGUARD_STANDING_REMOVED);
     must(RGUARD_CHANGE_ADD, 1); /* it has waited */
     all_take_writes();
@@ -129,7 +125,7 @@ TEST_WITH(what_is_refused, set_up, tear_down)
     assert_int_equal(change(RGUARD_CHANGE_MOVE, 2, 0, NULL), -EINVAL);
     assert_int_equal(change(99, 2, 0, NULL), -EINVAL);
     cluster_down(&c, 2);
-    AWAIT(members_are("1 2 3-"))
+    AWAIT(&c, members_are("1 2 3-"));
     assert_int_equal(change(RGUARD_CHANGE_DEMOTE, 2, 0, NULL), RGUARD_EREFUSED);
     assert_int_equal(change(RGUARD_CHANGE_MOVE, 2, 0, NODE(4)->address), RGUARD_EREFUSED);
     assert_int_equal(change(RGUARD_CHANGE_REMOVE, 2, 0, NULL), RGUARD_EREFUSED);
@@ -140,7 +136,7 @@ TEST_WITH(what_is_refused, set_up, tear_down)
     assert_string_equal(why, "that is the last voter");
     all_take_writes();
     cluster_up(&c, 2); /* it was down when it was removed */
-    AWAIT(NODE(3)->removals == 1)
+    AWAIT(&c, NODE(3)->removals == 1);
 }
 
 /* More of them than the channel has slots. */
@@ -154,7 +150,7 @@ TEST_WITH(absent_non_voters_block_no_change, set_up, tear_down)
     must(RGUARD_CHANGE_ADD, 5);
     join(4, 1);
     must(RGUARD_CHANGE_PROMOTE, 4);
-    AWAIT(members_are("1 2 3 5s- 4"))
+    AWAIT(&c, members_are("1 2 3 5s- 4"));
 }
 
 TEST_WITH(a_member_moves_and_finds_a_leader_that_it_never_knew, set_up, tear_down)
@@ -168,7 +164,7 @@ TEST_WITH(a_member_moves_and_finds_a_leader_that_it_never_knew, set_up, tear_dow
     NODE(3)->join = NODE(2)->address;
     cluster_up(&c, 2);
     all_take_writes();
-    AWAIT(members_are("1 2 3 4"))
+    AWAIT(&c, members_are("1 2 3 4"));
 }
 
 TEST_WITH(a_leader_that_has_moved_is_found, set_up, tear_down)
@@ -177,7 +173,7 @@ TEST_WITH(a_leader_that_has_moved_is_found, set_up, tear_down)
     must(RGUARD_CHANGE_PROMOTE, 4);
     must(RGUARD_CHANGE_DEMOTE, 3);
     cluster_down(&c, 2);
-    AWAIT(members_are("1 2 3s- 4")) /* A slow close can make node 2 seem silent too. */
+    AWAIT(&c, members_are("1 2 3s- 4")); /* A slow close can make node 2 seem silent too. */
     assert_int_equal(change(RGUARD_CHANGE_MOVE, 4, 0, NODE(5)->address), 0);
     cluster_run(&c,
                 3 * c.election_ms); /* it calls for votes from where it was, and hears nothing */
@@ -195,7 +191,7 @@ TEST_WITH(a_new_node_with_a_members_id_calls_nobody, set_up, tear_down)
     assert_int_equal(change(RGUARD_CHANGE_ADD, 4, 0, NODE(5)->address), 0);
     NODE(4)->join = NODE(2)->address;
     cluster_up(&c, 3);
-    AWAIT(NODE(4)->rep->peers.query.said_elsewhere)
+    AWAIT(&c, NODE(4)->rep->peers.query.said_elsewhere);
     FOR_EACH_PEER (peer, &NODE(4)->rep->peers) {
         assert_string_equal(peer->address, "");
     }
@@ -204,13 +200,13 @@ TEST_WITH(a_new_node_with_a_members_id_calls_nobody, set_up, tear_down)
 TEST_WITH(the_next_leader_finishes_a_replacement, set_up, tear_down)
 {
     join(4, 1);
-    AWAIT(begin(RGUARD_CHANGE_REPLACE, 3, 4, NULL) == 0)
+    AWAIT(&c, begin(RGUARD_CHANGE_REPLACE, 3, 4, NULL) == 0);
     while (!rguard__conf_votes(&NODE(1)->raft.configuration, 4)) {
         uv_run(&c.loop, UV_RUN_NOWAIT);
     }
     cluster_down(&c, 0);
     assert_int_equal(outcome, RGUARD_ELOST);
-    AWAIT(members_are("1- 2 4") && NODE(3)->removals == 1)
+    AWAIT(&c, members_are("1- 2 4") && NODE(3)->removals == 1);
 }
 
 /* A leader's reply that node 3 is no member, from before what node 3 has heard since. */

@@ -349,7 +349,7 @@ static void refusing_child(struct cluster *c, bool propose)
         close(STDERR_FILENO);
     }
     signal(SIGABRT, SIG_DFL);
-    uv_loop_init(&c->loop); /* the parent's is the parent's */
+    cluster_new_loop(c);
     up_all(c);
     if (propose) {
         cluster_commit(c, 5, 1);

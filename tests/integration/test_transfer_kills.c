@@ -101,12 +101,14 @@ static int be_follower(char **args)
     for (unsigned i = 0; i < NODES; i++) {
         c.peers[i] = (struct rguard_peer){i + 1, args[1 + i]};
     }
-    uv_loop_init(&c.loop);
+    c.n = NODES;
+    c.nodes[AWAY].cluster = &c;
+    cluster_new_loop(&c);
     each_snapshot_file(note_both);
     up(AWAY);
     assert_int_equal(rguard_fp_set(args[5], args[6], NULL), 0);
     while (rguard__installing(rep(AWAY)->raft) || rguard__stores_snapshot(rep(AWAY)->raft) ||
-           t.members[0][AWAY].files.count != strtoull(args[4], NULL, 10)) {
+           t.engines[0][AWAY].count != strtoull(args[4], NULL, 10)) {
         uv_run(&c.loop, UV_RUN_ONCE);
     }
     _exit(0);
@@ -121,13 +123,11 @@ static bool dies_at(const char *site, unsigned hit)
         program, NULL};
     pid_t pid;
     int status;
-    snprintf(count, sizeof count, "%ju", (uintmax_t)t.members[0][0].files.count);
+    snprintf(count, sizeof count, "%ju", (uintmax_t)t.engines[0][0].count);
     snprintf(name, sizeof name, "%s", site);
     snprintf(program, sizeof program, "@at(%u)kill", hit);
     assert_int_equal(posix_spawn(&pid, self, NULL, NULL, args, environ), 0);
-    while (waitpid(pid, &status, WNOHANG) == 0) {
-        cluster_run(&c, 1);
-    }
+    AWAIT(&c, waitpid(pid, &status, WNOHANG) != 0);
     assert_true(status == 0 || died_of(status, SIGKILL));
     return status != 0;
 }
@@ -138,8 +138,8 @@ static uint64_t check_survivor(uint64_t before)
 {
     t.most = 0;
     come_back();
-    const uint64_t count = t.members[0][AWAY].files.count;
-    assert_true(count == before || count == t.members[0][0].files.count);
+    const uint64_t count = t.engines[0][AWAY].count;
+    assert_true(count == before || count == t.engines[0][0].count);
     assert_int_equal(names(AWAY, "tmp-*") + names(AWAY, "quarantine*"), 0);
     assert_int_equal(names(AWAY, "linked-*"), names(AWAY, "snapshot-*") * (LINKED - 1));
     down(AWAY);
@@ -153,13 +153,13 @@ static void die_at_every_step(bool cuts_power)
         "raftlog/snapshot.receive", "raftlog/link",  "raftlog/link.name", "raftlog/link.write",
         "raftlog/link.sync",        "wal/file.sync", "wal/file.rename",   "raftlog/link.sweep",
         "raftlog/snapshot.trim",    "test/sync_dir"};
-    uint64_t count = t.members[0][0].files.count;
+    uint64_t count = t.engines[0][0].count;
     assert_int_equal(sh_run("mkdir %s/synced", c.dir), 0);
     rep(0)->node.seams.chunk_bytes = 1 << 16;
     for (size_t i = 0; i < sizeof sites / sizeof *sites; i++) {
         unsigned hit = 0;
         for (bool died = true; died;) {
-            if (count == t.members[0][0].files.count) {
+            if (count == t.engines[0][0].count) {
                 miss(2);
             }
             hit = hit > 0 ? 2 * hit : 1; /* Later hits repeat the step for another file. */

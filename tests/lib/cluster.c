@@ -2,11 +2,14 @@
 #include "cluster.h"
 
 #include <glob.h>
+#include <poll.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <cmocka.h>
@@ -17,9 +20,11 @@
 #include "raftlog/replica/replica.h"
 #include "sh.h"
 
-#define SCRATCH     64u
-#define TICK_MS     50u
-#define PATIENCE_MS 30000u
+#define SCRATCH   64u
+#define NS_PER_MS UINT64_C(1000000)
+/* A turn of the loops waits at most TICK_MS for an event, and counts as at most LONGEST_TURN_MS. */
+#define TICK_MS         2
+#define LONGEST_TURN_MS 50u
 
 struct test_state
 {
@@ -148,7 +153,12 @@ static void engine_close(struct test_engine *e)
     rguard_arena_destroy(e->arenas[1]);
 }
 
-/* ---- cluster --------------------------------------------------------------------------------- */
+/* ---- starting -------------------------------------------------------------------------------- */
+
+static unsigned id_of(const struct test_node *node)
+{
+    return (unsigned)(node - node->cluster->nodes) + 1;
+}
 
 /* An error is always printed. It may be the only word on why a replica ends the process, which it does
  * by abort(), so that cmocka reports nothing. */
@@ -156,8 +166,27 @@ static void on_log(void *user, int level, const char *line)
 {
     struct test_node *node = user;
     if (node->cluster->verbose || level >= RGUARD_LOG_ERROR) {
-        fprintf(stderr, "# node %u: %s\n", (unsigned)(node - node->cluster->nodes) + 1, line);
+        fprintf(stderr, "# node %u: %s\n", id_of(node), line);
     }
+}
+
+/* Returns the folder for a cluster's directory. A container's /dev/shm is often too small. */
+static const char *parent_dir(void)
+{
+    const uint64_t enough_bytes = UINT64_C(4) << 30;
+    struct statvfs fs;
+    if (getenv("TMPDIR") != NULL) {
+        return getenv("TMPDIR");
+    }
+    const bool has_room =
+        statvfs("/dev/shm", &fs) == 0 && fs.f_bavail * fs.f_frsize >= enough_bytes;
+    return has_room && access("/dev/shm", W_OK) == 0 ? "/dev/shm" : "/tmp";
+}
+
+void cluster_new_loop(struct cluster *c)
+{
+    assert_int_equal(uv_loop_init(&c->loop), 0);
+    assert_int_equal(uv_timer_init(&c->loop, &c->tick), 0);
 }
 
 void cluster_init(struct cluster *c, unsigned n)
@@ -167,9 +196,8 @@ void cluster_init(struct cluster *c, unsigned n)
     c->election_ms = 150;
     c->heartbeat_ms = 15;
     c->verbose = getenv("RGUARD_TEST_VERBOSE") != NULL;
-    assert_int_equal(uv_loop_init(&c->loop), 0);
-    const char *tmp = getenv("TMPDIR");
-    snprintf(c->dir, sizeof c->dir, "%.60s/rguard-XXXXXX", tmp != NULL ? tmp : "/tmp");
+    cluster_new_loop(c);
+    snprintf(c->dir, sizeof c->dir, "%.60s/rguard-XXXXXX", parent_dir());
     assert_non_null(mkdtemp(c->dir));
     for (unsigned i = 0; i < n; i++) {
         struct test_node *node = &c->nodes[i];
@@ -177,9 +205,39 @@ void cluster_init(struct cluster *c, unsigned n)
         snprintf(node->address, sizeof node->address, "127.0.0.1:%u", free_port());
         snprintf(node->dir, sizeof node->dir, "%s/%u", c->dir, i + 1);
         c->peers[i] = (struct rguard_peer){i + 1, node->address};
-        char cmd[192];
-        snprintf(cmd, sizeof cmd, "mkdir -p %s", node->dir);
-        assert_int_equal(system(cmd), 0);
+        assert_int_equal(mkdir(node->dir, 0777), 0);
+    }
+}
+
+void cluster_init_hosts(struct cluster *c, unsigned n)
+{
+    cluster_init(c, n);
+    c->has_hosts = true;
+    for (unsigned i = 0; i < n; i++) {
+        assert_int_equal(uv_loop_init(&c->nodes[i].loop), 0);
+    }
+}
+
+/* Opens and starts a replica, and returns the first error. */
+static int start(struct test_node *node, const struct rguard_replica_options *o,
+                 rguard_replica **rep)
+{
+    struct cluster *c = node->cluster;
+    const int rv = rguard_replica_open(o, rep, c->why, sizeof c->why);
+    if (rv != 0) {
+        return rv;
+    }
+    /* A node's own replica runs as in a program without o.raft. The others run as with it. */
+    (*rep)->node.seams.always_stages = rep == &node->rep;
+    (*rep)->node.seams.log_budget = c->log_budget;
+    (*rep)->node.seams.log_memory = c->log_memory;
+    return rguard_replica_start(*rep, c->why, sizeof c->why);
+}
+
+static void assert_started(const struct test_node *node, int rv)
+{
+    if (rv != 0) {
+        fail_msg("start of node %u: %d %s", id_of(node), rv, node->cluster->why);
     }
 }
 
@@ -192,7 +250,6 @@ static void on_removed(void *user)
 void cluster_up(struct cluster *c, unsigned i)
 {
     struct test_node *node = &c->nodes[i];
-    char err[512] = "";
     engine_open(&node->engine);
     node->engine.ballast = c->snapshot_bytes;
     if (c->slices) {
@@ -222,78 +279,95 @@ void cluster_up(struct cluster *c, unsigned i)
     if (c->prepare != NULL) {
         c->prepare(node, &o);
     }
-    int rv = rguard_replica_open(&o, &node->rep, err, sizeof err);
-    if (rv != 0) {
-        fail_msg("open of node %u: %d %s", i + 1, rv, err);
-    }
-    node->rep->node.seams.always_stages = true; /* That is how a program without o.raft runs. */
-    node->rep->node.seams.log_budget = c->log_budget;
-    node->rep->node.seams.log_memory = c->log_memory;
-    rv = rguard_replica_start(node->rep, err, sizeof err);
-    if (rv != 0) {
-        fail_msg("start of node %u: %d %s", i + 1, rv, err);
-    }
+    assert_started(node, start(node, &o, &node->rep));
     node->up = true;
-    node->closed = false;
 }
 
-static void on_closed(void *user)
+struct rguard_host_options cluster_host_options(struct test_node *node)
+{
+    return (struct rguard_host_options){.size = sizeof(struct rguard_host_options),
+                                        .defaults = fixture_defaults(),
+                                        .loop = &node->loop,
+                                        .dir = node->dir,
+                                        .id = id_of(node),
+                                        .address = node->address,
+                                        .election_ms = node->cluster->election_ms,
+                                        .heartbeat_ms = node->cluster->heartbeat_ms,
+                                        .max_entry_bytes = 4096,
+                                        .wal_segment_bytes = 256 << 10};
+}
+
+void cluster_host_up(struct test_node *node, const struct rguard_host_options *o)
+{
+    struct cluster *c = node->cluster;
+    assert_started(node, rguard_host_open(o, &node->host, c->why, sizeof c->why));
+}
+
+int cluster_try_start(struct test_node *node, struct test_replica *r,
+                      struct rguard_replica_options o)
+{
+    o.size = sizeof o;
+    o.raft = &r->raft;
+    o.log = on_log;
+    o.log_user = node;
+    return start(node, &o, &r->rep);
+}
+
+void cluster_start(struct test_node *node, struct test_replica *r, struct rguard_replica_options o)
+{
+    assert_started(node, cluster_try_start(node, r, o));
+}
+
+/* ---- stopping -------------------------------------------------------------------------------- */
+
+static void on_node_closed(void *user)
 {
     struct test_node *node = user;
-    node->closed = true;
     node->up = false;
     node->rep = NULL;
     engine_close(&node->engine);
 }
 
+static void on_replica_closed(void *user)
+{
+    struct test_replica *r = user;
+    r->rep = NULL;
+}
+
+static void on_host_closed(void *user)
+{
+    struct test_node *node = user;
+    node->host = NULL;
+}
+
+void cluster_stop(struct cluster *c, struct test_replica *r)
+{
+    rguard_replica_close(r->rep, on_replica_closed, r);
+    AWAIT(c, r->rep == NULL);
+}
+
+static void host_down(struct cluster *c, struct test_node *node)
+{
+    node->stands_still = false;
+    for (struct test_replica *r = node->groups; r <= node->groups + CLUSTER_GROUPS; r++) {
+        if (r->rep != NULL) {
+            rguard_replica_close(r->rep, on_replica_closed, r);
+        }
+    }
+    AWAIT(c, rguard_host_close(node->host, on_host_closed, node) == 0);
+    AWAIT(c, node->host == NULL && !uv_loop_alive(&node->loop));
+}
+
 void cluster_down(struct cluster *c, unsigned i)
 {
     struct test_node *node = &c->nodes[i];
-    if (!node->up) {
-        return;
+    if (node->up) {
+        rguard_replica_close(node->rep, on_node_closed, node);
+        AWAIT(c, !node->up);
     }
-    rguard_replica_close(node->rep, on_closed, node);
-    uint64_t end = uv_hrtime() + 5000000000u;
-    while (!node->closed && uv_hrtime() < end) {
-        uv_run(&c->loop, UV_RUN_ONCE);
+    if (node->host != NULL) {
+        host_down(c, node);
     }
-    assert_true(node->closed);
-}
-
-static void on_tick(uv_timer_t *t)
-{
-    unsigned *left = t->data;
-    *left -= *left > 0;
-}
-
-/* Runs the loop for @ticks times @tick_ms, or until @done. The loop does not run again after @done
- * has been found true, so the caller sees the state that it has waited for. */
-static bool run_for(struct cluster *c, bool (*done)(struct cluster *), unsigned ticks,
-                    unsigned tick_ms)
-{
-    uv_timer_t *timer = malloc(sizeof *timer);
-    bool reached;
-    uv_timer_init(&c->loop, timer);
-    timer->data = &ticks;
-    uv_update_time(&c->loop);
-    uv_timer_start(timer, on_tick, tick_ms, tick_ms);
-    while (!(reached = done != NULL && done(c)) && ticks > 0) {
-        uv_run(&c->loop, UV_RUN_ONCE);
-    }
-    uv_close((uv_handle_t *)timer, (uv_close_cb)(void (*)(void))free);
-    return reached;
-}
-
-/* Time is counted in ticks, so a stall of the process costs only one tick, however long it is. */
-bool cluster_until(struct cluster *c, bool (*done)(struct cluster *), unsigned ms)
-{
-    return run_for(c, done, (ms + TICK_MS - 1) / TICK_MS, TICK_MS);
-}
-
-void cluster_run(struct cluster *c, unsigned ms)
-{
-    (void)run_for(c, NULL, 1, ms);
-    uv_run(&c->loop, UV_RUN_NOWAIT);
 }
 
 void cluster_destroy(struct cluster *c)
@@ -301,10 +375,86 @@ void cluster_destroy(struct cluster *c)
     for (unsigned i = 0; i < c->n; i++) {
         cluster_down(c, i);
     }
+    for (unsigned i = 0; c->has_hosts && i < c->n; i++) {
+        assert_int_equal(uv_loop_close(&c->nodes[i].loop), 0);
+    }
+    uv_close((uv_handle_t *)&c->tick, NULL);
     uv_run(&c->loop, UV_RUN_DEFAULT);
     assert_int_equal(uv_loop_close(&c->loop), 0);
     assert_int_equal(sh_remove_dir(c->dir), 0);
 }
+
+/* ---- running and waiting --------------------------------------------------------------------- */
+
+static void on_tick(uv_timer_t *tick)
+{
+    (void)tick;
+}
+
+static void turn_shared_loop(struct cluster *c, int wait_ms)
+{
+    uv_timer_start(&c->tick, on_tick, (uint64_t)wait_ms, (uint64_t)wait_ms);
+    uv_run(&c->loop, wait_ms > 0 ? UV_RUN_ONCE : UV_RUN_NOWAIT);
+    uv_timer_stop(&c->tick);
+}
+
+/* No loop may wait by itself, since another may have work. So this waits for them all at once. */
+static void turn_host_loops(struct cluster *c, int wait_ms)
+{
+    struct pollfd fds[CLUSTER_MAX];
+    nfds_t n_fds = 0;
+    for (struct test_node *node = c->nodes; node < c->nodes + c->n; node++) {
+        if (!node->stands_still && uv_loop_alive(&node->loop)) {
+            uv_update_time(&node->loop);
+            const int due_ms = uv_backend_timeout(&node->loop);
+            wait_ms = due_ms >= 0 && due_ms < wait_ms ? due_ms : wait_ms;
+            fds[n_fds++] = (struct pollfd){.fd = uv_backend_fd(&node->loop), .events = POLLIN};
+        }
+    }
+    (void)poll(fds, n_fds, wait_ms);
+    for (struct test_node *node = c->nodes; node < c->nodes + c->n; node++) {
+        if (!node->stands_still) {
+            uv_run(&node->loop, UV_RUN_NOWAIT);
+        }
+    }
+}
+
+static uint64_t turn(struct cluster *c, int wait_ms)
+{
+    const uint64_t began_ns = uv_hrtime(), longest_ns = LONGEST_TURN_MS * NS_PER_MS;
+    if (c->has_hosts) {
+        turn_host_loops(c, wait_ms);
+    } else {
+        turn_shared_loop(c, wait_ms);
+    }
+    const uint64_t took_ns = uv_hrtime() - began_ns;
+    return took_ns < longest_ns ? took_ns : longest_ns;
+}
+
+uint64_t cluster_turn(struct cluster *c)
+{
+    return turn(c, TICK_MS);
+}
+
+bool cluster_until(struct cluster *c, bool (*done)(struct cluster *), unsigned ms)
+{
+    for (uint64_t waited_ns = 0; !done(c); waited_ns += cluster_turn(c)) {
+        if (waited_ns > ms * NS_PER_MS) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void cluster_run(struct cluster *c, unsigned ms)
+{
+    for (uint64_t ran_ns = 0; ran_ns < ms * NS_PER_MS;) {
+        ran_ns += cluster_turn(c);
+    }
+    (void)turn(c, 0);
+}
+
+/* ---- the replicas of cluster_up() ------------------------------------------------------------ */
 
 struct rguard_replica_info cluster_info(struct cluster *c, unsigned i)
 {
@@ -337,7 +487,7 @@ bool cluster_has_leader(struct cluster *c)
 
 unsigned cluster_await_leader(struct cluster *c)
 {
-    assert_true(cluster_until(c, cluster_has_leader, PATIENCE_MS));
+    AWAIT(c, cluster_has_leader(c));
     return (unsigned)cluster_leader(c);
 }
 
@@ -371,10 +521,8 @@ bool cluster_alike(struct cluster *c)
 
 struct batch
 {
-    unsigned expected, answered, acked;
+    unsigned answered, acked;
 };
-
-static struct batch *batch_now;
 
 static void on_applied(void *user, int status, void *result, uint64_t index)
 {
@@ -383,12 +531,6 @@ static void on_applied(void *user, int status, void *result, uint64_t index)
     (void)index;
     b->answered++;
     b->acked += status == 0;
-}
-
-static bool batch_done(struct cluster *c)
-{
-    (void)c;
-    return batch_now->answered == batch_now->expected;
 }
 
 unsigned cluster_propose(struct cluster *c, unsigned i, unsigned n, uint64_t value,
@@ -414,9 +556,7 @@ unsigned cluster_write(struct cluster *c, unsigned n, uint64_t value)
         return 0;
     }
     unsigned accepted = cluster_propose(c, (unsigned)leader, n, value, on_applied, &b);
-    b.expected = accepted;
-    batch_now = &b;
-    assert_true(cluster_until(c, batch_done, PATIENCE_MS));
+    AWAIT(c, b.answered == accepted);
     c->acked += b.acked;
     c->lost += accepted - b.acked;
     return b.acked;
@@ -450,8 +590,9 @@ static bool all_have_two_snapshots(struct cluster *c)
 void cluster_commit_snapshots(struct cluster *c, uint64_t value)
 {
     assert_true(c->snapshot_threshold > 0);
-    for (unsigned tries = 0; !cluster_until(c, all_have_two_snapshots, TICK_MS); tries++) {
-        assert_true(tries < PATIENCE_MS / TICK_MS);
+    const unsigned pause_ms = 50;
+    for (unsigned tries = 0; !cluster_until(c, all_have_two_snapshots, pause_ms); tries++) {
+        assert_true(tries < CLUSTER_PATIENCE_MS / pause_ms);
         cluster_commit(c, c->snapshot_threshold, value);
     }
 }

@@ -2,19 +2,29 @@
 #ifndef RGUARD_TEST_CLUSTER_H
 #define RGUARD_TEST_CLUSTER_H
 
+#include <raftguard/host.h>
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
 #include "defaults.h"
 
-/* This fixture runs up to five real replicas in one process and one loop, on loopback and in a
- * temporary directory. libraft, the log, sockets, arenas and the fault handler are all real.
+/* This is the harness for real replicas inside a test's process. It runs up to five nodes, on
+ * loopback and in a temporary directory. libraft, the log, sockets, arenas and the fault handler
+ * are all real. A node is one of two things:
  *
- * The engine is a counter, with its state in a packed slot and a scratch buffer in a guarded one.
- * The failpoint test/apply mutates the scratch buffer. The engine refuses a command of less than 8
- * bytes. */
+ *   - A replica (cluster_init, cluster_up). All of them share one loop.
+ *   - A multi-Raft host with a replica of each of its groups (cluster_init_hosts, cluster_host_up,
+ *     cluster_start). Each host has a loop of its own, so that one can stand still.
+ *
+ * The engine of cluster_up() is a counter, with its state in a packed slot and a scratch buffer in
+ * a guarded one. The failpoint test/apply mutates the scratch buffer. The engine refuses a command
+ * of less than 8 bytes. files_cluster.h and groups.h bring other engines. */
 
 #define CLUSTER_MAX 5
+/* The groups of a host have numbers from 1 to this. */
+#define CLUSTER_GROUPS 12
+/* AWAIT() fails the test after so long. */
+#define CLUSTER_PATIENCE_MS 30000u
 /* A request that a change of leader may refuse or undo is tried this often. */
 #define CLUSTER_TRIES 200
 
@@ -30,6 +40,13 @@ struct test_engine
     size_t frozen_read;
 };
 
+/* This is a replica beside the node's own. @rep is NULL while it is closed. */
+struct test_replica
+{
+    struct raft raft;
+    rguard_replica *rep;
+};
+
 struct test_node
 {
     struct cluster *cluster;
@@ -40,12 +57,20 @@ struct test_node
     /* If this is set, the node joins through that address and gets no list of peers. */
     const char *join;
     unsigned removals; /* This counts the calls of the `removed` callback. */
-    bool up, closed;
+    bool up;           /* The node's own replica is open. */
+
+    /* These are only for a host. */
+    uv_loop_t loop;
+    bool stands_still; /* Its loop does not run. */
+    rguard_host *host; /* This is NULL while the host is closed. */
+    struct test_replica groups[CLUSTER_GROUPS + 1];
 };
 
 struct cluster
 {
     uv_loop_t loop;
+    uv_timer_t tick; /* It wakes the loop, so that a test can look at its condition. */
+    bool has_hosts;
     unsigned n, election_ms, heartbeat_ms, snapshot_threshold, snapshot_trailing;
     unsigned spare;        /* This many nodes, the last ones, are not in the list of peers. */
     size_t command_bytes;  /* Each command is padded to this size. */
@@ -62,22 +87,61 @@ struct cluster
     bool read_done;
     int read_status;
     bool verbose;
+    char why[512]; /* This says why the last open or start has failed. */
 };
 
-/* Prepares the ports and directories of @n nodes, and starts none of them. */
+/* ---- starting and stopping ------------------------------------------------------------------- */
+
+/* Prepares the ports and directories of @n nodes, and starts none of them. The directories are below
+ * $TMPDIR if that is set, and else in memory, where no other program's writes can stall them. */
 void cluster_init(struct cluster *c, unsigned n);
+/* Does the same for @n hosts. */
+void cluster_init_hosts(struct cluster *c, unsigned n);
+/* Gives @c a new loop. A child process needs that before it runs nodes of its parent's cluster. */
+void cluster_new_loop(struct cluster *c);
+
 /* Opens and starts node @i, and fails the test on an error. */
 void cluster_up(struct cluster *c, unsigned i);
-void cluster_down(struct cluster *c,
-                  unsigned i); /* Closes node @i cleanly, and runs the loop until that is done. */
-/* Closes all nodes and the loop, and removes the directories. */
+/* Returns the usual options of the host @node, and opens it with the options @o. */
+struct rguard_host_options cluster_host_options(struct test_node *node);
+void cluster_host_up(struct test_node *node, const struct rguard_host_options *o);
+/* Opens and starts @r, which logs as a part of @node. The options need no size, raft or log.
+ * cluster_start() fails the test on an error. cluster_try_start() returns it, and @r must then be
+ * stopped if it is open. */
+void cluster_start(struct test_node *node, struct test_replica *r, struct rguard_replica_options o);
+int cluster_try_start(struct test_node *node, struct test_replica *r,
+                      struct rguard_replica_options o);
+
+/* Closes @r cleanly, and runs the loops until that is done. */
+void cluster_stop(struct cluster *c, struct test_replica *r);
+/* Does the same with node @i: with its replica, or with its groups and its host. */
+void cluster_down(struct cluster *c, unsigned i);
+/* Closes all nodes and the loops, and removes the directories. */
 void cluster_destroy(struct cluster *c);
 
-/* Runs the loop until @done, for at most @ms, and returns false on a timeout. Time in which the
- * process was stalled hardly counts. */
+/* ---- running and waiting --------------------------------------------------------------------- */
+
+/* In all of these, time in which the process was stalled hardly counts. The loops do not run again
+ * once a condition is true, so the caller sees the state that it has waited for. */
+
+/* Runs the loops of the cluster @c until @condition is true, and fails the test if it never is. */
+#define AWAIT(c, condition)                                                          \
+    do {                                                                             \
+        for (uint64_t waited_ns_ = 0; !(condition); waited_ns_ += cluster_turn(c)) { \
+            if (waited_ns_ > CLUSTER_PATIENCE_MS * UINT64_C(1000000)) {              \
+                fail_msg("never: %s", #condition);                                   \
+            }                                                                        \
+        }                                                                            \
+    } while (0)
+
+/* Runs the loops until @done, for at most @ms, and returns false on a timeout. */
 bool cluster_until(struct cluster *c, bool (*done)(struct cluster *c), unsigned ms);
-/* Runs the loop for @ms. */
+/* Runs the loops for @ms. This is for showing that something does not happen. */
 void cluster_run(struct cluster *c, unsigned ms);
+/* Runs each loop once, after a short wait for an event. Returns how many nanoseconds that counts. */
+uint64_t cluster_turn(struct cluster *c);
+
+/* ---- the replicas of cluster_up() ------------------------------------------------------------ */
 
 /* Returns the index of the leader of the highest term, or -1. */
 int cluster_leader(struct cluster *c);

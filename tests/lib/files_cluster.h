@@ -2,44 +2,28 @@
 #ifndef RGUARD_TEST_FILES_CLUSTER_H
 #define RGUARD_TEST_FILES_CLUSTER_H
 
-/* This fixture runs three real replicas of files_engine.h in one process, or three hosts with many
- * groups after setup_groups(). All have a snapshot, and then the member AWAY is closed. The
- * fixture counts the bytes of snapshots that it is sent, and can hold them back or lose some. */
+/* This fixture has the harness of cluster.h run the engine of files_engine.h: on three replicas, or
+ * on three hosts with many groups after setup_groups(). All have a snapshot, and then the member
+ * AWAY is closed. The fixture counts the bytes of snapshots that it is sent, and can hold them back
+ * or lose some. Here the groups are counted from 0. */
 #include <glob.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
 
 #include "cluster.h"
 #include "files_engine.h"
 #include "shell.h"
+#include "unit.h"
 
 #include <raftguard/failpoint.h>
-#include <raftguard/host.h>
-
-#include <cmocka.h>
 
 enum { NODES = 3, AWAY = 2, GROUPS = 10, CHUNK = 3000, LINKED = FILES_TABLES + 2 };
 
-#define UNTIL(condition)                              \
-    for (unsigned tries = 0; !(condition); tries++) { \
-        assert_true(tries < 20000);                   \
-        cluster_run(&c, 1);                           \
-    }
-
-static struct cluster c; /* This has the loop, the addresses and the directories. */
+static struct cluster c;
 static const struct rguard_channel_ops *real;
 static struct rguard_channel_ops watched;
 
 static struct
 {
-    struct member
-    {
-        struct raft raft;
-        struct files_engine files;
-        rguard_replica *rep;
-    } members[GROUPS][NODES];
-    rguard_host *hosts[NODES];
+    struct files_engine engines[GROUPS][NODES];
     unsigned groups;
     size_t chunk;
     uint64_t sent, listed; /* So many bytes of data, and of lists, have been sent. */
@@ -52,9 +36,15 @@ static struct
     } run;
 } t;
 
+/* Returns the replica of @group on node @i, or NULL if it is closed. */
+static inline rguard_replica *member(unsigned group, unsigned i)
+{
+    return c.has_hosts ? c.nodes[i].groups[group + 1].rep : c.nodes[i].rep;
+}
+
 static inline rguard_replica *rep(unsigned i)
 {
-    return t.members[0][i].rep;
+    return member(0, i);
 }
 
 /* Returns how many of the @len bytes at the offset @at of the snapshot at @index count as sent. A
@@ -91,125 +81,107 @@ static inline int watch_send(struct rguard_channel *ch, uint64_t peer, uint16_t 
     return real->send(ch, peer, type, iov, n, sent, user);
 }
 
-static inline void say(void *user, int level, const char *line)
+static inline void set_options(struct test_node *node, struct rguard_replica_options *o)
 {
-    if (c.verbose || level >= RGUARD_LOG_ERROR) {
-        fprintf(stderr, "# node %u: %s\n", ((const struct member *)user)->files.id, line);
+    o->engine = &t.engines[0][node - c.nodes].engine;
+    o->policy = RGUARD_POLICY_ABORT;
+    o->election_ms = node == c.nodes ? 50 : 60000;
+    o->heartbeat_ms = 5;
+    o->scrub_bytes_per_second = UINT64_MAX;
+    o->wal_segment_bytes = 1u << 18;
+    o->max_entry_bytes = 4096;
+}
+
+static inline void host_up(struct test_node *node)
+{
+    const struct rguard_host_options o = cluster_host_options(node);
+    cluster_host_up(node, &o);
+    for (unsigned g = 0; g < t.groups; g++) {
+        cluster_start(
+            node, &node->groups[g + 1],
+            (struct rguard_replica_options){.defaults = fixture_defaults(),
+                                            .host = node->host,
+                                            .group = g + 1,
+                                            .peers = c.peers,
+                                            .n_peers = NODES,
+                                            .engine = &t.engines[g][node - c.nodes].engine,
+                                            .snapshot_threshold = c.snapshot_threshold,
+                                            .snapshot_trailing = c.snapshot_trailing});
     }
 }
 
-static inline void open_member(struct member *m, unsigned i, unsigned group)
-{
-    char why[512] = "";
-    files_engine_init(&m->files, c.dir, i + 1, group);
-    struct rguard_replica_options o = {.size = sizeof o,
-                                       .defaults = fixture_defaults(),
-                                       .raft = &m->raft,
-                                       .peers = c.peers,
-                                       .n_peers = NODES,
-                                       .engine = &m->files.engine,
-                                       .snapshot_threshold = 100000,
-                                       .snapshot_trailing = 2,
-                                       .log = say,
-                                       .log_user = m,
-                                       .host = t.hosts[i]};
-    if (o.host != NULL) {
-        o.group = group + 1;
-    } else {
-        o.loop = &c.loop;
-        o.dir = c.nodes[i].dir;
-        o.id = i + 1;
-        o.address = c.nodes[i].address;
-        o.election_ms = i == 0 ? 50 : 60000;
-        o.heartbeat_ms = 5;
-        o.scrub_bytes_per_second = UINT64_MAX;
-        o.wal_segment_bytes = 1u << 18;
-        o.max_entry_bytes = 4096;
-    }
-    if (rguard_replica_open(&o, &m->rep, why, sizeof why) != 0 ||
-        rguard_replica_start(m->rep, why, sizeof why) != 0) {
-        fail_msg("node %u: %s", i + 1, why);
-    }
-    real = m->rep->node.net;
-    watched = *real;
-    watched.send = watch_send;
-    m->rep->node.net = &watched;
-    m->rep->node.seams.chunk_bytes = t.chunk;
-}
-
+/* Starts node @i with empty engines, and watches what it sends. */
 static inline void up(unsigned i)
 {
-    const struct rguard_host_options o = {.size = sizeof o,
-                                          .defaults = fixture_defaults(),
-                                          .loop = &c.loop,
-                                          .dir = c.nodes[i].dir,
-                                          .id = i + 1,
-                                          .address = c.nodes[i].address,
-                                          .election_ms = 300,
-                                          .heartbeat_ms = 15,
-                                          .max_entry_bytes = 4096,
-                                          .wal_segment_bytes = 1u << 18};
-    if (t.groups > 1) {
-        assert_int_equal(rguard_host_open(&o, &t.hosts[i], NULL, 0), 0);
+    for (unsigned g = 0; g < t.groups; g++) {
+        files_engine_init(&t.engines[g][i], c.dir, i + 1, g);
+    }
+    c.snapshot_threshold = 100000;
+    c.snapshot_trailing = 2;
+    c.prepare = set_options;
+    if (c.has_hosts) {
+        host_up(&c.nodes[i]);
+    } else {
+        cluster_up(&c, i);
     }
     for (unsigned g = 0; g < t.groups; g++) {
-        open_member(&t.members[g][i], i, g);
+        real = member(g, i)->node.net;
+        watched = *real;
+        watched.send = watch_send;
+        member(g, i)->node.net = &watched;
+        member(g, i)->node.seams.chunk_bytes = t.chunk;
     }
-}
-
-static inline void member_closed(void *user)
-{
-    ((struct member *)user)->rep = NULL;
-}
-
-static inline void host_closed(void *user)
-{
-    *(rguard_host **)user = NULL;
 }
 
 static inline void down(unsigned i)
 {
     for (unsigned g = 0; g < t.groups; g++) {
-        struct member *m = &t.members[g][i];
-        if (m->rep != NULL) {
-            m->rep->node.opt.election_ms = 2; /* Nobody waits for a successor. */
-            rguard_replica_close(m->rep, member_closed, m);
+        if (member(g, i) != NULL) {
+            member(g, i)->node.opt.election_ms = 2; /* Nobody waits for a successor. */
         }
     }
-    for (unsigned g = 0; g < t.groups; g++) {
-        UNTIL(t.members[g][i].rep == NULL)
-    }
-    if (t.hosts[i] != NULL) {
-        assert_int_equal(rguard_host_close(t.hosts[i], host_closed, &t.hosts[i]), 0);
-        UNTIL(t.hosts[i] == NULL)
-    }
+    cluster_down(&c, i);
 }
 
-static inline struct member *leader_of(unsigned group)
+/* Returns the index of the node that leads @group, or NODES. */
+static inline unsigned leader_of(unsigned group)
 {
-    for (struct member *m = t.members[group]; m < t.members[group] + NODES; m++) {
-        if (m->rep != NULL && rguard__leads(&m->raft)) {
-            return m;
-        }
+    unsigned i = 0;
+    while (i < NODES && (member(group, i) == NULL || !rguard__leads(member(group, i)->raft))) {
+        i++;
     }
-    return NULL;
+    return i;
+}
+
+static inline struct rguard_replica_info info_of(rguard_replica *r)
+{
+    struct rguard_replica_info info = {.size = sizeof info};
+    assert_int_equal(rguard_replica_info(r, &info), 0);
+    return info;
+}
+
+static inline bool moves_a_snapshot(const rguard_replica *r)
+{
+    return rguard__stores_snapshot(r->raft) || rguard__installing(r->raft) ||
+           r->transfers.senders != NULL || r->transfers.receiver != NULL;
 }
 
 /* Tells whether each group has a leader, whose whole log each running member has applied. */
 static inline bool is_calm(void)
 {
-    for (unsigned i = 0; i < t.groups * NODES; i++) {
-        struct member *m = &t.members[i / NODES][i % NODES], *leader = leader_of(i / NODES);
-        struct rguard_replica_info info = {.size = sizeof info};
-        if (leader == NULL || rguard_replica_info(leader->rep, &info) != 0 || info.cluster == 0) {
+    for (unsigned g = 0; g < t.groups; g++) {
+        const unsigned leader = leader_of(g);
+        if (leader == NODES) {
             return false;
         }
-        if (m->rep != NULL &&
-            (rguard__applied(&m->raft) != info.last_index ||
-             m->files.count != leader->files.count || rguard__stores_snapshot(&m->raft) ||
-             rguard__installing(&m->raft) || m->rep->transfers.senders != NULL ||
-             m->rep->transfers.receiver != NULL)) {
-            return false;
+        const struct rguard_replica_info info = info_of(member(g, leader));
+        for (unsigned i = 0; i < NODES; i++) {
+            const rguard_replica *r = member(g, i);
+            if (r != NULL &&
+                (info.cluster == 0 || rguard__applied(r->raft) != info.last_index ||
+                 t.engines[g][i].count != t.engines[g][leader].count || moves_a_snapshot(r))) {
+                return false;
+            }
         }
     }
     return true;
@@ -225,13 +197,11 @@ static inline bool write_up_to(uint64_t count)
 {
     bool is_done = true;
     for (unsigned g = 0; g < t.groups; g++) {
-        struct member *m = leader_of(g);
-        struct rguard_replica_info info = {.size = sizeof info};
-        is_done = is_done && m != NULL && m->files.count >= count;
-        if (m != NULL && rguard_replica_info(m->rep, &info) == 0 &&
-            rguard__applied(&m->raft) == info.last_index) {
-            for (uint64_t n = m->files.count; n < count; n++) {
-                (void)rguard_propose(m->rep, &n, sizeof n, ignore, NULL);
+        const unsigned i = leader_of(g);
+        is_done = is_done && i < NODES && t.engines[g][i].count >= count;
+        if (i < NODES && rguard__applied(member(g, i)->raft) == info_of(member(g, i)).last_index) {
+            for (uint64_t n = t.engines[g][i].count; n < count; n++) {
+                (void)rguard_propose(member(g, i), &n, sizeof n, ignore, NULL);
             }
         }
     }
@@ -243,11 +213,12 @@ static inline bool snapshot_at(uint64_t count, unsigned nodes)
 {
     bool is_done = true;
     for (unsigned i = 0; i < t.groups * nodes; i++) {
-        struct member *m = &t.members[i / nodes][i % nodes];
-        const bool has = m->files.viewed == count && !rguard__stores_snapshot(&m->raft) &&
-                         rguard__snapshot_index(&m->raft) == rguard__applied(&m->raft);
-        if (!has && m->files.count == count) {
-            (void)rguard_replica_snapshot(m->rep, NULL, NULL);
+        rguard_replica *r = member(i / nodes, i % nodes);
+        const struct files_engine *e = &t.engines[i / nodes][i % nodes];
+        const bool has = e->viewed == count && !rguard__stores_snapshot(r->raft) &&
+                         rguard__snapshot_index(r->raft) == rguard__applied(r->raft);
+        if (!has && e->count == count) {
+            (void)rguard_replica_snapshot(r, NULL, NULL);
         }
         is_done = is_done && has;
     }
@@ -257,9 +228,9 @@ static inline bool snapshot_at(uint64_t count, unsigned nodes)
 /* Writes @entries more, after which the first @nodes take a snapshot. */
 static inline void advance(unsigned entries, unsigned nodes)
 {
-    const uint64_t count = t.members[0][0].files.count + entries;
-    UNTIL(write_up_to(count))
-    UNTIL(snapshot_at(count, nodes))
+    const uint64_t count = t.engines[0][0].count + entries;
+    AWAIT(&c, write_up_to(count));
+    AWAIT(&c, snapshot_at(count, nodes));
 }
 
 /* The member that is away misses so many @tables, and the log leaves it behind. */
@@ -277,11 +248,16 @@ static inline void begin(unsigned groups)
     t.groups = groups;
     t.chunk = CHUNK;
     t.most = UINT64_MAX;
-    cluster_init(&c, NODES);
+    if (groups > 1) {
+        cluster_init_hosts(&c, NODES);
+        c.election_ms = 300;
+    } else {
+        cluster_init(&c, NODES);
+    }
     for (unsigned i = 0; i < NODES; i++) {
         up(i);
     }
-    UNTIL(is_calm())
+    AWAIT(&c, is_calm());
     if (groups == 1) {
         raft_set_election_timeout(rep(0)->raft, 60000); /* However slow the machine, it stays. */
         rep(0)->node.opt.election_ms = 60000;
@@ -341,7 +317,7 @@ static inline void come_back(void)
 static inline void finish(void)
 {
     t.most = UINT64_MAX;
-    UNTIL(is_calm())
+    AWAIT(&c, is_calm());
     assert_int_equal(names(AWAY, "tmp-*"), 0);
     assert_true(names(AWAY, "linked-*") <= names(AWAY, "snapshot-*") * LINKED);
 }

@@ -1,51 +1,41 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This fixture runs real multi-Raft hosts with TLS, in one process. Each has a loop of its own, so
- * that one can stall. */
+/* This fixture has the harness of cluster.h run four multi-Raft hosts with TLS, of which three are
+ * founders. The engine of a group keeps the last value that was set, and that is its digest. */
 #ifndef RGUARD_TEST_GROUPS_H
 #define RGUARD_TEST_GROUPS_H
 
 #include "guard/support/sanitizers.h"
 #include "raftlog/multiraft/multiraft.h"
 
-#include <arpa/inet.h>
-#include <setjmp.h>
-#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <cmocka.h>
-
-#include "defaults.h"
+#include "cluster.h"
 #include "ports.h"
 #include "raftlog/replica/replica.h"
 #include "sh.h"
+#include "unit.h"
 
-enum { HOSTS = 4, FOUNDERS = 3, GROUPS = 12, PATIENCE_S = 40 };
+enum { HOSTS = 4, FOUNDERS = 3, GROUPS = CLUSTER_GROUPS };
 
+/* This is the engine of one replica. */
 struct shard
 {
-    struct raft raft;
     struct rguard_engine engine;
-    rguard_replica *rep;
     rguard_arena *arena;
     uint64_t *value;
     bool overruns;
 };
 
-static struct machine
-{
-    uv_loop_t loop;
-    rguard_host *host;
-    char dir[300], address[32];
-    bool stands_still;
-    struct shard shards[GROUPS + 1];
-} machines[HOSTS];
+static struct cluster cluster;
+static struct test_node *const machines = cluster.nodes;
+static const struct rguard_peer *const founders = cluster.peers;
+static struct shard shards[HOSTS][GROUPS + 1];
+static char key[128];
 
-static char top[256], key[300], why[256];
-static struct rguard_peer founders[FOUNDERS];
-static size_t snapshot_bytes;
+#define UNTIL(condition) AWAIT(&cluster, condition)
 
 /* ---- an engine that keeps the last value ---- */
 
@@ -72,7 +62,7 @@ static inline int apply(void *user, uint64_t index, const void *cmd, size_t len,
 
 static inline int snapshot(void *user, void **data, size_t *len)
 {
-    *len = snapshot_bytes;
+    *len = cluster.snapshot_bytes;
     *data = memcpy(calloc(1, *len), ((struct shard *)user)->value, 8);
     return 0;
 }
@@ -91,69 +81,21 @@ static inline uint64_t digest(void *user)
     return *((struct shard *)user)->value;
 }
 
-/* ---- machines ---- */
-
-static inline void run_loops(void)
+static inline void close_shard(struct shard *s)
 {
-    for (struct machine *m = machines; m < machines + HOSTS; m++) {
-        if (!m->stands_still) {
-            uv_run(&m->loop, UV_RUN_NOWAIT);
-        }
+    if (s->arena != NULL) {
+        rguard_arena_destroy(s->arena);
     }
-    usleep(200);
+    *s = (struct shard){0};
 }
 
-#define UNTIL(condition)                                                  \
-    for (time_t end = time(NULL) + PATIENCE_S; !(condition); run_loops()) \
-        if (time(NULL) > end)                                             \
-    fail_msg("never: %s", #condition)
-
-static inline void run_beats(const struct machine *m, unsigned n)
-{
-    const uint64_t last = m->host->beats + n;
-    UNTIL(m->host->beats >= last);
-}
-
-/* The address has a free port, on a loopback address that no other process uses. */
-static inline void make_address(char address[32])
-{
-    const struct in_addr host = {htonl(0x7f400000u + (unsigned)getpid())};
-    snprintf(address, 32, "%s:%u", inet_ntoa(host), free_port());
-}
-
-static inline struct rguard_host_options host_options(struct machine *m)
-{
-    return (struct rguard_host_options){.size = sizeof(struct rguard_host_options),
-                                        .defaults = fixture_defaults(),
-                                        .loop = &m->loop,
-                                        .dir = m->dir,
-                                        .id = (uint64_t)(m - machines) + 1,
-                                        .address = m->address,
-                                        .election_ms = 200,
-                                        .heartbeat_ms = 20,
-                                        .max_entry_bytes = 4096,
-                                        .wal_segment_bytes = 256 << 10,
-                                        .key_file = key};
-}
-
-static inline void open_host(struct machine *m)
-{
-    const struct rguard_host_options o = host_options(m);
-    assert_int_equal(rguard_host_open(&o, &m->host, why, sizeof why), 0);
-}
-
-static inline void say(void *user, int level, const char *line)
-{
-    (void)user;
-    if (level == RGUARD_LOG_ERROR) {
-        fprintf(stderr, "# %s\n", line);
-    }
-}
-
-static inline int try_to_open(struct shard *s, struct rguard_replica_options o)
+/* Empties @s, and returns the options @o with it as their engine. */
+static inline struct rguard_replica_options with_shard(struct shard *s,
+                                                       struct rguard_replica_options o)
 {
     const struct rguard_arena_options memory = {
         .size = sizeof memory, .bytes = 1 << 16, .slots = RGUARD_SLOTS_GUARDED};
+    close_shard(s);
     s->engine = (struct rguard_engine){.size = sizeof s->engine,
                                        .user = s,
                                        .apply = apply,
@@ -164,70 +106,79 @@ static inline int try_to_open(struct shard *s, struct rguard_replica_options o)
                                        .n_arenas = 1};
     assert_int_equal(rguard_arena_create(&memory, &s->arena), 0);
     restore(s, NULL, 0);
-    o.size = sizeof o;
-    o.log = say;
-    o.raft = &s->raft;
     o.engine = &s->engine;
     o.policy = RGUARD_POLICY_REWIND;
     o.snapshot_threshold = 16;
     o.snapshot_trailing = 2;
-    int rv = rguard_replica_open(&o, &s->rep, why, sizeof why);
-    return rv != 0 ? rv : rguard_replica_start(s->rep, why, sizeof why);
+    return o;
 }
 
-static inline void open_replica(struct shard *s, struct rguard_replica_options o)
+/* ---- machines ---- */
+
+static inline void run_beats(const struct test_node *m, unsigned n)
 {
-    if (try_to_open(s, o) != 0) {
-        fail_msg("%s", why);
-    }
+    const uint64_t last = m->host->beats + n;
+    UNTIL(m->host->beats >= last);
 }
 
-static inline void open_group(struct machine *m, uint64_t g)
+static inline struct rguard_host_options host_options(struct test_node *m)
 {
-    struct rguard_replica_options o = {.host = m->host, .group = g, .peers = founders};
+    struct rguard_host_options o = cluster_host_options(m);
+    o.key_file = key;
+    return o;
+}
+
+static inline void open_host(struct test_node *m)
+{
+    const struct rguard_host_options o = host_options(m);
+    cluster_host_up(m, &o);
+}
+
+static inline void close_host(struct test_node *m)
+{
+    cluster_down(&cluster, (unsigned)(m - machines));
+}
+
+static inline struct shard *shard_of(const struct test_node *m, uint64_t g)
+{
+    return &shards[m - machines][g];
+}
+
+/* Starts the group o.group on @m. */
+static inline void open_replica(struct test_node *m, struct rguard_replica_options o)
+{
+    o.host = m->host;
+    cluster_start(m, &m->groups[o.group], with_shard(shard_of(m, o.group), o));
+}
+
+/* Starts the group @g on a founder, or has another host join it. */
+static inline void open_group(struct test_node *m, uint64_t g)
+{
+    struct rguard_replica_options o = {.group = g, .peers = founders};
     o.n_peers = m < machines + FOUNDERS ? FOUNDERS : 0;
     o.join = o.n_peers == 0 ? machines[0].address : NULL;
-    open_replica(&m->shards[g], o);
+    open_replica(m, o);
 }
 
-static inline void on_closed(void *user)
+static inline void close_group(struct test_node *m, uint64_t g)
 {
-    struct shard *s = user;
-    rguard_arena_destroy(s->arena);
-    s->rep = NULL;
-}
-
-static inline void close_replica(struct shard *s)
-{
-    rguard_replica_close(s->rep, on_closed, s);
-    UNTIL(s->rep == NULL);
-}
-
-static inline void close_host(struct machine *m)
-{
-    for (struct shard *s = m->shards; s <= m->shards + GROUPS; s++) {
-        if (s->rep != NULL) {
-            rguard_replica_close(s->rep, on_closed, s);
-        }
-    }
-    UNTIL(rguard_host_close(m->host, NULL, NULL) == 0);
-    UNTIL(!uv_loop_alive(&m->loop));
+    cluster_stop(&cluster, &m->groups[g]);
 }
 
 /* ---- groups ---- */
 
-static inline struct rguard_replica_info info(const struct machine *m, uint64_t g)
+static inline struct rguard_replica_info info(const struct test_node *m, uint64_t g)
 {
     struct rguard_replica_info i = {.size = sizeof i};
-    if (m->shards[g].rep != NULL) {
-        rguard_replica_info(m->shards[g].rep, &i);
+    if (m->groups[g].rep != NULL) {
+        rguard_replica_info(m->groups[g].rep, &i);
     }
     return i;
 }
 
-static inline struct machine *leader(uint64_t g)
+static inline struct test_node *leader(uint64_t g)
 {
-    for (struct machine *m = machines; m < machines + HOSTS; m++) {
+    for (struct test_node *m = machines; m < machines + HOSTS; m++) {
         if (!m->stands_still && info(m, g).role == RGUARD_ROLE_LEADER) {
             return m;
         }
@@ -235,7 +186,7 @@ static inline struct machine *leader(uint64_t g)
     return NULL;
 }
 
-static inline struct machine *beside(const struct machine *m, int n)
+static inline struct test_node *beside(const struct test_node *m, int n)
 {
     return &machines[(m - machines + n) % FOUNDERS];
 }
@@ -250,8 +201,8 @@ static inline bool try_to_set(uint64_t g, uint64_t value)
 {
     static int status;
     status = 1;
-    const struct machine *m = leader(g);
-    if (m != NULL && rguard_propose(m->shards[g].rep, &value, 8, on_applied, &status) == 0) {
+    const struct test_node *m = leader(g);
+    if (m != NULL && rguard_propose(m->groups[g].rep, &value, 8, on_applied, &status) == 0) {
         UNTIL(status != 1);
     }
     return status == 0;
@@ -259,7 +210,7 @@ static inline bool try_to_set(uint64_t g, uint64_t value)
 
 static inline bool all_quiesced(void)
 {
-    for (const struct machine *m = machines; m < machines + HOSTS; m++) {
+    for (const struct test_node *m = machines; m < machines + HOSTS; m++) {
         struct rguard_host_info i = {.size = sizeof i};
         if (rguard_host_info(m->host, &i) != 0 || i.resting != i.groups) {
             return false;
@@ -279,21 +230,14 @@ static inline void found(uint64_t groups)
 static inline int set_up(void **state)
 {
     (void)state;
-    memset(machines, 0, sizeof machines);
-    snapshot_bytes = 8;
-    sh_make_dir(top, sizeof top);
-    snprintf(key, sizeof key, "%s/key", top);
+    cluster_init_hosts(&cluster, HOSTS);
+    cluster.election_ms = 200;
+    cluster.heartbeat_ms = 20;
+    cluster.snapshot_bytes = 8;
+    snprintf(key, sizeof key, "%s/key", cluster.dir);
     assert_int_equal(rguard_keygen(key, NULL, 0), 0);
-    for (unsigned i = 0; i < HOSTS; i++) {
-        struct machine *m = &machines[i];
-        snprintf(m->dir, sizeof m->dir, "%s/%u", top, i);
-        mkdir(m->dir, 0700);
-        make_address(m->address);
-        uv_loop_init(&m->loop);
+    for (struct test_node *m = machines; m < machines + HOSTS; m++) {
         open_host(m);
-    }
-    for (unsigned i = 0; i < FOUNDERS; i++) {
-        founders[i] = (struct rguard_peer){i + 1, machines[i].address};
     }
     return 0;
 }
@@ -302,13 +246,11 @@ static inline int tear_down(void **state)
 {
     (void)state;
     unsetenv("RGUARD_TEST_OFF");
-    for (struct machine *m = machines; m < machines + HOSTS; m++) {
-        m->stands_still = false;
-        close_host(m);
-        m->stands_still = true;
-        assert_int_equal(uv_loop_close(&m->loop), 0);
+    cluster_destroy(&cluster);
+    for (unsigned i = 0; i < HOSTS * (GROUPS + 1); i++) {
+        close_shard(&shards[i / (GROUPS + 1)][i % (GROUPS + 1)]);
     }
-    return sh_remove_dir(top);
+    return 0;
 }
 
 #endif

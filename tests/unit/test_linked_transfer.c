@@ -12,7 +12,7 @@ static void hold_after(unsigned tables)
     t.chunk = 1000;
     rep(0)->node.seams.chunk_bytes = t.chunk;
     come_back();
-    UNTIL(t.sent + t.listed >= t.most)
+    AWAIT(&c, t.sent + t.listed >= t.most);
     assert_true(rguard__receiver_progress(rep(AWAY), &total) < total);
 }
 
@@ -24,7 +24,7 @@ static void assert_sent(unsigned tables)
 static void damage(unsigned node, unsigned table)
 {
     char path[256];
-    snprintf(path, sizeof path, "%s/%u", t.members[0][node].files.dir, table);
+    snprintf(path, sizeof path, "%s/%u", t.engines[0][node].dir, table);
     const int fd = open(path, O_WRONLY | O_CLOEXEC);
     assert_int_equal(pwrite(fd, "rot", 3, FILES_BYTES / 2), 3);
     close(fd);
@@ -47,7 +47,7 @@ TEST_WITH(test_only_the_missing_files_are_sent, setup, teardown)
     down(AWAY);
     miss(1); /* The files that it has received are held like its own. */
     come_back();
-    assert_int_equal(t.members[0][AWAY].files.loads, 1);
+    assert_int_equal(t.engines[0][AWAY].loads, 1);
     finish();
     assert_sent(3 + 1);
 }
@@ -58,7 +58,7 @@ TEST_WITH(test_no_file_is_missing, setup, teardown)
     come_back();
     finish();
     assert_sent(0);
-    assert_int_equal(t.members[0][AWAY].files.loads, 2);
+    assert_int_equal(t.engines[0][AWAY].loads, 2);
 }
 
 /* The leader's tables then have exactly the names and sizes of the follower's. */
@@ -97,7 +97,7 @@ TEST_WITH(test_a_damaged_file_is_not_reused, setup, teardown)
 TEST_WITH(test_no_snapshot_is_stored_once_damage_is_known, setup, teardown)
 {
     advance(FILES_STEP, AWAY);
-    UNTIL(is_calm())
+    AWAIT(&c, is_calm());
     rguard__disarm(&rep(0)->node, RGUARD_TIMER_TICK); /* The next tick would end the process. */
     damage(0, FILES_TABLES);
     while (!scrub_step(0)) {
@@ -105,7 +105,7 @@ TEST_WITH(test_no_snapshot_is_stored_once_damage_is_known, setup, teardown)
     const uint64_t *outcomes = rep(0)->monitor.snapshots, taken = outcomes[RGUARD_TAKEN];
     assert_true(rep(0)->repair.scrub.needs_snapshot);
     cluster_snapshot_now(rep(0));
-    UNTIL(!rguard__stores_snapshot(rep(0)->raft))
+    AWAIT(&c, !rguard__stores_snapshot(rep(0)->raft));
     assert_true(atomic_exchange(&rep(0)->node.disk->has_damaged_link, false));
     assert_int_equal(outcomes[RGUARD_TAKEN], taken);
     assert_int_equal(outcomes[RGUARD_NOT_STORED], 1);
@@ -169,11 +169,11 @@ TEST_WITH(test_the_peer_goes_back_while_it_gets_the_list, setup, teardown)
     miss(1);
     rep(0)->node.seams.chunk_bytes = t.most = 200;
     come_back();
-    UNTIL(t.listed == t.most)
+    AWAIT(&c, t.listed == t.most);
     down(AWAY);
     switch_off("can_links");
     come_back();
-    UNTIL(rguard__peer_lacks_capability(&rep(0)->peers, AWAY + 1, RGUARD_CAN_LINKS))
+    AWAIT(&c, rguard__peer_lacks_capability(&rep(0)->peers, AWAY + 1, RGUARD_CAN_LINKS));
     rguard__senders_tick(rep(0));
     finish();
     assert_sent(FILES_TABLES);
@@ -198,7 +198,7 @@ TEST_WITH(test_a_newer_snapshot_keeps_the_files_that_have_arrived, setup, teardo
     const uint64_t index = rguard__snapshot_index(rep(0)->raft);
     advance(1, AWAY);
     assert_true(rguard__senders_reject(rep(0), AWAY + 1, index));
-    UNTIL(rguard__senders_oldest(rep(0)) != index)
+    AWAIT(&c, rguard__senders_oldest(rep(0)) != index);
     finish();
     assert_in_range(t.sent, 5 * FILES_BYTES, 6 * FILES_BYTES + 1000);
 }
@@ -209,7 +209,7 @@ TEST_WITH(test_a_new_leader_keeps_the_files_that_have_arrived, setup, teardown)
     miss(5);
     hold_after(2);
     assert_int_equal(rguard_handover(rep(0)), 0);
-    UNTIL(leader_of(0) == &t.members[0][1] && rep(0)->transfers.senders == NULL)
+    AWAIT(&c, leader_of(0) == 1 && rep(0)->transfers.senders == NULL);
     finish();
     assert_in_range(t.sent, 5 * FILES_BYTES, 6 * FILES_BYTES + 1000);
 }
@@ -233,7 +233,7 @@ TEST_WITH(test_a_chunk_that_is_damaged_unnoticed, setup, teardown)
     finish();
     assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "off", NULL), 0);
     assert_int_equal(rep(AWAY)->monitor.snapshots[RGUARD_NOT_STORED], 2);
-    assert_int_equal(t.members[0][AWAY].files.loads, 2);
+    assert_int_equal(t.engines[0][AWAY].loads, 2);
 }
 
 TEST_WITH(test_a_full_disk, setup, teardown)
@@ -241,7 +241,7 @@ TEST_WITH(test_a_full_disk, setup, teardown)
     miss(3);
     assert_int_equal(rguard_fp_set("raftlog/snapshot.receive", "@at(3)errno(ENOSPC)", NULL), 0);
     come_back();
-    UNTIL(rep(AWAY)->monitor.snapshots[RGUARD_NOT_STORED] == 1)
+    AWAIT(&c, rep(AWAY)->monitor.snapshots[RGUARD_NOT_STORED] == 1);
     assert_true(rep(AWAY)->transfers.held_bytes > (FILES_TABLES - 3) * FILES_BYTES);
     finish();
     assert_int_equal(rguard_fp_set("raftlog/snapshot.receive", "off", NULL), 0);

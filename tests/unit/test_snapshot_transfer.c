@@ -18,12 +18,6 @@
 #define CHUNK 20000u
 #define EVERY 20u /* entries, a snapshot */
 
-#define UNTIL(condition)                              \
-    for (unsigned tries = 0; !(condition); tries++) { \
-        assert_true(tries < 15000);                   \
-        cluster_run(&c, 2);                           \
-    }
-
 static struct cluster c;
 static const unsigned leader = 0, away = 2;
 static const struct rguard_channel_ops *real;
@@ -178,8 +172,8 @@ static void next_snapshot(void)
 {
     const uint64_t before = rguard__snapshot_index(rep(leader)->raft);
     assert_int_equal(cluster_write(&c, EVERY, 7), EVERY);
-    UNTIL(rguard__snapshot_index(rep(leader)->raft) > before &&
-          !rguard__stores_snapshot(rep(leader)->raft))
+    AWAIT(&c, rguard__snapshot_index(rep(leader)->raft) > before &&
+                  !rguard__stores_snapshot(rep(leader)->raft));
 }
 
 /* Tells whether the intended node leads. It hands over if it stalls during the setup, and the lead is
@@ -208,7 +202,8 @@ static int setup(void **state)
     for (unsigned i = 0; i < c.n; i++) {
         up(i);
     }
-    UNTIL(cluster_has_converged(&c) && cluster_info(&c, away).cluster != 0 && has_intended_leader())
+    AWAIT(&c, cluster_has_converged(&c) && cluster_info(&c, away).cluster != 0 &&
+                  has_intended_leader());
     raft_set_election_timeout(rep(leader)->raft, 60000);
     rep(leader)->node.opt.election_ms = 60000;
     cluster_down(&c, away);
@@ -242,14 +237,14 @@ static void hold_half_way(void)
 {
     t.hold_at = BYTES / 2;
     come_back();
-    UNTIL(t.sent >= t.hold_at)
+    AWAIT(&c, t.sent >= t.hold_at);
 }
 
 static void finish(void)
 {
     t.hold_at = UINT64_MAX;
-    UNTIL(cluster_has_converged(&c))
-    UNTIL(rep(leader)->transfers.senders == NULL && rep(away)->transfers.receiver == NULL)
+    AWAIT(&c, cluster_has_converged(&c));
+    AWAIT(&c, rep(leader)->transfers.senders == NULL && rep(away)->transfers.receiver == NULL);
 }
 
 /* How many there are, and the @last one. */
@@ -321,7 +316,7 @@ TEST_WITH(test_files, setup_files, teardown)
     const struct rguard_restore to = {sizeof to, c.nodes[0].dir, 1, c.peers, 1, 0, 0};
     assert_int_equal(rguard_backup_restore(path, &to, NULL, NULL, 0), 0);
     up(0);
-    UNTIL(cluster_info(&c, 0).digest == digest)
+    AWAIT(&c, cluster_info(&c, 0).digest == digest);
 }
 
 TEST_WITH(test_resumes, setup, teardown)
@@ -393,7 +388,7 @@ TEST_WITH(test_damaged_file, setup, teardown)
 {
     char path[256];
     cluster_down(&c, 1);
-    UNTIL(files(leader, "snapshot-*", path) == 2)
+    AWAIT(&c, files(leader, "snapshot-*", path) == 2);
     int fd = open(path, O_WRONLY | O_CLOEXEC);
     assert_int_equal(pwrite(fd, "rot", 3, BYTES - 100), 3);
     close(fd);
@@ -416,7 +411,7 @@ TEST_WITH(test_refused, setup, teardown)
     t.refuses = true;
     come_back();
     const uint64_t last = cluster_info(&c, away).last_index;
-    UNTIL(t.refusals >= 2)
+    AWAIT(&c, t.refusals >= 2);
     assert_int_equal(cluster_info(&c, away).last_index, last);
     assert_int_equal(files(away, "snapshot-*", path), 0);
     t.refuses = false;
@@ -429,9 +424,9 @@ TEST_WITH(test_answers_while_it_loads, setup, teardown)
     char path[256];
     t.loads_wait = true;
     come_back();
-    UNTIL(t.waiting)
+    AWAIT(&c, t.waiting);
     const uint64_t since = rguard__now(&rep(leader)->node);
-    UNTIL(rguard__peer_state(&rep(leader)->peers, away + 1)->answered_ms > since + 50)
+    AWAIT(&c, rguard__peer_state(&rep(leader)->peers, away + 1)->answered_ms > since + 50);
     assert_int_equal(rguard_replica_read(rep(away), nothing, NULL), RGUARD_ESTATE);
     assert_int_equal(rguard_replica_scrub(rep(away), 0), RGUARD_ESTATE);
     cluster_down(&c, away); /* which cuts the load short */
@@ -444,13 +439,13 @@ TEST_WITH(test_answers_while_it_loads, setup, teardown)
 
 TEST_WITH(test_view_is_abandoned, setup, teardown)
 {
-    UNTIL(cluster_has_converged(&c) && !rguard__stores_snapshot(rep(1)->raft))
+    AWAIT(&c, cluster_has_converged(&c) && !rguard__stores_snapshot(rep(1)->raft));
     const uint64_t before = rguard__snapshot_index(rep(1)->raft);
     t.views_wait = true;
     cluster_snapshot_now(rep(1));
-    UNTIL(t.waiting)
+    AWAIT(&c, t.waiting);
     damage_state(1);
-    UNTIL(rep(1)->monitor.snapshots[RGUARD_NOT_STORED] == 1)
+    AWAIT(&c, rep(1)->monitor.snapshots[RGUARD_NOT_STORED] == 1);
     assert_int_equal(rguard__snapshot_index(rep(1)->raft), before);
 }
 
@@ -464,13 +459,13 @@ TEST_WITH(test_throttled, setup, teardown)
     const uint64_t before = t.sent;
     t.hold_at = UINT64_MAX;
     rguard__senders_tick(rep(leader));
-    UNTIL(t.sent > before)
+    AWAIT(&c, t.sent > before);
     cluster_run(&c, 50);
     assert_in_range(t.sent - before, 1, 2 * CHUNK);
     rep(leader)->node.opt.transfer_bytes_per_second = UINT64_MAX;
     assert_int_equal(cluster_write(&c, 1, 7), 1);
     rguard__senders_tick(rep(leader));
-    UNTIL(t.sent >= BYTES)
+    AWAIT(&c, t.sent >= BYTES);
     rguard__arm(&rep(leader)->node, RGUARD_TIMER_TICK, 0);
     finish();
 }

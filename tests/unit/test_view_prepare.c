@@ -15,12 +15,6 @@
 #define EVERY    20u /* A snapshot is due after this many entries. */
 #define ATTEMPTS 8u
 
-#define UNTIL(condition)                              \
-    for (unsigned tries = 0; !(condition); tries++) { \
-        assert_true(tries < 15000);                   \
-        cluster_run(&c, 2);                           \
-    }
-
 static struct cluster c;
 
 static struct
@@ -131,7 +125,7 @@ static void hold_a_worker(void)
     start(1);
     t.holds = true;
     cluster_commit(&c, EVERY, 7);
-    UNTIL(t.is_inside)
+    AWAIT(&c, t.is_inside);
 }
 
 /* ---- preparing ------------------------------------------------------------------------------- */
@@ -143,12 +137,12 @@ TEST_WITH(test_entries_are_applied_meanwhile_and_the_snapshot_needs_no_more, NUL
     assert_int_equal(t.opened, 0);
     const uint64_t applied = rguard__applied(rep(0)->raft);
     t.holds = false;
-    UNTIL(rguard__snapshot_index(rep(0)->raft) >= applied)
+    AWAIT(&c, rguard__snapshot_index(rep(0)->raft) >= applied);
     assert_int_equal(t.prepared, 1);
     assert_int_equal(t.opened, 1);
 
     cluster_commit(&c, EVERY, 7);
-    UNTIL(t.opened == 2)
+    AWAIT(&c, t.opened == 2);
     assert_int_equal(t.prepared, 2);
 }
 
@@ -157,12 +151,12 @@ TEST_WITH(test_a_request_outlasts_a_long_preparation, NULL, teardown)
     start(1);
     t.holds = true;
     assert_int_equal(rguard_replica_snapshot(rep(0), answered, NULL), 0);
-    UNTIL(t.is_inside)
+    AWAIT(&c, t.is_inside);
     rep(0)->snapshot_request.until_ms = 1;
     rguard__snapshot_request_process(rep(0));
     assert_int_equal(t.answers, 0);
     t.holds = false;
-    UNTIL(t.answers == 1)
+    AWAIT(&c, t.answers == 1);
     assert_int_equal(t.status, 0);
     assert_int_equal(t.prepared, 1);
 }
@@ -172,8 +166,8 @@ TEST_WITH(test_a_snapshot_for_a_repair_waits_for_the_worker, NULL, teardown)
     hold_a_worker();
     cluster_snapshot_now(rep(0));
     assert_int_equal(t.opened, 1);
-    UNTIL(rep(0)->apply.view.preparation == RGUARD_UNPREPARED &&
-          !rguard__stores_snapshot(rep(0)->raft))
+    AWAIT(&c, rep(0)->apply.view.preparation == RGUARD_UNPREPARED &&
+                  !rguard__stores_snapshot(rep(0)->raft));
     assert_int_equal(t.opened, 1);
 }
 
@@ -212,12 +206,12 @@ TEST_WITH(test_the_peers_are_asked_for_their_digests_before_the_flush, NULL, tea
 {
     static struct rguard_channel_ops watched;
     start(3);
-    UNTIL(cluster_has_converged(&c))
+    AWAIT(&c, cluster_has_converged(&c));
     real = rep(0)->node.net;
     watched = *real;
     watched.send = watch_send;
     rep(0)->node.net = &watched;
-    UNTIL((t.asked = 0, cluster_snapshot_now(rep(0)), t.opened > 0))
+    AWAIT(&c, (t.asked = 0, cluster_snapshot_now(rep(0)), t.opened > 0));
     assert_true(t.asked_before_view);
 }
 
@@ -236,7 +230,7 @@ static bool stalls(unsigned open_ms, unsigned election_ms)
     t.open_ms = open_ms;
     t.answers = 0;
     assert_int_equal(rguard_replica_snapshot(leader, answered, NULL), 0);
-    UNTIL(t.answers == 1)
+    AWAIT(&c, t.answers == 1);
     leader->node.opt.election_ms = usual;
     return leader->stall.stalls[RGUARD_STALL_LOOP] > before;
 }
