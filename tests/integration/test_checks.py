@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The test machinery, on a build folder of tiny test programs. Those in C are calls of probe.c."""
+import contextlib
 import os
 import subprocess
 import tempfile
@@ -111,6 +112,62 @@ class Runner(Build):
         code, said = self.make_test()
         self.assertEqual(code, 1, said)
         self.assertIn("there is no test switch named 'tarp'", said)
+
+
+class Changed(unittest.TestCase):
+    """tests/lib/changed.sh picks the files for `make lint-changed`."""
+
+    def setUp(self):
+        self.script = Path("tests/lib/changed.sh").resolve()
+        self.enterContext(contextlib.chdir(self.enterContext(tempfile.TemporaryDirectory())))
+        self.git("init")
+        self.write({"lib/low.h": "", "high.h": "#include <installed/low.h>", "user.c": '#include "high.h"',
+                    "other.c": '#include "slow.h"'})
+
+    def git(self, *words, **env):
+        code, said = run("git", "-c", "user.name=a", "-c", "user.email=a@b", *words, **env)
+        self.assertEqual(code, 0, said)
+
+    def write(self, files):
+        for name, text in files.items():
+            Path(name).parent.mkdir(exist_ok=True)
+            Path(name).write_text(text + "\n")
+
+    def commit(self, hour, *names):
+        self.write({name: str(hour) for name in names})
+        self.git("add", ".")
+        self.git("commit", "-m", "a", GIT_COMMITTER_DATE=f"2020-01-01T{hour:02}:00:00Z")
+
+    def changed(self):
+        code, said = run("sh", self.script)
+        self.assertEqual(code, 0, said)
+        return set(said.split())
+
+    def test_without_old_history_all_files_have_changed(self):
+        everything = {"lib/low.h", "high.h", "user.c", "other.c"}
+        self.assertEqual(self.changed(), everything)
+        self.commit(0)
+        self.commit(1, "other.c")
+        self.assertEqual(self.changed(), everything)
+
+    def test_all_recent_commits_count_and_what_is_not_committed(self):
+        for hour, name in (0, "old.c"), (10, "first.c"), (12, "second.c"), (14, "last.c"):
+            self.commit(hour, name)
+        self.write({"new.c": "", "other.c": "edited"})
+        self.assertEqual(self.changed(), {"first.c", "second.c", "last.c", "new.c", "other.c"})
+
+    def test_a_header_counts_for_all_that_include_it(self):
+        self.commit(0)
+        self.commit(10, "lib/low.h")
+        self.assertEqual(self.changed(), {"lib/low.h", "high.h", "user.c"})
+
+    def test_a_commit_that_is_not_pushed_counts_at_any_age(self):
+        self.commit(0)
+        self.git("branch", "pushed")
+        self.git("branch", "--set-upstream-to", "pushed")
+        self.commit(1, "old.c")
+        self.commit(20, "new.c")
+        self.assertEqual(self.changed(), {"old.c", "new.c"})
 
 
 class Mutants(Build):

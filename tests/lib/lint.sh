@@ -2,8 +2,12 @@
 # SPDX-License-Identifier: Apache-2.0
 # make lint: format, include direction, the ABI, licence lines, function length, and a linter for each language. Prints
 # every finding. Each tool finds its files by their kind, and a tool that is not installed is reported as a skip.
+# usage: lint.sh OBJECTS [changed]
+# With "changed", the slow linters read only what changed.sh names. One whose settings have changed still reads all.
 # shellcheck disable=SC2046,SC2086 # lists of files, to be split into words
 bad=0
+# The linters take settings from these files.
+SETTINGS='(^|/)(mypy\.ini|uncovered\.txt|\.clang-tidy|\.?shellcheckrc|\.flake8|setup\.cfg|tox\.ini|\.?clippy\.toml)$'
 complain() { echo "lint: $*" >&2; bad=1; }
 build=$(dirname "${1:-build/obj}")
 
@@ -23,6 +27,26 @@ others=$(sources '*.go' '*.rs' '*.py')
 shell=$(scripts sh '(ba|da)?sh')
 python=$(scripts py 'python3?')
 
+base=
+[ "${2:-}" != changed ] || base=$(sh tests/lib/changed.sh --base) || exit
+changed=$build/lint-changed
+{ [ -z "$base" ] || sh tests/lib/changed.sh; } >"$changed" || exit
+# options TOOL: the lines that call this tool, in the version of this script that is on standard input
+options() { sed -n "/^if has.* $1[ ;]/,/^fi/{/^if /!p}"; }
+# due TOOL FILE...: those of the files that the tool has to read
+due() {
+    tool=$1
+    shift
+    if [ -z "$base" ] || grep -qE "$SETTINGS" "$changed" ||
+        [ "$(options "$tool" <"$0")" != "$(git show "$base:tests/lib/lint.sh" | options "$tool")" ]; then
+        printf '%s\n' "$@"
+    else
+        printf '%s\n' "$@" | grep -xF -f "$changed"
+    fi
+}
+# is_due TOOL FILE...: whether the tool has to read any of the files
+is_due() { [ -n "$(due "$@")" ]; }
+
 if has clang-format-19; then
     findings=$(clang-format-19 --dry-run -Werror --ferror-limit=1 $files $cpp 2>&1) || bad=1
     for f in $(echo "$findings" | sed -n 's/:[0-9]*:[0-9]*: error: .*//p'); do complain "$f: not formatted (make format)"; done
@@ -39,7 +63,8 @@ for f in $shell; do
         *) sh -n "$f" || complain "$f: not sh" ;;
     esac
 done
-if has shellcheck; then
+# A script may source any other, also a deleted one, so all are read or none.
+if has shellcheck && is_due shellcheck $shell $(grep '\.sh$' "$changed"); then
     shellcheck -x -P SCRIPTDIR $(echo "$shell" | covered) || bad=1
 fi
 
@@ -109,7 +134,8 @@ done | { while read -r line; do echo "lint: $line" >&2; found=1; done; [ -z "$fo
 
 # cppcheck does not read raft.h, and would pass over every file that asks for libraft's version.
 # A test need not check an allocation: if that fails, so does the test.
-if has cppcheck; then
+files=$(due cppcheck $(sources '*.c'))
+if has cppcheck && [ -n "$files" ]; then
     cppcheck --quiet -j "$(nproc)" --std=c11 --enable=warning,portability --inline-suppr --error-exitcode=1 \
         --suppress=missingIncludeSystem --suppress=unknownMacro --suppress=varFuncNullUB --suppress=preprocessorErrorDirective \
         --suppress=normalCheckLevelMaxBranches --suppress='nullPointerArithmeticOutOfMemory:tests/*' \
@@ -118,24 +144,26 @@ if has cppcheck; then
         -D_GNU_SOURCE -DRAFT_NOMEM=1 -I . -I build/include $(echo "$files" | grep '\.c$') || bad=1
 fi
 
-if has g++ clang-tidy; then # its standard error only counts what it does not show
+cpp=$(due clang-tidy $(sources '*.cpp'))
+if has g++ clang-tidy && [ -n "$cpp" ]; then # its standard error only counts what it does not show
     echo "$cpp" | grep '\.cpp$' | xargs -P "$(nproc)" -I FILE \
         clang-tidy --quiet --warnings-as-errors='*' --header-filter='examples|\.hpp$' \
         --checks='-*,bugprone-*,-bugprone-easily-swappable-parameters,clang-analyzer-*' \
         FILE -- -std=c++17 -I "$build/include" -iquote . 2>/dev/null || bad=1
 fi
-if has flake8; then
-    flake8 --max-line-length 120 $python || bad=1
+if has flake8 && is_due flake8 $python; then
+    flake8 --max-line-length 120 $(due flake8 $python) || bad=1
 fi
-# Each folder is checked by itself, because several have modules of the same name.
-if has mypy; then
+# Each folder is checked by itself, because several have modules of the same name. They share the cache, which saves
+# reading the standard library for each. A module may import any other, so all are read or none.
+if has mypy && is_due mypy $python $(grep '\.py$' "$changed"); then
     typed=$(echo "$python" | covered)
     for folder in $(dirname $typed | sort -u); do
-        mypy --config-file tests/lib/mypy.ini --cache-dir "$build/mypy/$folder" \
+        mypy --config-file tests/lib/mypy.ini --cache-dir "$build/mypy" \
             $(for f in $typed; do [ "$(dirname "$f")" != "$folder" ] || echo "$f"; done) || bad=1
     done
 fi
-if has gofmt go; then
+if has gofmt go && is_due go $(sources '*.go' '*/go.mod'); then
     for f in $(gofmt -l $(sources '*.go')); do complain "$f: not formatted (make format)"; done
     top=$(realpath "$build")
     export GOCACHE="$top/go-cache" CGO_CFLAGS="-I$top/include" PKG_CONFIG_PATH="$top"
@@ -148,11 +176,11 @@ rust=$(sources '*.rs')
 if has rustfmt; then
     rustfmt --check --config-path raftlog/bindings/rust $rust || bad=1
 fi
-clippy() {
-    CARGO_PKG_RUST_VERSION=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' raftlog/bindings/rust/Cargo.toml) \
-        clippy-driver --edition 2021 -D warnings --emit metadata --out-dir "$build/clippy" "$@" || bad=1
-}
-if has clippy-driver; then
+if has clippy-driver && is_due clippy-driver $rust $(sources '*/Cargo.toml'); then
+    clippy() {
+        CARGO_PKG_RUST_VERSION=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' raftlog/bindings/rust/Cargo.toml) \
+            clippy-driver --edition 2021 -D warnings --emit metadata --out-dir "$build/clippy" "$@" || bad=1
+    }
     for f in $(sources '*/lib.rs'); do
         clippy --crate-type lib --crate-name "$(sed -n 's/^name = "\(.*\)"/\1/p; T; q' "${f%/src/*}/Cargo.toml" | tr - _)" "$f"
     done
