@@ -1,7 +1,8 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs every test program of a build, three on each processor, and adds up their TAP lines.
+# Runs every test program of a build, several at a time, and adds up their TAP lines.
 # usage: run-tests.sh BUILD VARIANT [PATTERN]     RGUARD_TEST_PROGRAMS="unit/test_wal ...": only among these
+# RGUARD_TEST_JOBS=N runs N at a time. Without it, three run on each processor, and up to eight while one is idle.
 # RGUARD_TEST_ONLY=FUNCTION runs only the test function of that name.
 # A program that crashes, times out or reports nothing counts as one failure.
 # Each program's output stays in BUILD/VARIANT/logs, or in RGUARD_TEST_LOGS, and is printed whole if it fails.
@@ -9,9 +10,10 @@
 build=$1; variant=$2; pattern=$3
 limit=${RGUARD_TEST_SECONDS:-1200}
 # Most programs wait more than they compute. They share one disk, and in RGUARD_TEST_DIR they fill it.
-at_once=$((3 * $(nproc))); [ "$at_once" -le 8 ] || at_once=8
-[ -z "$RGUARD_TEST_DIR" ] || at_once=1
-at_once=${RGUARD_TEST_JOBS:-$at_once}
+processors=$(nproc)
+at_once=$((processors < 3 ? 3 * processors : 8)); at_most=$((processors < 2 ? 8 : 16))
+[ -z "$RGUARD_TEST_DIR" ] || at_once=1 at_most=1
+at_once=${RGUARD_TEST_JOBS:-$at_once}; at_most=${RGUARD_TEST_JOBS:-$at_most}
 passed=0; failed=0; skipped=0
 declare -A running=() began=()
 logs=${RGUARD_TEST_LOGS:-$build/$variant/logs}; mkdir -p "$logs" || exit
@@ -67,10 +69,20 @@ count() { # NAME EXIT-CODE
         { sub(/^# /, ""); why = /^(not )?ok |^1\.\./ ? "" : $0 }' "$log"
 }
 
+has_room() {
+    [ "${#running[@]}" -ge "$at_once" ] || return 0
+    [ "${#running[@]}" -lt "$at_most" ] || return 1
+    # The kernel says how many threads want a processor now. This shell is one of them.
+    local threads
+    read -r _ _ _ threads _ </proc/loadavg && [ "${threads%/*}" -le "$processors" ]
+}
+
+all_have_ended() { [ "${#running[@]}" -eq 0 ]; }
+
 # Not by wait -n, which misses a job that has ended before it is called.
-until_fewer_than() {
-    while [ "${#running[@]}" -ge "$1" ]; do
-        sleep 0.05
+count_until() { # CONDITION
+    until "$1"; do
+        sleep 0.1
         for pid in "${!running[@]}"; do
             ! kill -0 "$pid" 2>/dev/null || continue
             wait "$pid"; count "${running[$pid]}" $?
@@ -82,10 +94,10 @@ until_fewer_than() {
 for source in ${RGUARD_TEST_PROGRAMS:-$(cd tests && echo integration/test_*.[cp]* unit/test_*.c)}; do
     program=$build/$variant/tests/${source%.*}
     [[ -x $program && $program == *"$pattern"* ]] || continue
-    until_fewer_than "$at_once"
+    count_until has_room
     start "${program#"$build/$variant/tests/"}"
 done
-until_fewer_than 1
+count_until all_have_ended
 if [ "$skipped" -gt 0 ]; then echo "$passed passed, $failed failed, $skipped skipped"
 else echo "$passed passed, $failed failed"; fi
 [ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]
