@@ -24,10 +24,10 @@ class Examples(old_programs.Examples, old_programs.RustExample):
                 "wal": "examples/wal.c",
                 "heap": "examples/heap.c HEAP",
                 "failpoints": "examples/failpoints.c"}
-    IN_PYTHON = {"sqlite": ["example-sqlite"], "shards": ["shards"], "languages": [],
+    IN_PYTHON = {"sqlite": ["example-sqlite"], "shards": ["shards"],
                  "test_node": ["test-node-engine", "example-node"]}
     if not BRIEF:
-        IN_PYTHON |= {"locks": [], "rust_and_go": ["example-tally"]}
+        IN_PYTHON |= {"languages": [], "locks": [], "rust_and_go": ["example-tally"]}
     if Path("/usr/include/rocksdb/c.h").exists():
         IN_PYTHON["rocksdb"] = ["example-rocksdb", "example-rocksdb-node"] if ALL else ["example-rocksdb"]
     LEFT_OUT = HAS_NO_SWITCHES | {
@@ -37,8 +37,6 @@ class Examples(old_programs.Examples, old_programs.RustExample):
     COSTLY = ["sqlite:Three.test_varied_statements_*", "sqlite:Three.*_0_[3-7]*", "test_node:Measured.*",
               "rocksdb:Tools.*", "rocksdb:Service.test_a_snapshot_after_one_write_*", "rocksdb:*_0_7_*"]
     SLOW_TO_COMPILE = ["rocksdb", "rust_and_go"]
-    # Today's test_languages.py runs the same example in Go, and RustExample compiles the test of the Rust wrapper.
-    BUILT_ELSEWHERE = ["*:languages:*.test_go", "*:languages:*.test_the_rust_wrapper", "recompiled:sqlite:Three.*"]
 
     def test_the_examples_of_the_parts(self) -> None:
         for way in BUILT_WAYS:

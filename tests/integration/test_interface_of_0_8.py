@@ -41,9 +41,6 @@ class Interface(old_programs.TestsInC):
                       "failed_snapshots": [], "blocked_retries": []}
         ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
     LEFT_OUT = {}
-    BUILT_ELSEWHERE = [f"recompiled:{name}:*"
-                       for name in ("loads", "service_starts", "links_transfer", "damage_reports", "existing_data")]
-    BUILT_ELSEWHERE += ["recompiled:main:Production.*", "recompiled:exit:*.test_a_*"]
 
     def test_todays_rguard_main_takes_its_structs(self) -> None:
         """Together the listed cases use each callback of struct rguard_program, and its flags."""

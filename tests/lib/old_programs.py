@@ -9,8 +9,8 @@ libraries and tools, and the old programs in place of today's:
     lto          the same with link-time optimisation
 
 The cases of an old test file take turns, so that each runs in one way. With RGUARD_TEST_ALL=1 each runs in all
-three, and the files and cases run too for which CI has no time. With RGUARD_TEST_BRIEF=1 the cases whose
-turn is lto do not run.
+three, and the files and cases run too for which CI has no time. With RGUARD_TEST_BRIEF=1 only the cases run whose
+turn is the old way, and only the small examples are also recompiled.
 
 When a release's programs are added, the release before it keeps only the cases that the newer one has changed or
 dropped. A case counts as changed if its example has another source. Some of each release's programs still run in the
@@ -129,9 +129,6 @@ class Tests(unittest.TestCase):
     # SLOW_TO_COMPILE run only in the old way.
     COSTLY: Sequence[str] = ()
     SLOW_TO_COMPILE: Sequence[str] = ()
-    # With RGUARD_TEST_BRIEF a case misses its turn if WAY:FILE:CASE matches one of these patterns. Other cases
-    # build the same program in that way.
-    BUILT_ELSEWHERE: Sequence[str] = ()
     # The release NEXT runs the files of INHERITED too, on programs that are the same or have only gained features. Of
     # those files, only the cases run here whose code NEXT has changed or dropped.
     NEXT: str
@@ -150,7 +147,9 @@ class Tests(unittest.TestCase):
 
     def turns(self, cases: Sequence[str], ways: Sequence[str] = WAYS) -> Iterator[tuple[Build, Sequence[str]]]:
         for n, way in enumerate(ways):
-            if (share := cases if ALL else cases[n::len(ways)]) and way in BUILT_WAYS:
+            if BRIEF and way != "old":
+                continue
+            if share := cases if ALL else cases[n::len(ways)]:
                 yield self.build(way), share
 
     def cases(self, name: str) -> list[str]:
@@ -177,15 +176,12 @@ class Tests(unittest.TestCase):
             self.pass_skips_on(shell(f"{sys.executable} -Bu tests/lib/suite.py tests/integration/test_{name}.py "
                                      + " ".join(cases), self.src, build.env))
 
-    def misses_turn(self, turn: str) -> bool:
-        return BRIEF and any(fnmatch.fnmatch(turn, pattern) for pattern in self.BUILT_ELSEWHERE)
-
     def test_its_tests_in_python(self) -> None:
         for name in self.IN_PYTHON:
-            ways = WAYS[:1] if name in self.SLOW_TO_COMPILE and not ALL else WAYS
+            # In a brief run the other ways are left out anyway, and their turns with them.
+            ways = WAYS[:1] if name in self.SLOW_TO_COMPILE and not ALL and not BRIEF else WAYS
             for build, cases in self.turns(self.cases(name), ways):
-                if cases := [case for case in cases if not self.misses_turn(f"{build.way}:{name}:{case}")]:
-                    self.run_cases(name, build, cases)
+                self.run_cases(name, build, cases)
 
     def pass_skips_on(self, said: str) -> None:
         for why, case in re.findall(r"^# (.*)\nok \d+ # SKIP (.*)", said, re.M):
@@ -241,6 +237,7 @@ class Examples(Tests):
 
 
 class RustExample(Tests):
+    @unittest.skipIf(BRIEF, "runs only with .ci/run --all")
     def test_the_rust_example_compiles_with_todays_crate(self) -> None:
         """The old test of the languages runs it with the crate of its release."""
         needs("cargo")
