@@ -3,14 +3,16 @@
 
 ##
 ## Checking a change
-## make check         all unit and integration tests (T=pattern picks some; SUITE=quick, clusters, rest or older picks a part)
+## make check         all unit and integration tests (T=pattern picks some; SUITE=quick, clusters, rest or seldom picks a part)
 ## make lint          format, dependencies between modules, the ABI, function length, cppcheck, shellcheck, flake8, mypy
+## make lint-changed  the same, but the slow linters read only what has changed lately
 ## make format        clang-format the sources in place
 ## make mutants       name the test switches that no test notices; resumes (SWITCHES='d1 tie' SAMPLE=4 T=pattern)
 ## make asan-ci       the unit tests and planted faults under AddressSanitizer and UBSan
+## make asan-faults   only those planted faults
 ## make tsan-ci       the unit tests under ThreadSanitizer (T=pattern picks some; T=threads)
 ## make sanitize      clusters of rguard-kv under ASan, UBSan, TSan and Valgrind (ALL=1: more)
-.PHONY: test check tests unit-tests mutants releases lint format asan-ci tsan-ci sanitize
+.PHONY: test check test-programs tests unit-tests mutants releases lint lint-changed format asan-ci asan-faults tsan-ci sanitize
 
 # ---- test programs
 
@@ -90,23 +92,33 @@ $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 # `make test` runs the unit tests and these, which try each main promise on a real cluster.
 QUICK    := shipped replica linear restart tolerate reject warnings disk_repair members kv_watchdog
 
+# .ci/run runs every program but these, which only `.ci/run --all` runs.
+# The releases before the last would have to be built for these.
+SELDOM   := $(OLDER)
+# These test the Makefile, the linters and the benchmarks, and not the library.
+SELDOM   += abi arrows bench bench_cluster default_path deps flags reference wal_compare
+# These test the tools that inject faults. The steps of .ci/run use those tools on the library.
+SELDOM   += chaos_tool converge sanitizers
+# These test an example or a way to deploy, and take long for what they add about the library.
+SELDOM   += hosts locks rust_and_go systemd
+
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := sim_setups sim_schedules sim sim_defects wal_oracle chaos_tool heap interface_of_0_8 examples_of_0_8 $(OLDER) manual converge guard_tools kv_cluster languages
+LONG     := interface_of_0_8 sim_setups sim_schedules sim heap examples_of_0_8 $(OLDER) exit older_blocks chaos_tool converge \
+    wal_oracle main blocked kv_deleted slow_apply manual guard_tools kv_cluster languages test_node sqlite rocksdb \
+    rocksdb_import rocksdb_options rocksdb_upkeep upgrade upgrade_rocksdb release
 
 integration = $(1:%=$(B)/tests/integration/test_%)
 in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))
 SUITE_all   := $(filter $(B)/tests/integration/%,$(TESTS)) $(filter $(B)/tests/unit/%,$(TESTS))
 SUITE_clusters := $(call integration,$(QUICK))
 SUITE_quick := $(SUITE_clusters) $(filter $(B)/tests/unit/%,$(TESTS))
-SUITE_older := $(call integration,$(OLDER))
-SUITE_rest  := $(filter-out $(SUITE_quick) $(SUITE_older),$(SUITE_all))
+SUITE_seldom := $(call integration,$(SELDOM))
+SUITE_rest  := $(filter-out $(SUITE_quick) $(SUITE_seldom),$(SUITE_all))
 SUITE    := $(if $(T),all,$(if $(filter check,$(MAKECMDGOALS)),all,$(if $(filter test,$(MAKECMDGOALS)),quick,all)))
-ifndef SUITE_$(SUITE)
-$(error SUITE is quick, clusters, rest, older or all, not '$(SUITE)')
-endif
+$(foreach s,$(or $(SUITE),none),$(if $(SUITE_$s)$(filter all,$s),,$(error SUITE has '$s', which is none of: quick clusters rest seldom all)))
 
 # T picks the test programs whose paths contain it. WITHOUT names unit tests that are left out.
-PICKED   := $(call in_order,$(foreach t,$(SUITE_$(SUITE)),$(if $(T),$(if $(findstring $(T),$(t)),$(t)),$(t))))
+PICKED   := $(call in_order,$(foreach t,$(foreach s,$(SUITE),$(SUITE_$s)),$(if $(T),$(if $(findstring $(T),$(t)),$(t)),$(t))))
 PICKED   := $(filter-out $(addprefix $(B)/tests/unit/test_,$(WITHOUT)),$(PICKED))
 
 # $(call needed_by,TESTS,FILES) is FILES if one of these integration tests is picked.
@@ -126,9 +138,9 @@ tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/l
 
 # Programs built against an earlier release, and data that it wrote, must go on working. Each has its ABI on file.
 RELEASES := $(patsubst tests/fixtures/%.abi,release-%,$(wildcard tests/fixtures/*.abi))
-FIRST_AND_LAST := release-4f00214 release-61fd5466
+LAST_RELEASE := release-61fd5466
 .PHONY: $(RELEASES)
-releases: $(if $(RGUARD_TEST_BRIEF),$(FIRST_AND_LAST),$(RELEASES))
+releases: $(if $(RGUARD_TEST_BRIEF),$(LAST_RELEASE),$(RELEASES))
 $(RELEASES): MAKEOVERRIDES :=
 $(RELEASES): release-%: $(BUILD)/has-check
 	+@sh tests/lib/release.sh $(BUILD) $*
@@ -146,11 +158,14 @@ BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,
 TEST_JOBS := lib build tests $(if $(filter-out $(SUITE_quick),$(PICKED)),check)
 test:
 	@$(call install_packages,$(TEST_JOBS))
-	+@$(MAKE) --no-print-directory check SUITE=$(SUITE)
+	+@$(MAKE) --no-print-directory check SUITE='$(SUITE)'
 
-check: $(TEST_JOBS:%=$(BUILD)/has-%) built
+# This builds all that `make check` runs.
+test-programs: $(TEST_JOBS:%=$(BUILD)/has-%) built
 	+@$(if $(strip $(BESIDE_TESTS)),$(PARALLEL) $(BESIDE_TESTS))
-	+@$(PARALLEL) VARIANT=testing T='$(T)' SUITE=$(SUITE) tests
+	+@$(PARALLEL) VARIANT=testing T='$(T)' SUITE='$(SUITE)' tests
+
+check: test-programs
 	@$(RAFT_ENV) RGUARD_TEST_PROGRAMS="$${RGUARD_TEST_PROGRAMS:-$(PICKED:$(B)/tests/%=%)}" \
 	    bash tests/lib/run-tests.sh $(BUILD) testing '$(T)'
 
@@ -162,6 +177,8 @@ mutants: built $(BUILD)/has-mutants
 
 asan-ci:
 	@sh asan-ci/run.sh $(BUILD)
+asan-faults:
+	@sh asan-ci/run.sh $(BUILD) faults
 tsan-ci:
 	@sh asan-ci/tsan.sh $(BUILD) '$(T)'
 sanitize:
@@ -171,6 +188,8 @@ sanitize:
 
 lint: built $(BUILD)/has-lint
 	@sh tests/lib/lint.sh $(B)/obj
+lint-changed: built $(BUILD)/has-lint
+	@sh tests/lib/lint.sh $(B)/obj changed
 
 SOURCES = $(shell git ls-files -co --exclude-standard '*.c' '*.h' '*.cpp' '*.hpp')
 format: $(BUILD)/has-lint

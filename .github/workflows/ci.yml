@@ -13,7 +13,7 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 30
     container:
       image: debian:12
       # Tests kill processes, whose orphans need a process 1 that reaps them.
