@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import random
+import re
 import shutil
 import threading
 import time
@@ -51,6 +52,12 @@ class Ledger(MainNode):
 
     def snapshot(self) -> None:
         until(lambda: run(f"rguard-member {self.address} snapshot {self.id}")[0] == 0, "a snapshot")
+
+
+def figure(node: Ledger, name: str) -> int | None:
+    """Returns a metric of the adapter, or None while there is none."""
+    found = re.search(rf"(?m)^raftguard_rocksdb_{name} (\d+)$", node.get("/metrics")[1])
+    return int(found[1]) if found else None
 
 
 def take_step(pairs: dict[str, str], verb: str, family: int, a: str, b: str) -> list[str]:
@@ -117,6 +124,31 @@ class Alone(ClusterTest):
             node.kill()
         self.expect(1, "lacks a family of the database: blobs", f"env FAMILIES=2 {BIN}/{node.line('')}")
         self.assertEqual(node.start().answer(EVERYTHING), "b=2 a=1 c=3")
+
+    def test_no_snapshot_takes_a_corrupt_file(self) -> None:
+        """The file is the output of a flush or of a compaction, and nothing but the snapshot reads it."""
+        def holders() -> list[Path]:
+            return [file for file in node.files("db/*.sst", "db/*.blob") if b"healthy" in file.read_bytes()]
+
+        options = SMALL_MEMTABLE + ";disable_auto_compactions=true;compression=kNoCompression"
+        for family, is_compacted in (0, False), (0, True), (2, False):
+            node = Ledger(self).start(OPTIONS=options)
+            for line in f"W put {family} a healthy", FILLER, FILLER:
+                node.answer(line)
+            until(lambda: figure(node, "tables"), "a flush")
+            path, = holders()
+            if is_compacted:
+                node.answer("R compact 0 - -")
+                until(lambda: not path.exists(), "the compaction")
+                path, = until(holders, ignoring=FileNotFoundError)
+            with path.open("r+b") as file:
+                file.seek(path.read_bytes().index(b"healthy"))
+                file.write(b"decayed")
+            run(f"rguard-member {node.address} snapshot {node.id}")
+            node.kill()
+            self.assertEqual([file for file in node.files("snapshot-*") if b"decayed" in file.read_bytes()], [])
+            shutil.rmtree(f"{node.port}/db")
+            self.assertEqual(node.start().answer(f"R get {family} a -"), "healthy")
 
     def loaded(self, value: str) -> Ledger:
         """Returns a node that was killed after a load. Its tables have only the snapshot's position."""

@@ -2,7 +2,7 @@
 """One bit flips in a file of examples/rocksdb. No client gets a wrong value, and no operator is needed.
 
 There are 72 cases. FLIPS says how many of them run beside a fixed one, or is "all", or is a pattern for their names.
-SEED picks the sample, and the bit in each case.
+With RGUARD_TEST_BRIEF and without FLIPS, two fixed cases run. SEED picks the sample, and the bit in each case.
 """
 import itertools
 import os
@@ -17,7 +17,10 @@ from cluster import ClusterTest, free_port, run, until
 from test_rocksdb import Server
 
 SEED = os.environ.get("SEED") or "1"
-FLIPS = os.environ.get("FLIPS") or "2"
+# Only the query's own report heals the first case, so every sample has it. In the second, only the check of a
+# snapshot keeps a corrupt table from the other members.
+FIXED = "table_follower_before_query", "table_leader_before_transfer"
+FLIPS = os.environ.get("FLIPS") or ("|".join(FIXED) if os.environ.get("RGUARD_TEST_BRIEF") else "2")
 FILES = {"table": "*.sst", "manifest": "MANIFEST-*", "options": "OPTIONS-*"}
 TABLES_PER_COMPACTION = 12
 
@@ -169,8 +172,7 @@ def method_for(case: Case) -> Callable[[Flips], None]:
 
 def picked() -> list[Case]:
     if FLIPS.isdigit():
-        # Only the query's own report heals this case, so every sample has it.
-        reported = next(case for case in CASES if "_".join(case) == "table_follower_before_query")
+        reported = next(case for case in CASES if "_".join(case) == FIXED[0])
         return [reported, *random.Random(SEED).sample(CASES, int(FLIPS))]
     return [case for case in CASES if FLIPS == "all" or re.search(FLIPS, "_".join(case))]
 
