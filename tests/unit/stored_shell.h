@@ -132,6 +132,28 @@ static inline void new_shell(unsigned voters)
     assert_int_equal(rguard__notes_store(&rep->node, &notes), 0);
 }
 
+/* Makes the shell the leader of TERM. It stages what it is proposed, so libraft is never called. */
+static inline void lead(void)
+{
+    static struct raft_progress progress[SHELL_SERVERS];
+    static struct raft_entry_ref references[SHELL_ENTRIES];
+    shell_lead(&s, TERM);
+    s.raft.leader_state.progress = progress;
+    RGUARD_RAFT_LOG(&s.raft)->refs = references;
+    RGUARD_RAFT_LOG(&s.raft)->refs_size = SHELL_ENTRIES;
+    rep->node.seams.always_stages = true;
+    rep->node.opt.max_entry_bytes = rep->node.opt.max_inflight_bytes = 4096;
+}
+
+/* Takes the one staged proposal as libraft would, or returns NULL. The test must call its callback. */
+static inline struct rguard_apply_req *take_proposal(void)
+{
+    struct rguard_apply_req *request = rep->libraft.staged.first;
+    rep->libraft.staged = (struct rguard_staged){0};
+    raft_free(request != NULL ? request->buf.base : NULL);
+    return request;
+}
+
 /* Returns the last frame of this @type that the shell has sent to @peer, or NULL. */
 static inline const struct fake_frame *last_frame(uint64_t peer, uint16_t type)
 {

@@ -18,13 +18,6 @@ static void block(void)
     rguard__block(rep, RGUARD_BLOCK_FAILED, ENTRY, ENTRY);
 }
 
-static void lead(void)
-{
-    static struct raft_progress progress[SHELL_SERVERS];
-    shell_lead(&s, TERM);
-    s.raft.leader_state.progress = progress;
-}
-
 /* ---- which failures count -------------------------------------------------------------------- */
 
 enum failure { CRASH, TIMEOUT, CRASH_BESIDE, ERROR, FAILURES };
@@ -282,6 +275,39 @@ TEST_SHELL(the_copies_of_a_command_count_as_one_rejection)
     assert_int_equal(rguard__rejected_in_a_row(rep), 1);
 }
 
+static int apply_nothing(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    (void)user, (void)index, (void)cmd, (void)len, (void)result;
+    return 0;
+}
+
+TEST_SHELL(the_default_rejects_deadly_commands_only_with_the_heap_and_recent_defaults)
+{
+    static const struct rguard__heap heap;
+    static const struct rguard_engine engine = {.size = sizeof engine, .apply = apply_nothing};
+    for (unsigned number = 0; number < 2 * 2 * 4; number++) {
+        unsigned n = number;
+        const bool has_heap = digit(&n, 2), is_recent = digit(&n, 2);
+        const struct rguard_replica_options options = {
+            .size = sizeof options,
+            .defaults = is_recent ? RGUARD_DEFAULTS_0_7 : RGUARD_DEFAULTS_0_6,
+            .dir = stored.dir,
+            .id = 1,
+            .address = "127.0.0.1:9001",
+            .engine = &engine,
+            .on_repeat = digit(&n, 4)};
+        const bool is_usual = options.on_repeat == RGUARD_REPEAT_DEFAULT && has_heap;
+        new_shell(1);
+        rep->node.seams.heap = has_heap ? &heap : NULL;
+        assert_int_equal(rguard__options_take(rep, &options, NULL, 0), 0);
+        assert_case(number, rguard__tolerates(rep),
+                    is_usual || options.on_repeat >= RGUARD_REPEAT_TOLERATE);
+        assert_case(number, rguard__rejects(rep, false), options.on_repeat == RGUARD_REPEAT_REJECT);
+        assert_case(number, rguard__rejects(rep, true),
+                    options.on_repeat == RGUARD_REPEAT_REJECT || (is_usual && is_recent));
+    }
+}
+
 /* ---- a further try --------------------------------------------------------------------------- */
 
 static void note_status(void *user, int status, void *result, uint64_t index)
@@ -293,17 +319,9 @@ static void note_status(void *user, int status, void *result, uint64_t index)
 /* Proposes a command, and has libraft commit it once the engine is blocked. */
 static void propose_and_block(int *status)
 {
-    static struct raft_entry_ref references[SHELL_ENTRIES];
-    struct raft_log *log = RGUARD_RAFT_LOG(&s.raft);
-    log->refs = references;
-    log->refs_size = SHELL_ENTRIES;
-    rep->node.seams.always_stages = true;
-    rep->node.opt.max_entry_bytes = rep->node.opt.max_inflight_bytes = 4096;
     lead();
     assert_int_equal(rguard_propose(rep, "x", 1, note_status, status), 0);
-    struct rguard_apply_req *request = rep->libraft.staged.first;
-    rep->libraft.staged = (struct rguard_staged){0};
-    raft_free(request->buf.base);
+    struct rguard_apply_req *request = take_proposal();
     block();
     request->raft.cb(&request->raft, 0, NULL);
 }

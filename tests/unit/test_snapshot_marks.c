@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* These tests show what the next process and a backup learn of the verdicts on snapshots
- * (storage/snapshot_marks.c). */
+ * (storage/snapshot_marks.c), and of a divergence (recovery/digest.c). */
 #include "stored_shell.h"
 
 enum { MARKED = 5 };
@@ -44,6 +44,23 @@ TEST_SHELL(a_mismatch_marks_its_snapshot_until_one_that_is_as_new_has_loaded)
                 rguard__marked_verdict(stored.dir, index),
                 index == MARKED && loaded < MARKED ? RGUARD_SNAP_MISMATCHED : RGUARD_SNAP_SOUND);
         }
+    }
+}
+
+TEST_SHELL(a_member_that_has_diverged_starts_on_probation_until_a_quorum_has_agreed)
+{
+    for (int is_cleared = 0; is_cleared <= 1; is_cleared++) {
+        new_shell(3);
+        rep->node.divergence.index = MARKED;
+        rguard__divergence_found(rep);
+        if (is_cleared) {
+            rguard__divergence_cleared(rep);
+        }
+        restart();
+        rguard__divergence_load(rep);
+        rguard__divergence_resume(rep);
+        assert_int_equal(rguard__is_trusted(&rep->node), is_cleared);
+        assert_int_equal(rguard__may_campaign(rep), is_cleared);
     }
 }
 
