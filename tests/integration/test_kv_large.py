@@ -10,7 +10,7 @@ import socket
 import ssl
 import unittest
 
-from cluster import NO_WATCHDOG, TLS, KvNode, TypedClusterTest, peers, until
+from cluster import NO_WATCHDOG, TLS, KvNode, RaftCluster, TypedClusterTest, until
 from resp import TypedClient, encode
 
 ENGINES = "--engine arena", "--engine lmdb"
@@ -146,10 +146,11 @@ class AllKeys(TypedClusterTest):
 
     @unittest.skipUnless(KEYS, "needs RGUARD_TEST_KEYS")
     def test_no_election(self):
-        self.nodes = self.three()
+        self.members = RaftCluster(self, "--election 1000", kind=KvNode)
+        self.nodes = self.members.nodes
         old = {"PATH": os.environ["RGUARD_TEST_OLD_BIN"]} if "RGUARD_TEST_OLD_BIN" in os.environ else {}
-        for node, env in zip(self.nodes, ({}, {}, old)):
-            node.start("--election 1000", peers(self.nodes), **env)
+        self.members.start(self.nodes[2], **old)
+        self.members.found()
         for first in range(0, KEYS, 1000):
             until(lambda: self.leader().ask(mset("user:name:", range(first, min(first + 1000, KEYS)))) == "+OK")
         client = self.lead(self.nodes[0])

@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from cluster import ClusterTest, MainNode, peers, run, until
+from cluster import ClusterTest, MainNode, RaftCluster, peers, run, until
 
 
 class Tally(MainNode):
@@ -63,7 +63,7 @@ class PointInTime(ClusterTest):
         node = Tally(self).start()
         self.assertEqual([node.send("1"), node.send("1")], ["1", "2"])
         self.tool(f"save {node.port} backup")
-        restore = f"restore backup {peers(self.three())}"
+        restore = f"restore backup {peers(RaftCluster(self).nodes)}"
         made, = self.tool(f"{restore} a --id 1 --to-index 3")
         self.assertEqual(made["last_index"], 3)
         for other in "", "--to-index 2":

@@ -80,7 +80,7 @@ class Torture(LibraryTest):
         cluster = self.cluster = KvCluster(self, "--watch on")
         for node in cluster.nodes:
             self.start(node)
-        with cluster.load(clients=4):
+        with cluster.load():
             while self.faults < 50 or self.deaths < 5 or len(cluster.acknowledged) < 1000:
                 due = time.monotonic() + self.dice.choice((0.02, 0.1, 0.25, 0.6))
                 self.supervise_until(lambda: time.monotonic() > due)

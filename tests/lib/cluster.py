@@ -3,16 +3,19 @@
 
     Node, Cluster       a server process of any program, and several of them
     KvNode              a node of rguard-kv on loopback
-    Member, KvCluster   three of those, and a client that follows their leader and checks what was acknowledged
-    MainNode            a node of rguard_main() on loopback
+    MainNode            a node of any program of rguard_main()
+    EngineNode          a node of the one engine with which the library is tested
+    RaftCluster         founds a cluster of such nodes, and has a client that checks what was acknowledged
+    Member, KvCluster   the same for rguard-kv as users get it, of this release or an earlier one
     ClusterTest         a test that has a folder of its own, and whose nodes end with it
-    LibraryTest         the same for tests of the library, in which rguard-kv has the newest defaults
+    LibraryTest         the same, but rguard-kv has the newest defaults in it
     TypedClusterTest    the same for tests of commands, with clients that decode every type of reply
 
 A test waits with until() and never for a fixed time, so that a busy machine only makes it slower.
 """
 import collections
 import contextlib
+import functools
 import hashlib
 import http.client
 import itertools
@@ -54,6 +57,8 @@ TLS = "--client-cert node.pem --client-key node.key"
 PROTECTED = TLS + " --users users"
 OPERATOR = "--tls-ca node.pem --user operate --password-file password"
 NO_WATCHDOG = "--watch off "  # A busy machine is no reason for a new leader.
+# With this timeout nobody campaigns by itself. A cluster that has it begins with one node, and grows by add().
+NO_TIMEOUT = "--election 600000 "
 
 
 def until(condition, what="a condition", seconds=PATIENCE, ignoring=ConnectionError, pause=0.01):
@@ -78,10 +83,26 @@ def notice_after_start(manager: socket.socket) -> bytes:
 
 
 def stays(condition, what, seconds=2):
-    """Requires that condition() is true for ten election timeouts of a KvCluster. It checks what must not happen."""
+    """Requires that condition() is true for several election timeouts. It checks what must not happen."""
     end = time.monotonic() + seconds
     until(lambda: not condition() or time.monotonic() > end, what, ignoring=())
     assert time.monotonic() > end and condition(), what
+
+
+@contextlib.contextmanager
+def in_threads(steps, pause=0.02):
+    """During the block, a thread repeats each of these functions, with pauses of so many seconds on average."""
+    def repeat(step):
+        while not done.wait(random.random() * 2 * pause):
+            with contextlib.suppress(ConnectionError):
+                step()
+    done = threading.Event()
+    with ThreadPoolExecutor(len(steps)) as pool, contextlib.ExitStack() as stack:
+        stack.callback(done.set)
+        threads = [pool.submit(repeat, step) for step in steps]
+        yield
+    for thread in threads:
+        thread.result()
 
 
 def release(version):
@@ -126,6 +147,17 @@ def certify(name, names="IP:127.0.0.1"):
     assert code == 0, said
 
 
+@functools.cache
+def credentials():
+    """Returns the contents of the files that TLS, PROTECTED and OPERATOR name. All cases of a program share them."""
+    needs("openssl")
+    with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
+        certify("node")
+        Path("users").write_text("".join(user_line(right, right) for right in ("read", "write", "operate")))
+        Path("password").write_bytes(b"\xef\xbb\xbfsecret\r\n")
+        return {file.name: file.read_bytes() for file in Path().iterdir()}
+
+
 def user_line(name, right, rounds=1000):
     """Returns a line for the file of users. The password is "secret", and cheap to check."""
     salt = os.urandom(16)
@@ -143,14 +175,15 @@ def peers(nodes):
 
 class Node:
     """A server that can be started many times. Its standard error goes to the end of the file `log`."""
+    is_frozen = False
 
     def __init__(self, id, log):
         self.id, self.log, self.process = id, Path(log), None
 
-    def spawn(self, command, env=(), **how):
-        """Starts the process. `env` adds to the environment, and `how` goes to Popen."""
+    def spawn(self, command, env=(), inherited=os.environ, **how):
+        """Starts the process. `env` adds to the `inherited` environment, and `how` goes to Popen."""
         with self.log.open("a") as log:
-            self.process = subprocess.Popen([*map(str, command)], stderr=log, env=os.environ | dict(env), **how)
+            self.process = subprocess.Popen([*map(str, command)], stderr=log, env=inherited | dict(env), **how)
 
     def runs(self):
         return self.process is not None and self.process.poll() is None
@@ -167,8 +200,10 @@ class Node:
     def frozen(self):
         self.process.send_signal(signal.SIGSTOP)
         os.waitpid(self.process.pid, os.WUNTRACED)
+        self.is_frozen = True
         yield
         self.process.send_signal(signal.SIGCONT)
+        self.is_frozen = False
 
     def proc(self, name):
         return Path(f"/proc/{self.process.pid}/{name}")
@@ -202,11 +237,12 @@ class Cluster(contextlib.AbstractContextManager):
 
 class KvNode(Node):
     """Clients connect to `at`, peers to `address`. The client port also names its directory, log and socket."""
-    version = None
+    version, flags = None, ""
 
     def __init__(self, test, id=1, host="127.0.0.1"):
         self.test, self.host, self.port = test, host, free_port()
         self.at, self.address = f"{host}:{self.port}", f"127.0.0.1:{free_port()}"
+        self.dir, self.event_file = Path(str(self.port)), Path(f"{self.port}.jsonl")
         super().__init__(id, f"{self.port}.log")
 
     def line(self, flags, members=None):
@@ -225,7 +261,7 @@ class KvNode(Node):
                      "NOTIFY_SOCKET": "@" + manager.getsockname()[1:].decode(),
                      "RGUARD_TEST_DEFAULTS": self.test.defaults, **env}
         self.spawn(self.line(flags, members).split(), {k: v for k, v in variables.items() if v is not None})
-        self.test.addCleanup(self.stop)
+        self.test.addCleanup(self.finish)
         if self.version == "0.1":  # That release does not know systemd.
             until(lambda: "RESP on" in self.log.read_text())
         elif "NOTIFY_SOCKET" not in env:
@@ -241,6 +277,10 @@ class KvNode(Node):
                 self.test.assertEqual(self.end(), 0, self.log.read_text())
             finally:
                 self.kill()
+
+    def finish(self):
+        """Ends the node after its test."""
+        self.stop()
 
     def hang_up(self):
         """Sends SIGHUP, and returns what the node logs about it."""
@@ -268,8 +308,37 @@ class KvNode(Node):
         with contextlib.closing(self.client()) as client:
             return client(line)
 
+    def answers(self, *requests):
+        """Returns the replies to a pipeline. They are "" if the node is gone."""
+        with contextlib.suppress(ConnectionError), contextlib.closing(self.client()) as client:
+            return client.all(*requests)
+        return [""] * len(requests)
+
+    def info(self):
+        """Returns the fields of INFO. All are "" if the node is gone."""
+        lines = self.answers("INFO")[0].splitlines()
+        return collections.defaultdict(str, (line.split(":", 1) for line in lines if ":" in line))
+
+    def shows(self, **fields):
+        """Waits until INFO has these values."""
+        until(lambda: fields.items() <= self.info().items(), f"node {self.id} to show {fields}")
+
+    def events(self, name):
+        """Returns the events of this name, from all runs of this build."""
+        lines = self.event_file.read_text().split("\n")[:-1]
+        return [event for event in map(json.loads, lines) if event["event"] == name]
+
     def files(self, *patterns):
-        return [file for pattern in patterns for file in Path(str(self.port)).glob(pattern)]
+        return [file for pattern in patterns for file in self.dir.glob(pattern)]
+
+    def leads(self):
+        """Tells whether the node answers reads. Its role is not enough, because it may have lost its followers."""
+        return self.answers("DBSIZE")[0][:1] == ":"
+
+    def is_settled(self, size):
+        """Tells whether the node is a full member of its cluster of `size`, and is connected to all others."""
+        info = self.info()
+        return info["standing"] == "member" and info["cluster"].strip("0") and info["peers_connected"] == str(size - 1)
 
 
 class MainNode(KvNode):
@@ -297,84 +366,121 @@ class MainNode(KvNode):
             with c.getresponse() as reply:
                 return reply.status, reply.read().decode()
 
+    def metrics(self) -> dict[str, float]:
+        """Returns the samples of /metrics by their names, without the prefix."""
+        samples = re.findall(r"^raftguard_(\S+) (\S+)$", self.get("/metrics")[1], re.M)
+        return {name: float(value) for name, value in samples}
+
+    def troubles(self) -> set[str]:
+        """Returns the codes of the troubles that the node has now."""
+        return set(re.findall(r'^raftguard_trouble{code="(\w+)"} [1-9]', self.get("/metrics")[1], re.M))
+
     def leads(self) -> bool:
         return 'raftguard_role{role="leader"} 1' in self.get("/metrics")[1]
+
+    def is_settled(self, size: int) -> bool:
+        """Tells whether the node is ready, and whether a cluster of three or more could spare it."""
+        return self.get("/ready")[0] == 200 and (size < 3 or self.get("/stoppable")[0] == 200)
+
+
+class EngineNode(MainNode):
+    """The engine of tests/system/matrix/engines.c under the test library. It takes --kind, and has failpoints.
+
+    Every member takes SET, GET and INFO, and makes a request wait for some seconds while nobody leads."""
+    program = "matrix-engines"
+
+    def line(self, flags: str, members: str | None = None) -> str:
+        return super().line(f"--election 500 {NO_WATCHDOG} --events {self.event_file} {flags}", members)
+
+    def leads(self) -> bool:
+        return self.info()["role"] == "leader"
+
+    def finish(self) -> None:
+        """Kills the node, because a leader that closes waits for a successor. It must not have ended unnoticed."""
+        if self.process.returncode is None:
+            self.test.assertEqual(self.kill(), -signal.SIGKILL, self.log.read_text())
 
 
 class Member(KvNode):
     """A node of a KvCluster. It runs the release `version`, or this build if that is None."""
 
-    def __init__(self, test, id, version):
-        super().__init__(test, id)
-        self.version, self.dir, self.event_file = version, Path(str(self.port)), Path(f"{self.port}.jsonl")
-
-    def answers(self, *requests):
-        """Returns the replies to a pipeline. They are "" if the node is gone."""
-        with contextlib.suppress(ConnectionError), self.socket() as sock, contextlib.closing(Client(sock)) as client:
-            return client.all(*requests)
-        return [""] * len(requests)
-
-    def info(self):
-        """Returns the fields of INFO. All are "" if the node is gone."""
-        lines = self.answers("INFO")[0].splitlines()
-        return collections.defaultdict(str, (line.split(":", 1) for line in lines if ":" in line))
-
-    def shows(self, **fields):
-        """Waits until INFO has these values."""
-        until(lambda: fields.items() <= self.info().items(), f"node {self.id} to show {fields}")
-
-    def events(self, name):
-        """Returns the events of this name, from all runs of this build."""
-        lines = self.event_file.read_text().split("\n")[:-1]
-        return [event for event in map(json.loads, lines) if event["event"] == name]
+    def is_settled(self, size):
+        """The first release and stock libraft show no standing."""
+        return self.info()["standing"] in ("member", "")
 
 
-class KvCluster(Cluster):
-    """Every method of the client puts up with a change of leader, which a busy machine can cause at any time."""
-    NOT_NOW = ("-MOVED", "-CLUSTERDOWN", "-UNKNOWN", "-BUSY")
+class RaftCluster(Cluster):
+    """A cluster of `size` nodes of the class `kind`. All have these `flags`, and the test switches `off`.
 
-    def __init__(self, test, flags="", off="", version=None, size=3):
-        super().__init__(Member(test, id, version) for id in range(1, size + 1))
-        self.test, self.flags, self.off = test, flags, off
+    Every method puts up with a change of leader, which a busy machine can cause at any time. The methods from ask()
+    on need nodes that take SET, GET and INFO."""
+    NOT_NOW = ("-MOVED", "-CLUSTERDOWN", "-UNKNOWN", "-BUSY", "-ERR Connection timed out")
+
+    def __init__(self, test, flags="", off="", size=3, kind=EngineNode):
+        super().__init__(kind(test, id) for id in range(1, size + 1))
+        self.test, self.flags, self.off, self.kind = test, flags, off, kind
         self.acknowledged, self.numbers = {}, itertools.count()
 
-    def start(self, *nodes, flags="", members=None, **env):
-        """Starts these nodes, or all. Unless switches are off, they run the build that users get."""
+    def start(self, *nodes, flags="", members=None, off="", **env):
+        """Starts these nodes, or all, with further flags and other switches."""
         for node in nodes or self.nodes:
-            folder = release(node.version) / "bin" if node.version else BIN if self.off else PLAIN_BIN
-            events = "" if "--raft bare" in self.flags else f"--events {node.event_file}"
-            own = {"0.1": "--engine arena", None: NO_WATCHDOG + events}.get(node.version, NO_WATCHDOG)
-            node.start(f"--election 200 --snapshot-threshold 300 --digest-every 50 {own} {self.flags} "
-                       + flags, members or peers(self.nodes), self.off, PATH=str(folder), **env)
+            node.start(f"{self.flags} {flags}", members or peers(self.nodes), off or self.off, **env)
 
     def found(self, **env):
-        """Starts all nodes, and waits until each of them has the first write and a vote."""
-        self.start(**env)
-        self.write()
-        until(lambda: all(node.info()["standing"] in ("member", "") for node in self.nodes), "three members")
-        self.converge()
+        """Starts the nodes that the test has not started itself, and waits until all are full members."""
+        for node in self.nodes:
+            if node not in self.up():
+                self.start(node, **env)
+        return self.settle()
+
+    def settle(self):
+        until(lambda: all(node.is_settled(len(self.up())) for node in self.up()), "all members")
         return self
 
+    def new_node(self):
+        """Returns a further node, which has not been started."""
+        self.nodes.append(self.kind(self.test, self.nodes[-1].id + 1))
+        return self.nodes[-1]
+
+    def join(self, node, flags=""):
+        """Starts a new node, and waits until it is a member without a vote."""
+        self.start(node, flags=flags, members=f"--address {node.address} --join {self.leader().address}")
+        until(lambda: node.address in self.member_tool("list")[1], f"node {node.id} to join")
+        return node
+
+    def add(self, count=1):
+        """Grows the cluster by so many voters."""
+        for _ in range(count):
+            self.change(f"promote {self.join(self.new_node()).id}")
+        return self.settle()
+
+    def member_tool(self, words):
+        """Runs rguard-member, and returns its exit code and its output."""
+        key = re.findall(r"--key-file \S+", self.flags)
+        return run(" ".join(["rguard-member", *key, *(node.address for node in self.up()), words]))
+
+    def change(self, words):
+        """Changes the members. An election can undo the change, which is then asked for again."""
+        until(lambda: self.member_tool(words)[0] == 0, words)
+
+    def lead(self, node):
+        until(lambda: self.leader() is node or self.member_tool(f"lead {node.id}") is None, f"node {node.id} to lead")
+
     def up(self):
-        """Returns the nodes that should run: those that were started, and that the test has not seen end."""
-        return [node for node in self.started() if node.process.returncode is None]
+        """Returns the nodes that should answer: they were started, are not frozen, and were not seen to end."""
+        return [node for node in self.started() if node.process.returncode is None and not node.is_frozen]
 
     def stop(self):
         for node in self.up():
             node.stop()
 
     def leader(self):
-        """Waits for a node that answers reads. Its role is not enough, because it may have lost its followers."""
-        return until(lambda: next((n for n in self.up() if n.answers("DBSIZE")[0][:1] == ":"), None), "a leader")
+        return until(lambda: next((node for node in self.up() if node.leads()), None), "a leader")
 
     def roles(self):
         """Returns all nodes, the leader first."""
         leader = self.leader()
         return sorted(self.nodes, key=lambda node: node is not leader)
-
-    def stays_leaderless(self):
-        stays(lambda: all(node.info()["role"] not in ("leader", "") and node.ask("SET nobody leads")[:1] == "-"
-                          for node in self.up()), "all nodes run, and none leads")
 
     def ask(self, *requests):
         """Returns the leader's replies. The requests may be repeated, so they must be idempotent."""
@@ -382,6 +488,9 @@ class KvCluster(Cluster):
             replies = self.leader().answers(*requests)
             return all(reply and not reply.startswith(self.NOT_NOW) for reply in replies) and replies
         return until(attempt, "an answer")
+
+    def stays_leaderless(self):
+        stays(lambda: all(node.info()["role"] not in ("leader", "") for node in self.up()), "nodes without a leader")
 
     def new_pairs(self, count, size):
         return {f"k{n}": f"v{n}".ljust(size, "x") for n in itertools.islice(self.numbers, count)}
@@ -393,23 +502,16 @@ class KvCluster(Cluster):
             until(lambda: set(self.ask(*(["SET", *pair] for pair in pairs.items()))) == {"+OK"}, "a write")
             self.acknowledged |= pairs
 
-    @contextlib.contextmanager
-    def load(self, clients=1):
-        """During the block, threads write new keys to whoever takes them. They repeat no write."""
-        def client():
-            node = self.nodes[0]
-            while not done.wait(0.01 * clients):
-                pairs = self.new_pairs(random.choice((1, 4, 16)), random.choice((8, 40, 200, 700)))
-                replies = node.answers(*(["SET", *pair] for pair in pairs.items()))
-                self.acknowledged.update(pair for pair, reply in zip(pairs.items(), replies) if reply == "+OK")
-                node = node if replies[-1] == "+OK" else random.choice(self.nodes)
-        done = threading.Event()
-        with ThreadPoolExecutor(clients) as pool, contextlib.ExitStack() as stack:
-            stack.callback(done.set)
-            threads = [pool.submit(client) for _ in range(clients)]
-            yield
-        for thread in threads:
-            thread.result()
+    def load(self):
+        """During the block, a thread writes new keys to whoever takes them. It repeats no write."""
+        def step():
+            nonlocal node
+            pairs = self.new_pairs(random.choice((1, 4, 16)), random.choice((8, 40, 200, 700)))
+            replies = node.answers(*(["SET", *pair] for pair in pairs.items()))
+            self.acknowledged.update(pair for pair, reply in zip(pairs.items(), replies) if reply == "+OK")
+            node = node if replies[-1] == "+OK" else random.choice(self.nodes)
+        node = self.nodes[0]
+        return in_threads([step], 0.01)
 
     def states(self, *nodes):
         """Returns the set of (applied index, digest) of these nodes, or of all that are up."""
@@ -428,41 +530,49 @@ class KvCluster(Cluster):
                 self.test.assertEqual(value, self.acknowledged[key], key)
 
 
+class KvCluster(RaftCluster):
+    """rguard-kv of the release `version`, or of this build. Unless switches are off, it is built as users get it."""
+
+    def __init__(self, test, flags="", off="", version=None, size=3):
+        super().__init__(test, flags, off, size, Member)
+        for node in self.nodes:
+            node.version = version
+
+    def start(self, *nodes, flags="", members=None, **env):
+        for node in nodes or self.nodes:
+            folder = release(node.version) / "bin" if node.version else BIN if self.off else PLAIN_BIN
+            events = "" if "--raft bare" in self.flags else f"--events {node.event_file}"
+            own = {"0.1": "--engine arena", None: NO_WATCHDOG + events}.get(node.version, NO_WATCHDOG)
+            node.start(f"--election 200 --snapshot-threshold 300 --digest-every 50 {own} {self.flags} "
+                       + flags, members or peers(self.nodes), self.off, PATH=str(folder), **env)
+
+    def settle(self):
+        """Only a write shows that a member of any release takes part."""
+        self.write()
+        super().settle().converge()
+        return self
+
+
 class ClusterTest(unittest.TestCase):
     engine = os.environ.get("RGUARD_TEST_ENGINE", "arena")
     defaults = None  # With None, rguard-kv has the defaults that its users get.
 
     def setUp(self):
-        needs("openssl")
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         os.umask(0o077)
         self.enterContext(contextlib.chdir(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-kv-"))))
-        certify("node")
-        Path("users").write_text("".join(user_line(right, right) for right in ("read", "write", "operate")))
-        Path("password").write_bytes(b"\xef\xbb\xbfsecret\r\n")
+        for name, content in credentials().items():
+            Path(name).write_bytes(content)
 
     def main_cluster(self, flags: str = "", kind: type[MainNode] = MainNode, **env: str) -> list[MainNode]:
-        """Starts three nodes of rguard_main(), and returns them, the leader first, once any of them can be spared."""
-        nodes = [kind(self, id) for id in (1, 2, 3)]
-        for node in nodes:
-            node.start(flags, peers(nodes), **env)
-        until(lambda: all(node.get(page)[0] == 200 for node in nodes for page in ("/ready", "/stoppable")), "a cluster")
-        leader = until(lambda: next((node for node in nodes if node.leads()), None), "a leader")
-        return sorted(nodes, key=lambda node: node is not leader)
-
-    def three(self):
-        """Returns three nodes that have not been started."""
-        return [KvNode(self, id) for id in (1, 2, 3)]
+        return RaftCluster(self, flags, kind=kind).found(**env).roles()
 
     def settled_cluster(self, flags="", off=""):
-        """Starts three nodes, and returns them, the leader first, once it would accept a membership change."""
-        nodes = self.three()
-        for node in nodes:
-            node.start(flags, peers(nodes), off)
-        leader, = until(lambda: [n for n in nodes if n.ask("MEMBER LIST").count("alive=1 learns=0") == 3][-1:])
-        until(lambda: all(re.search(r"\ncluster:0*[1-9a-f]", node.ask("INFO")) for node in nodes)
-              and leader.ask("MEMBER LIST").count("lag=0") == 3)
-        return sorted(nodes, key=lambda node: node != leader)
+        return RaftCluster(self, flags, off, kind=KvNode).found().roles()
+
+    def three(self):
+        """Returns three nodes of rguard-kv that have not been started."""
+        return [KvNode(self, id) for id in (1, 2, 3)]
 
     def expect(self, code, pattern, line, stdin=""):
         """Runs a command, checks its exit code and its output, and returns the output."""
@@ -490,6 +600,9 @@ class ClusterTest(unittest.TestCase):
     def arm(self, node, failpoint, program):
         self.expect(0, "^", f"rguard-fp -s {node.port}.sock set {failpoint} {program}")
 
+    def await_pause(self, node, failpoint):
+        self.expect(0, "^", f"rguard-fp -s {node.port}.sock wait {failpoint} --paused 1 --timeout {PATIENCE}s")
+
     def only_with(self, safeguard, holds):
         """Requires that holds() is true with the safeguard, and false with it switched off."""
         self.assertTrue(holds(off=""))
@@ -512,19 +625,19 @@ class TypedClusterTest(ClusterTest):
 
     def cluster(self, flags=("", "", ""), offs=("", "", "")):
         """Starts `self.nodes`, each with its own flags and switches, and returns the leader."""
-        self.nodes = self.three()
+        self.members = RaftCluster(self, NO_WATCHDOG, kind=KvNode)
+        self.nodes = self.members.nodes
         for arguments in zip(self.nodes, flags, offs):
             self.start(*arguments)
-        until(lambda: all("peers_connected:2" in node.ask("INFO") for node in self.nodes))
-        return self.leader()
+        return self.members.found().leader()
 
     def start(self, node, flags="", off=""):
-        node.start(NO_WATCHDOG + flags, peers(self.nodes), off)
+        self.members.start(node, flags=flags, off=off)
 
     def leader(self):
-        return until(lambda: [n for n in self.nodes if n.runs() and n.ask("DBSIZE")[:1] == ":"])[0]
+        return self.members.leader()
 
     def lead(self, node):
         """Makes the node the leader, and returns a client of it."""
-        until(lambda: self.leader() is node or self.leader().ask(f"MEMBER LEAD {node.id}") is None)
+        self.members.lead(node)
         return self.connect(node)
