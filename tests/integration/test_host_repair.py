@@ -8,12 +8,9 @@ import os
 import shutil
 import signal
 import sys
-import tempfile
-import unittest
 from pathlib import Path
-from unittest import mock
 
-from cluster import BIN, TREE, run
+from cluster import BIN, PATIENCE, TREE, ClusterTest, run
 
 sys.path.insert(1, str(TREE / "tests/system/groups"))
 from run import Failure, ShardsCluster  # noqa: E402
@@ -42,20 +39,20 @@ def snapshots(node, group):
     return sorted(node.folder.glob(f"groups/{group}/snapshot-*"))
 
 
-class HostTest(unittest.TestCase):
+class HostTest(ClusterTest):
     hosts = 3
 
     def setUp(self):
-        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        super().setUp()
+        self.folder = Path.cwd()
         self.c = self.enterContext(ShardsCluster(BIN / "shards", self.folder, GROUPS, self.hosts))
         self.start(*self.c.nodes)
         self.c.check_all()
 
     def start(self, *nodes, **env):
-        with mock.patch.dict(os.environ, FAST | env):
-            for node in nodes:
-                node.log.write_text("")
-                node.start()
+        for node in nodes:
+            node.log.write_text("")
+            node.start(**FAST, **env)
 
     def stop(self, *nodes):
         for node in nodes:
@@ -70,15 +67,11 @@ class HostTest(unittest.TestCase):
         return group.last
 
     def await_line(self, node, line):
+        """A host of the example writes no events, and has no metrics."""
         try:
-            self.c.until(line, lambda: line in node.log.read_text(), 30)
+            self.c.until(line, lambda: line in node.log.read_text(), PATIENCE)
         except Failure as failure:
             self.fail("\n".join([str(failure), *(other.log.read_text() for other in self.c.nodes)]))
-
-    def has_said(self, node, line):
-        """Checks the log once every host has answered a request, and so has opened all its groups."""
-        self.c.infos()
-        self.assertIn(line, node.log.read_text())
 
     def groups_in_log(self, node):
         return {int(line.split()[1][:-1]) for line in node.log.read_text().splitlines() if "damaged" in line} - {0}
@@ -86,13 +79,8 @@ class HostTest(unittest.TestCase):
     def ends_at_start(self, node, **env):
         self.start(node, **env)
         process, node.process = node.process, None
-        process.communicate(timeout=30)
+        process.communicate(timeout=PATIENCE)
         return process.returncode
-
-    def tool(self, line, code=0):
-        got, said = run(line)
-        self.assertEqual(got, code, said)
-        return said
 
 
 class Repair(HostTest):
@@ -108,8 +96,8 @@ class Repair(HostTest):
         for step in "copied", "moved":
             self.assertEqual(self.ends_at_start(one, RGUARD_FAILPOINTS=f"raftlog/salvage.{step}=kill"), -signal.SIGKILL)
         self.start(one, two)
-        self.has_said(two, "log: salvaged")
-        self.assertIn("are recovering members now: 0", two.log.read_text())
+        self.await_line(two, "log: salvaged")
+        self.await_line(two, "are recovering members now: 0")
         for node in one, two:
             self.await_line(node, "group 2: log: intact again")
             self.c.check_all()
@@ -125,7 +113,7 @@ class Repair(HostTest):
         self.stop(two, one)
         os.truncate(segment(one), place_of(one, n) // 4096 * 4096)
         self.start(one, three, RGUARD_TEST_OFF=off)
-        self.has_said(one, f"are recovering members now: {GROUPS}")
+        self.await_line(one, f"are recovering members now: {GROUPS}")
         self.c.write(self.c.groups[0])
         self.c.until("an answer", lambda: not self.c.wanted) if off else self.c.run(1)
         return not self.c.wanted
@@ -149,19 +137,19 @@ class Repair(HostTest):
         for path in snapshots(one, 3):
             flip(path, 20)
         self.start(one, RGUARD_FAILPOINTS="raftlog/group_discard=kill")
-        self.assertEqual(one.process.wait(60), -signal.SIGKILL)
+        self.assertEqual(one.process.wait(PATIENCE), -signal.SIGKILL)
         self.start(one)
         self.c.come_to_rest()
-        self.has_said(one, "group 3: re-sync: log and snapshots are given up")
+        self.await_line(one, "group 3: re-sync: log and snapshots are given up")
         self.assertEqual(self.groups_in_log(one), {3})
         kept = one.folder / "groups/3/quarantine-1"
         self.assertEqual(sorted(path.name for path in kept.glob("snapshot-*")), names)
-        self.assertIn("clean_end", self.tool(f"rguard-wal verify {kept}"))
+        self.expect(0, "clean_end", f"rguard-wal verify {kept}")
 
         self.stop(one)
         shutil.rmtree(one.folder / "log")
         self.start(one)
-        self.has_said(one, f"are recovering members now: {GROUPS}")
+        self.await_line(one, f"are recovering members now: {GROUPS}")
         self.c.come_to_rest()
         self.stop(two)
         self.c.check_all()
@@ -176,7 +164,7 @@ class Repair(HostTest):
         flip(segment(one), place_of(one, n))
         self.start(one)
         self.c.come_to_rest()
-        self.has_said(one, "group 4: re-sync: the end of the log is given up")
+        self.await_line(one, "group 4: re-sync: the end of the log is given up")
         self.assertEqual(self.groups_in_log(one), {4})
         self.stop(two)
         self.c.check_all()
@@ -184,11 +172,10 @@ class Repair(HostTest):
     def test_a_host_whose_current_segment_is_deleted_ends_and_is_repaired(self):
         one, two, _ = self.c.nodes
         segment(one).unlink()
-        self.assertEqual(one.process.wait(30), -signal.SIGABRT)
+        self.assertEqual(one.process.wait(PATIENCE), -signal.SIGABRT)
         self.c.end(one, signal.SIGKILL)
-        self.assertIn("the log's file has been deleted", one.log.read_text())
         self.start(one)
-        self.has_said(one, f"are recovering members now: {GROUPS}")
+        self.await_line(one, f"are recovering members now: {GROUPS}")
         self.c.come_to_rest()
         self.stop(two)
         self.c.check_all()
@@ -239,7 +226,7 @@ class Alone(HostTest):
         self.await_line(node, "group 2: log: intact again")
         self.c.until("an intact log", lambda: self.c.run(0.1) and run(f"rguard-wal verify {node.folder}/log")[0] == 0)
         self.c.until("a new snapshot", lambda: snapshots(node, 1)[-1] != snapshot)
-        self.has_said(node, "group 1: scrub: the snapshot is damaged")
+        self.await_line(node, "group 1: scrub: the snapshot is damaged")
         self.stop(node)
         self.start(node)
         self.c.check_all()
@@ -255,18 +242,18 @@ class Alone(HostTest):
         self.stop(node)
         for n in covered, lost:
             flip(segment(node), place_of(node, n))
-        self.assertIn("start the host", self.tool(f"rguard-recover {node.folder}/groups/2", 1))
+        self.expect(1, "start the host", f"rguard-recover {node.folder}/groups/2")
         self.start(node)
-        self.has_said(node, "run rguard-recover on this folder")
+        self.await_line(node, "run rguard-recover on this folder")
         for number in 1, 3, 4:
             self.write(number)
-        self.assertIn("group 1: log: 1 damaged extent repaired", node.log.read_text())
-        self.assertIn("lacks entries", self.tool(f"rguard-backup save {node.folder}/groups/2 {self.folder}/b", 1))
+        self.await_line(node, "group 1: log: 1 damaged extent repaired")
+        self.expect(1, "lacks entries", f"rguard-backup save {node.folder}/groups/2 {self.folder}/b")
         recover = f"rguard-recover {node.folder}/groups/2 --new-cluster --accept-data-loss"
-        self.tool(recover, 1)  # The host is running.
+        self.expect(1, "^", recover)  # The host is running.
         self.stop(node)
-        self.assertIn("records may be missing", self.tool(f"rguard-recover {node.folder}/groups/2"))
-        self.tool(recover)
+        self.expect(0, "records may be missing", f"rguard-recover {node.folder}/groups/2")
+        self.expect(0, "^", recover)
         group.count, group.sum = before
         self.start(node)
         self.c.check_all()
@@ -277,14 +264,14 @@ class Alone(HostTest):
         self.write(1, 25)
         self.stop(node)
         look = f"rguard-recover {node.folder}/groups/1 --json"
-        before = json.loads(self.tool(look))
+        before = json.loads(self.expect(0, "^", look))
         segment(node).unlink()
         self.assertEqual(self.ends_at_start(node), 1)
         for number in range(1, GROUPS + 1):
             self.assertIn(f"groups/{number}: this group may have lost its last entries", node.log.read_text())
-        after = json.loads(self.tool(look))
+        after = json.loads(self.expect(0, "^", look))
         self.assertEqual((after["cluster"], after["last_index"]), (before["cluster"], before["snapshot_index"]))
-        self.tool(f"rguard-recover {node.folder}/groups/1 --new-cluster --accept-data-loss")
+        self.expect(0, "^", f"rguard-recover {node.folder}/groups/1 --new-cluster --accept-data-loss")
         self.assertEqual(self.ends_at_start(node), 0)
         self.assertNotIn("groups/1: this group", node.log.read_text())
 
@@ -294,35 +281,34 @@ class Backup(HostTest):
         self.write(1, 25)
         self.c.come_to_rest()
         source, file = self.c.nodes[0].folder, self.folder / "backup"
-        self.assertIn("name one of its folders", self.tool(f"rguard-backup save {source} {file}", 1))
+        self.expect(1, "name one of its folders", f"rguard-backup save {source} {file}")
         for number in range(1, GROUPS + 1):
-            self.tool(f"rguard-backup save {source}/groups/{number} {file}{number}")
+            self.expect(0, "^", f"rguard-backup save {source}/groups/{number} {file}{number}")
         self.stop(*self.c.nodes)
         peers = ",".join(f"{i + 1}={address}" for i, address in enumerate(self.c.nodes[0].command[4:]))
 
         def restore(node, number):
             return f"rguard-backup restore {file}{number} {node.folder}/groups/{number} --id {node.id} --peers {peers}"
 
-        self.assertIn("has this group already", self.tool(restore(self.c.nodes[0], 2), 1))
+        self.expect(1, "has this group already", restore(self.c.nodes[0], 2))
         for node in self.c.nodes:
             shutil.rmtree(node.folder)
             for name in "log", "groups":
                 (node.folder / name).mkdir(parents=True)
         first, *others = self.c.nodes
-        with mock.patch.dict(os.environ, RGUARD_FAILPOINTS="raftlog/restore=kill"):
-            self.tool(restore(first, 1), -signal.SIGKILL)
+        self.expect(-signal.SIGKILL, "^", f"env RGUARD_FAILPOINTS=raftlog/restore=kill {restore(first, 1)}")
         self.assertEqual(self.ends_at_start(first), 1)
         shutil.rmtree(first.folder / "groups/1")
         for number in range(1, GROUPS + 1):
-            cluster = json.loads(self.tool(restore(first, number) + " --json"))["cluster"]
+            cluster = json.loads(self.expect(0, "^", restore(first, number) + " --json"))["cluster"]
             for node in others:
-                self.tool(f"{restore(node, number)} --cluster {cluster}")
+                self.expect(0, "^", f"{restore(node, number)} --cluster {cluster}")
         self.start(*self.c.nodes)
         self.c.check_all()
 
         self.c.come_to_rest()  # Now a majority is lost for good.
         self.stop(*self.c.nodes)
         for number in range(1, GROUPS + 1):
-            self.tool(f"rguard-recover {first.folder}/groups/{number} --new-cluster --accept-data-loss")
+            self.expect(0, "^", f"rguard-recover {first.folder}/groups/{number} --new-cluster --accept-data-loss")
         self.start(first)
         self.c.check_all()

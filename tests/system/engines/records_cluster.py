@@ -5,14 +5,14 @@ import itertools
 import re
 import shutil
 import subprocess
-import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 from matrix import Broken, environment
 from model import Cells, Model
-from three_nodes import Node, Supervised
+from three_nodes import LineNode, Supervised
+from cluster import in_threads, member_list
 
 QUIET = 1.2  # A cluster has recovered after so many seconds without a restart, in which the sweep has passed.
 # With a threshold, a slow replay causes no snapshot, which would take the faulty entries out of the next one.
@@ -30,21 +30,13 @@ class RecordsCluster(Supervised):
     def __init__(self, build: Path, program: str, env: dict[str, str], folder: Path, patience: float) -> None:
         super().__init__(build / "bin" / program, environment(build, "ours") | env, FLAGS)
         self.build, self.folder, self.patience, self.model = build, folder, patience, Model()
-        self.nodes = [Node(id, folder) for id in (1, 2, 3)]
         self.ordinary_keys = itertools.cycle(range(1000))
         self.uncaught = 0  # So many commands have run the bug's code, with a right answer, before any restart.
         self.asked_snapshot = 0  # The last snapshot that was asked for ends with this entry at the latest.
 
     @contextlib.contextmanager
     def running(self) -> Iterator["RecordsCluster"]:
-        with contextlib.ExitStack() as stack:
-            stack.callback(self.kill)
-            for node in self.nodes:
-                self.start(node)
-            supervisor = threading.Thread(target=self.supervise)
-            supervisor.start()
-            stack.callback(supervisor.join)
-            stack.callback(self.is_over.set)
+        with self.running_in(self.folder), in_threads([self.supervise], pause=0):
             self.await_reads()
             yield self
 
@@ -56,7 +48,7 @@ class RecordsCluster(Supervised):
 
     # ---- the client
 
-    def submit(self, node: Node, verb: str, key: int, n: int = 0, count: int = 1) -> bool:
+    def submit(self, node: LineNode, verb: str, key: int, n: int = 0, count: int = 1) -> bool:
         write = self.model.new_write(verb, key, n, count)
         answer = node.ask(str(write))
         stored = int(answer.split()[1]) if answer.startswith("ok") else None
@@ -67,7 +59,7 @@ class RecordsCluster(Supervised):
             print(f"node {node.id}: {write}: {answer}", file=log)
         return stored is not None
 
-    def write_to(self, node: Node) -> bool:
+    def write_to(self, node: LineNode) -> bool:
         return self.submit(node, "set", next(self.ordinary_keys))
 
     def send(self, verb: str, key: int, n: int = 0, count: int = 1) -> bool:
@@ -89,7 +81,7 @@ class RecordsCluster(Supervised):
     def await_reads(self) -> list[Cells]:
         """Returns all cells of each member that runs, from its first linearizable read that succeeds."""
         end, reads = time.monotonic() + self.patience, []
-        for node in (node for node in self.nodes if node.process):
+        for node in self.started():
             while not (answer := node.ask("read")).endswith(" end"):
                 self.wait_unless_past(end, f"member {node.id} answers a read with: {answer[:100]}")
             numbers = map(int, answer.split()[1:-1])
@@ -110,7 +102,7 @@ class RecordsCluster(Supervised):
         return done.stdout
 
     @contextlib.contextmanager
-    def stopped(self, *nodes: Node) -> Iterator[None]:
+    def stopped(self, *nodes: LineNode) -> Iterator[None]:
         """Stops these nodes, or all, and starts them afterwards. That does not count as a restart."""
         with self.supervisor_lock:
             processes = [node.process for node in nodes or self.nodes if node.process]
@@ -130,7 +122,7 @@ class RecordsCluster(Supervised):
                 self.start(node)
                 node.starts -= 1
 
-    def restart(self, *nodes: Node) -> None:
+    def restart(self, *nodes: LineNode) -> None:
         with self.stopped(*nodes):
             pass
 
@@ -181,5 +173,5 @@ class RecordsCluster(Supervised):
             for node in self.nodes:
                 node.dir = self.folder / f"restored-{node.id}"
                 said = self.tool("rguard-backup", "restore", self.folder / "backup", node.dir, "--id", node.id,
-                                 "--peers", self.peers(), *cluster)
+                                 "--peers", member_list(self.nodes), *cluster)
                 cluster = cluster or ["--cluster", re.findall(r"^cluster (\S+)", said, re.MULTILINE)[0]]

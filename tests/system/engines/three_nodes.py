@@ -5,7 +5,6 @@ import contextlib
 import itertools
 import os
 import socket
-import subprocess
 import tempfile
 import threading
 import time
@@ -13,27 +12,26 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from census import Shape
-from matrix import Broken, environment, free_port
+from matrix import Broken, environment  # That module puts tests/lib on the path.
+from cluster import PATIENCE, Cluster, Node, free_port, in_threads, member_list
 
 WARM_UP = 150  # The store is full after so many commands.
 RESTART_DELAY = 0.1  # The supervisor starts a process again after so many seconds, as systemd does.
 WRITE_PAUSE = 0.05  # The ordinary client waits for so many seconds between two writes.
-PATIENCE = 30  # seconds
 Switches = tuple[str, str, str]
 
 
-class Node:
-    """`restarts` counts those in place and those by the supervisor."""
+class LineNode(Node):  # type: ignore[misc]
+    """A node of a program of lines.c. `restarts` counts those in place and those by the supervisor."""
 
     def __init__(self, id: int, folder: Path) -> None:
-        self.id, self.port, self.address = id, free_port(), f"127.0.0.1:{free_port()}"
-        self.dir, self.log = folder / str(id), folder / f"{id}.log"
-        self.process: subprocess.Popen[bytes] | None = None
+        super().__init__(id, folder / f"{id}.log")
+        self.port, self.address, self.dir = free_port(), f"127.0.0.1:{free_port()}", folder / str(id)
         self.starts = 0
         self.wrong: list[str] = []  # These requests have got a wrong answer, whether they had the bug or not.
 
     def said(self) -> str:
-        return self.log.read_text(errors="replace")
+        return str(self.log.read_text(errors="replace"))
 
     def restarts(self) -> int:
         return self.starts - 1 + self.said().count("restarted in place")
@@ -53,45 +51,45 @@ class Node:
         return answer
 
 
-class Supervised(abc.ABC):
-    """Three nodes of a program of lines.c. `off` has the test switches of each node."""
+class Supervised(Cluster):  # type: ignore[misc]
+    """Three such nodes. `off` has the test switches of each node."""
 
     def __init__(self, program: Path, env: dict[str, str], flags: str, off: Switches = ("", "", "")) -> None:
+        super().__init__()
         self.program, self.flags, self.off = program, flags.split(), off
         self.env = {name: value for name, value in os.environ.items() if name == "LD_LIBRARY_PATH"} | env
-        self.nodes: list[Node] = []
-        self.turns, self.is_over = itertools.count(), threading.Event()
+        self.turns = itertools.count()
         self.supervisor_lock = threading.Lock()  # The supervisor starts no process while another thread holds this.
 
     @abc.abstractmethod
-    def write_to(self, node: Node) -> bool:
+    def write_to(self, node: LineNode) -> bool:
         """Sends an ordinary write, and tells whether it is acknowledged."""
 
-    def peers(self) -> str:
-        return ",".join(f"{node.id}={node.address}" for node in self.nodes)
-
-    def start(self, node: Node) -> None:
+    def start(self, node: LineNode) -> None:
         command = [self.program, "--id", node.id, "--dir", node.dir, "--listen", f"127.0.0.1:{node.port}",
-                   "--peers", self.peers(), *self.flags]
+                   "--peers", member_list(self.nodes), *self.flags]
         off = self.off[node.id - 1]
-        with node.log.open("a") as log:
-            node.process = subprocess.Popen([*map(str, command)], stderr=log,
-                                            env=self.env | ({"RGUARD_TEST_OFF": off} if off else {}))
+        node.spawn(command, {"RGUARD_TEST_OFF": off} if off else {}, inherited=self.env)
         node.starts += 1
 
-    def kill(self) -> None:
-        for process in (node.process for node in self.nodes if node.process):
-            process.kill()
-            process.wait()
+    @contextlib.contextmanager
+    def running_in(self, folder: Path) -> Iterator[None]:
+        """Starts the nodes, and kills them after the block."""
+        self.nodes = [LineNode(id, folder) for id in (1, 2, 3)]
+        with self:
+            for node in self.nodes:
+                self.start(node)
+            yield
 
     def supervise(self) -> None:
-        while not self.is_over.wait(RESTART_DELAY):
-            with self.supervisor_lock:
-                for node in self.nodes:
-                    if node.process and node.process.poll() is not None:
-                        self.start(node)
+        """Starts the nodes that have ended."""
+        time.sleep(RESTART_DELAY)
+        with self.supervisor_lock:
+            for node in self.started():
+                if not node.runs():
+                    self.start(node)
 
-    def next_node(self) -> Node:
+    def next_node(self) -> LineNode:
         return self.nodes[next(self.turns) % len(self.nodes)]
 
     def write(self, seconds: float) -> bool:
@@ -136,35 +134,26 @@ class ThreeNodes(Supervised):
     @contextlib.contextmanager
     def running(self) -> Iterator["ThreeNodes"]:
         """Starts the cluster, and warms up its commands and its queries."""
-        with tempfile.TemporaryDirectory(prefix="rguard-detect-") as folder, contextlib.ExitStack() as stack:
-            self.nodes = [Node(id, Path(folder)) for id in (1, 2, 3)]
-            stack.callback(self.kill)
-            for node in self.nodes:
-                self.start(node)
+        with tempfile.TemporaryDirectory(prefix="rguard-detect-") as folder, self.running_in(Path(folder)):
             for _ in range(WARM_UP):
                 if not self.write(PATIENCE):
                     raise Broken(f"the cluster takes no writes before its bug\n{self.nodes[0].said()}")
                 for node in self.nodes:
                     node.ask(f"query 0 {next(self.seeds)}")
-            for task in self.supervise, self.keep_writing:
-                thread = threading.Thread(target=task)
-                thread.start()
-                stack.callback(thread.join)
-            stack.callback(self.is_over.set)
-            yield self
+            with in_threads([self.supervise, self.write_to_each], pause=0):
+                yield self
 
-    def write_to(self, node: Node) -> bool:
+    def write_to(self, node: LineNode) -> bool:
         return not node.ask(f"command 0 {next(self.seeds)}").startswith("error")
 
-    def keep_writing(self) -> None:
+    def write_to_each(self) -> None:
         """Each write goes to the next node, and none waits for the last one's answer."""
-        def write_and_note(node: Node) -> None:
+        def write_and_note(node: LineNode) -> None:
             if self.write_to(node):
                 self.acks.append(time.monotonic())
 
-        for node in itertools.cycle(self.nodes):
-            if self.is_over.wait(WRITE_PAUSE):
-                break
+        for node in self.nodes:
+            time.sleep(WRITE_PAUSE)
             threading.Thread(target=write_and_note, args=[node], daemon=True).start()
 
     def strike(self, place: str) -> str:

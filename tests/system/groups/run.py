@@ -55,8 +55,8 @@ class ShardsNode(Node):
         self.open = {}  # group: number to add
         folder.mkdir()
 
-    def start(self):
-        self.spawn(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    def start(self, **env):
+        self.spawn(self.command, env, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         os.set_blocking(self.process.stdin.fileno(), False)
         self.unsent = self.unread = b""
 
