@@ -87,10 +87,13 @@ $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
 	@printf '%s\n' '#!/bin/sh' 'command -v python3 >/dev/null || exec printf "# needs python3\nok # SKIP $(@F)\n"' \
 	    'exec python3 -Bu tests/lib/suite.py $< "$$@"' > $@ && chmod +x $@
 
+# This is the engine of EngineNode in tests/lib/cluster.py.
+$(PY_TESTS): | $(B)/bin/matrix-engines
+
 # ---- what a run of the tests builds
 
 # `make test` runs the unit tests and these, which try each main promise on a real cluster.
-QUICK    := shipped replica linear restart tolerate reject warnings disk_repair members kv_watchdog
+QUICK    := shipped replica linear restart tolerate reject warnings disk_repair members watchdog
 
 # .ci/run runs every program but these, which only `.ci/run --all` runs.
 # The releases before the last would have to be built for these.

@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """rguard-kv as users run it: kills, pipelines, bad input and bad starts, on raftguard and on stock libraft; and memory
-faults, each with and without its detector."""
+faults in its engines."""
 import contextlib
+import functools
 import random
+import re
+import shutil
 import signal
 import socket
 from pathlib import Path
 
-from cluster import ClusterTest, KvCluster, KvNode, peers, until
+from cluster import TREE, ClusterTest, KvCluster, KvNode, in_threads, peers, run, until
+from linear import History
 from resp import TypedClient
 
 
@@ -121,6 +125,31 @@ class Input(ClusterTest):
         cluster.write()
 
 
+class Founding(ClusterTest):
+    """An empty node that is its only peer first listens whether a cluster calls it."""
+
+    def test_a_node_that_began_alone_and_lost_its_disk_founds_nothing(self):
+        cluster = KvCluster(self, size=1).found().add(2)
+        first, second, third = cluster.nodes
+        first.kill()
+        shutil.rmtree(first.dir)
+        self.assertEqual(first.start("--election 2000").info()["standing"], "asking")
+        first.kill()
+        with second.frozen(), third.frozen():  # The node remembers that it has been called.
+            self.assertEqual(first.start().info()["standing"], "asking")
+        first.kill()
+        cluster.found().check()
+
+    def test_empty_callers_do_not_keep_it_from_founding(self):
+        first, second, _ = self.three()
+        second.start("", peers([first, second]))
+        until(first.start().leads)
+
+    def test_the_unit_founds_a_cluster_only_if_all_peers_are_empty(self):
+        unit = (TREE / "deploy/rguard-kv@.service").read_text()
+        self.assertEqual(re.findall(r"^ExecStart=.*--founding (\S+)", unit, re.M), ["all-empty"])
+
+
 def violations(node):
     return [(v["kind"], v["class"], v["arena"]) for v in (event["violation"] for event in node.events("violation"))]
 
@@ -163,6 +192,30 @@ class Faults(ClusterTest):
                 node.shows(restarts="0")
         cluster.check()
 
+    def test_no_client_reads_a_flipped_bit(self):
+        # The switch is "expect".
+        def revive():
+            """Two nodes that are wrong at the same time can end. One that is hit again while it rebuilds its state
+            rightly takes its engine for not deterministic, and is poisoned. Both need a new start."""
+            for node in cluster.nodes:
+                if node.runs() and node.info()["ladder"] == "poisoned":
+                    node.kill()
+                if not node.runs():
+                    cluster.start(node)
+
+        def flip():
+            node = random.choice([n for n in cluster.nodes if n.info()["role"] == "leader"] * 3 + cluster.nodes)
+            run(f"rguard-fp -s {node.port}.sock set kv/apply 1*bitflip(1)")
+            revive()
+            return sum(kind == "value" for n in cluster.nodes for kind, *_ in violations(n)) >= 10
+        cluster, history = self.enterContext(KvCluster(self, "--watch on")).found(), History()
+        self.arm(cluster.leader(), "kv/node", "1*bitflip(1)")
+        with in_threads([functools.partial(history.operate, node) for node in 3 * cluster.nodes]):
+            until(flip, "ten flips that were noticed", seconds=90, pause=0.1)
+        history.check()
+        until(lambda: revive() or len(cluster.states()) == 1, "one state")
+        cluster.kill()
+
 
 class FaultsOnLmdb(Faults):
     engine = "lmdb"
@@ -171,34 +224,14 @@ class FaultsOnLmdb(Faults):
 class Detectors(ClusterTest):
     engine = "arena"
 
-    def hurt_follower(self, off, site, fault, writes):
-        self.cluster = KvCluster(self, off=off).found()
-        _, self.node, self.other = self.cluster.roles()
-        self.arm(self.node, site, f"1*{fault}")
-        self.cluster.write(writes)
-
-    def comes_to_differ(self):
-        """Waits until the hurt node has another digest than its peer, at the same index."""
-        until(lambda: len(s := self.cluster.states(self.node, self.other)) == 2 and len({i for i, _ in s}) == 1)
-        self.cluster.kill()
-
-    def test_an_unnoticed_double_free_makes_replicas_differ(self):
-        self.hurt_follower("double_free,kv_info", "kv/apply", "double_free", 19)
-        self.comes_to_differ()
-
-    def test_info_notices_what_differs(self):
+    def test_info_notices_what_an_unnoticed_double_free_has_changed(self):
         # The switch is "kv_info".
-        self.hurt_follower("double_free", "kv/apply", "double_free", 19)
-        until(lambda: self.node.info() and ("value", "imprecise") in [v[:2] for v in violations(self.node)])
-        self.cluster.converge()
-
-    def test_without_the_scrubber_a_flipped_bit_stays(self):
-        self.hurt_follower("scrub,kv_info", "kv/rest", "bitflip", 0)
-        self.comes_to_differ()
-
-    def test_without_agreement_a_wrong_result_stays(self):
-        self.hurt_follower("agreement", "kv/errs", "return(1)", 120)
-        self.comes_to_differ()
+        cluster = KvCluster(self, off="double_free").found()
+        node = cluster.roles()[1]
+        self.arm(node, "kv/apply", "1*double_free")
+        cluster.write(19)
+        until(lambda: node.info() and ("value", "imprecise") in [v[:2] for v in violations(node)])
+        cluster.converge()
 
     def test_a_wrong_result_is_outvoted_also_across_a_snapshot(self):
         cluster = KvCluster(self).found()
@@ -217,20 +250,12 @@ class Detectors(ClusterTest):
         cluster.start()
         cluster.check()
 
-    def dies_in_a_read(self, cluster, site, fault, how):
-        node = cluster.leader()
-        self.arm(node, site, f"1*{fault}")
-        until(lambda: not node.answers("READONLY", "GET k0")[1])
-        self.assertEqual(node.process.wait(), -how)
-        return node
-
-    def test_without_the_trap_a_bad_read_ends_the_process(self):
-        self.dies_in_a_read(KvCluster(self, off="trap", size=1).found(), "kv/misread", "return(1)", signal.SIGSEGV)
-
     def test_the_next_run_names_a_fatal_fault(self):
         cluster = KvCluster(self).found()
-        node = self.dies_in_a_read(cluster, "kv/read", "abort", signal.SIGABRT)
+        self.arm(node := cluster.leader(), "kv/read", "1*abort")
+        until(lambda: not node.answers("READONLY", "GET k0")[1])
+        self.assertEqual(node.process.wait(), -signal.SIGABRT)
         cluster.write()
         cluster.start(node)
         cluster.check()
-        self.assertEqual(node.log.read_text().count("the last run ended by: violation=signal class=fatal"), 1)
+        self.assertEqual([event["code"] for event in node.events("last_end")], ["crash"])

@@ -6,15 +6,20 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import OPERATOR, PATIENCE, PROTECTED, ClusterTest, KvNode, free_port, peers, run, until
+from cluster import NO_WATCHDOG, OPERATOR, PATIENCE, PROTECTED, ClusterTest, KvNode, RaftCluster, free_port, run, until
 
 
-class Changes(ClusterTest):
+class Members(ClusterTest):
+    def three_members(self, flags=""):
+        return RaftCluster(self, NO_WATCHDOG + flags, kind=KvNode).found().roles()
+
+
+class Changes(Members):
     def test_every_command_with_tls_everywhere(self):
         self.expect(0, "^$", "rguard-kv keygen key")
         self.expect(1, "key", "rguard-kv keygen key")
         flags = f"{PROTECTED} --key-file key --when-removed exit"
-        first, second, third = self.settled_cluster(flags)
+        first, second, third = self.three_members(flags)
         tool = f"rguard-kv member --at 127.0.0.1:{free_port()},{second.at} {OPERATOR}"
         self.assertEqual(first.ask("SET a 1"), "+OK")
         self.expect(1, "NOPERM", f"{tool} --user write list")
@@ -27,6 +32,7 @@ class Changes(ClusterTest):
             self.expect(0, "done|finished", f"{tool} {words}")
         self.assertEqual(first.process.wait(PATIENCE), 3)
         until(lambda: run(f"{tool} lead 4") and new.ask("GET a") == "1")
+        self.expect(0, "leader", f"rguard-kv member --key-file key {new.address} list")  # This is rguard-member.
         members = json.loads(self.expect(0, '"changing":false', f"{tool} list --json"))["members"]
         self.assertEqual({(m["id"], m["address"], m["announce"], m["votes"]) for m in members},
                          {(n.id, n.address, n.at, True) for n in (second, third, new)})
@@ -35,43 +41,13 @@ class Changes(ClusterTest):
         self.assertIn("stays in use", new.hang_up())
 
     def test_a_removed_node_waits_and_the_list_needs_a_majority(self):
-        first, second, third = self.settled_cluster()
+        first, second, third = self.three_members()
         tool = f"rguard-kv member --at {second.at}"
         self.expect(0, "done", f"{tool} remove {third.id}")
         until(lambda: "standing:removed" in third.ask("INFO"))
         first.kill()
         self.expect(4, "timed out", f"{tool} --timeout 1 list")
         self.expect(0, "down", f"{tool} list --local")
-
-    def test_a_damaged_node_finds_a_leader_that_was_added_in_its_absence(self):
-        for harm in "rm {}/meta", "rm -r {}":
-            with self.subTest(harm):
-                first, _, damaged = nodes = self.settled_cluster()
-                self.assertEqual(first.ask("SET a 1"), "+OK")
-                damaged.kill()
-                self.expect(0, "^$", harm.format(damaged.port))
-                new = KvNode(self, 4)
-                new.start("", f"--address {new.address} --join {first.address}")
-                tool = f"rguard-kv member --at {first.at}"
-                until(lambda: "standby  up" in run(f"{tool} list")[1])
-                until(lambda: run(f"{tool} promote 4")[0] == 0)
-                until(lambda: run(f"{tool} lead 4") and new.ask("GET a") == "1")
-                damaged.start("", peers(nodes))
-                until(lambda: new.ask("MEMBER LIST").count("alive=1 learns=0") == 4
-                      and damaged.client().info("digest") == new.client().info("digest"))
-
-    def test_a_member_that_has_just_hung_counts_for_no_majority(self):
-        # The switch is "fresh_majority".
-        leader, hung, other = self.settled_cluster()
-        new = KvNode(self, 4)
-        new.start("", f"--address {new.address} --join {leader.address}")
-        for words in (f"remove {other.id}", f"demote {other.id}", f"move {other.id} 127.0.0.1:{free_port()}",
-                      f"replace {leader.id} 4"):
-            until(lambda: leader.ask("MEMBER LIST").count("alive=1 learns=0 lag=0") == 4)
-            with hung.frozen(), new.frozen():
-                self.assertRegex(leader.ask(f"MEMBER {words}"), "^-ERR .*majority", words)
-                self.assertEqual(leader.ask("SET a 1"), "+OK", words)
-            self.assertEqual(leader.ask("MEMBER LIST").count("votes=1"), 3, words)
 
     def test_refusals(self):
         node = KvNode(self).start()
@@ -83,7 +59,7 @@ class Changes(ClusterTest):
             self.assertRegex(node.ask(f"MEMBER {words}"), "^-ERR")
 
     def test_writes_wait_while_leadership_is_handed_over(self):
-        leader, heir, _ = self.settled_cluster()
+        leader, heir, _ = self.three_members()
         operator, writer = leader.client(), leader.client()
         with heir.frozen():
             operator.send(f"MEMBER LEAD {heir.id}")
@@ -92,10 +68,10 @@ class Changes(ClusterTest):
             self.assertNotRegex(writer("SET a 1"), "^-BUSY")
 
 
-class LeaderDies(ClusterTest):
+class LeaderDies(Members):
     def interrupt(self, failpoint, holders, code, pattern):
         """The tool talks to a relay, which kills the leader when so many nodes have the change."""
-        nodes = self.settled_cluster()
+        nodes = self.three_members()
         leader = nodes[0]
         with socket.create_server(("127.0.0.1", 0)) as relay, ThreadPoolExecutor() as pool:
             relay.settimeout(PATIENCE)

@@ -1,15 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes that are tried again, on real nodes with each engine. RGUARD_TEST_KILLS: how many leaders die."""
+"""Writes that are tried again, on real nodes with each engine. RGUARD_TEST_KILLS: how often nodes are killed."""
 import contextlib
 import os
+import random
 import shutil
+import subprocess
 import unittest
-from pathlib import Path
 
-from cluster import BIN, ClusterTest, KvNode, peers, until
+from cluster import BIN, ClusterTest, KvCluster, KvNode, RaftCluster, in_threads, peers, until
 
 MAX_CLIENTS = 16384
-KILLS = int(os.environ.get("RGUARD_TEST_KILLS", 3))
+KILLS = int(os.environ.get("RGUARD_TEST_KILLS", 4))
 QUICK = "--election 150 --heartbeat 15 "
 
 
@@ -22,14 +23,7 @@ class Retries(ClusterTest):
     engine = "arena"
 
     def insist(self, line):
-        """As a client does: at one node after the other, until there is an answer."""
-        def answer():
-            for self.leader in self.nodes:
-                with contextlib.suppress(ConnectionError):
-                    reply = self.leader.ask(line)
-                    if reply and not reply.startswith(("-MOVED", "-CLUSTERDOWN", "-BUSY", "-UNKNOWN")):
-                        return reply
-        return until(answer)
+        return self.cluster.ask(line)[0]
 
     def register(self):
         return f"ONCE {int(self.insist('REGISTER')[1:])}"
@@ -48,8 +42,8 @@ class Retries(ClusterTest):
 
 class Alone(Retries):
     def begin(self, flags="", off=""):
-        self.nodes = [KvNode(self).start(QUICK + flags, off=off)]
-        return self.nodes[0], self.register()
+        self.cluster = RaftCluster(self, QUICK + flags, off, size=1, kind=KvNode).found()
+        return self.cluster.nodes[0], self.register()
 
     def test_the_second_try_gets_the_first_answer(self):
         def holds(off):
@@ -127,7 +121,7 @@ class Alone(Retries):
         until(lambda: self.fill(4) or self.backup(node) > 8)
         later, new = self.register(), KvNode(self)
         self.expect(0, "cluster", f"rguard-backup restore backup {new.port} --id 1 --peers 1={new.address}")
-        self.nodes = [new.start(QUICK)]
+        self.cluster.nodes = [new.start(QUICK)]
         self.register()
         self.assertEqual(new.ask(f"{once} 1 INCR n"), ":1")
         self.assertRegex(new.ask(f"{later} 1 INCR n"), "^-EVICTED")
@@ -146,64 +140,62 @@ class Alone(Retries):
 
 
 class Cluster(Retries):
-    def begin(self, *offs):
-        self.nodes = self.three()
-        for node, off in zip(self.nodes, offs):
-            self.start(node, off)
+    def test_kills_at_any_moment_apply_nothing_twice(self):
+        def count():
+            """Each client counts in the database, and is to be answered 1, 2, 3 and so on."""
+            number = len(answers) + 1
+            answers.append(set(cluster.ask(*(f"ONCE {client} {number} INCR {client}" for client in clients))))
 
-    def start(self, node, off=""):
-        flags = QUICK + "--snapshot-threshold 16 " + "--election 60000" * (off == "can_tickets")
-        node.start(flags, peers(self.nodes), off)
-
-    def level(self):
-        def state(node):
-            return [line for line in node.ask("INFO").split() if line.startswith(("applied_index:", "digest:"))]
-        until(lambda: state(self.nodes[0]) == state(self.nodes[1]) == state(self.nodes[2]))
-
-    def test_lost_answers_and_killed_leaders(self):
-        self.begin("", "", "")
-        clients, answers = [self.register() for _ in range(8)], []
-        for number in range(1, KILLS + 1):
-            lines = [f"{once} {number} INCR n" for once in clients]
-            first, victim = self.insist(lines[0]), self.leader
-            with contextlib.closing(victim.client()) as deaf:
-                deaf.send(*lines[1:4])
-                until(lambda: self.insist(lines[3]))
-                deaf.send(*lines[4:])
-                victim.kill()
-            answers += map(self.insist, lines)
-            self.assertEqual(answers[-len(lines)], first)
-            self.start(victim)
-        self.assertCountEqual(answers, [f":{n + 1}" for n in range(len(answers))])
-        self.assertEqual(self.insist("GET n"), str(len(answers)))
-        self.level()
+        def kill_at_its_start(node):
+            if random.random() < 0.5:  # Then it has to load a snapshot.
+                (node.dir / "lmdb/state").unlink(missing_ok=True)
+            with self.assertRaises(subprocess.TimeoutExpired):
+                subprocess.run(node.line(node.flags, peers(cluster.nodes)).split(), env={"PATH": str(BIN)},
+                               capture_output=True, timeout=random.uniform(0, 0.05))
+        cluster, answers = KvCluster(self, "--digest-every 20").found(), []
+        clients = [answer[1:] for answer in cluster.ask(*["REGISTER"] * 16)]
+        with in_threads([count], pause=0):
+            for _ in range(KILLS):
+                goal = len(answers) + random.randrange(1, 30)
+                until(lambda: len(answers) >= goal)
+                victims = cluster.roles()[:random.choice((1, 1, 2, 3))]
+                for node in victims:
+                    self.assertTrue(node.runs(), node.log.read_text())
+                    node.kill()
+                kill_at_its_start(random.choice(victims))
+                cluster.start(*victims)
+        self.assertEqual(answers, [{f":{n + 1}"} for n in range(len(answers))])
+        self.assertEqual(set(cluster.ask(*(f"GET {client}" for client in clients))), {str(len(answers))})
+        cluster.converge()
+        for node in cluster.nodes:  # A repair would have hidden a wrong count.
+            self.assertEqual(node.events("outvoted") + node.events("violation") + node.events("tie"), [])
 
     def test_a_member_gets_the_table_with_a_snapshot(self):
-        self.begin("", "", "")
+        cluster = self.cluster = KvCluster(self, "--snapshot-threshold 16").found()
         once = self.register()
         self.insist(f"{once} 1 INCR n")
-        self.level()
-        node = next(node for node in self.nodes if node is not self.leader)
+        leader, node, _ = cluster.roles()
         node.kill()
-        shutil.rmtree(str(node.port))
-        until(lambda: self.fill(16) or self.backup(self.leader) > 48)
-        self.start(node)
-        self.level()
-        until(lambda: self.insist(f"MEMBER LEAD {node.id}") and node.ask(f"{once} 1 INCR n") == ":1")
+        shutil.rmtree(node.dir)
+        until(lambda: self.fill(16) or self.backup(leader) > 48)
+        cluster.found()
+        until(lambda: cluster.lead(node) or node.ask(f"{once} 1 INCR n") == ":1")
         self.assertEqual(self.insist("GET n"), "1")
-        if "libraft.so.0" in Path(f"/proc/{node.process.pid}/maps").read_text():
+        if "libraft.so.0" in node.proc("maps").read_text():
             self.skipTest("libraft 0.22 sends the log instead, as long as it has all of it")
-        self.assertIn("receiving the snapshot", node.log.read_text())
+        until(lambda: "installed" in [event["outcome"] for event in node.events("snapshot")])
 
     @any_engine
     def test_refused_while_a_member_is_too_old(self):
-        self.begin("", "", "can_tickets")
+        cluster = self.cluster = RaftCluster(self, QUICK, kind=KvNode)
+        cluster.start(old := cluster.nodes[2], flags="--election 60000", off="can_tickets")
+        cluster.found()
         for line in "REGISTER", "INCR n":
-            until(lambda: self.fill(1) or "too old" in self.leader.ask(line))
-        self.assertIn("refused until member 3", self.leader.log.read_text())
-        self.nodes[2].stop()
-        until(lambda: self.fill(1) or "too old" in self.leader.ask("REGISTER"))
-        self.start(self.nodes[2])
+            until(lambda: self.fill(1) or "too old" in cluster.leader().ask(line))
+        old.stop()
+        until(lambda: self.fill(1) or "too old" in cluster.leader().ask("REGISTER"))
+        cluster.found()
+        until(lambda: self.insist("REGISTER")[0] == ":")
         self.assertEqual(self.insist(f"{self.register()} 1 INCR n"), ":1")
 
 

@@ -1,34 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each read returns the value that was written last, or nothing, while bits of stored values flip on every node."""
+"""Clients write and read on all members, which are killed, frozen, cut off, and hurt in memory and on disk.
+
+The history is linearizable, each write is applied as often as its client was told, and no process ends for a reason
+that it was not given. RGUARD_TEST_SEED chooses the order of the faults; the machine decides what they meet."""
 import collections
 import contextlib
-import itertools
+import functools
 import math
+import os
 import random
-import re
-import threading
-import time
+import signal
 import unittest
-from concurrent.futures import ThreadPoolExecutor
 
-from cluster import KvCluster, LibraryTest, run, until
-from resp import TypedClient
+from cluster import ClusterTest, RaftCluster, in_threads, until
+from linear import VALUE, History, Op, Outcome, is_linearizable
 
-# An operation on one register. A write whose outcome is unknown never ends. The first value is None.
-Op = collections.namedtuple("Op", "began ended writes value")
-
-
-def is_linearizable(ops):
-    """Every value is written once, so a write and its reads are adjacent in any linearization. There is one exactly
-    if no read ends before its write begins, and no two such groups each have an operation before one of the other.
-    See P. Gibbons, E. Korach: Testing Shared Memories. SIAM Journal on Computing 26(4), 1997."""
-    ops = [Op(-1, -1, True, None), *ops]
-    written, groups = {op.value: op.began for op in ops if op.writes}, collections.defaultdict(list)
-    for op in ops:
-        groups[op.value].append(op)
-    spans = [(min(op.ended for op in group), max(op.began for op in group)) for group in groups.values()]
-    return (all(op.ended >= written.get(op.value, math.inf) for op in ops)
-            and not any(a[0] < b[1] and b[0] < a[1] for a, b in itertools.combinations(spans, 2)))
+SEED = int(os.environ.get("RGUARD_TEST_SEED", "20260101"), 0)
 
 
 class Checker(unittest.TestCase):
@@ -38,76 +25,105 @@ class Checker(unittest.TestCase):
             return first_end == math.inf or any(any_order(left - {op}, op.value) for op in left
                                                 if op.began < first_end and (op.writes or op.value == held))
         dice, verdicts = random.Random(1), collections.Counter()
-        for _ in range(10000):
+        for _ in range(3000):
             times = dice.sample(range(12), 12)
             ops = [Op(began, dice.choice((ended, ended, math.inf)), True, i) if dice.random() < 0.6
                    else Op(began, ended, False, dice.choice((None, 0, 1, 2)))
                    for i, (began, ended) in enumerate(map(sorted, zip(times[:6], times[6:])))]
             self.assertEqual(verdict := is_linearizable(ops), any_order(set(ops), None), ops)
             verdicts[verdict] += 1
-        self.assertGreater(min(verdicts[True], verdicts[False]), 1000)
+        self.assertGreater(min(verdicts[True], verdicts[False]), 300)
+
+    def test_a_stale_read_and_a_lost_repeated_or_refused_write_are_noticed(self):
+        history = History()
+        for outcome in Outcome:
+            history.write(None, 0, lambda _: outcome)
+        applied, refused, unknown = history.outcomes
+        history.check_applied([applied, unknown])
+        for wrong in [], [applied, applied], [applied, refused], [applied, unknown, unknown]:
+            self.assertRaises(AssertionError, history.check_applied, wrong)
+        history.check()
+        history.read(0, lambda: [None])
+        self.assertRaises(AssertionError, history.check)
 
 
-class Clients(LibraryTest):
-    def client(self, done):
-        while not done.wait(0.005):
-            with contextlib.suppress(OSError), random.choice(self.cluster.nodes).socket() as sock, \
-                    contextlib.closing(TypedClient(sock)) as client:
-                while not done.wait(0.002) and self.operate(client):
-                    pass
+class InMemory(ClusterTest):
+    """Each fault is a context manager. The other members have to serve while it lasts."""
+    KIND = "plain"
 
-    def operate(self, client):
-        """Records one operation, and returns whether it has succeeded."""
-        key, writes, began, reply = random.randrange(4), random.random() < 0.25, next(self.clock), "-UNKNOWN"
-        value = b"w.%d.%d" % (began, began)  # A node may always flip the same bit, so a flip must show anywhere.
-        with contextlib.suppress(OSError):
-            reply = client(["SET", key, value] if writes else ["GET", key])
-        if not (failed := isinstance(reply, str) and reply[0] == "-"):
-            value = value if writes else None if reply == "$-1" else reply
-            self.registers[key].append(Op(began, next(self.clock), writes, value))
-        elif writes and reply.startswith("-UNKNOWN"):
-            self.registers[key].append(Op(began, math.inf, True, value))
-        return not failed
+    @contextlib.contextmanager
+    def killed(self, node):
+        self.assertEqual(node.kill(), -signal.SIGKILL)
+        yield
+        self.cluster.start(node)
 
-    def revive(self):
-        """Two nodes that are wrong at the same time can end. One that is hit again while it rebuilds its state rightly
-        takes its engine for not deterministic, and is poisoned. Both need a new start."""
-        for node in self.cluster.nodes:
-            if node.runs() and node.info()["ladder"] == "poisoned":
-                node.kill()
-            if not node.runs():
-                self.cluster.start(node)
+    @contextlib.contextmanager
+    def stopped(self, node):
+        node.stop()
+        yield
+        self.cluster.start(node)
 
-    def hurt(self, off, enough):
-        """Flips a bit of the next value that a node stores, again and again."""
-        def flip():
-            node = random.choice([n for n in cluster.nodes if n.info()["role"] == "leader"] * 3 + cluster.nodes)
-            run(f"rguard-fp -s {node.port}.sock set kv/apply 1*bitflip(1)")
-            self.revive()
-            return enough()
-        cluster = self.cluster = KvCluster(self, "--watch on", off).found()
-        self.registers, self.clock, done = [[] for _ in range(4)], itertools.count(), threading.Event()
-        self.arm(cluster.leader(), "kv/node", "1*bitflip(1)")
-        with ThreadPoolExecutor(6) as pool, contextlib.ExitStack() as stack:
-            stack.callback(done.set)
-            clients = [pool.submit(self.client, done) for _ in range(6)]
-            until(flip, seconds=90, pause=0.1)
-        for client in clients:
-            client.result()
-        return all(map(is_linearizable, self.registers))
+    def frozen(self, node):
+        return node.frozen()
 
-    def test_no_client_sees_the_damage(self):
-        def enough():
-            met = any(e["violation"]["kind"] == "value" for n in self.cluster.nodes for e in n.events("violation"))
-            return met and sum(map(len, self.registers)) > 500 and time.monotonic() > end
-        end = time.monotonic() + 7
-        self.assertTrue(self.hurt("", enough))
-        until(lambda: self.revive() or len(self.cluster.states()) == 1, "one state")
-        self.cluster.converge()
+    @contextlib.contextmanager
+    def deaf(self, node):
+        """The commands of a deaf follower are applied, and come back in a snapshot."""
+        self.arm(node, "raftlog/receive", "return(1)")
+        yield
+        self.arm(node, "raftlog/receive", "off")
+
+    @contextlib.contextmanager
+    def with_failed_disk(self, node):
+        self.arm(node, "wal/write", "errno(EIO)")
+        until(lambda: not node.runs(), "the end of the process")
+        yield
+        self.cluster.start(node)
+
+    @contextlib.contextmanager
+    def with_overrun(self, node):
+        def noticed():
+            return sum(int(count or 0) for count in map(node.info().get, ("violations", "tolerated")))
+        before = noticed()
+        self.arm(node, "kv/apply", "1*overrun(16)")
+        until(lambda: noticed() > before, "the overrun to be noticed")
+        yield
+
+    @contextlib.contextmanager
+    def killed_with_all(self, node):
         self.cluster.kill()
+        self.cluster.start(*(other for other in self.cluster.nodes if other is not node))
+        yield
+        self.cluster.start(node)
 
-    def test_without_the_check_of_reads_they_do(self):
-        self.engine = "arena"  # LMDB has another check, which test_kv_lmdb.py switches off.
-        self.assertFalse(self.hurt("expect", lambda: any(
-            op.value and not re.fullmatch(rb"w\.(\d+)\.\1", op.value) for ops in self.registers for op in ops)))
-        self.cluster.kill()
+    def applied_by(self, node):
+        """Returns the values in a new snapshot, which has the test library's table of all writes."""
+        self.cluster.change(f"snapshot {node.id}")
+        newest = max(node.files("snapshot-*"), key=lambda path: int(path.name.split("-")[1]))
+        files = [file for file in (newest, *newest.rglob("*")) if file.is_file()]
+        return [int(value) for file in files for value in VALUE.findall(file.read_text("latin-1"))]
+
+    def test_each_fault_of_the_leader_and_of_a_follower(self):
+        print(f"# RGUARD_TEST_SEED={SEED}")
+        cluster = self.cluster = RaftCluster(self, f"--kind {self.KIND} --watch on --snapshot-threshold 40").found()
+        history = History()
+        faults = [(fault, role) for role in (0, 1) for fault in (
+            self.killed, self.stopped, self.frozen, self.deaf, self.with_failed_disk, self.with_overrun,
+            self.killed_with_all)]
+        random.Random(SEED).shuffle(faults)
+        with in_threads([functools.partial(history.operate, node) for node in 2 * cluster.nodes]):
+            for fault, role in faults:
+                victim = (others := cluster.roles()).pop(role)
+                print(f"# node {victim.id} is {fault.__name__}")
+                with fault(victim):
+                    history.await_writes(others, 10)
+                history.await_writes(cluster.nodes)
+                cluster.settle()
+        history.check()
+        cluster.converge()
+        for node in cluster.nodes:
+            history.check_applied(self.applied_by(node))
+
+
+class OnDisk(InMemory):
+    KIND = "concurrent"

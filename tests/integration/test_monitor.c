@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Metrics and events: the library's text here, running nodes in test_kv_monitor.py. */
+/* Metrics and events: the library's text here, running nodes in test_metrics.py. */
 #include <errno.h>
 #include <pthread.h>
 #include <stdint.h>

@@ -3,21 +3,25 @@
 import re
 import shutil
 
-from cluster import PLAIN_BIN, KvCluster, LibraryTest, run, until
+from cluster import PLAIN_BIN, ClusterTest, RaftCluster, free_port, run, until
 
 FOR_GOOD = "--new-cluster --accept-data-loss"
 SEGMENT = "00000000000000000001.wal"
 
 
-class Recover(LibraryTest):
-    def begin(self):
-        """Leaves three stopped members. Each write has a block of its own, so the log is longer than the metadata."""
-        self.cluster = KvCluster(self).found()
+def cluster_id(node):
+    return re.search(r'cluster_id="(\w+)"', node.get("/metrics")[1])[1]
+
+
+class Recover(ClusterTest):
+    def begin(self, size=3):
+        """Leaves stopped members. Each write has a block of its own, so the log is longer than the metadata."""
+        self.cluster = RaftCluster(self, size=size).found()
         for _ in range(50):
             self.cluster.write()
         self.cluster.converge()
         self.node = self.cluster.nodes[0]
-        self.cluster_id = self.node.info()["cluster"]
+        self.cluster_id = cluster_id(self.node)
         self.cluster.stop()
         return self.node.dir
 
@@ -37,8 +41,8 @@ class Recover(LibraryTest):
         self.cluster.start(self.node)
         self.cluster.write(10)
         self.cluster.check()
-        self.assertNotEqual(self.node.info()["cluster"], self.cluster_id)
-        self.cluster_id = self.node.info()["cluster"]
+        self.assertNotEqual(cluster_id(self.node), self.cluster_id)
+        self.cluster_id = cluster_id(self.node)
         self.assertIn(f"now cluster {self.cluster_id}", said)
 
     def test_it_shows_what_a_member_has(self):
@@ -75,7 +79,7 @@ class Recover(LibraryTest):
         _, second, third = self.cluster.nodes
         with self.unchanged(f"rguard-wal export {third.dir} | cksum"):
             self.cluster.start(third)
-            until(lambda: int(self.node.info()["strangers"]) and int(third.info()["strangers"]))
+            until(lambda: all(node.metrics()["strangers_total"] for node in (self.node, third)))
             self.cluster.write(10)
             third.stop()
         for node in second, third:
@@ -114,7 +118,7 @@ class Recover(LibraryTest):
             said = run(f"{PLAIN_BIN}/rguard-recover {self.node.dir}")[1]
             found = re.search(r"last index (\d+); snapshot at (\d+)", said)
             return found and int(found[1]) - int(found[2]) <= 150 and not self.node.files(SEGMENT)
-        self.cluster, self.cluster_id = KvCluster(self, size=1).found(), None
+        self.cluster, self.cluster_id = RaftCluster(self, "--snapshot-threshold 300", size=1).found(), None
         self.node, = self.cluster.nodes
         self.cluster.write(2100, 4000)
         self.cluster.write(11100, 2000)
@@ -122,3 +126,30 @@ class Recover(LibraryTest):
         for _ in range(2):
             self.node.stop()
             self.recover()
+
+    def test_a_removed_member_as_the_last_copy(self):
+        self.cluster = RaftCluster(self, size=2).found()
+        gone, other = self.cluster.nodes
+        self.cluster.lead(gone)
+        self.cluster.write()
+        self.cluster.change("remove 1")
+        self.cluster.kill()
+        shutil.rmtree(other.dir)
+        recover = f"rguard-recover {gone.dir}"
+        self.expect(0, f"(?s)node 1 at {gone.address}.*this node was removed", recover)
+        self.expect(0, '"removed": true', f"{recover} --json")
+        self.expect(1, "no longer a member", f"{recover} --addresses 1={gone.address},2={other.address}")
+        self.expect(0, "now cluster", f"{recover} {FOR_GOOD}")
+        self.cluster.start()
+        advice = f"node 1 leads a cluster of which this node is no member: add it there as member 2 at {other.address}"
+        until(lambda: advice in other.log.read_text(), advice)
+        self.cluster.change(f"add 2 {other.address}")
+        self.cluster.check()
+
+    def test_a_new_cluster_at_another_address(self):
+        recover = f"rguard-recover {self.begin(size=1)} {FOR_GOOD} --addresses"
+        address = self.node.address = f"127.0.0.1:{free_port()}"
+        self.expect(64, "one ID=HOST:PORT", f"{recover} 1={address},2=127.0.0.1:1")
+        self.expect(1, "own id 1 is not among", f"{recover} 2={address}")
+        self.expect(0, "now cluster", f"{recover} 1={address}")
+        self.cluster.found().check()

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests a leader's flow control against a model of a link and a follower, on a clock of its own.
- * tests/integration/test_kv_flow_control.py does so with real processes. */
+/* Tests a leader's flow control against a model of a link and a follower, on a clock of its own. */
 
 #include "raftlog/libraft/workarounds.h"
 #include "shell.h"

@@ -1,0 +1,112 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Troubles between members: blocked UDP, a wrong clock, two processes with one id, and members that have changed."""
+import shutil
+
+from cluster import NO_TIMEOUT, ClusterTest, EngineNode, RaftCluster, until
+from relay import Relay
+
+
+def about(node, name, member):
+    """Returns a node's metric about a member, or None if there is no such sample."""
+    return node.metrics().get(f'member_{name}{{member="{member.id}"}}')
+
+
+def events(node, member):
+    return [event for event in node.events("peer") if event["member"] == member.id]
+
+
+class Udp(ClusterTest):
+    def blocked(self, flags, off=""):
+        """Starts two nodes, of which the second gets no datagrams."""
+        self.cluster = RaftCluster(self, flags, off, size=1).found()
+        second = self.cluster.new_node()
+        self.firewall = Relay(second)
+        self.cluster.change(f"promote {self.cluster.join(second, self.firewall.bind).id}")
+        return self.cluster.settle().nodes
+
+    def test_it_is_told_and_planned_handovers_do_without(self):
+        first, second = self.blocked(NO_TIMEOUT)
+        self.cluster.lead(second)
+        self.cluster.lead(first)
+        until(lambda: [about(first, "udp_ok", second), about(second, "udp_ok", first)] == [0, 1])
+        until(lambda: "udp_blocked" in first.troubles())
+        self.assertNotIn("udp_blocked", second.troubles())
+        self.firewall.passes_udp = True
+        until(lambda: [event["udp_blocked"] for event in events(first, second)][-2:] == [True, False])
+        self.assertEqual(about(first, "udp_ok", second), 1)
+        self.firewall.passes_udp = False
+        before = second.metrics()['handovers_total{notice="received"}']
+        first.process.terminate()
+        until(lambda: second.metrics()['handovers_total{notice="received"}'] > before)
+        first.kill()
+
+    def test_a_failed_transfer_names_its_cause(self):
+        """The nodes act as the release before probes, which is sent none."""
+        first, second = self.blocked("", "can_probe")
+        self.cluster.lead(first)
+        until(lambda: "member 2 has not campaigned: its release needs UDP" in self.cluster.member_tool("lead 2")[1])
+        self.assertIsNone(about(first, "clock_offset_seconds", second))
+
+
+class Clock(ClusterTest):
+    def test_a_leader_that_is_an_hour_ahead(self):
+        # The switch is "can_probe".
+        def is_about(seconds, offset):
+            return offset is not None and abs(offset - seconds) < 60
+        cluster = RaftCluster(self, NO_TIMEOUT, size=1).found().add(2)
+        leader, *others = cluster.nodes
+        until(lambda: all(is_about(0, about(leader, "clock_offset_seconds", node)) for node in others))
+        self.arm(leader, "raftlog/clock", "return")
+        until(lambda: is_about(3600, leader.metrics()["clock_offset_seconds"]) and events(leader, leader))
+        until(lambda: is_about(-3600, about(leader, "clock_offset_seconds", others[0])))
+        self.assertTrue(is_about(3600, until(lambda: events(others[0], leader))[0]["clock_offset_ms"] / 1000))
+        self.assertEqual(others[0].metrics()["clock_offset_seconds"], 0)  # One wrong clock is no majority.
+        until(lambda: "clock" in leader.troubles())
+
+
+class OneId(ClusterTest):
+    def test_the_configured_address_wins(self):
+        self.expect(0, "^", "matrix-engines keygen key")
+        cluster = RaftCluster(self, NO_TIMEOUT + "--key-file key", size=1).found().add()
+        leader, member = cluster.nodes
+        clone = EngineNode(self, member.id)
+        with member.frozen():
+            shutil.copytree(member.dir, clone.dir)
+        until(lambda: about(leader, "udp_ok", member))
+        cluster.start(clone, flags=f"--bind {clone.address}")
+        for node in leader, member, clone:
+            until(lambda: about(node, "duplicate", member) == 1 and "duplicate_id" in node.troubles())
+        self.assertTrue(until(lambda: events(leader, member))[0]["duplicate"])
+        cluster.write()
+        member.kill()  # A new process at the address gets in, although the clone is quicker.
+        cluster.start(member)
+        cluster.write()
+        cluster.check()
+
+
+class Members(ClusterTest):
+    def test_one_was_away_while_the_others_were_replaced_and_may_have_a_damaged_log(self):
+        cluster = RaftCluster(self, size=1).found().add()
+        first, away = cluster.nodes
+        cluster.ask("SET a what_is_to_be_damaged")
+        cluster.write()
+        cluster.change("demote 2")
+        cluster.converge()
+        away.kill()
+        shutil.copytree(away.dir, "damaged")
+        cluster.add()
+        cluster.change(f"replace 1 {cluster.join(cluster.new_node()).id}")
+        first.kill()
+        cluster.write()
+        old_list = f"--peers 1={first.address},2={away.address}"
+        cluster.start(away, members=old_list)
+        cluster.check()
+
+        away.kill()
+        shutil.rmtree(away.dir)
+        shutil.move("damaged", away.dir)
+        with min(away.files("*.wal")).open("r+b") as segment:
+            segment.seek(segment.read().index(b"what_is_to_be_damaged"))
+            segment.write(b"W")
+        cluster.start(away, members=old_list)
+        cluster.check()
