@@ -274,8 +274,22 @@ static struct result expected(void)
 
 static bool has_uring;
 
+/* Only one seal uses userfaultfd, and only one a memfd. The cells of the others need not run again
+ * without these. */
+static bool repeats_another_run(void)
+{
+    const char *forced = getenv("RGUARD_FORCE");
+    if (forced != NULL && strcmp(forced, "no-uffd") == 0) {
+        return cell.seal != RGUARD_SEAL_AUDIT;
+    }
+    return forced != NULL && strcmp(forced, "no-memfd") == 0 && cell.seal != RGUARD_SEAL_ALIAS;
+}
+
 static bool makes_sense(void)
 {
+    if (repeats_another_run()) {
+        return false;
+    }
     if (cell.seal == RGUARD_SEAL_ALIAS && cell.slots != RGUARD_SLOTS_PACKED) {
         return false;
     }

@@ -2,6 +2,7 @@
 /* These tests try the decision of replica/snapshot/schedule.c on all its inputs. */
 #include "raftlog/replica/snapshot/schedule.h"
 
+#include <limits.h>
 #include <sys/param.h>
 
 #include "unit.h"
@@ -52,19 +53,42 @@ TEST(a_reason_gets_as_far_as_its_first_obstacle)
     }
 }
 
-/* Each set is compared with its lowest reason and the rest, which have been tried before. */
-TEST(several_reasons_get_as_far_as_the_furthest)
+/* Compares each set of up to @most_reasons with its lowest reason and the rest, which have been tried
+ * before. Only the sets of up to @most_obstacles are tried. */
+static void compare_sets(int most_reasons, int most_obstacles)
 {
+    static unsigned sets[ALL];
     static uint8_t steps[ALL + 1];
+    size_t n_sets = 0;
+    for (unsigned reasons = 1; reasons <= ALL; reasons++) {
+        if (__builtin_popcount(reasons) <= most_reasons) {
+            sets[n_sets++] = reasons;
+        }
+    }
     for (unsigned obstacles = 0; obstacles <= RGUARD_OBSTACLES; obstacles++) {
+        if (__builtin_popcount(obstacles) > most_obstacles) {
+            continue;
+        }
         assert_int_equal(rguard__snapshot_next(0, obstacles), RGUARD_STEP_NOTHING);
         unsigned wrong = 0;
-        for (unsigned reasons = 1; reasons <= ALL; reasons++) {
-            const unsigned rest = reasons & (reasons - 1);
+        for (size_t i = 0; i < n_sets; i++) {
+            const unsigned reasons = sets[i], rest = reasons & (reasons - 1);
             steps[reasons] = (uint8_t)rguard__snapshot_next(reasons, obstacles);
             wrong += steps[reasons] != MAX(steps[rest], steps[reasons ^ rest]);
         }
         assert_int_equal(wrong, 0);
+    }
+}
+
+/* There are 537 million inputs. A brief run tries those with few reasons or few obstacles. */
+TEST(several_reasons_get_as_far_as_the_furthest)
+{
+    const char *brief = getenv("RGUARD_TEST_BRIEF");
+    if (brief != NULL && brief[0] != '\0') {
+        compare_sets(4, INT_MAX);
+        compare_sets(INT_MAX, 2);
+    } else {
+        compare_sets(INT_MAX, INT_MAX);
     }
 }
 

@@ -5,7 +5,9 @@
 #include "raftlog/replica/failed_entry/verdict.h"
 #include "unit.h"
 
-#define IMPLIES(a, b) assert_true(!(a) || (b))
+/* A call into cmocka for each of many million inputs would take most of the time. */
+#define HOLDS(a)      ((a) ? (void)0 : _assert_true(false, #a, __FILE__, __LINE__))
+#define IMPLIES(a, b) HOLDS(!(a) || (b))
 #define MAX_VOTERS    5u
 
 typedef void property(struct rguard_entry_count c, struct rguard_own_result own,
@@ -45,19 +47,29 @@ static struct rguard_entry_count with(struct rguard_entry_count c, enum report r
     return c;
 }
 
-static void try_own_results(property *holds, struct rguard_entry_count c)
+static struct rguard_own_result own_results[256];
+
+static int list_own_results(void **state)
 {
     static const enum rguard_result results[] = {RGUARD_RESULT_TOLERATED, RGUARD_RESULT_CLEAN,
                                                  RGUARD_RESULT_SUSPECT, RGUARD_RESULT_OVERRULED};
+    (void)state;
     for (unsigned n = 0; n < 256; n++) {
-        const struct rguard_own_result own = {.result = results[n >> 6],
-                                              .may_be_rejected = n & 1,
-                                              .has_differed_later = n >> 1 & 1,
-                                              .has_source = n >> 2 & 1,
-                                              .expects_state = n >> 3 & 1,
-                                              .is_asked_for_earlier_state = n >> 4 & 1,
-                                              .is_stuck = n >> 5 & 1};
-        holds(c, own, rguard__judge(c, own));
+        own_results[n] = (struct rguard_own_result){.result = results[n >> 6],
+                                                    .may_be_rejected = n & 1,
+                                                    .has_differed_later = n >> 1 & 1,
+                                                    .has_source = n >> 2 & 1,
+                                                    .expects_state = n >> 3 & 1,
+                                                    .is_asked_for_earlier_state = n >> 4 & 1,
+                                                    .is_stuck = n >> 5 & 1};
+    }
+    return 0;
+}
+
+static void try_own_results(property *holds, struct rguard_entry_count c)
+{
+    for (unsigned n = 0; n < 256; n++) {
+        holds(c, own_results[n], rguard__judge(c, own_results[n]));
     }
 }
 
@@ -66,7 +78,8 @@ static void try_counts(property *holds, struct rguard_entry_count c, enum report
 {
     for (enum report r = 0; r < REPORTS; r++) {
         struct rguard_entry_count all = with(c, r, false);
-        if (all.voters > 0) {
+        /* Of a non-voter, the reports before FAILED all count as nothing, so one of them is enough. */
+        if (all.voters > 0 && (r == ABSENT || r >= FAILED)) {
             try_own_results(holds, all);
             all.outweighs_tie = all.applied.same + all.unconfirmed.same > 0 &&
                                 all.applied.other + all.applied.unknown > 0;
@@ -114,12 +127,11 @@ static bool doubts(enum rguard_judgement v)
 
 TEST_PROPERTY(only_a_majority_makes_a_result_count)
 {
-    assert_true((v == RGUARD_JUDGE_COUNTS) == (is_majority(c, c.agree) && !own.may_be_rejected));
+    HOLDS((v == RGUARD_JUDGE_COUNTS) == (is_majority(c, c.agree) && !own.may_be_rejected));
 }
 
 TEST_PROPERTY(no_result_is_shown_that_may_be_rejected)
 {
-    (void)c;
     IMPLIES(own.may_be_rejected, v == RGUARD_JUDGE_WAIT || v == RGUARD_JUDGE_GIVE_WAY);
 }
 
@@ -150,8 +162,8 @@ TEST_PROPERTY(no_result_is_given_up_that_a_majority_can_confirm)
 {
     const unsigned lost = c.dissent + c.behind + (own.is_stuck ? c.absent : 0);
     IMPLIES(v == RGUARD_JUDGE_GIVE_UP, !is_majority(c, c.voters - c.dissent) && !own.has_source);
-    assert_true((v == RGUARD_JUDGE_GIVE_WAY) == (own.is_asked_for_earlier_state && c.behind > 0 &&
-                                                 !is_majority(c, c.voters - lost)));
+    HOLDS((v == RGUARD_JUDGE_GIVE_WAY) ==
+          (own.is_asked_for_earlier_state && c.behind > 0 && !is_majority(c, c.voters - lost)));
 }
 
 TEST_PROPERTY(a_replica_waits_only_for_what_can_come)
@@ -184,5 +196,5 @@ TEST(every_verdict_is_reached)
 
 int main(void)
 {
-    return run_all_tests(NULL, NULL);
+    return run_all_tests(list_own_results, NULL);
 }
