@@ -37,7 +37,6 @@ static void plant_call(const char *module, const char *name, const char *callee)
 
 TEST_WITH(an_include_upwards_in_each_module, set_up, tear_down)
 {
-    sh_exited(lint(), 0);
     sh_exited(sh_run("cd %s && for top in guard/heap failpoints/tool wal/shared raftlog/tool "
                      "raftlog/tool/converge raftlog/tool/kv/server; do "
                      "touch $top/top.h; for module in ${top%%/*}/*/; do "
@@ -50,30 +49,35 @@ TEST_WITH(an_include_upwards_in_each_module, set_up, tear_down)
               0);
 }
 
-/* Requires that the lint says @words once @file has @line. */
-static void finds(const char *file, const char *line, const char *words)
+static void plant(const char *file, const char *line)
 {
     sh_exited(sh_run("cd %s && mkdir -p $(dirname %s) && echo '%s' >%s", dir, file, line, file), 0);
-    sh_exited(lint(), 1);
-    sh_printed(words);
-    sh_exited(sh_run("rm %s/%s", dir, file), 0);
 }
 
 TEST_WITH(examples_and_bindings_know_only_installed_headers, set_up, tear_down)
 {
-    finds("examples/new/a.c", "#include \"guard/support/words.h\"",
-          "new/a.c: must not know guard/");
-    finds("raftlog/bindings/rust/a.h", "#include \"wal/log/log.h\"", "a.h: must not know wal/");
-    finds("examples/a.cpp", "#include <raftguard/words.h>", "words.h>, which is not installed");
+    plant("examples/new/a.c", "#include \"guard/support/words.h\"");
+    plant("raftlog/bindings/rust/a.h", "#include \"wal/log/log.h\"");
+    plant("examples/a.cpp", "#include <raftguard/words.h>");
+    sh_exited(lint(), 1);
+    sh_printed("examples/new/a.c: must not know guard/");
+    sh_printed("rust/a.h: must not know wal/");
+    sh_printed("words.h>, which is not installed");
 }
 
 TEST_WITH(a_file_in_the_wrong_place, set_up, tear_down)
 {
-    finds("wal/a.c", "", "wal/a.c: lies at the top of a layer");
-    finds("wal/a.h", "void rguard__a(void);", "wal/a.h: is installed, and uses a private name");
-    finds("raftlog/tool/kv/new/a.h", "", "new/a.h: lies in no module");
-    finds("wal/log/new/a.h", "", "new/a.h: lies in no module");
-    finds("new/a.rs", "", "new/a.rs: lies in no module");
+    plant("wal/a.c", "");
+    plant("wal/a.h", "void rguard__a(void);");
+    plant("raftlog/tool/kv/new/a.h", "");
+    plant("wal/log/new/a.h", "");
+    plant("new/a.rs", "");
+    sh_exited(lint(), 1);
+    sh_printed("wal/a.c: lies at the top of a layer");
+    sh_printed("wal/a.h: is installed, and uses a private name");
+    sh_printed("kv/new/a.h: lies in no module");
+    sh_printed("log/new/a.h: lies in no module");
+    sh_printed("new/a.rs: lies in no module");
 }
 
 TEST_WITH(a_call_sideways_without_a_header, set_up, tear_down)

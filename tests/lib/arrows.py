@@ -58,10 +58,12 @@ def may_know(source, target):
     return fork is None or fork[0][0] > fork[1][0]
 
 
+@functools.cache
 def is_installed(file):
     return len(file.parts) == 2 and file.parts[0] in LAYERS or file.parent == Path("raftlog/bindings/cpp")
 
 
+@functools.cache
 def included(file):
     return re.findall(r'^ *# *include *[<"](.*?)[>"]', file.read_text(), re.M)
 
@@ -80,20 +82,22 @@ def calls(files, objects):
     listing = subprocess.run(["nm", "-AgP", *sources], stdout=subprocess.PIPE, text=True, check=True).stdout
     symbols = [(sources[o], name, kind) for o, name, kind in re.findall(r"^(.*): (\S+) (\S)", listing, re.M)]
     # What a preloaded library exports is found at run time, and makes no arrow.
-    defined = {(folder, name): f for f, name, kind in symbols for folder in f.parents
+    folders_of = {f: [str(folder) for folder in f.parents] for f in sources.values()}
+    defined = {(folder, name): f for f, name, kind in symbols
                if kind not in "Uwv" and f.name not in ("foreign.c", "preload.c")
-               and (f.parent.name != "heap" or name.startswith("rguard__"))}
+               and (name.startswith("rguard__") or f.parent.name != "heap") for folder in folders_of[f]}
     for file, name, kind in symbols:
         # Two programs may use one name, so the nearest definition counts. Only our prefix leads out of a layer.
-        folders = file.parents if name.startswith("rguard_") else file.parents[:-1]
+        folders = folders_of[file] if name.startswith("rguard_") else folders_of[file][:-1]
         if kind in "Uwv" and (target := next((defined[f, name] for f in folders if (f, name) in defined), None)):
             yield file, target, name
 
 
 def circles(arrows):
     reach = {}
+    # Strings compare much faster than paths.
     for source, target, _ in arrows:
-        reach.setdefault(source, set()).add(target)
+        reach.setdefault(str(source), set()).add(str(target))
     for middle, beyond in reach.items():
         for reached in reach.values():
             if middle in reached:
