@@ -31,10 +31,10 @@ static bool is_healed(struct cluster *c)
 static void write_singly(struct cluster *c, unsigned n)
 {
     while (n > 0) {
-        assert_true(cluster_until(c, is_healed, PATIENCE_MS));
+        AWAIT(c, is_healed(c));
         n -= cluster_write(c, 1, n);
     }
-    assert_true(cluster_until(c, is_healed, PATIENCE_MS));
+    AWAIT(c, is_healed(c));
 }
 
 static void start(struct cluster *c, unsigned snapshot_threshold)
@@ -106,7 +106,7 @@ TEST(test_all_repair_each_other_without_a_leader)
         cluster_up(&c, i);
         assert_int_equal(cluster_info(&c, i).ladder, RGUARD_LADDER_REPAIRING);
     }
-    assert_true(cluster_until(&c, is_healed, PATIENCE_MS));
+    AWAIT(&c, is_healed(&c));
     for (unsigned i = 0; i < 3; i++) {
         assert_int_equal(healing(&c, i)->fetch.fetched, 5);
         assert_int_equal(healing(&c, i)->resyncs, 0);
@@ -133,13 +133,13 @@ TEST(test_the_scrub_repairs_log_meta_and_snapshot)
 {
     struct cluster c;
     start(&c, 30);
-    assert_true(cluster_until(&c, stores_nothing, PATIENCE_MS));
+    AWAIT(&c, stores_nothing(&c));
     damage(&c, 0, 33, 37, true);
     sh_exited(sh_run("cd %s && rm meta && " SPOIL("snapshot-*"), c.nodes[0].dir), 0);
     scrub(&c, 0, true);
-    assert_true(cluster_until(&c, has_scrubbed, PATIENCE_MS));
+    AWAIT(&c, has_scrubbed(&c));
     write_singly(&c, 2);
-    assert_true(cluster_until(&c, stores_nothing, PATIENCE_MS));
+    AWAIT(&c, stores_nothing(&c));
     cluster_down(&c, 0);
     cluster_up(&c, 0);
     assert_true(rguard__snapshot_index(&c.nodes[0].raft) > 40);
@@ -162,7 +162,7 @@ TEST(test_the_scrub_keeps_its_rate_after_a_large_command)
     write_singly(&c, 1);
     const uint64_t before_ms = rguard__now(&c.nodes[0].rep->node);
     c.nodes[0].rep->node.opt.scrub_bytes_per_second = 1u << 20;
-    assert_true(cluster_until(&c, is_scrubbed_after_large_command, PATIENCE_MS));
+    AWAIT(&c, is_scrubbed_after_large_command(&c));
     assert_true(healing(&c, 0)->scrub.next_ms >= before_ms + 3000);
     finish(&c);
 }
@@ -191,16 +191,16 @@ TEST(test_the_scrub_of_an_idle_node_rests_until_a_write_unless_its_rate_is_set)
     cluster_up(&c, 0);
     c.nodes[0].rep->node.opt.scrub_bytes_per_second = 0;
     write_singly(&c, 1);
-    assert_true(cluster_until(&c, rests_for_minutes, PATIENCE_MS));
+    AWAIT(&c, rests_for_minutes(&c));
     rounds_before = healing(&c, 0)->scrub.rounds;
     assert_false(cluster_until(&c, has_ended_a_pass, 30));
     write_singly(&c, 1);
-    assert_true(cluster_until(&c, has_ended_a_pass, PATIENCE_MS));
+    AWAIT(&c, has_ended_a_pass(&c));
 
-    assert_true(cluster_until(&c, rests_for_minutes, PATIENCE_MS));
+    AWAIT(&c, rests_for_minutes(&c));
     rounds_before = healing(&c, 0)->scrub.rounds;
     scrub(&c, 0, true);
-    assert_true(cluster_until(&c, has_ended_a_pass, PATIENCE_MS));
+    AWAIT(&c, has_ended_a_pass(&c));
     finish(&c);
 }
 
@@ -302,7 +302,7 @@ TEST(test_an_old_segment_is_deleted_on_all_nodes)
         sh_exited(sh_run("rm %s/*01.wal", c.nodes[i].dir), 0);
         scrub(&c, i, true);
     }
-    assert_true(cluster_until(&c, all_have_snapshots, PATIENCE_MS));
+    AWAIT(&c, all_have_snapshots(&c));
     for (unsigned i = 0; i < 3; i++) {
         write_singly(&c, 1);
         cluster_down(&c, i);
@@ -391,7 +391,7 @@ TEST(test_nodes_without_snapshots_elect_the_intact_one)
 {
     struct cluster c;
     start(&c, 8);
-    assert_true(cluster_until(&c, all_store_nothing, PATIENCE_MS));
+    AWAIT(&c, all_store_nothing(&c));
     const unsigned whole = cluster_await_leader(&c);
     const uint64_t applied = rguard__applied(&c.nodes[whole].raft);
     for (unsigned i = 0; i < 3; i++) {
@@ -437,10 +437,7 @@ static bool starts_with_a_floor(bool crashed)
     cluster_up(&c, 1);
     cluster_up(&c, 2);
     write_singly(&c, 1);
-    for (unsigned ms = 0; rguard__has_floor(&c.nodes[0].rep->node); ms += 10) {
-        assert_true(ms < PATIENCE_MS);
-        cluster_run(&c, 10);
-    }
+    AWAIT(&c, !rguard__has_floor(&c.nodes[0].rep->node));
     finish(&c);
     return has_floor;
 }
@@ -470,7 +467,7 @@ TEST(test_an_unused_resync_grant_goes_to_another_node)
     asker = rguard__leads(&c.nodes[0].raft) ? 1 : 0;
     sh_exited(sh_run("mkdir %s/healing", c.nodes[asker].dir), 0); /* no note can be stored */
     assert_true(rguard__resync(c.nodes[asker].rep));
-    assert_true(cluster_until(&c, pauses_longer_than_a_turn, PATIENCE_MS));
+    AWAIT(&c, pauses_longer_than_a_turn(&c));
     cluster_destroy(&c);
 }
 
@@ -534,7 +531,7 @@ TEST(test_a_backup_avoids_a_withheld_snapshot)
 {
     struct cluster c;
     start(&c, 30);
-    assert_true(cluster_until(&c, stores_nothing, PATIENCE_MS));
+    AWAIT(&c, stores_nothing(&c));
     cluster_down(&c, 0);
     for (int withholds = 0; withholds < 2; withholds++) {
         sh_exited(
@@ -574,7 +571,7 @@ TEST(test_a_follower_gets_the_older_snapshot_and_the_log)
     write_singly(&c, 100);
     leader = cluster_await_leader(&c);
     scrub(&c, leader, false);
-    assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
+    AWAIT(&c, leader_stores_nothing(&c));
     cluster_down(&c, 3 - leader - lagging);
     sh_exited(sh_run("cd %s && " SPOIL("$(ls snapshot-* | tail -n 1)"), c.nodes[leader].dir), 0);
     cluster_up(&c, lagging);
@@ -705,7 +702,7 @@ TEST(test_bad_answers_are_counted_and_do_nothing)
     const uint64_t term = cluster_info(&c, 1).term;
     sh_exited(sh_run("cd %s && cksum *.wal meta >../before", c.nodes[0].dir), 0);
     cluster_up(&c, 0);
-    assert_true(cluster_until(&c, has_refused_all, PATIENCE_MS));
+    AWAIT(&c, has_refused_all(&c));
     assert_int_equal(bad_sent, BAD_ANSWERS);
     assert_int_equal(healing(&c, 0)->refused, BAD_ANSWERS);
     assert_int_equal(healing(&c, 0)->fetch.fetched, 0);

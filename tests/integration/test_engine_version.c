@@ -43,7 +43,7 @@ static void found(unsigned n)
         cluster_up(&c, i);
     }
     cluster_commit(&c, 1, 1);
-    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+    AWAIT(&c, cluster_has_converged(&c));
 }
 
 static void on_snapshot(void *user, int status, uint64_t index)
@@ -112,7 +112,7 @@ static void assert_old_engine_is_refused(void)
         .size = sizeof old, .apply = old_apply, .restore = old_restore, .version = OLD};
     char why[512];
     rguard_replica *rep;
-    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+    AWAIT(&c, cluster_has_converged(&c));
     const uint64_t digest = cluster_info(&c, 0).digest;
     cluster_down(&c, c.n - 1);
     options.engine = &old;
@@ -122,9 +122,9 @@ static void assert_old_engine_is_refused(void)
     assert_non_null(strstr(why, "needs engine.version 5, and this engine has version 3"));
     is_closed = false;
     rguard_replica_close(rep, on_closed, NULL);
-    assert_true(cluster_until(&c, has_closed, 20000));
+    AWAIT(&c, has_closed(&c));
     cluster_up(&c, c.n - 1);
-    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+    AWAIT(&c, cluster_has_converged(&c));
     assert_int_equal(cluster_info(&c, c.n - 1).digest, digest);
     assert_false(was_advised_to_reject);
 }
@@ -138,7 +138,7 @@ TEST(an_engine_older_than_its_log_or_snapshot_does_not_start)
         assert_old_engine_is_refused();
         c.read_done = false;
         assert_int_equal(rguard_replica_snapshot(c.nodes[n - 1].rep, on_snapshot, NULL), 0);
-        assert_true(cluster_until(&c, is_answered, 20000));
+        AWAIT(&c, is_answered(&c));
         assert_int_equal(c.read_status, 0);
         assert_old_engine_is_refused();
         cluster_destroy(&c);
@@ -170,11 +170,11 @@ TEST(an_old_engine_that_meets_a_newer_entry_blames_itself)
     write_new_command();
     version = OLD;
     cluster_up(&c, watched);
-    assert_true(cluster_until(&c, follows, 20000));
+    AWAIT(&c, follows(&c));
     cluster_commit(&c, 3, 1);
     assert_int_equal(cluster_info(&c, watched).ladder, RGUARD_LADDER_SERVING);
 
-    assert_true(cluster_until(&c, has_met_the_entry, 20000));
+    AWAIT(&c, has_met_the_entry(&c));
     assert_int_equal(cluster_info(&c, watched).ladder, RGUARD_LADDER_POISONED);
     uint8_t request[RGUARD_STATUS_REQUEST_BYTES], reply[RGUARD_QUERY_BYTES + 1] = {0};
     rguard__status_request_encode(&(struct rguard_status_request){.kind = RGUARD_STATUS_REPORT},
@@ -187,7 +187,7 @@ TEST(an_old_engine_that_meets_a_newer_entry_blames_itself)
     cluster_down(&c, watched);
     version = NEW;
     cluster_up(&c, watched);
-    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+    AWAIT(&c, cluster_has_converged(&c));
     cluster_destroy(&c);
 }
 

@@ -14,9 +14,7 @@ TEST(test_large_snapshot)
     c.snapshot_threshold = 100;
     c.snapshot_trailing = 10;
     c.snapshot_bytes = (size_t)100 << 20;
-    for (unsigned i = 0; i < 3; i++) {
-        cluster_up(&c, i);
-    }
+    cluster_found(&c);
     unsigned away = (cluster_await_leader(&c) + 1) % 3;
     cluster_down(&c, away);
     cluster_commit_snapshots(&c, 1);

@@ -157,7 +157,7 @@ static uint64_t run_until_snapshot(void)
     wanted++;
     cluster_up(&cluster, 0);
     cluster_commit(&cluster, THRESHOLD + 2, 1);
-    assert_true(cluster_until(&cluster, has_snapshots, PATIENCE_MS));
+    AWAIT(&cluster, has_snapshots(&cluster));
     cluster_down(&cluster, 0);
     return counts[0];
 }
@@ -189,7 +189,7 @@ static void expect_start_with(uint64_t count)
     is_starting = true;
     cluster_up(&cluster, 0);
     is_starting = false;
-    assert_true(cluster_until(&cluster, cluster_has_converged, PATIENCE_MS));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
     assert_int_equal(counts[0], count);
 }
 
@@ -310,7 +310,7 @@ TEST_WITH(test_a_restarted_follower_applies_its_log_in_slices, NULL, teardown)
     for (unsigned i = 0; i < BACKLOG / 20; i++) {
         cluster_commit(&cluster, 20, 1);
     }
-    assert_true(cluster_until(&cluster, cluster_has_converged, PATIENCE_MS));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
     cluster_down(&cluster, 2);
     cluster_up(&cluster, 2);
     uv_check_init(&cluster.loop, &check);
@@ -341,11 +341,11 @@ TEST_WITH(test_a_close_does_not_wait_for_a_long_backlog, NULL, teardown)
     for (unsigned i = 0; i < 3; i++) {
         cluster_up(&cluster, i);
     }
-    assert_true(cluster_until(&cluster, cluster_has_converged, PATIENCE_MS));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
     const unsigned leader = cluster_await_leader(&cluster);
     slow_count = &counts[leader];
     const unsigned taken = cluster_propose(&cluster, leader, BACKLOG, 1, count_answer, &answers);
-    assert_true(cluster_until(&cluster, slow_engine_has_begun, PATIENCE_MS));
+    AWAIT(&cluster, slow_engine_has_begun(&cluster));
     const bool leads = cluster_leader(&cluster) == (int)leader;
     const uint64_t before = counts[leader];
     cluster.nodes[leader].rep->catch_up.cost.closing_ms = 4900; /* This spares the test the wait. */

@@ -37,7 +37,7 @@ static int change(struct cluster *c, unsigned i, bool promote)
     change_done = false;
     int rv = promote ? raft_assign(r, &req, i + 1, RAFT_VOTER, on_changed)
                      : raft_add(r, &req, i + 1, c->nodes[i].address, on_changed);
-    assert_true(rv != 0 || cluster_until(c, is_changed, 8000));
+    AWAIT(c, rv != 0 || is_changed(c));
     return rv != 0 ? rv : change_status;
 }
 
@@ -82,14 +82,14 @@ static void grow(struct cluster *c, unsigned founders, unsigned n)
     for (unsigned i = 0; i < founders; i++) {
         cluster_up(c, i);
     }
-    assert_true(cluster_until(c, cluster_has_leader, 5000));
+    AWAIT(c, cluster_has_leader(c));
     cluster_commit(c, 20, 1);
     c->n = n;
     for (unsigned i = founders; i < n; i++) {
         cluster_up(c, i);
         add_voter(c, i);
     }
-    assert_true(cluster_until(c, all_are_members, 5000));
+    AWAIT(c, all_are_members(c));
 }
 
 /* ---- new voters ------------------------------------------------------------------------------ */
@@ -110,14 +110,14 @@ TEST(test_a_dead_member_is_replaced)
     for (unsigned i = 0; i < 3; i++) {
         cluster_up(&c, i);
     }
-    assert_true(cluster_until(&c, all_are_members, 5000));
+    AWAIT(&c, all_are_members(&c));
     cluster_down(&c, cluster_leader(&c) == 2 ? 1 : 2);
-    assert_true(cluster_until(&c, cluster_has_leader, 5000));
+    AWAIT(&c, cluster_has_leader(&c));
     c.n = 4;
     cluster_up(&c, 3);
     add_voter(&c, 3);
     cluster_commit(&c, 20, 1);
-    assert_true(cluster_until(&c, all_are_members, 5000));
+    AWAIT(&c, all_are_members(&c));
     cluster_destroy(&c);
 }
 
@@ -130,15 +130,15 @@ TEST(test_one_of_two_loses_everything)
     cluster_init(&c, 2);
     cluster_up(&c, 0);
     cluster_up(&c, 1);
-    assert_true(cluster_until(&c, all_are_members, 5000));
+    AWAIT(&c, all_are_members(&c));
     cluster_commit(&c, 20, 1);
-    assert_true(cluster_until(&c, all_are_members, 5000));
+    AWAIT(&c, all_are_members(&c));
     unsigned follower = 1u - cluster_await_leader(&c);
     raft_set_election_timeout(&c.nodes[1u - follower].raft, 60000);
     cluster_down(&c, follower);
     wipe(&c, follower);
     cluster_up(&c, follower);
-    assert_true(cluster_until(&c, all_are_members, 5000));
+    AWAIT(&c, all_are_members(&c));
     cluster_commit(&c, 20, 1);
     cluster_destroy(&c);
 }
@@ -162,16 +162,16 @@ TEST(test_a_founder_does_not_take_itself_for_the_only_one)
         cluster_up(&c, i);
         add_voter(&c, i);
     }
-    assert_true(cluster_until(&c, all_are_members, 10000));
+    AWAIT(&c, all_are_members(&c));
     cluster_down(&c, 0);
     wipe(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 5000));
+    AWAIT(&c, cluster_has_leader(&c));
     cluster_up(&c, 0);
-    assert_true(cluster_until(&c, is_being_filled, 5000));
+    AWAIT(&c, is_being_filled(&c));
     cluster_down(&c, 0);
     cluster_up(&c, 0);
     assert_int_not_equal(cluster_info(&c, 0).role, RGUARD_ROLE_LEADER);
-    assert_true(cluster_until(&c, all_are_members, 10000));
+    AWAIT(&c, all_are_members(&c));
     cluster_destroy(&c);
 }
 
@@ -193,9 +193,9 @@ TEST(test_founders_give_way)
     struct cluster c;
     grow(&c, 3, 5);
     cluster_down(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 5000));
+    AWAIT(&c, cluster_has_leader(&c));
     cluster_commit(&c, 10, 100);
-    assert_true(cluster_until(&c, cluster_has_converged, 5000));
+    AWAIT(&c, cluster_has_converged(&c));
     uint64_t digest = cluster_info(&c, cluster_await_leader(&c)).digest;
     for (unsigned i = 1; i < 5; i++) {
         cluster_down(&c, i);
@@ -206,13 +206,13 @@ TEST(test_founders_give_way)
     c.n = 3;
     cluster_up(&c, 1);
     cluster_up(&c, 2);
-    assert_true(cluster_until(&c, two_have_founded, 5000));
+    AWAIT(&c, two_have_founded(&c));
     cluster_up(&c, 0);
     cluster_run(&c, 500);
     c.n = 5;
     cluster_up(&c, 3);
     cluster_up(&c, 4);
-    assert_true(cluster_until(&c, all_are_members, 10000));
+    AWAIT(&c, all_are_members(&c));
     assert_true(cluster_info(&c, cluster_await_leader(&c)).digest == digest);
     cluster_destroy(&c);
 }
@@ -238,7 +238,7 @@ TEST(test_who_is_called_has_a_cluster)
     assert_int_equal(cluster_info(&c, 2).last_index, 0);
     c.n = 5;
     cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 5000));
+    AWAIT(&c, cluster_has_leader(&c));
     cluster_commit(&c, 10, 1);
     cluster_destroy(&c);
 }
@@ -331,16 +331,17 @@ TEST(test_a_stranded_leader_that_serves_again_says_so)
     cluster_commit(&c, 20, 1);
     bool stayed = false;
     for (unsigned tries = 0; !stayed; tries++) {
-        assert_true(tries < CLUSTER_TRIES && cluster_until(&c, all_are_members, 8000));
+        assert_true(tries < CLUSTER_TRIES);
+        AWAIT(&c, all_are_members(&c));
         const unsigned leader = cluster_await_leader(&c);
         const uint64_t term = cluster_info(&c, leader).term;
         const bool stranded = strand(&c, leader);
-        assert_true(!stranded || cluster_until(&c, both_are_answered, 8000));
+        AWAIT(&c, !stranded || both_are_answered(&c));
         elected_in = 0;
         cluster_run(&c, 3 * c.heartbeat_ms);
         assert_true(!stranded || elected_in == 0);
         cluster_up(&c, (leader + 2) % 3);
-        assert_true(!stranded || cluster_until(&c, has_told_elected, 8000));
+        AWAIT(&c, !stranded || has_told_elected(&c));
         stayed = stranded && elected_in == term;
         assert_true(!stayed || inflight_then == 0);
         cluster_commit(&c, 1, 1);
@@ -355,10 +356,11 @@ TEST(test_requests_end_beside_a_dead_and_a_wiped_voter)
     bool stayed = false;
     grow(&c, 3, 3);
     for (unsigned tries = 0; !stayed; tries++) {
-        assert_true(tries < CLUSTER_TRIES && cluster_until(&c, all_are_members, 8000));
+        assert_true(tries < CLUSTER_TRIES);
+        AWAIT(&c, all_are_members(&c));
         const unsigned leader = cluster_await_leader(&c);
         if (strand(&c, leader)) {
-            assert_true(cluster_until(&c, both_are_answered, 8000));
+            AWAIT(&c, both_are_answered(&c));
             assert_int_equal(read_status, RGUARD_ENOTLEADER);
             assert_int_equal(write_status, RGUARD_ELOST);
             assert_int_equal(cluster_propose(&c, leader, 1, 1, on_written, NULL), 0);
@@ -367,7 +369,7 @@ TEST(test_requests_end_beside_a_dead_and_a_wiped_voter)
         cluster_up(&c, (leader + 2) % 3);
         cluster_commit(&c, 1, 1);
     }
-    assert_true(cluster_until(&c, all_are_members, 8000));
+    AWAIT(&c, all_are_members(&c));
     assert_int_equal(cluster_info(&c, cluster_await_leader(&c)).inflight_bytes, 0);
     cluster_destroy(&c);
 }

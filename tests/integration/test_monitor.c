@@ -74,7 +74,7 @@ TEST(test_metrics_of_the_largest_cluster_fit)
     size_t families = 0;
     cluster_init(&c, 1);
     cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_leader, 30000));
+    AWAIT(&c, cluster_has_leader(&c));
     size_t most = (size_t)rguard_replica_metrics(c.nodes[0].rep, page, sizeof page);
     for (char *line = strtok(page, "\n"); line != NULL; line = strtok(NULL, "\n")) {
         if (strncmp(line, of_members, strlen(of_members)) == 0) {
@@ -141,7 +141,7 @@ TEST(test_lines_of_the_engines_threads_are_logged_on_the_loop_or_counted)
     void *user = c.nodes[0].engine.engine.user;
     assert_int_equal(pthread_create(&thread, NULL, log_forty, user), 0);
     pthread_join(thread, NULL);
-    assert_true(cluster_until(&c, has_logged, 30000));
+    AWAIT(&c, has_logged(&c));
     assert_int_equal(logged.lines, 32);
     assert_int_equal(logged.left_out, 8);
     rguard_engine_log(&c, RGUARD_LOG_WARN, "of the engine"); /* No replica has this engine. */

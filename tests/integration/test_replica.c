@@ -41,14 +41,11 @@ static void start_all(struct cluster *c, unsigned n)
     (void)cluster_await_leader(c);
 }
 
-/* Starts three nodes whose election timeout is so long that a busy machine deposes no leader. */
-static void start_patient(void)
+static void start_three(unsigned election_ms)
 {
     cluster_init(&cluster, 3);
-    cluster.election_ms = 1500;
-    cluster.heartbeat_ms = 50;
-    up_all(&cluster);
-    assert_true(cluster_until(&cluster, cluster_has_leader, 30000));
+    cluster.election_ms = election_ms;
+    cluster_found(&cluster);
 }
 
 static int tear_down(void **state)
@@ -66,11 +63,11 @@ TEST_WITH(test_replicates_and_restarts, NULL, tear_down)
 {
     start_all(&cluster, 3);
     cluster_commit(&cluster, 300, 7);
-    assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
     uint64_t digest = cluster_info(&cluster, 0).digest;
     down_all(&cluster);
     up_all(&cluster);
-    assert_true(cluster_until(&cluster, cluster_has_converged, 5000));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
     assert_true(cluster_info(&cluster, 1).digest == digest);
     cluster_commit(&cluster, 10, 8);
 }
@@ -120,14 +117,14 @@ static bool another_leads(struct cluster *c)
     return l >= 0 && l != (int)old_leader;
 }
 
-/* With a timeout of 1.5 s only a handover can explain a new leader within 0.7 s. */
+/* No election timeout ends, so only a handover can explain a new leader. */
 TEST_WITH(test_clean_close_hands_over, NULL, tear_down)
 {
-    start_patient();
+    start_three(CLUSTER_NEVER_MS);
     cluster_commit(&cluster, 10, 3);
     old_leader = cluster_await_leader(&cluster);
     cluster_down(&cluster, old_leader);
-    assert_true(cluster_until(&cluster, another_leads, 700));
+    AWAIT(&cluster, another_leads(&cluster));
     assert_int_equal(cluster_info(&cluster, (unsigned)cluster_leader(&cluster)).elections_by_notice,
                      1);
     cluster_commit(&cluster, 10, 3);
@@ -137,21 +134,21 @@ TEST_WITH(test_clean_close_hands_over, NULL, tear_down)
  * leader's. */
 static void fault_on_leader(const char *site, const char *program, unsigned violations)
 {
-    start_patient();
+    start_three(CLUSTER_NEVER_MS);
     cluster_commit(&cluster, 50, 5);
-    assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
     old_leader = (unsigned)cluster_leader(&cluster);
     assert_int_equal(rguard_fp_set(site, program, NULL), 0);
     cluster_write(&cluster, 1, 9);
-    assert_true(cluster_until(&cluster, another_leads, 1000));
-    assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
+    AWAIT(&cluster, another_leads(&cluster));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
     struct rguard_replica_info info = cluster_info(&cluster, old_leader);
     assert_int_equal(info.violations, violations);
     assert_int_equal(info.rewinds, violations);
     assert_int_equal(info.notices_sent, 1);
     assert_int_equal(info.ladder, RGUARD_LADDER_SERVING);
     cluster_commit(&cluster, 20, 5);
-    assert_true(cluster_until(&cluster, cluster_has_converged, 3000));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
 }
 
 TEST_WITH(test_overrun_on_leader, NULL, tear_down)
@@ -167,19 +164,19 @@ TEST_WITH(test_double_free_on_leader, NULL, tear_down)
     fault_on_leader("test/apply", "1*double_free", 1);
 }
 
-/* Nobody has to be asked, and no leader's silence waited for: timeouts are of 1.5 to 3 s. */
+/* Nobody has to be asked, and no leader's silence waited for. */
 TEST_WITH(test_alone_it_leads_again_at_once, NULL, tear_down)
 {
     cluster_init(&cluster, 1);
-    cluster.election_ms = 1500;
+    cluster.election_ms = CLUSTER_NEVER_MS;
     cluster.heartbeat_ms = 50;
     cluster_up(&cluster, 0);
-    assert_true(cluster_until(&cluster, cluster_has_leader, 1000));
+    AWAIT(&cluster, cluster_has_leader(&cluster));
     assert_int_equal(cluster_write(&cluster, 5, 5), 5);
     assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
     cluster_write(&cluster, 1, 9);
     assert_int_equal(cluster_info(&cluster, 0).rewinds, 1);
-    assert_true(cluster_until(&cluster, cluster_has_leader, 1000));
+    AWAIT(&cluster, cluster_has_leader(&cluster));
     assert_int_equal(cluster_write(&cluster, 5, 5), 5);
 }
 
@@ -207,7 +204,7 @@ TEST_WITH(test_snapshots, NULL, tear_down)
     cluster_commit(&cluster, 400, 2);
     cluster_commit_snapshots(&cluster, 2);
     cluster_up(&cluster, lagging);
-    assert_true(cluster_until(&cluster, cluster_has_converged, 10000));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
     assert_true(cluster.nodes[lagging].engine.restored >= 1);
     cluster_commit_snapshots(&cluster, 2);
     down_all(&cluster);
@@ -215,7 +212,7 @@ TEST_WITH(test_snapshots, NULL, tear_down)
     for (unsigned i = 0; i < 3; i++) {
         assert_int_equal(cluster.nodes[i].engine.restored, 1);
     }
-    assert_true(cluster_until(&cluster, cluster_has_converged, 5000));
+    AWAIT(&cluster, cluster_has_converged(&cluster));
 }
 
 static void on_read(void *user, int status)
@@ -232,19 +229,19 @@ static bool read_done(struct cluster *c)
 
 TEST_WITH(test_reads, NULL, tear_down)
 {
-    start_patient();
+    start_three(1500);
     unsigned l = (unsigned)cluster_leader(&cluster);
     assert_int_equal(rguard_read_barrier(cluster.nodes[(l + 1) % 3].rep, on_read, &cluster),
                      RGUARD_ENOTLEADER);
     assert_int_equal(rguard_read_barrier(cluster.nodes[l].rep, on_read, &cluster), 0);
-    assert_true(cluster_until(&cluster, read_done, 2000));
+    AWAIT(&cluster, read_done(&cluster));
     assert_int_equal(cluster.read_status, 0);
     /* Alone, a leader cannot answer. */
     cluster_down(&cluster, (l + 1) % 3);
     cluster_down(&cluster, (l + 2) % 3);
     cluster.read_done = false;
     if (rguard_read_barrier(cluster.nodes[l].rep, on_read, &cluster) == 0) {
-        assert_true(cluster_until(&cluster, read_done, 30000));
+        AWAIT(&cluster, read_done(&cluster));
         assert_int_not_equal(cluster.read_status, 0);
     }
 }
@@ -355,7 +352,7 @@ static void refusing_child(struct cluster *c, bool propose)
         cluster_commit(c, 5, 1);
         rguard_propose(c->nodes[cluster_await_leader(c)].rep, "bad", 3, on_refused, NULL);
     }
-    assert_true(cluster_until(c, majority_is_poisoned, 8000));
+    AWAIT(c, majority_is_poisoned(c));
     assert_silence(c);
     down_all(c);
     _exit(0);
@@ -395,7 +392,7 @@ TEST_WITH(test_bootstrap_cut_short, NULL, tear_down)
     assert_int_equal(rguard_wal_meta_set(wal, 1, 0), 0);
     assert_int_equal(rguard_wal_close(wal), 0);
     cluster_up(&cluster, 0);
-    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
+    AWAIT(&cluster, cluster_has_leader(&cluster));
     assert_int_equal(cluster_write(&cluster, 5, 1), 5);
 }
 
@@ -442,14 +439,14 @@ TEST_WITH(test_damage_without_loss_is_repaired, NULL, tear_down)
     char err[512] = "";
     cluster_init(&cluster, 1);
     cluster_up(&cluster, 0);
-    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
+    AWAIT(&cluster, cluster_has_leader(&cluster));
     assert_int_equal(cluster_write(&cluster, 5, 1), 5);
     cluster_down(&cluster, 0);
     damage_log(&cluster, 4096, 512);
     assert_int_equal(rguard_wal_open(cluster.nodes[0].dir, &options, &wal, &report),
                      RGUARD_ECORRUPT);
     cluster_up(&cluster, 0);
-    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
+    AWAIT(&cluster, cluster_has_leader(&cluster));
     assert_int_equal(cluster_write(&cluster, 5, 1), 5);
     cluster_down(&cluster, 0);
     last = report.last_index;
@@ -493,7 +490,7 @@ TEST_WITH(test_damage_before_a_snapshot_is_repaired, NULL, tear_down)
     cluster.snapshot_threshold = 30;
     cluster.snapshot_trailing = 5;
     cluster_up(&cluster, 0);
-    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
+    AWAIT(&cluster, cluster_has_leader(&cluster));
     for (uint64_t i = 0; i < 100; i++) {
         assert_int_equal(cluster_write(&cluster, 1, i), 1);
     }
@@ -508,7 +505,7 @@ TEST_WITH(test_damage_before_a_snapshot_is_repaired, NULL, tear_down)
     flip_record(&cluster, first + 2);
     cluster.snapshot_threshold = 1000; /* No snapshot is to cover what follows. */
     cluster_up(&cluster, 0);
-    assert_true(cluster_until(&cluster, cluster_has_leader, 3000));
+    AWAIT(&cluster, cluster_has_leader(&cluster));
     assert_int_equal(cluster_info(&cluster, 0).digest, digest);
     assert_int_equal(cluster_write(&cluster, 1, 100), 1);
     const uint64_t last = cluster_info(&cluster, 0).applied_index;
@@ -543,15 +540,14 @@ static void on_lost(void *user, int status, void *result, uint64_t index)
  * itself the leader, but has freed what a leader needs. */
 TEST_WITH(test_proposal_from_a_callback, NULL, tear_down)
 {
-    start_all(&cluster, 3);
+    start_three(1000);
     cluster_commit(&cluster, 10, 1);
-    assert_true(cluster_until(&cluster, cluster_has_leader, 5000));
-    unsigned l = (unsigned)cluster_leader(&cluster);
+    const unsigned l = cluster_await_leader(&cluster);
     struct again a = {.rep = cluster.nodes[l].rep};
     cluster_down(&cluster, (l + 1) % 3);
     cluster_down(&cluster, (l + 2) % 3);
     assert_int_equal(cluster_propose(&cluster, l, 5, 1, on_lost, &a), 5);
-    cluster_run(&cluster, 1000);
+    AWAIT(&cluster, a.answered >= 5);
     assert_int_equal(a.answered, 5);
     assert_int_equal(a.tried, 4);
     assert_int_equal(a.refusal, RGUARD_ENOTLEADER);

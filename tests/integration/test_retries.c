@@ -30,7 +30,7 @@ static struct answer answer_to(struct cluster *c, int rv)
 {
     last.index = 0;
     assert_int_equal(rv, 0);
-    assert_true(cluster_until(c, is_answered, 20000));
+    AWAIT(c, is_answered(c));
     return last;
 }
 

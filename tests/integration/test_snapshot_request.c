@@ -29,7 +29,7 @@ static int take(unsigned i)
     c.read_done = false;
     assert_int_equal(rguard_replica_snapshot(c.nodes[i].rep, on_taken, NULL), 0);
     assert_int_equal(rguard_replica_snapshot(c.nodes[i].rep, on_taken, NULL), RGUARD_EBUSY);
-    assert_true(cluster_until(&c, is_answered, 20000));
+    AWAIT(&c, is_answered(&c));
     return c.read_status;
 }
 
@@ -40,7 +40,7 @@ TEST(every_member_takes_one_and_starts_from_it)
         cluster_up(&c, i);
     }
     cluster_commit(&c, 3, 1);
-    assert_true(cluster_until(&c, cluster_has_converged, 20000));
+    AWAIT(&c, cluster_has_converged(&c));
     for (unsigned i = 0; i < 6; i++) {
         const uint64_t applied = cluster_info(&c, i % 3).applied_index;
         /* On a busy machine the peers' confirmation may come too late. */

@@ -7,10 +7,9 @@
 #include "raftlog/replica/replica.h"
 #include "unit.h"
 
-#define PATIENCE_MS 20000
-#define QUIET_MS    1000 /* for which something must not happen */
-#define LOG_ROOM    (1u << 20)
-#define COMMAND     (1u << 17)
+#define QUIET_MS 1000 /* for which something must not happen */
+#define LOG_ROOM (1u << 20)
+#define COMMAND  (1u << 17)
 
 static struct cluster c;
 static unsigned away, wrong, right;
@@ -55,7 +54,7 @@ static void up(unsigned i)
 static void write_one(void)
 {
     do {
-        assert_true(cluster_until(&c, cluster_has_leader, PATIENCE_MS));
+        AWAIT(&c, cluster_has_leader(&c));
     } while (cluster_write(&c, 1, 1) == 0);
 }
 
@@ -69,7 +68,7 @@ static void begin(const char *off)
         up(i);
     }
     write_one();
-    assert_true(cluster_until(&c, cluster_has_converged, PATIENCE_MS));
+    AWAIT(&c, cluster_has_converged(&c));
     wrong = (unsigned)cluster_leader(&c);
     away = (wrong + 1) % 3;
     right = (wrong + 2) % 3;
@@ -111,7 +110,7 @@ static bool all_serve_alike(struct cluster *all)
 
 static void require_decided(void)
 {
-    assert_true(cluster_until(&c, all_serve_alike, PATIENCE_MS));
+    AWAIT(&c, all_serve_alike(&c));
     assert_int_equal(replica(wrong)->peers.agreement.diverged, 1);
     assert_int_equal(
         replica(right)->peers.agreement.diverged + replica(away)->peers.agreement.diverged, 0);
@@ -137,7 +136,7 @@ TEST_WITH(test_the_returning_member_decides_from_the_log, NULL, finish)
     /* The switch is "withheld". */
     long_tie("", 0);
     up(away);
-    assert_true(cluster_until(&c, wrong_one_knows, PATIENCE_MS));
+    AWAIT(&c, wrong_one_knows(&c));
     assert_int_equal(c.nodes[away].engine.restored, 0);
     require_decided();
 
@@ -169,7 +168,7 @@ TEST_WITH(test_a_disputed_snapshot_spreads_unless_withheld, NULL, finish)
 {
     long_tie("withheld", 0);
     up(away);
-    assert_true(cluster_until(&c, was_sent_a_snapshot, PATIENCE_MS));
+    AWAIT(&c, was_sent_a_snapshot(&c));
 }
 
 TEST_WITH(test_no_log_is_retained_if_all_differ, NULL, finish)

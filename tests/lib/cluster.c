@@ -373,6 +373,10 @@ void cluster_down(struct cluster *c, unsigned i)
 void cluster_destroy(struct cluster *c)
 {
     for (unsigned i = 0; i < c->n; i++) {
+        if (c->nodes[i].up) {
+            /* A leader that closes would wait for a successor for half an election timeout. */
+            c->nodes[i].rep->node.opt.election_ms = 2;
+        }
         cluster_down(c, i);
     }
     for (unsigned i = 0; c->has_hosts && i < c->n; i++) {
@@ -455,6 +459,42 @@ void cluster_run(struct cluster *c, unsigned ms)
 }
 
 /* ---- the replicas of cluster_up() ------------------------------------------------------------ */
+
+void cluster_campaign(struct cluster *c, unsigned i)
+{
+    rguard_replica *rep = c->nodes[i].rep;
+    rguard__loop_step_begin(rep);
+    if (rguard__role(rep->raft) == RAFT_CANDIDATE) {
+        rguard__campaign_again(&rep->libraft);
+    } else {
+        rguard__campaign_after(&rep->libraft, 0);
+        rguard__tick(rep, true);
+    }
+    rguard__loop_step_end(rep);
+}
+
+/* A campaign fails while the others are still starting. The pause grows, so that on a slow machine
+ * the next campaign does not cut each one short. */
+void cluster_elect(struct cluster *c, unsigned i)
+{
+    for (unsigned pause_ms = 20; !cluster_until(c, cluster_has_leader, pause_ms); pause_ms *= 2) {
+        assert_true(pause_ms < CLUSTER_PATIENCE_MS);
+        cluster_campaign(c, i);
+    }
+}
+
+void cluster_found(struct cluster *c)
+{
+    const unsigned founders = c->n - c->spare;
+    for (unsigned i = 0; i < founders; i++) {
+        cluster_up(c, i);
+    }
+    for (unsigned i = 0; i < founders; i++) {
+        AWAIT(c, cluster_info(c, i).last_index > 0);
+    }
+    cluster_elect(c, 0);
+    AWAIT(c, cluster_has_converged(c) && cluster_info(c, 0).cluster != 0);
+}
 
 struct rguard_replica_info cluster_info(struct cluster *c, unsigned i)
 {

@@ -25,6 +25,9 @@
 #define CLUSTER_GROUPS 12
 /* AWAIT() fails the test after so long. */
 #define CLUSTER_PATIENCE_MS 30000u
+/* With this election timeout nobody campaigns or steps down during a test, however busy the machine.
+ * Only a handover or cluster_elect() then makes a leader. */
+#define CLUSTER_NEVER_MS (20 * CLUSTER_PATIENCE_MS)
 /* A request that a change of leader may refuse or undo is tried this often. */
 #define CLUSTER_TRIES 200
 
@@ -142,6 +145,13 @@ void cluster_run(struct cluster *c, unsigned ms);
 uint64_t cluster_turn(struct cluster *c);
 
 /* ---- the replicas of cluster_up() ------------------------------------------------------------ */
+
+/* Starts the founders, has the first of them elected, and waits until it has nothing left to append. */
+void cluster_found(struct cluster *c);
+/* Has node @i campaign once, without waiting for its election timeout. */
+void cluster_campaign(struct cluster *c, unsigned i);
+/* Has node @i campaign until some node leads. */
+void cluster_elect(struct cluster *c, unsigned i);
 
 /* Returns the index of the leader of the highest term, or -1. */
 int cluster_leader(struct cluster *c);

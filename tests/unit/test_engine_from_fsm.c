@@ -12,8 +12,6 @@
 #include "cluster.h"
 #include "unit.h"
 
-#define PATIENCE_MS 20000
-
 static struct machine
 {
     struct raft_fsm fsm;
@@ -183,7 +181,7 @@ static void run_version(int of_version)
     begin(3, of_version);
     cluster_up(&c, 0);
     cluster_up(&c, 1);
-    assert_true(cluster_until(&c, cluster_has_converged, PATIENCE_MS));
+    AWAIT(&c, cluster_has_converged(&c));
     cluster_commit(&c, 36, 5);
     cluster_commit_snapshots(&c, 5);
     for (unsigned i = 0; i < 2; i++) {
@@ -192,7 +190,7 @@ static void run_version(int of_version)
         assert_true(machines[i].restored > 0);
     }
     cluster_up(&c, 2);
-    assert_true(cluster_until(&c, cluster_has_converged, PATIENCE_MS));
+    AWAIT(&c, cluster_has_converged(&c));
     assert_true(machines[2].restored > 0);
     assert_true(machines[0].elected + machines[1].elected >= 2);
     for (unsigned i = 0; i < 3; i++) {
@@ -224,7 +222,7 @@ TEST(test_an_older_snapshot_replaces_one_that_is_refused)
     cluster_down(&c, 0);
     machines[0].refuses = true;
     cluster_up(&c, 0);
-    assert_true(cluster_until(&c, cluster_has_converged, PATIENCE_MS));
+    AWAIT(&c, cluster_has_converged(&c));
     assert_false(machines[0].refuses);
     assert_int_equal(machines[0].state[0], sum);
     cluster_destroy(&c);

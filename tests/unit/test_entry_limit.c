@@ -7,7 +7,6 @@
 
 #include <raftguard/crc32c.h>
 
-#define WAIT_MS 30000u
 #define LOW     4096u
 #define LARGE   (3u << 20)
 #define PENDING 1
@@ -40,13 +39,12 @@ static void begin(size_t entry_bytes, size_t inflight_bytes, unsigned leader)
 {
     cluster_init(&c, 2);
     c.prepare = prepare;
-    c.election_ms = 1000;
+    c.election_ms = CLUSTER_NEVER_MS;
     max_entry_bytes = entry_bytes;
     max_inflight_bytes = inflight_bytes;
     wanted_leader = leader;
-    cluster_up(&c, 0);
-    cluster_up(&c, 1);
-    assert_true(cluster_until(&c, wanted_one_leads, WAIT_MS));
+    cluster_found(&c);
+    AWAIT(&c, wanted_one_leads(&c));
 }
 
 static int tear_down(void **state)
@@ -86,7 +84,7 @@ static int submit(unsigned i, size_t len)
                                 .done = on_done};
     status = PENDING;
     rguard__submit(c.nodes[i].rep, &r, 0);
-    assert_true(cluster_until(&c, is_answered, WAIT_MS));
+    AWAIT(&c, is_answered(&c));
     return status;
 }
 
@@ -95,7 +93,8 @@ static void commit_on_node_0(size_t len)
     unsigned tries = 0;
     c.command_bytes = len;
     do {
-        assert_true(++tries < 5 && cluster_until(&c, wanted_one_leads, WAIT_MS));
+        assert_true(++tries < 5);
+        AWAIT(&c, wanted_one_leads(&c));
     } while (cluster_write(&c, 1, 1) == 0);
 }
 
@@ -107,7 +106,7 @@ TEST_WITH(test_a_follower_stores_and_replays_entries_above_its_limit, NULL, tear
     commit_on_node_0(LARGE);
     cluster_down(&c, 1);
     cluster_up(&c, 1);
-    assert_true(cluster_until(&c, cluster_has_converged, WAIT_MS));
+    AWAIT(&c, cluster_has_converged(&c));
     assert_int_equal(cluster_info(&c, 1).digest, cluster_info(&c, 0).digest);
 }
 
@@ -116,7 +115,7 @@ static void assert_refused_by_leader(void)
     uint64_t term;
     int rv;
     do { /* An election on a busy machine may let node 0 admit the command itself. */
-        assert_true(cluster_until(&c, wanted_one_leads, WAIT_MS));
+        AWAIT(&c, wanted_one_leads(&c));
         term = cluster_info(&c, 0).term;
         rv = submit(0, LARGE);
     } while (cluster_info(&c, 0).term != term);

@@ -34,28 +34,30 @@ static int measure(struct raft_io *io, struct raft_io_send *req, const struct ra
     return rv;
 }
 
-/* From then on the leader appends nothing by itself. */
-static bool is_named(struct cluster *cluster)
+static int found_with(unsigned election_ms)
 {
-    return cluster_has_leader(cluster) && cluster_info(cluster, 0).cluster != 0;
-}
-
-static int set_up(void **state)
-{
-    (void)state;
     cluster_init(&c, 3);
-    c.election_ms = 1000;
-    for (unsigned i = 0; i < c.n; i++) {
-        cluster_up(&c, i);
-    }
-    assert_true(cluster_until(&c, is_named, 10000));
+    c.election_ms = election_ms;
+    cluster_found(&c);
     cluster_commit(&c, 1, 1);
-    assert_true(cluster_until(&c, cluster_has_converged, 10000));
+    AWAIT(&c, cluster_has_converged(&c));
     leader = &c.nodes[cluster_leader(&c)];
     real = leader->rep->libraft.io;
     leader->rep->libraft.io.send = measure;
     answered = longest = 0;
     return 0;
+}
+
+static int set_up(void **state)
+{
+    (void)state;
+    return found_with(CLUSTER_NEVER_MS);
+}
+
+static int set_up_with_elections(void **state)
+{
+    (void)state;
+    return found_with(1000);
 }
 
 static int tear_down(void **state)
@@ -73,12 +75,6 @@ static void note_index(void *user, int status, void *result, uint64_t index)
     answered++;
 }
 
-static bool all_answered(struct cluster *cluster)
-{
-    (void)cluster;
-    return answered == N;
-}
-
 static void propose_all(void)
 {
     assert_int_equal(cluster_propose(&c, (unsigned)(leader - c.nodes), N, 1, note_index, indexes),
@@ -91,7 +87,7 @@ TEST_WITH(test_one_message_in_the_next_pass, set_up, tear_down)
     propose_all();
     uv_run(&c.loop, UV_RUN_NOWAIT);
     assert_int_equal(longest, N);
-    assert_true(cluster_until(&c, all_answered, 5000));
+    AWAIT(&c, answered == N);
 }
 
 /* Time does not pass for the first batch. */
@@ -106,12 +102,6 @@ static void propose_two_rounds(void)
     propose_all();
 }
 
-static bool some_are_answered(struct cluster *cluster)
-{
-    (void)cluster;
-    return answered > 0;
-}
-
 TEST_WITH(test_a_batch_waits_for_the_one_before, set_up, tear_down)
 {
     assert_int_equal(rguard_fp_set("raftlog/receive", "return(1)", NULL), 0);
@@ -121,14 +111,14 @@ TEST_WITH(test_a_batch_waits_for_the_one_before, set_up, tear_down)
     assert_true(leader->raft.last_stored <= raft_last_index(&leader->raft) - N);
     rguard_fp_off_all();
     leader->rep->batch.sent_ms = uv_hrtime() / 1000000; /* but not for long */
-    assert_true(cluster_until(&c, some_are_answered, 5000));
+    AWAIT(&c, answered > 0);
 }
 
 TEST_WITH(test_a_waiting_batch_is_sent_before_a_fault, set_up, tear_down)
 {
     assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
     propose_two_rounds();
-    assert_true(cluster_until(&c, some_are_answered, 5000));
+    AWAIT(&c, answered > 0);
     assert_int_equal(leader->rep->recovery.violations, 1);
     assert_int_equal(longest, N);
 }
@@ -153,7 +143,7 @@ TEST_WITH(test_libraft_does_not_overtake_a_batch, set_up, tear_down)
     leader->rep->node.seams.always_stages = false; /* This program calls libraft by itself. */
     propose_all();
     assert_int_equal(raft_barrier(&leader->raft, &barrier, NULL), 0);
-    assert_true(cluster_until(&c, all_answered, 5000));
+    AWAIT(&c, answered == N);
     assert_int_equal(barrier.index, indexes[0] + 1);
 }
 
@@ -188,7 +178,7 @@ TEST_WITH(test_staged_commands_are_one_append_before_a_later_entry, set_up, tear
     leader->rep->libraft.io.append = count_appends;
     assert_int_equal(rguard__barrier(&leader->rep->libraft, &barrier), first + N);
     assert_int_equal(appends, 2);
-    assert_true(cluster_until(&c, all_answered, 5000));
+    AWAIT(&c, answered == N);
     for (unsigned i = 0; i < N; i++) {
         assert_int_equal(indexes[i], first + i);
     }
@@ -205,7 +195,8 @@ TEST_WITH(test_staged_commands_fail_when_the_leader_steps_down, set_up, tear_dow
     assert_int_equal(leader->rep->requests.inflight_bytes, 0);
 }
 
-TEST_WITH(test_commands_that_are_being_stored_fail_when_the_leader_steps_down, set_up, tear_down)
+TEST_WITH(test_commands_that_are_being_stored_fail_when_the_leader_steps_down,
+          set_up_with_elections, tear_down)
 {
     const uint64_t first = stage_all();
     rguard__loop_step_begin(leader->rep);
@@ -215,9 +206,9 @@ TEST_WITH(test_commands_that_are_being_stored_fail_when_the_leader_steps_down, s
     rguard__loop_step_end(leader->rep);
     assert_int_equal(answered, N);
     assert_memory_equal(indexes, (uint64_t[N]){0}, sizeof indexes);
-    assert_true(cluster_until(&c, cluster_has_leader, 10000));
+    AWAIT(&c, cluster_has_leader(&c));
     cluster_commit(&c, 1, 1);
-    assert_true(cluster_until(&c, cluster_has_converged, 10000));
+    AWAIT(&c, cluster_has_converged(&c));
 }
 
 TEST_WITH(test_staged_commands_fail_when_a_transfer_has_begun, set_up, tear_down)
@@ -321,8 +312,7 @@ TEST_WITH(test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it, se
 {
     char fault[64];
     const uint64_t first = stage_all();
-    assert_true(cluster_until(&c, all_answered, 5000) &&
-                cluster_until(&c, cluster_has_converged, 5000));
+    AWAIT(&c, answered == N && cluster_has_converged(&c));
     snprintf(fault, sizeof fault, "%u*off->1*double_free", N / 2);
     assert_int_equal(rguard_fp_set("test/apply", fault, NULL), 0);
     answered = 0;
@@ -330,12 +320,12 @@ TEST_WITH(test_a_fault_in_the_middle_of_a_batch_spares_the_answers_before_it, se
         assert_int_equal(
             cluster_propose(&c, (unsigned)(leader - c.nodes), 1, 1, note_index, &indexes[i]), 1);
     }
-    assert_true(cluster_until(&c, all_answered, 5000));
+    AWAIT(&c, answered == N);
     assert_int_equal(leader->rep->recovery.violations, 1);
     for (unsigned i = 0; i < N; i++) {
         assert_int_equal(indexes[i], i < N / 2 ? first + N + i : 0);
     }
-    assert_true(cluster_until(&c, cluster_has_converged, 10000));
+    AWAIT(&c, cluster_has_converged(&c));
 }
 
 static void (*strike)(struct test_engine *e);
@@ -359,8 +349,8 @@ static uint64_t strike_in_a_run(const struct test_node *node, void (*what)(struc
     strike = what;
     node->rep->apply.engine.apply = apply_and_strike;
     propose_all();
-    assert_true(cluster_until(&c, all_answered, 5000));
-    assert_true(cluster_until(&c, cluster_has_converged, 10000));
+    AWAIT(&c, answered == N);
+    AWAIT(&c, cluster_has_converged(&c));
     return index;
 }
 
@@ -410,7 +400,7 @@ static void note_count(void *user, int status, void *count, uint64_t index)
 TEST_WITH(test_each_proposer_of_a_run_sees_the_state_after_its_own_entry, set_up, tear_down)
 {
     assert_int_equal(cluster_propose(&c, (unsigned)(leader - c.nodes), N, 1, note_count, NULL), N);
-    assert_true(cluster_until(&c, all_answered, 5000));
+    AWAIT(&c, answered == N);
     for (unsigned i = 0; i < N; i++) {
         assert_int_equal(indexes[i], indexes[0] + i);
     }
@@ -420,7 +410,7 @@ TEST_WITH(test_staged_commands_do_not_outgrow_the_space_of_the_peers, set_up, te
 {
     uint8_t report[24] = {0};
     (void)stage_all();
-    assert_true(cluster_until(&c, all_answered, 5000));
+    AWAIT(&c, answered == N);
     rguard__put64(report + 8, rguard__log_reserve(&leader->rep->storage) / 4 + 1000);
     for (unsigned id = 1; id <= c.n; id++) {
         rguard__free_space_frame(&leader->rep->peers, id, report);
@@ -455,7 +445,7 @@ TEST_WITH(test_a_vector_is_taken_whole_or_refused, set_up, tear_down)
     assert_int_equal(taken, 0);
     assert_int_equal(rguard_proposev(leader->rep, small, N, &taken), 0);
     assert_int_equal(taken, N);
-    assert_true(cluster_until(&c, all_answered, 5000));
+    AWAIT(&c, answered == N);
     for (unsigned i = 0; i < N; i++) {
         assert_int_equal(indexes[i], last + 1 + i);
     }

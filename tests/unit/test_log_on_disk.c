@@ -14,9 +14,8 @@
 #include "wal/log/read.h"
 #include "wal/log/truncate.h"
 
-#define KIB         1024u
-#define MEMORY      (16 * KIB)
-#define PATIENCE_MS 30000
+#define KIB    1024u
+#define MEMORY (16 * KIB)
 
 static struct cluster c;
 
@@ -27,7 +26,7 @@ static rguard_replica *rep(unsigned i)
 
 static void converge(void)
 {
-    assert_true(cluster_until(&c, cluster_has_converged, PATIENCE_MS));
+    AWAIT(&c, cluster_has_converged(&c));
 }
 
 /* Starts @n nodes whose snapshots have @state bytes, and are taken only on request. */
@@ -68,7 +67,7 @@ static bool all_keep_the_budget(struct cluster *all)
 static void commit(unsigned n)
 {
     cluster_commit(&c, n, 1);
-    assert_true(cluster_until(&c, all_keep_the_budget, PATIENCE_MS));
+    AWAIT(&c, all_keep_the_budget(&c));
 }
 
 static uint64_t snapshot_from;
@@ -88,7 +87,7 @@ static bool all_have_a_snapshot(struct cluster *all)
 static void take_snapshots(void)
 {
     snapshot_from = rguard__applied(&c.nodes[0].raft);
-    assert_true(cluster_until(&c, all_have_a_snapshot, PATIENCE_MS));
+    AWAIT(&c, all_have_a_snapshot(&c));
 }
 
 /* Starts the last node again, and returns how many snapshots it has needed to catch up. */
@@ -142,7 +141,7 @@ TEST_WITH(test_a_start_loads_little_of_a_long_log_and_applies_all, NULL, stop)
             rguard__log_entry(r, rguard__log_last(r))->type == RAFT_COMMAND;
         assert_in_range(bytes_in_memory(i), ends_with_command, MEMORY / 4);
     }
-    assert_true(cluster_until(&c, all_keep_the_budget, PATIENCE_MS));
+    AWAIT(&c, all_keep_the_budget(&c));
     assert_int_equal(cluster_info(&c, 0).digest, digest);
 }
 
@@ -155,7 +154,7 @@ TEST_WITH(test_a_lone_voter_applies_its_log_during_the_start, NULL, stop)
     const uint64_t digest = cluster_info(&c, 0).digest;
     cluster_down(&c, 0);
     cluster_up(&c, 0);
-    assert_true(cluster_until(&c, all_keep_the_budget, PATIENCE_MS));
+    AWAIT(&c, all_keep_the_budget(&c));
     assert_int_equal(cluster_info(&c, 0).digest, digest);
 }
 
@@ -271,14 +270,14 @@ TEST_WITH(test_only_intact_entries_are_read_ahead, NULL, stop)
     restart_without_peers(400);
     flip_a_bit(0, 351);
     rguard__disk_entries_ahead(&rep(0)->libraft, 2);
-    assert_true(cluster_until(&c, has_read_ahead, PATIENCE_MS));
+    AWAIT(&c, has_read_ahead(&c));
     assert_false(is_read_ahead(350, 1));
     assert_false(is_read_ahead(351, 0));
     flip_a_bit(0, 351);
     flip_a_bit(0, 350); /* The process would end if the replay read this entry again. */
     cluster_up(&c, 1);
     cluster_up(&c, 2);
-    assert_true(cluster_until(&c, has_replayed, PATIENCE_MS));
+    AWAIT(&c, has_replayed(&c));
 }
 
 /* ---- followers ------------------------------------------------------------------------------- */
@@ -347,7 +346,7 @@ TEST_WITH(test_a_peer_repairs_an_evicted_entry, NULL, stop)
     commit(100);
     rep(0)->node.opt.scrub_bytes_per_second = 1u << 30;
     flip_a_bit(0, 50);
-    assert_true(cluster_until(&c, has_whole_log, PATIENCE_MS));
+    AWAIT(&c, has_whole_log(&c));
     assert_true(rep(0)->repair.fetch.fetched > 0);
 }
 
@@ -363,7 +362,7 @@ TEST_WITH(test_a_lone_voter_covers_a_damaged_entry_by_a_snapshot, NULL, stop)
     const uint64_t digest = cluster_info(&c, 0).digest;
     rep(0)->node.opt.scrub_bytes_per_second = 1u << 30;
     flip_a_bit(0, 50);
-    assert_true(cluster_until(&c, has_a_snapshot, PATIENCE_MS));
+    AWAIT(&c, has_a_snapshot(&c));
     cluster_down(&c, 0);
     cluster_up(&c, 0);
     converge();

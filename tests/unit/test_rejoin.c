@@ -7,22 +7,9 @@
 #include "shell.h"
 #include "unit.h"
 
-#define STALE   100u
-#define WAIT_MS 30000u
+#define STALE 100u
 
 static unsigned former_leader;
-
-static void campaign(rguard_replica *rep)
-{
-    rguard__loop_step_begin(rep);
-    if (rguard__role(rep->raft) == RAFT_CANDIDATE) {
-        rguard__campaign_again(&rep->libraft);
-    } else {
-        rguard__campaign_after(&rep->libraft, 0);
-        rguard__tick(rep, true);
-    }
-    rguard__loop_step_end(rep);
-}
 
 static void without_handover(struct test_node *node, struct rguard_replica_options *o)
 {
@@ -41,20 +28,18 @@ static void restart_and_elect(struct cluster *c, unsigned left_out)
             cluster_up(c, i);
         }
     }
-    rguard_replica *best = NULL;
-    for (unsigned i = 0; i < c->n; i++) {
-        rguard_replica *rep = c->nodes[i].rep;
-        if (i != left_out &&
-            (best == NULL || rguard__log_last(rep->raft) > rguard__log_last(best->raft))) {
-            best = rep;
+    unsigned best = left_out == 0;
+    for (unsigned i = best + 1; i < c->n; i++) {
+        if (i != left_out && cluster_info(c, i).last_index > cluster_info(c, best).last_index) {
+            best = i;
         }
     }
     /* The first try fails if the others have voted in its term. */
-    campaign(best);
-    if (!cluster_until(c, cluster_has_leader, WAIT_MS / 3)) {
-        campaign(best);
+    cluster_campaign(c, best);
+    if (!cluster_until(c, cluster_has_leader, CLUSTER_PATIENCE_MS / 3)) {
+        cluster_campaign(c, best);
     }
-    assert_true(cluster_until(c, cluster_has_leader, WAIT_MS));
+    AWAIT(c, cluster_has_leader(c));
     cluster_commit(c, 1, 1);
 }
 
@@ -83,8 +68,8 @@ static int setup(void **state)
         cluster_up(c, i);
     }
     cluster_commit(c, 1, 1);
-    assert_true(cluster_until(c, cluster_has_converged, WAIT_MS));
-    c->heartbeat_ms = 10 * WAIT_MS;
+    AWAIT(c, cluster_has_converged(c));
+    c->heartbeat_ms = 10 * CLUSTER_PATIENCE_MS;
     c->election_ms = 10 * c->heartbeat_ms;
     restart_and_elect(c, c->n);
     return 0;
@@ -108,7 +93,7 @@ TEST_WITH(test_a_restarted_follower_hears_of_its_leader, setup, teardown)
 {
     struct cluster *c = *state;
     const unsigned follower = ((unsigned)cluster_leader(c) + 1) % c->n;
-    assert_true(cluster_until(c, all_follow, WAIT_MS));
+    AWAIT(c, all_follow(c));
     switch_off("connect_heartbeat");
     cluster_down(c, follower);
     cluster_up(c, follower);
@@ -116,7 +101,7 @@ TEST_WITH(test_a_restarted_follower_hears_of_its_leader, setup, teardown)
     switch_on();
     cluster_down(c, follower);
     cluster_up(c, follower);
-    assert_true(cluster_until(c, all_follow, WAIT_MS));
+    AWAIT(c, all_follow(c));
 }
 
 TEST_WITH(test_followers_apply_a_lone_write, setup, teardown)
@@ -124,7 +109,7 @@ TEST_WITH(test_followers_apply_a_lone_write, setup, teardown)
     struct cluster *c = *state;
     for (unsigned i = 0; i < 3; i++) {
         cluster_commit(c, 1, 1);
-        assert_true(cluster_until(c, cluster_has_converged, WAIT_MS));
+        AWAIT(c, cluster_has_converged(c));
     }
 }
 
@@ -141,8 +126,8 @@ TEST_WITH(test_a_candidate_that_has_just_started_gets_its_answer, setup, teardow
     cluster_up(c, voter);
     cluster_run(c, 100);
     cluster_up(c, leader);
-    campaign(c->nodes[leader].rep);
-    assert_true(cluster_until(c, cluster_has_leader, WAIT_MS));
+    cluster_campaign(c, leader);
+    AWAIT(c, cluster_has_leader(c));
 }
 
 TEST_WITH(test_a_former_leader_with_stale_entries, setup, teardown)
@@ -152,7 +137,7 @@ TEST_WITH(test_a_former_leader_with_stale_entries, setup, teardown)
     cluster_down(c, (former_leader + 1) % c->n);
     cluster_down(c, (former_leader + 2) % c->n);
     assert_int_equal(cluster_propose(c, former_leader, STALE, 1, ignore, NULL), STALE);
-    assert_true(cluster_until(c, has_stored_all, WAIT_MS));
+    AWAIT(c, has_stored_all(c));
     restart_and_elect(c, former_leader);
     cluster_commit(c, 2 * STALE, 1);
 
@@ -162,7 +147,7 @@ TEST_WITH(test_a_former_leader_with_stale_entries, setup, teardown)
     assert_false(cluster_until(c, has_caught_up, 100));
     switch_on();
     restart_and_elect(c, c->n);
-    assert_true(cluster_until(c, has_caught_up, WAIT_MS));
+    AWAIT(c, has_caught_up(c));
 }
 
 int main(void)

@@ -65,7 +65,8 @@ static int set_up(void **state)
         cluster_up(&c, i);
     }
     cluster_commit(&c, 1, 1);
-    return cluster_until(&c, cluster_has_converged, 10000) ? 0 : -1;
+    AWAIT(&c, cluster_has_converged(&c));
+    return 0;
 }
 
 static int tear_down(void **state)
@@ -114,7 +115,7 @@ TEST_WITH(nobody_is_spared_while_a_member_is_down, set_up, tear_down)
     cluster_down(&c, 2);
     assert_false(cluster_until(&c, first_is_spared, 3 * c.election_ms));
     cluster_up(&c, 2);
-    assert_true(cluster_until(&c, first_is_spared, 10000));
+    AWAIT(&c, first_is_spared(&c));
 }
 
 int main(void)

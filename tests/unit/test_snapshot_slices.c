@@ -27,7 +27,8 @@ static int set_up(void **state)
     c.snapshot_bytes = BALLAST;
     c.slices = true;
     cluster_up(&c, 0);
-    return cluster_until(&c, cluster_has_leader, 5000) ? 0 : -1;
+    AWAIT(&c, cluster_has_leader(&c));
+    return 0;
 }
 
 static int tear_down(void **state)
@@ -66,13 +67,13 @@ static void begin(void)
     assert_int_equal(rguard_fp_set("wal/file", "1*pause", NULL), 0);
     assert_int_equal(cluster_write(&c, THRESHOLD, 1), THRESHOLD);
     assert_non_null(engine->frozen);
-    assert_true(cluster_until(&c, has_paused, 5000));
+    AWAIT(&c, has_paused(&c));
 }
 
 static size_t files_in_the_end(void)
 {
     assert_int_equal(rguard_fp_set("wal/file", "off", NULL), 0);
-    assert_true(cluster_until(&c, is_over, 20000));
+    AWAIT(&c, is_over(&c));
     assert_null(engine->frozen);
     return files();
 }
@@ -108,9 +109,9 @@ TEST_WITH(test_compacted_entries_leave_memory_in_steps, set_up, tear_down)
     c.snapshot_trailing = 10;
     cluster_up(&c, 0);
     assert_int_equal(cluster_write(&c, 4000, 1), 4000);
-    assert_true(cluster_until(&c, has_begun_to_shed, 20000));
+    AWAIT(&c, has_begun_to_shed(&c));
     assert_false(has_shed(&c));
-    assert_true(cluster_until(&c, has_shed, 20000));
+    AWAIT(&c, has_shed(&c));
 }
 
 TEST_WITH(test_a_violation_abandons_the_snapshot, set_up, tear_down)
@@ -132,7 +133,7 @@ TEST_WITH(test_damage_in_a_slice_causes_a_reload, set_up, tear_down)
     begin();
     assert_int_equal(rguard_fp_set("test/slice", "4*off->1*return(1)", NULL), 0);
     assert_int_equal(files_in_the_end(), 0);
-    assert_true(cluster_until(&c, has_reloaded, 20000));
+    AWAIT(&c, has_reloaded(&c));
     assert_int_equal(cluster_info(&c, 0).reloads, 1);
 }
 
@@ -140,7 +141,7 @@ TEST_WITH(test_a_failed_write_thaws, set_up, tear_down)
 {
     assert_int_equal(rguard_fp_set("wal/file", "3*off->errno(EIO)", NULL), 0);
     assert_int_equal(cluster_write(&c, THRESHOLD, 1), THRESHOLD);
-    assert_true(cluster_until(&c, is_over, 20000));
+    AWAIT(&c, is_over(&c));
     assert_int_equal(files_in_the_end(), 0);
 }
 
