@@ -3,12 +3,6 @@
  * came before it and whoever has compiled it, a printed schedule is the schedule, what fails is
  * shrunk to what is needed, and every bug that a test build can plant turns the simulator red within
  * a stated number of seeds. `make sim SEEDS=N` is the long form. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-#include <stdint.h>
-
-#include <cmocka.h>
 #include <signal.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -19,6 +13,7 @@
 #include <unistd.h>
 
 #include "sh.h"
+#include "unit.h"
 #include "versions.h"
 
 #define CRASH    127
@@ -37,10 +32,9 @@ static void green(const char *command)
     sh_exited(simulate("", command), 0);
 }
 
-static void seeds(void **state)
+TEST(seeds)
 {
     char command[96];
-    (void)state;
     (void)snprintf(command, sizeof command, "$SIM --seeds %lu --json", sh_share_of(600));
     green(command);
     const char *count = strstr(sh_output, "\"default_path\":");
@@ -51,9 +45,8 @@ static void seeds(void **state)
 }
 
 /* Alone, after others, and twice. */
-static void same_seed_same_trace(void **state)
+TEST(same_seed_same_trace)
 {
-    (void)state;
     green("$SIM --seed 500 --seeds 30 --twice");
     green(
         "a=$($SIM --seed 41 | grep ^trace); "
@@ -61,18 +54,16 @@ static void same_seed_same_trace(void **state)
         "test -n \"$a\" && test \"$a\" = \"$b\"");
 }
 
-static void printed_schedule_is_the_schedule(void **state)
+TEST(printed_schedule_is_the_schedule)
 {
-    (void)state;
     green(
         "for seed in $(seq 24); do a=$($SIM --seed $seed | grep ^trace); "
         "b=$($SIM --seed $seed --print | $SIM --schedule - | grep ^trace); "
         "test -n \"$a\" && test \"$a\" = \"$b\" || exit 1; done");
 }
 
-static void bad_usage(void **state)
+TEST(bad_usage)
 {
-    (void)state;
     assert_int_equal(simulate("", "$SIM --nodes 0"), 64);
     assert_int_equal(simulate("", "$SIM --nodes 8"), 64);
     assert_int_equal(simulate("", "$SIM --nodes 2 --profile rot"), 64);
@@ -82,7 +73,7 @@ static void bad_usage(void **state)
 }
 
 /* A flag that would have no effect is refused, with the reason. */
-static void flags_that_contradict_each_other(void **state)
+TEST(flags_that_contradict_each_other)
 {
     static const char *const lines[][2] = {
         {"--schedule - --nodes 5", "goes without --profile, --nodes and --calm"},
@@ -99,7 +90,6 @@ static void flags_that_contradict_each_other(void **state)
         {"--jobs 0", "usage: "},
         {"--jobs 65", "usage: "}};
     char command[96];
-    (void)state;
     for (size_t i = 0; i < sizeof lines / sizeof lines[0]; i++) {
         (void)snprintf(command, sizeof command, "$SIM %s </dev/null", lines[i][0]);
         sh_exited(simulate("", command), 64);
@@ -109,7 +99,7 @@ static void flags_that_contradict_each_other(void **state)
 }
 
 /* Each line follows the first two of a stored schedule, and is refused with these words. */
-static void bad_setup(void **state)
+TEST(bad_setup)
 {
     static const char *const lines[][2] = {{"setup colour 1", "line 3: no such setting: colour"},
                                            {"setup saves 9", "saves needs a number from 0 to 3"},
@@ -118,7 +108,6 @@ static void bad_setup(void **state)
                                            {"setup link_kb 1", "does not cross such a link"},
                                            {"1.0 flip_value 1 1", "a step for another engine"}};
     char command[160];
-    (void)state;
     for (size_t i = 0; i < sizeof lines / sizeof lines[0]; i++) {
         (void)snprintf(command, sizeof command,
                        "(head -n 2 tests/sim/schedules/flipped_value.sched; printf '%s\\n') | "
@@ -130,9 +119,8 @@ static void bad_setup(void **state)
 }
 
 /* Each setting, and each step that needs a setup, occurs in one of the first seeds. */
-static void every_setting_is_drawn(void **state)
+TEST(every_setting_is_drawn)
 {
-    (void)state;
     green(
         "drawn=$(seq 400 | xargs -n 1 $SIM --print --seed | tr ' ' '\\n' | sort -u); "
         "names=$(sed -n 's/^ *X(\\([a-z_]*\\),.*/\\1/p' tests/sim/general/setup.h; "
@@ -142,9 +130,8 @@ static void every_setting_is_drawn(void **state)
 }
 
 /* The README's table has the same excuses, each with the same link to its limit in the manual. */
-static void every_excuse_is_in_the_manual(void **state)
+TEST(every_excuse_is_in_the_manual)
 {
-    (void)state;
     green(
         "a=$($SIM --refuse list | tr -s ' '); "
         "b=$(sed -n 's/^| `\\([a-z_]*\\)` |.*](.*docs\\/\\(.*\\)) |$/\\1 \\2/p' "
@@ -154,9 +141,8 @@ static void every_excuse_is_in_the_manual(void **state)
 }
 
 /* The README's table has each known failure, with the verdict that it still gets. */
-static void known_failures_still_fail(void **state)
+TEST(known_failures_still_fail)
 {
-    (void)state;
     green(
         "for f in tests/sim/known_failures/*.sched; do test -e $f || continue; echo $f; "
         "verdict=$(sed -n \"s/^| .$(basename $f .sched). | \\([^|]*\\) |.*/\\1/p\" "
@@ -166,9 +152,8 @@ static void known_failures_still_fail(void **state)
 }
 
 /* Two of three voters are lost for good. */
-static void excuses_are_counted(void **state)
+TEST(excuses_are_counted)
 {
-    (void)state;
 #define LOST "$SIM --shrink 0 --schedule tests/sim/schedules/majority_is_lost.sched"
     green(LOST " | grep ' 1 no_majority  *docs/'");
     green(LOST " --json | grep '\"no_majority\":1,'");
@@ -178,18 +163,16 @@ static void excuses_are_counted(void **state)
 }
 
 /* A cut link and a slow member leave no majority intact, and yet no call is late in a rolling restart. */
-static void nothing_is_excused_before_it_is_late(void **state)
+TEST(nothing_is_excused_before_it_is_late)
 {
-    (void)state;
     green(
         "$SIM --schedule tests/sim/schedules/lasting_faults_delay_nothing.sched | grep '^0 seeds "
         "used an excuse'");
 }
 
 /* In the first run the leader's disk refuses a write. In the second the library takes the engine's space. */
-static void an_end_needs_a_fault_and_no_excuse(void **state)
+TEST(an_end_needs_a_fault_and_no_excuse)
 {
-    (void)state;
     green("$SIM --schedule tests/sim/schedules/d1.sched");
     sh_printed(", 1 processes ended by themselves");
     sh_printed("\n0 seeds used an excuse");
@@ -219,9 +202,8 @@ static void planted(const char *off, const char *arguments, int code)
 }
 
 /* A process that does not learn how often its entry has failed would end for ever. */
-static void one_fault_ends_few_processes(void **state)
+TEST(one_fault_ends_few_processes)
 {
-    (void)state;
     planted("failure_count", "--schedule tests/sim/schedules/ends_twice.sched", LIVENESS);
     sh_exited(simulate("failure_count",
                        "$SIM --shrink 0 --schedule tests/sim/schedules/ends_twice.sched"),
@@ -252,12 +234,11 @@ static void planted_bug(void **state)
 }
 
 /* The shortest schedule is short, is written down, and fails in the same way. */
-static void shrinks(void **state)
+TEST(shrinks)
 {
     char file[] = "/tmp/rguard-sim-XXXXXX", command[256];
     ONLY_WITH_0_15(); /* by D13 */
     int fd = mkstemp(file);
-    (void)state;
     assert_true(fd >= 0);
     close(fd);
     (void)snprintf(command, sizeof command,
@@ -319,14 +300,13 @@ static int interrupt(const char *off, const char *word, const char *const *argum
 }
 
 /* It ends at once, tells what it has found so far, and leaves nobody behind. */
-static void interrupted(void **state)
+TEST(interrupted)
 {
     static const char *const shrinks_long[] = {"rguard-sim", "--profile", "churn", "--seeds",
                                                "100",        "--shrink",  "3000",  NULL};
     static const char *const runs_long[] = {"rguard-sim", "--seeds", "1000000",
                                             "--jobs",     "3",       NULL};
     time_t began = time(NULL);
-    (void)state;
     ONLY_WITH_0_15(); /* by D23 */
     int code = interrupt("d23", ": SAFETY: ", shrinks_long);
     if (code != SAFETY || strstr(sh_output, "; stopped before the end\n") == NULL ||
@@ -341,9 +321,8 @@ static void interrupted(void **state)
 }
 
 /* Other compilers, other options: the same traces, if they have compiled the same source. */
-static void same_trace_everywhere(void **state)
+TEST(same_trace_everywhere)
 {
-    (void)state;
     if (simulate("", "test -x ${SIM%/bin/*}/../asan/bin/rguard-sim") != 0) {
         skip();
     }
@@ -361,16 +340,14 @@ static void same_trace_everywhere(void **state)
 }
 
 /* The leader's newest snapshot cannot be read, and a follower needs one. */
-static void damaged_snapshot(void **state)
+TEST(damaged_snapshot)
 {
-    (void)state;
     green("$SIM --schedule tests/sim/schedules/snapshot_needed.sched");
 }
 
 /* A cluster shrinks to one voter, and libraft makes that one the leader of another one's term. */
-static void lone_voter(void **state)
+TEST(lone_voter)
 {
-    (void)state;
     green("$SIM --schedule tests/sim/schedules/d16.sched");
     planted("d16", "--schedule tests/sim/schedules/d16.sched", SAFETY);
 }
@@ -431,34 +408,10 @@ static struct bug bugs[] = {
     {"fill", "--seeds 200", LIVENESS},
 };
 
-#define N(array) (sizeof array / sizeof array[0])
-
 int main(void)
 {
-    static const struct CMUnitTest others[] = {
-        cmocka_unit_test(seeds),
-        cmocka_unit_test(same_seed_same_trace),
-        cmocka_unit_test(printed_schedule_is_the_schedule),
-        cmocka_unit_test(bad_usage),
-        cmocka_unit_test(flags_that_contradict_each_other),
-        cmocka_unit_test(bad_setup),
-        cmocka_unit_test(every_setting_is_drawn),
-        cmocka_unit_test(every_excuse_is_in_the_manual),
-        cmocka_unit_test(known_failures_still_fail),
-        cmocka_unit_test(excuses_are_counted),
-        cmocka_unit_test(nothing_is_excused_before_it_is_late),
-        cmocka_unit_test(an_end_needs_a_fault_and_no_excuse),
-        cmocka_unit_test(one_fault_ends_few_processes),
-        cmocka_unit_test(damaged_snapshot),
-        cmocka_unit_test(shrinks),
-        cmocka_unit_test(interrupted),
-        cmocka_unit_test(same_trace_everywhere),
-        cmocka_unit_test(lone_voter),
-    };
-    struct CMUnitTest tests[N(others) + N(bugs)];
-    memcpy(tests, others, sizeof others);
-    for (size_t i = 0; i < N(bugs); i++) {
-        tests[N(others) + i] = (struct CMUnitTest){bugs[i].off, planted_bug, NULL, NULL, &bugs[i]};
+    for (size_t i = 0; i < sizeof bugs / sizeof bugs[0]; i++) {
+        ADD_TEST(bugs[i].off, planted_bug, NULL, NULL, &bugs[i]);
     }
-    return cmocka_run_group_tests_name("sim", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

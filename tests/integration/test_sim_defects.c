@@ -8,68 +8,58 @@
 
 /* ---- named schedules ------------------------------------------------------------------------- */
 
-static void d1(void **state)
+TEST(d1)
 {
-    (void)state;
     schedule("d1", 1, "d1", ANY);
 }
 
-static void d2(void **state)
+TEST(d2)
 {
-    (void)state;
     schedule("d2", 63, "", GREEN);
 }
 
-static void d8(void **state)
+TEST(d8)
 {
-    (void)state;
     schedule("d8", 9, "d8", LIVENESS);
 }
 
-static void d11(void **state)
+TEST(d11)
 {
-    (void)state;
     schedule("figure8", 73, "", GREEN);
     schedule("d11", 1, "d11", SAFETY);
 }
 
-static void d13(void **state)
+TEST(d13)
 {
-    (void)state;
     schedule("d13", 5, "d13", SAFETY);
 }
 
-static void d14(void **state)
+TEST(d14)
 {
-    (void)state;
     schedule("d14", 1, "", GREEN);
 }
 
-static void d15(void **state)
+TEST(d15)
 {
-    (void)state;
     schedule("d15-restart", 67, "d15", SAFETY);
     schedule("d15-snapshot", 2, "d15", CRASH);
 }
 
-static void d16(void **state)
+TEST(d16)
 {
-    (void)state;
     schedule("d16", 1, "d16", SAFETY);
 }
 
-static void d20(void **state)
+TEST(d20)
 {
-    (void)state;
     schedule("d20", 1, "d20", SAFETY);
 }
 
 /* From a leader's death to the first write there are three syncs in a row, and each overlap saves
  * one. The first batch of a segment costs another. The simulator's segments are so small that this
  * would hit one seed in five, so the count leaves that sync out. */
-static void three_syncs(void **state)
+TEST(three_syncs)
 {
-    (void)state;
     const char *run = "--schedule tests/sim/schedules/three_syncs.sched --seed 1 --seeds 4";
     expect(GREEN, "newest_segment", run);
     assert_int_equal(simulate("vote_first", run), SAFETY);
@@ -91,9 +81,8 @@ static void profile(const char *name, const char *off)
     }
 }
 
-static void found_by_chance(void **state)
+TEST(found_by_chance)
 {
-    (void)state;
     profile("append", NULL);
     profile("follower", NULL);
     profile("failover", NULL);
@@ -110,18 +99,5 @@ static void found_by_chance(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(d1),
-        cmocka_unit_test(d2),
-        cmocka_unit_test(d8),
-        cmocka_unit_test(d11),
-        cmocka_unit_test(d13),
-        cmocka_unit_test(d14),
-        cmocka_unit_test(d15),
-        cmocka_unit_test(d16),
-        cmocka_unit_test(d20),
-        cmocka_unit_test(three_syncs),
-        cmocka_unit_test(found_by_chance),
-    };
-    return cmocka_run_group_tests_name("sim_defects", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

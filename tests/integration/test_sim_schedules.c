@@ -6,9 +6,8 @@
 /* Some schedules were found with a member that catches up slowly. These switches make it do so. */
 #define LAGS "d43,connect_heartbeat,answer_lost"
 
-static void found_on_replicas(void **state)
+TEST(found_on_replicas)
 {
-    (void)state;
     found("d15-applied", "d15", SAFETY);
     found("d17", "d17", LIVENESS);
     found("d17-removed", "d17", LIVENESS);
@@ -43,9 +42,8 @@ static void found_on_replicas(void **state)
     found("last_voter", "last_voter", LIVENESS);
 }
 
-static void rules_of_healing(void **state)
+TEST(rules_of_healing)
 {
-    (void)state;
     found("anchor", "anchor,repair_prev", SAFETY);
     passes("cut_revives");
     passes("empty_voter");
@@ -72,9 +70,8 @@ static void rules_of_healing(void **state)
 }
 
 /* Node 3 votes for node 2, is wiped, and helps to elect another leader of the same term. */
-static void a_wiped_voter_of_five_votes_twice(void **state)
+TEST(a_wiped_voter_of_five_votes_twice)
 {
-    (void)state;
     passes("voted_twice");
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/voted_twice.sched --verbose | "
@@ -84,15 +81,13 @@ static void a_wiped_voter_of_five_votes_twice(void **state)
 }
 
 /* Node 3 re-syncs before the disk of node 2 works again. */
-static void a_follower_catches_up_from_the_disk(void **state)
+TEST(a_follower_catches_up_from_the_disk)
 {
-    (void)state;
     schedule("from_disk", 1, "from_disk", LIVENESS);
 }
 
-static void a_stuck_learner(void **state)
+TEST(a_stuck_learner)
 {
-    (void)state;
     expect(GREEN, "", "--schedule - --seeds 2 <tests/sim/schedules/resync_stuck.sched");
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/resync_stuck.sched --verbose | "
@@ -115,9 +110,8 @@ static unsigned long acknowledged(const char *name, const char *off)
 }
 
 /* Nothing goes wrong, but little gets done: there are elections all the time, or nothing is committed. */
-static void work_gets_done(void **state)
+TEST(work_gets_done)
 {
-    (void)state;
     assert_true(acknowledged("d28", "") > acknowledged("d28", "d28") * 5 / 4);
     assert_true(acknowledged("disk_hangs", "") > acknowledged("disk_hangs", "disk_hangs") * 4);
     /* Leaders that hand over although all disks are slow cause seven elections for each seed. */
@@ -133,9 +127,8 @@ static bool stays_up(const char *name, const char *off)
     return strstr(sh_output, " 0 processes ended by themselves, 0 starts refused") != NULL;
 }
 
-static void full_disks(void **state)
+TEST(full_disks)
 {
-    (void)state;
     passes("full_all");
     found("full_reads", "roll_call", SAFETY);
     /* A leader that stays on its full disk acknowledges fewer than 100 writes. */
@@ -150,25 +143,22 @@ static void full_disks(void **state)
     passes("log_takes_snapshots_space");
 }
 
-static void a_node_starts_with_what_its_disk_has(void **state)
+TEST(a_node_starts_with_what_its_disk_has)
 {
-    (void)state;
     passes("empty_segment");
     passes("snapshot_only_copy");
     passes("snapshot_hit_at_start");
     passes("resync_meta_lost");
 }
 
-static void a_member_goes_back_to_the_first_release(void **state)
+TEST(a_member_goes_back_to_the_first_release)
 {
-    (void)state;
     passes("downgrade_cut_off");
     passes("old_first_write");
 }
 
-static void damaged_files_of_an_engine(void **state)
+TEST(damaged_files_of_an_engine)
 {
-    (void)state;
     passes("compaction_loops");
     seeds_pass("query_refused", 4);
     passes("damaged_link_returns");
@@ -179,9 +169,8 @@ static void damaged_files_of_an_engine(void **state)
 }
 
 /* Each of these has two faults whose cures once got in each other's way. */
-static void faults_that_meet(void **state)
+TEST(faults_that_meet)
 {
-    (void)state;
     passes("better_follower_is_often_busy");
     passes("bad_sender_is_elected_again");
     passes("handshakes_behind_commands");
@@ -248,9 +237,8 @@ static void faults_that_meet(void **state)
     passes("successes_in_order");
 }
 
-static void wrong_content(void **state)
+TEST(wrong_content)
 {
-    (void)state;
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
     passes("third_decides");
@@ -274,18 +262,16 @@ static void wrong_content(void **state)
 }
 
 /* A replay may repeat an error, but blocked peers can show it. So that excuse is refused. */
-static void a_blocked_replica_disputes_a_snapshot(void **state)
+TEST(a_blocked_replica_disputes_a_snapshot)
 {
-    (void)state;
     expect(GREEN, "",
            "--schedule tests/sim/schedules/blocked_digest.sched --refuse unconfirmed_snapshot "
            "--seed 30 --seeds 1");
 }
 
 /* Found by reading; red without their mends: 15 of a hundred seeds, and this one. */
-static void probation_ends(void **state)
+TEST(probation_ends)
 {
-    (void)state;
     expect(GREEN, "",
            "--schedule tests/sim/schedules/probation_install.sched --seed 1 --seeds 100");
     passes("probation_forgot");
@@ -294,9 +280,8 @@ static void probation_ends(void **state)
 
 /* The only voter must not find at libraft's look at the clock what raftlog's did not. Without that mend,
  * 9 of a hundred seeds are red. */
-static void time_passes(void **state)
+TEST(time_passes)
 {
-    (void)state;
     expect(GREEN, "gasp", "--schedule tests/sim/schedules/lone_clock.sched --seeds 200");
 }
 
@@ -314,9 +299,8 @@ static void rule(const char *name, const char *off, int cut)
     expect(cut, off, arguments);
 }
 
-static void early_elections_and_priorities(void **state)
+TEST(early_elections_and_priorities)
 {
-    (void)state;
     rule("early_kill", "early_election", LIVENESS);
     rule("early_boot", "early_election", LIVENESS);
     rule("early_reset", "witnesses", SAFETY);
@@ -324,18 +308,16 @@ static void early_elections_and_priorities(void **state)
     seeds_pass("priority", 4);
 }
 
-static void no_read_is_stale(void **state)
+TEST(no_read_is_stale)
 {
-    (void)state;
     found("read_deposed", "roll_call", SAFETY);
     passes("read_deposed");
     passes("read_standby");
     passes("read_late");
 }
 
-static void no_write_that_was_seen_is_rejected(void **state)
+TEST(no_write_that_was_seen_is_rejected)
 {
-    (void)state;
     rule("reject_absent", "reject_all", SAFETY);
     rule("reject_term", "reject_term", SAFETY);
     seeds_pass("reject_members", GREEN_SEEDS);
@@ -346,9 +328,8 @@ static void no_write_that_was_seen_is_rejected(void **state)
     rule("reject_lost", "never_applied_lost", SAFETY);
 }
 
-static void all_replicas_reject_the_same_entries(void **state)
+TEST(all_replicas_reject_the_same_entries)
 {
-    (void)state;
     rule("reject_waits", "reject_wait", SAFETY);
     rule("reject_old", "reject_commit", SAFETY);
     rule("reject_forced", "reject_undo", SAFETY);
@@ -357,9 +338,8 @@ static void all_replicas_reject_the_same_entries(void **state)
 }
 
 /* On probation, one of two voters would leave the cluster without a leader for a long time. */
-static void a_replica_serves_once_it_has_undone_an_entry(void **state)
+TEST(a_replica_serves_once_it_has_undone_an_entry)
 {
-    (void)state;
     seeds_pass("reject_two", GREEN_SEEDS);
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/reject_two.sched --verbose | "
@@ -368,9 +348,8 @@ static void a_replica_serves_once_it_has_undone_an_entry(void **state)
     assert_null(strstr(sh_output, "probation ended"));
 }
 
-static void a_blocked_replica_waits_for_its_peers(void **state)
+TEST(a_blocked_replica_waits_for_its_peers)
 {
-    (void)state;
     rule("tolerate_differs", "judge", SAFETY);
     rule("tolerate_differs", "judge_digest", SAFETY);
     seeds_pass("tolerate_tie", GREEN_SEEDS);
@@ -395,9 +374,8 @@ static void decides(const char *name, unsigned tolerated, unsigned rejected)
     assert_non_null(strstr(sh_output, text));
 }
 
-static void a_second_fault_changes_no_decision(void **state)
+TEST(a_second_fault_changes_no_decision)
 {
-    (void)state;
     decides("tolerate_behind", 1, 1);
     decides("tolerate_ahead", 1, 0);
     decides("tolerate_ahead_two", 1, 0);
@@ -410,18 +388,16 @@ static void a_second_fault_changes_no_decision(void **state)
     expect(GREEN, "", "--schedule tests/sim/schedules/blocked_successor.sched");
 }
 
-static void slow_writes_do_not_put_off_the_comparison(void **state)
+TEST(slow_writes_do_not_put_off_the_comparison)
 {
-    (void)state;
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/digest_by_time.sched --verbose | "
                               "sed '/-- heal/,$d' | grep 'diverged'"),
                      0);
 }
 
-static void a_blocked_replica_compares_digests(void **state)
+TEST(a_blocked_replica_compares_digests)
 {
-    (void)state;
     passes("two_blocked_dispute");
     passes("unjudged_blocked");
     passes("lagging_blocked");
@@ -432,9 +408,8 @@ static void a_blocked_replica_compares_digests(void **state)
                      0);
 }
 
-static void the_only_state_reaches_the_blocked_replicas(void **state)
+TEST(the_only_state_reaches_the_blocked_replicas)
 {
-    (void)state;
     passes("fill_diverged");
     passes("fill_diverged_blocked");
     passes("fill_old_tie");
@@ -449,9 +424,8 @@ static void the_only_state_reaches_the_blocked_replicas(void **state)
     passes("fill_across_standby");
 }
 
-static void a_state_is_sent_only_if_it_was_computed_twice(void **state)
+TEST(a_state_is_sent_only_if_it_was_computed_twice)
 {
-    (void)state;
     rule("donor_errs", "computed_twice", SAFETY);
     found("donor_errs_in_replay", "replay_digest", SAFETY);
     expect(GREEN, "", "--profile donor --seeds 40 --refuse unconfirmed_snapshot");
@@ -463,42 +437,36 @@ static void a_state_is_sent_only_if_it_was_computed_twice(void **state)
                      0);
 }
 
-static void a_wrong_replica_passes_on_the_longest_log(void **state)
+TEST(a_wrong_replica_passes_on_the_longest_log)
 {
-    (void)state;
     seeds_pass("wrong_longest_log", 4);
 }
 
-static void a_member_that_missed_a_rejection_rebuilds_its_state(void **state)
+TEST(a_member_that_missed_a_rejection_rebuilds_its_state)
 {
-    (void)state;
     passes("reject_differs");
 }
 
-static void a_spare_holds_up_no_rejection(void **state)
+TEST(a_spare_holds_up_no_rejection)
 {
-    (void)state;
     passes("reject_spare");
 }
 
-static void a_retry_is_no_copy_of_a_rejected_command(void **state)
+TEST(a_retry_is_no_copy_of_a_rejected_command)
 {
-    (void)state;
     passes("reject_retry");
 }
 
 /* The excuse is refused, so no operator installs a fixed engine. */
-static void a_tie_over_a_tolerated_result_ends_by_itself(void **state)
+TEST(a_tie_over_a_tolerated_result_ends_by_itself)
 {
-    (void)state;
     expect(GREEN, "", "--schedule tests/sim/schedules/fill_standby_tie.sched --refuse undecided");
 }
 
 /* Both decisions are really taken, under faults. */
-static void bugs_that_repeat(void **state)
+TEST(bugs_that_repeat)
 {
     unsigned tolerated = 0, rejected = 0, filled = 0;
-    (void)state;
     expect(GREEN, "", "--profile bugs --seeds 150");
     const char *line = strstr(sh_output, " on average\n");
     assert_non_null(line);
@@ -510,39 +478,5 @@ static void bugs_that_repeat(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(found_on_replicas),
-        cmocka_unit_test(rules_of_healing),
-        cmocka_unit_test(a_wiped_voter_of_five_votes_twice),
-        cmocka_unit_test(a_follower_catches_up_from_the_disk),
-        cmocka_unit_test(a_stuck_learner),
-        cmocka_unit_test(work_gets_done),
-        cmocka_unit_test(full_disks),
-        cmocka_unit_test(a_node_starts_with_what_its_disk_has),
-        cmocka_unit_test(a_member_goes_back_to_the_first_release),
-        cmocka_unit_test(damaged_files_of_an_engine),
-        cmocka_unit_test(faults_that_meet),
-        cmocka_unit_test(wrong_content),
-        cmocka_unit_test(a_blocked_replica_disputes_a_snapshot),
-        cmocka_unit_test(probation_ends),
-        cmocka_unit_test(time_passes),
-        cmocka_unit_test(early_elections_and_priorities),
-        cmocka_unit_test(no_read_is_stale),
-        cmocka_unit_test(no_write_that_was_seen_is_rejected),
-        cmocka_unit_test(all_replicas_reject_the_same_entries),
-        cmocka_unit_test(a_replica_serves_once_it_has_undone_an_entry),
-        cmocka_unit_test(a_blocked_replica_waits_for_its_peers),
-        cmocka_unit_test(a_second_fault_changes_no_decision),
-        cmocka_unit_test(slow_writes_do_not_put_off_the_comparison),
-        cmocka_unit_test(a_blocked_replica_compares_digests),
-        cmocka_unit_test(the_only_state_reaches_the_blocked_replicas),
-        cmocka_unit_test(a_state_is_sent_only_if_it_was_computed_twice),
-        cmocka_unit_test(a_wrong_replica_passes_on_the_longest_log),
-        cmocka_unit_test(a_member_that_missed_a_rejection_rebuilds_its_state),
-        cmocka_unit_test(a_spare_holds_up_no_rejection),
-        cmocka_unit_test(a_retry_is_no_copy_of_a_rejected_command),
-        cmocka_unit_test(a_tie_over_a_tolerated_result_ends_by_itself),
-        cmocka_unit_test(bugs_that_repeat),
-    };
-    return cmocka_run_group_tests_name("sim_schedules", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -3,9 +3,8 @@
  * recover from faults that last or that they share. */
 #include "sim_run.h"
 
-static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
+TEST(a_member_gets_its_leader_and_its_snapshot_in_time)
 {
-    (void)state;
     passes("dead_link_after_kill");
     passes("dead_link_after_two_kills");
     passes("dead_link_after_removal");
@@ -51,9 +50,8 @@ static void a_member_gets_its_leader_and_its_snapshot_in_time(void **state)
     passes("restart_awaits_blocking_load");
 }
 
-static void rare_cases_need_no_excuse(void **state)
+TEST(rare_cases_need_no_excuse)
 {
-    (void)state;
     passes("unnoticed_cut_before_handover");
     passes("member_is_added_late");
     passes("sole_voter_is_slow");
@@ -93,9 +91,8 @@ static void rare_cases_need_no_excuse(void **state)
     passes("load_bug_hinders_resync");
 }
 
-static void rare_cases_are_judged_by_their_limits(void **state)
+TEST(rare_cases_are_judged_by_their_limits)
 {
-    (void)state;
     rests_on("slow_voter_delays_election", "no_majority");
     rests_on("queries_wait_for_slow_member", "held_queries");
     rests_on("rot_in_open_view", "latent_damage");
@@ -172,9 +169,8 @@ static void ends_for(const char *name, const char *words)
         0);
 }
 
-static void a_process_may_end_for_a_fault_that_has_struck_it(void **state)
+TEST(a_process_may_end_for_a_fault_that_has_struck_it)
 {
-    (void)state;
     ends_for("damage_while_awaiting_resync", "it cannot take part");
     ends_for("full_disk_at_founding", "its storage failed");
     ends_for("crashing_snapshots_fill_disk", "its state is wrong");
@@ -182,9 +178,8 @@ static void a_process_may_end_for_a_fault_that_has_struck_it(void **state)
     ends_for("misdirected_write_hits_table", "policy is restart");
 }
 
-static void a_member_without_a_usable_state(void **state)
+TEST(a_member_without_a_usable_state)
 {
-    (void)state;
     found("mismatch_stays", "stateless", SAFETY);
     found("fill_at_same_entry", "can_fill", LIVENESS);
     passes("mismatch_spreads");
@@ -216,9 +211,8 @@ static void a_member_without_a_usable_state(void **state)
     expect(LIVENESS, "", "--schedule tests/sim/schedules/confirmer_is_lost.sched --refuse no_peer");
 }
 
-static void a_remedy_does_no_more_harm_than_its_fault(void **state)
+TEST(a_remedy_does_no_more_harm_than_its_fault)
 {
-    (void)state;
     found("load_bug_costs_log", "load_again", LIVENESS);
     found("save_crashes", "save_pause", LIVENESS);
     found("save_is_killed", "save_pause", LIVENESS);
@@ -255,9 +249,8 @@ static void a_remedy_does_no_more_harm_than_its_fault(void **state)
     passes("shortage_outlasts_log");
 }
 
-static void a_bug_that_all_share_costs_a_restart_or_two(void **state)
+TEST(a_bug_that_all_share_costs_a_restart_or_two)
 {
-    (void)state;
     found("misuse_repeats", "first_finding", LIVENESS);
     passes("misuse_at_same_moment");
     expect(LIVENESS, "",
@@ -267,9 +260,8 @@ static void a_bug_that_all_share_costs_a_restart_or_two(void **state)
     found("error_is_not_deadly", "only_deadly", SAFETY);
 }
 
-static void a_body_on_its_callers_thread_shows_only_what_counts(void **state)
+TEST(a_body_on_its_callers_thread_shows_only_what_counts)
 {
-    (void)state;
     found("body_sees_commit", "body_held", SAFETY);
     passes("body_awaits_own_barrier");
     passes("body_outlasts_rejection");
@@ -279,9 +271,8 @@ static void a_body_on_its_callers_thread_shows_only_what_counts(void **state)
 }
 
 /* Each planted bug would pass if an oracle believed the replica, or looked only at the last state. */
-static void an_excuse_rests_on_what_was_injected(void **state)
+TEST(an_excuse_rests_on_what_was_injected)
 {
-    (void)state;
     found("floor_stays", "floor_ends", LIVENESS);
     found("floor_stays_on_follower", "floor_ends", LIVENESS);
     found("reload_applies_twice", "reload_once", SAFETY);
@@ -289,9 +280,8 @@ static void an_excuse_rests_on_what_was_injected(void **state)
     passes("abort_after_misdirected_write");
 }
 
-static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
+TEST(a_handover_by_choice_leaves_nobody_worse_off)
 {
-    (void)state;
     found("handovers_starve", "waits_for_fill", LIVENESS);
     found("cut_off_by_priority", "hears_all", LIVENESS);
     found("leader_hears_less", "hears_more", LIVENESS);
@@ -315,9 +305,8 @@ static void a_handover_by_choice_leaves_nobody_worse_off(void **state)
            "--schedule tests/sim/schedules/slow_leader_stays.sched --refuse no_handover");
 }
 
-static void a_snapshot_is_due_by_what_it_costs(void **state)
+TEST(a_snapshot_is_due_by_what_it_costs)
 {
-    (void)state;
     passes("returning_member_replays");
     passes("copies_count_as_linked");
     assert_int_equal(simulate("",
@@ -327,9 +316,8 @@ static void a_snapshot_is_due_by_what_it_costs(void **state)
     passes("leader_lacks_barrier");
 }
 
-static void founding(void **state)
+TEST(founding)
 {
-    (void)state;
     found("peer_list", "first_members", SAFETY);
     found("corrected_port", "first_members", LIVENESS);
     found("missed_founding_loss", "all_founders", LIVENESS);
@@ -352,19 +340,5 @@ static void founding(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_member_gets_its_leader_and_its_snapshot_in_time),
-        cmocka_unit_test(rare_cases_need_no_excuse),
-        cmocka_unit_test(rare_cases_are_judged_by_their_limits),
-        cmocka_unit_test(a_process_may_end_for_a_fault_that_has_struck_it),
-        cmocka_unit_test(a_member_without_a_usable_state),
-        cmocka_unit_test(a_remedy_does_no_more_harm_than_its_fault),
-        cmocka_unit_test(a_bug_that_all_share_costs_a_restart_or_two),
-        cmocka_unit_test(a_body_on_its_callers_thread_shows_only_what_counts),
-        cmocka_unit_test(an_excuse_rests_on_what_was_injected),
-        cmocka_unit_test(a_handover_by_choice_leaves_nobody_worse_off),
-        cmocka_unit_test(a_snapshot_is_due_by_what_it_costs),
-        cmocka_unit_test(founding),
-    };
-    return cmocka_run_group_tests_name("sim_setups", tests, NULL, NULL);
+    return run_all_tests(NULL, NULL);
 }

@@ -3,12 +3,6 @@
 #ifndef TESTS_SIM_RUN_H
 #define TESTS_SIM_RUN_H
 
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-#include <stdint.h>
-
-#include <cmocka.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,6 +10,7 @@
 #include <sys/wait.h>
 
 #include "sh.h"
+#include "unit.h"
 #include "versions.h"
 
 enum { GREEN = 0, CRASH = 127, LIVENESS = 128, SAFETY = 129, ANY = -1 };
