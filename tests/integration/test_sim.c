@@ -62,6 +62,14 @@ TEST(printed_schedule_is_the_schedule)
         "test -n \"$a\" && test \"$a\" = \"$b\" || exit 1; done");
 }
 
+TEST(a_run_is_limited_in_events)
+{
+    sh_exited(simulate("", "$SIM --shrink 0 --calm --seed 1 --events 100"), CRASH);
+    sh_printed("it does not end within 100 events");
+    sh_printed(" --calm --events 100\n");
+    green("$SIM --calm --seed 1 --events 1000000");
+}
+
 TEST(bad_usage)
 {
     assert_int_equal(simulate("", "$SIM --nodes 0"), 64);

@@ -587,6 +587,8 @@ struct world
     uint64_t seq;
     struct event *heap;
     size_t n_events, heap_capacity;
+    volatile uint64_t taken; /* So many events have left the queue. A signal handler reads this. */
+    uint64_t most_events;    /* The run fails if it takes more. */
 
     vtime election, heartbeat; /* These are the nodes' election timeout and heartbeat interval. */
 
@@ -651,8 +653,10 @@ struct world
     bool over;
 };
 
+struct run_options;
+
 /* Runs one schedule. The result is in w->outcome, w->why and w->trace.digest. */
-void world_run(struct world *w, const struct schedule *s, bool verbose, bool notes);
+void world_run(struct world *w, const struct schedule *s, const struct run_options *o);
 /* Ends the pause of @n early. The events that have waited for its end happen now. */
 void world_resume(struct node *n);
 /* Freezes the process of the node @n until the time @until. That replaces any pause that is under way. */
@@ -676,8 +680,6 @@ void *world_calloc(size_t n,
 
 /* ---- a run in a process of its own ----------------------------------------------------------- */
 
-#define RUN_SECONDS 120u /* A run that takes more real time than this counts as hung. */
-
 struct result
 {
     bool done, interrupted;
@@ -690,10 +692,10 @@ struct result
 
 struct run_options
 {
-    unsigned seconds; /* This limits the run's real time; 0 means RUN_SECONDS. */
-    bool verbose;     /* The run prints every event. */
-    bool report;      /* The run prints its last events, and what is still pending. */
-    bool quiet;       /* The run writes nothing to stderr. */
+    uint64_t most_events; /* The run fails if it takes more events from its queue. */
+    bool verbose;         /* The run prints every event. */
+    bool report;          /* The run prints its last events, and what is still pending. */
+    bool quiet;           /* The run writes nothing to stderr. */
 };
 
 /* Allocates @n results that are shared with child processes. Returns NULL and sets errno on

@@ -20,10 +20,12 @@
 #define MAX_JOBS       64
 #define SHRINK_SECONDS 60
 #define INTERRUPTED    130
+#define MOST_EVENTS    20000000
 
 struct options
 {
     uint64_t seed, seeds;
+    uint64_t events; /* A run fails if it takes more events. */
     unsigned nodes, jobs;
     unsigned shrink;  /* Shrinking may take this many seconds. */
     unsigned seconds; /* No seed is started after this many seconds; 0 means no limit. */
@@ -61,6 +63,7 @@ static void usage(FILE *to)
         "  --seed S        the first seed (default: 1)\n"
         "  --seeds N       how many from there on (default: 100, or 1 when --seed is given)\n"
         "  --seconds T     as many as T seconds allow\n"
+        "  --events N      a run that takes more events fails (default: 20 million)\n"
         "  --nodes N       1 to 7 voters (default: the seed decides)\n"
         "  --jobs J        1 to 64 processes (default: one per processor)\n"
         "  --calm          no faults\n"
@@ -123,17 +126,22 @@ static int read_schedule(struct options *o)
 
 /* ---- results --------------------------------------------------------------------------------- */
 
-static struct run_options run_options(bool verbose, bool report)
+static struct run_options run_options(const struct options *o, bool report)
 {
-    return (struct run_options){.verbose = verbose, .report = report};
+    return (struct run_options){
+        .most_events = o->events, .verbose = o->verbose && !report, .report = report};
 }
 
 /* Prints the command that repeats a failure, including any RGUARD_TEST_OFF switches. */
-static void print_again(const char *arguments)
+static void print_again(const struct options *o, const char *arguments)
 {
     const char *off = getenv("RGUARD_TEST_OFF");
-    printf("again: %s%s%srguard-sim %s%s\n", off != NULL ? "RGUARD_TEST_OFF=" : "",
+    printf("again: %s%s%srguard-sim %s%s", off != NULL ? "RGUARD_TEST_OFF=" : "",
            off != NULL ? off : "", off != NULL ? " " : "", arguments, excuse_refusals());
+    if (o->events != MOST_EVENTS) {
+        printf(" --events %llu", (unsigned long long)o->events);
+    }
+    printf("\n");
 }
 
 static void print_commands(const struct options *o, uint64_t seed)
@@ -154,7 +162,7 @@ static void print_commands(const struct options *o, uint64_t seed)
         snprintf(text, sizeof text, "--seed %llu%s%s%s", (unsigned long long)seed, nodes,
                  o->calm ? " --calm" : "", profile);
     }
-    print_again(text);
+    print_again(o, text);
 }
 
 static void print_failure(uint64_t seed, const struct result *r)
@@ -174,7 +182,7 @@ static void save(const struct options *o, const struct schedule *s)
     schedule_print(s, f);
     if (fclose(f) == 0) {
         snprintf(text, sizeof text, "--schedule %s", o->save);
-        print_again(text);
+        print_again(o, text);
     }
 }
 
@@ -185,14 +193,13 @@ static bool explain(const struct options *o, uint64_t seed, const struct result 
                     struct result *shared)
 {
     struct schedule s;
-    struct run_options run = run_options(false, true);
+    struct run_options run = run_options(o, true);
     printf("\n");
     print_failure(seed, r);
     if (make_schedule(o, seed, &s) != 0) {
         return true;
     }
     bool on = o->shrink == 0 || schedule_shrink(&s, &run, r, o->shrink);
-    run.seconds = on ? 0 : 5;
     on = (run_wait(run_launch(&s, &run, shared), shared) || !shared->interrupted) && on;
     printf("commit " RGUARD_SIM_COMMIT "\n");
     print_commands(o, seed);
@@ -318,7 +325,7 @@ static void begin(struct pool *p, unsigned i)
         exit(1);
     }
     p->slots[i].seed = s.seed;
-    const struct run_options run = run_options(false, false);
+    const struct run_options run = run_options(p->o, false);
     p->slots[i].pid = run_launch(&s, &run, &p->shared[i]);
     if (p->slots[i].pid < 0) {
         fprintf(stderr, "rguard-sim: fork: %s\n", strerror(errno));
@@ -332,7 +339,7 @@ static void compare(struct pool *p, unsigned i)
 {
     struct schedule s;
     struct result *again = &p->shared[MAX_JOBS], *r = &p->shared[i];
-    const struct run_options run = run_options(false, false);
+    const struct run_options run = run_options(p->o, false);
     if (!p->o->twice || r->outcome != RUN_OK || make_schedule(p->o, p->slots[i].seed, &s) != 0) {
         return;
     }
@@ -424,7 +431,7 @@ static void run_all(struct pool *p)
 static int run_one(const struct options *o, struct pool *p)
 {
     struct schedule s;
-    const struct run_options run = run_options(o->verbose, false);
+    const struct run_options run = run_options(o, false);
     struct result *r = &p->shared[0];
     if (make_schedule(o, o->seed, &s) != 0) {
         return 1;
@@ -476,6 +483,9 @@ static bool numeric(struct options *o, int option, uint64_t n)
             o->seconds = n < UINT_MAX ? (unsigned)n : UINT_MAX;
             o->seeded = true;
             return n > 0;
+        case 'e':
+            o->events = n;
+            return n > 0;
         case 'k':
             o->shrink = (unsigned)n;
             return n < UINT_MAX;
@@ -523,13 +533,13 @@ static void refuse(const char *name)
 static bool parse(int argc, char **argv, struct options *o)
 {
     static const struct option longs[] = {
-        {"seeds", 1, NULL, 'S'}, {"seed", 1, NULL, 's'},     {"nodes", 1, NULL, 'n'},
-        {"jobs", 1, NULL, 'j'},  {"schedule", 1, NULL, 'F'}, {"verbose", 0, NULL, 'v'},
-        {"json", 0, NULL, 'J'},  {"print", 0, NULL, 'p'},    {"keep-going", 0, NULL, 'g'},
-        {"twice", 0, NULL, 't'}, {"shrink", 1, NULL, 'k'},   {"seconds", 1, NULL, 'T'},
-        {"save", 1, NULL, 'o'},  {"calm", 0, NULL, 'c'},     {"profile", 1, NULL, 'P'},
-        {"help", 0, NULL, 'h'},  {"version", 0, NULL, 'V'},  {"refuse", 1, NULL, 'R'},
-        {NULL, 0, NULL, 0}};
+        {"seeds", 1, NULL, 'S'},  {"seed", 1, NULL, 's'},     {"nodes", 1, NULL, 'n'},
+        {"jobs", 1, NULL, 'j'},   {"schedule", 1, NULL, 'F'}, {"verbose", 0, NULL, 'v'},
+        {"json", 0, NULL, 'J'},   {"print", 0, NULL, 'p'},    {"keep-going", 0, NULL, 'g'},
+        {"twice", 0, NULL, 't'},  {"shrink", 1, NULL, 'k'},   {"seconds", 1, NULL, 'T'},
+        {"save", 1, NULL, 'o'},   {"calm", 0, NULL, 'c'},     {"profile", 1, NULL, 'P'},
+        {"help", 0, NULL, 'h'},   {"version", 0, NULL, 'V'},  {"refuse", 1, NULL, 'R'},
+        {"events", 1, NULL, 'e'}, {NULL, 0, NULL, 0}};
     int option;
     uint64_t n = 0;
     while ((option = getopt_long(argc, argv, "h", longs, NULL)) != -1) {
@@ -642,6 +652,7 @@ int main(int argc, char **argv)
     long processors = sysconf(_SC_NPROCESSORS_ONLN);
     struct options o = {
         .seed = 1,
+        .events = MOST_EVENTS,
         .shrink = UINT_MAX,
         .jobs = processors > 0 && processors <= MAX_JOBS ? (unsigned)processors : 1};
     struct timespec start, end;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Each run has its own process. A crash or an endless loop is then the verdict on one schedule, and
- * no state leaks into the next run.
+ * no state leaks into the next run. No verdict depends on how busy the machine is: a run is limited in
+ * events, and one event in processor time and in sleep.
  *
  * From the first run on, SIGINT and SIGTERM only end this program's waiting: it kills the runs and
  * prints what it knows. The signals are blocked and taken by sigwaitinfo(), so none is lost between
@@ -15,6 +16,7 @@
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
+#include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -25,6 +27,12 @@ void __gcov_dump(void); /* It writes the counts of lines, which _exit() does not
 #define STRIP_LINES 120
 #define HUGE_PAGE   ((uintptr_t)2 << 20)
 #define HEAP_BYTES  (32u << 20)
+
+/* One event hangs if it takes so many processor seconds, or sleeps through so many alarms. */
+#define HANG_SECONDS 10
+#define HANG_ALARMS  60
+
+static const struct world *watched;
 
 struct result *run_results(size_t n)
 {
@@ -68,14 +76,43 @@ static void shorten_environment(void)
     environ = kept == environ ? NULL : environ;
 }
 
+/* Ends the process by SIGALRM if its event hangs. A process that only waits for a processor neither
+ * uses processor time nor goes to sleep. One in a deadlock goes back to sleep after each alarm. */
+static void on_alarm(int number)
+{
+    static uint64_t taken;
+    static struct rusage began;
+    struct rusage now;
+    (void)getrusage(RUSAGE_SELF, &now);
+    if (watched->taken != taken) {
+        taken = watched->taken;
+        began = now;
+    }
+    const time_t seconds =
+        now.ru_utime.tv_sec + now.ru_stime.tv_sec - (began.ru_utime.tv_sec + began.ru_stime.tv_sec);
+    if (seconds > HANG_SECONDS || now.ru_nvcsw - began.ru_nvcsw > HANG_ALARMS) {
+        (void)signal(number, SIG_DFL);
+        (void)raise(number);
+    }
+}
+
+static void watch_for_hang(const struct world *w)
+{
+    const struct sigaction action = {.sa_handler = on_alarm, .sa_flags = SA_RESTART};
+    const struct itimerval each_second = {.it_interval.tv_sec = 1, .it_value.tv_sec = 1};
+    watched = w;
+    (void)sigaction(SIGALRM, &action, NULL);
+    (void)setitimer(ITIMER_REAL, &each_second, NULL);
+}
+
 static void run(const struct schedule *s, const struct run_options *o, struct result *out)
 {
     struct world *w = world_calloc(1, sizeof *w);
-    alarm(o->seconds != 0 ? o->seconds : RUN_SECONDS);
+    watch_for_hang(w);
     limit_memory();
     keep_memory();
     shorten_environment();
-    world_run(w, s, o->verbose, o->report);
+    world_run(w, s, o);
     out->outcome = w->outcome;
     out->digest = w->trace.digest;
     out->events = w->trace.events;

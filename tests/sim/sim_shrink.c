@@ -7,7 +7,7 @@
  *     arguments    zero, or else half; times in whole milliseconds
  *
  * A candidate is accepted only if it fails in the same way: with the same outcome, and the same
- * message but for its numbers. Each candidate runs in a process with a time limit, so hangs and
+ * message but for its numbers. Each candidate runs in a process of its own, so hangs and
  * crashes can be shrunk too.
  *
  * Invariant: the best schedule so far always fails. An interrupt or a timeout only leaves it
@@ -308,7 +308,6 @@ bool schedule_shrink(struct schedule *s, const struct run_options *o, const stru
     words_of(k.words, failure->why);
     k.options.verbose = k.options.report = false;
     k.options.quiet = true;
-    k.options.seconds = 10;
     shorter(&k);
     fewer_steps(&k);
     fewer_nodes(&k);

@@ -167,6 +167,10 @@ void world_run_until(struct world *w, vtime end)
         oracle_time_passes(w, e.at - w->now);
         w->now = e.at;
         happen(w, &e);
+        if (++w->taken > w->most_events) {
+            world_fail(w, RUN_CRASH, "it does not end within %llu events",
+                       (unsigned long long)w->most_events);
+        }
     }
     if (!w->over) {
         w->now = end;
@@ -369,12 +373,13 @@ static const struct node *not_converged(const struct world *w)
     return NULL;
 }
 
-void world_run(struct world *w, const struct schedule *s, bool verbose, bool notes)
+void world_run(struct world *w, const struct schedule *s, const struct run_options *o)
 {
     memset(w, 0, sizeof *w);
     w->schedule = s;
-    w->verbose = verbose;
-    w->notes = verbose || notes;
+    w->most_events = o->most_events;
+    w->verbose = o->verbose;
+    w->notes = o->verbose || o->report;
     w->n = s->nodes;
     w->election = setup_election_ms(&s->setup) * MS;
     w->heartbeat = setup_heartbeat_ms(&s->setup) * MS;
