@@ -106,7 +106,7 @@ SELDOM   += chaos_tool converge sanitizers
 SELDOM   += hosts locks rust_and_go systemd
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := interface_of_0_8 sim_setups sim_schedules sim heap examples_of_0_8 $(OLDER) exit older_blocks chaos_tool converge \
+LONG     := sim_stored sim_as_shipped interface_of_0_8 sim_setups sim_schedules sim heap examples_of_0_8 $(OLDER) exit older_blocks chaos_tool converge \
     wal_oracle main blocked kv_deleted slow_apply manual guard_tools kv_cluster languages test_node sqlite rocksdb \
     rocksdb_import rocksdb_options rocksdb_upkeep upgrade upgrade_rocksdb release
 
@@ -136,7 +136,7 @@ tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/l
     $(call needed_by,test_checks,$(B)/bin/test-probe) \
     $(call needed_by,test_release test_raft_uv_directories,$(B)/bin/uv-counter) \
     $(call needed_by,test_guard_tools,$(B)/tests/unit/test_guard_matrix) \
-    $(call needed_by,test_sim test_sim_defects test_sim_schedules test_sim_setups test_manual test_saved_files,$(B)/bin/rguard-sim) \
+    $(call needed_by,test_sim test_sim_defects test_sim_schedules test_sim_setups test_sim_stored test_sim_as_shipped test_manual test_saved_files,$(B)/bin/rguard-sim) \
     $(call needed_by,test_fuzz_corpus,replays)
 
 # Programs built against an earlier release, and data that it wrote, must go on working. Each has its ABI on file.

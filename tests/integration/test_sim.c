@@ -12,6 +12,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "defaults.h"
 #include "sh.h"
 #include "unit.h"
 #include "versions.h"
@@ -70,6 +71,18 @@ TEST(a_run_is_limited_in_events)
     green("$SIM --calm --seed 1 --events 1000000");
 }
 
+TEST(as_shipped_replaces_only_the_defaults_and_the_timing)
+{
+    sh_exited(
+        simulate("",
+                 "P=\"$SIM --print --schedule tests/sim/schedules/d16.sched\"; "
+                 "$P --as-shipped | grep -vxF \"$($P)\" | sed 's/^seed .* defaults/defaults/'"),
+        0);
+    char expected[64];
+    (void)snprintf(expected, sizeof expected, "defaults %d\nearly_commits\n", NEWEST_DEFAULTS);
+    assert_string_equal(sh_output, expected);
+}
+
 TEST(bad_usage)
 {
     assert_int_equal(simulate("", "$SIM --nodes 0"), 64);
@@ -87,6 +100,7 @@ TEST(flags_that_contradict_each_other)
         {"--schedule - --nodes 5", "goes without --profile, --nodes and --calm"},
         {"--schedule - --profile rot", "goes without --profile, --nodes and --calm"},
         {"--schedule - --calm", "goes without --profile, --nodes and --calm"},
+        {"--as-shipped", "needs --schedule"},
         {"--profile rot --calm", "goes without --calm"},
         {"--profile transfer --nodes 7", "a fixed number of nodes"},
         {"--seeds 2 --print", "the schedule of one seed"},
@@ -347,16 +361,9 @@ TEST(same_trace_everywhere)
     sh_exited(rc, 0);
 }
 
-/* The leader's newest snapshot cannot be read, and a follower needs one. */
-TEST(damaged_snapshot)
-{
-    green("$SIM --schedule tests/sim/schedules/snapshot_needed.sched");
-}
-
 /* A cluster shrinks to one voter, and libraft makes that one the leader of another one's term. */
 TEST(lone_voter)
 {
-    green("$SIM --schedule tests/sim/schedules/d16.sched");
     planted("d16", "--schedule tests/sim/schedules/d16.sched", SAFETY);
 }
 

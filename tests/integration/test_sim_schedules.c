@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This runs the schedules in tests/sim/schedules/ that show the rules of a replica and the faults that
- * were found in it. Each passes, and one that has a switch fails when its rule is switched off. */
+/* These cases ask more of a schedule than that it passes (test_sim_stored.c): other seeds pass too, the
+ * run has a certain outcome, or it fails when a rule of the replica is switched off. */
 #include "sim_run.h"
 
 /* Some schedules were found with a member that catches up slowly. These switches make it do so. */
@@ -13,66 +13,43 @@ TEST(found_on_replicas)
     found("d17-removed", "d17", LIVENESS);
     /* No seed of this schedule shows D18 any more. tests/unit/test_workarounds.c does. */
     expect(GREEN, "", "--schedule tests/sim/schedules/d18.sched --seed 1 --seeds 12");
-    passes("late_voter");
     found("d22", "d22", LIVENESS);
     found("d23", "d23", SAFETY);
     found("d24", "d24", SAFETY);
     found("d25", "d25", LIVENESS);
     found("d27", "d27", SAFETY);
     found("lone_notice", "d16", SAFETY);
-    passes("old_leader");
-    passes("outvoted_leads");
-    passes("diverged_last_voter");
-    passes("diverged_longest_log");
-    passes("new_voters");
-    passes("removed");
-    passes("gasp_again");
     found("d22-unlisted", "d22,fresh_majority", LIVENESS);
     found("watcher_kill", "watcher", LIVENESS);
     found("watcher_hang", "watcher", LIVENESS);
     seeds_pass("rematch", GREEN_SEEDS);
-    passes("stall_grace");
     found("stall_learn", "stall_learn", LIVENESS);
     seeds_pass("slow_entry", GREEN_SEEDS);
     seeds_pass("slow_entry_watched", GREEN_SEEDS);
     expect(GREEN, "", "--profile slow --seeds 20");
     found("stall_disk", "disk_hangs", LIVENESS);
     found("stall_path", "path_lost", LIVENESS);
-    passes("deaf");
     found("last_voter", "last_voter", LIVENESS);
 }
 
 TEST(rules_of_healing)
 {
     found("anchor", "anchor,repair_prev", SAFETY);
-    passes("cut_revives");
-    passes("empty_voter");
-    passes("first_leader");
-    passes("peer_lost_metadata");
-    passes("cut_whole");
-    passes("read_poisoned");
     seeds_pass("load_again", GREEN_SEEDS);
-    passes("snapshot_read_again");
     found("resync", "resync_learner,floor_raise", SAFETY);
     found("resync_alone", "resync_learner", SAFETY);
     found("resync", "resync_vote", SAFETY);
-    passes("resync");
     found("resync_alone", "resync_majority", SAFETY);
-    passes("resync_two");
     found("lost_end", "high_water", SAFETY);
     found("lost_segment", "high_water,newest_segment", SAFETY);
-    passes("second_cluster");
     found("torn_wait", "torn_wait", SAFETY);
     found("forgotten_vote", "floor_acks", SAFETY);
-    passes("snapshots_two");
-    passes("snapshots_last");
     expect(GREEN, "", "--profile all_rot --seeds 10");
 }
 
 /* Node 3 votes for node 2, is wiped, and helps to elect another leader of the same term. */
 TEST(a_wiped_voter_of_five_votes_twice)
 {
-    passes("voted_twice");
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/voted_twice.sched --verbose | "
                               "tr -d '\\n' | grep -q 'vote<3 t3 yes.*-- empty 3.*"
@@ -129,133 +106,34 @@ static bool stays_up(const char *name, const char *off)
 
 TEST(full_disks)
 {
-    passes("full_all");
     found("full_reads", "roll_call", SAFETY);
     /* A leader that stays on its full disk acknowledges fewer than 100 writes. */
     assert_true(acknowledged("full_leader", "") > 200);
     assert_true(stays_up("full_torn", ""));
     assert_true(stays_up("full_resync", ""));
-    passes("full_resync");
-    passes("full_after_asking");
-    passes("full_spare");
-    passes("full_copy");
-    passes("disk_stays_full");
-    passes("log_takes_snapshots_space");
-}
-
-TEST(a_node_starts_with_what_its_disk_has)
-{
-    passes("empty_segment");
-    passes("snapshot_only_copy");
-    passes("snapshot_hit_at_start");
-    passes("resync_meta_lost");
-}
-
-TEST(a_member_goes_back_to_the_first_release)
-{
-    passes("downgrade_cut_off");
-    passes("old_first_write");
 }
 
 TEST(damaged_files_of_an_engine)
 {
-    passes("compaction_loops");
     seeds_pass("query_refused", 4);
-    passes("damaged_link_returns");
-    passes("exdev_blames_snapshot");
-    passes("eio_blames_snapshot");
-    passes("damage_is_saved");
     found("second_report", "damage_count", LIVENESS);
 }
 
-/* Each of these has two faults whose cures once got in each other's way. */
-TEST(faults_that_meet)
+/* A member without a state gets the leader's snapshot once, though it has asked the others too. */
+TEST(a_snapshot_is_sent_once)
 {
-    passes("better_follower_is_often_busy");
-    passes("bad_sender_is_elected_again");
-    passes("handshakes_behind_commands");
-    passes("unverified_table_of_lying_disk");
-    passes("demoted_leader_loses_link");
-    passes("refusals_put_off_election");
-    passes("segment_deleted_before_power_failure");
-    /* A member without a state gets the leader's snapshot once, though it has asked the others too. */
     passes("fill_gives_way");
     assert_non_null(strstr(sh_output, " 3 snapshots sent"));
-    passes("appends_complete_together");
-    passes("load_fails_once");
-    passes("damage_before_founding");
-    passes("full_backlog_new_leader");
-    passes("removed_leader_has_backlog");
-    passes("slow_leader_fills");
-    passes("knows_no_reachable_voter");
-    passes("repair_needs_next_segment");
-    passes("founder_has_damaged_state");
-    passes("fill_after_shortage");
-    passes("third_report");
-    passes("slow_replay_lets_elect");
-    passes("short_disk_loads_wrongly");
-    passes("lost_machine_is_still_heard");
-    passes("first_entry_is_not_dropped");
-    passes("log_leaves_no_room");
-    passes("snapshot_waits_for_commit");
-    passes("first_slow_entries_block");
-    passes("full_before_snapshot_is_due");
-    passes("next_segment_beside_snapshot");
-    passes("backlog_before_first_snapshot");
-    passes("followers_restart_under_slow_leader");
-    passes("young_leader_is_cut_off");
-    passes("untried_successor_first");
-    passes("slow_stop_before_return");
-    passes("blocked_before_trial");
-    passes("load_before_trial");
-    passes("kill_beside_wrong_address");
-    passes("empty_nodes_pass_founder");
-    passes("founders_lose_a_connection");
-    passes("join_during_replacement");
-    passes("dies_while_it_stores");
-    passes("full_beside_blocked_members");
-    passes("overruled_by_spread_damage");
-    passes("spread_damage_poisons");
-    passes("small_disk_trims_at_start");
-    passes("closing_leader_is_deposed");
-    passes("demoted_leader_has_backlog");
-    passes("handover_before_save");
-    passes("loses_note_of_loaded_snapshot");
-    passes("foreign_directory_shows_nothing");
-    passes("damaged_link_fails_an_entry");
-    passes("leaders_snapshot_takes_kept_space");
-    passes("start_on_full_disk");
-    passes("diverged_beside_absent_voter");
-    passes("blocked_leader_fills_log");
-    passes("load_crashes_on_full_disk");
-    passes("full_disk_keeps_unloadable");
-    passes("leaving_member_knows_peer");
-    passes("stall_just_after_demotion");
-    passes("blocked_leader_is_cut_off");
-    passes("culprit_without_peers");
-    passes("busy_leader_replaces_bad_snapshot");
-    passes("successes_in_order");
 }
 
 TEST(wrong_content)
 {
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
-    passes("third_decides");
     expect(GREEN, LAGS, "--schedule tests/sim/schedules/lagging_voter.sched");
     seeds_pass("later_dispute", GREEN_SEEDS);
-    passes("new_voter");
-    passes("verdict_deferred");
-    passes("fill_rebuilt");
-    passes("wrong_and_paused");
-    passes("disputed_hands_over");
-    passes("probation_non_voter");
-    passes("probation_repairing");
-    passes("fill_full_disk");
     seeds_pass("reload_again", GREEN_SEEDS);
     seeds_pass("restart_again", GREEN_SEEDS);
-    passes("unjudged_again");
-    passes("reload_retry");
     expect(GREEN, LAGS, "--schedule tests/sim/schedules/damage_replaced.sched");
     found("not_deterministic", "outvoted", SAFETY);
     found("not_deterministic", "deterministic", LIVENESS);
@@ -274,8 +152,6 @@ TEST(probation_ends)
 {
     expect(GREEN, "",
            "--schedule tests/sim/schedules/probation_install.sched --seed 1 --seeds 100");
-    passes("probation_forgot");
-    passes("outvoted_asks");
 }
 
 /* The only voter must not find at libraft's look at the clock what raftlog's did not. Without that mend,
@@ -304,16 +180,12 @@ TEST(early_elections_and_priorities)
     rule("early_kill", "early_election", LIVENESS);
     rule("early_boot", "early_election", LIVENESS);
     rule("early_reset", "witnesses", SAFETY);
-    passes("early_members");
     seeds_pass("priority", 4);
 }
 
 TEST(no_read_is_stale)
 {
     found("read_deposed", "roll_call", SAFETY);
-    passes("read_deposed");
-    passes("read_standby");
-    passes("read_late");
 }
 
 TEST(no_write_that_was_seen_is_rejected)
@@ -355,7 +227,6 @@ TEST(a_blocked_replica_waits_for_its_peers)
     seeds_pass("tolerate_tie", GREEN_SEEDS);
     seeds_pass("tolerate_overruled", GREEN_SEEDS);
     seeds_pass("fill_disputed", GREEN_SEEDS);
-    passes("dispute_shared");
     seeds_pass("tolerate_replay", GREEN_SEEDS);
     rule("blocked_one", "fill", LIVENESS);
 }
@@ -385,7 +256,6 @@ TEST(a_second_fault_changes_no_decision)
     expect(GREEN, "", "--profile bugs_all --seed 1380396");
     expect(GREEN, "", "--profile bugs_all --seed 408");
     expect(GREEN, "", "--profile tolerate --seed 734");
-    expect(GREEN, "", "--schedule tests/sim/schedules/blocked_successor.sched");
 }
 
 TEST(slow_writes_do_not_put_off_the_comparison)
@@ -398,10 +268,6 @@ TEST(slow_writes_do_not_put_off_the_comparison)
 
 TEST(a_blocked_replica_compares_digests)
 {
-    passes("two_blocked_dispute");
-    passes("unjudged_blocked");
-    passes("lagging_blocked");
-    passes("digest_forgotten");
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/blocked_outvote.sched --verbose | "
                               "sed '/-- heal/,$d' | grep 'diverged'"),
@@ -410,18 +276,7 @@ TEST(a_blocked_replica_compares_digests)
 
 TEST(the_only_state_reaches_the_blocked_replicas)
 {
-    passes("fill_diverged");
-    passes("fill_diverged_blocked");
-    passes("fill_old_tie");
-    passes("fill_wrong_blocked");
-    passes("fill_unjudged");
-    passes("fill_unjudged_clean");
-    passes("fill_withheld");
-    passes("fill_verdict");
-    passes("fill_snapshot");
     seeds_pass("fill_right_blocked", 4);
-    passes("fill_across");
-    passes("fill_across_standby");
 }
 
 TEST(a_state_is_sent_only_if_it_was_computed_twice)
@@ -430,7 +285,6 @@ TEST(a_state_is_sent_only_if_it_was_computed_twice)
     found("donor_errs_in_replay", "replay_digest", SAFETY);
     expect(GREEN, "", "--profile donor --seeds 40 --refuse unconfirmed_snapshot");
     decides("donor_blocked_later", 0, 0);
-    passes("donor_starts_early");
     assert_int_equal(simulate("",
                               "--schedule tests/sim/schedules/donor_busy.sched --verbose | "
                               "sed '/-- heal/,$d' | grep 'is passed'"),
@@ -440,21 +294,6 @@ TEST(a_state_is_sent_only_if_it_was_computed_twice)
 TEST(a_wrong_replica_passes_on_the_longest_log)
 {
     seeds_pass("wrong_longest_log", 4);
-}
-
-TEST(a_member_that_missed_a_rejection_rebuilds_its_state)
-{
-    passes("reject_differs");
-}
-
-TEST(a_spare_holds_up_no_rejection)
-{
-    passes("reject_spare");
-}
-
-TEST(a_retry_is_no_copy_of_a_rejected_command)
-{
-    passes("reject_retry");
 }
 
 /* The excuse is refused, so no operator installs a fixed engine. */

@@ -3,6 +3,7 @@
 #ifndef TESTS_SIM_RUN_H
 #define TESTS_SIM_RUN_H
 
+#include <glob.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -100,14 +101,28 @@ static inline void found(const char *name, const char *off, int cut)
     expect(cut, off, arguments);
 }
 
-/* Requires the schedule @name to pass, and to fail without the stated limit @excuse. */
+/* Requires the schedule @name to fail without the stated limit @excuse. */
 static inline void rests_on(const char *name, const char *excuse)
 {
     char arguments[128];
-    passes(name);
     (void)snprintf(arguments, sizeof arguments,
                    "--schedule tests/sim/schedules/%s.sched --refuse %s", name, excuse);
     assert_int_not_equal(simulate("", arguments), GREEN);
+}
+
+/* Adds a case for each file in tests/sim/schedules/. Its title and its state are the schedule's name. */
+static inline void add_test_for_each_schedule(CMUnitTestFunction function)
+{
+    static glob_t files;
+    if (glob("tests/sim/schedules/*.sched", 0, NULL, &files) != 0) {
+        fprintf(stderr, "there is no schedule; run this from the top of the checkout\n");
+        exit(1);
+    }
+    for (size_t i = 0; i < files.gl_pathc; i++) {
+        char *name = strrchr(files.gl_pathv[i], '/') + 1;
+        *strrchr(name, '.') = '\0';
+        ADD_TEST(name, function, NULL, NULL, name);
+    }
 }
 
 #endif

@@ -32,7 +32,7 @@ struct options
     const char *schedule, *save, *profile;
     struct schedule given; /* This schedule was read from the file of --schedule. */
     bool seeded;           /* --seed, --seeds or --seconds was given. */
-    bool verbose, json, print, keep_going, twice, calm;
+    bool verbose, json, print, keep_going, twice, calm, as_shipped;
 };
 
 struct slot
@@ -72,6 +72,8 @@ static void usage(FILE *to)
         "  --schedule F    the steps in F instead of those that the seed would make, and the seed "
         "in F\n"
         "                  unless another one is asked for; - is stdin\n"
+        "  --as-shipped    with --schedule: the newest defaults and early_commits, whatever F "
+        "says\n"
         "  --print         the schedule of a seed, and nothing else\n"
         "  --shrink T      look for a shorter schedule that fails in the same way, for T seconds\n"
         "                  (default: 60 when one seed is run, else 0: no); an interrupt ends it\n"
@@ -121,6 +123,9 @@ static int read_schedule(struct options *o)
     if (f != stdin) {
         fclose(f);
     }
+    if (rc == 0 && o->as_shipped) {
+        schedule_make_as_shipped(&o->given);
+    }
     return rc;
 }
 
@@ -153,11 +158,12 @@ static void print_commands(const struct options *o, uint64_t seed)
     if (o->profile != NULL) {
         snprintf(profile, sizeof profile, " --profile %s", o->profile);
     }
+    const char *as_shipped = o->as_shipped ? " --as-shipped" : "";
     if (o->schedule != NULL && o->seeded) {
-        snprintf(text, sizeof text, "--schedule %s --seed %llu", o->schedule,
+        snprintf(text, sizeof text, "--schedule %s%s --seed %llu", o->schedule, as_shipped,
                  (unsigned long long)seed);
     } else if (o->schedule != NULL) {
-        snprintf(text, sizeof text, "--schedule %s", o->schedule);
+        snprintf(text, sizeof text, "--schedule %s%s", o->schedule, as_shipped);
     } else {
         snprintf(text, sizeof text, "--seed %llu%s%s%s", (unsigned long long)seed, nodes,
                  o->calm ? " --calm" : "", profile);
@@ -513,6 +519,9 @@ static void flag(struct options *o, int option)
         case 'g':
             o->keep_going = true;
             break;
+        case 'a':
+            o->as_shipped = true;
+            break;
         case 't':
             o->twice = true;
             break;
@@ -533,13 +542,13 @@ static void refuse(const char *name)
 static bool parse(int argc, char **argv, struct options *o)
 {
     static const struct option longs[] = {
-        {"seeds", 1, NULL, 'S'},  {"seed", 1, NULL, 's'},     {"nodes", 1, NULL, 'n'},
-        {"jobs", 1, NULL, 'j'},   {"schedule", 1, NULL, 'F'}, {"verbose", 0, NULL, 'v'},
-        {"json", 0, NULL, 'J'},   {"print", 0, NULL, 'p'},    {"keep-going", 0, NULL, 'g'},
-        {"twice", 0, NULL, 't'},  {"shrink", 1, NULL, 'k'},   {"seconds", 1, NULL, 'T'},
-        {"save", 1, NULL, 'o'},   {"calm", 0, NULL, 'c'},     {"profile", 1, NULL, 'P'},
-        {"help", 0, NULL, 'h'},   {"version", 0, NULL, 'V'},  {"refuse", 1, NULL, 'R'},
-        {"events", 1, NULL, 'e'}, {NULL, 0, NULL, 0}};
+        {"seeds", 1, NULL, 'S'},  {"seed", 1, NULL, 's'},       {"nodes", 1, NULL, 'n'},
+        {"jobs", 1, NULL, 'j'},   {"schedule", 1, NULL, 'F'},   {"verbose", 0, NULL, 'v'},
+        {"json", 0, NULL, 'J'},   {"print", 0, NULL, 'p'},      {"keep-going", 0, NULL, 'g'},
+        {"twice", 0, NULL, 't'},  {"shrink", 1, NULL, 'k'},     {"seconds", 1, NULL, 'T'},
+        {"save", 1, NULL, 'o'},   {"calm", 0, NULL, 'c'},       {"profile", 1, NULL, 'P'},
+        {"help", 0, NULL, 'h'},   {"version", 0, NULL, 'V'},    {"refuse", 1, NULL, 'R'},
+        {"events", 1, NULL, 'e'}, {"as-shipped", 0, NULL, 'a'}, {NULL, 0, NULL, 0}};
     int option;
     uint64_t n = 0;
     while ((option = getopt_long(argc, argv, "h", longs, NULL)) != -1) {
@@ -599,6 +608,9 @@ static const char *contradiction(const struct options *o)
     if (o->schedule != NULL && (o->profile != NULL || o->nodes != 0 || o->calm)) {
         return "--schedule gives the nodes and the faults, so it goes without --profile, --nodes "
                "and --calm";
+    }
+    if (o->as_shipped && o->schedule == NULL) {
+        return "--as-shipped changes a given schedule, so it needs --schedule";
     }
     if (o->profile != NULL && o->calm) {
         return "a profile has faults, so it goes without --calm";

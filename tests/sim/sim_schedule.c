@@ -12,6 +12,7 @@
 #include "sim.h"
 
 #include "raftlog/node/defaults.h"
+#include "tests/lib/defaults.h"
 
 #include <raftguard/raftlog.h>
 
@@ -65,6 +66,12 @@ bool schedule_has(const struct schedule *s, enum step_kind kind)
         has = has || s->steps[i].kind == kind;
     }
     return has;
+}
+
+void schedule_make_as_shipped(struct schedule *s)
+{
+    s->defaults = NEWEST_DEFAULTS;
+    s->has_late_commits = false;
 }
 
 void schedule_free(struct schedule *s)

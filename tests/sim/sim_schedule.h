@@ -234,6 +234,8 @@ int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, uns
 /* Lets the seed of a generated schedule choose its defaults and its memory for the log. Call it
  * when the steps are made. */
 void schedule_choose_defaults(struct schedule *s);
+/* Gives @s the newest defaults, and the timing of the library that ships. */
+void schedule_make_as_shipped(struct schedule *s);
 /* Prints the name and the purpose of every profile. */
 void profile_list(FILE *to);
 /* Appends a copy of @step, without sorting. */
