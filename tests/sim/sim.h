@@ -205,7 +205,6 @@ struct node
     /* This boot has followed the failed load of a member's snapshot; or this is 0. */
     uint32_t refused_in;
     bool lied;          /* The disk may have lost durable data without leaving a trace. */
-    unsigned lies;      /* This counts the disk's silent faults. An ignored sync counts as two. */
     bool unlinked;      /* A segment has been deleted under the present process. */
     bool links_fail;    /* A hard link fails with EXDEV. */
     uint32_t rotted_in; /* A step has last damaged the disk in this boot, while the process ran. */
@@ -230,7 +229,6 @@ struct node
     bool always_errs;    /* The node applies every entry wrongly until the faults end. */
     /* After its last event the node was marked as diverged at this entry, or 0. */
     uint64_t diverged_at;
-    bool note_failed;  /* The disk may have refused to record that the node has diverged. */
     bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */
     bool resync_asked; /* A step has told the present process to re-sync. */
     vtime reload_ends; /* Its last reload that was excused for blocking ends then. */

@@ -133,7 +133,6 @@ static void start_again(struct node *n, vtime after)
     n->state = NODE_DOWN;
     n->boot_failures = 0;
     n->damaged = n->lied = false;
-    n->lies = 0;
     n->crash.magic = n->w->schedule->setup.is_drawn ? 0 : n->crash.magic;
     n->seen_commit = 0;
     world_at(n->w, n->w->now + after, EV_BOOT, n);
@@ -259,9 +258,8 @@ static void step_cut_log(struct node *n, vtime after)
     if (n->state != NODE_BROKEN && !(node_is_repairing(n) && n->damaged)) {
         return;
     }
-    if ((somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS)) ||
-        (n->lies > 1 && excused(n->w, EXCUSE_REVERTED_DISK))) {
-        return; /* A cut keeps term and vote, and cannot know that a disk has reverted them. */
+    if (somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS)) {
+        return; /* Release 0.1 cannot end the recovery of a member that has lost data. */
     }
     if (n->state != NODE_BROKEN) {
         node_break(n, "an operator does not wait for its repair");

@@ -17,7 +17,6 @@
     X(UNDECIDED, "undecided", "reference/known-limits.md#waiting-for-an-operator")            \
     X(WRONG_SNAPSHOT, "wrong_snapshot", "reference/known-limits.md#wrong-results")            \
     X(TWO_WRONG, "two_wrong", "concepts/guarantees.md#wrong-results")                         \
-    X(NOTE_FAILED, "note_failed", "reference/known-limits.md#wrong-results")                  \
     X(LATENT_DAMAGE, "latent_damage", "reference/known-limits.md#damaged-memory")             \
     X(UNJUDGED_RESULT, "unjudged_result", "reference/known-limits.md#wrong-results")          \
     X(FORCED_REJECTION, "forced_rejection", "concepts/guarantees.md#operators-and-attackers") \
@@ -25,7 +24,6 @@
     X(MAYBE_APPLIED, "maybe_applied", "reference/known-limits.md#waiting-for-an-operator")    \
     X(POISONED, "poisoned", "reference/known-limits.md#waiting-for-an-operator")              \
     X(LOST_WRITE, "lost_write", "concepts/guarantees.md#lost-disk-writes")                    \
-    X(REVERTED_DISK, "reverted_disk", "concepts/guarantees.md#lost-disk-writes")              \
     X(NO_MAJORITY, "no_majority", "concepts/guarantees.md#what-needs-an-operator")            \
     X(NO_PEER, "no_peer", "reference/known-limits.md#waiting-for-an-operator")                \
     X(NO_SPACE, "no_space", "reference/known-limits.md#waiting-for-an-operator")              \

@@ -98,9 +98,8 @@ static void step_disk(struct node *n, const struct step *s)
 {
     enum sim_fault_kind kind = (enum sim_fault_kind)s->arg[2];
     bool sync = s->arg[1] == SIM_SYNC || s->arg[1] == SIM_SYNC_DIR;
-    /* Count the faults that the disk does not report. */
-    n->lies += sync ? 2u * (kind != SIM_EIO) : kind >= SIM_LOST;
-    n->lied = n->lied || n->lies > 0;
+    const bool is_silent = sync ? kind != SIM_EIO : kind >= SIM_LOST;
+    n->lied = n->lied || is_silent;
     n->damaged = n->damaged || n->lied;
     /* The disk holds only so many plans; some may have fired already. */
     if (n->plans < MAX_PLANS) {

@@ -364,16 +364,13 @@ static void check_diverged(struct node *n)
     /* The power may have failed in the event that cleared the mark; then the note is gone. */
     const bool noted =
         g->rep->node.divergence.recorded_index != 0 || (n->always_errs && !n->emptied);
-    if (!g->checked && n->diverged_at != 0 && diverged_at == 0 && noted &&
-        !(n->note_failed && excused(n->w, EXCUSE_NOTE_FAILED))) {
+    if (!g->checked && n->diverged_at != 0 && diverged_at == 0 && noted) {
         world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it has diverged", (unsigned)n->id);
     }
     if (g->rep->node.divergence.step == RGUARD_DIVERGENCE_RESYNC_REPORTED &&
         rguard__was_resynced(g->rep)) {
         world_fail(n->w, RUN_LIVENESS, "node %u re-syncs again and again", (unsigned)n->id);
     }
-    const bool refused = n->failed.io || n->failed.full || n->failed.lack;
-    n->note_failed = n->lied || (refused && g->rep->node.divergence.recorded_index == 0);
     g->checked = true;
     n->diverged_at = diverged_at;
 }

@@ -605,10 +605,8 @@ static void check_leftovers(struct node *n)
  * promised. @entry is the first entry that is gone, or 0 for a term or a vote. */
 static bool loss_is_excused(struct node *n, uint64_t entry)
 {
-    if (n->lied && entry != 0 && n->run_time - n->stored_at[entry] <= MARK_LAG) {
-        return excused(n->w, EXCUSE_LOST_WRITE);
-    }
-    return n->lies > 1 && excused(n->w, EXCUSE_REVERTED_DISK);
+    return n->lied && entry != 0 && n->run_time - n->stored_at[entry] <= MARK_LAG &&
+           excused(n->w, EXCUSE_LOST_WRITE);
 }
 
 /* The node has started, and must have its durable state, on disk and in libraft. A node that has
