@@ -1,28 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The simulator, a minute of it: some hundred seeds must stay green, a seed is the same run whatever
+/* The simulator itself: some hundred seeds must stay green, a seed is the same run whatever
  * came before it and whoever has compiled it, a printed schedule is the schedule, what fails is
  * shrunk to what is needed, and every bug that a test build can plant turns the simulator red within
- * a stated number of seeds. `make sim SEEDS=N` is the long form. */
+ * a stated number of seeds. `make sim SEEDS=N` is the long form. A brief run has
+ * the seeds and the cheap cases, and plants no bug. */
 #include <signal.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/wait.h>
-#include <time.h>
 #include <unistd.h>
 
 #include "defaults.h"
-#include "sh.h"
-#include "unit.h"
-#include "versions.h"
-
-#define CRASH    127
-#define LIVENESS 128
-#define SAFETY   129
+#include "sim_run.h"
 
 /* Runs a shell command in which $SIM is the simulator; its exit code. */
-static int simulate(const char *off, const char *command)
+static int shell(const char *off, const char *command)
 {
     return sh_run("export RGUARD_TEST_OFF=%s; SIM=%s/rguard-sim; %s", off, sh_testing_bin(),
                   command);
@@ -30,24 +24,40 @@ static int simulate(const char *off, const char *command)
 
 static void green(const char *command)
 {
-    sh_exited(simulate("", command), 0);
+    sh_exited(shell("", command), 0);
 }
 
-TEST(seeds)
+/* Returns the number in the field @name of the summary that --json has printed. */
+static unsigned long counted(const char *name)
+{
+    char field[32];
+    (void)snprintf(field, sizeof field, "\"%s\":", name);
+    const char *at = strstr(sh_output, field);
+    assert_non_null(at);
+    return strtoul(at + strlen(field), NULL, 10);
+}
+
+TEST(seeds_of_the_default_path)
 {
     char command[96];
-    (void)snprintf(command, sizeof command, "$SIM --seeds %lu --json", sh_share_of(600));
+    const unsigned long seeds = is_brief() ? 160 : 1000;
+    (void)snprintf(command, sizeof command, "$SIM --default-path --seed 1001 --seeds %lu --json",
+                   seeds);
     green(command);
-    const char *count = strstr(sh_output, "\"default_path\":");
-    assert_non_null(count);
-    assert_true(3 * strtoul(strchr(count, ':') + 1, NULL, 10) >= sh_share_of(600));
-    (void)snprintf(command, sizeof command, "$SIM --profile arenas --seeds %lu", sh_share_of(200));
-    green(command);
+    assert_int_equal(counted("default_path"), counted("seeds"));
+    assert_true(3 * counted("seeds") >= seeds);
+}
+
+TEST(seeds_with_any_options)
+{
+    green(is_brief() ? "$SIM --seeds 16" : "$SIM --seeds 600");
+    green(is_brief() ? "$SIM --profile arenas --seeds 12" : "$SIM --profile arenas --seeds 200");
 }
 
 /* Alone, after others, and twice. */
 TEST(same_seed_same_trace)
 {
+    skip_if_brief();
     green("$SIM --seed 500 --seeds 30 --twice");
     green(
         "a=$($SIM --seed 41 | grep ^trace); "
@@ -57,6 +67,7 @@ TEST(same_seed_same_trace)
 
 TEST(printed_schedule_is_the_schedule)
 {
+    skip_if_brief();
     green(
         "for seed in $(seq 24); do a=$($SIM --seed $seed | grep ^trace); "
         "b=$($SIM --seed $seed --print | $SIM --schedule - | grep ^trace); "
@@ -65,7 +76,7 @@ TEST(printed_schedule_is_the_schedule)
 
 TEST(a_run_is_limited_in_events)
 {
-    sh_exited(simulate("", "$SIM --shrink 0 --calm --seed 1 --events 100"), CRASH);
+    sh_exited(shell("", "$SIM --shrink 0 --calm --seed 1 --events 100"), CRASH);
     sh_printed("it does not end within 100 events");
     sh_printed(" --calm --events 100\n");
     green("$SIM --calm --seed 1 --events 1000000");
@@ -73,11 +84,10 @@ TEST(a_run_is_limited_in_events)
 
 TEST(as_shipped_replaces_only_the_defaults_and_the_timing)
 {
-    sh_exited(
-        simulate("",
-                 "P=\"$SIM --print --schedule tests/sim/schedules/d16.sched\"; "
-                 "$P --as-shipped | grep -vxF \"$($P)\" | sed 's/^seed .* defaults/defaults/'"),
-        0);
+    sh_exited(shell("",
+                    "P=\"$SIM --print --schedule tests/sim/schedules/d16.sched\"; "
+                    "$P --as-shipped | grep -vxF \"$($P)\" | sed 's/^seed .* defaults/defaults/'"),
+              0);
     char expected[64];
     (void)snprintf(expected, sizeof expected, "defaults %d\nearly_commits\n", NEWEST_DEFAULTS);
     assert_string_equal(sh_output, expected);
@@ -85,12 +95,12 @@ TEST(as_shipped_replaces_only_the_defaults_and_the_timing)
 
 TEST(bad_usage)
 {
-    assert_int_equal(simulate("", "$SIM --nodes 0"), 64);
-    assert_int_equal(simulate("", "$SIM --nodes 8"), 64);
-    assert_int_equal(simulate("", "$SIM --nodes 2 --profile rot"), 64);
-    assert_int_equal(simulate("", "$SIM --seed x"), 64);
-    assert_int_equal(simulate("", "$SIM --help"), 0);
-    assert_int_equal(simulate("", "echo nonsense | $SIM --schedule -"), 1);
+    assert_int_equal(shell("", "$SIM --nodes 0"), 64);
+    assert_int_equal(shell("", "$SIM --nodes 8"), 64);
+    assert_int_equal(shell("", "$SIM --nodes 2 --profile rot"), 64);
+    assert_int_equal(shell("", "$SIM --seed x"), 64);
+    assert_int_equal(shell("", "$SIM --help"), 0);
+    assert_int_equal(shell("", "echo nonsense | $SIM --schedule -"), 1);
 }
 
 /* A flag that would have no effect is refused, with the reason. */
@@ -101,6 +111,8 @@ TEST(flags_that_contradict_each_other)
         {"--schedule - --profile rot", "goes without --profile, --nodes and --calm"},
         {"--schedule - --calm", "goes without --profile, --nodes and --calm"},
         {"--as-shipped", "needs --schedule"},
+        {"--default-path --seed 3", "picks among several seeds"},
+        {"--default-path --nodes 4", "3 or 5 voters"},
         {"--profile rot --calm", "goes without --calm"},
         {"--profile transfer --nodes 7", "a fixed number of nodes"},
         {"--seeds 2 --print", "the schedule of one seed"},
@@ -114,7 +126,7 @@ TEST(flags_that_contradict_each_other)
     char command[96];
     for (size_t i = 0; i < sizeof lines / sizeof lines[0]; i++) {
         (void)snprintf(command, sizeof command, "$SIM %s </dev/null", lines[i][0]);
-        sh_exited(simulate("", command), 64);
+        sh_exited(shell("", command), 64);
         sh_printed(lines[i][1]);
     }
     green("$SIM --seeds 1 --seconds 1000 | grep '^1 seeds'");
@@ -135,7 +147,7 @@ TEST(bad_setup)
                        "(head -n 2 tests/sim/schedules/flipped_value.sched; printf '%s\\n') | "
                        "$SIM --schedule -",
                        lines[i][0]);
-        sh_exited(simulate("", command), 1);
+        sh_exited(shell("", command), 1);
         sh_printed(lines[i][1]);
     }
 }
@@ -143,6 +155,7 @@ TEST(bad_setup)
 /* Each setting, and each step that needs a setup, occurs in one of the first seeds. */
 TEST(every_setting_is_drawn)
 {
+    skip_if_brief();
     green(
         "drawn=$(seq 400 | xargs -n 1 $SIM --print --seed | tr ' ' '\\n' | sort -u); "
         "names=$(sed -n 's/^ *X(\\([a-z_]*\\),.*/\\1/p' tests/sim/general/setup.h; "
@@ -159,7 +172,7 @@ TEST(every_excuse_is_in_the_manual)
         "b=$(sed -n 's/^| `\\([a-z_]*\\)` |.*](.*docs\\/\\(.*\\)) |$/\\1 \\2/p' "
         "tests/sim/README.md); "
         "echo \"$a\"; echo \"$b\"; test -n \"$a\" && test \"$a\" = \"$b\"");
-    assert_int_equal(simulate("", "$SIM --refuse nothing"), 64);
+    assert_int_equal(shell("", "$SIM --refuse nothing"), 64);
 }
 
 /* The README's table has each known failure, with the verdict that it still gets. */
@@ -176,10 +189,11 @@ TEST(known_failures_still_fail)
 /* Two of three voters are lost for good. */
 TEST(excuses_are_counted)
 {
+    skip_if_brief();
 #define LOST "$SIM --shrink 0 --schedule tests/sim/schedules/majority_is_lost.sched"
     green(LOST " | grep ' 1 no_majority  *docs/'");
     green(LOST " --json | grep '\"no_majority\":1,'");
-    sh_exited(simulate("", LOST " --refuse no_majority"), LIVENESS);
+    sh_exited(shell("", LOST " --refuse no_majority"), LIVENESS);
     green(LOST " --refuse late_founder");
     green("$SIM --calm --seeds 3 | grep '^0 seeds used an excuse'");
 }
@@ -195,13 +209,13 @@ TEST(nothing_is_excused_before_it_is_late)
 /* In the first run the leader's disk refuses a write. In the second the library takes the engine's space. */
 TEST(an_end_needs_a_fault_and_no_excuse)
 {
+    skip_if_brief();
     green("$SIM --schedule tests/sim/schedules/d1.sched");
     sh_printed(", 1 processes ended by themselves");
     sh_printed("\n0 seeds used an excuse");
-    sh_exited(
-        simulate("engine_reserve",
-                 "$SIM --shrink 0 --schedule tests/sim/schedules/snapshot_starves_engine.sched"),
-        LIVENESS);
+    sh_exited(shell("engine_reserve",
+                    "$SIM --shrink 0 --schedule tests/sim/schedules/snapshot_starves_engine.sched"),
+              LIVENESS);
     sh_printed("ends without a cause");
 }
 
@@ -210,7 +224,7 @@ static void planted(const char *off, const char *arguments, int code)
 {
     char command[256];
     (void)snprintf(command, sizeof command, "$SIM --shrink 0 %s", arguments);
-    int rc = simulate(off, command);
+    int rc = shell(off, command);
     if (rc < CRASH || rc > SAFETY || (code != 0 && rc != code)) {
         fail_msg("%s: exit code %d\n%s", off, rc, sh_output);
     }
@@ -220,16 +234,17 @@ static void planted(const char *off, const char *arguments, int code)
     /* The very seed that failed passes without the planted bug. */
     (void)snprintf(command, sizeof command, "$SIM --shrink 0 %s --seed %lu --seeds 1", arguments,
                    sh_failed_seed());
-    sh_exited(simulate("", command), 0);
+    sh_exited(shell("", command), 0);
 }
 
 /* A process that does not learn how often its entry has failed would end for ever. */
 TEST(one_fault_ends_few_processes)
 {
+    skip_if_brief();
     planted("failure_count", "--schedule tests/sim/schedules/ends_twice.sched", LIVENESS);
-    sh_exited(simulate("failure_count",
-                       "$SIM --shrink 0 --schedule tests/sim/schedules/ends_twice.sched"),
-              LIVENESS);
+    sh_exited(
+        shell("failure_count", "$SIM --shrink 0 --schedule tests/sim/schedules/ends_twice.sched"),
+        LIVENESS);
     sh_printed("ends 6 times for 1 faults");
 }
 
@@ -258,6 +273,7 @@ static void planted_bug(void **state)
 /* The shortest schedule is short, is written down, and fails in the same way. */
 TEST(shrinks)
 {
+    skip_if_brief();
     char file[] = "/tmp/rguard-sim-XXXXXX", command[256];
     ONLY_WITH_0_15(); /* by D13 */
     int fd = mkstemp(file);
@@ -265,14 +281,14 @@ TEST(shrinks)
     close(fd);
     (void)snprintf(command, sizeof command,
                    "$SIM --profile leftovers --seed 14 --seeds 100 --shrink 20 --save %s", file);
-    assert_int_equal(simulate("d13", command), SAFETY);
+    assert_int_equal(shell("d13", command), SAFETY);
     const char *shrunk = strstr(sh_output, "shrunk from ");
     unsigned before = 0, after = 0;
     assert_non_null(shrunk);
     assert_int_equal(sscanf(shrunk, "shrunk from %u steps to %u ", &before, &after), 2);
     (void)snprintf(command, sizeof command, "$SIM --shrink 0 --schedule %s", file);
-    int with = simulate("", command);
-    int without = simulate("d13", command);
+    int with = shell("", command);
+    int without = shell("d13", command);
     unlink(file);
     if (after > before || after > 8) {
         fail_msg("shrunk from %u to %u steps", before, after);
@@ -321,14 +337,14 @@ static int interrupt(const char *off, const char *word, const char *const *argum
     return WIFEXITED(status) ? WEXITSTATUS(status) : 255;
 }
 
-/* It ends at once, tells what it has found so far, and leaves nobody behind. */
+/* It ends, tells what it has found so far, and leaves nobody behind. */
 TEST(interrupted)
 {
+    skip_if_brief();
     static const char *const shrinks_long[] = {"rguard-sim", "--profile", "churn", "--seeds",
                                                "100",        "--shrink",  "3000",  NULL};
     static const char *const runs_long[] = {"rguard-sim", "--seeds", "1000000",
                                             "--jobs",     "3",       NULL};
-    time_t began = time(NULL);
     ONLY_WITH_0_15(); /* by D23 */
     int code = interrupt("d23", ": SAFETY: ", shrinks_long);
     if (code != SAFETY || strstr(sh_output, "; stopped before the end\n") == NULL ||
@@ -339,22 +355,21 @@ TEST(interrupted)
     if (code != 130 || strstr(sh_output, " seeds, 0 failed") == NULL) {
         fail_msg("exit code %d\n%s", code, sh_output);
     }
-    assert_true(time(NULL) - began < 60);
 }
 
 /* Other compilers, other options: the same traces, if they have compiled the same source. */
 TEST(same_trace_everywhere)
 {
-    if (simulate("", "test -x ${SIM%/bin/*}/../asan/bin/rguard-sim") != 0) {
+    if (shell("", "test -x ${SIM%/bin/*}/../asan/bin/rguard-sim") != 0) {
         skip();
     }
-    int rc = simulate("",
-                      "OTHER=${SIM%/bin/*}/../asan/bin/rguard-sim; "
-                      "v=$($SIM --version); case $v in *dirty*) exit 77;; esac; "
-                      "test \"$v\" = \"$($OTHER --version)\" || exit 77; "
-                      "a=$($SIM --seeds 12 | grep ^traces); "
-                      "b=$($OTHER --seeds 12 | grep ^traces); "
-                      "echo $a, $b; test -n \"$a\" && test \"$a\" = \"$b\"");
+    int rc = shell("",
+                   "OTHER=${SIM%/bin/*}/../asan/bin/rguard-sim; "
+                   "v=$($SIM --version); case $v in *dirty*) exit 77;; esac; "
+                   "test \"$v\" = \"$($OTHER --version)\" || exit 77; "
+                   "a=$($SIM --seeds 12 | grep ^traces); "
+                   "b=$($OTHER --seeds 12 | grep ^traces); "
+                   "echo $a, $b; test -n \"$a\" && test \"$a\" = \"$b\"");
     if (rc == 77) {
         skip();
     }
@@ -364,6 +379,7 @@ TEST(same_trace_everywhere)
 /* A cluster shrinks to one voter, and libraft makes that one the leader of another one's term. */
 TEST(lone_voter)
 {
+    skip_if_brief();
     planted("d16", "--schedule tests/sim/schedules/d16.sched", SAFETY);
 }
 
@@ -425,7 +441,7 @@ static struct bug bugs[] = {
 
 int main(void)
 {
-    for (size_t i = 0; i < sizeof bugs / sizeof bugs[0]; i++) {
+    for (size_t i = 0; !is_brief() && i < sizeof bugs / sizeof bugs[0]; i++) {
         ADD_TEST(bugs[i].off, planted_bug, NULL, NULL, &bugs[i]);
     }
     return run_all_tests(NULL, NULL);

@@ -73,7 +73,8 @@ static void profile(const char *name, const char *off)
     if (sh_is_out_of_focus(off)) {
         return;
     }
-    (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds 40", name);
+    (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds %d", name,
+                   is_brief() ? 16 : 40);
     expect(GREEN, "", arguments);
     if (off != NULL) {
         (void)snprintf(arguments, sizeof arguments, "--profile %s --seeds 200", name);

@@ -185,6 +185,7 @@ TEST(early_elections_and_priorities)
 
 TEST(no_read_is_stale)
 {
+    skip_if_brief();
     found("read_deposed", "roll_call", SAFETY);
 }
 

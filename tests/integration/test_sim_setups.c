@@ -5,6 +5,7 @@
 
 TEST(rare_cases_are_judged_by_their_limits)
 {
+    skip_if_brief();
     rests_on("slow_voter_delays_election", "no_majority");
     rests_on("queries_wait_for_slow_member", "held_queries");
     rests_on("rot_in_open_view", "latent_damage");
@@ -68,6 +69,11 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("caller_resumes_while_cut_off", "unnoticed_cut");
     rests_on("old_build_is_needed", "no_majority");
     rests_on("old_build_on_disk_is_needed", "no_majority");
+    rests_on("removed_without_state", "wrong_read");
+    rests_on("new_voter", "poisoned");
+    rests_on("unjudged_again", "unjudged_result");
+    rests_on("foreign_directory_shows_nothing", "lost_write");
+    rests_on("wrong_majority_confirms", "wrong_snapshot");
 }
 
 /* Requires the schedule @name to pass, with a process that ends for the cause with these @words. */
@@ -107,6 +113,7 @@ TEST(a_member_without_a_usable_state)
 
 TEST(a_remedy_does_no_more_harm_than_its_fault)
 {
+    skip_if_brief();
     found("load_bug_costs_log", "load_again", LIVENESS);
     found("save_crashes", "save_pause", LIVENESS);
     found("save_is_killed", "save_pause", LIVENESS);
@@ -127,6 +134,7 @@ TEST(a_remedy_does_no_more_harm_than_its_fault)
 
 TEST(a_bug_that_all_share_costs_a_restart_or_two)
 {
+    skip_if_brief();
     found("misuse_repeats", "first_finding", LIVENESS);
     expect(LIVENESS, "",
            "--schedule tests/sim/schedules/misuse_at_same_moment.sched --refuse unwarned");
@@ -137,6 +145,7 @@ TEST(a_bug_that_all_share_costs_a_restart_or_two)
 
 TEST(a_body_on_its_callers_thread_shows_only_what_counts)
 {
+    skip_if_brief();
     found("body_sees_commit", "body_held", SAFETY);
     found("body_delays_close", "await_bodies", SAFETY);
     found("body_delays_load", "load_beside_loop", LIVENESS);
@@ -146,6 +155,7 @@ TEST(a_body_on_its_callers_thread_shows_only_what_counts)
 /* Each planted bug would pass if an oracle believed the replica, or looked only at the last state. */
 TEST(an_excuse_rests_on_what_was_injected)
 {
+    skip_if_brief();
     found("floor_stays", "floor_ends", LIVENESS);
     found("floor_stays_on_follower", "floor_ends", LIVENESS);
     found("reload_applies_twice", "reload_once", SAFETY);
@@ -154,6 +164,7 @@ TEST(an_excuse_rests_on_what_was_injected)
 
 TEST(a_handover_by_choice_leaves_nobody_worse_off)
 {
+    skip_if_brief();
     found("handovers_starve", "waits_for_fill", LIVENESS);
     found("cut_off_by_priority", "hears_all", LIVENESS);
     found("leader_hears_less", "hears_more", LIVENESS);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The model oracle of the log, a minute of it: with fixed seeds it must stay green, and turn red
  * within a stated number of cases for each bug that a test build can plant. `make soak` is the long
- * form. RGUARD_ORACLE_FACTOR=N multiplies the numbers of cases. */
+ * form. RGUARD_ORACLE_FACTOR=N multiplies the numbers of cases. A brief run plants no bug. */
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "brief.h"
 #include "sh.h"
 #include "unit.h"
 
@@ -140,7 +141,7 @@ int main(void)
         {"planted_short_segment", "short_segment", "single", 5000},
         {"planted_stale_is_blank", "stale_is_blank", "crash", 20},
     };
-    for (size_t i = 0; i < sizeof bugs / sizeof *bugs; i++) {
+    for (size_t i = 0; !is_brief() && i < sizeof bugs / sizeof *bugs; i++) {
         ADD_TEST(bugs[i].name, red, NULL, NULL, &bugs[i]);
     }
     return run_all_tests(NULL, NULL);

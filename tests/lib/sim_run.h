@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* These functions run the simulator, and require a verdict. */
+/* These functions run the simulator, and require a verdict. A control is a run that must fail, because a
+ * rule is switched off or an excuse is refused. It tests the oracles and not the library, so a brief run
+ * has none. */
 #ifndef TESTS_SIM_RUN_H
 #define TESTS_SIM_RUN_H
 
@@ -10,6 +12,7 @@
 #include <string.h>
 #include <sys/wait.h>
 
+#include "brief.h"
 #include "sh.h"
 #include "unit.h"
 #include "versions.h"
@@ -26,7 +29,7 @@ static inline int simulate(const char *off, const char *arguments)
 
 static inline void expect(int code, const char *off, const char *arguments)
 {
-    if (code != GREEN && shows_0_15_only(off)) {
+    if (code != GREEN && (is_brief() || shows_0_15_only(off))) {
         return;
     }
     char fewer[280];
@@ -89,7 +92,7 @@ static inline void seeds_pass(const char *name, unsigned seeds)
 static inline void found(const char *name, const char *off, int cut)
 {
     char arguments[128];
-    if (sh_is_out_of_focus(off)) {
+    if (is_brief() || sh_is_out_of_focus(off)) {
         return;
     }
     (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched", name);

@@ -32,7 +32,7 @@ struct options
     const char *schedule, *save, *profile;
     struct schedule given; /* This schedule was read from the file of --schedule. */
     bool seeded;           /* --seed, --seeds or --seconds was given. */
-    bool verbose, json, print, keep_going, twice, calm, as_shipped;
+    bool verbose, json, print, keep_going, twice, calm, as_shipped, default_path;
 };
 
 struct slot
@@ -67,6 +67,7 @@ static void usage(FILE *to)
         "  --nodes N       1 to 7 voters (default: the seed decides)\n"
         "  --jobs J        1 to 64 processes (default: one per processor)\n"
         "  --calm          no faults\n"
+        "  --default-path  of the seeds, run only those with the options of rguard_main()\n"
         "  --profile P     schedules that aim at one kind of defect; --profile list names them\n"
         "  --twice         every seed twice: the same trace?\n"
         "  --schedule F    the steps in F instead of those that the seed would make, and the seed "
@@ -324,6 +325,21 @@ struct pool
     bool interrupted;
 };
 
+/* Returns true if a seed is left to run. With --default-path it passes over the others. */
+static bool has_next(struct pool *p)
+{
+    for (; p->o->default_path && p->next < p->o->seeds; p->next++) {
+        struct schedule s;
+        schedule_general(&s, p->o->seed + p->next, p->o->nodes, !p->o->calm);
+        const bool is_default = options_are_default(&s);
+        schedule_free(&s);
+        if (is_default) {
+            return true;
+        }
+    }
+    return p->next < p->o->seeds;
+}
+
 static void begin(struct pool *p, unsigned i)
 {
     struct schedule s;
@@ -404,7 +420,7 @@ static void run_all(struct pool *p)
     clock_gettime(CLOCK_MONOTONIC, &p->began);
     unsigned running = 0;
     for (;;) {
-        for (unsigned i = 0; i < p->o->jobs && p->next < p->o->seeds; i++) {
+        for (unsigned i = 0; i < p->o->jobs && has_next(p); i++) {
             if (p->slots[i].pid == 0) {
                 begin(p, i);
                 running++;
@@ -519,6 +535,9 @@ static void flag(struct options *o, int option)
         case 'g':
             o->keep_going = true;
             break;
+        case 'd':
+            o->default_path = true;
+            break;
         case 'a':
             o->as_shipped = true;
             break;
@@ -548,7 +567,8 @@ static bool parse(int argc, char **argv, struct options *o)
         {"twice", 0, NULL, 't'},  {"shrink", 1, NULL, 'k'},     {"seconds", 1, NULL, 'T'},
         {"save", 1, NULL, 'o'},   {"calm", 0, NULL, 'c'},       {"profile", 1, NULL, 'P'},
         {"help", 0, NULL, 'h'},   {"version", 0, NULL, 'V'},    {"refuse", 1, NULL, 'R'},
-        {"events", 1, NULL, 'e'}, {"as-shipped", 0, NULL, 'a'}, {NULL, 0, NULL, 0}};
+        {"events", 1, NULL, 'e'}, {"as-shipped", 0, NULL, 'a'}, {"default-path", 0, NULL, 'd'},
+        {NULL, 0, NULL, 0}};
     int option;
     uint64_t n = 0;
     while ((option = getopt_long(argc, argv, "h", longs, NULL)) != -1) {
@@ -611,6 +631,13 @@ static const char *contradiction(const struct options *o)
     }
     if (o->as_shipped && o->schedule == NULL) {
         return "--as-shipped changes a given schedule, so it needs --schedule";
+    }
+    if (o->default_path && (o->schedule != NULL || o->profile != NULL || o->seeds == 1)) {
+        return "--default-path picks among several seeds, so it goes without --schedule and "
+               "--profile";
+    }
+    if (o->default_path && o->nodes != 0 && o->nodes != 3 && o->nodes != 5) {
+        return "the default path has 3 or 5 voters";
     }
     if (o->profile != NULL && o->calm) {
         return "a profile has faults, so it goes without --calm";
