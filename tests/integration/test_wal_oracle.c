@@ -72,7 +72,7 @@ TEST(rot_in_use)
 /* The name of the test, the bug, the class of cases that finds it, and within how many. */
 struct planted
 {
-    const char *name, *bug, *class;
+    const char *bug, *name, *class;
     unsigned within;
 };
 
@@ -127,19 +127,19 @@ TEST(usage)
 int main(void)
 {
     static struct planted bugs[] = {
-        {"planted_no_sync", "no_sync", "crash", 20},
-        {"planted_early_ack", "early_ack", "crash", 100},
-        {"planted_second_vote", "second_vote", "crash", 100},
-        {"planted_ignore_salt", "ignore_salt", "stale", 100},
-        {"planted_drop_corrupt", "drop_corrupt", "single", 100},
-        {"planted_acked_lsn", "acked_lsn", "single", 100},
-        {"planted_wal_crc", "wal_crc", "single", 100},
-        {"planted_wal_crc_in_use", "wal_crc", "scrub", 100},
-        {"planted_repair_identity", "repair_identity", "single", 500},
-        {"planted_high_water", "high_water", "single", 5000},
-        {"planted_newest_segment", "newest_segment", "single", 5000},
-        {"planted_short_segment", "short_segment", "single", 5000},
-        {"planted_stale_is_blank", "stale_is_blank", "crash", 20},
+        {"no_sync", "no_sync", "crash", 20},
+        {"early_ack", "early_ack", "crash", 100},
+        {"second_vote", "second_vote", "crash", 100},
+        {"ignore_salt", "ignore_salt", "stale", 100},
+        {"drop_corrupt", "drop_corrupt", "single", 100},
+        {"acked_lsn", "acked_lsn", "single", 100},
+        {"wal_crc", "wal_crc", "single", 100},
+        {"wal_crc", "wal_crc_in_use", "scrub", 100},
+        {"repair_identity", "repair_identity", "single", 500},
+        {"high_water", "high_water", "single", 5000},
+        {"newest_segment", "newest_segment", "single", 5000},
+        {"short_segment", "short_segment", "single", 5000},
+        {"stale_is_blank", "stale_is_blank", "crash", 20},
     };
     for (size_t i = 0; !is_brief() && i < sizeof bugs / sizeof *bugs; i++) {
         ADD_TEST(bugs[i].name, red, NULL, NULL, &bugs[i]);
