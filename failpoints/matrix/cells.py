@@ -62,8 +62,8 @@ class Cell(NamedTuple):
 
     @property
     def is_possible(self) -> bool:
-        if self.where == "storage" or self.how == "full":  # A full disk is no call, so it has no before and after.
-            return (self.where, self.how, self.when) == ("storage", "full", WHEN[0])
+        if self.where == "storage" or self.how == "full":  # A full disk is a state, and not a call.
+            return (self.where, self.how, self.when) == ("storage", "full", WHEN[0]) and self.span != "once"
         if self.where == "thread":  # Nobody waits for that thread, or takes a result from it.
             return self.how not in ERRORS + DELAYS and self.when == WHEN[0]
         return self.how not in ERRORS or self.where not in WITHOUT_ERROR

@@ -114,10 +114,10 @@ def ended_unjustly(cell: Cell, faulty: list[Member]) -> Iterator[Finding]:
 def time_to_recover(cell: Cell, times: Times, first_start: float, stall: float) -> float:
     """The cluster's first start and the tool's own stall show how fast the machine is just now."""
     allowed = times.watchdog + 2 * first_start + 4 * stall
-    if cell.how in DELAYS:  # The last call still has to end, or to be ended.
-        allowed += times.apply_timeout + times.watchdog
-    if cell.span != "once":  # The pauses between tries have doubled for as long as the fault has lasted.
-        allowed += 2 * times.some_seconds
+    if cell.how in DELAYS:  # The last call still has to be ended. One that computes gets twice the timeout.
+        allowed += 2 * times.apply_timeout + times.watchdog
+    if cell.span != "once":  # The start that is under way may pause, and so may one that ends it.
+        allowed += 2 * LONGEST_BACKOFF
     return allowed
 
 

@@ -203,8 +203,11 @@ static int strike_after(struct fault f, int rc)
 
 CALLBACKS(DEFINE)
 
+static atomic_bool has_applied;
+
 static int failing_command(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
+    has_applied = true;
     const bool is_guilty = memmem(cmd, len, GUILTY, strlen(GUILTY)) != NULL;
     const struct fault f = is_guilty ? FAULT(command) : (struct fault){0};
     const int rc = strike(f, BEFORE_WORK);
@@ -219,13 +222,15 @@ int rguard__test_failing_query(const struct rguard_test_verb *verb, void *user, 
     return rc != 0 ? rc : strike_after(f, verb->read(user, cmd, len, result));
 }
 
-/* This thread stands for one that the engine has started, and of which the library knows nothing. It ends at
- * once if its failpoint is not armed. */
+/* This thread stands for one that the engine has started, and of which the library knows nothing. It has
+ * work from the first command on, and ends at once if its failpoint is not armed. */
 static void *failing_thread(void *unused)
 {
     for (struct fault f; (f = FAULT(thread)).text != NULL;) {
         usleep(THREAD_POLL_US);
-        (void)strike(f, BEFORE_WORK);
+        if (has_applied) {
+            (void)strike(f, BEFORE_WORK);
+        }
     }
     return unused;
 }

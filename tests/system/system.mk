@@ -4,7 +4,7 @@
 ##
 ## Testing whole systems
 ## make chaos         named faults in a real cluster under load, one script each (SEED=N CHAOS='ctrl disk-full')
-## make matrix        each callback of six engines fails in each way (MATRIX='disk:apply --every'; 5 minutes)
+## make matrix        each callback of six engines fails in each way (MATRIX='disk:apply --every'; 10 minutes)
 ## make hosts         clusters in network namespaces: partitions, loss, delay, membership changes (20 minutes)
 ## make clients       rguard-kv with redis-py and the newest node-redis and ioredis, which it installs
 ## make groups        1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')
@@ -31,6 +31,7 @@ $(call program,matrix-engines,tests/system/matrix/engines.c $(TEST_MAIN_SRC),$(E
 $(B)/bin/matrix-engines: $(EXAMPLE_HEAP)
 # Any test in Python may have rows (tests/lib/rows.py).
 $(PY_TESTS): | $(B)/bin/matrix-engines
+$(B)/tests/integration/test_matrix_cells: | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger-node)
 
 matrix: $(BUILD)/has-build $(BUILD)/has-cluster
 	+@$(PARALLEL) $(B)/bin/matrix-engines
