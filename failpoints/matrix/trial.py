@@ -52,7 +52,8 @@ class Trial:
         self.with_bad_database: set[Member] = set()  # The trial itself has given these a reason to discard it.
         self.tasks: list[asyncio.Task[None]] = []
         self.findings: list[Finding] = []
-        self.first_start = self.recovery = 0.0  # It took so long until all members served.
+        self.first_start = 0.0  # It took so long until all members first served.
+        self.slow: list[Finding] = []  # Not every run judges the time of the recovery, so this stands apart.
 
     async def run(self) -> None:
         with contextlib.ExitStack() as cleanup:
@@ -151,7 +152,7 @@ class Trial:
         if wrong := await self.recover("O"):
             self.findings += wrong
             return False
-        self.recovery = self.time_to_serve(since)
+        self.slow += oracle.slow(self.time_to_serve(since), self.time_to_recover())
         return True
 
     async def fix(self) -> None:
@@ -185,6 +186,9 @@ class Trial:
         """Returns how long it took until each member had served each kind of request that was sent since then."""
         return max(next(answered for sent, answered in served if sent >= since)
                    for clients in self.clients for served in clients.served.values()) - since
+
+    def time_to_recover(self) -> float:
+        return oracle.time_to_recover(self.cell, self.times, self.first_start, self.stall)
 
     async def read_back(self) -> None:
         for clients in self.clients:

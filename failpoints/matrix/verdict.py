@@ -69,9 +69,7 @@ class Verdict(NamedTuple):
 
 def judge(trial: Trial, known: list[KnownFailure], is_timed: bool) -> Verdict:
     verdict = Verdict(trial.cell, [], [], [])
-    allowed = oracle.time_to_recover(trial.cell, trial.times, trial.first_start, trial.stall)
-    slow = oracle.slow(trial.recovery, allowed) if is_timed else []
-    for finding in *trial.findings, *slow:
+    for finding in trial.findings + (trial.slow if is_timed else []):
         if limit := stated_limit(trial.cell, finding):
             verdict.excuses.extend({limit}.difference(verdict.excuses))
         elif any(line.covers(trial.cell, finding.rule) for line in known):

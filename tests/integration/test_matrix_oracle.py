@@ -5,6 +5,7 @@ The library keeps the rules. So these rows break them from outside, by doing mor
 import asyncio
 import os
 import signal
+import time
 
 from rows import Fault, Row, Rows
 
@@ -62,7 +63,9 @@ async def distrust_database(trial, member):
 
 async def start_too_late(trial, member):
     async def later():
-        await asyncio.sleep(oracle.time_to_recover(trial.cell, trial.times, trial.first_start, trial.stall) + 5)
+        since = time.monotonic()
+        while time.monotonic() - since < 2 * trial.time_to_recover():
+            await asyncio.sleep(0.1)
         member.start()
 
     trial.times.patience = 120
@@ -85,7 +88,7 @@ class Rules(Rows):
         breaks("K", "plain:apply:slow:follower:once", kill),
         breaks("UNH", "plain:snapshot:abort:all:lasting", stop, needs_fix=True),
         breaks("R", "plain:process:killed:follower:lasting", keep_killing),
-        breaks("T", "plain:apply:kill:follower:once", stop, start_too_late),
+        breaks("T", "plain:query:error:follower:once", stop, start_too_late),
     ]
 
     def test_no_rule_is_left_out(self):
@@ -103,6 +106,6 @@ class Ways(Rows):
     ROWS = [shows("null", "signo=11"), shows("below", "0xfffffffffffffff0"), shows("wild", "0x12345678"),
             shows("division", "signo=8"), shows("stack", "stack_overflow"), shows("abort", "signo=6"),
             shows("throw", "violation=exception"), shows("huge", "violation=exception"), shows("exit", "with status 1"),
-            shows("copy", "memcpy"), shows("free", "free"), shows("eio", os.strerror(5)),
+            shows("copy", "violation=bounds"), shows("free", "violation=wrong_arena"), shows("eio", os.strerror(5)),
             shows("enospc", os.strerror(28)), shows("hang", "watchdog timeout", "query"),
             shows("spin", "watchdog timeout", "query")]

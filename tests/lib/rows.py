@@ -147,7 +147,7 @@ class RowTrial(Trial):
 @dataclasses.dataclass
 class Outcome:
     broken: str  # These are the letters of the rules that were broken. A failed hook or column has "!".
-    remark: str  # This names known failures and excuses.
+    remark: str  # This has the time, and names known failures and excuses.
     story: str
 
 
@@ -155,7 +155,7 @@ async def run(row: Row) -> Outcome:
     has_room = os.access("/dev/shm", os.W_OK) and shutil.disk_usage("/dev/shm").free >= 2 << 30
     with tempfile.TemporaryDirectory(prefix="rguard-row.", dir="/dev/shm" if has_room else None,
                                      ignore_cleanup_errors=True) as folder:
-        trial, failure = RowTrial(row, Path(folder)), ""
+        trial, failure, began = RowTrial(row, Path(folder)), "", time.monotonic()
         try:
             await trial.run()
         except Exception:
@@ -164,7 +164,7 @@ async def run(row: Row) -> Outcome:
         logs = [f"-- {member}\n" + "\n".join(member.log.read_text(errors="replace").splitlines()[-LOG_LINES:])
                 for member in trial.members if member.log.exists()]
     broken = "".join(finding.rule for finding in judged.findings) + "!" * bool(failure)
-    return Outcome(broken, judged.reasons(), "\n".join([failure + judged.reasons(), *logs]))
+    return Outcome(broken, f"{time.monotonic() - began:.0f} s {judged.reasons()}".rstrip(), "\n".join([failure + judged.reasons(), *logs]))
 
 
 async def run_all(rows: dict[str, Row]) -> dict[str, Outcome]:
@@ -227,11 +227,10 @@ class Rows(unittest.TestCase):
             self.outcomes.update(asyncio.run(run_all(self.waiting)))
             self.waiting.clear()
         outcome = self.outcomes[self.id()]
+        print(f"# {self.row.cell}: {outcome.remark}")
         if self.row.breaks == "*":
             self.assertTrue(outcome.broken.strip("?"), outcome.story)
         elif self.row.breaks:
             self.assertLessEqual(set(self.row.breaks), set(outcome.broken), outcome.story)
         elif outcome.broken:
             self.fail(outcome.story)
-        elif outcome.remark:
-            print(f"# {self.row.cell}: {outcome.remark}")
