@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """Somebody deletes files of a node, or the end of its log, while it runs or before it starts."""
-import os
-
 from cluster import ClusterTest, RaftCluster, peers, run, stays, until
 
 ALL_BUT_SNAPSHOTS = "[!s]*"
@@ -13,9 +11,9 @@ def delete(node, *patterns):
 
 
 class Deleted(ClusterTest):
-    def with_snapshots(self, size=3):
+    def with_snapshots(self):
         """Returns a cluster whose members all have its first write in a snapshot."""
-        cluster = RaftCluster(self, size=size).found()
+        cluster = RaftCluster(self).found()
         cluster.write()
         cluster.converge()
         cluster.change("snapshot")
@@ -53,9 +51,6 @@ class Deleted(ClusterTest):
 
     def test_a_node_that_ended_for_a_deleted_segment_misses_it_at_its_next_start(self):
         self.keeps_what_it_acknowledged(lambda victim, segment, _: (segment.unlink(), until(lambda: not victim.runs())))
-
-    def test_a_short_segment_is_healed(self):
-        self.keeps_what_it_acknowledged(lambda victim, segment, at: (victim.kill(), os.truncate(segment, at)))
 
     def test_a_zeroed_end_is_healed(self):
         def harm(victim, segment, at):

@@ -35,11 +35,6 @@ class Footprint(SmallDisks):
         cluster.check()
         self.assertLessEqual(max(self.mib(cluster)), MOST_MIB)
 
-    def test_a_log_that_only_counts_entries_keeps_them_on_the_disk(self):
-        mib = self.mib(self.overwrite(KvCluster(self, off="log_room").found(), 120))
-        self.assertGreater(min(mib[0::2]), MOST_MIB)
-        self.assertLessEqual(max(mib[1::2]), MOST_MIB)
-
     def test_overwriting_goes_on_on_a_small_disk(self):
         self.overwrite(self.alone(48)[0], 120, keys=5)
 

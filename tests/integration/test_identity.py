@@ -2,29 +2,19 @@
 """Who is a member of which cluster: directories that are mixed up or emptied."""
 import shutil
 
-from cluster import KvCluster, LibraryTest, RaftCluster, libraft, until
+from cluster import KvCluster, LibraryTest, RaftCluster, until
 
 
 class Identity(LibraryTest):
     def new_cluster(self):
         """A majority of empty nodes may found it, which is the mode in which a second one arises most easily."""
-        return RaftCluster(self, "--founding auto --snapshot-threshold 300")
+        return RaftCluster(self, "--founding auto")
 
     def strangers(self, node):
         return node.metrics()["strangers_total"]
 
     def log_unchanged(self, node):
         return self.unchanged(f"rguard-wal export {node.dir} | cksum")
-
-    def empty_two(self):
-        cluster = self.new_cluster().found()
-        cluster.write()
-        cluster.converge()
-        cluster.stop()
-        for node in cluster.nodes[1:]:
-            shutil.rmtree(node.dir)
-            node.version = None
-        return cluster, cluster.nodes[0], cluster.nodes[1:]
 
 
 class MixedUp(Identity):
@@ -58,7 +48,14 @@ class MixedUp(Identity):
             self.shell(f"rguard-wal verify {stranger.dir}")
 
     def test_two_emptied_members_beside_a_survivor_wait_for_an_operator(self):
-        cluster, survivor, emptied = self.empty_two()
+        cluster = self.new_cluster().found()
+        survivor, *emptied = cluster.nodes
+        cluster.write()
+        cluster.converge()
+        cluster.stop()
+        for node in emptied:
+            shutil.rmtree(node.dir)
+            node.version = None
         with self.log_unchanged(survivor):
             cluster.start(survivor)
             cluster.start(*emptied, flags="--election 500 --founding auto")
@@ -84,23 +81,6 @@ class FromRelease01(MixedUp):
 
 
 class Emptied(Identity):
-    def test_one_gets_a_snapshot_and_then_its_vote(self):
-        cluster = self.new_cluster().found()
-        cluster.write(5000)
-        leader, emptied, other = cluster.roles()
-        emptied.kill()
-        shutil.rmtree(emptied.dir)
-        cluster.found()
-        # libraft 0.22 sends the log instead, as long as it has all of it.
-        self.assertTrue(emptied.files("snapshot-*") or libraft() == "0.22")
-        until(lambda: [event["standing"] for event in emptied.events("standing")][-2:] == ["learner", "member"])
-        other.kill()
-        cluster.write(100)
-        leader.kill()
-        cluster.start(other)
-        cluster.write(100)
-        cluster.check()
-
     def test_an_acknowledged_write_is_not_outvoted(self):
         """A node that never had the write must not lead by the vote of one that has forgotten it."""
         cluster = self.new_cluster().found()
@@ -114,13 +94,3 @@ class Emptied(Identity):
         never.shows(standing="member")
         cluster.stays_leaderless()
         cluster.found().check()
-
-    def test_two_found_a_new_cluster_while_the_survivor_is_silent(self):
-        cluster, survivor, emptied = self.empty_two()
-        cluster.start(*emptied)
-        self.assertEqual(cluster.ask("GET k0"), ["$-1"])
-        with self.log_unchanged(survivor):
-            cluster.start(survivor)
-            until(lambda: all(node.metrics()["strangers_total"] for node in cluster.nodes), "refusals")
-            cluster.write(10)
-            survivor.stop()

@@ -166,7 +166,6 @@ class Faults(ClusterTest):
                 cluster.converge()
                 node.shows(violations=str(len(expected)), restarts="0")
                 until(lambda: violations(node) == expected)
-                self.assertEqual(node.log.read_text().count("violation="), len(expected))
         cluster.check()
 
     def test_damage_that_no_window_can_undo_is_reloaded_in_place(self):

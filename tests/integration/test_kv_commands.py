@@ -3,7 +3,6 @@
 import binascii
 import os
 import shutil
-from pathlib import Path
 
 from cluster import NO_WATCHDOG, TypedClusterTest, until
 
@@ -187,11 +186,7 @@ class Cluster(TypedClusterTest):
 
     def gets_snapshots(self):
         """libraft 0.22 sends the log instead, as long as it has all of it."""
-        return "libraft.so.0" not in Path(f"/proc/{self.nodes[0].process.pid}/maps").read_text()
-
-    def level(self):
-        clients = list(map(self.connect, self.nodes))
-        until(lambda: len({(client.info("digest"), client.info("applied_index")) for client in clients}) == 1)
+        return "libraft.so.0" not in self.nodes[0].proc("maps").read_text()
 
     def test_what_a_new_leader_must_not_undo(self):
         first = self.cluster(offs=["kv_sweep"] * 3)
@@ -215,17 +210,17 @@ class Cluster(TypedClusterTest):
             for _ in range(60):
                 client("INCR stays")
             self.start(node, flags)
-            self.level()
+            self.members.converge()
             if self.gets_snapshots():
                 self.assertIn("receiving the snapshot", node.log.read_text())
             self.arm(node, "kv/clock", "return")
             client = self.lead(node)
             until(lambda: client("DBSIZE") == 1)
             self.arm(node, "kv/clock", "off")
-        self.level()
+        self.members.converge()
 
     def test_slow_reads_in_a_pipeline_let_the_loop_run(self):
-        leader = self.cluster(["--election 1000"] * 3)
+        leader = self.cluster()
         client = self.connect(leader)
         self.arm(leader, "kv/read", "sleep(11)")
         self.assertEqual(client.all("SET a 1", *["GET a"] * 9, "DEL a"), ["+OK", *[b"1"] * 9, 1])
@@ -272,13 +267,13 @@ class Cluster(TypedClusterTest):
         self.assertEqual(client("INCRBYFLOAT f 1.5"), b"1.5")
         steps = "INCR n", *["STRLEN k"] * 40, "INCR n"
         reply = client.all("SETRANGE k 2000000 x", "MULTI", *steps, "EXEC")[-1]
-        self.level()
+        self.members.converge()
         self.assertEqual(client("GET n"), b"1")
         self.assertRegex(reply, "^-EXECABORT .*64 MiB")
         self.nodes[2].stop()
         self.start(self.nodes[2], shy)
         until(lambda: client.exec(*steps)[-1] == 3)
-        self.level()
+        self.members.converge()
 
     def test_an_older_member_is_sent_nothing_new(self):
         shy = "--election 60000"
@@ -291,7 +286,7 @@ class Cluster(TypedClusterTest):
         self.assertEqual(client.all("SET k 1", "MGET k", "DEL k"), ["+OK", [b"1"], 1])
         old.stop()
         self.start(old, shy)
-        self.level()
+        self.members.converge()
         old.stop()
         self.assertEqual(client("SET k 1 EX 900"), "+OK")
         self.start(old, shy, "kv_version")

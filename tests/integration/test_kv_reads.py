@@ -6,8 +6,8 @@ from cluster import TypedClusterTest, until
 
 
 class Reads(TypedClusterTest):
-    def connections(self, flags="", off=""):
-        leader = self.cluster([flags] * 3, [off] * 3)
+    def connections(self, off=""):
+        leader = self.cluster(offs=[off] * 3)
         followers = [node for node in self.nodes if node is not leader]
         writer, reader = self.connect(leader), self.connect(followers[0])
         self.assertEqual(reader("READONLY"), "+OK")
@@ -15,7 +15,7 @@ class Reads(TypedClusterTest):
         return leader, followers, writer, reader
 
     def test_reads_see_every_write_and_add_no_entry(self):
-        leader, followers, writer, reader = self.connections("--election 1000")
+        leader, followers, writer, reader = self.connections()
         for i in range(100):
             self.assertEqual(writer(f"SET a {i}"), "+OK")
             self.assertEqual(reader("GET a"), b"%d" % i)
@@ -39,19 +39,19 @@ class Reads(TypedClusterTest):
         self.assertEqual([reader("GET a"), writer("GET a")], [moved, b"1"])
 
     def test_a_follower_waits_for_the_leader_to_remove_an_expired_key(self):
-        _, _, writer, reader = self.connections("--election 1000")
+        _, _, writer, reader = self.connections()
         for request, present, absent in 3 * [("GET b", b"1", "$-1"), ("KEYS b", [b"b"], [])]:
             self.assertEqual(writer("SET b 1 PX 1"), "+OK")
             self.assertEqual(until(lambda: [reply for reply in reader.all(request) if reply != present]), [absent])
 
     def test_a_follower_omits_keys_that_the_log_shows_to_be_long_expired(self):
-        _, _, writer, reader = self.connections("--election 1000", "kv_sweep")
+        _, _, writer, reader = self.connections(off="kv_sweep")
         writer.all(*(f"SET b{i} 1 PX 1" for i in range(1100)))
         until(lambda: writer("SET a 0 EX 1000") == "+OK" and reader("GET b1099") == "$-1")
         self.assertEqual(reader.all("KEYS *", "DBSIZE"), [[b"a"], 1101])
 
     def test_keys_on_a_follower_shows_one_moment_while_writes_go_on(self):
-        _, _, writer, reader = self.connections("--election 1000")
+        _, _, writer, reader = self.connections()
         writer("MSET m0 1 " + " ".join(f"k{i} 1" for i in range(30000)))
         for i in range(20):
             reader.send("KEYS m*")

@@ -12,7 +12,7 @@ import random
 import signal
 import unittest
 
-from cluster import ClusterTest, RaftCluster, in_threads, until
+from cluster import ClusterTest, RaftCluster, in_threads, lengthy, until
 from linear import VALUE, History, Op, Outcome, is_linearizable
 
 SEED = int(os.environ.get("RGUARD_TEST_SEED", "20260101"), 0)
@@ -125,5 +125,6 @@ class InMemory(ClusterTest):
             history.check_applied(self.applied_by(node))
 
 
+@lengthy
 class OnDisk(InMemory):
     KIND = "concurrent"

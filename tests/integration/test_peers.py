@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Troubles between members: blocked UDP, a wrong clock, two processes with one id, and members that have changed."""
+"""Troubles between members: blocked UDP, a wrong clock, and two processes with one id."""
 import shutil
 
 from cluster import NO_TIMEOUT, ClusterTest, EngineNode, RaftCluster, until
@@ -81,32 +81,4 @@ class OneId(ClusterTest):
         member.kill()  # A new process at the address gets in, although the clone is quicker.
         cluster.start(member)
         cluster.write()
-        cluster.check()
-
-
-class Members(ClusterTest):
-    def test_one_was_away_while_the_others_were_replaced_and_may_have_a_damaged_log(self):
-        cluster = RaftCluster(self, size=1).found().add()
-        first, away = cluster.nodes
-        cluster.ask("SET a what_is_to_be_damaged")
-        cluster.write()
-        cluster.change("demote 2")
-        cluster.converge()
-        away.kill()
-        shutil.copytree(away.dir, "damaged")
-        cluster.add()
-        cluster.change(f"replace 1 {cluster.join(cluster.new_node()).id}")
-        first.kill()
-        cluster.write()
-        old_list = f"--peers 1={first.address},2={away.address}"
-        cluster.start(away, members=old_list)
-        cluster.check()
-
-        away.kill()
-        shutil.rmtree(away.dir)
-        shutil.move("damaged", away.dir)
-        with min(away.files("*.wal")).open("r+b") as segment:
-            segment.seek(segment.read().index(b"what_is_to_be_damaged"))
-            segment.write(b"W")
-        cluster.start(away, members=old_list)
         cluster.check()

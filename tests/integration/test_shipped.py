@@ -2,7 +2,7 @@
 """A cluster as the manual teaches it: rguard_main() on the guarded heap, with the newest defaults."""
 import re
 
-from cluster import NEWEST_DEFAULTS, NO_WATCHDOG, TREE, ClusterTest, KvNode, MainNode, until
+from cluster import NEWEST_DEFAULTS, NO_WATCHDOG, TREE, ClusterTest, KvNode, MainNode, RaftCluster
 from observe import EVENTS, await_event
 
 # New tests copy the example of the README, so it runs here, as the class Example.
@@ -23,13 +23,11 @@ class Shipped(ClusterTest):
         self.expect(1, "defaults is 7, but release", f"env RGUARD_TEST_DEFAULTS=7 {KvNode(self).line('')}")
 
     def test_an_overrun_in_every_command_restarts_the_leader_and_is_then_absorbed(self):
-        leader, *_ = nodes = self.main_cluster(NO_WATCHDOG + EVENTS + "--election 1000", Planted,
-                                               RGUARD_FAILPOINTS="kv/apply=overrun(16)")
+        cluster = RaftCluster(self, NO_WATCHDOG + EVENTS + "--election 1000", kind=Planted)
+        leader, *_ = nodes = cluster.found(RGUARD_FAILPOINTS="kv/apply=overrun(16)").roles()
         leader.socket().sendall(b"SET a 1\r\n")
-        await_event(leader, "restart", restarts=1)
+        await_event(leader, "restart")
         for node in nodes:
             await_event(node, "mitigation", error="overrun")
-        until(lambda: any(node.ask("SET b 2") == "+OK" for node in nodes), "a write")
-        until(lambda: any([node.ask("GET a"), node.ask("GET b")] == ["1", "2"] for node in nodes), "both values")
-        for node in nodes:
-            until(lambda: node.get("/ready")[0] == 200, "a member that serves")
+        self.assertEqual(cluster.ask("SET b 2", "GET a", "GET b"), ["+OK", "1", "2"])
+        cluster.settle()

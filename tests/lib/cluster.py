@@ -60,6 +60,9 @@ NO_WATCHDOG = "--watch off "  # A busy machine is no reason for a new leader.
 # With this timeout nobody campaigns by itself. A cluster that has it begins with one node, and grows by add().
 NO_TIMEOUT = "--election 600000 "
 
+# This marks a case or a class for which a brief run has no time.
+lengthy = unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF") == "1", "runs only with .ci/run --all")
+
 
 def until(condition, what="a condition", seconds=PATIENCE, ignoring=ConnectionError, pause=0.01):
     """Returns the first true result of condition(). A TimeoutError shows the logs in the current folder."""
@@ -624,8 +627,10 @@ class TypedClusterTest(ClusterTest):
         return self.connect(self.node)
 
     def cluster(self, flags=("", "", ""), offs=("", "", "")):
-        """Starts `self.nodes`, each with its own flags and switches, and returns the leader."""
-        self.members = RaftCluster(self, NO_WATCHDOG, kind=KvNode)
+        """Starts `self.nodes`, each with its own flags and switches, and returns the leader.
+
+        These tests stay connected to it, so the election timeout outlasts the pauses of a busy machine."""
+        self.members = RaftCluster(self, NO_WATCHDOG + "--election 1000", kind=KvNode)
         self.nodes = self.members.nodes
         for arguments in zip(self.nodes, flags, offs):
             self.start(*arguments)

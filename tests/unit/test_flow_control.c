@@ -221,6 +221,7 @@ static bool reaches_a_follower_that_acknowledges_nothing(void)
 
 TEST_WITH(test_the_window_reopens_without_acknowledgements, NULL, teardown)
 {
+    /* The switch is "flow_probe". */
     assert_true(reaches_a_follower_that_acknowledges_nothing());
 }
 
