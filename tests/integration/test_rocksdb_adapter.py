@@ -136,7 +136,7 @@ class Alone(ClusterTest):
             for line in f"W put {family} a healthy", FILLER, FILLER:
                 node.answer(line)
             until(lambda: figure(node, "tables"), "a flush")
-            path, = holders()
+            path, = until(holders, ignoring=FileNotFoundError)
             if is_compacted:
                 node.answer("R compact 0 - -")
                 until(lambda: not path.exists(), "the compaction")
