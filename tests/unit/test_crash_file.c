@@ -5,7 +5,7 @@
 
 #include <pthread.h>
 
-enum way { ABORT, NULL_READ, BELOW_NULL_READ, WILD_READ, TRAP, ON_PURPOSE, WAYS };
+enum way { ABORT, NULL_READ, BELOW_NULL_READ, WILD_READ, BAD_INSTRUCTION, ON_PURPOSE, WAYS };
 enum place { OUTSIDE, APPLY, REPLAY, PREFETCH, BESIDE_APPLY, SAVE, LOAD, LOAD_AGAIN, OPEN, PLACES };
 enum { ENTRY = 7, SNAPSHOT = 5, SENDER = 3 };
 
@@ -29,8 +29,8 @@ __attribute__((no_sanitize("address", "undefined", "thread"))) static void *faul
         [NULL_READ] = 65535, [BELOW_NULL_READ] = (uintptr_t)-8, [WILD_READ] = 65536};
     if (now.way == ABORT) {
         abort();
-    } else if (now.way == TRAP) {
-        __builtin_trap();
+    } else if (now.way == BAD_INSTRUCTION) {
+        __asm__ volatile(".long 0x0b0f"); /* This is undefined on x86-64 and on arm64. */
     } else if (now.way == ON_PURPOSE) {
         rguard__abort_on_purpose();
     }
@@ -73,17 +73,18 @@ static void run_and_fault(void *dir)
 /* Lets a child process fail as @c says, and returns the record that it has left. */
 static struct rguard__crash crash_of(struct crash_case c)
 {
-    char path[sizeof stored.dir + 8], said[4096];
+    char dir[128], path[sizeof dir + 8], said[4096];
     struct rguard__crash crash;
     now = c;
-    snprintf(path, sizeof path, "%s/crash", stored.dir);
-    assert_true(WIFSIGNALED(forked(run_and_fault, stored.dir, said, sizeof said)));
+    sh_make_dir(dir, sizeof dir);
+    snprintf(path, sizeof path, "%s/crash", dir);
+    assert_true(WIFSIGNALED(forked(run_and_fault, dir, said, sizeof said)));
     assert_int_equal(rguard__crash_load(path, &crash), 0);
-    assert_int_equal(unlink(path), 0);
+    assert_int_equal(sh_remove_dir(dir), 0);
     return crash;
 }
 
-TEST_SHELL(a_crash_file_blames_only_the_call_that_has_failed)
+TEST(a_crash_file_blames_only_the_call_that_has_failed)
 {
     static const struct
     {
@@ -100,7 +101,6 @@ TEST_SHELL(a_crash_file_blames_only_the_call_that_has_failed)
         [LOAD] = {RGUARD__CRASH_LOADING, RGUARD__CALLBACK_LOAD},
         [LOAD_AGAIN] = {RGUARD__CRASH_LOADING | RGUARD__CRASH_LOADING_AGAIN, RGUARD__CALLBACK_LOAD},
         [OPEN] = {RGUARD__CRASH_OPENING, RGUARD__CALLBACK_DURABLE}};
-    new_shell(1);
     for (enum place place = OUTSIDE; place < PLACES; place++) {
         const struct rguard__crash crash =
             crash_of((struct crash_case){NULL_READ, place, true, true});
@@ -119,9 +119,8 @@ TEST_SHELL(a_crash_file_blames_only_the_call_that_has_failed)
     }
 }
 
-TEST_SHELL(only_a_fault_that_shows_no_damage_beside_an_intact_heap_excuses_a_database)
+TEST(only_a_fault_that_shows_no_damage_beside_an_intact_heap_excuses_a_database)
 {
-    new_shell(1);
     for (unsigned number = 0; number < ON_PURPOSE * 2 * 2 * 2; number++) {
         unsigned n = number;
         struct crash_case c = {.way = digit(&n, ON_PURPOSE)};
