@@ -15,8 +15,6 @@
 #include "unit.h"
 #include "wal/log/log.h"
 
-#define PATIENCE_MS 20000
-
 static bool is_healed(struct cluster *c)
 {
     for (unsigned i = 0; i < c->n; i++) {
@@ -344,13 +342,22 @@ TEST(test_a_snapshot_makes_up_for_a_lost_segment)
 
 /* ---- re-sync --------------------------------------------------------------------------------- */
 
+/* Starts three nodes whose logs no longer begin at 1, so that each depends on its snapshots. */
+static void start_with_cut_logs(struct cluster *c)
+{
+    start(c, 8);
+    for (unsigned i = 0; i < c->n; i++) {
+        AWAIT(c, (write_singly(c, 1), rguard_wal_first_index(c->nodes[i].rep->node.wal) > 1));
+    }
+}
+
 TEST(test_an_unrepairable_log_waits_for_a_leader)
 {
     static const char *const harms[] = {"rm meta", "rm meta && " SPOIL("snapshot-*"),
                                         "rm meta 0*.wal", "rm 0*.wal"};
     struct cluster c;
     char page[32768];
-    start(&c, 8);
+    start_with_cut_logs(&c);
     const char *dir = c.nodes[0].dir;
     c.spare = 3; /* no peers are given: what is left of the directory must tell */
     sh_exited(sh_run("echo cut by a person >%s/quarantine-4096", dir), 0);
@@ -390,7 +397,7 @@ static bool all_store_nothing(struct cluster *c)
 TEST(test_nodes_without_snapshots_elect_the_intact_one)
 {
     struct cluster c;
-    start(&c, 8);
+    start_with_cut_logs(&c);
     AWAIT(&c, all_store_nothing(&c));
     const unsigned whole = cluster_await_leader(&c);
     const uint64_t applied = rguard__applied(&c.nodes[whole].raft);
@@ -521,7 +528,7 @@ TEST(test_a_withheld_snapshot_is_renewed)
     cluster_up(&c, 0);
     assert_false(withholds_nothing(&c));
     for (unsigned ms = 0; !cluster_until(&c, withholds_nothing, 100); ms += 100) {
-        assert_true(ms < PATIENCE_MS);
+        assert_true(ms < CLUSTER_PATIENCE_MS);
         write_singly(&c, 1);
     }
     finish(&c);

@@ -66,6 +66,14 @@ static void all_take_writes(void)
     AWAIT(&c, cluster_has_converged(&c));
 }
 
+/* A member ignores a handover that comes before it may campaign, and the leader does not repeat it. */
+static void hand_over_to(unsigned id)
+{
+    all_take_writes();
+    AWAIT(&c, rguard__may_campaign(NODE(id)->rep));
+    must(RGUARD_CHANGE_LEAD, id);
+}
+
 static void join(unsigned id, unsigned via)
 {
     NODE(id)->join = NODE(via)->address;
@@ -79,16 +87,13 @@ static int set_up(void **state)
     (void)state;
     cluster_init(&c, 5);
     c.spare = 2;
-    c.election_ms = 300;
+    /* A change fails if it takes an election timeout, and a member that is silent for so long is not
+     * alive. So the timeout is longer than a busy machine's stalls. */
+    c.election_ms = 2000;
     c.snapshot_threshold = 20;
     c.snapshot_trailing = 5;
-    for (unsigned i = 0; i < 3; i++) {
-        cluster_up(&c, i);
-    }
-    AWAIT(&c, members_are("1 2 3") && cluster_info(&c, 2).cluster != 0);
-    if (leader() != 1) {
-        must(RGUARD_CHANGE_LEAD, 1);
-    }
+    cluster_found(&c);
+    AWAIT(&c, members_are("1 2 3"));
     all_take_writes();
     return 0;
 }
@@ -111,7 +116,7 @@ TEST_WITH(a_node_joins_by_a_follower_and_replaces_the_leader, set_up, tear_down)
     must(RGUARD_CHANGE_ADD, 1); /* it has waited */
     all_take_writes();
     must(RGUARD_CHANGE_PROMOTE, 1);
-    must(RGUARD_CHANGE_LEAD, 1);
+    hand_over_to(1);
     assert_int_equal(leader(), 1);
     assert_int_equal(NODE(4)->removals, 0);
 }
@@ -160,7 +165,7 @@ TEST_WITH(a_member_moves_and_finds_a_leader_that_it_never_knew, set_up, tear_dow
     must(RGUARD_CHANGE_MOVE, 3);
     join(4, 1);
     must(RGUARD_CHANGE_PROMOTE, 4);
-    must(RGUARD_CHANGE_LEAD, 4);
+    hand_over_to(4);
     NODE(3)->join = NODE(2)->address;
     cluster_up(&c, 2);
     all_take_writes();
@@ -175,13 +180,14 @@ TEST_WITH(a_leader_that_has_moved_is_found, set_up, tear_down)
     cluster_down(&c, 2);
     AWAIT(&c, members_are("1 2 3s- 4")); /* A slow close can make node 2 seem silent too. */
     assert_int_equal(change(RGUARD_CHANGE_MOVE, 4, 0, NODE(5)->address), 0);
-    cluster_run(&c,
-                3 * c.election_ms); /* it calls for votes from where it was, and hears nothing */
+    AWAIT(&c, members_are("1 2 3s- 4-"));
+    cluster_campaign(&c, 3); /* It calls for votes from where it was, and hears nothing. */
+    cluster_run(&c, 10 * c.heartbeat_ms);
     assert_int_equal(change(RGUARD_CHANGE_REMOVE, 2, 0, NULL), RGUARD_EREFUSED);
     cluster_down(&c, 3);
     memcpy(NODE(4)->address, NODE(5)->address, sizeof NODE(4)->address);
     cluster_up(&c, 3);
-    must(RGUARD_CHANGE_LEAD, 4);
+    hand_over_to(4);
     cluster_up(&c, 2);
     all_take_writes();
 }
@@ -201,9 +207,7 @@ TEST_WITH(the_next_leader_finishes_a_replacement, set_up, tear_down)
 {
     join(4, 1);
     AWAIT(&c, begin(RGUARD_CHANGE_REPLACE, 3, 4, NULL) == 0);
-    while (!rguard__conf_votes(&NODE(1)->raft.configuration, 4)) {
-        uv_run(&c.loop, UV_RUN_NOWAIT);
-    }
+    AWAIT(&c, rguard__conf_votes(&NODE(1)->raft.configuration, 4));
     cluster_down(&c, 0);
     assert_int_equal(outcome, RGUARD_ELOST);
     AWAIT(&c, members_are("1- 2 4") && NODE(3)->removals == 1);

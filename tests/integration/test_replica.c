@@ -90,23 +90,17 @@ static void read_when_cancelled(void *user, int status, void *result, uint64_t i
     }
 }
 
-/* The only voter may commit a command before it has closed. Such a round shows nothing. */
+/* Without its followers the leader cannot commit the commands before it has closed. */
 TEST_WITH(test_damage_is_met_while_closing, NULL, tear_down)
 {
-    for (unsigned round = 0; round < 10; round++) {
-        start_all(&cluster, 1);
-        assert_int_equal(cluster_write(&cluster, 20, 1), 20);
-        assert_int_equal(cluster_propose(&cluster, 0, 3, 1, read_when_cancelled, &cluster), 3);
-        cluster_down(&cluster, 0);
-        const bool all_cancelled = cluster.lost == 3;
-        const int read_status = cluster.read_status;
-        tear_down(NULL);
-        if (all_cancelled) {
-            assert_int_equal(read_status, RGUARD_EVIOLATION);
-            return;
-        }
-    }
-    fail_msg("no close has cancelled all three commands");
+    start_three(CLUSTER_NEVER_MS);
+    assert_int_equal(cluster_write(&cluster, 20, 1), 20);
+    cluster_down(&cluster, 1);
+    cluster_down(&cluster, 2);
+    assert_int_equal(cluster_propose(&cluster, 0, 3, 1, read_when_cancelled, &cluster), 3);
+    cluster_down(&cluster, 0);
+    assert_int_equal(cluster.lost, 3);
+    assert_int_equal(cluster.read_status, RGUARD_EVIOLATION);
 }
 
 static unsigned old_leader;

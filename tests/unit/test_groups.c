@@ -279,13 +279,21 @@ static bool has_file(const struct test_node *m, const char *name)
     return access(path, F_OK) == 0;
 }
 
+static uint64_t last_segment(const struct test_node *m)
+{
+    return m->host->node.wal->last.segment;
+}
+
 /* Group 2 is idle, so all its entries lie in the segment that is deleted. */
 TEST_WITH(test_a_deleted_segment_is_made_good_by_the_scrub_and_at_the_start, set_up, tear_down)
 {
     found(2);
     UNTIL(try_to_set(2, 9));
-    for (struct test_node *m = machines; m < machines + 2; m++) {
-        UNTIL(try_to_set(1, 7) && m->host->node.wal->last.segment >= 2);
+    /* The two keep in step. One that ran ahead would free its first segment by itself. */
+    for (uint64_t value = 1; last_segment(&machines[0]) < 2 || last_segment(&machines[1]) < 2;
+         value++) {
+        UNTIL(try_to_set(1, value));
+        UNTIL(info(&machines[0], 1).digest == value && info(&machines[1], 1).digest == value);
     }
     UNTIL(all_quiesced());
     sh_exited(sh_run("rm %s/log/*01.wal", machines[0].dir), 0);
@@ -382,6 +390,11 @@ static void rot(const struct test_node *m, uint64_t value)
     close(fd);
 }
 
+static bool has_dropped(const struct test_node *m, uint64_t index)
+{
+    return rguard_wal_first_index(m->groups[1].rep->node.wal) > index;
+}
+
 /* The re-sync leaves the founder with a log in which it is the only member. The others stand still
  * from then on, so that it is opened again in that state. */
 TEST_WITH(test_a_resync_may_cut_the_log_back_to_a_lone_founder, set_up, tear_down)
@@ -391,6 +404,7 @@ TEST_WITH(test_a_resync_may_cut_the_log_back_to_a_lone_founder, set_up, tear_dow
     struct rguard_replica_options o = {.group = 1, .peers = founders, .n_peers = 1};
     open_replica(m, o);
     UNTIL(try_to_set(1, value));
+    const uint64_t rotten = info(m, 1).applied_index;
     for (struct test_node *other = m + 1; other < machines + FOUNDERS; other++) {
         open_replica(other, (struct rguard_replica_options){.group = 1, .join = m->address});
         UNTIL(try_to_add(other));
@@ -398,9 +412,8 @@ TEST_WITH(test_a_resync_may_cut_the_log_back_to_a_lone_founder, set_up, tear_dow
     UNTIL(all_quiesced());
     close_host(m);
     rot(m, value);
-    for (uint64_t i = 1; i <= 40; i++) {
-        UNTIL(try_to_set(1, i));
-    }
+    /* A peer that still had the entry would repair it, and there would be no re-sync. */
+    UNTIL(try_to_set(1, 40) && has_dropped(&m[1], rotten) && has_dropped(&m[2], rotten));
     open_host(m);
     open_replica(m, o);
     UNTIL(has_file(m, "groups/1/quarantine-1"));
