@@ -4,6 +4,7 @@
 #include <dlfcn.h>
 #include <err.h>
 #include <errno.h>
+#include <pthread.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,6 +18,8 @@
 #define WORK_NS     2000000u
 #define REST_US     18000u
 #define BLOCK_BYTES 64u
+/* A way with this prefix happens on a new thread, for which the callback waits. */
+#define WORKER "worker_"
 
 uint64_t rguard__test_slow_ms = 3000;
 
@@ -76,6 +79,12 @@ static void trap(void)
 static void call_exit(void)
 {
     exit(EXIT_FAILURE);
+}
+
+/* A supervisor does not restart a process that ends with this status. */
+static void exit_for_good(void)
+{
+    exit(EX_SOFTWARE);
 }
 
 static void kill_process(void)
@@ -173,6 +182,32 @@ static void hang(void)
     }
 }
 
+/* ---- on a worker ----------------------------------------------------------------------------- */
+
+struct task
+{
+    const char *callback, *way;
+    int error;
+};
+
+static void *run_task(void *task)
+{
+    struct task *t = task;
+    t->error = rguard__test_fail(t->callback, t->way);
+    return NULL;
+}
+
+static int fail_on_worker(const char *callback, const char *way)
+{
+    struct task task = {callback, way, 0};
+    pthread_t thread;
+    if (pthread_create(&thread, NULL, run_task, &task) != 0) {
+        errx(EX_OSERR, "raftlog/engine/%s: no thread can be started", callback);
+    }
+    (void)pthread_join(thread, NULL);
+    return task.error;
+}
+
 /* ---- the table ------------------------------------------------------------------------------- */
 
 int rguard__test_fail(const char *callback, const char *way)
@@ -194,6 +229,7 @@ int rguard__test_fail(const char *callback, const char *way)
         {"trap", trap, 0},
         {"abort", abort, 0},
         {"exit", call_exit, 0},
+        {"exit70", exit_for_good, 0},
         {"kill", kill_process, 0},
         {"throw", throw_exception, 0},
         {"huge", allocate_too_much, 0},
@@ -204,6 +240,9 @@ int rguard__test_fail(const char *callback, const char *way)
         {"spin", spin, 0},
         {"hang", hang, 0},
     };
+    if (strncmp(way, WORKER, strlen(WORKER)) == 0) {
+        return fail_on_worker(callback, way + strlen(WORKER));
+    }
     for (size_t i = 0; i < sizeof ways / sizeof *ways; i++) {
         if (strcmp(way, ways[i].name) != 0) {
             continue;
