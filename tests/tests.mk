@@ -72,7 +72,7 @@ $(call program,table-node,tests/integration/front_end.c tests/integration/table_
 $(patsubst %,$(B)/tests/integration/test_%,links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
-$(B)/tests/integration/test_release $(B)/tests/integration/test_blocked_retries: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_release $(B)/tests/integration/test_remedies: | $(B)/librguard-heap.so
 $(B)/tests/integration/test_release $(B)/tests/integration/test_upgrade_rocksdb: | $(call have,rocksdb/c.h,$(B)/bin/example-rocksdb $(B)/bin/rocksdb-ledger)
 
 # The programs of earlier releases load the shared library that has the test switches.
@@ -93,7 +93,7 @@ $(PY_TESTS): | $(B)/bin/matrix-engines
 # ---- what a run of the tests builds
 
 # `make test` runs the unit tests and these, which try each main promise on a real cluster.
-QUICK    := shipped replica linear restart tolerate reject warnings disk_repair members watchdog
+QUICK    := shipped replica linear restart tolerate warnings disk_repair members watchdog
 
 # .ci/run runs every program but these, which only `.ci/run --all` runs.
 # The releases before the last would have to be built for these.
@@ -106,8 +106,8 @@ SELDOM   += chaos_tool converge sanitizers
 SELDOM   += hosts locks rust_and_go systemd
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := sim_stored sim_as_shipped interface_of_0_8 sim_setups sim_schedules sim heap examples_of_0_8 $(OLDER) exit older_blocks chaos_tool converge \
-    wal_oracle main blocked kv_deleted slow_apply manual guard_tools kv_cluster languages test_node sqlite rocksdb \
+LONG     := sim_stored sim_as_shipped failing_entries interface_of_0_8 sim_setups sim_schedules sim heap examples_of_0_8 $(OLDER) exit older_blocks chaos_tool converge \
+    wal_oracle main kv_deleted slow_apply manual guard_tools kv_cluster languages test_node sqlite rocksdb \
     rocksdb_import rocksdb_options rocksdb_upkeep upgrade upgrade_rocksdb release
 
 integration = $(1:%=$(B)/tests/integration/test_%)

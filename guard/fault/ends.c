@@ -2,7 +2,7 @@
 /* Counts the ends of the process in each task of the engine (ends.h). Nothing here allocates, because the
  * call that is being recorded may hold the allocator's lock.
  *
- * Tests: tests/unit/test_ends.c, and tests/integration/test_killed.py. */
+ * Tests: tests/unit/test_ends.c, and tests/integration/test_failing_entries.py. */
 #include "guard/fault/ends.h"
 
 #include "guard/support/testing.h"

@@ -2,8 +2,7 @@
 /* A replicated counter with planted bugs, for test_restart.py and the tests that import it.
  *
  * The commands of front_end.c name a BUG, which strikes in every apply of that entry. "once BUG"
- * strikes only while a file "armed" exists in the node's working directory, and removes it.
- * "while_armed BUG" leaves that file. */
+ * strikes only while a file "armed" exists in the node's working directory, and removes it. */
 #include "front_end.h"
 
 #include <errno.h>
@@ -437,9 +436,6 @@ static int strike(const char *bug)
     if (strncmp(bug, "once ", 5) == 0) {
         return unlinkat(home, "armed", 0) == 0 ? strike(bug + 5) : 0;
     }
-    if (strncmp(bug, "while_armed ", 12) == 0) {
-        return faccessat(home, "armed", F_OK, 0) == 0 ? strike(bug + 12) : 0;
-    }
     IF("wild", store_wildly(NULL))
     IF("smash", smash_stack())
     IF("recurse", recurse("a"))
@@ -451,7 +447,6 @@ static int strike(const char *bug)
     IF("throw", throw_exception())
     IF("vector", overrun_vector(forty))
     IF("spin", spin())
-    IF("sleep", for (;;) pause())
     IF("slow", usleep(300000))
     IF("overrun_slowly", overrun(); outlast_a_sweep())
     IF("overrun_old_slowly", old_block[forty] = 1; outlast_a_sweep())
@@ -459,7 +454,6 @@ static int strike(const char *bug)
     IF("wait", wait_for_go())
     IF("fault_once_and_wait", strike("once wild"); wait_for_go())
     IF("threads", fault_in_threads())
-    IF("threads_if_told", if (faccessat(home, "threads_fault", F_OK, 0) == 0) fault_in_threads())
     IF("throw_once_and_behind", strike("once throw_in_thread"); strike("behind 40"))
     IF("throw_in_thread", throw_in_thread())
     IF("overrun_and_abort", overrun(); abort())
@@ -490,13 +484,12 @@ static int strike(const char *bug)
     IF("break_links", break_links())
     IF("break_new_links", make_links(); break_links())
     IF("keys", load_keys())
-    IF("values", make_values(0, VALUES))
+    IF("values", close(openat(home, "has_values", O_CREAT, 0600)); make_values(0, VALUES))
     IF("few_values", make_values(1, 100))
     IF("overrun_header", memset(header, 'x', forty + 3000))
     IF("moved", write_to_moved(3000))
     IF("moved_far", write_to_moved(9000))
     IF("refuse", return -EIO)
-    IF("refuse_then_crash", return strike("once refuse") != 0 ? -EIO : strike("wild"))
     IF("terminate", ((volatile char *)xmalloc(forty, 0))[forty] = '\0')
 #undef IF
     if (strncmp(bug, "crash ", 6) == 0) { /* Any word may follow, to make the bytes differ. */
@@ -582,7 +575,9 @@ static bool is_newest(const char *file)
 static int restore(void *user, const void *data, size_t len)
 {
     void *slot = count;
-    (void)user;
+    if (has("durable") && state->mark.index > 0) {
+        say(user, 0, "the engine discards its database");
+    }
     if (arena != NULL &&
         (rguard_arena_reset(arena) != 0 || rguard_alloc(arena, sizeof *count, &slot) != 0)) {
         return -ENOMEM;
@@ -593,11 +588,8 @@ static int restore(void *user, const void *data, size_t len)
         memcpy(count, data, sizeof *count);
         /* These files make every load give a wrong state, or the next one fail. */
         *count += faccessat(home, "load_errs", F_OK, 0) == 0 ? 1000 : 0;
-        if (unlinkat(home, "load_fails", 0) == 0 || faccessat(home, "load_refuses", F_OK, 0) == 0) {
+        if (unlinkat(home, "load_fails", 0) == 0) {
             return -EINVAL;
-        }
-        if (is_newest("newest_load_crashes")) {
-            abort();
         }
         /* A count above the size of the file "unsupported" stands for a newer format. */
         struct stat known;
@@ -609,7 +601,8 @@ static int restore(void *user, const void *data, size_t len)
             return -ENOMEM;
         }
     }
-    if (has("values") && len > 0) {
+    /* A snapshot has only the count. One may be taken at any time, as after an entry that a busy machine has slowed. */
+    if ((has("values") || faccessat(home, "has_values", F_OK, 0) == 0) && len > 0) {
         make_values(0, VALUES);
     }
     if (has("load_overruns") && len > 0) {
@@ -676,7 +669,7 @@ static void configure(struct rguard_replica_options *o)
     static struct rguard_engine engine;
     engine = make_engine();
     o->engine = &engine;
-    o->election_ms = 500;
+    o->election_ms = has("short_elections") ? 60 : 500;
     o->heartbeat_ms = 20;
     o->snapshot_threshold = has("snapshots") ? 1 : 0;
     o->snapshot_trailing = has("short_log");

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The only replica that gets past an entry is wrong. The others must not get its error with its state."""
-from cluster import free_port, until
+from cluster import free_port
+from observe import await_event
 import test_tolerate
 from test_restart import HEAP, Engine
 
@@ -18,18 +19,14 @@ class Donor(test_tolerate.Buggy):
         nodes[0].arm()
         self.propose(nodes, "wild")
         for node in nodes[1:]:
-            until(lambda: node.info()["state"] == "serving" and "has a member's state" in node.said())
+            await_event(node, "filled")
+            node.shows(state="serving")
         return [node.info()["count"] - before for node in nodes[1:]], nodes[0]
 
     def test_a_replay_removes_the_error(self):
         for words in "", "durable":
             with self.subTest(words):
-                counts, donor = self.counts(words)
-                self.assertEqual(counts, [1, 1])
-                self.assertIn("one of the two was wrong", donor.said())
-
-    def test_without_the_rule_the_error_spreads(self):
-        self.assertEqual(self.counts("", "computed_twice")[0], [1001, 1001])
+                self.assertEqual(self.counts(words)[0], [1, 1])
 
     def test_an_engine_without_a_digest_is_computed_anew_once(self):
         counts, donor = self.counts("no_digest")

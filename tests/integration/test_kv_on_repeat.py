@@ -66,25 +66,3 @@ class OnRepeat(TypedClusterTest):
             self.assertEqual(client.reply(), 0)
             return waits
         until(slowed)  # On a busy machine the pause may be over before it is seen.
-
-    def test_an_overrun_under_heavy_load_is_tolerated(self):
-        """A fast machine samples guard pages by then, so a canary finds the first overrun."""
-        client = self.alone(QUICK)
-        self.arm(self.node, "kv/apply", "overrun(16)[index>=50000]")
-        client.sock.sendall(b"".join(b"SET %d value\r\n" % (n % 9000) for n in range(50100)))
-        other = self.connect(self.node)
-        until(lambda: other.info("mitigations") != "0")
-        until(lambda: other("SET 8999 again") == "+OK")
-        self.assertEqual(other.all("DBSIZE", "GET 8999"), [9000, b"again"])
-
-    def test_clients_of_a_cluster_that_tolerates_a_bug(self):
-        leader = self.cluster(["--engine arena", "--engine lmdb", ""])
-        client, reader = self.connect(leader), self.connect(leader)
-        until(lambda: client("SET a old") == "+OK")
-        self.plant(self.nodes, client, "kv/apply", "overrun(16)")
-        client.send("GETSET a new")
-        seen = set(reader.all(*["GET a"] * 200))
-        self.assertRegex(str(client.reply()), "^b'old'|^-UNKNOWN")
-        for reply in seen - {b"old", b"new"}:
-            self.assertRegex(reply, "^-MOVED|^-CLUSTERDOWN")
-        until(lambda: self.leader().ask("GET a") == "new")

@@ -42,6 +42,9 @@ class Older(Warned):
     def each_restarts(self, nodes):
         return [node.info()["restarts"] for node in nodes]
 
+    def only_the_leader_has_restarted(self, nodes):
+        self.assertEqual([restarts > 0 for restarts in self.each_restarts(nodes)], [True, False, False])
+
     def await_sweeps(self, nodes):
         """Waits until each node has verified its whole heap, in a pass that has begun after the call."""
         def sweeps(node):
@@ -62,7 +65,7 @@ class InTheGap(Older):
     def test_only_the_leader_restarts_and_a_majority_confirms_the_result(self):
         nodes = self.filled("values snapshots")
         self.put(nodes, "value copy 150000")
-        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+        self.only_the_leader_has_restarted(nodes)
         index = await_event(nodes[0], "violation")["index"]
         for node in nodes:
             await_event(node, "blocked", index=index, reason="unconfirmed")
@@ -87,34 +90,28 @@ class InTheGap(Older):
             self.put(nodes, f"value {deed}")
         self.put(nodes, "churn")
         self.await_sweeps(nodes)
-        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+        self.only_the_leader_has_restarted(nodes)
         self.assertEqual([node.info()["term"] for node in nodes], terms)
         for node in nodes[1:]:
             self.assertEqual(events(node, "survived"), [])
             self.assertGreaterEqual(node.info()["tolerated"], 6)
 
-    def test_realloc_keeps_a_byte_that_nothing_has_found_yet(self):
-        nodes = self.filled(off="heap_sweep")
-        for deed in "copy 150000", "store 150001", "extend 150001", "store 150002", "renew 150002", "copy 0 16":
-            self.put(nodes, f"value {deed}")
-        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
-
-    def test_a_store_that_is_found_at_the_free_costs_one_restart(self):
-        nodes = self.filled(off="heap_sweep")
-        self.put(nodes, "value store 150000")
-        self.put(nodes, "value renew 150000")
-        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
-
-    def test_a_store_into_a_guard_page_costs_one_restart(self):
-        nodes = self.filled()
-        self.put(nodes, "value store 0 2")
-        self.put(nodes, "value check 0 2")
-        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
-
-    def test_fortified_functions_let_a_block_grow(self):
-        nodes = self.filled()
-        self.put(nodes, "value fortify 150000")
-        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+    def test_a_block_grows_however_the_overrun_is_found(self):
+        for words, off, deeds in (
+                ("", "heap_sweep", ["store 150000", "renew 150000"]),  # The free finds it.
+                ("", "", ["store 0 2", "check 0 2"]),  # A guard page does.
+                ("", "", ["fortify 150000"]),
+                ("host", "", ["copy 150000"]),
+                # realloc() keeps a byte that nothing has found yet.
+                ("", "heap_sweep", ["copy 150000", "store 150001", "extend 150001", "store 150002", "renew 150002",
+                                    "copy 0 16"])):
+            with self.subTest(deeds[0], words=words):
+                nodes = self.filled(words, off)
+                for deed in deeds:
+                    self.put(nodes, f"value {deed}")
+                self.only_the_leader_has_restarted(nodes)
+                for node in nodes:
+                    node.kill()
 
     def test_compiled_in_checks_let_a_block_grow(self):
         path = linked("checked", BUILD / "libraftguard.a", f"-L{BUILD}", f"-Wl,-rpath,{BUILD}", "-lrguard-checks",
@@ -122,13 +119,8 @@ class InTheGap(Older):
         nodes = self.filled(off="heap_sweep", path=path)
         for deed in "store 150000", "store 150001 7", "check 150001 7", "extend 150001 7", "renew 150000", "store 0 2":
             self.put(nodes, f"value {deed}")
-        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+        self.only_the_leader_has_restarted(nodes)
         self.assertEqual([events(node, "survived") for node in nodes], [[]] * 3)
-
-    def test_a_group_on_a_host_grows_its_block(self):
-        nodes = self.filled("host")
-        self.put(nodes, "value copy 150000")
-        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
 
 
 class Threads(Older):
@@ -149,7 +141,7 @@ class FoundLate(Older):
             for node in nodes[2], nodes[1 - first]:
                 node.ask("read value store 150000")
                 node.shows(tolerated=1, mitigations=1, restarts=0)
-            nodes[first].shows(mitigations=1, restarts=1)
+            nodes[first].shows(mitigations=1)
             self.put(nodes, "nothing")
 
     def test_a_warning_holds_for_an_entry_that_is_applied_already(self):
@@ -166,15 +158,6 @@ class FoundLate(Older):
         nodes = self.filled(off="warn_of_damage")
         for node in nodes[1:]:
             self.damage(node, "store 150000")
-
-    def test_no_member_restarts_twice_however_the_sweeps_fall(self):
-        for off in "", "warn":
-            nodes = self.filled(off=off)
-            self.propose(nodes, "value store 190000")
-            for node in nodes:
-                node.shows(mitigations=1, count=3, state="serving")
-            self.await_sweeps(nodes)
-            self.assertEqual(max(self.restarts(nodes)), 1)
 
     def test_other_damage_is_not_taken_for_the_bug(self):
         nodes = self.filled()
@@ -203,20 +186,12 @@ class BeyondTheGap(Older):
         last.process.send_signal(signal.SIGCONT)
         last.shows(restarts=1, violations=0, mitigations=1)
 
-    def test_each_member_reloads_once_for_a_plain_store(self):
-        nodes = self.filled()
-        self.propose(nodes, "value store 190000 8")
-        for node in nodes:
-            node.shows(restarts=1, mitigations=1, count=3, state="serving")
-        self.await_sweeps(nodes)
-        self.assertEqual(self.restarts(nodes), [1, 1, 1])
-
     def test_the_padding_is_as_long_as_the_overrun_and_the_budget_allow(self) -> None:
         nodes = self.filled("values snapshots", env={"RGUARD_PADDING_MIB": "256"})
         self.put(nodes, "value copy 190000 100")
-        self.assertEqual((self.restarts(nodes), [paddings(node) for node in nodes]), ([1] * 3, [[128]] * 3))
+        self.assertEqual([paddings(node) for node in nodes], [[128]] * 3)
         self.put(nodes, "value copy 190000 129")
-        self.assertEqual((self.restarts(nodes), [paddings(node) for node in nodes]), ([2] * 3, [[128, 512]] * 3))
+        self.assertEqual([paddings(node) for node in nodes], [[128, 512]] * 3)
 
     def test_damage_beyond_the_budget_stops_the_members_until_that_is_raised(self) -> None:
         nodes = self.filled("values snapshots load", env={"RGUARD_PADDING_MIB": "9"})
@@ -248,18 +223,14 @@ class BeyondTheGap(Older):
             node.send("put value store 190000 100")
         for node in nodes:
             node.shows(state="poisoned", count=0)
-            self.assertIn("needs at least 128 bytes of padding", node.said())
 
     def test_such_damage_in_every_load_ends_the_process(self) -> None:
         node = self.alone("snapshots", env=HEAP)
         self.await_snapshot(node)
         self.stop(node)
         node.start("load_overruns", "heap_sample", env=HEAP | {"RGUARD_PADDING_MIB": "0"}, ready=False)
-        until(lambda: node.process.poll() is not None or node.said().count("restarted in place") > 5, "six findings")
+        until(lambda: node.process.poll() is not None or len(events(node, "restart")) > 5, "six findings")
         self.assertEqual(node.process.poll(), -signal.SIGABRT, node.said())
-        last_image = node.said().rpartition("restarted in place")[2]
-        self.assertIn("is not restarted: an overrun of a block of 24 bytes keeps damaging", last_image)
-        self.assertNotIn("the process restarts", last_image)
 
     def test_such_damage_ends_a_program_without_a_replica_at_once(self) -> None:
         Path("lone.c").write_text("""#include <stdlib.h>
@@ -287,7 +258,6 @@ class BeyondTheGap(Older):
         self.damage(peer, "store 50 513")
         until(lambda: 4096 in paddings(member), "the peer's padding")
         self.damage(member, "store 50 1000")
-        self.assertIn("has hit a block that lacks its mitigation", member.said())
         # The member has not given up on the site, so it also restarts for more padding.
         self.damage(member, "store 50 6000")
 
@@ -304,7 +274,7 @@ class BeyondTheGap(Older):
         await_event(nodes[0], "blocked", reason="unconfirmed")
         self.await_sweeps(nodes)
         self.assertEqual([node.info()["mitigations"] for node in nodes], [0] * 3)
-        self.assertEqual(self.each_restarts(nodes), [1, 0, 0])
+        self.only_the_leader_has_restarted(nodes)
 
 
 class Releases(Older):

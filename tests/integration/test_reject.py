@@ -1,45 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Faults that end the process at every try of an entry block real replicas, until the entry is rejected."""
+"""Entries that end the process at every try, on hosts and sole voters. test_failing_entries.py has the default path."""
+import contextlib
 import shutil
 from pathlib import Path
 
-from cluster import KvCluster, LibraryTest, until
-from observe import events
+from cluster import until
+from observe import await_event
 import test_tolerate
 from test_restart import HEAP, program
-from test_tolerate import TOLERATE
-
-REJECT = {"RGUARD_ON_REPEAT": "reject"}
-
-
-class TornTail(LibraryTest):
-    engine = "arena"
-
-    def test_a_member_that_waits_with_its_vote_knows_that_it_has_never_applied_the_entry(self):
-        cluster = KvCluster(self, "--on-repeat reject").found()
-        *others, late = cluster.nodes
-        index = int(late.info()["last_index"]) + 1
-        bug = HEAP | {"RGUARD_FAILPOINTS": f"kv/stray=return(wild_pointer)[index>={index}]"}
-        cluster.stop()
-        cluster.start(*others, **bug)
-        until(lambda: any("keeps failing" in node.answers("SET a 1")[0] for node in others))
-        cluster.start(late, flags="--torn-tail wait", **bug)
-        until(lambda: late.events("rejected"))
-        cluster.kill()
+from test_tolerate import REJECT, TOLERATE
 
 
 class Rejection(test_tolerate.Buggy):
-    def test_each_fatal_fault_is_rejected_on_three_processes(self):
-        nodes = self.cluster("impatient", env=HEAP | REJECT)
-        for n, bug in enumerate(("wild", "abort", "throw", "spin", "refuse"), 1):
-            with self.subTest(bug):
-                count = nodes[0].info()["count"]
-                self.propose(nodes, bug)
-                for node in nodes:
-                    node.shows(state="serving", count=count, rejected=n)
-                    self.assertEqual(events(node, "rejected")[-1]["bytes"], len(bug) + 1)
-                self.put(nodes, "nothing")
-
     def test_a_supervised_process_is_blocked_at_its_third_start(self):
         node = self.alone("", env=TOLERATE)
         node.send("put wild")
@@ -55,7 +27,7 @@ class Rejection(test_tolerate.Buggy):
         node.shows(state="blocked")
         until(lambda: node.ask("aside nothing").startswith("OK"))
         node.send("aside wild")
-        node.shows(state="blocked", restarts=4)
+        node.shows(state="blocked")
         until(lambda: node.info("other")["state"] == "blocked")
 
     def test_only_a_fixed_program_unblocks_the_group_of_a_host_that_was_killed(self):
@@ -75,6 +47,44 @@ class Rejection(test_tolerate.Buggy):
     def test_a_durable_engine_counts_failures_behind_a_tolerated_entry(self):
         node = self.alone("durable", env=HEAP | TOLERATE)
         self.put([node], "behind 40")
-        before = node.info()["restarts"]
         node.send("put wild")
-        node.shows(state="blocked", restarts=before + 2)
+        node.shows(state="blocked", count=2)
+
+
+def applying(node):
+    """Yields the indexes that the node's records name as slow ones. Their place is the first of seven at the end."""
+    for record in node.home.glob("data/**/ends"):
+        with contextlib.suppress(FileNotFoundError):
+            yield int.from_bytes(record.read_bytes()[-112:-104], "little")
+
+
+class Kills(test_tolerate.Buggy):
+    def kill_in(self, node, index, words, times):
+        for n in range(1, times + 1):
+            until(lambda: index in applying(node))
+            node.kill()
+            await_event(node.start(words, env=REJECT, ready=False), "killed", index=index, in_a_row=n)
+
+    def test_kills_after_a_single_fault_reject_nothing(self):
+        node = self.alone("restart", env=REJECT)
+        index = int(node.ask("put nothing").split()[1]) + 1
+        node.arm()
+        node.send("put fault_once_and_wait")
+        await_event(node, "restart")
+        self.kill_in(node, index, "restart", 2)
+        node.shows(state="blocked", role="leader")
+        self.assertRegex(node.ask("put nothing"), "^RGUARD_EBLOCKED")
+        node.kill()
+        (node.home / "go").touch()
+        node.start("restart", env=REJECT).shows(state="serving", count=3, rejected=0)
+
+    def test_on_a_host_only_that_group_is_blocked_and_stays_so(self):
+        node = self.alone("host", env=REJECT)
+        index = int(node.ask("put slow").split()[1]) + 1  # After a slow apply, the next one is written down.
+        node.send("put wait")
+        self.kill_in(node, index, "host", 2)
+        node.shows(state="blocked")
+        until(lambda: not any(applying(node)))
+        node.kill()
+        node.start("host", env=REJECT).shows(state="blocked", rejected=0)
+        until(lambda: node.ask("aside nothing").startswith("OK"))

@@ -1,58 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Bugs that all members share, in real processes of buggy_engine.c: no remedy does more harm than its fault."""
+"""What a member keeps over a fault, in real processes of buggy_engine.c. These cases need faults in a set order."""
 import signal
 
-import test_loads
-from cluster import run, stays, until
+from cluster import run, until
 from observe import await_event, events
-from test_loads import WORDS, snapshots
 from test_restart import HEAP
 from test_tolerate import TOLERATE
+from test_warnings import Warned
 
 
-class Loads(test_loads.Test):
-    def test_members_keep_their_files_while_every_load_fails(self):
-        words = WORDS + "load"
-        nodes = self.three(words)
-        count = self.fill(nodes)
-        for node in nodes:
-            node.kill()
-        before = [snapshots(node) for node in nodes]
-        for node in nodes:
-            self.again(node, words, "load_refuses")
-        for node in nodes:
-            self.says(node, "loads its own snapshots again")
-        self.assertIn("its engine refuses intact snapshots", until(lambda: self.status(nodes[0])[1]))
-        self.assertEqual([snapshots(node) for node in nodes], before)
-        for node in nodes:
-            (node.home / "load_refuses").unlink()
-        for node in nodes:
-            node.shows(count=count, state="serving", restarts=0)
-            self.assertFalse(events(node, "resync"))
-
-    def test_a_snapshot_that_crashes_the_load_twice_is_left_out(self):
-        node = self.alone(WORDS)
-        count = self.fill([node])
-        self.again(node, WORDS, "newest_load_crashes")
-        node.shows(count=count, state="serving", restarts=2)
-
-    def test_a_sole_voter_without_another_snapshot_tries_again(self):
-        node = self.alone(WORDS)
-        count = self.fill([node])
-        node.kill()
-        for name in snapshots(node)[:-1]:
-            (node.home / "data" / name).unlink()
-        self.again(node, WORDS, "newest_load_crashes", ready=False)
-        until(lambda: "restart 3," in node.said())
-        (node.home / "newest_load_crashes").unlink()
-        node.shows(count=count, state="serving")
-
+class Backup(Warned):
     def test_no_backup_takes_a_snapshot_that_has_mismatched(self):
-        *others, member = nodes = self.three(WORDS)
-        self.fill(nodes)
-        for node in others:
+        *_, member = nodes = self.cluster("restart snapshots short_log")
+        for _ in range(3):  # The log then lacks the first entries, so that no replay can stand in.
+            self.await_snapshots(nodes)
+        for node in nodes:
             node.kill()
-        await_event(self.again(member, WORDS, "load_errs"), "no_state")
+        (member.home / "load_errs").touch()
+        await_event(member.start("restart snapshots short_log"), "no_state")
         save = f"rguard-backup save {member.home}/data {member.home}/backup"
         code, said = run(save)
         self.assertNotEqual(code, 0)
@@ -61,106 +26,80 @@ class Loads(test_loads.Test):
         until(lambda: run(save)[0] == 0, "a backup")
 
 
-class Database(test_loads.Test):
-    WORDS = "durable "
-
-    def begin(self, words=WORDS):
-        nodes = self.three(words)
+class Database(Warned):
+    def begin(self, words):
+        """Returns the nodes of a cluster, the leader first."""
+        nodes = self.cluster(words, env=HEAP)
         for node in nodes:
-            self.again(node, words, env=HEAP)
-        self.put(nodes)
-        for node in nodes:
-            node.shows(count=2, state="serving", peers=2)
-        return sorted(nodes, key=lambda node: node.info()["role"] != "leader")
+            node.shows(peers=2)
+        leader = self.leader(nodes)
+        return sorted(nodes, key=lambda node: node is not leader)
 
-    def fate(self, node, line):
-        """Has the line restart the node, and returns what becomes of its database."""
-        before = len(node.said())
-        self.assertEqual(node.ask(line), "ready", node.said())
-        return "kept" if "is kept" in node.said()[before:] else "replaced"
+    def test_a_fault_beside_damage_costs_it(self):
+        for node, line, discards in zip(self.begin("durable")[1:], ("now abort", "now overrun_and_abort"), (0, 1)):
+            self.assertEqual(node.ask(line), "ready")
+            node.shows(count=1, state="serving")
+            self.assertEqual(node.discards(), discards, node.said())
 
-    def test_a_fault_outside_the_engine_keeps_it(self):
-        for node, bug in zip(self.begin(), ("abort", "wild", "throw_in_thread")):
-            with self.subTest(bug):
-                self.assertEqual(self.fate(node, f"now {bug}"), "kept", node.said())
-                node.shows(count=2, restarts=1)
-
-    def test_a_fault_in_a_read_keeps_it_and_one_beside_damage_does_not(self):
-        _, reader, damaged = self.begin()
-        self.assertEqual(self.fate(reader, "read abort"), "kept")
-        self.assertEqual(self.fate(damaged, "now overrun_and_abort"), "replaced")
+    def test_the_defaults_of_0_7_replace_it_after_a_fault_in_a_read(self):
+        *_, node = self.begin("durable defaults=700")
+        self.assertEqual(node.ask("read abort"), "ready")
+        until(node.discards)
 
     def test_a_kept_one_is_replaced_once_it_has_an_unconfirmed_result(self):
         """A fault outside the engine ends a member beside an entry. Its peers find an overrun in that entry, so it
         applies the entry with their mitigation, and is killed before they confirm its result."""
-        words = self.WORDS + "abort failpoints"
+        words = "durable abort failpoints"
         member, *others = self.begin(words)
         for node in others:
-            self.again(node, self.WORDS, env=HEAP).shows(state="serving", peers=2)
+            node.kill()
+            node.start("durable", env=HEAP).shows(state="serving", peers=2)
             member.shows(peers=2)
         member.arm()
         member.send("put throw_once_and_behind")
         member.exit_code()
         for node in others:
-            node.shows(count=3, state="serving", mitigations=1)
+            node.shows(count=2, state="serving", mitigations=1)
         member.start(words, env=HEAP | {"RGUARD_FAILPOINTS": "raftlog/applied=kill"}, ready=False)
         self.assertEqual(member.exit_code(), -signal.SIGKILL, member.said())
-        self.assertIn("is kept", member.said())
-        member.start(words, env=HEAP).shows(count=3, state="serving")
-        self.assertIn("is replaced: an entry has failed on it", member.said())
-
-    def test_older_defaults_replace_it(self):
-        self.assertEqual(self.fate(self.begin("durable defaults=600")[1], "now abort"), "replaced")
-
-    def test_the_defaults_of_0_7_replace_it_after_a_fault_in_a_read(self):
-        self.assertEqual(self.fate(self.begin("durable defaults=700")[1], "read abort"), "replaced")
-
-    def test_after_a_second_fault_it_is_rebuilt_when_the_member_can_be_spared(self):
-        leader, member, absent = self.begin()
-        self.assertEqual(self.fate(member, "now abort"), "kept")
-        absent.kill()
-        self.assertEqual(self.fate(member, "now abort"), "kept")
-        self.put([leader, member])
-        stays(lambda: member.info()["restarts"] == 2, "the member to wait for the absent one")
-        absent.start(self.WORDS, env=HEAP)
-        member.shows(count=3, restarts=3, state="serving")
-        self.assertIn("it had been given up", member.said())
+        self.assertFalse(member.discards())
+        member.start(words, env=HEAP).shows(count=2, state="serving")
+        self.assertTrue(member.discards())
 
 
-class BlockThatNeedsForce(test_loads.Test):
-    def blocked(self, words="restart"):
-        """Returns a cluster whose members have crashed twice on other threads, beside one entry."""
-        nodes = self.three(words)
+class Untried(Warned):
+    WORDS = "abort durable"
+
+    def give_up(self):
+        """Has a command end two members. Returns them, and the third, which is stopped before it tries that."""
+        nodes = self.cluster(self.WORDS, env=HEAP)
         for node in nodes:
-            self.again(node, words, "threads_fault", env=TOLERATE)
-        self.put(nodes)
-        next(node for node in nodes if node.info()["role"] == "leader").send("put threads_if_told")
+            node.shows(peers=2)
+        self.propose(nodes, "wild")
+        third = until(lambda: next((node for node in nodes if events(node, "untried")), None))
+        self.stop(third)
+        nodes.remove(third)
         for node in nodes:
-            await_event(node, "blocked")
-        return nodes
+            node.exit_code()
+        return nodes, third
 
-    def test_an_innocent_entry_is_tried_again(self):
-        nodes = self.blocked()
-        for node in nodes:
-            (node.home / "threads_fault").unlink()
-        for node in nodes:
-            node.shows(count=3, state="serving")
+    def test_a_restart_costs_neither_the_rejection_nor_the_database(self):
+        others, third = self.give_up()
+        for node in third, *others:
+            node.start("durable", env=HEAP)
+        for node in *others, third:
+            node.shows(count=1, state="serving", rejected=1)
+        self.assertFalse(third.discards())
+        self.assertFalse((third.home / "data/poison").exists())
 
-    def test_older_defaults_try_a_guilty_one_three_more_times(self):
-        nodes = self.blocked("restart defaults=700")
-        self.assertIn("reject nothing", self.status(nodes[0])[1])
-        for node in nodes:
-            self.says(node, "is not rejected without force")
-            node.shows(state="blocked", restarts=5)
-        self.assertIn("is not rejected without force", self.status(nodes[0])[1])
-
-
-class Stall(test_loads.Test):
-    def test_the_watchdog_leaves_the_only_possible_leader_alone(self):
-        leader, follower, absent = self.three("watch")
-        absent.kill()
-        leader.shows(peers=1)
-        stays(lambda: leader.info()["peers"] == 1, "some ticks to pass", seconds=0.5)
-        term = follower.info()["term"]
-        leader.ask("now slow")
-        self.assertEqual((follower.info()["term"], follower.info()["notices"]), (term, 0))
+    def test_the_record_is_gone_before_a_kept_database_shows_the_entry(self):
+        others, third = self.give_up()
+        words = self.WORDS + " immune failpoints"
+        for node in others:
+            node.start(words, env=HEAP | TOLERATE)
+        third.start(words, env=HEAP | TOLERATE | {"RGUARD_FAILPOINTS": "raftlog/applied=kill"})
+        self.assertEqual(third.exit_code(), -signal.SIGKILL)
+        self.assertTrue((third.home / "data/poison").exists())
+        third.start(words, env=HEAP).shows(count=2, state="serving", peers=2)
+        self.assertFalse(third.discards())
+        self.assertFalse((third.home / "data/poison").exists())

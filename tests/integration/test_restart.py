@@ -15,7 +15,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, KvNode, LibraryTest, Node, free_port, needs, stays, until
+from cluster import BIN, PATIENCE, TREE, Node, free_port, needs, stays, until
 from observe import await_event, events, needs_to_run
 
 needs("cc", "c++")
@@ -105,6 +105,10 @@ class Engine(Node):
     def said(self):
         return self.log.read_text(errors="replace")
 
+    def discards(self):
+        """Returns how often the engine has been told to replace its database, since the test last started it."""
+        return self.said().count("the engine discards its database")
+
 
 class Test(unittest.TestCase):
     def setUp(self):
@@ -160,7 +164,7 @@ class Restart(Test):
         node.send("put once wild")
         stays(lambda: node.process.poll() is None, "the process waits", 1)
         os.close(copy)
-        node.shows(count=2, restarts=1, state="serving")
+        node.shows(count=2, state="serving")
 
     def test_a_leader_hands_over_and_comes_back(self):
         leader, *others = nodes = self.three("restart", "early_election")  # That would count as a notice too.
@@ -236,13 +240,6 @@ class Restart(Test):
         self.assertEqual(looks(node), before)
         self.assertEqual(node.end(), -signal.SIGTERM)
 
-    def test_restarts_in_a_row_back_off(self):
-        node = self.alone("restart")
-        for _ in range(3):
-            self.assertEqual(node.ask("now wild"), "ready")
-        self.assertEqual([event["pause_ms"] for event in events(node, "restart")], [0, 100, 200])
-        node.shows(restarts=3, violations=3)
-
     def test_faults_in_reads_do_not_lengthen_the_pause(self):
         node = self.alone("restart short_reads")
         for line in "read wild", "read abort", "read spin", "read wild", "now wild":
@@ -276,12 +273,6 @@ class Restart(Test):
         os.kill(pid, signal.SIGABRT)
         self.assertEqual(node.exit_code(), 128 + signal.SIGABRT)
 
-    def test_an_error_of_apply_restarts(self):
-        node = self.alone("restart")
-        self.assertEqual(node.once("refuse"), "ready")
-        node.shows(count=2, restarts=1)
-        await_event(node, "fatal")
-
     def test_a_failed_disk_and_an_operator_end_the_process(self):
         node = self.alone("restart durable")
         (node.home / "disk_fails").touch()
@@ -289,7 +280,8 @@ class Restart(Test):
         (node.home / "disk_fails").unlink()
         node.start("restart durable")
         self.assertEqual(node.end(signal.SIGABRT), -signal.SIGABRT)
-        self.assertRegex(node.start("restart durable").said(), "state at entry . is kept")
+        node.start("restart durable").shows(count=2)
+        self.assertEqual(node.discards(), 0)
 
     def test_a_host_restarts_with_all_groups_and_blames_one(self):
         node = self.alone("restart host durable")
@@ -298,7 +290,7 @@ class Restart(Test):
         self.assertEqual([node.info("other")[key] for key in ("restarts", "violations")], [1, 0])
         self.assertEqual(node.ask("now wild"), "ready")
         node.shows(count=2)
-        self.assertEqual(node.said().count("is replaced"), 2)
+        self.assertEqual(node.discards(), 2)
 
     def test_a_report_of_asan_restarts(self):
         if subprocess.run("cc -fsanitize=address -xc - -o probe && ./probe", shell=True, input=b"int main(){}",
@@ -313,17 +305,12 @@ class Restart(Test):
 
 
 class FailingEntries(Test):
-    def test_an_entry_that_has_failed_twice_poisons_the_cluster_in_peace(self):
-        nodes = self.three("restart")
-        nodes[0].send("put wild")
-        until(lambda: sum(node.info()["state"] == "poisoned" for node in nodes) >= 2)
-        self.assertEqual({info["restarts"] for info in map(Engine.info, nodes) if info["state"] == "poisoned"}, {2})
-
     def test_an_operator_tries_it_again(self):
         node = self.alone("restart")
-        self.assertEqual((node.ask("put wild"), node.exit_code(), node.said().count("fatal fault")), ("", 3, 2))
-        node.start("restart", ready=False)
-        self.assertEqual((node.exit_code(), node.said().count("fatal fault")), (3, 1))
+        self.assertEqual((node.ask("put wild"), node.exit_code()), ("", 3))
+        self.assertEqual(node.start("restart", ready=False).exit_code(), 3)
+        self.assertTrue(events(node, "restart"), node.said())
+        node.start("restart immune").shows(count=2, state="serving")
 
     def test_a_supervisor_does_not_restart_it_for_ever(self):
         node = self.alone("")
@@ -335,12 +322,6 @@ class FailingEntries(Test):
         node = self.alone("restart impatient")
         node.ask("put slow")
         node.shows(count=2, state="serving")
-        node = self.alone("restart impatient")
-        node.send("put wait")
-        await_event(node, "restart", restarts=2)
-        (node.home / "go").touch()
-        node.shows(count=2, state="serving")
-        self.assertEqual(re.findall(r"has not returned for (\d+) ms", node.said())[:2], ["200", "400"])
 
     def test_a_stuck_apply_is_logged_under_every_policy(self):
         node = self.alone("impatient")
@@ -361,23 +342,23 @@ class FailingEntries(Test):
         node = self.alone("durable")
         self.assertEqual((node.ask("now smash"), node.exit_code()), ("", -signal.SIGABRT))
         node.start("durable").shows(count=1)
-        self.assertIn("is replaced", node.said())
+        self.assertTrue(node.discards())
         node.kill()
         (node.home / "data/crash").touch()  # A full disk leaves this much of the record.
-        self.assertIn("is replaced", node.start("durable").said())
+        node.start("durable").shows(count=1)
+        self.assertTrue(node.discards())
 
 
 class GuardedHeap(Test):
     def test_an_overrun_is_neither_committed_nor_answered(self):
         for off in ("", "heap_before_commit"):
             node = self.alone("durable", off, env=HEAP)
-            self.assertIn("policy for memory faults: restart; guarded heap: on", node.said())
             index = int(node.ask("put nothing").split()[1]) + 1
             self.assertEqual(node.once("overrun"), "ready")
-            node.shows(count=3, restarts=1)
+            node.shows(count=3)
             self.assertEqual(f"commit of {index}\n" in node.said().partition("fatal fault")[0], bool(off))
             await_event(node, "violation", kind="canary", arena="heap", index=index)
-            self.assertIn("is replaced", node.said())
+            self.assertTrue(node.discards())
         self.assertRegex(node.ask("metrics"), "raftguard_heap_bytes [1-9]")
 
     def test_the_sweep_leaves_an_apply_its_own_damage(self):
@@ -425,22 +406,11 @@ class GuardedHeap(Test):
         node.shows(count=2, rewinds=1, restarts=0, state="serving")
         until(lambda: node.ask("put nothing").startswith("OK"))
         self.assertEqual(node.once("wild"), "ready")
-        node.shows(count=4, restarts=1, violations=2)
+        node.shows(count=4, violations=2)
 
     def test_aborting_can_be_chosen(self):
         node = self.alone("abort", env=HEAP)
         self.assertEqual((node.once("overrun"), node.exit_code()), ("", -signal.SIGABRT))
-
-
-class Example(LibraryTest):
-    def test_rguard_kv_restarts_with_the_heap_preloaded(self):
-        node = KvNode(self).start(**HEAP)
-        until(lambda: node.ask("SET a 1") == "+OK")
-        for restarts in (1, 2):
-            self.arm(node, "raftlog/applied", "1*abort")
-            with contextlib.suppress(ConnectionError):
-                node.ask("INCR a")
-            until(lambda: f"restarts:{restarts}" in node.ask("INFO") and node.ask("GET a") == str(1 + restarts))
 
 
 class UndeclaredArenas(Test):

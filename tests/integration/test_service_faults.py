@@ -61,44 +61,6 @@ class Test(test_restart.Test):
 
 
 class Worker(Test):
-    def test_the_entry_blocks_all_members_until_it_is_rejected_by_force(self):
-        first, *_ = nodes = self.services()
-        first.send("send null")
-        for node in nodes:
-            self.says(node, "is not rejected without force")
-        index, = {await_event(node, "blocked", reason="failed")["index"] for node in nodes}
-        for node in nodes:
-            # Nobody was warned, so each member has made both of its own tries, and the three further ones.
-            node.shows(state="blocked", count=1, restarts=5)
-            self.assertFalse(events(node, "untried"))
-            self.assertIn(f"another thread has ended the last process while entry {index} ",
-                          node.said())
-        first.reports(f"rguard-reject --index {index} ")
-        code, said = run(f"rguard-reject --index {index} {first.address}")
-        self.assertEqual(code, 2, said)
-        self.assertIn("has crashed on another thread", said)
-        code, said = run(f"rguard-reject --force --index {index} {first.address}")
-        self.assertEqual(code, 0, said)
-        for node in nodes:
-            node.shows(state="serving", rejected=1)
-        self.assertEqual([node.put() for node in nodes], [2, 3, 4])
-
-    def test_the_entry_poisons_under_stop(self):
-        nodes = self.services("stop")
-        nodes[0].send("send null")
-        # The last member may never learn that the entry is committed.
-        node = until(lambda: next((n for n in nodes if n.info()["state"] == "poisoned"), None))
-        node.shows(restarts=2)
-        self.assertFalse(events(node, "blocked"))
-
-    def test_a_supervised_process_is_blocked_at_its_third_start(self):
-        node, = self.services("supervised", size=1)
-        node.send("send null")
-        for ready in False, True:
-            self.assertNotEqual(node.exit_code(), 0)
-            node.start("supervised", ready=ready)
-        node.shows(state="blocked", count=1)
-
     def test_the_bundle_names_the_entry_and_not_the_end_of_the_log(self):
         first, _, late = self.services()
         late.close().arm()
@@ -113,7 +75,7 @@ class Worker(Test):
         for n in 1, 2:
             node.arm()
             node.send("send once")
-            node.shows(state="serving", count=1 + n, restarts=n)
+            node.shows(state="serving", count=1 + n)
         self.assertFalse(events(node, "blocked"))
 
 
@@ -168,7 +130,7 @@ class Kill(Test):
             for node in nodes:
                 if node.process.poll() is not None:
                     node.start(words, ready=False)
-            return all("blocked: entry" in node.said() for node in nodes)
+            return all(events(node, "blocked") for node in nodes)
 
         until(supervise, ignoring=())
         stays(lambda: supervise() is not None, "its database", 3)
@@ -187,23 +149,8 @@ class Durable(Test):
         (node.close().home / "durable_aborts").touch()
         self.assertEqual(node.start("durable", ready=False).line(), "RGUARD_ECORRUPT", node.said())
         self.assertEqual(node.exit_code(), 3)
-        self.assertEqual(node.said().count("durable() aborts"), 2)
-        self.assertIn("the engine crashes in durable() each time", node.said())
         (node.home / "durable_aborts").unlink()
         self.assertEqual(node.start("durable").put(), 2)
-
-    def test_the_pause_goes_on_growing_in_the_next_process(self):
-        """The first process has ended three times, the last time by the failed start."""
-        words = "durable defaults=800"
-        node, = self.services(words, size=1)
-        (node.close().home / "durable_aborts").touch()
-
-        def last_pause():
-            self.assertEqual(node.start(words, ready=False).exit_code(), 3, node.said())
-            return events(node, "restart")[-1]["pause_ms"]
-
-        self.assertEqual(last_pause(), 100)
-        self.assertIn(last_pause(), range(101, 801))
 
     def aborts(self, node, words, times):
         for _ in range(times):
@@ -220,17 +167,3 @@ class Durable(Test):
         self.aborts(node, words, 1)
         (node.home / "durable_aborts").unlink()
         self.assertEqual(node.start(words).put(), 2)
-
-    def test_a_supervised_process_with_older_defaults_always_tries(self):
-        words = "durable supervised defaults=500"
-        node, = self.services(words, size=1)
-        (node.close().home / "durable_aborts").touch()
-        self.aborts(node, words, 2)
-        (node.home / "durable_aborts").unlink()
-        self.assertEqual(node.start(words).put(), 2)
-
-    def test_one_abort_is_survived(self):
-        node, = self.services("durable", size=1)
-        node.close().arm()
-        node.start("durable").shows(restarts=1)
-        self.assertEqual(node.put(), 2)

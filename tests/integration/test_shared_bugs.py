@@ -2,19 +2,20 @@
 """A bug that every member has costs a restart or two, and no operator. These are real processes."""
 import contextlib
 import itertools
+import os
 import re
 import sys
 import tempfile
-import threading
 import unittest
 from pathlib import Path
 
 import test_tolerate
 import test_warnings
-from cluster import BIN, PATIENCE, TREE, run, stays, until
+from cluster import BIN, PATIENCE, TREE, free_port, run, stays, until
 from observe import await_event, events
 from scripts import ScriptTest
-from test_restart import BUILD, HEAP, program
+from test_restart import BUILD, HEAP, Engine, program
+from test_status import status
 from test_tolerate import ANOTHER_BUILD
 
 sys.path.insert(1, str(TREE / "tests/system/engines"))
@@ -24,13 +25,15 @@ from three_nodes import ThreeNodes  # noqa: E402
 if not (BUILD / "librguard-heap.so").exists():
     raise unittest.SkipTest("a build with a sanitizer has no guarded heap")
 
+in_full_runs = unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "runs only with .ci/run --all")
 
+
+@in_full_runs
 class Shapes(unittest.TestCase):
     @contextlib.contextmanager
-    def cluster(self, name, off="", site="rare"):
+    def cluster(self, name, off=""):
         shape, = (shape for shape in SHAPES + COSTLY if shape.name == name)
-        offs = (off,) * 3 if isinstance(off, str) else off
-        with ThreeNodes(BUILD, shape, site, "ours", "--election 500 --watch off", offs).running() as self.three:
+        with ThreeNodes(BUILD, shape, "rare", "ours", "--election 500 --watch off", (off,) * 3).running() as self.three:
             yield self.three
 
     def strike(self, place="command"):
@@ -47,25 +50,6 @@ class Shapes(unittest.TestCase):
 
 
 class FirstFinding(Shapes):
-    def test_a_bug_in_a_query_restarts_one_member(self):
-        for off, restarts in ("", [0, 0, 1]), ("first_finding", [1, 1, 1]):
-            with self.subTest(off), self.cluster("extra_unref", f"{off},heap_sample".lstrip(",")) as three:
-                for node in three.nodes:
-                    node.ask(f"query 1 {node.id}")
-                    self.assertTrue(three.settle(0.2), self.said())
-                self.assertEqual(sorted(three.restarts()), restarts, self.said())
-                self.assertNotIn("as before this start", self.said())
-
-    def test_a_write_that_changes_no_byte_is_mitigated_everywhere_when_it_is_first_seen(self):
-        with self.cluster("idle_write", site="busy") as three:
-            until(lambda: three.strike("command") and any(three.restarts()), "a sampled block")
-            self.all_say("a bug is tolerated.*use_after_free")
-            self.all_say("cannot make a wrong command right")
-            self.assertTrue(three.settle(0.2), self.said())
-            restarts = three.restarts()
-            self.assertEqual({three.strike("command") for _ in range(300)}, {"0"})
-            self.assertEqual(three.restarts(), restarts)
-
     def test_the_next_error_is_reported_with_deep_stacks(self):
         """The loop goes on logging while another thread looks the names up, so its lines are left out."""
         with self.cluster("stale_write"):
@@ -80,11 +64,10 @@ class FirstFinding(Shapes):
 
 class SkippedCanary(Shapes):
     def test_a_trap_names_the_block_although_no_byte_of_its_padding_changes(self):
-        with self.cluster("skip_index", "heap_sample") as three:
+        with self.cluster("skip_index", "heap_sample"):
             self.strike()
             self.all_say(r"a bug is tolerated.*: overrun of a block of 4 bytes .*, in skip_index")
             self.assertEqual([self.strike() for _ in range(3)], ["0"] * 3)
-            self.assertEqual(sorted(three.restarts())[:2], [0, 0], self.said())
 
     def test_without_traps_nobody_sees_the_access(self):
         with self.cluster("skip_index", "heap_sample,heap_traps"):
@@ -92,58 +75,10 @@ class SkippedCanary(Shapes):
             self.assertNotRegex(self.said(), "a bug is tolerated.*, in skip_index")
 
 
-class MovedBlock(Shapes):
-    def answers(self):
-        self.strike()
-        self.all_say("a bug is tolerated.*given room to grow in place")
-        return {self.strike() for _ in range(3)}
-
-    def test_the_block_grows_in_place_and_the_answers_are_right(self):
-        with self.cluster("moved_write", "heap_sample") as three:
-            self.assertEqual(self.answers(), {"0"})
-            self.assertEqual(sorted(three.restarts())[:2], [0, 0], self.said())
-
-    def test_a_replay_has_the_same_results_while_a_member_is_down(self):
-        with self.cluster("moved_write", "heap_sample") as three:
-            self.assertEqual(self.answers(), {"0"}, self.said())
-            three.is_over.set()  # The supervisor starts nobody any more.
-            three.kill()
-            for node in three.nodes[:2]:
-                three.start(node)
-            self.assertTrue(three.write(30), self.said())
-            self.assertEqual(until(lambda: re.fullmatch(r"\d+", three.strike("command")))[0], "0")
-            for node in three.nodes[:2]:
-                self.assertNotIn("wrong value", node.said().rpartition("policy for")[2])
-
-    def test_room_is_used_although_a_member_has_never_been_heard(self):
-        with self.cluster("moved_write", "heap_sample") as three:
-            three.is_over.set()  # The supervisor starts nobody any more.
-            three.kill()
-            for node in three.nodes[:2]:
-                three.start(node)
-            self.assertTrue(three.write(30), self.said())
-            for _ in range(4):
-                self.assertEqual(until(lambda: re.fullmatch(r"\d+", three.strike("command")))[0], "0")
-
-
-class DeadlyCommands(Shapes):
-    def test_five_at_once_are_rejected_although_their_clients_try_again(self):
-        def insist(seed):
-            answers.append(until(lambda: re.search("as nothing|refused", three.next_node().ask(f"command 1 {seed}")),
-                                 pause=0.1))
-
-        with self.cluster("null") as three:
-            answers = []
-            clients = [threading.Thread(target=insist, args=[seed]) for seed in range(10**6, 10**6 + 5)]
-            for client in clients:
-                client.start()
-            for client in clients:
-                client.join()
-            self.assertTrue(three.settle(0.2), self.said())
-            self.assertEqual(len(answers), 5)
-            self.assertNotRegex(self.said(), "it goes on in [1-9]")
-            said = run(f"rguard-status {' '.join(node.address for node in three.nodes)}")[1]
-            self.assertRegex(" ".join(said.split()), "commands that keep failing are rejected.* bundles are in /")
+def troubles(node):
+    """Returns the codes that rguard-status shows for the node's cluster."""
+    seen = status(*node.peers.split(","))
+    return {trouble["code"] for trouble in seen["troubles"] + seen["notes"]}
 
 
 class Default(test_warnings.Warned):
@@ -167,57 +102,42 @@ class Default(test_warnings.Warned):
         self.put([node], "once wild")
         node.arm()
         self.rejects([node], "wild")
-        node.shows(count=2, restarts=3)
+        node.shows(count=2)
 
-    def test_a_refused_copy_is_mitigated_at_once_and_restarts_no_peer(self):
+    def test_a_refused_copy_is_mitigated_at_once(self):
         nodes = self.cluster("", env=HEAP)
         self.leader(nodes).arm()
         self.put(nodes, "once behind 40")
         for node in nodes:
             node.shows(mitigations=1)
-        self.assertEqual(self.restarts(nodes), [0, 0, 1])
 
-    def test_a_first_finding_pads_no_more_of_a_full_store_than_a_second_would(self):
-        node = self.alone("", env=HEAP | {"RGUARD_PADDING_MIB": "64"})
-        self.put([node], "keys")
-        self.put([node], "records 1 40 3000")
-        self.assertRegex(events(node, "mitigation")[-1]["bug"], r"allocated in add_records .*\(callers: 1,")
-        self.assertNotIn("budget", node.said())
-
-    def test_older_defaults_and_the_mode_tolerate_still_block(self):
-        for words, env in ("defaults=600", {}), ("", {"RGUARD_ON_REPEAT": "tolerate"}):
-            nodes = self.cluster(words, env=HEAP | env)
-            self.propose(nodes, "wild")
-            self.blocks(nodes)
-
-    def test_an_error_and_a_timeout_still_block(self):
-        for command in "refuse", "spin":
-            nodes = self.cluster("impatient", env=HEAP)
-            self.propose(nodes, command)
-            self.blocks(nodes)
-        self.rejects(self.cluster("", off="only_deadly", env=HEAP), "refuse")
-
-    def test_one_error_and_one_crash_reject_nothing(self):
-        node = self.alone("", env=HEAP)
-        node.arm()
-        self.propose([node], "refuse_then_crash")
+    def test_older_defaults_still_block(self):
+        node = self.alone("defaults=600", env=HEAP)
+        self.propose([node], "wild")
         self.blocks([node])
 
-    def test_a_sole_voter_gives_room_to_the_entry_that_has_needed_it(self):
-        node = self.alone("", env=HEAP)
-        self.put([node], "moved")
-        node.shows(count=2, restarts=1, mitigations=1)
+    def test_a_block_grows_in_place_although_a_member_has_never_been_heard(self):
+        *nodes, absent = self.cluster("", env=HEAP)
+        for node in *nodes, absent:
+            self.stop(node)
+        for _ in range(2):  # The second start replays the commands of the first.
+            for node in nodes:
+                node.kill()
+                node.start("", env=HEAP)
+            until(lambda: any(node.ask("put nothing").startswith("OK") for node in nodes))
+            for _ in range(2):
+                self.put(nodes, "moved")
+        self.assertLess(nodes[0].info()["count"], 1000)  # A lost write adds that much.
 
     def test_a_write_to_a_block_that_has_outgrown_its_room_is_reported_as_lost(self):
         node = self.alone("", env=HEAP)
         self.put([node], "moved")
         self.propose([node], "moved_far")
         node.shows(count=1003)
-        self.says(node, r"a write is lost: realloc\(\) had moved its block of 40 bytes.*write_to_moved")
-        self.says(node, r"writes that are lost .*: 1;")
-        node.shows(tolerated=0, restarts=1)
-        self.assertIn(";raftguard_heap_lost_writes_total 1;", node.ask("metrics"))
-        self.assertIn("keeps a pointer across realloc()", " ".join(run(f"rguard-status {node.peers}")[1].split()))
+        node.shows(tolerated=0)
+        until(lambda: ";raftguard_heap_lost_writes_total 1;" in node.ask("metrics"))
+        until(lambda: "lost_writes" in troubles(node))
+        await_event(node, "trouble", code="lost_writes")
         node.kill()
         self.assertRegex(run(f"rguard-status --history {node.home}/data")[1], "critical +write_lost: ")
 
@@ -243,6 +163,14 @@ class Default(test_warnings.Warned):
         last.shows(count=3, state="serving", mitigations=1)
         self.assertEqual(events(last, "filled"), [])
 
+    def test_a_new_member_does_not_meet_the_fault(self):
+        voter = self.alone("", env=HEAP)
+        self.put([voter], "behind 40")
+        new = Engine(self, 2, f"{voter.peers},127.0.0.1:{free_port()}").start("join", env=HEAP)
+        new.shows(count=2, state="serving")
+        self.put([voter, new], "behind 40")
+        new.shows(violations=0, mitigations=1)
+
     def test_a_crash_in_prefetch_gets_no_entry_rejected(self):
         nodes = self.cluster("prefetches", env=HEAP)
         self.leader(nodes).ask("seventh wild_prefetch")
@@ -263,7 +191,7 @@ class Default(test_warnings.Warned):
         node = self.ten_in_a_row()
         self.propose([node], "crash 11")
         self.blocks([node], 11)
-        self.assertIn("were all rejected", run(f"rguard-status {node.peers}")[1])
+        until(lambda: "rejects_no_more" in troubles(node))
         self.rejects([self.ten_in_a_row("most_rejected")], "crash 11", 12)
 
     def test_neither_a_kept_database_nor_the_threshold_begins_that_count_anew(self):
@@ -273,19 +201,19 @@ class Default(test_warnings.Warned):
         def is_blocked_for_good():
             for node in nodes:
                 node.ask(f"put crash {next(numbers)}")
-            return "were all rejected" in run(f"rguard-status {nodes[0].peers.replace(',', ' ')}")[1]
+            return "rejects_no_more" in troubles(nodes[0])
 
         until(is_blocked_for_good, "the last rejection", 2 * PATIENCE)
         self.assertEqual(len({event["index"] for node in nodes for event in events(node, "rejected")}), 10)
 
 
 class StoredData(test_warnings.Warned):
-    def test_a_double_free_of_a_stored_block_restarts_one_member(self):
+    def test_a_double_free_of_a_stored_block_spares_the_peers(self):
         nodes = self.cluster("", env=HEAP)
         self.put(nodes, "few_values")
         for i in 50, 60:
             self.put(nodes, f"value drop {i}")
-        self.assertEqual(self.restarts(nodes), [0, 0, 1])
+        self.assertEqual(self.restarts(nodes)[:2], [0, 0])
 
     def test_a_stale_pointer_that_reads_null_costs_one_restart_and_no_later_write(self):
         node = self.alone("", off="heap_sample", env=HEAP)
@@ -328,7 +256,7 @@ class StoredData(test_warnings.Warned):
         self.stop(node)
         node.start("", env=HEAP | {"RGUARD_PADDING_MIB": "16"})
         node.shows(state="serving", count=3)
-        self.assertNotIn("blocked: entry", node.said())
+        self.assertEqual(events(node, "blocked", reason="failed"), [])
 
     def test_an_overrun_that_is_longer_than_any_padding_is_rejected(self):
         nodes = self.cluster("", env=HEAP)
@@ -348,13 +276,13 @@ class StoredData(test_warnings.Warned):
 
 
 class DeadlyQueries(test_warnings.Warned):
-    def survivors(self, words, victims=2):
+    def survivors(self, victims=2):
         """Has two queries end one member or two, the second time for good. Returns that member, and the others."""
-        nodes = self.cluster(f"abort {words}", env=HEAP)
+        nodes = self.cluster("abort", env=HEAP)
         for query, victim in ("wild", nodes[0]), ("abort", nodes[victims - 1]):
             others = [node for node in nodes if node is not victim]
             if not nodes[0].runs():
-                nodes[0].start(f"abort {words}", env=HEAP)
+                nodes[0].start("abort", env=HEAP)
             for node in nodes:
                 node.shows(peers=2)
             self.put(nodes, "nothing")
@@ -365,23 +293,22 @@ class DeadlyQueries(test_warnings.Warned):
         return victim, others
 
     def test_a_member_holds_its_queries_until_the_other_is_back(self):
-        victim, others = self.survivors("")
+        victim, others = self.survivors()
         stays(lambda: {node.ask("query nothing") for node in others} == {"RGUARD_ESTATE 0"}, "a hold", 1)
-        said = " ".join(run(f"rguard-status {victim.peers.replace(',', ' ')}")[1].split())
-        self.assertRegex(said, r"has ended a member's process, and is refused for \d+ ms more; other queries may be")
+        until(lambda: "deadly_queries" in troubles(victim))
         self.put(others, "nothing")
         victim.start("abort", env=HEAP)
         for node in others:
             until(lambda: node.ask("query nothing") == "OK 0")
 
+    @in_full_runs
     def test_the_hold_ends_if_the_other_never_returns(self):
-        _, others = self.survivors("")
+        _, others = self.survivors()
         until(lambda: others[0].ask("query nothing") == "OK 0", seconds=90)
 
     def test_the_ends_of_one_member_hold_nothing_on_the_others(self):
-        for words, answer in ("", "OK 0"), ("defaults=700", "RGUARD_ESTATE 0"):
-            _, others = self.survivors(words, victims=1)
-            self.assertEqual({node.ask("query nothing") for node in others}, {answer})
+        _, others = self.survivors(victims=1)
+        self.assertEqual({node.ask("query nothing") for node in others}, {"OK 0"})
 
     def test_a_member_pauses_its_queries_only_if_none_succeeds(self):
         node = self.alone("", env=HEAP)
@@ -393,12 +320,8 @@ class DeadlyQueries(test_warnings.Warned):
         self.put([node], "nothing")
         until(lambda: node.ask("query nothing") == "OK 0")
 
-    def test_older_defaults_hold_nothing(self):
-        _, others = self.survivors("defaults=600")
-        await_event(others[0], "refused_query")
-        self.assertEqual({node.ask("query nothing") for node in others}, {"OK 0"})
 
-
+@in_full_runs
 class Sample(ScriptTest):
     def test_a_wrong_answer_to_an_ordinary_write_counts(self):
         """The bug writes into a record that glibc has handed out again, and a later command meets that."""

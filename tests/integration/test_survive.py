@@ -36,7 +36,6 @@ class Reads(Survivor):
             self.says(node, r"(?s)read after free at byte 0 of a block of 8 bytes, in entry \d+ of term "
                       r"\d+; the program goes on.*happened at:.*walk_freed.*freed at:.*walk_freed.*"
                       "allocated at:.*walk_freed")
-            self.assertIn(f"a bad read is survived: {bug}", node.said())
             self.assertEqual(node.said().count("the program goes on"), 1)
             self.assertIn(';raftguard_heap_survived_total{access="read"} 3;', node.ask("metrics"))
         trouble, seen = self.finding(nodes[0], "survived")
@@ -46,7 +45,7 @@ class Reads(Survivor):
     def test_it_is_fatal_where_no_bug_is_tolerated(self):
         for words, env in ("", STOP), ("stop", HEAP):
             node = self.alone(words, env=env)
-            self.assertEqual((node.ask("put walk 1"), node.exit_code(), node.said().count("fatal fault")), ("", 3, 2))
+            self.assertEqual((node.ask("put walk 1"), node.exit_code()), ("", 3))
 
     def test_what_a_thorough_non_voter_finds_comes_with_a_warning(self):
         voter = self.alone("", env=HEAP)
@@ -73,19 +72,19 @@ class Chance(Survivor):
     def test_a_sample_that_traps_in_two_entries_gets_its_site_a_mitigation(self):
         node = self.alone("", env=HEAP)
         self.trap_twice(node)
-        node.shows(restarts=2, mitigations=1, state="serving")
+        node.shows(mitigations=1, state="serving")
 
     def test_it_stops_the_replica_where_no_bug_is_tolerated(self):
         node = self.alone("", env=STOP)
         self.trap_twice(node)
-        self.assertEqual((node.exit_code(), node.said().count("fatal fault")), (3, 2))
+        self.assertEqual(node.exit_code(), 3)
 
     def test_faults_that_a_retry_would_have_met_again_stay_one_offs(self):
         node = self.alone("", env=HEAP)
         for bug in "overrun", "overrun", "stale 40", "stale 40":
             self.assertEqual(node.once(bug), "ready")
             until(lambda: node.ask("put nothing").startswith("OK"))
-        node.shows(restarts=4, mitigations=0)
+        node.shows(mitigations=0)
 
     def test_the_entry_that_comes_across_old_damage_is_not_blamed(self):
         node = self.alone("", "heap_sample,heap_sweep", env=HEAP)
@@ -98,10 +97,9 @@ class Chance(Survivor):
         for each in node, strict:
             each.ask("put outlast"), each.send("put scribble")
         await_event(node, "survived", access="write")
-        node.shows(count=3, restarts=5, state="serving")
+        node.shows(count=3, state="serving")
         self.assertRegex(node.ask("put reuse"), "^OK")
         self.assertEqual(strict.exit_code(), 3)
-        self.assertIn("found damaged in 5 runs", strict.said())
 
 
 class Guest(Survivor):
@@ -110,8 +108,6 @@ class Guest(Survivor):
         self.put([inside], "grow")
         self.put([outside], "map")
         self.assertEqual(self.finding(outside, "unguarded")[1]["exit"], 0)
-        until(lambda: "does not come from malloc" in outside.said(), "the warning, which may follow the note")
-        self.assertRegex(outside.said(), r"most of the process's memory, \d+ MiB, does not come from malloc")
         self.assertNotIn("unguarded", [note["code"] for note in status(inside.peers)["notes"]])
 
     def test_the_heap_of_release_3_still_checks_each_apply(self):

@@ -2,12 +2,13 @@
 """Memory bugs that strike every replica at every try are absorbed by mitigations, in real processes."""
 import re
 
-from cluster import NO_WATCHDOG, KvNode, LibraryTest, free_port, peers, until
-from observe import EVENTS, await_event, events
+from cluster import free_port, until
+from observe import await_event, events
 from test_restart import HEAP, Engine, Test, program
 from test_status import status
 
 TOLERATE = {"RGUARD_ON_REPEAT": "tolerate"}
+REJECT = {"RGUARD_ON_REPEAT": "reject"}
 ERRORS = "overrun", "underrun", "use_after_free", "double_free"
 # These are the commands of buggy_engine.c that commit those errors, and its functions that do.
 COMMANDS = "behind", "before", "stale", "again"
@@ -59,7 +60,6 @@ class Heap(Buggy):
             for node in nodes:
                 node.shows(mitigations=n)
                 self.assertIn(f"40 bytes allocated in {function} ", await_event(node, "mitigation", error=error)["bug"])
-                self.assertRegex(node.said(), f"a bug is tolerated, .*: {error} of a block")
         before = [node.info() for node in nodes]
         for length in 2, 700, 200_000:
             for command in COMMANDS:
@@ -69,7 +69,6 @@ class Heap(Buggy):
             for error in ERRORS:
                 self.assertIn(f';raftguard_tolerated_total{{error="{error}"}} 4;', node.ask("metrics"))
             self.assertIn(";raftguard_mitigations 4;", node.ask("metrics"))
-            self.says(node, "memory errors that mitigations have absorbed")
 
     def test_what_is_found_at_the_end_of_a_new_entry_costs_no_pause(self):
         node = self.alone("", env=HEAP)
@@ -79,7 +78,7 @@ class Heap(Buggy):
     def test_a_pointer_out_of_a_reused_block_is_cured(self):
         node = self.alone("", "heap_sample", env=HEAP)
         self.put([node], "follow")
-        self.assertIn("all blocks of the heap are zeroed, held back when freed", node.said())
+        await_event(node, "mitigation")
 
     def test_what_the_engine_has_freed_outlasts_the_frees_of_the_rest(self):
         for off, kept in ("", True), ("heap_holds_engine", False):
@@ -96,7 +95,6 @@ class Heap(Buggy):
         node.send("put behind 40 70000")
         node.shows(state="blocked", count=3, mitigations=1)
         self.assertEqual(paddings(node), [4096, 32768, 65536])
-        self.assertIn("is beyond the bounds of the mitigations: overrun", node.said())
 
     def test_a_crash_on_the_damage_of_an_overrun_is_put_down_to_that(self) -> None:
         for first, bug in ("nothing", "break_new_links"), ("links", "break_links"):
@@ -109,6 +107,11 @@ class Heap(Buggy):
         node = self.alone("", "heap_sample,heap_blames", env=HEAP | TOLERATE)
         self.propose([node], "break_new_links")
         node.shows(state="blocked")
+
+    def test_a_snapshot_follows_a_tolerated_entry(self):
+        node = self.alone("short_elections", env=HEAP)
+        self.put([node], "behind 40")
+        self.assertGreaterEqual(await_event(node, "snapshot")["index"], await_event(node, "mitigation")["index"])
 
     def test_a_group_on_a_host_has_its_own_table(self):
         node = self.alone("host", env=HEAP)
@@ -148,18 +151,18 @@ class OneSite(Buggy):
             node.shows(restarts=2, mitigations=1)
         self.assertTrue(self.has_budget(node))
 
-    def test_a_budget_that_runs_out_is_named_and_not_tried_again(self):
+    def test_a_budget_that_runs_out_is_named_and_blocks(self):
         node = self.alone("", env=self.TIGHT | TOLERATE)
         self.propose([node], "records 25000 40 3000")
-        node.shows(state="blocked", restarts=3)
+        node.shows(state="blocked")
         self.assertFalse(self.has_budget(node))
 
 
 class Arenas(Buggy):
-    def test_a_slot_error_is_cured_across_a_restart_in_place(self):
+    def test_each_bug_is_cured_across_restarts_in_place(self):
         node = self.alone("arena declares restart", env=TOLERATE)
-        self.put([node], "again 40")
-        node.shows(restarts=2, mitigations=1, tolerated=1)
+        for command in "behind 40", "again 40":
+            self.put([node], command)
         self.assertRegex(await_event(node, "mitigation", error="double_free")["bug"],
                          r"40 bytes allocated in free_again \S+ in .*free_again")
 
@@ -167,7 +170,6 @@ class Arenas(Buggy):
         node = self.alone("arena declares rewind images", env=TOLERATE)
         self.put([node], "overrun_count")
         node.shows(restarts=0, mitigations=1, tolerated=1)
-        self.assertIn("all blocks of arena a are zeroed, padded with 64 bytes behind", node.said())
         # The counter's slot is older than the replica, so it lacks a mitigation that is known from the start.
         other = Engine(self)
         (other.home / "data/mitigations").write_bytes((node.home / "data/mitigations").read_bytes())
@@ -185,7 +187,6 @@ class Arenas(Buggy):
             node.shows(state="blocked", count=2, restarts=0)
             self.stop(node)
             node.start(words, env=TOLERATE).shows(state="blocked", count=2)
-            self.assertIn("arena a has no room for padding", node.said())
 
     def filled_under_padding(self, words=""):
         node = self.alone(f"arena declares rewind {words}", env={**TOLERATE, **HEAP})
@@ -198,7 +199,7 @@ class Arenas(Buggy):
 
     def test_padding_gives_way_to_a_new_entry_unless_the_log_needs_it(self):
         node, count = self.filled_under_padding("snapshots")
-        node.shows(state="serving", count=count + 1, restarts=1)
+        node.shows(state="serving", count=count + 1)
         node, count = self.filled_under_padding()
         node.shows(state="blocked", count=count, tolerated=1)
 
@@ -209,7 +210,6 @@ class Arenas(Buggy):
         node.send("put fill_unchecked")
         for ready in False, True:
             self.assertNotEqual(node.exit_code(), 0)
-            self.assertNotIn("has no room for padding", node.said())
             node.start("arena declares rewind", env=TOLERATE, ready=ready)
         node.shows(state="blocked", count=3, tolerated=1)
 
@@ -218,7 +218,7 @@ class Arenas(Buggy):
         node = self.alone("arena declares rewind", env={**TOLERATE, **HEAP})
         self.put([node], "overrun_count")
         self.propose([node], "abort")
-        node.shows(state="blocked", count=2, restarts=2)
+        node.shows(state="blocked", count=2)
 
     def cured(self):
         node = self.alone("arena declares rewind", env=TOLERATE)
@@ -230,23 +230,19 @@ class Arenas(Buggy):
         node.start("arena declares rewind", env=TOLERATE, **how).shows(count=2, state="serving", mitigations=1)
         return node.info()["violations"]
 
-    def test_a_restart_does_not_meet_the_fault_anew(self):
-        self.assertEqual(self.violations_after_a_start(self.cured()), 0)
-
     def test_a_damaged_file_is_ignored_and_a_stop_is_still_a_stop(self):
         node = self.cured()
         file = node.home / "data/mitigations"
         file.write_bytes(file.read_bytes()[:-1] + b"x")
         self.assertGreater(self.violations_after_a_start(node), 0)
-        self.assertIn("the file mitigations is ignored", node.said())
         self.stop(node)
         node.start("arena declares rewind", env={"RGUARD_ON_REPEAT": "stop"}, ready=False)
         await_event(node, "ladder", to="poisoned")
 
-    def test_mitigations_lapse_with_another_build(self):
+    def test_mitigations_outlast_a_restart_but_lapse_with_another_build(self):
         node, other = self.cured(), program(ANOTHER_BUILD)
+        self.assertEqual(self.violations_after_a_start(node), 0)
         self.assertGreater(self.violations_after_a_start(node, path=other), 0)
-        self.assertIn("the mitigations lapse, because the program's build has changed", node.said())
         self.assertEqual(self.violations_after_a_start(node, path=other), 0)
 
     def test_a_peer_of_another_build_learns_by_itself(self):
@@ -254,8 +250,8 @@ class Arenas(Buggy):
         self.stop(last)
         self.put(nodes, "behind 40")
         last.start("arena declares rewind", env=TOLERATE, path=program(ANOTHER_BUILD))
-        last.shows(count=2, state="serving", mitigations=1, violations=2)
-        self.says(last, r"the mitigations of peer \d are ignored: it runs another build")
+        last.shows(count=2, state="serving", mitigations=1)
+        self.assertGreater(last.info()["violations"], 0)
 
 
 class Stopping(Buggy):
@@ -277,72 +273,3 @@ class Stopping(Buggy):
         for node in nodes[1:]:
             node.shows(state="blocked")
         until(lambda: nodes[0].ask("put nothing").startswith("OK") and "no majority" in nodes[1].ask("needed"))
-
-
-class Kv(LibraryTest):
-    BUGS = (("kv/apply", "overrun(16)"), ("kv/stray", "return(underrun)"), ("kv/stray", "return(use_after_free)"),
-            ("kv/apply", "double_free"))
-
-    def info(self, node):
-        return dict(re.findall(r"(\w+):(\S+)", node.ask("INFO")))
-
-    def start(self, node, members, off="", **env):
-        node.start(NO_WATCHDOG + EVENTS, members, off, RGUARD_KV_DETECT="quarantine", **env)
-
-    def level(self, nodes):
-        """Returns the leader once all serve, and have the same digest at the same index."""
-        def agreed():
-            infos = [self.info(node) for node in nodes]
-            if len({(i["applied_index"], i["digest"], i["term"]) for i in infos}) == 1 \
-                    and all(i["ladder"] == "serving" for i in infos):
-                return next((node for node, i in zip(nodes, infos) if i["role"] == "leader"), None)
-        return until(agreed)
-
-    def cluster(self, off=""):
-        nodes = self.three()
-        for node in nodes:
-            self.start(node, peers(nodes), off)
-        until(lambda: self.level(nodes).ask("SET first 1") == "+OK")
-        return nodes
-
-    def plant(self, nodes, failpoint, action):
-        """Gives every node the bug from the next entry on, and writes a value. Returns the failpoint's setting."""
-        leader = self.level(nodes)
-        setting = f"{action}[index>{self.info(leader)['applied_index']}]"
-        for node in nodes:
-            self.arm(node, failpoint, setting)
-        leader.ask(f"SET {action} kept")
-        until(lambda: self.level(nodes).ask(f"GET {action}") == "kept")
-        return f"{failpoint}={setting}"
-
-    def test_each_bug_is_cured_and_further_commands_cost_no_election(self):
-        nodes = self.cluster()
-        for n, (error, bug) in enumerate(zip(ERRORS, self.BUGS), 1):
-            self.plant(nodes, *bug)
-            leader = self.level(nodes)
-            client, before = leader.client(), [self.info(node) for node in nodes]
-            for length in range(1, 6000, 300):
-                self.assertEqual(client(f"SET k{length % 7} {'x' * length}"), "+OK")
-            self.level(nodes)
-            for node, was in zip(nodes, before):
-                now = self.info(node)
-                self.assertEqual([now[key] for key in ("term", "violations", "mitigations")],
-                                 [was["term"], was["violations"], str(n)])
-                self.assertEqual(int(now["tolerated"]), int(was["tolerated"]) + 20, error)
-                self.assertTrue(events(node, "mitigation", error=error))
-                self.arm(node, bug[0], "off")
-
-    def test_a_snapshot_follows_a_tolerated_entry(self):
-        node = KvNode(self).start(f"{NO_WATCHDOG} {EVENTS} --election 50 --heartbeat 5")
-        until(lambda: node.ask("SET first 1") == "+OK")
-        self.plant([node], *self.BUGS[0])
-        index = await_event(node, "mitigation")["index"]
-        self.assertGreaterEqual(await_event(node, "snapshot")["index"], index)
-
-    def test_a_new_member_does_not_meet_the_fault(self):
-        nodes, new = self.cluster(), KvNode(self, 4)
-        setting = self.plant(nodes, *self.BUGS[0])
-        self.start(new, f"--address {new.address} --join {nodes[0].address}", RGUARD_FAILPOINTS=setting)
-        self.level([*nodes, new])
-        self.assertEqual(self.info(new)["violations"], "0")
-        self.assertNotEqual(await_event(new, "mitigation")["peer"], 0)

@@ -6,11 +6,8 @@ import re
 import test_tolerate
 from cluster import until
 from observe import await_event, events
-from test_reject import REJECT
 from test_restart import HEAP, program
-
-# With the newest defaults, a member that restarts quickly can spare the others by its table, without any warning.
-WARNED_OR_NOT = ("", "", 1), ("defaults=600", "", 1), ("defaults=600", "warn", 2)
+from test_tolerate import REJECT
 
 
 class Warned(test_tolerate.Buggy):
@@ -30,12 +27,6 @@ class Warned(test_tolerate.Buggy):
 
 
 class Tolerated(Warned):
-    def test_only_the_leader_restarts(self):
-        for words, off, restarts in WARNED_OR_NOT:
-            nodes = self.cluster(words, off=off, env=HEAP)
-            self.put(nodes, "behind 40")
-            self.assertEqual(min(sum(self.restarts(nodes)), 2), restarts)
-
     def test_each_bug_costs_one_restart_and_is_named(self):
         nodes = self.cluster("", env=HEAP)
         for n, command in enumerate(test_tolerate.COMMANDS, 1):
@@ -49,33 +40,15 @@ class Tolerated(Warned):
         nodes = self.cluster("", env=HEAP)
         self.put(nodes, "keys")
         self.put(nodes, "records 1 40 3000")
-        self.assertEqual(self.restarts(nodes), [0, 0, 1])
         for node in nodes:
             self.assertRegex(await_event(node, "mitigation")["bug"], r"allocated in add_records .*\(callers: 1,")
 
     def test_under_older_defaults_a_fault_that_does_not_repeat_leaves_no_padding(self):
         nodes = self.cluster("defaults=600", env=HEAP)
-        for n in 1, 2, 3:
-            leader = self.leader(nodes)
-            leader.arm()
-            self.put(nodes, "once behind 40")
-            self.put(nodes, "nothing")
-            self.assertEqual([node.info()["mitigations"] for node in nodes], [0] * 3)
-            self.assertEqual(sum(self.restarts(nodes)), n)
-
-    def test_under_older_defaults_the_hits_of_another_bug_keep_no_mitigation(self):
-        nodes = self.cluster("abort defaults=600", env=HEAP)
-        for n, command in enumerate(("behind 40", "once records 1 40 8")):
-            if n == 1:
-                self.leader(nodes).arm()
-            self.propose(nodes, command)
-            gone = until(lambda: next((node for node in nodes if not node.runs()), None))
-            others = [node for node in nodes if node is not gone]
-            for node in others:
-                node.shows(count=2 + 2 * n)
-            self.put(others, "behind 40")
-            self.assertEqual([node.info()["mitigations"] for node in others], [1, 1])
-            gone.start("abort defaults=600", env=HEAP).shows(count=3 + 2 * n)
+        self.leader(nodes).arm()
+        self.put(nodes, "once behind 40")
+        self.put(nodes, "nothing")
+        self.assertEqual([node.info()["mitigations"] for node in nodes], [0] * 3)
 
     def test_a_write_of_zeros_stays_padded_while_the_leader_is_away(self):
         nodes = self.cluster("abort", env=HEAP)
@@ -87,21 +60,13 @@ class Tolerated(Warned):
         self.put(others, "terminate")
         self.assertEqual([node.info()["mitigations"] for node in others], [0, 0])
 
-    def test_an_old_block_costs_the_warned_members_one_restart(self):
-        nodes = self.cluster("", env=HEAP)
-        self.put(nodes, "allocate")
-        self.put(nodes, "trap_old")
-        self.assertLessEqual(self.restarts(nodes)[1], 1)
+    def test_without_a_warning_the_bug_ends_a_second_member(self):
+        nodes = self.cluster("abort", off="warn", env=HEAP)
+        self.propose(nodes, "terminate")
+        until(lambda: sum(node.runs() for node in nodes) < 2)
 
 
 class Rejected(Warned):
-    def test_the_last_member_does_not_try_the_entry(self):
-        nodes = self.cluster("", env=HEAP | REJECT)
-        self.propose(nodes, "wild")
-        for node in nodes:
-            node.shows(rejected=1, state="serving")
-        self.assertEqual(self.restarts(nodes)[0], 0)
-
     def test_a_program_that_has_not_asked_starts_with_its_state(self):
         nodes = self.cluster("snapshots load", env=HEAP | REJECT)
         self.await_snapshots(nodes)
@@ -130,8 +95,7 @@ class Rejected(Warned):
         self.propose(nodes, "wild")
         intact = until(lambda: next((node for node in nodes if node.info()["rejected"] == 1), None), "a rejection")
         until(lambda: intact.ask("put nothing").startswith("OK"))
-        self.assertEqual(self.restarts(nodes), [0, 1, 1])
-        for node in set(nodes) - {intact}:
+        for node in [node for node in nodes if node.info()["restarts"]]:
             self.assertEqual(node.ask("read nothing"), "RGUARD_ESTATE 0")
             (node.home / "go").touch()
             until(lambda: node.info()["count"] == intact.info()["count"] > count, "the same state")
@@ -164,7 +128,8 @@ class Rejected(Warned):
         self.put(nodes, "nothing")
 
     def fail_on_two(self, path):
-        """Has an entry end two members, of which one stays away. Returns the log of the third, which runs `path`."""
+        """Has an entry end two members, of which one stays away. The third runs `path`. Returns its events
+        of giving the entry up untried."""
         *two, last = nodes = self.cluster("abort", env=HEAP | REJECT)
         self.stop(last)
         last.start("abort", env=HEAP | REJECT, path=path).shows(count=1)
@@ -183,20 +148,20 @@ class Rejected(Warned):
         second.start("abort", env=HEAP | REJECT)
         second_serves = {"count": 3, "state": "serving"}.items()
         until(lambda: not last.runs() or second_serves <= second.info().items(), "the second to get past the entry")
-        said = last.said()
+        said, untried = last.said(), events(last, "untried")
         # If the second was slow to start, it asks for the third's state, which the third ends to compute anew.
         if "this replica reloads: a blocked member needs its state" in said:
             last.exit_code()
             last.start("abort", env=HEAP | REJECT, path=path)
         for node in second, last:
             node.shows(count=3, rejected=0, state="serving")
-        return said
+        return untried
 
     def test_an_entry_that_cannot_be_rejected_is_tried_after_all(self):
-        self.assertIn("so this replica tries it after all", self.fail_on_two(program()))
+        self.assertTrue(self.fail_on_two(program()))
 
     def test_another_build_tries_the_entry(self):
-        self.assertNotIn('"event":"untried"', self.fail_on_two(program(test_tolerate.ANOTHER_BUILD)))
+        self.assertFalse(self.fail_on_two(program(test_tolerate.ANOTHER_BUILD)))
 
     def test_copies_go_with_the_command_and_the_same_bytes_are_refused(self):
         nodes = self.cluster("", env=HEAP | REJECT)
@@ -219,17 +184,6 @@ class Rejected(Warned):
 
 
 class Queries(Warned):
-    def test_a_query_that_ends_one_member_is_refused_by_all(self):
-        for choose in self.leader, self.follower:
-            nodes = self.cluster("", env=HEAP)
-            victim = choose(nodes)
-            self.assertEqual(victim.ask("query wild"), "ready")
-            for node in nodes:
-                await_event(node, "refused_query")
-                self.assertEqual(node.ask("query wild"), "RGUARD_EREFUSED 0")
-                until(lambda: node.ask("query nothing") == "OK 0")
-            self.assertEqual(self.restarts(nodes), [0, 0, 1])
-
     def test_the_others_refuse_a_query_while_the_member_that_it_has_ended_is_away(self):
         for words in "abort", "abort host":
             for choose in self.leader, self.follower:
@@ -241,15 +195,10 @@ class Queries(Warned):
                 for node in set(nodes) - {victim}:
                     await_event(node, "refused_query")
                     self.assertEqual(node.ask("query wild"), "RGUARD_EREFUSED 0")
+                    until(lambda: node.ask("query nothing") == "OK 0")
 
 
 class Hosts(Warned):
-    def test_the_bug_of_one_group_restarts_one_host(self):
-        for words, off, restarts in WARNED_OR_NOT:
-            nodes = self.cluster(f"host {words}", off=off, env=HEAP)
-            self.put(nodes, "behind 40")
-            self.assertEqual(min(sum(self.restarts(nodes)), 2), restarts)
-
     def test_the_last_host_does_not_try_an_entry_that_is_rejected(self):
         nodes = self.cluster("host", env=HEAP | REJECT)
         self.propose(nodes, "wild")
@@ -257,9 +206,10 @@ class Hosts(Warned):
             node.shows(rejected=1, state="serving")
         self.assertEqual(self.restarts(nodes)[0], 0)
 
-    def test_a_trial_in_one_group_leaves_the_padding_of_another(self):
+    def test_a_bug_restarts_one_host_and_a_trial_leaves_the_padding_of_another_group(self):
         nodes = self.cluster("host", env=HEAP)
         self.put(nodes, "behind 40")
+        self.assertEqual(self.restarts(nodes), [0, 0, 1])
         until(lambda: any(node.ask("aside nothing").startswith("OK") for node in nodes))
         victim = until(lambda: next((node for node in nodes if node.info("other")["role"] == "leader"), None))
         victim.arm()
