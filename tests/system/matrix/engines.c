@@ -8,13 +8,29 @@
  *     view         a view that is written to a stream, and all optional callbacks around it
  *     disk         a database of LMDB, with snapshots as files
  *     concurrent   the same with rollback() and concurrent queries
- *     lossy        an engine whose restore() loses a write, which the matrix must notice */
+ *     lossy        an engine whose restore() loses a write, which the matrix must notice
+ *
+ * The matrix makes their callbacks fail. For other faults a test makes a file beside the data directory DIR:
+ *
+ *     DIR.wrong_save     a snapshot has another sum than the state, before any checksum is computed
+ *     DIR.subdirectory   view_files() makes one
+ *     DIR.wrong_load     a load gives another sum than was saved
+ *     DIR.refused        a load takes its snapshot for invalid
+ *     DIR.too_new        a load does not know the format
+ *     DIR.no_memory      a load lacks memory
+ *     DIR.crash          a load aborts
+ *     DIR.held           a load waits until the file is gone
+ *     DIR.corrupt        apply() reports a corrupt file of the database
+ *
+ * $VERSION sets the engine's version, and with $UNCOMPARED no digests are compared. */
 #include <errno.h>
 #include <limits.h>
 #include <lmdb.h>
 #include <raftguard/raftguard.h>
 #include <raftguard/raftlog.h>
 #include <stdio.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 #include "tests/lib/defaults.h"
 
@@ -28,6 +44,16 @@ static struct state
 
 static struct rguard_engine engine;
 
+/* This is how far a wrong snapshot or a wrong load is off. */
+#define ERROR_IN_SUM 1000u
+
+static bool has_fault(const char *name)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s.%s", rguard_flag_value("dir"), name);
+    return access(path, F_OK) == 0;
+}
+
 static uint64_t number_at(const void *data, size_t len)
 {
     uint64_t n = 0;
@@ -40,6 +66,9 @@ static uint64_t number_at(const void *data, size_t len)
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)user, (void)index, (void)result;
+    if (engine.durable != NULL && has_fault("corrupt")) {
+        return RGUARD_ECORRUPT;
+    }
     state->staged += number_at(cmd, len);
     if (engine.commit == NULL) {
         state->sum = state->staged;
@@ -69,16 +98,39 @@ static void nothing(void *user)
 static int snapshot(void *user, void **data, size_t *len)
 {
     (void)user;
-    *len = sizeof state->staged;
-    *data = memcpy(malloc(*len), &state->staged, *len);
+    const uint64_t sum = state->staged + (has_fault("wrong_save") ? ERROR_IN_SUM : 0);
+    *len = sizeof sum;
+    *data = memcpy(malloc(*len), &sum, *len);
+    return 0;
+}
+
+/* Makes @sum the state. The faults spare the empty state, which is no snapshot. */
+static int take_sum(uint64_t sum)
+{
+    static const struct
+    {
+        const char *fault;
+        int error;
+    } errors[] = {{"refused", -EINVAL}, {"too_new", RGUARD_EUNSUPPORTED}, {"no_memory", -ENOMEM}};
+    for (size_t i = 0; sum != 0 && i < sizeof errors / sizeof *errors; i++) {
+        if (has_fault(errors[i].fault)) {
+            return errors[i].error;
+        }
+    }
+    if (sum != 0 && has_fault("crash")) {
+        abort();
+    }
+    while (sum != 0 && has_fault("held")) {
+        usleep(1000);
+    }
+    state->sum = state->staged = sum + (sum != 0 && has_fault("wrong_load") ? ERROR_IN_SUM : 0);
     return 0;
 }
 
 static int restore(void *user, const void *data, size_t len)
 {
     (void)user;
-    state->sum = state->staged = number_at(data, len);
-    return 0;
+    return take_sum(number_at(data, len));
 }
 
 static int restore_without_first_write(void *user, const void *data, size_t len)
@@ -133,7 +185,12 @@ static int transfer(const char *dir, uint64_t *sum, bool writes)
 
 static int view_files(void *user, void *view, const char *dir)
 {
+    char path[PATH_MAX];
     (void)user;
+    snprintf(path, sizeof path, "%s/more", dir);
+    if (has_fault("subdirectory") && mkdir(path, 0700) != 0) {
+        return -errno;
+    }
     return transfer(dir, view, true);
 }
 
@@ -164,7 +221,7 @@ static int load(void *user, const struct rguard_load *what)
 {
     uint64_t sum;
     const int rc = digest_snapshot(user, what, &sum);
-    return rc == 0 ? restore(user, &sum, sizeof sum) : rc;
+    return rc == 0 ? take_sum(sum) : rc;
 }
 
 static void load_end(void *user, int status)
@@ -260,6 +317,12 @@ static int get_seat(void *user, uint32_t seat, void *record)
     WITH_VIEW, .view_files = view_files, .commit = commit, .durable = durable, \
         .put_seat = put_seat, .get_seat = get_seat
 
+/* Returns 0 if there is no @text. */
+static unsigned number_in(const char *text)
+{
+    return text != NULL ? (unsigned)strtoul(text, NULL, 10) : 0;
+}
+
 static const char *take_kind(void *user, const char *name)
 {
     static const struct
@@ -282,6 +345,7 @@ static const char *take_kind(void *user, const char *name)
             engine = kinds[i].engine;
             engine.size = sizeof engine;
             engine.apply = apply;
+            engine.version = number_in(getenv("VERSION"));
             return NULL;
         }
     }
@@ -302,15 +366,26 @@ static bool check(void *user, uint64_t n, uint64_t count)
     return state->sum == count * (count + 1) / 2;
 }
 
+static int configure(void *user, struct rguard_replica_options *options)
+{
+    (void)user;
+    options->snapshot_trailing = number_in(rguard_flag_value("trailing"));
+    options->digest_every = getenv("UNCOMPARED") != NULL ? UINT_MAX : options->digest_every;
+    return 0;
+}
+
 int main(int argc, char **argv)
 {
-    const struct rguard_flag kind = {"kind", "NAME", "the engine; default plain", take_kind};
+    const struct rguard_flag flags[] = {
+        {"kind", "NAME", "the engine; default plain", take_kind},
+        {"trailing", "N", "the entries that the log keeps before a snapshot", NULL}};
     const struct rguard_program program = {.size = sizeof program,
                                            .engine = &engine,
                                            .command = command,
                                            .check = check,
-                                           .flags = &kind,
-                                           .n_flags = 1,
+                                           .configure = configure,
+                                           .flags = flags,
+                                           .n_flags = sizeof flags / sizeof *flags,
                                            .defaults = NEWEST_DEFAULTS};
     state = calloc(1, sizeof *state);
     (void)take_kind(NULL, "plain");
