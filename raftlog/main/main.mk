@@ -40,7 +40,7 @@ uninstall-main:
 MAIN_WRAP := -Xlinker --wrap=rguard_service_open -lmicrohttpd
 $(call program,main-program,tests/integration/main_program.c $(MAIN_SRC),$(MAIN_WRAP))
 $(call program,troubled-program,tests/integration/troubled_program.c $(MAIN_SRC),-lmicrohttpd)
-$(addprefix $(B)/tests/integration/test_,readiness advice): | $(B)/bin/troubled-program
+$(addprefix $(B)/tests/integration/test_,status readiness advice): | $(B)/bin/troubled-program
 $(addprefix $(B)/tests/integration/test_,main main_monitor point_in_time systemd): | $(B)/bin/main-program
 $(call program,concurrent-program,tests/integration/concurrent_program.c $(MAIN_SRC),-lmicrohttpd)
 $(B)/tests/integration/test_concurrent_queries: | $(B)/bin/concurrent-program $(if $(SANITIZE),,$(B)/librguard-heap.so)

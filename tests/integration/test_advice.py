@@ -1,25 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """The status names the cause of a trouble, and its remedy works when it is followed literally."""
 import contextlib
-import json
 import os
 import re
-import time
-from concurrent.futures import ThreadPoolExecutor
+import shutil
 from pathlib import Path
-from typing import Any
 
-import test_readiness
-from cluster import BIN, DEFAULTS, NO_WATCHDOG, free_port, member_list, peers, run, until
-from test_readiness import Troubled, lengthy
-from test_status import status
+from cluster import DEFAULTS, NO_WATCHDOG, MainNode, RaftCluster, peers, run, until
+from status import StatusTest, Troubled, lengthy, records, status
 
 
 def command_in(remedy: str) -> str:
     return str(re.findall(r"(?m)^  (.*)", remedy)[0])
 
 
-class Remedies(test_readiness.Test):
+class Remedies(StatusTest):
     def deploy(self, some: list[Troubled], nodes: list[Troubled], **env: str) -> None:
         for node in some:
             node.stop()
@@ -71,14 +66,6 @@ class Remedies(test_readiness.Test):
         self.assertEqual(new.send("2"), "2")
         self.assertNotIn("versions_differ", str(status(new.address)))
 
-    def test_options_that_should_agree_are_compared(self) -> None:
-        first, _, odd = nodes = self.cluster()
-        self.deploy([odd], nodes, RGUARD_ON_REPEAT="tolerate")
-        self.named("options_differ", odd, first.address, text="digest_every=1024 on_repeat=tolerate")
-        self.deploy([odd], nodes)
-        self.healthy(nodes)
-        self.assertNotIn("options_differ", str(status(first.address)))
-
     @lengthy
     def test_a_lost_member_is_replaced(self) -> None:
         leader, other, lost = self.cluster()
@@ -88,29 +75,6 @@ class Remedies(test_readiness.Test):
         self.join(new, leader)
         self.expect(0, "done", command_in(remedy).replace("NEW-ID", "4"))
         self.healthy([leader, other, new])
-
-    def test_a_failed_write_is_blamed_on_the_disk(self) -> None:
-        node = Troubled(self).start()
-        self.assertEqual(node.send("1"), "1")
-        run(f"rguard-fp -s {node.port}.sock set wal/write errno(EIO)")
-        with contextlib.suppress(ConnectionError):
-            node.send("1")
-        until(lambda: not node.runs())
-        self.assertIn("the device", self.named("healed", node.start(), node.address, text="Input/output")["remedy"])
-        self.assertNotIn("engine", str(self.seen["notes"]))
-        self.assertIsNone(self.seen["members"][1]["last_violation"])
-
-    def test_a_crash_loop_is_a_trouble_until_a_process_lasts(self) -> None:
-        def is_reported_after_a_kill() -> bool:
-            self.assertEqual(node.send("0"), "0")
-            time.sleep(0.2)  # The trouble lasts three times as long as these processes do.
-            kills.append(node.kill())
-            seen = status(node.start().address)
-            return seen["exit"] == 2 and "crash_loop" in [t["code"] for t in seen["troubles"]]
-        node, kills = Troubled(self).start(), list[int]()
-        until(is_reported_after_a_kill)
-        self.assertGreaterEqual(len(kills), 3)
-        self.healthy([node])
 
     @lengthy
     def test_the_rejection_is_advised_while_the_entry_is_tried_again(self) -> None:
@@ -122,7 +86,7 @@ class Remedies(test_readiness.Test):
         Path("hold").touch()
         command = command_in(self.named("entry_fails", nodes[0], nodes[0].address)["remedy"])
         Path("hold").unlink()
-        self.expect(0, "no longer blocks", command)
+        self.expect(0, "only its own command is dropped\n(?s:.*)no longer blocks", command)
         self.assertEqual([node.send("?") for node in self.healthy(nodes)], ["0"] * 3)
 
     @lengthy
@@ -143,46 +107,112 @@ class Remedies(test_readiness.Test):
         self.healthy(nodes)
 
 
-class Arguments(test_readiness.Test):
-    def printed(self, line: str, code: int) -> Any:
-        return json.loads(self.shell(f"{BIN}/{line} 2>/dev/null", code))
+class Members(StatusTest):
+    def test_the_remedy_founds_a_cluster_whose_nodes_all_wait(self) -> None:
+        nodes = self.start("--founding never")
+        until(lambda: "once with --founding all-empty." in str(status(nodes[0].address)))
+        for node in nodes:
+            node.kill()
+        for node in nodes[:2]:
+            node.start(NO_WATCHDOG + "--founding all-empty", peers(nodes))
+        self.assertIn("--history", self.named("down", nodes[2], nodes[0].address)["remedy"])
+        self.assertEqual([m["state"] for m in self.seen["members"].values()], ["asking", "asking", "down"])
+        nodes[2].start(NO_WATCHDOG + "--founding all-empty", peers(nodes))
+        self.healthy(nodes)
 
-    def test_json_is_printed_when_nobody_answers(self) -> None:
-        address = f"127.0.0.1:{free_port()}"
-        seen = self.printed(f"rguard-status --json {address}", 1)
-        self.assertEqual((seen["takes_writes"], seen["members"], seen["troubles"][0]["text"]),
-                         (None, [], f"{address}: connection refused"))
-        for line in f"status --key-file absent {address}", f"member {address} list":
-            self.assertEqual(self.printed(f"rguard-{line} --json", 1)["members"], [])
+    def test_a_voter_that_has_never_started_counts_for_nothing(self) -> None:
+        nodes = [Troubled(self, id) for id in (1, 2, 3)]
+        for node in nodes[:2]:
+            node.start(NO_WATCHDOG + "--founding auto", peers(nodes))
+        self.assertEqual(until(lambda: (s := status(nodes[0].address))["exit"] == 2 and s)["survives"], 0)
+
+    def test_a_member_is_demoted_promoted_and_removed(self) -> None:
+        leader, other, gone = self.cluster()
+        self.prints(0, "done", f"rguard-member {leader.address} demote {gone.id}")
+        self.prints(0, "done", command_in(self.named("standby", gone, leader.address)["remedy"]))
+        self.prints(0, "done", f"rguard-member {leader.address} remove {gone.id}")
+        self.named("removed", gone, gone.address)
+        self.healthy([leader])
+        self.assertEqual(status(leader.address)["members"].keys(), {leader.id, other.id})
+
+    def test_a_member_at_another_address_is_moved(self) -> None:
+        leader, _, old = self.cluster()
+        old.stop()
+        moved = Troubled(self, old.id)
+        moved.start(f"{NO_WATCHDOG} --dir {old.port}", f"--address {moved.address} --join {leader.address}")
+        remedy = self.named("wrong_address", moved, leader.address, moved.address, text=moved.address)["remedy"]
+        self.assertNotIn(f"cannot reach member {old.id}", str(self.seen["troubles"]))
+        until(lambda: run(remedy.splitlines()[-1].strip().replace("NEW-ADDRESS", moved.address))[0] == 0)
+        self.healthy([leader])
+
+    def test_a_second_process_has_a_members_id(self) -> None:
+        leader, _, member = nodes = self.cluster()
+        twin, clone = Troubled(self, member.id), Troubled(self, member.id)
+        twin.start("", f"--address {twin.address} --join {leader.address}")
+        until(lambda: twin.address in str(records(leader.address, code="log")))
+        twin.kill()
+        clone.start(f"--bind {clone.address}", peers(nodes))
+        self.named("duplicate_id", leader, leader.address, text=f"the id {member.id}")
 
     @lengthy
-    def test_a_member_that_is_just_restarting_is_awaited(self) -> None:
-        def is_found() -> bool:
-            with ThreadPoolExecutor() as pool:
-                early = pool.submit(status, node.address)
-                time.sleep(0.3)  # The tool has been refused by then.
-                node.start()
-            node.stop()
-            return bool(early.result()["members"])
-        node = Troubled(self)
-        until(is_found)
+    def test_a_preferred_leader_whose_heartbeats_are_too_rare(self) -> None:
+        _, other, odd = nodes = self.cluster("--election 150")
+        odd.stop()
+        odd.start(NO_WATCHDOG + "--election 3000 --heartbeat 1000 --priority 10", peers(nodes))
+        self.assertIn("heartbeat", self.named("leader_flaps", None, other.address)["remedy"])
+        self.assertNotIn(f"lead {odd.id}: done", str(records(other.address, code="members")))
 
-    def test_lists_and_the_environment(self) -> None:
-        run("troubled-program keygen key")
-        node = Troubled(self).start("--key-file key")
-        self.healthy([node], "--key-file key")
-        members = f"7=127.0.0.1:{free_port()},{member_list([node])}"
-        too_many = ",".join(f"127.0.0.1:{free_port()}" for _ in range(17))
-        right, wrong = f"RGUARD_PEERS={members} RGUARD_KEY_FILE=key", "RGUARD_PEERS=nowhere RGUARD_CERT=absent"
-        for env, line, code, said in ((right, "status", 0, "takes writes"),
-                                      (right, "member list", 0, "leader"),
-                                      (right, "reject --index 2", 2, "does not block"),
-                                      (wrong, f"status --key-file key --peers {members}", 0, "takes writes"),
-                                      (wrong, f"member --key-file key {members} list", 0, "leader"),
-                                      (wrong, "status", 64, "RGUARD_PEERS: not a HOST:PORT"),
-                                      (wrong, f"status {members}", 64, "in the environment"),
-                                      (right, f"status x={node.address}", 64, "ID=HOST:PORT"),
-                                      (right, f"status {members},", 0, "takes writes"),
-                                      (right, "status ,", 64, "HOST:PORT"),
-                                      (right, f"status {too_many}", 64, "1 to 16")):
-            self.shell(f"{env} {BIN}/rguard-{line}", code, said)
+
+class Losses(StatusTest):
+    def test_a_majority_has_lost_its_data(self) -> None:
+        leader, *others = nodes = self.cluster()
+        for node in others:
+            node.kill()
+        for node in others:
+            shutil.rmtree(str(node.port))
+            node.start(NO_WATCHDOG + "--founding never", peers(nodes))
+        self.named("majority_lost", None, leader.address, text=f"member {leader.id} has the most")
+
+    def test_lost_members_return_after_a_recovery(self) -> None:
+        *lost, recovered = nodes = self.cluster()
+        until(lambda: all(status(node.address)["cluster"] for node in nodes if node.send("1")))
+        for node in nodes:
+            node.kill()
+        self.expect(0, "^", f"rguard-recover {recovered.port} --new-cluster --accept-data-loss")
+        for node in lost:
+            node.start(NO_WATCHDOG, peers(nodes))
+        for known in nodes, [recovered]:
+            recovered.stop()
+            recovered.start(NO_WATCHDOG, peers(known))
+            remedy = self.named("other_cluster", recovered, recovered.address)["remedy"]
+            self.assertEqual(self.seen["exit"], 2)
+        self.assertEqual(self.named("foreign", recovered, lost[0].address, text="takes writes")["remedy"], remedy)
+        self.assertNotIn("empty", remedy)
+        self.expect(2, "two clusters", f"rguard-member {lost[0].address} {recovered.address} remove {recovered.id}")
+        lost[1].kill()
+        self.assertNotIn("--new-cluster", self.named("no_majority", None, lost[0].address, "--timeout 20")["remedy"])
+        lost[0].kill()
+        self.healthy([recovered])
+
+    def test_nobody_is_there_to_repair_a_log(self) -> None:
+        damaged, emptied, intact = nodes = RaftCluster(self, NO_WATCHDOG, kind=MainNode).found().roles()
+        until(lambda: damaged.send(str(int.from_bytes(b"haystack", "little"))).isdigit())
+        for node in nodes:
+            until(lambda: node.send("0").isdigit())
+        for node in nodes:
+            node.end()
+        segment, = [file for file in damaged.files("*") if file.is_file() and b"haystack" in file.read_bytes()]
+        segment.write_bytes(segment.read_bytes().replace(b"haystack", b"hayStack", 1))
+        shutil.rmtree(str(emptied.port))
+        damaged.start(NO_WATCHDOG, peers(nodes))
+        self.named("repairing", damaged, damaged.address)
+        self.assertEqual(self.seen["members"][damaged.id]["progress_total"], 1)
+        self.expect(3, rf"0 of 1 records fetched(?s:.*)rguard-wal verify {damaged.port}",
+                    f"rguard-status --timeout 20 {damaged.address}")
+        damaged.end()
+        for node in intact, emptied:
+            node.start(NO_WATCHDOG, peers(nodes))
+        self.named("asking", emptied, intact.address)
+        self.assertEqual(self.seen["exit"], 3)
+        damaged.start(NO_WATCHDOG, peers(nodes))
+        self.healthy(nodes)

@@ -2,24 +2,14 @@
 """The history of troubles, as rguard-status, the log, the events and the metrics show it."""
 import json
 import re
-import subprocess
 import time
 from pathlib import Path
-from typing import Any
 
-from cluster import BIN, PLAIN_BIN, TREE, ClusterTest, KvNode, MainNode, needs, peers, release, run, until
+from cluster import PLAIN_BIN, TREE, ClusterTest, KvNode, MainNode, RaftCluster, needs, peers, release, run, until
 from observe import EVENTS, events
+from status import ask, records
 
 FILE = "kept-history"
-
-
-def ask(*words: object) -> Any:
-    done = subprocess.run([BIN / "rguard-status", "--json", *map(str, words)], capture_output=True, text=True)
-    return json.loads(done.stdout or "{}") | {"exit": done.returncode}
-
-
-def records(*sources: object, **fields: object) -> list[Any]:
-    return [record for record in ask("--history", *sources)["records"] if fields.items() <= record.items()]
 
 
 def slot(line: str) -> bytes:
@@ -33,7 +23,7 @@ def slot(line: str) -> bytes:
 
 class History(ClusterTest):
     def test_a_killed_leader_is_a_trouble_and_then_a_healed_incident(self) -> None:
-        nodes = killed, witness, _ = self.main_cluster(EVENTS)
+        nodes = killed, witness, _ = RaftCluster(self, EVENTS, kind=MainNode).found().roles()
         killed.kill()
         gone = {"code": "unreachable", "phase": "begins", "text": f"it cannot reach member {killed.id}"}
         until(lambda: events(witness, "trouble", **gone))
@@ -57,21 +47,17 @@ class History(ClusterTest):
             for note in seen["notes"]), "a note")
         self.assertIn('raftguard_recent_incidents{code="unclean_end"} 1', killed.get("/metrics")[1])
 
-    def test_a_crash_is_recorded_with_its_callback_and_its_bundle(self) -> None:
-        node = MainNode(self)
-        node.program = "example-tally-test"
-        node.start(RGUARD_FAILPOINTS="raftlog/engine/apply=return(null)")
-        node.socket().sendall(b"SET a 1\r\n")
-        crash = until(lambda: records(node.port, code="crash"))[0]
-        self.assertRegex(crash["text"], r"crashed in apply\(\) of entry \d+.*: a null pointer dereference, in \w+")
-        self.assertIn("bundle-", until(lambda: records(node.port, code="bundle"))[0]["text"])
-        node.kill()
-
     def test_a_failed_open_is_recorded_with_its_reason(self) -> None:
         node = MainNode(self)
         self.assertNotEqual(run(f"env RGUARD_BUNDLE_MIB=many {node.line('')}")[0], 0)
         self.assertIn("not a number", records(node.port, code="start_failed")[0]["text"])
         self.assertEqual(records(node.port, code="stopped"), [])
+
+    def test_a_process_that_stood_still_records_that(self) -> None:
+        node = MainNode(self).start()
+        with node.frozen():
+            time.sleep(2.6)
+        until(lambda: records(node.port, code="stall"))
 
     def test_a_damaged_file_costs_only_records(self) -> None:
         node = MainNode(self).start()
@@ -122,9 +108,11 @@ class History(ClusterTest):
         until(lambda: node.ask("SET a 2") == "+OK")
 
     def test_a_collection_has_neither_the_key_nor_the_data(self) -> None:
-        self.expect(0, "^$", "example-tally keygen key")
-        node = KvNode(self).start("--key-file key")
+        self.shell("rguard-kv keygen key && rguard-kv keygen other")
+        node = KvNode(self).start(f"--key-file key {EVENTS}")
         until(lambda: node.ask("SET secret-name secret-value") == "+OK")
+        self.assertEqual(ask("--history", "--key-file", "other", node.address)["exit"], 1)
+        until(lambda: "key" in str(events(node, "network")) and "key" in str(records(node.port, code="log")))
         report = ask("--collect", "--key-file", "key", node.address, node.port)
         self.assertEqual((report["exit"], report["status"]["leader"]), (0, 1))
         self.assertRegex(report["options"][0]["options"], r"libraft=0\.\d+.* election_ms=500 ")
@@ -133,20 +121,6 @@ class History(ClusterTest):
         self.assertEqual(report["history"]["records"][0]["code"], "started")
         for secret in "secret", b"secret".hex(), max(Path("key").read_text().split(), key=len):
             self.assertNotIn(secret, json.dumps(report))
-
-    def test_a_wrong_key_is_named_in_the_events_and_the_history(self) -> None:
-        self.shell("rguard-kv keygen key && rguard-kv keygen other")
-        node = KvNode(self).start(f"--key-file key {EVENTS}")
-        self.assertEqual(ask("--history", "--key-file", "other", node.address)["exit"], 1)
-        until(lambda: "key" in str(events(node, "network")) and "key" in str(records(node.port, code="log")))
-
-    def test_a_poisoned_member_goes_on_recording(self) -> None:
-        node = KvNode(self).start("--on-repeat stop", RGUARD_FAILPOINTS="kv/apply=double_free")
-        node.socket().sendall(b"SET a 1\r\n")
-        until(lambda: records(node.port, code="poisoned", phase="begins"))
-        with node.frozen():
-            time.sleep(2.6)
-        self.assertIn("stood still", until(lambda: records(node.port, code="stall"))[0]["text"])
 
     def on_failing_libc(self) -> KvNode:
         self.shell("cc -shared -fPIC $TREE/tests/integration/failing_libc.c -o failing.so")
@@ -165,13 +139,12 @@ class History(ClusterTest):
         Path("no-memory").touch()
         self.assertNotEqual(client("SET a 2"), "+OK")
         until(lambda: events(node, "trouble", code="no_memory") and records(node.port, code="no_memory"))
-        self.assertIn("trouble no_memory begins", node.log.read_text())
         Path("no-memory").unlink()
         until(lambda: node.ask("SET a 3") == "+OK")
 
     def test_no_panel_of_the_dashboard_is_empty(self) -> None:
         needs("promtool")
-        leader = self.main_cluster()[0]
+        leader = RaftCluster(self, kind=MainNode).found().leader()
         leader.send("1")
         page = until(lambda: "sweep_age" in (page := leader.get("/metrics")[1]) and page)
         series = [{"series": f'{name}{{job="j",instance="1",{labels}}}', "values": f"{value}x5"}

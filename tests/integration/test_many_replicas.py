@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster import PATIENCE, RELEASES, TREE, ClusterTest, free_port, release, until
-from test_history import ask, records
+from status import ask, records
 
 
 def documented(row: str) -> tuple[int, int]:

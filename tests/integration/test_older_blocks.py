@@ -9,7 +9,7 @@ from pathlib import Path
 from cluster import BIN, PATIENCE, TREE, release, until
 from observe import await_event, events
 from test_restart import BUILD, HEAP, compiled
-from test_status import status
+from status import status
 from test_tolerate import paddings
 from test_warnings import Warned
 

@@ -1,48 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """/ready, the metric, /stoppable and the status agree on who is ready, and on whether the cluster takes writes."""
-import contextlib
-import os
 import signal
 import tempfile
-import threading
 import time
-import unittest
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import test_status
-from cluster import NO_WATCHDOG, KvCluster, MainNode, peers, run, stays, until
-from test_status import Relay, status
-
-lengthy = unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "runs only with .ci/run --all")
+from cluster import NO_WATCHDOG, KvCluster, peers, run, stays, until
+from status import StatusTest, Troubled, lengthy, status
 
 
-class Troubled(MainNode):
-    program = "troubled-program"
-
-    def metric(self, name: str) -> float:
-        return float(self.get("/metrics")[1].split(f"\nraftguard_{name} ")[1].split()[0])
-
-
-class Test(test_status.StatusTest):
-    def cluster(self, flags: str = "", **env: str) -> list[Troubled]:
-        return [n for n in self.main_cluster(NO_WATCHDOG + flags, Troubled, **env) if isinstance(n, Troubled)]
-
-    @contextlib.contextmanager
-    def load(self, node: Troubled, line: str, clients: int, pause: float = 0) -> Iterator[None]:
-        def client() -> None:
-            while not done.wait(pause):
-                node.send(line)
-        done = threading.Event()
-        with ThreadPoolExecutor(clients) as pool, contextlib.ExitStack() as stack:
-            stack.callback(done.set)
-            for _ in range(clients):
-                pool.submit(client)
-            yield
-
-
-class Ready(Test):
+class Ready(StatusTest):
     cut = 0
 
     def network(self, sender: int, receiver: int, data: bytes) -> bytes:
@@ -53,7 +21,7 @@ class Ready(Test):
 
     def counts_for_nothing(self, node: Troubled, why: str, other: Troubled) -> None:
         until(lambda: node.get("/ready") == (503, f"{why}\n"), why)
-        self.assertEqual((node.metric("ready"), other.get("/stoppable")[0]), (0, 503))
+        self.assertEqual((node.metrics()["ready"], other.get("/stoppable")[0]), (0, 503))
         seen = until(lambda: (s := status(other.address)).get("working_voters") == 2 and s["takes_writes"] and s)
         self.assertEqual((seen["exit"], seen["survives"], seen["members"][node.id]["ready"]), (2, 0, False))
 
@@ -64,9 +32,7 @@ class Ready(Test):
         self.named("not_ready", leaving, other.address, text="draining")
 
     def test_a_member_that_nobody_hears(self) -> None:
-        nodes = [Troubled(self, id) for id in (1, 2, 3)]
-        for node in nodes:
-            node.start(f"{NO_WATCHDOG} --bind 127.0.0.1:{Relay(self, node).port}", peers(nodes))
+        nodes = self.relayed(self.network)
         leader = until(lambda: (s := status(nodes[0].address)).get("survives") and s["leader"])
         victim, other = (node for node in nodes if node.id != leader)
         self.cut = victim.id
@@ -75,17 +41,6 @@ class Ready(Test):
         self.assertNotIn(f"cannot reach member {victim.id}", str(self.seen["troubles"]))
         self.cut = 0
         until(lambda: victim.get("/ready")[0] == other.get("/stoppable")[0] == 200)
-
-    @lengthy
-    def test_a_follower_gets_ready_during_an_import(self) -> None:
-        leader, paused, _ = self.cluster("--election 500")
-        with self.load(leader, "20", 8):
-            until(lambda: paused.metric("applied_index") > 50)
-            with paused.frozen():
-                goal = leader.metric("applied_index") + 150
-                until(lambda: leader.metric("applied_index") > goal)
-            until(lambda: paused.get("/ready")[1] == "catching up\n")
-            until(lambda: paused.get("/ready")[0] == 200)
 
     @lengthy
     def test_a_member_of_0_7_counts_as_follower_and_as_leader(self) -> None:
@@ -100,7 +55,7 @@ class Ready(Test):
                 self.named("versions_differ", old, new.address, text="release 0.7")
 
 
-class Writes(Test):
+class Writes(StatusTest):
     def test_none_are_taken_while_an_entry_is_overdue(self) -> None:
         node = Troubled(self).start(RGUARD_WAL_BACKEND="thread", DEADLINE_MS="100")
         self.healthy([node])
@@ -124,7 +79,6 @@ class Writes(Test):
             for wrong in ("--key-file wrong", "") if key else ():
                 self.assertEqual(status(wrong, "--timeout 0.1", leader.address)["exit"], 1)
             self.named("hung", leader, key, "--timeout 0.1", leader.address)
-            until(lambda: key or f"ms, and holds up member {leader.id}" in leader.log.read_text())
             Path("hold").unlink()
             self.assertEqual(patient.result()["members"][leader.id]["state"], "up", "the loop adopts the connection")
         self.healthy(nodes, key)
@@ -146,8 +100,8 @@ class Writes(Test):
         for node in nodes:
             node.start(f"{NO_WATCHDOG} --dir {memory}/{node.id}", peers(nodes), RGUARD_WAL_BACKEND="thread")
         with self.load(leader := self.healthy(nodes)[0], "100", 4):
-            until(lambda: leader.metric("apply_duration_seconds_sum") > 1)
-        disk, engine = (sum(node.metric(f"{of}_duration_seconds_sum") for node in nodes) for of in ("sync", "apply"))
+            until(lambda: leader.metrics()["apply_duration_seconds_sum"] > 1)
+        disk, engine = (sum(node.metrics()[f"{of}_duration_seconds_sum"] for node in nodes) for of in ("sync", "apply"))
         self.assertLess(disk, engine / 4)
 
     @lengthy

@@ -14,8 +14,8 @@ import test_warnings
 from cluster import BIN, PATIENCE, TREE, free_port, run, stays, until
 from observe import await_event, events
 from scripts import ScriptTest
+from status import status
 from test_restart import BUILD, HEAP, Engine, program
-from test_status import status
 from test_tolerate import ANOTHER_BUILD
 
 sys.path.insert(1, str(TREE / "tests/system/engines"))

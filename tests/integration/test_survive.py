@@ -8,7 +8,7 @@ from pathlib import Path
 from cluster import BIN, ClusterTest, KvNode, free_port, until
 from observe import await_event
 from test_restart import HEAP, Engine
-from test_status import status
+from status import status
 from test_tolerate import Buggy
 
 STOP = {"RGUARD_ON_REPEAT": "stop", **HEAP}

@@ -5,7 +5,7 @@ import re
 from cluster import free_port, until
 from observe import await_event, events
 from test_restart import HEAP, Engine, Test, program
-from test_status import status
+from status import status
 
 TOLERATE = {"RGUARD_ON_REPEAT": "tolerate"}
 REJECT = {"RGUARD_ON_REPEAT": "reject"}

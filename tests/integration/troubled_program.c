@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The example tally.c with troubles, for test_readiness.py and test_advice.py. These amounts do more:
+/* The example tally.c with troubles, for the tests of the status. These amounts do more:
  *
  *     2          needs engine.version 2, which $VERSION sets
  *     3          holds the loop while the file "hold" exists, for which a load waits too
