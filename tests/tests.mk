@@ -63,7 +63,7 @@ $(B)/tests/integration/test_heap $(B)/tests/integration/test_system_service: | $
 $(addprefix $(B)/tests/integration/test_,allocators checked heap_programs jemalloc): | $(HEAP:%=$(B)/%)
 $(B)/tests/integration/test_ordinary_server $(B)/tests/integration/test_tolerate $(B)/tests/integration/test_survive $(B)/tests/integration/test_warnings $(B)/tests/integration/test_older_blocks: | $(B)/librguard-heap.so
 
-$(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_failed_snapshots $(B)/tests/integration/test_forked_snapshot $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/integration/test_forked_snapshot $(B)/tests/integration/test_reject $(B)/tests/integration/test_restart: | $(B)/librguard-heap.so
 
 # These nodes have one front end. test_restart.py links it with a third engine, under flags of its own.
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
@@ -106,7 +106,7 @@ SELDOM   += chaos_tool converge sanitizers
 SELDOM   += hosts locks rust_and_go systemd
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := sim_stored sim_as_shipped failing_entries interface_of_0_8 sim_setups sim_schedules sim heap examples_of_0_8 $(OLDER) exit older_blocks chaos_tool converge \
+LONG     := sim_stored sim_as_shipped failing_entries interface_of_0_8 sim_setups sim_schedules sim heap examples_of_0_8 $(OLDER) troubles failing_snapshots exit older_blocks chaos_tool converge \
     wal_oracle main kv_deleted slow_apply manual guard_tools kv_cluster languages test_node sqlite rocksdb \
     rocksdb_import rocksdb_options rocksdb_upkeep upgrade upgrade_rocksdb release
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file decides what precedes the next snapshot after one has failed. backoff.h has the rule.
  *
- * Tests: tests/unit/test_backoff.c, and tests/integration/test_failed_snapshots.py. */
+ * Tests: tests/unit/test_backoff.c, and tests/integration/test_lone_snapshots.py. */
 #include "raftlog/storage/backoff.h"
 
 #include "guard/support/testing.h"

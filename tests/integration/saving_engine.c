@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replicated counter with a plain snapshot(), for test_forked_snapshot.py and
- * test_failed_snapshots.py. With the word "view", a worker calls it, so nothing may be applied meanwhile.
+ * test_lone_snapshots.py. With the word "view", a worker calls it, so nothing may be applied meanwhile.
  *
  * snapshot() does what the file "snapshot" in the node's working directory says. If that begins with
  * "child ", it does so only in a forked child. Each call writes lines to standard error:
@@ -19,10 +19,6 @@
 #include <time.h>
 #include <unistd.h>
 #include <uv.h>
-
-/* This is in buggy_engine_cpp.cpp. */
-void throw_exception(void);
-int run_catching(struct uv_loop_s *loop);
 
 /* The state is larger than a pipe holds. Its first word is the count. */
 static uint64_t state[(3 << 20) / 2 / sizeof(uint64_t)];
@@ -76,13 +72,9 @@ static int misbehave(const char *how)
         *(volatile char *)forty = 1;
     } else if (strcmp(how, "exit") == 0) {
         exit(0);
-    } else if (strcmp(how, "kill") == 0) {
-        raise(SIGKILL);
     } else if (strcmp(how, "shrink") == 0) {
         free(ballast);
         ballast = NULL;
-    } else if (strcmp(how, "throw") == 0) {
-        throw_exception();
     } else if (strcmp(how, "overrun") == 0) {
         old_block[forty] = 1;
     } else if (strcmp(how, "slow") == 0) {
@@ -112,7 +104,7 @@ static int misbehave(const char *how)
         }
         usleep(1000);
     }
-    return strcmp(how, "fail") == 0 ? -EDOM : strcmp(how, "damaged") == 0 ? RGUARD_ECHECKSUM : 0;
+    return strcmp(how, "damaged") == 0 ? RGUARD_ECHECKSUM : 0;
 }
 
 static int snapshot(void *user, void **data, size_t *len)
@@ -148,7 +140,6 @@ static int restore(void *user, const void *data, size_t len)
     (void)user;
     memset(state, 0, sizeof state);
     if (len > 0) {
-        (void)misbehave(has("bad_restore") ? "crash" : "");
         memcpy(state, data, sizeof state);
     }
     dprintf(2, "restored count=%llu\n", (unsigned long long)state[last]);
@@ -170,40 +161,6 @@ static int view_write(void *user, void *view, rguard_stream *out)
     rv = rv != 0 ? rv : rguard_stream_write(out, data, len);
     free(data);
     return rv;
-}
-
-/* The callbacks for the words "files" and "slices" call snapshot() for its faults, and save no state. */
-static int read_frozen(void *user, void *buf, size_t len)
-{
-    void *data = NULL;
-    memset(buf, 0, len);
-    const int rv = snapshot(user, &data, &len);
-    free(data);
-    return rv;
-}
-
-static int freeze(void *user, size_t *len)
-{
-    (void)user;
-    *len = 1;
-    return 0;
-}
-
-static void thaw(void *user)
-{
-    (void)user;
-}
-
-static int view_files(void *user, void *view, const char *dir)
-{
-    (void)view;
-    return access(dir, W_OK) != 0 ? -errno : read_frozen(user, &(char){0}, 1);
-}
-
-static int load(void *user, const struct rguard_load *what)
-{
-    (void)what;
-    return restore(user, NULL, 0);
 }
 
 static void view_close(void *user, void *view)
@@ -305,15 +262,8 @@ static void configure(struct rguard_replica_options *o)
     engine.flags = has("fork") ? RGUARD_ENGINE_FORK : 0;
     if (has("view")) {
         engine.view_open = view_open;
-        engine.view_write = has("files") ? NULL : view_write;
-        engine.view_files = has("files") ? view_files : NULL;
-        engine.load = has("files") ? load : NULL;
+        engine.view_write = view_write;
         engine.view_close = view_close;
-    }
-    if (has("slices")) {
-        engine.freeze = freeze;
-        engine.read_frozen = read_frozen;
-        engine.thaw = thaw;
     }
     if (has("durable")) {
         engine.commit = commit;
@@ -335,15 +285,12 @@ static void configure(struct rguard_replica_options *o)
     o->event = on_event;
     o->role_changed = on_role;
     o->policy = RGUARD_POLICY_RESTART;
-    o->election_ms = has("rash") ? 60 : has("hasty") ? 150 : 1000;
+    o->election_ms = has("hasty") ? 150 : 1000;
     o->heartbeat_ms = 20;
     o->watch = has("watch");
-    o->apply_timeout_ms = has("impatient") ? 1000 : has("patient") ? UINT64_MAX : 0;
+    o->apply_timeout_ms = has("patient") ? UINT64_MAX : 0;
     o->snapshot_threshold = has("often") ? 10 : 0;
     options = *o;
 }
 
-const struct node_engine node_engine = {.configure = configure,
-                                        .count = count,
-                                        .strike = strike,
-                                        .run = run_catching};
+const struct node_engine node_engine = {.configure = configure, .count = count, .strike = strike};

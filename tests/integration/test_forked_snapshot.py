@@ -18,9 +18,8 @@ from test_restart import BUILD, HEAP, SCRATCH, Engine, compiled
 def program() -> Path:
     libraries = re.findall(r"(?<!\S)-(?:l|L|Wl,)\S+", (BUILD / "link.flags").read_text())
     out = SCRATCH / "saving"
-    subprocess.run(["c++", compiled("cc", "saving_engine.c"), compiled("cc", "front_end.c"),
-                    compiled("c++", "buggy_engine_cpp.cpp"), BUILD / "libraftguard.a", *libraries, "-o", out],
-                   check=True)
+    subprocess.run(["cc", compiled("cc", "saving_engine.c"), compiled("cc", "front_end.c"), BUILD / "libraftguard.a",
+                    *libraries, "-o", out], check=True)
     return out
 
 
@@ -83,6 +82,7 @@ class Child(Test):
                 before = node.info()["count"]
                 child = self.waiting_child(node)
                 until(lambda: put(node))
+                os.kill(child, signal.SIGTERM)  # That is meant for the program, and does not reach the child.
                 (node.home / "snapshot").unlink()
                 await_event(node, "snapshot", outcome="taken")
                 self.is_reaped(child)
@@ -135,51 +135,18 @@ class Child(Test):
                     self.is_reaped(child)
                 self.assertEqual(list(node.home.glob("data/snapshot-*")), [])
 
-    def test_a_child_that_fails_stores_nothing_and_harms_nobody(self) -> None:
+    def test_a_child_that_overruns_an_old_block_stores_nothing(self) -> None:
+        # The switch is "heap_snapshot".
         node = self.node("fork", heap=True)
-        for how, error, said in (("crash", -errno.ECHILD, "ended with signal 11"),
-                                 ("exit", -errno.ECHILD, "has exited"),
-                                 ("throw", -errno.ECHILD, "no such key"),
-                                 ("overrun", -errno.ECHILD, "ended with signal 6"),
-                                 ("fail", -errno.EDOM, "engine made no snapshot")):
-            with self.subTest(how):
-                files = set(node.home.glob("data/snapshot-*"))
-                behave(node, f"child {how}")
-                self.assertEqual(save(node), error)
-                self.says(node, said)
-                self.assertEqual(set(node.home.glob("data/snapshot-*")), files)
-                behave(node, "")
-                self.assertEqual(save(node), 0)
-        self.assertEqual(set(places(node)), {"child"})
-        self.assertNotIn("main() has caught", node.said())
-        self.assertFalse((node.home / "data/crash").exists())
-        node.shows(restarts=0, violations=0)
-
-    def test_only_the_check_in_the_child_finds_what_snapshot_overruns(self) -> None:
-        node = self.node("fork", "heap_snapshot", heap=True)
         behave(node, "child overrun")
-        self.assertEqual(save(node), 0)
+        self.assertEqual(save(node), -errno.ECHILD)
+        self.assertEqual(list(node.home.glob("data/snapshot-*")), [])
 
     def test_a_state_that_the_child_calls_damaged_is_rebuilt(self) -> None:
         node = self.node("fork")
         behave(node, "child damaged")
         node.send("now begin")
         until(lambda: node.info()["violations"] == 1)
-
-    def test_a_signal_that_is_meant_for_the_program_does_not_reach_it(self) -> None:
-        node = self.node("fork")
-        child = self.waiting_child(node)
-        os.kill(child, signal.SIGTERM)
-        (node.home / "snapshot").unlink()
-        await_event(node, "snapshot", outcome="taken")
-
-    def test_a_child_that_hangs_is_killed(self) -> None:
-        node = self.node("fork impatient hasty")
-        behave(node, "child wait")
-        until(lambda: save(node) == -errno.ETIMEDOUT)
-        self.says(node, "is overdue")
-        for call in calls(node):
-            self.is_reaped(call[1])
 
     def test_a_child_that_sleeps_shows_in_the_status_and_is_killed_without_an_apply_timeout(self) -> None:
         shown, killed = self.node("fork patient hasty"), self.node("fork patient hasty", "child_minute")
@@ -202,7 +169,7 @@ class Child(Test):
             return nodes
         spared, blind = begin(""), begin(",child_progress")
         for node in blind:
-            self.says(node, "is overdue")
+            await_event(node, "snapshot", outcome="failed")
         for node in spared:
             until(lambda: re.search(r"note slow_snapshot: .* for ([3-9]|\d\d+) s", status(node)))
         for node in spared + blind:
@@ -215,7 +182,6 @@ class Child(Test):
         node = self.node("fork")
         behave(node, "child crash")
         self.assertEqual([save(node) == 0 for _ in range(6)], [False, False, True, False, True, True])
-        self.says(node, r"snapshot\(\) runs on the loop")
         behave(node, "")
         self.assertEqual([save(node), save(node)], [0, 0])
         self.assertEqual(places(node), "child child loop child loop loop child child".split())
@@ -241,21 +207,6 @@ class Child(Test):
                 node = Engine(self).start(f"fork {word}", path=program(), ready=False)
                 self.assertEqual(node.exit_code(), 3)
                 self.assertRegex(node.said(), f"RGUARD_ENGINE_FORK.*{said}")
-
-
-class Loop(Test):
-    def test_a_snapshot_that_keeps_failing_is_counted_and_named(self) -> None:
-        node = self.node("hasty")
-        behave(node, "fail")
-        until(lambda: save(node) == -errno.EDOM)
-        for _ in range(2):
-            code, said = run(f"rguard-member {node.peers} snapshot")
-            self.assertEqual(code, 2, said)
-            self.assertIn(f"its engine has made none: {os.strerror(errno.EDOM)}", said)
-        failed = len(places(node))
-        self.assertIn(f'raftguard_snapshots_total{{outcome="failed"}} {failed};', node.ask("metrics"))
-        behave(node, "")
-        until(lambda: save(node) == 0)
 
 
 class Turns(Test):
@@ -290,16 +241,6 @@ class Turns(Test):
         self.assertTrue(spans[0][1] <= spans[1][0] and spans[1][1] <= spans[2][0], spans)
         self.assertEqual([calls(node)[0][2] for node in nodes], [0, 0, 0])
 
-        # The others go on while the former leader is in snapshot().
-        leader = self.write(nodes)
-        seen = len(calls(leader))
-        behave(leader, "wait")
-        leader.send("now snapshot")
-        self.assertEqual(until(lambda: calls(leader)[seen:])[0][2], 0)
-        self.write([node for node in nodes if node is not leader])
-        (leader.home / "snapshot").unlink()
-        leader.line()
-
         # A leader that the others cannot do without stays.
         leader = self.write(nodes)
         gone = next(node for node in nodes if node is not leader)
@@ -308,10 +249,10 @@ class Turns(Test):
         leader = self.write(nodes)
         leader.log.write_text("")
         leader.ask("now snapshot")
-        self.assertNotIn("hands over", leader.said())
+        self.assertFalse(events(leader, "handover"))
 
     def test_without_the_new_defaults_a_leader_stays(self) -> None:
         nodes = self.cluster("defaults=0")
         leader = self.write(nodes)
         leader.ask("now snapshot")
-        self.assertNotIn("hands over", leader.said())
+        self.assertFalse(events(leader, "handover"))

@@ -2,20 +2,26 @@
 """Members of release 0.5 or later beside members of this one, with programs that ask for the recommended defaults."""
 import functools
 import itertools
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
 
 import test_links_transfer
-import test_loads
-import test_service_starts
+import test_restart
+import test_service_faults
 from cluster import TREE, free_port, release, stays, until
 from observe import await_event, events
 from test_links import EVERY, LinksTest, Tables
-from test_loads import WORDS, snapshots
 from test_restart import SCRATCH, Engine
 from test_service_faults import Service
 from test_tolerate import TOLERATE
+
+WORDS = "restart snapshots short_log "
+
+
+def snapshots(node: Engine) -> list[str]:
+    return sorted(file.name for file in node.home.glob("data/snapshot-*"))
 
 
 @functools.cache
@@ -38,8 +44,30 @@ class Counter(Engine):
         return self
 
 
-class Mixed(test_loads.Test):
+class Mixed(test_restart.Test):
     VERSION = "0.5"
+
+    def fill(self, nodes):
+        """Writes until each of the nodes, whose first one leads, has dropped a snapshot. Returns the count."""
+        first = until(lambda: self.put(nodes) and all(map(snapshots, nodes)) and [snapshots(n)[-1] for n in nodes])
+        until(lambda: self.put(nodes) and all(name not in snapshots(node) for name, node in zip(first, nodes)))
+        count = max(node.info()["count"] for node in nodes)
+        for node in nodes:
+            node.shows(count=count)
+        return count
+
+    def put(self, nodes, bug="nothing"):
+        return until(lambda: any(node.ask(f"put {bug}").startswith("OK") for node in nodes), "a write")
+
+    def again(self, node, words, *files, empty=False, **how):
+        """Starts the node anew. The files make its engine err."""
+        node.kill()
+        if empty:
+            shutil.rmtree(node.home / "data")
+            (node.home / "data").mkdir()
+        for file in files:
+            (node.home / file).touch()
+        return node.start(words, **how)
 
     def found(self, words: str, old: int, long_logs: bool = False) -> list[Counter]:
         """Returns three members, of which the first `old` run the older release. With `long_logs` the first two keep
@@ -228,7 +256,17 @@ class Links08(Links):
     VERSION = "0.8"
 
 
-class Services(test_service_starts.Test):
+class Saving(test_service_faults.Test):
+    def save(self, *nodes: Service) -> None:
+        """Writes once, and has each node take a snapshot."""
+        count = nodes[0].put()
+        for node in nodes:
+            node.shows(count=count)
+            code, said = node.snapshot()
+            self.assertEqual(code, 0, said)
+
+
+class Services(Saving):
     def go_back(self, node: Service) -> None:
         """Release 0.5 has no threaded_engine.c, so today's is compiled against it."""
         path = built_on("0.5", str(TREE / "tests/integration/threaded_engine.c"))
@@ -249,7 +287,7 @@ class Services(test_service_starts.Test):
         self.assertEqual(loader.put(), count + 2)
 
 
-class Services06(test_service_starts.Test):
+class Services06(Saving):
     VERSION = "0.6"
 
     def test_the_members_go_back_one_by_one_and_return(self) -> None:

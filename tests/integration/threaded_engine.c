@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A counter in a service on its own thread, for test_service_faults.py and test_service_starts.py.
+/* A counter in a service on its own thread, for test_service_faults.py and test_upgrade_engines.py.
  * Its apply() hands each command to a worker and waits, as DuckDB does.
  *
  *     PROGRAM ID PEERS [WORD...]

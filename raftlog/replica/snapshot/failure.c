@@ -2,7 +2,7 @@
 /* This file reports a snapshot that has failed in the engine, and applies the rule of storage/backoff.h to
  * one that has crashed.
  *
- * Tests: tests/integration/test_failed_snapshots.py, and tests/sim/schedules/save_crashes.sched. */
+ * Tests: tests/integration/test_lone_snapshots.py, and tests/sim/schedules/save_crashes.sched. */
 #include "guard/support/testing.h"
 #include "raftlog/replay/bundle.h"
 #include "raftlog/replica/replica.h"
