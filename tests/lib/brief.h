@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* These helpers leave the simulators' costly cases to `.ci/run --all`. */
+/* These helpers leave costly cases to `.ci/run --all`. */
 #ifndef RGUARD_TEST_BRIEF_H
 #define RGUARD_TEST_BRIEF_H
 

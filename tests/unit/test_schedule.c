@@ -5,6 +5,7 @@
 #include <limits.h>
 #include <sys/param.h>
 
+#include "brief.h"
 #include "unit.h"
 
 #define BIT(name) (1u << RGUARD_SNAPSHOT_##name)
@@ -83,8 +84,7 @@ static void compare_sets(int most_reasons, int most_obstacles)
 /* There are 537 million inputs. A brief run tries those with few reasons or few obstacles. */
 TEST(several_reasons_get_as_far_as_the_furthest)
 {
-    const char *brief = getenv("RGUARD_TEST_BRIEF");
-    if (brief != NULL && brief[0] != '\0') {
+    if (is_brief()) {
         compare_sets(4, INT_MAX);
         compare_sets(INT_MAX, 2);
     } else {
