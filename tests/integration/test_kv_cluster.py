@@ -141,7 +141,7 @@ class Founding(ClusterTest):
         cluster.found().check()
 
     def test_empty_callers_do_not_keep_it_from_founding(self):
-        first, second, _ = self.three()
+        first, second = KvNode(self, 1), KvNode(self, 2)
         second.start("", peers([first, second]))
         until(first.start().leads)
 

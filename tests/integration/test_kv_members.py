@@ -11,7 +11,7 @@ from cluster import NO_WATCHDOG, OPERATOR, PATIENCE, PROTECTED, ClusterTest, KvN
 
 class Members(ClusterTest):
     def three_members(self, flags=""):
-        return RaftCluster(self, NO_WATCHDOG + flags, kind=KvNode).found().roles()
+        return RaftCluster(self, f"{NO_WATCHDOG} --election 1000 {flags}", kind=KvNode).found().roles()
 
 
 class Changes(Members):
@@ -48,6 +48,19 @@ class Changes(Members):
         first.kill()
         self.expect(4, "timed out", f"{tool} --timeout 1 list")
         self.expect(0, "down", f"{tool} list --local")
+
+    def test_a_member_that_has_just_hung_counts_for_no_majority(self):
+        """The switch is "fresh_majority". Only MEMBER reaches the leader before it misses that member by itself."""
+        leader, hung, other = self.three_members()
+        new = KvNode(self, 4)
+        new.start("", f"--address {new.address} --join {leader.address}")
+        for words in (f"remove {other.id}", f"demote {other.id}", f"move {other.id} 127.0.0.1:{free_port()}",
+                      f"replace {leader.id} 4"):
+            until(lambda: leader.ask("MEMBER LIST").count("alive=1 learns=0 lag=0") == 4)
+            with hung.frozen(), new.frozen():
+                self.assertRegex(leader.ask(f"MEMBER {words}"), "^-ERR .*majority", words)
+                self.assertEqual(leader.ask("SET a 1"), "+OK", words)
+            self.assertEqual(leader.ask("MEMBER LIST").count("votes=1"), 3, words)
 
     def test_refusals(self):
         node = KvNode(self).start()
