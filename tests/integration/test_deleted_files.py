@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Somebody deletes files of a node, or the end of its log, while it runs or before it starts."""
-from cluster import ClusterTest, RaftCluster, peers, run, stays, until
+from cluster import PATIENCE, ClusterTest, RaftCluster, lengthy, peers, run, stays, until
 
 ALL_BUT_SNAPSHOTS = "[!s]*"
 
@@ -49,8 +49,12 @@ class Deleted(ClusterTest):
         cluster.start(victim, absent, leader)
         cluster.check()
 
+    @lengthy
     def test_a_node_that_ended_for_a_deleted_segment_misses_it_at_its_next_start(self):
-        self.keeps_what_it_acknowledged(lambda victim, segment, _: (segment.unlink(), until(lambda: not victim.runs())))
+        def harm(victim, segment, _):
+            segment.unlink()
+            until(lambda: not victim.runs(), "the scrub to reach the segment", 3 * PATIENCE)
+        self.keeps_what_it_acknowledged(harm)
 
     def test_a_zeroed_end_is_healed(self):
         def harm(victim, segment, at):

@@ -3,7 +3,7 @@
 import re
 import shutil
 
-from cluster import PLAIN_BIN, ClusterTest, RaftCluster, free_port, run, until
+from cluster import PLAIN_BIN, ClusterTest, RaftCluster, free_port, lengthy, run, until
 
 FOR_GOOD = "--new-cluster --accept-data-loss"
 SEGMENT = "00000000000000000001.wal"
@@ -111,6 +111,7 @@ class Recover(ClusterTest):
         self.node.stop()
         self.recover()
 
+    @lengthy
     def test_twice_between_two_snapshots(self):
         """The first keys are only in a snapshot, which the first of three clusters has made."""
         def snapshot_is_fresh():
