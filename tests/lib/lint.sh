@@ -53,7 +53,8 @@ if has clang-format-19; then
 fi
 
 for f in $files $cpp $others; do
-    head -n 1 "$f" | grep -q 'SPDX-License-Identifier: Apache-2.0' || complain "$f: no SPDX line"
+    read -r first <"$f"
+    case $first in *'SPDX-License-Identifier: Apache-2.0'*) ;; *) complain "$f: no SPDX line" ;; esac
 done
 
 for f in $shell; do
