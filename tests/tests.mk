@@ -104,6 +104,8 @@ SELDOM   += abi arrows bench bench_cluster default_path deps flags reference wal
 SELDOM   += chaos_tool converge sanitizers
 # These test an example or a way to deploy, and take long for what they add about the library.
 SELDOM   += hosts locks rust_and_go systemd
+# These test what only rguard-kv does.
+SELDOM   += kv_large kv_like_redis kv_limits kv_members
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
 LONG     := sim_stored sim_as_shipped failing_entries interface_of_0_8 sim_setups sim_schedules sim heap examples_of_0_8 $(OLDER) troubles failing_snapshots exit older_blocks chaos_tool converge \
