@@ -122,7 +122,7 @@ class Changed(unittest.TestCase):
         self.enterContext(contextlib.chdir(self.enterContext(tempfile.TemporaryDirectory())))
         self.git("init")
         self.write({"lib/low.h": "", "high.h": "#include <installed/low.h>", "user.c": '#include "high.h"',
-                    "other.c": '#include "slow.h"'})
+                    "other.c": '#include "low.h"', "low.h": ""})
 
     def git(self, *words, **env):
         code, said = run("git", "-c", "user.name=a", "-c", "user.email=a@b", *words, **env)
@@ -144,7 +144,7 @@ class Changed(unittest.TestCase):
         return set(said.split())
 
     def test_without_old_history_all_files_have_changed(self):
-        everything = {"lib/low.h", "high.h", "user.c", "other.c"}
+        everything = {"lib/low.h", "high.h", "user.c", "other.c", "low.h"}
         self.assertEqual(self.changed(), everything)
         self.commit(0)
         self.commit(1, "other.c")
@@ -156,7 +156,7 @@ class Changed(unittest.TestCase):
         self.write({"new.c": "", "other.c": "edited"})
         self.assertEqual(self.changed(), {"first.c", "second.c", "last.c", "new.c", "other.c"})
 
-    def test_a_header_counts_for_all_that_include_it(self):
+    def test_a_header_counts_for_all_that_include_it_and_not_for_its_namesake(self):
         self.commit(0)
         self.commit(10, "lib/low.h")
         self.assertEqual(self.changed(), {"lib/low.h", "high.h", "user.c"})

@@ -17,18 +17,25 @@ if [ -n "$base" ] && pushed=$(git merge-base "$base" '@{upstream}' 2>/dev/null);
 [ -n "$base" ] || exec git ls-files -co --exclude-standard
 
 files=$(git diff --name-only --no-renames "$base" -- && git ls-files -o --exclude-standard)
-includes=$(git grep --untracked -oP '^ *# *include *[<"]\K[^>"]+' -- '*.c' '*.h' '*.cpp' '*.hpp' '*.go') || [ $? = 1 ]
+includes=$(git grep --untracked -oP '^ *# *include *\K[<"][^>"]+' -- '*.c' '*.h' '*.cpp' '*.hpp' '*.go') || [ $? = 1 ]
 
-# Each line is FILE or FILE:HEADER. Headers are matched by their names alone, because the public ones are included from
-# another folder than their own.
+# Each line is FILE, or FILE:"HEADER, or FILE:<HEADER.
 printf '%s\n' "$files" "$includes" | awk -F: '
     function name(path) { sub(/.*\//, "", path); return path }
-    function add(path) { printed[path]; names[name(path)]; print path; grown = 1 }
+    function exists(path,    found) { found = (getline line <path) >= 0; close(path); return found }
+    # The compiler looks beside the file, and then at the top. Any other header stands for all files of its name.
+    function header(file, text,    path, beside) {
+        path = substr(text, 2)
+        beside = substr(file, 1, length(file) - length(name(file))) path
+        if (text ~ /^<|\.\//) return "any " name(path)
+        return exists(beside) ? beside : exists(path) ? path : "any " name(path)
+    }
+    function add(path) { changed[path]; changed["any " name(path)]; print path; grown = 1 }
     NF == 1 { add($1) }
-    NF == 2 { source[NR] = $1; header[NR] = name($2) }
+    NF == 2 { source[NR] = $1; included[NR] = header($1, $2) }
     END {
         while (grown) {
             grown = 0
-            for (line in source) if (header[line] in names && !(source[line] in printed)) add(source[line])
+            for (n in source) if (included[n] in changed && !(source[n] in changed)) add(source[n])
         }
     }'
