@@ -101,16 +101,19 @@ SELDOM   := $(OLDER)
 # These test the Makefile, the linters and the benchmarks, and not the library.
 SELDOM   += abi arrows bench bench_cluster default_path deps flags reference wal_compare
 # These test the tools that inject faults. The steps of .ci/run use those tools on the library.
-SELDOM   += chaos_tool converge sanitizers
+SELDOM   += chaos_tool converge sanitizers test_node
 # These test an example or a way to deploy, and take long for what they add about the library.
-SELDOM   += hosts locks rust_and_go systemd
+SELDOM   += hosts locks rust_and_go sqlite statefulset systemd
+# These run other people's programs on the heap, whose own rules test_heap.py tests.
+SELDOM   += detect heap_programs
 # These test what only rguard-kv does.
 SELDOM   += kv_large kv_like_redis kv_limits kv_members
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := sim_stored sim_as_shipped failing_entries interface_of_0_8 sim_setups sim_schedules sim heap examples_of_0_8 $(OLDER) troubles failing_snapshots exit older_blocks chaos_tool converge \
-    wal_oracle main kv_deleted slow_apply manual guard_tools kv_cluster languages test_node sqlite rocksdb \
-    rocksdb_import rocksdb_options rocksdb_upkeep upgrade upgrade_rocksdb release
+LONG     := interface_of_0_8 sim_stored sim_as_shipped examples_of_0_8 $(OLDER) heap exit older_blocks matrix_cells \
+    failing_entries failing_snapshots troubles matrix_oracle sim_setups sim_schedules sim wal_oracle chaos_tool converge \
+    rocksdb rocksdb_import rocksdb_options rocksdb_upkeep main deleted_files slow_apply manual guard_tools kv_cluster \
+    languages test_node sqlite upgrade upgrade_engines upgrade_rocksdb release
 
 integration = $(1:%=$(B)/tests/integration/test_%)
 in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))
