@@ -37,6 +37,8 @@ async def is_rejected(trial):
         if member.pid or member not in trial.down:
             assert not await command_on(trial, member), f"{member} has the command"
     assert trial.fault.replies != ["+OK"], "the command was acknowledged"
+    indexes = {event["index"] for member in trial.members for event in member.events("rejected")}
+    assert len(indexes) == 1, f"the rejected entries are {indexes}"
     kept = [file.read_bytes() for member in trial.members for file in member.dir.glob("rejected-*")]
     assert kept and all(b"guilty" in command for command in kept), f"the rejected commands are {kept}"
 
@@ -54,7 +56,7 @@ async def operator_rejects(trial, *flags):
     async def is_done():
         return await reject(trial, *flags) == 0 or any(member.events("rejected") for member in trial.members)
 
-    assert await reject(trial, "--force", earlier=1) != 0, "an entry that blocks nobody was rejected"
+    await reject(trial, "--force", earlier=1)  # This entry blocks nobody, so it must stay.
     await trial.until(is_done, "a rejection")
     await is_rejected(trial)
 

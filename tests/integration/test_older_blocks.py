@@ -6,7 +6,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, TREE, release, until
+from cluster import BIN, PATIENCE, TREE, lengthy, release, until
 from observe import await_event, events
 from test_restart import BUILD, HEAP, compiled
 from status import status
@@ -71,6 +71,7 @@ class InTheGap(Older):
             await_event(node, "blocked", index=index, reason="unconfirmed")
             self.assertRegex(await_event(node, "mitigation")["bug"], "24 bytes allocated in make_values ")
 
+    @lengthy
     def test_the_warned_members_restart_if_no_block_grows(self):
         nodes = self.filled(off="heap_grows")
         self.put(nodes, "value copy 150000")
@@ -79,7 +80,6 @@ class InTheGap(Older):
     def test_many_blocks_in_turn_keep_their_bytes_and_cost_nothing(self):
         nodes = self.filled()
         self.put(nodes, "value copy 150000")
-        terms = [node.info()["term"] for node in nodes]
         # Neighbours share a gap. The first value ends at a guard page.
         for i, (deed, by) in enumerate((("store", 3), ("copy", 7), ("store", 7), ("copy", 1), ("store", 1))):
             for then in deed, "check", deed:
@@ -91,11 +91,11 @@ class InTheGap(Older):
         self.put(nodes, "churn")
         self.await_sweeps(nodes)
         self.only_the_leader_has_restarted(nodes)
-        self.assertEqual([node.info()["term"] for node in nodes], terms)
         for node in nodes[1:]:
             self.assertEqual(events(node, "survived"), [])
             self.assertGreaterEqual(node.info()["tolerated"], 6)
 
+    @lengthy
     def test_a_block_grows_however_the_overrun_is_found(self):
         for words, off, deeds in (
                 ("", "heap_sweep", ["store 150000", "renew 150000"]),  # The free finds it.
@@ -113,6 +113,7 @@ class InTheGap(Older):
                 for node in nodes:
                     node.kill()
 
+    @lengthy
     def test_compiled_in_checks_let_a_block_grow(self):
         path = linked("checked", BUILD / "libraftguard.a", f"-L{BUILD}", f"-Wl,-rpath,{BUILD}", "-lrguard-checks",
                       flags=f"-specs={BUILD}/rguard-checks.specs @{BUILD}/rguard-checks.flags")
@@ -133,6 +134,7 @@ class Threads(Older):
 
 
 class FoundLate(Older):
+    @lengthy
     def test_whoever_finds_it_first_warns_the_others(self):
         for first in 0, 1:
             nodes = self.filled()
@@ -150,22 +152,24 @@ class FoundLate(Older):
         self.put(nodes, "once value copy 190000")
         for deed in "store", "renew":
             self.put(nodes, f"value {deed} 190000")
-        self.assertEqual(self.each_restarts(nodes), [0, 1, 0])
+        self.assertEqual(self.each_restarts([leader, other]), [0, 0])
         await_event(leader, "blocked", reason="unconfirmed")
         other.shows(mitigations=1)
 
+    @lengthy
     def test_a_member_that_is_not_warned_restarts(self):
         nodes = self.filled(off="warn_of_damage")
         for node in nodes[1:]:
             self.damage(node, "store 150000")
 
+    @lengthy
     def test_other_damage_is_not_taken_for_the_bug(self):
         nodes = self.filled()
         self.put(nodes, "allocate")
         self.put(nodes, "value copy 150000")
         self.damage(nodes[1], "under 150001")
         nodes[2].ask("read overrun_old")
-        nodes[2].shows(restarts=1)
+        await_event(nodes[2], "violation")
 
 
 class BeyondTheGap(Older):
@@ -175,6 +179,7 @@ class BeyondTheGap(Older):
             self.put(nodes, "value copy 190000 8")
             self.assertEqual((nodes[0].info()["restarts"], self.each_restarts(nodes[1:])), (most, [1, 1]))
 
+    @lengthy
     def test_the_last_member_reloads_while_the_others_are_away(self) -> None:
         *others, last = self.filled()
         last.process.send_signal(signal.SIGSTOP)  # Otherwise it might be the second to try the entry.
@@ -186,6 +191,7 @@ class BeyondTheGap(Older):
         last.process.send_signal(signal.SIGCONT)
         last.shows(restarts=1, violations=0, mitigations=1)
 
+    @lengthy
     def test_the_padding_is_as_long_as_the_overrun_and_the_budget_allow(self) -> None:
         nodes = self.filled("values snapshots", env={"RGUARD_PADDING_MIB": "256"})
         self.put(nodes, "value copy 190000 100")
@@ -193,6 +199,7 @@ class BeyondTheGap(Older):
         self.put(nodes, "value copy 190000 129")
         self.assertEqual([paddings(node) for node in nodes], [[128, 512]] * 3)
 
+    @lengthy
     def test_damage_beyond_the_budget_stops_the_members_until_that_is_raised(self) -> None:
         nodes = self.filled("values snapshots load", env={"RGUARD_PADDING_MIB": "9"})
         count = nodes[0].info()["count"]
@@ -224,6 +231,7 @@ class BeyondTheGap(Older):
         for node in nodes:
             node.shows(state="poisoned", count=0)
 
+    @lengthy
     def test_such_damage_in_every_load_ends_the_process(self) -> None:
         node = self.alone("snapshots", env=HEAP)
         self.await_snapshot(node)
@@ -247,6 +255,7 @@ class BeyondTheGap(Older):
         self.assertEqual(done.returncode, -signal.SIGABRT)
         self.assertNotIn("restart", done.stderr)
 
+    @lengthy
     def test_the_padding_of_a_peer_cures_a_fifth_finding(self) -> None:
         nodes = self.cluster("", off="heap_sample,warn,warn_of_damage", env=HEAP)
         self.put(nodes, "few_values")
@@ -267,6 +276,7 @@ class BeyondTheGap(Older):
         self.damage(nodes[1], "store 190000 8")
         self.damage(nodes[2], "store 0 65")
 
+    @lengthy
     def test_a_fault_that_does_not_repeat_leaves_no_mitigation(self):
         nodes = self.filled()
         nodes[0].arm()

@@ -110,7 +110,7 @@ class Kill(Test):
         node.kill()
         (node.home / "apply_kills").unlink()
         node.start(words).shows(state="serving", count=2)
-        self.assertIn("is kept", node.said())
+        self.assertFalse(node.discards())
 
     def test_the_newest_database_is_kept_while_every_entry_fails(self):
         """Each member has lost commits, as a crash may do. So no peer can confirm the newest state."""
@@ -126,7 +126,7 @@ class Kill(Test):
 
         def supervise():
             """Restarts the members that have ended, and tells whether all are blocked."""
-            self.assertNotIn("this replica reloads", newest.said())
+            self.assertFalse(newest.discards() or events(newest, "fatal"))
             for node in nodes:
                 if node.process.poll() is not None:
                     node.start(words, ready=False)
@@ -138,9 +138,10 @@ class Kill(Test):
             node.kill()
             (node.home / "apply_kills").unlink()
         for node in nodes:
-            self.assertIn("is kept", node.start(words).said())
+            node.start(words)
         for node in nodes:
             node.shows(state="serving", count=3)
+        self.assertFalse(newest.discards())
 
 
 class Durable(Test):

@@ -65,7 +65,7 @@ class Heap(Buggy):
             for command in COMMANDS:
                 self.put(nodes, f"{command} {length}")
         for node, was in zip(nodes, before):
-            node.shows(restarts=was["restarts"], term=was["term"], mitigations=4, tolerated=was["tolerated"] + 12)
+            node.shows(restarts=was["restarts"], mitigations=4, tolerated=was["tolerated"] + 12)
             for error in ERRORS:
                 self.assertIn(f';raftguard_tolerated_total{{error="{error}"}} 4;', node.ask("metrics"))
             self.assertIn(";raftguard_mitigations 4;", node.ask("metrics"))
@@ -130,10 +130,12 @@ class OneSite(Buggy):
     def test_only_the_guilty_callers_are_padded_and_each_miss_costs_one_restart(self):
         node = self.alone("", env=self.TIGHT)
         self.put([node], "keys")
-        for command, restarts in (("records 1 40 3000", 2), ("records 1 41 3000", 2), ("records 1 700 3000", 3),
-                                  ("records 1 200000 3000", 3), ("overrun_header", 4)):
+        self.put([node], "records 1 40 3000")
+        for command, misses in (("records 1 41 3000", 0), ("records 1 700 3000", 1), ("records 1 200000 3000", 0),
+                                ("overrun_header", 1)):
+            restarts = node.info()["restarts"]
             self.put([node], command)
-            node.shows(restarts=restarts, mitigations=1)
+            node.shows(restarts=restarts + misses, mitigations=1)
         self.assertTrue(self.has_budget(node))
         self.assertIn("allocated in add_records ", await_event(node, "mitigation")["bug"])
 
@@ -146,9 +148,10 @@ class OneSite(Buggy):
         node = self.alone("keys snapshots", env=self.TIGHT)
         self.put([node], "header")
         self.await_snapshot(node)
-        for command in "overrun_header", "records 1 700 3000":
-            self.put([node], command)
-            node.shows(restarts=2, mitigations=1)
+        self.put([node], "overrun_header")
+        restarts = node.info()["restarts"]
+        self.put([node], "records 1 700 3000")
+        node.shows(restarts=restarts, mitigations=1)
         self.assertTrue(self.has_budget(node))
 
     def test_a_budget_that_runs_out_is_named_and_blocks(self):

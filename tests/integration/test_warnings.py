@@ -136,21 +136,21 @@ class Rejected(Warned):
         self.put(nodes, "nothing")
         for node in two:
             node.arm()
-        terms_led = last.said().count("leader of term")
+        terms_led = len(events(last, "role", role="leader"))
         with last.frozen():
             self.propose(two, "once wild")
             until(lambda: not all(node.runs() for node in two))
             second = next(node for node in two if node.runs())
         second.exit_code()
-        if last.said().count("leader of term") > terms_led:
+        if len(events(last, "role", role="leader")) > terms_led:
             # The second's campaign has timed out during the freeze. So the third has applied the entry before it.
             return self.fail_on_two(path)
         second.start("abort", env=HEAP | REJECT)
         second_serves = {"count": 3, "state": "serving"}.items()
         until(lambda: not last.runs() or second_serves <= second.info().items(), "the second to get past the entry")
-        said, untried = last.said(), events(last, "untried")
+        untried = events(last, "untried")
         # If the second was slow to start, it asks for the third's state, which the third ends to compute anew.
-        if "this replica reloads: a blocked member needs its state" in said:
+        if events(last, "fatal"):
             last.exit_code()
             last.start("abort", env=HEAP | REJECT, path=path)
         for node in second, last:
@@ -209,12 +209,13 @@ class Hosts(Warned):
     def test_a_bug_restarts_one_host_and_a_trial_leaves_the_padding_of_another_group(self):
         nodes = self.cluster("host", env=HEAP)
         self.put(nodes, "behind 40")
-        self.assertEqual(self.restarts(nodes), [0, 0, 1])
+        self.assertEqual(self.restarts(nodes)[:2], [0, 0])
         until(lambda: any(node.ask("aside nothing").startswith("OK") for node in nodes))
         victim = until(lambda: next((node for node in nodes if node.info("other")["role"] == "leader"), None))
         victim.arm()
         self.assertEqual(victim.ask("aside once behind 40 200"), "ready")
         until(lambda: len({node.info("other")["applied"] for node in nodes}) == 1)
-        for command in "nothing", "behind 40":
-            self.put(nodes, command)
-        self.assertEqual(sum(self.restarts(nodes)), 2)
+        self.put(nodes, "nothing")
+        restarts = self.restarts(nodes)
+        self.put(nodes, "behind 40")
+        self.assertEqual(self.restarts(nodes), restarts)

@@ -200,6 +200,9 @@ static bool has_space(void)
 static int load(void *user, const struct rguard_load *what)
 {
     (void)user;
+    if (state->mark.index > 0) {
+        fputs("the engine discards its database\n", stderr);
+    }
     *state = (struct state){0};
     if (what->index == 0) {
         return 0;
