@@ -17,7 +17,6 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
-#include <sys/stat.h>
 #include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -562,16 +561,6 @@ static int snapshot(void *user, void **data, size_t *len)
     return *data != NULL ? (memcpy(*data, count, *len), 0) : -ENOMEM;
 }
 
-/* Tells whether @file exists, and this is the first snapshot loaded since. The size of the file notes its count. */
-static bool is_newest(const char *file)
-{
-    const int fd = openat(home, file, O_RDWR | O_CLOEXEC);
-    const off_t noted = fd >= 0 ? lseek(fd, 0, SEEK_END) : -1;
-    const bool is = noted == (off_t)*count || (noted == 0 && ftruncate(fd, (off_t)*count) == 0);
-    close(fd);
-    return is;
-}
-
 static int restore(void *user, const void *data, size_t len)
 {
     void *slot = count;
@@ -586,20 +575,8 @@ static int restore(void *user, const void *data, size_t len)
     *count = 0;
     if (len > 0) {
         memcpy(count, data, sizeof *count);
-        /* These files make every load give a wrong state, or the next one fail. */
+        /* This file makes every load give a wrong state. */
         *count += faccessat(home, "load_errs", F_OK, 0) == 0 ? 1000 : 0;
-        if (unlinkat(home, "load_fails", 0) == 0) {
-            return -EINVAL;
-        }
-        /* A count above the size of the file "unsupported" stands for a newer format. */
-        struct stat known;
-        if (is_newest("newest_is_unsupported") ||
-            (fstatat(home, "unsupported", &known, 0) == 0 && *count > (uint64_t)known.st_size)) {
-            return RGUARD_EUNSUPPORTED;
-        }
-        if (unlinkat(home, "load_runs_short", 0) == 0) {
-            return -ENOMEM;
-        }
     }
     /* A snapshot has only the count. One may be taken at any time, as after an entry that a busy machine has slowed. */
     if ((has("values") || faccessat(home, "has_values", F_OK, 0) == 0) && len > 0) {
@@ -653,7 +630,6 @@ static struct rguard_engine make_engine(void)
                                   .restore = restore,
                                   .load = has("load") || has("slow_load") ? load_slowly : NULL,
                                   .digest = has("no_digest") ? NULL : digest,
-                                  .version = has("version"),
                                   .arenas = &arena,
                                   .n_arenas = arena != NULL,
                                   .commit = has("durable") || has("journal") ? commit : NULL,

@@ -288,7 +288,6 @@ int main(int argc, char **argv)
                                        .dir = value_of("dir=") != NULL ? value_of("dir=") : "data",
                                        .id = id,
                                        .address = peers[id - 1].address,
-                                       .bind = value_of("bind="),
                                        .peers = peers,
                                        .n_peers = n,
                                        .wal_segment_bytes = 1 << 20,

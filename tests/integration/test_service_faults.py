@@ -39,12 +39,6 @@ class Service(Engine):
         self.test.assertEqual(info["status"], "OK", self.said())
         return info["count"]
 
-    def status(self):
-        return run(f"rguard-status {self.address}")[1]
-
-    def reports(self, text):
-        until(lambda: text in self.status(), f"the status to say {text}")
-
     def snapshot(self):
         return run(f"rguard-member {self.address} snapshot {self.id}")
 

@@ -18,11 +18,8 @@
  *
  *     hold              load() waits until the file is gone
  *     load_errs         load() gives another state than was saved
- *     load_fails        has an errno and an index, from which on load() fails with that error
- *     load_spills       load() needs 1.5 MiB of space in the data directory
  *     durable_aborts    durable() calls abort(), as it does once if it can remove "armed"
- *     apply_kills       apply() raises SIGKILL
- *     subdirectory      view_files() makes one */
+ *     apply_kills       apply() raises SIGKILL */
 #include <raftguard/service.h>
 
 #include <err.h>
@@ -36,7 +33,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "../lib/defaults.h"
@@ -52,9 +48,6 @@ static struct state
     struct rguard_mark mark;
 } memory, *state = &memory;
 static uint64_t pending, viewed;
-
-/* With the word "large" a snapshot ends with these zeros, so that it is not read in one piece. */
-static char filler[3 << 19];
 
 static bool has(const char *word)
 {
@@ -142,59 +135,12 @@ static int view_open(void *user, uint64_t index, void **view)
 static int view_write(void *user, void *view, rguard_stream *out)
 {
     (void)user;
-    const int rv = rguard_stream_write(out, view, sizeof viewed);
-    return rv != 0 || !has("large") ? rv : rguard_stream_write(out, filler, sizeof filler);
-}
-
-static int view_files(void *user, void *view, const char *dir)
-{
-    (void)user;
-    const int folder = open(dir, O_PATH | O_CLOEXEC);
-    const int fd = openat(folder, "count", O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-    const bool is_made = write(fd, view, sizeof viewed) == sizeof viewed &&
-                         (!exists("subdirectory") || mkdirat(folder, "more", 0700) == 0);
-    close(fd);
-    close(folder);
-    return is_made ? 0 : -EIO;
+    return rguard_stream_write(out, view, sizeof viewed);
 }
 
 static void view_close(void *user, void *view)
 {
     (void)user, (void)view;
-}
-
-static int planted_error(uint64_t index)
-{
-    int error = 0;
-    uint64_t from = UINT64_MAX;
-    FILE *file = fopen("load_fails", "r");
-    if (file != NULL) {
-        (void)!fscanf(file, "%d %" SCNu64, &error, &from);
-        fclose(file);
-    }
-    return index >= from ? -error : 0;
-}
-
-static int read_count(const struct rguard_load *what)
-{
-    if (what->dir == NULL) {
-        const int rv = rguard_stream_read(what->stream, &state->count, sizeof state->count);
-        return rv != 0 ? rv : rguard_stream_read(what->stream, filler, what->bytes - sizeof viewed);
-    }
-    const int folder = open(what->dir, O_PATH | O_CLOEXEC);
-    const int fd = openat(folder, "count", O_RDONLY | O_CLOEXEC);
-    const ssize_t n = read(fd, &state->count, sizeof state->count);
-    close(fd);
-    close(folder);
-    return n == sizeof state->count ? 0 : -EIO;
-}
-
-static bool has_space(void)
-{
-    const int fd = open("data", O_TMPFILE | O_WRONLY | O_CLOEXEC, 0600);
-    const bool fits = write(fd, filler, sizeof filler) == sizeof filler;
-    close(fd);
-    return fits;
 }
 
 static int load(void *user, const struct rguard_load *what)
@@ -212,9 +158,9 @@ static int load(void *user, const struct rguard_load *what)
     while (exists("hold")) {
         usleep(1000);
     }
-    const int rv = !exists("load_spills") || has_space() ? read_count(what) : -ENOSPC;
+    const int rv = rguard_stream_read(what->stream, &state->count, sizeof state->count);
     state->count += exists("load_errs") ? 1000 : 0;
-    return rv != 0 ? rv : planted_error(what->index);
+    return rv;
 }
 
 static struct rguard_engine make_engine(void)
@@ -234,8 +180,7 @@ static struct rguard_engine make_engine(void)
                                   .apply = apply,
                                   .digest = digest,
                                   .view_open = view_open,
-                                  .view_write = has("files") ? NULL : view_write,
-                                  .view_files = has("files") ? view_files : NULL,
+                                  .view_write = view_write,
                                   .view_close = view_close,
                                   .load = load,
                                   .commit = has("durable") ? commit : NULL,
