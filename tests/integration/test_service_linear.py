@@ -90,6 +90,9 @@ class Service(ClusterTest):
                 victim.kill()
                 self.serve(*others)
                 victim.start()
+                self.serve()
+                with contextlib.suppress(ConnectionError):  # The overrun may restart the node before it replies.
+                    others[0].ask("bug")
             self.serve()
             until(lambda: self.write(self.nodes[0], 9, LONG) == 0, "a result with a tolerated overrun")
             self.serve()
