@@ -117,7 +117,9 @@ class Upkeep(ClusterTest):
     def test_a_queue_leaves_few_tombstones_in_its_way(self):
         """It lies between other keys, which a compaction must rewrite."""
         node = Ledger(self).start(**ONE)
-        node.answer("W fill 0 0 20000 put 0 z 1")
+        # On a busy machine, one command for all keys would take longer than its client waits.
+        for first in range(0, 20000, 2000):
+            node.answer(f"W fill 0 {first} 2000 put 0 z 1")
         node.snapshot()
         for first in range(100000, 104000, 10):
             node.answer("W" + "".join(f" put 0 job{n} 1 pop 0 job joc" for n in range(first, first + 10)))
