@@ -112,7 +112,7 @@ SELDOM   += kv_large kv_like_redis kv_limits kv_members
 # These programs take longest, and start first, so that the short ones fill the gaps.
 LONG     := interface_of_0_8 sim_stored sim_as_shipped examples_of_0_8 $(OLDER) heap exit older_blocks matrix_cells \
     failing_entries failing_snapshots troubles matrix_oracle sim_setups sim_schedules sim wal_oracle chaos_tool converge \
-    rocksdb rocksdb_import rocksdb_options rocksdb_upkeep main deleted_files slow_apply manual guard_tools kv_cluster \
+    rocksdb rocksdb_import rocksdb_options rocksdb_upkeep main shared_bugs slow_apply manual guard_tools kv_cluster \
     languages test_node sqlite upgrade upgrade_engines upgrade_rocksdb release
 
 integration = $(1:%=$(B)/tests/integration/test_%)
