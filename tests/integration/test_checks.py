@@ -161,6 +161,12 @@ class Changed(unittest.TestCase):
         self.commit(10, "lib/low.h")
         self.assertEqual(self.changed(), {"lib/low.h", "high.h", "user.c"})
 
+    def test_a_script_counts_for_all_that_source_it(self):
+        self.write({"run": '. "$(dirname "$0")/lib/shared.sh"', "other.sh": "sh lib/shared.sh"})
+        self.commit(0)
+        self.commit(10, "lib/shared.sh")
+        self.assertEqual(self.changed(), {"lib/shared.sh", "run"})
+
     def test_a_commit_that_is_not_pushed_counts_at_any_age(self):
         self.commit(0)
         self.git("branch", "pushed")

@@ -1,6 +1,6 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# Prints the files that have changed lately, and the sources that include one of them at any depth.
+# Prints the files that have changed lately, and the files that include or source one of them at any depth.
 # usage: changed.sh [--base]        --base prints only the commit with which the files are compared
 # That is the last commit that is five hours older than the newest, so no other branch is needed, and the time of the run
 # does not matter. Files that are deleted, or not committed, count too. Without so much history there is no base, and
@@ -18,9 +18,10 @@ if [ -n "$base" ] && pushed=$(git merge-base "$base" '@{upstream}' 2>/dev/null);
 
 files=$(git diff --name-only --no-renames "$base" -- && git ls-files -o --exclude-standard)
 includes=$(git grep --untracked -oP '^ *# *include *\K[<"][^>"]+' -- '*.c' '*.h' '*.cpp' '*.hpp' '*.go') || [ $? = 1 ]
+sourced=$(git grep --untracked -IoP '(^|[;&|]) *(\. |source |# shellcheck .*source=).*?\K[\w-]+\.sh\b') || [ $? = 1 ]
 
 # Each line is FILE, or FILE:"HEADER, or FILE:<HEADER.
-printf '%s\n' "$files" "$includes" | awk -F: '
+printf '%s\n' "$files" "$includes" "$(echo "$sourced" | sed 's/:/:</')" | awk -F: '
     function name(path) { sub(/.*\//, "", path); return path }
     function exists(path,    found) { found = (getline line <path) >= 0; close(path); return found }
     # The compiler looks beside the file, and then at the top. Any other header stands for all files of its name.

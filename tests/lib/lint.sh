@@ -64,8 +64,8 @@ for f in $shell; do
         *) sh -n "$f" || complain "$f: not sh" ;;
     esac
 done
-# A script may source any other, also a deleted one, so all are read or none.
-if has shellcheck && is_due shellcheck $shell $(grep '\.sh$' "$changed"); then
+shell=$(due shellcheck $shell | covered)
+if has shellcheck && [ -n "$shell" ]; then
     shellcheck -x -P SCRIPTDIR $(echo "$shell" | covered) || bad=1
 fi
 
