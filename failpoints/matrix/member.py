@@ -132,7 +132,7 @@ class Member:
                 notices.bind("")
                 env = self.env | {"NOTIFY_SOCKET": "@" + notices.getsockname()[1:].decode()}
                 process = subprocess.Popen(self.command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                           start_new_session=True)
+                                           process_group=0)
                 try:
                     self.pid = process.pid
                     await self.watch(process.pid, notices, starts)

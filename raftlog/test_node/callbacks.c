@@ -145,8 +145,13 @@ static int strike_after(struct fault f, int rc)
 
 /* ---- the callbacks --------------------------------------------------------------------------- */
 
+static struct fault fault_of(const char *name, const char *text)
+{
+    return (struct fault){name, text};
+}
+
 #define FAULT(name) \
-    ((struct fault){#name, RGUARD_FP_TEXT("raftlog/engine/" #name, "the callback is called")})
+    fault_of(#name, RGUARD_FP_TEXT("raftlog/engine/" #name, "the callback is called"))
 
 /* Each row has a callback's result, its name, its parameters, and the same as arguments. */
 /* clang-format off */
@@ -209,7 +214,7 @@ static int failing_command(void *user, uint64_t index, const void *cmd, size_t l
 {
     has_applied = true;
     const bool is_guilty = memmem(cmd, len, GUILTY, strlen(GUILTY)) != NULL;
-    const struct fault f = is_guilty ? FAULT(command) : (struct fault){0};
+    const struct fault f = is_guilty ? FAULT(command) : fault_of("command", NULL);
     const int rc = strike(f, BEFORE_WORK);
     return rc != 0 ? rc : strike_after(f, failing_apply(user, index, cmd, len, result));
 }

@@ -144,8 +144,9 @@ static void copy_too_much(void)
 
 static void free_inside_block(void)
 {
-    char *block = malloc(BLOCK_BYTES);
-    free(block + zero + BLOCK_BYTES / 2);
+    static void (*volatile release)(void *) = free;
+    char *volatile block = malloc(BLOCK_BYTES);
+    release(block + BLOCK_BYTES / 2);
 }
 
 /* ---- calls that take long -------------------------------------------------------------------- */
