@@ -12,7 +12,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BIN, NO_WATCHDOG, ClusterTest, MainNode, peers, run, until
+from cluster import BIN, NO_WATCHDOG, ClusterTest, MainNode, in_threads, peers, run, until
 
 if not (BIN / "rocksdb-ledger").exists():
     raise unittest.SkipTest("needs librocksdb-dev")
@@ -102,6 +102,19 @@ class Alone(ClusterTest):
                 if number % 220 == 0:
                     node.kill()
                     node.start(**env)
+
+    def test_all_reads_of_a_query_see_one_state(self) -> None:
+        node, seen = Ledger(self).start(), set()
+        node.answer("W fill 2 0 3000")
+
+        def sees_many_states() -> bool:
+            before, _, after = node.answer("R get 0 n - count 2 - - get 1 n -").split()
+            self.assertEqual(before, after)
+            seen.add(before)
+            return len(seen) > 50
+
+        with in_threads([lambda: node.answer("W add 0 n 1 add 1 n 1")], pause=0.001):
+            until(sees_many_states, "queries beside writes")
 
     def test_options_that_would_make_members_differ_are_refused_by_name(self) -> None:
         family = ["compaction_filter=RemoveEmptyValueCompactionFilter", "compaction_style=kCompactionStyleFIFO",

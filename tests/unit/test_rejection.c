@@ -187,7 +187,7 @@ enum member {
     KINDS
 };
 
-static void hear_report(uint64_t peer, enum member kind)
+static void hear_report(uint64_t peer, enum member kind, bool votes)
 {
     const struct rguard_entry_report report = {.index = kind == SILENT || kind == SPARE ? 0 : ENTRY,
                                                .term = TERM - (kind == OLD_TERM),
@@ -196,7 +196,7 @@ static void hear_report(uint64_t peer, enum member kind)
                                                                          : RGUARD_ENTRY_FAILED,
                                                .never_applied = kind != UNSURE};
     meet(peer, kind == TOO_OLD ? RGUARD_CAN_READ_INDEX : ALL_CAPABILITIES);
-    s.servers[peer - 1].role = kind == SPARE ? RAFT_SPARE : RAFT_VOTER;
+    s.servers[peer - 1].role = kind == SPARE ? RAFT_SPARE : votes ? RAFT_VOTER : RAFT_STANDBY;
     rguard__entry_report_keep(&rep->peers, peer, &report);
     if (kind == GONE) {
         disconnect(peer);
@@ -212,11 +212,11 @@ TEST_SHELL(a_rejection_needs_force_unless_every_member_is_sure_that_it_has_not_a
     block();
     rep->peers.identity.barrier.data = &s;
     wait_timeouts(5);
-    for (unsigned number = 0; number < KINDS * KINDS * 2 * 2 * 2; number++) {
+    for (unsigned number = 0; number < 2 * KINDS * 2 * KINDS * 2 * 2 * 2; number++) {
         unsigned n = number, kinds = 0;
         for (uint64_t id = 2; id <= 3; id++) {
             const enum member kind = digit(&n, KINDS);
-            hear_report(id, kind);
+            hear_report(id, kind, digit(&n, 2));
             kinds |= 1u << kind;
         }
         const bool is_sure = digit(&n, 2), members_have_changed = digit(&n, 2),

@@ -109,6 +109,25 @@ TEST_SHELL(a_saved_table_loads_only_if_it_is_intact_and_needs_no_newer_engine)
     rguard__sessions_free(ap);
 }
 
+TEST_SHELL(the_version_in_use_is_the_highest_that_any_command_has_needed)
+{
+    enum { VERSIONS = 4 };
+    new_shell(1);
+    ap->engine.version = VERSIONS;
+    for (unsigned number = 0; number < VERSIONS * VERSIONS * VERSIONS; number++) {
+        unsigned n = number, highest = 0;
+        for (unsigned i = 0; i < 3; i++) {
+            const uint16_t version = (uint16_t)digit(&n, VERSIONS);
+            reach((struct rguard_request_id){.number = i, .registers = true, .version = version});
+            rguard__sessions_applied(ap);
+            save_and_load();
+            highest = version > highest ? version : highest;
+            assert_case(number, rguard__version_in_use(ap), highest);
+        }
+        rguard__sessions_free(ap);
+    }
+}
+
 int main(void)
 {
     return run_all_tests(NULL, NULL);
