@@ -54,10 +54,14 @@ class History(ClusterTest):
         self.assertEqual(records(node.port, code="stopped"), [])
 
     def test_a_process_that_stood_still_records_that(self) -> None:
+        def records_a_pause():
+            with node.frozen():
+                time.sleep(2.6)
+            return records(node.port, code="stall")
+
+        # A member notices a pause between two of its looks, and the first may not have come yet.
         node = MainNode(self).start()
-        with node.frozen():
-            time.sleep(2.6)
-        until(lambda: records(node.port, code="stall"))
+        until(records_a_pause, "a record of a pause", pause=1)
 
     def test_a_damaged_file_costs_only_records(self) -> None:
         node = MainNode(self).start()
