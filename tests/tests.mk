@@ -120,10 +120,11 @@ in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call int
 SUITE_all   := $(filter $(B)/tests/integration/%,$(TESTS)) $(filter $(B)/tests/unit/%,$(TESTS))
 SUITE_clusters := $(call integration,$(QUICK))
 SUITE_quick := $(SUITE_clusters) $(filter $(B)/tests/unit/%,$(TESTS))
+SUITE_older := $(call integration,$(OLDER))
 SUITE_seldom := $(call integration,$(SELDOM))
 SUITE_rest  := $(filter-out $(SUITE_quick) $(SUITE_seldom),$(SUITE_all))
 SUITE    := $(if $(T),all,$(if $(filter check,$(MAKECMDGOALS)),all,$(if $(filter test,$(MAKECMDGOALS)),quick,all)))
-$(foreach s,$(or $(SUITE),none),$(if $(SUITE_$s)$(filter all,$s),,$(error SUITE has '$s', which is none of: quick clusters rest seldom all)))
+$(foreach s,$(or $(SUITE),none),$(if $(SUITE_$s)$(filter all,$s),,$(error SUITE has '$s', which is none of: quick clusters rest seldom older all)))
 
 # T picks the test programs whose paths contain it. WITHOUT names unit tests that are left out.
 PICKED   := $(call in_order,$(foreach t,$(foreach s,$(SUITE),$(SUITE_$s)),$(if $(T),$(if $(findstring $(T),$(t)),$(t)),$(t))))
