@@ -164,7 +164,8 @@ async def run(row: Row) -> Outcome:
         logs = [f"-- {member}\n" + "\n".join(member.log.read_text(errors="replace").splitlines()[-LOG_LINES:])
                 for member in trial.members if member.log.exists()]
     broken = "".join(finding.rule for finding in judged.findings) + "!" * bool(failure)
-    return Outcome(broken, f"{time.monotonic() - began:.0f} s {judged.reasons()}".rstrip(), "\n".join([failure + judged.reasons(), *logs]))
+    return Outcome(broken, f"{time.monotonic() - began:.0f} s {judged.reasons()}".rstrip(),
+                   "\n".join([failure + judged.reasons(), *logs]))
 
 
 async def run_all(rows: dict[str, Row]) -> dict[str, Outcome]:
