@@ -107,7 +107,7 @@ SELDOM   += hosts locks rust_and_go sqlite statefulset systemd
 # These run other people's programs on the heap, whose own rules test_heap.py tests.
 SELDOM   += detect heap_programs
 # These test what only rguard-kv does.
-SELDOM   += kv_large kv_like_redis kv_limits kv_members
+SELDOM   += kv_cluster kv_credentials kv_large kv_like_redis kv_limits kv_members kv_reads
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
 LONG     := interface_of_0_8 sim_stored sim_as_shipped examples_of_0_8 $(OLDER) heap exit older_blocks matrix_cells \
