@@ -410,11 +410,24 @@ bool rguard__snapshot_failed(struct rguard_apply *ap, int why, struct rguard_vio
 
 /* ---- errors.c: what an error of the engine means --------------------------------------------- */
 
+/* Every error of the engine is of one of these classes. */
+enum rguard_error_class {
+    /* The call may succeed later. Nothing is to blame, so nothing is given up for it. */
+    RGUARD_ERROR_SHORTAGE,
+    /* The engine's state, or the snapshot that it was given, is bad. */
+    RGUARD_ERROR_CORRUPTION,
+    /* This is any other error. */
+    RGUARD_ERROR_BUG
+};
+
+/* Returns the class of the @error, not 0, that @callback has returned. */
+enum rguard_error_class rguard__error_class(const struct rguard_apply *ap,
+                                            enum rguard__callback callback, int error);
+/* Tells whether @error is of the class RGUARD_ERROR_SHORTAGE, which is the same for all callbacks. */
+bool rguard__is_shortage(int error);
 /* Tells whether the result @rv of a callback or a query reports a damaged file (damage.h). Under older
  * defaults, and for an engine without files, RGUARD_ECORRUPT is an error like any other. */
 bool rguard__is_damage_report(const struct rguard_apply *ap, int rv);
-/* Tells whether @error, from engine.commit(), reports a damaged file. */
-bool rguard__commit_reports_damage(const struct rguard_apply *ap, int error);
 /* Returns true if @error, from an engine that saves a snapshot, means that its state is damaged. */
 bool rguard__blames_state(int error);
 /* Returns true if @error, from an engine that loads or checks a snapshot, means that the snapshot

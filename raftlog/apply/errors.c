@@ -8,6 +8,32 @@
 
 #include <errno.h>
 
+static bool commit_reports_damage(const struct rguard_apply *ap, int error);
+
+enum rguard_error_class rguard__error_class(const struct rguard_apply *ap,
+                                            enum rguard__callback callback, int error)
+{
+    if (rguard__is_shortage(error)) {
+        return RGUARD_ERROR_SHORTAGE;
+    }
+    bool is_corruption = rguard__is_damage_report(ap, error);
+    if (callback == RGUARD__CALLBACK_COMMIT) {
+        is_corruption = commit_reports_damage(ap, error);
+    } else if (rguard__callback_task(callback) == RGUARD__TASK_SAVE) {
+        is_corruption = is_corruption || rguard__blames_state(error);
+    } else if (rguard__callback_task(callback) == RGUARD__TASK_LOAD) {
+        is_corruption = rguard__blames_snapshot(error);
+    }
+    return is_corruption ? RGUARD_ERROR_CORRUPTION : RGUARD_ERROR_BUG;
+}
+
+/* A lack of memory is none, because one command can ask for more than any machine has. */
+bool rguard__is_shortage(int error)
+{
+    return error == -ENOSPC || error == -EDQUOT || error == -EMFILE || error == -ENFILE ||
+           error == RGUARD_ENOTNOW;
+}
+
 bool rguard__is_damage_report(const struct rguard_apply *ap, int rv)
 {
     return rv == RGUARD_ECORRUPT && rguard__does(ap->node, RGUARD_TAKES_DAMAGE_REPORTS) &&
@@ -15,7 +41,7 @@ bool rguard__is_damage_report(const struct rguard_apply *ap, int rv)
 }
 
 /* A sole voter that links may have no other copy of its state, and older defaults expect it to keep that. */
-bool rguard__commit_reports_damage(const struct rguard_apply *ap, int error)
+static bool commit_reports_damage(const struct rguard_apply *ap, int error)
 {
     return (error == RGUARD_ECORRUPT || error == RGUARD_ECHECKSUM) &&
            (rguard__does(ap->node, RGUARD_REBUILDS_SOLE_STATE) ||
@@ -32,11 +58,7 @@ bool rguard__blames_snapshot(int error)
 {
     static const int others[] = {0,
                                  -ENOMEM,
-                                 -ENOSPC,
-                                 -EDQUOT,
                                  -EFBIG,
-                                 -EMFILE,
-                                 -ENFILE,
                                  -EAGAIN,
                                  -EBUSY,
                                  -EACCES,
@@ -54,5 +76,5 @@ bool rguard__blames_snapshot(int error)
             return false;
         }
     }
-    return true;
+    return !rguard__is_shortage(error);
 }

@@ -35,6 +35,26 @@ static struct rguard_apply *member(enum kind kind, uint64_t defaults, unsigned v
     return &ap;
 }
 
+static bool commit_reports_damage(const struct rguard_apply *ap, int error)
+{
+    return rguard__error_class(ap, RGUARD__CALLBACK_COMMIT, error) == RGUARD_ERROR_CORRUPTION;
+}
+
+TEST(a_shortage_is_the_same_for_every_callback)
+{
+    static const int shortages[] = {-ENOSPC, -EDQUOT, -EMFILE, -ENFILE, RGUARD_ENOTNOW};
+    const struct rguard_apply *ap = member(DURABLE, RGUARD_DEFAULTS_0_9, 2);
+    for (enum rguard__callback c = RGUARD__CALLBACK_NONE; c < RGUARD__CALLBACKS; c++) {
+        for (size_t i = 0; i < sizeof shortages / sizeof *shortages; i++) {
+            assert_int_equal(rguard__error_class(ap, c, shortages[i]), RGUARD_ERROR_SHORTAGE);
+            assert_false(rguard__blames_snapshot(shortages[i]));
+        }
+        assert_int_equal(rguard__error_class(ap, c, RGUARD_ECORRUPT), RGUARD_ERROR_CORRUPTION);
+        assert_int_equal(rguard__error_class(ap, c, -ENOMEM), RGUARD_ERROR_BUG);
+        assert_int_equal(rguard__error_class(ap, c, -EAGAIN), RGUARD_ERROR_BUG);
+    }
+}
+
 TEST(apply_and_queries_rebuild_only_for_a_corrupt_file)
 {
     for (enum kind kind = IN_MEMORY; kind < KINDS; kind++) {
@@ -50,9 +70,9 @@ TEST(commit_rebuilds_for_both_errors_with_any_engine)
 {
     for (enum kind kind = IN_MEMORY; kind < KINDS; kind++) {
         const struct rguard_apply *ap = member(kind, RGUARD_DEFAULTS_0_8, 2);
-        assert_false(rguard__commit_reports_damage(ap, -ENOMEM));
-        assert_true(rguard__commit_reports_damage(ap, RGUARD_ECHECKSUM));
-        assert_true(rguard__commit_reports_damage(ap, RGUARD_ECORRUPT));
+        assert_false(commit_reports_damage(ap, -ENOMEM));
+        assert_true(commit_reports_damage(ap, RGUARD_ECHECKSUM));
+        assert_true(commit_reports_damage(ap, RGUARD_ECORRUPT));
     }
 }
 
@@ -87,7 +107,7 @@ static bool commit_rebuilds(uint64_t defaults, unsigned voters, uint64_t flags)
 {
     struct rguard_apply *ap = member(VIEWS_FILES, defaults, voters);
     ap->engine.flags = flags;
-    return rguard__commit_reports_damage(ap, RGUARD_ECORRUPT);
+    return commit_reports_damage(ap, RGUARD_ECORRUPT);
 }
 
 TEST(before_0_6_a_sole_voter_that_links_keeps_its_state)
