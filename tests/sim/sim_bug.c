@@ -20,7 +20,7 @@
 /* A tie gets so many looks, because the members first try to end it by rebuilding their states. */
 #define TIE_PATIENCE 50u
 
-/* The operator waits for so many failures of an entry that only force can reject. Older defaults then stop trying. */
+/* The operator waits for so many failures of an entry that only force can reject. */
 #define TRIES 5u
 
 #define ALL_NODES (~UINT64_C(0))

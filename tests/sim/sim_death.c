@@ -395,8 +395,8 @@ void oracle_bug_tried(const struct node *n, uint64_t index, bool strikes)
     const uint32_t starts = n->boot - h->failed_applies;
     if (strikes) {
         h->bug_series += h->failing != index || h->starts != starts;
-        h->late_tries += h->failing == index && n->w->schedule->defaults >= RGUARD_DEFAULTS_0_8 &&
-                         n->w->now >= h->failed_at + LATE_TRY * n->w->election;
+        h->late_tries +=
+            h->failing == index && n->w->now >= h->failed_at + LATE_TRY * n->w->election;
         h->failed_at = n->w->now;
         h->failing = index;
         h->starts = starts;

@@ -209,9 +209,8 @@ TEST_SHELL(a_fault_leaves_the_database_only_if_the_heap_was_found_intact)
         begin(voters, all_defaults[digit(&n, 3)]);
         /* Among fewer than three voters nobody is asked, so only one fault outside the engine is excused. */
         const bool asks = voters > 2;
-        const bool keeps = check == RGUARD__CRASH_OUTSIDE
-                               ? defaults >= RGUARD_DEFAULTS_0_7
-                               : check != 0 && defaults >= RGUARD_DEFAULTS_0_8 && asks;
+        const bool keeps = check == RGUARD__CRASH_OUTSIDE ||
+                           (check != 0 && defaults >= RGUARD_DEFAULTS_0_8 && asks);
         const uint32_t flags = RGUARD__CRASH_FAULT | fault | check;
         assert_case(number, start_after(flags, 0), keeps ? KEPT : REPLACED);
         assert_case(number, rguard__database_is_due(rep), false);

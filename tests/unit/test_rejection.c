@@ -382,8 +382,7 @@ TEST_SHELL(the_pause_before_a_try_doubles_with_each_failure)
         rep->apply.history.is_known = !needs_force;
         give_up(failures);
         block();
-        const bool tries = !is_old || (needs_force && failures < 5);
-        assert_case(number, timeouts_until_try(), tries ? 1u << (failures < 8 ? failures : 8) : 0);
+        assert_case(number, timeouts_until_try(), 1u << (failures < 8 ? failures : 8));
     }
 }
 

@@ -156,9 +156,7 @@ TEST_SHELL(queries_are_held_only_after_two_different_ones_have_ended_two_members
         assert_case(number, rguard__query_admit(rep, query('z')), 0);
         s.net.now_ms += is_late ? 61000 : 59000;
         strike(is_other_query ? 'b' : 'a', is_other_member ? 1 : 2);
-        const bool holds = is_other_query && !is_late && voters > 2 &&
-                           since >= RGUARD_DEFAULTS_0_7 &&
-                           (is_other_member || since < RGUARD_DEFAULTS_0_8);
+        const bool holds = is_other_query && !is_late && voters > 2 && is_other_member;
         assert_case(number, rguard__query_admit(rep, query('z')), holds ? RGUARD_ESTATE : 0);
     }
 }

@@ -44,7 +44,7 @@ static uint64_t awaited_victim(rguard_replica *rep)
 static void begin_hold(rguard_replica *rep, uint64_t victim, bool renews)
 {
     struct rguard_deadly_queries *q = &rep->warnings.deadly;
-    if (!rguard__does(&rep->node, RGUARD_HOLDS_QUERIES) || RGUARD_TEST_OFF("holds_queries")) {
+    if (RGUARD_TEST_OFF("holds_queries")) {
         return;
     }
     const uint64_t now = rguard__now(&rep->node);
@@ -73,8 +73,7 @@ void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *
     if (w->fingerprint == 0) {
         return;
     }
-    const bool is_of_another = (w->victim != 0 && w->victim != q->last_victim) ||
-                               !rguard__does(&rep->node, RGUARD_PAUSES_OWN_QUERIES);
+    const bool is_of_another = w->victim != 0 && w->victim != q->last_victim;
     if (is_new && is_of_another && w->fingerprint != q->last &&
         rguard__timeout_runs(&q->is_recent, now)) {
         rguard__timeout_start(&q->wary, now, WARY_MS);
@@ -107,10 +106,7 @@ void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *
 static unsigned own_ends(const rguard_replica *rep)
 {
     const struct rguard__end *end = &rep->recovery.last_end;
-    return end->callback == RGUARD__CALLBACK_QUERY &&
-                   rguard__does(&rep->node, RGUARD_PAUSES_OWN_QUERIES)
-               ? end->count
-               : 0;
+    return end->callback == RGUARD__CALLBACK_QUERY ? end->count : 0;
 }
 
 /* One kill or exit() blames no query, since it may have had another cause. */

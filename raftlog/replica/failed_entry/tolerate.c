@@ -23,14 +23,6 @@ bool rguard__rejects(const rguard_replica *rep, bool is_deadly)
            (mode == RGUARD__REPEAT_REJECT_DEADLY && (is_deadly || RGUARD_TEST_OFF("only_deadly")));
 }
 
-/* Older defaults wait for a second finding wherever a retry would bring one. */
-bool rguard__takes_proof(const rguard_replica *rep, const struct rguard__diagnosis *d,
-                         bool is_in_query)
-{
-    return rguard__does(&rep->node, RGUARD_MITIGATES_AT_ONCE) || is_in_query || d->by_chance ||
-           rguard__uses_moved_block(d);
-}
-
 static struct rguard__diagnosis diagnosis_of(const rguard_replica *rep,
                                              const struct rguard_violation *v)
 {

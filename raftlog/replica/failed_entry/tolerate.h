@@ -71,10 +71,6 @@ bool rguard__tolerates(const rguard_replica *rep);
 /* Returns true if options.on_repeat has a leader reject an entry that keeps failing. It @is_deadly if it
  * fails by a crash or a memory error. */
 bool rguard__rejects(const rguard_replica *rep, bool is_deadly);
-/* Returns true if this replica acts on a finding that proves a bug (rguard__proves_bug()), which has the
- * diagnosis @d, and @is_in_query or not. */
-bool rguard__takes_proof(const rguard_replica *rep, const struct rguard__diagnosis *d,
-                         bool is_in_query);
 /* Returns the step that follows the failure @f. If that is RGUARD_NEXT_MITIGATE, a mitigation for
  * the violation @v is in force, stored and logged, and goes to the peers. What the search for one
  * has found is added to @f. Call it before the arenas are restored or reloaded. @crash is NULL for a

@@ -23,8 +23,7 @@
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* Adds the memory error behind @v to @w, if there is one. */
-static void describe(const rguard_replica *rep, const struct rguard_violation *v,
-                     struct rguard_warning *w)
+static void describe(const struct rguard_violation *v, struct rguard_warning *w)
 {
     if (v->class_ == RGUARD_CLASS_FATAL) {
         w->diagnosis = rguard__fatal_diagnosis();
@@ -35,8 +34,7 @@ static void describe(const rguard_replica *rep, const struct rguard_violation *v
     if (w->diagnosis.error == RGUARD__NO_DIAGNOSIS) {
         return;
     }
-    if (rguard__proves_bug(v, &w->diagnosis) &&
-        rguard__takes_proof(rep, &w->diagnosis, rguard__self()->query != 0)) {
+    if (rguard__proves_bug(v, &w->diagnosis)) {
         w->flags |= RGUARD_WARNING_PROVES_BUG;
     }
     w->flags |= w->diagnosis.in_heap && rguard__self()->reading ? RGUARD_WARNING_IN_QUERY : 0;
@@ -86,7 +84,7 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
         return;
     }
     if (v != NULL) {
-        describe(rep, v, w);
+        describe(v, w);
     }
     if (in_entry && rguard__self()->callback == RGUARD__CALLBACK_PREFETCH &&
         !rguard__is_tolerable(&w->diagnosis)) {
