@@ -166,8 +166,10 @@ struct rguard_peer_boot
     bool misses_member;
     /* True if the peer has said, about the snapshot that waits for a confirmation, that it has no state. */
     bool declines_digest;
-    /* The peer has said that it is ready in this round of questions (replica/report/readiness.c). */
-    uint64_t ready_round;
+    /* In its last reply, to this round of questions, the peer has said whether it is ready, and whether it
+     * can do without this node (replica/recovery/spared.c). */
+    uint64_t replied_round;
+    bool is_ready, does_without;
     /* A comparison of digests was last moved back to this index, because the peer lags. */
     uint64_t compared_at;
     /* This leader sends the peer nothing from some entry on, because that needs this engine.version, or

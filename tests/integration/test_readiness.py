@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import NO_WATCHDOG, KvCluster, peers, run, stays, until
+from relay import Relay
 from status import StatusTest, Troubled, lengthy, status
 
 
@@ -41,6 +42,21 @@ class Ready(StatusTest):
         self.assertNotIn(f"cannot reach member {victim.id}", str(self.seen["troubles"]))
         self.cut = 0
         until(lambda: victim.get("/ready")[0] == other.get("/stoppable")[0] == 200)
+
+    def test_the_only_link_between_two_voters(self) -> None:
+        """The followers' link fails in one direction."""
+        nodes = [Troubled(self, id) for id in (1, 2, 3)]
+        relays = {node.id: Relay(node) for node in nodes}
+        for node in nodes:
+            relays[node.id].passes_udp = True
+            node.start(f"{NO_WATCHDOG} {relays[node.id].bind}", peers(nodes))
+        link, one, other = self.healthy(nodes)
+        relays[one.id].barred = other.id
+        relays[one.id].reset(other.id)
+        until(lambda: (s := status(link.address)).get("working_voters") == 3 and s["survives"] == 0)
+        self.assertEqual(link.get("/stoppable")[0], 503)
+        relays[one.id].barred = None
+        until(lambda: link.get("/stoppable")[0] == 200 and status(link.address)["survives"] == 1)
 
     @lengthy
     def test_a_member_of_0_7_counts_as_follower_and_as_leader(self) -> None:

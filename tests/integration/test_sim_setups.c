@@ -121,6 +121,8 @@ TEST(a_remedy_does_no_more_harm_than_its_fault)
     found("skips_unspared", "only_others", SAFETY);
     found("needed_voter_is_probed", "only_others", SAFETY);
     found("all_ask_to_rebuild", "askers_yield", SAFETY);
+    found("only_link_between_voters_rebuilds", "does_without", SAFETY);
+    found("probe_counts_peer_that_goes_ahead", "reply_lapses", SAFETY);
     found("second_skip_asks_anew", "spared", SAFETY);
     found("sender_asks_before_reload", "spared", SAFETY);
     found("silent_follower_cannot_lead", "spared", LIVENESS);

@@ -3,7 +3,10 @@
  * when it holds its queries back for want of them (failed_entry/deadly_query.c). */
 #include "stored_shell.h"
 
-#define YIELDS (UINT64_C(1) << 63)
+#define WANTS_REMEDY (UINT64_C(1) << 62)
+#define YIELDS       (UINT64_C(1) << 63)
+
+enum kind { ASK, YES, ONLY_READY, ONLY_MAJORITY, NO_REPLY };
 
 static bool is_spared(void)
 {
@@ -98,17 +101,101 @@ TEST_SHELL(a_reply_does_not_count_for_a_later_question_or_for_one_that_was_never
     assert_false(is_spared());
 }
 
-/* Delivers the question @round of @peer. Returns true if the shell says that it is ready. */
-static bool answers(uint64_t peer, uint64_t round, bool is_ready)
+static void hear(uint64_t peer, enum kind kind, uint64_t round, bool is_ready)
 {
     uint8_t body[16];
-    rguard__put64(rguard__put64(body, 0), round);
-    fake_channel_drain(&s.net, 0);
+    rguard__put64(rguard__put64(body, kind), round);
     rguard__question_frame(rep, peer, body, is_ready);
+}
+
+/* Delivers the question @round of @peer, and returns the shell's reply. */
+static enum kind reply_to(uint64_t peer, uint64_t round, bool is_ready)
+{
+    fake_channel_drain(&s.net, 0);
+    hear(peer, ASK, round, is_ready);
     const struct fake_frame *reply = last_frame(peer, RGUARD_FRAME_READY);
     assert_true(reply == NULL ||
                 (rguard__is_ready_reply(reply->body) && rguard__get64(reply->body + 8) == round));
-    return reply != NULL;
+    return reply != NULL ? (enum kind)rguard__get64(reply->body) : NO_REPLY;
+}
+
+static bool answers(uint64_t peer, uint64_t round, bool is_ready)
+{
+    return reply_to(peer, round, is_ready) == YES;
+}
+
+TEST_SHELL(a_voter_says_yes_only_if_it_reaches_a_majority_without_the_asker)
+{
+    enum { REACHED, GONE, RECOVERING, FOREIGN, STANDBY, KINDS };
+    for (unsigned members = 2, cases = 1; members <= SHELL_SERVERS; members++, cases *= KINDS) {
+        new_shell(members);
+        for (unsigned number = 0; number < 2 * cases; number++) {
+            unsigned n = number, voters = 2, reached = 1;
+            const bool leads = number >= cases;
+            if (number == cases) {
+                lead();
+            }
+            for (unsigned id = 3; id <= members; id++) {
+                const unsigned kind = digit(&n, KINDS);
+                meet(id, ALL_CAPABILITIES);
+                struct rguard_peer_state *c = rguard__peer_state(&rep->peers, id);
+                c->handshake.returning = kind == RECOVERING;
+                c->boot.status = kind == FOREIGN ? RGUARD_PEER_REFUSED : RGUARD_PEER_SAME_CLUSTER;
+                s.servers[id - 1].role = kind == STANDBY ? RAFT_STANDBY : RAFT_VOTER;
+                if (kind == GONE) {
+                    disconnect(id);
+                }
+                voters += kind != STANDBY;
+                reached += kind == REACHED;
+            }
+            const bool does_without = 2 * reached > voters;
+            assert_case(number, reply_to(2, 5, true), does_without ? YES : ONLY_READY);
+            assert_case(number, reply_to(2, 6, false),
+                        does_without && leads ? ONLY_MAJORITY : NO_REPLY);
+        }
+    }
+}
+
+TEST_SHELL(each_question_takes_its_own_part_of_the_last_reply)
+{
+    for (enum kind kind = YES; kind <= NO_REPLY; kind++) {
+        begin_spared();
+        uint64_t round = rep->question.round;
+        hear(2, kind, round, true);
+        assert_case(kind, is_spared(), kind == YES);
+        assert_case(kind, rguard__is_spared_since(rep, &round), kind == YES);
+        assert_case(kind, rguard__has_replied(rep, 2, round), kind == YES || kind == ONLY_READY);
+        assert_case(kind, rguard__leader_does_without(rep, 2, &round),
+                    kind == YES || kind == ONLY_MAJORITY);
+    }
+}
+
+/* That is how a follower of 0.8 replies. */
+TEST_SHELL(a_leader_counts_no_yes_of_a_follower_that_hears_no_majority_without_it)
+{
+    begin_spared();
+    lead();
+    struct rguard_peer_state *c = rguard__peer_state(&rep->peers, 2);
+    c->answered_ms = s.net.now_ms;
+    c->boot.has_fitness = true;
+    assert_true(is_spared());
+    c->boot.fitness.unheard = 1u << 2;
+    assert_false(is_spared());
+}
+
+TEST_SHELL(a_yes_lapses_when_its_sender_is_allowed_a_remedy)
+{
+    static const uint64_t bits[] = {0, YIELDS, WANTS_REMEDY, WANTS_REMEDY | YIELDS};
+    for (unsigned number = 0; number < 2 * 4; number++) {
+        unsigned n = number;
+        const bool is_ready = digit(&n, 2);
+        uint64_t round = 0;
+        new_shell(3);
+        assert_false(rguard__is_spared_since(rep, &round));
+        assert_true(reply_ready(2) && reply_ready(3));
+        assert_case(number, answers(2, 5 | bits[n], is_ready), is_ready);
+        assert_case(number, rguard__is_spared_since(rep, &round), !is_ready || bits[n] == 0);
+    }
 }
 
 TEST_SHELL(a_member_that_says_it_is_ready_is_no_longer_spared)

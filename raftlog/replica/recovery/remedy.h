@@ -96,12 +96,14 @@ void rguard__question_withdraw(rguard_replica *rep);
 void rguard__ask_member(rguard_replica *rep, uint64_t id);
 /* Returns true if the member @id has said that it is ready, in reply to the question @round or a later one. */
 bool rguard__has_replied(rguard_replica *rep, uint64_t id, uint64_t round);
-/* Returns true if a majority of the voters has been ready without this replica since the question *@round.
- * If that is 0, the question is put first. */
+/* Returns true if a majority of the voters has been ready, and able to do without this replica, since the
+ * question *@round. If that is 0, the question is put first. */
 bool rguard__is_spared_since(rguard_replica *rep, uint64_t *round);
+/* Works likewise, but tells only whether @leader reaches a majority without this replica. Nobody need be ready. */
+bool rguard__leader_does_without(rguard_replica *rep, uint64_t leader, uint64_t *round);
 /* Tells whether the @body of a frame of the type RGUARD_FRAME_READY is a reply, and no question. */
 bool rguard__is_ready_reply(const uint8_t *body);
-/* Records the reply of @peer in such a frame, or answers its question if this replica @is_ready. */
+/* Records the reply of @peer in such a frame, or answers its question. This replica @is_ready or not. */
 void rguard__question_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, bool is_ready);
 
 #endif

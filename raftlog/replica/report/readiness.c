@@ -134,17 +134,19 @@ static bool is_cluster_blocked(rguard_replica *rep)
 
 /* A member without a state is cured by a restart with a fixed engine, and the others may all need the
  * same. So it does not wait until they are ready, but only until they can commit without it. */
-static bool completes_majority(rguard_replica *rep)
+static bool completes_majority(rguard_replica *rep, uint64_t *round)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
     const uint64_t own = rep->node.opt.id, leader = rguard__known_leader(rep);
-    unsigned others = 0;
-    for (unsigned i = 0; i < members->n; i++) {
-        const struct rguard_member m = rguard__member(rep, &members->servers[i]);
-        others += m.id != own && m.votes && m.alive && !m.learns;
+    /* Unless another member leads, nobody is served. */
+    if (leader == 0 || leader == own) {
+        return false;
     }
-    return leader != 0 && leader != own && rguard__conf_votes(members, own) &&
-           rguard__conf_voters(members) > 2 && !rguard__is_majority(members, others);
+    /* One of two voters would wait for ever. */
+    if (!rguard__conf_votes(members, own) || rguard__conf_voters(members) <= 2) {
+        return false;
+    }
+    return !rguard__leader_does_without(rep, leader, round);
 }
 
 const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round)
@@ -162,7 +164,8 @@ const char *rguard_replica_needed(rguard_replica *rep, uint64_t *round)
         return NULL; /* Nobody is served here, and the remedy is to restart the members. */
     }
     if (rguard__awaits_state(rep)) {
-        return completes_majority(rep) ? "the leader has no majority without this node" : NULL;
+        return completes_majority(rep, round) ? "the leader has no majority without this node"
+                                              : NULL;
     }
     return rguard__is_spared_since(rep, round) ? NULL : "no majority is ready without this node";
 }

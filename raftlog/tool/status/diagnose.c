@@ -475,6 +475,38 @@ static void set_apply_lags(struct st_diagnosis *d)
     }
 }
 
+/* Returns true if @a has reported that it cannot reach @b. */
+static bool misses(const struct st_member *a, const struct st_member *b)
+{
+    const struct st_listed *l = a->reply != NULL ? st_listed(a->reply, b->id) : NULL;
+    return l != NULL && !l->reached;
+}
+
+/* Returns how many working voters each reach at least @least of them, themselves included. */
+static unsigned count_reaching(struct st_diagnosis *d, unsigned least)
+{
+    unsigned n = 0;
+    FOR_EACH_MEMBER (a, d) {
+        unsigned reached = 0;
+        FOR_EACH_MEMBER (b, d) {
+            reached += b->counts && !misses(a, b) && !misses(b, a);
+        }
+        n += a->counts && reached >= least;
+    }
+    return n;
+}
+
+/* Returns how many voters may be lost, whichever they are. As for /stoppable, a majority must remain, of
+ * which each reaches a majority. */
+static unsigned count_spare(struct st_diagnosis *d)
+{
+    unsigned spare = 0;
+    while (count_reaching(d, d->majority + spare + 1) >= d->majority + spare + 1) {
+        spare++;
+    }
+    return spare;
+}
+
 /* A leader that is hidden, or of release 0.7 or earlier, does not say whether it takes writes, so the members' states decide. */
 static void judge_by_states(struct st_diagnosis *d)
 {
@@ -484,12 +516,13 @@ static void judge_by_states(struct st_diagnosis *d)
         if (leader != NULL && leader->is_hidden && m->reply != NULL && m->reply->unready != NULL) {
             m->works = m->works && m->reply->counts == 1;
         }
-        d->working += m->votes && m->works;
+        m->counts = m->votes && m->works;
+        d->working += m->counts;
         serving += m->votes && m->works && m->serves;
     }
     d->takes_writes = leader != NULL && leader->works && d->working >= d->majority &&
                       (leader->serves || is(leader->state, "behind"));
-    d->survives = d->takes_writes ? MIN(d->working - d->majority, MAX(serving, 1) - 1) : 0;
+    d->survives = d->takes_writes ? MIN(count_spare(d), MAX(serving, 1) - 1) : 0;
 }
 
 /* The voters count as they do for /stoppable. One that does not say whether it is ready counts if it serves. */
@@ -498,11 +531,12 @@ static void judge_by_readiness(struct st_diagnosis *d, const struct st_reply *le
     FOR_EACH_MEMBER (m, d) {
         const struct st_listed *l = st_listed(leader, m->id);
         const bool says = m->reply != NULL && m->reply->unready != NULL;
-        d->working += m->votes && (says ? m->reply->counts == 1 && l != NULL && l->reached
-                                        : m->works && m->serves);
+        m->counts = m->votes && (says ? m->reply->counts == 1 && l != NULL && l->reached
+                                      : m->works && m->serves);
+        d->working += m->counts;
     }
     d->takes_writes = leader->no_writes[0] == '\0';
-    d->survives = d->takes_writes ? d->working - MIN(d->working, d->majority) : 0;
+    d->survives = d->takes_writes ? count_spare(d) : 0;
 }
 
 static void count_voters(struct st_diagnosis *d, const struct st_node *reference)

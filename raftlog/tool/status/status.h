@@ -212,6 +212,7 @@ struct st_member
     bool votes;
     bool works;        /* The member is fit to help to commit an entry. */
     bool serves;       /* If it works, it also has a state with which it could lead. */
+    bool counts;       /* It is among the cluster's working voters. */
     bool keeps_ending; /* It is down, and the others have seen it restart several times. */
     bool is_held;      /* A callback of its engine holds its loop. */
     bool is_hidden;    /* It leads, but does not let this tool in. */

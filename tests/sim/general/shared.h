@@ -193,6 +193,8 @@ struct spared
 {
     /* The node was last ready to serve at this time, which is NEVER while it is. */
     vtime ready_until;
+    /* It last had a connection from each node at this time, which is NEVER while it has one. */
+    vtime connected_until[MAX_NODES + 1];
     /* Its replica has wanted a remedy from the first of these times to the second. */
     vtime asks_since, asked_at;
     /* True if the newest leader, which may be down by now, does not count the node as a voter. */

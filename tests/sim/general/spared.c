@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This oracle checks each answer in which a replica says that the cluster can do without it: to a
  * supervisor that wants to stop it, and to one of its own remedies. The linker sends a remedy's
- * question through this file. The model has two conditions for a yes:
+ * question through this file. The model has three conditions for a yes:
  *
  *     it is true      a majority of the voters has been ready without the member, since it asked
+ *     it is enough    one of them has had connections from a majority without the member, since it asked
  *     it is known     frames of a majority have reached the member, since it asked
  *
  * Invariant: the cases in which a member need not ask are those of docs/concepts/remedies.md, and are
@@ -57,6 +58,19 @@ static bool others_were_ready(const struct node *n, vtime since)
     return are_majority(n, ready);
 }
 
+static bool others_were_connected(const struct node *n, vtime since)
+{
+    bool could_lead = are_majority(n, 0);
+    FOR_EACH_NODE (x, n->w) {
+        uint32_t connected = 1u << x->id;
+        FOR_EACH_NODE (y, n->w) {
+            connected |= (uint32_t)(x->spared.connected_until[y->id] >= since) << y->id;
+        }
+        could_lead |= x != n && x->spared.ready_until >= since && are_majority(n, connected);
+    }
+    return could_lead;
+}
+
 static bool others_were_heard(const struct node *n, vtime since)
 {
     uint32_t heard = 0;
@@ -71,6 +85,11 @@ void spared_observe(struct node *n)
     const bool is_ready = node_up(n) && n->remedies.has_state && guarded_votes(n) &&
                           strcmp(guarded_state(n), "serving") == 0 && !guarded_is_closing(n);
     n->spared.ready_until = is_ready ? NEVER : MIN(n->spared.ready_until, n->w->now);
+    FOR_EACH_NODE (x, n->w) {
+        vtime *until = &n->spared.connected_until[x->id];
+        const bool is_connected = node_up(n) && net_wire(n->w, x->id, n->id)->nonce != 0;
+        *until = is_connected ? NEVER : MIN(*until, n->w->now);
+    }
     if (node_up(n) && n->raft->state == RAFT_LEADER &&
         n->raft->current_term >= n->w->elected_term) {
         FOR_EACH_NODE (x, n->w) {
@@ -84,13 +103,24 @@ bool spared_lately(const struct node *n)
     return others_were_ready(n, lately(n));
 }
 
+/* Tells whether lasting faults leave @x a majority without @n. */
+static bool does_without(const struct node *x, const struct node *n)
+{
+    uint32_t reached = 0;
+    FOR_EACH_NODE (y, n->w) {
+        reached |= (uint32_t)(lasting_must_serve(y) && !lasting_are_severed(x, y)) << y->id;
+    }
+    return suffice(world_members(n->w), reached, n);
+}
+
 /* A member with a lasting fault or a short disk may never tell @n that it is ready. */
 bool spared_owes_rebuild(const struct node *n)
 {
     uint32_t ready = 0;
     FOR_EACH_NODE (x, n->w) {
         const bool replies = x->spared.ready_until == NEVER && lasting_must_serve(x) &&
-                             !lasting_are_severed(n, x) && !lasting_is_short(x);
+                             !lasting_are_severed(n, x) && !lasting_is_short(x) &&
+                             does_without(x, n);
         ready |= (uint32_t)replies << x->id;
     }
     return n->remedies.outside_faults > 1 && rguard__database_is_due(replica_of(n)) &&
@@ -114,6 +144,10 @@ static void judge(struct node *n, vtime since, const char *what)
     if (!others_were_ready(n, since)) {
         world_fail(n->w, RUN_SAFETY, "node %u says that it may %s, and cannot be spared",
                    (unsigned)n->id, what);
+    } else if (!others_were_connected(n, since)) {
+        world_fail(n->w, RUN_SAFETY,
+                   "node %u says that it may %s, and the others need it as a link", (unsigned)n->id,
+                   what);
     } else if (!others_were_heard(n, since)) {
         world_fail(n->w, RUN_SAFETY, "node %u says that it may %s, and no majority has answered",
                    (unsigned)n->id, what);
