@@ -24,6 +24,11 @@
 #define FIRST_PAUSE_MS   200u
 #define LONGEST_PAUSE_MS 10000u
 
+/* A kill in no known call may be an operator's. It joins the row only after so many runs in turn, each of which
+ * was followed by the next start within this many ms. */
+#define FREE_KILLS   6u
+#define SHORT_RUN_MS 5000u
+
 #define TASK(name) RGUARD__TASK_##name
 #define BIT(name)  (1u << TASK(name))
 
@@ -44,7 +49,9 @@ static uint64_t now_ms(void)
 
 static bool is_empty(const struct rguard__ends_record *r)
 {
-    uint64_t any = r->unexplained | r->is_open | (now_ms() - r->when_ms < ROW_MS ? r->in_a_row : 0);
+    const uint64_t now = now_ms();
+    uint64_t any = r->unexplained | r->is_open | (now - r->when_ms < ROW_MS ? r->in_a_row : 0) |
+                   (now < r->short_until_ms);
     for (unsigned task = 0; task < RGUARD__TASKS; task++) {
         any |= r->of[task].count | r->running[task].callback;
     }
@@ -193,9 +200,12 @@ struct rguard__end rguard__ends_follow(struct rguard__ends *e, struct rguard__la
         rguard__callback_task(call.callback) != TASK(SAVE)) {
         (void)count(r, saving);
     }
-    if (end.count > 0 || run.how == RGUARD__RUN_FAULTED) {
+    const bool has_vanished = run.how == RGUARD__RUN_VANISHED && run.may_write_ahead;
+    r->short_runs = has_vanished && now_ms() < r->short_until_ms ? r->short_runs + 1 : 0;
+    if (end.count > 0 || run.how == RGUARD__RUN_FAULTED || r->short_runs >= FREE_KILLS) {
         lengthen_row(r);
     }
+    r->short_until_ms = has_vanished ? now_ms() + rguard__ends_pause_ms(e) + SHORT_RUN_MS : 0;
     for (unsigned task = 0; task < RGUARD__TASKS; task++) {
         r->running[task] = (struct rguard__call){0};
     }

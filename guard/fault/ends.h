@@ -40,6 +40,8 @@ struct rguard__ends_record
     uint64_t in_a_row, when_ms;
     /* So many runs in turn have ended in no known call, before the end of their log. */
     uint64_t unexplained;
+    /* So many runs in turn have vanished soon after their start. The present one counts so until this Unix time. */
+    uint64_t short_runs, short_until_ms;
     /* This is 1 during a run that has found its log closed. The log says so until the first write, so it
      * may not show that this run was killed. */
     uint64_t is_open;

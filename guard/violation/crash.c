@@ -8,10 +8,13 @@
  *
  * Releases 0.1 and 0.2 read no further than the names.
  *
- * Invariant: a record is accepted only if it is complete and its checksum matches. On a full disk a
- * fault still leaves an empty file, and any other end leaves none. */
+ * A full disk takes no new file. So a replica's crash file has a spare, whose space is allocated in advance. That has
+ * only zeros, unless it holds the record. It has another name, because earlier releases take any crash file for a fault.
+ *
+ * Invariant: a record is accepted only if it is complete and its checksum matches. */
 #include "guard/violation/crash.h"
 #include "guard/violation/modules.h"
+#include "guard/violation/restart.h"
 #include "guard/violation/violation.h"
 
 #include <raftguard/crc32c.h>
@@ -21,6 +24,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 /* The list of crash files lies outside the heap, which may be damaged when it is needed. An item is
@@ -55,9 +59,89 @@ struct appendix
     struct rguard__code_location allocated[RGUARD_SLOT_FRAMES];
 };
 
+/* A spare has room for the longest record. Its name is that of the crash file, after this prefix. */
+#define SPARE_BYTES  (RGUARD__CRASH_BYTES + sizeof(struct appendix))
+#define SPARE_PREFIX "kept-"
+
 static rguard__diagnoser *diagnoser;
 static char own_path[RGUARD__CRASH_PATH_MAX];
 static struct rguard__crash_file *files;
+
+/* ---- the spare ------------------------------------------------------------------------------- */
+
+/* Opens the spare of the crash file at @path, as open() does. */
+static int open_spare(const char *path, int flags)
+{
+    char spare[RGUARD__CRASH_PATH_MAX + sizeof SPARE_PREFIX];
+    const size_t len = strlen(path);
+    size_t dir = len;
+    if (len >= RGUARD__CRASH_PATH_MAX) {
+        return -1;
+    }
+    while (dir > 0 && path[dir - 1] != '/') {
+        dir--;
+    }
+    memcpy(spare, path, dir);
+    memcpy(spare + dir, SPARE_PREFIX, sizeof SPARE_PREFIX - 1);
+    memcpy(spare + dir + sizeof SPARE_PREFIX - 1, path + dir, len - dir + 1);
+    return open(spare, flags | O_CLOEXEC, 0600);
+}
+
+/* If the disk is full already, the next start tries again. */
+static void allocate_spare(const char *path)
+{
+    const int fd = open_spare(path, O_RDWR | O_CREAT);
+    if (fd >= 0) {
+        (void)posix_fallocate(fd, 0, SPARE_BYTES);
+        close(fd);
+    }
+}
+
+/* Returns true if the file @fd, which may be -1, is not empty and does not begin with zeros. */
+static bool is_written(int fd)
+{
+    uint64_t magic = 0;
+    return fd >= 0 && pread(fd, &magic, sizeof magic, 0) > 0 && magic != 0;
+}
+
+/* Replaces what the spare of @path holds by the @len bytes of a record. */
+static void put_spare(const char *path, const void *record, size_t len)
+{
+    char bytes[SPARE_BYTES] = {0};
+    const int fd = open_spare(path, O_WRONLY);
+    memcpy(bytes, record, len);
+    if (fd >= 0) {
+        (void)!write(fd, bytes, sizeof bytes);
+        close(fd);
+    }
+}
+
+/* Opens the crash file at @path, or its spare if only that has a record. Returns the descriptor, or -errno. */
+static int open_record(const char *path, int flags, bool *is_spare)
+{
+    const int fd = open(path, flags | O_CLOEXEC);
+    const int result = fd >= 0 ? fd : -errno;
+    const int spare = is_written(fd) ? -1 : open_spare(path, flags);
+    *is_spare = is_written(spare);
+    const int unused = *is_spare ? fd : spare;
+    if (unused >= 0) {
+        close(unused);
+    }
+    return *is_spare ? spare : result;
+}
+
+void rguard__crash_forget(const char *path)
+{
+    const uint64_t no_magic = 0;
+    const int fd = open_spare(path, O_RDWR);
+    if (is_written(fd) && pwrite(fd, &no_magic, sizeof no_magic, 0) > 0) {
+        (void)fdatasync(fd);
+    }
+    if (fd >= 0) {
+        close(fd);
+    }
+    (void)unlink(path);
+}
 
 /* ---- which files there are ------------------------------------------------------------------- */
 
@@ -111,6 +195,7 @@ int rguard__crash_file_add(const char *path, struct rguard__crash_file **out)
     if (f == NULL) {
         return -ENOMEM;
     }
+    allocate_spare(path);
     memcpy(f->path, path, strlen(path) + 1);
     f->entry = NULL;
     __atomic_store_n(&f->pid, getpid(), __ATOMIC_RELEASE);
@@ -152,10 +237,10 @@ static const struct rguard__crash_file *other_file(const struct rguard__crash_fi
     return f;
 }
 
-/* Writes @len bytes to the file at @path, which is opened with @flags. Returns false on failure. */
-static bool put(const char *path, int flags, const void *bytes, size_t len)
+/* Makes @len bytes the content of the file at @path. Returns false on failure. */
+static bool put(const char *path, const void *bytes, size_t len)
 {
-    const int fd = open(path, O_WRONLY | O_CLOEXEC | flags, 0600);
+    const int fd = open(path, O_WRONLY | O_CLOEXEC | O_CREAT | O_TRUNC, 0600);
     if (fd < 0) {
         return false;
     }
@@ -179,9 +264,12 @@ static void put_call(const char *path, const struct rguard_violation *v, uint32_
     crash.crc = rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc));
     crash.flags = flags | (uint32_t)call.callback << CALLBACK_SHIFT |
                   (flags != 0 && rguard__self()->proves_bug ? RGUARD__CRASH_PROVES_BUG : 0u);
-    if (!put(path, O_CREAT | O_TRUNC, &crash, RGUARD__CRASH_BYTES) && flags == 0 &&
-        path != own_path) {
-        unlink(path);
+    if (!put(path, &crash, RGUARD__CRASH_BYTES) && path != own_path) {
+        put_spare(path, &crash, RGUARD__CRASH_BYTES);
+        /* An empty file stands for a fault, in case the spare has failed too. */
+        if (flags == 0) {
+            unlink(path);
+        }
     }
 }
 
@@ -297,7 +385,8 @@ void rguard__crash_mark_intact(enum rguard__crash_flag flag)
     const off_t at = offsetof(struct rguard__crash, flags);
     for (const struct rguard__crash_file *f = keeper(first_file()); f != NULL;
          f = keeper(f->next)) {
-        const int fd = open(f->path, O_RDWR | O_CLOEXEC);
+        bool is_spare;
+        const int fd = open_record(f->path, O_RDWR, &is_spare);
         uint32_t flags;
         if (fd >= 0 && pread(fd, &flags, sizeof flags, at) == (ssize_t)sizeof flags) {
             flags |= flag;
@@ -333,6 +422,16 @@ static uint32_t crc_of(const struct appendix *a)
     return rguard_crc32c(0, (const char *)a + from, offsetof(struct appendix, crc) - from);
 }
 
+static void put_appendix(const char *path, const struct appendix *a, size_t len)
+{
+    bool is_spare;
+    const int fd = open_record(path, O_RDWR, &is_spare);
+    if (fd >= 0) {
+        (void)!pwrite(fd, a, len, RGUARD__CRASH_BYTES);
+        close(fd);
+    }
+}
+
 void rguard__crash_append(const struct rguard_violation *v, const char *names,
                           const struct rguard__diagnosis *d)
 {
@@ -346,11 +445,11 @@ void rguard__crash_append(const struct rguard_violation *v, const char *names,
         a.allocated[i] = rguard__locate_by_path(v->alloc_frames[i]);
     }
     if (entry_file() != NULL) {
-        (void)put(entry_file(), O_APPEND, &a, len);
+        put_appendix(entry_file(), &a, len);
     }
     for (const struct rguard__crash_file *f = other_file(first_file()); f != NULL;
          f = other_file(f->next)) {
-        (void)put(f->path, O_APPEND, &a, len);
+        put_appendix(f->path, &a, len);
     }
 }
 
@@ -361,7 +460,7 @@ static void read_appendix(int fd, struct rguard__crash *crash)
 {
     struct appendix a;
     const ssize_t n = pread(fd, &a, sizeof a, RGUARD__CRASH_BYTES);
-    size_t len = n > 0 ? rguard__min((size_t)n, sizeof a.names - 1) : 0;
+    size_t len = n > 0 ? strnlen(a.names, rguard__min((size_t)n, sizeof a.names - 1)) : 0;
     while (len > 0 && a.names[len - 1] == ' ') {
         len--;
     }
@@ -380,22 +479,32 @@ static void read_appendix(int fd, struct rguard__crash *crash)
 
 int rguard__crash_load(const char *path, struct rguard__crash *out)
 {
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    bool is_spare;
+    const int fd = open_record(path, O_RDONLY, &is_spare);
     if (fd < 0) {
-        return -errno;
+        return fd;
     }
     struct rguard__crash crash = {.magic = 0};
+    struct stat file;
     ssize_t n = read(fd, &crash, RGUARD__CRASH_BYTES);
-    int rv = n < 0 ? -errno : 0;
+    int rv = n < 0 || fstat(fd, &file) != 0 ? -errno : 0;
     read_appendix(fd, &crash);
     close(fd);
     if (rv != 0) {
         return rv;
     }
+    if (crash.magic == 0) {
+        return -ENODATA;
+    }
     if (n != (ssize_t)RGUARD__CRASH_BYTES || crash.magic != RGUARD__CRASH_MAGIC ||
         crash.version != RGUARD__CRASH_VERSION || crash.size != RGUARD__CRASH_BYTES ||
         crash.crc != rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc))) {
         return RGUARD_ECHECKSUM;
+    }
+    crash.written_ns = (uint64_t)file.st_mtim.tv_sec * 1000000000u + (uint64_t)file.st_mtim.tv_nsec;
+    /* An earlier release does not read the spare, and may have run and applied the entry since. */
+    if (is_spare && rguard__history()->restarts == 0) {
+        crash.flags &= ~(uint32_t)RGUARD__CRASH_NEVER_APPLIED;
     }
     crash.callback = crash.flags >> CALLBACK_SHIFT;
     crash.flags &= (1u << CALLBACK_SHIFT) - 1;
@@ -421,12 +530,5 @@ int rguard_crash_read(const char *path, struct rguard_violation *out)
     if (rv == 0) {
         *out = crash.v;
     }
-    return rv;
-}
-
-void rguard__crash_symbols(const char *path, char out[RGUARD__SYMBOLS_BYTES])
-{
-    struct rguard__crash crash = {.magic = 0};
-    (void)rguard__crash_load(path, &crash);
-    memcpy(out, crash.names, sizeof crash.names);
+    return rv == -ENODATA ? RGUARD_ECHECKSUM : rv;
 }

@@ -52,15 +52,17 @@ enum rguard__crash_flag {
     RGUARD__CRASH_LOADING = 128,
     /* A load had ended an earlier process too, and none had succeeded since. */
     RGUARD__CRASH_LOADING_AGAIN = 256,
-    /* The fault was an abort, an exception or a null pointer, on a thread in no callback of an engine. The
-     * guarded heap was then verified, and showed no damage. */
+    /* The fault was on a thread in no callback of an engine, and was no evidence of corruption (evidence.h).
+     * The guarded heap was then verified, and showed none either. */
     RGUARD__CRASH_OUTSIDE = 512,
     /* The fault shows a bug in the program for certain (rguard__proves_bug()). */
     RGUARD__CRASH_PROVES_BUG = 1024,
     /* The fault in the violation's entry came while the engine was shown a later command. */
     RGUARD__CRASH_PREFETCHING = 2048,
     /* This is as RGUARD__CRASH_OUTSIDE, but for a fault or a timeout inside a callback. */
-    RGUARD__CRASH_INTACT = 4096
+    RGUARD__CRASH_INTACT = 4096,
+    /* This stands in place of those two if the fault may have been a wild write. */
+    RGUARD__CRASH_WILD_WRITE = 8192
 };
 
 /* A crash file starts with the first RGUARD__CRASH_BYTES of this record. */
@@ -85,6 +87,10 @@ struct rguard__crash
     /* The process has ended in this call of the owner's engine (struct rguard__call). The file has the callback in the
      * top byte of the flags, and a subject that is no entry and no load in place of the term. */
     uint64_t callback, subject;
+    /* The file was written at this Unix time. */
+    uint64_t written_ns;
+    /* True if the file was empty, so that nothing is known of the fault. */
+    bool is_lost;
 };
 #define RGUARD__CRASH_BYTES offsetof(struct rguard__crash, diagnosis)
 
@@ -97,7 +103,7 @@ void rguard__crash_diagnose_with(rguard__diagnoser *diagnose);
 typedef bool rguard__blamer(struct rguard_violation *v, bool everywhere);
 void rguard__fatal_blames_with(rguard__blamer *blame);
 
-/* Has @check verify the whole heap after each later fault that is no sign of damage, as rguard__heap.is_intact()
+/* Has @check verify the whole heap after each later fault that is no evidence of corruption, as rguard__heap.is_intact()
  * does. Without it no crash file gets RGUARD__CRASH_OUTSIDE. */
 void rguard__fatal_checks_with(bool (*check)(void));
 
@@ -108,7 +114,7 @@ void rguard__crash_path(const char *path);
  * errno set. */
 char *rguard__crash_file_in(const char *dir);
 /* Has every fatal violation of this process, but none of its children, written to @path too, with
- * the names of the functions. Returns 0 or -errno. */
+ * the names of the functions. The space for that is allocated now. Returns 0 or -errno. */
 struct rguard__crash_file;
 int rguard__crash_file_add(const char *path, struct rguard__crash_file **out);
 /* Has the records in @file say what its owner was doing when another thread faults. The owner applies
@@ -119,10 +125,11 @@ void rguard__crash_file_watch(struct rguard__crash_file *file, const struct rgua
 /* Undoes rguard__crash_file_add(). NULL is allowed. */
 void rguard__crash_file_remove(struct rguard__crash_file *file);
 
-/* Reads the record in the crash file at @path. Errors: those of rguard_crash_read(). */
+/* Reads the record in the crash file at @path. Errors: -ENODATA if the file is empty, and otherwise those of
+ * rguard_crash_read(). */
 int rguard__crash_load(const char *path, struct rguard__crash *out);
-/* Reads the function names from the crash file at @path into @out, which is "" if it has none. */
-void rguard__crash_symbols(const char *path, char out[RGUARD__SYMBOLS_BYTES]);
+/* Removes the record in the crash file at @path. */
+void rguard__crash_forget(const char *path);
 
 /* Has @hook run after a fatal fault is reported. It may end the process in a way of its own. */
 void rguard__fatal_ends_with(rguard_violation_hook hook, void *user);

@@ -8,7 +8,7 @@
  *     names       the functions of the backtrace, in the crash files and on standard error
  *     explanation what the finder has to add, such as the message of an exception
  *     report      for a person to read (report.c)
- *     check       the whole heap, if a database may be kept after this fault
+ *     check       the whole heap, unless the fault itself is evidence against a database (evidence.h)
  *     restart     if it is enabled (restart.c); otherwise the caller ends the process
  *
  * A fault during exit() is only reported (exit.h).
@@ -19,6 +19,7 @@
 #include "guard/support/output.h"
 #include "guard/support/testing.h"
 #include "guard/violation/crash.h"
+#include "guard/violation/evidence.h"
 #include "guard/violation/exit.h"
 #include "guard/violation/report.h"
 #include "guard/violation/restart.h"
@@ -32,9 +33,6 @@
 #include <unistd.h>
 
 enum step { DIAGNOSIS, HOOKS, SEARCH, RECORD, NAMES, EXPLANATION, REPORT, CHECK, STEPS };
-
-/* An access below this address has gone through a null pointer. */
-#define NULL_PAGES 65536u
 
 /* This struct describes the fatal violation that a thread is handling. */
 struct ending
@@ -275,26 +273,24 @@ static void report(const struct ending *e)
     }
 }
 
-/* Tells whether the fault is no sign of damaged memory by itself. */
-static bool shows_no_damage(const struct ending *e)
-{
-    const struct rguard_violation *v = e->v;
-    const struct rguard__thread *t = rguard__self();
-    const bool is_null = v->kind == RGUARD_V_WILD && v->signo == SIGSEGV &&
-                         v->si_code == SEGV_MAPERR && v->address < NULL_PAGES;
-    const bool is_abort = v->kind == RGUARD_V_SIGNAL && v->signo == SIGABRT;
-    return e->is_fault && !e->exits && v->arena_id == 0 &&
-           (is_null || is_abort || v->kind == RGUARD_V_EXCEPTION || v->kind == RGUARD_V_TIMEOUT) &&
-           t->in_library == 0;
-}
-
 static void check_if_intact(const struct ending *e)
 {
     bool (*const check)(void) = __atomic_load_n(&checker, __ATOMIC_ACQUIRE);
-    if (check != NULL && shows_no_damage(e) && rguard__crash_asks_if_intact() && check()) {
-        const bool is_outside =
-            rguard__call_here().callback == RGUARD__CALLBACK_NONE && rguard__self()->window == NULL;
-        rguard__crash_mark_intact(is_outside ? RGUARD__CRASH_OUTSIDE : RGUARD__CRASH_INTACT);
+    const struct rguard__thread *t = rguard__self();
+    /* The check reads the whole heap, so it runs only if a database depends on it. */
+    if (check == NULL || !e->is_fault || e->exits || !rguard__crash_asks_if_intact()) {
+        return;
+    }
+    if (rguard__is_evidence(e->v) || !check()) {
+        return;
+    }
+    /* Only a stray write can make the library's own work on an arena fail. */
+    if (rguard__may_be_wild_write(e->v) || t->in_library != 0) {
+        rguard__crash_mark_intact(RGUARD__CRASH_WILD_WRITE);
+    } else if (rguard__call_here().callback == RGUARD__CALLBACK_NONE && t->window == NULL) {
+        rguard__crash_mark_intact(RGUARD__CRASH_OUTSIDE);
+    } else {
+        rguard__crash_mark_intact(RGUARD__CRASH_INTACT);
     }
 }
 

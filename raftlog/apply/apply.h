@@ -566,9 +566,9 @@ void rguard__sessions_free(struct rguard_apply *ap);
 
 /* ---- durable.c: a state that outlives the process -------------------------------------------- */
 
-/* Returns the applied index of the state that a durable engine had at the start, if that state can
- * be kept, and otherwise 0. The data of snapshots up to that index need not be read. */
-uint64_t rguard__durable_covers(const struct rguard_apply *ap);
+/* Returns the applied index of the state that a durable engine had at the start, if rguard__durable_keep()
+ * would keep that state in place of the snapshot at @index, and otherwise 0. */
+uint64_t rguard__durable_covers(const struct rguard_apply *ap, uint64_t index, uint64_t term);
 /* Decides at the start whether the engine keeps its state instead of loading the snapshot at
  * @index, which is 0 if there is none. Returns true if it does. */
 bool rguard__durable_keep(struct rguard_apply *ap, uint64_t index, uint64_t term);

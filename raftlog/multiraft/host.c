@@ -398,7 +398,7 @@ static int expect_faults(rguard_host *h, char *errmsg, size_t cap)
     if (path != NULL && rv == 0) {
         const struct rguard__crash crash = rguard__last_crash(&h->node, path);
         rguard__life_begins(&h->node, &crash, (struct rguard__end){.count = 0});
-        (void)unlink(path);
+        rguard__crash_forget(path);
     }
     free(path);
     return rv != 0 ? rguard__fail(errmsg, cap, rv, "%s: %s", h->opt.dir, rguard_strerror(rv)) : 0;

@@ -66,8 +66,9 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
                                         BY_POLICY, ONCE},
     [RGUARD_END_FILE_DAMAGED] = {"the engine has found a file of its own damaged", BY_POLICY,
                                  TWICE},
-    [RGUARD_END_DATABASE_IN_DOUBT] = {"its state has been kept over two faults, and is built anew",
-                                      BY_POLICY, ONCE},
+    [RGUARD_END_DATABASE_IN_DOUBT] =
+        {"its state has been kept over two faults or a wild write, and is built anew", BY_POLICY,
+         ONCE},
     [RGUARD_END_LACKS_PADDING] =
         {"an entry has overrun an older block on two members, and only a new "
          "load gives that block padding",

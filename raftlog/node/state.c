@@ -81,7 +81,7 @@ static const unsigned storage_states[RGUARD_STORAGE_STATES] = {
 #define AT_REST (TO(CURRENT) | TO(UNACCEPTED) | TO(AHEAD) | TO(PROVISIONAL) | TO(UNUSABLE) | TO(LOADING))
 static const struct { unsigned may, next; } engine_states[RGUARD_ENGINE_STATES] = {
     [RGUARD_ENGINE_CURRENT]     = {ALL,                         AT_REST | TO(BUFFERING) | TO(ABSENT)},
-    [RGUARD_ENGINE_UNACCEPTED]  = {ALL & ~READ,                 AT_REST},
+    [RGUARD_ENGINE_UNACCEPTED]  = {ALL & ~READ,                 AT_REST | TO(ABSENT)},
     [RGUARD_ENGINE_AHEAD]       = {ALL & ~(READ | SAVE),        AT_REST},
     [RGUARD_ENGINE_PROVISIONAL] = {ALL & ~(READ | SAVE),        AT_REST},
     [RGUARD_ENGINE_BUFFERING]   = {ALL & ~(SAVE | CHANGE),      TO(CURRENT) | TO(UNUSABLE) | TO(LOADING)},

@@ -97,6 +97,10 @@ async def keeps_database(trial):
         assert member.restarts and not member.shared.discards, f"{member} has given up its database"
 
 
+async def all_have_databases(trial):
+    assert not any(member.shared.discards for member in trial.members), "a database was given up"
+
+
 async def gives_database_up(trial):
     for member in trial.faulty:
         assert member.shared.discards or member.events("snapshot", outcome="installed"), f"{member} has its database"
@@ -161,6 +165,9 @@ class Databases(Rows):
             Row("disk:thread:abort:follower:seconds:down", during=keeps_database),
             Row("concurrent:query:abort:leader:once", history="crash", after=keeps_database),
             Row("disk:apply:error:leader:once", after=keeps_database, brief=True),
+            Row("disk:command:division:all:lasting", history="crash rejected", during=is_rejected, after=all_have_databases,
+                brief=True),
+            Row("disk:command:copy:all:lasting", history="crash rejected", during=is_rejected, after=all_have_databases),
             Row("disk:apply:overrun:follower:once", after=gives_database_up, brief=True),
             Row("disk:thread:overrun:leader:once", after=gives_database_up),
             Row("disk:durable:abort:follower:once", history="crash", after=keeps_database),

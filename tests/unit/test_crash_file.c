@@ -1,11 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* These tests show what a crash file tells the next process about a real fault: where it was, whom it
  * blames, and whether a database may be kept (guard/violation/fatal.c and crash.c). */
+#include "guard/violation/evidence.h"
 #include "stored_shell.h"
 
 #include <pthread.h>
+#include <sys/mman.h>
 
-enum way { ABORT, NULL_READ, BELOW_NULL_READ, WILD_READ, BAD_INSTRUCTION, ON_PURPOSE, WAYS };
+enum way {
+    ABORT,
+    NULL_READ,
+    BELOW_NULL_READ,
+    WILD_READ,
+    BAD_INSTRUCTION,
+    NULL_WRITE,
+    WILD_WRITE,
+    BUS_ERROR,
+    ON_PURPOSE,
+    WAYS
+};
 enum place { OUTSIDE, APPLY, REPLAY, PREFETCH, BESIDE_APPLY, SAVE, LOAD, LOAD_AGAIN, OPEN, PLACES };
 enum { ENTRY = 7, SNAPSHOT = 5, SENDER = 3 };
 
@@ -13,7 +26,7 @@ struct crash_case
 {
     enum way way;
     enum place place;
-    bool heap_is_intact, keeps_files;
+    bool heap_is_intact, keeps_files, disk_is_full;
 };
 
 static struct crash_case now;
@@ -25,12 +38,19 @@ static bool check_heap(void)
 
 __attribute__((no_sanitize("address", "undefined", "thread"))) static void *fault(void *unused)
 {
-    static const uintptr_t addresses[WAYS] = {
-        [NULL_READ] = 65535, [BELOW_NULL_READ] = (uintptr_t)-8, [WILD_READ] = 65536};
+    static const uintptr_t addresses[WAYS] = {[NULL_READ] = 65535,
+                                              [BELOW_NULL_READ] = (uintptr_t)-8,
+                                              [WILD_READ] = 65536,
+                                              [NULL_WRITE] = 65535,
+                                              [WILD_WRITE] = 65536};
     if (now.way == ABORT) {
         abort();
     } else if (now.way == BAD_INSTRUCTION) {
         __asm__ volatile(".long 0x0b0f"); /* This is undefined on x86-64 and on arm64. */
+    } else if (now.way == NULL_WRITE || now.way == WILD_WRITE) {
+        *(volatile char *)addresses[now.way] = 1;
+    } else if (now.way == BUS_ERROR) {
+        (void)*(volatile char *)mmap(NULL, 1, PROT_READ, MAP_SHARED, memfd_create("empty", 0), 0);
     } else if (now.way == ON_PURPOSE) {
         rguard__abort_on_purpose();
     }
@@ -78,8 +98,11 @@ static struct rguard__crash crash_of(struct crash_case c)
     now = c;
     sh_make_dir(dir, sizeof dir);
     snprintf(path, sizeof path, "%s/crash", dir);
+    assert_true(!c.disk_is_full || symlink("/dev/full", path) == 0);
     assert_true(WIFSIGNALED(forked(run_and_fault, dir, said, sizeof said)));
     assert_int_equal(rguard__crash_load(path, &crash), 0);
+    rguard__crash_forget(path);
+    assert_int_equal(rguard__crash_load(path, &crash), -ENOENT);
     assert_int_equal(sh_remove_dir(dir), 0);
     return crash;
 }
@@ -103,7 +126,7 @@ TEST(a_crash_file_blames_only_the_call_that_has_failed)
         [OPEN] = {RGUARD__CRASH_OPENING, RGUARD__CALLBACK_DURABLE}};
     for (enum place place = OUTSIDE; place < PLACES; place++) {
         const struct rguard__crash crash =
-            crash_of((struct crash_case){NULL_READ, place, true, true});
+            crash_of((struct crash_case){NULL_READ, place, true, true, false});
         const bool is_outside = expected[place].callback == RGUARD__CALLBACK_NONE;
         assert_case(place, crash.flags,
                     RGUARD__CRASH_FAULT | expected[place].flags |
@@ -115,11 +138,12 @@ TEST(a_crash_file_blames_only_the_call_that_has_failed)
             assert_true(crash.snapshot == SNAPSHOT && crash.sender == SENDER);
         }
         /* An end on purpose is no fault, wherever it comes. */
-        assert_case(place, crash_of((struct crash_case){ON_PURPOSE, place, true, true}).flags, 0);
+        assert_case(place,
+                    crash_of((struct crash_case){ON_PURPOSE, place, true, true, false}).flags, 0);
     }
 }
 
-TEST(only_a_fault_that_shows_no_damage_beside_an_intact_heap_excuses_a_database)
+TEST(only_a_fault_that_is_no_evidence_beside_an_intact_heap_excuses_a_database)
 {
     for (unsigned number = 0; number < ON_PURPOSE * 2 * 2 * 2; number++) {
         unsigned n = number;
@@ -127,11 +151,59 @@ TEST(only_a_fault_that_shows_no_damage_beside_an_intact_heap_excuses_a_database)
         c.place = digit(&n, 2) ? APPLY : OUTSIDE;
         c.heap_is_intact = digit(&n, 2);
         c.keeps_files = digit(&n, 2);
-        const uint32_t flags = crash_of(c).flags;
+        const struct rguard__crash crash = crash_of(c);
+        const uint32_t flags = crash.flags;
         assert_case(number, flags & RGUARD__CRASH_FAULT, RGUARD__CRASH_FAULT);
-        assert_case(number, (flags & (RGUARD__CRASH_OUTSIDE | RGUARD__CRASH_INTACT)) != 0,
-                    (c.way == ABORT || c.way == NULL_READ) && c.heap_is_intact && c.keeps_files);
+        const bool is_excused = c.way != BUS_ERROR && c.heap_is_intact && c.keeps_files;
+        const bool is_wild = (flags & RGUARD__CRASH_WILD_WRITE) != 0;
+        assert_case(number,
+                    is_wild + ((flags & (RGUARD__CRASH_OUTSIDE | RGUARD__CRASH_INTACT)) != 0),
+                    is_excused);
+        /* An emulator may not say whether an access was a read. */
+        assert_case(number, is_wild,
+                    is_excused && (c.way == WILD_WRITE ||
+                                   (c.way == WILD_READ && crash.v.access != RGUARD_ACCESS_READ)));
     }
+}
+
+TEST(a_bad_read_or_a_refused_call_is_no_evidence)
+{
+#define WRITE .access = RGUARD_ACCESS_WRITE
+#define TRAP  .signo = SIGSEGV, .address = 1u << 30
+    static const struct
+    {
+        struct rguard_violation v;
+        bool is_evidence, is_wild;
+    } cases[] = {{{.kind = RGUARD_V_CANARY, WRITE}, true, false},
+                 {{.kind = RGUARD_V_IO, WRITE, .what = "read"}, true, false},
+                 {{.kind = RGUARD_V_USE_AFTER_FREE, WRITE}, true, false},
+                 {{.kind = RGUARD_V_USE_AFTER_FREE, WRITE, .what = RGUARD__UPDATE}, true, false},
+                 {{.kind = RGUARD_V_VALUE}, true, false},
+                 {{.kind = RGUARD_V_USE_AFTER_FREE, WRITE, TRAP}, true, true},
+                 {{.kind = RGUARD_V_SLOT_GUARD, WRITE, TRAP}, true, true},
+                 {{.kind = RGUARD_V_WILD, .signo = SIGSEGV, .si_code = SI_KERNEL}, false, true},
+                 {{.kind = RGUARD_V_SLOT_GUARD, .access = RGUARD_ACCESS_READ, TRAP}, false, false},
+                 {{.kind = RGUARD_V_STACK_OVERFLOW, WRITE, TRAP}, false, false},
+                 {{.kind = RGUARD_V_USE_AFTER_FREE, WRITE, .what = "memcpy"}, false, false},
+                 {{.kind = RGUARD_V_BOUNDS, WRITE, .what = "memcpy"}, false, false},
+                 {{.kind = RGUARD_V_DOUBLE_FREE, .what = "free"}, false, false},
+                 {{.kind = RGUARD_V_WRONG_ARENA, .what = "free"}, false, false},
+                 {{.kind = RGUARD_V_SIGNAL, .signo = SIGFPE}, false, false}};
+    FOR_EACH_ROW (c, cases) {
+        assert_case(c - cases, rguard__is_evidence(&c->v), c->is_evidence);
+        assert_case(c - cases, rguard__may_be_wild_write(&c->v), c->is_wild);
+    }
+}
+
+/* Only a restart in place shows that no earlier release has applied the entry since. */
+TEST(a_full_disk_takes_the_record_and_its_verdict)
+{
+    const struct rguard__crash crash =
+        crash_of((struct crash_case){NULL_READ, APPLY, true, true, true});
+    assert_int_equal(crash.flags,
+                     RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY | RGUARD__CRASH_INTACT);
+    assert_int_equal(crash.v.index, ENTRY);
+    assert_true(crash.names[0] != '\0' && strchr(crash.names, '?') == NULL);
 }
 
 int main(void)

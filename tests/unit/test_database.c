@@ -11,7 +11,7 @@ enum { POSITION = 6, SNAPSHOT = 4, FOREIGN = 77 };
 /* The engine's database has only a position and a digest. */
 static struct rguard_mark position;
 static uint64_t digest, engine_flags, defaults;
-static bool heap_is_intact;
+static bool heap_is_intact, can_save;
 
 static int read_position(void *user, struct rguard_mark *out)
 {
@@ -38,6 +38,12 @@ static bool check_heap(void)
     return heap_is_intact;
 }
 
+static int save(void *user, void **data, size_t *len)
+{
+    (void)user, (void)data, (void)len;
+    return -ENOTSUP;
+}
+
 static const struct rguard__heap heap = {.is_intact = check_heap};
 
 static void open_engine(void)
@@ -45,6 +51,7 @@ static void open_engine(void)
     rep->apply.engine = (struct rguard_engine){.durable = read_position,
                                                .commit = store_position,
                                                .digest = read_digest,
+                                               .snapshot = can_save ? save : NULL,
                                                .flags = engine_flags};
     rep->node.opt.defaults = defaults;
     rep->apply.guard.entry.keeps_files = rguard__may_keep_database(rep);
@@ -56,6 +63,7 @@ static void begin(unsigned voters, uint64_t number)
     new_shell(voters);
     position = (struct rguard_mark){.index = 0};
     digest = 1;
+    can_save = true;
     engine_flags = 0;
     defaults = number;
     open_engine();
@@ -184,6 +192,26 @@ TEST_SHELL(a_loaded_database_is_kept_only_as_a_finished_and_durable_load_has_lef
     }
 }
 
+/* After a peer's snapshot, the log begins behind that snapshot's entry. */
+TEST_SHELL(a_database_at_a_snapshot_covers_it_although_the_log_lacks_that_entry)
+{
+    begin(3, NEWEST_DEFAULTS);
+    rguard__commit(&rep->apply, ENTRIES + 1, TERM);
+    assert_int_equal(start(), REPLACED);
+    assert_int_equal(rguard__durable_covers(&rep->apply, SNAPSHOT, TERM), 0);
+    assert_int_equal(rguard__durable_covers(&rep->apply, ENTRIES + 1, TERM), ENTRIES + 1);
+}
+
+/* A scrape during a repair asks whether the state may be read, before the start has judged it. */
+TEST_SHELL(a_start_may_go_on_without_a_state_after_a_scrape)
+{
+    begin(3, NEWEST_DEFAULTS);
+    rep->node.state.phase = RGUARD_PHASE_OPENED;
+    assert_false(rguard__may_read(rep));
+    rguard__set_engine_state(&rep->node, RGUARD_ENGINE_ABSENT);
+    rep->node.state.phase = RGUARD_PHASE_RUNNING;
+}
+
 TEST_SHELL(a_load_that_has_changed_nothing_leaves_the_earlier_one_explained)
 {
     begin(3, NEWEST_DEFAULTS);
@@ -201,10 +229,11 @@ static const uint64_t all_defaults[] = {RGUARD_DEFAULTS_0_6, RGUARD_DEFAULTS_0_7
 TEST_SHELL(a_fault_leaves_the_database_only_if_the_heap_was_found_intact)
 {
     static const uint32_t faults[] = {0, RGUARD__CRASH_IN_ENTRY, RGUARD__CRASH_BESIDE_ENTRY};
-    static const uint32_t checks[] = {0, RGUARD__CRASH_OUTSIDE, RGUARD__CRASH_INTACT};
-    for (unsigned number = 0; number < 3 * 3 * 3 * 3; number++) {
+    static const uint32_t checks[] = {0, RGUARD__CRASH_OUTSIDE, RGUARD__CRASH_INTACT,
+                                      RGUARD__CRASH_WILD_WRITE};
+    for (unsigned number = 0; number < 3 * 4 * 3 * 3; number++) {
         unsigned n = number;
-        const uint32_t fault = faults[digit(&n, 3)], check = checks[digit(&n, 3)];
+        const uint32_t fault = faults[digit(&n, 3)], check = checks[digit(&n, 4)];
         const unsigned voters = 1 + digit(&n, 3);
         begin(voters, all_defaults[digit(&n, 3)]);
         /* Among fewer than three voters nobody is asked, so only one fault outside the engine is excused. */
@@ -213,10 +242,39 @@ TEST_SHELL(a_fault_leaves_the_database_only_if_the_heap_was_found_intact)
                            (check != 0 && defaults >= RGUARD_DEFAULTS_0_8 && asks);
         const uint32_t flags = RGUARD__CRASH_FAULT | fault | check;
         assert_case(number, start_after(flags, 0), keeps ? KEPT : REPLACED);
-        assert_case(number, rguard__database_is_due(rep), false);
+        assert_case(number, rguard__database_is_due(rep),
+                    keeps && check == RGUARD__CRASH_WILD_WRITE);
         assert_case(number, start(), keeps ? KEPT : REPLACED);
         assert_case(number, start_after(flags, 0), keeps && asks ? KEPT : REPLACED);
-        assert_case(number, rguard__database_is_due(rep), keeps && asks);
+        const bool is_entrys = fault == RGUARD__CRASH_IN_ENTRY && check == RGUARD__CRASH_INTACT;
+        assert_case(number, rguard__database_is_due(rep), keeps && asks && !is_entrys);
+    }
+}
+
+TEST_SHELL(a_failing_entry_brings_a_rebuild_only_if_no_peer_can_send_a_state)
+{
+    const uint32_t flags = RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY | RGUARD__CRASH_INTACT;
+    for (unsigned saves = 0; saves < 2; saves++) {
+        begin(3, NEWEST_DEFAULTS);
+        can_save = saves;
+        assert_case(saves, start_after(flags, 0), KEPT);
+        assert_case(saves, start_after(flags, 0), KEPT);
+        assert_case(saves, rguard__database_is_due(rep), !saves);
+    }
+}
+
+TEST_SHELL(an_empty_crash_file_costs_the_database_only_without_the_heap)
+{
+    for (unsigned has_heap = 0; has_heap < 2; has_heap++) {
+        char path[sizeof stored.dir + 8];
+        begin(3, NEWEST_DEFAULTS);
+        snprintf(path, sizeof path, "%s/crash", stored.dir);
+        sh_exited(sh_run("touch %s", path), 0);
+        rep->node.state.phase = RGUARD_PHASE_OPENED;
+        rep->apply.guard.heap = has_heap ? &heap : NULL;
+        const struct rguard__crash crash = rguard__last_crash(&rep->node, path);
+        assert_case(has_heap, rguard__follow_crash_file(rep, &crash), 0);
+        assert_case(has_heap, start(), has_heap ? KEPT : REPLACED);
     }
 }
 

@@ -133,14 +133,16 @@ TEST_WITH(a_damaged_file_blames_nothing, fresh, fresh)
     }
 }
 
-TEST_WITH(only_ends_in_calls_bring_a_pause, fresh, fresh)
+TEST_WITH(kills_outside_calls_bring_a_pause_only_in_a_long_series, fresh, fresh)
 {
-    for (int inside = 0; inside < 2; inside++) {
-        for (int i = 0; i < 12; i++) {
+    for (int number = 0; number < 2 * 2; number++) {
+        const bool inside = number % 2 != 0, is_long = number / 2 != 0;
+        fresh(state);
+        for (int i = 0; i < (is_long ? 12 : 6); i++) {
             killed(RGUARD__CALLBACK_RESTORE, 7, inside);
         }
         (void)start(false);
-        assert_in_range(rguard__ends_pause_ms(&g.ends), inside ? 1 : 0, inside ? 10000 : 0);
+        assert_int_equal(rguard__ends_pause_ms(&g.ends) > 0, inside || is_long);
         rguard__ends_close(&g.ends);
     }
 }

@@ -44,6 +44,9 @@
 #define RGUARD_FILE_MITIGATIONS "mitigations"
 /* This file holds the report of the last fatal fault. */
 #define RGUARD_FILE_CRASH "crash"
+/* This file is allocated in advance, and takes that report if the disk is full (guard/violation/crash.c). Its name
+ * begins as that of a marker does, so that releases 0.7 and 0.8 accept it in a directory without a log. */
+#define RGUARD_FILE_CRASH_SPARE "kept-crash"
 /* This file counts the ends of the process in the engine's callbacks (guard/fault/ends.h). */
 #define RGUARD_FILE_ENDS "ends"
 /* This file has the history of troubles (raftlog/trouble/record.h). Its name begins as that of a marker

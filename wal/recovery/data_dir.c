@@ -76,6 +76,7 @@ static const struct rguard_dir_row rows[] = {
     ROW(BUNDLE_LINKS("+-+"),          "0.5", KEEP,   NOTHING, STAYS,       LEFT),
     ROW(RGUARD_FILE_ENDS,             "0.8", KEEP,   NOTHING, STAYS,       LEFT),
     ROW(RGUARD_FILE_HISTORY,          "0.8", KEEP,   NOTHING, STAYS,       LEFT),
+    ROW(RGUARD_FILE_CRASH_SPARE,      "0.9", KEEP,   NOTHING, STAYS,       LEFT),
     ROW(RGUARD_FILE_TMP_QUARANTINE,   "0.1", KEEP,   ITSELF,  STAYS,       LEFT),
     ROW(RGUARD_PREFIX_TMP "*",        "0.1", KEEP,   NOTHING, STAYS,       LEFT),
 };

@@ -51,15 +51,15 @@ void rguard__say_policy(const rguard_replica *rep);
 
 /* ---- database.c: an engine's state on disk, after a fault ------------------------------------ */
 
-/* Tells whether this replica keeps that state after a fault that shows no damage. */
+/* Tells whether this replica keeps that state after a fault that is no evidence of corruption. */
 bool rguard__may_keep_database(const rguard_replica *rep);
 /* These return true if that state is kept after the fault with the record @crash, or after the @error of
  * apply(). Otherwise the caller gives it up. */
 bool rguard__database_follow_fault(rguard_replica *rep, const struct rguard__crash *crash);
 bool rguard__database_follow_error(rguard_replica *rep, int error);
-/* Returns true if the state has been kept twice, and has yet to be rebuilt. */
+/* Returns true if the state has been kept over two faults or a wild write, and has yet to be rebuilt. */
 bool rguard__database_is_due(const rguard_replica *rep);
-/* Rebuilds a state that was kept twice, when the cluster can spare this replica. Call it at every tick. */
+/* Rebuilds a state that is due for it, when the cluster can spare this replica. Call it at every tick. */
 void rguard__database_tick(rguard_replica *rep);
 
 /* ---- rollback.c: the state is damaged -------------------------------------------------------- */
