@@ -156,6 +156,14 @@ void rguard__history_assume_timeouts(uint64_t index, uint32_t count)
     }
 }
 
+void rguard__history_drop_doublings(uint32_t n)
+{
+    struct rguard__history *h = &next.history;
+    if (h->doublings > 1) {
+        h->doublings -= (uint32_t)rguard__min(n, h->doublings - 1);
+    }
+}
+
 /* Returns the place of @site in @h. A new site takes the place with the lowest count. */
 static struct rguard__site_count *count_of(struct rguard__history *h,
                                            struct rguard__code_location site)

@@ -66,6 +66,9 @@ void rguard__history_add(const struct rguard_violation *v);
  * in a program with raised privileges that has got no history. */
 void rguard__history_assume_timeouts(uint64_t index, uint32_t count);
 
+/* Takes up to @n doublings of the timeout back for the next image, but leaves the first. */
+void rguard__history_drop_doublings(uint32_t n);
+
 /* Counts the finding with the diagnosis @d for the next image, if it was made by chance. This is
  * signal-safe. */
 void rguard__history_add_site(const struct rguard__diagnosis *d);

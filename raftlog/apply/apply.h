@@ -65,6 +65,12 @@ struct rguard_poison
     bool is_outside;
     /* True if the record exists only for @never_applied. Its count of 1 then stands for no failure. */
     bool is_untried;
+    /* True if the last failure has come although the entry had had its time to succeed
+     * (replica/failed_entry/reject.c). */
+    bool is_lasting;
+    /* If the last failures were errors, this tells when the first came (rguard__poison_erring_s()).
+     * Otherwise it is 0. */
+    unsigned erring_since;
     enum rguard_given_up given_up;
 };
 
@@ -443,6 +449,11 @@ void rguard__poison_load(struct rguard_apply *ap);
  * @never_applied is what rguard__never_applied() has said in the run that failed. */
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t index,
                               bool never_applied, bool is_deadly);
+/* Does the same for an error that engine.apply() has just returned, and times a row of such errors. */
+unsigned rguard__poison_count_error(struct rguard_apply *ap, uint64_t term, uint64_t index);
+/* Returns how many seconds ago the present row of errors has begun, or 0 if there is none. The
+ * number begins anew after eight minutes. */
+unsigned rguard__poison_erring_s(const struct rguard_apply *ap);
 /* Writes ap->poison to the data directory. An error is only logged.
  * Returns false, and logs that, if the disk has refused it. */
 bool rguard__poison_store(struct rguard_apply *ap);

@@ -37,8 +37,13 @@ enum {
     ENDS = 1 << 18,
     DEADLY = 1 << 19,
     OUTSIDE = 1 << 20,
-    UNTRIED = 1 << 21
+    UNTRIED = 1 << 21,
+    LASTING = 1 << 22
 };
+/* The nine bits from this one on have rguard_poison.erring_since. That is 1 plus the seconds of the monotonic
+ * clock, which outlives a process, modulo the second number. Releases up to 0.8 ignore them, and LASTING. */
+#define ERRING_SHIFT 23
+#define CLOCK_WRAPS  511u
 
 static bool is_valid(const uint8_t *p, size_t len)
 {
@@ -65,6 +70,8 @@ void rguard__poison_load(struct rguard_apply *ap)
                                             .is_deadly = (word & DEADLY) != 0,
                                             .is_outside = (word & OUTSIDE) != 0,
                                             .is_untried = (word & UNTRIED) != 0,
+                                            .is_lasting = (word & LASTING) != 0,
+                                            .erring_since = word >> ERRING_SHIFT,
                                             .given_up = (word & GIVEN_UP) == 0 ? RGUARD_GIVEN_UP_NOT
                                                         : (word & ENDS) == 0
                                                             ? RGUARD_GIVEN_UP_FOR_PROCESS
@@ -84,7 +91,8 @@ bool rguard__poison_store(struct rguard_apply *ap)
     p = rguard__put32(
         p, MIN(ap->poison.count, MOST_COUNTED) | (ap->poison.never_applied ? NEVER_APPLIED : 0u) |
                (ap->poison.is_deadly ? DEADLY : 0u) | (ap->poison.is_outside ? OUTSIDE : 0u) |
-               (ap->poison.is_untried ? UNTRIED : 0u) |
+               (ap->poison.is_untried ? UNTRIED : 0u) | (ap->poison.is_lasting ? LASTING : 0u) |
+               ap->poison.erring_since << ERRING_SHIFT |
                (given_up >= RGUARD_GIVEN_UP_FOR_PROCESS ? GIVEN_UP : 0u) |
                (given_up == RGUARD_GIVEN_UP_FOR_NEXT_START ? ENDS : 0u));
     rguard__put32(p, rguard_crc32c(0, bytes, POISON_BYTES - 4));
@@ -113,6 +121,25 @@ unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t i
                                .never_applied = never_applied,
                                .is_deadly = is_deadly && (before == 0 || ap->poison.is_deadly)};
     return ap->poison.count;
+}
+
+static unsigned clock_s(const struct rguard_apply *ap)
+{
+    return 1 + (unsigned)(rguard__now(ap->node) / 1000 % CLOCK_WRAPS);
+}
+
+unsigned rguard__poison_count_error(struct rguard_apply *ap, uint64_t term, uint64_t index)
+{
+    const unsigned since = ap->poison.index == index ? ap->poison.erring_since : 0;
+    rguard__poison_count(ap, term, index, rguard__never_applied(ap, term, index), false);
+    ap->poison.erring_since = since != 0 ? since : clock_s(ap);
+    return ap->poison.count;
+}
+
+unsigned rguard__poison_erring_s(const struct rguard_apply *ap)
+{
+    const unsigned since = ap->poison.erring_since;
+    return since != 0 ? (clock_s(ap) + CLOCK_WRAPS - since) % CLOCK_WRAPS : 0;
 }
 
 void rguard__poison_limit(struct rguard_apply *ap, enum rguard_given_up most)
@@ -189,8 +216,9 @@ bool rguard__history_has_led(const struct rguard_apply *ap, uint64_t term)
 /* The record does not depend on the log, so it also holds while entries may be missing. */
 bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_t index)
 {
-    if (index == ap->killed_in) {
-        return false; /* The kills may have been an operator's, so a rejection needs force. */
+    /* The kills may have been an operator's, so a rejection needs force unless the entry itself has failed too. */
+    if (index == ap->killed_in && !(ap->poison.index == index && ap->poison.is_lasting)) {
+        return false;
     }
     const struct rguard_history *h = &ap->history;
     const bool is_new = term > h->term || (term == h->term && index > h->last && !h->may_have_led);

@@ -22,6 +22,7 @@ enum {
     CANNOT_REBUILD = 32,
     HAD_RESULT = 64,
     HAS_LED = 128,
+    IS_LASTING = 256,
 };
 
 void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
@@ -45,7 +46,8 @@ void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
                       (report->never_applied ? NEVER_APPLIED : 0) | (report->asks ? ASKS : 0) |
                       (report->wants_state ? WANTS_STATE : 0) | (report->is_tied ? IS_TIED : 0) |
                       (report->cannot_rebuild ? CANNOT_REBUILD : 0) |
-                      (report->had_result ? HAD_RESULT : 0) | (report->has_led ? HAS_LED : 0)));
+                      (report->had_result ? HAD_RESULT : 0) | (report->has_led ? HAS_LED : 0) |
+                      (report->is_lasting ? IS_LASTING : 0)));
     rguard__tell(ps->node, peer, RGUARD_FRAME_OUTCOME, body, sizeof body);
 }
 
@@ -62,6 +64,7 @@ bool rguard__entry_report_decode(const uint8_t *body, size_t len, struct rguard_
                                         .state = (enum rguard_entry_state)rguard__get32(body + 24),
                                         .knows_digest = (flags & KNOWS_DIGEST) != 0,
                                         .never_applied = (flags & NEVER_APPLIED) != 0,
+                                        .is_lasting = (flags & IS_LASTING) != 0,
                                         .is_tied = (flags & IS_TIED) != 0,
                                         .cannot_rebuild = (flags & CANNOT_REBUILD) != 0,
                                         .had_result = (flags & HAD_RESULT) != 0,

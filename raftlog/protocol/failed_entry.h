@@ -41,6 +41,8 @@ struct rguard_entry_report
     /* True if the sender has FAILED, and is sure that no run of its process has applied the entry
      * with a result that counted. */
     bool never_applied;
+    /* True if the sender has FAILED, and does not expect the cause to pass. Releases up to 0.8 never say so. */
+    bool is_lasting;
     /* True if the entry is committed, and the sender was the leader of its term. */
     bool has_led;
     /* True if the sender's state is disputed, so that it sends no unconfirmed snapshot of it. */

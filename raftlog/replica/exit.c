@@ -70,6 +70,19 @@ static void bring_to_rest(void)
     rguard__exit_end_vouching();
 }
 
+/* The library's handler calls this once, before any handler of the program. */
+static void begin_exit(void)
+{
+    if (pthread_mutex_trylock(&mutex) == 0) {
+        for (struct rguard_exit *e = LIST_FIRST(&replicas); e != NULL; e = LIST_NEXT(e, link)) {
+            rguard__note_exit(
+                (rguard_replica *)(void *)((char *)e - offsetof(rguard_replica, exit)));
+        }
+        pthread_mutex_unlock(&mutex);
+    }
+    bring_to_rest();
+}
+
 /* The child of a fork has none of its parent's loops. */
 static void forget_all(void)
 {
@@ -86,7 +99,7 @@ static void forget_all(void)
 static void prepare(void)
 {
     pthread_atfork(NULL, NULL, forget_all);
-    rguard__exit_calls(bring_to_rest);
+    rguard__exit_calls(begin_exit);
 }
 
 void rguard__exit_add(rguard_replica *rep)

@@ -118,6 +118,16 @@ class DeadlyCommands(Rows):
             Row("plain:command:spin:all:lasting", flags=REJECT, history="rejected", during=is_rejected)]
 
 
+class CommandsThatFailWithoutCrash(Rows):
+    ROWS = [Row("plain:command:exit:all:lasting", history="rejected", during=is_rejected, after=is_rejected, brief=True),
+            Row("disk:command:exit:all:lasting:late", history="rejected", during=keeps_database, after=is_rejected),
+            Row("view:command:hang:all:lasting", history="rejected", during=is_rejected, after=is_rejected, brief=True),
+            Row("disk:command:error:all:lasting", history="rejected", during=is_rejected, after=is_rejected),
+            Row("plain:command:error:all:seconds", trouble="blocked", after=is_applied),
+            Row("plain:command:exit:all:seconds", name="exit_on_worker", fault=failing("command", "worker_exit", "seconds"),
+                trouble="blocked", during=operator_needs_force, after=is_rejected)]
+
+
 class BlockedEntries(Rows):
     ROWS = [Row("plain:command:null:all:seconds", flags=TOLERATE, trouble="blocked", history="rejected",
                 during=operator_rejects, after=is_rejected, brief=True),
@@ -146,7 +156,8 @@ class EntriesThatGetThrough(Rows):
             Row("plain:command:kill:all:once", flags=REJECT, history="unclean_end", after=is_applied),
             Row("plain:command:exit70:all:once", fault=failing("command", "exit70", "once"), flags=TOLERATE,
                 after=is_applied, brief=True),
-            Row("view:apply:error:follower:lasting", trouble="blocked")]
+            Row("view:apply:error:follower:lasting", trouble="blocked"),
+            Row("disk:apply:null:follower:lasting:down", trouble="blocked")]
 
 
 class Workers(Rows):

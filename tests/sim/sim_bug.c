@@ -209,12 +209,18 @@ static int apply_differently(struct node *n, uint64_t index, const void *cmd, vo
 }
 
 /* Lets the bug @b strike. After a violation this function does not return. */
-static int strike(struct node *n, const struct bug *b)
+static int strike(struct node *n, struct bug *b)
 {
     size_t n_arenas;
+    struct rguard__history *h = &n->image.history;
     n->met_bug = n->remedies.is_struck = true;
+    b->last_struck[n->id - 1] = node_clock(n);
+    if (b->strikes[n->id - 1]++ == 0) {
+        b->first_struck[n->id - 1] = node_clock(n);
+    }
     if (b->kind == BUG_TIMEOUT) {
-        n->image.history.slow_index = MAX(n->image.history.slow_index, b->index);
+        h->doublings += b->index <= h->slow_index || h->doublings == 0;
+        h->slow_index = MAX(h->slow_index, b->index);
         guarded_finding(n, &(struct rguard_violation){.kind = RGUARD_V_TIMEOUT});
     }
     if (n->engine->arenas == NULL && b->kind != BUG_ERROR) {
@@ -387,15 +393,29 @@ static bool is_blocked_by_tie(const struct node *leader)
     return differ;
 }
 
-/* The manual promises that the cluster rejects deadly commands by itself, if it has no other fault. */
+/* The manual promises that the cluster rejects a command that keeps failing by itself, if it has no other fault.
+ * Before the defaults of 0.9, that holds only for a crash. */
 static bool needs_no_operator(const struct world *w)
 {
     const struct bugs *all = &w->bugs;
-    bool are_deadly = all->takes_default && w->schedule->defaults >= RGUARD_DEFAULTS_0_7;
+    const bool rejects_any = w->schedule->defaults >= RGUARD_DEFAULTS_0_9;
+    bool are_rejected = all->takes_default && w->schedule->defaults >= RGUARD_DEFAULTS_0_7;
     for (const struct bug *b = all->each; b < all->each + all->n; b++) {
-        are_deadly = are_deadly && b->kind == BUG_FATAL && b->percent == 100 && !b->counts;
+        const bool may_pass = b->kind == BUG_ERROR || b->kind == BUG_TIMEOUT;
+        are_rejected &= b->kind == BUG_FATAL || (may_pass && rejects_any);
+        are_rejected &= b->percent == 100 && !b->counts;
     }
-    return are_deadly && !w->has_begun_trials && shared_is_alone(w, STEP_BUG);
+    return are_rejected && !w->has_begun_trials && shared_is_alone(w, STEP_BUG);
+}
+
+/* The members count whole seconds. */
+uint64_t bug_error_delay(const struct world *w)
+{
+    vtime delay = 0;
+    for (const struct bug *b = w->bugs.each; b < w->bugs.each + w->bugs.n; b++) {
+        delay += b->kind == BUG_ERROR && needs_no_operator(w) ? (ERROR_MS + 1000) * MS : 0;
+    }
+    return delay;
 }
 
 void on_operator(struct world *w, struct event *e)

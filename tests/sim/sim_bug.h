@@ -12,6 +12,8 @@
 
 #define MAX_BUGS       4u
 #define MAX_REJECTIONS 32u
+/* The manual gives an error so many ms to pass. */
+#define ERROR_MS 30000u
 
 struct world;
 struct node;
@@ -52,6 +54,9 @@ struct bug
     uint64_t right;               /* These nodes have had the right result at some time. */
     unsigned failures[MAX_NODES]; /* It has struck each node so often in a row. */
     unsigned failures_at_boot[MAX_NODES]; /* This is that count when the node's process began. */
+    /* It has first and last struck each node at these times of that node's clock, and so often in all. */
+    uint64_t first_struck[MAX_NODES], last_struck[MAX_NODES];
+    unsigned strikes[MAX_NODES];
     bool counts; /* Some node has had the result in a state that clients may see. */
 };
 
@@ -104,6 +109,8 @@ bool bug_step(struct world *w, const struct step *s);
 /* Notes of which entries the node cannot know whether it has applied them before a loss of data.
  * Call it after each of its events. */
 void bug_observe(struct node *n);
+/* Returns by how long the manual lets the errors of entries delay a recovery. */
+uint64_t bug_error_delay(const struct world *w);
 /* Gives the node's new process the bugs of the build that is installed. */
 void bug_boot(struct node *n);
 /* A simulated start replays its whole log at once, and is charged the time afterwards. If @n crashes within that

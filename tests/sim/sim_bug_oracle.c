@@ -49,8 +49,32 @@ void oracle_undone(struct world *w, uint64_t index)
                UINT(index));
 }
 
-/* By default the cluster rejects no entry for a timeout, or for an error that the engine returns, unless
- * the entry has crashed too. */
+/* Returns true if @b has struck node @id a second time, and an error has had its time to pass. A look at the
+ * clock may be a few ms ahead. */
+static bool has_lasted_on(const struct bug *b, uint64_t id)
+{
+    const vtime time = b->last_struck[id - 1] - b->first_struck[id - 1];
+    return b->strikes[id - 1] > 1 && (b->kind != BUG_ERROR || time >= (ERROR_MS - 10) * MS);
+}
+
+/* Returns true if that holds for each member that was sent the entry. The members that a later entry adds or
+ * promotes have not been asked. */
+static bool has_lasted_on_all(struct world *w, const struct bug *b)
+{
+    const struct raft_configuration *members = world_members(w);
+    bool on_any = false, on_all = true, members_changed = members == NULL;
+    FOR_EACH_NODE (n, w) {
+        const struct raft_server *s = members != NULL ? rguard__conf_find(members, n->id) : NULL;
+        on_any |= has_lasted_on(b, n->id);
+        on_all &= s == NULL || s->role == RAFT_SPARE || has_lasted_on(b, n->id);
+        members_changed |= node_up(n) && n->raft != NULL &&
+                           rguard__log_configuration(n->raft, b->index, log_last(n->raft)) != 0;
+    }
+    return members_changed ? on_any : on_all;
+}
+
+/* By default the cluster rejects an entry for a timeout, or for an error that the engine returns, only if that has
+ * lasted on every member, or the entry has crashed too. Before the defaults of 0.9, only the crash will do. */
 static void check_unasked(struct world *w, uint64_t index)
 {
     const struct bugs *all = &w->bugs;
@@ -59,10 +83,14 @@ static void check_unasked(struct world *w, uint64_t index)
         may_have_crashed = may_have_crashed || n->struck > 0;
     }
     for (const struct bug *b = all->each; b < all->each + all->n; b++) {
-        if (all->takes_default && b->index == index &&
-            (b->kind == BUG_ERROR || b->kind == BUG_TIMEOUT) && all->asked < index &&
-            !may_have_crashed) {
-            world_fail(w, RUN_SAFETY, "entry %llu has never crashed, and is rejected unasked",
+        if (b->index != index || (b->kind != BUG_ERROR && b->kind != BUG_TIMEOUT)) {
+            continue;
+        }
+        if (!all->takes_default || all->asked >= index || may_have_crashed) {
+            continue;
+        }
+        if (w->schedule->defaults < RGUARD_DEFAULTS_0_9 || !has_lasted_on_all(w, b)) {
+            world_fail(w, RUN_SAFETY, "entry %llu may yet succeed, and is rejected unasked",
                        UINT(index));
         }
     }

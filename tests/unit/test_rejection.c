@@ -22,10 +22,12 @@ static void block(void)
 
 enum failure { CRASH, TIMEOUT, CRASH_BESIDE, ERROR, FAILURES };
 
+static int error = -EINVAL;
+
 static void return_error(rguard_replica *replica)
 {
     const struct rguard_command c = {.term = TERM, .index = ENTRY};
-    (void)rguard__apply_with_retries(replica, &c, -EINVAL, NULL);
+    (void)rguard__apply_with_retries(replica, &c, error, NULL);
 }
 
 /* Has the entry @index fail in the way @how, and starts the next process in the @mode of on_repeat. */
@@ -51,7 +53,7 @@ static void fail_and_start(enum failure how, uint64_t index, uint64_t mode)
     rep->node.state.phase = RGUARD_PHASE_RUNNING;
 }
 
-TEST_SHELL(an_entry_is_given_up_after_two_failures_and_by_default_rejected_only_after_two_crashes)
+TEST_SHELL(an_entry_is_given_up_after_two_failures_and_only_two_crashes_need_no_try_by_each_member)
 {
     static const uint64_t modes[] = {RGUARD_REPEAT_TOLERATE, RGUARD__REPEAT_REJECT_DEADLY,
                                      RGUARD_REPEAT_REJECT};
@@ -69,8 +71,39 @@ TEST_SHELL(an_entry_is_given_up_after_two_failures_and_by_default_rejected_only_
         assert_true(second != CRASH_BESIDE || !rep->apply.poison.never_applied);
         block();
         const bool is_deadly = first == CRASH && second == CRASH;
-        assert_case(number, rguard__rejects_block(rep),
+        assert_case(number, rguard__rejects_block(rep, false),
                     mode == RGUARD_REPEAT_REJECT || (mode != RGUARD_REPEAT_TOLERATE && is_deadly));
+    }
+}
+
+/* Has apply() return @rv at the second @at_s of the clock. Returns true if the next process takes that to last. */
+static bool error_lasts(int rv, unsigned at_s)
+{
+    error = rv;
+    s.net.now_ms = at_s * UINT64_C(1000);
+    fail_and_start(ERROR, ENTRY, RGUARD__REPEAT_REJECT_DEADLY);
+    error = -EINVAL;
+    return rguard__failure_lasts(rep, ENTRY);
+}
+
+TEST_SHELL(an_error_gets_30_s_to_pass_and_a_shortage_any_time)
+{
+    /* The record's clock wraps during the second row of errors. */
+    for (unsigned from_s = 100; from_s <= 500; from_s += 400) {
+        begin(3);
+        assert_false(error_lasts(-ENOMEM, from_s));
+        assert_false(error_lasts(-ENOMEM, from_s + 1));
+        assert_false(error_lasts(-EINVAL, from_s + 30));
+        assert_true(error_lasts(-ENOMEM, from_s + 31));
+    }
+    static const int shortages[] = {-ENOSPC, -EDQUOT, -EMFILE, -ENFILE, RGUARD_ENOTNOW};
+    FOR_EACH_ROW (shortage, shortages) {
+        begin(3);
+        assert_false(error_lasts(*shortage, 100));
+        assert_false(error_lasts(*shortage, 200));
+        assert_false(error_lasts(-EINVAL, 300));
+        assert_true(error_lasts(-EINVAL, 400));
+        assert_false(error_lasts(*shortage, 401));
     }
 }
 
@@ -88,13 +121,15 @@ TEST_SHELL(an_entry_that_fails_once_at_each_start_does_not_hide_the_failures_of_
 TEST_SHELL(the_record_of_a_failure_outlives_the_process_until_its_entry_is_passed)
 {
     begin(3);
-    for (unsigned number = 0; number < 16 * 4 * 3; number++) {
+    for (unsigned number = 0; number < 32 * 4 * 3; number++) {
         unsigned n = number;
         struct rguard_poison p = {.index = ENTRY, .term = TERM, .count = 1 + number};
         p.never_applied = digit(&n, 2);
         p.is_deadly = digit(&n, 2);
         p.is_outside = digit(&n, 2);
         p.is_untried = digit(&n, 2);
+        p.is_lasting = digit(&n, 2);
+        p.erring_since = 511 - number;
         p.given_up = digit(&n, 4);
         const uint64_t passed = ENTRY - 1 + digit(&n, 3);
         rep->apply.poison = p;
@@ -107,6 +142,7 @@ TEST_SHELL(the_record_of_a_failure_outlives_the_process_until_its_entry_is_passe
         assert_true(got.index == p.index && got.term == p.term && got.count == p.count);
         assert_true(got.never_applied == p.never_applied && got.is_deadly == p.is_deadly);
         assert_true(got.is_outside == p.is_outside && got.is_untried == p.is_untried);
+        assert_true(got.is_lasting == p.is_lasting && got.erring_since == p.erring_since);
         assert_case(number, got.given_up,
                     p.given_up == RGUARD_GIVEN_UP_FOR_IMAGE ? RGUARD_GIVEN_UP_NOT : p.given_up);
     }
@@ -236,6 +272,19 @@ TEST_SHELL(a_rejection_needs_force_unless_every_member_is_sure_that_it_has_not_a
     assert_int_equal(rguard_reject(rep, ENTRY + 1, true, NULL, 0), -ENOENT);
 }
 
+TEST_SHELL(an_entry_that_has_not_crashed_is_rejected_by_default_once_its_failure_lasts_on_all)
+{
+    for (unsigned number = 0; number < 2 * 2; number++) {
+        unsigned n = number;
+        const bool is_old = digit(&n, 2), lasts_on_all = digit(&n, 2);
+        begin(3);
+        rep->node.opt.defaults = is_old ? RGUARD_DEFAULTS_0_8 : NEWEST_DEFAULTS;
+        rep->apply.poison = (struct rguard_poison){.index = ENTRY, .count = 2, .is_lasting = true};
+        block();
+        assert_case(number, rguard__rejects_block(rep, lasts_on_all), lasts_on_all && !is_old);
+    }
+}
+
 /* Each command is applied or rejected, by the bits of a number. */
 TEST_SHELL(a_row_of_rejections_ends_with_each_command_that_is_applied)
 {
@@ -260,7 +309,9 @@ TEST_SHELL(a_row_of_rejections_ends_with_each_command_that_is_applied)
         rep->blocked.index = index;
         rep->apply.poison = (struct rguard_poison){.index = index, .count = 2, .is_deadly = true};
         assert_case(number, rguard__rejected_in_a_row(rep), row);
-        assert_case(number, rguard__rejects_block(rep), row < RGUARD_MOST_REJECTED);
+        assert_case(number, rguard__rejects_block(rep, false), row < RGUARD_MOST_REJECTED);
+        rep->apply.poison.is_deadly = false;
+        assert_case(number, rguard__rejects_block(rep, true), row < RGUARD_MOST_REJECTED);
     }
 }
 
@@ -384,6 +435,51 @@ TEST_SHELL(the_pause_before_a_try_doubles_with_each_failure)
         block();
         assert_case(number, timeouts_until_try(), 1u << (failures < 8 ? failures : 8));
     }
+}
+
+TEST_SHELL(an_error_is_tried_again_as_soon_as_it_has_had_its_time)
+{
+    begin(3);
+    rguard__poison_count_error(&rep->apply, TERM, ENTRY);
+    rep->apply.poison.count = 20;
+    rep->apply.poison.given_up = RGUARD_GIVEN_UP_FOR_PROCESS;
+    block();
+    s.net.now_ms += 31000 - SHELL_ELECTION;
+    rep->blocked.since_ms = s.net.now_ms;
+    assert_int_equal(timeouts_until_try(), 1);
+}
+
+/* Returns after how many election timeouts an entry is tried that has crashed the members 2 and 3. The @slow one
+ * is back after the time @away. */
+static unsigned timeouts_untried(uint64_t slow, unsigned away)
+{
+    begin(4);
+    s.raft.last_applied = ENTRY - 1;
+    hear_of_failure(2, true);
+    hear_of_failure(3, true);
+    block();
+    disconnect(slow);
+    unsigned waited = 0;
+    while (rep->blocked.why != RGUARD_BLOCK_NONE && waited < 1000) {
+        wait_timeouts(1);
+        if (waited++ == away) {
+            meet(slow, ALL_CAPABILITIES);
+        }
+        fake_channel_drain(&s.net, 0);
+        rguard__retry_tick(rep);
+    }
+    return waited;
+}
+
+TEST_SHELL(an_entry_stays_untried_for_a_bounded_time_while_a_member_that_it_has_ended_restarts)
+{
+    for (uint64_t slow = 2; slow <= 3; slow++) {
+        assert_in_range(timeouts_untried(slow, 0), 10, 11);
+        assert_in_range(timeouts_untried(slow, 15), 25, 26);
+        assert_in_range(timeouts_untried(slow, 1000), 59, 61);
+    }
+    /* No rejection is on its way while some other member is down. */
+    assert_in_range(timeouts_untried(4, 1000), 10, 11);
 }
 
 TEST_SHELL(no_entry_is_tried_while_the_log_has_its_rejection_or_its_result_is_in_the_state)

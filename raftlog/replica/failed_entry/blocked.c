@@ -153,7 +153,8 @@ static void announce(const rguard_replica *rep)
                     " keeps failing; this replica votes and replicates, "
                     "but applies nothing. Unless a member has applied the entry%s, fix the engine "
                     "and restart, or run rguard-reject --index %" PRIu64,
-                    index, rguard__rejects_block(rep) ? " or the leader rejects it" : "", index);
+                    index, rguard__rejects_block(rep, true) ? " or the leader rejects it" : "",
+                    index);
     } else if (rep->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "blocked: the cluster has rejected entry %" PRIu64

@@ -130,7 +130,7 @@ bool rguard__needs_force(const rguard_replica *rep);
 /* The log and the status say this of such an entry. */
 #define RGUARD_NEEDS_FORCE                                                                       \
     "is not rejected without force, because a member may have applied it before, or has failed " \
-    "only by a crash of another thread, a kill or exit()"
+    "only by ends that it cannot blame on the entry, such as a kill or a crash of another thread"
 
 /* ---- retry.c --------------------------------------------------------------------------------- */
 
@@ -148,8 +148,11 @@ void rguard__retry_tick(rguard_replica *rep);
 
 /* Returns how many commands have been rejected since the last one that was applied, or since the load. */
 unsigned rguard__rejected_in_a_row(const rguard_replica *rep);
-/* Returns true if options.on_repeat has a leader reject the entry that blocks this replica, once that is safe. */
-bool rguard__rejects_block(const rguard_replica *rep);
+/* Returns true if this replica, which has given the entry @index up, does not expect the cause to pass. */
+bool rguard__failure_lasts(const rguard_replica *rep, uint64_t index);
+/* Returns true if options.on_repeat has a leader reject the entry that blocks this replica, once that is safe.
+ * @lasts_on_all is true if rguard__failure_lasts() holds on every member. */
+bool rguard__rejects_block(const rguard_replica *rep, bool lasts_on_all);
 /* Applies the rejected command @c as nothing, reports that, and keeps the command in a file. */
 void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c);
 /* Returns 0, or the error for the program if a command with the bytes of @p was rejected lately. @t is its

@@ -218,6 +218,7 @@ static struct rguard_entry_report own_report(rguard_replica *rep, uint64_t index
         .is_tied = rguard__state_is_disputed(&rep->peers),
         .cannot_rebuild =
             rep->blocked.why == RGUARD_BLOCK_CONTAINS_REJECTED && rep->blocked.cannot_rebuild,
+        .is_lasting = state == RGUARD_ENTRY_FAILED && rguard__failure_lasts(rep, index),
         .never_applied =
             state == RGUARD_ENTRY_FAILED &&
             rguard__never_applied_store(&rep->apply, rguard__log_term(rep->raft, index), index)};

@@ -78,6 +78,8 @@ struct rguard_failure
     bool cannot_mitigate;
     /* True if the failure leaves a durable engine its state (recovery/database.c). */
     bool keeps_database;
+    /* True if the cause may yet pass, so that the entry is not rejected by default (reject.c). */
+    bool may_pass;
 
     /* Only the choice of the rollback depends on the remaining fields. */
     enum rguard_extent extent;
@@ -152,5 +154,10 @@ bool rguard__apply_with_retries(rguard_replica *rep, const struct rguard_command
  * failure has led to a new mitigation. */
 bool rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
                           const struct rguard__crash *crash);
+/* Counts a failure of the entry that the calling thread is applying for @rep, if any. Call it when that
+ * thread has called exit(). */
+void rguard__note_exit(rguard_replica *rep);
+/* Returns true if the errors on record have had their time to pass. */
+bool rguard__error_has_had_time(const rguard_replica *rep);
 
 #endif

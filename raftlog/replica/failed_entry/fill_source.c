@@ -10,6 +10,7 @@
  *     has no digest that is compared    once
  *
  * A member that is blocked itself, and has kept its database, waits for a peer to confirm that instead.
+ * So does, for a while, a voter that serves while a member which could confirm its state is down.
  *
  * Invariant: a file records each rebuild before it begins, so that restarts cannot loop. */
 #include "guard/support/testing.h"
@@ -26,6 +27,8 @@
 #define BLOCKED_TIMEOUTS 8u
 /* A replica that has reloaded after a divergence sends its state when it has been blocked for this many. */
 #define DOUBT_TIMEOUTS 10u
+/* A member that is down gets this many election timeouts to return and confirm a state. That covers a reboot. */
+#define ABSENT_TIMEOUTS 300u
 
 static const struct rguard_recomputation none = {.count = 0};
 
@@ -72,6 +75,34 @@ static bool keeps_database(const rguard_replica *rep)
            rguard__does(&rep->node, RGUARD_KEEPS_DATABASE_IN_CALLS);
 }
 
+static bool has_absent_member(const rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    bool has = false;
+    for (const struct raft_server *s = members->servers; s < members->servers + members->n; s++) {
+        has |= s->id != rep->node.opt.id && s->role != RAFT_SPARE &&
+               rguard__nonce_of(&rep->node, s->id) == 0;
+    }
+    return has;
+}
+
+/* Returns true if it is better to wait for a member that is down than to replay, after a wait of @waited_ms. The
+ * cluster serves from this state, since blocked members still store entries, and a replay would stop it. */
+static bool awaits_absent_member(const rguard_replica *rep, uint64_t waited_ms)
+{
+    /* A replica that is blocked, or cannot lead, keeps no cluster serving. */
+    if (rep->blocked.why != RGUARD_BLOCK_NONE ||
+        !rguard__conf_votes(rguard__members(rep->raft), rep->node.opt.id)) {
+        return false;
+    }
+    /* Without a confirmed snapshot the logs only grow. */
+    if (rep->full.now || rguard__compaction_overdue(&rep->storage)) {
+        return false;
+    }
+    return has_absent_member(rep) &&
+           waited_ms < (uint64_t)ABSENT_TIMEOUTS * rep->node.opt.election_ms;
+}
+
 /* Returns the recomputation that is due, if any, because the state was computed only once and the
  * entry @index blocks a member. */
 static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64_t index)
@@ -89,6 +120,9 @@ static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64
         return none;
     }
     const uint64_t waited_ms = rguard__now(&rep->node) - c->refused_ms;
+    if (awaits_absent_member(rep, waited_ms)) {
+        return none;
+    }
     return rguard__recomputation_due(rep, index, 1 + waited_ms / rep->node.opt.election_ms);
 }
 

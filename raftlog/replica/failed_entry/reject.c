@@ -9,6 +9,16 @@
  *  3. The members have not changed since the entry. Only a member takes a command (client.c), and
  *     only members are sent it, so nobody else can have shown its result.
  *
+ * By default it also has to know that the entry is to blame (rejected.c). Two crashes show that. Any other
+ * failure may be one machine's, or pass. So every member must have tried the entry, and report that its
+ * failure lasts:
+ *
+ *     the entry has             the failure lasts once it has done so again
+ *     called exit()             at any time
+ *     timed out                 under a doubled timeout
+ *     returned an error         30 s after the first
+ *     met a shortage            never
+ *
  * A member may restart after its report, or try the entry again (retry.c), and then succeed. No client is shown that result. As a
  * follower the member gets no read index while the leader is blocked (protocol/read_index.c), so it
  * has to lead in a later term. If its log has the rejection, it gives the result up first, and
@@ -36,6 +46,8 @@ struct survey
     uint64_t ids[ANSWERS][RGUARD_MAX_MEMBERS];
     unsigned n[ANSWERS];
     bool members_changed;
+    /* True if some member has not said that its failure lasts. */
+    bool may_pass;
 };
 
 static struct survey survey(const rguard_replica *rep);
@@ -86,9 +98,9 @@ void rguard__rejections_process(rguard_replica *rep)
         rebuild(rep);
     } else if (r != NULL ? r->committed : b->why == RGUARD_BLOCK_REJECTING) {
         rguard__unblock(rep);
-    } else if (r == NULL && rguard__may_lead_requests(rep) == 0 && rguard__rejects_block(rep)) {
+    } else if (r == NULL && rguard__may_lead_requests(rep) == 0) {
         const struct survey s = survey(rep);
-        if (is_safe(&s)) {
+        if (is_safe(&s) && rguard__rejects_block(rep, !s.may_pass)) {
             (void)append(rep, "by itself", true);
         }
     }
@@ -137,6 +149,16 @@ static enum answer answer_of(const rguard_replica *rep, uint64_t id)
     return connected && may_be_trying ? TRYING : SILENT;
 }
 
+static bool lasts_on(const rguard_replica *rep, uint64_t id)
+{
+    if (id == rep->node.opt.id) {
+        return rguard__failure_lasts(rep, rep->blocked.index);
+    }
+    const struct rguard_entry_report *report =
+        rguard__entry_report_of(&rep->peers, id, rep->blocked.index);
+    return report != NULL && report->is_lasting;
+}
+
 static struct survey survey(const rguard_replica *rep)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
@@ -149,6 +171,7 @@ static struct survey survey(const rguard_replica *rep)
         const bool counts = members->servers[i].role != RAFT_SPARE || a == APPLIED;
         if (counts && s.n[a] < RGUARD_MAX_MEMBERS) {
             s.ids[a][s.n[a]++] = members->servers[i].id;
+            s.may_pass |= !lasts_on(rep, members->servers[i].id);
         }
     }
     return s;

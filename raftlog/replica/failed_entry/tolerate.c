@@ -16,11 +16,11 @@ bool rguard__tolerates(const rguard_replica *rep)
     return rep->node.opt.on_repeat >= RGUARD_REPEAT_TOLERATE;
 }
 
-bool rguard__rejects(const rguard_replica *rep, bool is_deadly)
+bool rguard__rejects(const rguard_replica *rep, bool is_to_blame)
 {
     const uint64_t mode = rep->node.opt.on_repeat;
-    return mode == RGUARD_REPEAT_REJECT ||
-           (mode == RGUARD__REPEAT_REJECT_DEADLY && (is_deadly || RGUARD_TEST_OFF("only_deadly")));
+    return mode == RGUARD_REPEAT_REJECT || (mode == RGUARD__REPEAT_REJECT_DEADLY &&
+                                            (is_to_blame || RGUARD_TEST_OFF("only_deadly")));
 }
 
 static struct rguard__diagnosis diagnosis_of(const rguard_replica *rep,

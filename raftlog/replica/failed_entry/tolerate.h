@@ -14,7 +14,7 @@
 #define RGUARD_NAMED_BUGS 4u
 
 /* A replica has this mode in options.on_repeat if it takes the default of RGUARD_DEFAULTS_0_7. It works as
- * RGUARD_REPEAT_REJECT for a deadly entry, and else as RGUARD_REPEAT_TOLERATE. */
+ * RGUARD_REPEAT_REJECT for an entry that is to blame (reject.c), and else as RGUARD_REPEAT_TOLERATE. */
 #define RGUARD__REPEAT_REJECT_DEADLY (RGUARD_REPEAT_REJECT + 1u)
 
 struct rguard_tolerance
@@ -68,9 +68,9 @@ void rguard__tolerance_tick(rguard_replica *rep);
 /* Returns true if options.on_repeat allows mitigations, and blocks a replica instead of poisoning
  * it. */
 bool rguard__tolerates(const rguard_replica *rep);
-/* Returns true if options.on_repeat has a leader reject an entry that keeps failing. It @is_deadly if it
- * fails by a crash or a memory error. */
-bool rguard__rejects(const rguard_replica *rep, bool is_deadly);
+/* Returns true if options.on_repeat has a leader reject an entry that keeps failing. The default
+ * asks that it @is_to_blame (reject.c). */
+bool rguard__rejects(const rguard_replica *rep, bool is_to_blame);
 /* Returns the step that follows the failure @f. If that is RGUARD_NEXT_MITIGATE, a mitigation for
  * the violation @v is in force, stored and logged, and goes to the peers. What the search for one
  * has found is added to @f. Call it before the arenas are restored or reloaded. @crash is NULL for a

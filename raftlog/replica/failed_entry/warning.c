@@ -15,8 +15,9 @@
 #include <inttypes.h>
 
 /* An entry that has failed on two members is tried after this many election timeouts, unless it is
- * rejected by then. */
-#define UNTRIED_TIMEOUTS 10u
+ * rejected by then. They count from the return of those members, but the wait is no longer than the second number. */
+#define UNTRIED_TIMEOUTS      10u
+#define MOST_UNTRIED_TIMEOUTS 60u
 /* A command or a query is refused for this many election timeouts. */
 #define REFUSAL_TIMEOUTS 60u
 
@@ -190,13 +191,41 @@ static void give_up_untried(rguard_replica *rep, const struct rguard_warning *w,
     }
     all->twice = *w;
     all->relays = is_first_hand;
-    rguard__timeout_start(&all->untried, rguard__now(&rep->node),
+    all->untried_ms = rguard__now(&rep->node);
+    rguard__timeout_start(&all->untried, all->untried_ms,
                           (uint64_t)UNTRIED_TIMEOUTS * rep->node.opt.election_ms);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "entry %" PRIu64 " has failed on two members, so this replica does not try it",
                 w->index);
     rguard__event(&rep->node, "untried", "\"index\":%" PRIu64, w->index);
     rguard__warnings_relay(rep, 0);
+}
+
+/* Returns true if a member that has failed on the entry which was given up untried is not back yet. */
+static bool awaits_restart(const rguard_replica *rep)
+{
+    const struct rguard_warnings *all = &rep->warnings;
+    bool awaits = false;
+    for (unsigned i = 0; i < 2 && all->failed_elsewhere == all->twice.index; i++) {
+        const uint64_t peer = all->failed_peers[i];
+        awaits |= peer != 0 && rguard__nonce_of(&rep->node, peer) == 0;
+    }
+    return awaits;
+}
+
+void rguard__untried_tick(rguard_replica *rep)
+{
+    struct rguard_warnings *all = &rep->warnings;
+    const uint64_t now = rguard__now(&rep->node), election_ms = rep->node.opt.election_ms;
+    if (!rguard__timeout_runs(&all->untried, now)) {
+        all->untried = (struct rguard_timeout){0};
+        return;
+    }
+    /* The rejection needs the answers of those members. A try would only cost one more restart. */
+    if (awaits_restart(rep) &&
+        now - all->untried_ms < (MOST_UNTRIED_TIMEOUTS - UNTRIED_TIMEOUTS) * election_ms) {
+        rguard__timeout_start(&all->untried, now, UNTRIED_TIMEOUTS * election_ms);
+    }
 }
 
 /* Members that fail at the same moment each take themselves for the first. So whoever learns of two counts
@@ -209,7 +238,7 @@ static void hear_of_failure(rguard_replica *rep, uint64_t peer, const struct rgu
     const bool is_tolerable = rguard__is_tolerable(&w->diagnosis);
     const bool has_failed_before =
         all->crash.index == w->index ||
-        (all->failed_elsewhere == w->index && all->failed_peer != peer && !all->is_tolerable);
+        (all->failed_elsewhere == w->index && all->failed_peers[0] != peer && !all->is_tolerable);
     struct rguard_warning twice = *w;
     twice.kind = RGUARD_WARNING_FAILED_TWICE;
     if (w->kind == RGUARD_WARNING_FAILED && all->crash.index != w->index && !all->was_deadly) {
@@ -217,8 +246,13 @@ static void hear_of_failure(rguard_replica *rep, uint64_t peer, const struct rgu
     }
     if (is_own) {
         all->was_deadly = (w->flags & RGUARD_WARNING_IS_DEADLY) != 0;
+        if (all->failed_elsewhere != w->index) {
+            all->failed_peers[1] = 0;
+        } else if (all->failed_peers[0] != peer) {
+            all->failed_peers[1] = all->failed_peers[0];
+        }
         all->failed_elsewhere = w->index;
-        all->failed_peer = peer;
+        all->failed_peers[0] = peer;
         all->is_tolerable = is_tolerable;
     }
     if (w->kind == RGUARD_WARNING_FAILED_TWICE || (has_failed_before && !is_tolerable)) {

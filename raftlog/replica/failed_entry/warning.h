@@ -91,8 +91,10 @@ struct rguard_deadly_queries
 
 struct rguard_warnings
 {
-    /* Another member, which has the second id, has failed on the entry with this index; 0 if none is known to. */
-    uint64_t failed_elsewhere, failed_peer;
+    /* Another member has failed on the entry with this index; 0 if none is known to. */
+    uint64_t failed_elsewhere;
+    /* These members were the last and the last but one to fail on that entry; 0 where there is none. */
+    uint64_t failed_peers[2];
     /* True if that was a memory error, against which a mitigation may help. */
     bool is_tolerable;
     /* True if it was a crash or a memory error, and no error that the engine returned. */
@@ -104,6 +106,7 @@ struct rguard_warnings
      * while @untried runs. Only a replica that has the warning at first hand passes it on. */
     struct rguard_warning twice;
     struct rguard_timeout untried;
+    uint64_t untried_ms; /* It was given up at this time. */
     bool relays;
     /* This replica has failed on the entry with the first index, and has yet to get past it. It has
      * got past the second, and tells its peers so. Each is 0 if there is none. */
@@ -133,6 +136,8 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
                           bool is_first_hand);
 /* Sends @peer the warnings that are in force. Call it after the peer's handshake. */
 void rguard__warnings_relay(rguard_replica *rep, uint64_t peer);
+/* Ends the wait for the rejection of an entry that was given up untried, if its time is over. Call it at every tick. */
+void rguard__untried_tick(rguard_replica *rep);
 /* Takes over what has failed in the last run: an entry, or a query. Call it at the start. */
 void rguard__warnings_start(rguard_replica *rep);
 /* Tells the peers if this replica has got past an entry that it had failed on. Call it at the end of

@@ -206,8 +206,8 @@ vtime bound_recovery(const struct world *w, bool after_faults)
         const bool lasts = x->kind >= STEP_LOST && x->kind <= STEP_SMALL_DISKS;
         has[troubles[x->kind]] |= after_faults || lasts;
     }
-    vtime bound =
-        4 * s->nodes * cost_gap(s) + bound_lag(w) + (after_faults ? save_bug_delay(w) : 0);
+    vtime bound = 4 * s->nodes * cost_gap(s) + bound_lag(w) +
+                  (after_faults ? save_bug_delay(w) + bug_error_delay(w) : 0);
     for (enum trouble t = NO_TROUBLE; t < TROUBLES; t++) {
         bound += has[t] * (allowances[t].timeouts * election(s) +
                            allowances[t].catch_ups * bound_catch_up(s, w->model.n));

@@ -43,6 +43,7 @@ void heap_next_image(struct node *n, bool in_place)
         n->image.history = (struct rguard__history){.restarts = last.history.restarts + 1,
                                                     .in_a_row = n->restarts_in_a_row,
                                                     .slow_index = last.history.slow_index,
+                                                    .doublings = last.history.doublings,
                                                     .query = last.query};
         memcpy(n->image.findings, last.findings, sizeof last.findings);
     }
