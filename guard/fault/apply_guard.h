@@ -13,11 +13,14 @@
  * Faults are caught only after rguard_guard_init(). */
 #include "guard/fault/concurrent_read.h"
 #include "guard/fault/ends.h"
+#include "guard/fault/progress.h"
 #include "guard/memory/heap.h"
 #include "guard/support/thread.h"
 
 /* An apply may take this many ms unless the program says otherwise. */
 #define RGUARD__APPLY_TIMEOUT_MS 60000u
+/* A call for a snapshot may stand still for one more ms for each so many bytes of the state. */
+#define RGUARD__STILL_BYTES_A_MS 4096u
 
 struct rguard__apply_guard
 {
@@ -33,8 +36,11 @@ struct rguard__apply_guard
     bool every_fault;
     /* True if faults restart the process. */
     bool restarts;
-    /* True if a callback on a worker is a fault once it has stood still for @timeout_ms. */
+    /* True if a callback on a worker is a fault once it has used no processor for @timeout_ms. */
     bool ends_stuck_workers;
+    /* True if any callback for a snapshot, a load or a start is a fault once it has stood still for as
+     * long (progress.h). */
+    bool ends_still_calls;
     /* These two are those of struct rguard__heap_user. */
     bool stops, has_arenas;
     /* An apply that has run this many ms is reported, and with @restarts it is a fault. 0 means
@@ -44,6 +50,8 @@ struct rguard__apply_guard
     uint64_t read_timeout_ms;
     /* Unless this is NULL, the timeout thread calls it every @ms while no apply is overdue. */
     void (*watch)(void *user, uint64_t ms);
+    /* Unless this is NULL, the timeout thread calls it with the @line that reports an overdue call. */
+    void (*on_overdue)(void *user, const char *line);
     /* rguard__tell_running_guard() calls this, unless it is NULL. It must be async-signal-safe. */
     rguard_violation_hook on_violation;
     void *user;
@@ -61,6 +69,10 @@ struct rguard__apply_guard
     /* The timeout thread sets this to the serial of an apply or read that it has reported. */
     uint64_t overdue;
     struct rguard__ends ends;
+    /* The streams of snapshots count their reads and writes here. */
+    _Atomic uint64_t streamed;
+    /* The last snapshot to be saved or loaded has about this many bytes. */
+    _Atomic uint64_t state_bytes;
 
     /* The remaining fields belong to this folder. */
     struct rguard__concurrent_reads concurrent;
@@ -71,13 +83,15 @@ struct rguard__apply_guard
     struct rguard__apply_guard *next;
     /* The timeout thread has seen this serial for so many ms. */
     uint64_t seen, seen_ms;
-    /* It has seen the same of each callback, which has shown no @progress for @idle_ms. The process
-     * had used @process_ms of processor time at the last look. */
+    /* It has seen the same of each callback, which has made no progress for @still_ms. */
     struct rguard__seen_call
     {
-        uint64_t serial, ms, progress, idle_ms, process_ms;
+        uint64_t serial, ms, still_ms;
+        struct rguard__progress progress;
         uint32_t doublings; /* The timeout of the callback is doubled this many times. */
     } seen_calls[RGUARD__CALLBACKS];
+    /* Each callback has run for so many ms if it is overdue. Otherwise this is 0. */
+    _Atomic uint64_t overdue_ms[RGUARD__CALLBACKS];
     /* It has last written down this call as a slow one. */
     struct rguard__call slow;
 };
@@ -114,6 +128,17 @@ static inline bool rguard__writes_ahead(const struct rguard__apply_guard *g, enu
 enum rguard__look { RGUARD__LOOK_APPLY, RGUARD__LOOK_LOAD, RGUARD__LOOK_CALLBACK, RGUARD__LOOKS };
 /* Returns one of those counts. It never waits. */
 uint64_t rguard__apply_timeout_looks(enum rguard__look at);
+
+/* Returns for how many ms @callback has been running if it has outlasted its timeout, and otherwise 0. */
+uint64_t rguard__call_overdue_ms(const struct rguard__apply_guard *g,
+                                 enum rguard__callback callback);
+
+/* Returns @ms doubled so many @times, or UINT64_MAX if that does not fit. */
+static inline uint64_t rguard__doubled(uint64_t ms, uint32_t times)
+{
+    times = times < 32 ? times : 32;
+    return ms > UINT64_MAX >> times ? UINT64_MAX : ms << times;
+}
 
 /* Closes @g, if it is open. */
 void rguard__apply_guard_close(struct rguard__apply_guard *g);

@@ -8,8 +8,9 @@
  * the time (restart.h), and so an apply that is only slow succeeds in the end.
  * A read is timed in the same way, but is ended only if the program has set a timeout for reads, or if it
  * runs beside the applies and keeps a load waiting.
- * Any other callback is reported when it is overdue, and then no longer counts as a sign of life. No
- * supervisor sees one that hangs on a worker, so that is ended once it has stood still for as long.
+ * Any other callback is reported when it is overdue, and then no longer counts as a sign of life. One for a
+ * snapshot, a load or a start may rightly take any time. So it is ended only once it has stood still for as
+ * long (progress.h), and each end doubles the time of the next try.
  * The thread also makes the restart for a thread whose priority is too low for that.
  *
  * Invariant: only the time that this thread has meant to sleep counts. A process that was stopped,
@@ -21,7 +22,7 @@
 #include "guard/violation/text.h"
 
 #include <pthread.h>
-#include <sys/resource.h>
+#include <stdatomic.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -29,8 +30,11 @@
 #define NAP_MS 20u
 /* A query or a callback is written down after this part of its timeout, since a supervisor may not wait longer. */
 #define SLOW_DIVISOR 4u
+/* The kernel's counters for a long call are read this often in each timeout. */
+#define READINGS 16u
 /* A stuck thread has this many seconds to take its signal, which it may have blocked. */
 #define SIGNAL_SECONDS 1
+#define LINE_BYTES     96u
 
 /* The lock guards the list and `stopping`. `users` is held while the thread
  * starts or stops. */
@@ -57,12 +61,17 @@ uint64_t rguard__apply_timeout_looks(enum rguard__look at)
     return looks[at];
 }
 
-/* Says which call is stuck. This is signal-safe. */
-static void say_stuck(void)
+uint64_t rguard__call_overdue_ms(const struct rguard__apply_guard *g,
+                                 enum rguard__callback callback)
 {
-    char line[96];
-    struct rguard__text text = {line, sizeof line, 0};
-    const char *const words = line;
+    const bool runs = __atomic_load_n(&g->entry.calls.serial[callback], __ATOMIC_ACQUIRE) % 2 != 0;
+    return runs ? g->overdue_ms[callback] : 0;
+}
+
+/* Writes which call is stuck to @line, and returns that. This is signal-safe. */
+static const char *describe_stuck(char line[LINE_BYTES])
+{
+    struct rguard__text text = {line, LINE_BYTES, 0};
     if (stuck.call.callback == RGUARD__CALLBACK_APPLY) {
         rguard__put(&text, "the apply of entry %lu has not returned for %lu ms", stuck.call.subject,
                     stuck.ms);
@@ -73,6 +82,14 @@ static void say_stuck(void)
                         : rguard__callback_name(stuck.call.callback),
                     stuck.ms);
     }
+    return line;
+}
+
+/* Says which call is stuck. This is signal-safe. */
+static void say_stuck(void)
+{
+    char line[LINE_BYTES];
+    const char *const words = describe_stuck(line);
     rguard__say_on_stderr(&words, 1);
 }
 
@@ -87,10 +104,16 @@ bool rguard__apply_timed_out(void)
 
 /* ---- the timeout thread ---------------------------------------------------------------------- */
 
-static uint64_t doubled(uint64_t ms, uint32_t times)
+/* Reports the stuck call of @g, which goes on. */
+static void report_stuck(const struct rguard__apply_guard *g)
 {
-    times = (uint32_t)rguard__min(times, 32);
-    return ms > UINT64_MAX >> times ? UINT64_MAX : ms << times;
+    char line[LINE_BYTES];
+    if (rguard__may_use_stderr()) {
+        say_stuck();
+    }
+    if (g->on_overdue != NULL) {
+        g->on_overdue(g->user, describe_stuck(line));
+    }
 }
 
 /* Returns the ms that the entry at @index may take, or a read if @index is 0. */
@@ -100,7 +123,7 @@ static uint64_t timeout_of(const struct rguard__apply_guard *g, uint64_t index)
         return g->read_timeout_ms != 0 ? g->read_timeout_ms : g->timeout_ms;
     }
     const struct rguard__history *h = rguard__history();
-    return doubled(g->timeout_ms, index <= h->slow_index ? h->doublings : 0);
+    return rguard__doubled(g->timeout_ms, index <= h->slow_index ? h->doublings : 0);
 }
 
 static bool is_timed(const struct rguard__apply_guard *g)
@@ -124,7 +147,7 @@ __attribute__((noreturn)) static void end_apply(struct rguard__apply_guard *g, u
     struct rguard_violation v = {.kind = RGUARD_V_TIMEOUT};
     rguard__thread.applying = stuck.call.callback == RGUARD__CALLBACK_APPLY ? &g->entry : NULL;
     rguard__thread.reading = stuck.call.callback == RGUARD__CALLBACK_QUERY;
-    if (rguard__callback_has_worker(stuck.call.callback)) {
+    if (rguard__thread.applying == NULL && !rguard__thread.reading) {
         rguard__thread.callback = (enum rguard__callback)stuck.call.callback;
         rguard__thread.calling = &g->entry;
     }
@@ -180,30 +203,41 @@ void rguard__apply_timeout_exits(void)
     }
 }
 
-/* Returns a number that changes while the @callback of @g uses a processor. It may leave its work to other
- * threads, so it also goes on whenever the process has had half a processor, or has read from a disk. */
-static uint64_t progress_of(const struct rguard__apply_guard *g, unsigned callback,
-                            struct rguard__seen_call *seen)
+/* Returns true if @callback is a fault of @g once it has stood still for too long. */
+static bool ends_if_still(const struct rguard__apply_guard *g, uint64_t callback)
 {
-    /* The kernel derives the id of a thread's processor clock in this way. */
-    const uint32_t tid = __atomic_load_n(&g->entry.calls.tid[callback], __ATOMIC_RELAXED);
-    struct timespec own = {0};
-    struct rusage all = {0};
-    (void)clock_gettime((clockid_t)(~tid << 3 | 6), &own);
-    uint64_t progress = (uint64_t)own.tv_sec * 1000000000u + (uint64_t)own.tv_nsec;
-    if (getrusage(RUSAGE_SELF, &all) == 0) {
-        const uint64_t ms = rguard__clock_ns(CLOCK_PROCESS_CPUTIME_ID) / 1000000;
-        progress += (uint64_t)all.ru_inblock + (ms - seen->process_ms >= NAP_MS / 2 ? ms : 0);
-        seen->process_ms = ms;
+    const enum rguard__task task = rguard__callback_task(callback);
+    if (!may_end(g) || RGUARD_TEST_OFF("stuck_worker")) {
+        return false;
     }
-    return progress;
+    if (rguard__callback_has_worker(callback)) {
+        return g->ends_stuck_workers;
+    }
+    return g->ends_still_calls &&
+           (task == RGUARD__TASK_SAVE || task == RGUARD__TASK_LOAD || task == RGUARD__TASK_OPEN);
+}
+
+/* Ends the process image if @call has stood still for its @timeout, and for as long as its state's size allows. */
+static void end_if_still(struct rguard__apply_guard *g, struct rguard__call call, uint64_t timeout)
+{
+    struct rguard__seen_call *seen = &g->seen_calls[call.callback];
+    const uint32_t tid = __atomic_load_n(&g->entry.calls.tid[call.callback], __ATOMIC_RELAXED);
+    const uint64_t reading_ms = g->ends_still_calls ? g->timeout_ms / READINGS + 1 : 0;
+    const bool has_progressed =
+        rguard__has_progressed(&seen->progress, tid, g->streamed, NAP_MS, reading_ms);
+    seen->still_ms = has_progressed ? 0 : seen->still_ms + NAP_MS;
+    if (seen->still_ms >= timeout &&
+        seen->still_ms - timeout >= g->state_bytes / RGUARD__STILL_BYTES_A_MS) {
+        stuck.call = call;
+        stuck.ms = seen->ms;
+        end_apply(g, tid);
+    }
 }
 
 /* Times the running @call, which has this @serial, and returns true if it is slow, and holds the loop. */
 static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call, uint32_t serial)
 {
     const enum rguard__task task = rguard__callback_task(call.callback);
-    const bool has_worker = rguard__callback_has_worker(call.callback);
     const uint32_t ends = __atomic_load_n(&g->ends.record.of[task].count, __ATOMIC_RELAXED);
     struct rguard__seen_call *seen = &g->seen_calls[call.callback];
     if (seen->serial != serial) {
@@ -211,23 +245,19 @@ static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call
         *seen = (struct rguard__seen_call){
             .serial = serial, .doublings = ends > seen->doublings ? ends : seen->doublings};
     }
-    const uint64_t timeout = doubled(g->timeout_ms, seen->doublings);
-    const uint64_t progress = has_worker ? progress_of(g, (unsigned)call.callback, seen) : 0;
-    seen->idle_ms = progress == seen->progress && seen->ms > 0 ? seen->idle_ms + NAP_MS : 0;
-    seen->progress = progress;
-    looks[RGUARD__LOOK_CALLBACK] += seen->ms < timeout && !RGUARD_TEST_OFF("busy_callback");
-    seen->ms += NAP_MS;
-    if (seen->idle_ms >= timeout && seen->idle_ms - timeout < NAP_MS) {
+    const uint64_t timeout = rguard__doubled(g->timeout_ms, seen->doublings), ms = seen->ms;
+    looks[RGUARD__LOOK_CALLBACK] += ms < timeout && !RGUARD_TEST_OFF("busy_callback");
+    g->overdue_ms[call.callback] = ms >= timeout ? ms : 0;
+    if (ms >= timeout && ms - timeout < NAP_MS) {
         stuck.call = call;
-        stuck.ms = seen->ms;
-        if (has_worker && g->ends_stuck_workers && may_end(g) && !RGUARD_TEST_OFF("stuck_worker")) {
-            end_apply(g, __atomic_load_n(&g->entry.calls.tid[call.callback], __ATOMIC_RELAXED));
-        }
-        if (rguard__may_use_stderr()) {
-            say_stuck();
-        }
+        stuck.ms = ms;
+        report_stuck(g);
     }
-    return !has_worker && seen->idle_ms >= timeout / SLOW_DIVISOR;
+    if (ends_if_still(g, call.callback)) {
+        end_if_still(g, call, timeout);
+    }
+    seen->ms += NAP_MS;
+    return !rguard__callback_has_worker(call.callback) && ms >= timeout / SLOW_DIVISOR;
 }
 
 /* Times the callbacks that are no part of an apply, and returns one that is slow on the loop, if any. */
@@ -241,6 +271,8 @@ static struct rguard__call look_at_calls(struct rguard__apply_guard *g, bool app
             const struct rguard__call call = {
                 c, __atomic_load_n(&calls->subject[c], __ATOMIC_RELAXED)};
             slow = look_at_call(g, call, serial) ? call : slow;
+        } else {
+            atomic_store_explicit(&g->overdue_ms[c], 0, memory_order_relaxed);
         }
     }
     return slow;
@@ -280,9 +312,7 @@ static void look_at(struct rguard__apply_guard *g)
     if ((applies || g->read_timeout_ms != 0) && may_end(g)) {
         end_apply(g, __atomic_load_n(&g->tid, __ATOMIC_RELAXED));
     }
-    if (rguard__may_use_stderr()) {
-        say_stuck();
-    }
+    report_stuck(g);
 }
 
 static void look_at_read(struct rguard__apply_guard *g, struct rguard__concurrent_read *read)
@@ -298,8 +328,8 @@ static void look_at_read(struct rguard__apply_guard *g, struct rguard__concurren
         rguard__thread.query = read->query;
         end_apply(g, read->tid);
     }
-    if (is_overdue && !read->is_reported && rguard__may_use_stderr()) {
-        say_stuck();
+    if (is_overdue && !read->is_reported) {
+        report_stuck(g);
     }
     read->is_reported = is_overdue;
     read->seen_ms += NAP_MS;

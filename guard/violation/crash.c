@@ -308,7 +308,7 @@ static void put_beside(const struct rguard__crash_file *f, const struct rguard_v
     const struct rguard__call call = is_own ? here : (struct rguard__call){0};
     /* A call that has only taken too long says nothing about what it was given. */
     const bool may_blame = v->kind != RGUARD_V_TIMEOUT;
-    if (e->opening != 0) {
+    if (e->opening != 0 && may_blame) {
         put_call(f->path, v,
                  RGUARD__CRASH_FAULT | RGUARD__CRASH_OPENING |
                      (e->opening > 1 ? RGUARD__CRASH_OPENING_AGAIN : 0u),

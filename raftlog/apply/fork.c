@@ -13,6 +13,7 @@
  * page, or writes a byte to a file or to the worker. Mere computing may be an endless loop, and so is
  * bounded by the apply timeout, as in apply(). If that is off, a child also makes progress while it
  * runs, waits for a disk, or has a process of its own: only one that sleeps without end is killed.
+ * Each child that is killed so doubles the time of the later ones.
  *
  * A child can fail where the loop would not, as on a lock that another thread held at the fork. So
  * after two failures in a row the loop takes a snapshot itself. Each further failure doubles the number
@@ -44,10 +45,9 @@
 /* The loop takes over after this many failures in a row, for at most 2 ^ MOST_DOUBLINGS snapshots. */
 #define MOST_FAILURES  2u
 #define MOST_DOUBLINGS 6u
-/* A child may be without progress for the apply timeout, so many election timeouts, and a ms for each
- * so many bytes. After those election timeouts alone it shows in the status. */
+/* A child may be without progress for the apply timeout, so many election timeouts, and the time that its
+ * size allows. After those election timeouts alone it shows in the status. */
 #define PATIENCE_TIMEOUTS 10u
-#define BYTES_A_MS        4096u
 /* A worker that waits for the child looks this often whether the snapshot is canceled. */
 #define POLL_MS      5
 #define LOOK_MS      100 /* The worker looks this often whether the child makes progress. */
@@ -86,7 +86,8 @@ static uint64_t patience_ms(const struct rguard_replica_options *o, uint64_t byt
     const bool is_set = o->apply_timeout_ms != 0 && o->apply_timeout_ms != UINT64_MAX;
     const uint64_t usual_ms = RGUARD_TEST_OFF("child_minute") ? 0 : RGUARD__APPLY_TIMEOUT_MS;
     const uint64_t apply_ms = is_set ? o->apply_timeout_ms : usual_ms;
-    const uint64_t more = (uint64_t)PATIENCE_TIMEOUTS * o->election_ms + bytes / BYTES_A_MS;
+    const uint64_t more =
+        (uint64_t)PATIENCE_TIMEOUTS * o->election_ms + bytes / RGUARD__STILL_BYTES_A_MS;
     return MIN(apply_ms, UINT64_MAX - more) + more;
 }
 
@@ -134,7 +135,7 @@ int rguard__fork_begin(struct rguard_apply *ap, uint64_t bytes)
     rguard__restart_reaps(pid, true);
     c->pid = pid;
     c->pipe = ends[0];
-    c->patience_ms = patience_ms(&ap->node->opt, bytes);
+    c->patience_ms = rguard__doubled(patience_ms(&ap->node->opt, bytes), c->overdue);
     c->may_compute = ap->node->opt.apply_timeout_ms == UINT64_MAX;
     c->waited_ms = c->quiet_ms = c->work = 0;
     c->end = RGUARD_CHILD_ABANDONED;
@@ -148,6 +149,12 @@ enum rguard_child_pace rguard__fork_pace(const struct rguard_apply *ap)
     return c->pid == 0 || c->waited_ms < long_ms ? RGUARD_CHILD_TIMELY
            : c->quiet_ms < long_ms               ? RGUARD_CHILD_SLOW
                                                  : RGUARD_CHILD_HANGS;
+}
+
+uint64_t rguard__fork_overdue_ms(const struct rguard_apply *ap)
+{
+    const uint64_t ms = ap->child.pid != 0 ? ap->child.waited_ms : 0;
+    return ms >= rguard__doubled(ap->guard.timeout_ms, ap->child.overdue) ? ms : 0;
 }
 
 static void count_failure(struct rguard_apply *ap)
@@ -216,6 +223,7 @@ void rguard__fork_end(struct rguard_apply *ap)
                         : "is overdue, and is killed: it makes no progress, and snapshot() may "
                           "wait for another thread's lock");
     }
+    c->overdue += c->end == RGUARD_CHILD_OVERDUE;
     if (c->end == RGUARD_CHILD_SAVED) {
         c->failures = 0;
     } else if (c->end != RGUARD_CHILD_ABANDONED) {
@@ -228,42 +236,25 @@ void rguard__fork_end(struct rguard_apply *ap)
 
 /* ---- on the worker --------------------------------------------------------------------------- */
 
-/* Reads the file @name in the folder that /proc has for @pid. If that fails, @text is empty. */
-static void read_proc(pid_t pid, const char *name, char *text, size_t cap)
-{
-    char path[80];
-    snprintf(path, sizeof path, "/proc/%d/task/%d/%s", pid, pid, name);
-    const int fd = open(path, O_RDONLY | O_CLOEXEC);
-    const ssize_t n = fd >= 0 ? read(fd, text, cap - 1) : 0;
-    text[MAX(n, 0)] = '\0';
-    if (fd >= 0) {
-        close(fd);
-    }
-}
-
 /* Returns true if the child has made progress since the last call. */
 static bool has_progressed(struct rguard_child *c)
 {
-    char text[512], state = 'S';
-    unsigned long long minor = 0, major = 0, written = 0;
+    struct rguard__thread_work w;
     struct timespec used = {0, 0};
     clockid_t clock;
-    read_proc(c->pid, "stat", text, sizeof text);
-    const char *fields = strrchr(text, ')');
-    (void)!sscanf(fields != NULL ? fields : "", ") %c %*d %*d %*d %*d %*d %*u %llu %*u %llu",
-                  &state, &minor, &major);
-    read_proc(c->pid, "io", text, sizeof text);
-    (void)!sscanf(text, "rchar: %*u wchar: %llu", &written);
+    (void)rguard__thread_work(c->pid, c->pid, &w);
     bool is_busy = false;
     if (c->may_compute) {
-        read_proc(c->pid, "children", text, sizeof text);
-        is_busy = state == 'R' || state == 'D' || text[0] != '\0';
+        char children[2];
+        rguard__read_of_thread(c->pid, c->pid, "children", children, sizeof children);
+        is_busy = w.state == 'R' || w.state == 'D' || children[0] != '\0';
         if (clock_getcpuclockid(c->pid, &clock) == 0) {
             (void)clock_gettime(clock, &used);
         }
     }
     const uint64_t before = c->work;
-    c->work = minor + major + written + (uint64_t)used.tv_sec * 1000000000 + (uint64_t)used.tv_nsec;
+    c->work = w.page_faults + w.bytes_written + (uint64_t)used.tv_sec * 1000000000 +
+              (uint64_t)used.tv_nsec;
     return (is_busy || c->work != before) && !RGUARD_TEST_OFF("child_progress");
 }
 

@@ -36,6 +36,8 @@ struct rguard_child
     int signo;
     /* So many children have failed in a row, and so many snapshots are yet to be taken on the loop. */
     unsigned failures, on_loop;
+    /* So many children of this process have been killed as overdue. */
+    unsigned overdue;
 };
 
 /* The forked process that saves a snapshot is SLOW if it has run for long, and HANGS if it has made no
@@ -50,6 +52,8 @@ bool rguard__fork_must_wait(const struct rguard_apply *ap);
 int rguard__fork_begin(struct rguard_apply *ap, uint64_t bytes);
 /* Returns how the child is getting on, or RGUARD_CHILD_TIMELY if there is none. */
 enum rguard_child_pace rguard__fork_pace(const struct rguard_apply *ap);
+/* Returns for how many ms the child has been in snapshot() if that is beyond the apply timeout, or else 0. */
+uint64_t rguard__fork_overdue_ms(const struct rguard_apply *ap);
 /* Copies the child's snapshot to @out, on a worker. Returns 0, the error of the engine or of @out,
  * -ECHILD if the child has ended without a snapshot, or -ETIMEDOUT. */
 int rguard__fork_write(struct rguard_apply *ap, rguard_stream *out);

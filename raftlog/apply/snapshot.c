@@ -77,6 +77,7 @@ int rguard__serialise(struct rguard_apply *ap, uint64_t last_bytes, struct raft_
     struct raft_buffer state = {.base = NULL};
     int rv;
     ap->view.index = rguard__engine_index(ap->node, ap->raft);
+    ap->guard.state_bytes = last_bytes;
     if (rguard__in_one_piece(ap)) {
         rv = RGUARD__CALL(&ap->guard, SNAPSHOT, ap->view.index,
                           ap->engine.snapshot(ap->engine.user, &state.base, &state.len));
@@ -223,6 +224,7 @@ static int check_files(void *user, const char *dir, const char *const *new_files
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
 {
     out->canceled = &ap->view.canceled;
+    out->calls = &ap->guard.streamed;
     pthread_mutex_lock(&ap->view.in_use);
     /* An empty write fails if the snapshot has been canceled. */
     int rv = rguard_stream_write(out, NULL, 0);
@@ -288,6 +290,9 @@ int rguard__check_content(struct rguard_apply *ap, struct rguard_load what)
     }
     what.size = sizeof what;
     what.index = ap->check.index;
+    if (what.stream != NULL) {
+        what.stream->calls = &ap->guard.streamed;
+    }
     int rv = RGUARD__CALL(&ap->guard, DIGEST_SNAPSHOT, what.index,
                           ap->engine.digest_snapshot(ap->engine.user, &what, &digest));
     if (what.stream != NULL && what.stream->status != 0) {
@@ -319,6 +324,7 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
     }
     rguard__await_bodies(ap);
     ap->epoch++;
+    ap->guard.state_bytes = bytes;
     rguard__frozen_thaw(ap);
     close_view(ap);
     end_preparation(ap);
@@ -413,6 +419,7 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
 {
     struct rguard_load what = ap->loading.what;
     in->canceled = &ap->canceled;
+    in->calls = &ap->guard.streamed;
     if (lacking_version(ap) != 0) {
         return RGUARD_EUNSUPPORTED; /* An older engine might call the snapshot damaged. */
     }

@@ -38,9 +38,18 @@ static bool goes_on(rguard_stream *s, bool right_way)
     return s->status == 0;
 }
 
+/* Two streams at once may count as one, which saves each call a locked instruction. */
+static void count_call(const rguard_stream *s)
+{
+    if (s->calls != NULL) {
+        atomic_store_explicit(s->calls, *s->calls + 1, memory_order_relaxed);
+    }
+}
+
 int rguard_stream_write(rguard_stream *out, const void *data, size_t len)
 {
     if (goes_on(out, out->write != NULL) && len > 0) {
+        count_call(out);
         out->status = out->write(out->user, data, len);
     }
     return out->status;
@@ -49,6 +58,7 @@ int rguard_stream_write(rguard_stream *out, const void *data, size_t len)
 int rguard_stream_read(rguard_stream *in, void *buf, size_t len)
 {
     if (goes_on(in, in->read != NULL) && len > 0) {
+        count_call(in);
         in->status = in->read(in->user, buf, len);
     }
     return in->status;

@@ -266,12 +266,15 @@ static int serialise(rguard_replica *rep, struct raft_buffer *out)
 {
     const bool blocks = rguard__in_one_piece(&rep->apply);
     const uint64_t began_ms = rguard__now(&rep->node);
+    if (blocks) {
+        rguard__turn_begin(rep);
+    }
     const int rv = rguard__serialise(&rep->apply, rep->storage.compaction.state_bytes, out);
     const uint64_t ms = rguard__now(&rep->node) - began_ms;
     rep->saving = (struct rguard_saving){began_ms, rv};
     rep->catch_up.applied_ms += rep->catch_up.applied_ms != 0 ? ms : 0;
     if (blocks) {
-        rguard__turn_measure(rep, ms, rv);
+        rguard__turn_end(rep, ms, rv);
     }
     return rv;
 }

@@ -88,6 +88,14 @@ void rguard__slow_entry_watch(void *replica, uint64_t ms)
     }
 }
 
+/* A callback runs only while the directory is locked, so the history may be written even in a start. */
+void rguard__record_overdue(void *replica, const char *line)
+{
+    const rguard_replica *rep = replica;
+    rguard__incident(&rep->node, "log", "%s", line);
+    rguard__recorder_start(rep->node.seams.recorder);
+}
+
 static void hear_follower(rguard_replica *rep, struct rguard_peer_state *c)
 {
     c->answered_ms = c->answered_ms != 0 ? rguard__now(&rep->node) : 0;

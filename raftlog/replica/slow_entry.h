@@ -52,6 +52,8 @@ void rguard__slow_entry_end(rguard_replica *rep);
 /* Sends a keepalive if one is due. The thread that times applies calls it, @ms after its last
  * call. */
 void rguard__slow_entry_watch(void *replica, uint64_t ms);
+/* Adds the @line about an overdue call to the history. The same thread calls it, since the call may hold the loop. */
+void rguard__record_overdue(void *replica, const char *line);
 /* Acts on a peer's keepalive. Returns the index up to which this follower may now commit, or 0. Call
  * it inside a loop step, outside libraft. */
 uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepalive *k);

@@ -207,6 +207,9 @@ static const struct rguard_trouble rows[] = {
      "kill it, the member tries again."},
     {"slow_snapshot", LASTS, INFO, "The process that takes a snapshot has run for a long time.",
      "The log grows meanwhile. If that process is in an endless loop, kill it."},
+    {"slow_call", LASTS, WARNING, "A callback of the engine has outlasted apply_timeout_ms.",
+     "If it rightly takes so long, wait, or raise that option. Otherwise look at it with a "
+     "debugger, and restart the member unless that restarts by itself."},
     {"loopback", ASKED, INFO,
      "The member listens on a loopback address, but has peers on other machines.",
      "Its own name resolves to a loopback address. Correct its /etc/hosts, or give it --bind, and "

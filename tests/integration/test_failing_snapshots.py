@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Snapshots that cannot be saved or loaded, or that are wrong. tests/system/matrix/engines.c explains its faults."""
 import asyncio
+import itertools
 import shutil
 import struct
 import time
@@ -88,9 +89,48 @@ class SavedWrongly(Running):
         member.start()
 
 
+class LongCall(Fault):
+    """Each call of `callback` is right, but only computes for one and a half timeouts."""
+
+    def __init__(self, callback):
+        self.callback, self.failpoints = callback, f"raftlog/engine/{callback}=return(slow)"
+
+    def prepare(self, members, cleanup):
+        for member in members:
+            member.shared.slow_ms = member.shared.apply_timeout_ms * 3 // 2
+
+    async def begin(self, trial):
+        member = trial.faulty[0]
+        member.callbacks()[self.callback].left = 1000
+        await trial.until(lambda: member.restarts, "the end of the first call")
+        before = member.snapshots()
+        await trial.until(lambda: member.snapshots() > before, "a snapshot")
+
+    async def end(self, members):
+        members[0].callbacks()[self.callback].left = 0
+
+
 async def writes_go_on(trial):
     since = time.monotonic()
     await trial.until(lambda: any(clients.is_served("write", since) for clients in trial.clients), "a write")
+
+
+async def never_stops_for_a_timeout(trial):
+    """Each call hangs for longer than that, so no majority was in one."""
+    await trial.until(lambda: sum(trial.fired()) >= 3, "three calls")
+    times = sorted(answered for clients in trial.clients for _, answered in clients.served["write"])
+    pause = max(after - before for before, after in itertools.pairwise([*times, time.monotonic()]))
+    assert pause < trial.times.apply_timeout, f"no member has served a write for {pause:.1f} s"
+
+
+def status_names(call):
+    async def check(trial):
+        async def is_named():
+            return any(call in str(trouble) for trouble in (await trial.status()).get("troubles", []))
+
+        await trial.until(is_named, f"{call} in the status")
+
+    return check
 
 
 async def keeps_its_files_and_votes(trial):
@@ -125,6 +165,11 @@ class Saves(Rows):
         Row("view:view_write:error:leader:lasting", trouble="snapshot_fails", during=nobody_restarts),
         Row("view:view_write:hang:follower:once", off="stuck_worker"),
         Row("plain:snapshot:slow:follower:once", off="busy_callback"),
+        Row("view:view_write:spin:follower:once", history="crash"),
+        Row("view:view_write:spin:leader:lasting", env={"RGUARD_TEST_DEFAULTS": "800"}, trouble="slow_call",
+            history="slow_call", during=nobody_restarts),
+        Row("view:save:long:follower:once", fault=lambda: LongCall("view_write")),
+        Row("plain:snapshot:spin:all:lasting", during=never_stops_for_a_timeout, brief=True),
         *(Row(f"fork:snapshot:{how}:follower:once", after=nobody_restarts, brief=how == "throw")
           for how in ("null", "exit", "throw", "overrun", "hang")),
         Row("disk:save:subdirectory:follower:seconds", fault=lambda: Running("subdirectory"), trouble="snapshot_fails"),
@@ -153,6 +198,8 @@ class OwnSnapshots(Rows):
             after=blames_no_snapshot, brief=True),
         *(Row(f"{kind}:start:held:follower:once:down", fault=lambda: AtStart("held"), flags=SHORT_LOG,
               trouble="loading", during=writes_go_on, after=nobody_restarts) for kind in ("view", "disk")),
+        Row("plain:restore:spin:follower:lasting", during=status_names("restore()")),
+        Row("disk:durable:spin:follower:seconds"),
         Row("plain:newest:rotten:leader:once", fault=lambda: Rotten(1), flags=SHORT_LOG, history="bad_snapshot",
             after=keeps_its_log),
         Row("view:both:rotten:follower:once", fault=lambda: Rotten(2), flags=SHORT_LOG, history="bad_snapshot",

@@ -415,6 +415,20 @@ static void of_refusals(const rguard_replica *rep, struct rguard_status_reply *o
     }
 }
 
+/* The stand-in names a call that holds the loop (net/stand_in.h). */
+static void of_slow_calls(const struct rguard_apply *ap, struct rguard_status_reply *out)
+{
+    for (enum rguard__callback c = 0; c < RGUARD__CALLBACKS; c++) {
+        const bool is_in_child = c == RGUARD__CALLBACK_SNAPSHOT && ap->child.pid != 0;
+        const uint64_t ms =
+            is_in_child ? rguard__fork_overdue_ms(ap) : rguard__call_overdue_ms(&ap->guard, c);
+        if (ms != 0) {
+            TROUBLE("slow_call", "%s has not returned for %" PRIu64 " s", rguard__callback_name(c),
+                    ms / 1000);
+        }
+    }
+}
+
 static void of_child(const struct rguard_apply *ap, struct rguard_status_reply *out)
 {
     const struct rguard_child *c = &ap->child;
@@ -451,6 +465,7 @@ void rguard__describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_membership(rep, out);
     of_refusals(rep, out);
     of_child(&rep->apply, out);
+    of_slow_calls(&rep->apply, out);
     of_members(&r, out);
     for (unsigned i = 0; i < RGUARD_NAMED_BUGS && i < r.info.mitigations; i++) {
         TROUBLE("tolerated", "it tolerates a bug: %s", r.tolerated_bugs[i]);

@@ -177,8 +177,12 @@ bool rguard__snapshot_is_queued(const rguard_replica *rep)
 /* Takes the steps that precede a snapshot, as far as they go, and returns the one that is next. */
 static enum rguard_snapshot_step advance(rguard_replica *rep)
 {
-    const unsigned reasons = rep->schedule.reasons;
+    unsigned reasons = rep->schedule.reasons;
     rguard__save_resume(rep);
+    /* A long log is better than a majority that hangs. */
+    if ((reasons >> REASON(LOG_OVERDUE) & 1) != 0 && rguard__turn_fears_hang(rep)) {
+        reasons = (reasons & ~(1u << REASON(LOG_OVERDUE))) | 1u << REASON(LOG_SIZE);
+    }
     enum rguard_snapshot_step step =
         rguard__snapshot_next(reasons, reasons != 0 ? obstacles(rep) : 0);
     if (step == RGUARD_STEP_ASK_FOR_TURN) {

@@ -53,7 +53,7 @@ enum rguard_snapshot_obstacle {
     RGUARD_OBSTACLE_SHARE = 1 << 7,
     /* Other replicas of this process have as many children as may be forked at once. */
     RGUARD_OBSTACLE_CHILDREN = 1 << 8,
-    /* The snapshot would block the loop for long, and it is not this member's turn (turn.h). */
+    /* The snapshot would block the loop, and it is not this member's turn (turn.h). */
     RGUARD_OBSTACLE_TURN = 1 << 9,
     /* The engine has yet to prepare its view. */
     RGUARD_OBSTACLE_PREPARE = 1 << 10,
