@@ -56,6 +56,22 @@ static void hold_answers(struct rguard_apply *ap)
     atomic_thread_fence(memory_order_release);
 }
 
+/* Records the result of ap->command in the session table, and ends its transaction. */
+static int record_and_commit(struct rguard_apply *ap)
+{
+    ap->failed_in = RGUARD__CALLBACK_PUT_SEAT;
+    int rv = rguard__sessions_applied(ap);
+    if (rv == 0) {
+        ap->failed_in = RGUARD__CALLBACK_COMMIT;
+        rv = rguard__commit_entry(ap, ap->command.index, ap->command.term);
+    }
+    /* The next try would otherwise pass for a client's retry, and skip the engine. */
+    if (rv != 0 && rguard__waits_for(ap, rv) && !RGUARD_TEST_OFF("sessions_undo")) {
+        rguard__sessions_undo(ap);
+    }
+    return rv;
+}
+
 /* Applies ap->command under the apply guard, and commits it. */
 __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rguard_violation *v)
 {
@@ -85,8 +101,9 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rgu
             rguard__entry_check(&ap->guard);
             hold_answers(ap);
         }
-        rguard__sessions_applied(ap);
-        rv = rguard__commit_entry(ap, index, term);
+        rv = record_and_commit(ap);
+    } else {
+        ap->failed_in = RGUARD__CALLBACK_APPLY;
     }
     rguard__entry_end(&ap->guard);
     if (serial != 0 && __atomic_load_n(&ap->guard.overdue, __ATOMIC_RELAXED) == serial) {

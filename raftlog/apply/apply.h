@@ -157,6 +157,14 @@ struct rguard_sessions
     struct rguard_oldest_sessions *oldest;
     /* This is a copy of the session that has stored an answer last, or zero. */
     uint8_t written[RGUARD_SEAT_BYTES];
+    /* Before the last entry of an engine with commit(), the table had this length and version in use. If that
+     * entry has changed a session, that was in this slot, and had these bytes. */
+    struct
+    {
+        size_t len, slot;
+        uint64_t version;
+        uint8_t session[RGUARD_SEAT_BYTES];
+    } before;
 };
 
 /* Images are in-memory copies of the engine's arenas, from which a reload starts if it can. */
@@ -211,6 +219,8 @@ struct rguard_durable
     bool excuses_failure;
     /* engine.commit() last stored an applied position with this index. */
     uint64_t committed;
+    /* While this runs after a shortage, no position is stored without an entry. */
+    struct rguard_timeout pause;
 };
 
 /* This is how far engine.view_prepare() has come for the next view. */
@@ -301,6 +311,8 @@ struct rguard_apply
     struct rguard_command command;
     /* The proposer of the command that was applied last is given this result. */
     void *result;
+    /* If rguard__apply() has returned an error of the engine, this callback has given it. */
+    enum rguard__callback failed_in;
     /* True while rguard__apply() is in the guarded call. The signal handler reads it. */
     volatile bool applying;
     /* The first number rises before an entry can change what a concurrent query reads. The second rises when a load
@@ -431,6 +443,8 @@ enum rguard_error_class rguard__error_class(const struct rguard_apply *ap,
                                             enum rguard__callback callback, int error);
 /* Tells whether @error is of the class RGUARD_ERROR_SHORTAGE, which is the same for all callbacks. */
 bool rguard__is_shortage(int error);
+/* Tells whether @error is a shortage, and the replica's defaults have it wait for the end of one. */
+bool rguard__waits_for(const struct rguard_apply *ap, int error);
 /* Tells whether the result @rv of a callback or a query reports a damaged file (damage.h). Under older
  * defaults, and for an engine without files, RGUARD_ECORRUPT is an error like any other. */
 bool rguard__is_damage_report(const struct rguard_apply *ap, int rv);
@@ -541,8 +555,10 @@ static inline void rguard__sessions_pass(struct rguard_apply *ap)
     ap->sessions.last = (struct rguard_request_id){.client = 0};
 }
 /* Records ap->command and its answer in the session table. Call it after the guard window has
- * closed cleanly. */
-void rguard__sessions_applied(struct rguard_apply *ap);
+ * closed cleanly. Returns 0, or a shortage of engine.put_seat() that the replica waits for. */
+int rguard__sessions_applied(struct rguard_apply *ap);
+/* Takes that back, because the entry's transaction has not been committed. */
+void rguard__sessions_undo(struct rguard_apply *ap);
 /* Records ap->command, which a durable engine applied in an earlier run, with the answer that the
  * engine has stored for it. */
 void rguard__sessions_skipped(struct rguard_apply *ap);
@@ -585,11 +601,11 @@ uint64_t rguard__durable_covers(const struct rguard_apply *ap, uint64_t index, u
 bool rguard__durable_keep(struct rguard_apply *ap, uint64_t index, uint64_t term);
 /* Returns true while the engine's state contains entries that libraft has yet to replay. */
 bool rguard__durable_ahead(const struct rguard_apply *ap);
-/* Has the engine commit its transaction, with this entry as its applied position. The process ends
- * if the engine fails. */
-void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term);
+/* Has the engine commit its transaction, with this entry as its applied position. Returns 0, or a shortage
+ * that the replica waits for. The process ends if the engine fails otherwise. */
+int rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term);
 /* Does the same for the entry that is being applied. A report of damage that counts against that entry
- * (damage.h) is returned. */
+ * (damage.h) is returned too. */
 int rguard__commit_entry(struct rguard_apply *ap, uint64_t index, uint64_t term);
 /* Has the engine commit last_applied as its applied position, if the one that it has stored is
  * before the newest snapshot; the next start would replace such a state. That happens after a load,

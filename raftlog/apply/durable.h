@@ -27,8 +27,9 @@ int rguard__refuse_content(const struct rguard_apply *ap, char *errmsg, size_t c
 /* Makes the engine's present state this directory's, as of the entry @index of @term. */
 int rguard__durable_adopt(struct rguard_apply *ap, uint64_t index, uint64_t term);
 /* Has the engine commit last_applied as its applied position, unless it has. Call it before a
- * snapshot is taken, so that a position in the snapshot is that of the snapshot itself. */
-void rguard__durable_before_snapshot(struct rguard_apply *ap);
+ * snapshot is taken, so that a position in the snapshot is that of the snapshot itself. Returns what
+ * rguard__commit() does. */
+int rguard__durable_before_snapshot(struct rguard_apply *ap);
 /* Notes on disk that the state may bear another directory's position at @index and @term. Call it
  * before the snapshot with these is loaded. An error is logged and returned. */
 int rguard__durable_expect(struct rguard_apply *ap, uint64_t index, uint64_t term);

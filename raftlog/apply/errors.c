@@ -34,6 +34,11 @@ bool rguard__is_shortage(int error)
            error == RGUARD_ENOTNOW;
 }
 
+bool rguard__waits_for(const struct rguard_apply *ap, int error)
+{
+    return rguard__is_shortage(error) && rguard__does(ap->node, RGUARD_WAITS_IN_SHORTAGE);
+}
+
 bool rguard__is_damage_report(const struct rguard_apply *ap, int rv)
 {
     return rv == RGUARD_ECORRUPT && rguard__does(ap->node, RGUARD_TAKES_DAMAGE_REPORTS) &&

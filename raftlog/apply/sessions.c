@@ -20,7 +20,8 @@
  *     section   table, and in a snapshot between an entry and its rejection also {obeyed u64}
  *
  * Invariant: the table follows from the log alone, and changes only after the engine has applied an
- * entry, and any window has closed without a violation. So a rewind has nothing to undo here.
+ * entry, and any window has closed without a violation. So a rewind has nothing to undo here. Only a
+ * shortage of put_seat() or commit() has.
  *
  * @source Ongaro 2014, section 6.3 */
 #include "guard/support/testing.h"
@@ -135,6 +136,16 @@ static void occupy(uint8_t *session, uint64_t id, uint64_t number, uint64_t inde
     rguard__put64(session + ID, id);
     rguard__put64(session + NUMBER, number);
     rguard__put64(session + INDEX, index);
+}
+
+/* Keeps a copy of the session in @slot, which the present entry is about to change. */
+static void keep_for_undo(struct rguard_apply *ap, size_t slot)
+{
+    if (ap->engine.commit != NULL) {
+        ap->sessions.before.slot = slot;
+        memcpy(ap->sessions.before.session, session_at(&ap->sessions.table, slot),
+               RGUARD_SEAT_BYTES);
+    }
 }
 
 /* Appends so many zeroed @bytes to the table, and returns them. */
@@ -255,6 +266,7 @@ static void register_client(struct rguard_apply *ap, uint64_t random)
         (void)grow(ap, RGUARD_SEAT_BYTES);
     } else {
         i = least_recently_used(ap);
+        keep_for_undo(ap, i);
     }
     ap->sessions.registered = ID_BIT + random * RGUARD_MAX_CLIENTS % ID_BIT + i;
     occupy(session_at(&ap->sessions.table, i), ap->sessions.registered, 0, ap->command.index);
@@ -283,6 +295,7 @@ static void answer_again(struct rguard_apply *ap, uint8_t *session, uint64_t num
 /* Makes ap->command, with the request id @t, the last write of @session. */
 static void move_on(struct rguard_apply *ap, uint8_t *session, const struct rguard_request_id *t)
 {
+    keep_for_undo(ap, slot_of(t->client));
     ap->sessions.last = *t;
     ap->sessions.number_before = rguard__get64(session + NUMBER);
     occupy(session, t->client, t->number, ap->command.index);
@@ -325,13 +338,16 @@ static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
     return session;
 }
 
-void rguard__sessions_applied(struct rguard_apply *ap)
+int rguard__sessions_applied(struct rguard_apply *ap)
 {
     struct rguard_request_id t;
+    ap->sessions.before.len = ap->sessions.table.len;
+    ap->sessions.before.version = rguard__version_in_use(ap);
+    ap->sessions.before.slot = SIZE_MAX;
     uint8_t *session = advance(ap, &t);
     RGUARD_TEST_ASSERT(!ap->applying);
     if (session == NULL) {
-        return;
+        return 0;
     }
     if (t.answer_bytes > 0 && ap->result != NULL) {
         rguard__put32(session + KIND, KIND_BYTES);
@@ -350,13 +366,29 @@ void rguard__sessions_applied(struct rguard_apply *ap)
     if (rguard__is_damage_report(ap, rv)) {
         rguard__damage_end(ap);
     }
-    if (rv != 0) {
+    if (rv != 0 && !rguard__waits_for(ap, rv)) {
         rguard__say(ap->node, RGUARD_LOG_ERROR, "put_seat() has failed: %s", rguard_strerror(rv));
         rguard__node_end(ap->node, RGUARD_END_ANSWER_NOT_STORED);
     }
     if (RGUARD_FP_IF("raftlog/seat", "a bit flips in the number of a client's last write")) {
         session[NUMBER] ^= 1;
     }
+    return rv;
+}
+
+void rguard__sessions_undo(struct rguard_apply *ap)
+{
+    struct rguard_sessions *c = &ap->sessions;
+    c->table.len = c->before.len;
+    if (c->table.len > 0) {
+        rguard__put64((uint8_t *)c->table.base + VERSION_AT, c->before.version);
+    }
+    if (c->before.slot != SIZE_MAX) {
+        memcpy(session_at(&c->table, c->before.slot), c->before.session, RGUARD_SEAT_BYTES);
+    }
+    c->last = (struct rguard_request_id){.client = 0};
+    free(c->oldest); /* It lacks a session that the entry has evicted. */
+    c->oldest = NULL;
 }
 
 /* If the engine holds the answer to a later write of this client, the session stays without one.

@@ -32,6 +32,7 @@ enum rguard_end {
     /* The engine has failed, and no rollback within the process is possible or allowed. */
     RGUARD_END_FATAL_FAULT, /* This end is carried out by guard/violation/fatal.c. */
     RGUARD_END_APPLY_ERROR,
+    RGUARD_END_SHORTAGE,
     RGUARD_END_EXTENT_UNKNOWN,
     RGUARD_END_POLICY_RESTART,
     RGUARD_END_POLICY_ABORT,

@@ -23,6 +23,7 @@ enum {
     HAD_RESULT = 64,
     HAS_LED = 128,
     IS_LASTING = 256,
+    IS_FOR_OPERATOR = 512,
 };
 
 void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
@@ -47,7 +48,8 @@ void rguard__entry_report_send(struct rguard_peers *ps, uint64_t peer,
                       (report->wants_state ? WANTS_STATE : 0) | (report->is_tied ? IS_TIED : 0) |
                       (report->cannot_rebuild ? CANNOT_REBUILD : 0) |
                       (report->had_result ? HAD_RESULT : 0) | (report->has_led ? HAS_LED : 0) |
-                      (report->is_lasting ? IS_LASTING : 0)));
+                      (report->is_lasting ? IS_LASTING : 0) |
+                      (report->is_for_operator ? IS_FOR_OPERATOR : 0)));
     rguard__tell(ps->node, peer, RGUARD_FRAME_OUTCOME, body, sizeof body);
 }
 
@@ -69,6 +71,7 @@ bool rguard__entry_report_decode(const uint8_t *body, size_t len, struct rguard_
                                         .cannot_rebuild = (flags & CANNOT_REBUILD) != 0,
                                         .had_result = (flags & HAD_RESULT) != 0,
                                         .has_led = (flags & HAS_LED) != 0,
+                                        .is_for_operator = (flags & IS_FOR_OPERATOR) != 0,
                                         .asks = (flags & ASKS) != 0,
                                         .wants_state = (flags & WANTS_STATE) != 0};
     return true;

@@ -54,6 +54,8 @@ struct rguard_entry_report
     bool asks;
     /* True if the receiver is to send a snapshot at @index or later. */
     bool wants_state;
+    /* True if an operator wants the entry rejected, so that a receiver is to stop waiting for a shortage. */
+    bool is_for_operator;
 };
 
 /* The count compares the members' reports with the digest of a result that is not confirmed. */

@@ -42,7 +42,8 @@ void rguard__catch_up_passed(rguard_replica *rep)
 {
     struct rguard_node *node = &rep->node;
     while (node->engine_waits_at != 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
-           rguard__may(node, RGUARD_MAY_FINISH | RGUARD_MAY_CHANGE)) {
+           rguard__may(node, RGUARD_MAY_FINISH | RGUARD_MAY_CHANGE) &&
+           !rguard__shortage_pauses(rep)) {
         const uint64_t index = node->engine_waits_at;
         const struct raft_entry *e =
             index <= rguard__applied(rep->raft) ? rguard__log_entry(rep->raft, index) : NULL;

@@ -43,9 +43,10 @@ void rguard__fsm_init(rguard_replica *rep)
                                  .snapshot_finalize = fsm_snapshot_finalize};
     rep->apply.digests.present = rguard__engine_digest(&rep->apply);
     rguard__poison_resume(rep);
+    rguard__shortage_resume(rep);
 }
 
-/* Returns true if no fault, warning, mitigation, rejection, durable state or planned snapshot bears on the entry @index.
+/* Returns true if no fault, shortage, warning, mitigation, rejection, durable state or planned snapshot bears on the entry @index.
  * Each rule in apply_if_due() and below needs its condition here. */
 static bool is_ordinary(const rguard_replica *rep, uint64_t index)
 {
@@ -59,8 +60,8 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
            (ap->poison.index == 0 || index < ap->poison.index) && index != w->failed_elsewhere &&
            index != w->twice.index && index != w->culprit.index && w->trial.peer == 0 &&
            index != w->padded_retry && rguard__ends_in(&ap->guard, RGUARD__TASK_ENTRY).count == 0 &&
-           rep->unconfirmed.planned == 0 && !rep->tolerance.incurable.has_spread &&
-           !rguard__tolerate_is_new_at(rep, index);
+           rep->shortage.index == 0 && rep->unconfirmed.planned == 0 &&
+           !rep->tolerance.incurable.has_spread && !rguard__tolerate_is_new_at(rep, index);
 }
 
 /* Applies the next committed command, or leaves it for later if the engine is blocked. */
@@ -141,7 +142,7 @@ static bool end_entry(rguard_replica *rep, uint64_t index, bool counts)
 }
 
 /* Applies @c until that succeeds; @rv and @v are those of rguard__apply_with_retries(). Returns false
- * if the replica is now blocked or POISONED. */
+ * if the replica is now blocked or POISONED, or waits in a shortage. */
 static bool apply_and_judge(rguard_replica *rep, const struct rguard_command *c, int rv,
                             const struct rguard_violation *v)
 {
@@ -233,6 +234,8 @@ bool rguard__apply_next(rguard_replica *rep, const struct rguard_command *c)
     } else if (r != NULL && !RGUARD_TEST_OFF("reject_wait")) {
         rguard__block(rep, RGUARD_BLOCK_REJECTING, c->index, c->index);
         return false;
+    } else if (rguard__shortage_holds(rep, c->index)) {
+        return false;
     } else {
         begin_entry(rep, c->index, false);
         return end_entry(rep, c->index, apply_and_judge(rep, c, 0, NULL));
@@ -265,6 +268,11 @@ void rguard__state_replaced(rguard_replica *rep, uint64_t next)
 static int serialise(rguard_replica *rep, struct raft_buffer *out)
 {
     const bool blocks = rguard__in_one_piece(&rep->apply);
+    const int refusal = rguard__durable_before_snapshot(&rep->apply);
+    if (refusal != 0) {
+        rep->saving = (struct rguard_saving){rguard__now(&rep->node), refusal};
+        return refusal;
+    }
     const uint64_t began_ms = rguard__now(&rep->node);
     if (blocks) {
         rguard__turn_begin(rep);
@@ -301,8 +309,7 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
         rguard__contain_damage(rep, &v);
         return RAFT_BUSY;
     }
-    rguard__durable_before_snapshot(&rep->apply);
-    int rv = serialise(rep, out);
+    const int rv = serialise(rep, out);
     if (rv != 0) {
         /* The next attempt may fail too, so it waits. */
         rguard__compaction_failed(&rep->storage);

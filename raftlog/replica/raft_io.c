@@ -162,6 +162,9 @@ int rguard__load_failed(rguard_replica *rep, int rv)
 {
     struct raft_io *io = &rep->libraft.io;
     rep->full.now = rv == -ENOSPC;
+    if (rguard__is_shortage(rv)) {
+        rguard__ends_by_error(&rep->apply.guard.ends); /* The next start then pauses. */
+    }
     snprintf(io->errmsg, sizeof io->errmsg, "%s", rguard_strerror(rv));
     return rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM ? RAFT_CORRUPT
            : rv == -ENOMEM                                 ? RAFT_NOMEM

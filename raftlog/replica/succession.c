@@ -50,7 +50,8 @@ void rguard__succession_process(rguard_replica *rep)
     f->applied = rguard__lacks_state(&rep->node) ? 0
                  : is_blocked                    ? rguard__applied(rep->raft)
                                                  : rguard__engine_index(&rep->node, rep->raft);
-    f->waits = is_blocked || !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
+    f->waits =
+        is_blocked || rguard__shortage_lasts(rep) || !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
     f->engine_ms = (uint32_t)rep->catch_up.cost.total_ms;
     f->priority = (int)rep->node.opt.priority;
     f->may_lead = is_fit(rep);

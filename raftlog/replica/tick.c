@@ -72,6 +72,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     if (rguard__has_started(&rep->node)) {
         tend_state(rep);
     }
+    rguard__shortage_tick(rep);
     rguard__retry_tick(rep);
     rguard__blocked_tick(rep);
     rguard__reads_tick(rep);

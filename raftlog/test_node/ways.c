@@ -222,6 +222,7 @@ int rguard__test_fail(const char *callback, const char *way)
         {"error", NULL, -ENOMEM},
         {"eio", NULL, -EIO},
         {"enospc", NULL, -ENOSPC},
+        {"notnow", NULL, RGUARD_ENOTNOW},
         {"null", read_null, 0},
         {"below", read_below_null, 0},
         {"wild", read_wildly, 0},

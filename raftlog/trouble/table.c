@@ -186,6 +186,11 @@ static const struct rguard_trouble rows[] = {
      "  {member} promote {id}\n  {member} replace LOST-ID {id}"},
     {"disk_full", LASTS, CRITICAL, "The member's disk is full.",
      FREE_SPACE " It then goes on by itself."},
+    {"shortage", LASTS, CRITICAL,
+     "The engine lacks space or descriptors, or is busy, so the member applies nothing.",
+     "Give the engine what it lacks; the member's log may say more. It then goes on by itself. If "
+     "one command needs more than any member can have, let the cluster apply it as nothing:\n"
+     "  {reject} --index {index} {address}"},
     {"disk_low", ASKED, WARNING, "The member's disk is nearly full.", FREE_SPACE},
     {"disk_stalled", LASTS, CRITICAL,
      "A write of the log has not returned for an election timeout.",

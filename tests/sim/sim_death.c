@@ -469,6 +469,7 @@ static const struct row
     {RGUARD_END_POLICY_ABORT, peer_has_loaded_wrongly, wrong_loads},
     {RGUARD_END_DATABASE_IN_DOUBT, has_crashed_outside_twice, own_faults},
     {RGUARD_END_ENGINE_STORAGE, engine_lacks_space, processes},
+    {RGUARD_END_SHORTAGE, engine_lacks_space, processes},
 };
 
 #define ROWS (sizeof rows / sizeof rows[0])

@@ -139,8 +139,10 @@
 /* "loaded-<hash>" identifies the state that the engine's last load has left on the disk
  * (raftlog/apply/durable.c). */
 #define RGUARD_MARKER_LOADED "loaded"
+/* "shortage-<number>" says which shortage has ended the last process (raftlog/replica/shortage.c). */
+#define RGUARD_MARKER_SHORTAGE "shortage"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 21u
+#define RGUARD_MARKERS 22u
 
 /* ---- temporary files ---- */
 

@@ -44,7 +44,8 @@
  * the caller. One from restore() refuses the snapshot, and leaves it on the disk. With
  * RGUARD_DEFAULTS_0_8 a member that finds no other state tries again, except after unsupported_format.
  * One from snapshot() puts the snapshot off. Any other becomes the callback's error: the code of a
- * std::system_error, -ENOMEM, or else -EINVAL. corrupt_file is an error even in apply() and a query. */
+ * std::system_error, -ENOMEM, or else -EINVAL. corrupt_file is an error even in apply() and a query,
+ * and not_now even in apply(). */
 #include <raftguard/error.hpp>
 
 #include <cstdint>
@@ -247,6 +248,8 @@ class engine_adapter
     } catch (const corrupt_file &e) {
         wrapper_detail::report("apply", e.what());
         return RGUARD_ECORRUPT;
+    } catch (const not_now &) {
+        return RGUARD_ENOTNOW;
     }
 
     /* ---- a small state ---- */
@@ -308,6 +311,8 @@ class engine_adapter
             return RGUARD_EUNSUPPORTED;
         } catch (const corrupt_file &) {
             return RGUARD_ECORRUPT;
+        } catch (const not_now &) {
+            return RGUARD_ENOTNOW;
         } catch (...) {
             return Otherwise;
         }

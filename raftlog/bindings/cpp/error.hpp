@@ -64,6 +64,15 @@ struct corrupt_file : std::system_error
     }
 };
 
+/* apply() throws this before it has changed anything, to get the same command again later. It stands for
+ * RGUARD_ENOTNOW, and needs RGUARD_DEFAULTS_0_9. */
+struct not_now : std::system_error
+{
+    not_now() : std::system_error(raftguard::code(RGUARD_ENOTNOW))
+    {
+    }
+};
+
 /* This namespace is no part of the interface. */
 namespace wrapper_detail {
 

@@ -81,22 +81,35 @@ class Store
 
     /* Makes a linearizable read by rguard_query(): calls @body with a Reader, on this thread. @body may
      * run again, and must then replace its first answer. If it crashes, all members refuse the bytes of
-     * @request for a while. */
+     * @request for a while. It waits while RocksDB takes no writes, if it would miss one. */
     template <typename Body>
     int query(rguard_service *service, std::string_view request, uint32_t timeout_ms,
               Body body) const
     {
         auto run = [&] { return read(std::ref(body)); };
-        return rguard_query(
-            service, request.data(), request.size(), timeout_ms,
-            [](void *user, const void *, size_t) {
-                return (*static_cast<decltype(run) *>(user))();
-            },
-            &run);
+        const auto call = [](void *user, const void *, size_t) {
+            return (*static_cast<decltype(run) *>(user))();
+        };
+        using namespace std::chrono;
+        const auto deadline = steady_clock::now() + milliseconds(timeout_ms);
+        for (;;) {
+            const int rv =
+                rguard_query(service, request.data(), request.size(), timeout_ms, call, &run);
+            if (rv != RGUARD_ENOTNOW) {
+                return rv;
+            }
+            std::this_thread::sleep_for(milliseconds(10));
+            const auto left = duration_cast<milliseconds>(deadline - steady_clock::now()).count();
+            if (timeout_ms != 0 && left <= 0) {
+                return -ETIMEDOUT;
+            }
+            timeout_ms = timeout_ms != 0 ? uint32_t(left) : 0;
+        }
     }
 
     /* Calls @body with a Reader of this member's state. Use it only where the library lets a program
-     * read: in check(), in metrics(), or in the callback of a query, which must return the result. */
+     * read: in check(), in metrics(), or in the callback of a query, which must return the result.
+     * That is RGUARD_ENOTNOW while RocksDB takes no writes, if @body would miss one. */
     template <typename Body>
     int read(Body body) const
     {

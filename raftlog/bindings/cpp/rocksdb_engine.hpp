@@ -4,6 +4,8 @@
  * Invariant: whichever callback meets corruption returns RGUARD_ECORRUPT, and the replica then rebuilds
  * the database.
  *
+ * Invariant: RGUARD_ENOTNOW is returned only if nothing of the entry is left.
+ *
  * Invariant: only a load removes data, and only from a folder that durable() has found to be ours. */
 #pragma once
 
@@ -12,6 +14,8 @@
 #include <raftguard/rocksdb_monitor.hpp>
 
 #include <rocksdb/snapshot.h>
+
+#include <shared_mutex>
 
 namespace raftguard::rocks {
 
@@ -25,11 +29,13 @@ struct Engine
 {
     /* All clients wait while the leader writes a batch, so a longer one would leave processors idle. */
     static constexpr size_t MOST_BATCHED = 48;
+    /* Opening takes about this much space, for a new manifest and a file of options. */
+    static constexpr uint64_t SPACE_TO_OPEN = 512 << 10;
 
     /* The first setup is the program's, and configure() makes the second from it. */
     Setup setup, completed;
     fs::path node_dir, folder;
-    bool founds_from_state = false;
+    bool founds_from_state = false, waits_in_shortage = false;
     Content content = Content::UNKNOWN;
     /* This is null unless a foreign database waits for the founding. */
     std::unique_ptr<Import> import;
@@ -41,6 +47,10 @@ struct Engine
     std::unique_ptr<Writer> database;
     std::unique_ptr<Transaction> transaction;
     std::atomic<Digest> digest_kind = Digest::EMPTY;
+    /* A start on a full disk opens the database for reading. Reads then share the mutex, which is taken to open
+     * it anew. */
+    std::atomic<bool> is_read_only = false;
+    mutable std::shared_mutex reopening;
 
     static Engine &of(void *user)
     {
@@ -63,7 +73,7 @@ struct Engine
         };
         callbacks.digest = [](void *user) -> uint64_t { return of(user).digest(); };
         callbacks.view_open = [](void *user, uint64_t, void **) {
-            return catching([&] { of(user).view->open(of(user).opened()); });
+            return catching([&] { of(user).view->open(of(user).writable()); });
         };
         callbacks.view_files = [](void *user, void *, const char *to) {
             return with_files([&] { of(user).view->save(to); });
@@ -111,6 +121,7 @@ struct Engine
         node_dir = options.dir;
         folder = node_dir / setup.folder;
         founds_from_state = options.founding == RGUARD_FOUNDING_FROM_STATE;
+        waits_in_shortage = options.defaults >= RGUARD_DEFAULTS_0_9;
         const std::string of_folder = objection_to_folder(options),
                           why = of_folder.empty() ? objection(setup) : of_folder;
         if (!why.empty()) {
@@ -147,6 +158,24 @@ struct Engine
         return *database;
     }
 
+    /* Returns the database once it can take an entry. */
+    Writer &writable()
+    {
+        if (is_read_only) {
+            const std::unique_lock held(reopening, std::try_to_lock);
+            check(held && has_space(folder, SPACE_TO_OPEN) ? 0 : RGUARD_ENOTNOW);
+            check(after_undoing(catching([&] { check(open() ? 0 : RGUARD_ECORRUPT); })));
+        }
+        opened().write_if_held();
+        return *database;
+    }
+
+    /* Returns the @error of a call that has left nothing of its entry. */
+    int after_undoing(int error) const
+    {
+        return waits_in_shortage && is_shortage(error) ? RGUARD_ENOTNOW : error;
+    }
+
     uint64_t digest() const
     {
         if (transaction) {
@@ -160,9 +189,11 @@ struct Engine
         if (!transaction) {
             return RGUARD_ESTATE;
         }
+        const int refusal = with_files([&] { writable(); });
         transaction->result.clear();
         result = &transaction->result;
         const int rv = catching([&] {
+            check(refusal);
             completed.apply(*transaction, command);
             check(transaction->error);
         });
@@ -173,7 +204,7 @@ struct Engine
         transaction->clear();
         /* A read may have failed to write earlier entries. That is no fault of this one, so commit()
          * reports it. */
-        return rv != RGUARD_ECORRUPT && database->has_failed() ? 0 : rv;
+        return rv != RGUARD_ECORRUPT && database->has_failed() ? 0 : after_undoing(rv);
     }
 
     /* This also reports a failure of RocksDB's own threads, such as a compaction that has met corruption. */
@@ -183,18 +214,22 @@ struct Engine
         if (import) {
             return take_over(mark);
         }
-        Writer &writer = opened();
+        /* Only a position without an entry can find the database unprepared. */
+        Writer &writer = is_read_only ? writable() : opened();
         const bool wants_compaction = transaction->wants_compaction;
         transaction->commit(mark);
         publish_digest_kind();
         if (wants_compaction) {
             compactor->compact_all(); /* Without a thread, it follows the next flush. */
         }
-        if (view->background_error != 0) {
-            writer.write();
-        } else if (!view->awaits_flush() && writer.is_flush_due()) {
-            writer.begin_flush().PermitUncheckedError(); /* The next write sees any error. */
-        }
+        const int rv = catching([&] {
+            if (view->background_error != 0) {
+                writer.write();
+            } else if (!view->awaits_flush() && writer.is_flush_due()) {
+                writer.begin_flush().PermitUncheckedError(); /* The next write sees any error. */
+            }
+        });
+        check(rv != RGUARD_ENOTNOW ? rv : 0); /* The batch holds the entry. */
     }
 
     void publish_digest_kind()
@@ -209,6 +244,10 @@ struct Engine
     template <typename Body>
     int read(Body &body) const
     {
+        std::shared_lock held(reopening, std::defer_lock);
+        if (is_read_only) {
+            held.lock();
+        }
         return catching([&] {
             /* RocksDB would go on serving a memtable that its flush has found corrupt. */
             check(view->background_error == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0);
@@ -242,29 +281,52 @@ struct Engine
     }
 
     /* Returns false if the database is corrupt. */
-    bool open()
+    bool open(Database::Access access = Database::Access::WRITE)
     {
-        view->background_error = 0;
-        if (!opens(folder, [&] { database = std::make_unique<Writer>(completed, folder); })) {
+        std::unique_ptr<Writer> made;
+        view->background_error = view->shortage.of_flush = 0;
+        if (!opens(folder, [&] {
+                made = std::make_unique<Writer>(completed, folder, access, view->shortage);
+            })) {
             return false;
         }
+        transaction.reset();
+        database = std::move(made);
         /* A crash in the program's code must fall on the guilty entry, before that is acknowledged. */
         database->most_batched = has_code_in_writes(setup) ? 1 : MOST_BATCHED;
         transaction.reset(new Transaction(*database));
-        compactor->start(*database);
         publish_digest_kind();
+        is_read_only = access == Database::Access::READ;
+        if (!is_read_only) {
+            view->shortage.is_awaited = waits_in_shortage;
+            compactor->start(*database);
+        }
         return true;
+    }
+
+    /* Works as open(). If a shortage is in the way, the member can still store and vote. */
+    bool open_at_start()
+    {
+        bool is_sound = false;
+        const int rv = catching([&] { is_sound = open(); });
+        if (after_undoing(rv) == RGUARD_ENOTNOW && fs::exists(folder / "CURRENT")) {
+            return open(Database::Access::READ);
+        }
+        check(rv);
+        return is_sound;
     }
 
     void close()
     {
         if (database) {
             catching([&] { database->write(); }); /* The Raft log has what a failure loses. */
+            database->before_close();
         }
         view->await_deletions();
         compactor->stop();
         transaction.reset();
         database.reset();
+        is_read_only = false;
         import.reset();
     }
 
@@ -281,7 +343,7 @@ struct Engine
         }
         lock.reset();
         claim(folder);
-        if (content == Content::OURS && open()) {
+        if (content == Content::OURS && open_at_start()) {
             return database->record.mark;
         }
         /* The database is corrupt. Its position lets the replica refuse that of another directory, and no
@@ -317,6 +379,7 @@ struct Engine
         const std::unique_ptr<Import> taken = std::move(import);
         taken->flush_log();
         check(open() ? 0 : RGUARD_ECORRUPT);
+        view->shortage.is_awaited = false; /* Nobody would repeat the flush that this waits for. */
         transaction->next.digest = taken->digest;
         transaction->commit(mark);
         database->write();
@@ -324,6 +387,7 @@ struct Engine
         at_once.allow_write_stall = true;
         check(database->db->Flush(at_once, database->present()));
         claim(folder);
+        view->shortage.is_awaited = waits_in_shortage;
         content = Content::OURS;
         publish_digest_kind();
     }

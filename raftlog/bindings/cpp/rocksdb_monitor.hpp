@@ -63,11 +63,7 @@ class Metrics : public rocksdb::EventListener
             database.db->GetIntProperty(name, &value);
             return value;
         };
-        const auto sum = [&](const std::string &name) {
-            uint64_t value = 0;
-            database.db->GetAggregatedIntProperty(name, &value);
-            return value;
-        };
+        const auto sum = [&](const std::string &name) { return database.sum_of(name); };
         const bool is_stalled =
             of_all(Names::kIsWriteStopped) != 0 || of_all(Names::kActualDelayedWriteRate) != 0;
         return sample("gauge", "size_bytes", "The database's tables and blob files.",

@@ -195,7 +195,7 @@ class Transaction final : public Reader
         if (own.has_erased(key, own.ranges.size())) {
             return {};
         }
-        database.before_read(&key);
+        before_read(&key);
         return Reader::get(key, family);
     }
 
@@ -226,7 +226,7 @@ class Transaction final : public Reader
                 goes_on && (is_replaced || own.has_erased(key, n_ranges) || visit(key, value));
             return goes_on;
         };
-        database.before_read(nullptr);
+        before_read(nullptr);
         Reader::scan(range, merge, family);
         while (goes_on && ahead != written.end()) {
             visit_written();
@@ -295,6 +295,13 @@ class Transaction final : public Reader
                                decltype(Changes::keys)(order_of(i), &memory),
                                {}});
         }
+    }
+
+    void before_read(const std::string_view *key)
+    {
+        const int rv = detail::catching([&] { database.before_read(key); });
+        error = rv != 0 ? rv : error;
+        detail::check(rv);
     }
 
     std::string_view keep(std::string_view bytes)

@@ -64,7 +64,7 @@ bool rguard__is_stuck(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
     return b->why == RGUARD_BLOCK_FAILED || b->why == RGUARD_BLOCK_DIVERGED ||
-           rguard__doubts_result(rep) ||
+           rguard__doubts_result(rep) || rguard__shortage_lasts(rep) ||
            (b->why != RGUARD_BLOCK_NONE &&
             rguard__now(&rep->node) - b->since_ms > rep->node.opt.election_ms);
 }

@@ -93,7 +93,7 @@ struct rguard_blocked
 void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, uint64_t next);
 /* Ends the wait. The engine catches up afterwards, from the loop. */
 void rguard__unblock(rguard_replica *rep);
-/* Returns true if the replica is blocked, and that is not about to end, so that clients get an
+/* Returns true if the replica is blocked or in a shortage, and that is not about to end, so that clients get an
  * error instead of waiting. */
 bool rguard__is_stuck(const rguard_replica *rep);
 /* Returns true if the replica asks for a member's state in place of its tolerated result. */

@@ -238,6 +238,7 @@ static void report_to_all(rguard_replica *rep)
         return;
     }
     report.asks = true;
+    report.is_for_operator = rep->shortage.is_given_up && rguard__leads(rep->raft);
     for (unsigned i = 0; i < members->n; i++) {
         report.wants_state = members->servers[i].id == source;
         if (members->servers[i].id != rep->node.opt.id) {
@@ -301,6 +302,9 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
         (is_loading && !rguard__is_given_up(rep, report.index))) {
         return;
+    }
+    if (report.is_for_operator) {
+        rguard__shortage_give_up(rep, report.index);
     }
     if (report.asks) {
         answer(rep, peer, report.index);

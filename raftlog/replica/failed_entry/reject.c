@@ -68,6 +68,7 @@ int rguard_reject(rguard_replica *rep, uint64_t index, bool force, char *errmsg,
         return rguard__fail(errmsg, errmsg_cap, 0,
                             "the log has the rejection of entry %" PRIu64 " already", index);
     }
+    rguard__shortage_give_up(rep, index);
     if (rep->blocked.why == RGUARD_BLOCK_NONE || rep->blocked.index != index) {
         return rguard__fail(
             errmsg, errmsg_cap, -ENOENT, "entry %" PRIu64 " does not block the leader, %s %" PRIu64,

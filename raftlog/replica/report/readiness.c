@@ -67,6 +67,9 @@ const char *rguard_replica_not_ready(rguard_replica *rep)
     if (rep->node.state.recovery != RGUARD_LADDER_SERVING) {
         return rguard_ladder_state_name(rep->node.state.recovery);
     }
+    if (rguard__shortage_lasts(rep)) {
+        return "shortage";
+    }
     if (rguard__awaits_state(rep)) {
         return rguard__no_state_word(rep);
     }

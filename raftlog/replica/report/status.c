@@ -118,6 +118,9 @@ static void of_engine(const rguard_replica *rep, const struct rguard_report *r,
                 r->mismatch_index, r->serves_mismatch ? "serves" : "does not serve");
     } else if (rguard__engine_is_too_old(rep)) {
         TROUBLE("old_engine", "its engine does not know the format of the snapshot that it needs");
+    } else if (rguard__waits_for(&rep->apply, refusal)) {
+        TROUBLE("shortage", "it has no state, because the load of its snapshot has to wait: %s",
+                rguard_strerror(refusal));
     } else if (refusal != 0) {
         TROUBLE("load_fails", "it has no state, because its engine %s intact snapshots%s%s",
                 refusal == RGUARD_EVIOLATION ? "crashes on" : "refuses",
@@ -256,6 +259,16 @@ static void of_disk(const struct rguard_report *r, struct rguard_status_reply *o
     }
     if (r->log_damage.extents > 0 && !r->repairing) {
         TROUBLE("log_damaged", "its log is damaged in %zu places", r->log_damage.extents);
+    }
+}
+
+static void of_shortage(const rguard_replica *rep, struct rguard_status_reply *out)
+{
+    const struct rguard_shortage *s = &rep->shortage;
+    if (rguard__shortage_lasts(rep)) {
+        LINE("failing %" PRIu64, s->index);
+        TROUBLE("shortage", "its engine waits before entry %" PRIu64 ": %s, from %s", s->index,
+                rguard_strerror(s->error), rguard__callback_name(s->callback));
     }
 }
 
@@ -457,6 +470,7 @@ void rguard__describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_rejections(rep, out);
     of_deadly_queries(rep, out);
     of_disk(&r, out);
+    of_shortage(rep, out);
     of_memory(&rep->node, out);
     of_standing(&r, out);
     of_readiness(rep, &r, out);

@@ -193,6 +193,9 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
                 l->index, has_mismatched ? "its digest differs" : rguard_strerror(error),
                 rguard__load_culprit(rep, error),
                 is_damaged && is_received ? "; the sender is asked for another" : "");
+    if (!is_received) {
+        rguard__load_note_shortage(rep, error);
+    }
     if (is_received && rguard__is_unsupported(rep, error)) {
         rguard__note_unsupported(rep);
     }

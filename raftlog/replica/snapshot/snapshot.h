@@ -143,6 +143,9 @@ const char *rguard__load_culprit(const rguard_replica *rep, int error);
 bool rguard__is_unsupported(const rguard_replica *rep, int error);
 /* Tells whether a replica whose search for a state has ended with @error waits for its engine to recover. */
 bool rguard__outlasts_load(const rguard_replica *rep, int error);
+/* Notes @error as the reason why the own snapshots do not load, if it is a shortage. The library may have met
+ * that itself, as when it unpacks files. */
+void rguard__load_note_shortage(rguard_replica *rep, int error);
 /* Gives the own snapshot at @index its verdict, after its load has ended with @error. */
 void rguard__load_judge(rguard_replica *rep, uint64_t index, int error);
 /* Tells whether the older snapshots on a short disk must go before a load, and not only when it has matched. */

@@ -33,6 +33,12 @@ pub const EOLDMEMBER: i32 = RGUARD_EOLDMEMBER;
 /// This code of [`Error::Failed`] says that the node is shutting down. Ask another member.
 pub const EDRAINING: i32 = RGUARD_EDRAINING;
 
+/// Returns the error by which a [`crate::Store`] says that it is busy, and has changed nothing of the
+/// command. It gets the same command again later.
+pub fn not_now() -> io::Error {
+    io_error(RGUARD_ENOTNOW)
+}
+
 pub fn failed(error: io::Error) -> Error {
     let code = code_of(&error);
     let why = error.raw_os_error().map_or_else(|| error.to_string(), |_| describe(code));

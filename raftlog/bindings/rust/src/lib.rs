@@ -24,7 +24,7 @@ mod store;
 mod sys;
 
 pub use engine::Engine;
-pub use error::{Error, EDRAINING, EOLDMEMBER};
+pub use error::{not_now, Error, EDRAINING, EOLDMEMBER};
 pub use listener::Listener;
 pub use program::{flag, Program};
 pub use service::{Options, Service};

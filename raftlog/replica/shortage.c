@@ -1,0 +1,204 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* This file has an engine wait for the end of a shortage. shortage.h has the rules.
+ *
+ * A process that ends for a shortage tells the next one by a marker, since an empty file fits on a full disk.
+ *
+ * Tests: tests/integration/test_shortages.py. */
+#include "guard/support/testing.h"
+#include "guard/violation/restart.h"
+#include "raftlog/replica/replica.h"
+#include "wal/disk/data_dir.h"
+
+#include <inttypes.h>
+#include <sys/param.h>
+
+/* A try that ends the process waits for at most this many ms, which is longer than any pause of a start. */
+#define LONGEST_PAUSE_MS 12000u
+/* An end belongs to the row if it comes within this many ms of the last wait. The log repeats itself as often. */
+#define ROW_MS 60000u
+/* Proposers wait for this many election timeouts, and are then told that the outcome is unknown. */
+#define PROPOSER_TIMEOUTS 5u
+/* A leader tries at most once in this many election timeouts to hand over. */
+#define HANDOVER_TIMEOUTS 3u
+
+/* The marker's number has these fields, each up to the next. The errno of RGUARD_ENOTNOW is 0. */
+enum { ENDS_BIT = 0, CALLBACK_BIT = 4, ERRNO_BIT = 9, INDEX_BIT = 16 };
+#define MOST_ENDS ((1u << CALLBACK_BIT) - 1)
+_Static_assert(RGUARD__CALLBACKS <= 1 << (ERRNO_BIT - CALLBACK_BIT), "a callback fits its field");
+
+static bool is_undone(rguard_replica *rep);
+__attribute__((noreturn)) static void end_process(rguard_replica *rep, uint64_t term);
+static void make_way(rguard_replica *rep);
+
+static unsigned field(uint64_t number, unsigned first_bit, unsigned next_bit)
+{
+    return (unsigned)(number >> first_bit) & ((1u << (next_bit - first_bit)) - 1);
+}
+
+void rguard__shortage_resume(rguard_replica *rep)
+{
+    const uint64_t number = rguard__marker(&rep->node, RGUARD_MARKER_SHORTAGE);
+    const int error = -(int)field(number, ERRNO_BIT, INDEX_BIT);
+    const unsigned ends = field(number, ENDS_BIT, CALLBACK_BIT);
+    const unsigned callback = field(number, CALLBACK_BIT, ERRNO_BIT);
+    if (ends == 0 || callback >= RGUARD__CALLBACKS) {
+        return;
+    }
+    const uint64_t now = rguard__now(&rep->node);
+    struct rguard_shortage *s = &rep->shortage;
+    *s = (struct rguard_shortage){.index = number >> INDEX_BIT,
+                                  .since_ms = now,
+                                  .error = error != 0 ? error : RGUARD_ENOTNOW,
+                                  .callback = (enum rguard__callback)callback,
+                                  .ends = ends};
+    rguard__timeout_start(&s->row, now, ROW_MS);
+    rguard__timeout_start(&s->pause, now,
+                          MIN((uint64_t)rep->node.opt.election_ms << (ends - 1), LONGEST_PAUSE_MS));
+    /* A start by an operator tries the entry at once. */
+    rguard__marker_drop(&rep->node, RGUARD_MARKER_SHORTAGE);
+}
+
+void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c, int error)
+{
+    struct rguard_shortage *s = &rep->shortage;
+    const uint64_t now = rguard__now(&rep->node);
+    if (s->index != c->index) {
+        s->index = c->index;
+        s->since_ms = now;
+        s->backoff_ms = 0;
+    }
+    s->error = error;
+    s->callback = rep->apply.failed_in;
+    s->is_given_up = false;
+    if (!rguard__timeout_runs(&s->said, now)) {
+        rguard__timeout_start(&s->said, now, ROW_MS);
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "entry %" PRIu64 " has to wait: %s, from %s",
+                    s->index, rguard_strerror(error), rguard__callback_name(s->callback));
+    }
+    rguard__abandon(&rep->apply, NULL);
+    if (!is_undone(rep)) {
+        end_process(rep, c->term);
+    }
+    rguard__timeout_back_off(&s->pause, &s->backoff_ms, now, 1, rep->node.opt.election_ms);
+    rep->node.engine_waits_at = c->index;
+}
+
+/* Tells whether the state is that before the entry again. */
+static bool is_undone(rguard_replica *rep)
+{
+    const struct rguard_shortage *s = &rep->shortage;
+    const struct rguard_engine *e = &rep->apply.engine;
+    const bool has_promised = s->error == RGUARD_ENOTNOW;
+    if (!has_promised && e->rollback == NULL) {
+        return false;
+    }
+    /* The window that could undo the writes to arenas has closed when apply() returned. */
+    if (s->callback != RGUARD__CALLBACK_APPLY && e->n_arenas > 0) {
+        return false;
+    }
+    /* The try was to confirm the rollback after a fault. */
+    if (rep->node.state.recovery == RGUARD_LADDER_ROLLED_BACK) {
+        return false;
+    }
+    /* A commit may fail after it has kept the entry, and only a digest shows that. */
+    if (e->digest == NULL) {
+        return has_promised || s->callback != RGUARD__CALLBACK_COMMIT;
+    }
+    return rguard__engine_digest(&rep->apply) == rep->apply.digests.present ||
+           RGUARD_TEST_OFF("shortage_digest");
+}
+
+/* A database stays, as after a kill: its applied position says whether it has the entry. */
+static void end_process(rguard_replica *rep, uint64_t term)
+{
+    const struct rguard_shortage *s = &rep->shortage;
+    const unsigned before = rguard__timeout_runs(&s->row, rguard__now(&rep->node)) ? s->ends : 0;
+    const uint64_t number = s->index << INDEX_BIT |
+                            (uint64_t)(s->error != RGUARD_ENOTNOW ? -s->error : 0) << ERRNO_BIT |
+                            (uint64_t)s->callback << CALLBACK_BIT | MIN(before + 1, MOST_ENDS);
+    /* Otherwise an operator's rejection would need force. */
+    (void)rguard__never_applied_store(&rep->apply, term, s->index);
+    /* The next process votes during this pause, which it could not during that of a start. */
+    if (rguard__marker_make(&rep->node, RGUARD_MARKER_SHORTAGE, number) == 0) {
+        rguard__history_end_row();
+    }
+    rguard__node_end(&rep->node, RGUARD_END_SHORTAGE);
+}
+
+/* ---- the wait -------------------------------------------------------------------------------- */
+
+/* A database may have kept the entry after all, and the pause is then that of the next one. */
+bool rguard__shortage_holds(rguard_replica *rep, uint64_t index)
+{
+    struct rguard_shortage *s = &rep->shortage;
+    if (s->index == 0 || index < s->index ||
+        !rguard__timeout_runs(&s->pause, rguard__now(&rep->node))) {
+        return false;
+    }
+    s->index = rep->node.engine_waits_at = index;
+    return true;
+}
+
+static bool waits(const rguard_replica *rep)
+{
+    return rep->shortage.index != 0 && rep->shortage.index == rep->node.engine_waits_at &&
+           rep->blocked.why == RGUARD_BLOCK_NONE && rguard__may(&rep->node, RGUARD_MAY_CHANGE);
+}
+
+/* An entry that is being rejected needs no further try. */
+bool rguard__shortage_pauses(const rguard_replica *rep)
+{
+    return waits(rep) && rguard__timeout_runs(&rep->shortage.pause, rguard__now(&rep->node)) &&
+           rguard__rejection_of(&rep->node.rejections, rep->shortage.index) == NULL;
+}
+
+bool rguard__shortage_lasts(const rguard_replica *rep)
+{
+    return waits(rep) &&
+           rguard__now(&rep->node) - rep->shortage.since_ms > rep->node.opt.election_ms;
+}
+
+void rguard__shortage_give_up(rguard_replica *rep, uint64_t index)
+{
+    if (waits(rep) && index == rep->shortage.index) {
+        rep->shortage.is_given_up = true;
+        rguard__block(rep, RGUARD_BLOCK_FAILED, index, index);
+    }
+}
+
+void rguard__shortage_tick(rguard_replica *rep)
+{
+    struct rguard_shortage *s = &rep->shortage;
+    const uint64_t now = rguard__now(&rep->node);
+    if (s->index == 0) {
+        return;
+    }
+    if (rguard__engine_index(&rep->node, rep->raft) >= s->index &&
+        !rguard__timeout_runs(&s->pause, now)) {
+        s->index = 0;
+        s->is_given_up = false;
+    }
+    if (!rguard__shortage_lasts(rep)) {
+        return;
+    }
+    rguard__timeout_start(&s->row, now, ROW_MS);
+    if (now - s->since_ms > (uint64_t)PROPOSER_TIMEOUTS * rep->node.opt.election_ms) {
+        rguard__proposers_fail(rep, RGUARD_ELOST);
+    }
+    make_way(rep);
+}
+
+/* A member that has not applied the entry may have the same shortage, and would only hand the lead back. */
+static void make_way(rguard_replica *rep)
+{
+    struct rguard_shortage *s = &rep->shortage;
+    const uint64_t now = rguard__now(&rep->node), successor = rguard__ready_successor(&rep->peers);
+    if (successor == 0 || rguard__fitness_of(&rep->peers, successor)->applied < s->index) {
+        return;
+    }
+    if (!rguard__timeout_runs(&s->handover, now) &&
+        rguard__transfer_lead(rep, RGUARD_HANDOVER_BLOCKED, successor)) {
+        rguard__timeout_start(&s->handover, now,
+                              (uint64_t)HANDOVER_TIMEOUTS * rep->node.opt.election_ms);
+    }
+}

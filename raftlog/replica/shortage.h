@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* An engine that meets a shortage in an entry (apply/errors.c) waits before that entry, and tries it again.
+ * libraft passes the entries without it meanwhile (catch_up.c), so the replica stores and votes.
+ *
+ *     the half entry is undone                    the next try comes after
+ *     by the engine, or by its rollback()         a pause that doubles up to an election timeout
+ *     by the end of the process, in other cases   a pause that doubles with each such end, up to 12 s
+ *
+ * A wait *lasts* after an election timeout. It is then a trouble, requests get RGUARD_EBLOCKED, and a leader
+ * hands over to a member that has applied the entry.
+ *
+ * Invariant: a shortage is not counted as a failure of the entry, and no peer is told of one. So only an
+ * operator has that entry rejected. */
+#ifndef RGUARD_RAFTLOG_REPLICA_SHORTAGE_H
+#define RGUARD_RAFTLOG_REPLICA_SHORTAGE_H
+
+#include "raftlog/apply/apply.h"
+
+struct rguard_shortage
+{
+    /* This entry has met the @error in the @callback, at first at this time (ms). It is 0 once it is passed. */
+    uint64_t index, since_ms;
+    int error;
+    enum rguard__callback callback;
+    /* The entry is not tried while this runs. It was last started for @backoff_ms. */
+    struct rguard_timeout pause;
+    uint64_t backoff_ms;
+    /* So many processes in a row have ended for a shortage. The row is over when @row has run out. */
+    unsigned ends;
+    struct rguard_timeout row;
+    /* While these run, no further shortage is logged, and no further handover is begun. */
+    struct rguard_timeout said, handover;
+    /* True if the entry has been given up for an operator, since its last try. */
+    bool is_given_up;
+};
+
+/* Takes over the shortage for which the last process has ended. Call it before libraft starts. */
+void rguard__shortage_resume(rguard_replica *rep);
+/* Has the engine wait before the entry @c, for which rguard__apply() has just returned the shortage @error.
+ * It ends the process if nothing else undoes that try. */
+void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c, int error);
+/* Returns true if the entry @index must not be tried yet. The engine then waits before it. */
+bool rguard__shortage_holds(rguard_replica *rep, uint64_t index);
+/* Returns true if the engine waits for its next try. */
+bool rguard__shortage_pauses(const rguard_replica *rep);
+/* Returns true if the engine has waited at one entry for over an election timeout. */
+bool rguard__shortage_lasts(const rguard_replica *rep);
+/* Blocks the replica if it waits at the entry @index, which an operator wants to have rejected. The block ends
+ * as any other: by the rejection, or for the next try. */
+void rguard__shortage_give_up(rguard_replica *rep, uint64_t index);
+/* Acts on a wait that lasts, or that is over. Call it at every tick. */
+void rguard__shortage_tick(rguard_replica *rep);
+
+#endif
