@@ -195,21 +195,30 @@ class Alone(ClusterTest):
         self.assertEqual(run("cc -shared -fPIC -x c - -o held.so", HELD_SYNCS), (0, ""))
         return Ledger(self).start(LD_PRELOAD="./held.so", ASAN_OPTIONS="verify_asan_link_order=0", **env)
 
-    def test_a_full_disk_is_not_blamed_on_the_command_that_reads(self) -> None:
+    def waits_while_flushes_meet(self, obstacle: str) -> None:
+        """No acknowledged write is missed by a read or applied twice, and the process stays."""
         node = self.with_held_syncs(FAMILIES="1", OPTIONS=SMALL_MEMTABLE)
-        node.answer(FILLER)
-        Path("hold").touch()
-        node.answer(FILLER)
-        until(Path("held").exists)
-        node.answer("W add 0 n 1")
-        os.rename("hold", "full")
-        until(lambda: "No space" in node.log.read_text())
-        with contextlib.suppress(ConnectionError):
-            self.assertNotRegex(node.send("W add 0 n 1"), "^OK")
-        self.assertRegex(node.log.read_text(), r"cannot commit entry \d+: No space")
+        count = int(node.answer("W add 0 n 1"))
+        Path(obstacle).touch()
+        while (said := node.send(FILLER + " add 0 n 1")).startswith("OK"):
+            count += 1
+            self.assertEqual(said, f"OK {count}")
+            self.assertLess(count, 100, "RocksDB never stops its writes")
+        until(lambda: "shortage" in node.troubles())
+        self.assertRegex(node.send("R get 0 n -"), f"^ERR|^OK {count}$")
+        Path(obstacle).unlink()
+        # The last write had an unknown outcome.
+        self.assertIn(int(total := node.answer("R get 0 n -")), (count, count + 1))
+        node.snapshot()
+        self.assertNotIn("crash", run(f"rguard-status --history --json {node.address}")[1])
         node.kill()
-        Path("full").unlink()
-        self.assertEqual(node.start(FAMILIES="1").answer("R get 0 n -"), "2")
+        self.assertEqual(node.start(FAMILIES="1").answer("R get 0 n -"), total)
+
+    def test_a_member_waits_on_a_full_disk(self) -> None:
+        self.waits_while_flushes_meet("full")
+
+    def test_a_member_waits_in_a_write_stall(self) -> None:
+        self.waits_while_flushes_meet("hold")
 
     def test_writes_go_on_while_a_snapshot_waits_for_its_tables(self) -> None:
         node = self.with_held_syncs()

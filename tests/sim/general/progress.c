@@ -174,8 +174,7 @@ static bool holds_queries(struct phase *p)
     FOR_EACH_NODE (n, w) {
         has_absentee = has_absentee || (!node_up(n) && n->sharing.query_boot != 0);
     }
-    const bool holds = schedule_of(p)->defaults >= RGUARD_DEFAULTS_0_7 &&
-                       w->shared.ends_by_query > 1 &&
+    const bool holds = w->shared.ends_by_query > 1 &&
                        w->now < w->shared.query_end + HOLD_TIMEOUTS * w->election + p->answer &&
                        has_absentee && excused(w, EXCUSE_HELD_QUERIES);
     if (holds) {

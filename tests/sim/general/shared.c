@@ -255,14 +255,14 @@ static unsigned ended_by_queries(struct world *w)
     return ended;
 }
 
-/* With the defaults of 0.8, queries must have ended two different members. */
+/* Queries must have ended two different members. */
 static bool members_are_wary(struct world *w)
 {
     unsigned victims = 0;
     FOR_EACH_NODE (n, w) {
         victims += n->sharing.query_boot != 0;
     }
-    return (w->schedule->defaults >= RGUARD_DEFAULTS_0_8 ? victims : w->shared.ends_by_query) >= 2;
+    return victims >= 2;
 }
 
 /* After two such queries, the members take care that no further one costs them their majority. A member
@@ -281,7 +281,7 @@ void shared_query(struct node *n, unsigned key)
     b->deadly_queries--;
     shared_count_strike(n);
     if (members_are_wary(w) && shared_is_alone(w, STEP_DEADLY_QUERIES) &&
-        w->schedule->defaults >= RGUARD_DEFAULTS_0_7 && 2 * (ended_by_queries(w) + 1) >= w->n &&
+        2 * (ended_by_queries(w) + 1) >= w->n &&
         !((w->now <= b->query_end + SAME_MOMENT || w->schedule->setup.no_notice) &&
           excused(w, EXCUSE_UNWARNED))) {
         world_fail(w, RUN_LIVENESS, "deadly queries take a majority down");
