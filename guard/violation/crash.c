@@ -60,8 +60,9 @@ struct appendix
 };
 
 /* A spare has room for the longest record. Its name is that of the crash file, after this prefix. */
-#define SPARE_BYTES  (RGUARD__CRASH_BYTES + sizeof(struct appendix))
-#define SPARE_PREFIX "kept-"
+#define SPARE_BYTES    (RGUARD__CRASH_BYTES + sizeof(struct appendix))
+#define SPARE_PREFIX   "kept-"
+#define SPARE_PATH_MAX (RGUARD__CRASH_PATH_MAX + sizeof SPARE_PREFIX)
 
 static rguard__diagnoser *diagnoser;
 static char own_path[RGUARD__CRASH_PATH_MAX];
@@ -69,14 +70,13 @@ static struct rguard__crash_file *files;
 
 /* ---- the spare ------------------------------------------------------------------------------- */
 
-/* Opens the spare of the crash file at @path, as open() does. */
-static int open_spare(const char *path, int flags)
+/* Makes the path of the spare of the crash file at @path. Returns false if that is too long. */
+static bool spare_of(const char *path, char spare[SPARE_PATH_MAX])
 {
-    char spare[RGUARD__CRASH_PATH_MAX + sizeof SPARE_PREFIX];
     const size_t len = strlen(path);
     size_t dir = len;
     if (len >= RGUARD__CRASH_PATH_MAX) {
-        return -1;
+        return false;
     }
     while (dir > 0 && path[dir - 1] != '/') {
         dir--;
@@ -84,7 +84,14 @@ static int open_spare(const char *path, int flags)
     memcpy(spare, path, dir);
     memcpy(spare + dir, SPARE_PREFIX, sizeof SPARE_PREFIX - 1);
     memcpy(spare + dir + sizeof SPARE_PREFIX - 1, path + dir, len - dir + 1);
-    return open(spare, flags | O_CLOEXEC, 0600);
+    return true;
+}
+
+/* Opens that spare, as open() does. */
+static int open_spare(const char *path, int flags)
+{
+    char spare[SPARE_PATH_MAX];
+    return spare_of(path, spare) ? open(spare, flags | O_CLOEXEC, 0600) : -1;
 }
 
 /* If the disk is full already, the next start tries again. */
@@ -134,8 +141,10 @@ void rguard__crash_forget(const char *path)
 {
     const uint64_t no_magic = 0;
     const int fd = open_spare(path, O_RDWR);
-    if (is_written(fd) && pwrite(fd, &no_magic, sizeof no_magic, 0) > 0) {
-        (void)fdatasync(fd);
+    /* A full disk that copies on write may refuse that. It then does without a spare until the next start. */
+    if (is_written(fd) && (pwrite(fd, &no_magic, sizeof no_magic, 0) <= 0 || fdatasync(fd) != 0)) {
+        char spare[SPARE_PATH_MAX];
+        (void)(spare_of(path, spare) && unlink(spare) == 0);
     }
     if (fd >= 0) {
         close(fd);
@@ -502,10 +511,6 @@ int rguard__crash_load(const char *path, struct rguard__crash *out)
         return RGUARD_ECHECKSUM;
     }
     crash.written_ns = (uint64_t)file.st_mtim.tv_sec * 1000000000u + (uint64_t)file.st_mtim.tv_nsec;
-    /* An earlier release does not read the spare, and may have run and applied the entry since. */
-    if (is_spare && rguard__history()->restarts == 0) {
-        crash.flags &= ~(uint32_t)RGUARD__CRASH_NEVER_APPLIED;
-    }
     crash.callback = crash.flags >> CALLBACK_SHIFT;
     crash.flags &= (1u << CALLBACK_SHIFT) - 1;
     if ((crash.flags & HAS_INDEX) != 0) {
@@ -513,6 +518,10 @@ int rguard__crash_load(const char *path, struct rguard__crash *out)
     } else if (crash.callback != RGUARD__CALLBACK_NONE) {
         crash.subject = crash.v.term;
         crash.v.term = 0;
+    }
+    /* An earlier release does not read the spare, and may have run and applied the entry since. */
+    if (is_spare && rguard__history()->restarts == 0) {
+        crash.flags &= ~(uint32_t)(RGUARD__CRASH_NEVER_APPLIED | RGUARD__CRASH_IN_ENTRY);
     }
     if ((crash.flags & RGUARD__CRASH_LOADING) != 0) {
         crash.snapshot = crash.v.index;

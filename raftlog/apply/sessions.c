@@ -141,7 +141,7 @@ static void occupy(uint8_t *session, uint64_t id, uint64_t number, uint64_t inde
 /* Keeps a copy of the session in @slot, which the present entry is about to change. */
 static void keep_for_undo(struct rguard_apply *ap, size_t slot)
 {
-    if (ap->engine.commit != NULL) {
+    if (ap->engine.commit != NULL || ap->engine.put_seat != NULL) {
         ap->sessions.before.slot = slot;
         memcpy(ap->sessions.before.session, session_at(&ap->sessions.table, slot),
                RGUARD_SEAT_BYTES);

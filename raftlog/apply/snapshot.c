@@ -475,7 +475,10 @@ int rguard__loading_end(struct rguard_apply *ap)
     *l = (struct rguard_loading){.status = 0};
     if (rv == 0 && !kept) {
         ap->digests.present = rguard__engine_digest(ap);
-        rguard__ends_forget(&ap->guard, RGUARD__TASK_LOAD);
+        /* A later snapshot whose load was ended must keep its longer timeout. */
+        if (index >= rguard__ends_in(&ap->guard, RGUARD__TASK_LOAD).subject) {
+            rguard__ends_forget(&ap->guard, RGUARD__TASK_LOAD);
+        }
         rguard__rejections_loaded(&ap->node->rejections, index);
         /* The new state must not confirm the digests of the old one. */
         rguard__digests_forget(&ap->digests);

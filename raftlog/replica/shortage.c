@@ -18,6 +18,8 @@
 #define ROW_MS 60000u
 /* Proposers wait for this many election timeouts, and are then told that the outcome is unknown. */
 #define PROPOSER_TIMEOUTS 5u
+/* An entry that was given up for an operator is tried again after this many election timeouts. */
+#define GIVEN_UP_TIMEOUTS 10u
 /* A leader tries at most once in this many election timeouts to hand over. */
 #define HANDOVER_TIMEOUTS 3u
 
@@ -88,12 +90,12 @@ static bool is_undone(rguard_replica *rep)
 {
     const struct rguard_shortage *s = &rep->shortage;
     const struct rguard_engine *e = &rep->apply.engine;
-    const bool has_promised = s->error == RGUARD_ENOTNOW;
-    if (!has_promised && e->rollback == NULL) {
-        return false;
-    }
-    /* The window that could undo the writes to arenas has closed when apply() returned. */
-    if (s->callback != RGUARD__CALLBACK_APPLY && e->n_arenas > 0) {
+    const bool is_busy = s->error == RGUARD_ENOTNOW;
+    /* A busy callback promises only that it has changed nothing itself, and apply() may have run before it. */
+    const bool is_untouched =
+        is_busy && (s->callback == RGUARD__CALLBACK_APPLY || rep->apply.last_run != s->index);
+    /* rollback() does not undo the writes to arenas. */
+    if (!is_untouched && (e->rollback == NULL || e->n_arenas > 0)) {
         return false;
     }
     /* The try was to confirm the rollback after a fault. */
@@ -102,7 +104,7 @@ static bool is_undone(rguard_replica *rep)
     }
     /* A commit may fail after it has kept the entry, and only a digest shows that. */
     if (e->digest == NULL) {
-        return has_promised || s->callback != RGUARD__CALLBACK_COMMIT;
+        return is_busy || s->callback != RGUARD__CALLBACK_COMMIT;
     }
     return rguard__engine_digest(&rep->apply) == rep->apply.digests.present ||
            RGUARD_TEST_OFF("shortage_digest");
@@ -166,6 +168,23 @@ void rguard__shortage_give_up(rguard_replica *rep, uint64_t index)
     }
 }
 
+bool rguard__shortage_is_given_up(const rguard_replica *rep)
+{
+    return rep->shortage.is_given_up && rep->blocked.why == RGUARD_BLOCK_FAILED &&
+           rep->blocked.index == rep->shortage.index;
+}
+
+/* The leader may have refused the operator's request, and the entry is not to blame for that. */
+static void resume_unless_rejected(rguard_replica *rep)
+{
+    const uint64_t blocked_ms = rguard__now(&rep->node) - rep->blocked.since_ms;
+    if (rguard__rejection_of(&rep->node.rejections, rep->shortage.index) == NULL &&
+        blocked_ms > (uint64_t)GIVEN_UP_TIMEOUTS * rep->node.opt.election_ms) {
+        rguard__proposers_fail(rep, RGUARD_ELOST);
+        rguard__unblock(rep);
+    }
+}
+
 void rguard__shortage_tick(rguard_replica *rep)
 {
     struct rguard_shortage *s = &rep->shortage;
@@ -177,6 +196,9 @@ void rguard__shortage_tick(rguard_replica *rep)
         !rguard__timeout_runs(&s->pause, now)) {
         s->index = 0;
         s->is_given_up = false;
+    }
+    if (rguard__shortage_is_given_up(rep)) {
+        resume_unless_rejected(rep);
     }
     if (!rguard__shortage_lasts(rep)) {
         return;

@@ -46,8 +46,10 @@ bool rguard__shortage_pauses(const rguard_replica *rep);
 /* Returns true if the engine has waited at one entry for over an election timeout. */
 bool rguard__shortage_lasts(const rguard_replica *rep);
 /* Blocks the replica if it waits at the entry @index, which an operator wants to have rejected. The block ends
- * as any other: by the rejection, or for the next try. */
+ * by the rejection, or soon for the next try. */
 void rguard__shortage_give_up(rguard_replica *rep, uint64_t index);
+/* Returns true during that block. */
+bool rguard__shortage_is_given_up(const rguard_replica *rep);
 /* Acts on a wait that lasts, or that is over. Call it at every tick. */
 void rguard__shortage_tick(rguard_replica *rep);
 

@@ -73,7 +73,7 @@ struct Engine
         };
         callbacks.digest = [](void *user) -> uint64_t { return of(user).digest(); };
         callbacks.view_open = [](void *user, uint64_t, void **) {
-            return catching([&] { of(user).view->open(of(user).writable()); });
+            return with_files([&] { of(user).view->open(of(user).writable()); });
         };
         callbacks.view_files = [](void *user, void *, const char *to) {
             return with_files([&] { of(user).view->save(to); });
@@ -176,6 +176,12 @@ struct Engine
         return waits_in_shortage && is_shortage(error) ? RGUARD_ENOTNOW : error;
     }
 
+    /* Returns @error as the program's defaults name it. */
+    int for_program(int error) const
+    {
+        return error == -EMFILE && !waits_in_shortage ? -EAGAIN : error;
+    }
+
     uint64_t digest() const
     {
         if (transaction) {
@@ -248,7 +254,7 @@ struct Engine
         if (is_read_only) {
             held.lock();
         }
-        return catching([&] {
+        const int rv = catching([&] {
             /* RocksDB would go on serving a memtable that its flush has found corrupt. */
             check(view->background_error == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0);
             opened().write();
@@ -258,6 +264,7 @@ struct Engine
             body(reader);
             check(reader.error);
         });
+        return for_program(rv);
     }
 
     /* ---- opening and loading ----------------------------------------------------------------- */
@@ -267,7 +274,7 @@ struct Engine
     int in_folder(Work work) const
     {
         try {
-            return with_files(work);
+            return for_program(with_files(work));
         } catch (const Refusal &refusal) {
             report(refusal.text);
             return refusal.error;

@@ -238,7 +238,7 @@ static void report_to_all(rguard_replica *rep)
         return;
     }
     report.asks = true;
-    report.is_for_operator = rep->shortage.is_given_up && rguard__leads(rep->raft);
+    report.is_for_operator = rguard__shortage_is_given_up(rep) && rguard__leads(rep->raft);
     for (unsigned i = 0; i < members->n; i++) {
         report.wants_state = members->servers[i].id == source;
         if (members->servers[i].id != rep->node.opt.id) {

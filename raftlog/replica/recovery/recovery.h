@@ -57,6 +57,8 @@ bool rguard__may_keep_database(const rguard_replica *rep);
  * apply(). Otherwise the caller gives it up. */
 bool rguard__database_follow_fault(rguard_replica *rep, const struct rguard__crash *crash);
 bool rguard__database_follow_error(rguard_replica *rep, int error);
+/* Tells whether a running replica has no such state, or may keep it while a failing entry is rejected. */
+bool rguard__database_outlasts_entry(rguard_replica *rep);
 /* Returns true if the state has been kept over two faults or a wild write, and has yet to be rebuilt. */
 bool rguard__database_is_due(const rguard_replica *rep);
 /* Rebuilds a state that is due for it, when the cluster can spare this replica. Call it at every tick. */

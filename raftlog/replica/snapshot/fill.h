@@ -40,7 +40,7 @@ struct rguard_fill
     uint64_t behind_ms, peak_ms, peak;
 };
 
-/* Returns true if this replica has a state and drains, so that it neither asks for another nor takes one. It is
+/* Returns true if this replica neither asks for another state nor takes one, as in a shortage or a drain. In a drain it is
  * about to stop, perhaps to get a fixed engine. The stop would cut a load short, and leave it with neither state. */
 bool rguard__keeps_own_state(const rguard_replica *rep);
 /* Returns true if this replica wants a member's snapshot at @index. */

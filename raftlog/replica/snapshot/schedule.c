@@ -274,8 +274,9 @@ static unsigned obstacles(rguard_replica *rep)
         return STATE;
     }
     const bool is_blocked = rep->blocked.why != RGUARD_BLOCK_NONE;
-    return (is_blocked ? BLOCKED : 0) |
-           (!is_blocked && rep->node.engine_waits_at != 0 ? REPLAY : 0) |
+    /* An engine that waits in a shortage is at rest, and a shorter log may be what it needs. */
+    const bool replays = rep->node.engine_waits_at != 0 && !rguard__shortage_lasts(rep);
+    return (is_blocked ? BLOCKED : 0) | (!is_blocked && replays ? REPLAY : 0) |
            (rep->peers.fitness.keeps_up ? 0 : BACKLOG) | (has_new_entry(rep) ? 0 : NO_ENTRY) |
            (rguard__compaction_pauses(&rep->storage) ? PAUSE : 0) |
            (takes_its_share(rep) ? SHARE : 0) | (blocks_too_often(rep) ? LATENCY : 0) |

@@ -89,7 +89,8 @@ void remedy_judge_resync(struct node *n)
 static bool must_keep_database(const struct node *n)
 {
     const struct remedies *r = &n->remedies;
-    return r->has_state && !may_have_evidence(n) && n->sharing.strikes == r->outside_faults && !n->failed.full &&
+    return r->has_state && !may_have_evidence(n) && n->sharing.strikes == r->outside_faults &&
+           !n->failed.full &&
            (r->outside_faults == 1 || rguard__conf_voters(&n->raft->configuration) > 2);
 }
 
