@@ -124,7 +124,7 @@ static uint64_t patience_ticks(const rguard_replica *rep)
 static bool is_fit(const rguard_replica *rep)
 {
     return rguard__is_trusted(&rep->node) && !rep->full.now && rep->transfers.receiver == NULL &&
-           rep->turn.step != RGUARD_TURN_WAITS && !rguard__lacks_state(&rep->node) &&
+           !rguard__turn_is_near(rep) && !rguard__lacks_state(&rep->node) &&
            rguard__may_campaign(rep);
 }
 

@@ -22,6 +22,8 @@ using Model = std::map<std::string, std::string>;
 
 Model models[2];
 std::minstd_rand draw;
+/* These undo, from last to first, what the present entry has done to the models. */
+std::vector<std::function<void()>> undoings;
 
 [[noreturn]] void end(const std::string &outcome)
 {
@@ -34,6 +36,17 @@ void require(bool holds, const char *what)
     if (!holds) {
         end(std::string("fails: ") + what);
     }
+}
+
+/* Repeats the @call while the engine is busy, and returns its last result. */
+template <typename Call>
+int patiently(Call call)
+{
+    int rv;
+    while ((rv = call()) == RGUARD_ENOTNOW) {
+        usleep(1000);
+    }
+    return rv;
 }
 
 /* Some keys are shorter than any prefix, and one is empty. */
@@ -55,11 +68,21 @@ void compare(rocks::Reader &reader, const rocks::Range &range, size_t family)
             "a scan");
 }
 
+/* Notes how the keys of @model from @first to before @end are put back. */
+void remember(Model &model, const std::string &first, const std::string &end)
+{
+    undoings.emplace_back([=, &model, old = Model(model.lower_bound(first), model.lower_bound(end))] {
+        model.erase(model.lower_bound(first), model.lower_bound(end));
+        model.insert(old.begin(), old.end());
+    });
+}
+
 void take_step(rocks::Transaction &t)
 {
     const size_t family = draw() % 2, kind = draw() % 100;
     Model &model = models[family];
     const std::string key = some_key(), end = std::max(key + "5", some_key().substr(0, 2));
+    remember(model, key, kind == 75 ? end : key + '\0');
     if (kind < 60) {
         t.put(key, model[key] = std::string(draw() % 700, char('a' + draw() % 26)), family);
     } else if (kind < 75) {
@@ -120,7 +143,13 @@ struct Member
     {
         void *result = nullptr;
         mark = {index, 1, 2, 3};
-        require(engine->apply(engine->user, index, "", 0, &result) == 0, "apply()");
+        const auto try_entry = [&] {
+            std::for_each(undoings.rbegin(), undoings.rend(), [](const auto &undo) { undo(); });
+            undoings.clear();
+            return engine->apply(engine->user, index, "", 0, &result);
+        };
+        undoings.clear();
+        require(patiently(try_entry) == 0, "apply()");
         require(engine->commit(engine->user, &mark) == 0, "commit()");
     }
 
@@ -130,7 +159,7 @@ struct Member
             compare(reader, {}, 0);
             compare(reader, {}, 1);
         };
-        require(store.read(both) == 0, "a query");
+        require(patiently([&] { return store.read(both); }) == 0, "a query");
     }
 
     /* Makes a snapshot, verifies it, and has @other load it. */
@@ -139,7 +168,8 @@ struct Member
         const std::string dir = "snapshot-" + std::to_string(mark.index);
         void *view = nullptr;
         fs::create_directory(dir);
-        require(engine->view_open(engine->user, mark.index, &view) == 0, "view_open()");
+        require(patiently([&] { return engine->view_open(engine->user, mark.index, &view); }) == 0,
+                "view_open()");
         require(engine->view_files(engine->user, view, dir.c_str()) == 0, "view_files()");
         engine->view_close(engine->user, view);
         std::vector<std::string> names;

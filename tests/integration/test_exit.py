@@ -55,7 +55,9 @@ class Exit(ClusterTest):  # type: ignore[misc]
             self.assertEqual(done.returncode, STATUS, done.stdout + done.stderr)
             self.assertCountEqual(done.stdout.splitlines(), ["main begins", "flushed", *lines], done.stderr)
             self.assertEqual("fatal fault" in done.stderr, faults, done.stderr)
-            self.assertEqual([file for name in ("crash", "poison*") for file in Path("1").rglob(name)], [])
+            self.assertEqual(list(Path("1").rglob("crash")), [])
+            # An exit in apply() is a failure of its entry.
+            self.assertEqual(any(Path("1").rglob("poison*")), {"apply", "wait"} <= set(words.split()))
             in_engine = "wait" in words and any(w in words.split() for w in ("apply", "view_open", "worker"))
             # A further thread that exits with an error may be working for a callback, if one happens to be running.
             if not {"thread", "overtaken"} & set(words.split()):

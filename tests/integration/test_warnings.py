@@ -43,12 +43,13 @@ class Tolerated(Warned):
         for node in nodes:
             self.assertRegex(await_event(node, "mitigation")["bug"], r"allocated in add_records .*\(callers: 1,")
 
-    def test_under_older_defaults_a_fault_that_does_not_repeat_leaves_no_padding(self):
+    def test_older_defaults_pad_after_the_first_fault_too(self):
         nodes = self.cluster("defaults=600", env=HEAP)
         self.leader(nodes).arm()
         self.put(nodes, "once behind 40")
         self.put(nodes, "nothing")
-        self.assertEqual([node.info()["mitigations"] for node in nodes], [0] * 3)
+        for node in nodes:
+            node.shows(mitigations=1)
 
     def test_a_write_of_zeros_stays_padded_while_the_leader_is_away(self):
         nodes = self.cluster("abort", env=HEAP)

@@ -535,7 +535,9 @@ void cluster_snapshot_now(rguard_replica *rep)
 {
     rguard__loop_step_begin(rep);
     rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_UNUSABLE);
+    rep->turn.step = RGUARD_TURN_TAKES;
     rguard__schedule_process(rep);
+    rguard__turn_forgo(rep);
     rguard__snapshot_withdraw(&rep->schedule, RGUARD_SNAPSHOT_UNUSABLE);
     rguard__loop_step_end(rep);
 }

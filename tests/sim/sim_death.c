@@ -441,7 +441,7 @@ static const struct row
     {RGUARD_END_UNCONFIRMED, has_two_findings, findings},
     {RGUARD_END_RESYNC, needs_resync, resync_faults},
     {RGUARD_END_RESYNC, has_damaged_snapshots, resync_faults},
-    {RGUARD_END_RESYNC, lacks_space_for_state, load_bugs},
+    {RGUARD_END_RESYNC, lacks_space_for_state, wrong_loads},
     {RGUARD_END_LOST_CONFIGURATION, has_uncommitted, terms},
     {RGUARD_END_TRUNCATION_NOT_STORED, cannot_truncate, disk_faults},
     {RGUARD_END_LEFTOVERS, has_uncommitted, terms},

@@ -195,13 +195,12 @@ TEST(a_bad_read_or_a_refused_call_is_no_evidence)
     }
 }
 
-/* Only a restart in place shows that no earlier release has applied the entry since. */
+/* The entry is not blamed, since only a restart in place shows that no earlier release has applied it since. */
 TEST(a_full_disk_takes_the_record_and_its_verdict)
 {
     const struct rguard__crash crash =
         crash_of((struct crash_case){NULL_READ, APPLY, true, true, true});
-    assert_int_equal(crash.flags,
-                     RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY | RGUARD__CRASH_INTACT);
+    assert_int_equal(crash.flags, RGUARD__CRASH_FAULT | RGUARD__CRASH_INTACT);
     assert_int_equal(crash.v.index, ENTRY);
     assert_true(crash.names[0] != '\0' && strchr(crash.names, '?') == NULL);
 }

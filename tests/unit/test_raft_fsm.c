@@ -108,7 +108,7 @@ static void apply_in_child(void *user)
 static void refuse_once(struct node *n)
 {
     char text[1024];
-    n->answer = -ENOSPC;
+    n->answer = -EINVAL;
     assert_true(died_of(forked(apply_in_child, n, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "engine cannot apply entry 7"));
     restart(n);
@@ -183,7 +183,7 @@ TEST_WITH(test_another_entry_is_not_the_same, setup, teardown)
     refuse_once(n);
     n->answer = 0;
     assert_int_equal(apply(n), 0);
-    n->answer = -ENOSPC;
+    n->answer = -EINVAL;
     char text[1024];
     assert_true(died_of(forked(apply_in_child, n, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "engine cannot apply entry 8"));

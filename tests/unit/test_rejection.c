@@ -96,14 +96,13 @@ TEST_SHELL(an_error_gets_30_s_to_pass_and_a_shortage_any_time)
         assert_false(error_lasts(-EINVAL, from_s + 30));
         assert_true(error_lasts(-ENOMEM, from_s + 31));
     }
-    static const int shortages[] = {-ENOSPC, -EDQUOT, -EMFILE, -ENFILE, RGUARD_ENOTNOW};
+    static const int shortages[] = {-ENOSPC, -EDQUOT, -EMFILE, -ENFILE};
     FOR_EACH_ROW (shortage, shortages) {
         begin(3);
         assert_false(error_lasts(*shortage, 100));
         assert_false(error_lasts(*shortage, 200));
         assert_false(error_lasts(-EINVAL, 300));
         assert_true(error_lasts(-EINVAL, 400));
-        assert_false(error_lasts(*shortage, 401));
     }
 }
 

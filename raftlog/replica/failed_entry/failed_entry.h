@@ -157,7 +157,7 @@ bool rguard__follow_crash(rguard_replica *rep, struct rguard_failure f,
 /* Counts a failure of the entry that the calling thread is applying for @rep, if any. Call it when that
  * thread has called exit(). */
 void rguard__note_exit(rguard_replica *rep);
-/* Returns true if the errors on record have had their time to pass. */
-bool rguard__error_has_had_time(const rguard_replica *rep);
+/* Returns true if the errors on record will have had their time to pass @in_ms from now. */
+bool rguard__error_has_had_time(const rguard_replica *rep, uint64_t in_ms);
 
 #endif

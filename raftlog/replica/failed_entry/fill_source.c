@@ -27,8 +27,10 @@
 #define BLOCKED_TIMEOUTS 8u
 /* A replica that has reloaded after a divergence sends its state when it has been blocked for this many. */
 #define DOUBT_TIMEOUTS 10u
-/* A member that is down gets this many election timeouts to return and confirm a state. That covers a reboot. */
-#define ABSENT_TIMEOUTS 300u
+/* A member that is down gets this many ms to return and confirm a state. That covers a restart. */
+#define ABSENT_MS 60000u
+/* It then gets this many election timeouts to catch up. */
+#define RETURN_TIMEOUTS 10u
 
 static const struct rguard_recomputation none = {.count = 0};
 
@@ -99,8 +101,8 @@ static bool awaits_absent_member(const rguard_replica *rep, uint64_t waited_ms)
     if (rep->full.now || rguard__compaction_overdue(&rep->storage)) {
         return false;
     }
-    return has_absent_member(rep) &&
-           waited_ms < (uint64_t)ABSENT_TIMEOUTS * rep->node.opt.election_ms;
+    return rguard__timeout_runs(&rep->unconfirmed.absence, rguard__now(&rep->node)) &&
+           waited_ms < ABSENT_MS;
 }
 
 /* Returns the recomputation that is due, if any, because the state was computed only once and the
@@ -211,6 +213,10 @@ static bool is_in_doubt(const rguard_replica *rep)
 
 void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
+    if (has_absent_member(rep)) {
+        rguard__timeout_start(&rep->unconfirmed.absence, rguard__now(&rep->node),
+                              (uint64_t)RETURN_TIMEOUTS * rep->node.opt.election_ms);
+    }
     const bool has_result =
         rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__state_is_provisional(rep);
     const struct rguard_recomputation disputed = next_recomputation(rep, index, DISPUTE_TIMEOUTS);

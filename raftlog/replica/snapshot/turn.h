@@ -41,6 +41,8 @@ void rguard__turn_ask(rguard_replica *rep);
 void rguard__turn_forgo(rguard_replica *rep);
 /* Returns true while a snapshot waits for its turn. */
 bool rguard__turn_is_awaited(const rguard_replica *rep);
+/* Returns true if a slow snapshot() is about to block the loop, so that this member should not get the lead. */
+bool rguard__turn_is_near(const rguard_replica *rep);
 /* Tells whether some voter's snapshot() may hang, so that even a log that is overdue waits for the turn. */
 bool rguard__turn_fears_hang(const rguard_replica *rep);
 /* Tells the other voters that snapshot() is about to block the loop, with or without a turn. */

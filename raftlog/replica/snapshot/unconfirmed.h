@@ -34,6 +34,8 @@ struct rguard_unconfirmed
     /* Nobody has confirmed the snapshot at this index, for which a blocked member waits, nor any
      * since this time (ms). The index is 0 if there is no such snapshot. */
     uint64_t refused, refused_ms;
+    /* This runs while a member that could confirm that snapshot is down, or has only just returned. */
+    struct rguard_timeout absence;
     /* True if nobody has confirmed the snapshot that was to replace a bad one for a follower. The
      * follower is then sent an older snapshot, and the log from the disk. */
     bool sends_older;
