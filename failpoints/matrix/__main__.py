@@ -105,6 +105,9 @@ def parse() -> argparse.Namespace:
         args.known = verdict.read_known(args.known) if args.known else []
     except (ValueError, OSError) as wrong:
         parser.error(str(wrong))
+    # The list may be meant for further engines too, so this is no error.
+    for word in sorted({word for line in args.known for word in line.engines}.difference(args.engines)):
+        print(f"matrix: --known: '{word}' is no engine, callback, way, member or duration of this run", file=sys.stderr)
     return args
 
 

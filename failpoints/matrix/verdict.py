@@ -11,6 +11,8 @@ from cells import LOADING, Cell
 from oracle import RULES, Finding
 from trial import Trial
 
+FIELDS = cells.WHERE, cells.HOW, cells.WHO, cells.SPAN, cells.WHEN, cells.OTHERS
+
 
 def stated_limit(cell: Cell, finding: Finding) -> str | None:
     """Returns the limit of docs/concepts/guarantees.md that allows the finding in this cell."""
@@ -19,6 +21,8 @@ def stated_limit(cell: Cell, finding: Finding) -> str | None:
         return "an overrun is evidence of corruption"
     if lost_databases and cell.how == "eio" and cell.where in ("digest_snapshot", *LOADING):
         return "the engine reports a corrupt snapshot"
+    if lost_databases and cell.how == "copy" and (cell.where, cell.when) == ("commit", "late"):
+        return "a database that has an unconfirmed result is not kept"
     if rule == "U" and cell.where == "command" and cell.others == "down":
         return "no command is rejected while a member is down"
     if rule == "U" and cell.where == "command" and cell.how == "kill":
@@ -30,12 +34,14 @@ class KnownFailure(NamedTuple):
     rules: str
     words: set[str]
 
+    @property
+    def engines(self) -> set[str]:
+        return self.words.difference(*FIELDS)
+
     def covers(self, cell: Cell, rule: str) -> bool:
         """A field of the cell for which the line has no word matches."""
-        fields = cells.WHERE, cells.HOW, cells.WHO, cells.SPAN, cells.WHEN, cells.OTHERS
-        engines = self.words.difference(*fields)
         return rule in self.rules and all(value in self.words or self.words.isdisjoint(values)
-                                          for value, values in zip(cell, (engines, *fields)))
+                                          for value, values in zip(cell, (self.engines, *FIELDS)))
 
 
 def read_known(file: Path) -> list[KnownFailure]:

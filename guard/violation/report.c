@@ -77,7 +77,7 @@ static const char *access_name(const struct rguard_violation *v)
     return v->access == RGUARD_ACCESS_WRITE || found_later(v) ? "write" : "access";
 }
 
-static const char *signal_words(int signo)
+const char *rguard__signal_words(int signo)
 {
     switch (signo) {
         case SIGABRT:
@@ -115,7 +115,7 @@ static const char *event_words(const struct rguard_violation *v)
         [RGUARD_V_TIMEOUT] = "the engine did not return in time",
         [RGUARD_V_EXCEPTION] = "a C++ exception left apply"};
     if (v->kind == RGUARD_V_SIGNAL) {
-        return signal_words(v->signo);
+        return rguard__signal_words(v->signo);
     }
     if (v->kind == RGUARD_V_WRONG_ARENA) {
         return in_heap(v) ? "free of an address that is no block"

@@ -18,6 +18,9 @@ static inline bool rguard__is_update(const struct rguard_violation *v)
  * The kind of such a violation is RGUARD_V_WILD. A signal handler may call this. */
 bool rguard__is_null_dereference(const struct rguard_violation *v);
 
+/* Returns what the fatal signal @signo means, as in "arithmetic error (SIGFPE)". */
+const char *rguard__signal_words(int signo);
+
 /* Writes a report of @v to standard error: what happened, in which entry, the stack, and where the
  * block was allocated. Call it on the thread that found @v. It takes no lock, does not allocate,
  * and returns also if the stack is smashed, so a signal handler may call it.

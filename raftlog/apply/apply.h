@@ -215,6 +215,9 @@ struct rguard_durable
     /* The state that was kept at the start has the entries up to this index; 0 if it was
      * replaced. */
     uint64_t kept;
+    /* The last run has crashed in this entry without evidence of damage, or it is 0. A state that does not have
+     * the entry is then kept, whatever the record of failures says. */
+    uint64_t sound_before;
     /* True if the process is about to end for an error that has left the state intact. */
     bool excuses_failure;
     /* engine.commit() last stored an applied position with this index. */

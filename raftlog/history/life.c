@@ -51,6 +51,8 @@ static void describe_crash(const struct rguard_node *node, const struct rguard__
         rguard__text_add(t, ": the call has not returned in time");
     } else if (v->kind == RGUARD_V_SIGNAL && v->signo == SIGABRT) {
         rguard__text_add(t, ": an abort");
+    } else if (v->kind == RGUARD_V_SIGNAL) {
+        rguard__text_add(t, ": %s", rguard__signal_words(v->signo));
     } else if (v->kind != RGUARD_V_NONE) {
         rguard__text_add(t, ": a violation of the kind %s", rguard_violation_kind_name(v->kind));
     }

@@ -49,7 +49,7 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
                                 ONCE},
 
     [RGUARD_END_FATAL_FAULT] = {"a fault restarts it in place", BY_POLICY, FIVE_TIMES},
-    [RGUARD_END_APPLY_ERROR] = {"a replica that skips an entry has diverged", BY_POLICY,
+    [RGUARD_END_APPLY_ERROR] = {"its engine has returned an error for an entry", BY_POLICY,
                                 FIVE_TIMES},
     [RGUARD_END_SHORTAGE] = {"nothing else undoes an entry that has met a shortage", BY_POLICY,
                              ONCE_AND_LATER},

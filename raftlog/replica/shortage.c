@@ -28,7 +28,7 @@ enum { ENDS_BIT = 0, CALLBACK_BIT = 4, ERRNO_BIT = 9, INDEX_BIT = 16 };
 #define MOST_ENDS ((1u << CALLBACK_BIT) - 1)
 _Static_assert(RGUARD__CALLBACKS <= 1 << (ERRNO_BIT - CALLBACK_BIT), "a callback fits its field");
 
-static bool is_undone(rguard_replica *rep);
+static bool is_undone(rguard_replica *rep, bool has_run);
 __attribute__((noreturn)) static void end_process(rguard_replica *rep, uint64_t term);
 static void make_way(rguard_replica *rep);
 
@@ -77,23 +77,23 @@ void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c,
         rguard__say(&rep->node, RGUARD_LOG_WARN, "entry %" PRIu64 " has to wait: %s, from %s",
                     s->index, rguard_strerror(error), rguard__callback_name(s->callback));
     }
+    const bool has_run = rep->apply.last_run == c->index;
     rguard__abandon(&rep->apply, NULL);
-    if (!is_undone(rep)) {
+    if (!is_undone(rep, has_run)) {
         end_process(rep, c->term);
     }
     rguard__timeout_back_off(&s->pause, &s->backoff_ms, now, 1, rep->node.opt.election_ms);
     rep->node.engine_waits_at = c->index;
 }
 
-/* Tells whether the state is that before the entry again. */
-static bool is_undone(rguard_replica *rep)
+/* Tells whether the state is that before the entry again. @has_run is true if apply() was called for it. */
+static bool is_undone(rguard_replica *rep, bool has_run)
 {
     const struct rguard_shortage *s = &rep->shortage;
     const struct rguard_engine *e = &rep->apply.engine;
     const bool is_busy = s->error == RGUARD_ENOTNOW;
     /* A busy callback promises only that it has changed nothing itself, and apply() may have run before it. */
-    const bool is_untouched =
-        is_busy && (s->callback == RGUARD__CALLBACK_APPLY || rep->apply.last_run != s->index);
+    const bool is_untouched = is_busy && (s->callback == RGUARD__CALLBACK_APPLY || !has_run);
     /* rollback() does not undo the writes to arenas. */
     if (!is_untouched && (e->rollback == NULL || e->n_arenas > 0)) {
         return false;
@@ -158,6 +158,12 @@ bool rguard__shortage_lasts(const rguard_replica *rep)
 {
     return waits(rep) &&
            rguard__now(&rep->node) - rep->shortage.since_ms > rep->node.opt.election_ms;
+}
+
+bool rguard__shortage_has_restarted(const rguard_replica *rep)
+{
+    return rep->shortage.ends > 0 &&
+           rguard__timeout_runs(&rep->shortage.row, rguard__now(&rep->node));
 }
 
 void rguard__shortage_give_up(rguard_replica *rep, uint64_t index)

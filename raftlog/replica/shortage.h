@@ -45,6 +45,8 @@ bool rguard__shortage_holds(rguard_replica *rep, uint64_t index);
 bool rguard__shortage_pauses(const rguard_replica *rep);
 /* Returns true if the engine has waited at one entry for over an election timeout. */
 bool rguard__shortage_lasts(const rguard_replica *rep);
+/* Returns true if the last process has ended for a shortage, and this one has lately begun or waited. */
+bool rguard__shortage_has_restarted(const rguard_replica *rep);
 /* Blocks the replica if it waits at the entry @index, which an operator wants to have rejected. The block ends
  * by the rejection, or soon for the next try. */
 void rguard__shortage_give_up(rguard_replica *rep, uint64_t index);

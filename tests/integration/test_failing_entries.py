@@ -157,6 +157,7 @@ class EntriesThatGetThrough(Rows):
             Row("plain:command:exit70:all:once", fault=failing("command", "exit70", "once"), flags=TOLERATE,
                 after=is_applied, brief=True),
             Row("view:apply:error:follower:lasting", trouble="blocked"),
+            Row("disk:commit:copy:all:once", brief=True),
             Row("disk:apply:null:follower:lasting:down", trouble="blocked")]
 
 

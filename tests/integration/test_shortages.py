@@ -56,6 +56,7 @@ class Shortages(Rows):
         # Only the end of the process does.
         Row("plain:apply:enospc:all:seconds:late", trouble="shortage", after=loses_nothing),
         Row("disk:commit:enospc:all:seconds", trouble="shortage", after=loses_nothing, brief=True),
+        Row("bare:commit:busy:all:seconds", fault=busy("commit"), trouble="shortage", after=loses_nothing, brief=True),
         Row("concurrent:commit:enospc:follower:seconds:late", after=loses_nothing, off="shortage_digest"),
         # One command can never be applied.
         Row("concurrent:command:enospc:all:lasting", during=operator_rejects),

@@ -154,6 +154,21 @@ TEST_SHELL(a_failure_on_record_costs_the_database_that_it_may_have_reached)
     }
 }
 
+/* The record says that the entry is on trial, and the engine has then crashed in it, before or after its commit. */
+TEST_SHELL(a_crash_on_trial_costs_only_a_database_that_has_the_result)
+{
+    for (unsigned has_result = 0; has_result < 2; has_result++) {
+        begin(3, NEWEST_DEFAULTS);
+        rep->node.opt.on_repeat = RGUARD_REPEAT_TOLERATE;
+        position.index += has_result;
+        rguard__poison_count(&rep->apply, TERM, POSITION + 1, false, true);
+        assert_true(rguard__poison_store(&rep->apply));
+        const uint32_t flags = RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY | RGUARD__CRASH_INTACT;
+        assert_case(has_result, start_after(flags, 1), has_result ? REPLACED : KEPT);
+        assert_case(has_result, start(), has_result ? REPLACED : KEPT);
+    }
+}
+
 /* ---- a load ---------------------------------------------------------------------------------- */
 
 /* Loads another member's snapshot at @index, up to the point at which the replica would accept it. */

@@ -153,18 +153,19 @@ static void judge(rguard_replica *rep)
     }
 }
 
-/* Records the digest of the state before a failed entry. That is missing if the entry follows one
+/* Records the digest of the state before an entry that fails or waits. That is missing if the entry follows one
  * that the engine never sees, and a blocked peer's snapshot at that index could not be disputed. */
 static void remember_digest(rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
     struct rguard_apply *ap = &rep->apply;
-    if (b->why == RGUARD_BLOCK_FAILED && rep->node.engine_waits_at == b->index &&
-        rep->node.state.recovery == RGUARD_LADDER_BLOCKED &&
+    const uint64_t next = rep->node.engine_waits_at;
+    const bool has_failed = b->why == RGUARD_BLOCK_FAILED && next == b->index &&
+                            rep->node.state.recovery == RGUARD_LADDER_BLOCKED;
+    if ((has_failed || rguard__shortage_lasts(rep)) &&
         rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_CHANGE) &&
-        rguard__state_index(ap) == b->index - 1 &&
-        rguard__digest_at(&ap->digests, b->index - 1) == NULL) {
-        rguard__digest_remember(ap, b->index - 1);
+        rguard__state_index(ap) == next - 1 && rguard__digest_at(&ap->digests, next - 1) == NULL) {
+        rguard__digest_remember(ap, next - 1);
     }
 }
 

@@ -150,7 +150,9 @@ static void of_outlook(const rguard_replica *rep, struct rguard_status_reply *ou
              RGUARD_MOST_REJECTED);
     }
     if (rguard__will_retry(rep)) {
-        NOTE("retries", "it will try entry %" PRIu64 " again", rep->blocked.index);
+        const bool is_rejected = rguard__rejects_block(rep, true) && !rguard__needs_force(rep);
+        NOTE("retries", "it will try entry %" PRIu64 " again%s", rep->blocked.index,
+             is_rejected ? ", and the cluster rejects it if it keeps failing on every member" : "");
     }
     if (rguard__needs_force(rep)) {
         NOTE("needs_force", "entry %" PRIu64 " " RGUARD_NEEDS_FORCE, rep->blocked.index);
@@ -265,11 +267,15 @@ static void of_disk(const struct rguard_report *r, struct rguard_status_reply *o
 static void of_shortage(const rguard_replica *rep, struct rguard_status_reply *out)
 {
     const struct rguard_shortage *s = &rep->shortage;
-    if (rguard__shortage_lasts(rep)) {
-        LINE("failing %" PRIu64, s->index);
-        TROUBLE("shortage", "its engine waits before entry %" PRIu64 ": %s, from %s", s->index,
-                rguard_strerror(s->error), rguard__callback_name(s->callback));
+    if (!rguard__shortage_lasts(rep) && !(s->index != 0 && rguard__shortage_has_restarted(rep))) {
+        return;
     }
+    /* A replay may wait at a write that was acknowledged long ago, which nobody should be told to reject. */
+    if (rguard__never_applied(&rep->apply, rguard__log_term(rep->raft, s->index), s->index)) {
+        LINE("failing %" PRIu64, s->index);
+    }
+    TROUBLE("shortage", "its engine waits before entry %" PRIu64 ": %s, from %s", s->index,
+            rguard_strerror(s->error), rguard__callback_name(s->callback));
 }
 
 static void of_memory(const struct rguard_node *node, struct rguard_status_reply *out)
@@ -475,7 +481,10 @@ void rguard__describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_standing(&r, out);
     of_readiness(rep, &r, out);
     of_versions(rep, &r, out);
-    rguard__status_of_crash_loop(out, &rep->node, &rep->monitor.crash_loop);
+    /* A restart that undoes a try is no crash, and the shortage is named instead. */
+    if (!rguard__shortage_has_restarted(rep)) {
+        rguard__status_of_crash_loop(out, &rep->node, &rep->monitor.crash_loop);
+    }
     of_membership(rep, out);
     of_refusals(rep, out);
     of_child(&rep->apply, out);

@@ -63,7 +63,7 @@ static int send_request(struct st_operation *op, const struct st_reply *leader)
         st_complain(o, 0, "advice",
                     "wait for a member that reloads its state, and start any other that has not "
                     "answered; or fix the engine, or accept the risk with --force, which a crash "
-                    "on another thread, an exit() or a kill always needs");
+                    "on another thread, an _exit() or a kill always needs");
     }
     return op->sent ? ST_EXIT_UNKNOWN : ST_EXIT_REFUSED;
 }

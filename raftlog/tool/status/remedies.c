@@ -36,6 +36,8 @@ enum circumstance {
     TAKES_WRITES,
     HAS_DONOR,
     IS_RETRIED,
+    /* The member names no entry that could be rejected without force. */
+    NAMES_NO_ENTRY,
     NOBODY_HAS_STATE,
     IS_STANDBY,
     IS_SPLIT,
@@ -80,7 +82,7 @@ static const struct
     {"no_state", LOAD_FAILS, FIX_LOAD_FIRST},
     {"hung", MOST_ARE_HELD,
      "Wait: the cluster goes on when that call returns, and a restart would only repeat it. Then "
-     "make it faster, or split it. If it never returns, fix the engine."},
+     "make it faster, or split it. A command that never returns is ended after apply_timeout_ms."},
     {"hung", IS_HELD,
      "Wait, if that call may take so long. Otherwise it is stuck: take its stack with a debugger, "
      "then kill it and start it again."},
@@ -91,6 +93,9 @@ static const struct
     {"blocked", IS_RETRIED,
      "Wait, and reject nothing, if the cause may pass: the entry is tried again by itself. A bug "
      "needs more. " FIX_OR_REJECT},
+    {"shortage", NAMES_NO_ENTRY,
+     "Give the engine what it lacks; the member's log may say more. It then goes on by itself. "
+     "Reject nothing: it may be replaying a write that a client has seen."},
     {"no_state", NOBODY_HAS_STATE,
      "No member has a state to send. Keep every directory, and check the device that holds {dir}. "
      "If the snapshots stay unreadable, restore a backup."},
@@ -228,6 +233,8 @@ static bool holds(enum circumstance when, const struct st_diagnosis *d, const st
         [NO_WRITES] = !d->takes_writes,
         [HAS_DONOR] = has_donor(d, f),
         [IS_RETRIED] = reporting(d, "retries") > 0,
+        [NAMES_NO_ENTRY] =
+            f->member == NULL || f->member->reply == NULL || f->member->reply->failing == 0,
         [NOBODY_HAS_STATE] = reporting(d, "no_state") >= d->n_members,
         [IS_STANDBY] = f->member != NULL && !f->member->votes,
         [IS_SPLIT] = d->is_split,

@@ -8,6 +8,7 @@
  *     view         a view that is written to a stream, and all optional callbacks around it
  *     disk         a database of LMDB, with snapshots as files
  *     concurrent   the same with rollback() and concurrent queries
+ *     bare         the database without digest(), so that the library cannot see what a try has left
  *     lossy        an engine whose restore() loses a write, which the matrix must notice
  *
  * The matrix makes their callbacks fail. For other faults a test makes a file beside the data directory DIR:
@@ -338,6 +339,8 @@ static const char *take_kind(void *user, const char *name)
           .load_end = load_end}},
         {"disk", {ON_DISK}},
         {"concurrent", {ON_DISK, .rollback = rollback, .flags = RGUARD_ENGINE_CONCURRENT_QUERIES}},
+        {"bare",
+         {.snapshot = snapshot, .restore = restore, .commit = commit, .durable = durable}},
         {"lossy", {.snapshot = snapshot, .restore = restore_without_first_write}}};
     (void)user;
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
