@@ -27,6 +27,8 @@ def stated_limit(cell: Cell, finding: Finding) -> str | None:
         return "no command is rejected while a member is down"
     if rule == "U" and cell.where == "command" and cell.how == "kill":
         return "a member that is killed may have applied the command"
+    if rule == "U" and cell.where == "command" and cell.how == "enospc":
+        return "only an operator rejects a command for a shortage"
     return None
 
 

@@ -38,8 +38,7 @@ struct rguard__apply_guard
     bool restarts;
     /* True if a callback on a worker is a fault once it has used no processor for @timeout_ms. */
     bool ends_stuck_workers;
-    /* True if any callback for a snapshot, a load or a start is a fault once it has stood still for as
-     * long (progress.h). */
+    /* True if any callback outside an apply is a fault once it has stood still for as long (progress.h). */
     bool ends_still_calls;
     /* These two are those of struct rguard__heap_user. */
     bool stops, has_arenas;

@@ -8,9 +8,9 @@
  * the time (restart.h), and so an apply that is only slow succeeds in the end.
  * A read is timed in the same way, but is ended only if the program has set a timeout for reads, or if it
  * runs beside the applies and keeps a load waiting.
- * Any other callback is reported when it is overdue, and then no longer counts as a sign of life. One for a
- * snapshot, a load or a start may rightly take any time. So it is ended only once it has stood still for as
- * long (progress.h), and each end doubles the time of the next try.
+ * Any other callback is reported when it is overdue, and then no longer counts as a sign of life. It may
+ * rightly take any time, as for a snapshot. So it is ended only once it has stood still for as long
+ * (progress.h), and each end doubles the time of the next try.
  * The thread also makes the restart for a thread whose priority is too low for that.
  *
  * Invariant: only the time that this thread has meant to sleep counts. A process that was stopped,
@@ -206,15 +206,10 @@ void rguard__apply_timeout_exits(void)
 /* Returns true if @callback is a fault of @g once it has stood still for too long. */
 static bool ends_if_still(const struct rguard__apply_guard *g, uint64_t callback)
 {
-    const enum rguard__task task = rguard__callback_task(callback);
     if (!may_end(g) || RGUARD_TEST_OFF("stuck_worker")) {
         return false;
     }
-    if (rguard__callback_has_worker(callback)) {
-        return g->ends_stuck_workers;
-    }
-    return g->ends_still_calls &&
-           (task == RGUARD__TASK_SAVE || task == RGUARD__TASK_LOAD || task == RGUARD__TASK_OPEN);
+    return rguard__callback_has_worker(callback) ? g->ends_stuck_workers : g->ends_still_calls;
 }
 
 /* Ends the process image if @call has stood still for its @timeout, and for as long as its state's size allows. */

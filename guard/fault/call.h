@@ -30,7 +30,8 @@ static inline struct rguard__call_scope rguard__call_begin(struct rguard__apply_
     struct rguard__calls *calls = &g->entry.calls;
     struct rguard__call_scope scope = {g, c, t->callback, t->calling, false};
     const bool is_frequent = c <= RGUARD__CALLBACK_DIGEST || c == RGUARD__CALLBACK_PREFETCH;
-    if (!is_frequent) {
+    /* An apply has prepared its own thread. */
+    if (!is_frequent || t->applying == NULL) {
         rguard__call_prepare_thread(g, c);
     }
     if (!is_frequent || rguard__writes_ahead(g, RGUARD__TASK_ENTRY)) {

@@ -71,10 +71,11 @@ void compare(rocks::Reader &reader, const rocks::Range &range, size_t family)
 /* Notes how the keys of @model from @first to before @end are put back. */
 void remember(Model &model, const std::string &first, const std::string &end)
 {
-    undoings.emplace_back([=, &model, old = Model(model.lower_bound(first), model.lower_bound(end))] {
-        model.erase(model.lower_bound(first), model.lower_bound(end));
-        model.insert(old.begin(), old.end());
-    });
+    undoings.emplace_back(
+        [=, &model, old = Model(model.lower_bound(first), model.lower_bound(end))] {
+            model.erase(model.lower_bound(first), model.lower_bound(end));
+            model.insert(old.begin(), old.end());
+        });
 }
 
 void take_step(rocks::Transaction &t)

@@ -158,6 +158,7 @@ class EntriesThatGetThrough(Rows):
                 after=is_applied, brief=True),
             Row("view:apply:error:follower:lasting", trouble="blocked"),
             Row("disk:commit:copy:all:once", brief=True),
+            Row("view:digest:spin:follower:seconds"),
             Row("disk:apply:null:follower:lasting:down", trouble="blocked")]
 
 

@@ -44,6 +44,7 @@ static int save(void *user, void **data, size_t *len)
     return -ENOTSUP;
 }
 
+static enum rguard__callback crashed_in;
 static const struct rguard__heap heap = {.is_intact = check_heap};
 
 static void open_engine(void)
@@ -64,6 +65,7 @@ static void begin(unsigned voters, uint64_t number)
     position = (struct rguard_mark){.index = 0};
     digest = 1;
     can_save = true;
+    crashed_in = RGUARD__CALLBACK_NONE;
     engine_flags = 0;
     defaults = number;
     open_engine();
@@ -78,7 +80,8 @@ static enum outcome start_after(uint32_t flags, unsigned in_a_row)
 {
     const struct rguard__crash crash = {.magic = flags != 0 ? RGUARD__CRASH_MAGIC : 0,
                                         .v = {.term = TERM, .index = POSITION + 1},
-                                        .flags = flags};
+                                        .flags = flags,
+                                        .callback = crashed_in};
     const struct rguard_mark newest = {.index = SNAPSHOT, .term = TERM};
     restart();
     open_engine();
@@ -161,10 +164,12 @@ TEST_SHELL(a_crash_on_trial_costs_only_a_database_that_has_the_result)
         begin(3, NEWEST_DEFAULTS);
         rep->node.opt.on_repeat = RGUARD_REPEAT_TOLERATE;
         position.index += has_result;
+        crashed_in = RGUARD__CALLBACK_COMMIT;
         rguard__poison_count(&rep->apply, TERM, POSITION + 1, false, true);
         assert_true(rguard__poison_store(&rep->apply));
         const uint32_t flags = RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY | RGUARD__CRASH_INTACT;
         assert_case(has_result, start_after(flags, 1), has_result ? REPLACED : KEPT);
+        crashed_in = RGUARD__CALLBACK_NONE;
         assert_case(has_result, start(), has_result ? REPLACED : KEPT);
     }
 }

@@ -339,8 +339,7 @@ static const char *take_kind(void *user, const char *name)
           .load_end = load_end}},
         {"disk", {ON_DISK}},
         {"concurrent", {ON_DISK, .rollback = rollback, .flags = RGUARD_ENGINE_CONCURRENT_QUERIES}},
-        {"bare",
-         {.snapshot = snapshot, .restore = restore, .commit = commit, .durable = durable}},
+        {"bare", {.snapshot = snapshot, .restore = restore, .commit = commit, .durable = durable}},
         {"lossy", {.snapshot = snapshot, .restore = restore_without_first_write}}};
     (void)user;
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
