@@ -85,7 +85,7 @@ struct rguard__apply_guard
     /* It has seen the same of each callback, which has made no progress for @still_ms. */
     struct rguard__seen_call
     {
-        uint64_t serial, ms, still_ms;
+        uint64_t serial, ms, still_ms, queued_ns;
         struct rguard__progress progress;
         uint32_t doublings; /* The timeout of the callback is doubled this many times. */
     } seen_calls[RGUARD__CALLBACKS];
@@ -127,6 +127,8 @@ static inline bool rguard__writes_ahead(const struct rguard__apply_guard *g, enu
 enum rguard__look { RGUARD__LOOK_APPLY, RGUARD__LOOK_LOAD, RGUARD__LOOK_CALLBACK, RGUARD__LOOKS };
 /* Returns one of those counts. It never waits. */
 uint64_t rguard__apply_timeout_looks(enum rguard__look at);
+/* Returns for how many ms in all the long callbacks outside applies have waited for a processor. */
+uint64_t rguard__calls_queued_ms(void);
 
 /* Returns for how many ms @callback has been running if it has outlasted its timeout, and otherwise 0. */
 uint64_t rguard__call_overdue_ms(const struct rguard__apply_guard *g,

@@ -54,7 +54,12 @@ static struct
     uint64_t ms;
 } stuck;
 
-static _Atomic uint64_t looks[RGUARD__LOOKS];
+static _Atomic uint64_t looks[RGUARD__LOOKS], queued_ns;
+
+uint64_t rguard__calls_queued_ms(void)
+{
+    return queued_ns / 1000000;
+}
 
 uint64_t rguard__apply_timeout_looks(enum rguard__look at)
 {
@@ -229,6 +234,19 @@ static void end_if_still(struct rguard__apply_guard *g, struct rguard__call call
     }
 }
 
+/* Adds up for how long the thread of @call has waited for a processor since the last look. */
+static void count_queued(struct rguard__apply_guard *g, struct rguard__call call)
+{
+    struct rguard__seen_call *seen = &g->seen_calls[call.callback];
+    const uint64_t before = seen->queued_ns;
+    seen->queued_ns = rguard__thread_queued_ns(
+        __atomic_load_n(&g->entry.calls.tid[call.callback], __ATOMIC_RELAXED));
+    /* A reading of 0 is none. */
+    if (before != 0 && seen->queued_ns > before && !RGUARD_TEST_OFF("queued_callback")) {
+        queued_ns += seen->queued_ns - before;
+    }
+}
+
 /* Times the running @call, which has this @serial, and returns true if it is slow, and holds the loop. */
 static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call, uint32_t serial)
 {
@@ -242,6 +260,7 @@ static bool look_at_call(struct rguard__apply_guard *g, struct rguard__call call
     }
     const uint64_t timeout = rguard__doubled(g->timeout_ms, seen->doublings), ms = seen->ms;
     looks[RGUARD__LOOK_CALLBACK] += ms < timeout && !RGUARD_TEST_OFF("busy_callback");
+    count_queued(g, call);
     g->overdue_ms[call.callback] = ms >= timeout ? ms : 0;
     if (ms >= timeout && ms - timeout < NAP_MS) {
         stuck.call = call;

@@ -50,6 +50,14 @@ bool rguard__thread_work(pid_t pid, pid_t tid, struct rguard__thread_work *out)
     return has_faults && has_bytes;
 }
 
+uint64_t rguard__thread_queued_ns(uint32_t tid)
+{
+    char text[80];
+    uint64_t ns;
+    rguard__read_of_thread(0, (pid_t)tid, "schedstat", text, sizeof text);
+    return sscanf(text, "%*u %" SCNu64, &ns) == 1 ? ns : 0;
+}
+
 /* Returns true if the thread @tid itself has moved data since the last reading of /proc. */
 static bool has_moved_data(struct rguard__progress *p, uint32_t tid, uint64_t streamed)
 {

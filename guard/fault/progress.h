@@ -25,6 +25,9 @@ void rguard__read_of_thread(pid_t pid, pid_t tid, const char *name, char *text, 
 /* Fills @out for that thread. Returns false if a part is not known, which is then 0. It does not allocate. */
 bool rguard__thread_work(pid_t pid, pid_t tid, struct rguard__thread_work *out);
 
+/* Returns for how many ns the thread @tid of this process has waited for a processor, or 0 if that is not known. */
+uint64_t rguard__thread_queued_ns(uint32_t tid);
+
 /* This struct follows one call of this process. It begins as zeros. */
 struct rguard__progress
 {

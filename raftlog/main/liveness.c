@@ -5,7 +5,10 @@
  *     - while an apply is within its timeout, after which the library acts by itself;
  *     - while it starts or loads a snapshot, if the process uses the processor or a disk;
  *     - likewise in a read or any other callback, but only within the same timeout;
- *     - while it starts, if the replica's loop turns, which cannot be asked yet. */
+ *     - while it starts, if the replica's loop turns, which cannot be asked yet.
+ *
+ * A callback that waits for a processor counts as using one, or an overloaded machine would make it look hung. */
+#include "guard/fault/apply_guard.h"
 #include "parts.h"
 
 #include <sys/resource.h>
@@ -28,7 +31,8 @@ struct rguard__work rguard__work_now(void)
         .applies = rguard_activity(RGUARD_ACTIVITY_APPLY),
         .loads = rguard_activity(RGUARD_ACTIVITY_LOAD),
         .calls = rguard_activity(RGUARD_ACTIVITY_CALLBACK),
-        .processor_ms = (microseconds(used.ru_utime) + microseconds(used.ru_stime)) / 1000,
+        .processor_ms = (microseconds(used.ru_utime) + microseconds(used.ru_stime)) / 1000 +
+                        rguard__calls_queued_ms(),
         .blocks = (uint64_t)(used.ru_inblock + used.ru_oublock)};
 }
 

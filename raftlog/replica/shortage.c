@@ -14,14 +14,6 @@
 
 /* A try that ends the process waits for at most this many ms, which is longer than any pause of a start. */
 #define LONGEST_PAUSE_MS 12000u
-/* An end belongs to the row if it comes within this many ms of the last wait. The log repeats itself as often. */
-#define ROW_MS 60000u
-/* Proposers wait for this many election timeouts, and are then told that the outcome is unknown. */
-#define PROPOSER_TIMEOUTS 5u
-/* An entry that was given up for an operator is tried again after this many election timeouts. */
-#define GIVEN_UP_TIMEOUTS 10u
-/* A leader tries at most once in this many election timeouts to hand over. */
-#define HANDOVER_TIMEOUTS 3u
 
 /* The marker's number has these fields, each up to the next. The errno of RGUARD_ENOTNOW is 0. */
 enum { ENDS_BIT = 0, CALLBACK_BIT = 4, ERRNO_BIT = 9, INDEX_BIT = 16 };
@@ -30,7 +22,6 @@ _Static_assert(RGUARD__CALLBACKS <= 1 << (ERRNO_BIT - CALLBACK_BIT), "a callback
 
 static bool is_undone(rguard_replica *rep, bool has_run);
 __attribute__((noreturn)) static void end_process(rguard_replica *rep, uint64_t term);
-static void make_way(rguard_replica *rep);
 
 static unsigned field(uint64_t number, unsigned first_bit, unsigned next_bit)
 {
@@ -53,7 +44,7 @@ void rguard__shortage_resume(rguard_replica *rep)
                                   .error = error != 0 ? error : RGUARD_ENOTNOW,
                                   .callback = (enum rguard__callback)callback,
                                   .ends = ends};
-    rguard__timeout_start(&s->row, now, ROW_MS);
+    rguard__timeout_start(&s->row, now, RGUARD__SHORTAGE_ROW_MS);
     rguard__timeout_start(&s->pause, now,
                           MIN((uint64_t)rep->node.opt.election_ms << (ends - 1), LONGEST_PAUSE_MS));
     /* A start by an operator tries the entry at once. */
@@ -73,7 +64,7 @@ void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c,
     s->callback = rep->apply.failed_in;
     s->is_given_up = false;
     if (!rguard__timeout_runs(&s->said, now)) {
-        rguard__timeout_start(&s->said, now, ROW_MS);
+        rguard__timeout_start(&s->said, now, RGUARD__SHORTAGE_ROW_MS);
         rguard__say(&rep->node, RGUARD_LOG_WARN, "entry %" PRIu64 " has to wait: %s, from %s",
                     s->index, rguard_strerror(error), rguard__callback_name(s->callback));
     }
@@ -141,7 +132,7 @@ bool rguard__shortage_holds(rguard_replica *rep, uint64_t index)
     return true;
 }
 
-static bool waits(const rguard_replica *rep)
+bool rguard__shortage_waits(const rguard_replica *rep)
 {
     return rep->shortage.index != 0 && rep->shortage.index == rep->node.engine_waits_at &&
            rep->blocked.why == RGUARD_BLOCK_NONE && rguard__may(&rep->node, RGUARD_MAY_CHANGE);
@@ -150,13 +141,14 @@ static bool waits(const rguard_replica *rep)
 /* An entry that is being rejected needs no further try. */
 bool rguard__shortage_pauses(const rguard_replica *rep)
 {
-    return waits(rep) && rguard__timeout_runs(&rep->shortage.pause, rguard__now(&rep->node)) &&
+    return rguard__shortage_waits(rep) &&
+           rguard__timeout_runs(&rep->shortage.pause, rguard__now(&rep->node)) &&
            rguard__rejection_of(&rep->node.rejections, rep->shortage.index) == NULL;
 }
 
 bool rguard__shortage_lasts(const rguard_replica *rep)
 {
-    return waits(rep) &&
+    return rguard__shortage_waits(rep) &&
            rguard__now(&rep->node) - rep->shortage.since_ms > rep->node.opt.election_ms;
 }
 
@@ -166,67 +158,8 @@ bool rguard__shortage_has_restarted(const rguard_replica *rep)
            rguard__timeout_runs(&rep->shortage.row, rguard__now(&rep->node));
 }
 
-void rguard__shortage_give_up(rguard_replica *rep, uint64_t index)
-{
-    if (waits(rep) && index == rep->shortage.index) {
-        rep->shortage.is_given_up = true;
-        rguard__block(rep, RGUARD_BLOCK_FAILED, index, index);
-    }
-}
-
 bool rguard__shortage_is_given_up(const rguard_replica *rep)
 {
     return rep->shortage.is_given_up && rep->blocked.why == RGUARD_BLOCK_FAILED &&
            rep->blocked.index == rep->shortage.index;
-}
-
-/* The leader may have refused the operator's request, and the entry is not to blame for that. */
-static void resume_unless_rejected(rguard_replica *rep)
-{
-    const uint64_t blocked_ms = rguard__now(&rep->node) - rep->blocked.since_ms;
-    if (rguard__rejection_of(&rep->node.rejections, rep->shortage.index) == NULL &&
-        blocked_ms > (uint64_t)GIVEN_UP_TIMEOUTS * rep->node.opt.election_ms) {
-        rguard__proposers_fail(rep, RGUARD_ELOST);
-        rguard__unblock(rep);
-    }
-}
-
-void rguard__shortage_tick(rguard_replica *rep)
-{
-    struct rguard_shortage *s = &rep->shortage;
-    const uint64_t now = rguard__now(&rep->node);
-    if (s->index == 0) {
-        return;
-    }
-    if (rguard__engine_index(&rep->node, rep->raft) >= s->index &&
-        !rguard__timeout_runs(&s->pause, now)) {
-        s->index = 0;
-        s->is_given_up = false;
-    }
-    if (rguard__shortage_is_given_up(rep)) {
-        resume_unless_rejected(rep);
-    }
-    if (!rguard__shortage_lasts(rep)) {
-        return;
-    }
-    rguard__timeout_start(&s->row, now, ROW_MS);
-    if (now - s->since_ms > (uint64_t)PROPOSER_TIMEOUTS * rep->node.opt.election_ms) {
-        rguard__proposers_fail(rep, RGUARD_ELOST);
-    }
-    make_way(rep);
-}
-
-/* A member that has not applied the entry may have the same shortage, and would only hand the lead back. */
-static void make_way(rguard_replica *rep)
-{
-    struct rguard_shortage *s = &rep->shortage;
-    const uint64_t now = rguard__now(&rep->node), successor = rguard__ready_successor(&rep->peers);
-    if (successor == 0 || rguard__fitness_of(&rep->peers, successor)->applied < s->index) {
-        return;
-    }
-    if (!rguard__timeout_runs(&s->handover, now) &&
-        rguard__transfer_lead(rep, RGUARD_HANDOVER_BLOCKED, successor)) {
-        rguard__timeout_start(&s->handover, now,
-                              (uint64_t)HANDOVER_TIMEOUTS * rep->node.opt.election_ms);
-    }
 }

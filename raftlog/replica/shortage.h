@@ -16,6 +16,9 @@
 
 #include "raftlog/apply/apply.h"
 
+/* An end belongs to the row if it comes within this many ms of the last wait. The log repeats itself as often. */
+#define RGUARD__SHORTAGE_ROW_MS 60000u
+
 struct rguard_shortage
 {
     /* This entry has met the @error in the @callback, at first at this time (ms). It is 0 once it is passed. */
@@ -41,6 +44,8 @@ void rguard__shortage_resume(rguard_replica *rep);
 void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c, int error);
 /* Returns true if the entry @index must not be tried yet. The engine then waits before it. */
 bool rguard__shortage_holds(rguard_replica *rep, uint64_t index);
+/* Returns true if the engine waits before an entry because of a shortage, and for no other reason. */
+bool rguard__shortage_waits(const rguard_replica *rep);
 /* Returns true if the engine waits for its next try. */
 bool rguard__shortage_pauses(const rguard_replica *rep);
 /* Returns true if the engine has waited at one entry for over an election timeout. */

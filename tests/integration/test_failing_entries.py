@@ -119,13 +119,14 @@ class DeadlyCommands(Rows):
 
 
 class CommandsThatFailWithoutCrash(Rows):
-    ROWS = [Row("plain:command:exit:all:lasting", history="rejected", during=is_rejected, after=is_rejected, brief=True),
+    ROWS = [Row("plain:command:exit:all:lasting", history="rejected", during=is_rejected, after=is_rejected,
+                brief=True),
             Row("disk:command:exit:all:lasting:late", history="rejected", during=keeps_database, after=is_rejected),
             Row("view:command:hang:all:lasting", history="rejected", during=is_rejected, after=is_rejected, brief=True),
             Row("disk:command:error:all:lasting", history="rejected", during=is_rejected, after=is_rejected),
             Row("plain:command:error:all:seconds", trouble="blocked", after=is_applied),
-            Row("plain:command:exit:all:seconds", name="exit_on_worker", fault=failing("command", "worker_exit", "seconds"),
-                trouble="blocked", during=operator_needs_force, after=is_rejected)]
+            Row("plain:command:exit:all:seconds", name="exit_on_worker", trouble="blocked",
+                fault=failing("command", "worker_exit", "seconds"), during=operator_needs_force, after=is_rejected)]
 
 
 class BlockedEntries(Rows):
@@ -178,9 +179,10 @@ class Databases(Rows):
             Row("disk:thread:abort:follower:seconds:down", during=keeps_database),
             Row("concurrent:query:abort:leader:once", history="crash", after=keeps_database),
             Row("disk:apply:error:leader:once", after=keeps_database, brief=True),
-            Row("disk:command:division:all:lasting", history="crash rejected", during=is_rejected, after=all_have_databases,
-                brief=True),
-            Row("disk:command:copy:all:lasting", history="crash rejected", during=is_rejected, after=all_have_databases),
+            Row("disk:command:division:all:lasting", history="crash rejected", during=is_rejected,
+                after=all_have_databases, brief=True),
+            Row("disk:command:copy:all:lasting", history="crash rejected", during=is_rejected,
+                after=all_have_databases),
             Row("disk:apply:overrun:follower:once", after=gives_database_up, brief=True),
             Row("disk:thread:overrun:leader:once", after=gives_database_up),
             Row("disk:durable:abort:follower:once", history="crash", after=keeps_database),

@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Snapshots that cannot be saved or loaded, or that are wrong. tests/system/matrix/engines.c explains its faults."""
 import asyncio
+import contextlib
 import itertools
+import os
 import shutil
 import struct
+import subprocess
 import time
 
 from rows import Fault, Row, Rows
@@ -110,6 +113,31 @@ class LongCall(Fault):
         members[0].callbacks()[self.callback].left = 0
 
 
+class StarvedCall(Fault):
+    """A slow snapshot() shares its processor with a busy program, which leaves it a thirtieth."""
+    failpoints = "raftlog/engine/snapshot=return(slow)"
+
+    async def begin(self, trial):
+        member, processors = trial.faulty[0], os.sched_getaffinity(0)
+        member.callbacks()["snapshot"].left = 1
+        await trial.until(lambda: member.callbacks()["snapshot"].fired, "a snapshot")
+        loop, busy = member.pid, subprocess.Popen(["sh", "-c", "while :; do :; done"])
+        try:
+            for pid in loop, busy.pid:
+                os.sched_setaffinity(pid, {min(processors)})
+            os.setpriority(os.PRIO_PROCESS, loop, os.nice(0) + 15)
+            await asyncio.sleep(trial.times.slow)
+        finally:
+            busy.kill()
+            busy.wait()
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.sched_setaffinity(loop, processors)
+            os.setpriority(os.PRIO_PROCESS, loop, os.nice(0))
+
+    async def end(self, members):
+        pass
+
+
 async def writes_go_on(trial):
     since = time.monotonic()
     await trial.until(lambda: any(clients.is_served("write", since) for clients in trial.clients), "a write")
@@ -165,6 +193,7 @@ class Saves(Rows):
         Row("view:view_write:error:leader:lasting", trouble="snapshot_fails", during=nobody_restarts),
         Row("view:view_write:hang:follower:once", off="stuck_worker"),
         Row("plain:snapshot:slow:follower:once", off="busy_callback"),
+        Row("plain:save:starved:follower:once", fault=StarvedCall, after=nobody_restarts, off="queued_callback"),
         Row("view:view_write:spin:follower:once", history="crash"),
         Row("view:view_write:spin:leader:lasting", env={"RGUARD_TEST_DEFAULTS": "800"}, trouble="slow_call",
             history="slow_call", during=nobody_restarts),

@@ -41,8 +41,6 @@ void rguard__turn_ask(rguard_replica *rep);
 void rguard__turn_forgo(rguard_replica *rep);
 /* Returns true while a snapshot waits for its turn. */
 bool rguard__turn_is_awaited(const rguard_replica *rep);
-/* Returns true if a slow snapshot() is about to block the loop, so that this member should not get the lead. */
-bool rguard__turn_is_near(const rguard_replica *rep);
 /* Tells whether some voter's snapshot() may hang, so that even a log that is overdue waits for the turn. */
 bool rguard__turn_fears_hang(const rguard_replica *rep);
 /* Tells the other voters that snapshot() is about to block the loop, with or without a turn. */
@@ -53,7 +51,16 @@ void rguard__turn_end(rguard_replica *rep, uint64_t ms, int status);
 void rguard__turn_tick(rguard_replica *rep);
 /* Handles the @body of a frame of the type RGUARD_FRAME_TURN. Call it inside a loop step. */
 void rguard__turn_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body);
+
+/* ---- turn_length.c --------------------------------------------------------------------------- */
+
+/* Learns from a snapshot() that has blocked the loop for @ms and returned @status. */
+void rguard__turn_measure(rguard_replica *rep, uint64_t ms, int status);
 /* Returns for how many ms snapshot() is expected to block the loop. */
 uint64_t rguard__turn_expected_ms(const rguard_replica *rep);
+/* Returns true if that is longer than a handover takes. */
+bool rguard__turn_is_slow(const rguard_replica *rep);
+/* Returns true if a slow snapshot() is about to block the loop, so that this member should not get the lead. */
+bool rguard__turn_is_near(const rguard_replica *rep);
 
 #endif

@@ -388,7 +388,7 @@ int main(int argc, char **argv)
                                            .configure = configure,
                                            .flags = flags,
                                            .n_flags = sizeof flags / sizeof *flags,
-                                           .defaults = NEWEST_DEFAULTS};
+                                           .defaults = fixture_defaults()};
     state = calloc(1, sizeof *state);
     (void)take_kind(NULL, "plain");
     return rguard_main(&program, argc, argv);
