@@ -238,6 +238,8 @@ struct rguard_peer_state
     uint64_t refused_as;
     /* The peer last sent a Raft, digest, snapshot or free space message at this time. */
     uint64_t heard_ms;
+    /* It has announced at @call_began_ms a snapshot() that may block its loop for @call_ms; 0 if that is over. */
+    uint64_t call_began_ms, call_ms;
     /* The peer last answered an RPC at this time, which shows that it hears us; 0 if never. */
     uint64_t answered_ms;
     /* Its last such answer has really come at this time. A slow entry on either side advances only the time above. */

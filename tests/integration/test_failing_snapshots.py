@@ -8,6 +8,7 @@ import shutil
 import struct
 import subprocess
 import time
+from pathlib import Path
 
 from rows import Fault, Row, Rows
 
@@ -121,7 +122,9 @@ class StarvedCall(Fault):
         member, processors = trial.faulty[0], os.sched_getaffinity(0)
         member.callbacks()["snapshot"].left = 1
         await trial.until(lambda: member.callbacks()["snapshot"].fired, "a snapshot")
-        loop, busy = member.pid, subprocess.Popen(["sh", "-c", "while :; do :; done"])
+        loop = next(int(name.parent.name) for name in Path(f"/proc/{member.pid}/task").glob("*/comm")
+                    if name.read_text() == "rguard-loop\n")
+        busy = subprocess.Popen(["sh", "-c", "while :; do :; done"])
         try:
             for pid in loop, busy.pid:
                 os.sched_setaffinity(pid, {min(processors)})
