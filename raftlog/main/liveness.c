@@ -8,7 +8,6 @@
  *     - while it starts, if the replica's loop turns, which cannot be asked yet.
  *
  * A callback that waits for a processor counts as using one, or an overloaded machine would make it look hung. */
-#include "guard/fault/apply_guard.h"
 #include "parts.h"
 
 #include <sys/resource.h>
@@ -32,7 +31,7 @@ struct rguard__work rguard__work_now(void)
         .loads = rguard_activity(RGUARD_ACTIVITY_LOAD),
         .calls = rguard_activity(RGUARD_ACTIVITY_CALLBACK),
         .processor_ms = (microseconds(used.ru_utime) + microseconds(used.ru_stime)) / 1000 +
-                        rguard__calls_queued_ms(),
+                        rguard_activity(RGUARD_ACTIVITY_QUEUED),
         .blocks = (uint64_t)(used.ru_inblock + used.ru_oublock)};
 }
 

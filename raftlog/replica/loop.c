@@ -50,6 +50,7 @@ uint64_t rguard_activity(int what)
            : what == RGUARD_ACTIVITY_APPLY    ? rguard__apply_timeout_looks(RGUARD__LOOK_APPLY)
            : what == RGUARD_ACTIVITY_LOAD     ? rguard__apply_timeout_looks(RGUARD__LOOK_LOAD)
            : what == RGUARD_ACTIVITY_CALLBACK ? rguard__apply_timeout_looks(RGUARD__LOOK_CALLBACK)
+           : what == RGUARD_ACTIVITY_QUEUED   ? rguard__calls_queued_ms()
                                               : 0;
 }
 
