@@ -90,6 +90,11 @@ class Trial:
         """The tool itself has once waited so long for a processor."""
         return max(member.longest_poll for member in self.members)
 
+    @property
+    def has_stalled(self) -> bool:
+        """That wait was so long that no time can be judged."""
+        return self.stall > self.times.watchdog / 2
+
     async def found(self) -> None:
         since = time.monotonic()
         for member in self.members:

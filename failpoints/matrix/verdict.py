@@ -84,6 +84,6 @@ def judge(trial: Trial, known: list[KnownFailure], is_timed: bool) -> Verdict:
             verdict.known.append(finding)
         else:
             verdict.findings.append(finding)
-    if verdict.findings and trial.stall > trial.times.watchdog / 2:
+    if verdict.findings and trial.has_stalled:
         verdict.findings.append(Finding("?", f"the tool itself stalled for {trial.stall:.1f} s, so try fewer --jobs"))
     return verdict

@@ -7,7 +7,8 @@
 
 Each row gets a cluster of three processes of tests/system/matrix/engines.c. Rows mostly wait, so all rows of a
 program run side by side, when the first is asked for its result. A row is a test case, whose name is that of its cell
-unless it has one of its own.
+unless it has one of its own. A row that fails while this process itself is starved runs once more, and says so, unless
+it has lost a write or a database, or has served a stale read.
 """
 import asyncio
 import dataclasses
@@ -39,7 +40,10 @@ from trial import Trial  # noqa: E402
 KNOWN = verdict.read_known(TREE / "tests/system/matrix/known-failures.txt")
 # An engine that is not named here is a kind of matrix-engines.
 PROGRAMS = {"rocksdb": "rocksdb-ledger-node"}
+# One process drives all rows. So many may run at once, and another begins only while that process keeps up:
+# a sleep of PAUSE seconds must not take twice as long.
 AT_ONCE = 16
+PAUSE = 0.25
 LOG_LINES = 60
 
 __all__ = "Fault", "Row", "RowTrial", "Rows", "Switched", "tool"
@@ -151,6 +155,7 @@ class Outcome:
     broken: str  # These are the letters of the rules that were broken. A failed hook or column has "!".
     remark: str  # This has the time, and names known failures and excuses.
     story: str
+    is_void: bool  # The row has failed while the harness itself had stalled, and by no rule about data.
 
 
 async def run(row: Row) -> Outcome:
@@ -167,18 +172,33 @@ async def run(row: Row) -> Outcome:
                 for member in trial.members if member.log.exists()]
     broken = "".join(finding.rule for finding in judged.findings) + "!" * bool(failure)
     return Outcome(broken, f"{time.monotonic() - began:.0f} s {judged.reasons()}".rstrip(),
-                   "\n".join([failure + judged.reasons(), *logs]))
+                   "\n".join([failure + judged.reasons(), *logs]),
+                   bool(broken) and trial.has_stalled and not set(broken) & set("LAD"))
 
 
 async def run_all(rows: dict[str, Row]) -> dict[str, Outcome]:
-    places = asyncio.Semaphore(AT_ONCE)
+    tasks: dict[str, asyncio.Task[Outcome]] = {}
+    for name, row in rows.items():
+        await wait_for_room(list(tasks.values()))
+        tasks[name] = asyncio.create_task(run(row))
+    outcomes = {name: await task for name, task in tasks.items()}
+    # A harness that has stalled cannot judge times. Such a row runs once more, alone, and that run counts.
+    for name, first in outcomes.items():
+        if first.is_void and not rows[name].breaks:
+            outcomes[name] = await run(rows[name])
+            outcomes[name].remark += f" (a first run was void: {first.remark})"
+    return outcomes
 
-    async def in_turn(place: int, row: Row) -> Outcome:
-        await asyncio.sleep(place / 4)  # Starts cost the most, so they are spread.
-        async with places:
-            return await run(row)
 
-    return dict(zip(rows, await asyncio.gather(*map(in_turn, range(len(rows)), rows.values()))))
+async def wait_for_room(tasks: list[asyncio.Task[Outcome]]) -> None:
+    """Starts cost the most, so they are spread. After a late wake-up, four in a row must be on time."""
+    wanted = 1
+    while running := sum(not task.done() for task in tasks):
+        began = time.monotonic()
+        await asyncio.sleep(PAUSE)
+        wanted = wanted - 1 if time.monotonic() - began < 2 * PAUSE else 4
+        if wanted <= 0 and running < AT_ONCE:
+            return
 
 
 def lack_of(row: Row) -> str | None:
