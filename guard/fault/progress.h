@@ -28,7 +28,7 @@ bool rguard__thread_work(pid_t pid, pid_t tid, struct rguard__thread_work *out);
 /* Returns for how many ns the thread @tid of this process has waited for a processor, or 0 if that is not known. */
 uint64_t rguard__thread_queued_ns(uint32_t tid);
 
-/* This struct follows one call of this process. It begins as zeros. */
+/* These counters show whether one running callback of an engine makes progress. Zero them when it begins. */
 struct rguard__progress
 {
     /* These counters are from the last look. */

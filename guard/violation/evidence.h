@@ -45,7 +45,7 @@ static inline bool rguard__is_evidence(const struct rguard_violation *v)
  * before it, to memory that no check covers. */
 static inline bool rguard__may_be_wild_write(const struct rguard_violation *v)
 {
-    /* An unknown access counts as a write. The processor names none for a pointer that is garbage. */
+    /* For a non-canonical address the processor does not say whether it read or wrote, so that counts as a write. */
     if (v->signo != SIGSEGV || v->access == RGUARD_ACCESS_READ) {
         return false;
     }

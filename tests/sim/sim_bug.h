@@ -54,7 +54,7 @@ struct bug
     uint64_t right;               /* These nodes have had the right result at some time. */
     unsigned failures[MAX_NODES]; /* It has struck each node so often in a row. */
     unsigned failures_at_boot[MAX_NODES]; /* This is that count when the node's process began. */
-    /* It has first and last struck each node at these times of that node's clock, and so often in all. */
+    /* For each node: when this bug first and last failed an apply, by that node's clock, and how often. */
     uint64_t first_struck[MAX_NODES], last_struck[MAX_NODES];
     unsigned strikes[MAX_NODES];
     bool counts; /* Some node has had the result in a state that clients may see. */

@@ -99,7 +99,8 @@ bool rguard__has_replied(rguard_replica *rep, uint64_t id, uint64_t round);
 /* Returns true if a majority of the voters has been ready, and able to do without this replica, since the
  * question *@round. If that is 0, the question is put first. */
 bool rguard__is_spared_since(rguard_replica *rep, uint64_t *round);
-/* Works likewise, but tells only whether @leader reaches a majority without this replica. Nobody need be ready. */
+/* Returns true if @leader has reached a majority of the voters without this replica since the question *@round.
+ * If that is 0, the question is put first. Those voters need not be ready for clients. */
 bool rguard__leader_does_without(rguard_replica *rep, uint64_t leader, uint64_t *round);
 /* Tells whether the @body of a frame of the type RGUARD_FRAME_READY is a reply, and no question. */
 bool rguard__is_ready_reply(const uint8_t *body);

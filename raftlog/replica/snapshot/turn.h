@@ -17,7 +17,8 @@ struct rguard_turn
     /* True if another voter's snapshot() has been late during this wait. */
     bool has_met_late_call;
 
-    /* Another voter has the turn. The leader judges that, and any other member may become the leader. */
+    /* This is the other voter that may block its loop with a snapshot() now. Only the leader grants that, but
+     * every member keeps track, because it may be the next leader. */
     struct rguard_holder
     {
         uint64_t id; /* This is 0 if nobody has the turn. */
@@ -54,7 +55,7 @@ void rguard__turn_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
 
 /* ---- turn_length.c --------------------------------------------------------------------------- */
 
-/* Learns from a snapshot() that has blocked the loop for @ms and returned @status. */
+/* Updates the expected length of snapshot() after a call that has taken @ms and returned @status. */
 void rguard__turn_measure(rguard_replica *rep, uint64_t ms, int status);
 /* Returns for how many ms snapshot() is expected to block the loop. */
 uint64_t rguard__turn_expected_ms(const rguard_replica *rep);

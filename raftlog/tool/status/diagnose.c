@@ -530,9 +530,12 @@ static void judge_by_readiness(struct st_diagnosis *d, const struct st_reply *le
 {
     FOR_EACH_MEMBER (m, d) {
         const struct st_listed *l = st_listed(leader, m->id);
-        const bool says = m->reply != NULL && m->reply->unready != NULL;
-        m->counts = m->votes && (says ? m->reply->counts == 1 && l != NULL && l->reached
-                                      : m->works && m->serves);
+        const bool reports_readiness = m->reply != NULL && m->reply->unready != NULL;
+        /* A ready voter that its leader cannot reach helps to commit nothing. */
+        const bool is_reached = l != NULL && l->reached;
+        const bool is_ready =
+            reports_readiness ? m->reply->counts == 1 && is_reached : m->works && m->serves;
+        m->counts = m->votes && is_ready;
         d->working += m->counts;
     }
     d->takes_writes = leader->no_writes[0] == '\0';
