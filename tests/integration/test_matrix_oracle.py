@@ -72,6 +72,14 @@ async def start_too_late(trial, member):
     trial.meanwhile(later())
 
 
+async def lag_until_misread(trial, member):
+    """A slow engine would not do, because its member may answer no read at all while it is behind."""
+    trial.times.patience = 60
+    await trial.arm(member, "wal/write", "sleep(100ms)")
+    await trial.until(lambda: any(clients.misread for clients in trial.clients), "a stale read")
+    await trial.arm(member, "wal/write", "off")
+
+
 def breaks(rules, cell, *mischief, **more):
     return Row(cell, f"{rules} can fail", fault=lambda: Mischief(*mischief, **more), breaks=rules, brief=True)
 
@@ -79,8 +87,8 @@ def breaks(rules, cell, *mischief, **more):
 class Rules(Rows):
     ROWS = [
         Row("lossy:apply:kill:follower:once", "L can fail", breaks="L", brief=True),
-        Row("plain:apply:slow:follower:seconds", "A can fail", env={"RGUARD_TEST_OFF": "read_index"}, breaks="A",
-            brief=True),
+        Row("plain:disk:slow:follower:once", "A can fail", fault=lambda: Mischief(lag_until_misread),
+            env={"RGUARD_TEST_OFF": "read_index"}, breaks="A", brief=True),
         breaks("F", "plain:program:broken:follower:lasting", break_program, needs_fix=True),
         breaks("D", "disk:database:distrusted:all:once", distrust_database),
         breaks("S", "plain:neighbour:killed:follower:once", kill_another),
