@@ -4,8 +4,9 @@
  * (wal/repair/live_read.c). On request it begins at an older snapshot.
  *
  * Invariant: a file that has its final name is complete, and has been read back. */
-#include "raftlog/storage/backup_file.h"
+#include "raftlog/storage/backup_series.h"
 #include "raftlog/storage/group.h"
+#include "raftlog/storage/repair.h"
 #include "raftlog/storage/snapshot.h"
 #include "wal/disk/data_dir.h"
 
@@ -32,7 +33,8 @@ struct source
     struct raft_snapshot *snapshot; /* This is NULL if the log begins at index 1 and needs none. */
     struct rguard_snapshot_reader reader;
     struct rguard_backup_info info;
-    const struct rguard_backup_observer *observer;
+    struct rguard_saving_options how;
+    uint64_t voters[RGUARD_MAX_MEMBERS];
 };
 
 static void source_close(struct source *s)
@@ -139,15 +141,27 @@ static void go_to_oldest(struct source *s, const char *dir, struct rguard_disk *
     }
 }
 
-/* Opens the log in @dir, and the snapshot for @start. Close the source even after an error. */
-static int source_open(struct source *s, const char *dir, enum rguard_backup_start start,
+static void find_voters(struct source *s, struct rguard_disk *disk)
+{
+    struct raft_configuration members;
+    (void)rguard__last_members(&(struct rguard_node){.disk = disk}, s->wal, &members);
+    for (unsigned i = 0, n = 0; i < members.n && n < RGUARD_MAX_MEMBERS; i++) {
+        if (members.servers[i].role == RAFT_VOTER) {
+            s->voters[n++] = members.servers[i].id;
+        }
+    }
+    raft_configuration_close(&members);
+}
+
+/* Opens the log in @dir, and the snapshot for @how. Close the source even after an error. */
+static int source_open(struct source *s, const char *dir, struct rguard_saving_options how,
                        char *errmsg, size_t cap)
 {
     struct rguard_wal_report report = {.size = sizeof report};
     struct rguard_wal_member member = {.size = sizeof member};
     struct rguard_snapshot_note note;
     struct rguard_disk *disk;
-    *s = (struct source){.info.taken_at = (uint64_t)time(NULL)};
+    *s = (struct source){.info.taken_at = (uint64_t)time(NULL), .how = how};
     int rv = rguard__member_log_live(dir, &s->wal, &disk, &report);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "%s: %s", dir,
@@ -177,7 +191,10 @@ static int source_open(struct source *s, const char *dir, enum rguard_backup_sta
                             "with; back up another member",
                             dir, s->snapshot->index);
     }
-    if (start == RGUARD_FROM_OLDEST) {
+    if (how.is_stopped) {
+        find_voters(s, disk);
+    }
+    if (how.start == RGUARD_FROM_OLDEST) {
         go_to_oldest(s, dir, disk, &member, report.base_index);
     }
     if (s->snapshot != NULL) {
@@ -245,13 +262,15 @@ static int finish(FILE *file, int rv)
 static int copy_all(void *source, FILE *file)
 {
     struct source *s = source;
-    struct rguard_backup b = {.observer = s->observer,
+    struct rguard_backup b = {.observer = s->how.observer,
+                              .is_stopped = s->how.is_stopped,
                               .verb = "saved",
                               .total = bytes_of(s),
                               .file = file,
                               .info = s->info,
                               .form = s->reader.head.form,
                               .recorded = s->reader.head.recorded};
+    memcpy(b.voters, s->voters, sizeof b.voters);
     rguard_stream state = {.read = rguard__reader_read, .user = &s->reader};
     int rv = RGUARD_FP_NEGERR("raftlog/backup", "a directory is held, and nothing copied yet");
     if (rv == 0) {
@@ -306,17 +325,18 @@ static int write_file(const char *file, int (*fill)(void *user, FILE *file), voi
 int rguard_backup_save(const char *dir, const char *file, struct rguard_backup_info *info,
                        char *errmsg, size_t errmsg_cap)
 {
-    return rguard__backup_save(dir, file, RGUARD_FROM_NEWEST, NULL, info, errmsg, errmsg_cap);
+    const struct rguard_saving_options how = {.start = RGUARD_FROM_NEWEST};
+    return rguard__backup_save(dir, file, how, info, errmsg, errmsg_cap);
 }
 
 int rguard_backup_save_oldest(const char *dir, const char *file, struct rguard_backup_info *info,
                               char *errmsg, size_t errmsg_cap)
 {
-    return rguard__backup_save(dir, file, RGUARD_FROM_OLDEST, NULL, info, errmsg, errmsg_cap);
+    const struct rguard_saving_options how = {.start = RGUARD_FROM_OLDEST};
+    return rguard__backup_save(dir, file, how, info, errmsg, errmsg_cap);
 }
 
-int rguard__backup_save(const char *dir, const char *file, enum rguard_backup_start start,
-                        const struct rguard_backup_observer *observer,
+int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_options how,
                         struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
 {
     struct source s;
@@ -326,17 +346,25 @@ int rguard__backup_save(const char *dir, const char *file, enum rguard_backup_st
     if (rguard__half_restored(dir)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_EREFUSED, "%s: " RGUARD_HALF_RESTORED, dir);
     }
-    int rv = source_open(&s, dir, start, errmsg, errmsg_cap);
+    if (how.is_stopped && rguard__member_runs(dir)) {
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_ELOCKED,
+                            "%s: its node still runs, and may acknowledge further writes", dir);
+    }
+    /* Such a member's vote does not count as usual either (node/vote_floor.h). */
+    if (how.is_stopped && rguard__marker_in(dir, RGUARD_MARKER_TORN) != 0) {
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_EREFUSED,
+                            "%s: this member may have lost its last writes in a crash", dir);
+    }
+    int rv = source_open(&s, dir, how, errmsg, errmsg_cap);
     for (int i = 1; i < ATTEMPTS && rv != 0 && rv != RGUARD_EREFUSED; i++) {
         source_close(&s);
-        rv = source_open(&s, dir, start, errmsg, errmsg_cap);
+        rv = source_open(&s, dir, how, errmsg, errmsg_cap);
     }
     if (rv != 0) {
         source_close(&s);
         return rv;
     }
-    s.observer = observer;
-    rv = write_file(file, copy_all, &s, &(struct rguard_backup){.observer = observer});
+    rv = write_file(file, copy_all, &s, &(struct rguard_backup){.observer = how.observer});
     char snapshot[64];
     rguard__snapshot_name(snapshot, s.info.snapshot_index, s.info.snapshot_term);
     const bool is_lost = rv == RGUARD_ECORRUPT && s.reader.links.n > 0 && is_removed(dir, snapshot);
@@ -356,7 +384,7 @@ int rguard__backup_save(const char *dir, const char *file, enum rguard_backup_st
 
 struct copy
 {
-    const char *from;
+    const struct rguard_series *from;
     struct rguard_backup out;
     char why[2 * PATH_MAX]; /* This says why the copy has failed. */
     int status;             /* This is the first error of a write, or 0. */
@@ -365,11 +393,7 @@ struct copy
 static int export_state(void *copy, const struct rguard_backup *b, rguard_stream *in)
 {
     struct copy *e = copy;
-    e->out.record = b->record;
-    e->out.info = b->info;
-    e->out.form = b->form;
-    e->out.recorded = b->recorded;
-    e->out.total = b->total + b->linked_bytes;
+    (void)b;
     int rv = rguard__backup_put_record(&e->out);
     rv = rv != 0 ? rv : rguard__backup_put_head(&e->out, in);
     e->status = in->status == 0 ? rv : 0;
@@ -387,15 +411,15 @@ static int export_all(void *copy, FILE *file)
     struct copy *e = copy;
     const struct rguard_backup_sink sink = {e, export_state, export_entry};
     e->out.file = file;
-    return rguard__backup_read_file(&(struct rguard_backup){.is_bundle = true}, e->from, &sink,
-                                    e->why, sizeof e->why);
+    return rguard__series_read(e->from, &sink, NULL, e->why, sizeof e->why);
 }
 
-int rguard__bundle_export(const char *from, const char *file, struct rguard_backup *b, char *errmsg,
-                          size_t errmsg_cap)
+int rguard__bundle_export(const struct rguard_series *s, const char *file, struct rguard_backup *b,
+                          char *errmsg, size_t errmsg_cap)
 {
-    struct copy e = {.from = from,
-                     .out = {.is_bundle = true, .observer = b->observer, .verb = "saved"}};
+    struct copy e = {.from = s, .out = s->whole};
+    e.out.verb = "saved";
+    e.out.crc = 0;
     if (eaccess(file, F_OK) == 0) {
         return rguard__fail(errmsg, errmsg_cap, -EEXIST, "%s: exists, and is left alone", file);
     }
@@ -422,6 +446,20 @@ int rguard__sync_name(const char *path)
     int rv = fsync(fd) == 0 ? 0 : -errno;
     close(fd);
     return rv;
+}
+
+char *rguard__command_text(struct iovec bytes)
+{
+    const uint8_t *from = bytes.iov_base;
+    char *text = calloc(bytes.iov_len + 1, 4);
+    for (size_t i = 0, at = 0; text != NULL && i < bytes.iov_len; i++) {
+        if (from[i] >= ' ' && from[i] <= '~' && from[i] != '\\') {
+            text[at++] = (char)from[i];
+        } else {
+            at += (size_t)sprintf(text + at, "\\x%02x", from[i]);
+        }
+    }
+    return text;
 }
 
 void rguard__backup_copy_info(struct rguard_backup_info info, struct rguard_backup_info *out)

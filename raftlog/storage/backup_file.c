@@ -6,6 +6,7 @@
  *     [cluster, node, time, index, term and bytes of the snapshot, last index and term: u64 each]
  *     [form of the state]                          in version 2, written only if it is not plain
  *     [form of the state] [its recorded digest]    in version 3, written only if the record asks
+ *     the same, and [16 ids of voters, or 0: u64]  in version 5, written only for a node that has stopped
  *     [1 MiB of the state] ... [its rest]
  *     [term u64, type u32, length u32] [data]      for each entry after the snapshot
  *
@@ -41,7 +42,9 @@
 /* This one also stores a struct rguard_recorded. */
 #define WITH_DIGEST 3u
 /* This one also stores a list of linked files. */
-#define WITH_LINKS  4u
+#define WITH_LINKS 4u
+/* This one stores the voters in place of that list. */
+#define WITH_VOTERS 5u
 #define STATE_PIECE (1u << 20)
 
 #define BUNDLE_MAGIC   0x454c444e55424752ULL
@@ -124,10 +127,20 @@ static int put_links(struct rguard_backup *b)
     return rv;
 }
 
+static int put_voters(struct rguard_backup *b)
+{
+    uint8_t voters[sizeof b->voters];
+    for (size_t i = 0; i < RGUARD_MAX_MEMBERS; i++) {
+        rguard__put64(voters + 8 * i, b->voters[i]);
+    }
+    return put(b, voters, sizeof voters);
+}
+
 int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state)
 {
     uint8_t kind[16], head[64], form[8], recorded[RGUARD_RECORDED_BYTES];
     const unsigned version = b->links != NULL                 ? WITH_LINKS
+                             : b->is_stopped                  ? WITH_VOTERS
                              : b->recorded.in_backups         ? WITH_DIGEST
                              : rguard__form_is_plain(b->form) ? PLAIN
                                                               : WITH_FORM;
@@ -149,11 +162,16 @@ int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state)
         rv = put(b, form, sizeof form);
     }
     if (rv == 0 && version >= WITH_DIGEST) {
-        rguard__recorded_put(recorded, &b->recorded);
+        const struct rguard_recorded none = {.is_known = false};
+        const bool is_left_out = version == WITH_VOTERS && !b->recorded.in_backups;
+        rguard__recorded_put(recorded, is_left_out ? &none : &b->recorded);
         rv = put(b, recorded, sizeof recorded);
     }
-    if (rv == 0 && version >= WITH_LINKS) {
+    if (rv == 0 && version == WITH_LINKS) {
         rv = put_links(b);
+    }
+    if (rv == 0 && version == WITH_VOTERS) {
+        rv = put_voters(b);
     }
     while (rv == 0 && state != NULL && rguard__backup_state_left(b) > 0) {
         rv = rguard__backup_put_state(b, state);
@@ -275,6 +293,17 @@ static int get_recorded(struct rguard_backup *b)
     if (rv == 0) {
         b->recorded = rguard__recorded_get(recorded);
     }
+    return rv;
+}
+
+static int get_voters(struct rguard_backup *b)
+{
+    uint8_t voters[sizeof b->voters];
+    const int rv = get(b, voters, sizeof voters);
+    for (size_t i = 0; rv == 0 && i < RGUARD_MAX_MEMBERS; i++) {
+        b->voters[i] = rguard__get64(voters + 8 * i);
+    }
+    b->is_stopped = rv == 0;
     return rv;
 }
 
@@ -418,7 +447,10 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
     uint64_t version = 0;
     int rv = b->is_bundle ? rguard__backup_get_record(b) : 0;
     if (rv == 0) {
-        rv = get_kind(b, MAGIC, b->is_bundle ? WITH_LINKS : WITH_DIGEST, &version);
+        rv = get_kind(b, MAGIC, b->is_bundle ? WITH_LINKS : WITH_VOTERS, &version);
+    }
+    if (rv == 0 && version == WITH_LINKS && !b->is_bundle) {
+        rv = RGUARD_EUNSUPPORTED;
     }
     if (rv == 0) {
         rv = get_head(b);
@@ -432,8 +464,11 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
     if (rv == 0 && version >= WITH_DIGEST) {
         rv = get_recorded(b);
     }
+    if (rv == 0 && version == WITH_VOTERS) {
+        rv = get_voters(b);
+    }
     if (rv == 0) {
-        rv = get_state(b, version >= WITH_LINKS, sink);
+        rv = get_state(b, version == WITH_LINKS, sink);
     }
     struct rguard_wal_record e = {.index = b->info.snapshot_index, .term = b->info.snapshot_term};
     while (rv == 0 && e.index < b->info.last_index) {
@@ -443,6 +478,15 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
         }
     }
     return rv == 0 && (b->left != 0 || e.term != b->info.last_term) ? RGUARD_ECHECKSUM : rv;
+}
+
+/* A rejection is a control entry (protocol/cluster_id.c) of kind 6. */
+uint64_t rguard__rejected_by(const struct rguard_wal_record *e)
+{
+    const uint8_t *p = e->data;
+    const bool rejects = e->type == RAFT_BARRIER && e->len == 32 && memcmp(p, "RRGRSAYS", 8) == 0 &&
+                         rguard__get32(p + 8) == 6;
+    return rejects ? rguard__get64(p + 16) : 0;
 }
 
 int rguard__backup_open(struct rguard_backup *b, const char *path)

@@ -61,6 +61,10 @@ struct rguard_backup
     struct rguard_form form;         /* This is the layout of the snapshot's data. */
     struct rguard_recorded recorded; /* This is what the snapshot records. */
     struct rguard_bundle_record record;
+    /* True if the node had stopped, so that it has acknowledged no later entry. It then knew of these voters,
+     * whose list ends with a 0 unless it is full. */
+    bool is_stopped;
+    uint64_t voters[RGUARD_MAX_MEMBERS];
     /* A bundle that is being written keeps these files of its snapshot beside it, or this is NULL. */
     const struct rguard_links *links;
     uint64_t linked_bytes; /* So many bytes at the end of the snapshot's data are in such files. */
@@ -110,19 +114,23 @@ static inline uint64_t rguard__backup_earliest(const struct rguard_backup_info *
     return info->snapshot_index != 0 ? info->snapshot_index : 1;
 }
 
-/* These two are rguard_backup_save() and rguard_backup_restore() with an @observer, or NULL. */
-int rguard__backup_save(const char *dir, const char *file, enum rguard_backup_start start,
-                        const struct rguard_backup_observer *observer,
+/* This says how a backup is saved. */
+struct rguard_saving_options
+{
+    enum rguard_backup_start start;
+    /* True if the node must have stopped, which the backup then records. */
+    bool is_stopped;
+    const struct rguard_backup_observer *observer; /* This may be NULL. */
+};
+
+/* Works as rguard_backup_save(). It also returns RGUARD_ELOCKED if the node should have stopped, and runs. */
+int rguard__backup_save(const char *dir, const char *file, struct rguard_saving_options how,
                         struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
-int rguard__backup_restore(const char *file, const struct rguard_restore *to,
-                           const struct rguard_backup_observer *observer,
-                           struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
-/* Writes the bundle @from into the new @file, together with the files that it links, and describes
- * it in @b, which has at most an observer. */
-int rguard__bundle_export(const char *from, const char *file, struct rguard_backup *b, char *errmsg,
-                          size_t errmsg_cap);
 /* Returns the index of the entry that the log entry @e rejects, or 0 if it is no rejection. */
 uint64_t rguard__rejected_by(const struct rguard_wal_record *e);
+/* Returns the @bytes of a command as one line of printable ASCII, which the caller frees, or NULL. Any other byte
+ * becomes \xNN, and so does a backslash. */
+char *rguard__command_text(struct iovec bytes);
 /* Copies as much of @info into @out as out->size allows. @out may be NULL. */
 void rguard__backup_copy_info(struct rguard_backup_info info, struct rguard_backup_info *out);
 /* Makes the name of @path durable, by syncing the directory that holds it. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Makes a member of a new cluster from a backup.
+/* Makes a member of a new cluster from a backup, or from a series of them.
  *
  * Commands keep their indexes. Every entry about the old cluster, its members or its id, becomes an
  * empty barrier. A rejection stays, so the command that it names is still applied as nothing. The
@@ -19,7 +19,7 @@
 #include "guard/support/testing.h"
 #include "raftlog/node/address.h"
 #include "raftlog/node/peer_list.h"
-#include "raftlog/storage/backup_file.h"
+#include "raftlog/storage/backup_series.h"
 #include "raftlog/storage/group.h"
 #include "wal/disk/data_dir.h"
 
@@ -44,7 +44,8 @@
 struct restore
 {
     const struct rguard_restore *to;
-    struct rguard_backup backup; /* This is the result of the first, checking pass over the file. */
+    const struct rguard_series *series;
+    struct rguard_backup backup; /* This is short for series->whole. */
     struct raft_configuration conf;
     struct raft_buffer conf_entry;
     uint64_t cluster;
@@ -107,22 +108,13 @@ static int take_state(void *user, const struct rguard_backup *b, rguard_stream *
 {
     struct restore *r = user;
     uint8_t piece[16384];
-    int rv = b->info.snapshot_bytes == r->backup.info.snapshot_bytes ? 0 : -ESTALE;
+    int rv = 0;
     while (rv == 0 && b->state_done < b->info.snapshot_bytes) {
         const size_t len = MIN(sizeof piece, b->info.snapshot_bytes - b->state_done);
         rv = rguard_stream_read(in, piece, len);
         rv = rv != 0 ? rv : rguard__writer_add(&r->writer, piece, len);
     }
     return rv;
-}
-
-/* A rejection is a control entry (protocol/cluster_id.c) of kind 6. */
-uint64_t rguard__rejected_by(const struct rguard_wal_record *e)
-{
-    const uint8_t *p = e->data;
-    const bool rejects = e->type == RAFT_BARRIER && e->len == 32 && memcmp(p, "RRGRSAYS", 8) == 0 &&
-                         rguard__get32(p + 8) == 6;
-    return rejects ? rguard__get64(p + 16) : 0;
 }
 
 static void written(void *data, int status)
@@ -182,20 +174,14 @@ static int take_entry(void *user, const struct rguard_wal_record *entry)
     return rv == 0 && stays ? append(r, *entry, entry->type, entry->data, entry->len) : rv;
 }
 
-/* Reads @file a second time, into the new directory. Returns -ESTALE if it has changed
- * meanwhile. */
-static int copy(struct restore *r, const char *file)
+static int copy(struct restore *r)
 {
     const struct rguard_backup_sink sink = {r, take_state, take_entry};
-    struct rguard_backup again = {.observer = r->backup.observer, .verb = "restored"};
-    int rv = rguard__backup_read_file(&again, file, &sink, NULL, 0);
-    if (rv != 0) {
-        return rv;
-    }
-    return again.crc == r->backup.crc ? rguard_wal_flush(r->wal) : -ESTALE;
+    const int rv = rguard__series_read(r->series, &sink, "restored", NULL, 0);
+    return rv != 0 ? rv : rguard_wal_flush(r->wal);
 }
 
-static int copy_with_snapshot(struct restore *r, const char *file)
+static int copy_with_snapshot(struct restore *r)
 {
     struct raft_buffer state = {.len = r->backup.info.snapshot_bytes};
     const struct raft_snapshot s = {.index = r->backup.info.snapshot_index,
@@ -212,12 +198,12 @@ static int copy_with_snapshot(struct restore *r, const char *file)
         r->writer.head.recorded = r->backup.recorded;
     }
     if (rv == 0) {
-        rv = copy(r, file);
+        rv = copy(r);
     }
     return rguard__writer_end(&r->writer, rv);
 }
 
-static int fill(struct restore *r, const char *file)
+static int fill(struct restore *r)
 {
     const struct rguard_wal_options options = {.size = sizeof options,
                                                .node_id = r->to->id,
@@ -235,7 +221,7 @@ static int fill(struct restore *r, const char *file)
         rv = rguard_wal_meta_set(r->wal, r->backup.info.last_term + 1, 0);
     }
     if (rv == 0) {
-        rv = r->backup.info.snapshot_index != 0 ? copy_with_snapshot(r, file) : copy(r, file);
+        rv = r->backup.info.snapshot_index != 0 ? copy_with_snapshot(r) : copy(r);
     }
     if (rv == 0) {
         rv = rguard_wal_member_set(r->wal, &member);
@@ -276,7 +262,7 @@ static int claim(struct restore *r)
     return r->disk->ops->sync_dir(r->disk);
 }
 
-static int make_directory(struct restore *r, const char *file, char *errmsg, size_t cap)
+static int make_directory(struct restore *r, char *errmsg, size_t cap)
 {
     const char *dir = r->to->dir;
     int rv = claim(r);
@@ -285,7 +271,7 @@ static int make_directory(struct restore *r, const char *file, char *errmsg, siz
             errmsg, cap, rv, "%s: %s", dir,
             rguard__half_restored(dir) ? RGUARD_HALF_RESTORED : rguard_strerror(rv));
     }
-    rv = fill(r, file);
+    rv = fill(r);
     if (rv == 0) {
         rv = r->disk->ops->unlink(r->disk, RGUARD_FILE_RESTORING);
     }
@@ -299,22 +285,23 @@ static int make_directory(struct restore *r, const char *file, char *errmsg, siz
     return 0;
 }
 
-static int check_last_index(const struct restore *r, const char *file, char *errmsg, size_t cap)
+static int check_last_index(const struct restore *r, char *errmsg, size_t cap)
 {
     const unsigned long long index = r->to->last_index, last = r->backup.info.last_index,
                              first = rguard__backup_earliest(&r->backup.info);
-    if (index == 0 || (first <= index && index <= last)) {
+    if (first <= index && index <= last) {
         return 0;
     }
     return rguard__fail(
-        errmsg, cap, -ERANGE, "%s: allows a last index from %llu to %llu, not %llu%s", file, first,
-        last, index,
+        errmsg, cap, -ERANGE, "%s: allows a last index from %llu to %llu, not %llu%s",
+        r->series->n == 1 ? r->series->first->backup.path : "the series of backups", first, last,
+        index,
         index < first
             ? "; use an earlier backup, or try `rguard-backup save --oldest` on each member"
             : "");
 }
 
-static int restore(struct restore *r, const char *file, char *errmsg, size_t cap)
+static int restore(struct restore *r, char *errmsg, size_t cap)
 {
     int rv = rguard__conf_of_peers(r->to->peers, r->to->n_peers, r->to->id, &r->conf, errmsg, cap);
     if (rv != 0) {
@@ -323,34 +310,44 @@ static int restore(struct restore *r, const char *file, char *errmsg, size_t cap
     if (rguard__conf_entry(&r->conf, &r->conf_entry) != 0) {
         return rguard__fail(errmsg, cap, -ENOMEM, "no memory");
     }
-    rv = rguard__backup_read_file(&r->backup, file, NULL, errmsg, cap);
-    if (rv != 0) {
-        return rv;
-    }
-    rv = check_last_index(r, file, errmsg, cap);
+    /* Whoever names a last index knows that later writes are lost. */
+    rv = r->to->last_index != 0 ? check_last_index(r, errmsg, cap)
+                                : rguard__series_check_quorum(r->series, errmsg, cap);
     rv = rv != 0 ? rv : choose_id(r, errmsg, cap);
     rv = rv != 0 ? rv : rguard__group_make_way(r->to->dir, r->to->id, errmsg, cap);
-    return rv != 0 ? rv : make_directory(r, file, errmsg, cap);
+    return rv != 0 ? rv : make_directory(r, errmsg, cap);
 }
 
 int rguard_backup_restore(const char *file, const struct rguard_restore *to,
                           struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
 {
-    return rguard__backup_restore(file, to, NULL, info, errmsg, errmsg_cap);
+    struct rguard_series s = {.n = 0};
+    int rv = rguard__restore_check(to, errmsg, errmsg_cap);
+    rv = rv != 0 ? rv : rguard__series_open(&s, &file, 1, errmsg, errmsg_cap);
+    rv = rv != 0 ? rv : rguard__series_restore(&s, to, info, errmsg, errmsg_cap);
+    rguard__series_close(&s);
+    return rv;
 }
 
-int rguard__backup_restore(const char *file, const struct rguard_restore *to,
-                           const struct rguard_backup_observer *observer,
-                           struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
+int rguard__restore_check(const struct rguard_restore *to, char *errmsg, size_t errmsg_cap)
 {
-    struct rguard_restore whole = {.size = 0};
-    struct restore r = {.to = &whole, .backup = {.observer = observer, .verb = "checked"}};
+    struct raft_configuration conf;
     if ((to->size != sizeof *to && to->size != offsetof(struct rguard_restore, last_index)) ||
         to->dir == NULL) {
         return rguard__fail(errmsg, errmsg_cap, -EINVAL, "option missing or wrong: size or dir");
     }
+    const int rv = rguard__conf_of_peers(to->peers, to->n_peers, to->id, &conf, errmsg, errmsg_cap);
+    raft_configuration_close(&conf);
+    return rv;
+}
+
+int rguard__series_restore(const struct rguard_series *s, const struct rguard_restore *to,
+                           struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
+{
+    struct rguard_restore whole = {.size = 0};
+    struct restore r = {.to = &whole, .series = s, .backup = s->whole};
     memcpy(&whole, to, to->size);
-    int rv = restore(&r, file, errmsg, errmsg_cap);
+    int rv = restore(&r, errmsg, errmsg_cap);
     if (rv == 0) {
         r.backup.info.cluster = r.cluster;
         r.backup.info.node = to->id;

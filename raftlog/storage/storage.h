@@ -348,6 +348,8 @@ void rguard__snapshot_distrust(struct rguard_storage *st);
 
 /* ---- snapshot_marks.c: verdicts that outlast the process ------------------------------------- */
 
+/* Works as rguard__marker(), for a directory @dir that this process has not opened. */
+uint64_t rguard__marker_in(const char *dir, const char *word);
 /* Takes over the verdicts that the last process has left. */
 void rguard__marks_load(struct rguard_storage *st);
 /* Returns the index of the first snapshot whose digest nobody has confirmed, or 0. */

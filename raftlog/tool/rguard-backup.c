@@ -3,7 +3,7 @@
  * nothing. */
 #include "guard/tool/json.h"
 #include "raftlog/apply/apply.h"
-#include "raftlog/storage/backup_file.h"
+#include "raftlog/storage/backup_series.h"
 #include "raftlog/storage/bundle.h"
 
 #include <raftguard/backup.h>
@@ -13,6 +13,7 @@
 #include <errno.h>
 #include <getopt.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,23 +26,29 @@
 enum { GO_ON = -1, CODE_DONE = 0, CODE_FAILED = 1, CODE_USAGE = 64 };
 
 static const char usage[] =
-    "usage: rguard-backup save DIR FILE [--oldest]\n"
-    "       rguard-backup check FILE\n"
+    "usage: rguard-backup save DIR FILE [--oldest] [--stopped]\n"
+    "       rguard-backup check FILE...\n"
     "       rguard-backup list FILE\n"
-    "       rguard-backup restore FILE DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
+    "       rguard-backup restore FILE... DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
     "                     [--to-index I]\n"
-    "       rguard-backup export BUNDLE FILE\n"
+    "       rguard-backup export [BACKUP...] BUNDLE FILE\n"
+    "\n"
+    "Several backups of one cluster count as one, if their logs overlap. That has the earliest\n"
+    "snapshot among them, and the most up-to-date log.\n"
     "\n"
     "  save        what the node of DIR, running or not, has on its disk, into a new FILE\n"
     "  check       reads all of FILE, a backup or a bundle, and says which --to-index it allows\n"
     "  list        prints the commands and rejections in FILE, each with its index\n"
     "  restore     makes DIR, empty or missing, that of member N of a new cluster\n"
-    "  export      copies a bundle, with the files that it links, into one new FILE\n"
+    "  export      copies a bundle, with the files that it links, into one new FILE. That begins\n"
+    "              at the snapshot of an earlier BACKUP, if one is given\n"
     "  --peers     all members of that cluster\n"
     "  --cluster   the member with the lowest id is restored first, and prints the cluster's\n"
     "              new id. Each of the others is given it here, once\n"
     "  --to-index  the last entry to keep, the same for all members; later commands are left out\n"
     "  --oldest    begins at the older snapshot, or as early as the node's log allows\n"
+    "  --stopped   refuses a node that runs. A restore then needs such backups of a majority of\n"
+    "              the voters, and so has every acknowledged write\n"
     "  --json      prints JSON\n"
     "  -h, --help, --version\n"
     "\n"
@@ -51,7 +58,7 @@ struct args
 {
     struct rguard_restore to;
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
-    enum rguard_backup_start start;
+    struct rguard_saving_options how;
     bool json;
 };
 
@@ -95,6 +102,14 @@ static void show_progress(void *user, const char *verb, uint64_t done, uint64_t 
                   p->terminal ? "\033[K" : "\n");
 }
 
+static void end_progress(struct progress *p)
+{
+    if (p->shown && p->terminal) {
+        (void)fputs("\r\033[K", stderr);
+    }
+    p->shown = false;
+}
+
 /* Prints what a bundle has beyond a backup. */
 static void show_record(const struct rguard_bundle_record *r)
 {
@@ -105,21 +120,6 @@ static void show_record(const struct rguard_bundle_record *r)
         (void)printf(", of group %" PRIu64, r->group);
     }
     (void)printf(": %s\n", text);
-}
-
-/* Returns @bytes as one line of printable ASCII, which the caller frees, or NULL. */
-static char *escaped(struct iovec bytes)
-{
-    const uint8_t *from = bytes.iov_base;
-    char *text = calloc(bytes.iov_len + 1, 4);
-    for (size_t i = 0, at = 0; text != NULL && i < bytes.iov_len; i++) {
-        if (from[i] >= ' ' && from[i] <= '~' && from[i] != '\\') {
-            text[at++] = (char)from[i];
-        } else {
-            at += (size_t)sprintf(text + at, "\\x%02x", from[i]);
-        }
-    }
-    return text;
 }
 
 static int skip_state(void *args, const struct rguard_backup *b, rguard_stream *in)
@@ -144,7 +144,7 @@ static int list_entry(void *args, const struct rguard_wal_record *e)
     if (e->type != RAFT_COMMAND || (rguard__request_id_read(&buf, &id) && id.registers)) {
         return 0;
     }
-    char *text = escaped(rguard__command_bytes(&buf));
+    char *text = rguard__command_text(rguard__command_bytes(&buf));
     if (text == NULL) {
         return -ENOMEM;
     }
@@ -216,45 +216,120 @@ static void show(const struct rguard_backup *b, bool json, bool with_range)
     }
 }
 
-/* Runs the command that the @n arguments in @words name. Returns the exit code. */
-static int run(struct args *a, int n, char **words)
+/* Says which of several files the series is made of. */
+static void show_series(const struct rguard_series *s)
+{
+    const struct rguard_backup *first = &s->first->backup, *last = &s->last->backup;
+    (void)fprintf(stderr,
+                  "rguard-backup: the snapshot at %" PRIu64 " comes from %s, and entry %" PRIu64
+                  " of node %" PRIu64 " from %s\n",
+                  first->info.snapshot_index, first->path, last->info.last_index, last->info.node,
+                  last->path);
+    for (const struct rguard_series_part *p = s->parts; p < s->first; p++) {
+        if (p->backup.info.snapshot_index < first->info.snapshot_index) {
+            (void)fprintf(stderr,
+                          "rguard-backup: %s has an earlier snapshot, which is not used, because "
+                          "its log does not lead up to the others\n",
+                          p->backup.path);
+        }
+    }
+}
+
+enum command { SAVE, CHECK, LIST, RESTORE, EXPORT, COMMANDS };
+
+/* Returns the command that the @n arguments in @words name, or COMMANDS. */
+static enum command command_of(int n, char **words)
+{
+    static const struct
+    {
+        const char *name;
+        int least, most; /* The command takes so many files and directories. */
+    } commands[COMMANDS] = {[SAVE] = {"save", 2, 2},
+                            [CHECK] = {"check", 1, INT_MAX},
+                            [LIST] = {"list", 1, 1},
+                            [RESTORE] = {"restore", 2, INT_MAX},
+                            [EXPORT] = {"export", 2, INT_MAX}};
+    for (enum command c = 0; n > 0 && c < COMMANDS; c++) {
+        if (strcmp(words[0], commands[c].name) == 0) {
+            return n - 1 >= commands[c].least && n - 1 <= commands[c].most ? c : COMMANDS;
+        }
+    }
+    return COMMANDS;
+}
+
+/* Returns GO_ON if the options in @a suit @command, and otherwise the exit code. */
+static int check_options(const struct args *a, enum command command)
+{
+    if (command != SAVE && a->how.start == RGUARD_FROM_OLDEST) {
+        return misused("--oldest", "only with save DIR FILE");
+    }
+    if (command != SAVE && a->how.is_stopped) {
+        return misused("--stopped", "only with save DIR FILE");
+    }
+    if (command == RESTORE) {
+        return a->to.id == 0 || a->to.n_peers == 0 ? misused("restore", "needs --id and --peers")
+                                                   : GO_ON;
+    }
+    if (a->to.id != 0 || a->to.n_peers != 0 || a->to.cluster != 0) {
+        return misused("--id, --peers, --cluster", "only with restore FILE DIR");
+    }
+    if (a->to.last_index != 0) {
+        return misused("--to-index", "only with restore FILE DIR");
+    }
+    return command != COMMANDS ? GO_ON
+                               : misused("usage",
+                                         "save DIR FILE, check FILE..., list FILE, restore FILE... "
+                                         "DIR or export [BACKUP...] BUNDLE FILE");
+}
+
+/* Runs a @command that reads a series. All its @n @paths are files of that, but for the one that it writes. */
+static int run_on_series(struct args *a, enum command command, const char *const *paths, size_t n,
+                         struct rguard_backup *b, char *why, size_t cap)
+{
+    struct rguard_series s = {.whole = {.is_bundle = command == EXPORT, .observer = b->observer},
+                              .marks_rejected = command == EXPORT};
+    a->to.dir = paths[n - 1];
+    int rv = command == RESTORE ? rguard__restore_check(&a->to, why, cap) : 0;
+    rv = rv != 0 ? rv : rguard__series_open(&s, paths, command == CHECK ? n : n - 1, why, cap);
+    if (rv == 0 && command == RESTORE) {
+        rv = rguard__series_restore(&s, &a->to, &b->info, why, cap);
+    } else if (rv == 0 && command == EXPORT) {
+        rv = rguard__bundle_export(&s, paths[n - 1], b, why, cap);
+    } else if (rv == 0) {
+        rv = rguard__series_check_quorum(&s, why, cap);
+        b->info = s.whole.info;
+    }
+    end_progress(b->observer->user);
+    if (rv == 0 && s.n > 1) {
+        show_series(&s);
+    }
+    rguard__series_close(&s);
+    return rv;
+}
+
+/* Runs @command on its @n @paths. Returns the exit code. */
+static int run(struct args *a, enum command command, const char *const *paths, size_t n)
 {
     struct progress progress = {.terminal = isatty(STDERR_FILENO), .next_ms = now_ms() + 1000};
     const struct rguard_backup_observer observer = {&progress, show_progress};
     struct rguard_backup b = {.observer = &observer, .verb = "checked", .info.size = sizeof b.info};
-    char why[1024];
+    char why[3 * PATH_MAX];
     int rv;
-    if (a->start == RGUARD_FROM_OLDEST && (n == 0 || strcmp(words[0], "save") != 0)) {
-        return misused("--oldest", "only with save DIR FILE");
-    }
-    if (n == 3 && strcmp(words[0], "restore") == 0) {
-        if (a->to.id == 0 || a->to.n_peers == 0) {
-            return misused("restore", "needs --id and --peers");
-        }
-        a->to.dir = words[2];
-        rv = rguard__backup_restore(words[1], &a->to, &observer, &b.info, why, sizeof why);
-    } else if (a->to.id != 0 || a->to.n_peers != 0 || a->to.cluster != 0) {
-        return misused("--id, --peers, --cluster", "only with restore FILE DIR");
-    } else if (a->to.last_index != 0) {
-        return misused("--to-index", "only with restore FILE DIR");
-    } else if (n == 3 && strcmp(words[0], "save") == 0) {
-        rv = rguard__backup_save(words[1], words[2], a->start, &observer, &b.info, why, sizeof why);
-    } else if (n == 2 && strcmp(words[0], "check") == 0) {
-        rv = check(words[1], &b, NULL, why, sizeof why);
-    } else if (n == 2 && strcmp(words[0], "list") == 0) {
+    if (command == LIST) {
         const struct rguard_backup_sink sink = {a, skip_state, list_entry};
         b.observer = NULL;
-        return check(words[1], &b, &sink, why, sizeof why) == 0 ? CODE_DONE : failed(why);
-    } else if (n == 3 && strcmp(words[0], "export") == 0) {
-        rv = rguard__bundle_export(words[1], words[2], &b, why, sizeof why);
+        return check(paths[0], &b, &sink, why, sizeof why) == 0 ? CODE_DONE : failed(why);
+    }
+    if (command == SAVE) {
+        struct rguard_saving_options how = a->how;
+        how.observer = &observer;
+        rv = rguard__backup_save(paths[0], paths[1], how, &b.info, why, sizeof why);
+    } else if (command == CHECK && n == 1) {
+        rv = check(paths[0], &b, NULL, why, sizeof why);
     } else {
-        return misused(
-            "usage",
-            "save DIR FILE, check FILE, list FILE, restore FILE DIR or export BUNDLE FILE");
+        rv = run_on_series(a, command, paths, n, &b, why, sizeof why);
     }
-    if (progress.shown && progress.terminal) {
-        (void)fputs("\r\033[K", stderr);
-    }
+    end_progress(&progress);
     if (rv != 0) {
         return failed(why);
     }
@@ -263,10 +338,9 @@ static int run(struct args *a, int n, char **words)
                       "rguard-backup: %s: its newest snapshot, at %" PRIu64
                       ", is damaged and was skipped; the backup has the log from entry %" PRIu64
                       " on instead\n",
-                      words[1], b.info.damaged_snapshot, b.info.snapshot_index + 1);
+                      paths[0], b.info.damaged_snapshot, b.info.snapshot_index + 1);
     }
-    show(&b, a->json,
-         !b.is_bundle && (strcmp(words[0], "check") == 0 || a->start == RGUARD_FROM_OLDEST));
+    show(&b, a->json, !b.is_bundle && (command == CHECK || a->how.start == RGUARD_FROM_OLDEST));
     return CODE_DONE;
 }
 
@@ -298,7 +372,10 @@ static int take_option(struct args *a, int c, const char *word)
             a->to.last_index = number(optarg, 10);
             return a->to.last_index != 0 ? GO_ON : misused("--to-index", "not a number from 1 on");
         case 'o':
-            a->start = RGUARD_FROM_OLDEST;
+            a->how.start = RGUARD_FROM_OLDEST;
+            return GO_ON;
+        case 's':
+            a->how.is_stopped = true;
             return GO_ON;
         case 'j':
             a->json = true;
@@ -328,15 +405,12 @@ static void adjust_limits(void)
 
 int main(int argc, char **argv)
 {
-    static const struct option longs[] = {{"id", required_argument, NULL, 'i'},
-                                          {"peers", required_argument, NULL, 'p'},
-                                          {"cluster", required_argument, NULL, 'c'},
-                                          {"to-index", required_argument, NULL, 't'},
-                                          {"oldest", no_argument, NULL, 'o'},
-                                          {"json", no_argument, NULL, 'j'},
-                                          {"help", no_argument, NULL, 'h'},
-                                          {"version", no_argument, NULL, 'v'},
-                                          {NULL, 0, NULL, 0}};
+    static const struct option longs[] = {
+        {"id", required_argument, NULL, 'i'},      {"peers", required_argument, NULL, 'p'},
+        {"cluster", required_argument, NULL, 'c'}, {"to-index", required_argument, NULL, 't'},
+        {"oldest", no_argument, NULL, 'o'},        {"stopped", no_argument, NULL, 's'},
+        {"json", no_argument, NULL, 'j'},          {"help", no_argument, NULL, 'h'},
+        {"version", no_argument, NULL, 'v'},       {NULL, 0, NULL, 0}};
     struct args a = {.to = {.size = sizeof a.to, .peers = a.peers}};
     int code = GO_ON;
 #ifdef RGUARD_TESTING
@@ -350,8 +424,11 @@ int main(int argc, char **argv)
     for (int c; code == GO_ON && (c = getopt_long(argc, argv, ":h", longs, NULL)) != -1;) {
         code = take_option(&a, c, argv[optind - 1]);
     }
+    const enum command command = command_of(argc - optind, argv + optind);
+    code = code == GO_ON ? check_options(&a, command) : code;
     if (code == GO_ON) {
-        code = run(&a, argc - optind, argv + optind);
+        code =
+            run(&a, command, (const char *const *)argv + optind + 1, (size_t)(argc - optind - 1));
     }
     return fflush(stdout) == 0 && !ferror(stdout) ? code : failed("standard output: not written");
 }

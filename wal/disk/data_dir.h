@@ -141,8 +141,11 @@
 #define RGUARD_MARKER_LOADED "loaded"
 /* "shortage-<number>" says which shortage has ended the last process (raftlog/replica/shortage.c). */
 #define RGUARD_MARKER_SHORTAGE "shortage"
+/* "contradicted-<number>" says which result only members of other builds have contradicted
+ * (raftlog/replica/recovery/other_build.c). */
+#define RGUARD_MARKER_CONTRADICTED "contradicted"
 /* There are this many kinds of marker. */
-#define RGUARD_MARKERS 22u
+#define RGUARD_MARKERS 23u
 
 /* ---- temporary files ---- */
 

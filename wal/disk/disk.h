@@ -50,6 +50,8 @@ struct wal_lock;
 /* Takes the exclusive writer's lock on @dir. Returns RGUARD_ELOCKED if another writer has it,
  * perhaps in this process. */
 int rguard__wal_take_lock(const char *dir, struct wal_lock **out);
+/* Tells whether some process has the lock of @dir. It creates no file. */
+bool rguard__wal_is_locked(const char *dir);
 /* Releases and frees @lock, which may be NULL. */
 void rguard__wal_drop_lock(struct wal_lock *lock);
 

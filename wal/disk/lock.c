@@ -138,6 +138,23 @@ int rguard__wal_take_lock(const char *dir, struct wal_lock **out)
     return 0;
 }
 
+static bool is_locked(const char *path)
+{
+    const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NOCTTY);
+    const bool is = fd >= 0 && flock(fd, LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK;
+    if (fd >= 0) {
+        close(fd);
+    }
+    return is;
+}
+
+bool rguard__wal_is_locked(const char *dir)
+{
+    char path[4096];
+    snprintf(path, sizeof path, "%s/" RGUARD_FILE_LOCK, dir);
+    return is_locked(dir) || is_locked(path);
+}
+
 void rguard__wal_drop_lock(struct wal_lock *lock)
 {
     if (lock == NULL) {
