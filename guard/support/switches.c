@@ -66,6 +66,7 @@ static void warn_if_ignored(const char *assignment)
                                         "RGUARD_ON_REPEAT",
                                         "RGUARD_PADDING_MIB",
                                         "RGUARD_REPLAY",
+                                        "RGUARD_REPLAY_QUERY",
                                         "RGUARD_STRICT",
                                         "RGUARD_WAL_BACKEND"};
     const size_t len = strcspn(assignment, "=");

@@ -41,11 +41,18 @@ int rguard__flags_parse(const struct rguard_program *program, bool listens, int 
  * lets the signals that end any other process end this one too. */
 void rguard__process_prepare(void);
 
-/* Tells whether the process is to replay a bundle, for which it opens no port. */
+/* Tells whether the process is to replay a bundle, for which it needs no peers. */
 static inline bool rguard__process_replays(void)
 {
     const char *bundle = secure_getenv("RGUARD_REPLAY");
     return bundle != NULL && bundle[0] != '\0';
+}
+
+/* Tells whether the process opens its port for clients. A replay does so only to be queried. */
+static inline bool rguard__process_listens(void)
+{
+    const char *query = secure_getenv("RGUARD_REPLAY_QUERY");
+    return !rguard__process_replays() || (query != NULL && query[0] != '\0');
 }
 
 /* Arms the failpoints of the environment. Returns -1, or the exit status after it has said why. */

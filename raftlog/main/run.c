@@ -288,7 +288,7 @@ static int start(const struct rguard_replica_options *o)
 static int configure(struct rguard_replica_options *o)
 {
     const char *wrong =
-        node.program.serve != NULL && shared("listen") != NULL && !rguard__process_replays()
+        node.program.serve != NULL && shared("listen") != NULL && rguard__process_listens()
             ? bind_listener(shared("listen"))
             : NULL;
     if (wrong != NULL) {

@@ -7,7 +7,8 @@
  *                              has failed, and ends the process
  *
  * The guards still detect, but nothing jumps out of the engine, and nothing is rolled back,
- * restarted, mitigated or timed. So a debugger or a sanitizer sees the fault where it happens.
+ * mitigated or timed. So a debugger or a sanitizer sees the fault where it happens. A search for the entry
+ * that has prepared the fault follows (search.h), and each of its tries is a replay too.
  *
  * Invariant: no state that belongs to a node is replaced. The library never opens the data
  * directory, and refuses an engine whose own files may be a node's. */
@@ -18,6 +19,7 @@
 #include "raftlog/apply/arenas.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/net/transport_null.h"
+#include "raftlog/replay/try.h"
 #include "raftlog/storage/bundle.h"
 #include "wal/disk/data_dir.h"
 
@@ -37,15 +39,18 @@
 /* Checks of the whole heap are spaced so that all the remaining ones would take about this many ns at
  * the present spacing. So they grow denser towards the finding. */
 #define CHECKS_NS UINT64_C(5000000000)
+/* A try hangs after this many ms, unless apply_timeout_ms sets a limit. */
+#define TIMEOUT_MS 60000u
 
 struct replay
 {
     struct rguard_apply *ap;
     struct rguard_backup bundle;
     char scratch[PATH_MAX];
-    /* The engine is at this entry, and is in its apply if @applying is true. */
+    /* The engine is at this entry. It is in the callbacks of @probe, which a try could repeat. */
     uint64_t index;
-    bool applying;
+    enum rguard_probe probe;
+    struct rguard_try_page *try; /* This is NULL unless the replay is a try of a search. */
     /* The heap was intact after the first of these entries, and is checked again after the second.
      * Without such checks, the second is 0. */
     uint64_t intact, next_check;
@@ -107,23 +112,50 @@ void rguard__replay_prepare(struct rguard_node *node, const struct rguard_engine
 
 /* ---- the end --------------------------------------------------------------------------------- */
 
-/* Says where the fault has come, and ends the process. The fault may have come from inside
- * malloc(), so this uses no stream. The entries from @first on may have caused it. */
-__attribute__((noreturn)) static void fault_came(const struct replay *r, const char *what,
-                                                 uint64_t first)
+/* Returns the order to search for the first entry after which @probe fails, as it does at the entry @index. */
+static struct rguard_search_order order_for(const struct replay *r, enum rguard_probe probe,
+                                            uint64_t index)
+{
+    const uint64_t ms = r->ap->node->opt.apply_timeout_ms;
+    return (struct rguard_search_order){.probe = probe,
+                                        .base = r->bundle.info.snapshot_index,
+                                        .last = probe == RGUARD_PROBE_COMMAND ? index - 1 : index,
+                                        .timeout_ms = ms == 0 || ms > UINT32_MAX ? TIMEOUT_MS : ms};
+}
+
+/* Ends the process with the @line about a fault in @probe, after a search. The fault may have come from
+ * inside malloc(), so this uses no stream. */
+__attribute__((noreturn)) static void end_with_fault(const struct replay *r,
+                                                     enum rguard_probe probe, const char *line)
+{
+    struct rguard_search_order order = order_for(r, probe, r->index);
+    snprintf(order.fault, sizeof order.fault, "%s", line);
+    if (r->try != NULL) {
+        memcpy(r->try->fault, order.fault, sizeof order.fault);
+    } else if (probe != RGUARD_PROBE_NONE) {
+        rguard__search(&order);
+    }
+    rguard__say_on_stderr((const char *const[]){"replay: ", line}, 2);
+    _exit(RGUARD_REPLAY_FAULT);
+}
+
+/* Says where the fault @what has come, and ends the process. The entries from @first on may have caused it. */
+__attribute__((noreturn)) static void fault_came(const struct replay *r, enum rguard_probe probe,
+                                                 const char *what, uint64_t first)
 {
     const uint64_t callback = rguard__call_here().callback;
-    char where[96];
-    snprintf(where, sizeof where, "%s entry %" PRIu64 ": ", r->applying ? "in" : "after", r->index);
-    if (callback != RGUARD__CALLBACK_NONE && !r->applying) {
-        snprintf(where, sizeof where, "after entry %" PRIu64 ", in %s: ", r->index,
+    const bool is_applying = r->probe == RGUARD_PROBE_COMMAND;
+    char where[96], line[256];
+    snprintf(where, sizeof where, "%s entry %" PRIu64, is_applying ? "in" : "after", r->index);
+    if (callback != RGUARD__CALLBACK_NONE && !is_applying) {
+        snprintf(where, sizeof where, "after entry %" PRIu64 ", in %s", r->index,
                  rguard__callback_name(callback));
     } else if (first < r->index) {
-        snprintf(where, sizeof where, "in one of entries %" PRIu64 " to %" PRIu64 ": ", first,
-                 r->index);
+        snprintf(where, sizeof where, "in one of entries %" PRIu64 " to %" PRIu64, first, r->index);
     }
-    rguard__say_on_stderr((const char *const[]){"replay: the fault came ", where, what}, 3);
-    _exit(RGUARD_REPLAY_FAULT);
+    snprintf(line, sizeof line, "the fault came %s: %s", where, what);
+    /* The line of a try stands beside its own last entry, where a second index would only confuse. */
+    end_with_fault(r, probe, r->try != NULL && r->try->stage != RGUARD_TRY_APPLIES ? what : line);
 }
 
 /* Returns true if @v is damage that a check of the guarded heap has found, at some time after the write. */
@@ -136,7 +168,9 @@ static bool is_found_later(const struct rguard_violation *v)
 static void on_fatal(void *replay, const struct rguard_violation *v)
 {
     const struct replay *r = replay;
-    fault_came(r, rguard_violation_kind_name(v->kind),
+    /* The heap's checks name the entry that has written, so there is nothing to search for. */
+    fault_came(r, is_found_later(v) ? RGUARD_PROBE_NONE : r->probe,
+               rguard_violation_kind_name(v->kind),
                r->next_check != 0 && is_found_later(v) ? r->intact + 1 : r->index);
 }
 
@@ -180,7 +214,9 @@ static void refuse_node_state(struct replay *r)
     struct rguard_apply *ap = r->ap;
     struct rguard_mark mark = {.index = 0};
     const int rv = ap->engine.durable != NULL ? ap->engine.durable(ap->engine.user, &mark) : 0;
-    if (rv != 0 || (mark.index != 0 && mark.origin != REPLAY_ORIGIN)) {
+    const bool may_be_nodes = rv != 0 || (mark.index != 0 && mark.origin != REPLAY_ORIGIN);
+    /* The replay that has ordered a search has checked this. Its crash may have left the mark of the snapshot. */
+    if (may_be_nodes && !rguard__search_has_begun()) {
         rguard__replay_end(r->scratch, RGUARD_REPLAY_IMPOSSIBLE,
                            "the engine has a state that no replay has made, and keeps it: give the "
                            "engine an empty one");
@@ -243,14 +279,63 @@ static bool ends_with_save(const struct replay *r)
            callback == RGUARD__CALLBACK_VIEW_PREPARE;
 }
 
+/* Returns what the search is to probe with before the replay, which could not meet that fault and go on. */
+static enum rguard_probe probe_in_advance(const struct replay *r)
+{
+    const struct rguard_bundle_record *record = &r->bundle.record;
+    if (rguard__replay_query() != NULL) {
+        return RGUARD_PROBE_QUERY;
+    }
+    /* The replay itself is not timed, so a hang would never end it. */
+    if (record->v.kind != RGUARD_V_TIMEOUT) {
+        return RGUARD_PROBE_NONE;
+    }
+    return record->in_apply                              ? RGUARD_PROBE_COMMAND
+           : ends_with_save(r)                           ? RGUARD_PROBE_SNAPSHOT
+           : record->callback == RGUARD__CALLBACK_DIGEST ? RGUARD_PROBE_DIGEST
+                                                         : RGUARD_PROBE_NONE;
+}
+
+static void search_in_advance(const struct replay *r)
+{
+    const enum rguard_probe probe = probe_in_advance(r);
+    if (probe == RGUARD_PROBE_NONE || !rguard__search_is_possible()) {
+        return;
+    }
+    const struct rguard_search_order order = order_for(r, probe, r->bundle.info.last_index);
+    rguard__replay_remove(r->scratch);
+    rguard__search(&order);
+    rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE, "the search needs a restart in place");
+}
+
+static void enter(struct replay *r, enum rguard_try_stage stage)
+{
+    if (r->try != NULL) {
+        r->try->stage = stage;
+    }
+}
+
+static void note_progress(void *replay, const char *verb, uint64_t done, uint64_t total)
+{
+    const struct replay *r = replay;
+    (void)verb, (void)done, (void)total;
+    if (r->try != NULL) {
+        r->try->progress++;
+    }
+}
+
 static int take_state(void *replay, const struct rguard_backup *b, rguard_stream *in)
 {
     struct replay *r = replay;
     struct rguard_apply *ap = r->ap;
     char text[512];
+    r->bundle = *b;
+    search_in_advance(r);
     rguard__bundle_cause(&b->record, text, sizeof text);
-    rguard__replay_say("node %" PRIu64 " had, %s entry %" PRIu64 ": %s", b->info.node,
-                       b->record.in_apply ? "in" : "after", b->record.index, text);
+    if (b->is_bundle) {
+        rguard__replay_say("node %" PRIu64 " had, %s entry %" PRIu64 ": %s", b->info.node,
+                           b->record.in_apply ? "in" : "after", b->record.index, text);
+    }
     rguard__replay_say("applying entries %" PRIu64 " to %" PRIu64 " to %s",
                        b->info.snapshot_index + 1, b->info.last_index,
                        b->info.snapshot_index != 0 ? "the snapshot" : "the empty state");
@@ -280,7 +365,8 @@ static int take_state(void *replay, const struct rguard_backup *b, rguard_stream
     } else {
         rguard__replay_remove(r->scratch);
     }
-    if (ap->guard.heap != NULL && is_found_later(&b->record.v)) {
+    enter(r, RGUARD_TRY_APPLIES);
+    if (ap->guard.heap != NULL && is_found_later(&b->record.v) && r->try == NULL) {
         rguard__replay_say(
             "an earlier entry may have done that damage, so the heap is checked between the "
             "entries");
@@ -289,12 +375,84 @@ static int take_state(void *replay, const struct rguard_backup *b, rguard_stream
     return 0;
 }
 
+static void apply(struct replay *r, const struct rguard_command *c)
+{
+    struct rguard_violation v;
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, c->index);
+    r->index = c->index;
+    r->probe = RGUARD_PROBE_COMMAND;
+    const int rv = rguard__apply(r->ap, c, &v);
+    if (rv == RGUARD_EVIOLATION) {
+        found(r, &v);
+    }
+    if (rv != 0) {
+        char what[128];
+        rguard__bundle_cause(&(struct rguard_bundle_record){.error = rv}, what, sizeof what);
+        fault_came(r, r->probe, what, r->index);
+    }
+    if (r->next_check != 0 && c->index >= r->next_check) {
+        check_heap(r);
+    }
+    r->probe = RGUARD_PROBE_NONE;
+}
+
+static void save(struct replay *r)
+{
+    r->probe = RGUARD_PROBE_SNAPSHOT;
+    const int rv = rguard__replay_save(r->ap, r->index);
+    rguard__replay_remove(r->scratch);
+    if (rv != 0) {
+        char line[128];
+        snprintf(line, sizeof line, "the snapshot has failed: %s", rguard_strerror(rv));
+        (void)fflush(NULL);
+        end_with_fault(r, r->probe, line);
+    }
+    r->probe = RGUARD_PROBE_NONE;
+}
+
+static uint64_t digest(struct replay *r)
+{
+    r->probe = RGUARD_PROBE_DIGEST;
+    return rguard__engine_digest(r->ap);
+}
+
+/* Applies the command @e without its request id. Its client's session may begin in an entry that was left out,
+ * and the engine would then not be called. */
+static void apply_out_of_turn(struct replay *r, const struct rguard_wal_record *e)
+{
+    const struct iovec bytes =
+        rguard__command_bytes(&(struct raft_buffer){(void *)(uintptr_t)e->data, e->len});
+    const size_t len = RGUARD_ENVELOPE_BYTES + bytes.iov_len;
+    uint8_t *entry = malloc(len);
+    if (entry == NULL) {
+        rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE, "out of memory");
+    }
+    rguard__envelope_write(entry, bytes.iov_base, bytes.iov_len);
+    memcpy(entry + RGUARD_ENVELOPE_BYTES, bytes.iov_base, bytes.iov_len);
+    apply(r, &(struct rguard_command){e->term, e->index, {entry, len}});
+    free(entry);
+}
+
+__attribute__((noreturn)) static void pass(struct replay *r)
+{
+    enter(r, RGUARD_TRY_HAS_PASSED);
+    _exit(RGUARD_REPLAY_NO_FAULT);
+}
+
 static int take_entry(void *replay, const struct rguard_wal_record *e)
 {
     struct replay *r = replay;
     struct rguard_apply *ap = r->ap;
     const struct rguard_command c = {e->term, e->index, {(void *)(uintptr_t)e->data, e->len}};
-    struct rguard_violation v;
+    note_progress(r, NULL, 0, 0);
+    if (r->try != NULL && e->index > r->try->upto) {
+        if (r->try->order.probe == RGUARD_PROBE_COMMAND && e->index > r->try->order.last) {
+            enter(r, RGUARD_TRY_PROBES);
+            apply_out_of_turn(r, e);
+            pass(r);
+        }
+        return 0;
+    }
     r->index = e->index;
     if (e->type == RGUARD_BUNDLE_REJECTED) {
         rguard__replay_say("entry %" PRIu64 " was rejected, and is applied as nothing", e->index);
@@ -303,25 +461,11 @@ static int take_entry(void *replay, const struct rguard_wal_record *e)
         }
         rguard__skip_entry(ap, c); /* The session of its client has to remember that. */
     }
-    if (e->type != RAFT_COMMAND) {
+    if (e->type == RAFT_COMMAND) {
+        apply(r, &c);
+    } else {
         r->intact += r->intact + 1 == e->index;
-        return 0;
     }
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, e->index);
-    r->applying = true;
-    const int rv = rguard__apply(ap, &c, &v);
-    if (rv == RGUARD_EVIOLATION) {
-        found(r, &v);
-    }
-    if (rv != 0) {
-        char what[128];
-        rguard__bundle_cause(&(struct rguard_bundle_record){.error = rv}, what, sizeof what);
-        fault_came(r, what, r->index);
-    }
-    if (r->next_check != 0 && e->index >= r->next_check) {
-        check_heap(r);
-    }
-    r->applying = false;
     return 0;
 }
 
@@ -332,14 +476,12 @@ static void repeat_callback(struct replay *r)
     const char *name = rguard__callback_name(callback);
     if (ends_with_save(r)) {
         rguard__replay_say("the fault was in %s, so a snapshot is saved", name);
-        const int rv = rguard__replay_save(r->ap, r->index);
-        rguard__replay_remove(r->scratch);
-        if (rv != 0) {
-            rguard__replay_end(NULL, RGUARD_REPLAY_FAULT, "the snapshot has failed: %s",
-                               rguard_strerror(rv));
-        }
+        save(r);
     } else if (callback == RGUARD__CALLBACK_QUERY) {
         rguard__replay_say("the fault was in a query, which a replay cannot repeat");
+        rguard__replay_say(
+            "to search for the first entry after which it fails, set RGUARD_REPLAY_QUERY to a "
+            "shell command that sends it to this program");
     } else if (rguard__callback_task(callback) == RGUARD__TASK_LOAD &&
                r->index != r->bundle.info.snapshot_index) {
         rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE,
@@ -347,20 +489,46 @@ static void repeat_callback(struct replay *r)
     }
 }
 
-void rguard__replay_run(struct rguard_apply *ap)
+/* Runs the probe of a try that has applied its entries. It returns only for a query, which the program runs. */
+static void end_try(struct replay *r)
 {
-    struct replay r = {.ap = ap, .bundle.is_bundle = true};
-    const struct rguard_backup_sink sink = {&r, take_state, take_entry};
-    struct rguard_violation v;
-    char why[PATH_MAX + 128];
-    const uint64_t group = rguard__replay_group();
-    if (ap->node->opt.host != NULL && group != ap->node->opt.group) {
+    if (r->try->order.probe == RGUARD_PROBE_QUERY) {
+        enter(r, RGUARD_TRY_SERVES);
         return;
     }
+    enter(r, RGUARD_TRY_PROBES);
+    if (r->try->order.probe == RGUARD_PROBE_SNAPSHOT) {
+        save(r);
+    } else {
+        (void)digest(r);
+    }
+    pass(r);
+}
+
+void rguard__replay_run(struct rguard_apply *ap)
+{
+    static struct replay r; /* The guard's hooks need it while a try serves. */
+    const struct rguard_backup_sink sink = {&r, take_state, take_entry};
+    const struct rguard_backup_observer observer = {&r, note_progress};
+    struct rguard_violation v;
+    char why[PATH_MAX + 128];
+    if (ap->node->opt.host != NULL && rguard__replay_group() != ap->node->opt.group) {
+        return;
+    }
+    r.ap = ap;
+    r.try = rguard__try_page();
     (void)rguard__top_dir(ap->node, r.scratch);
+    if (r.try != NULL) {
+        memcpy(r.try->scratch, r.scratch, sizeof r.scratch);
+    }
     refuse_node_state(&r);
-    if (rguard__backup_read_file(&r.bundle, rguard__replay_file(), &sink, why, sizeof why) != 0) {
+    rguard__search_prepare();
+    if (rguard__replay_read(&sink, &observer, why, sizeof why) != 0) {
         rguard__replay_end(r.scratch, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);
+    }
+    if (r.try != NULL) {
+        end_try(&r);
+        return;
     }
     repeat_callback(&r);
     /* These checks find what the scrubber and the heap's sweep would have found later. */
@@ -372,5 +540,20 @@ void rguard__replay_run(struct rguard_apply *ap)
     }
     rguard__replay_end(NULL, RGUARD_REPLAY_NO_FAULT,
                        "no fault was caught up to entry %" PRIu64 "; the digest is %016" PRIx64,
-                       r.index, rguard__engine_digest(ap));
+                       r.index, digest(&r));
+}
+
+bool rguard__replay_serves(void)
+{
+    const struct rguard_try_page *try = rguard__try_page();
+    return try != NULL && try->stage == RGUARD_TRY_SERVES;
+}
+
+int rguard__replay_answer(struct rguard_apply *ap, int (*body)(void *user), void *user)
+{
+    struct rguard_try_page *try = rguard__try_page();
+    try->queries_begun++;
+    const int rv = rguard__checked_read(&ap->guard, body, user);
+    try->queries_ended++;
+    return rv;
 }

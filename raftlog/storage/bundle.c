@@ -7,6 +7,7 @@
 #include "guard/support/environment.h"
 #include "guard/support/output.h"
 #include "guard/support/testing.h"
+#include "raftlog/storage/backup_series.h"
 #include "wal/disk/data_dir.h"
 
 #include <dirent.h>
@@ -234,10 +235,43 @@ int rguard__bundle_record(const char *path, struct rguard_bundle_record *out)
 
 /* ---- a replay -------------------------------------------------------------------------------- */
 
+static const char *unless_empty(const char *text)
+{
+    return text != NULL && text[0] != '\0' ? text : NULL;
+}
+
 const char *rguard__replay_file(void)
 {
-    const char *file = rguard__getenv("RGUARD_REPLAY");
-    return file != NULL && file[0] != '\0' ? file : NULL;
+    return unless_empty(rguard__getenv("RGUARD_REPLAY"));
+}
+
+const char *rguard__replay_query(void)
+{
+    return unless_empty(rguard__getenv("RGUARD_REPLAY_QUERY"));
+}
+
+/* A wrong answer is no violation, and so leaves no bundle. */
+bool rguard__replay_has_bundle(void)
+{
+    struct rguard_bundle_record record;
+    return rguard__replay_query() == NULL ||
+           rguard__bundle_record(rguard__replay_file(), &record) != RGUARD_EFOREIGN;
+}
+
+int rguard__replay_read(const struct rguard_backup_sink *sink,
+                        const struct rguard_backup_observer *observer, char *errmsg, size_t cap)
+{
+    const char *file = rguard__replay_file();
+    struct rguard_backup b = {.is_bundle = rguard__replay_has_bundle(), .observer = observer};
+    if (b.is_bundle || sink == NULL) {
+        return rguard__backup_read_file(&b, file, sink, errmsg, cap);
+    }
+    /* A backup is read twice, since a rejection comes after its command. */
+    struct rguard_series s = {.whole = b, .marks_rejected = true};
+    int rv = rguard__series_open(&s, &file, 1, errmsg, cap);
+    rv = rv != 0 ? rv : rguard__series_read(&s, sink, "replayed", errmsg, cap);
+    rguard__series_close(&s);
+    return rv;
 }
 
 static void remove_at_exit(int code, void *scratch)
@@ -248,10 +282,9 @@ static void remove_at_exit(int code, void *scratch)
 
 const char *rguard__replay_begin(void)
 {
-    struct rguard_backup b = {.is_bundle = true};
     const char *tmp = rguard__getenv("TMPDIR");
     char why[PATH_MAX + 128], *scratch;
-    if (rguard__backup_read_file(&b, rguard__replay_file(), NULL, why, sizeof why) != 0) {
+    if (rguard__replay_read(NULL, NULL, why, sizeof why) != 0) {
         rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE, "%s", why);
     }
     tmp = tmp != NULL && tmp[0] == '/' ? tmp : "/tmp";

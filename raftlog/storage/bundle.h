@@ -39,6 +39,13 @@ enum { RGUARD_REPLAY_NO_FAULT = 0, RGUARD_REPLAY_FAULT = 1, RGUARD_REPLAY_IMPOSS
 /* Returns the file that the environment variable RGUARD_REPLAY names, or NULL if it is unset or
  * empty. */
 const char *rguard__replay_file(void);
+/* Returns the shell command in RGUARD_REPLAY_QUERY likewise. */
+const char *rguard__replay_query(void);
+/* Returns false if that file is a backup, which will do for a query. */
+bool rguard__replay_has_bundle(void);
+/* Reads that file into @sink. That may be NULL, and so may @observer. */
+int rguard__replay_read(const struct rguard_backup_sink *sink,
+                        const struct rguard_backup_observer *observer, char *errmsg, size_t cap);
 /* Verifies all of that file, or ends the process. Returns a new, empty directory that takes the
  * place of the data directory, and is removed when the program exits. */
 const char *rguard__replay_begin(void);
