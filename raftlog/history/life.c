@@ -114,10 +114,11 @@ void rguard__life_begins(const struct rguard_node *node, const struct rguard__cr
     }
     const bool may_recur = record_last_end(node, crash, end);
     if (node->owns_recorder) {
-        rguard__incident(node, "started",
-                         "it starts%s, with release %s and engine version %" PRIu64,
-                         rguard__history()->restarts > 0 ? " again in place" : "", rguard_version(),
-                         node->opt.engine != NULL ? (uint64_t)node->opt.engine->version : 0);
+        rguard__incident(
+            node, "started",
+            "it starts%s, with release %s and engine version %" PRIu64 ", in build %016" PRIx64,
+            rguard__history()->restarts > 0 ? " again in place" : "", rguard_version(),
+            node->opt.engine != NULL ? (uint64_t)node->opt.engine->version : 0, node->build);
     }
     if (may_recur) {
         rguard__recorder_start(node->seams.recorder);

@@ -26,6 +26,9 @@ static void keep(struct rguard_digests *d, uint64_t index)
     if (index == d->pin) {
         d->pinned = at;
     }
+    if (index == d->diverged_at) {
+        d->repeated = at;
+    }
 }
 
 /* In the history of digests, the entries skipped since the last call were not commands and left the
@@ -45,7 +48,7 @@ void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t dige
 void rguard__digests_forget(struct rguard_digests *d)
 {
     memset(d->ring, 0, RGUARD_DIGEST_SLOTS(d->n) * sizeof *d->ring);
-    d->index = d->pinned.index = 0;
+    d->index = d->pinned.index = d->repeated.index = 0;
 }
 
 void rguard__digests_truncate(struct rguard_digests *d, uint64_t index)

@@ -174,6 +174,9 @@ bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                                           .index = rguard__get64(body),
                                           .digest = rguard__get64(body + 8),
                                           .known = rguard__get64(body + 16) == 1};
+    if (c != NULL && c->handshake.build != ps->node->build && !RGUARD_TEST_OFF("other_build")) {
+        heard->other_build = c->handshake.build;
+    }
     note_dispute(ps, *heard);
     return true;
 }
@@ -474,10 +477,18 @@ static void report_tie(struct rguard_peers *ps)
                 a->index, list);
 }
 
-/* Ends a comparison in which a majority has @digest and this replica has another. */
-static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
+/* Ends a comparison in which a majority has another digest than this replica. */
+static enum rguard_verdict diverged(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
+    struct rguard_divergence *divergence = &ps->node->divergence;
+    const struct rguard_tally t = tally(ps);
+    /* That is no news, and a deferred verdict would discard each snapshot that is to bound the log. */
+    if (divergence->step == RGUARD_DIVERGENCE_WAITS && t.other_build != 0) {
+        divergence->other_build = t.other_build;
+        conclude(ps);
+        return RGUARD_VERDICT_NONE;
+    }
     /* A snapshot that is being stored may contain the error. The verdict waits until that write has
      * ended, because only then is it known which snapshots exist. */
     if (rguard__stores_snapshot(ps->raft) || RGUARD_TEST_OFF("agreement")) {
@@ -485,6 +496,7 @@ static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
     }
     a->tie = 0;
     a->undecidable = false;
+    divergence->other_build = t.other_build;
     if (has_diverged(ps)) {
         conclude(ps);
         return RGUARD_VERDICT_STILL_DIVERGED;
@@ -492,10 +504,10 @@ static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
     rguard__say(ps->node, RGUARD_LOG_ERROR,
                 "diverged: digest %016llx at index %llu, a majority has %016llx",
                 (unsigned long long)a->digest, (unsigned long long)a->index,
-                (unsigned long long)digest);
+                (unsigned long long)t.rival);
     RGUARD_TEST_ASSERT(a->index != 0);
     a->diverged++;
-    ps->node->divergence.index = a->index;
+    divergence->index = a->index;
     conclude(ps);
     return RGUARD_VERDICT_DIVERGED;
 }
@@ -504,7 +516,7 @@ enum rguard_verdict rguard__agreement_resume(struct rguard_peers *ps)
 {
     return is_outvoted(ps) && compares(ps) && !rguard__stores_snapshot(ps->raft) &&
                    rguard__may(ps->node, RGUARD_MAY_BEGIN)
-               ? diverged_at(ps, tally(ps).rival)
+               ? diverged(ps)
                : RGUARD_VERDICT_NONE;
 }
 
@@ -550,7 +562,7 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
         a->agreed++;
         conclude(ps);
     } else if (found == RGUARD_COMPARISON_OUTVOTED) {
-        return diverged_at(ps, tally(ps).rival);
+        return diverged(ps);
     } else if (found == RGUARD_COMPARISON_UNDECIDED) {
         report_tie(ps);
         a->undecidable = a->undecidable || tally(ps).unknown == 0;
@@ -649,6 +661,10 @@ static bool deadlocked(struct rguard_peers *ps)
     const uint64_t now = rguard__now(ps->node);
     if (!other_voters_run(ps)) {
         rguard__timeout_start(&p->absence, now, ps->node->opt.election_ms);
+        return false;
+    }
+    /* A rebuild repeats the result of this build, and so cures nothing. The log is passed on instead. */
+    if (ps->node->divergence.other_build != 0) {
         return false;
     }
     return has_diverged(ps) && !p->told && is_voter(ps) && leaderless(ps, DEADLOCK) &&

@@ -55,6 +55,8 @@ bool rguard__first_entry_is_outdated(const struct rguard_peers *ps);
 uint8_t *rguard__first_members_put(const struct rguard_peers *ps, uint8_t *p);
 /* Decodes the @len bytes at @p. The index of the result is 0 if they hold no configuration. */
 struct rguard_first_members rguard__first_members_get(const uint8_t *p, size_t len);
+/* Returns how many bytes the encoding of @f has. */
+size_t rguard__first_members_bytes(const struct rguard_first_members *f);
 
 /* Returns true if the peer @c is to be refused, because it and this node found different clusters.
  * It logs each difference once. */

@@ -32,8 +32,8 @@
  * (first_members.h), because nodes of release 0.1 may have listed the members in different orders.
  *
  *     handshake     {serial u32, flags u32, can, cluster, returning, expected_id, committed,
- *                    last, heard u64}, and from release 0.6 on the first configuration; later
- *                    releases may append fields
+ *                    last, heard u64}, from release 0.6 on the first configuration, and from 0.9
+ *                    on {build u64}; later releases may append fields
  *     range query   {from, to u64}
  *     range reply   {from, to, hash, term of the last u64}; to < from if it has none of them */
 #include "guard/support/hash.h"
@@ -230,7 +230,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, uint32_t flag
 {
     const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     const struct rguard_identity *own = &ps->identity;
-    uint8_t body[RGUARD_HANDSHAKE_BYTES + RGUARD_FIRST_MEMBERS_BYTES];
+    uint8_t body[RGUARD_HANDSHAKE_BYTES + RGUARD_FIRST_MEMBERS_BYTES + sizeof ps->node->build];
     const bool saw_data =
         rguard__is_asking(ps->node) && (ps->founding.cluster_seen || ps->node->member.company != 0);
     uint8_t *p = rguard__put32(body, ++ps->handshakes_sent);
@@ -264,6 +264,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, uint32_t flag
     p = rguard__put64(p, committed(ps));
     p = rguard__put64(p, rguard_wal_last_index(ps->node->wal));
     p = rguard__first_members_put(ps, rguard__put64(p, c != NULL ? c->boot.serial : 0));
+    p = rguard__put64(p, ps->node->build);
     rguard__tell(ps->node, peer, RGUARD_FRAME_HANDSHAKE, body, (size_t)(p - body));
 }
 
@@ -337,6 +338,8 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
     handshake.diverged = (rguard__get32(p + 4) & HANDSHAKE_DIVERGED) != 0;
     handshake.first =
         rguard__first_members_get(p + RGUARD_HANDSHAKE_BYTES, len - RGUARD_HANDSHAKE_BYTES);
+    const size_t build_at = RGUARD_HANDSHAKE_BYTES + rguard__first_members_bytes(&handshake.first);
+    handshake.build = len >= build_at + sizeof handshake.build ? rguard__get64(p + build_at) : 0;
     c->boot.met_fresh = c->boot.met_fresh || handshake.fresh;
     if (handshake.returning != 0 && handshake.returning != c->handshake.returning) {
         rguard__forget_progress(ps->libraft, peer);

@@ -105,6 +105,7 @@ struct rguard_handshake
     bool lost_metadata; /* The sender's metadata is damaged, so a missing id proves nothing. */
     bool diverged;      /* The sender has diverged, and no quorum has confirmed it since. */
     struct rguard_first_members first;
+    uint64_t build; /* This is the sender's build, or 0 if its release does not say. */
 };
 
 /* What a member says of itself as a successor of its leader (rank.h). It is ready to lead if both

@@ -13,6 +13,8 @@ struct rguard_digest_reply
 {
     uint64_t peer, index, digest;
     bool known; /* False if the peer no longer remembers its digest at that index. */
+    /* This is the peer's build if that is known to differ from this replica's, and otherwise 0. */
+    uint64_t other_build;
 };
 
 /* The list holds one reply for each peer that is to be counted. */
@@ -29,6 +31,8 @@ struct rguard_tally
     /* The most common of the other digests is @rival, and @rivals replies have it. */
     unsigned rivals;
     uint64_t rival;
+    /* If all those replies come from other builds, this is one of the builds. Otherwise it is 0. */
+    uint64_t other_build;
 };
 
 enum rguard_comparison {

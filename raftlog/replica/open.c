@@ -11,6 +11,7 @@
 #include "failpoints/control/env.h"
 #include "guard/support/testing.h"
 #include "guard/violation/exit.h"
+#include "guard/violation/modules.h"
 #include "raftlog/storage/bundle.h"
 #include "wal/disk/data_dir.h"
 
@@ -214,6 +215,9 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
     }
     rep->node.nonce &= ~UINT64_C(1); /* An odd nonce marks a node of release 0.1. */
     rep->node.nonce |= 2;            /* A nonce of 0 means "not connected". */
+    rep->node.build = rep->node.seams.build != 0
+                          ? rep->node.seams.build
+                          : rguard__build_with((uintptr_t)rep->apply.engine.apply);
     if (!rep->node.opt.keep_sigpipe) {
         /* A write to a closed connection would end the process (libraft's defect D7). */
         signal(SIGPIPE, SIG_IGN);

@@ -46,6 +46,14 @@ void rguard__compaction_retry_soon(struct rguard_storage *st)
     pause_for(st, st->node->opt.election_ms);
 }
 
+void rguard__backoff_after_dispute(struct rguard_storage *st)
+{
+    /* The pause after a crash does not end with a dispute. */
+    if (st->backoff.if_spared_ms == 0) {
+        st->backoff.kind = RGUARD_PAUSE_AFTER_DISPUTE;
+    }
+}
+
 /* A member that was down for both pauses still gives the others a moment to say that they are ready. */
 void rguard__backoff_after_crash(struct rguard_storage *st, enum rguard_pause kind, uint64_t ago_ms)
 {

@@ -5,7 +5,8 @@
  *     the last one        the next one
  *     was discarded       follows after an election timeout
  *     has had an error    follows after a pause that doubles from a second to a minute
- *     did not fit         does so too, but a stream is first measured, and written only if it fits
+ *     was contradicted    does so too, for as long as the dispute lasts and the log may grow
+ *     did not fit         has that pause too, but a stream is first measured, and written only if it fits
  *     has crashed         follows at once the first time. Then the pause doubles from 60 election timeouts,
  *                         and lasts up to twice as long while the cluster cannot spare the member
  *
@@ -24,6 +25,8 @@ enum rguard_pause {
     RGUARD_PAUSE_NONE,
     /* A failure that has left the process alive is recent. A request of the program need not wait. */
     RGUARD_PAUSE_AFTER_ERROR,
+    /* The same, but a peer had another digest, and that cause may end before the pause does. */
+    RGUARD_PAUSE_AFTER_DISPUTE,
     /* The next attempt may end the process again, so only an operator's request need not wait. */
     RGUARD_PAUSE_AFTER_CRASH
 };
@@ -46,6 +49,8 @@ void rguard__compaction_failed(struct rguard_storage *st);
 /* Allows the next attempt after one election timeout. Call it if nothing was to blame for a failure,
  * so that the pause does not grow. */
 void rguard__compaction_retry_soon(struct rguard_storage *st);
+/* Notes that the snapshot which has just failed was contradicted by a peer. */
+void rguard__backoff_after_dispute(struct rguard_storage *st);
 /* Starts the pause of this @kind for backoff.crashes, which are at least two. The last was @ago_ms ago. */
 void rguard__backoff_after_crash(struct rguard_storage *st, enum rguard_pause kind,
                                  uint64_t ago_ms);

@@ -55,19 +55,24 @@ void rguard__mismatches_forget(struct rguard_storage *st, uint64_t index)
     }
 }
 
-enum rguard_snapshot_verdict rguard__marked_verdict(const char *dir, uint64_t index)
+uint64_t rguard__marker_in(const char *dir, const char *word)
 {
     struct rguard_node node = {.disk = NULL};
+    if (rguard__disk_folder(dir, &node.disk) == 0) {
+        (void)rguard__markers_load(&node);
+        node.disk->ops->destroy(node.disk);
+    }
+    return rguard__marker(&node, word);
+}
+
+enum rguard_snapshot_verdict rguard__marked_verdict(const char *dir, uint64_t index)
+{
     char path[PATH_MAX];
     const int len =
         snprintf(path, sizeof path, "%s/" RGUARD_MARKER_MISMATCHED "-%" PRIu64, dir, index);
     if (len >= (int)sizeof path || eaccess(path, F_OK) == 0 || errno != ENOENT) {
         return RGUARD_SNAP_MISMATCHED;
     }
-    if (rguard__disk_folder(dir, &node.disk) == 0) {
-        (void)rguard__markers_load(&node);
-        node.disk->ops->destroy(node.disk);
-    }
-    const uint64_t withheld = rguard__marker(&node, RGUARD_MARKER_WITHHELD);
+    const uint64_t withheld = rguard__marker_in(dir, RGUARD_MARKER_WITHHELD);
     return withheld != 0 && index >= withheld ? RGUARD_SNAP_WITHHELD : RGUARD_SNAP_SOUND;
 }

@@ -28,6 +28,10 @@
     "thread. It can then undo a write that a client has seen:\n"                               \
     "  {reject} --index {index} {address}"
 
+#define AFTER_A_BUG                                                                                \
+    "\nIf the bug may have spoilt stored data, save a backup at once, and follow \"After a bug\" " \
+    "in the manual:\n  rguard-backup save {dir} FILE --oldest"
+
 #define START_IT                                                                                   \
     "Start it, or open its port. If it does not stay up, read its output, and give its directory " \
     "to the option --history."

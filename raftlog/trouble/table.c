@@ -72,11 +72,11 @@ static const struct rguard_trouble rows[] = {
      "If this recurs on one member, check its memory. If it recurs on several, the engine is not "
      "deterministic."},
     {"rejected", HAPPENS, WARNING, "A command that kept failing was applied as nothing.",
-     "Fix the engine. The command is in {dir}/rejected-INDEX."},
+     "Fix the engine. The command is in {dir}/rejected-INDEX." AFTER_A_BUG},
     {"write_lost", HAPPENS, CRITICAL,
      "The engine has lost a write, because realloc() had moved its block.",
      "Fix the engine, which keeps a pointer across realloc(), and check the data that this code "
-     "has written. A restart does not bring the write back."},
+     "has written. A restart does not bring the write back." AFTER_A_BUG},
     {"stall", HAPPENS, INFO, "The member's event loop has stalled, or a leader's disk or network.",
      "If this recurs, check the load on its machine."},
     {"leader", HAPPENS, INFO, "The member has become the leader, or follows a new one.",
@@ -206,7 +206,7 @@ static const struct rguard_trouble rows[] = {
      "Restart that member with the newer engine or release; it then catches up."},
     {"snapshot_fails", LASTS, WARNING, "The member's last snapshot has failed.",
      "Fix the engine if the error is its own. Otherwise check the space, the owner and the mode "
-     "of {dir}. Until a snapshot is stored, the log grows."},
+     "of {dir}. Until a snapshot is stored, the log grows." AFTER_A_BUG},
     {"snapshot_hangs", LASTS, WARNING, "The process that takes a snapshot makes no progress.",
      "Look at that process with a debugger: snapshot() may wait for another thread's lock. If you "
      "kill it, the member tries again."},
@@ -252,11 +252,11 @@ static const struct rguard_trouble rows[] = {
     {"rejecting", ASKED, INFO, "A command was rejected in the last 15 minutes.",
      "Fix the engine: the clients of those commands get an error. Each member keeps the last "
      "commands as {dir}/rejected-INDEX. One on which a command has crashed also has a bundle, "
-     "which replays it."},
+     "which replays it." AFTER_A_BUG},
     {"deadly_queries", LASTS, WARNING,
      "A query has ended a member's process, and is refused for a while.",
      "Fix the engine. The standard error of the member that has ended has a report with the "
-     "stack."},
+     "stack." AFTER_A_BUG},
     {"rejects_no_more", LASTS, CRITICAL,
      "So many commands in a row were rejected that no further one is.",
      "The build may crash on every command. Go back to the last one, or fix it."},
@@ -281,14 +281,14 @@ static const struct rguard_trouble rows[] = {
     {"tolerated", LASTS, WARNING, "The member tolerates a memory bug of its engine.",
      "Fix the engine. Until then the members keep the bug from other memory, unless their budget "
      "for padding has run out. That cannot make a wrong command right, so check the data that the "
-     "faulty code has written."},
+     "faulty code has written." AFTER_A_BUG},
     {"survived", LASTS, WARNING, "The member has gone on after a bad memory access.",
      "Fix the engine, and check the data that this code has written. The member's standard error "
-     "has a report with the stacks. The count leaves out what no check has seen."},
+     "has a report with the stacks. The count leaves out what no check has seen." AFTER_A_BUG},
     {"lost_writes", LASTS, CRITICAL,
      "The engine has lost writes in this process, because realloc() had moved their block.",
      "Fix the engine, which keeps a pointer across realloc(), and check the data that this code "
-     "has written. The tolerated bug names the block."},
+     "has written. The tolerated bug names the block." AFTER_A_BUG},
     {"thorough", LASTS, WARNING,
      "A non-voter's thorough heap has found a bug that the voters may have missed.",
      "Fix the engine, and check the data that this code has written. The member's standard error "
@@ -310,6 +310,13 @@ static const struct rguard_trouble rows[] = {
      "Wait. If it lasts, start the members that are down."},
     {"diverged", LASTS, CRITICAL, "The member's state differs from that of the majority.",
      "Wait: it rebuilds its state. If that recurs, the engine is not deterministic."},
+    {"other_build", LASTS, CRITICAL,
+     "The member's build computes another state than the build of the majority.",
+     "It keeps its files, stores entries and votes. If its build is a fix, restart all members "
+     "with "
+     "that build, and do not wait until this one is ready. If it is a regression, go back to the "
+     "majority's build. If both should compute the same, as on two architectures, its state may be "
+     "corrupt: stop it, move {dir} aside, and start it empty." AFTER_A_BUG},
     {"tie", LASTS, CRITICAL, "The members' states differ, and none has a majority.",
      "Start the members that are down, so that one state gets a majority."},
     {"repairing", LASTS, WARNING,

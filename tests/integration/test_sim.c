@@ -406,9 +406,10 @@ static struct bug bugs[] = {
     {"frame_crc", "--seeds 200", 0},        /* none on the wire */
     {"double_free", "--seeds 60", 0},       /* a second free is not noticed */
     {"scrub", "--seeds 60", SAFETY},        /* nor a flipped bit at rest */
-    {"once", "--profile submit --seeds 60", SAFETY},      /* a retry is applied again */
-    {"agreement", "--profile errs --seeds 20", SAFETY},   /* a wrong result is not noticed */
-    {"drop_corrupt", "--profile rot --seeds 60", SAFETY}, /* damage taken for a torn tail */
+    {"once", "--profile submit --seeds 60", SAFETY},        /* a retry is applied again */
+    {"other_build", "--profile builds --seeds 20", SAFETY}, /* a fixed member gives up its files */
+    {"agreement", "--profile errs --seeds 20", SAFETY},     /* a wrong result is not noticed */
+    {"drop_corrupt", "--profile rot --seeds 60", SAFETY},   /* damage taken for a torn tail */
     /* A damaged snapshot is restored. Its recorded digest would show that too. */
     {"snapshot_crc,load_digest", "--profile rot --seeds 60", SAFETY},
     {"kv_value", "--seeds 60", SAFETY}, /* every replica errs in the same way */

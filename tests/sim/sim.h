@@ -226,7 +226,8 @@ struct node
     uint64_t fired_before;
     bool erred;          /* The node may have made its current state wrong itself. */
     bool was_recovering; /* After its last event the node still lacked data that it had lost. */
-    bool always_errs;    /* The node applies every entry wrongly until the faults end. */
+    uint64_t build;   /* The present process runs this build. Only 0 gives the model's results. */
+    bool always_errs; /* The node applies every entry wrongly until the faults end. */
     /* After its last event the node was marked as diverged at this entry, or 0. */
     uint64_t diverged_at;
     bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */

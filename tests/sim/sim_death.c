@@ -312,9 +312,9 @@ static unsigned own_faults(const struct node *n)
 {
     const struct world *w = n->w;
     return history_of(n)->bug_series + steps(w, STEP_MEMORY, n->id) + steps(w, STEP_FLIP, n->id) +
-           disk_faults(n) + steps(w, STEP_EMPTY, n->id) + steps(w, STEP_CUT_LOG, n->id) +
-           steps(w, STEP_LOSE, 0) + steps(w, STEP_FINDING, n->id) + w->damage.strikes +
-           n->sharing.strikes;
+           steps(w, STEP_OTHER_BUILD, n->id) + disk_faults(n) + steps(w, STEP_EMPTY, n->id) +
+           steps(w, STEP_CUT_LOG, n->id) + steps(w, STEP_LOSE, 0) + steps(w, STEP_FINDING, n->id) +
+           w->damage.strikes + n->sharing.strikes;
 }
 
 /* A wrong result on any node can put this node's state in dispute, and a rejection can undo it. */

@@ -194,6 +194,25 @@ static void step_memory(struct node *n, uint64_t what)
                          : "1*double_free");
 }
 
+static void restart_on_build(struct node *n, uint64_t build, vtime after)
+{
+    node_crash(n, DEATH_END, SIM_CRASH_ALL, after);
+    n->build = build;
+    n->always_errs = build != 0;
+    n->failpoint = build != 0 ? "kv/errs" : NULL;
+    snprintf(n->program, sizeof n->program, "return(1)");
+}
+
+static void step_other_build(struct node *n, uint64_t build, vtime after)
+{
+    if (build == n->build || n->state != NODE_UP ||
+        (build != 0 && somebody_errs(n->w) && excused(n->w, EXCUSE_SECOND_ERROR))) {
+        return;
+    }
+    n->w->errs = true;
+    restart_on_build(n, build, after);
+}
+
 /* ---- the cluster ----------------------------------------------------------------------------- */
 
 static void handover_in_node(struct node *n, void *arg)
@@ -427,6 +446,9 @@ static bool hit_process(struct world *w, struct node *n, const struct step *s)
         case STEP_MEMORY:
             step_memory(n, s->arg[1]);
             return true;
+        case STEP_OTHER_BUILD:
+            step_other_build(n, s->arg[1] != 0, s->arg[2] * MS);
+            return true;
         case STEP_FLIP:
             step_flip(n, s->arg[1]);
             return true;
@@ -590,6 +612,9 @@ static void end_node_faults(struct node *n)
     n->findings = 0;
     memset(n->victim.wrong, 0, sizeof n->victim.wrong);
     n->crash_ops = 0;
+    if (n->build != 0) { /* The operator goes back. */
+        restart_on_build(n, 0, 10 * MS);
+    }
     n->failpoint = NULL;
     n->always_errs = false;
     world_resume(n);

@@ -352,7 +352,11 @@ static void make_flips(struct maker *m)
     for (uint64_t i = 0; i < n; i++) {
         vtime at = 150 * MS + below(m, m->s->end - 150 * MS);
         uint64_t node = some_node(m);
-        put(m, at, STEP_MEMORY, node, n == 1 ? 6 : 5, 0, 0);
+        if (n == 1 && below(m, 2) == 0) {
+            put(m, at, STEP_OTHER_BUILD, node, 1, 20, 0);
+        } else {
+            put(m, at, STEP_MEMORY, node, n == 1 ? 6 : 5, 0, 0);
+        }
         m->s->digests = 24;
     }
 }

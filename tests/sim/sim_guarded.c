@@ -373,6 +373,7 @@ int guarded_boot(struct node *n)
                                        .nonce = nonce,
                                        .die = die,
                                        .end_bodies = bodies_end,
+                                       .build = n->build + 1,
                                        .digest_ring = w->digest_ring,
                                        .frame_chunk = FRAME_BYTES,
                                        .slice_bytes = is_drawn ? SETUP_SLICE_BYTES : SLICE_BYTES,

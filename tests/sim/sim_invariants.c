@@ -375,6 +375,17 @@ static void check_diverged(struct node *n)
     n->diverged_at = diverged_at;
 }
 
+/* A node whose only fault is its build keeps its files, however long the others contradict it. */
+static void check_other_build(struct node *n)
+{
+    const struct rguard_divergence *d = &replica_of(n)->node.divergence;
+    if (n->build != 0 && d->step >= RGUARD_DIVERGENCE_RESYNC && !n->resync_asked &&
+        !(n->w->mixed && excused(n->w, EXCUSE_OLD_PEERS))) {
+        world_fail(n->w, RUN_SAFETY, "node %u gives up its files for another build",
+                   (unsigned)n->id);
+    }
+}
+
 /* A node that has a majority's other digest may serve on only while it finishes a snapshot. */
 static void check_verdict(struct node *n)
 {
@@ -408,6 +419,7 @@ void guarded_check(struct node *n)
     check_new_snapshot(n);
     check_diverged(n);
     check_verdict(n);
+    check_other_build(n);
     if (rguard__is_muted(&rep->node) == takes_part(rep)) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and %smute", (unsigned)n->id,
                    rguard_ladder_state_name(rep->node.state.recovery),

@@ -327,6 +327,32 @@ static void make_errs(struct maker *m)
     }
 }
 
+/* One node after the other tries a build with other results, while nodes restart or are cut off. */
+static void make_builds(struct maker *m)
+{
+    m->s->digests = (unsigned)between(m, 2, 24);
+    m->s->think_us = (unsigned)between(m, 2000, 40000);
+    m->s->threshold = (unsigned)between(m, 20, 100);
+    m->s->trailing = (unsigned)between(m, 1, m->s->threshold);
+    for (uint64_t n = between(m, 1, 3); n > 0; n--) {
+        const uint64_t who = node(m);
+        put(m, 0, STEP_OTHER_BUILD, who, 1, between(m, 10, 200), 0);
+        for (uint64_t faults = between(m, 0, 3); faults > 0; faults--) {
+            const uint64_t victim = node(m), lasts = between(m, 10, 400);
+            pass(m, 50, 500);
+            if (once_in(m, 2)) {
+                put(m, 0, STEP_KILL, victim, lasts, 0, 0);
+            } else {
+                put(m, 0, STEP_PARTITION, UINT64_C(1) << victim, 0, 0, 0);
+                put(m, lasts, STEP_HEAL, 0, 0, 0, 0);
+            }
+        }
+        pass(m, 500, 1500);
+        put(m, 0, STEP_OTHER_BUILD, who, 0, between(m, 10, 200), 0);
+        pass(m, 1000, 2000);
+    }
+}
+
 /* Node 1 leads. Node 2 is rolled back, its digest queries are lost, and it is sent a snapshot. Node
  * 3 falls behind or gets ahead, and node 1 dies. A new leader is possible only if probation ends,
  * whichever messages were lost or digests forgotten. */
@@ -675,6 +701,7 @@ static const struct profile
     {"churn", "members come and go (D15, D23 to D25)", make_churn, 5},
     {"roles", "voters become standbys and spares, the leader itself too (D17)", make_roles, 5},
     {"errs", "wrong results, which only the others can notice", make_errs, 5},
+    {"builds", "a build that computes other results than the majority's", make_builds, 5},
     {"probation", "a replica on probation, and the leader dies", make_probation, 3},
     {"rot", "a disk that rots, and is read", make_rot, 5},
     {"all_rot", "all logs are damaged, in different records", make_all_rot, 5},

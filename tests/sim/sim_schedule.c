@@ -165,7 +165,7 @@ static bool is_sane_with_setup(const struct schedule *s, const struct step *x)
 static bool needs_arenas(const struct step *x)
 {
     return x->kind == STEP_MEMORY || x->kind == STEP_FLIP || x->kind == STEP_RELEASE ||
-           x->kind == STEP_FOREIGN || x->kind == STEP_SLOW_APPLY ||
+           x->kind == STEP_FOREIGN || x->kind == STEP_SLOW_APPLY || x->kind == STEP_OTHER_BUILD ||
            (x->kind == STEP_BUG && x->arg[1] != BUG_ERROR && x->arg[1] != BUG_FATAL &&
             x->arg[1] != BUG_TIMEOUT) ||
            (x->kind == STEP_REPEAT && x->arg[1] != 0);
@@ -208,6 +208,7 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
         case STEP_SLOW:
         case STEP_BLOCK:
         case STEP_MEMORY:
+        case STEP_OTHER_BUILD:
         case STEP_FLIP:
         case STEP_REMOVE:
         case STEP_ADD:

@@ -123,6 +123,9 @@
     X(OPERATOR, "operator", 2)                                                                         \
     /* [bit set of nodes, ms, count] The next so many entries each take this long on these nodes. */   \
     X(SLOW_APPLY, "slow_apply", 3)                                                                     \
+    /* [node*, on, restart] The node restarts on a build that gives every entry another result (1), */ \
+    /* or on that of the others again (0). */                                                          \
+    X(OTHER_BUILD, "other_build", 3)                                                                   \
     /* ---- The steps from here on need a setup. */                                                    \
     /* [node*, random] One bit flips in a value in memory, and nothing notices. */                     \
     X(FLIP_VALUE, "flip_value", 2)                                                                     \

@@ -178,7 +178,7 @@ TEST_SHELL(an_entry_counts_as_never_applied_only_if_no_run_can_have_applied_it)
 static void hear_of_failure(uint64_t peer, bool is_deadly)
 {
     const struct rguard_warning w = {.kind = RGUARD_WARNING_FAILED,
-                                     .build = rguard__own_build(rep),
+                                     .build = rep->node.build,
                                      .term = TERM,
                                      .index = ENTRY,
                                      .flags = is_deadly ? RGUARD_WARNING_IS_DEADLY : 0};

@@ -2,6 +2,7 @@
 /* The tally of digests is tried on every set of replies in clusters of up to six voters. */
 
 #include "raftlog/protocol/tally.h"
+#include "raftlog/replica/recovery/other_build.h"
 #include "unit.h"
 
 /* A peer has this replica's digest or one of two others, has forgotten its own, or is silent. */
@@ -15,7 +16,8 @@ static void check(unsigned voters, bool votes, unsigned choices)
     for (unsigned peer = 1; peer + votes <= voters; peer++, choices /= CHOICES) {
         const unsigned c = choices % CHOICES;
         /* The digest in a reply that knows none must count neither for this replica nor against. */
-        const struct rguard_digest_reply r = {peer, 7, c < FORGOTTEN ? c : peer % 2, c < FORGOTTEN};
+        const struct rguard_digest_reply r = {peer, 7, c < FORGOTTEN ? c : peer % 2, c < FORGOTTEN,
+                                              0};
         n[c]++;
         all.each[all.n] = r;
         all.n += c != SILENT;
@@ -43,6 +45,29 @@ TEST(test_every_set_of_replies_gets_its_verdict)
         }
     }
     assert_false(rguard__tally_clears(1, 0, false));
+}
+
+/* Peers 1 and 2 outvote this replica, and peer 3 has a third digest. */
+TEST(test_only_a_majority_without_this_build_is_of_another_build)
+{
+    for (uint64_t builds = 0; builds < 8; builds++) {
+        const struct rguard_digest_replies all = {.n = 3,
+                                                  .each = {{1, 7, B, true, builds & 1},
+                                                           {2, 7, B, true, builds & 2},
+                                                           {3, 7, C, true, builds & 4}}};
+        assert_int_equal(rguard__tally(&all, OWN).other_build != 0, (builds & 3) == 3);
+    }
+}
+
+TEST(test_a_result_stands_if_it_repeats_and_the_third_new_one_varies)
+{
+    for (unsigned count = 1; count <= 2; count++) {
+        const struct rguard_own_results earlier = {count, 5};
+        assert_int_equal(rguard__own_result_judge(earlier, 5), RGUARD_RESULT_STANDS);
+        assert_int_equal(rguard__own_result_judge(earlier, 0), RGUARD_RESULT_STANDS);
+        assert_int_equal(rguard__own_result_judge(earlier, 7),
+                         count == 1 ? RGUARD_RESULT_IS_NEW : RGUARD_RESULT_VARIES);
+    }
 }
 
 int main(void)

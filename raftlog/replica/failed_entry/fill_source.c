@@ -203,6 +203,10 @@ static bool needs_snapshot(const rguard_replica *rep, uint64_t index)
 static bool is_in_doubt(const rguard_replica *rep)
 {
     const uint64_t now = rguard__now(&rep->node);
+    /* The state may be that of a regression, which must not spread. */
+    if (rep->node.divergence.other_build != 0) {
+        return true;
+    }
     const bool is_needed =
         rep->blocked.why == RGUARD_BLOCK_FAILED &&
         rep->node.divergence.step == RGUARD_DIVERGENCE_RELOAD &&

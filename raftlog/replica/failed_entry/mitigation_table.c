@@ -35,18 +35,11 @@
 static void put_into_force(rguard_replica *rep);
 static void store(rguard_replica *rep);
 
-uint64_t rguard__own_build(rguard_replica *rep)
-{
-    struct rguard_tolerance *t = &rep->tolerance;
-    t->build = t->build != 0 ? t->build : rguard__build_with((uintptr_t)rep->apply.engine.apply);
-    return t->build;
-}
-
 struct rguard__mitigations *rguard__tolerance_table(rguard_replica *rep)
 {
     struct rguard_tolerance *t = &rep->tolerance;
     if (t->table == NULL && (t->table = calloc(1, sizeof *t->table)) != NULL) {
-        t->table->build = rguard__own_build(rep);
+        t->table->build = rep->node.build;
     }
     return t->table;
 }
@@ -92,7 +85,7 @@ void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitiga
 static void put_into_force(rguard_replica *rep)
 {
     struct rguard_tolerance *t = &rep->tolerance;
-    RGUARD_ASSERT(rguard__tolerates(rep) && t->table->build == rguard__own_build(rep));
+    RGUARD_ASSERT(rguard__tolerates(rep) && t->table->build == rep->node.build);
     t->unapplied = !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
     for (unsigned i = 0; i < t->table->n; i++) {
         rguard__mitigation_enforce(rep, &t->table->each[i]);
@@ -210,7 +203,7 @@ static bool merge(rguard_replica *rep, const struct rguard__mitigations *from, u
     struct rguard__mitigations *table = rguard__tolerance_table(rep);
     bool news = false;
     char line[RGUARD_BUG_LINE];
-    RGUARD_ASSERT(from->build == rguard__own_build(rep) && from->n <= RGUARD__MITIGATIONS);
+    RGUARD_ASSERT(from->build == rep->node.build && from->n <= RGUARD__MITIGATIONS);
     for (unsigned i = 0; table != NULL && i < from->n; i++) {
         const struct rguard__mitigation *m = &from->each[i];
         const bool applies =
@@ -242,7 +235,6 @@ void rguard__tolerance_open(rguard_replica *rep)
     struct rguard__mitigations stored;
     void *bytes = NULL;
     size_t len = 0;
-    (void)rguard__own_build(rep); /* A warning names it, and a signal handler cannot find it. */
     if (!rguard__tolerates(rep)) {
         return;
     }
@@ -261,7 +253,7 @@ void rguard__tolerance_open(rguard_replica *rep)
                     "the file " RGUARD_FILE_MITIGATIONS
                     " is ignored, and they are learned anew: %s",
                     rguard_strerror(rv != 0 ? rv : RGUARD_ECHECKSUM));
-    } else if (intact && stored.build != rguard__own_build(rep)) {
+    } else if (intact && stored.build != rep->node.build) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "the mitigations lapse, because the program's build has changed; there were %u",
                     stored.n);
@@ -335,7 +327,7 @@ void rguard__tolerance_frame(rguard_replica *rep, uint64_t peer, const uint8_t *
     }
     const bool intact = rguard__mitigations_read(body, len, &theirs);
     const uint64_t build = intact ? theirs.build : UINT64_MAX;
-    if (build == rguard__own_build(rep)) {
+    if (build == rep->node.build) {
         if (merge(rep, &theirs, peer)) {
             rguard__tolerance_changed(rep);
         }

@@ -21,8 +21,6 @@ struct rguard_tolerance
 {
     /* This is NULL until the replica has a mitigation. */
     struct rguard__mitigations *table;
-    /* This identifies the program's build. It is 0 until it is first needed. */
-    uint64_t build;
     /* True while a peer may lack the table, and while the allocators or the file do. */
     bool unsent, unapplied, unstored;
     /* The last warning about a table that is ignored was about this build. */
@@ -97,8 +95,6 @@ void rguard__mitigation_enforce(rguard_replica *rep, const struct rguard__mitiga
 void rguard__mitigation_withdraw(rguard_replica *rep, const struct rguard__mitigation *m);
 /* Writes to @line what the damage in `incurable` is, and how much padding it needs. It is "" if there is none. */
 void rguard__incurable_text(const rguard_replica *rep, char line[RGUARD_BUG_LINE]);
-/* Returns the number that identifies the program's build. */
-uint64_t rguard__own_build(rguard_replica *rep);
 /* Ends the padding in each arena that has just refused an allocation for its sake, and stores that.
  * Call it when a load or an apply has failed. Returns true if another load may succeed now. */
 bool rguard__arena_padding_gives_way(rguard_replica *rep);

@@ -110,7 +110,7 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
 
 void rguard__warn(rguard_replica *rep, const struct rguard_violation *v)
 {
-    struct rguard_warning w = {.build = rep->tolerance.build};
+    struct rguard_warning w = {.build = rep->node.build};
     rep->slow.index =
         0; /* While the report is written, no keepalive may have the peers try the entry. */
     compose(rep, v, &w);
@@ -134,7 +134,7 @@ void rguard__warn_for_group(void *replica, const struct rguard_violation *v)
 /* Sends @w as a frame to @peer, or to all peers if that is 0. */
 static void tell(rguard_replica *rep, uint64_t peer, struct rguard_warning w)
 {
-    w.build = rguard__own_build(rep);
+    w.build = rep->node.build;
     FOR_EACH_PEER (c, &rep->peers) {
         if ((peer == 0 || c->peer == peer) && c->boot.status == RGUARD_PEER_SAME_CLUSTER &&
             rguard__peer_can(&rep->peers, c->peer, RGUARD_CAN_WARN) &&
@@ -264,7 +264,7 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
                           bool is_first_hand)
 {
     struct rguard_warnings *all = &rep->warnings;
-    if (w->build != rguard__own_build(rep) || !rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
+    if (w->build != rep->node.build || !rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
         return;
     }
     const bool is_ahead =

@@ -6,10 +6,12 @@
  *
  * If it has differed since it loaded a member's snapshot, the re-sync takes another's
  * (snapshot/blame.c). While it gets no re-sync, it tries the reload again, more and more rarely.
+ * If only other builds contradict it, it takes no step beyond the reload (other_build.h).
  *
  * Invariant: from the first step until a quorum agrees, the replica is on probation, also after a
  * restart. */
 #include "guard/support/testing.h"
+#include "raftlog/replica/recovery/other_build.h"
 #include "raftlog/replica/replica.h"
 #include "wal/disk/data_dir.h"
 
@@ -33,6 +35,8 @@ static void pin_digest(rguard_replica *rep, struct rguard_recomputation r)
 void rguard__divergence_load(rguard_replica *rep)
 {
     rep->node.divergence.recorded_index = rguard__marker(&rep->node, RGUARD_MARKER_OUTVOTED);
+    rep->apply.digests.diverged_at = rep->node.divergence.recorded_index;
+    rguard__other_build_load(&rep->node);
     rguard__marks_load(&rep->storage);
     pin_digest(rep, rguard__last_recomputation(rep));
     rguard__blame_load(rep);
@@ -88,6 +92,15 @@ void rguard__divergence_found(rguard_replica *rep)
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "cannot note that yet: %s", rguard_strerror(rv));
     }
+    struct rguard_digests *d = &rep->apply.digests;
+    /* The comparison that has just ended has the first result. Later ones come from the rebuilds. */
+    if (d->diverged_at != rep->node.divergence.index) {
+        d->diverged_at = rep->node.divergence.index;
+        d->repeated = (struct rguard_digest_at){d->diverged_at, rep->peers.agreement.digest};
+    }
+    if (rep->node.divergence.other_build != 0) {
+        (void)rguard__own_result_add(&rep->node, d->repeated);
+    }
     announce(rep, "reload");
 }
 
@@ -106,8 +119,40 @@ static void stop(rguard_replica *rep)
                 rep->tolerance.ignored_build != 0 ? RGUARD_BUILDS_DIFFER : "");
 }
 
+static void wait_for_majority(rguard_replica *rep)
+{
+    rguard__resync_cancel(rep);
+    rep->node.divergence.step = RGUARD_DIVERGENCE_WAITS;
+    announce(rep, "wait");
+}
+
+/* Deals with a result that only other builds contradict. Returns false if that result is wrong all the same. */
+static bool outlasts_other_build(rguard_replica *rep)
+{
+    switch (rguard__own_result_add(&rep->node, rep->apply.digests.repeated)) {
+        case RGUARD_RESULT_STANDS:
+            wait_for_majority(rep);
+            return true;
+        case RGUARD_RESULT_IS_NEW:
+            rguard__follow_verdict(rep, RGUARD_VERDICT_DIVERGED);
+            return true;
+        case RGUARD_RESULT_VARIES:
+            break;
+    }
+    return false;
+}
+
 void rguard__divergence_persists(rguard_replica *rep)
 {
+    if (rep->node.divergence.other_build == 0) {
+        rguard__other_build_forget(&rep->node);
+    } else if (outlasts_other_build(rep)) {
+        return;
+    }
+    /* A member of this build has contradicted the replica at last. */
+    if (rep->node.divergence.step == RGUARD_DIVERGENCE_WAITS) {
+        rep->node.divergence.step = RGUARD_DIVERGENCE_RELOAD;
+    }
     if (rguard__was_resynced(rep) && !RGUARD_TEST_OFF("deterministic")) {
         stop(rep);
     } else if (rguard__resync(rep) && rep->node.divergence.step == RGUARD_DIVERGENCE_RESYNC) {
@@ -120,6 +165,8 @@ void rguard__divergence_cleared(rguard_replica *rep)
 {
     rguard__resync_cancel(rep);
     rguard__blame_cleared(rep);
+    rguard__other_build_forget(&rep->node);
+    rep->apply.digests.diverged_at = 0;
     if (rep->node.divergence.recorded_index != 0) {
         rguard__marker_drop(&rep->node, RGUARD_MARKER_OUTVOTED);
     }
@@ -162,6 +209,10 @@ static void reload_again(rguard_replica *rep)
     const uint64_t index = rep->node.divergence.index;
     const uint64_t pauses =
         (rguard__now(&rep->node) - p->began_ms) / RETRY / rep->node.opt.election_ms;
+    /* The result has come twice, so it is no passing fault. */
+    if (rep->node.divergence.step == RGUARD_DIVERGENCE_WAITS) {
+        return;
+    }
     if (index == 0 || !p->told || !rguard__can_load(&rep->apply) ||
         pauses >> rep->node.divergence.retries == 0) {
         return;
@@ -214,6 +265,7 @@ void rguard__divergence_tick(rguard_replica *rep)
     (void)note(rep);
     rguard__confirmation_tick(&rep->peers);
     rguard__blame_tick(rep);
+    rguard__dispute_pause_review(rep);
     if (!rguard__may(&rep->node, RGUARD_MAY_BEGIN) || rguard__stores_snapshot(rep->raft)) {
         return;
     }

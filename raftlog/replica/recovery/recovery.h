@@ -27,6 +27,7 @@ struct rguard_recovery
      * it too, so that nobody leads. */
     bool follows_fault;
     enum rguard_first_load first_load;
+    struct rguard__last_run last_run;
     /* The last process has ended in this callback. It is all zero if that was not counted. */
     struct rguard__end last_end;
     /* The process with this id has opened the replica. A child of it must not hand over. */

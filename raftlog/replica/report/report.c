@@ -187,7 +187,7 @@ static void fill_for_metrics(rguard_replica *rep, struct rguard_report *r)
     r->digests_outvoted = rep->peers.agreement.diverged;
     r->digests_tied = rep->peers.agreement.ties;
     r->snapshot_withheld = rguard__first_withheld(&rep->storage) != 0;
-    r->snapshot_crashes = rep->storage.backoff.crashes;
+    r->snapshot_crashes = rguard__save_crashes(rep);
     r->snapshot_index = rguard__snapshot_index(rep->raft);
     r->snapshot_state_bytes = rep->storage.compaction.state_bytes;
     r->disk = rguard__recorder_space(node->seams.recorder);

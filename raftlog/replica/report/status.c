@@ -237,6 +237,11 @@ static void of_recovery(const rguard_replica *rep, const struct rguard_report *r
             LINE("progress %" PRIu64 " %" PRIu64 " records fetched", r->records_fetched,
                  r->records_fetched + r->log_damage.records);
         }
+    } else if (rep->node.divergence.step == RGUARD_DIVERGENCE_WAITS) {
+        TROUBLE("other_build",
+                "its build %016" PRIx64 " has another state at entry %" PRIu64
+                " than the majority's build %016" PRIx64 ", so it serves nobody",
+                rep->node.build, r->diverged_index, rep->node.divergence.other_build);
     } else if (r->diverged_index != 0) {
         TROUBLE("diverged", "its state differs from the majority's at entry %" PRIu64,
                 r->diverged_index);
@@ -411,7 +416,7 @@ static void of_refusals(const rguard_replica *rep, struct rguard_status_reply *o
         }
     }
     const char *callback = rguard__callback_name(rep->schedule.failed_in);
-    const unsigned crashes = rep->storage.backoff.crashes;
+    const unsigned crashes = rguard__save_crashes(rep);
     if (rguard__blames_snapshot(error)) {
         TROUBLE("snapshot_fails", "its last snapshot has failed: %s, in %s",
                 rguard__snapshot_strerror(error), callback);

@@ -392,6 +392,10 @@ static int may_send(rguard_replica *rep)
     if (s->leader == 0 || !rguard__may(&rep->node, RGUARD_MAY_SERVE) || rguard__awaits_state(rep)) {
         return RGUARD_ENOTLEADER;
     }
+    /* The command would be applied, but its caller could be shown no result. */
+    if (rep->node.divergence.other_build != 0) {
+        return RGUARD_ENOTLEADER;
+    }
     if (s->leader == rep->node.opt.id ||
         rguard__peer_can(&rep->peers, s->leader, RGUARD_CAN_FORWARD)) {
         return 0;

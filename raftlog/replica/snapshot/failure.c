@@ -65,8 +65,20 @@ void rguard__save_resume(rguard_replica *rep)
     if (last.count > 0) {
         const uint64_t now_s = rep->node.seams.die == NULL ? (uint64_t)time(NULL) : 0;
         count_crashes(rep, last.count, (now_s - MIN(now_s, last.when_s + 1)) * 1000);
+    }
+    if (last.count > 0 && rguard__save_crashes(rep) > 0) {
         report(rep, (enum rguard__callback)last.callback, "ended the process");
     }
+}
+
+unsigned rguard__save_crashes(const rguard_replica *rep)
+{
+    const unsigned crashes = rep->storage.backoff.crashes;
+    /* One end without a fault may be an operator's kill, which has only happened to fall into a snapshot. */
+    if (crashes == 1 && rep->recovery.last_run.how == RGUARD__RUN_VANISHED) {
+        return ends(rep).count > 0 ? 0 : crashes;
+    }
+    return crashes;
 }
 
 /* A snapshot of an earlier state could succeed, and would show nothing. Another crash would interrupt

@@ -635,6 +635,10 @@ void rguard__senders_free(rguard_replica *rep)
 void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
 {
     const struct rguard_storage *st = &rep->storage;
+    /* A majority has decided, so nobody needs this log to break a tie. The wait may last for days. */
+    if (rep->node.divergence.step == RGUARD_DIVERGENCE_WAITS) {
+        return;
+    }
     struct raft_snapshot *s = rguard__snapshot_before(rep->node.disk, &rep->node.member,
                                                       rguard__first_withheld(&rep->storage), false);
     const uint64_t base = s != NULL ? s->index : 0;

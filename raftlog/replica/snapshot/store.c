@@ -173,7 +173,12 @@ void rguard__snapshot_resume(rguard_replica *rep)
     if (decision == RGUARD_SNAPSHOT_DISCARD || put_next(p) != 0) {
         p->file.status = RGUARD_ECANCELED;
         put_over(p);
-        rguard__compaction_retry_soon(&rep->storage);
+        /* The next snapshot of the same state would be contradicted too. */
+        if (rep->peers.confirmation.replies.other > 0) {
+            rguard__backoff_after_dispute(&rep->storage);
+        } else {
+            rguard__compaction_retry_soon(&rep->storage);
+        }
     }
     /* The follower that waits may be the one that can decide the dispute. Until it has, this leader's
      * next snapshot would be disputed too, but another member may have an older, confirmed one. */

@@ -68,6 +68,10 @@ static uint64_t stranded_follower(const rguard_replica *rep)
 static bool is_confirmed(const rguard_replica *rep)
 {
     const struct rguard_confirmation *v = &rep->peers.confirmation;
+    /* A peer of this build would confirm a regression too. */
+    if (rep->node.divergence.other_build != 0) {
+        return false;
+    }
     const bool is_awaited = rep->transfers.awaited != 0 || rep->transfers.fill_awaited;
     const bool is_replayed =
         rep->unconfirmed.is_replayed || (is_awaited && RGUARD_TEST_OFF("computed_twice"));
@@ -143,6 +147,19 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "it is stored for the log's sake, and sent to nobody");
     return RGUARD_SNAPSHOT_WITHHOLD;
+}
+
+void rguard__dispute_pause_review(rguard_replica *rep)
+{
+    if (rguard__backoff_pause(&rep->storage) != RGUARD_PAUSE_AFTER_DISPUTE) {
+        return;
+    }
+    const bool is_disputed =
+        rguard__state_is_disputed(&rep->peers) || rep->node.divergence.index != 0;
+    /* The next snapshot would be stored: either as confirmed, or for the log's sake. */
+    if (!is_disputed || rguard__compaction_overdue(&rep->storage)) {
+        rguard__compaction_retry_soon(&rep->storage);
+    }
 }
 
 /* A majority that has just agreed can confirm a snapshot. Later, the follower that needs it may be

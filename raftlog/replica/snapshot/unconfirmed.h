@@ -56,6 +56,8 @@ enum rguard_snapshot_decision {
 void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index);
 /* Decides what becomes of the snapshot whose digest the peers were asked to confirm. */
 enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep);
+/* Cuts the pause after a contradicted snapshot short, once the next one would be stored. Call it at every tick. */
+void rguard__dispute_pause_review(rguard_replica *rep);
 /* Asks for a snapshot to replace a withheld one, if a majority has agreed with this replica since. */
 void rguard__withheld_renew(rguard_replica *rep);
 
