@@ -23,6 +23,7 @@ INSTALLED := rguard-kv rguard-status rguard-member rguard-reject rguard-wal rgua
 # rguard-converge and rguard-chaos need nodes with failpoints, and find them in libexec.
 LIBEXEC := rguard-converge rguard-kv example-node example-sqlite example-sqlite-libraft
 COMMANDS := $(INSTALLED) rguard-chaos rguard-converge rguard-sanitize
+SYSTEMD  := rguard-kv@.service rguard-backup@.service rguard-backup@.timer
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
     $(addsuffix /README.md,guard/heap raftlog/libraft raftlog/replica raftlog/tool/converge raftlog/tool/kv raftlog/main tests/sim tests/bench tests/bench/*) \
@@ -77,8 +78,9 @@ install: installable
 	done
 	install -t '$(TO)/share/raftguard/asan-ci' asan-ci/run
 	ln -sf ../share/raftguard/asan-ci/run '$(TO)/bin/rguard-sanitize'
-	install -D -m 644 -t '$(DESTDIR)$(UNITDIR)' deploy/rguard-kv@.service
-	sed -i 's|/usr/local|$(PREFIX)|' '$(DESTDIR)$(UNITDIR)/rguard-kv@.service'
+	install -D -m 644 -t '$(DESTDIR)$(UNITDIR)' $(SYSTEMD:%=deploy/%)
+	sed -i 's|/usr/local|$(PREFIX)|' $(SYSTEMD:%='$(DESTDIR)$(UNITDIR)/%')
+	install -D -t '$(TO)/share/raftguard' deploy/backup.sh
 	install -D -m 644 deploy/sysusers.conf '$(TO)/lib/sysusers.d/raftguard.conf'
 	install -D -m 644 -t '$(TO)/share/raftguard' $(addprefix deploy/,alerts.yml dashboard.json node.conf recovery.bt \
 	    Containerfile statefulset.yml)
@@ -95,7 +97,7 @@ endif
 
 uninstall:
 	rm -rf $(foreach d,libexec share share/doc,'$(TO)/$d/raftguard')
-	rm -f '$(DESTDIR)$(UNITDIR)/rguard-kv@.service' '$(TO)/lib/sysusers.d/raftguard.conf'
+	rm -f $(SYSTEMD:%='$(DESTDIR)$(UNITDIR)/%') '$(TO)/lib/sysusers.d/raftguard.conf'
 	rm -f $(foreach c,$(COMMANDS),'$(DESTDIR)$(ZSHDIR)/_$c' \
 	    $(addprefix '$(TO)'/,bin/$c share/man/man1/$c.1 share/bash-completion/completions/$c))
 	rm -f '$(TO)'/share/man/man3/raftguard-*.3 '$(TO)'/share/man/man3/rguard_*.3
