@@ -51,6 +51,14 @@ $(call program,rocksdb-ledger-node,$(TEST_MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LI
 $(B)/bin/rocksdb-ledger $(B)/bin/rocksdb-ledger-node: $(B)/obj/tests/integration/rocksdb_ledger.cpp.o $(EXAMPLE_HEAP)
 $(patsubst %,$(B)/tests/integration/test_rocksdb_%,adapter import upkeep): | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
 
+# The program of tests/integration/account.h has two stores, and a build with a bug and one with its fix.
+$(foreach b,bug fix,$(call program,account-memory-$b,$(addprefix tests/integration/account,.c _$b.c _in_memory.c) $(MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd))
+$(foreach b,bug fix,$(call program,account-rocksdb-$b,$(addprefix tests/integration/account,.c _$b.c) $(MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS)))
+ACCOUNTS = $(B)/bin/account-$(1)-bug $(B)/bin/account-$(1)-fix
+$(call ACCOUNTS,memory): $(EXAMPLE_HEAP)
+$(call ACCOUNTS,rocksdb): $(B)/obj/tests/integration/rocksdb_account.cpp.o $(EXAMPLE_HEAP)
+$(patsubst %,$(B)/tests/integration/test_%,search after_a_bug other_build history): | $(call ACCOUNTS,memory) $(call have,rocksdb/c.h,$(call ACCOUNTS,rocksdb))
+
 # The first of these is a program from before the cluster, and the second tries options against a model.
 $(B)/bin/rocksdb-plain $(B)/bin/rocksdb-options: $(B)/bin/rocksdb-%: $(B)/obj/tests/integration/rocksdb_%.cpp.o $(B)/libraftguard.a
 	$(call link,$(ROCKSDB_LIBS))

@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """The history of troubles, as rguard-status, the log, the events and the metrics show it."""
+import contextlib
 import json
 import re
+import subprocess
 import time
 from pathlib import Path
 
+from account import AccountTest
 from cluster import PLAIN_BIN, TREE, ClusterTest, KvNode, MainNode, RaftCluster, needs, peers, release, run, until
 from observe import EVENTS, events
 from status import ask, records
@@ -160,3 +163,29 @@ class History(ClusterTest):
         Path("tests.yml").write_text(json.dumps({"tests": [{"interval": "1m", "input_series": series,
                                                             "promql_expr_test": checks}]}))
         self.expect(0, "SUCCESS", "promtool test rules tests.yml")
+
+
+class Blame(AccountTest):
+    def test_a_rejection_is_recorded_once(self) -> None:
+        nodes = self.found(READER="command")
+        self.spoil(nodes[0])
+        with contextlib.suppress(OSError):
+            nodes[0].send("audit")
+        until(lambda: all(node.files("rejected-*") for node in nodes), "the rejection")
+        self.cluster.settle().stop()
+        self.cluster.found(READER="command")
+        self.deposits(nodes[0], 1)
+        self.all_have(2)
+        self.assertEqual([len(records(node.port, code="rejected")) for node in nodes], [1, 1, 1])
+
+    def test_a_kill_during_a_snapshot_is_not_the_engines_fault(self) -> None:
+        node, = self.found(size=1, READER="snapshot", HANGS="1")
+        self.spoil(node)
+        with subprocess.Popen([PLAIN_BIN / "rguard-member", node.address, "snapshot"]) as tool:
+            until(lambda: "hangs" in node.log.read_text(), "the snapshot")
+            tool.kill()
+            node.kill()
+        self.cluster.found()
+        self.deposits(node, 1)
+        self.assertEqual(node.metrics()["snapshot_crashes"], 0)
+        self.assertEqual([record for record in records(node.port) if "snapshot_" in record["code"]], [])

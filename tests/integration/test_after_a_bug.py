@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The commands of docs/operate/after-a-bug.md heal spoilt data, and keep every acknowledged write."""
+import contextlib
+import re
+from pathlib import Path
+
+from account import BONUS, AccountTest
+from cluster import BIN, TREE, member_list, until
+
+PAGE = (TREE / "docs/operate/after-a-bug.md").read_text()
+SAVE, SEARCH, SAVE_STOPPED, MOVE, RESTORE_FIRST, RESTORE_OTHER = re.findall(
+    r"^```sh not-run\n(.*?)^```", PAGE, re.M | re.S)
+
+
+class PageTest(AccountTest):
+    def follow(self, block, node, code=0, pattern="^", cluster=""):
+        return self.shell(f"set -e; export READER=command; program={BIN / node.program} id={node.id} dir={node.dir} "
+                          f"peers={member_list(self.cluster.nodes)} cluster={cluster}\n{block}", code, pattern)
+
+    def restore(self):
+        first, *others = self.cluster.nodes
+        for node in self.cluster.nodes:
+            self.follow(MOVE, node)
+        cluster = re.search(r"^cluster (\w+)", self.follow(RESTORE_FIRST, first), re.M)[1]
+        for node in others:
+            self.follow(RESTORE_OTHER, node, cluster=cluster)
+        for node in self.cluster.nodes:
+            node.build = "fix"
+        self.cluster.start()
+
+    def snapshots(self):
+        """Has every member take a snapshot."""
+        self.deposits(self.cluster.leader(), 5)
+        self.cluster.change("snapshot")
+
+
+class InMemory(PageTest):
+    def test_from_the_alert_to_healed_data(self):
+        nodes = self.found(READER="command")
+        with self.load():
+            self.snapshots()
+            self.spoil(nodes[0])
+            self.snapshots()
+            with contextlib.suppress(OSError):
+                nodes[0].send("audit")
+            victim = until(lambda: next((node for node in nodes if node.files("bundle-*[0-9]")), None), "a bundle")
+            until(lambda: all(node.files("rejected-*") for node in nodes), "the rejection")
+            self.cluster.settle()
+            self.follow(SAVE, victim)
+            self.follow(SEARCH, victim, 1, r"the first entry after which this fails is entry \d+: bonus 1\n")
+
+            # After this, no member has a snapshot from before the bug.
+            self.shell(f"rguard-backup save {victim.dir} meanwhile.backup --oldest")
+            self.snapshots()
+            leader, _, lagging = self.cluster.roles()
+            lagging.stop()
+            self.deposits(leader, 50)
+            self.cluster.stop()
+        for node in nodes:
+            self.follow(SAVE_STOPPED, node)
+        self.restore()
+        self.all_have(BONUS)
+        self.assertRegex(nodes[1].send("audit"), r"^\d+$")
+
+
+class OnRocksDB(InMemory):
+    store = "rocksdb"
+
+
+class Ways(PageTest):
+    def test_a_restart_of_all_heals_what_only_the_log_rebuilds(self):
+        nodes = self.found()
+        with self.load():
+            self.snapshots()
+            self.spoil(nodes[0])
+            nodes[2].stop()
+            self.deposits(nodes[0], 50)
+            for node in reversed(nodes):
+                self.switch(node, "fix")
+            self.cluster.settle()
+        self.all_have(BONUS)
+
+    def test_a_restore_needs_a_majority_that_has_stopped(self):
+        leader, other, lagging = nodes = self.found()
+        self.follow(SAVE_STOPPED, leader, 1, "runs")
+        self.spoil(leader)
+        lagging.stop()
+        self.deposits(leader, 5)
+        self.cluster.stop()
+        self.follow(SAVE_STOPPED, lagging)
+        self.shell("rguard-backup restore *.backup new --id 1 --peers 1=127.0.0.1:1", 1, "1 of the 3 voters")
+        self.assertFalse(Path("new").exists())
+        self.follow(SAVE_STOPPED, other)
+        self.restore()
+        self.all_have(BONUS)
+        self.assertEqual(nodes[0].balance(), self.acknowledged + BONUS)
+
+
+class RegularBackups(PageTest):
+    def save(self, node, code=0, pattern="^"):
+        self.shell(f"$TREE/deploy/backup.sh {node.dir} 'the backups' 3", code, pattern)
+
+    def test_the_last_few_are_kept_and_a_gap_is_an_error(self):
+        node, = self.found(size=1)
+        Path("the backups").mkdir()
+        Path("the backups/monday.backup").touch()
+        for _ in range(5):
+            self.snapshots()
+            self.save(node)
+        self.assertEqual([file.name[:8] for file in sorted(Path("the backups").iterdir())],
+                         ["00000003", "00000004", "00000005", "monday.b"])
+        self.shell("rguard-backup check 'the backups'/0*")
+        for _ in range(4):
+            self.deposits(node, 300, 60000)
+            self.snapshots()
+        self.save(node, 1, r"there is a gap .* would lose the entries \d+ to \d+")
+        self.shell(f"$TREE/deploy/backup.sh {node.dir} 'the backups' 0", 64, "usage")
