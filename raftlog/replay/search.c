@@ -223,7 +223,9 @@ static void search(const struct rguard_search_order *order)
         case IMPOSSIBLE:
             break;
         case NEVER_FAILS:
-            rguard__replay_say("this does not fail in a try, so there is nothing to search for");
+            rguard__replay_say("this passes after the last entry, %" PRIu64
+                               ", so there is nothing to search for",
+                               order->last);
             break;
         case FAILS_AT_BASE:
             say_fails_at_base(order);

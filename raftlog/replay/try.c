@@ -49,6 +49,7 @@ struct watch
 };
 
 static struct rguard_try_page *own_page;
+static sigset_t held; /* These signals are blocked while a try runs. */
 
 struct rguard_try_page *rguard__try_page(void)
 {
@@ -62,6 +63,31 @@ static uint64_t now_ms(void)
 
 /* ---- children -------------------------------------------------------------------------------- */
 
+/* A signal that ends the search must wait until the children's groups, which no terminal reaches, are killed. */
+static void hold_signals(void)
+{
+    static const int ending[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+    sigset_t blocked;
+    (void)pthread_sigmask(SIG_BLOCK, NULL, &blocked);
+    sigemptyset(&held);
+    for (size_t i = 0; i < sizeof ending / sizeof ending[0]; i++) {
+        struct sigaction action;
+        (void)sigaction(ending[i], NULL, &action);
+        if (action.sa_handler == SIG_DFL && !sigismember(&blocked, ending[i])) {
+            sigaddset(&held, ending[i]);
+        }
+    }
+    (void)pthread_sigmask(SIG_BLOCK, &held, NULL);
+}
+
+static bool is_interrupted(void)
+{
+    sigset_t pending;
+    (void)sigpending(&pending);
+    (void)sigandset(&pending, &pending, &held);
+    return !sigisemptyset(&pending);
+}
+
 /* Works as fork(). The child gets a process group of its own, no input, and @output for all that it prints. */
 static pid_t spawn(struct child *c, int output)
 {
@@ -71,6 +97,7 @@ static pid_t spawn(struct child *c, int output)
         return c->pid;
     }
     (void)setpgid(0, 0);
+    (void)pthread_sigmask(SIG_UNBLOCK, &held, NULL);
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != parent) {
         _exit(RGUARD_REPLAY_IMPOSSIBLE);
     }
@@ -105,20 +132,27 @@ static void describe_end(const struct child *c, const char *who, char how[RGUARD
              c->end.si_code == CLD_EXITED ? "status" : "signal", c->end.si_status);
 }
 
-/* The file cannot grow, so a child that prints in an endless loop fills no memory. */
 static int open_output(void)
 {
-    const int fd = memfd_create("raftguard-try", MFD_CLOEXEC | MFD_ALLOW_SEALING);
-    if (fd >= 0 && ftruncate(fd, OUTPUT_BYTES) == 0) {
-        (void)fcntl(fd, F_ADD_SEALS, F_SEAL_GROW);
+    const int fd = memfd_create("raftguard-try", MFD_CLOEXEC);
+    if (fd >= 0) {
+        (void)fcntl(fd, F_SETFL, O_APPEND);
     }
     return fd;
+}
+
+/* A child that prints in an endless loop must fill no memory, and a write that failed could end it. */
+static void bound_output(int output)
+{
+    if (lseek(output, 0, SEEK_END) > (off_t)OUTPUT_BYTES) {
+        (void)!ftruncate(output, 0);
+    }
 }
 
 static void show_output(int output)
 {
     char piece[4096];
-    const off_t end = lseek(output, 0, SEEK_CUR);
+    const off_t end = lseek(output, 0, SEEK_END);
     for (ssize_t at = 0, n = 1; at < end && n > 0; at += n) {
         n = pread(output, piece, MIN(sizeof piece, (size_t)(end - at)), at);
         n = n > 0 ? write(STDERR_FILENO, piece, (size_t)n) : n;
@@ -140,10 +174,12 @@ static uint64_t patience_ms(const struct watch *w)
     }
 }
 
-/* Waits a moment. Returns false, and says why in w->how, if the try has ended or hangs. */
+/* Waits a moment. Returns false, and says why in w->how, if the try has ended or hangs. It also
+ * returns false if a signal is about to end the search. */
 static bool goes_on(struct watch *w)
 {
     usleep(POLL_US);
+    bound_output(w->output);
     /* The page is final once the try has ended, so that is asked first. */
     const bool is_over = has_ended(&w->try);
     const enum rguard_try_stage stage = w->page->stage;
@@ -161,7 +197,7 @@ static bool goes_on(struct watch *w)
     } else if (now - w->moved_ms > patience_ms(w)) {
         snprintf(w->how, RGUARD_TRY_TEXT, "it hangs for %" PRIu64 " ms", patience_ms(w));
     } else {
-        return true;
+        return !is_interrupted();
     }
     return false;
 }
@@ -202,11 +238,11 @@ static enum rguard_try_outcome run_client(struct watch *w)
 static enum rguard_try_outcome query(struct watch *w)
 {
     const uint64_t until_ms = now_ms() + CLIENT_MS;
-    const off_t printed = lseek(w->output, 0, SEEK_CUR);
+    const off_t printed = lseek(w->output, 0, SEEK_END);
     enum rguard_try_outcome outcome;
     while ((outcome = run_client(w)) == RGUARD_TRY_IMPOSSIBLE && now_ms() < until_ms &&
-           !has_ended(&w->try)) {
-        (void)lseek(w->output, printed, SEEK_SET); /* One complaint of the client is enough. */
+           !has_ended(&w->try) && !is_interrupted()) {
+        (void)!ftruncate(w->output, printed); /* One complaint of the client is enough. */
         usleep(CLIENT_PAUSE_US);
     }
     if (outcome == RGUARD_TRY_IMPOSSIBLE) {
@@ -241,6 +277,7 @@ enum rguard_try_outcome rguard__try_run(const struct rguard_search_order *order,
     struct watch w = {.output = open_output(), .moved_ms = now_ms(), .how = how};
     w.page = mmap(NULL, sizeof *w.page, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     signal(SIGCHLD, SIG_DFL);
+    hold_signals();
     if (w.page != MAP_FAILED) {
         w.page->order = *order;
         w.page->upto = upto;
@@ -248,6 +285,7 @@ enum rguard_try_outcome rguard__try_run(const struct rguard_search_order *order,
     /* The search ends with this outcome, and its process needs nothing freed. */
     if (w.page == MAP_FAILED || w.output < 0 || spawn(&w.try, w.output) < 0) {
         snprintf(how, RGUARD_TRY_TEXT, "no process for a try: %s", rguard_strerror(-errno));
+        (void)pthread_sigmask(SIG_UNBLOCK, &held, NULL);
         return RGUARD_TRY_IMPOSSIBLE;
     }
     if (w.try.pid == 0) {
@@ -267,5 +305,6 @@ enum rguard_try_outcome rguard__try_run(const struct rguard_search_order *order,
     }
     close(w.output);
     munmap(w.page, sizeof *w.page);
+    (void)pthread_sigmask(SIG_UNBLOCK, &held, NULL);
     return outcome;
 }

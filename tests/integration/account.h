@@ -8,7 +8,8 @@
  *     ?            is a query
  *
  * Each is answered with the balance. The variable READER names the code that cannot bear a spoilt account:
- * command (audit), snapshot, digest or query. That code crashes, or hangs if the variable HANGS is set. */
+ * command (audit), snapshot, digest or query. That code crashes, or hangs if the variable HANGS is set.
+ * With PRINTS, each deposit prints a long line. */
 #ifndef TESTS_ACCOUNT_H
 #define TESTS_ACCOUNT_H
 

@@ -2,9 +2,11 @@
 """A replay finds the command that has spoilt the data, whichever reader fails on it (docs/testing/replay.md)."""
 import contextlib
 import re
+import signal
+from pathlib import Path
 
 from account import BONUS, AccountTest
-from cluster import BIN, free_port, until
+from cluster import BIN, Node, free_port, until
 
 FOUND = "the first entry after which this fails is entry {}: bonus 1\n"
 
@@ -50,7 +52,7 @@ class InMemory(SearchTest):
     def test_a_query_that_crashes(self):
         self.spoilt_node("query").stop()
         self.replay("early.backup", 1, FOUND.format(self.guilty), query="cat")
-        self.replay("early.backup", 0, "does not fail", build="fix", query="cat")
+        self.replay("early.backup", 0, "passes after the last entry", build="fix", query="cat")
 
     def test_a_wrong_answer(self):
         self.spoilt_node("none")
@@ -89,3 +91,19 @@ class OtherReaders(SearchTest):
         self.spoilt_node("query").stop()
         self.shell(f"RGUARD_REPLAY=early.backup RGUARD_REPLAY_QUERY=false {BIN}/account-memory-bug --dir scratch "
                    f"--listen 127.0.0.1:{free_port()}", 2, "no call of rguard_query")
+
+    def test_an_engine_that_prints_much(self):
+        node = self.spoilt_node("command")
+        self.bundle_after(lambda: node.send("audit"))
+        self.shell(f"PRINTS=1 READER=command RGUARD_REPLAY=bug {BIN}/account-memory-bug --dir scratch >/dev/null",
+                   1, FOUND.format(self.guilty))
+
+    def test_a_signal_ends_the_client_too(self):
+        self.spoilt_node("none").stop()
+        search = Node(0, "search.log")
+        search.spawn([BIN / "account-memory-bug", "--dir", "scratch", "--listen", f"127.0.0.1:{free_port()}"],
+                     {"RGUARD_REPLAY": "early.backup",
+                      "RGUARD_REPLAY_QUERY": "flock held sh -c '>runs; sleep 99' | cat"})
+        until(Path("runs").exists, "the client")
+        self.assertEqual(search.end(), -signal.SIGTERM)
+        self.shell("flock --timeout 30 held true")
