@@ -117,6 +117,22 @@ static bool go_back(struct source *s, const char *dir, struct rguard_disk *disk,
     return reaches;
 }
 
+/* Goes back to a snapshot with which a backup may begin. Returns NULL, or what is wrong with the newest one. */
+static const char *go_to_usable(struct source *s, const char *dir, struct rguard_disk *disk,
+                                const struct rguard_wal_member *member, uint64_t base)
+{
+    if (go_back(s, dir, disk, member, base, RGUARD_USE_BACKUP)) {
+        return NULL;
+    }
+    /* Such a member takes few snapshots, so a series would begin with its state, and give that to all. */
+    if (rguard__marker_in(dir, RGUARD_MARKER_CONTRADICTED) != 0) {
+        return "has a state that the majority contradicts";
+    }
+    return go_back(s, dir, disk, member, base, RGUARD_USE_LAST_BACKUP)
+               ? NULL
+               : "loads with another digest than it was saved with";
+}
+
 /* Tells whether the log, which begins after the entry @base, has or follows the last entry of @snapshot. */
 static bool log_continues(rguard_wal *wal, uint64_t base, const struct raft_snapshot *snapshot)
 {
@@ -184,12 +200,11 @@ static int source_open(struct source *s, const char *dir, struct rguard_saving_o
     if (note.why != 0) {
         s->info.damaged_snapshot = strtoull(note.bad + strlen(RGUARD_PREFIX_SNAPSHOT), NULL, 10);
     }
-    if (!go_back(s, dir, disk, &member, report.base_index, RGUARD_USE_BACKUP) &&
-        !go_back(s, dir, disk, &member, report.base_index, RGUARD_USE_LAST_BACKUP)) {
+    const char *flaw = go_to_usable(s, dir, disk, &member, report.base_index);
+    if (flaw != NULL) {
         return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
-                            "%s: its snapshot at %llu loads with another digest than it was saved "
-                            "with; back up another member",
-                            dir, s->snapshot->index);
+                            "%s: its snapshot at %llu %s; back up another member", dir,
+                            s->snapshot->index, flaw);
     }
     if (how.is_stopped) {
         find_voters(s, disk);

@@ -253,11 +253,13 @@ static int fail_as_cut_off(const struct rguard_series *s, const struct rguard_se
     if (ends >= joint) {
         return disagree(p, s->first, joint, errmsg, cap);
     }
-    return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
-                        "there is a gap after %s: no backup has the entries %" PRIu64 " to %" PRIu64
-                        ". Restoring it without the later ones would lose the entries %" PRIu64
-                        " to %" PRIu64,
-                        p->backup.path, ends + 1, joint, ends + 1, s->last->upto);
+    return rguard__fail(
+        errmsg, cap, RGUARD_EREFUSED,
+        "there is a gap after %s: no backup has the entries %" PRIu64 " to %" PRIu64
+        ". Leave it out if the snapshot at %" PRIu64
+        " is sound. Restoring it without the later ones would lose the entries %" PRIu64
+        " to %" PRIu64,
+        p->backup.path, ends + 1, joint, joint, ends + 1, s->last->upto);
 }
 
 static int check_part(const struct rguard_series *s, const struct rguard_series_part *p,
@@ -313,9 +315,16 @@ int rguard__series_check_quorum(const struct rguard_series *s, char *errmsg, siz
             best = p;
         }
     }
-    /* Nobody has asked for every write. */
     if (best == NULL) {
-        return 0;
+        return s->needs_stopped ? rguard__fail(errmsg, cap, RGUARD_EREFUSED,
+                                               "none of the backups was saved with --stopped")
+                                : 0;
+    }
+    if (ends_better(s->last, best)) {
+        return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
+                            "%s is more up to date than all backups with --stopped, so the members "
+                            "may have run again: save those anew",
+                            s->last->backup.path);
     }
     unsigned voters = 0, stopped = 0;
     for (; voters < RGUARD_MAX_MEMBERS && best->backup.voters[voters] != 0; voters++) {

@@ -33,13 +33,15 @@ struct rguard_series_part
 };
 
 /* The caller sets whole.observer, and whole.is_bundle if the last file is a bundle, and zeroes the parts. The series
- * then ends with that bundle, whatever the backups have beyond it. It may set @marks_rejected too. */
+ * then ends with that bundle, whatever the backups have beyond it. It may set the two flags too. */
 struct rguard_series
 {
     /* This describes the series as if it were one file. */
     struct rguard_backup whole;
     /* True if a rejected command is read as RGUARD_BUNDLE_REJECTED, as a replay needs it. */
     bool marks_rejected;
+    /* True if every acknowledged write is wanted, even if no backup of a stopped member says so. */
+    bool needs_stopped;
     /* The parts are in the order of their snapshots. The snapshot is that of @first, and @last has the end. */
     struct rguard_series_part *parts, *first, *last;
     size_t n;
@@ -50,7 +52,8 @@ struct rguard_series
  * between them, and for two logs that disagree on a committed entry. */
 int rguard__series_open(struct rguard_series *s, const char *const *files, size_t n, char *errmsg,
                         size_t cap);
-/* Returns RGUARD_EREFUSED if there are backups of stopped members, but too few to have every acknowledged write. */
+/* Returns RGUARD_EREFUSED if there are backups of stopped members, or should be, and they may lack an
+ * acknowledged write. */
 int rguard__series_check_quorum(const struct rguard_series *s, char *errmsg, size_t cap);
 /* Reads the files a second time, into @sink, and reports the progress with @verb unless that is NULL. It returns -ESTALE if
  * one has changed. */

@@ -30,7 +30,7 @@ static const char usage[] =
     "       rguard-backup check FILE...\n"
     "       rguard-backup list FILE\n"
     "       rguard-backup restore FILE... DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
-    "                     [--to-index I]\n"
+    "                     [--to-index I | --stopped]\n"
     "       rguard-backup export [BACKUP...] BUNDLE FILE\n"
     "\n"
     "Several backups of one cluster count as one, if their logs overlap. That has the earliest\n"
@@ -47,7 +47,7 @@ static const char usage[] =
     "              new id. Each of the others is given it here, once\n"
     "  --to-index  the last entry to keep, the same for all members; later commands are left out\n"
     "  --oldest    begins at the older snapshot, or as early as the node's log allows\n"
-    "  --stopped   refuses a node that runs. A restore then needs such backups of a majority of\n"
+    "  --stopped   save refuses a node that runs. restore needs such backups of a majority of\n"
     "              the voters, and so has every acknowledged write\n"
     "  --json      prints JSON\n"
     "  -h, --help, --version\n"
@@ -263,8 +263,11 @@ static int check_options(const struct args *a, enum command command)
     if (command != SAVE && a->how.start == RGUARD_FROM_OLDEST) {
         return misused("--oldest", "only with save DIR FILE");
     }
-    if (command != SAVE && a->how.is_stopped) {
-        return misused("--stopped", "only with save DIR FILE");
+    if (command != SAVE && command != RESTORE && a->how.is_stopped) {
+        return misused("--stopped", "only with save and restore");
+    }
+    if (a->how.is_stopped && a->to.last_index != 0) {
+        return misused("--stopped", "asks for every write, so it excludes --to-index");
     }
     if (command == RESTORE) {
         return a->to.id == 0 || a->to.n_peers == 0 ? misused("restore", "needs --id and --peers")
@@ -287,7 +290,8 @@ static int run_on_series(struct args *a, enum command command, const char *const
                          struct rguard_backup *b, char *why, size_t cap)
 {
     struct rguard_series s = {.whole = {.is_bundle = command == EXPORT, .observer = b->observer},
-                              .marks_rejected = command == EXPORT};
+                              .marks_rejected = command == EXPORT,
+                              .needs_stopped = a->how.is_stopped};
     a->to.dir = paths[n - 1];
     int rv = command == RESTORE ? rguard__restore_check(&a->to, why, cap) : 0;
     rv = rv != 0 ? rv : rguard__series_open(&s, paths, command == CHECK ? n : n - 1, why, cap);

@@ -2,20 +2,23 @@
 """The commands of docs/operate/after-a-bug.md heal spoilt data, and keep every acknowledged write."""
 import contextlib
 import re
+import shlex
 from pathlib import Path
 
 from account import BONUS, AccountTest
-from cluster import BIN, TREE, member_list, until
+from cluster import BIN, TREE, free_port, member_list, until
 
 PAGE = (TREE / "docs/operate/after-a-bug.md").read_text()
-SAVE, SEARCH, SAVE_STOPPED, MOVE, RESTORE_FIRST, RESTORE_OTHER = re.findall(
+SAVE, SEARCH, SEARCH_BY_QUERY, LIST, SAVE_STOPPED, MOVE, RESTORE_FIRST, RESTORE_OTHER = re.findall(
     r"^```sh not-run\n(.*?)^```", PAGE, re.M | re.S)
 
 
 class PageTest(AccountTest):
-    def follow(self, block, node, code=0, pattern="^", cluster=""):
-        return self.shell(f"set -e; export READER=command; program={BIN / node.program} id={node.id} dir={node.dir} "
-                          f"peers={member_list(self.cluster.nodes)} cluster={cluster}\n{block}", code, pattern)
+    def follow(self, block, node, code=0, pattern="^", **variables):
+        variables |= {"program": BIN / node.program, "id": node.id, "dir": node.dir,
+                      "peers": member_list(self.cluster.nodes)}
+        given = " ".join(f"{name}={shlex.quote(str(value))}" for name, value in variables.items())
+        return self.shell(f"set -e; export READER=command; {given}\n{block}", code, pattern)
 
     def restore(self):
         first, *others = self.cluster.nodes
@@ -75,6 +78,11 @@ class Ways(PageTest):
             self.spoil(nodes[0])
             nodes[2].stop()
             self.deposits(nodes[0], 50)
+            self.follow(SAVE, nodes[0])
+            port = free_port()
+            check = f"bash -c 'exec 3<>/dev/tcp/127.0.0.1/{port}; echo ? >&3; grep -v {2 * BONUS}$ <&3'"
+            self.follow(SEARCH_BY_QUERY, nodes[0], 1, r"entry \d+: bonus 1\n", check=check, spare=f"127.0.0.1:{port}")
+            self.follow(LIST, nodes[0], 0, r"\d+ command bonus 1\n", key="bonus")
             for node in reversed(nodes):
                 self.switch(node, "fix")
             self.cluster.settle()
@@ -86,9 +94,12 @@ class Ways(PageTest):
         self.spoil(leader)
         lagging.stop()
         self.deposits(leader, 5)
+        self.follow(SAVE, lagging)
         self.cluster.stop()
+        restore = "rguard-backup restore *.backup new --stopped --id 1 --peers 1=127.0.0.1:1"
+        self.shell(restore, 1, "none of the backups")
         self.follow(SAVE_STOPPED, lagging)
-        self.shell("rguard-backup restore *.backup new --id 1 --peers 1=127.0.0.1:1", 1, "1 of the 3 voters")
+        self.shell(restore, 1, "1 of the 3 voters")
         self.assertFalse(Path("new").exists())
         self.follow(SAVE_STOPPED, other)
         self.restore()

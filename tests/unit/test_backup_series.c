@@ -157,10 +157,17 @@ TEST_WITH(stopped_members_must_be_a_majority, setup, teardown)
 {
     const struct part parts[] = {{.log = "1111", .stopped = 2},
                                  {.log = "1111", .stopped = 2},
-                                 {.log = "11111"},
+                                 {.log = "111"},
                                  {.log = "111111", .stopped = 3, .snapshot = 2}};
     is_refused(parts, 3, "only 1 of the 3 voters");
     joins_to(parts, 4, 0, "111111");
+}
+
+TEST_WITH(stopped_members_must_not_have_run_again, setup, teardown)
+{
+    const struct part parts[] = {
+        {.log = "11", .stopped = 1}, {.log = "11", .stopped = 2}, {.log = "112"}};
+    is_refused(parts, 3, "may have run again");
 }
 
 TEST_WITH(a_stopped_member_that_lags_behind_all_snapshots_still_counts, setup, teardown)
