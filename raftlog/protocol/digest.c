@@ -483,9 +483,12 @@ static enum rguard_verdict diverged(struct rguard_peers *ps)
     struct rguard_agreement *a = &ps->agreement;
     struct rguard_divergence *divergence = &ps->node->divergence;
     const struct rguard_tally t = tally(ps);
-    /* That is no news, and a deferred verdict would discard each snapshot that is to bound the log. */
-    if (divergence->step == RGUARD_DIVERGENCE_WAITS && t.other_build != 0) {
+    /* A peer that has got this build since may keep a state that the other has computed, so this is not undone. */
+    if (t.other_build != 0) {
         divergence->other_build = t.other_build;
+    }
+    /* That is no news, and a deferred verdict would discard each snapshot that is to bound the log. */
+    if (divergence->step == RGUARD_DIVERGENCE_WAITS) {
         conclude(ps);
         return RGUARD_VERDICT_NONE;
     }
@@ -496,7 +499,6 @@ static enum rguard_verdict diverged(struct rguard_peers *ps)
     }
     a->tie = 0;
     a->undecidable = false;
-    divergence->other_build = t.other_build;
     if (has_diverged(ps)) {
         conclude(ps);
         return RGUARD_VERDICT_STILL_DIVERGED;

@@ -312,9 +312,10 @@ static const struct rguard_trouble rows[] = {
      "Wait: it rebuilds its state. If that recurs, the engine is not deterministic."},
     {"other_build", LASTS, CRITICAL,
      "The member's build computes another state than the build of the majority.",
-     "It keeps its files, stores entries and votes. If its build is a fix, restart all members "
-     "with "
-     "that build, and do not wait until this one is ready. If it is a regression, go back to the "
+     "It keeps its files, stores entries and votes, but can catch no other member up. If its build "
+     "is a fix, restart all members with "
+     "that build, and do not wait until this one is ready. If their databases or snapshots have "
+     "the old result, restore the cluster instead. If it is a regression, go back to the "
      "majority's build. If both should compute the same, as on two architectures, its state may be "
      "corrupt: stop it, move {dir} aside, and start it empty." AFTER_A_BUG},
     {"tie", LASTS, CRITICAL, "The members' states differ, and none has a majority.",

@@ -68,9 +68,27 @@ class OtherBuild(OtherBuildTest):
             self.deposits(second, 100 * oldest.exists(), 60000)
         self.assertFalse(oldest.exists())
         self.assertIn("other_build", first.troubles())
+        self.shell(f"rguard-backup save {first.dir} backup --oldest", 1, "the majority contradicts")
         self.switch(first, "bug")
         self.cluster.settle()
         self.all_have(2 * BONUS)
+
+
+class OnRocksDB(AccountTest):
+    store = "rocksdb"
+
+    def test_it_waits_on_if_the_others_keep_the_old_result_in_their_databases(self):
+        first, *others = self.found()
+        self.switch(first, "fix")
+        self.cluster.settle()
+        self.spoil(others[0])
+        until(lambda: self.deposit(others[0]) and "other_build" in first.troubles(), "the wait")
+        for node in *others, first:
+            self.switch(node, "fix")
+            self.deposits(others[0], 1)
+            until(lambda: all(other.is_ready() for other in others), "the majority")
+        until(lambda: self.deposit(others[0]) and "other_build" in first.troubles(), "the wait")
+        self.assertEqual({event["step"] for event in first.events("outvoted")}, {"reload", "wait"})
 
 
 class Tie(AccountTest):

@@ -144,14 +144,8 @@ static bool outlasts_other_build(rguard_replica *rep)
 
 void rguard__divergence_persists(rguard_replica *rep)
 {
-    if (rep->node.divergence.other_build == 0) {
-        rguard__other_build_forget(&rep->node);
-    } else if (outlasts_other_build(rep)) {
+    if (rep->node.divergence.other_build != 0 && outlasts_other_build(rep)) {
         return;
-    }
-    /* A member of this build has contradicted the replica at last. */
-    if (rep->node.divergence.step == RGUARD_DIVERGENCE_WAITS) {
-        rep->node.divergence.step = RGUARD_DIVERGENCE_RELOAD;
     }
     if (rguard__was_resynced(rep) && !RGUARD_TEST_OFF("deterministic")) {
         stop(rep);

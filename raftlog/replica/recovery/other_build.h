@@ -6,6 +6,7 @@
  *
  * For example, a fix changes the result of entry 17, and node 1 gets it first. Nodes 2 and 3 outvote it. It
  * rebuilds its state, gets the same digest, and waits. When node 2 has the fix, node 1 goes on, and node 3 waits.
+ * If node 2 keeps a database or a snapshot with the old result, node 1 waits on.
  *
  * Invariant: while divergence.other_build is set, the replica's state reaches no client and no peer. */
 #ifndef RGUARD_RAFTLOG_REPLICA_OTHER_BUILD_H

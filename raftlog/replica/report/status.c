@@ -203,6 +203,19 @@ static void of_deadly_queries(const rguard_replica *rep, struct rguard_status_re
     }
 }
 
+static void of_other_build(const rguard_replica *rep, struct rguard_status_reply *out)
+{
+    const struct rguard_divergence *d = &rep->node.divergence;
+    char other[32] = "another build";
+    if (d->other_build != RGUARD_SOME_BUILD) {
+        snprintf(other, sizeof other, "build %016" PRIx64, d->other_build);
+    }
+    TROUBLE("other_build",
+            "its build %016" PRIx64 " has another state at entry %" PRIu64
+            " than the majority has from %s, so it serves nobody",
+            rep->node.build, d->index, other);
+}
+
 static void of_recovery(const rguard_replica *rep, const struct rguard_report *r,
                         struct rguard_status_reply *out)
 {
@@ -238,10 +251,7 @@ static void of_recovery(const rguard_replica *rep, const struct rguard_report *r
                  r->records_fetched + r->log_damage.records);
         }
     } else if (rep->node.divergence.step == RGUARD_DIVERGENCE_WAITS) {
-        TROUBLE("other_build",
-                "its build %016" PRIx64 " has another state at entry %" PRIu64
-                " than the majority's build %016" PRIx64 ", so it serves nobody",
-                rep->node.build, r->diverged_index, rep->node.divergence.other_build);
+        of_other_build(rep, out);
     } else if (r->diverged_index != 0) {
         TROUBLE("diverged", "its state differs from the majority's at entry %" PRIu64,
                 r->diverged_index);
