@@ -68,7 +68,10 @@ class AccountTest(LibraryTest):  # type: ignore[misc]
             yield
 
     def switch(self, node: Account, build: str) -> None:
-        node.stop()
+        """Restarts the node. One that is outvoted while it closes ends with an error, in place of a restart."""
+        if node.process.returncode is None and node.end() != 0:
+            self.assertIn("it has been asked to end", node.log.read_text())
+            self.assertTrue(node.events("outvoted"))
         node.build = build
         self.cluster.start(node)
 
