@@ -172,14 +172,14 @@ CPP_HEADER := $(wildcard raftlog/bindings/cpp/*.hpp)
 STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS) $(CPP_HEADER)))
 
 # Two files become libraries for LD_PRELOAD. The first replaces malloc, locks and I/O, the second raft_uv_init().
-FOREIGN  := $(wildcard $(LAYERS:%=%/*/foreign.c))
+FOREIGN  := $(wildcard guard/arena/window/foreign.c $(LAYERS:%=%/*/foreign.c))
 PRELOAD  := raftlog/uv_storage/preload.c
 PRELOADS := librguard-foreign.so librguard-storage.so
 
 # These folders have the tools, and the libraries that are installed beside the core.
 NOT_CORE := $(LAYERS:%=%/tool) guard/heap $(addprefix raftlog/,main test_node resp)
 # The library is every other file of every other module, and the files for the installed version of libraft.
-LIB_SRC  := $(filter-out $(NOT_CORE:%=%/%) $(FOREIGN) $(PRELOAD),$(wildcard $(LAYERS:%=%/*.c) $(LAYERS:%=%/*/*.c)))
+LIB_SRC  := $(filter-out $(NOT_CORE:%=%/%) $(FOREIGN) $(PRELOAD),$(wildcard $(LAYERS:%=%/*.c) $(LAYERS:%=%/*/*.c) guard/arena/*/*.c))
 LIB_SRC  += $(wildcard raftlog/replica/*/*.c $(LIBRAFT_VERSION:%=raftlog/libraft/%/*.c))
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 

@@ -14,7 +14,7 @@
 #include "guard/fault/concurrent_read.h"
 #include "guard/fault/ends.h"
 #include "guard/fault/progress.h"
-#include "guard/memory/heap.h"
+#include "guard/mitigation/heap.h"
 #include "guard/support/thread.h"
 
 /* An apply may take this many ms unless the program says otherwise. */

@@ -6,8 +6,8 @@
  * Start reading at trap.c, the signal handler; the other files are its helpers.
  *
  * Everything here is signal-safe, except the last section. */
-#include "guard/memory/heap.h"
-#include "guard/window/window.h"
+#include "guard/arena/window/window.h"
+#include "guard/mitigation/heap.h"
 
 #pragma GCC visibility push(hidden)
 

@@ -3,8 +3,8 @@
 #define RGUARD_GUARD_HEAP_BASE_H
 
 /* Every file of the heap uses these: its macros, its way to the C library, and its settings. */
-#include "guard/memory/heap.h"
-#include "guard/memory/padding.h"
+#include "guard/mitigation/heap.h"
+#include "guard/mitigation/padding.h"
 #include "guard/support/support.h"
 
 #include <pthread.h>

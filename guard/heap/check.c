@@ -3,7 +3,7 @@
  * apply has allocated, resized or freed.
  *
  * A thorough heap also verifies all blocks on the pages that were written since the last check. The
- * kernel knows which those are, by the means that guard/memory/audit.c describes. Where it does not
+ * kernel knows which those are, by the means that guard/arena/memory/audit.c describes. Where it does not
  * (before Linux 6.7), the whole heap is verified. Either takes longer as the heap grows, so it has a
  * budget of time, and is put off to a later apply while that is spent. */
 #include "guard/heap/hold.h"

@@ -3,7 +3,7 @@
 #define RGUARD_GUARD_HEAP_H
 
 /* The guarded heap is a malloc() that finds the bugs of the program that uses it. It is a library
- * of its own, librguard-heap, and guard/memory/heap.h is its interface to a replica.
+ * of its own, librguard-heap, and guard/mitigation/heap.h is its interface to a replica.
  *
  * A block is what malloc() returns. It lies in a slot of a slab, or alone before a guard page:
  *

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The rules of the mitigations (guard/memory/padding.h), and the blocks that are allocated, resized and freed under them.
+/* The rules of the mitigations (guard/mitigation/padding.h), and the blocks that are allocated, resized and freed under them.
  *
  * Invariant: a mitigation spoils no command that is right without it. So realloc() keeps a block in place
  * wherever it would have, and if it cannot, a write through the old pointer is reported (hold.c). */
@@ -8,7 +8,7 @@
 #include "guard/heap/room.h"
 #include "guard/heap/sample.h"
 
-/* A block that is outside its site's scope (guard/memory/scope.h) gets padding up to this many bytes for
+/* A block that is outside its site's scope (guard/mitigation/scope.h) gets padding up to this many bytes for
  * all blocks, in case the bug is wider than it has seemed. */
 #define CHEAP_PADDING ((size_t)8 << 20)
 

@@ -35,7 +35,7 @@ struct rguard__diagnosis
     uint64_t len;
     /* This is an enum rguard__error. */
     uint8_t error;
-    /* These are the coarse flags that the block had (guard/memory/padding.h). */
+    /* These are the coarse flags that the block had (guard/mitigation/padding.h). */
     uint8_t flags;
     /* This is 1 if the block lies in an arena, and was not allocated by the window that failed. It is
      * also 1 for an overrun of a block of the heap that the running apply has not handled. */

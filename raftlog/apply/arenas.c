@@ -15,8 +15,8 @@
  *     the entries that an audit or the scrubber blames   a finding shows a bug, not a bit flip */
 #include "raftlog/apply/arenas.h"
 
+#include "guard/arena/window/window.h"
 #include "guard/support/testing.h"
-#include "guard/window/window.h"
 
 #include <raftguard/failpoint.h>
 

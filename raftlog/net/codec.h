@@ -43,7 +43,7 @@ enum {
     RGUARD_FRAME_REFUSAL = 48,
     RGUARD_FRAME_CONFIRMED = 49,
     RGUARD_FRAME_OUTCOME = 35,     /* protocol/failed_entry.c */
-    RGUARD_FRAME_MITIGATIONS = 36, /* guard/memory/mitigations.h */
+    RGUARD_FRAME_MITIGATIONS = 36, /* guard/mitigation/mitigations.h */
     RGUARD_FRAME_HANDOVER = 38,    /* protocol/handover.c */
     RGUARD_FRAME_LEADER_GONE = 60, /* protocol/early_election.c */
     RGUARD_FRAME_WARNING = 46,     /* protocol/warning.h */

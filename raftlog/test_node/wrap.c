@@ -5,7 +5,7 @@
 #include <string.h>
 #include <sysexits.h>
 
-#include "guard/memory/heap.h"
+#include "guard/mitigation/heap.h"
 #include "parts.h"
 
 #pragma weak rguard_heap_interface

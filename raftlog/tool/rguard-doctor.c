@@ -19,7 +19,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-#include "guard/memory/padding.h"
+#include "guard/mitigation/padding.h"
 #include "guard/tool/json.h"
 
 /* A missing feature makes raftguard unusable if it is NEEDED, degraded if it DEGRADES, and leaves

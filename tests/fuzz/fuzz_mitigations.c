@@ -2,7 +2,7 @@
 /* A table of mitigations, from the data directory or from a peer; also with its checksum made right. */
 #include "fuzz.h"
 
-#include "guard/memory/mitigations.h"
+#include "guard/mitigation/mitigations.h"
 
 #include <string.h>
 

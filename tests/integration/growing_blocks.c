@@ -2,7 +2,7 @@
 /* test_older_blocks.py runs this program on the guarded heap. Threads overrun, resize and free
  * neighbouring blocks that are older than their site's padding, while another verifies the heap. It
  * exits with 0 if the heap has found nothing and no byte is lost. */
-#include "guard/memory/heap.h"
+#include "guard/mitigation/heap.h"
 
 #include <malloc.h>
 #include <pthread.h>

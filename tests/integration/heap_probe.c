@@ -9,7 +9,7 @@
 #include "heap_probe.h"
 
 #include "guard/heap/room.h"
-#include "guard/memory/padding.h"
+#include "guard/mitigation/padding.h"
 
 #include <errno.h>
 #include <malloc.h>

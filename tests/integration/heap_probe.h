@@ -3,7 +3,7 @@
 #define RGUARD_TESTS_HEAP_PROBE_H
 
 /* This is what the two files of heap-probe share. */
-#include "guard/memory/heap.h"
+#include "guard/mitigation/heap.h"
 
 #include <err.h>
 #include <string.h>

@@ -6,7 +6,7 @@
  *     twice FLAGS WAY      frees a block twice; WAY is "mallocx" or "rallocx"
  *     padded FLAGS WAY     overruns a block whose site has padding, and then one of another site
  *     owner                says whether mallocx() has taken its block from jemalloc */
-#include "guard/memory/heap.h"
+#include "guard/mitigation/heap.h"
 
 #include <jemalloc/jemalloc.h>
 #include <stdio.h>

@@ -284,7 +284,7 @@ class Checks(Probe):
 
 
 class Mitigations(Probe):
-    """The flags are those of guard/memory/padding.h."""
+    """The flags are those of guard/mitigation/padding.h."""
     BEHIND, BEFORE, HOLD, IGNORE, ALL = 1, 4, 16, 48, 53
 
     def diagnoses(self, expected, steps):

@@ -21,7 +21,7 @@ resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
 # The flags are none, MALLOCX_ZERO and MALLOCX_ALIGN(64).
 CALLS = [f"{flags} {way}" for flags in (0, 0x40, 6) for way in ("mallocx", "rallocx")]
-# These are flags of guard/memory/padding.h.
+# These are flags of guard/mitigation/padding.h.
 PADDED, HOLD, ROOM = 0x5, 0x10, 0x4000
 
 

@@ -17,7 +17,8 @@ LAYERS = "guard", "failpoints", "wal", "raftlog"
 # other. "." stands for the folder's own files, and "*" for each subfolder. A part without a row here is a module.
 ORDER = {
     ".": "guard failpoints wal raftlog examples|asan-ci|deploy tests",
-    "guard": ". support violation memory window fault heap|tool",
+    "guard": ". support violation mitigation arena fault heap|tool",
+    "guard/arena": "memory window",
     "guard/heap": "checks|jemalloc .",
     "failpoints": ". language sites control tool|chaos|matrix",
     "wal": ". disk log recovery repair shared",

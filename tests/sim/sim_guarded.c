@@ -10,8 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "guard/arena/window/window.h"
 #include "guard/support/testing.h"
-#include "guard/window/window.h"
 #include "wal/repair/repair.h"
 
 #define ENTRY_BYTES (24u * 1024u)

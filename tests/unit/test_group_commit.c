@@ -9,7 +9,7 @@
 #include <raftguard/failpoint.h>
 
 #include "cluster.h"
-#include "guard/window/window.h"
+#include "guard/arena/window/window.h"
 #include "raftlog/libraft/workarounds.h"
 #include "raftlog/replica/replica.h"
 #include "unit.h"

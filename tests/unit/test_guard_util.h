@@ -24,7 +24,7 @@
 #include <raftguard/guard.h>
 
 #include "common.h"
-#include "guard/window/window.h"
+#include "guard/arena/window/window.h"
 
 /* Returns the size that takes as many of this machine's pages as @bytes takes pages of 4 KiB. */
 static inline size_t scaled(size_t bytes)

@@ -5,7 +5,7 @@
 #include "test_kv_util.h"
 #include "unit.h"
 
-#include "guard/memory/arena.h" /* where an arena's bytes are */
+#include "guard/arena/memory/arena.h" /* where an arena's bytes are */
 
 /* 1: there is such a key, and its value is in @room. */
 static int read_value(const struct kv_engine *engine, struct kv_slice key, void *room, size_t *len)

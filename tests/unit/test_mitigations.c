@@ -3,7 +3,7 @@
  * images, the audit and the scrub go on working. Then the table by itself. */
 #include "test_guard_util.h"
 
-#include "guard/memory/mitigations.h"
+#include "guard/mitigation/mitigations.h"
 #include "unit.h"
 
 static rguard_arena *arena;

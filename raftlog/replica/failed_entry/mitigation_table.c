@@ -12,9 +12,9 @@
  * it, because nothing leaves a replica whose memory may be damaged. */
 #include "raftlog/replica/failed_entry/mitigation_table.h"
 
+#include "guard/arena/window/window.h"
 #include "guard/support/testing.h"
 #include "guard/violation/restart.h"
-#include "guard/window/window.h"
 #include "raftlog/multiraft/admit.h"
 #include "wal/disk/data_dir.h"
 

@@ -4,9 +4,9 @@
  * has warned to rguard__mitigation_choose(). */
 #include "raftlog/replica/failed_entry/mitigation_table.h"
 
+#include "guard/arena/window/window.h"
 #include "guard/support/testing.h"
 #include "guard/violation/restart.h"
-#include "guard/window/window.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replica tolerates a memory bug that repeats by a mitigation, such as padding around the blocks
- * of one allocation site (guard/memory/mitigations.h). */
+ * of one allocation site (guard/mitigation/mitigations.h). */
 #ifndef RGUARD_RAFTLOG_REPLICA_TOLERATE_H
 #define RGUARD_RAFTLOG_REPLICA_TOLERATE_H
 
-#include "guard/memory/mitigations.h"
+#include "guard/mitigation/mitigations.h"
 #include "guard/violation/crash.h"
 #include "raftlog/replica/failed_entry/failed_entry.h"
 

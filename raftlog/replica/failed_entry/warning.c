@@ -7,8 +7,8 @@
  * so node 3 rejects it, and goes on serving. */
 #include "raftlog/replica/replica.h"
 
+#include "guard/arena/window/window.h"
 #include "guard/support/testing.h"
-#include "guard/window/window.h"
 
 #include <raftguard/crc32c.h>
 

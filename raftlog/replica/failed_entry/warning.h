@@ -18,7 +18,7 @@
 #ifndef RGUARD_RAFTLOG_REPLICA_WARNING_H
 #define RGUARD_RAFTLOG_REPLICA_WARNING_H
 
-#include "guard/memory/mitigations.h"
+#include "guard/mitigation/mitigations.h"
 #include "raftlog/node/node.h"
 #include "raftlog/protocol/warning.h"
 

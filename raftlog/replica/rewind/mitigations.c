@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file gives the engine's arenas the mitigations of the replica's table
  * (failed_entry/mitigation_table.c), and reads what they have absorbed. */
-#include "guard/window/window.h"
+#include "guard/arena/window/window.h"
 #include "raftlog/replica/replica.h"
 
 #include <string.h>

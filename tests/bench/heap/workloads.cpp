@@ -7,7 +7,7 @@
  * In the first three, each thread has a state of its own, and its share of the operations. On the guarded heap each
  * operation is checked as a replica checks an apply, and the sweep runs. The program prints its
  * seconds and a checksum of the states. */
-#include "guard/memory/heap.h"
+#include "guard/mitigation/heap.h"
 
 #include <pthread.h>
 #include <sqlite3.h>

@@ -9,8 +9,8 @@
 #include <signal.h>
 #include <string.h>
 
-#include "guard/memory/heap.h"
-#include "guard/memory/padding.h"
+#include "guard/mitigation/heap.h"
+#include "guard/mitigation/padding.h"
 
 #define BLOCK_LEN 48u
 #define SAMPLE    4u /* The heap samples one block in so many. */

@@ -14,7 +14,7 @@
  *
  * sim.h includes this file. */
 
-#include "guard/memory/heap.h"
+#include "guard/mitigation/heap.h"
 #include "guard/violation/restart.h"
 
 /* ---- shared.c -------------------------------------------------------------------------------- */
@@ -132,7 +132,7 @@ struct image
     struct rguard__history history;
     unsigned findings
         [HEAP_SITES]; /* Its earlier images have made so many findings by chance at each site. */
-    uint16_t flags[HEAP_SITES]; /* Each site has these mitigations (guard/memory/padding.h). */
+    uint16_t flags[HEAP_SITES]; /* Each site has these mitigations (guard/mitigation/padding.h). */
     uint64_t hits[RGUARD__ERRORS];
     unsigned traps;                     /* So many more blocks get a trap. */
     bool has_trapped;                   /* One has sprung, and the library has not asked since. */

@@ -2,7 +2,7 @@
 /* check.py runs this program on an arm64 that signs return addresses. It overruns a block, and stands
  * in for the replica, so that it needs no libraft. It exits with 0 if the overrun reaches it with
  * whole stacks, none of whose addresses bears a signature. */
-#include "guard/memory/heap.h"
+#include "guard/mitigation/heap.h"
 #include "guard/support/support.h"
 
 #include <stdlib.h>
