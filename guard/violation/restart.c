@@ -200,7 +200,7 @@ void rguard__history_end_row(void)
     history.in_a_row = history.backoff = 0;
 }
 
-void rguard__history_add_fill(void)
+void rguard__history_add_fetch(void)
 {
     __atomic_store_n(&filled_ns, rguard__clock_ns(CLOCK_MONOTONIC), __ATOMIC_RELAXED);
 }
@@ -457,7 +457,7 @@ static void count_restart(void)
     const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC);
     const bool healthy = now - loaded_ns >= HEALTHY_NS;
     const bool was_futile = filled != 0 && now - filled < HEALTHY_NS;
-    next.history.futile_fills = was_futile || !healthy ? history.futile_fills + was_futile : 0;
+    next.history.futile_fetches = was_futile || !healthy ? history.futile_fetches + was_futile : 0;
     next.history.restarts = history.restarts + 1;
     const struct rguard__entry *entry = rguard__self()->applying;
     const bool bounded = entry != NULL && entry->is_bounded && entry->never_applied;

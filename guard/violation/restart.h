@@ -31,8 +31,8 @@ struct rguard__history
     uint32_t in_a_row;
     /* The pause is that of this many restarts in a row. Faults in reads do not take it above 2. */
     uint32_t backoff;
-    /* This many times in a row, a fault has come within a minute of rguard__history_add_fill(). */
-    uint32_t futile_fills;
+    /* This many times in a row, a fault has come within a minute of rguard__history_add_fetch(). */
+    uint32_t futile_fetches;
     /* The apply timeout is doubled this many times for the entries up to slow_index, which is the
      * highest that has timed out. */
     uint32_t doublings;
@@ -77,7 +77,7 @@ uint32_t rguard__history_of_site(const struct rguard__diagnosis *d);
 /* Has the next restart count as the first in a row, because the cause of the last one is gone. */
 void rguard__history_end_row(void);
 /* Notes that another member's state has just taken this image past an entry that kept failing. */
-void rguard__history_add_fill(void);
+void rguard__history_add_fetch(void);
 /* Withdraws the history's incurable finding, because this image has a remedy that the last one lacked.
  * The caller must have only a bounded number of those. */
 void rguard__history_drop_incurable(void);

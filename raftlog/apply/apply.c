@@ -192,8 +192,8 @@ void rguard__await_bodies(struct rguard_apply *ap)
         RGUARD_TEST_OFF("await_bodies")) {
         return;
     }
-    if (ap->node->seams.end_bodies != NULL) {
-        ap->node->seams.end_bodies(ap->node->seams.user);
+    if (ap->node->env.end_bodies != NULL) {
+        ap->node->env.end_bodies(ap->node->env.user);
     }
     (void)rguard__concurrent_await(&ap->guard, RGUARD__AWAITS_HERE);
 }

@@ -37,7 +37,7 @@ static void close_view(struct rguard_apply *ap);
 
 static size_t slice_bytes(const struct rguard_apply *ap)
 {
-    return ap->node->seams.slice_bytes != 0 ? ap->node->seams.slice_bytes : SLICE_BYTES;
+    return ap->node->env.slice_bytes != 0 ? ap->node->env.slice_bytes : SLICE_BYTES;
 }
 
 /* Returns true if the engine saves its state in slices. */

@@ -55,7 +55,7 @@ void rguard__status_of_crash_loop(struct rguard_status_reply *out, const struct 
                                   struct rguard_crash_loop *loop)
 {
     if (!loop->is_counted && node->owns_recorder) {
-        count_ends(loop, node->seams.recorder);
+        count_ends(loop, node->env.recorder);
     }
     if (loop->ends >= LEAST_ENDS && rguard__clock_ns(CLOCK_REALTIME) / 1000000 - loop->started_ms <
                                         MIN(3 * loop->gap_ms, HEALED_MS)) {

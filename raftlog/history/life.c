@@ -17,9 +17,9 @@
 
 void rguard__life_open(struct rguard_node *node, const char *dir)
 {
-    node->seams.recorder = rguard__recorder_open(dir);
+    node->env.recorder = rguard__recorder_open(dir);
     node->owns_recorder = true;
-    if (node->seams.recorder == NULL) {
+    if (node->env.recorder == NULL) {
         rguard__say(node, RGUARD_LOG_WARN,
                     "this process keeps no history, for lack of memory or a thread");
     }
@@ -64,7 +64,7 @@ static void describe_crash(const struct rguard_node *node, const struct rguard__
 /* A process that has written no entry leaves its log clean, so only the history shows that it was killed. */
 static bool has_vanished(const struct rguard_node *node)
 {
-    struct rguard_recorder *h = node->seams.recorder;
+    struct rguard_recorder *h = node->env.recorder;
     const uint64_t started = rguard__recorder_newest(h, "started");
     return node->owns_recorder && started > rguard__recorder_newest(h, "stopped") &&
            started > rguard__recorder_newest(h, "ended") &&
@@ -109,7 +109,7 @@ static bool record_last_end(const struct rguard_node *node, const struct rguard_
 void rguard__life_begins(const struct rguard_node *node, const struct rguard__crash *crash,
                          struct rguard__end end)
 {
-    if (node->seams.recorder == NULL) {
+    if (node->env.recorder == NULL) {
         return;
     }
     const bool may_recur = record_last_end(node, crash, end);
@@ -121,8 +121,8 @@ void rguard__life_begins(const struct rguard_node *node, const struct rguard__cr
             node->opt.engine != NULL ? (uint64_t)node->opt.engine->version : 0, node->build);
     }
     if (may_recur) {
-        rguard__recorder_start(node->seams.recorder);
-        rguard__recorder_flush(node->seams.recorder);
+        rguard__recorder_start(node->env.recorder);
+        rguard__recorder_flush(node->env.recorder);
     }
 }
 
@@ -131,14 +131,14 @@ int rguard__life_fails(const struct rguard_node *node, int error, const char *wh
     rguard__engine_lines_flush(node);
     rguard__incident(node, "start_failed", "its start has failed: %s",
                      why != NULL ? why : rguard_strerror(error));
-    rguard__recorder_start(node->seams.recorder);
-    rguard__recorder_flush(node->seams.recorder);
+    rguard__recorder_start(node->env.recorder);
+    rguard__recorder_flush(node->env.recorder);
     return error;
 }
 
 static bool has_failed_to_start(const struct rguard_node *node)
 {
-    struct rguard_recorder *h = node->seams.recorder;
+    struct rguard_recorder *h = node->env.recorder;
     struct rguard_trouble_record r;
     const uint64_t failed = rguard__recorder_newest(h, "start_failed");
     return failed > rguard__recorder_newest(h, "started") &&
@@ -152,7 +152,7 @@ void rguard__life_close(struct rguard_node *node)
         if (!has_failed_to_start(node)) {
             rguard__incident(node, "stopped", "it has been shut down");
         }
-        rguard__recorder_close(node->seams.recorder);
+        rguard__recorder_close(node->env.recorder);
     }
-    node->seams.recorder = NULL;
+    node->env.recorder = NULL;
 }

@@ -60,14 +60,14 @@ void rguard__status_of_history(struct rguard_status_reply *out, const struct rgu
 {
     struct rguard_trouble_record r = {.serial = after};
     char line[RGUARD_SLOT_BYTES];
-    if (node->seams.recorder == NULL) {
+    if (node->env.recorder == NULL) {
         rguard__status_line(out, "error its process keeps no history");
         return;
     }
     of_options(out, &node->opt);
     for (unsigned n = 0; n < RGUARD_STATUS_RECORDS &&
                          out->len + sizeof "record " + sizeof line < RGUARD_QUERY_BYTES &&
-                         rguard__recorder_next(node->seams.recorder, r.serial, &r);
+                         rguard__recorder_next(node->env.recorder, r.serial, &r);
          n++) {
         rguard__status_line(out, "record %s", rguard__record_format(&r, line));
     }
@@ -101,10 +101,10 @@ static void note(struct rguard_status_reply *out, const struct rguard_node *node
 {
     struct rguard_trouble_record r;
     char times[48] = "";
-    if (!rguard__recorder_next(node->seams.recorder, recent.serial - 1, &r)) {
+    if (!rguard__recorder_next(node->env.recorder, recent.serial - 1, &r)) {
         return;
     }
-    const int64_t age = time(NULL) - (int64_t)(over_ms(node->seams.recorder, &r) / 1000);
+    const int64_t age = time(NULL) - (int64_t)(over_ms(node->env.recorder, &r) / 1000);
     const int64_t unit = age < 120 ? 1 : age < 7200 ? 60 : 3600;
     if (recent.count > 1) {
         snprintf(times, sizeof times, "%u times, the last ", recent.count);
@@ -124,7 +124,7 @@ void rguard__status_of_healed(struct rguard_status_reply *out, const struct rgua
     size_t n;
     const struct rguard_trouble *rows = rguard__troubles(&n);
     struct rguard_recent recent[RGUARD_MAX_TROUBLES];
-    rguard__recorder_recent(node->seams.recorder, node->opt.group, HEALED_MS, recent);
+    rguard__recorder_recent(node->env.recorder, node->opt.group, HEALED_MS, recent);
     for (unsigned noted = 0; noted < MOST_HEALED;) {
         size_t newest = 0;
         for (size_t i = 1; i < n; i++) {
@@ -148,7 +148,7 @@ void rguard__status_of_leaders(struct rguard_status_reply *out, const struct rgu
     if (unplanned < FLAP_UNPLANNED) {
         return;
     }
-    struct rguard_recorder *h = node->seams.recorder;
+    struct rguard_recorder *h = node->env.recorder;
     struct rguard_trouble_record r = {.serial = rguard__recorder_newest(h, "started")};
     unsigned n = 0;
     while (rguard__recorder_next(h, r.serial, &r)) {

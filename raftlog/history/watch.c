@@ -44,7 +44,7 @@ static void announce(const struct rguard_node *node, const struct rguard_trouble
     char quoted[6 * RGUARD_RECORD_TEXT];
     snprintf(r.code, sizeof r.code, "%s", row->code);
     snprintf(r.text, sizeof r.text, "%s", text);
-    rguard__recorder_add(node->seams.recorder, &r, "");
+    rguard__recorder_add(node->env.recorder, &r, "");
     /* Whoever has seen the beginning at some level is to see the end too. */
     const int level = is_load(row) ? RGUARD_LOG_WARN : levels[row->severity];
     rguard__say_as(
@@ -116,7 +116,7 @@ static void announce_end(const struct rguard_node *node, const struct rguard_wat
 void rguard__troubles_watch(struct rguard_trouble_watch *w, const struct rguard_node *node,
                             rguard_describer *describe, rguard_replica *replica)
 {
-    if (node->seams.recorder == NULL || rguard__is_closing(node)) {
+    if (node->env.recorder == NULL || rguard__is_closing(node)) {
         return;
     }
     const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC) / 1000000;
@@ -131,8 +131,8 @@ void rguard__troubles_watch(struct rguard_trouble_watch *w, const struct rguard_
                          (now - w->looked_ms) / 1000);
     }
     w->looked_ms = now;
-    rguard__recorder_start(node->seams.recorder);
-    rguard__recorder_tick(node->seams.recorder);
+    rguard__recorder_start(node->env.recorder);
+    rguard__recorder_tick(node->env.recorder);
     describe(replica,
              &(struct rguard_status_reply){
                  .brief = !node->owns_recorder, .see = see, .user = &(struct look){w, node}});

@@ -99,7 +99,7 @@ static size_t room(const struct rguard_libraft *lr)
     const struct raft_log *l = RGUARD_RAFT_LOG(lr->raft);
     const size_t used = (size_t)(rguard__log_last(lr->raft) - l->offset) + 1;
     const size_t size = MIN(l->size, l->refs_size);
-    const bool stages = lr->raft == &lr->own_raft || lr->node->seams.always_stages;
+    const bool stages = lr->raft == &lr->own_raft || lr->node->env.always_stages;
     return stages && size > used ? MIN(size - used, MOST_STAGED) : 0;
 }
 

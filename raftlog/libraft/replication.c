@@ -315,7 +315,7 @@ static void show(struct rguard_libraft *lr, const struct rguard_flow *f)
 
 static size_t piece_bytes(const struct rguard_libraft *lr)
 {
-    return lr->node->seams.frame_chunk != 0 ? lr->node->seams.frame_chunk : PIECE;
+    return lr->node->env.frame_chunk != 0 ? lr->node->env.frame_chunk : PIECE;
 }
 
 static size_t cost(const struct raft_entry *e)

@@ -47,7 +47,7 @@ static const enum rguard_lone_behaviour groups_lack[] = {
     RGUARD_OWNS_PADDING,
 };
 
-/* ---- admitting a replica: its options and its seams ------------------------------------------ */
+/* ---- admitting a replica: its options and environment -------------------------------------- */
 
 /* Refuses the folder @dir if a restore has not finished there, or has made it a lone replica's. */
 static int check_folder(const char *dir, struct rguard_wal_report *report)
@@ -184,7 +184,7 @@ static int check_replica(const struct rguard_replica_options *o, char *errmsg, s
     return 0;
 }
 
-int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *seams, char *errmsg,
+int rguard__host_admit(struct rguard_replica_options *o, struct rguard_env *env, char *errmsg,
                        size_t cap)
 {
     int rv = check_replica(o, errmsg, cap);
@@ -201,18 +201,18 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     TAILQ_INSERT_TAIL(&g->host->groups, g, all);
     g->host->n_groups++;
     impose(g, o);
-    seams->user = g;
-    seams->open_log = open_log;
-    seams->open_unrepairable = open_unrepairable;
-    seams->open_disk = open_disk;
-    seams->open_channel = group_channel;
-    seams->release = release;
-    seams->watchdog = g->host->node.seams.watchdog;
-    seams->recorder = g->host->node.seams.recorder;
-    seams->log_budget = g->host->opt.group_log_bytes;
-    seams->digest_ring = DIGEST_RING;
+    env->user = g;
+    env->open_log = open_log;
+    env->open_unrepairable = open_unrepairable;
+    env->open_disk = open_disk;
+    env->open_channel = group_channel;
+    env->release = release;
+    env->watchdog = g->host->node.env.watchdog;
+    env->recorder = g->host->node.env.recorder;
+    env->log_budget = g->host->opt.group_log_bytes;
+    env->digest_ring = DIGEST_RING;
     for (size_t i = 0; i < sizeof groups_lack / sizeof *groups_lack; i++) {
-        seams->lacks |= RGUARD_LONE_BIT(groups_lack[i]);
+        env->lacks |= RGUARD_LONE_BIT(groups_lack[i]);
     }
     return 0;
 }
@@ -255,7 +255,7 @@ void rguard__each_other_group(const struct rguard_node *node, void (*visit)(void
         return;
     }
     FOR_EACH_GROUP (g, node->opt.host) {
-        if (g != node->seams.user && g->events.user != NULL && !g->closing) {
+        if (g != node->env.user && g->events.user != NULL && !g->closing) {
             visit(g->events.user);
         }
     }
@@ -263,7 +263,7 @@ void rguard__each_other_group(const struct rguard_node *node, void (*visit)(void
 
 static struct neighbour *neighbour_of(const struct rguard_node *node, uint64_t peer)
 {
-    return node->opt.host != NULL ? rguard__peer_of(node->seams.user, peer) : NULL;
+    return node->opt.host != NULL ? rguard__peer_of(node->env.user, peer) : NULL;
 }
 
 bool rguard__may_send_snapshot(const struct rguard_node *node, uint64_t peer)
@@ -276,6 +276,6 @@ void rguard__count_snapshot_send(const struct rguard_node *node, uint64_t peer, 
 {
     struct neighbour *n = neighbour_of(node, peer);
     if (n != NULL) {
-        rguard__peer_set_sending(node->seams.user, n, begins);
+        rguard__peer_set_sending(node->env.user, n, begins);
     }
 }

@@ -9,9 +9,9 @@
 #include "raftlog/node/node.h"
 
 /* Registers group @o->group on @o->host. Overwrites the options in @o that the host decides, and
- * fills @seams, the replica's replaceable I/O functions, so that it uses the host's log and
- * transport. seams->release() undoes it. */
-int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *seams, char *errmsg,
+ * fills @env, the replica's replaceable I/O functions, so that it uses the host's log and
+ * transport. env->release() undoes it. */
+int rguard__host_admit(struct rguard_replica_options *o, struct rguard_env *env, char *errmsg,
                        size_t cap);
 
 /* Has the host call @step when its scrub reaches this group, until that returns true. @step gets

@@ -8,10 +8,10 @@
  * With TLS an authentication code follows (net/handover.c). The handover message of a single
  * group needs none of this: its process lives on, so it travels in a message batch.
  *
- * A group's warning (protocol/warning.h) uses the same sockets. It leaves before the handover, so
+ * A group's warning (protocol/fault_message.h) uses the same sockets. It leaves before the handover, so
  * that the group's next leader has it before it applies the entry. */
 #include "raftlog/multiraft/multiraft.h"
-#include "raftlog/protocol/warning.h"
+#include "raftlog/protocol/fault_message.h"
 
 #include "guard/fault/apply_guard.h"
 
@@ -121,11 +121,11 @@ static bool is_genuine(const rguard_host *h, const uint8_t *bytes, size_t len)
 }
 
 /* Gives a datagram that is a warning to its group, which verifies it. Returns false for any other. */
-static bool pass_warning(rguard_host *h, const uint8_t *bytes, size_t len)
+static bool pass_fault_message(rguard_host *h, const uint8_t *bytes, size_t len)
 {
     uint64_t id;
     const struct group *g =
-        rguard__is_warning(bytes, len, &id) ? rguard__group_log_owner(h->shared, id) : NULL;
+        rguard__is_fault_message(bytes, len, &id) ? rguard__group_log_owner(h->shared, id) : NULL;
     if (!takes_events(g)) {
         return false;
     }
@@ -137,7 +137,7 @@ static bool pass_warning(rguard_host *h, const uint8_t *bytes, size_t len)
 void rguard__host_handover_receive(void *host, const uint8_t *bytes, size_t len)
 {
     rguard_host *h = host;
-    if (pass_warning(h, bytes, len)) {
+    if (pass_fault_message(h, bytes, len)) {
         return;
     }
     if (!is_genuine(h, bytes, len)) {

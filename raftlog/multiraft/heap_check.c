@@ -43,7 +43,7 @@ int rguard__work_after_heap_check(const struct rguard_node *node, void (*check_a
     }
     struct heap_check *c = &h->heap_check;
     struct group_job *job;
-    const int rv = rguard__group_job_new(node->seams.user, work, done, user, &job);
+    const int rv = rguard__group_job_new(node->env.user, work, done, user, &job);
     if (rv != 0) {
         return rv;
     }

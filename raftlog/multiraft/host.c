@@ -171,7 +171,7 @@ int rguard_host_open(const struct rguard_host_options *options, rguard_host **ou
         return rv;
     }
     rguard__watchdog_open(&h->node, rguard__host_stalled, h);
-    rguard__recorder_start(h->node.seams.recorder);
+    rguard__recorder_start(h->node.env.recorder);
     uv_idle_init(h->opt.loop, &h->idle);
     h->idle.data = h;
     h->step = rguard__host_step;
@@ -408,7 +408,7 @@ static int expect_faults(rguard_host *h, char *errmsg, size_t cap)
 static int open_or_salvage(rguard_host *h, char *errmsg, size_t cap)
 {
     char why[PATH_MAX];
-    h->node.seams = (struct rguard_seams){.open_log = rguard__real_log, .open_disk = open_folder};
+    h->node.env = (struct rguard_env){.open_log = rguard__real_log, .open_disk = open_folder};
     if (rguard__replay_file() == NULL) {
         rguard__life_open(&h->node, h->opt.dir);
     }

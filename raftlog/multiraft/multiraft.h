@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The multi-Raft host runs many groups in one process. It implements the seams of each replica:
+/* The multi-Raft host runs many groups in one process. It implements the environment of each replica:
  * the log is the group's share of one shared log (wal/shared/interface.h), and the channel is a struct group.
  * The host knows nothing of replica/.
  *

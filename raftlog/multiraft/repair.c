@@ -198,7 +198,7 @@ int rguard__quarantine_prepare(const struct rguard_node *node)
     if (node->opt.host == NULL) {
         return 0;
     }
-    struct group *g = node->seams.user;
+    struct group *g = node->env.user;
     struct rguard_wal_options options = rguard__log_options(&g->host->node);
     char aside[PATH_MAX];
     options.segment_bytes = COPY_SEGMENT;
@@ -229,7 +229,7 @@ static int move_snapshots(const struct rguard_node *node, const struct group *g)
 /* The snapshots go first. A crash then leaves a group that lacks them, and asks again. */
 int rguard__group_discard(struct rguard_node *node, bool all)
 {
-    const struct group *g = node->seams.user;
+    const struct group *g = node->env.user;
     RGUARD_ASSERT(g->quarantine != 0);
     int rv = all ? move_snapshots(node, g) : 0;
     RGUARD_FP_POINT("raftlog/group_discard",
@@ -248,7 +248,7 @@ int rguard__group_discard(struct rguard_node *node, bool all)
 void rguard__group_scrubs_with(const struct rguard_node *node,
                                bool (*step)(void *user, size_t *budget), const uint64_t *bytes)
 {
-    struct group *g = node->seams.user;
+    struct group *g = node->env.user;
     g->scrub_bytes = bytes;
     g->scrub = step;
 }

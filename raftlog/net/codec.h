@@ -42,14 +42,14 @@ enum {
     RGUARD_FRAME_FORWARD = 47, /* replica/service/forward.c */
     RGUARD_FRAME_REFUSAL = 48,
     RGUARD_FRAME_CONFIRMED = 49,
-    RGUARD_FRAME_OUTCOME = 35,     /* protocol/failed_entry.c */
-    RGUARD_FRAME_MITIGATIONS = 36, /* guard/mitigation/mitigations.h */
-    RGUARD_FRAME_HANDOVER = 38,    /* protocol/handover.c */
-    RGUARD_FRAME_LEADER_GONE = 60, /* protocol/early_election.c */
-    RGUARD_FRAME_WARNING = 46,     /* protocol/warning.h */
-    RGUARD_FRAME_TURN = 54,        /* replica/snapshot/turn.c */
-    RGUARD_FRAME_FILL = 61,        /* replica/snapshot/fill.c */
-    RGUARD_FRAME_READY = 43        /* replica/report/readiness.c */
+    RGUARD_FRAME_OUTCOME = 35,       /* protocol/failed_entry.c */
+    RGUARD_FRAME_MITIGATIONS = 36,   /* guard/mitigation/mitigations.h */
+    RGUARD_FRAME_HANDOVER = 38,      /* protocol/handover.c */
+    RGUARD_FRAME_LEADER_GONE = 60,   /* protocol/early_election.c */
+    RGUARD_FRAME_FAULT_MESSAGE = 46, /* protocol/fault_message.h */
+    RGUARD_FRAME_TURN = 54,          /* replica/snapshot/turn.c */
+    RGUARD_FRAME_FETCH_STATE = 61,   /* replica/snapshot/fetch_state.c */
+    RGUARD_FRAME_READY = 43          /* replica/report/readiness.c */
 };
 
 /* An AppendEntries is split into frames of about this many bytes. */

@@ -19,7 +19,7 @@
 
 size_t rguard__chunk_bytes(const struct rguard_node *node)
 {
-    return node->seams.chunk_bytes != 0 ? node->seams.chunk_bytes : CHUNK_BYTES;
+    return node->env.chunk_bytes != 0 ? node->env.chunk_bytes : CHUNK_BYTES;
 }
 
 bool rguard__same_data(const struct rguard_transfer *a, const struct rguard_transfer *b)

@@ -197,7 +197,7 @@ void rguard__status_of_node(struct rguard_status_reply *out, const struct rguard
     }
     of_descriptors(out);
     of_credentials(out, node);
-    const int error = rguard__recorder_error(node->seams.recorder);
+    const int error = rguard__recorder_error(node->env.recorder);
     if (error != 0) {
         rguard__status_note(out, "no_history", "it cannot write its history: %s",
                             rguard_strerror(error));

@@ -10,7 +10,7 @@
 
 bool rguard__host_allows(const struct rguard_node *node, enum rguard_lone_behaviour what)
 {
-    return (node->seams.lacks & RGUARD_LONE_BIT(what)) == 0;
+    return (node->env.lacks & RGUARD_LONE_BIT(what)) == 0;
 }
 
 bool rguard__does(const struct rguard_node *node, enum rguard_behaviour what)

@@ -25,7 +25,7 @@ static const struct rguard_end_rule rules[RGUARD_ENDS] = {
     [RGUARD_END_STORAGE] = {"its storage failed", EXITS, ONCE},
     [RGUARD_END_INSTALL_NOT_STORED] = {"a snapshot that replaces the log could not be stored",
                                        EXITS, ONCE},
-    [RGUARD_END_FILL_NOT_STORED] = {"a member's snapshot could not be stored", EXITS, ONCE},
+    [RGUARD_END_FETCH_NOT_STORED] = {"a member's snapshot could not be stored", EXITS, ONCE},
     [RGUARD_END_TRUNCATION_NOT_STORED] = {"entries that were not committed could not be dropped",
                                           EXITS, ONCE},
     [RGUARD_END_LOAD_SHORTAGE] = {"the engine lacks what it needs to load a snapshot", EXITS, ONCE},
@@ -109,13 +109,13 @@ void rguard__node_end(struct rguard_node *node, enum rguard_end cause)
     const struct rguard_end_rule *rule = rguard__end_rule(cause);
     const bool restarts = rule->action != EXITS && node->restarts && rguard__restarts();
     node->ends_for_damage |= rule->action == DAMAGED;
-    if (node->seams.die == NULL) { /* In a simulator only the node ends. */
+    if (node->env.die == NULL) { /* In a simulator only the node ends. */
         rguard__output_ending();
     }
     rguard__engine_lines_flush(node);
     node->on_fatal(node, rule->words, restarts);
-    rguard__recorder_start(node->seams.recorder);
-    rguard__recorder_flush(node->seams.recorder);
+    rguard__recorder_start(node->env.recorder);
+    rguard__recorder_flush(node->env.recorder);
     if (restarts) {
         rguard__restart();
     }

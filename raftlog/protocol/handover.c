@@ -33,7 +33,7 @@
  *     datagram = {magic u32, version u32, crc u32, n_hints u32, leader u64, nonce u64, term u64}
  *                n_hints x {id u64, score u64}
  *                with TLS, a MAC for this receiver (net/handover.c)
- *                after a fault, for a receiver that takes it: {warning (warning.h), SHA-256(key | warning)}
+ *                after a fault, for a receiver that takes it: {warning (fault_message.h), SHA-256(key | warning)}
  *
  * The crc covers everything before the hints, with itself and n_hints set to zero. In version 2
  * only, it is seeded with the cluster id. The MAC covers the same bytes. It cannot cover the hints,
@@ -63,9 +63,9 @@
 #define MESSAGE_CLUSTER 2u
 #define MESSAGE_HEAD    RGUARD_HANDOVER_HEAD
 #define HINT_BYTES      16u
-#define WARNING_BYTES   (sizeof(struct rguard_warning) + SHA256_DIGEST_LENGTH)
+#define MESSAGE_BYTES   (sizeof(struct rguard_fault_message) + SHA256_DIGEST_LENGTH)
 #define MESSAGE_MAX \
-    (MESSAGE_HEAD + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_HANDOVER_MAC + WARNING_BYTES)
+    (MESSAGE_HEAD + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_HANDOVER_MAC + MESSAGE_BYTES)
 /* A handover message lists each follower's score. This value, which is above any score,
  * marks the only follower that is to campaign. */
 #define SUCCESSOR UINT64_C(0x5249454852494548)
@@ -172,7 +172,7 @@ static size_t take_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX])
 
 /* Sends the message in @bytes to every voter, and returns to how many it went. @w may be NULL. */
 static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX], size_t len,
-                             const struct rguard_warning *w)
+                             const struct rguard_fault_message *w)
 {
     const struct rguard_handover_message *g = ps->handover.message;
     const struct message_page *p = g->page;
@@ -192,7 +192,7 @@ static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX]
             if (w != NULL && (p->warned >> i & 1) != 0) {
                 memcpy(bytes + end, w, sizeof *w);
                 rguard__sign(p->keys[i], w, sizeof *w, bytes + end + sizeof *w);
-                end += WARNING_BYTES;
+                end += MESSAGE_BYTES;
             }
             ssize_t sent = send(to->fd, bytes, end, MSG_DONTWAIT | MSG_NOSIGNAL);
             reached += round == 0 && sent > 0;
@@ -203,7 +203,7 @@ static unsigned send_message(struct rguard_peers *ps, uint8_t bytes[MESSAGE_MAX]
     return reached;
 }
 
-unsigned rguard__handover_warn(struct rguard_peers *ps, const struct rguard_warning *w)
+unsigned rguard__handover_with_fault(struct rguard_peers *ps, const struct rguard_fault_message *w)
 {
     uint8_t bytes[MESSAGE_MAX];
     const size_t len = take_message(ps, bytes);
@@ -212,7 +212,7 @@ unsigned rguard__handover_warn(struct rguard_peers *ps, const struct rguard_warn
 
 unsigned rguard__handover_send(struct rguard_peers *ps)
 {
-    return rguard__handover_warn(ps, NULL);
+    return rguard__handover_with_fault(ps, NULL);
 }
 
 /* Sends the message as a datagram and over the connections. */
@@ -279,7 +279,7 @@ static void arm(struct rguard_peers *ps, struct message_page *page)
             to.mac_len = (uint32_t)node->net->handover_mac(node->channel, g->hint_id[i],
                                                            page->message, to.mac);
         }
-        if (rguard__peer_can(ps, g->hint_id[i], RGUARD_CAN_WARN) &&
+        if (rguard__peer_can(ps, g->hint_id[i], RGUARD_CAN_FAULT_MESSAGES) &&
             (to.mac_len == 0 || node->net->handover_key(node->channel, g->hint_id[i], true, to.mac,
                                                         page->keys[page->n]))) {
             page->warned |= 1u << page->n;
@@ -460,12 +460,12 @@ static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
 }
 
 /* Returns the length of the message of @len bytes without its warning, if it has one. */
-static size_t without_warning(const uint8_t *bytes, size_t len)
+static size_t without_fault_message(const uint8_t *bytes, size_t len)
 {
     const bool has_one =
-        len >= MESSAGE_HEAD + WARNING_BYTES &&
-        rguard__get32(bytes + 12) <= (len - MESSAGE_HEAD - WARNING_BYTES) / HINT_BYTES;
-    return has_one ? len - WARNING_BYTES : len;
+        len >= MESSAGE_HEAD + MESSAGE_BYTES &&
+        rguard__get32(bytes + 12) <= (len - MESSAGE_HEAD - MESSAGE_BYTES) / HINT_BYTES;
+    return has_one ? len - MESSAGE_BYTES : len;
 }
 
 /* Returns the number of hints, or a negative error if the datagram is not a handover message of
@@ -541,7 +541,8 @@ bool rguard__schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t 
 
 /* Keeps the warning that follows the @len bytes of a genuine message of @leader. Returns false if its
  * digest is wrong. */
-static bool take_warning(struct rguard_peers *ps, uint64_t leader, const uint8_t *bytes, size_t len)
+static bool take_fault_message(struct rguard_peers *ps, uint64_t leader, const uint8_t *bytes,
+                               size_t len)
 {
     const struct rguard_node *node = ps->node;
     const size_t bare = MESSAGE_HEAD + rguard__get32(bytes + 12) * HINT_BYTES;
@@ -549,12 +550,13 @@ static bool take_warning(struct rguard_peers *ps, uint64_t leader, const uint8_t
     if (len > bare && !node->net->handover_key(node->channel, leader, false, bytes + bare, key)) {
         return false;
     }
-    rguard__sign(key, bytes + len, sizeof(struct rguard_warning), digest);
-    if (CRYPTO_memcmp(digest, bytes + len + sizeof(struct rguard_warning), sizeof digest) != 0) {
+    rguard__sign(key, bytes + len, sizeof(struct rguard_fault_message), digest);
+    if (CRYPTO_memcmp(digest, bytes + len + sizeof(struct rguard_fault_message), sizeof digest) !=
+        0) {
         return false;
     }
-    memcpy(&ps->handover.warning, bytes + len, sizeof ps->handover.warning);
-    ps->handover.warner = leader;
+    memcpy(&ps->handover.fault, bytes + len, sizeof ps->handover.fault);
+    ps->handover.fault_sender = leader;
     return true;
 }
 
@@ -562,7 +564,7 @@ static bool take_warning(struct rguard_peers *ps, uint64_t leader, const uint8_t
 bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
                               size_t whole)
 {
-    const size_t len = peer == 0 ? without_warning(bytes, whole) : whole;
+    const size_t len = peer == 0 ? without_fault_message(bytes, whole) : whole;
     int n = parse_message(bytes, len, ps);
     if (n < 0 || !rguard__has_started(ps->node) ||
         RGUARD_FP_IF("raftlog/notice", "a leader's notice is lost")) {
@@ -583,7 +585,7 @@ bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint
         ps->handover.willing_leader = leader;
         ps->handover.planned_term = MAX(ps->handover.planned_term, term);
     }
-    return genuine && (len == whole || take_warning(ps, leader, bytes, len)) &&
+    return genuine && (len == whole || take_fault_message(ps, leader, bytes, len)) &&
            !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&
            rguard__schedule_campaign(ps, term, leader,
                                      own_rank(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n));

@@ -250,14 +250,14 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, uint32_t flag
                              RGUARD_CAN_FORWARD | RGUARD_CAN_FORWARD_LONG |
                              (RGUARD_TEST_OFF("can_probe") ? 0 : RGUARD_CAN_PROBE) |
                              RGUARD_CAN_TOLERATE | RGUARD_CAN_READ_INDEX | RGUARD_CAN_VOTE_NONCE |
-                             RGUARD_CAN_WARN | RGUARD_CAN_RANK | RGUARD_CAN_READ_OVERLAP |
+                             RGUARD_CAN_FAULT_MESSAGES | RGUARD_CAN_RANK | RGUARD_CAN_READ_OVERLAP |
                              ps->node->opt.engine->version << RGUARD_CAN_VERSION_SHIFT |
                              (RGUARD_TEST_OFF("can_links") ? 0 : RGUARD_CAN_LINKS) |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_SESSIONS) |
                              (RGUARD_TEST_OFF("can_ready") ? 0 : RGUARD_CAN_READY) |
                              RGUARD_CAN_TURN | RGUARD_CAN_OBEYED | RGUARD_CAN_FIRST_MEMBERS |
                              RGUARD_CAN_HEARING | (ps->gives_room ? RGUARD_CAN_GIVE_ROOM : 0) |
-                             (RGUARD_TEST_OFF("can_fill") ? 0 : RGUARD_CAN_FILL));
+                             (RGUARD_TEST_OFF("can_fill") ? 0 : RGUARD_CAN_GIVE_STATE));
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);
     p = rguard__put64(p, own->assigned != 0 ? own->assigned : ps->node->member.proposed);

@@ -42,8 +42,8 @@
 #define RGUARD_CAN_PROBE 16384u
 /* The node reports on entries that keep failing, and obeys rejections (blocked.c). */
 #define RGUARD_CAN_REJECT 4096u
-/* The node takes warnings (warning.h), as frames and in a handover message, and keepalives. */
-#define RGUARD_CAN_WARN 2097152u
+/* The node takes warnings (fault_message.h), as frames and in a handover message, and keepalives. */
+#define RGUARD_CAN_FAULT_MESSAGES 2097152u
 /* The node takes the commands that followers forward (replica/service/forward.c). */
 #define RGUARD_CAN_FORWARD 16777216u
 /* The node also takes forwarded commands that name an engine version or a predecessor. */
@@ -58,8 +58,8 @@
 #define RGUARD_CAN_READ_OVERLAP 34359738368u
 /* The node's handshake shows the first configuration that it knows (first_members.h). */
 #define RGUARD_CAN_FIRST_MEMBERS 68719476736u
-/* The node sends a stored snapshot to a member that asks for one (replica/snapshot/fill.h). */
-#define RGUARD_CAN_FILL 137438953472u
+/* The node sends a stored snapshot to a member that asks for one (replica/snapshot/fetch_state.h). */
+#define RGUARD_CAN_GIVE_STATE 137438953472u
 /* The node, as a leader, reads which members a follower does not hear, and its engine's time (rank.h). */
 #define RGUARD_CAN_HEARING 274877906944u
 /* The node's heap can give blocks room to grow in place (guard/heap/room.h). */
@@ -168,7 +168,7 @@ struct rguard_peer_boot
     /* True if the peer has said, about the snapshot that waits for a confirmation, that it has no state. */
     bool declines_digest;
     /* In its last reply, to this round of questions, the peer has said whether it is ready, and whether it
-     * can do without this node (replica/recovery/spared.c). */
+     * can do without this node (replica/recovery/quorum_check.c). */
     uint64_t replied_round;
     bool is_ready, does_without;
     /* A comparison of digests was last moved back to this index, because the peer lags. */
@@ -179,7 +179,7 @@ struct rguard_peer_boot
     /* The last log message about the run's first configuration was of this kind; 0 if none. */
     uint64_t said_members;
     /* The run's last keepalive and its last warning had these serial numbers. */
-    uint64_t keepalive_serial, warning_serial;
+    uint64_t keepalive_serial, fault_message_serial;
     /* The last forwarding frame from the peer had this serial number (replica/service/forward.c). */
     uint64_t forwarding_serial;
     struct rguard_read_peer read;

@@ -33,8 +33,8 @@
 
 #include "raftlog/net/codec.h"
 #include "raftlog/protocol/digest.h"
+#include "raftlog/protocol/fault_message.h"
 #include "raftlog/protocol/peer.h"
-#include "raftlog/protocol/warning.h"
 
 /* The handshake of every release has at least this many bytes. */
 #define RGUARD_HANDSHAKE_BYTES 64u
@@ -170,8 +170,8 @@ struct rguard_handover_state
     uint64_t retry_ms;      /* After a split vote, this candidate campaigns again at this time. */
     /* This warning has come with a handover message of the member with this id, which is 0 once the
      * replica has acted on it. */
-    struct rguard_warning warning;
-    uint64_t warner;
+    struct rguard_fault_message fault;
+    uint64_t fault_sender;
     /* The member with this id has handed over without having failed. It is 0 once the replica has taken
      * note of that. */
     uint64_t willing_leader;
@@ -527,7 +527,7 @@ bool rguard__handover_helps(const struct rguard_peers *ps);
  * a term, unless it is rearmed. It is async-signal-safe, except on a multi-Raft host. */
 unsigned rguard__handover_send(struct rguard_peers *ps);
 /* Does the same as rguard__handover_send(), and adds the warning @w, unless that is NULL. */
-unsigned rguard__handover_warn(struct rguard_peers *ps, const struct rguard_warning *w);
+unsigned rguard__handover_with_fault(struct rguard_peers *ps, const struct rguard_fault_message *w);
 /* Does the same as rguard__handover_send(), and sends the message over the connections too, in case
  * UDP is blocked. Only @successor is told to campaign, unless that is 0. With @is_willing the message
  * says that this leader is not failing. The process must be intact, since this is not async-signal-safe. */

@@ -71,8 +71,7 @@ static unsigned chunk(const struct rguard_peers *ps, const struct raft_append_en
                       unsigned first)
 {
     size_t bytes = 0;
-    size_t limit =
-        ps->node->seams.frame_chunk != 0 ? ps->node->seams.frame_chunk : RGUARD_FRAME_CHUNK;
+    size_t limit = ps->node->env.frame_chunk != 0 ? ps->node->env.frame_chunk : RGUARD_FRAME_CHUNK;
     unsigned n = 0;
     while (first + n < a->n_entries && n < RGUARD_MAX_ENTRIES) {
         bytes += a->entries[first + n].buf.len + 16;

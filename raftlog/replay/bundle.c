@@ -446,7 +446,7 @@ static bool must_make_room(struct rguard_bundles *all, bool is_full)
     const struct rguard_storage *st = all->storage;
     const uint64_t needs = rguard__compaction_needs(st, st->compaction.state_bytes);
     /* The segments of the log are in the needs of every group, and must count only once. */
-    announce_needs(all, needs - rguard__compaction_needs(st, 0) + all->node->seams.log_budget);
+    announce_needs(all, needs - rguard__compaction_needs(st, 0) + all->node->env.log_budget);
     const bool tight = is_full || (all->any && rguard__disk_space(st) < needs + others_need(all));
     all->any = all->any && !tight;
     return tight && rguard__bundles_exist(all->dir);

@@ -101,7 +101,7 @@ void rguard__replay_prepare(struct rguard_node *node, const struct rguard_engine
     refuse_node_directory(node, e);
     if (o->host == NULL) { /* A host has seen to directory and network itself. */
         o->dir = rguard__replay_begin();
-        node->seams.open_channel = null_channel;
+        node->env.open_channel = null_channel;
     }
     o->wal_backend = "sync";
     o->watch = false;

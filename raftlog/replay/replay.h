@@ -5,7 +5,7 @@
 
 #include "raftlog/apply/apply.h"
 
-/* Changes the options and seams of a replica that is being opened for a replay, so that it has no
+/* Changes the options and the environment of a replica that is being opened for a replay, so that it has no
  * network and a scratch directory. It ends the process if the replay would be unsafe. */
 void rguard__replay_prepare(struct rguard_node *node, const struct rguard_engine *e);
 /* Takes the place of the start. It applies the bundle and ends the process, or returns if the

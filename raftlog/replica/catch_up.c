@@ -19,7 +19,7 @@
  * shown no new commit index meanwhile.
  *
  * A slow engine holds nothing up by itself. Its entries leave memory (libraft/log_memory.c), it takes a
- * member's state (snapshot/fill.h), and a leader admits commands at the pace of a majority (cost.c).
+ * member's state (snapshot/fetch_state.h), and a leader admits commands at the pace of a majority (cost.c).
  *
  * Invariant: a commit index is used only if the log has all entries of the message that named it. It
  * does not hold without them, since one may reject an earlier entry (node/failed_entry.h).
@@ -360,8 +360,7 @@ static void follow_commit(rguard_replica *rep)
 static uint64_t slice_end(const rguard_replica *rep, const struct raft_append_entries *a,
                           uint64_t committed)
 {
-    const size_t most =
-        rep->node.seams.apply_bytes != 0 ? rep->node.seams.apply_bytes : SLICE_BYTES;
+    const size_t most = rep->node.env.apply_bytes != 0 ? rep->node.env.apply_bytes : SLICE_BYTES;
     uint64_t index = rguard__committed(rep->raft);
     /* Appends that complete together each commit their own entries, so each gets no more than a slice. */
     const uint64_t slice_us = UINT64_C(100) * rep->node.opt.election_ms;

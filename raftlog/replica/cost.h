@@ -4,7 +4,7 @@
  *     which commands are admitted         client.c, service/submit.c, service/forward.c
  *     how long queries may run in a row   service/query.c
  *     when a replay would take too long, so that a snapshot is due
- *     when a backlog costs more than a load   snapshot/fill.c */
+ *     when a backlog costs more than a load   snapshot/fetch_state.c */
 #ifndef RGUARD_RAFTLOG_REPLICA_COST_H
 #define RGUARD_RAFTLOG_REPLICA_COST_H
 

@@ -27,8 +27,8 @@ static void begin_if(rguard_replica *rep, bool repaired)
 static void send_again(rguard_replica *rep, uint64_t peer)
 {
     const struct rguard_node *node = &rep->node;
-    rguard__warnings_relay(rep, peer);
-    rguard__fill_on_connect(rep);
+    rguard__fault_messages_relay(rep, peer);
+    rguard__fetch_on_connect(rep);
     if (rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__may(node, RGUARD_MAY_STEP)) {
         rep->blocked.reported_term = 0;
         rguard__arm(node, RGUARD_TIMER_SOON, 0);
@@ -63,7 +63,7 @@ static void on_handshake(rguard_replica *rep, const struct rguard_frame *f)
     rguard__handshake_frame(&rep->peers, f->from, f->body, f->len);
     rguard__tolerance_on_connect(rep, f->from);
     rguard__handover_renew(&rep->peers); /* The peer may take a warning in it. */
-    rguard__warning_prepare(&rep->warnings.sender, &rep->peers);
+    rguard__fault_message_prepare(&rep->fault_messages.sender, &rep->peers);
     follow_handshake(rep);
     if (RGUARD_TEST_OFF("answer_lost")) {
         return;
@@ -113,7 +113,7 @@ static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
      * member's snapshot has mismatched, all saves may be wrong, so the asker must keep its older ones. */
     if (f->type == RGUARD_FRAME_DIGEST_ASK && rguard__awaits_state(rep) &&
         !rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_DISTRUSTED) &&
-        rep->blame.mismatch_sender == 0 &&
+        rep->bad_snapshots.mismatch_sender == 0 &&
         rguard__digest_at(&rep->apply.digests, rguard__get64(f->body)) == NULL) {
         rguard__digest_decline(&rep->peers, f->from, rguard__get64(f->body));
         return;
@@ -183,10 +183,10 @@ static void on_outcome(rguard_replica *rep, const struct rguard_frame *f)
     rguard__loop_step_end(rep);
 }
 
-static void on_fill(rguard_replica *rep, const struct rguard_frame *f)
+static void on_fetch(rguard_replica *rep, const struct rguard_frame *f)
 {
     rguard__loop_step_begin(rep);
-    rguard__fill_frame(rep, f->from, f->body);
+    rguard__fetch_frame(rep, f->from, f->body);
     rguard__loop_step_end(rep);
 }
 
@@ -202,16 +202,16 @@ static void on_verdict(rguard_replica *rep, const struct rguard_frame *f)
     rguard__loop_step(rep);
 }
 
-static void on_warning(rguard_replica *rep, const struct rguard_frame *f)
+static void on_fault_message(rguard_replica *rep, const struct rguard_frame *f)
 {
-    struct rguard_warning w;
+    struct rguard_fault_message w;
     memcpy(&w, f->body, sizeof w);
-    rguard__warning_hear(rep, f->from, &w, false);
+    rguard__fault_message_hear(rep, f->from, &w, false);
 }
 
 static void on_ready(rguard_replica *rep, const struct rguard_frame *f)
 {
-    rguard__question_frame(rep, f->from, f->body, rguard__is_ready(rep));
+    rguard__quorum_check_frame(rep, f->from, f->body, rguard__is_ready(rep));
 }
 
 static void on_turn(rguard_replica *rep, const struct rguard_frame *f)
@@ -271,32 +271,32 @@ struct row
  * a handshake from a digest query, and the first word a free space report from a ReadIndex round. */
 /* clang-format off */
 static const struct row rows[] = {
-    /* type             least most capability       from     permission               handler */
-    {FRAME(HANDSHAKE),   64, ANY, 0,               ANYBODY, 0,                       on_handshake,   NULL},
-    {FRAME(DIGEST_ASK),   8,   8, 0,               MEMBER,  0,                       on_digest,      NULL},
-    {FRAME(DIGEST),      24,  24, 0,               MEMBER,  0,                       on_digest,      NULL},
-    {FRAME(RECORDS_ASK), 16,  16, 0,               ANYBODY, MAY(TALK),               on_range,       NULL},
-    {FRAME(RECORDS),     32,  32, 0,               ANYBODY, 0,                       on_range,       NULL},
-    {FRAME(REPAIR),       0, ANY, 0,               ANYBODY, MAY(GREET) | MAY(BEGIN), on_repair,      NULL},
-    {FRAME(OFFER),        0, ANY, CAN(CHUNKS),     MEMBER,  MAY(TALK),               on_transfer,    NULL},
-    {FRAME(WANT),         0, ANY, CAN(CHUNKS),     MEMBER,  0,                       on_transfer,    NULL},
-    {FRAME(PART),         0, ANY, CAN(CHUNKS),     MEMBER,  0,                       on_transfer,    NULL},
-    {FRAME(DISK_FULL),   24, ANY, CAN(DISK_FULL),  MEMBER,  0,                       on_free_space,  rguard__is_free_space_report},
-    {FRAME(READ_ROUND),  24, ANY, CAN(DISK_FULL),  MEMBER,  0,                       on_read_index,  NULL},
-    {FRAME(OUTCOME),      0, ANY, CAN(REJECT),     MEMBER,  0,                       on_outcome,     NULL},
-    {FRAME(FILL),        16, ANY, CAN(FILL),       MEMBER,  MAY(TALK) | MAY(BEGIN),  on_fill,        NULL},
-    {FRAME(MITIGATIONS),  0, ANY, CAN(TOLERATE),   ANYBODY, MAY(BEGIN),              on_mitigations, NULL},
-    {FRAME(HANDOVER),     0, ANY, CAN(PROBE),      MEMBER,  0,                       on_handover,    NULL},
-    {FRAME(LEADER_GONE), 28, ANY, CAN(RANK),       MEMBER,  0,                       on_leader_gone, NULL},
-    {FRAME(WARNING),    304, ANY, CAN(WARN),       MEMBER,  0,                       on_warning,     NULL},
-    {FRAME(READY),       16, ANY, CAN(READY),      ANYBODY, 0,                       on_ready,       rguard__is_ready_reply},
-    {FRAME(READY),       16, ANY, CAN(READY),      MEMBER,  0,                       on_ready,       NULL},
-    {FRAME(TURN),        16, ANY, CAN(TURN),       MEMBER,  MAY(TALK) | MAY(BEGIN),  on_turn,        NULL},
-    {FRAME(READ_QUERY),  32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
-    {FRAME(READ_ANSWER), 32, ANY, CAN(READ_INDEX), MEMBER,  0,                       on_read_index,  NULL},
-    {FRAME(FORWARD),     36, ANY, CAN(FORWARD),    MEMBER,  MAY(TALK),               on_forward,     NULL},
-    {FRAME(REFUSAL),     28, ANY, CAN(FORWARD),    MEMBER,  0,                       on_verdict,     NULL},
-    {FRAME(CONFIRMED),   16, ANY, CAN(FORWARD),    MEMBER,  0,                       on_verdict,     NULL},
+    /* type              least most capability           from     permission               handler */
+    {FRAME(HANDSHAKE),      64, ANY, 0,                   ANYBODY, 0,                       on_handshake,     NULL},
+    {FRAME(DIGEST_ASK),      8,   8, 0,                   MEMBER,  0,                       on_digest,        NULL},
+    {FRAME(DIGEST),         24,  24, 0,                   MEMBER,  0,                       on_digest,        NULL},
+    {FRAME(RECORDS_ASK),    16,  16, 0,                   ANYBODY, MAY(TALK),               on_range,         NULL},
+    {FRAME(RECORDS),        32,  32, 0,                   ANYBODY, 0,                       on_range,         NULL},
+    {FRAME(REPAIR),          0, ANY, 0,                   ANYBODY, MAY(GREET) | MAY(BEGIN), on_repair,        NULL},
+    {FRAME(OFFER),           0, ANY, CAN(CHUNKS),         MEMBER,  MAY(TALK),               on_transfer,      NULL},
+    {FRAME(WANT),            0, ANY, CAN(CHUNKS),         MEMBER,  0,                       on_transfer,      NULL},
+    {FRAME(PART),            0, ANY, CAN(CHUNKS),         MEMBER,  0,                       on_transfer,      NULL},
+    {FRAME(DISK_FULL),      24, ANY, CAN(DISK_FULL),      MEMBER,  0,                       on_free_space,    rguard__is_free_space_report},
+    {FRAME(READ_ROUND),     24, ANY, CAN(DISK_FULL),      MEMBER,  0,                       on_read_index,    NULL},
+    {FRAME(OUTCOME),         0, ANY, CAN(REJECT),         MEMBER,  0,                       on_outcome,       NULL},
+    {FRAME(FETCH_STATE),    16, ANY, CAN(GIVE_STATE),     MEMBER,  MAY(TALK) | MAY(BEGIN),  on_fetch,         NULL},
+    {FRAME(MITIGATIONS),     0, ANY, CAN(TOLERATE),       ANYBODY, MAY(BEGIN),              on_mitigations,   NULL},
+    {FRAME(HANDOVER),        0, ANY, CAN(PROBE),          MEMBER,  0,                       on_handover,      NULL},
+    {FRAME(LEADER_GONE),    28, ANY, CAN(RANK),           MEMBER,  0,                       on_leader_gone,   NULL},
+    {FRAME(FAULT_MESSAGE), 304, ANY, CAN(FAULT_MESSAGES), MEMBER,  0,                       on_fault_message, NULL},
+    {FRAME(READY),          16, ANY, CAN(READY),          ANYBODY, 0,                       on_ready,         rguard__is_ready_reply},
+    {FRAME(READY),          16, ANY, CAN(READY),          MEMBER,  0,                       on_ready,         NULL},
+    {FRAME(TURN),           16, ANY, CAN(TURN),           MEMBER,  MAY(TALK) | MAY(BEGIN),  on_turn,          NULL},
+    {FRAME(READ_QUERY),     32, ANY, CAN(READ_INDEX),     MEMBER,  0,                       on_read_index,    NULL},
+    {FRAME(READ_ANSWER),    32, ANY, CAN(READ_INDEX),     MEMBER,  0,                       on_read_index,    NULL},
+    {FRAME(FORWARD),        36, ANY, CAN(FORWARD),        MEMBER,  MAY(TALK),               on_forward,       NULL},
+    {FRAME(REFUSAL),        28, ANY, CAN(FORWARD),        MEMBER,  0,                       on_verdict,       NULL},
+    {FRAME(CONFIRMED),      16, ANY, CAN(FORWARD),        MEMBER,  0,                       on_verdict,       NULL},
 };
 /* clang-format on */
 
@@ -365,16 +365,16 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
         return;
     }
     uint64_t group;
-    const bool is_warning = rguard__is_warning(bytes, len, &group);
-    h->warner = rguard__warning_receive(&rep->peers, bytes, len, &h->warning);
-    const bool is_new = !is_warning && rguard__handover_receive(&rep->peers, 0, bytes, len);
-    if (h->warner != 0) {
-        rguard__warning_hear(rep, h->warner, &h->warning, true);
-        h->warner = 0;
+    const bool is_fault_message = rguard__is_fault_message(bytes, len, &group);
+    h->fault_sender = rguard__fault_message_receive(&rep->peers, bytes, len, &h->fault);
+    const bool is_new = !is_fault_message && rguard__handover_receive(&rep->peers, 0, bytes, len);
+    if (h->fault_sender != 0) {
+        rguard__fault_message_hear(rep, h->fault_sender, &h->fault, true);
+        h->fault_sender = 0;
     }
     if (is_new) {
         follow_handover(rep);
-    } else if (!is_warning) {
+    } else if (!is_fault_message) {
         h->notices_ignored++;
     }
 }
@@ -404,7 +404,7 @@ void rguard__on_connection(void *user, uint64_t peer, bool up)
         return;
     }
     rguard__handshake_on_connect(&rep->peers, peer);
-    rguard__warning_prepare(&rep->warnings.sender, &rep->peers);
+    rguard__fault_message_prepare(&rep->fault_messages.sender, &rep->peers);
     rguard__tolerance_on_connect(rep, peer);
     rguard__submits_on_connect(rep, peer);
     send_again(rep, peer);

@@ -117,7 +117,8 @@ static bool is_being_filled(const rguard_replica *rep, const struct rguard_peer_
 {
     const uint64_t patience_ms = (uint64_t)FILL_TIMEOUTS * rep->node.opt.election_ms +
                                  2 * MAX(rep->storage.load_ms, rep->storage.save_ms);
-    return c->boot.filling.term == rguard__term(rep->raft) && c->peer != rep->blame.at_fault &&
+    return c->boot.filling.term == rguard__term(rep->raft) &&
+           c->peer != rep->bad_snapshots.at_fault &&
            rguard__now(&rep->node) - c->boot.filling.moved_ms < patience_ms;
 }
 
@@ -144,7 +145,8 @@ void rguard__filling_tick(rguard_replica *rep)
         if (has < c->sent_snapshot) {
             continue;
         }
-        rep->blame.at_fault = rep->blame.at_fault != c->peer ? rep->blame.at_fault : 0;
+        rep->bad_snapshots.at_fault =
+            rep->bad_snapshots.at_fault != c->peer ? rep->bad_snapshots.at_fault : 0;
         if (has >= rep->changes.committed_before) {
             f->term = 0;
         } else if (lag < f->least_lag) {

@@ -128,7 +128,7 @@ static void process_pending_work(rguard_replica *rep)
     end_if_failed(rep);
 
     rguard__blocked_step(rep);
-    rguard__warnings_step(rep);
+    rguard__fault_messages_step(rep);
 
     /* The entries that were applied may make a snapshot or a comparison of digests due. */
     if (rguard__compaction_step(&rep->storage)) {

@@ -29,7 +29,7 @@
 
 static int prepare(rguard_replica *rep, const struct rguard_replica_options *given, char *errmsg,
                    size_t cap);
-static int open_directory(rguard_replica *rep, const struct rguard_seams *seams, char *errmsg,
+static int open_directory(rguard_replica *rep, const struct rguard_env *env, char *errmsg,
                           size_t cap);
 static int open_channel(rguard_replica *rep, char *errmsg, size_t cap);
 static int real_channel(void *user, const struct rguard_channel_config *config,
@@ -44,13 +44,12 @@ int rguard_replica_open(const struct rguard_replica_options *options, rguard_rep
 {
     const bool alone =
         options->size > offsetof(struct rguard_replica_options, n_peers) && options->n_peers == 1;
-    const struct rguard_seams real = {
-        .user = options->loop,
-        .open_log = alone ? rguard__real_log : rguard__real_member_log,
-        .open_disk = rguard__real_disk,
-        .open_unrepairable = rguard__real_unrepairable,
-        .open_channel = real_channel,
-        .nonce = real_nonce};
+    const struct rguard_env real = {.user = options->loop,
+                                    .open_log = alone ? rguard__real_log : rguard__real_member_log,
+                                    .open_disk = rguard__real_disk,
+                                    .open_unrepairable = rguard__real_unrepairable,
+                                    .open_channel = real_channel,
+                                    .nonce = real_nonce};
     const bool hosted =
         options->size > offsetof(struct rguard_replica_options, group) && options->host != NULL;
     return options->loop == NULL && !hosted
@@ -71,7 +70,7 @@ static void finish_opening(rguard_replica *rep, const struct rguard_replica_opti
     if (rep->node.damage == RGUARD_DAMAGE_NONE && !rep->replays) {
         rguard__say_backend(&rep->node);
     }
-    if (rep->node.seams.die == NULL) { /* A simulated node is no process. */
+    if (rep->node.env.die == NULL) { /* A simulated node is no process. */
         rguard__exit_add(rep);
     }
     const bool saves = rep->apply.engine.snapshot != NULL || rep->apply.engine.view_open != NULL;
@@ -80,9 +79,8 @@ static void finish_opening(rguard_replica *rep, const struct rguard_replica_opti
     rguard__options_trace(rep, given);
 }
 
-int rguard__replica_open(const struct rguard_replica_options *given,
-                         const struct rguard_seams *seams, rguard_replica **out, char *errmsg,
-                         size_t errmsg_cap)
+int rguard__replica_open(const struct rguard_replica_options *given, const struct rguard_env *env,
+                         rguard_replica **out, char *errmsg, size_t errmsg_cap)
 {
     struct rguard_fp_error unarmed;
     if (rguard__fp_env_check(&unarmed) != 0) {
@@ -92,7 +90,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     if (rep == NULL) {
         return -ENOMEM;
     }
-    rep->node.seams = *seams;
+    rep->node.env = *env;
     int rv = prepare(rep, given, errmsg, errmsg_cap);
     if (rv != 0) {
         goto err;
@@ -101,7 +99,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     if (rv != 0) {
         goto err;
     }
-    rv = open_directory(rep, seams, errmsg, errmsg_cap);
+    rv = open_directory(rep, env, errmsg, errmsg_cap);
     rv = rv != 0 ? rv : rguard__moves_load(&rep->peers, errmsg, errmsg_cap);
     if (rv != 0) {
         goto err_after_guard;
@@ -158,7 +156,7 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->storage.libraft = rep->peers.libraft = &rep->libraft;
     rep->peers.digests = &rep->apply.digests;
     rep->apply.digests.n =
-        rep->node.seams.digest_ring != 0 ? rep->node.seams.digest_ring : RGUARD_DIGEST_RING;
+        rep->node.env.digest_ring != 0 ? rep->node.env.digest_ring : RGUARD_DIGEST_RING;
     rep->apply.digests.every = rep->node.opt.digest_every;
     rep->stall.timeout = rguard__stall_timeout_of(&rep->node.opt);
     TAILQ_INIT(&rep->requests.pending);
@@ -166,10 +164,10 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->observer = rguard__observer();
 }
 
-/* Returns true if @seams, as the caller has given them, are those of a process of its own. */
-static bool is_real(const struct rguard_seams *seams)
+/* Returns true if @env, as the caller has given it, is that of a process of its own. */
+static bool is_real(const struct rguard_env *env)
 {
-    return seams->open_disk == rguard__real_disk && seams->die == NULL;
+    return env->open_disk == rguard__real_disk && env->die == NULL;
 }
 
 /* A start that fails for its port must not claim a new directory for this id. One that is claimed already is
@@ -188,7 +186,7 @@ static int check_port(const struct rguard_replica_options *o, char *errmsg, size
 static int prepare(rguard_replica *rep, const struct rguard_replica_options *given, char *errmsg,
                    size_t cap)
 {
-    rep->replays = is_real(&rep->node.seams) && rguard__replay_file() != NULL;
+    rep->replays = is_real(&rep->node.env) && rguard__replay_file() != NULL;
     int rv = rguard__options_take(rep, given, errmsg, cap);
     if (rv != 0) {
         return rv;
@@ -198,10 +196,10 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
     }
     rv = rguard__libraft_check(errmsg, cap);
     /* A start that fails for its key must not claim an empty directory for this id. */
-    if (rv == 0 && rep->node.seams.open_channel == real_channel && rep->node.opt.key_file != NULL) {
+    if (rv == 0 && rep->node.env.open_channel == real_channel && rep->node.opt.key_file != NULL) {
         rv = rguard__channel_check_key(rep->node.opt.key_file, errmsg, cap);
     }
-    if (rv == 0 && rep->node.seams.open_channel == real_channel) {
+    if (rv == 0 && rep->node.env.open_channel == real_channel) {
         rv = check_port(&rep->node.opt, errmsg, cap);
     }
     if (rv != 0) {
@@ -210,13 +208,13 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
     rguard__replica_wire(rep);
     struct rguard_digests *d = &rep->apply.digests;
     d->ring = calloc(RGUARD_DIGEST_SLOTS(d->n), sizeof *d->ring);
-    if (d->ring == NULL || rep->node.seams.nonce(rep->node.seams.user, &rep->node.nonce) != 0) {
+    if (d->ring == NULL || rep->node.env.nonce(rep->node.env.user, &rep->node.nonce) != 0) {
         return rguard__fail(errmsg, cap, -ENOMEM, "out of memory or of randomness");
     }
     rep->node.nonce &= ~UINT64_C(1); /* An odd nonce marks a node of release 0.1. */
     rep->node.nonce |= 2;            /* A nonce of 0 means "not connected". */
-    rep->node.build = rep->node.seams.build != 0
-                          ? rep->node.seams.build
+    rep->node.build = rep->node.env.build != 0
+                          ? rep->node.env.build
                           : rguard__build_with((uintptr_t)rep->apply.engine.apply);
     if (!rep->node.opt.keep_sigpipe) {
         /* A write to a closed connection would end the process (libraft's defect D7). */
@@ -226,35 +224,34 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
 }
 
 /* Opens the log, and acts on the fault that has ended the last process image. */
-static int open_directory(rguard_replica *rep, const struct rguard_seams *seams, char *errmsg,
+static int open_directory(rguard_replica *rep, const struct rguard_env *env, char *errmsg,
                           size_t cap)
 {
-    if (is_real(&rep->node.seams) && !rep->replays) {
+    if (is_real(&rep->node.env) && !rep->replays) {
         rguard__life_open(&rep->node, rep->node.opt.dir);
     }
     /* A simulated node may end without a close, and a replay has no tick. */
-    if (rep->node.seams.die == NULL && !rep->replays) {
+    if (rep->node.env.die == NULL && !rep->replays) {
         rguard__engine_lines_open(&rep->node);
     }
     int rv = rguard__storage_open(&rep->node, errmsg, cap);
-    if (rv == -ENOSPC && is_real(seams)) {
+    if (rv == -ENOSPC && is_real(env)) {
         char dir[PATH_MAX];
         rguard__bundles_clear(rguard__top_dir(&rep->node, dir)); /* The next attempt may succeed. */
     }
     if (rv != 0) {
         return rv;
     }
-    if (rep->node.seams.open_unrepairable != NULL) {
+    if (rep->node.env.open_unrepairable != NULL) {
         rguard__notes_load(&rep->node, &rep->repair.notes);
     }
     rguard__tolerance_open(rep);
-    if (rep->replays || seams->open_disk != rguard__real_disk) {
-        return seams->crash != NULL ? rguard__follow_crash_file(rep, seams->crash) : 0;
+    if (rep->replays || env->open_disk != rguard__real_disk) {
+        return env->crash != NULL ? rguard__follow_crash_file(rep, env->crash) : 0;
     }
-    rv = is_real(seams)
-             ? rguard__bundles_open(&rep->apply, &rep->storage, &rep->bundles, errmsg, cap)
-             : 0;
-    return rv != 0 ? rv : rguard__expect_faults(rep, is_real(seams), errmsg, cap);
+    rv = is_real(env) ? rguard__bundles_open(&rep->apply, &rep->storage, &rep->bundles, errmsg, cap)
+                      : 0;
+    return rv != 0 ? rv : rguard__expect_faults(rep, is_real(env), errmsg, cap);
 }
 
 static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
@@ -278,7 +275,7 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
         .errmsg_cap = cap,
         .guard = &rep->apply.guard,
         .starts_pool_late = !rguard__does(&rep->node, RGUARD_STARTS_POOL)};
-    int rv = rep->node.seams.open_channel(rep->node.seams.user, &config, &rep->node.channel);
+    int rv = rep->node.env.open_channel(rep->node.env.user, &config, &rep->node.channel);
     if (rv != 0) {
         return rv;
     }
@@ -440,8 +437,8 @@ static void replica_free(rguard_replica *rep)
     free(rep->catch_up.command);
     free(rep->peers.out.bytes);
     free(rep->apply.digests.ring);
-    if (rep->node.seams.release != NULL) {
-        rep->node.seams.release(rep->node.seams.user);
+    if (rep->node.env.release != NULL) {
+        rep->node.env.release(rep->node.env.user);
     }
     free(rep);
 }

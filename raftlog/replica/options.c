@@ -239,7 +239,7 @@ int rguard__options_take(rguard_replica *rep, const struct rguard_replica_option
     struct rguard_engine engine = {0};
     int rv = rguard__options_copy(&o, &engine, given, errmsg, cap);
     if (rv == 0 && (o.host != NULL || o.group != 0)) {
-        rv = rguard__host_admit(&o, &rep->node.seams, errmsg, cap);
+        rv = rguard__host_admit(&o, &rep->node.env, errmsg, cap);
     }
     if (rv != 0) {
         return rv;
@@ -247,7 +247,7 @@ int rguard__options_take(rguard_replica *rep, const struct rguard_replica_option
     rv = check_options(&o, errmsg, cap);
     rv = rv != 0 ? rv : rguard__defaults_apply(&o, errmsg, cap);
     rv = rv != 0 ? rv
-                 : settle_on_repeat(&o, rep->node.seams.heap != NULL || rguard__heap(NULL) != NULL,
+                 : settle_on_repeat(&o, rep->node.env.heap != NULL || rguard__heap(NULL) != NULL,
                                     errmsg, cap);
     if (rv == 0) {
         copy_options(rep, &o);

@@ -52,13 +52,13 @@ static bool is_ordinary(const rguard_replica *rep, uint64_t index)
 {
     const struct rguard_node *node = &rep->node;
     const struct rguard_apply *ap = &rep->apply;
-    const struct rguard_warnings *w = &rep->warnings;
+    const struct rguard_fault_messages *w = &rep->fault_messages;
     return node->state.recovery == RGUARD_LADDER_SERVING && !rguard__reload_is_due(rep) &&
            node->engine_waits_at == 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
            rep->requests.waiting == NULL && node->rejections.n == 0 && node->member.cluster != 0 &&
            index > ap->durable.kept && index != ap->killed_in &&
            (ap->poison.index == 0 || index < ap->poison.index) && index != w->failed_elsewhere &&
-           index != w->twice.index && index != w->culprit.index && w->trial.peer == 0 &&
+           index != w->twice.index && index != w->site_search.index && w->trial.peer == 0 &&
            index != w->padded_retry && rguard__ends_in(&ap->guard, RGUARD__TASK_ENTRY).count == 0 &&
            rep->shortage.index == 0 && rep->unconfirmed.planned == 0 &&
            !rep->tolerance.incurable.has_spread && !rguard__tolerate_is_new_at(rep, index);
@@ -153,9 +153,9 @@ static bool apply_and_judge(rguard_replica *rep, const struct rguard_command *c,
         return false;
     }
     remember_state(rep, c->index);
-    if (rguard__tolerate_is_new_at(rep, c->index) || c->index == rep->warnings.padded_retry) {
+    if (rguard__tolerate_is_new_at(rep, c->index) || c->index == rep->fault_messages.padded_retry) {
         rguard__block(rep, RGUARD_BLOCK_UNCONFIRMED, c->index, c->index + 1);
-        if (is_warned && c->index != rep->warnings.padded_retry &&
+        if (is_warned && c->index != rep->fault_messages.padded_retry &&
             hits == rguard__tolerated(rep, RGUARD__ERRORS) &&
             (ap->poison.index != c->index || ap->poison.count < 2)) {
             rep->blocked.result = RGUARD_RESULT_CLEAN;

@@ -60,7 +60,7 @@ void rguard__slow_entry_end(rguard_replica *rep)
 static void say_long(const struct rguard_node *node, uint64_t index, uint64_t ms)
 {
     char line[128];
-    if (node->seams.die == NULL && rguard__host_allows(node, RGUARD_NOTES_SLOWNESS)) {
+    if (node->env.die == NULL && rguard__host_allows(node, RGUARD_NOTES_SLOWNESS)) {
         snprintf(line, sizeof line,
                  "raftguard: entry %" PRIu64 " has been in apply() for %" PRIu64
                  " ms, and holds up member %" PRIu64,
@@ -93,7 +93,7 @@ void rguard__record_overdue(void *replica, const char *line)
 {
     const rguard_replica *rep = replica;
     rguard__incident(&rep->node, "log", "%s", line);
-    rguard__recorder_start(rep->node.seams.recorder);
+    rguard__recorder_start(rep->node.env.recorder);
 }
 
 static void hear_follower(rguard_replica *rep, struct rguard_peer_state *c)

@@ -39,7 +39,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__divergence_tick(rep);
     rguard__tolerance_tick(rep);
     rguard__trial_expire(rep);
-    (void)rguard__culprit_after(rep, 0);
+    (void)rguard__find_site_after(rep, 0);
     rguard__heap_tick(rep);
     rguard__agreement_tick(&rep->peers);
     RGUARD_FP_POINT("raftlog/tick",
@@ -89,13 +89,13 @@ static void tend_state(rguard_replica *rep)
 {
     rguard__vitals_tick(rep);
     rguard__brief_stand_in(rep);
-    rep->question.is_ready = rguard_replica_not_ready(rep) == NULL;
-    rep->question.has_served |= rep->question.is_ready;
-    if (rep->question.is_ready) {
+    rep->quorum_check.is_ready = rguard_replica_not_ready(rep) == NULL;
+    rep->quorum_check.has_served |= rep->quorum_check.is_ready;
+    if (rep->quorum_check.is_ready) {
         rguard__ends_passed(&rep->apply.guard.ends, rguard__engine_index(&rep->node, rep->raft));
     }
     rguard__stateless_tick(rep, rguard__receiver_source(rep));
-    rguard__fill_tick(rep, rguard__receiver_source(rep));
+    rguard__fetch_tick(rep, rguard__receiver_source(rep));
     rguard__links_verify(rep);
     rguard__database_tick(rep);
     rguard__victims_tick(rep);

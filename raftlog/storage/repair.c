@@ -393,13 +393,13 @@ int rguard__cover_by_snapshot(const struct rguard_node *node, rguard_wal *wal)
 static int give_up(const struct rguard_node *node, const struct rguard_wal_options *o,
                    const rguard_wal *damaged, uint64_t term, bool *all)
 {
-    const struct rguard_seams *seams = &node->seams;
+    const struct rguard_env *env = &node->env;
     struct rguard_disk *disk;
     int rv = rguard__wal_clear_quarantine(damaged);
     if (rv != 0) {
         return rv;
     }
-    if (!*all && seams->open_disk(seams->user, node->opt.dir, &disk) == 0 &&
+    if (!*all && env->open_disk(env->user, node->opt.dir, &disk) == 0 &&
         (rv = rguard__wal_give_up_tail(disk, o)) == 0) {
         return 0;
     }
@@ -409,19 +409,19 @@ static int give_up(const struct rguard_node *node, const struct rguard_wal_optio
         (void)node->disk->ops->sync_dir(node->disk);
     }
     *all = true;
-    rv = seams->open_disk(seams->user, node->opt.dir, &disk);
+    rv = env->open_disk(env->user, node->opt.dir, &disk);
     return rv != 0 ? rv : rguard__wal_start_over(disk, o, damaged, node->member.cluster, term);
 }
 
 int rguard__discard_log(struct rguard_node *node, uint64_t term, bool *all)
 {
-    RGUARD_ASSERT(node->seams.open_unrepairable != NULL);
+    RGUARD_ASSERT(node->env.open_unrepairable != NULL);
     struct rguard_wal_options o = rguard__log_options(node);
     rguard_wal *damaged;
     o.seed = (node->nonce + node->net->random(node->channel)) | 1;
     (void)rguard_wal_close(node->wal);
     node->wal = NULL;
-    int rv = node->seams.open_unrepairable(node->seams.user, node->opt.dir, &o, &damaged);
+    int rv = node->env.open_unrepairable(node->env.user, node->opt.dir, &o, &damaged);
     if (rv == 0) {
         rv = give_up(node, &o, damaged, term, all);
         (void)rguard_wal_close(damaged);

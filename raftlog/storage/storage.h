@@ -114,7 +114,7 @@ struct rguard_storage
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap);
 /* Logs which I/O back end the log uses, and why. */
 void rguard__say_backend(struct rguard_node *node);
-/* Opens the log in @dir on the real file system, as the default for seams.open_log. It refuses an
+/* Opens the log in @dir on the real file system, as the default for env.open_log. It refuses an
  * unfinished restore, and a directory that has foreign files but no log. */
 int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
                      rguard_wal **out, struct rguard_wal_report *report);
@@ -126,7 +126,7 @@ int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal
 int rguard__real_unrepairable(void *user, const char *dir, const struct rguard_wal_options *options,
                               rguard_wal **out);
 /* Opens @dir on the real file system for snapshots and small files, as the default for
- * seams.open_disk. */
+ * env.open_disk. */
 int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out);
 
 /* ---- log.c: term, vote and appends ----------------------------------------------------------- */

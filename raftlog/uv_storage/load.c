@@ -445,9 +445,9 @@ int rguard__uv_storage_open(struct rguard_uv_storage *o)
     if (o->node.wal != NULL) {
         return 0;
     }
-    o->node.seams = (struct rguard_seams){.open_log = open_log,
-                                          .open_disk = rguard__real_disk,
-                                          .open_unrepairable = rguard__real_unrepairable};
+    o->node.env = (struct rguard_env){.open_log = open_log,
+                                      .open_disk = rguard__real_disk,
+                                      .open_unrepairable = rguard__real_unrepairable};
     int rv = rguard__real_disk(NULL, o->dir, &o->node.disk);
     if (rv == 0) {
         rv = open_ours(o);

@@ -82,8 +82,8 @@ static void pulse(struct rguard_watchdog *w, uint64_t sleep_ms)
 
 void rguard__watchdog_extend(const struct rguard_node *node, uint64_t ms)
 {
-    if (node->seams.watchdog != NULL && node->seams.watchdog->busy_since_ms != 0) {
-        pulse(node->seams.watchdog, ms);
+    if (node->env.watchdog != NULL && node->env.watchdog->busy_since_ms != 0) {
+        pulse(node->env.watchdog, ms);
     }
 }
 
@@ -94,7 +94,7 @@ void rguard__watchdog_pulse(const struct rguard_node *node)
 
 void rguard__watchdog_pulse_coarse(const struct rguard_node *node)
 {
-    struct rguard_watchdog *w = node->seams.watchdog;
+    struct rguard_watchdog *w = node->env.watchdog;
     const uint64_t tick = w != NULL ? rguard__clock_ns(CLOCK_MONOTONIC_COARSE) : 0;
     if (w != NULL && w->busy_since_ms != 0 && tick != w->tick) {
         pulse(w, 0);
@@ -162,12 +162,12 @@ static void on_before_sleep(uv_prepare_t *handle)
 
 struct rguard_stall_timeout *rguard__watchdog_stall_timeout(const struct rguard_node *node)
 {
-    return node->watchdog_slot != NULL ? &node->seams.watchdog->timeout : NULL;
+    return node->watchdog_slot != NULL ? &node->env.watchdog->timeout : NULL;
 }
 
 bool rguard__has_watchdog(const struct rguard_node *node)
 {
-    return node->seams.watchdog != NULL && node->seams.watchdog->starter.shared_page->ready;
+    return node->env.watchdog != NULL && node->env.watchdog->starter.shared_page->ready;
 }
 
 /* ---- handover datagrams ---------------------------------------------------------------------- */
@@ -203,14 +203,14 @@ void rguard__watchdog_set_datagram(const struct rguard_node *node, const uint8_t
         }
     }
     rguard__watchdog_pulse(node);
-    post(node->seams.watchdog->starter.shared_page, node->watchdog_slot, &l);
+    post(node->env.watchdog->starter.shared_page, node->watchdog_slot, &l);
 }
 
 void rguard__watchdog_set_hint(const struct rguard_node *node, uint32_t i, uint64_t id,
                                uint64_t acked)
 {
     if (node->watchdog_slot != NULL) {
-        struct shared_page *b = node->seams.watchdog->starter.shared_page;
+        struct shared_page *b = node->env.watchdog->starter.shared_page;
         RGUARD_TEST_ASSERT(i < RGUARD_CHANNEL_MAX_PEERS);
         rguard__put64(rguard__put64(b->slots[node->watchdog_slot->number].hints[i], id), acked);
     }
@@ -219,7 +219,7 @@ void rguard__watchdog_set_hint(const struct rguard_node *node, uint32_t i, uint6
 void rguard__watchdog_outlast_stall(const struct rguard_node *node, bool outlasts)
 {
     if (node->watchdog_slot != NULL) {
-        struct shared_page *b = node->seams.watchdog->starter.shared_page;
+        struct shared_page *b = node->env.watchdog->starter.shared_page;
         b->slots[node->watchdog_slot->number].outlasts_stall = outlasts;
     }
 }
@@ -285,7 +285,7 @@ void rguard__watchdog_open(struct rguard_node *node, void (*told)(void *user), v
     w->taken++;
     w->starter.shared_page->slots[number].sent = false;
     w->starter.shared_page->n_slots = w->n_slots = MAX(w->n_slots, number + 1);
-    node->seams.watchdog = w;
+    node->env.watchdog = w;
     node->watchdog_slot = &w->slots[number];
 }
 
@@ -299,7 +299,7 @@ static void on_closed(uv_handle_t *handle)
 
 void rguard__watchdog_close(struct rguard_node *node)
 {
-    struct rguard_watchdog *w = node->seams.watchdog;
+    struct rguard_watchdog *w = node->env.watchdog;
     if (node->watchdog_slot == NULL) {
         return;
     }
@@ -307,7 +307,7 @@ void rguard__watchdog_close(struct rguard_node *node)
     post(w->starter.shared_page, node->watchdog_slot, &(struct datagram){0});
     node->watchdog_slot->node = NULL;
     node->watchdog_slot = NULL;
-    node->seams.watchdog = NULL;
+    node->env.watchdog = NULL;
     if (--w->taken == 0) {
         stop_watchdog(&w->starter);
         uv_close((uv_handle_t *)&w->before_sleep, on_closed);

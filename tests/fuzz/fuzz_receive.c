@@ -87,7 +87,7 @@ static void start(rguard_replica *rep, const char *dir)
                                                     .log = quiet};
     rguard__replica_wire(rep);
     rep->node.net = &ops;
-    rep->node.seams.chunk_bytes = CHUNK;
+    rep->node.env.chunk_bytes = CHUNK;
     rep->node.state.phase = RGUARD_PHASE_RUNNING;
     rep->loop.depth = 1;
     RGUARD_ASSERT(rguard__disk_folder(dir, &rep->node.disk) == 0);

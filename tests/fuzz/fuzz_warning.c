@@ -20,14 +20,14 @@ static uint64_t boot_of(struct rguard_channel *c, uint64_t peer)
 
 static void receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
 {
-    struct rguard_warning w;
+    struct rguard_fault_message w;
     uint64_t group = 0;
-    const uint64_t from = rguard__warning_receive(ps, bytes, len, &w);
+    const uint64_t from = rguard__fault_message_receive(ps, bytes, len, &w);
     if (from != 0) {
-        RGUARD_ASSERT(rguard__is_warning(bytes, len, &group) && group == GROUP);
+        RGUARD_ASSERT(rguard__is_fault_message(bytes, len, &group) && group == GROUP);
         RGUARD_ASSERT(from == PEER && rguard__get64(bytes + 24) == NONCE);
         RGUARD_ASSERT(memcmp(&w, bytes + HEAD, sizeof w) == 0);
-        RGUARD_ASSERT(rguard__warning_receive(ps, bytes, len, &w) == 0);
+        RGUARD_ASSERT(rguard__fault_message_receive(ps, bytes, len, &w) == 0);
     }
 }
 

@@ -620,7 +620,7 @@ TEST(test_reading_for_a_peer_is_no_stall)
     }
     c.prepare = be_watched;
     cluster_up(&c, 1);
-    starter = (const void *)c.nodes[1].rep->node.seams.watchdog; /* its first member */
+    starter = (const void *)c.nodes[1].rep->node.env.watchdog; /* its first member */
     honest = c.nodes[1].rep->node.net;
     struct rguard_channel_ops noting = *honest;
     noting.send = note_patience;

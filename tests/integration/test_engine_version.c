@@ -117,7 +117,7 @@ static void assert_old_engine_is_refused(void)
     cluster_down(&c, c.n - 1);
     options.engine = &old;
     assert_int_equal(rguard_replica_open(&options, &rep, why, sizeof why), 0);
-    rep->node.seams.log_memory = 1; /* The newer command is then beyond the budget in memory. */
+    rep->node.env.log_memory = 1; /* The newer command is then beyond the budget in memory. */
     assert_int_equal(rguard_replica_start(rep, why, sizeof why), RGUARD_EUNSUPPORTED);
     assert_non_null(strstr(why, "needs engine.version 5, and this engine has version 3"));
     is_closed = false;

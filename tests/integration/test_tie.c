@@ -48,7 +48,7 @@ static rguard_replica *replica(unsigned i)
 static void up(unsigned i)
 {
     cluster_up(&c, i);
-    replica(i)->node.seams.log_budget = LOG_ROOM;
+    replica(i)->node.env.log_budget = LOG_ROOM;
 }
 
 static void write_one(void)
@@ -187,7 +187,7 @@ static void err_in_the_last_entry(const char *off)
     begin(off);
     /* A snapshot at that entry would compare the digests too. */
     for (unsigned i = 0; i < 3; i++) {
-        replica(i)->node.seams.log_budget = 1u << 30;
+        replica(i)->node.env.log_budget = 1u << 30;
     }
     errs_next[wrong] = true;
     write_one();

@@ -155,7 +155,7 @@ static void die_at_every_step(bool cuts_power)
         "raftlog/snapshot.trim",    "test/sync_dir"};
     uint64_t count = t.engines[0][0].count;
     assert_int_equal(sh_run("mkdir %s/synced", c.dir), 0);
-    rep(0)->node.seams.chunk_bytes = 1 << 16;
+    rep(0)->node.env.chunk_bytes = 1 << 16;
     for (size_t i = 0; i < sizeof sites / sizeof *sites; i++) {
         unsigned hit = 0;
         for (bool died = true; died;) {

@@ -228,9 +228,9 @@ static int start(struct test_node *node, const struct rguard_replica_options *o,
         return rv;
     }
     /* A node's own replica runs as in a program without o.raft. The others run as with it. */
-    (*rep)->node.seams.always_stages = rep == &node->rep;
-    (*rep)->node.seams.log_budget = c->log_budget;
-    (*rep)->node.seams.log_memory = c->log_memory;
+    (*rep)->node.env.always_stages = rep == &node->rep;
+    (*rep)->node.env.log_budget = c->log_budget;
+    (*rep)->node.env.log_memory = c->log_memory;
     return rguard_replica_start(*rep, c->why, sizeof c->why);
 }
 

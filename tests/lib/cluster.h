@@ -78,7 +78,7 @@ struct cluster
     unsigned spare;        /* This many nodes, the last ones, are not in the list of peers. */
     size_t command_bytes;  /* Each command is padded to this size. */
     size_t snapshot_bytes; /* Each snapshot has this many bytes of padding. */
-    /* These become the seams of the same names, for nodes that start from now on. */
+    /* These become the fields of struct rguard_env with the same names, for nodes that start from now on. */
     size_t log_budget, log_memory;
     bool slices; /* Snapshots are made in slices, through freeze(). */
     /* This hook, unless NULL, may change the engine and the options before a node opens. */

@@ -129,7 +129,7 @@ static inline void up(unsigned i)
         watched = *real;
         watched.send = watch_send;
         member(g, i)->node.net = &watched;
-        member(g, i)->node.seams.chunk_bytes = t.chunk;
+        member(g, i)->node.env.chunk_bytes = t.chunk;
     }
 }
 

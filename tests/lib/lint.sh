@@ -111,13 +111,13 @@ only_in() {
         esac
     done
 }
-# One file decides when a snapshot begins, and one when a leader hands over. warning.c has the signal handler.
+# One file decides when a snapshot begins, and one when a leader hands over. fault_message.c has the signal handler.
 only_in 'rguard__snapshot_now\(' libraft/snapshot.c replica/snapshot/schedule.c
 [ "$(grep -c 'rguard__snapshot_now(' raftlog/replica/snapshot/schedule.c)" = 1 ] || complain "schedule.c begins a snapshot in one place"
 only_in 'raft_set_snapshot_threshold\(' libraft/control.c libraft/version.c
 only_in 'backoff\.(pause|kind)\b' storage/backoff.c
 only_in 'rguard__handover_(send|planned)\(' protocol/handover.c replica/handover.c
-only_in 'rguard__handover_warn\(' protocol/handover.c replica/failed_entry/warning.c
+only_in 'rguard__handover_with_fault\(' protocol/handover.c replica/failed_entry/fault_message.c
 
 if grep -rnP '\b(secure_|uv_os_)?getenv *\(' guard failpoints wal raftlog --include='*.[ch]' --include='*.hpp' \
     $not_core --exclude=environment.h; then

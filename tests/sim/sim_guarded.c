@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The system under test is a raftguard replica, opened as rguard-kv or the setup says. Its disk,
- * channel and exit are replaced through struct rguard_seams. */
+ * channel and exit are replaced through struct rguard_env. */
 #include "sim_guarded_internal.h"
 
 #include <errno.h>
@@ -19,7 +19,7 @@
 #define CHUNK_BYTES 1500u
 #define FRAME_BYTES (4u * 1024u)
 
-/* ---- seams ----------------------------------------------------------------------------------- */
+/* ---- the environment --------------------------------------------------------------------------- */
 
 static int open_log(void *user, const char *dir, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report)
@@ -133,7 +133,7 @@ static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void
     g->in_entry = false;
     /* A double free ends the window on the spot, unless it is tolerated. */
     if (node_double_frees(n) != double_frees && rguard__mitigation_count(replica_of(n)) == 0 &&
-        !replica_of(n)->warnings.trial.is_in_force) {
+        !replica_of(n)->fault_messages.trial.is_in_force) {
         world_fail(n->w, RUN_SAFETY, "node %u overlooks a double free", (unsigned)n->id);
     }
     if (rv == 0) {
@@ -163,7 +163,7 @@ static _Noreturn void end_with_record(struct node *n, const struct rguard_violat
 {
     struct rguard__thread *t = rguard__self();
     n->busy = 0; /* The process ends now, and its warning must not leave later than that. */
-    rguard__warn(replica_of(n), v);
+    rguard__report_fault(replica_of(n), v);
     n->crash = (struct rguard__crash){.magic = RGUARD__CRASH_MAGIC, .v = *v, .flags = flags};
     n->crash.diagnosis = n->image.diagnosis;
     n->crash.flags |= rguard__proves_bug(v, &n->crash.diagnosis) ? RGUARD__CRASH_PROVES_BUG : 0u;
@@ -363,26 +363,26 @@ int guarded_boot(struct node *n)
     const struct rguard_replica_options options = options_of(n, g);
     const struct rguard__crash crash = n->crash;
     n->crash.magic = 0;
-    const struct rguard_seams seams = {.user = n,
-                                       .crash = crash.magic != 0 ? &crash : NULL,
-                                       .heap = is_drawn ? &heap_model : NULL,
-                                       .open_log = open_log,
-                                       .open_disk = open_disk,
-                                       .open_unrepairable = open_unrepairable,
-                                       .open_channel = open_channel,
-                                       .nonce = nonce,
-                                       .die = die,
-                                       .end_bodies = bodies_end,
-                                       .build = n->build + 1,
-                                       .digest_ring = w->digest_ring,
-                                       .frame_chunk = FRAME_BYTES,
-                                       .slice_bytes = is_drawn ? SETUP_SLICE_BYTES : SLICE_BYTES,
-                                       .apply_bytes = by_size ? SLICE_BYTES / 2 : 0,
-                                       .chunk_bytes = is_drawn ? SETUP_CHUNK_BYTES : CHUNK_BYTES,
-                                       .always_stages = !is_drawn,
-                                       .log_memory = w->schedule->memory,
-                                       .log_budget = by_size ? w->schedule->trailing * 512u : 0};
-    int rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
+    const struct rguard_env env = {.user = n,
+                                   .crash = crash.magic != 0 ? &crash : NULL,
+                                   .heap = is_drawn ? &heap_model : NULL,
+                                   .open_log = open_log,
+                                   .open_disk = open_disk,
+                                   .open_unrepairable = open_unrepairable,
+                                   .open_channel = open_channel,
+                                   .nonce = nonce,
+                                   .die = die,
+                                   .end_bodies = bodies_end,
+                                   .build = n->build + 1,
+                                   .digest_ring = w->digest_ring,
+                                   .frame_chunk = FRAME_BYTES,
+                                   .slice_bytes = is_drawn ? SETUP_SLICE_BYTES : SLICE_BYTES,
+                                   .apply_bytes = by_size ? SLICE_BYTES / 2 : 0,
+                                   .chunk_bytes = is_drawn ? SETUP_CHUNK_BYTES : CHUNK_BYTES,
+                                   .always_stages = !is_drawn,
+                                   .log_memory = w->schedule->memory,
+                                   .log_budget = by_size ? w->schedule->trailing * 512u : 0};
+    int rv = rguard__replica_open(&options, &env, &g->rep, n->why, sizeof n->why);
     if (rv == 0 && is_drawn) {
         act_as_program(w->schedule, g->rep);
         save_bug_boot(n);
@@ -648,13 +648,13 @@ void guarded_promised(const struct node *n, struct promise *p)
 uint64_t guarded_handovers(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return rep != NULL ? rep->peers.handover.notices_sent + rep->warnings.sender.serial : 0;
+    return rep != NULL ? rep->peers.handover.notices_sent + rep->fault_messages.sender.serial : 0;
 }
 
 /* Reads the leader and the term at the offsets where protocol/handover.c puts them. */
 bool guarded_parse_handover(const uint8_t *bytes, size_t len, uint64_t *leader, uint64_t *term)
 {
-    if (len < 40 || rguard__is_warning(bytes, len, &(uint64_t){0})) {
+    if (len < 40 || rguard__is_fault_message(bytes, len, &(uint64_t){0})) {
         return false;
     }
     *leader = rguard__get64(bytes + 16);

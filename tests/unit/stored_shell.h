@@ -68,7 +68,7 @@ static inline void stored_open(void)
 {
     shell_init(&s, 1, stored.voters);
     rep->node.nonce = 1000 + 2 * ++stored.runs;
-    rep->node.seams.die = end_process;
+    rep->node.env.die = end_process;
     rep->node.opt.dir = stored.dir;
     rep->node.opt.on_repeat = RGUARD__REPEAT_REJECT_DEADLY;
     shell_open(&s, stored.dir, "sync");
@@ -141,7 +141,7 @@ static inline void lead(void)
     s.raft.leader_state.progress = progress;
     RGUARD_RAFT_LOG(&s.raft)->refs = references;
     RGUARD_RAFT_LOG(&s.raft)->refs_size = SHELL_ENTRIES;
-    rep->node.seams.always_stages = true;
+    rep->node.env.always_stages = true;
     rep->node.opt.max_entry_bytes = rep->node.opt.max_inflight_bytes = 4096;
 }
 
@@ -170,7 +170,7 @@ static inline void hear_ready(uint64_t peer, uint64_t round)
 {
     uint8_t body[16];
     rguard__put64(rguard__put64(body, 1), round);
-    rguard__question_frame(rep, peer, body, true);
+    rguard__quorum_check_frame(rep, peer, body, true);
 }
 
 /* Has @peer say that it is ready, if the shell has asked it. Returns false if that has not. */

@@ -24,7 +24,7 @@ static int setup(void **state)
         shell_append(&s, 2, true);
     }
     s.rep.libraft.recv_cb = receive;
-    s.rep.node.seams.apply_bytes = 1;
+    s.rep.node.env.apply_bytes = 1;
     s.net.now_ms = 1000;
     return 0;
 }

@@ -204,16 +204,16 @@ TEST_WITH(test_handover_message_altered, setup_leader, teardown_leader)
  * true if the follower takes the warning. */
 static bool takes_warning(struct world *w, size_t back)
 {
-    const struct rguard_warning sent = {.kind = RGUARD_WARNING_FAILED, .index = 17};
+    const struct rguard_fault_message sent = {.kind = RGUARD_FAULT_MESSAGE_FAILED, .index = 17};
     struct rguard_handover_state *h = &follower.rep.peers.handover;
     rguard__handover_rearm(&leader.rep.peers);
     w->b.handovers = 0;
-    assert_int_equal(rguard__handover_warn(&leader.rep.peers, &sent), 1);
+    assert_int_equal(rguard__handover_with_fault(&leader.rep.peers, &sent), 1);
     AWAIT(w, w->b.handovers == 2)
     w->b.last_handover[w->b.last_handover_len - back] ^= back != 0;
-    h->warner = 0;
+    h->fault_sender = 0;
     assert_int_equal(is_taken(w), back == 0);
-    return h->warner == 1 && memcmp(&h->warning, &sent, sizeof sent) == 0;
+    return h->fault_sender == 1 && memcmp(&h->warning, &sent, sizeof sent) == 0;
 }
 
 TEST_WITH(test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it, setup_leader,
@@ -223,12 +223,12 @@ TEST_WITH(test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it, set
     assert_false(takes_warning(w, 0));
     const size_t plain = w->b.last_handover_len;
     const uint64_t nonce = w->a.c->ops->nonce(w->a.c, 2);
-    shell_meet(&leader, 2, nonce, RGUARD_CAN_WARN);
+    shell_meet(&leader, 2, nonce, RGUARD_CAN_FAULT_MESSAGES);
     assert_true(takes_warning(w, 0));
     const size_t added = w->b.last_handover_len - plain;
     for (size_t back = 1; back <= added; back += 5) {
         (void)takes_warning(w, back);
-        assert_int_equal(follower.rep.peers.handover.warner, 0);
+        assert_int_equal(follower.rep.peers.handover.fault_sender, 0);
     }
 
     /* The warning of an earlier message is no good in a later one. */
@@ -239,44 +239,45 @@ TEST_WITH(test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it, set
     catch_notice(w);
     memcpy(w->b.last_handover + plain, earlier, added);
     w->b.last_handover_len += added;
-    follower.rep.peers.handover.warner = 0;
+    follower.rep.peers.handover.fault_sender = 0;
     assert_false(is_taken(w));
-    assert_int_equal(follower.rep.peers.handover.warner, 0);
+    assert_int_equal(follower.rep.peers.handover.fault_sender, 0);
 }
 
 TEST_WITH(test_a_followers_warning_is_authenticated_and_counts_once, setup_leader, teardown_leader)
 {
     struct world *w = *state;
-    const struct rguard_warning sent = {.kind = RGUARD_WARNING_QUERY, .fingerprint = 17};
-    struct rguard_warning got;
-    struct rguard_warning_sender *sender = &follower.rep.warnings.sender;
+    const struct rguard_fault_message sent = {.kind = RGUARD_FAULT_MESSAGE_QUERY,
+                                              .fingerprint = 17};
+    struct rguard_fault_message got;
+    struct rguard_fault_message_sender *sender = &follower.rep.warnings.sender;
     struct rguard_peers *ps = &leader.rep.peers;
     uint8_t *bytes = w->a.last_handover;
-    shell_meet(&leader, 2, NONCE(2), RGUARD_CAN_WARN);
-    shell_meet(&follower, 1, NONCE(1), RGUARD_CAN_WARN);
-    rguard__warning_prepare(sender, &follower.rep.peers);
-    rguard__warning_send(sender, &follower.rep.node, &sent);
+    shell_meet(&leader, 2, NONCE(2), RGUARD_CAN_FAULT_MESSAGES);
+    shell_meet(&follower, 1, NONCE(1), RGUARD_CAN_FAULT_MESSAGES);
+    rguard__fault_message_prepare(sender, &follower.rep.peers);
+    rguard__fault_message_send(sender, &follower.rep.node, &sent);
     AWAIT(w, w->a.handovers == 2)
     const size_t len = w->a.last_handover_len, signed_len = len - 32;
     for (size_t at = 0; at < len; at++) {
-        assert_int_equal(rguard__warning_receive(ps, bytes, at, &got), 0);
+        assert_int_equal(rguard__fault_message_receive(ps, bytes, at, &got), 0);
         bytes[at] ^= 0x10;
-        assert_int_equal(rguard__warning_receive(ps, bytes, len, &got), 0);
+        assert_int_equal(rguard__fault_message_receive(ps, bytes, len, &got), 0);
         bytes[at] ^= 0x10;
     }
     uint8_t keyless[sizeof w->a.last_handover];
     rguard__sign((uint8_t[RGUARD_HANDOVER_KEY]){0}, memcpy(keyless, bytes, len), signed_len,
                  keyless + signed_len);
-    assert_int_equal(rguard__warning_receive(ps, keyless, len, &got), 0);
+    assert_int_equal(rguard__fault_message_receive(ps, keyless, len, &got), 0);
     assert_false(rguard__handover_receive(ps, 0, bytes, len));
 
-    assert_int_equal(rguard__warning_receive(ps, bytes, len, &got), 2);
+    assert_int_equal(rguard__fault_message_receive(ps, bytes, len, &got), 2);
     assert_memory_equal(&got, &sent, sizeof sent);
-    assert_int_equal(rguard__warning_receive(ps, bytes, len, &got), 0);
+    assert_int_equal(rguard__fault_message_receive(ps, bytes, len, &got), 0);
 
     /* A list of receivers that was damaged in memory is not used. */
     sender->to[0].fd ^= 1;
-    rguard__warning_send(sender, &follower.rep.node, &sent);
+    rguard__fault_message_send(sender, &follower.rep.node, &sent);
     assert_int_equal(sender->serial, 1);
 }
 

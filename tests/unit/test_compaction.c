@@ -31,8 +31,8 @@ struct fixture
 static void set_up(struct fixture *f, unsigned n, size_t bytes)
 {
     shell_init(&f->s, 1, 3);
-    f->s.rep.node.seams.log_budget = 20 * KIB;
-    f->s.rep.node.seams.log_memory = SIZE_MAX; /* The entries have no data to free. */
+    f->s.rep.node.env.log_budget = 20 * KIB;
+    f->s.rep.node.env.log_memory = SIZE_MAX; /* The entries have no data to free. */
     f->s.rep.node.opt.snapshot_threshold = 1000;
     for (unsigned i = 0; i < n; i++) {
         shell_append(&f->s, 2, true);
@@ -399,7 +399,7 @@ TEST(test_members_that_are_away_get_the_whole_budget)
     based(&f, 10, 0);
     /* Each entry takes 4 KiB with its padding. The newest one is kept in any case. */
     for (unsigned kib = 8; kib < 4 * last; kib++) {
-        node->seams.log_budget = kib * KIB;
+        node->env.log_budget = kib * KIB;
         assert_int_equal(rguard__compaction_staying(&f.s.rep.storage, last, last, &f.followers),
                          kib / 4 + 1);
     }

@@ -371,7 +371,7 @@ TEST_SHELL(many_ends_cost_a_database_only_under_old_defaults_and_if_no_run_could
         begin(3, digit(&n, 2) ? NEWEST_DEFAULTS : RGUARD_DEFAULTS_0_7);
         assert_case(number, start_after(OUTSIDE, 0), KEPT);
         assert_case(number, start_after(OUTSIDE, 1), KEPT);
-        rep->question.is_ready = run == READY;
+        rep->quorum_check.is_ready = run == READY;
         rep->blocked.why = run == BLOCKED ? RGUARD_BLOCK_FAILED : RGUARD_BLOCK_NONE;
         assert_case(number, ends_process(rguard__database_tick), false);
         const bool gives_up = run == NEVER_READY && in_a_row == 16 && defaults != NEWEST_DEFAULTS;

@@ -43,9 +43,9 @@ TEST_WITH(only_a_request_for_a_voter_of_this_release_leaves_early, setup, teardo
     assert_int_equal(order(RAFT_IO_REQUEST_VOTE_RESULT, 2, false), RGUARD_SEND_AFTER_VOTE);
     assert_int_equal(order(RAFT_IO_APPEND_ENTRIES, 2, false), RGUARD_SEND_AFTER_VOTE);
 
-    s.rep.node.seams.lacks = RGUARD_LONE_BIT(RGUARD_ASKS_BEFORE_OWN_VOTE);
+    s.rep.node.env.lacks = RGUARD_LONE_BIT(RGUARD_ASKS_BEFORE_OWN_VOTE);
     const enum rguard_send_order on_a_host = order(RAFT_IO_REQUEST_VOTE, 2, false);
-    s.rep.node.seams.lacks = 0;
+    s.rep.node.env.lacks = 0;
     assert_int_equal(on_a_host, RGUARD_SEND_AFTER_VOTE);
 
     s.net.peers[0].nonce = 0; /* Node 2 has died. */

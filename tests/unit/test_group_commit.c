@@ -140,7 +140,7 @@ TEST_WITH(test_digests_outlast_a_long_batch, set_up, tear_down)
 TEST_WITH(test_libraft_does_not_overtake_a_batch, set_up, tear_down)
 {
     static struct raft_barrier barrier;
-    leader->rep->node.seams.always_stages = false; /* This program calls libraft by itself. */
+    leader->rep->node.env.always_stages = false; /* This program calls libraft by itself. */
     propose_all();
     assert_int_equal(raft_barrier(&leader->raft, &barrier, NULL), 0);
     AWAIT(&c, answered == N);

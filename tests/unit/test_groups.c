@@ -200,8 +200,8 @@ TEST_WITH(test_a_group_catches_up_from_the_shared_log, set_up, tear_down)
     uint8_t data[256];
     found(2);
     close_group(&machines[2], 2);
-    machines[0].groups[2].rep->node.seams.log_memory = 1;
-    machines[1].groups[2].rep->node.seams.log_memory = 1;
+    machines[0].groups[2].rep->node.env.log_memory = 1;
+    machines[1].groups[2].rep->node.env.log_memory = 1;
     for (uint64_t value = 1; value <= 4; value++) {
         UNTIL(try_to_set(1, value) && try_to_set(2, value));
     }

@@ -101,7 +101,7 @@ TEST_WITH(test_a_removed_founder_is_forgotten_unless_another_group_has_it, set_u
     reopen_host(m, &o);
     open_group(m, 1);
     open_group(m, 2);
-    UNTIL(rguard__peer_of(m->groups[1].rep->node.seams.user, 3) == NULL);
+    UNTIL(rguard__peer_of(m->groups[1].rep->node.env.user, 3) == NULL);
     run_beats(m, 2);
     assert_true(knows(m, 3));
     close_group(m, 2);

@@ -97,7 +97,7 @@ static void shake_hands(struct shell *s, uint64_t peer)
     struct rguard_peer_state *c = rguard__peer_record(&s->rep.peers, peer);
     c->boot.serial = 1;
     c->boot.status = RGUARD_PEER_SAME_CLUSTER;
-    c->handshake.can = RGUARD_CAN_WARN;
+    c->handshake.can = RGUARD_CAN_FAULT_MESSAGES;
 }
 
 TEST_WITH(test_a_keepalive_counts_once_and_only_intact, setup, teardown)

@@ -10,7 +10,7 @@ static void hold_after(unsigned tables)
     uint64_t total;
     t.most = tables * FILES_BYTES + FILES_BYTES / 2 + RGUARD_WINDOW_CHUNKS * CHUNK / 2;
     t.chunk = 1000;
-    rep(0)->node.seams.chunk_bytes = t.chunk;
+    rep(0)->node.env.chunk_bytes = t.chunk;
     come_back();
     AWAIT(&c, t.sent + t.listed >= t.most);
     assert_true(rguard__receiver_progress(rep(AWAY), &total) < total);
@@ -138,7 +138,7 @@ TEST_WITH(test_the_scrub_returns_to_old_files_however_fast_new_ones_come, setup,
 TEST_WITH(test_a_list_in_many_chunks_some_of_which_are_lost, setup, teardown)
 {
     miss(0);
-    rep(0)->node.seams.chunk_bytes = 16;
+    rep(0)->node.env.chunk_bytes = 16;
     t.loses = 5;
     come_back();
     finish();
@@ -167,7 +167,7 @@ TEST_WITH(test_a_peer_without_links_gets_the_whole_stream, setup, teardown)
 TEST_WITH(test_the_peer_goes_back_while_it_gets_the_list, setup, teardown)
 {
     miss(1);
-    rep(0)->node.seams.chunk_bytes = t.most = 200;
+    rep(0)->node.env.chunk_bytes = t.most = 200;
     come_back();
     AWAIT(&c, t.listed == t.most);
     down(AWAY);

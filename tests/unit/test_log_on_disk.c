@@ -188,7 +188,7 @@ static int try_start(uint64_t flipped)
     options.engine = &engine;
     options.policy = RGUARD_POLICY_ABORT;
     assert_int_equal(rguard_replica_open(&options, &c.nodes[0].rep, why, sizeof why), 0);
-    rep(0)->node.seams.log_memory = MEMORY;
+    rep(0)->node.env.log_memory = MEMORY;
     if (flipped != 0) {
         flip_a_bit(0, flipped);
     }

@@ -373,7 +373,7 @@ static void on_death(void *user)
 static int truncate_configuration(struct node *n)
 {
     struct rguard_replica *rep = &n->s.rep;
-    rep->node.seams.die = on_death;
+    rep->node.env.die = on_death;
     RGUARD_RAFT_CONF_INDEX(&n->s.raft) = 2;
     if (setjmp(died) != 0) {
         return 1;
@@ -414,7 +414,7 @@ static int overrule_third(struct node *n, raft_index committed_configuration)
                                                 .prev_log_term = 2,
                                                 .entries = &entry,
                                                 .n_entries = 1}};
-    n->s.rep.node.seams.die = on_death;
+    n->s.rep.node.env.die = on_death;
     RGUARD_RAFT_CONF_INDEX(&n->s.raft) = committed_configuration;
     n->s.raft.configuration_uncommitted_index = 3;
     if (setjmp(died) != 0) {
@@ -450,7 +450,7 @@ static int send_snapshot(struct node *n, raft_index last, raft_term last_term)
         .type = RAFT_IO_INSTALL_SNAPSHOT,
         .server_id = 2,
         .install_snapshot = {.term = TERM, .last_index = last, .last_term = last_term}};
-    n->s.rep.node.seams.die = on_death;
+    n->s.rep.node.env.die = on_death;
     if (setjmp(died) != 0) {
         return 1;
     }

@@ -397,7 +397,7 @@ static bool commits_without_a_heartbeat(void)
 static bool applies_a_backlog_in_slices(void)
 {
     follow();
-    s.rep.node.seams.apply_bytes = 1;
+    s.rep.node.env.apply_bytes = 1;
     start_read();
     for (int i = 6; i <= 9; i++) {
         shell_append(&s, TERM, true);

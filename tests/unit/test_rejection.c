@@ -177,12 +177,12 @@ TEST_SHELL(an_entry_counts_as_never_applied_only_if_no_run_can_have_applied_it)
 
 static void hear_of_failure(uint64_t peer, bool is_deadly)
 {
-    const struct rguard_warning w = {.kind = RGUARD_WARNING_FAILED,
-                                     .build = rep->node.build,
-                                     .term = TERM,
-                                     .index = ENTRY,
-                                     .flags = is_deadly ? RGUARD_WARNING_IS_DEADLY : 0};
-    rguard__warning_hear(rep, peer, &w, true);
+    const struct rguard_fault_message w = {.kind = RGUARD_FAULT_MESSAGE_FAILED,
+                                           .build = rep->node.build,
+                                           .term = TERM,
+                                           .index = ENTRY,
+                                           .flags = is_deadly ? RGUARD_FAULT_MESSAGE_IS_DEADLY : 0};
+    rguard__fault_message_hear(rep, peer, &w, true);
 }
 
 TEST_SHELL(an_entry_is_given_up_untried_only_if_two_members_have_failed_and_it_can_be_rejected)
@@ -348,7 +348,7 @@ TEST_SHELL(the_default_rejects_deadly_commands_only_with_the_heap_and_recent_def
             .on_repeat = digit(&n, 4)};
         const bool is_usual = options.on_repeat == RGUARD_REPEAT_DEFAULT && has_heap;
         new_shell(1);
-        rep->node.seams.heap = has_heap ? &heap : NULL;
+        rep->node.env.heap = has_heap ? &heap : NULL;
         assert_int_equal(rguard__options_take(rep, &options, NULL, 0), 0);
         assert_case(number, rguard__tolerates(rep),
                     is_usual || options.on_repeat >= RGUARD_REPEAT_TOLERATE);

@@ -27,7 +27,7 @@ static bool is_permitted(enum rguard_remedy remedy, enum rguard_place place, uns
             return is_spared || place != RGUARD_IN_CLUSTER;
         case RGUARD_REMEDY_RESYNC:
             return is_spared || (grounds & RGUARD_HAS_EVIDENCE) != 0 ||
-                   (has_few && (grounds & RGUARD_CANNOT_BE_FILLED) != 0);
+                   (has_few && (grounds & RGUARD_CANNOT_FETCH) != 0);
         case RGUARD_REMEDY_RISK_CRASH:
             return is_spared || has_few;
         case RGUARD_REMEDY_STAY_BLOCKED:

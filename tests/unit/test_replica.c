@@ -182,7 +182,7 @@ static int no_log(void *user, const char *dir, const struct rguard_wal_options *
 static int open_with(size_t options, size_t engine, uint64_t later, char *why, size_t cap)
 {
     static struct raft raft;
-    const struct rguard_seams seams = {.open_log = no_log, .nonce = nonce};
+    const struct rguard_env env = {.open_log = no_log, .nonce = nonce};
     const struct rguard_peer self = {1, "127.0.0.1:9001"};
     rguard_replica *rep = NULL;
     struct later_engine e = {{.size = engine, .apply = no_apply}, later};
@@ -197,7 +197,7 @@ static int open_with(size_t options, size_t engine, uint64_t later, char *why, s
                                .keep_signals = true,
                                .keep_sigpipe = true},
                               later};
-    int rv = rguard__replica_open(&o.now, &seams, &rep, why, cap);
+    int rv = rguard__replica_open(&o.now, &env, &rep, why, cap);
     assert_null(rep);
     return rv;
 }

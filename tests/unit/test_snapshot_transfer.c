@@ -165,7 +165,7 @@ static void up(unsigned i)
     watched = *real;
     watched.send = watch_send;
     rep(i)->node.net = &watched;
-    rep(i)->node.seams.chunk_bytes = CHUNK;
+    rep(i)->node.env.chunk_bytes = CHUNK;
 }
 
 static void next_snapshot(void)

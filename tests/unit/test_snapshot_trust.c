@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* These tests show when a replica trusts a snapshot that it has made or loaded. They cover
- * snapshot/unconfirmed.c, mismatch.c and blame.c. */
+ * snapshot/unconfirmed.c, mismatch.c and bad_snapshot.c. */
 #include "stored_shell.h"
 
 #include <limits.h>
@@ -73,7 +73,7 @@ static struct rguard_put put;
 
 static void end_snapshot(rguard_replica *replica)
 {
-    rguard__blame_made(replica, &put);
+    rguard__bad_snapshot_made(replica, &put);
 }
 
 TEST_SHELL(only_two_snapshots_in_a_row_with_bad_content_condemn_the_state)
@@ -110,13 +110,13 @@ TEST_SHELL(a_load_with_another_digest_is_refused_unless_another_version_has_save
         saved.is_known &= setup != NOT_RECORDED;
         rep->node.opt.digest_every = setup == TURNED_OFF ? UINT_MAX : 4;
         rep->node.opt.defaults = setup == OLD_DEFAULTS ? 0 : NEWEST_DEFAULTS;
-        rep->blame.mismatch = follows_refusal ? 1 : 0;
+        rep->bad_snapshots.mismatch = follows_refusal ? 1 : 0;
         rep->apply.digests.present = differs ? OTHER_DIGEST : DIGEST;
         const bool alarms = differs && (setup == COMPARES || setup == OLD_DEFAULTS);
         const bool refuses = alarms && setup == COMPARES && (is_same_version || follows_refusal);
         assert_case(number, rguard__load_compare(rep, ENTRIES, &saved, is_own), !refuses);
         assert_case(number, rguard__may_read(rep), !refuses);
-        assert_case(number, rep->blame.mismatch, alarms ? ENTRIES : 0);
+        assert_case(number, rep->bad_snapshots.mismatch, alarms ? ENTRIES : 0);
         assert_case(number, rguard__marked_verdict(stored.dir, ENTRIES),
                     refuses && is_own ? RGUARD_SNAP_MISMATCHED : RGUARD_SNAP_SOUND);
     }
@@ -136,13 +136,13 @@ TEST_SHELL(a_crash_in_a_load_bars_an_own_snapshot_only_the_second_time_and_a_pee
         begin();
         rep->node.state.phase = RGUARD_PHASE_OPENED;
         assert_int_equal(rguard__follow_crash_file(rep, &crash), 0);
-        rguard__blame_load(rep);
+        rguard__bad_snapshot_load(rep);
         assert_case(number, rguard__snap_may(&rep->storage.snaps, ENTRIES, RGUARD_USE_LOAD),
                     !is_again);
-        assert_case(number, rguard__blame_offer(rep, 2, &offer), is_received);
+        assert_case(number, rguard__bad_snapshot_offer(rep, 2, &offer), is_received);
         assert_case(number, last_frame(2, RGUARD_FRAME_WANT) != NULL, is_received);
         /* The fault may have been this member's, so the next offer is taken. */
-        assert_case(number, rguard__blame_offer(rep, 2, &offer), false);
+        assert_case(number, rguard__bad_snapshot_offer(rep, 2, &offer), false);
     }
 }
 
@@ -154,18 +154,18 @@ TEST_SHELL(a_member_that_has_diverged_since_a_load_waits_a_while_for_another_sen
         const uint64_t sender = 2 + digit(&n, 2);
         const struct rguard_transfer offer = {.index = ENTRIES};
         begin();
-        rguard__blame_installed(rep, 2);
+        rguard__bad_snapshot_installed(rep, 2);
         restart();
         open_engine();
-        rguard__blame_load(rep);
+        rguard__bad_snapshot_load(rep);
         rep->node.divergence.index = has_diverged ? ENTRIES : 0;
         if (!has_choice) {
             disconnect(sender == 2 ? 3 : 2);
         }
-        assert_case(number, rguard__blame_offer(rep, sender, &offer),
+        assert_case(number, rguard__bad_snapshot_offer(rep, sender, &offer),
                     has_diverged && has_choice && sender == 2);
         wait_timeouts(11);
-        assert_case(number, rguard__blame_offer(rep, sender, &offer), false);
+        assert_case(number, rguard__bad_snapshot_offer(rep, sender, &offer), false);
     }
 }
 

@@ -80,7 +80,7 @@ TEST_WITH(test_one_for_a_loop_and_unseen, setup, teardown)
     sigaddset(&child, SIGCHLD);
     sigprocmask(SIG_BLOCK, &child, NULL);
     open_both(600000);
-    assert_ptr_equal(nodes[0].seams.watchdog, nodes[1].seams.watchdog);
+    assert_ptr_equal(nodes[0].env.watchdog, nodes[1].env.watchdog);
     assert_true(wait(NULL) == -1 && errno == ECHILD);
     close_both();
     assert_true(waitpid(-1, NULL, __WALL) == -1 && errno == ECHILD);
@@ -103,7 +103,7 @@ TEST_WITH(test_a_coarse_pulse_is_renewed_and_ends_an_extension, setup, teardown)
 {
     open_both(600000);
     const struct shared_page *page =
-        ((const struct starter *)(void *)nodes[0].seams.watchdog)->shared_page;
+        ((const struct starter *)(void *)nodes[0].env.watchdog)->shared_page;
     rguard__watchdog_pulse_coarse(&nodes[0]);
     const uint64_t timeout = page->timeout_ns;
     rguard__watchdog_extend(&nodes[0], 1000);
@@ -134,7 +134,7 @@ static void close_first(void)
 
 static void damage_first(void)
 {
-    const struct starter *k = (const void *)nodes[0].seams.watchdog; /* its first member */
+    const struct starter *k = (const void *)nodes[0].env.watchdog; /* its first member */
     k->shared_page->slots[0].datagram.head[9] ^= 1;
 }
 

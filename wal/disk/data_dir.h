@@ -122,10 +122,10 @@
  * backup takes it. */
 #define RGUARD_MARKER_MISMATCHED "mismatched"
 /* "complained-<id>" names the leader that was told that its snapshot does not load here. The highest
- * number stands for several (raftlog/replica/snapshot/blame.c). */
+ * number stands for several (raftlog/replica/snapshot/bad_snapshot.c). */
 #define RGUARD_MARKER_COMPLAINED "complained"
 /* "unsupported-<number>" says that the engine cannot read the snapshots of the maker with this number
- * (raftlog/replica/snapshot/blame.c). It outlasts only a restart in place. */
+ * (raftlog/replica/snapshot/bad_snapshot.c). It outlasts only a restart in place. */
 #define RGUARD_MARKER_UNSUPPORTED "unsupported"
 /* "kept-<step>" says that the engine's state on disk was kept after a fault outside the engine
  * (raftlog/replica/recovery/database.c). */

@@ -6,7 +6,7 @@
  *     the entry                               the replica waits until
  *     was applied under a new mitigation      a majority has the same digest         verdict.c
  *     keeps failing                           a member that has applied it has sent
- *                                             its state                              snapshot/fill.c
+ *                                             its state                              snapshot/fetch_state.c
  *                                             or the cluster has rejected it         reject.c
  *                                             or a further try succeeds              retry.c
  *     is rejected by an uncommitted entry     that is committed or truncated         reject.c
@@ -137,8 +137,8 @@ bool rguard__needs_force(const rguard_replica *rep);
 /* Returns true if a failing entry blocks this replica, and is tried again after a pause. */
 bool rguard__will_retry(const rguard_replica *rep);
 /* Returns true if this replica does not ask for a member's state yet, because the last ones have not helped for long. */
-bool rguard__puts_off_fill(const rguard_replica *rep);
-/* Ends the block for a try that is due, also of an entry that was given up untried (warning.h). Call it at every tick. */
+bool rguard__puts_off_fetch(const rguard_replica *rep);
+/* Ends the block for a try that is due, also of an entry that was given up untried (fault_message.h). Call it at every tick. */
 void rguard__retry_tick(rguard_replica *rep);
 
 /* ---- rejected.c ------------------------------------------------------------------------------ */
@@ -162,14 +162,14 @@ int rguard__command_admit(const rguard_replica *rep, const struct rguard_proposa
 /* Returns true if the request @t has to wait, because its session's last commands were rejected. */
 bool rguard__slows_session(const rguard_replica *rep, const struct rguard_request_id *t);
 
-/* ---- fill_source.c --------------------------------------------------------------------------- */
+/* ---- state_source.c --------------------------------------------------------------------------- */
 
 /* Sends @peer, which the entry @index blocks, a state that has that entry. A state that nobody may
  * be given is rebuilt first. Call it inside a loop step, outside libraft. */
-void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index);
+void rguard__give_state(rguard_replica *rep, uint64_t peer, uint64_t index);
 /* Recomputes the state of a blocked replica if the member that it asks for a state has long disputed
  * it. Call it at every tick, outside libraft. */
-void rguard__fill_dispute_tick(rguard_replica *rep);
+void rguard__fetch_dispute_tick(rguard_replica *rep);
 /* Returns true if this replica's state has differed after the entry @index, so that a tolerated
  * result of that entry may be the cause. */
 bool rguard__has_differed_after(const rguard_replica *rep, uint64_t index);

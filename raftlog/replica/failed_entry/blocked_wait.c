@@ -135,11 +135,11 @@ static enum rguard_judgement present_verdict(const rguard_replica *rep, bool is_
         .may_be_rejected = rguard__rejection_of(&rep->node.rejections, b->index) != NULL,
         .has_differed_later =
             count.applied.unknown > 0 && rguard__has_differed_after(rep, b->index),
-        .has_source = rguard__fill_source(rep, 0) != 0,
+        .has_source = rguard__fetch_source(rep, 0) != 0,
         .expects_state = rguard__receiver_source(rep) != 0 ||
                          waited_ms < (uint64_t)SUSPECT_TIMEOUTS * rep->node.opt.election_ms,
         .is_asked_for_earlier_state =
-            is_asked && (rep->transfers.fill_awaited || rep->node.divergence.index != 0),
+            is_asked && (rep->transfers.fetch_awaited || rep->node.divergence.index != 0),
         .is_stuck = rguard__is_stuck(rep)};
     return rguard__judge(count, own);
 }
@@ -230,9 +230,9 @@ static void report_to_all(rguard_replica *rep)
     struct rguard_blocked *b = &rep->blocked;
     const struct raft_configuration *members = rguard__members(rep->raft);
     struct rguard_entry_report report = own_report(rep, b->needs);
-    const bool wants_state = !rguard__puts_off_fill(rep) && !rguard__keeps_own_state(rep);
+    const bool wants_state = !rguard__puts_off_fetch(rep) && !rguard__keeps_own_state(rep);
     const uint64_t source =
-        wants_state ? rguard__fill_source(rep, rguard__receiver_source(rep)) : 0;
+        wants_state ? rguard__fetch_source(rep, rguard__receiver_source(rep)) : 0;
     const bool is_news = b->reported_term != report.term && b->barrier_term != report.term;
     b->reported_term = report.term;
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {
@@ -295,7 +295,7 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
             rguard__entry_report_of(&rep->peers, peer, report.index);
         rep->blocked.has_passed_elsewhere |= last != NULL && last->state == RGUARD_ENTRY_FAILED &&
                                              report.state == RGUARD_ENTRY_APPLIED &&
-                                             rguard__fill_source(rep, 0) == 0;
+                                             rguard__fetch_source(rep, 0) == 0;
         rguard__entry_report_keep(&rep->peers, peer, &report);
     }
     /* A replica that is loading a state knows nothing of an entry, unless it has given that up. */
@@ -314,7 +314,7 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
         if (present_verdict(rep, true) == RGUARD_JUDGE_GIVE_WAY) {
             carry_out(rep, RGUARD_JUDGE_GIVE_WAY);
         }
-        rguard__fill_peer(rep, peer, report.index);
+        rguard__give_state(rep, peer, report.index);
     }
     rguard__blocked_process(rep);
 }
@@ -364,9 +364,9 @@ void rguard__blocked_tick(rguard_replica *rep)
         b->undisputed_ms = rguard__now(&rep->node);
     }
     /* A snapshot must not pass for undisputed only because its disputer is restarting. */
-    if (b->had_disputer && !has_disputer && rep->transfers.fill_awaited) {
+    if (b->had_disputer && !has_disputer && rep->transfers.fetch_awaited) {
         rep->unconfirmed.discard_waiting = true;
-        rep->transfers.fill_awaited = false;
+        rep->transfers.fetch_awaited = false;
     }
     b->had_disputer = has_disputer;
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED) {
@@ -384,5 +384,5 @@ void rguard__blocked_tick(rguard_replica *rep)
     if (rguard__leads(rep->raft) && rguard__is_stuck(rep)) {
         hand_over(rep);
     }
-    rguard__fill_dispute_tick(rep);
+    rguard__fetch_dispute_tick(rep);
 }

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file keeps queries that end processes from ending all of them (warning.h). Such a query is refused for a
+/* This file keeps queries that end processes from ending all of them (fault_message.h). Such a query is refused for a
  * while, on all members. That does not help if each has another text. So once two different ones have ended
  * two members within a minute, the members are wary, and take turns:
  *
  *     a query ends a member --> every member holds its queries back --> the cluster can spare it --> it runs them
  *
- * Members that hold queries ask for that as for a remedy (spared.c), so no two of them go ahead together.
+ * Members that hold queries ask for that as for a remedy (quorum_check.c), so no two of them go ahead together.
  *
  * A member that queries keep ending, while none succeeds, pauses its own queries after each start.
  *
@@ -30,7 +30,7 @@
 /* Returns a voter that a query has ended, and that has not said since that it is ready, or else 0. */
 static uint64_t awaited_victim(rguard_replica *rep)
 {
-    const struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    const struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
     for (unsigned i = 0; i < q->n_victims; i++) {
         const uint64_t id = q->victims[i];
         if (id != rep->node.opt.id && rguard__conf_votes(rguard__newest_members(&rep->peers), id) &&
@@ -43,7 +43,7 @@ static uint64_t awaited_victim(rguard_replica *rep)
 
 static void begin_hold(rguard_replica *rep, uint64_t victim, bool renews)
 {
-    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
     if (RGUARD_TEST_OFF("holds_queries")) {
         return;
     }
@@ -60,13 +60,14 @@ static void begin_hold(rguard_replica *rep, uint64_t victim, bool renews)
                               (uint64_t)HOLD_TIMEOUTS * rep->node.opt.election_ms);
     }
     q->hold = q->awaited;
-    rguard__question_withdraw(rep);
-    q->round = rep->question.round + 1;
+    rguard__quorum_check_withdraw(rep);
+    q->round = rep->quorum_check.round + 1;
 }
 
-void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *w, bool relays)
+void rguard__query_has_struck(rguard_replica *rep, const struct rguard_fault_message *w,
+                              bool relays)
 {
-    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
     const uint64_t now = rguard__now(&rep->node), bytes = (w->fingerprint >> 32) - 1;
     const bool is_new = !rguard__refuses(&rep->node, &q->refused, w->fingerprint);
     const bool was_wary = rguard__timeout_runs(&q->wary, now);
@@ -99,7 +100,7 @@ void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *
     rguard__event(&rep->node, "refused_query", "\"bytes\":%" PRIu64, bytes);
     if (relays) {
         q->relayed = w->fingerprint;
-        rguard__warnings_relay(rep, 0);
+        rguard__fault_messages_relay(rep, 0);
     }
 }
 
@@ -113,14 +114,14 @@ static unsigned own_ends(const rguard_replica *rep)
 void rguard__queries_start(rguard_replica *rep)
 {
     const unsigned ends = own_ends(rep);
-    const struct rguard_warning w = {
+    const struct rguard_fault_message w = {
         .victim = rep->node.opt.id,
         .fingerprint = ends > 1 ? rep->recovery.last_end.subject : rguard__history()->query};
     rguard__query_has_struck(
         rep, &w, rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) != RGUARD_REPORTS_WANT_PEER);
     if (ends > 2) {
         const uint64_t ms = (uint64_t)rep->node.opt.election_ms << MIN(ends + 1, PAUSE_DOUBLINGS);
-        rguard__timeout_start(&rep->warnings.deadly.pause, rguard__now(&rep->node), ms);
+        rguard__timeout_start(&rep->fault_messages.deadly.pause, rguard__now(&rep->node), ms);
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "a query has ended this member %u times in a row, so it runs none for %" PRIu64
                     " ms",
@@ -138,7 +139,7 @@ void rguard__query_has_returned(rguard_replica *rep, int status)
 /* The last deadly query is refused beyond the pause, or its retry could come first and begin the next. */
 bool rguard__pauses_queries(rguard_replica *rep)
 {
-    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
     if (q->pause.until_ms != 0 && !rguard__timeout_runs(&q->pause, rguard__now(&rep->node))) {
         q->pause = (struct rguard_timeout){0};
         rguard__refusal_add(&rep->node, &q->refused, rep->recovery.last_end.subject);
@@ -146,14 +147,14 @@ bool rguard__pauses_queries(rguard_replica *rep)
     return q->pause.until_ms != 0;
 }
 
-bool rguard__query_warning(rguard_replica *rep, struct rguard_warning *out)
+bool rguard__query_fault_message(rguard_replica *rep, struct rguard_fault_message *out)
 {
-    const struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    const struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
     const uint64_t now = rguard__now(&rep->node);
     const uint64_t victim =
-        q->n_victims > 0 && !rep->question.has_served ? rep->node.opt.id : awaited_victim(rep);
-    *out = (struct rguard_warning){
-        .kind = RGUARD_WARNING_QUERY,
+        q->n_victims > 0 && !rep->quorum_check.has_served ? rep->node.opt.id : awaited_victim(rep);
+    *out = (struct rguard_fault_message){
+        .kind = RGUARD_FAULT_MESSAGE_QUERY,
         .victim = victim != 0 ? victim : q->last_victim,
         .wary_ms = rguard__timeout_runs(&q->wary, now) ? q->wary.until_ms - now : 0,
         .fingerprint = q->relayed};
@@ -164,9 +165,9 @@ bool rguard__query_warning(rguard_replica *rep, struct rguard_warning *out)
  * for another reason holds nothing up beyond that. */
 void rguard__victims_tick(rguard_replica *rep)
 {
-    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
     const uint64_t now = rguard__now(&rep->node);
-    if (q->n_victims == 0 || !rep->question.is_ready) {
+    if (q->n_victims == 0 || !rep->quorum_check.is_ready) {
         return;
     }
     const uint64_t victim = awaited_victim(rep);
@@ -180,7 +181,7 @@ void rguard__victims_tick(rguard_replica *rep)
 
 bool rguard__holds_queries(rguard_replica *rep)
 {
-    struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
     if (q->hold.until_ms == 0) {
         return false;
     }
@@ -188,7 +189,7 @@ bool rguard__holds_queries(rguard_replica *rep)
     if (!rguard__timeout_runs(&q->hold, now) ||
         rguard__may_remedy(rep, RGUARD_REMEDY_RISK_CRASH, 0)) {
         q->hold = (struct rguard_timeout){0};
-        rguard__question_withdraw(rep);
+        rguard__quorum_check_withdraw(rep);
         return false;
     }
     if (rguard__timeout_runs(&q->is_logged, now)) {

@@ -96,7 +96,7 @@ static void put_into_force(rguard_replica *rep)
 static void restore_in_heap(void *replica)
 {
     rguard_replica *rep = replica;
-    const struct rguard_trial *trial = &rep->warnings.trial;
+    const struct rguard_mitigation_trial *trial = &rep->fault_messages.trial;
     for (unsigned i = 0; i < rguard__mitigation_count(rep); i++) {
         if (rep->tolerance.table->each[i].in_heap) {
             rguard__mitigation_enforce(rep, &rep->tolerance.table->each[i]);
@@ -272,7 +272,7 @@ void rguard__tolerance_open(rguard_replica *rep)
 
 void rguard__tolerance_close(rguard_replica *rep)
 {
-    if (rep->tolerance.table != NULL || rep->warnings.trial.is_in_force) {
+    if (rep->tolerance.table != NULL || rep->fault_messages.trial.is_in_force) {
         rguard__arenas_reset(rep);
     }
     free(rep->tolerance.table);
@@ -314,7 +314,7 @@ void rguard__tolerance_on_connect(rguard_replica *rep, uint64_t peer)
 
 bool rguard__tolerance_awaits(const rguard_replica *rep, uint64_t peer)
 {
-    return (rguard__mitigation_count(rep) > 0 || rep->warnings.untried.until_ms != 0) &&
+    return (rguard__mitigation_count(rep) > 0 || rep->fault_messages.untried.until_ms != 0) &&
            rguard__peer_status(&rep->peers, peer) == RGUARD_PEER_UNKNOWN;
 }
 

@@ -10,13 +10,13 @@
 /* Returns true if the replica runs in the simulator. */
 static inline bool rguard__is_simulated(const rguard_replica *rep)
 {
-    return rep->node.seams.die != NULL;
+    return rep->node.env.die != NULL;
 }
 
 /* Returns the guarded heap, or NULL. A simulated replica has none of its own. */
 static inline const struct rguard__heap *rguard__heap_of(const rguard_replica *rep)
 {
-    return rguard__is_simulated(rep) ? rep->node.seams.heap : rguard__heap(NULL);
+    return rguard__is_simulated(rep) ? rep->node.env.heap : rguard__heap(NULL);
 }
 
 /* ---- mitigation_table.c ---------------------------------------------------------------------- */

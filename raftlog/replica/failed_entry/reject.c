@@ -321,7 +321,7 @@ static int append(rguard_replica *rep, const char *who, bool with_copies)
 /* ---- a state that contains a rejected entry -------------------------------------------------- */
 
 /* Rebuilds the state from a snapshot before the rejected entry, if the directory has one. Otherwise
- * the replica waits for a peer's state (snapshot/fill.h). */
+ * the replica waits for a peer's state (snapshot/fetch_state.h). */
 static void rebuild(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;

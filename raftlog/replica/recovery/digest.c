@@ -5,7 +5,7 @@
  *     reload, from the oldest snapshot  ->  re-sync, from the leader  ->  stop: not deterministic
  *
  * If it has differed since it loaded a member's snapshot, the re-sync takes another's
- * (snapshot/blame.c). While it gets no re-sync, it tries the reload again, more and more rarely.
+ * (snapshot/bad_snapshot.c). While it gets no re-sync, it tries the reload again, more and more rarely.
  * If only other builds contradict it, it takes no step beyond the reload (other_build.h).
  *
  * Invariant: from the first step until a quorum agrees, the replica is on probation, also after a
@@ -39,7 +39,7 @@ void rguard__divergence_load(rguard_replica *rep)
     rguard__other_build_load(&rep->node);
     rguard__marks_load(&rep->storage);
     pin_digest(rep, rguard__last_recomputation(rep));
-    rguard__blame_load(rep);
+    rguard__bad_snapshot_load(rep);
 }
 
 /* ---- a diverged state ------------------------------------------------------------------------ */
@@ -158,7 +158,7 @@ void rguard__divergence_persists(rguard_replica *rep)
 void rguard__divergence_cleared(rguard_replica *rep)
 {
     rguard__resync_cancel(rep);
-    rguard__blame_cleared(rep);
+    rguard__bad_snapshot_cleared(rep);
     rguard__other_build_forget(&rep->node);
     rep->apply.digests.diverged_at = 0;
     if (rep->node.divergence.recorded_index != 0) {
@@ -258,7 +258,7 @@ void rguard__divergence_tick(rguard_replica *rep)
 {
     (void)note(rep);
     rguard__confirmation_tick(&rep->peers);
-    rguard__blame_tick(rep);
+    rguard__bad_snapshot_tick(rep);
     rguard__dispute_pause_review(rep);
     if (!rguard__may(&rep->node, RGUARD_MAY_BEGIN) || rguard__stores_snapshot(rep->raft)) {
         return;

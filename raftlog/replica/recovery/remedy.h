@@ -12,16 +12,16 @@
  * has loaded (snapshot/loader.c).
  *
  * On a suspicion, a member gives something up only if the cluster can spare it: a majority of the voters
- * is ready without it (spared.c). The table in remedy.c has what each remedy needs. */
+ * is ready without it (quorum_check.c). The table in remedy.c has what each remedy needs. */
 #ifndef RGUARD_RAFTLOG_REPLICA_REMEDY_H
 #define RGUARD_RAFTLOG_REPLICA_REMEDY_H
 
 #include "raftlog/libraft/libraft.h"
 
 enum rguard_remedy {
-    /* A follower that is far behind gives up its right state for a member's snapshot (snapshot/fill.c). */
+    /* A follower that is far behind gives up its right state for a member's snapshot (snapshot/fetch_state.c). */
     RGUARD_REMEDY_SKIP_BACKLOG,
-    /* A member gives up its state, because a follower has loaded its snapshot wrongly (snapshot/blame.c). */
+    /* A member gives up its state, because a follower has loaded its snapshot wrongly (snapshot/bad_snapshot.c). */
     RGUARD_REMEDY_RELOAD,
     /* A member gives up a database that it has kept over two faults (database.c). */
     RGUARD_REMEDY_REBUILD_DATABASE,
@@ -54,7 +54,7 @@ enum rguard_ground {
     /* The state has not served since the process began. */
     RGUARD_SERVES_NOBODY = 1 << 1,
     /* No peer's release can send a state to a member that keeps its log. */
-    RGUARD_CANNOT_BE_FILLED = 1 << 2,
+    RGUARD_CANNOT_FETCH = 1 << 2,
     /* The other voters that are connected are a majority. */
     RGUARD_OTHERS_ARE_CONNECTED = 1 << 3,
     /* Those of them that were heard lately are a majority too. */
@@ -69,10 +69,10 @@ enum rguard_permission { RGUARD_REMEDY_WAITS, RGUARD_REMEDY_ASKS_PEERS, RGUARD_R
 enum rguard_permission rguard__remedy_permission(enum rguard_remedy remedy, enum rguard_place place,
                                                  unsigned grounds);
 
-/* ---- spared.c -------------------------------------------------------------------------------- */
+/* ---- quorum_check.c -------------------------------------------------------------------------------- */
 
 /* This is the state of the question whether the cluster can spare this replica. */
-struct rguard_question
+struct rguard_quorum_check
 {
     /* This replica has asked its peers this many times whether they are ready. */
     uint64_t round;
@@ -91,7 +91,7 @@ enum rguard_place rguard__place(const rguard_replica *rep,
  * answer would do. Call it at every tick for as long as the remedy is wanted, and just before acting. */
 bool rguard__may_remedy(rguard_replica *rep, enum rguard_remedy remedy, unsigned grounds);
 /* Ends the question of a remedy, so that no reply counts which this replica has got so far. */
-void rguard__question_withdraw(rguard_replica *rep);
+void rguard__quorum_check_withdraw(rguard_replica *rep);
 /* Asks the member @id alone whether it is ready, in a new round. */
 void rguard__ask_member(rguard_replica *rep, uint64_t id);
 /* Returns true if the member @id has said that it is ready, in reply to the question @round or a later one. */
@@ -105,6 +105,7 @@ bool rguard__leader_does_without(rguard_replica *rep, uint64_t leader, uint64_t 
 /* Tells whether the @body of a frame of the type RGUARD_FRAME_READY is a reply, and no question. */
 bool rguard__is_ready_reply(const uint8_t *body);
 /* Records the reply of @peer in such a frame, or answers its question. This replica @is_ready or not. */
-void rguard__question_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, bool is_ready);
+void rguard__quorum_check_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body,
+                                bool is_ready);
 
 #endif

@@ -329,7 +329,7 @@ static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_repair_
 bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
 {
     struct rguard_repair_msg a;
-    if (rep->node.seams.open_unrepairable == NULL) {
+    if (rep->node.env.open_unrepairable == NULL) {
         return false;
     }
     if (!rguard__can_repair_with(&rep->peers, rguard__peer_state(&rep->peers, peer)) ||
@@ -407,7 +407,7 @@ static void recall_members(rguard_replica *rep)
 void rguard__disk_repair_open(rguard_replica *rep)
 {
     struct rguard_disk_repair *h = &rep->repair;
-    if (rep->node.seams.open_unrepairable == NULL) {
+    if (rep->node.env.open_unrepairable == NULL) {
         return;
     }
     if (!rguard__host_allows(&rep->node, RGUARD_SCRUBS_ITSELF)) {
@@ -423,7 +423,7 @@ void rguard__disk_repair_open(rguard_replica *rep)
         if (rguard__notes_store(&rep->node, &h->notes) == 0 && rguard__repairs_itself(&rep->node) &&
             rep->node.damage == RGUARD_DAMAGE_NONE) {
             rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
-            h->grounds = RGUARD_CANNOT_BE_FILLED;
+            h->grounds = RGUARD_CANNOT_FETCH;
         }
     }
     if (h->notes.members.n > 0 && rguard_wal_last_index(rep->node.wal) == 0) {

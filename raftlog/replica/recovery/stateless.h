@@ -5,7 +5,7 @@
  *
  *     LOADS   a worker loads its own snapshots, the newest first, and at last the empty state if the
  *             log begins at entry 1
- *     ASKS    it asks the other members for a snapshot (snapshot/fill.h)
+ *     ASKS    it asks the other members for a snapshot (snapshot/fetch_state.h)
  *
  * While nobody helps it returns to LOADS, after pauses that double, since a load may fail only for a while.
  * After the engine's second report of damage (apply/damage.h) it begins with ASKS. A second crash in a load

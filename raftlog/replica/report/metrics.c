@@ -441,7 +441,7 @@ static int write_own(rguard_replica *rep, char *buf, size_t cap)
     struct rguard_report r;
     rguard__report_fill(rep, RGUARD_REPORT_METRICS, &r);
     rguard__troubles_now(rguard__describe, rep, r.troubles);
-    rguard__recorder_recent(rep->node.seams.recorder, rep->node.opt.group, RECENT_MS, r.recent);
+    rguard__recorder_recent(rep->node.env.recorder, rep->node.opt.group, RECENT_MS, r.recent);
     const size_t len = write_page(&r, &(struct page){.text = {buf, cap, 0}});
     if (len < cap || cap < EARLIER_PAGE_BYTES) {
         return (int)len;

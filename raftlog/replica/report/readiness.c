@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file alone decides whether a replica is ready, whether it may be stopped, and whether its cluster
- * takes writes. The HTTP pages, the metrics, the status and the replies to peers (recovery/spared.c) ask it.
+ * takes writes. The HTTP pages, the metrics, the status and the replies to peers (recovery/quorum_check.c) ask it.
  *
  * Invariant: an overload or a full disk ends readiness only if the replica falls behind for it. */
 #include "raftlog/protocol/health.h"

@@ -14,7 +14,7 @@
 
 const char *rguard__no_state_word(const rguard_replica *rep)
 {
-    return rep->blame.mismatch != 0 ? "wrong_load" : "no_state";
+    return rep->bad_snapshots.mismatch != 0 ? "wrong_load" : "no_state";
 }
 
 const char *rguard__state_word(const rguard_replica *rep)
@@ -190,7 +190,7 @@ static void fill_for_metrics(rguard_replica *rep, struct rguard_report *r)
     r->snapshot_crashes = rguard__save_crashes(rep);
     r->snapshot_index = rguard__snapshot_index(rep->raft);
     r->snapshot_state_bytes = rep->storage.compaction.state_bytes;
-    r->disk = rguard__recorder_space(node->seams.recorder);
+    r->disk = rguard__recorder_space(node->env.recorder);
     r->disk_filled = rep->full.times;
     r->refused_for_space = rep->full.refused;
     r->records_served = rep->repair.fetch.served;
@@ -232,8 +232,9 @@ void rguard__report_fill(rguard_replica *rep, enum rguard_report_kind kind,
         .other_build_tolerates = rep->tolerance.ignored_build != 0,
         .not_deterministic = node->divergence.step == RGUARD_DIVERGENCE_STOPPED,
         .diverged_index = node->divergence.index,
-        .mismatch_index = rep->blame.mismatch != 0 ? rep->blame.mismatch : rep->blame.ended_for,
-        .serves_mismatch = rep->blame.serves_mismatch,
+        .mismatch_index = rep->bad_snapshots.mismatch != 0 ? rep->bad_snapshots.mismatch
+                                                           : rep->bad_snapshots.ended_for,
+        .serves_mismatch = rep->bad_snapshots.serves_mismatch,
         .is_stateless = rguard__lacks_state(node),
         .asks_peers = rguard__awaits_state(rep),
         .stores_no_more = rep->catch_up.full_at != 0,

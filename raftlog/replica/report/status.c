@@ -189,7 +189,7 @@ static void of_rejections(const rguard_replica *rep, struct rguard_status_reply 
 
 static void of_deadly_queries(const rguard_replica *rep, struct rguard_status_reply *out)
 {
-    const struct rguard_deadly_queries *q = &rep->warnings.deadly;
+    const struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
     const uint64_t now = rguard__now(&rep->node);
     const uint64_t overdue_ms = rguard__concurrent_overdue_ms(&rep->apply.guard);
     if (overdue_ms != 0) {

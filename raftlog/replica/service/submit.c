@@ -648,7 +648,7 @@ void rguard__submits_confirm(rguard_replica *rep, uint64_t index)
             take_out(s, &s->applied, r);
             reopen(s, r);
         } else {
-            rep->question.has_answered = true;
+            rep->quorum_check.has_answered = true;
             finish(s, &s->applied, r, 0);
         }
     }

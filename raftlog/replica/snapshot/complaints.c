@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file handles a follower's complaint about this replica's snapshots. The replica makes
- * another snapshot, lets another member lead, or reloads its state. blame.c says which
+ * another snapshot, lets another member lead, or reloads its state. bad_snapshot.c says which
  * follows when. */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
@@ -35,25 +35,26 @@ static bool has_successor(rguard_replica *rep, uint64_t follower)
 
 void rguard__let_another_send(rguard_replica *rep, uint64_t follower)
 {
-    struct rguard_timeout *pause = &rep->blame.handover_pause;
+    struct rguard_timeout *pause = &rep->bad_snapshots.handover_pause;
     const uint64_t now = rguard__now(&rep->node), ms = rep->node.opt.election_ms;
     if (!rguard__leads(rep->raft) || rguard__timeout_runs(pause, now) ||
         !has_successor(rep, follower)) {
         return;
     }
-    rguard__timeout_back_off(pause, &rep->blame.backoff_ms, now, PAUSE * ms, LONGEST_PAUSE * ms);
+    rguard__timeout_back_off(pause, &rep->bad_snapshots.backoff_ms, now, PAUSE * ms,
+                             LONGEST_PAUSE * ms);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "member %" PRIu64 " needs another member's snapshot: this leader hands over",
                 follower);
     const bool another_can_win = rguard__ready_successor(&rep->peers) != 0;
     if (rguard__hand_over(rep, RGUARD_HANDOVER_COMPLAINT, 0) == 0 && another_can_win) {
-        rguard__timeout_start(&rep->blame.campaign_pause, now, CAMPAIGN_PAUSE * ms);
+        rguard__timeout_start(&rep->bad_snapshots.campaign_pause, now, CAMPAIGN_PAUSE * ms);
     }
 }
 
 bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
 {
-    struct rguard_blame *b = &rep->blame;
+    struct rguard_bad_snapshots *b = &rep->bad_snapshots;
     if (want->round < RGUARD_ROUND_UNLOADABLE) {
         return false;
     }

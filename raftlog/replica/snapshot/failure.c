@@ -63,7 +63,7 @@ void rguard__save_resume(rguard_replica *rep)
     rep->schedule.has_resumed = true;
     const struct rguard__end last = ends(rep);
     if (last.count > 0) {
-        const uint64_t now_s = rep->node.seams.die == NULL ? (uint64_t)time(NULL) : 0;
+        const uint64_t now_s = rep->node.env.die == NULL ? (uint64_t)time(NULL) : 0;
         count_crashes(rep, last.count, (now_s - MIN(now_s, last.when_s + 1)) * 1000);
     }
     if (last.count > 0 && rguard__save_crashes(rep) > 0) {

@@ -5,7 +5,7 @@
  *     the snapshot is    when                                            begun by
  *     the leader's       this replica lacks entries that the log has no  receive.c; store.c writes
  *                        more                                            the file
- *     a member's         its engine cannot use its log                   fill.c
+ *     a member's         its engine cannot use its log                   fetch_state.c
  *     its own            its engine has no state                         recovery/stateless.c
  *
  * Invariant: a peer's snapshot gets its name only when it has loaded and matched, unless the disk is too short
@@ -119,15 +119,15 @@ int rguard__loader_end(rguard_replica *rep)
     const bool is_received = l->source != RGUARD_SOURCE_OWN;
     /* The sender is noted first, because a start loads the same file if the process ends now. */
     if (is_received && rep->apply.loading.status == 0) {
-        rguard__blame_installed(rep, l->sender);
+        rguard__bad_snapshot_installed(rep, l->sender);
     }
     int rv = rguard__loading_end(&rep->apply);
     /* Damage in the file that the scrub has open says nothing about the new state. */
     rguard__reader_close(&rep->repair.scrub.snapshot);
     const bool has_mismatched =
         rv == 0 && !rguard__load_compare(rep, l->index, &l->recorded, !is_received);
-    if (rv == 0 && is_received && l->recorded.is_known && !rep->blame.serves_mismatch) {
-        rguard__blame_compared(rep, l->sender, !has_mismatched);
+    if (rv == 0 && is_received && l->recorded.is_known && !rep->bad_snapshots.serves_mismatch) {
+        rguard__bad_snapshot_compared(rep, l->sender, !has_mismatched);
     }
     rv = has_mismatched ? RGUARD_ECHECKSUM : rv;
     const bool has_name = l->file.draft == NULL;
@@ -165,12 +165,12 @@ __attribute__((noreturn)) static void end_process(rguard_replica *rep, int error
 {
     const struct rguard_loader *l = &rep->transfers.loader;
     if (l->is_not_stored) {
-        rguard__node_end(&rep->node, RGUARD_END_FILL_NOT_STORED);
+        rguard__node_end(&rep->node, RGUARD_END_FETCH_NOT_STORED);
     }
     if (rguard__blames_snapshot(error) || error == RGUARD_EUNSUPPORTED) {
-        rguard__blame_unloadable(rep, !rguard__is_unsupported(rep, error), has_mismatched);
+        rguard__bad_snapshot_unloadable(rep, !rguard__is_unsupported(rep, error), has_mismatched);
     } else if (!rguard__arena_padding_gives_way(rep)) {
-        rguard__blame_unloadable(rep, false, false);
+        rguard__bad_snapshot_unloadable(rep, false, false);
         rguard__node_end(&rep->node, RGUARD_END_LOAD_SHORTAGE);
     }
     rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
@@ -201,8 +201,8 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
     }
     if (l->source == RGUARD_SOURCE_MEMBER && has_mismatched && can_block_again(rep)) {
         /* The replica pauses, and tells the sender, as a new process would. */
-        rguard__blame_unloadable(rep, true, true);
-        rguard__blame_load(rep);
+        rguard__bad_snapshot_unloadable(rep, true, true);
+        rguard__bad_snapshot_load(rep);
         rguard__unblock(rep);
     }
     if (l->source == RGUARD_SOURCE_LEADER || rep->blocked.why != RGUARD_BLOCK_NONE ||

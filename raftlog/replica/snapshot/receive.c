@@ -11,7 +11,7 @@
  * Invariant: libraft hears of a snapshot that it lacks only when all of the data is in the file and
  * has the checksum that it had on the leader's disk. Until then log and state are as they were. The
  * file gets its name when libraft has taken it (store.c). An offer with the term 0 is for a
- * replica that has asked for it, and goes to fill.c instead of libraft. */
+ * replica that has asked for it, and goes to fetch_state.c instead of libraft. */
 #include "guard/support/testing.h"
 #include "raftlog/replica/replica.h"
 #include "raftlog/storage/snapshot.h"
@@ -251,8 +251,8 @@ static void hand_in(const struct rguard_snapshot_receiver *in)
     m.install_snapshot.data.len = in->data.bytes - in->data.form.section;
     if (in->snapshot.term == 0) {
         rguard_replica *rep = in->rep;
-        if (rguard__fill_admit(rep, in->leader, &m.install_snapshot)) {
-            rguard__fill_load(rep, rguard__receiver_take(rep));
+        if (rguard__fetch_admit(rep, in->leader, &m.install_snapshot)) {
+            rguard__fetch_load(rep, rguard__receiver_take(rep));
         }
     } else if (m.server_address != NULL &&
                rguard__conf_copy(&in->snapshot.conf, &m.install_snapshot.conf) == 0) {
@@ -481,11 +481,11 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
         return;
     }
     if (!fills) {
-        rguard__fill_give_way(rep);
+        rguard__fetch_give_way(rep);
     }
     if (!rguard__offer_is_unsupported(rep, peer, &extras.recorded) &&
-        (fills ? rguard__fill_accepts(rep, peer, offer, rguard__receiver_source(rep))
-               : !rguard__blame_offer(rep, peer, offer))) {
+        (fills ? rguard__fetch_accepts(rep, peer, offer, rguard__receiver_source(rep))
+               : !rguard__bad_snapshot_offer(rep, peer, offer))) {
         take_offer(rep, peer, offer, &m.install_snapshot, &extras);
     }
     rguard__rpc_discard(&m);
@@ -542,7 +542,7 @@ void rguard__receiver_tick(rguard_replica *rep)
         return;
     }
     log_progress(in);
-    const bool needless = in->snapshot.term == 0 ? !rguard__fill_helps(rep, in->data.index)
+    const bool needless = in->snapshot.term == 0 ? !rguard__fetch_helps(rep, in->data.index)
                                                  : rguard__applied(rep->raft) >= in->data.index;
     if (needless || rguard__now(&rep->node) - in->heard_ms >
                         (uint64_t)SILENCE_LIMIT * rep->node.opt.election_ms) {

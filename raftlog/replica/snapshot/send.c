@@ -15,7 +15,7 @@
  *
  * A snapshot's list of linked files is sent like its data, so that the follower can skip those that
  * it holds. A peer of a release that knows no chunks is sent the whole snapshot in one frame. A peer
- * that needs a state (fill.h) is sent one by any member that it asks; such an offer has the term 0. */
+ * that needs a state (fetch_state.h) is sent one by any member that it asks; such an offer has the term 0. */
 #include "guard/support/testing.h"
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
@@ -415,7 +415,7 @@ static void opened(struct rguard_snapshot_sender *snd)
     const bool bad = snd->note.why != 0 || !usable;
     rep->transfers.verify_next = bad || (rep->transfers.verify_next && !snd->verifies);
     if (snd->fills != 0) {
-        rep->transfers.fill_awaited = !usable;
+        rep->transfers.fetch_awaited = !usable;
     } else {
         rep->transfers.awaited = usable ? 0 : snd->peer;
     }
@@ -468,7 +468,7 @@ static void open_done(void *user)
 /* Returns true if no snapshot can be sent to @peer just now. */
 static bool must_wait(rguard_replica *rep, uint64_t peer)
 {
-    const bool has_none = rep->transfers.awaited != 0 || rep->transfers.fill_awaited;
+    const bool has_none = rep->transfers.awaited != 0 || rep->transfers.fetch_awaited;
     const bool renews =
         rep->transfers.verify_next && has_none &&
         (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
@@ -529,7 +529,7 @@ int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
     return rguard__lacks_state(&rep->node) ? RGUARD_EBUSY : sender_start(rep, peer, 0);
 }
 
-void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index)
+void rguard__sender_give_state(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     struct rguard_snapshot_sender *snd = sender_of(rep, peer);
     const bool lacks_entries = rguard__leads(rep->raft) && rguard__progress(rep->raft, peer).next <=
@@ -582,7 +582,7 @@ static void tick(struct rguard_snapshot_sender *snd)
         snd->budget = 0;
     } else {
         if (snd->fills == 0 && may_send(snd) && is_acknowledged(snd)) {
-            snd->rep->blame.complaints = 0;
+            snd->rep->bad_snapshots.complaints = 0;
         }
         sender_end(snd, RGUARD_ECANCELED);
     }

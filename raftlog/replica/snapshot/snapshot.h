@@ -6,8 +6,8 @@
 #include "raftlog/net/snapshot.h"
 #include "raftlog/storage/storage.h"
 
-/* This struct tracks snapshots that are bad although their checksums match (blame.c). */
-struct rguard_blame
+/* This struct tracks snapshots that are bad although their checksums match (bad_snapshot.c). */
+struct rguard_bad_snapshots
 {
     /* For this many of this replica's snapshots in a row, the digest computed from their content
      * was not that of the state. The second one causes a reload. */
@@ -86,7 +86,7 @@ struct rguard_transfers
      * none waits. */
     uint64_t awaited;
     /* True if that is so for a blocked member, whose engine cannot confirm any snapshot. */
-    bool fill_awaited;
+    bool fetch_awaited;
     struct rguard_loader loader;
     /* This receiver takes in the leader's snapshot; NULL if none is arriving. */
     struct rguard_snapshot_receiver *receiver;
@@ -206,7 +206,7 @@ int rguard__sender_begin(rguard_replica *rep, uint64_t peer);
 bool rguard__is_sending_to(const rguard_replica *rep, uint64_t peer);
 /* Begins or continues to send @peer, which has asked for it, a snapshot at @index or later. This node need not
  * lead. The transfer ends soon after these calls do. */
-void rguard__sender_fill(rguard_replica *rep, uint64_t peer, uint64_t index);
+void rguard__sender_give_state(rguard_replica *rep, uint64_t peer, uint64_t index);
 /* Handles the request of the follower @peer for more bytes of its snapshot. */
 void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
 /* Has the next tick end all transfers of the snapshot at @index, which @peer could not load.
@@ -251,25 +251,25 @@ void rguard__receiver_free(rguard_replica *rep);
  * because the engine refuses it, the disk is full, or another transfer has to end first. */
 bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s);
 
-/* ---- blame.c, complaints.c: bad although the checksums match --------------------------------- */
+/* ---- bad_snapshot.c, complaints.c: bad although the checksums match --------------------------------- */
 
 /* Reads the marker files that say whose snapshot the state stems from, and which snapshot from a
  * member an earlier process could not load. */
-void rguard__blame_load(rguard_replica *rep);
+void rguard__bad_snapshot_load(rguard_replica *rep);
 /* Reloads the state if a follower got a wrong state from this replica's snapshot, or asks for another
  * snapshot if the last one was bad. Call it at every tick. */
-void rguard__blame_tick(rguard_replica *rep);
+void rguard__bad_snapshot_tick(rguard_replica *rep);
 /* Notes the outcome of a snapshot that this replica has taken. A second one in a row with bad
  * content is treated as damage to the state. */
-void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put);
+void rguard__bad_snapshot_made(rguard_replica *rep, const struct rguard_put *put);
 /* Records that the state now stems from the snapshot of member @sender. */
-void rguard__blame_installed(rguard_replica *rep, uint64_t sender);
+void rguard__bad_snapshot_installed(rguard_replica *rep, uint64_t sender);
 /* Notes how the load of a snapshot of the member @sender has ended. If it has @matched where another
  * member's has not, that member is told that its state is wrong. */
-void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched);
+void rguard__bad_snapshot_compared(rguard_replica *rep, uint64_t sender, bool matched);
 /* Has the next process pause, because the loader's snapshot has failed or @has_mismatched. It also tells the
  * sender, if the snapshot @is_bad. */
-void rguard__blame_unloadable(rguard_replica *rep, bool is_bad, bool has_mismatched);
+void rguard__bad_snapshot_unloadable(rguard_replica *rep, bool is_bad, bool has_mismatched);
 /* Notes that the engine does not know the format of the loader's snapshot, which is another member's. */
 void rguard__note_unsupported(rguard_replica *rep);
 /* Tells whether a snapshot of @peer with this @record is expected to have that format too. */
@@ -284,13 +284,15 @@ bool rguard__refuses_several(const rguard_replica *rep);
  * has caught up without that snapshot, or closes in good order. */
 void rguard__refusal_forget(rguard_replica *rep);
 /* Returns true if @offer is of that snapshot; @peer has then been told. */
-bool rguard__blame_refused(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
+bool rguard__bad_snapshot_refused(rguard_replica *rep, uint64_t peer,
+                                  const struct rguard_transfer *offer);
 /* Returns true if this follower declines the snapshot in @offer; @peer has then been told why. */
-bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
+bool rguard__bad_snapshot_offer(rguard_replica *rep, uint64_t peer,
+                                const struct rguard_transfer *offer);
 /* Stops suspecting the sender of the last snapshot, because a quorum has confirmed this replica's
  * digest. If it had diverged with one member's snapshot and was cured by another's, the first
  * member is told that its snapshot was wrong. */
-void rguard__blame_cleared(rguard_replica *rep);
+void rguard__bad_snapshot_cleared(rguard_replica *rep);
 /* Returns true if @want, a frame that normally asks for bytes of a snapshot, instead reports that
  * the follower @peer cannot use this replica's snapshot. It has then acted on the report. */
 bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);

@@ -345,7 +345,7 @@ static void put_over(struct put *p)
     rguard__monitor_snapshot(rep, p->file.status == 0 ? stored : RGUARD_NOT_STORED,
                              p->file.snapshot->index, rguard__snapshot_bytes(p->file.snapshot));
     if (!p->file.installs) {
-        rguard__blame_made(rep, &p->file);
+        rguard__bad_snapshot_made(rep, &p->file);
     }
     if (!p->file.installs && p->file.status == 0) {
         rep->storage.save_ms = rguard__now(&rep->node) - rep->saving.began_ms;
@@ -358,7 +358,7 @@ static void put_over(struct put *p)
     rguard__snapshot_request_stored(rep, p->file.status);
     /* A member that still waits will ask again. */
     rep->transfers.awaited = 0;
-    rep->transfers.fill_awaited = false;
+    rep->transfers.fetch_awaited = false;
     if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
         rguard__withheld_clear(&rep->storage);
     }

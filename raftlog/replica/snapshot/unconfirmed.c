@@ -13,7 +13,7 @@
  *     the log may not grow any more        it is stored, but withheld from followers
  *     a follower waits for it              that one gets an older snapshot and the log (send.c), and
  *                                          so computes the state itself
- *     a blocked member waits for it        this replica computes its state anew (fill_source.c)
+ *     a blocked member waits for it        this replica computes its state anew (state_source.c)
  *
  * For example, entry 17 blocks nodes 2 and 3, and node 1 has applied 40 entries. Node 1 keeps its
  * digest at 40, loads its snapshot at 10 and replays the log. At 40 it takes a snapshot. If the digest
@@ -72,7 +72,7 @@ static bool is_confirmed(const rguard_replica *rep)
     if (rep->node.divergence.other_build != 0) {
         return false;
     }
-    const bool is_awaited = rep->transfers.awaited != 0 || rep->transfers.fill_awaited;
+    const bool is_awaited = rep->transfers.awaited != 0 || rep->transfers.fetch_awaited;
     const bool is_replayed =
         rep->unconfirmed.is_replayed || (is_awaited && RGUARD_TEST_OFF("computed_twice"));
     /* A peer that is gone by now may have shown this digest while the cluster was idle. */
@@ -115,7 +115,7 @@ static void plan_another_way(rguard_replica *rep)
     const struct rguard_digests *d = &rep->apply.digests;
     if (rguard__confirmation_is_too_late(&rep->peers) && c->planned == 0) {
         c->planned = rguard__last_milestone(d, rguard__applied(rep->raft)) + d->every;
-    } else if (rep->transfers.fill_awaited) {
+    } else if (rep->transfers.fetch_awaited) {
         c->refused_ms = c->refused != 0 ? c->refused_ms : rguard__now(&rep->node);
         c->refused = rep->peers.confirmation.own.index;
     }

@@ -109,6 +109,6 @@ bool options_are_default(const struct schedule *s)
 
 WRAP(int, rguard__libraft_send_commit, struct rguard_libraft *lr)
 {
-    const struct node *n = lr->node->seams.user;
+    const struct node *n = lr->node->env.user;
     return n->w->schedule->has_late_commits ? -1 : __real_rguard__libraft_send_commit(lr);
 }

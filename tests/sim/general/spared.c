@@ -187,7 +187,7 @@ static const char *asks_to(const struct node *n, enum rguard_remedy remedy)
 
 WRAP(bool, rguard__may_remedy, rguard_replica *rep, enum rguard_remedy remedy, unsigned grounds)
 {
-    struct node *n = rep->node.seams.user;
+    struct node *n = rep->node.env.user;
     struct spared *s = &n->spared;
     const bool may = __real_rguard__may_remedy(rep, remedy, grounds);
     const bool is_judged = may && n->w->schedule->setup.is_drawn;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file sends warnings, and acts on those of the peers (warning.h).
+/* This file sends warnings, and acts on those of the peers (fault_message.h).
  *
  * For example, entry 17 follows a null pointer, and such entries are rejected. Leader 1 warns the others, and
  * restarts. Node 2 takes over, fails too, and says that it is the second. Node 3 gives 17 up without
@@ -24,26 +24,26 @@
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* Adds the memory error behind @v to @w, if there is one. */
-static void describe(const struct rguard_violation *v, struct rguard_warning *w)
+static void describe(const struct rguard_violation *v, struct rguard_fault_message *w)
 {
     if (v->class_ == RGUARD_CLASS_FATAL) {
         w->diagnosis = rguard__fatal_diagnosis();
     } else {
         rguard__diagnose(v, &w->diagnosis);
     }
-    w->flags = RGUARD_WARNING_IS_DEADLY;
+    w->flags = RGUARD_FAULT_MESSAGE_IS_DEADLY;
     if (w->diagnosis.error == RGUARD__NO_DIAGNOSIS) {
         return;
     }
     if (rguard__proves_bug(v, &w->diagnosis)) {
-        w->flags |= RGUARD_WARNING_PROVES_BUG;
+        w->flags |= RGUARD_FAULT_MESSAGE_PROVES_BUG;
     }
-    w->flags |= w->diagnosis.in_heap && rguard__self()->reading ? RGUARD_WARNING_IN_QUERY : 0;
+    w->flags |= w->diagnosis.in_heap && rguard__self()->reading ? RGUARD_FAULT_MESSAGE_IN_QUERY : 0;
     /* A signal comes from a block with pages of its own, which has no neighbour. */
     if (w->diagnosis.in_heap && v->signo == 0 && v->access == RGUARD_ACCESS_WRITE &&
         !rguard__was_found_later(v) &&
         (v->slot_offset != 0 || w->diagnosis.error != RGUARD__OVERRUN)) {
-        w->flags |= RGUARD_WARNING_DOUBTS_BLOCK;
+        w->flags |= RGUARD_FAULT_MESSAGE_DOUBTS_BLOCK;
     }
     w->site = rguard__locate_by_path(w->diagnosis.site);
     w->diagnosis.site = 0;
@@ -52,7 +52,7 @@ static void describe(const struct rguard_violation *v, struct rguard_warning *w)
         w->allocated[i] = rguard__locate_by_path(v->alloc_frames[i]);
     }
     for (uint32_t i = 0;
-         i < v->n_frames && i < RGUARD_WARNING_FRAMES && !rguard__was_found_later(v); i++) {
+         i < v->n_frames && i < RGUARD_FAULT_MESSAGE_FRAMES && !rguard__was_found_later(v); i++) {
         w->frames[i] = rguard__locate_by_path(v->frames[i]);
     }
 }
@@ -68,15 +68,17 @@ static bool is_costly(const rguard_replica *rep, const struct rguard_violation *
 
 /* Returns true if the memory error in @w calls for a mitigation also on a member that has passed its entry.
  * Other entries will meet a bug that is proven, and an older block may be damaged there too. */
-static bool matters_to_all(const struct rguard_warning *w)
+static bool matters_to_all(const struct rguard_fault_message *w)
 {
-    return (w->flags & RGUARD_WARNING_PROVES_BUG) != 0 || rguard__hits_older_block(&w->diagnosis);
+    return (w->flags & RGUARD_FAULT_MESSAGE_PROVES_BUG) != 0 ||
+           rguard__hits_older_block(&w->diagnosis);
 }
 
 /* Fills in @w for a fault on this thread, or leaves its kind 0. */
-static void compose(rguard_replica *rep, const struct rguard_violation *v, struct rguard_warning *w)
+static void compose(rguard_replica *rep, const struct rguard_violation *v,
+                    struct rguard_fault_message *w)
 {
-    struct rguard_warnings *all = &rep->warnings;
+    struct rguard_fault_messages *all = &rep->fault_messages;
     const struct rguard__thread *t = rguard__self();
     const struct rguard_apply *ap = &rep->apply;
     const bool in_entry =
@@ -94,60 +96,60 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v, struc
     if (in_entry && rguard__tolerates(rep)) {
         const bool is_second = all->failed_elsewhere == ap->command.index && !all->is_tolerable &&
                                !rguard__is_tolerable(&w->diagnosis);
-        w->kind = is_second ? RGUARD_WARNING_FAILED_TWICE : RGUARD_WARNING_FAILED;
-        w->flags &= (uint8_t)~(is_second && !all->was_deadly ? RGUARD_WARNING_IS_DEADLY : 0);
+        w->kind = is_second ? RGUARD_FAULT_MESSAGE_FAILED_TWICE : RGUARD_FAULT_MESSAGE_FAILED;
+        w->flags &= (uint8_t)~(is_second && !all->was_deadly ? RGUARD_FAULT_MESSAGE_IS_DEADLY : 0);
         w->term = ap->command.term;
         w->index = all->failed = ap->command.index;
     } else if (!in_entry && t->reading && t->query != 0) {
-        w->kind = RGUARD_WARNING_QUERY;
+        w->kind = RGUARD_FAULT_MESSAGE_QUERY;
         w->fingerprint = t->query;
     } else if (rguard__tolerates(rep) &&
-               (matters_to_all(w) || (w->flags & RGUARD_WARNING_IN_QUERY) != 0) &&
+               (matters_to_all(w) || (w->flags & RGUARD_FAULT_MESSAGE_IN_QUERY) != 0) &&
                !RGUARD_TEST_OFF("warn_of_damage")) {
-        w->kind = RGUARD_WARNING_DAMAGE;
+        w->kind = RGUARD_FAULT_MESSAGE_DAMAGE;
     }
 }
 
-void rguard__warn(rguard_replica *rep, const struct rguard_violation *v)
+void rguard__report_fault(rguard_replica *rep, const struct rguard_violation *v)
 {
-    struct rguard_warning w = {.build = rep->node.build};
+    struct rguard_fault_message w = {.build = rep->node.build};
     rep->slow.index =
         0; /* While the report is written, no keepalive may have the peers try the entry. */
     compose(rep, v, &w);
     const bool warns = w.kind != 0 && !RGUARD_TEST_OFF("warn");
     if (rguard__host_allows(&rep->node, RGUARD_HANDS_OVER_IN_HANDLER)) {
-        rguard__handover_warn(&rep->peers, warns ? &w : NULL);
+        rguard__handover_with_fault(&rep->peers, warns ? &w : NULL);
     }
     if (warns) {
-        rguard__warning_send(&rep->warnings.sender, &rep->node, &w);
+        rguard__fault_message_send(&rep->fault_messages.sender, &rep->node, &w);
     }
 }
 
-void rguard__warn_for_group(void *replica, const struct rguard_violation *v)
+void rguard__report_fault_of_group(void *replica, const struct rguard_violation *v)
 {
     rguard_replica *rep = replica;
     if (v->class_ == RGUARD_CLASS_FATAL || rep->apply.applying) {
-        rguard__warn(rep, v);
+        rguard__report_fault(rep, v);
     }
 }
 
 /* Sends @w as a frame to @peer, or to all peers if that is 0. */
-static void tell(rguard_replica *rep, uint64_t peer, struct rguard_warning w)
+static void tell(rguard_replica *rep, uint64_t peer, struct rguard_fault_message w)
 {
     w.build = rep->node.build;
     FOR_EACH_PEER (c, &rep->peers) {
         if ((peer == 0 || c->peer == peer) && c->boot.status == RGUARD_PEER_SAME_CLUSTER &&
-            rguard__peer_can(&rep->peers, c->peer, RGUARD_CAN_WARN) &&
+            rguard__peer_can(&rep->peers, c->peer, RGUARD_CAN_FAULT_MESSAGES) &&
             rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
-            rguard__tell(&rep->node, c->peer, RGUARD_FRAME_WARNING, &w, sizeof w);
+            rguard__tell(&rep->node, c->peer, RGUARD_FRAME_FAULT_MESSAGE, &w, sizeof w);
         }
     }
 }
 
-void rguard__warnings_relay(rguard_replica *rep, uint64_t peer)
+void rguard__fault_messages_relay(rguard_replica *rep, uint64_t peer)
 {
-    const struct rguard_warnings *all = &rep->warnings;
-    struct rguard_warning query;
+    const struct rguard_fault_messages *all = &rep->fault_messages;
+    struct rguard_fault_message query;
     if (all->relays && rguard__timeout_runs(&all->untried, rguard__now(&rep->node))) {
         tell(rep, peer, all->twice);
     }
@@ -156,22 +158,23 @@ void rguard__warnings_relay(rguard_replica *rep, uint64_t peer)
     }
     if (all->passed != 0) {
         tell(rep, peer,
-             (struct rguard_warning){.kind = RGUARD_WARNING_PASSED, .index = all->passed});
+             (struct rguard_fault_message){.kind = RGUARD_FAULT_MESSAGE_PASSED,
+                                           .index = all->passed});
     }
-    if (rguard__query_warning(rep, &query)) {
+    if (rguard__query_fault_message(rep, &query)) {
         tell(rep, peer, query);
     }
 }
 
-void rguard__warnings_step(rguard_replica *rep)
+void rguard__fault_messages_step(rguard_replica *rep)
 {
-    struct rguard_warnings *all = &rep->warnings;
+    struct rguard_fault_messages *all = &rep->fault_messages;
     if (all->failed != 0 && all->failed <= rep->apply.history.shown &&
         rguard__may(&rep->node, RGUARD_MAY_TALK)) {
         all->passed = all->failed;
         all->failed = 0;
-        rguard__warnings_relay(rep, 0);
-        if (all->trial.peer == rep->node.opt.id && all->trial.warning.index != 0) {
+        rguard__fault_messages_relay(rep, 0);
+        if (all->trial.peer == rep->node.opt.id && all->trial.fault.index != 0) {
             all->trial.lasts = (struct rguard_timeout){0};
         }
     }
@@ -180,10 +183,11 @@ void rguard__warnings_step(rguard_replica *rep)
 /* ---- receiving ------------------------------------------------------------------------------- */
 
 /* An earlier entry that blocks this replica has been rejected, or applied by the member that has warned. */
-static void give_up_untried(rguard_replica *rep, const struct rguard_warning *w, bool is_first_hand)
+static void give_up_untried(rguard_replica *rep, const struct rguard_fault_message *w,
+                            bool is_first_hand)
 {
-    struct rguard_warnings *all = &rep->warnings;
-    if (!rguard__rejects(rep, (w->flags & RGUARD_WARNING_IS_DEADLY) != 0) ||
+    struct rguard_fault_messages *all = &rep->fault_messages;
+    if (!rguard__rejects(rep, (w->flags & RGUARD_FAULT_MESSAGE_IS_DEADLY) != 0) ||
         w->index <= all->twice.index ||
         (rep->blocked.why != RGUARD_BLOCK_NONE && rep->blocked.index >= w->index) ||
         !rguard__never_applied_store(&rep->apply, w->term, w->index)) {
@@ -198,13 +202,13 @@ static void give_up_untried(rguard_replica *rep, const struct rguard_warning *w,
                 "entry %" PRIu64 " has failed on two members, so this replica does not try it",
                 w->index);
     rguard__event(&rep->node, "untried", "\"index\":%" PRIu64, w->index);
-    rguard__warnings_relay(rep, 0);
+    rguard__fault_messages_relay(rep, 0);
 }
 
 /* Returns true if a member that has failed on the entry which was given up untried is not back yet. */
 static bool awaits_restart(const rguard_replica *rep)
 {
-    const struct rguard_warnings *all = &rep->warnings;
+    const struct rguard_fault_messages *all = &rep->fault_messages;
     bool awaits = false;
     for (unsigned i = 0; i < 2 && all->failed_elsewhere == all->twice.index; i++) {
         const uint64_t peer = all->failed_peers[i];
@@ -215,7 +219,7 @@ static bool awaits_restart(const rguard_replica *rep)
 
 void rguard__untried_tick(rguard_replica *rep)
 {
-    struct rguard_warnings *all = &rep->warnings;
+    struct rguard_fault_messages *all = &rep->fault_messages;
     const uint64_t now = rguard__now(&rep->node), election_ms = rep->node.opt.election_ms;
     if (!rguard__timeout_runs(&all->untried, now)) {
         all->untried = (struct rguard_timeout){0};
@@ -229,23 +233,24 @@ void rguard__untried_tick(rguard_replica *rep)
 }
 
 /* Members that fail at the same moment each take themselves for the first. So whoever learns of two counts
- * them. Only the member that has failed sends RGUARD_WARNING_FAILED, in a datagram or after its restart. */
-static void hear_of_failure(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w,
-                            bool is_first_hand)
+ * them. Only the member that has failed sends RGUARD_FAULT_MESSAGE_FAILED, in a datagram or after its restart. */
+static void hear_of_failure(rguard_replica *rep, uint64_t peer,
+                            const struct rguard_fault_message *w, bool is_first_hand)
 {
-    struct rguard_warnings *all = &rep->warnings;
-    const bool is_own = is_first_hand || w->kind == RGUARD_WARNING_FAILED;
+    struct rguard_fault_messages *all = &rep->fault_messages;
+    const bool is_own = is_first_hand || w->kind == RGUARD_FAULT_MESSAGE_FAILED;
     const bool is_tolerable = rguard__is_tolerable(&w->diagnosis);
     const bool has_failed_before =
         all->crash.index == w->index ||
         (all->failed_elsewhere == w->index && all->failed_peers[0] != peer && !all->is_tolerable);
-    struct rguard_warning twice = *w;
-    twice.kind = RGUARD_WARNING_FAILED_TWICE;
-    if (w->kind == RGUARD_WARNING_FAILED && all->crash.index != w->index && !all->was_deadly) {
-        twice.flags &= (uint8_t)~RGUARD_WARNING_IS_DEADLY;
+    struct rguard_fault_message twice = *w;
+    twice.kind = RGUARD_FAULT_MESSAGE_FAILED_TWICE;
+    if (w->kind == RGUARD_FAULT_MESSAGE_FAILED && all->crash.index != w->index &&
+        !all->was_deadly) {
+        twice.flags &= (uint8_t)~RGUARD_FAULT_MESSAGE_IS_DEADLY;
     }
     if (is_own) {
-        all->was_deadly = (w->flags & RGUARD_WARNING_IS_DEADLY) != 0;
+        all->was_deadly = (w->flags & RGUARD_FAULT_MESSAGE_IS_DEADLY) != 0;
         if (all->failed_elsewhere != w->index) {
             all->failed_peers[1] = 0;
         } else if (all->failed_peers[0] != peer) {
@@ -255,27 +260,27 @@ static void hear_of_failure(rguard_replica *rep, uint64_t peer, const struct rgu
         all->failed_peers[0] = peer;
         all->is_tolerable = is_tolerable;
     }
-    if (w->kind == RGUARD_WARNING_FAILED_TWICE || (has_failed_before && !is_tolerable)) {
+    if (w->kind == RGUARD_FAULT_MESSAGE_FAILED_TWICE || (has_failed_before && !is_tolerable)) {
         give_up_untried(rep, &twice, is_own);
     }
 }
 
-void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w,
-                          bool is_first_hand)
+void rguard__fault_message_hear(rguard_replica *rep, uint64_t peer,
+                                const struct rguard_fault_message *w, bool is_first_hand)
 {
-    struct rguard_warnings *all = &rep->warnings;
+    struct rguard_fault_messages *all = &rep->fault_messages;
     if (w->build != rep->node.build || !rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
         return;
     }
     const bool is_ahead =
-        (w->kind == RGUARD_WARNING_FAILED || w->kind == RGUARD_WARNING_FAILED_TWICE) &&
+        (w->kind == RGUARD_FAULT_MESSAGE_FAILED || w->kind == RGUARD_FAULT_MESSAGE_FAILED_TWICE) &&
         w->index > rguard__state_index(&rep->apply) && rguard__tolerates(rep);
-    if (w->kind == RGUARD_WARNING_QUERY) {
-        struct rguard_warning query = *w;
+    if (w->kind == RGUARD_FAULT_MESSAGE_QUERY) {
+        struct rguard_fault_message query = *w;
         query.victim = is_first_hand ? peer : w->victim;
         rguard__query_has_struck(rep, &query, is_first_hand);
-    } else if (w->kind == RGUARD_WARNING_PASSED && peer == all->trial.peer &&
-               all->trial.warning.index != 0 && w->index >= all->trial.warning.index) {
+    } else if (w->kind == RGUARD_FAULT_MESSAGE_PASSED && peer == all->trial.peer &&
+               all->trial.fault.index != 0 && w->index >= all->trial.fault.index) {
         all->trial.lasts = (struct rguard_timeout){0};
         rguard__trial_expire(rep);
     } else if (is_ahead) {
@@ -284,17 +289,17 @@ void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguar
     if (rguard__tolerates(rep) && (is_ahead || matters_to_all(w))) {
         rguard__trial_begin(rep, peer, w);
     }
-    if (rguard__tolerates(rep) && (is_ahead || (w->flags & RGUARD_WARNING_IN_QUERY) != 0)) {
-        rguard__culprit_seek(rep, w);
+    if (rguard__tolerates(rep) && (is_ahead || (w->flags & RGUARD_FAULT_MESSAGE_IN_QUERY) != 0)) {
+        rguard__find_site(rep, w);
     }
 }
 
-void rguard__warnings_start(rguard_replica *rep)
+void rguard__fault_messages_start(rguard_replica *rep)
 {
     const struct rguard_poison *p = &rep->apply.poison;
-    rep->warnings.failed = p->count > 0 && !p->is_untried ? p->index : 0;
+    rep->fault_messages.failed = p->count > 0 && !p->is_untried ? p->index : 0;
     rguard__queries_start(rep);
-    if (rep->warnings.trial.peer != 0) {
+    if (rep->fault_messages.trial.peer != 0) {
         rguard__trial_start_clock(rep);
     }
 }

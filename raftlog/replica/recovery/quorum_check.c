@@ -106,7 +106,7 @@ static struct reply reply_of(rguard_replica *rep, uint64_t id, uint64_t round)
 
 void rguard__ask_member(rguard_replica *rep, uint64_t id)
 {
-    tell(rep, id, ASK, ++rep->question.round);
+    tell(rep, id, ASK, ++rep->quorum_check.round);
 }
 
 bool rguard__has_replied(rguard_replica *rep, uint64_t id, uint64_t round)
@@ -146,7 +146,7 @@ bool rguard__is_spared_since(rguard_replica *rep, uint64_t *round)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
     if (*round == 0) {
-        *round = ++rep->question.round;
+        *round = ++rep->quorum_check.round;
         ask_voters(rep, members, *round);
     }
     return others_are_ready(rep, members, *round);
@@ -157,7 +157,7 @@ bool rguard__leader_does_without(rguard_replica *rep, uint64_t leader, uint64_t 
     const uint64_t own = rep->node.opt.id;
     if (*round == 0) {
         rguard__ask_member(rep, leader);
-        *round = rep->question.round;
+        *round = rep->quorum_check.round;
     }
     /* A leader of 0.8 says YES even if it needs this node, so this node counts the others too. */
     return reply_of(rep, leader, *round).does_without &&
@@ -168,7 +168,7 @@ bool rguard__leader_does_without(rguard_replica *rep, uint64_t leader, uint64_t 
 
 static bool asks_for_remedy(const rguard_replica *rep)
 {
-    const struct rguard_question *r = &rep->question;
+    const struct rguard_quorum_check *r = &rep->quorum_check;
     return r->asked_ms != 0 && rguard__now(&rep->node) - r->asked_ms <=
                                    (uint64_t)ASKING_TIMEOUTS * rep->node.opt.election_ms;
 }
@@ -177,7 +177,7 @@ static bool asks_for_remedy(const rguard_replica *rep)
  * is counted for each heartbeat interval that has passed. */
 static bool is_spared(rguard_replica *rep)
 {
-    struct rguard_question *r = &rep->question;
+    struct rguard_quorum_check *r = &rep->quorum_check;
     const struct rguard_replica_options *o = &rep->node.opt;
     const struct raft_configuration *members = rguard__newest_members(&rep->peers);
     const uint64_t now = rguard__now(&rep->node), rounds = o->election_ms / o->heartbeat_ms;
@@ -193,9 +193,9 @@ static bool is_spared(rguard_replica *rep)
     return members->n > 0 && others_are_ready(rep, members, r->counts_from);
 }
 
-void rguard__question_withdraw(rguard_replica *rep)
+void rguard__quorum_check_withdraw(rguard_replica *rep)
 {
-    rep->question.asked_ms = 0;
+    rep->quorum_check.asked_ms = 0;
 }
 
 enum rguard_place rguard__place(const rguard_replica *rep, const struct raft_configuration *members)
@@ -225,7 +225,7 @@ bool rguard__is_ready_reply(const uint8_t *body)
 
 static void say_yes(rguard_replica *rep, struct rguard_peer_state *asker, uint64_t round)
 {
-    struct rguard_question *r = &rep->question;
+    struct rguard_quorum_check *r = &rep->quorum_check;
     if (!RGUARD_TEST_OFF("askers_yield")) {
         /* If both withdrew their questions for each other, neither would ever go ahead. */
         if (asks_for_remedy(rep) && (round & YIELDS) != 0 && asker->peer > rep->node.opt.id) {
@@ -254,7 +254,8 @@ static void answer(rguard_replica *rep, struct rguard_peer_state *asker, uint64_
     }
 }
 
-void rguard__question_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, bool is_ready)
+void rguard__quorum_check_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body,
+                                bool is_ready)
 {
     struct rguard_peer_state *c = rguard__peer_state(&rep->peers, peer);
     if (c == NULL) {
@@ -264,7 +265,7 @@ void rguard__question_frame(rguard_replica *rep, uint64_t peer, const uint8_t *b
     const uint64_t round = sent & ~(WANTS_REMEDY | YIELDS);
     if (kind == ASK) {
         answer(rep, c, sent, is_ready && !rguard__save_may_crash(rep));
-    } else if (round <= rep->question.round) {
+    } else if (round <= rep->quorum_check.round) {
         c->boot.replied_round = round;
         c->boot.is_ready = kind == YES || kind == ONLY_READY;
         c->boot.does_without = kind == YES || kind == ONLY_MAJORITY;

@@ -37,20 +37,20 @@
 /* The marker RGUARD_MARKER_COMPLAINED has this number once the snapshots of two members have failed. */
 #define SEVERAL UINT64_MAX
 
-void rguard__blame_load(rguard_replica *rep)
+void rguard__bad_snapshot_load(rguard_replica *rep)
 {
-    rep->blame.source = rguard__marker(&rep->node, RGUARD_MARKER_SOURCE);
-    rep->blame.refused = rguard__marker(&rep->node, RGUARD_MARKER_REFUSED);
+    rep->bad_snapshots.source = rguard__marker(&rep->node, RGUARD_MARKER_SOURCE);
+    rep->bad_snapshots.refused = rguard__marker(&rep->node, RGUARD_MARKER_REFUSED);
     if (rguard__history()->restarts == 0 &&
         rguard__marker(&rep->node, RGUARD_MARKER_UNSUPPORTED) != 0) {
         rguard__marker_drop(&rep->node, RGUARD_MARKER_UNSUPPORTED);
     }
     /* Only a mismatch leaves both markers. */
-    if (rep->blame.refused != 0 && rep->blame.source != 0) {
-        rep->blame.mismatch_sender = rep->blame.source;
-        rep->blame.ended_for = rep->blame.refused;
+    if (rep->bad_snapshots.refused != 0 && rep->bad_snapshots.source != 0) {
+        rep->bad_snapshots.mismatch_sender = rep->bad_snapshots.source;
+        rep->bad_snapshots.ended_for = rep->bad_snapshots.refused;
     }
-    if (rep->blame.refused != 0) {
+    if (rep->bad_snapshots.refused != 0) {
         rguard__timeout_start(&rep->transfers.pause, rguard__now(&rep->node),
                               MAX(rguard__remedy_pause(rep), rep->node.opt.election_ms));
     }
@@ -83,9 +83,9 @@ bool rguard__refuses_several(const rguard_replica *rep)
 /* Returns the index of the snapshot that the last process has failed to load, or 0, and forgets it. */
 static uint64_t take_refused(rguard_replica *rep)
 {
-    const uint64_t refused = rep->blame.refused;
+    const uint64_t refused = rep->bad_snapshots.refused;
     if (refused != 0) {
-        rep->blame.refused = 0;
+        rep->bad_snapshots.refused = 0;
         rguard__marker_drop(&rep->node, RGUARD_MARKER_REFUSED);
     }
     return refused;
@@ -103,22 +103,22 @@ static void forget_source(rguard_replica *rep)
     if (rguard__marker(&rep->node, RGUARD_MARKER_SOURCE) != 0) {
         rguard__marker_drop(&rep->node, RGUARD_MARKER_SOURCE);
     }
-    rep->blame.source = 0;
+    rep->bad_snapshots.source = 0;
 }
 
-void rguard__blame_installed(rguard_replica *rep, uint64_t sender)
+void rguard__bad_snapshot_installed(rguard_replica *rep, uint64_t sender)
 {
     forget_source(rep);
     if (sender != 0 && rguard__needs_confirmation(&rep->peers)) {
-        rep->blame.source = sender;
-        rep->blame.agreed = rep->peers.agreement.agreed;
+        rep->bad_snapshots.source = sender;
+        rep->bad_snapshots.agreed = rep->peers.agreement.agreed;
         (void)rguard__marker_make(&rep->node, RGUARD_MARKER_SOURCE, sender);
     }
 }
 
-void rguard__blame_compared(rguard_replica *rep, uint64_t sender, bool matched)
+void rguard__bad_snapshot_compared(rguard_replica *rep, uint64_t sender, bool matched)
 {
-    struct rguard_blame *b = &rep->blame;
+    struct rguard_bad_snapshots *b = &rep->bad_snapshots;
     if (matched && b->mismatch_sender != 0 && sender != 0 && sender != b->mismatch_sender) {
         complain(rep, b->mismatch_sender, (struct rguard_transfer){.index = 0}, RGUARD_ROUND_WRONG);
     }
@@ -143,7 +143,7 @@ static void refuse(rguard_replica *rep, uint64_t index, uint64_t sender)
 
 /* The process is about to end. A frame that is sent now might never leave, so the next process tells
  * the sender. No offer has the index UINT64_MAX, so that brings a pause without a complaint. */
-void rguard__blame_unloadable(rguard_replica *rep, bool is_bad, bool has_mismatched)
+void rguard__bad_snapshot_unloadable(rguard_replica *rep, bool is_bad, bool has_mismatched)
 {
     const struct rguard_loader *l = &rep->transfers.loader;
     if (!has_mismatched) {
@@ -192,8 +192,8 @@ void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash)
     if (crash->sender != 0) {
         forget_source(rep);
         refuse(rep, index, crash->sender);
-        rep->fill.failed = index;
-        rep->fill.asked = crash->sender;
+        rep->state_fetch.failed = index;
+        rep->state_fetch.asked = crash->sender;
     }
     if (is_again) {
         rguard__snap_judge(&rep->storage.snaps, crash->sender != 0 ? 1 : index,
@@ -219,7 +219,7 @@ static bool another_is_connected(const rguard_replica *rep, uint64_t peer)
  * another member's. A leader of an older release does not hand over, so the wait has an end. */
 static bool doubts(rguard_replica *rep, uint64_t peer)
 {
-    struct rguard_blame *b = &rep->blame;
+    struct rguard_bad_snapshots *b = &rep->bad_snapshots;
     const bool is_suspect =
         peer == b->mismatch_sender || (peer == b->source && rep->node.divergence.index != 0);
     if (!is_suspect || !another_is_connected(rep, peer)) {
@@ -239,7 +239,8 @@ static bool doubts(rguard_replica *rep, uint64_t peer)
 
 /* The sender is told of a snapshot that did not load only once: the fault may have been this
  * node's, and the sender's next snapshot may have the same bytes. */
-bool rguard__blame_refused(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer)
+bool rguard__bad_snapshot_refused(rguard_replica *rep, uint64_t peer,
+                                  const struct rguard_transfer *offer)
 {
     const uint64_t refused = take_refused(rep);
     if (refused == offer->index) {
@@ -261,10 +262,12 @@ static bool has_failed_again(rguard_replica *rep, uint64_t peer)
     return earlier == peer;
 }
 
-bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer)
+bool rguard__bad_snapshot_offer(rguard_replica *rep, uint64_t peer,
+                                const struct rguard_transfer *offer)
 {
-    const bool is_replaced = rep->blame.refused != 0 && rep->blame.refused < offer->index;
-    if (rguard__blame_refused(rep, peer, offer)) {
+    const bool is_replaced =
+        rep->bad_snapshots.refused != 0 && rep->bad_snapshots.refused < offer->index;
+    if (rguard__bad_snapshot_refused(rep, peer, offer)) {
         return true;
     }
     if ((is_replaced && has_failed_again(rep, peer)) ||
@@ -275,9 +278,9 @@ bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard
     return false;
 }
 
-void rguard__blame_cleared(rguard_replica *rep)
+void rguard__bad_snapshot_cleared(rguard_replica *rep)
 {
-    struct rguard_blame *b = &rep->blame;
+    struct rguard_bad_snapshots *b = &rep->bad_snapshots;
     if (b->declined_sender != 0 && b->source != 0 && b->declined_sender != b->source) {
         complain(rep, b->declined_sender, (struct rguard_transfer){.index = 0}, RGUARD_ROUND_WRONG);
     }
@@ -289,9 +292,9 @@ void rguard__blame_cleared(rguard_replica *rep)
 
 /* One bad snapshot may have been damaged while it was serialised. A second one shows that the state
  * itself is damaged. */
-void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
+void rguard__bad_snapshot_made(rguard_replica *rep, const struct rguard_put *put)
 {
-    struct rguard_blame *b = &rep->blame;
+    struct rguard_bad_snapshots *b = &rep->bad_snapshots;
     struct rguard_violation v;
     if (put->status == 0) {
         b->bad_content = 0;
@@ -322,31 +325,31 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
 static void reload(rguard_replica *rep)
 {
     struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
-    rep->blame.reload_due = false;
+    rep->bad_snapshots.reload_due = false;
     rep->recovery.from_oldest |= !rguard__does(&rep->node, RGUARD_REFUSES_WRONG_LOAD);
     rguard__contain_damage(rep, &v);
 }
 
-void rguard__blame_tick(rguard_replica *rep)
+void rguard__bad_snapshot_tick(rguard_replica *rep)
 {
     if (!rguard__may(&rep->node, RGUARD_MAY_TRUST | RGUARD_MAY_BEGIN | RGUARD_MAY_CHANGE) ||
         rguard__stores_snapshot(rep->raft) || rguard__installing(rep->raft)) {
         return;
     }
-    if (rep->blame.agreed != rep->peers.agreement.agreed) {
+    if (rep->bad_snapshots.agreed != rep->peers.agreement.agreed) {
         forget_source(rep);
     }
     /* The follower's load may have been at fault, and this replica may be unable to make another. */
-    if (!rguard__timeout_runs(&rep->blame.rejection, rguard__now(&rep->node))) {
+    if (!rguard__timeout_runs(&rep->bad_snapshots.rejection, rguard__now(&rep->node))) {
         rguard__snap_forget(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED);
     }
-    if (rep->question.is_ready) {
+    if (rep->quorum_check.is_ready) {
         rguard__complaints_forget(rep);
         rguard__refusal_forget(rep);
     }
-    if (rep->blame.reload_due && rguard__may_remedy(rep, RGUARD_REMEDY_RELOAD, 0)) {
+    if (rep->bad_snapshots.reload_due && rguard__may_remedy(rep, RGUARD_REMEDY_RELOAD, 0)) {
         reload(rep);
-    } else if (rep->blame.bad_content > 0 ||
+    } else if (rep->bad_snapshots.bad_content > 0 ||
                rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED) ||
                !rguard__snap_may(&rep->storage.snaps, rguard__applied(rep->raft),
                                  RGUARD_USE_LOAD)) {

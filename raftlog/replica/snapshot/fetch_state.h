@@ -5,7 +5,7 @@
  *
  *     the replica        needs a snapshot                  the member that it asks
  *     is blocked         after the entry that blocks it    may rebuild its state first
- *                                                          (failed_entry/fill_source.c)
+ *                                                          (failed_entry/state_source.c)
  *     has no state       that its log continues            sends a stored one, or takes one
  *     is far behind      that saves more than a load       sends a stored one
  *
@@ -16,14 +16,14 @@
  * up its right state only if the cluster can spare it (recovery/remedy.h).
  *
  * Invariant: the snapshot gets its name only when this node's log on disk has its last entry. */
-#ifndef RGUARD_RAFTLOG_REPLICA_FILL_H
-#define RGUARD_RAFTLOG_REPLICA_FILL_H
+#ifndef RGUARD_RAFTLOG_REPLICA_FETCH_STATE_H
+#define RGUARD_RAFTLOG_REPLICA_FETCH_STATE_H
 
 #include "raftlog/net/snapshot.h"
 #include "raftlog/storage/storage.h"
 
 /* This struct tracks the requests of a replica that is not blocked. */
-struct rguard_fill
+struct rguard_state_fetch
 {
     /* The member with this id is being asked, since this time (ms); 0 if none is. */
     uint64_t source, since_ms;
@@ -44,30 +44,30 @@ struct rguard_fill
  * about to stop, perhaps to get a fixed engine. The stop would cut a load short, and leave it with neither state. */
 bool rguard__keeps_own_state(const rguard_replica *rep);
 /* Returns true if this replica wants a member's snapshot at @index. */
-bool rguard__fill_helps(const rguard_replica *rep, uint64_t index);
+bool rguard__fetch_helps(const rguard_replica *rep, uint64_t index);
 /* Returns the peer that this replica asks for its state, or 0. A blocked one stays with @sender, whose
  * snapshot is arriving, if it can. */
-uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender);
+uint64_t rguard__fetch_source(const rguard_replica *rep, uint64_t sender);
 /* Returns true if this replica takes the @offer of @peer. A snapshot of @sender is arriving, unless that is 0. */
-bool rguard__fill_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
-                          uint64_t sender);
+bool rguard__fetch_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
+                           uint64_t sender);
 /* Prepares the engine for the snapshot @s, which has arrived in full from @sender. Returns false if
- * the replica is not ready for that. Otherwise call rguard__fill_load() next. */
-bool rguard__fill_admit(rguard_replica *rep, uint64_t sender,
-                        const struct raft_install_snapshot *s);
+ * the replica is not ready for that. Otherwise call rguard__fetch_load() next. */
+bool rguard__fetch_admit(rguard_replica *rep, uint64_t sender,
+                         const struct raft_install_snapshot *s);
 /* Stores the snapshot @file, and loads it on the worker. The engine then goes on after it. */
-void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file);
+void rguard__fetch_load(rguard_replica *rep, struct rguard_snapshot_writer file);
 /* Returns true if some connected member would answer the request of a replica that is not blocked. */
-bool rguard__fill_has_source(const rguard_replica *rep);
+bool rguard__fetch_has_source(const rguard_replica *rep);
 /* Asks a member for a stored snapshot, if this replica needs one. Call it at every tick.
  * A snapshot of @sender is arriving, unless that is 0. */
-void rguard__fill_tick(rguard_replica *rep, uint64_t sender);
+void rguard__fetch_tick(rguard_replica *rep, uint64_t sender);
 /* Stops asking for a state while the leader offers its own snapshot. This log continues no newer one,
  * and the two transfers would keep ending each other. */
-void rguard__fill_give_way(rguard_replica *rep);
+void rguard__fetch_give_way(rguard_replica *rep);
 /* Ends the pause of a replica whose last requests have brought nothing, because a peer has connected. */
-void rguard__fill_on_connect(rguard_replica *rep);
-/* Handles a frame of the type RGUARD_FRAME_FILL. Call it inside a loop step. */
-void rguard__fill_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body);
+void rguard__fetch_on_connect(rguard_replica *rep);
+/* Handles a frame of the type RGUARD_FRAME_FETCH_STATE. Call it inside a loop step. */
+void rguard__fetch_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body);
 
 #endif

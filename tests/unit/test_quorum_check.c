@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* These tests show which replies tell a member that the cluster can spare it (recovery/spared.c), and
+/* These tests show which replies tell a member that the cluster can spare it (recovery/quorum_check.c), and
  * when it holds its queries back for want of them (failed_entry/deadly_query.c). */
 #include "stored_shell.h"
 
@@ -46,12 +46,12 @@ TEST_SHELL(a_member_is_spared_if_a_majority_of_the_voters_is_ready_without_it)
                 /* A release that cannot be asked counts while it is connected. */
                 ready += kinds[id] == READY || kinds[id] == OLD_RELEASE;
             }
-            rguard__question_withdraw(rep);
+            rguard__quorum_check_withdraw(rep);
             (void)rguard__is_spared_since(rep, &round);
             (void)is_spared_at_next_tick();
             for (unsigned id = 2; id <= members; id++) {
                 if (kinds[id] != SILENT && kinds[id] != OLD_RELEASE) {
-                    hear_ready(id, rep->question.round);
+                    hear_ready(id, rep->quorum_check.round);
                 }
                 if (kinds[id] == GONE) {
                     disconnect(id);
@@ -97,7 +97,7 @@ TEST_SHELL(a_reply_does_not_count_for_a_later_question_or_for_one_that_was_never
     assert_false(rguard__is_spared_since(rep, &round));
     assert_true(reply_ready(2) && reply_ready(3));
     assert_true(rguard__is_spared_since(rep, &round));
-    rguard__question_withdraw(rep);
+    rguard__quorum_check_withdraw(rep);
     assert_false(is_spared());
 }
 
@@ -105,7 +105,7 @@ static void hear(uint64_t peer, enum kind kind, uint64_t round, bool is_ready)
 {
     uint8_t body[16];
     rguard__put64(rguard__put64(body, kind), round);
-    rguard__question_frame(rep, peer, body, is_ready);
+    rguard__quorum_check_frame(rep, peer, body, is_ready);
 }
 
 /* Delivers the question @round of @peer, and returns the shell's reply. */
@@ -160,7 +160,7 @@ TEST_SHELL(each_question_takes_its_own_part_of_the_last_reply)
 {
     for (enum kind kind = YES; kind <= NO_REPLY; kind++) {
         begin_spared();
-        uint64_t round = rep->question.round;
+        uint64_t round = rep->quorum_check.round;
         hear(2, kind, round, true);
         assert_case(kind, is_spared(), kind == YES);
         assert_case(kind, rguard__is_spared_since(rep, &round), kind == YES);
@@ -222,8 +222,8 @@ static uint64_t query(char text)
 
 static void strike(char text, uint64_t victim)
 {
-    const struct rguard_warning w = {
-        .kind = RGUARD_WARNING_QUERY, .victim = victim, .fingerprint = query(text)};
+    const struct rguard_fault_message w = {
+        .kind = RGUARD_FAULT_MESSAGE_QUERY, .victim = victim, .fingerprint = query(text)};
     rguard__query_has_struck(rep, &w, true);
 }
 

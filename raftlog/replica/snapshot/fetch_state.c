@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file gets a replica another member's state. fill.h has the rules. A blocked replica asks in its
+/* This file gets a replica another member's state. fetch_state.h has the rules. A blocked replica asks in its
  * reports (failed_entry/blocked_wait.c). Any other repeats this request at every tick:
  *
  *     {least, wanted u64}   Send me a confirmed snapshot at the index `least` or later. Take a new
@@ -40,7 +40,7 @@ static void loaded(rguard_replica *rep, int status);
 static bool may_skip_entries(const rguard_replica *rep)
 {
     const bool is_in_use =
-        rep->question.has_served || rep->submits.n_sent != 0 || rep->requests.waiting != NULL;
+        rep->quorum_check.has_served || rep->submits.n_sent != 0 || rep->requests.waiting != NULL;
     return rguard__followed(rep->raft) != 0 && rguard__is_trusted(&rep->node) &&
            rguard__does(&rep->node, RGUARD_SKIPS_BACKLOG) &&
            (!is_in_use || rguard__does(&rep->node, RGUARD_SKIPS_WHILE_SERVING));
@@ -48,7 +48,7 @@ static bool may_skip_entries(const rguard_replica *rep)
 
 static void watch_backlog(rguard_replica *rep)
 {
-    struct rguard_fill *f = &rep->fill;
+    struct rguard_state_fetch *f = &rep->state_fetch;
     const uint64_t now = rguard__now(&rep->node), backlog = rguard__unapplied(rep);
     if (backlog <= rguard__worth_a_load(rep)) {
         f->behind_ms = f->peak = 0;
@@ -62,16 +62,16 @@ static void watch_backlog(rguard_replica *rep)
 /* Tells whether the backlog is best applied, at the pace at which it has shrunk since it was longest. */
 static bool will_be_level(const rguard_replica *rep)
 {
-    const struct rguard_fill *f = &rep->fill;
+    const struct rguard_state_fetch *f = &rep->state_fetch;
     const uint64_t now = rguard__now(&rep->node), backlog = rguard__unapplied(rep);
-    return (rep->question.has_served || rguard__behind_ms(rep) == 0) &&
+    return (rep->quorum_check.has_served || rguard__behind_ms(rep) == 0) &&
            (f->behind_ms == 0 || now - f->behind_ms < TRIAL_MS ||
             (backlog < f->peak && backlog * (now - f->peak_ms) <= (f->peak - backlog) * LEVEL_MS));
 }
 
 static bool may_give_up_state(rguard_replica *rep)
 {
-    const bool is_unused = !rep->question.has_served && !rep->question.has_answered;
+    const bool is_unused = !rep->quorum_check.has_served && !rep->quorum_check.has_answered;
     return rguard__may_remedy(rep, RGUARD_REMEDY_SKIP_BACKLOG,
                               is_unused ? RGUARD_SERVES_NOBODY : 0);
 }
@@ -118,7 +118,7 @@ bool rguard__keeps_own_state(const rguard_replica *rep)
            rguard__does(&rep->node, RGUARD_KEEPS_STATE_IN_DRAIN) && need(rep) != HAS_NO_STATE;
 }
 
-bool rguard__fill_helps(const rguard_replica *rep, uint64_t index)
+bool rguard__fetch_helps(const rguard_replica *rep, uint64_t index)
 {
     const enum need why = need(rep);
     return why != NO_NEED && index >= least_index(rep, why) && !rguard__keeps_own_state(rep);
@@ -130,7 +130,7 @@ static bool could_send(const rguard_replica *rep, enum need why, uint64_t id)
 {
     const struct rguard_peers *ps = &rep->peers;
     if (why != IS_BLOCKED) {
-        return rguard__peer_can(ps, id, RGUARD_CAN_FILL) &&
+        return rguard__peer_can(ps, id, RGUARD_CAN_GIVE_STATE) &&
                rguard__peer_status(ps, id) == RGUARD_PEER_SAME_CLUSTER;
     }
     const struct rguard_entry_report *report = rguard__entry_report_of(ps, id, rep->blocked.needs);
@@ -151,12 +151,12 @@ static unsigned sources(const rguard_replica *rep, enum need why, uint64_t ids[R
     return n;
 }
 
-uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender)
+uint64_t rguard__fetch_source(const rguard_replica *rep, uint64_t sender)
 {
     uint64_t ids[RGUARD_MAX_MEMBERS];
     const enum need why = need(rep);
     if (why != IS_BLOCKED) {
-        return why != NO_NEED ? rep->fill.source : 0;
+        return why != NO_NEED ? rep->state_fetch.source : 0;
     }
     const unsigned n = sources(rep, why, ids);
     for (unsigned i = 0; i < n; i++) {
@@ -168,7 +168,7 @@ uint64_t rguard__fill_source(const rguard_replica *rep, uint64_t sender)
     return n > 0 ? ids[waited_ms / SOURCE_TIMEOUTS / rep->node.opt.election_ms % n] : 0;
 }
 
-bool rguard__fill_has_source(const rguard_replica *rep)
+bool rguard__fetch_has_source(const rguard_replica *rep)
 {
     uint64_t ids[RGUARD_MAX_MEMBERS];
     return sources(rep, HAS_NO_STATE, ids) > 0;
@@ -177,7 +177,7 @@ bool rguard__fill_has_source(const rguard_replica *rep)
 /* Begins a pause that is twice as long as the last, unless that one is long past. */
 static void back_off(rguard_replica *rep, unsigned factor)
 {
-    struct rguard_fill *f = &rep->fill;
+    struct rguard_state_fetch *f = &rep->state_fetch;
     const uint64_t now = rguard__now(&rep->node);
     const uint64_t first_ms = (uint64_t)factor * rep->node.opt.election_ms;
     if (now > f->pause.until_ms + 2 * LONGEST_PAUSE * first_ms) {
@@ -191,7 +191,7 @@ static void back_off(rguard_replica *rep, unsigned factor)
  * since each may have begun a snapshot for it. */
 static void take_turn(rguard_replica *rep, enum need why)
 {
-    struct rguard_fill *f = &rep->fill;
+    struct rguard_state_fetch *f = &rep->state_fetch;
     uint64_t ids[RGUARD_MAX_MEMBERS];
     const unsigned n = sources(rep, why, ids);
     if (why == HAS_NO_STATE && n > 0 && f->in_round >= n) {
@@ -208,9 +208,9 @@ static void take_turn(rguard_replica *rep, enum need why)
     f->since_ms = rguard__now(&rep->node);
 }
 
-void rguard__fill_tick(rguard_replica *rep, uint64_t sender)
+void rguard__fetch_tick(rguard_replica *rep, uint64_t sender)
 {
-    struct rguard_fill *f = &rep->fill;
+    struct rguard_state_fetch *f = &rep->state_fetch;
     watch_backlog(rep);
     const enum need why = need(rep);
     const uint64_t now = rguard__now(&rep->node);
@@ -232,13 +232,13 @@ void rguard__fill_tick(rguard_replica *rep, uint64_t sender)
     uint8_t body[16];
     rguard__put64(rguard__put64(body, least), why == HAS_NO_STATE ? MAX(least, f->failed + 1) : 0);
     if (f->source != 0) {
-        rguard__tell(&rep->node, f->source, RGUARD_FRAME_FILL, body, sizeof body);
+        rguard__tell(&rep->node, f->source, RGUARD_FRAME_FETCH_STATE, body, sizeof body);
     }
 }
 
-void rguard__fill_give_way(rguard_replica *rep)
+void rguard__fetch_give_way(rguard_replica *rep)
 {
-    struct rguard_fill *f = &rep->fill;
+    struct rguard_state_fetch *f = &rep->state_fetch;
     const uint64_t now = rguard__now(&rep->node), ms = rep->node.opt.election_ms;
     if (rguard__awaits_state(rep) && f->pause.until_ms < now + ms) {
         rguard__timeout_start(&f->pause, now, ms);
@@ -246,20 +246,21 @@ void rguard__fill_give_way(rguard_replica *rep)
     }
 }
 
-void rguard__fill_on_connect(rguard_replica *rep)
+void rguard__fetch_on_connect(rguard_replica *rep)
 {
-    if (rguard__awaits_state(rep) && rep->fill.failed == 0) {
-        rep->fill.pause = (struct rguard_timeout){0};
+    if (rguard__awaits_state(rep) && rep->state_fetch.failed == 0) {
+        rep->state_fetch.pause = (struct rguard_timeout){0};
     }
 }
 
 /* ---- the snapshot arrives -------------------------------------------------------------------- */
 
-bool rguard__fill_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
-                          uint64_t sender)
+bool rguard__fetch_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
+                           uint64_t sender)
 {
-    return rguard__fill_helps(rep, offer->index) && !rguard__stores_snapshot(rep->raft) &&
-           peer == rguard__fill_source(rep, sender) && !rguard__blame_refused(rep, peer, offer);
+    return rguard__fetch_helps(rep, offer->index) && !rguard__stores_snapshot(rep->raft) &&
+           peer == rguard__fetch_source(rep, sender) &&
+           !rguard__bad_snapshot_refused(rep, peer, offer);
 }
 
 /* Tells whether the log on disk continues the snapshot at @index and @term. */
@@ -272,10 +273,11 @@ static bool log_continues(const rguard_replica *rep, uint64_t index, uint64_t te
            (own == term || index + 1 == rguard__log_begins(&rep->node));
 }
 
-bool rguard__fill_admit(rguard_replica *rep, uint64_t sender, const struct raft_install_snapshot *s)
+bool rguard__fetch_admit(rguard_replica *rep, uint64_t sender,
+                         const struct raft_install_snapshot *s)
 {
     const uint64_t index = s->last_index;
-    if (!rguard__fill_helps(rep, index) || rguard__stores_snapshot(rep->raft) ||
+    if (!rguard__fetch_helps(rep, index) || rguard__stores_snapshot(rep->raft) ||
         !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
         !log_continues(rep, index, s->last_term) ||
         (need(rep) == IS_BEHIND && !may_give_up_state(rep))) {
@@ -289,7 +291,7 @@ bool rguard__fill_admit(rguard_replica *rep, uint64_t sender, const struct raft_
     return index <= rguard__applied(rep->raft) && rguard__loader_begin(rep, what, s->data.len);
 }
 
-void rguard__fill_load(rguard_replica *rep, struct rguard_snapshot_writer file)
+void rguard__fetch_load(rguard_replica *rep, struct rguard_snapshot_writer file)
 {
     rep->transfers.loader.file = file;
     rguard__loader_run(rep, loaded);
@@ -305,7 +307,7 @@ static void loaded(rguard_replica *rep, int status)
     /* No newer snapshot would help against these errors, and it might find nobody to confirm it. */
     if (status != -EXDEV && status != -EMFILE && status != -ENFILE && status != -ENOSPC &&
         !rguard__is_unsupported(rep, status)) {
-        rep->fill.failed = status != 0 ? MAX(rep->fill.failed, l->index) : 0;
+        rep->state_fetch.failed = status != 0 ? MAX(rep->state_fetch.failed, l->index) : 0;
     }
     if (status != 0) {
         if (l->had_state && rguard__lacks_state(&rep->node)) {
@@ -314,7 +316,7 @@ static void loaded(rguard_replica *rep, int status)
         return;
     }
     if (is_blocked) {
-        rguard__history_add_fill();
+        rguard__history_add_fetch();
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "entry %" PRIu64
                     " is passed: this replica has a member's state at entry %" PRIu64,

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A warning tells the other members what has made a replica's engine fail, so that they need not fail
- * too. The member that fails sends it as a datagram (warning.c), and a leader also in its handover
+ * too. The member that fails sends it as a datagram (fault_message.c), and a leader also in its handover
  * message (handover.c), so that no successor misses it. Members pass some warnings on as frames.
- * replica/failed_entry/warning.c says what follows from one. */
-#ifndef RGUARD_RAFTLOG_PROTOCOL_WARNING_H
-#define RGUARD_RAFTLOG_PROTOCOL_WARNING_H
+ * replica/failed_entry/fault_message.c says what follows from one. */
+#ifndef RGUARD_RAFTLOG_PROTOCOL_FAULT_MESSAGE_H
+#define RGUARD_RAFTLOG_PROTOCOL_FAULT_MESSAGE_H
 
 #include "guard/violation/diagnosis.h"
 #include "guard/violation/modules.h"
@@ -13,39 +13,39 @@
 #include <raftguard/guard.h>
 
 /* A warning names this many of the functions that were running. */
-#define RGUARD_WARNING_FRAMES 4u
+#define RGUARD_FAULT_MESSAGE_FRAMES 4u
 
 /* These values are sent to peers, which ignore one that they do not know. */
-enum rguard_warning_kind {
+enum rguard_fault_message_kind {
     /* The entry has failed on the sender. */
-    RGUARD_WARNING_FAILED = 1,
+    RGUARD_FAULT_MESSAGE_FAILED = 1,
     /* The entry has failed on two members, in a way that no mitigation helps against. */
-    RGUARD_WARNING_FAILED_TWICE = 2,
+    RGUARD_FAULT_MESSAGE_FAILED_TWICE = 2,
     /* The sender has applied the entry that it had failed on. */
-    RGUARD_WARNING_PASSED = 3,
+    RGUARD_FAULT_MESSAGE_PASSED = 3,
     /* A query has ended a member's process. */
-    RGUARD_WARNING_QUERY = 4,
+    RGUARD_FAULT_MESSAGE_QUERY = 4,
     /* The sender has found a block of its heap misused, and no entry or query is to blame. */
-    RGUARD_WARNING_DAMAGE = 5
+    RGUARD_FAULT_MESSAGE_DAMAGE = 5
 };
 
 /* A warning has these flags. Releases up to 0.6 send none, and ignore them. */
-enum rguard_warning_flag {
+enum rguard_fault_message_flag {
     /* The memory error is enough for a mitigation (rguard__proves_bug()). */
-    RGUARD_WARNING_PROVES_BUG = 1,
+    RGUARD_FAULT_MESSAGE_PROVES_BUG = 1,
     /* The entry has failed by a crash or a memory error, and not by an error that the engine returned. */
-    RGUARD_WARNING_IS_DEADLY = 2,
+    RGUARD_FAULT_MESSAGE_IS_DEADLY = 2,
     /* The heap has found the error in a query, or in the check after it. */
-    RGUARD_WARNING_IN_QUERY = 4,
+    RGUARD_FAULT_MESSAGE_IN_QUERY = 4,
     /* The access was seen, but not at the end of its block, so it may have been meant for a neighbour. Release 0.7
      * ignores this. */
-    RGUARD_WARNING_DOUBTS_BLOCK = 8
+    RGUARD_FAULT_MESSAGE_DOUBTS_BLOCK = 8
 };
 
 /* Messages hold this struct as it is. */
-struct rguard_warning
+struct rguard_fault_message
 {
-    /* This is an enum rguard_warning_kind. */
+    /* This is an enum rguard_fault_message_kind. */
     uint64_t kind;
     /* The warning holds only for this build of the program. */
     uint64_t build;
@@ -69,19 +69,20 @@ struct rguard_warning
      * in the arena of this name, or in the guarded heap. */
     struct rguard__diagnosis diagnosis;
     char arena[23];
-    /* These are enum rguard_warning_flag values. */
+    /* These are enum rguard_fault_message_flag values. */
     uint8_t flags;
     /* These are the allocation site, the stack that allocated the block, and the stack that misused it.
      * Modules are named by their paths, and diagnosis.site is 0. */
-    struct rguard__code_location site, allocated[RGUARD_SLOT_FRAMES], frames[RGUARD_WARNING_FRAMES];
+    struct rguard__code_location site, allocated[RGUARD_SLOT_FRAMES],
+        frames[RGUARD_FAULT_MESSAGE_FRAMES];
 };
-static_assert(sizeof(struct rguard_warning) == 304, "the layout of a message");
+static_assert(sizeof(struct rguard_fault_message) == 304, "the layout of a message");
 
 struct rguard_node;
 struct rguard_peers;
 
 /* A replica keeps this list of receivers for its signal handler. It begins as zeros. */
-struct rguard_warning_sender
+struct rguard_fault_message_sender
 {
     uint64_t serial; /* The last warning had this serial number. */
     /* The checksum covers the list, so that a stray write cannot turn a warning to another socket. */
@@ -95,16 +96,18 @@ struct rguard_warning_sender
 
 /* Makes the connected peers that take warnings the receivers of @s. Call it when a connection to a
  * peer has come up, and after its handshake. */
-void rguard__warning_prepare(struct rguard_warning_sender *s, const struct rguard_peers *ps);
+void rguard__fault_message_prepare(struct rguard_fault_message_sender *s,
+                                   const struct rguard_peers *ps);
 /* Sends @w from @node to the receivers of @s, twice, since one may be lost. It is async-signal-safe. */
-void rguard__warning_send(struct rguard_warning_sender *s, const struct rguard_node *node,
-                          const struct rguard_warning *w);
+void rguard__fault_message_send(struct rguard_fault_message_sender *s,
+                                const struct rguard_node *node,
+                                const struct rguard_fault_message *w);
 /* Tells whether a datagram has the form of a warning, and if so for which *@group of a host. */
-bool rguard__is_warning(const uint8_t *bytes, size_t len, uint64_t *group);
+bool rguard__is_fault_message(const uint8_t *bytes, size_t len, uint64_t *group);
 /* If the datagram is a new and genuine warning, copies it to *@out and returns its sender's id.
  * Otherwise it returns 0. */
-uint64_t rguard__warning_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len,
-                                 struct rguard_warning *out);
+uint64_t rguard__fault_message_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len,
+                                       struct rguard_fault_message *out);
 
 /* Derives the key for the datagrams of one @purpose that @node @sends to @peer, or else gets from it.
  * It is all zeros without TLS. Returns false if there has been no session with that peer. */

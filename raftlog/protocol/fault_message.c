@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file sends and authenticates the datagram in which a warning travels by itself (warning.h).
+/* This file sends and authenticates the datagram in which a warning travels by itself (fault_message.h).
  * Releases up to 0.4 do not know its magic number, and ignore it.
  *
  *     datagram = {magic, group, sender, boot nonce, serial u64, warning, SHA-256(key | all that)}
@@ -20,7 +20,7 @@
 struct datagram
 {
     uint64_t magic, group, from, nonce, serial;
-    struct rguard_warning warning;
+    struct rguard_fault_message fault;
     uint8_t digest[SHA256_DIGEST_LENGTH];
 };
 _Static_assert(sizeof(struct datagram) == 376, "the layout on the wire");
@@ -36,17 +36,19 @@ bool rguard__datagram_key(const struct rguard_node *node, uint64_t peer, bool se
            node->net->handover_key(node->channel, peer, sends, purpose, key);
 }
 
-static uint32_t check_of(const struct rguard_warning_sender *s)
+static uint32_t check_of(const struct rguard_fault_message_sender *s)
 {
     return rguard_crc32c(s->n, s->to, sizeof s->to);
 }
 
-void rguard__warning_prepare(struct rguard_warning_sender *s, const struct rguard_peers *ps)
+void rguard__fault_message_prepare(struct rguard_fault_message_sender *s,
+                                   const struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
     s->n = 0;
     FOR_EACH_PEER (c, ps) {
-        if (rguard__peer_can(ps, c->peer, RGUARD_CAN_WARN) && rguard__may_send_to(ps, c->peer)) {
+        if (rguard__peer_can(ps, c->peer, RGUARD_CAN_FAULT_MESSAGES) &&
+            rguard__may_send_to(ps, c->peer)) {
             s->to[s->n].fd = node->net->handover_fd(node->channel, c->peer);
             s->n += s->to[s->n].fd >= 0 &&
                     rguard__datagram_key(node, c->peer, true, label, s->to[s->n].key);
@@ -55,8 +57,9 @@ void rguard__warning_prepare(struct rguard_warning_sender *s, const struct rguar
     s->check = check_of(s);
 }
 
-void rguard__warning_send(struct rguard_warning_sender *s, const struct rguard_node *node,
-                          const struct rguard_warning *w)
+void rguard__fault_message_send(struct rguard_fault_message_sender *s,
+                                const struct rguard_node *node,
+                                const struct rguard_fault_message *w)
 {
     if (node->opt.no_notice || RGUARD_TEST_OFF("gasp") || s->n == 0 || s->check != check_of(s)) {
         return;
@@ -69,7 +72,7 @@ void rguard__warning_send(struct rguard_warning_sender *s, const struct rguard_n
     }
 }
 
-bool rguard__is_warning(const uint8_t *bytes, size_t len, uint64_t *group)
+bool rguard__is_fault_message(const uint8_t *bytes, size_t len, uint64_t *group)
 {
     if (len != sizeof(struct datagram) || rguard__get64(bytes) != MAGIC) {
         return false;
@@ -79,18 +82,18 @@ bool rguard__is_warning(const uint8_t *bytes, size_t len, uint64_t *group)
 }
 
 /* The sender's connection may have ended by now, so its record need not be that of a present peer. */
-uint64_t rguard__warning_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len,
-                                 struct rguard_warning *out)
+uint64_t rguard__fault_message_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len,
+                                       struct rguard_fault_message *out)
 {
     struct datagram d;
     uint8_t key[RGUARD_HANDOVER_KEY], digest[sizeof d.digest];
-    if (!rguard__is_warning(bytes, len, &d.group) || d.group != ps->node->opt.group) {
+    if (!rguard__is_fault_message(bytes, len, &d.group) || d.group != ps->node->opt.group) {
         return 0;
     }
     memcpy(&d, bytes, sizeof d);
     struct rguard_peer_state *c = rguard__peer_find(ps, d.from);
     if (c == NULL || c->boot.status != RGUARD_PEER_SAME_CLUSTER || d.nonce != c->boot.nonce ||
-        d.serial <= c->boot.warning_serial ||
+        d.serial <= c->boot.fault_message_serial ||
         !rguard__datagram_key(ps->node, d.from, false, label, key)) {
         return 0;
     }
@@ -98,7 +101,7 @@ uint64_t rguard__warning_receive(struct rguard_peers *ps, const uint8_t *bytes, 
     if (CRYPTO_memcmp(digest, d.digest, sizeof digest) != 0) {
         return 0;
     }
-    c->boot.warning_serial = d.serial;
-    *out = d.warning;
+    c->boot.fault_message_serial = d.serial;
+    *out = d.fault;
     return d.from;
 }

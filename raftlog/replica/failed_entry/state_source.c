@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file is the side of the member that a blocked replica asks for its state (snapshot/fill.h). Nobody
+/* This file is the side of the member that a blocked replica asks for its state (snapshot/fetch_state.h). Nobody
  * may be given a state that was computed only once, that has a result which was given up, or that a peer
  * disputes. So the member rebuilds such a state first:
  *
@@ -195,7 +195,7 @@ static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64
 static bool needs_snapshot(const rguard_replica *rep, uint64_t index)
 {
     return rguard__snapshot_index(rep->raft) < index ||
-           rguard__first_withheld(&rep->storage) != 0 || rep->transfers.fill_awaited;
+           rguard__first_withheld(&rep->storage) != 0 || rep->transfers.fetch_awaited;
 }
 
 /* Returns true if this replica has diverged, and must send no state. Probation would end without a
@@ -215,7 +215,7 @@ static bool is_in_doubt(const rguard_replica *rep)
     return rep->node.divergence.index != 0 && !is_needed;
 }
 
-void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
+void rguard__give_state(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     if (has_absent_member(rep)) {
         rguard__timeout_start(&rep->unconfirmed.absence, rguard__now(&rep->node),
@@ -233,7 +233,7 @@ void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
     if (!is_in_doubt(rep) && (is_ready || (!has_result && due.count == 0))) {
         /* If the two states differed before the entry, this one may be the wrong one. */
         rguard__digest_query(&rep->peers, peer, index - 1);
-        rguard__sender_fill(rep, peer, index);
+        rguard__sender_give_state(rep, peer, index);
     } else if (rguard__stores_snapshot(rep->raft)) {
         return; /* The peer asks again at its next tick. */
     } else if (has_result) {
@@ -243,10 +243,10 @@ void rguard__fill_peer(rguard_replica *rep, uint64_t peer, uint64_t index)
     }
 }
 
-void rguard__fill_dispute_tick(rguard_replica *rep)
+void rguard__fetch_dispute_tick(rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
-    const uint64_t source = b->why == RGUARD_BLOCK_FAILED ? rguard__fill_source(rep, 0) : 0;
+    const uint64_t source = b->why == RGUARD_BLOCK_FAILED ? rguard__fetch_source(rep, 0) : 0;
     if (source == 0 || !rguard__entry_report_of(&rep->peers, source, b->needs)->is_tied ||
         !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
         rep->transfers.receiver != NULL || !rguard__may(&rep->node, RGUARD_MAY_CHANGE) ||
@@ -263,7 +263,7 @@ void rguard__fill_dispute_tick(rguard_replica *rep)
 
 /* ---- the request of a replica that is not blocked -------------------------------------------- */
 
-void rguard__fill_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
+void rguard__fetch_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
 {
     const uint64_t least = rguard__get64(body), wanted = rguard__get64(body + 8);
     const uint64_t newest = rguard__snapshot_index(rep->raft);
@@ -280,6 +280,6 @@ void rguard__fill_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
     const bool is_renewed = newest < wanted && (is_coming || rguard__stores_snapshot(rep->raft));
     const bool may_be_withheld = wanted == 0 && rguard__first_withheld(&rep->storage) != 0;
     if (rguard__is_sending_to(rep, peer) || (newest >= least && !is_renewed && !may_be_withheld)) {
-        rguard__sender_fill(rep, peer, least);
+        rguard__sender_give_state(rep, peer, least);
     }
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file tries a mitigation against a memory error that another member has warned of (warning.h).
+/* This file tries a mitigation against a memory error that another member has warned of (fault_message.h).
  *
  * For example, entry 17 overruns a buffer. Leader 1 warns the others, and restarts. They pad that
  * site's blocks before they apply 17, find the padding written to, and add the mitigation to their
@@ -36,7 +36,7 @@
 #define SURE_GROWTH 7u
 
 /* Makes @crash say what @w does, with the addresses of this process. */
-static void translate(const struct rguard_warning *w, struct rguard__crash *crash)
+static void translate(const struct rguard_fault_message *w, struct rguard__crash *crash)
 {
     struct rguard_violation *v = &crash->v;
     *crash = (struct rguard__crash){.v.index = w->index, .diagnosis = w->diagnosis};
@@ -46,7 +46,7 @@ static void translate(const struct rguard_warning *w, struct rguard__crash *cras
         v->alloc_frames[v->n_alloc_frames++] =
             rguard__code_address(w->allocated[i], RGUARD__BY_PATH);
     }
-    for (uint32_t i = 0; i < RGUARD_WARNING_FRAMES && w->frames[i].module != 0; i++) {
+    for (uint32_t i = 0; i < RGUARD_FAULT_MESSAGE_FRAMES && w->frames[i].module != 0; i++) {
         v->frames[v->n_frames++] = rguard__code_address(w->frames[i], RGUARD__BY_PATH);
     }
     /* A warning has frames only if they show the access itself, as those of a signal do. */
@@ -57,27 +57,27 @@ static void translate(const struct rguard_warning *w, struct rguard__crash *cras
 /* Returns the guarded heap's count of the blocks that have grown under the trial. */
 static uint64_t grown(const rguard_replica *rep)
 {
-    const struct rguard_trial *t = &rep->warnings.trial;
+    const struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
     const uintptr_t site = rguard__code_address(t->mitigation.site, RGUARD__BY_BUILD);
     return t->mitigation.in_heap && site != 0 ? rguard__heap_of(rep)->grown(site) : 0;
 }
 
 static bool has_grown(const rguard_replica *rep)
 {
-    const struct rguard_trial *t = &rep->warnings.trial;
+    const struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
     return t->is_in_force && grown(rep) != t->grown;
 }
 
-static bool is_proven(const struct rguard_trial *t)
+static bool is_proven(const struct rguard_mitigation_trial *t)
 {
-    return t->peer != 0 && (t->warning.flags & RGUARD_WARNING_PROVES_BUG) != 0;
+    return t->peer != 0 && (t->fault.flags & RGUARD_FAULT_MESSAGE_PROVES_BUG) != 0;
 }
 
 /* Has the heap record the callers of the blocks on trial, or with @site 0 of none, so that a hit can
  * narrow the scope. An older block has its callers already, and a replay's recording goes first. */
 static void record_callers(const rguard_replica *rep, uintptr_t site)
 {
-    const struct rguard__diagnosis *d = &rep->warnings.trial.warning.diagnosis;
+    const struct rguard__diagnosis *d = &rep->fault_messages.trial.fault.diagnosis;
     if (d->in_heap && !rguard__hits_older_block(d) && rep->tolerance.records_until == 0) {
         rguard__heap_of(rep)->record_callers(site, d->len);
     }
@@ -85,20 +85,20 @@ static void record_callers(const rguard_replica *rep, uintptr_t site)
 
 static void enforce(rguard_replica *rep)
 {
-    struct rguard_trial *t = &rep->warnings.trial;
+    struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
     t->grown = grown(rep);
     rguard__mitigation_enforce(rep, &t->mitigation);
-    const uintptr_t site = rguard__code_address(t->warning.site, RGUARD__BY_PATH);
+    const uintptr_t site = rguard__code_address(t->fault.site, RGUARD__BY_PATH);
     record_callers(rep, site);
     if (t->mitigation.in_heap) {
-        rguard__heap_of(rep)->record_stacks(site, t->warning.diagnosis.len);
+        rguard__heap_of(rep)->record_stacks(site, t->fault.diagnosis.len);
     }
     t->is_in_force = true;
 }
 
 void rguard__trial_start_clock(rguard_replica *rep)
 {
-    rguard__timeout_start(&rep->warnings.trial.lasts, rguard__now(&rep->node),
+    rguard__timeout_start(&rep->fault_messages.trial.lasts, rguard__now(&rep->node),
                           (uint64_t)TRIAL_TIMEOUTS * rep->node.opt.election_ms);
 }
 
@@ -119,18 +119,18 @@ static bool is_in_table(const rguard_replica *rep, const struct rguard__mitigati
  * the next damaged block. So that against an older block's overrun stays if the table has it too. */
 static void end(rguard_replica *rep)
 {
-    struct rguard_trial *t = &rep->warnings.trial;
+    struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
     if (t->is_in_force &&
-        !(rguard__hits_older_block(&t->warning.diagnosis) && is_in_table(rep, &t->mitigation))) {
+        !(rguard__hits_older_block(&t->fault.diagnosis) && is_in_table(rep, &t->mitigation))) {
         rguard__mitigation_withdraw(rep, &t->mitigation);
     }
     record_callers(rep, 0);
-    *t = (struct rguard_trial){.peer = 0};
+    *t = (struct rguard_mitigation_trial){.peer = 0};
 }
 
 /* Ends the trial, and adds a mitigation against the error of @w to the table, for the entry @index.
  * Most blocks of the heap know too few callers for a scope, but padding that was hit here knows all. */
-static void keep(rguard_replica *rep, const struct rguard_warning *w, uint64_t index)
+static void keep(rguard_replica *rep, const struct rguard_fault_message *w, uint64_t index)
 {
     struct rguard__crash crash;
     uint64_t hit[RGUARD_SLOT_FRAMES] = {0};
@@ -143,13 +143,13 @@ static void keep(rguard_replica *rep, const struct rguard_warning *w, uint64_t i
     }
     crash.v.index = index;
     rguard__mitigation_keep(rep, &crash.v, &crash.diagnosis,
-                            (w->flags & RGUARD_WARNING_PROVES_BUG) != 0);
+                            (w->flags & RGUARD_FAULT_MESSAGE_PROVES_BUG) != 0);
     end(rep);
 }
 
 /* Keeps the mitigation between two entries. The last one's result has been shown, so it cannot wait for
  * a majority, and the digests are compared at once instead. */
-static void keep_between_entries(rguard_replica *rep, const struct rguard_warning *w,
+static void keep_between_entries(rguard_replica *rep, const struct rguard_fault_message *w,
                                  uint64_t index)
 {
     keep(rep, w, index != 0 ? index : rguard__state_index(&rep->apply));
@@ -159,26 +159,27 @@ static void keep_between_entries(rguard_replica *rep, const struct rguard_warnin
 /* Keeps the mitigation on trial, and returns true, if it needs no further evidence. */
 static bool keep_if_due(rguard_replica *rep)
 {
-    struct rguard_trial *t = &rep->warnings.trial;
-    if (is_proven(t) && t->warning.index > rguard__state_index(&rep->apply)) {
+    struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
+    if (is_proven(t) && t->fault.index > rguard__state_index(&rep->apply)) {
         struct rguard__crash crash;
-        translate(&t->warning, &crash);
+        translate(&t->fault, &crash);
         if (rguard__lacks_caller(rep, &crash.diagnosis, crash.v.alloc_frames)) {
-            t->warning.flags &=
-                (uint8_t)~RGUARD_WARNING_PROVES_BUG; /* The entry will show the caller. */
+            t->fault.flags &=
+                (uint8_t)~RGUARD_FAULT_MESSAGE_PROVES_BUG; /* The entry will show the caller. */
         }
     }
     if (has_grown(rep)) {
-        keep_between_entries(rep, &t->warning, 0);
+        keep_between_entries(rep, &t->fault, 0);
     } else if (is_proven(t)) {
-        keep(rep, &t->warning, t->warning.index);
+        keep(rep, &t->fault, t->fault.index);
     } else {
         return false;
     }
     return true;
 }
 
-static bool is_same_damage(const struct rguard_warning *a, const struct rguard_warning *b)
+static bool is_same_damage(const struct rguard_fault_message *a,
+                           const struct rguard_fault_message *b)
 {
     return rguard__hits_older_block(&a->diagnosis) && rguard__hits_older_block(&b->diagnosis) &&
            a->site.module == b->site.module && a->site.offset == b->site.offset;
@@ -186,17 +187,17 @@ static bool is_same_damage(const struct rguard_warning *a, const struct rguard_w
 
 /* Returns true if @w shows that the trial @t will fail here, because it has on @peer. One warning is not
  * enough, since a flipped bit must not restart every member. A member that has restarted has padding. */
-static bool is_doomed(const rguard_replica *rep, const struct rguard_trial *t, uint64_t peer,
-                      const struct rguard_warning *w)
+static bool is_doomed(const rguard_replica *rep, const struct rguard_mitigation_trial *t,
+                      uint64_t peer, const struct rguard_fault_message *w)
 {
     return t->peer != 0 && t->peer != peer && t->peer != rep->node.opt.id &&
-           is_same_damage(&t->warning, w) && w->diagnosis.was_expected && rep->node.restarts &&
+           is_same_damage(&t->fault, w) && w->diagnosis.was_expected && rep->node.restarts &&
            rguard__restarts();
 }
 
 /* Keeps the mitigation against the overrun in @w, and restarts if that is done here, or is about to be.
  * Damage that is done has to be found, because a durable state may have it too. */
-static void reload_at_once(rguard_replica *rep, struct rguard_warning w)
+static void reload_at_once(rguard_replica *rep, struct rguard_fault_message w)
 {
     const bool is_ahead = w.index > rguard__state_index(&rep->apply);
     keep_between_entries(rep, &w, w.index);
@@ -209,15 +210,15 @@ static void reload_at_once(rguard_replica *rep, struct rguard_warning w)
     }
 }
 
-void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w)
+void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard_fault_message *w)
 {
-    struct rguard_trial *t = &rep->warnings.trial;
+    struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
     struct rguard__mitigation m;
     struct rguard__crash crash;
     translate(w, &crash);
     /* A leader's warning comes twice: by itself, and in its handover message. */
     const bool is_repeated =
-        is_proven(t) && t->peer == peer && memcmp(&t->warning, w, sizeof *w) == 0;
+        is_proven(t) && t->peer == peer && memcmp(&t->fault, w, sizeof *w) == 0;
     if (crash.diagnosis.site == 0 || is_repeated || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return;
     }
@@ -227,7 +228,7 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
         reload_at_once(rep, *w);
         return;
     }
-    if (t->is_in_force && is_same_damage(&t->warning, w)) {
+    if (t->is_in_force && is_same_damage(&t->fault, w)) {
         if (peer != t->peer) { /* Two members have found it, so it repeats. */
             keep_between_entries(rep, w, w->index);
         }
@@ -241,7 +242,7 @@ void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard
     if (m.in_heap) {
         rguard__heap_of(rep)->pause_sample(SAMPLE_PAUSE_MS);
     }
-    *t = (struct rguard_trial){.peer = peer, .warning = *w, .mitigation = m};
+    *t = (struct rguard_mitigation_trial){.peer = peer, .fault = *w, .mitigation = m};
     rguard__trial_start_clock(rep);
     if (w->index <= applied ||
         (rguard__hits_older_block(&w->diagnosis) && w->diagnosis.by_chance)) {
@@ -257,7 +258,7 @@ void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *
 {
     const struct rguard__diagnosis *d = &crash->diagnosis;
     const bool in_entry = (crash->flags & RGUARD__CRASH_IN_ENTRY) != 0;
-    struct rguard_warning w = {.index = in_entry ? crash->v.index : 0, .diagnosis = *d};
+    struct rguard_fault_message w = {.index = in_entry ? crash->v.index : 0, .diagnosis = *d};
     struct rguard_violation v = crash->v;
     struct rguard__mitigation m;
     v.n_alloc_frames = 0;
@@ -273,22 +274,22 @@ void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *
         rguard__heap_of(rep)->record_callers(0, 0); /* The load need not walk each block's stack. */
     }
     w.site = rguard__locate_by_path(d->site);
-    rep->warnings.trial = (struct rguard_trial){
-        .peer = rep->node.opt.id, .warning = w, .mitigation = m, .lasts = {UINT64_MAX}};
+    rep->fault_messages.trial = (struct rguard_mitigation_trial){
+        .peer = rep->node.opt.id, .fault = w, .mitigation = m, .lasts = {UINT64_MAX}};
     enforce(rep);
-    rep->warnings.padded_retry = w.index;
+    rep->fault_messages.padded_retry = w.index;
 }
 
 void rguard__trial_before(rguard_replica *rep, uint64_t index)
 {
-    struct rguard_trial *t = &rep->warnings.trial;
-    if (t->peer != 0 && !t->is_in_force && index >= t->warning.index) {
+    struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
+    if (t->peer != 0 && !t->is_in_force && index >= t->fault.index) {
         enforce(rep);
     }
     if (t->is_in_force) {
         t->hits = rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error);
     }
-    rguard__culprit_before(rep, index);
+    rguard__find_site_before(rep, index);
 }
 
 /* Returns true if the table has a mitigation whose hits are counted together with those of @m. */
@@ -304,8 +305,8 @@ static bool shares_count(const rguard_replica *rep, const struct rguard__mitigat
 
 bool rguard__trial_after(rguard_replica *rep, uint64_t index)
 {
-    struct rguard_trial *t = &rep->warnings.trial;
-    if (rguard__culprit_after(rep, index)) {
+    struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
+    if (rguard__find_site_after(rep, index)) {
         /* The hits are those of the traps, and the site on trial may be innocent. */
         if (!keep_if_due(rep)) {
             end(rep);
@@ -313,11 +314,11 @@ bool rguard__trial_after(rguard_replica *rep, uint64_t index)
         return true;
     }
     const bool is_needed =
-        has_grown(rep) || (is_proven(t) && index == t->warning.index) ||
-        (t->is_in_force && (index == t->warning.index || !shares_count(rep, &t->mitigation)) &&
+        has_grown(rep) || (is_proven(t) && index == t->fault.index) ||
+        (t->is_in_force && (index == t->fault.index || !shares_count(rep, &t->mitigation)) &&
          t->hits != rguard__hits(rep, t->mitigation.in_heap, t->mitigation.error));
     if (is_needed) {
-        keep(rep, &t->warning, index);
+        keep(rep, &t->fault, index);
     }
     return is_needed;
 }
@@ -326,9 +327,9 @@ bool rguard__trial_after(rguard_replica *rep, uint64_t index)
  * to. That ends with the first whole pass after the first call. */
 static bool awaits_sweep(rguard_replica *rep, uint64_t now)
 {
-    struct rguard_trial *t = &rep->warnings.trial;
+    struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
     struct rguard__heap_stats stats;
-    if (!t->is_in_force || !rguard__hits_older_block(&t->warning.diagnosis)) {
+    if (!t->is_in_force || !rguard__hits_older_block(&t->fault.diagnosis)) {
         return false;
     }
     t->sweep_awaited_ms = t->sweep_awaited_ms != 0 ? t->sweep_awaited_ms : now;
@@ -338,7 +339,7 @@ static bool awaits_sweep(rguard_replica *rep, uint64_t now)
 
 void rguard__trial_expire(rguard_replica *rep)
 {
-    struct rguard_trial *t = &rep->warnings.trial;
+    struct rguard_mitigation_trial *t = &rep->fault_messages.trial;
     if (t->peer == 0 || !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
         return;
     }

@@ -1,26 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A member whose engine fails warns the others (protocol/warning.h). For an entry that is the leader
+/* A member whose engine fails warns the others (protocol/fault_message.h). For an entry that is the leader
  * as a rule, since it applies before its followers learn of the commit. A query can hit any member.
  *
  *     the warning says                       the receiver
- *     an entry has made a memory error       tries a mitigation against that error         trial.c
- *     that error proves a bug                keeps the mitigation, needed here or not      trial.c
- *     a check has found the error later      sets traps, which name the true culprit       culprit.c
- *     an older block has been overrun        tries one at once, for its sweep's sake       trial.c
- *     a second member could not grow it      restarts at once, to load it with padding     trial.c
- *     an entry has failed in any way         counts its own failure as the second          warning.c
- *     an entry has failed on two members     gives it up untried, if it is to be rejected  warning.c
- *     the sender has passed the entry        ends the trial                                trial.c
+ *     an entry has made a memory error       tries a mitigation against that error         mitigation_trial.c
+ *     that error proves a bug                keeps the mitigation, needed here or not      mitigation_trial.c
+ *     a check has found the error later      sets traps, which name the true culprit       find_site.c
+ *     an older block has been overrun        tries one at once, for its sweep's sake       mitigation_trial.c
+ *     a second member could not grow it      restarts at once, to load it with padding     mitigation_trial.c
+ *     an entry has failed in any way         counts its own failure as the second          fault_message.c
+ *     an entry has failed on two members     gives it up untried, if it is to be rejected  fault_message.c
+ *     the sender has passed the entry        ends the trial                                mitigation_trial.c
  *     a query has ended a process            refuses that query for a while                deadly_query.c
  *     two queries have ended two members     holds queries back while it is needed         deadly_query.c
  *
  * Invariant: a warning is only advice. A replica that misses one meets the bug itself. */
-#ifndef RGUARD_RAFTLOG_REPLICA_WARNING_H
-#define RGUARD_RAFTLOG_REPLICA_WARNING_H
+#ifndef RGUARD_RAFTLOG_REPLICA_FAULT_MESSAGE_H
+#define RGUARD_RAFTLOG_REPLICA_FAULT_MESSAGE_H
 
 #include "guard/mitigation/mitigations.h"
 #include "raftlog/node/node.h"
-#include "raftlog/protocol/warning.h"
+#include "raftlog/protocol/fault_message.h"
 
 /* A replica refuses at most this many commands, and as many queries. */
 #define RGUARD_REFUSALS 8u
@@ -38,12 +38,12 @@ struct rguard_refusals
 };
 
 /* A mitigation is on trial while it is in force after a single finding. */
-struct rguard_trial
+struct rguard_mitigation_trial
 {
     /* This member has sent the warning, which may be this one before its restart; 0 if there is no
      * trial. */
     uint64_t peer;
-    struct rguard_warning warning;
+    struct rguard_fault_message fault;
     struct rguard__mitigation mitigation;
     /* This is true once the allocator has the mitigation. As a rule it gets it when applying reaches
      * the entry that the warning names. */
@@ -60,7 +60,7 @@ struct rguard_trial
 
 /* The heap sets traps for the culprit of damage beside a block of @len bytes. It does so in the entry @index,
  * or in all entries and queries if that is 0. */
-struct rguard_culprit
+struct rguard_site_search
 {
     bool is_sought;
     uint64_t index, len;
@@ -81,7 +81,7 @@ struct rguard_deadly_queries
     struct rguard_timeout hold;
     struct rguard_timeout pause; /* While this runs, no query does at all. */
     /* Queries have ended these members, which are awaited while this runs. Each is back once it has answered the
-     * question with this @round (spared.c). */
+     * question with this @round (quorum_check.c). */
     struct rguard_timeout awaited;
     uint64_t victims[RGUARD_MAX_MEMBERS], round;
     unsigned n_victims;
@@ -89,7 +89,7 @@ struct rguard_deadly_queries
     struct rguard_timeout is_logged;
 };
 
-struct rguard_warnings
+struct rguard_fault_messages
 {
     /* Another member has failed on the entry with this index; 0 if none is known to. */
     uint64_t failed_elsewhere;
@@ -101,48 +101,48 @@ struct rguard_warnings
     bool was_deadly;
     /* This entry has crashed the last process image, and no mitigation fits. The peers are told so again,
      * since they may have been restarting too. Its index is 0 if there is none. */
-    struct rguard_warning crash;
+    struct rguard_fault_message crash;
     /* This is the last warning of an entry that has failed on two members. The entry is given up
      * while @untried runs. Only a replica that has the warning at first hand passes it on. */
-    struct rguard_warning twice;
+    struct rguard_fault_message twice;
     struct rguard_timeout untried;
     uint64_t untried_ms; /* It was given up at this time. */
     bool relays;
     /* This replica has failed on the entry with the first index, and has yet to get past it. It has
      * got past the second, and tells its peers so. Each is 0 if there is none. */
     uint64_t failed, passed;
-    struct rguard_trial trial;
+    struct rguard_mitigation_trial trial;
     /* This entry has ended the last process image, and is tried again under padding. That may hide its
      * error without a trace, so a majority has to confirm its result. It is 0 if there is none. */
     uint64_t padded_retry;
-    struct rguard_culprit culprit;
+    struct rguard_site_search site_search;
     struct rguard_refusals commands;
     struct rguard_deadly_queries deadly;
-    struct rguard_warning_sender sender;
+    struct rguard_fault_message_sender sender;
 };
 
-/* ---- warning.c ------------------------------------------------------------------------------- */
+/* ---- fault_message.c ------------------------------------------------------------------------------- */
 
 /* Warns the peers after the violation @v, if there is something to warn of. A leader that is not on
  * a host also sends its handover message. @v is NULL after an error of engine.apply(). This is
  * async-signal-safe. */
-void rguard__warn(rguard_replica *rep, const struct rguard_violation *v);
-/* Calls rguard__warn() if @v is fatal, or has hit an apply. The apply guard of a group on a host
+void rguard__report_fault(rguard_replica *rep, const struct rguard_violation *v);
+/* Calls rguard__report_fault() if @v is fatal, or has hit an apply. The apply guard of a group on a host
  * calls it with the @replica. */
-void rguard__warn_for_group(void *replica, const struct rguard_violation *v);
+void rguard__report_fault_of_group(void *replica, const struct rguard_violation *v);
 /* Acts on the warning @w of @peer. @is_first_hand is true if it has come in a datagram, which only
  * the member that has failed sends, and false for a frame. */
-void rguard__warning_hear(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w,
-                          bool is_first_hand);
+void rguard__fault_message_hear(rguard_replica *rep, uint64_t peer,
+                                const struct rguard_fault_message *w, bool is_first_hand);
 /* Sends @peer the warnings that are in force. Call it after the peer's handshake. */
-void rguard__warnings_relay(rguard_replica *rep, uint64_t peer);
+void rguard__fault_messages_relay(rguard_replica *rep, uint64_t peer);
 /* Ends the wait for the rejection of an entry that was given up untried, if its time is over. Call it at every tick. */
 void rguard__untried_tick(rguard_replica *rep);
 /* Takes over what has failed in the last run: an entry, or a query. Call it at the start. */
-void rguard__warnings_start(rguard_replica *rep);
+void rguard__fault_messages_start(rguard_replica *rep);
 /* Tells the peers if this replica has got past an entry that it had failed on. Call it at the end of
  * each loop step. */
-void rguard__warnings_step(rguard_replica *rep);
+void rguard__fault_messages_step(rguard_replica *rep);
 
 /* Returns a number other than 0 by which @len bytes are recognized. */
 uint64_t rguard__fingerprint(const void *bytes, size_t len);
@@ -153,10 +153,10 @@ void rguard__refusal_add(const struct rguard_node *node, struct rguard_refusals 
 bool rguard__refuses(const struct rguard_node *node, const struct rguard_refusals *r,
                      uint64_t fingerprint);
 
-/* ---- trial.c --------------------------------------------------------------------------------- */
+/* ---- mitigation_trial.c --------------------------------------------------------------------------------- */
 
 /* Puts a mitigation against the memory error in the warning @w of @peer on trial, if one may help. */
-void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard_warning *w);
+void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard_fault_message *w);
 /* Puts a mitigation on trial before the state is loaded, if the last process image has left the record
  * @crash of an overrun of an older block. */
 void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *crash);
@@ -170,23 +170,24 @@ bool rguard__trial_after(rguard_replica *rep, uint64_t index);
  * else drops it if its time is over. Call it at every tick. */
 void rguard__trial_expire(rguard_replica *rep);
 
-/* ---- culprit.c ------------------------------------------------------------------------------- */
+/* ---- find_site.c ------------------------------------------------------------------------------- */
 
 /* Has the heap look for the culprit of the damage in @w, unless that shows the faulty access. */
-void rguard__culprit_seek(rguard_replica *rep, const struct rguard_warning *w);
+void rguard__find_site(rguard_replica *rep, const struct rguard_fault_message *w);
 /* Makes the heap watch new blocks when the entry of the memory error @v is applied again, to find
  * the block that is really overrun. It is for an error that this replica has found itself. */
-void rguard__culprit_seek_alone(rguard_replica *rep, const struct rguard_violation *v,
-                                const struct rguard__diagnosis *d);
+void rguard__find_site_alone(rguard_replica *rep, const struct rguard_violation *v,
+                             const struct rguard__diagnosis *d);
 /* These two surround each try of the entry @index. The second adds a mitigation for each culprit that is
  * found, and returns true if the entry has needed one. A tick calls it with 0, for the queries. */
-void rguard__culprit_before(rguard_replica *rep, uint64_t index);
-bool rguard__culprit_after(rguard_replica *rep, uint64_t index);
+void rguard__find_site_before(rguard_replica *rep, uint64_t index);
+bool rguard__find_site_after(rguard_replica *rep, uint64_t index);
 
 /* ---- deadly_query.c -------------------------------------------------------------------------- */
 
 /* Notes that the query in @w has ended a member's process. If it @relays that, the peers are told. */
-void rguard__query_has_struck(rguard_replica *rep, const struct rguard_warning *w, bool relays);
+void rguard__query_has_struck(rguard_replica *rep, const struct rguard_fault_message *w,
+                              bool relays);
 /* Acts on the queries that have ended this member's last runs. */
 void rguard__queries_start(rguard_replica *rep);
 /* Notes that a query has ended with @status. If its callback has run, not all queries are deadly. */
@@ -194,7 +195,7 @@ void rguard__query_has_returned(rguard_replica *rep, int status);
 /* Returns true while this member runs no query, because they keep ending it. */
 bool rguard__pauses_queries(rguard_replica *rep);
 /* Fills @out with what the peers are to be told of such a query. Returns false if there is none. */
-bool rguard__query_warning(rguard_replica *rep, struct rguard_warning *out);
+bool rguard__query_fault_message(rguard_replica *rep, struct rguard_fault_message *out);
 /* Finds out whether the members that queries have ended are back. Call it at every tick. */
 void rguard__victims_tick(rguard_replica *rep);
 /* Returns true if no query may run now. It asks the other voters, so call it just before one would. */
