@@ -24,15 +24,4 @@ static inline void rguard__timeout_start(struct rguard_timeout *t, uint64_t now,
     t->until_ms = now + ms;
 }
 
-/* Starts @t after a failure. It runs for @first_ms the first time, and twice as long after each
- * further failure, but never longer than @longest_ms. *@backoff_ms keeps the last length; set it to
- * 0 after a success. */
-static inline void rguard__timeout_back_off(struct rguard_timeout *t, uint64_t *backoff_ms,
-                                            uint64_t now, uint64_t first_ms, uint64_t longest_ms)
-{
-    const uint64_t ms = *backoff_ms == 0 ? first_ms : 2 * *backoff_ms;
-    *backoff_ms = ms < longest_ms ? ms : longest_ms;
-    rguard__timeout_start(t, now, *backoff_ms);
-}
-
 #endif

@@ -12,9 +12,6 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
-/* A try that ends the process waits for at most this many ms, which is longer than any pause of a start. */
-#define LONGEST_PAUSE_MS 12000u
-
 /* The marker's number has these fields, each up to the next. The errno of RGUARD_ENOTNOW is 0. */
 enum { ENDS_BIT = 0, CALLBACK_BIT = 4, ERRNO_BIT = 9, INDEX_BIT = 16 };
 #define MOST_ENDS ((1u << CALLBACK_BIT) - 1)
@@ -46,7 +43,7 @@ void rguard__shortage_resume(rguard_replica *rep)
                                   .ends = ends};
     rguard__timeout_start(&s->row, now, RGUARD__SHORTAGE_ROW_MS);
     rguard__timeout_start(&s->pause, now,
-                          MIN((uint64_t)rep->node.opt.election_ms << (ends - 1), LONGEST_PAUSE_MS));
+                          rguard__delay_ms(&rep->node, RGUARD_DELAY_SHORTAGE_RESTART, ends - 1));
     /* A start by an operator tries the entry at once. */
     rguard__marker_drop(&rep->node, RGUARD_MARKER_SHORTAGE);
 }
@@ -73,7 +70,7 @@ void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c,
     if (!is_undone(rep, has_run)) {
         end_process(rep, c->term);
     }
-    rguard__timeout_back_off(&s->pause, &s->backoff_ms, now, 1, rep->node.opt.election_ms);
+    rguard__back_off(&rep->node, RGUARD_DELAY_SHORTAGE_RETRY, &s->pause, &s->backoff_ms, now);
     rep->node.engine_waits_at = c->index;
 }
 

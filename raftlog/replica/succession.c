@@ -23,11 +23,6 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
-/* A leader gives way to a member that has been the better one for so many election timeouts. */
-#define BETTER_TIMEOUTS 5u
-/* A leader that was elected with a dead link waits only so many, because that member's callers have had no
- * answer since the last leader. A link that was only reset is dialled again within half a timeout. */
-#define CUT_OFF_TIMEOUTS 1u
 /* The wait for a better leader doubles up to MOST_DOUBLINGS times. It is reset when that member has not been
  * given the lead for RESET_TIMEOUTS election timeouts, which is twice the longest wait. */
 #define MOST_DOUBLINGS 6u
@@ -227,7 +222,8 @@ static bool has_always_heard_more(const rguard_replica *rep, uint64_t id)
 {
     /* The others may still hear a machine that was lost just before this process began. */
     const uint64_t age_ms = rguard__now(&rep->node) - rep->succession.first_tick_ms;
-    return hears_more(rep, id) && age_ms >= (uint64_t)BETTER_TIMEOUTS * rep->node.opt.election_ms &&
+    return hears_more(rep, id) &&
+           age_ms >= rguard__delay_ms(&rep->node, RGUARD_DELAY_HANDOVER_TO_BETTER, 0) &&
            (rep->succession.never_heard & ~rguard__fitness_of(&rep->peers, id)->unheard) != 0;
 }
 
@@ -259,16 +255,17 @@ static const struct advantage
 {
     enum rguard_handover_reason reason;
     bool (*holds)(const rguard_replica *rep, uint64_t id);
-    unsigned timeouts; /* It has to hold for so many election timeouts. */
+    enum rguard_delay delay; /* It has to hold for so long. */
     const char *text;
 } advantages[] = {
-    {RGUARD_HANDOVER_CUT_OFF, has_always_heard_more, CUT_OFF_TIMEOUTS,
+    {RGUARD_HANDOVER_CUT_OFF, has_always_heard_more, RGUARD_DELAY_HANDOVER_IF_CUT_OFF,
      "hears a member that this leader does not"},
-    {RGUARD_HANDOVER_CUT_OFF, hears_more, BETTER_TIMEOUTS,
+    {RGUARD_HANDOVER_CUT_OFF, hears_more, RGUARD_DELAY_HANDOVER_TO_BETTER,
      "hears a member that this leader does not"},
-    {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, BETTER_TIMEOUTS,
+    {RGUARD_HANDOVER_SLOW_ENGINE, is_faster, RGUARD_DELAY_HANDOVER_TO_BETTER,
      "applies much faster than this leader"},
-    {RGUARD_HANDOVER_PRIORITY, is_preferred, BETTER_TIMEOUTS, "has a higher priority"},
+    {RGUARD_HANDOVER_PRIORITY, is_preferred, RGUARD_DELAY_HANDOVER_TO_BETTER,
+     "has a higher priority"},
 };
 
 /* Returns the voter with the highest score that has the advantage @a and may get the lead, or 0. Unless
@@ -363,7 +360,7 @@ static void give_way_to_better(rguard_replica *rep)
     s->cut_off_ms += is_cut_off ? passed_ms : 0;
     const uint64_t waited_ms = is_cut_off ? s->cut_off_ms : s->better_ms;
     const unsigned doublings = is_cut_off ? MIN(c->doublings, s->failed_handovers) : c->doublings;
-    if (waited_ms < (uint64_t)a->timeouts * o->election_ms << doublings ||
+    if (waited_ms < rguard__delay_ms(&rep->node, a->delay, doublings) ||
         !rguard__transfer_lead(rep, a->reason, successor)) {
         return;
     }

@@ -11,12 +11,6 @@
 #include <errno.h>
 #include <sys/param.h>
 
-/* The pause after an error doubles from the first of these ms to the second. */
-#define ERROR_MS         1000u
-#define LONGEST_ERROR_MS 60000u
-/* The pause after a crash begins at this many election timeouts, and doubles this often. */
-#define CRASH_TIMEOUTS  60u
-#define CRASH_DOUBLINGS 6u
 /* A member asks for at least this many election timeouts whether it can be spared. */
 #define ASKING_TIMEOUTS 10u
 
@@ -34,15 +28,15 @@ static void pause_for(struct rguard_storage *st, uint64_t ms)
 void rguard__compaction_failed(struct rguard_storage *st)
 {
     struct rguard_backoff *b = &st->backoff;
-    b->error_ms = MIN(MAX(2 * b->error_ms, ERROR_MS), LONGEST_ERROR_MS);
     b->fits = false;
     st->compaction.failed_at = rguard__applied(st->raft);
-    pause_for(st, b->error_ms);
+    pause_for(st, rguard__delay_ms(st->node, RGUARD_DELAY_SNAPSHOT_AFTER_ERROR, b->errors++));
 }
 
 void rguard__compaction_retry_soon(struct rguard_storage *st)
 {
-    st->backoff.error_ms = st->compaction.failed_at = 0;
+    st->backoff.errors = 0;
+    st->compaction.failed_at = 0;
     pause_for(st, st->node->opt.election_ms);
 }
 
@@ -59,8 +53,8 @@ void rguard__backoff_after_crash(struct rguard_storage *st, enum rguard_pause ki
 {
     struct rguard_backoff *b = &st->backoff;
     RGUARD_ASSERT(b->crashes >= 2);
-    const uint64_t ms = (uint64_t)CRASH_TIMEOUTS * st->node->opt.election_ms
-                        << MIN(b->crashes - 2, CRASH_DOUBLINGS);
+    const uint64_t ms =
+        rguard__delay_ms(st->node, RGUARD_DELAY_SNAPSHOT_AFTER_CRASH, b->crashes - 2);
     b->kind = kind;
     b->if_spared_ms = rguard__now(st->node) + ms - MIN(ago_ms, ms - 1);
     const uint64_t late_ms = ago_ms - MIN(ago_ms, ms);

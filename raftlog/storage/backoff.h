@@ -38,7 +38,7 @@ struct rguard_backoff
     struct rguard_timeout pause;
     /* Unless this is 0, the pause ends from this time on as soon as the cluster can spare the member. */
     uint64_t if_spared_ms;
-    uint64_t error_ms; /* The last pause after an error was this long. */
+    unsigned errors; /* So many snapshots in a row have failed with an error. */
     /* So many attempts have crashed since this member last stored its own state. */
     unsigned crashes;
     bool fits; /* True if the last attempt has only measured its stream, and found room. */

@@ -1,20 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the timeout with back-off. */
+/* Tests the delays of recovery. */
 
-#include "raftlog/node/timeout.h"
+#include "raftlog/node/node.h"
 #include "unit.h"
 
-TEST(the_pause_doubles_up_to_its_limit)
+#include <sys/param.h>
+
+static const struct rguard_node node = {.opt = {.election_ms = 1000, .heartbeat_ms = 100}};
+
+TEST(each_delay_doubles_up_to_its_longest)
 {
-    static const uint64_t pauses[] = {10, 20, 40, 50, 50};
-    struct rguard_timeout t = {0};
-    uint64_t backoff_ms = 0;
-    assert_false(rguard__timeout_runs(&t, 0));
-    for (size_t i = 0; i < sizeof pauses / sizeof *pauses; i++) {
-        rguard__timeout_start(&t, 1000, 3); /* A plain start leaves the back-off as it is. */
-        rguard__timeout_back_off(&t, &backoff_ms, 1000, 10, 50);
-        assert_true(rguard__timeout_runs(&t, 1000 + pauses[i] - 1));
-        assert_false(rguard__timeout_runs(&t, 1000 + pauses[i]));
+    for (enum rguard_delay delay = 0; delay < RGUARD_DELAYS; delay++) {
+        const uint64_t longest = rguard__delay_ms(&node, delay, RGUARD_LONGEST);
+        uint64_t expected = rguard__delay_ms(&node, delay, 0), last_ms = 0;
+        struct rguard_timeout t = {0};
+        assert_in_range(expected, 1, longest / 2);
+        for (unsigned doublings = 0; doublings < 70; doublings++) {
+            assert_int_equal(rguard__delay_ms(&node, delay, doublings), expected);
+            rguard__back_off(&node, delay, &t, &last_ms, 1000);
+            assert_true(rguard__timeout_runs(&t, 1000 + expected - 1));
+            assert_false(rguard__timeout_runs(&t, 1000 + expected));
+            expected = MIN(2 * expected, longest);
+        }
     }
 }
 

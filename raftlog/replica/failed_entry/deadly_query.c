@@ -24,8 +24,6 @@
 #define WARY_MS 60000u
 /* A member holds its queries back for at most this many election timeouts, since the other may never return. */
 #define HOLD_TIMEOUTS 60u
-/* The pause of a member's own queries is an election timeout, doubled at most this often. */
-#define PAUSE_DOUBLINGS 7u
 
 /* Returns a voter that a query has ended, and that has not said since that it is ready, or else 0. */
 static uint64_t awaited_victim(rguard_replica *rep)
@@ -120,7 +118,8 @@ void rguard__queries_start(rguard_replica *rep)
     rguard__query_has_struck(
         rep, &w, rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) != RGUARD_REPORTS_WANT_PEER);
     if (ends > 2) {
-        const uint64_t ms = (uint64_t)rep->node.opt.election_ms << MIN(ends + 1, PAUSE_DOUBLINGS);
+        const uint64_t ms =
+            rguard__delay_ms(&rep->node, RGUARD_DELAY_QUERIES_AFTER_CRASHES, ends - 3);
         rguard__timeout_start(&rep->fault_messages.deadly.pause, rguard__now(&rep->node), ms);
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "a query has ended this member %u times in a row, so it runs none for %" PRIu64

@@ -25,10 +25,6 @@
 
 /* The log is told of new hits at most once in this many ms. */
 #define HITS_LOG_MS 60000u
-/* A snapshot follows a tolerated entry after so many election timeouts. That pause grows each time,
- * up to the second number. */
-#define SNAPSHOT_TIMEOUTS      60u
-#define MOST_SNAPSHOT_TIMEOUTS 3600u
 /* An engine that blocks the loop for its snapshot takes none for that above this many bytes. */
 #define MOST_BLOCKING_BYTES (16u << 20)
 
@@ -374,7 +370,7 @@ static bool is_over_budget(const rguard_replica *rep)
 static void cover_hits(rguard_replica *rep, uint64_t now, uint64_t hits)
 {
     struct rguard_tolerance *t = &rep->tolerance;
-    const uint64_t covered = rguard__snapshot_index(rep->raft), ms = rep->node.opt.election_ms;
+    const uint64_t covered = rguard__snapshot_index(rep->raft);
     if (hits != t->all_hits) {
         t->all_hits = hits;
         t->hit_index = rguard__state_index(&rep->apply);
@@ -383,8 +379,8 @@ static void cover_hits(rguard_replica *rep, uint64_t now, uint64_t hits)
         t->snapshot_pause = (struct rguard_timeout){0};
     } else if (!rguard__timeout_runs(&t->snapshot_pause, now)) {
         const bool is_due = t->snapshot_pause.until_ms != 0;
-        rguard__timeout_back_off(&t->snapshot_pause, &t->snapshot_pause_ms, now,
-                                 SNAPSHOT_TIMEOUTS * ms, MOST_SNAPSHOT_TIMEOUTS * ms);
+        rguard__back_off(&rep->node, RGUARD_DELAY_SNAPSHOT_AFTER_BUG, &t->snapshot_pause,
+                         &t->snapshot_pause_ms, now);
         const bool blocks = rguard__in_one_piece(&rep->apply) &&
                             rep->storage.compaction.state_bytes > MOST_BLOCKING_BYTES;
         if (is_due && !blocks && rguard__may(&rep->node, RGUARD_MAY_TRUST | RGUARD_MAY_BEGIN)) {

@@ -19,12 +19,6 @@
 
 #include <sys/param.h>
 
-/* A state is recomputed when it has been disputed for this many election timeouts. The count begins
- * anew when the peer that disputes it restarts, so the two do not restart together. The pause
- * doubles each time, also across restarts. */
-#define DISPUTE_TIMEOUTS 5u
-/* The blocked replica waits for this many, so that its turn comes between the member's first two. */
-#define BLOCKED_TIMEOUTS 8u
 /* A replica that has reloaded after a divergence sends its state when it has been blocked for this many. */
 #define DOUBT_TIMEOUTS 10u
 /* A member that is down gets this many ms to return and confirm a state. That covers a restart. */
@@ -57,15 +51,16 @@ bool rguard__has_differed_after(const rguard_replica *rep, uint64_t index)
 /* Returns the recomputation that is due, if any, because the state is disputed and the entry @index
  * blocks a member. The first pause is @timeouts election timeouts. */
 static struct rguard_recomputation next_recomputation(const rguard_replica *rep, uint64_t index,
-                                                      unsigned timeouts)
+                                                      enum rguard_delay delay)
 {
     const struct rguard_blocked *b = &rep->blocked;
     if (b->undisputed_ms == 0 || !rguard__state_is_disputed(&rep->peers) ||
         (b->why != RGUARD_BLOCK_NONE && b->why != RGUARD_BLOCK_FAILED)) {
         return none;
     }
+    /* The wait begins anew when the peer that disputes the state restarts, so the two do not restart together. */
     const uint64_t waited_ms = rguard__now(&rep->node) - MAX(b->undisputed_ms, b->since_ms);
-    return rguard__recomputation_due(rep, index, waited_ms / timeouts / rep->node.opt.election_ms);
+    return rguard__recomputation_due(rep, index, delay, waited_ms);
 }
 
 /* An engine that fails on a later entry here, and on an earlier one elsewhere, may fail on every entry. A replay
@@ -115,8 +110,13 @@ static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64
         rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id)) {
         return none;
     }
+    /* The first replay is due at once, so its delay counts as waited. */
+    const enum rguard_delay delay = RGUARD_DELAY_REBUILD_TO_CONFIRM;
+    const uint64_t first_ms = rguard__delay_ms(&rep->node, delay, 0);
     if (!rguard__compares_digests(&rep->peers)) {
-        return RGUARD_TEST_OFF("computed_anew") ? none : rguard__recomputation_due(rep, index, 1);
+        return RGUARD_TEST_OFF("computed_anew")
+                   ? none
+                   : rguard__recomputation_due(rep, index, delay, first_ms);
     }
     if (c->refused < index || rguard__state_is_disputed(&rep->peers) || keeps_database(rep)) {
         return none;
@@ -125,7 +125,7 @@ static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64
     if (awaits_absent_member(rep, waited_ms)) {
         return none;
     }
-    return rguard__recomputation_due(rep, index, 1 + waited_ms / rep->node.opt.election_ms);
+    return rguard__recomputation_due(rep, index, delay, first_ms + waited_ms);
 }
 
 /* Returns true if a replay could confirm the state for a member that the entry @index blocks. A
@@ -223,7 +223,8 @@ void rguard__give_state(rguard_replica *rep, uint64_t peer, uint64_t index)
     }
     const bool has_result =
         rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__state_is_provisional(rep);
-    const struct rguard_recomputation disputed = next_recomputation(rep, index, DISPUTE_TIMEOUTS);
+    const struct rguard_recomputation disputed =
+        next_recomputation(rep, index, RGUARD_DELAY_REBUILD_IF_DISPUTED);
     const struct rguard_recomputation due =
         disputed.count != 0 ? disputed : next_replay(rep, index);
     /* Without digests, nobody has confirmed the stored snapshots either. */
@@ -255,7 +256,8 @@ void rguard__fetch_dispute_tick(rguard_replica *rep)
     }
     /* The reply tells whether the member's dispute is with this replica. */
     rguard__digest_query(&rep->peers, source, b->index - 1);
-    const struct rguard_recomputation due = next_recomputation(rep, b->index, BLOCKED_TIMEOUTS);
+    const struct rguard_recomputation due =
+        next_recomputation(rep, b->index, RGUARD_DELAY_REBUILD_IF_BLOCKED);
     if (due.count != 0) {
         recompute(rep, due, b->index);
     }

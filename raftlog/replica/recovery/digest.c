@@ -18,9 +18,6 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
-/* A diverged replica first repeats the reload of its state after this many election timeouts. The
- * pause doubles each time. */
-#define RETRY 20u
 /* A diverged replica tries for this many election timeouts to pass its log on, and then pauses for as
  * long. */
 #define PASS_ON 8u
@@ -175,13 +172,13 @@ struct rguard_recomputation rguard__last_recomputation(const rguard_replica *rep
 }
 
 struct rguard_recomputation rguard__recomputation_due(const rguard_replica *rep, uint64_t index,
-                                                      uint64_t pauses)
+                                                      enum rguard_delay delay, uint64_t waited_ms)
 {
     struct rguard_recomputation r = rguard__last_recomputation(rep);
     if (r.index < index) {
         r = (struct rguard_recomputation){.index = index};
     }
-    r.count = pauses >> MIN(r.count, 63) != 0 ? r.count + 1 : 0;
+    r.count = waited_ms >= rguard__delay_ms(&rep->node, delay, r.count) ? r.count + 1 : 0;
     return r;
 }
 
@@ -201,19 +198,20 @@ static void reload_again(rguard_replica *rep)
 {
     const struct rguard_probation *p = &rep->peers.probation;
     const uint64_t index = rep->node.divergence.index;
-    const uint64_t pauses =
-        (rguard__now(&rep->node) - p->began_ms) / RETRY / rep->node.opt.election_ms;
+    const enum rguard_delay delay = RGUARD_DELAY_REBUILD_IF_DIVERGED;
+    const uint64_t waited_ms = rguard__now(&rep->node) - p->began_ms;
     /* The result has come twice, so it is no passing fault. */
     if (rep->node.divergence.step == RGUARD_DIVERGENCE_WAITS) {
         return;
     }
     if (index == 0 || !p->told || !rguard__can_load(&rep->apply) ||
-        pauses >> rep->node.divergence.retries == 0) {
+        waited_ms < rguard__delay_ms(&rep->node, delay, rep->node.divergence.retries)) {
         return;
     }
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND &&
         (!rguard__host_allows(&rep->node, RGUARD_RESTARTS_TO_REBUILD_AGAIN) ||
-         !rguard__recomputation_record(rep, rguard__recomputation_due(rep, index, pauses)))) {
+         !rguard__recomputation_record(rep,
+                                       rguard__recomputation_due(rep, index, delay, waited_ms)))) {
         return;
     }
     rep->node.divergence.retries++;

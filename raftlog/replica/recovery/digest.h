@@ -38,9 +38,9 @@ struct rguard_recomputation
 /* Returns the latest recomputation, also of an earlier process. Its count is 0 if there was none. */
 struct rguard_recomputation rguard__last_recomputation(const rguard_replica *rep);
 /* Returns the next recomputation for the sake of the entry @index, with the count 0 if it is not due.
- * The first pause has passed @pauses times, and each recomputation doubles it. */
+ * It is due once @waited_ms reaches @delay, which each recomputation doubles, also across restarts. */
 struct rguard_recomputation rguard__recomputation_due(const rguard_replica *rep, uint64_t index,
-                                                      uint64_t pauses);
+                                                      enum rguard_delay delay, uint64_t waited_ms);
 /* Stores @r in a marker. Returns false if it is not due or was not stored; the state must then stay. */
 bool rguard__recomputation_record(rguard_replica *rep, struct rguard_recomputation r);
 

@@ -62,12 +62,15 @@ static bool backs_off(const rguard_replica *rep)
 static void repair_offered(rguard_replica *rep, struct rguard_damage_summary before)
 {
     struct rguard_disk_repair *h = &rep->repair;
-    if (backs_off(rep) || (h->backoff_ms != 0 && !has_space_to_repair(rep))) {
+    if (backs_off(rep) || (h->failures != 0 && !has_space_to_repair(rep))) {
         return;
     }
     int rv = rguard__wal_repair_offered(rep->node.wal);
-    h->backoff_ms = rv == 0 ? 0 : 2 * h->backoff_ms + rep->node.opt.heartbeat_ms;
-    rguard__timeout_start(&h->pause, rguard__now(&rep->node), h->backoff_ms);
+    h->failures = rv == 0 ? 0 : h->failures + 1;
+    /* The first length is taken off, so that a success is followed by no pause. */
+    rguard__timeout_start(&h->pause, rguard__now(&rep->node),
+                          rguard__delay_ms(&rep->node, RGUARD_DELAY_LOG_REPAIR, h->failures) -
+                              rguard__delay_ms(&rep->node, RGUARD_DELAY_LOG_REPAIR, 0));
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "log: a repair has failed: %s",
                     rguard_strerror(rv));
@@ -195,8 +198,7 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
         h->uncovered = lack.records;
         (void)rguard__cover_by_snapshot(&rep->node, rep->node.wal);
     }
-    if (tick && lack.extents > 0 && (lack.records == 0 || h->backoff_ms != 0) &&
-        !lack.unrepairable) {
+    if (tick && lack.extents > 0 && (lack.records == 0 || h->failures != 0) && !lack.unrepairable) {
         repair_offered(rep, lack); /* The disk has refused this repair before. */
     }
     if (log_is_intact(rep) || has_waited_enough(rep)) {
@@ -366,8 +368,7 @@ bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t
  * never run. So the cluster has shown that it works without this member since it last voted or
  * acknowledged an entry. A running replica that gets one ends, and the next process asks again. */
 
-/* The count of recent re-syncs stops at this number. The pause before the next doubles with
- * each. */
+/* The count of recent re-syncs stops at this number, at which RGUARD_DELAY_REMEDY is longest. */
 #define MOST_RECENT 7u
 /* The count of recent re-syncs drops by one after this many election timeouts without one. */
 #define COUNT_DECAY 100u
@@ -481,8 +482,8 @@ bool rguard__was_resynced(const rguard_replica *rep)
 
 uint64_t rguard__remedy_pause(const rguard_replica *rep)
 {
-    const uint32_t recent = MIN(rep->repair.notes.resyncs, MOST_RECENT);
-    return recent == 0 ? 0 : (uint64_t)rep->node.opt.election_ms << (recent - 1);
+    const uint32_t recent = rep->repair.notes.resyncs;
+    return recent == 0 ? 0 : rguard__delay_ms(&rep->node, RGUARD_DELAY_REMEDY, recent - 1);
 }
 
 void rguard__remedy_count(rguard_replica *rep)

@@ -33,7 +33,7 @@ struct rguard_disk_repair
     uint64_t reminded_ms;
     /* After fetched records could not be written into the damaged log, the next attempt waits while this runs. */
     struct rguard_timeout pause;
-    uint64_t backoff_ms; /* The last pause after a failure was this long. */
+    unsigned failures; /* So many repairs in a row have failed. */
     /* The log lacked this many records when the repair began, or when it last looked for a snapshot
      * that makes them unnecessary. It looks again only when the number has changed. */
     size_t uncovered;

@@ -46,8 +46,6 @@
 #define BURST 2048u
 /* A frame ends with the command that brings it to this many bytes. */
 #define FRAME_BYTES (64u << 10)
-/* The pause between questions about a command doubles up to this many election timeouts. */
-#define SILENCE_TIMEOUTS 4u
 
 static void follow_leader(rguard_replica *rep);
 static void check_session(rguard_replica *rep);
@@ -742,8 +740,7 @@ void rguard__submits_tick(rguard_replica *rep)
     } else if (s->has_moved) {
         rguard__timeout_start(&s->silence, now_ms, election_ms / 2);
     } else if (!rguard__timeout_runs(&s->silence, now_ms)) {
-        rguard__timeout_back_off(&s->silence, &s->backoff_ms, now_ms, election_ms,
-                                 SILENCE_TIMEOUTS * election_ms);
+        rguard__back_off(&rep->node, RGUARD_DELAY_ASK_LEADER, &s->silence, &s->backoff_ms, now_ms);
         /* A registration is no larger than a question, and a snapshot may have hidden its entry. */
         s->session.is_asked = false;
         ask_leader(rep);

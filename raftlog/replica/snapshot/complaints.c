@@ -7,10 +7,6 @@
 
 #include <inttypes.h>
 
-/* A leader whose snapshots a follower cannot use hands over. Two such handovers are at least this
- * many election timeouts apart at first. The pause doubles each time, up to LONGEST_PAUSE. */
-#define PAUSE         4u
-#define LONGEST_PAUSE 4096u
 /* Followers that get no notice of the handover campaign within two election timeouts. The leader then
  * waits for this many, because libraft lets a follower keep a long timeout from term to term. */
 #define CAMPAIGN_PAUSE 3u
@@ -36,19 +32,20 @@ static bool has_successor(rguard_replica *rep, uint64_t follower)
 void rguard__let_another_send(rguard_replica *rep, uint64_t follower)
 {
     struct rguard_timeout *pause = &rep->bad_snapshots.handover_pause;
-    const uint64_t now = rguard__now(&rep->node), ms = rep->node.opt.election_ms;
+    const uint64_t now = rguard__now(&rep->node);
     if (!rguard__leads(rep->raft) || rguard__timeout_runs(pause, now) ||
         !has_successor(rep, follower)) {
         return;
     }
-    rguard__timeout_back_off(pause, &rep->bad_snapshots.backoff_ms, now, PAUSE * ms,
-                             LONGEST_PAUSE * ms);
+    rguard__back_off(&rep->node, RGUARD_DELAY_HANDOVER_AFTER_COMPLAINT, pause,
+                     &rep->bad_snapshots.backoff_ms, now);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "member %" PRIu64 " needs another member's snapshot: this leader hands over",
                 follower);
     const bool another_can_win = rguard__ready_successor(&rep->peers) != 0;
     if (rguard__hand_over(rep, RGUARD_HANDOVER_COMPLAINT, 0) == 0 && another_can_win) {
-        rguard__timeout_start(&rep->bad_snapshots.campaign_pause, now, CAMPAIGN_PAUSE * ms);
+        rguard__timeout_start(&rep->bad_snapshots.campaign_pause, now,
+                              (uint64_t)CAMPAIGN_PAUSE * rep->node.opt.election_ms);
     }
 }
 

@@ -20,10 +20,6 @@
  * Any other does so after the second number, because no member rebuilds its state for it. */
 #define SOURCE_TIMEOUTS 10u
 #define TURN_TIMEOUTS   2u
-/* The pause between two attempts doubles from one election timeout up to this many. */
-#define LONGEST_PAUSE 64u
-/* A replica that keeps falling behind pauses this many times as long. */
-#define BEHIND_FACTOR 4u
 /* A follower applies its backlog for this many ms before it judges its pace. It goes on if it will be level
  * within the second number. */
 #define TRIAL_MS 5000u
@@ -175,15 +171,15 @@ bool rguard__fetch_has_source(const rguard_replica *rep)
 }
 
 /* Begins a pause that is twice as long as the last, unless that one is long past. */
-static void back_off(rguard_replica *rep, unsigned factor)
+static void back_off(rguard_replica *rep, enum rguard_delay delay)
 {
     struct rguard_state_fetch *f = &rep->state_fetch;
+    const uint64_t longest_ms = rguard__delay_ms(&rep->node, delay, RGUARD_LONGEST);
     const uint64_t now = rguard__now(&rep->node);
-    const uint64_t first_ms = (uint64_t)factor * rep->node.opt.election_ms;
-    if (now > f->pause.until_ms + 2 * LONGEST_PAUSE * first_ms) {
+    if (now > f->pause.until_ms + 2 * longest_ms) {
         f->backoff_ms = 0;
     }
-    rguard__timeout_back_off(&f->pause, &f->backoff_ms, now, first_ms, LONGEST_PAUSE * first_ms);
+    rguard__back_off(&rep->node, delay, &f->pause, &f->backoff_ms, now);
     f->source = f->in_round = 0;
 }
 
@@ -195,7 +191,7 @@ static void take_turn(rguard_replica *rep, enum need why)
     uint64_t ids[RGUARD_MAX_MEMBERS];
     const unsigned n = sources(rep, why, ids);
     if (why == HAS_NO_STATE && n > 0 && f->in_round >= n) {
-        back_off(rep, 1);
+        back_off(rep, RGUARD_DELAY_FETCH);
         return;
     }
     unsigned next = 0;
@@ -302,7 +298,8 @@ static void loaded(rguard_replica *rep, int status)
     const struct rguard_loader *l = &rep->transfers.loader;
     const bool is_blocked = rep->blocked.why != RGUARD_BLOCK_NONE;
     if (!is_blocked) {
-        back_off(rep, l->had_state && status == 0 ? BEHIND_FACTOR : 1);
+        back_off(rep,
+                 l->had_state && status == 0 ? RGUARD_DELAY_FETCH_IF_BEHIND : RGUARD_DELAY_FETCH);
     }
     /* No newer snapshot would help against these errors, and it might find nobody to confirm it. */
     if (status != -EXDEV && status != -EMFILE && status != -ENFILE && status != -ENOSPC &&

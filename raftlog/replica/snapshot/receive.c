@@ -28,9 +28,6 @@
 /* A follower abandons a partly received snapshot after this many election timeouts in which no
  * leader has offered it. */
 #define SILENCE_LIMIT 600u
-/* After failing to store a snapshot, a follower ignores offers for an election timeout. The pause
- * doubles up to this many of them, because each attempt is work for the leader. */
-#define LONGEST_PAUSE 32u
 /* The progress of a transfer is logged every so many election timeouts. */
 #define PROGRESS_EVERY 10u
 
@@ -331,9 +328,8 @@ static void write_done(void *user)
                     "snapshot at index %llu from the leader not stored: %s",
                     in->snapshot.last_index, rguard_strerror(in->status));
         rguard__monitor_snapshot(rep, RGUARD_NOT_STORED, in->data.index, in->data.bytes);
-        const uint64_t ms = rep->node.opt.election_ms;
-        rguard__timeout_back_off(&rep->transfers.pause, &rep->transfers.backoff_ms,
-                                 rguard__now(&rep->node), ms, LONGEST_PAUSE * ms);
+        rguard__back_off(&rep->node, RGUARD_DELAY_SNAPSHOT_OFFERS, &rep->transfers.pause,
+                         &rep->transfers.backoff_ms, rguard__now(&rep->node));
     }
     rguard__receiver_free(rep);
 }

@@ -19,8 +19,6 @@
 /* A snapshot that only saves disk space begins no sooner than so many times the last one has blocked the
  * loop. Writes queue up behind such a pause for about as long again. */
 #define LATENCY_DIVISOR 200u
-/* The pause between two attempts for a reason that lasts doubles from one election timeout up to this many. */
-#define LONGEST_REPEAT 16u
 
 #define REASON(name) RGUARD_SNAPSHOT_##name
 #define STATE        RGUARD_OBSTACLE_STATE
@@ -148,9 +146,8 @@ bool rguard__schedule_admits(rguard_replica *rep)
     }
     s->tried_at = rguard__engine_index(&rep->node, rep->raft);
     if ((s->reasons & LASTING) != 0) {
-        const uint64_t ms = rep->node.opt.election_ms;
-        rguard__timeout_back_off(&s->repeat, &s->repeat_ms, rguard__now(&rep->node), ms,
-                                 LONGEST_REPEAT * ms);
+        rguard__back_off(&rep->node, RGUARD_DELAY_SNAPSHOT_REPEAT, &s->repeat, &s->repeat_ms,
+                         rguard__now(&rep->node));
     }
     return true;
 }
