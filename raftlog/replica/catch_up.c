@@ -15,7 +15,7 @@
  *
  * libraft may also pass entries without the engine, which then waits at node.engine_waits_at. It does
  * so while the replica is blocked or has no state, before a member's snapshot is loaded, and when a
- * leader with a backlog is deposed. The engine catches up in slices (backlog.c), and libraft is
+ * leader with a backlog is deposed. The engine catches up in slices (catch_up_backlog.c), and libraft is
  * shown no new commit index meanwhile.
  *
  * A slow engine holds nothing up by itself. Its entries leave memory (libraft/log_memory.c), it takes a
@@ -259,10 +259,10 @@ void rguard__catch_up_tick(rguard_replica *rep)
 {
     struct rguard_catch_up *c = &rep->catch_up;
     const uint64_t now = rguard__now(&rep->node);
-    if (!rguard__must_yield(rep) || now - c->yielded_ms >= rep->loop.tick_ms) {
+    if (!rguard__must_yield(rep) || now - c->yielded_ms >= rep->io.tick_ms) {
         c->applying_ms = 0;
     }
-    c->pauses = c->pauses && now - c->paused_ms < rep->loop.tick_ms;
+    c->pauses = c->pauses && now - c->paused_ms < rep->io.tick_ms;
     if (leader_is_settled(rep)) {
         let_election_go_first(rep);
     }

@@ -116,7 +116,7 @@ unsigned rguard__hand_over(rguard_replica *rep, enum rguard_handover_reason reas
 static bool is_being_filled(const rguard_replica *rep, const struct rguard_peer_state *c)
 {
     const uint64_t patience_ms = (uint64_t)FILL_TIMEOUTS * rep->node.opt.election_ms +
-                                 2 * MAX(rep->storage.load_ms, rep->storage.save_ms);
+                                 2 * MAX(rep->loads.last_ms, rep->saving.last_ms);
     return c->boot.filling.term == rguard__term(rep->raft) &&
            c->peer != rep->bad_snapshots.at_fault &&
            rguard__now(&rep->node) - c->boot.filling.moved_ms < patience_ms;

@@ -383,9 +383,9 @@ static void on_raft_closed(struct raft *r)
     rguard__submits_fail(rep, RGUARD_ECANCELED);
     rguard__changes_cancel(rep);
     rguard__snapshot_request_end(rep, RGUARD_ECANCELED);
-    if (rep->close.wal_status != 0) {
+    if (rep->io.wal_status != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "the log was not closed cleanly: %s",
-                    rguard_strerror(rep->close.wal_status));
+                    rguard_strerror(rep->io.wal_status));
     }
     if (rep->exit.is_unclaimed && !rguard__lacks_state(&rep->node)) {
         rguard__set_engine_state(&rep->node, RGUARD_ENGINE_UNUSABLE);

@@ -270,7 +270,7 @@ static int serialise(rguard_replica *rep, struct raft_buffer *out)
     const bool blocks = rguard__in_one_piece(&rep->apply);
     const int refusal = rguard__durable_before_snapshot(&rep->apply);
     if (refusal != 0) {
-        rep->saving = (struct rguard_saving){rguard__now(&rep->node), refusal};
+        rguard__saving_attempted(&rep->saving, rguard__now(&rep->node), refusal);
         return refusal;
     }
     const uint64_t began_ms = rguard__now(&rep->node);
@@ -279,7 +279,7 @@ static int serialise(rguard_replica *rep, struct raft_buffer *out)
     }
     const int rv = rguard__serialise(&rep->apply, rep->storage.compaction.state_bytes, out);
     const uint64_t ms = rguard__now(&rep->node) - began_ms;
-    rep->saving = (struct rguard_saving){began_ms, rv};
+    rguard__saving_attempted(&rep->saving, began_ms, rv);
     rep->catch_up.applied_ms += rep->catch_up.applied_ms != 0 ? ms : 0;
     if (blocks) {
         rguard__turn_end(rep, ms, rv);

@@ -252,7 +252,7 @@ static int io_init(struct raft_io *io, raft_id id, const char *address)
 static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, raft_io_recv_cb recv)
 {
     rguard_replica *rep = io->impl;
-    rep->loop.tick_ms = msecs;
+    rep->io.tick_ms = msecs;
     rguard_wal_wait_for_room(rep->node.wal, !goes_on());
     if (rguard__connect(&rep->peers) != 0) {
         return RAFT_IOERR;
@@ -279,16 +279,16 @@ static void io_channel_closed(void *user)
     rguard__sends_failed(rep);
     rguard__snapshot_refused(rep);
     /* Closing the log completes the writes that are in flight. */
-    rep->close.wal_status = rguard_wal_close(rep->node.wal);
+    rep->io.wal_status = rguard_wal_close(rep->node.wal);
     rep->node.wal = NULL;
-    rep->close.io_closed(&rep->libraft.io);
+    rep->io.closed(&rep->libraft.io);
 }
 
 static void io_close(struct raft_io *io, raft_io_close_cb cb)
 {
     rguard_replica *rep = io->impl;
     rguard__snapshot_resume(rep);
-    rep->close.io_closed = cb;
+    rep->io.closed = cb;
     rep->node.net->close(rep->node.channel, io_channel_closed, rep);
 }
 

@@ -23,7 +23,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
             rguard__reads_fail(rep, RGUARD_ENOTLEADER);
         }
     }
-    rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->loop.tick_ms);
+    rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->io.tick_ms);
     rguard__engine_lines_flush(&rep->node);
     rguard__catch_up_tick(rep);
     rguard__keepalive_prepare(&rep->slow.sender, &rep->peers);

@@ -91,10 +91,6 @@ struct rguard_storage
     struct rguard_backoff backoff;
     /* This many free bytes of the disk are left to an engine with durable(). Any thread may read it. */
     _Atomic uint64_t engine_reserve;
-    /* The last snapshot of this replica's own state took this many ms, from the call of the engine
-     * until it was stored. It is 0 before the first. */
-    uint64_t save_ms;
-    uint64_t load_ms; /* The last load of a snapshot took this many ms. */
     /* This is 1 once the log has said that the files of a snapshot are copied instead of linked. */
     uint64_t said_copies;
     /* True if the last load found no snapshot that the log continues from. */
@@ -103,8 +99,6 @@ struct rguard_storage
      * 0. The scrub does not report such a file as missing. */
     uint64_t dropped;
     struct rguard_snapshot_records snaps;
-    /* True while the engine may hold a part of a snapshot that did not load, and cannot be emptied. */
-    bool may_hold_a_part;
 };
 
 /* ---- log.c: opening the directory ------------------------------------------------------------ */

@@ -485,8 +485,8 @@ static uint64_t digest_of_arena(void *user)
 static int damage(void *user, rguard_replica *rep)
 {
     const bool serves = rep->node.state.recovery == RGUARD_LADDER_SERVING;
-    *((struct member *)user)->slot += serves && rep->recovery.reloads == 0;
-    return (int)rep->recovery.reloads;
+    *((struct member *)user)->slot += serves && rep->rewind.reloads == 0;
+    return (int)rep->rewind.reloads;
 }
 
 TEST_WITH(a_caller_outlives_a_rewind_and_arenas_are_scrubbed, NULL, tear_down)

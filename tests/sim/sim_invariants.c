@@ -43,7 +43,7 @@ bool guarded_has_blocked_to_reload(const struct node *n)
         return false;
     }
     const bool has_failed = strstr(n->why, rguard__end_rule(RGUARD_END_NOT_LOADED)->words) != NULL;
-    return has_failed || rep->recovery.reloads != n->reloads_seen;
+    return has_failed || rep->rewind.reloads != n->reloads_seen;
 }
 
 /* After a reload, memory must match the model. After a rewind it must too, unless a full check of
@@ -52,17 +52,17 @@ static void check_rewind(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     struct rguard_violation v;
-    if (rep->recovery.reloads != n->reloads_seen) {
-        n->w->count.reloads += rep->recovery.reloads - n->reloads_seen;
-        n->reloads_seen = rep->recovery.reloads;
+    if (rep->rewind.reloads != n->reloads_seen) {
+        n->w->count.reloads += rep->rewind.reloads - n->reloads_seen;
+        n->reloads_seen = rep->rewind.reloads;
         n->skipped_to = rguard__snapshot_index(n->raft);
         oracle_memory(n);
     }
-    if (rep->recovery.rewinds == n->rewinds_seen) {
+    if (rep->rewind.rewinds == n->rewinds_seen) {
         return;
     }
-    n->w->count.rewinds += rep->recovery.rewinds - n->rewinds_seen;
-    n->rewinds_seen = rep->recovery.rewinds;
+    n->w->count.rewinds += rep->rewind.rewinds - n->rewinds_seen;
+    n->rewinds_seen = rep->rewind.rewinds;
     for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
         if (rguard_check(rep->apply.engine.arenas[i], RGUARD_CHECK_FULL, &v) != 0 &&
             excused(n->w, EXCUSE_LATENT_DAMAGE)) {

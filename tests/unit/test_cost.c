@@ -496,20 +496,20 @@ TEST_WITH(older_defaults_take_a_snapshot_after_thirty_seconds_in_apply, set_up, 
     RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
     assert_int_equal(seconds_until_snapshot(), 20);
     RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
-    s.rep.storage.save_ms = 10000;
+    s.rep.saving.last_ms = 10000;
     assert_int_equal(seconds_until_snapshot(), 100);
 }
 
 TEST_WITH(the_newest_defaults_balance_a_replay_against_a_load, set_up, tear_down)
 {
-    s.rep.storage.load_ms = 500;
+    s.rep.loads.last_ms = 500;
     assert_int_equal(seconds_until_snapshot(), 3);
     assert_int_equal(s.rep.schedule.reasons, 1u << RGUARD_SNAPSHOT_CHEAPER_LOAD);
     RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
-    s.rep.storage.load_ms = 8000;
+    s.rep.loads.last_ms = 8000;
     assert_int_equal(seconds_until_snapshot(), 8);
     RGUARD_RAFT_LOG(&s.raft)->snapshot.last_index++;
-    s.rep.storage.load_ms = 60000;
+    s.rep.loads.last_ms = 60000;
     assert_int_equal(seconds_until_snapshot(), 30);
 }
 

@@ -233,7 +233,7 @@ static void is_healed(struct node *n, uint64_t reloads)
         rguard__digest_at(&n->s.rep.apply.digests, n->s.raft.last_applied);
     assert_int_equal(*n->sum, sum_of(n->s.raft.last_applied));
     assert_int_equal(n->s.rep.node.state.recovery, RGUARD_LADDER_PROBATION);
-    assert_int_equal(n->s.rep.recovery.reloads, reloads);
+    assert_int_equal(n->s.rep.rewind.reloads, reloads);
     assert_non_null(d);
     assert_int_equal(d->digest, *n->sum);
 }
@@ -350,7 +350,7 @@ TEST_WITH(test_imprecise_in_apply, setup, teardown)
     n->deeds = 1;
     assert_int_equal(apply(n), 0);
     is_healed(n, 1);
-    assert_int_equal(n->s.rep.recovery.rewinds, 0);
+    assert_int_equal(n->s.rep.rewind.rewinds, 0);
     assert_int_equal(n->s.rep.apply.poison.count, 0);
 }
 
@@ -745,11 +745,11 @@ TEST_WITH(test_damage_by_the_engine_is_poison, setup, teardown)
     damage(n);
     rguard__reload_if_suspect(rep);
     assert_int_equal(rep->node.state.recovery, RGUARD_LADDER_POISONED);
-    assert_int_equal(rep->recovery.reloads, 1);
+    assert_int_equal(rep->rewind.reloads, 1);
     assert_non_null(strstr(n->s.log, "a bug in the engine"));
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
     rguard__reload_if_suspect(rep);
-    assert_int_equal(rep->recovery.reloads, 1);
+    assert_int_equal(rep->rewind.reloads, 1);
 }
 
 /* An engine that stores to a wild address may have hit more than the arenas. */
@@ -878,7 +878,7 @@ TEST_WITH(test_reads_inside_a_loop_step, setup, teardown)
     assert_int_equal(n->s.n_got, 0);
     assert_true(rguard__is_muted(&rep->node));
     assert_true(reads_right(n));
-    assert_int_equal(rep->recovery.reloads, 1);
+    assert_int_equal(rep->rewind.reloads, 1);
     rguard__reload_if_suspect(rep);
     assert_int_equal(n->s.n_got, 1); /* libraft is told of a later term */
     is_healed(n, 1);

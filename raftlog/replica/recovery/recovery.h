@@ -6,27 +6,16 @@
 #include "raftlog/apply/apply.h"
 #include "raftlog/protocol/protocol.h"
 
-/* A start loads its snapshot itself, or leaves that to a worker: after a fault if the engine has
- * RGUARD_ENGINE_LOAD_MEANWHILE, or in any case. */
-enum rguard_first_load {
-    RGUARD_FIRST_LOAD_BLOCKS,
-    RGUARD_FIRST_LOAD_AFTER_FAULT,
-    RGUARD_FIRST_LOAD_MEANWHILE
-};
-
 /* This struct tracks the recovery from memory faults (rollback.c). */
 struct rguard_recovery
 {
     /* True if the next reload starts at the oldest snapshot, because the images and the newer
      * snapshots may be as wrong as the state. */
     bool from_oldest;
-    /* These count the memory faults found, those cured by undoing one entry's writes (rewinds), and
-     * the times that the state was rebuilt (reloads). */
-    uint64_t violations, rewinds, reloads;
+    uint64_t violations; /* This counts the memory faults found. */
     /* True if a fault that repeats has ended the last process image. The other members may have met
      * it too, so that nobody leads. */
     bool follows_fault;
-    enum rguard_first_load first_load;
     struct rguard__last_run last_run;
     /* The last process has ended in this callback. It is all zero if that was not counted. */
     struct rguard__end last_end;

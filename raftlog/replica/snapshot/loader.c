@@ -147,7 +147,7 @@ int rguard__loader_end(rguard_replica *rep)
     if (rv != 0) {
         fail(rep, rv, has_mismatched);
     } else if (l->index != 0) {
-        rep->storage.load_ms = rguard__now(&rep->node) - l->began_ms;
+        rep->loads.last_ms = rguard__now(&rep->node) - l->began_ms;
         rguard__durable_loaded(&rep->apply, l->index, l->term);
     }
     if (rv == 0 && is_received) {

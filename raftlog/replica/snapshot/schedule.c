@@ -241,7 +241,7 @@ static bool may_save(rguard_replica *rep)
 /* A load stands in for a save that has never been timed. */
 static bool takes_its_share(const rguard_replica *rep)
 {
-    const uint64_t ms = rep->storage.save_ms != 0 ? rep->storage.save_ms : rep->storage.load_ms;
+    const uint64_t ms = rep->saving.last_ms != 0 ? rep->saving.last_ms : rep->loads.last_ms;
     return rep->saving.began_ms != 0 &&
            rguard__now(&rep->node) - rep->saving.began_ms < MAX(SHARE_DIVISOR * ms, LEAST_GAP_MS);
 }

@@ -100,11 +100,34 @@ struct rguard_transfers
     uint64_t backoff_ms; /* The last pause after a failure was this long. */
 };
 
+/* A start loads its snapshot itself, or leaves that to a worker: after a fault if the engine has
+ * RGUARD_ENGINE_LOAD_MEANWHILE, or in any case. */
+enum rguard_first_load {
+    RGUARD_FIRST_LOAD_BLOCKS,
+    RGUARD_FIRST_LOAD_AFTER_FAULT,
+    RGUARD_FIRST_LOAD_MEANWHILE
+};
+
+/* This struct tracks the loads of snapshots into the engine (load.c). */
+struct rguard_loads
+{
+    enum rguard_first_load first;
+    uint64_t last_ms; /* The last load of a snapshot took this many ms. */
+    /* True while the engine may hold a part of a snapshot that did not load, and cannot be emptied. */
+    bool may_hold_a_part;
+};
+
 /* This is about the last attempt to take a snapshot of this replica's own state. */
 struct rguard_saving
 {
     uint64_t began_ms;
     int refusal; /* The engine, or its child, has failed with this error; otherwise 0. */
+    /* The last snapshot of this replica's own state took this many ms, from the call of the engine
+     * until it was stored. It is 0 before the first. */
+    uint64_t last_ms;
+    /* This request to store a snapshot has yet to be told that it failed; NULL if there is none. */
+    struct raft_io_snapshot_put *put_refused;
+    raft_io_snapshot_put_cb put_refused_cb;
 };
 
 /* ---- store.c, load.c ------------------------------------------------------------------------- */
@@ -114,6 +137,12 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
                          const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb);
 /* Tells libraft that its request to store a snapshot has failed, if such an answer is pending. */
 void rguard__snapshot_refused(rguard_replica *rep);
+/* Notes that the engine was asked for a snapshot at the time @began_ms, and has answered with @status. */
+static inline void rguard__saving_attempted(struct rguard_saving *s, uint64_t began_ms, int status)
+{
+    s->began_ms = began_ms;
+    s->refusal = status;
+}
 /* Writes or discards the snapshot that waits for a peer to confirm its digest, once the peers have
  * answered or the wait is over. Until then it does nothing. */
 void rguard__snapshot_resume(rguard_replica *rep);

@@ -348,7 +348,7 @@ static void put_over(struct put *p)
         rguard__bad_snapshot_made(rep, &p->file);
     }
     if (!p->file.installs && p->file.status == 0) {
-        rep->storage.save_ms = rguard__now(&rep->node) - rep->saving.began_ms;
+        rep->saving.last_ms = rguard__now(&rep->node) - rep->saving.began_ms;
     }
     /* An attempt that nobody has needed has a pause of its own, and must not hold up the next that is. */
     if (p->file.status == -ENOSPC && rep->schedule.reasons == 1u << RGUARD_SNAPSHOT_FREES_SPACE) {
@@ -419,10 +419,10 @@ static void end_load(struct put *p)
 
 void rguard__snapshot_refused(rguard_replica *rep)
 {
-    struct raft_io_snapshot_put *req = rep->pending.put_refused;
-    rep->pending.put_refused = NULL;
+    struct raft_io_snapshot_put *req = rep->saving.put_refused;
+    rep->saving.put_refused = NULL;
     if (req != NULL) {
-        rep->pending.put_refused_cb(req, RAFT_IOERR);
+        rep->saving.put_refused_cb(req, RAFT_IOERR);
     }
 }
 
@@ -437,9 +437,9 @@ static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_sna
     }
     rguard__compaction_failed(&rep->storage);
     rguard__snapshot_attempted(&rep->schedule, false);
-    RGUARD_TEST_ASSERT(rep->pending.put_refused == NULL);
-    rep->pending.put_refused = req;
-    rep->pending.put_refused_cb = cb;
+    RGUARD_TEST_ASSERT(rep->saving.put_refused == NULL);
+    rep->saving.put_refused = req;
+    rep->saving.put_refused_cb = cb;
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     return 0;
 }
