@@ -256,6 +256,12 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
     free(copy);
 }
 
+void rguard__skip_kept(struct rguard_apply *ap, struct rguard_command c)
+{
+    rguard__skip_entry(ap, c);
+    ap->result = NULL; /* The proposer was in an earlier process. */
+}
+
 bool rguard__is_rejected(const struct rguard_apply *ap, uint64_t index)
 {
     const struct rguard_rejection *r = rguard__rejection_of(&ap->node->rejections, index);
@@ -321,6 +327,18 @@ void rguard__apply_close(struct rguard_apply *ap)
     rguard_guard_fini();
 }
 
+int rguard__guard_open(struct rguard_apply *ap, const struct rguard__apply_guard *wanted)
+{
+    ap->guard = *wanted;
+    return rguard__apply_guard_open(&ap->guard);
+}
+
+void rguard__guard_follow_policy(struct rguard_apply *ap, bool keeps_files)
+{
+    ap->guard.entry.keeps_files = keeps_files;
+    ap->guard.entry.is_bounded = ap->node->opt.on_repeat != RGUARD_REPEAT_STOP;
+}
+
 /* An end of the process in this call counts against the entry at @index, unless that is 0. */
 static uint64_t digest_after(struct rguard_apply *ap, uint64_t index)
 {
@@ -336,6 +354,11 @@ static uint64_t digest_after(struct rguard_apply *ap, uint64_t index)
 uint64_t rguard__engine_digest(const struct rguard_apply *ap)
 {
     return digest_after((struct rguard_apply *)(uintptr_t)ap, 0);
+}
+
+void rguard__digest_take_first(struct rguard_apply *ap)
+{
+    ap->digests.present = rguard__engine_digest(ap);
 }
 
 void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)

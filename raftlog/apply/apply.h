@@ -367,6 +367,11 @@ struct rguard_apply
  * After an error the caller logs it, and calls rguard__abandon(). */
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v);
+/* Tells the guard whether the entry that is tried next has met a tolerable bug on another member. */
+static inline void rguard__try_begins(struct rguard_apply *ap, bool erred_elsewhere)
+{
+    ap->guard.entry.erred_elsewhere = erred_elsewhere;
+}
 /* Blocks until no body of a query runs on another thread. */
 void rguard__await_bodies(struct rguard_apply *ap);
 /* Has the engine roll back the transaction of the apply that has failed, with the violation @v or,
@@ -380,6 +385,8 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
 /* Skips a command that is rejected, or that the engine's durable state contains already. Only the
  * session table is updated. The process ends if the command is damaged both in memory and on disk. */
 void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c);
+/* Skips a command that the durable state contains already, and leaves no result for a proposer. */
+void rguard__skip_kept(struct rguard_apply *ap, struct rguard_command c);
 /* Verifies the checksum of @c. If it is wrong, reads the entry from the log on disk into *@copy,
  * which the caller frees, and points @c at that. Returns 0 if @c is intact afterwards. */
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy);
@@ -402,6 +409,10 @@ int rguard__rejection_note(struct rguard_apply *ap, uint64_t index, uint64_t at)
 int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap);
 /* Undoes rguard__apply_open(), closes the guard, and frees the session table. */
 void rguard__apply_close(struct rguard_apply *ap);
+/* Opens ap->guard with the settings in @wanted. Returns 0 or the error of rguard__apply_guard_open(). */
+int rguard__guard_open(struct rguard_apply *ap, const struct rguard__apply_guard *wanted);
+/* Tells the open guard what follows a fault in an entry. With @keeps_files, a database may outlast one. */
+void rguard__guard_follow_policy(struct rguard_apply *ap, bool keeps_files);
 /* Returns true if the engine can load a snapshot, with load() or with restore(). */
 static inline bool rguard__can_load(const struct rguard_apply *ap)
 {
@@ -418,8 +429,20 @@ static inline bool rguard__omits(const struct rguard_apply *ap, enum rguard__cal
 {
     return (ap->omitted >> callback & 1) != 0;
 }
+/* Begins a new epoch, so that no concurrent query counts which has begun before. */
+static inline void rguard__epoch_ends(struct rguard_apply *ap)
+{
+    ap->epoch++;
+}
+/* Notes that an entry needs this @version, which the engine lacks, or with 0 that none does. */
+static inline void rguard__version_is_lacking(struct rguard_apply *ap, uint64_t version)
+{
+    ap->lacks_version = version;
+}
 /* Returns the engine's digest, or 0 if it has no digest(). While the state may not be inspected, it returns the last known. */
 uint64_t rguard__engine_digest(const struct rguard_apply *ap);
+/* Takes the digest of the state with which the engine starts as the present one. */
+void rguard__digest_take_first(struct rguard_apply *ap);
 /* Records the engine's present digest as that of the state after entry @index. */
 void rguard__digest_remember(struct rguard_apply *ap, uint64_t index);
 /* Records the digest at last_applied if that is missing, as it is after a snapshot, a barrier or a
@@ -462,6 +485,8 @@ bool rguard__blames_snapshot(int error);
 /* Reads which entry has failed in the engine in an earlier process, and how often, if the data
  * directory has a valid record of that. */
 void rguard__poison_load(struct rguard_apply *ap);
+/* Works like rguard__poison_load() after a crash, which gives an entry that was given up another try. */
+void rguard__poison_load_after_crash(struct rguard_apply *ap);
 /* Counts a failure of entry @index, and returns how often it has failed, this time included.
  * @never_applied is what rguard__never_applied() has said in the run that failed. */
 unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t index,
@@ -471,6 +496,17 @@ unsigned rguard__poison_count_error(struct rguard_apply *ap, uint64_t term, uint
 /* Returns how many seconds ago the present row of errors has begun, or 0 if there is none. The
  * number begins anew after eight minutes. */
 unsigned rguard__poison_erring_s(const struct rguard_apply *ap);
+/* Adds what follows from the failure that was counted last to its record, without storing that. */
+void rguard__poison_judge(struct rguard_apply *ap, bool is_outside, bool is_lasting,
+                          enum rguard_given_up given_up);
+/* Counts the result of the entry @index as a failure, and gives the entry up across the next start. */
+void rguard__poison_give_up_result(struct rguard_apply *ap, uint64_t term, uint64_t index);
+/* Stores that the record forbids keeping the database. If the disk refuses, the next fault forbids it. */
+void rguard__poison_doubt_database(struct rguard_apply *ap);
+/* Replaces the record with one that has the next process look for undeclared writes up to the entry @index. */
+void rguard__poison_pass_on_suspects(struct rguard_apply *ap, uint64_t term, uint64_t index);
+/* Takes over the entries that the last process has suspected of undeclared writes, if the loaded record names any. */
+void rguard__poison_take_suspects(struct rguard_apply *ap);
 /* Writes ap->poison to the data directory. An error is only logged.
  * Returns false, and logs that, if the disk has refused it. */
 bool rguard__poison_store(struct rguard_apply *ap);
@@ -479,9 +515,18 @@ bool rguard__poison_store(struct rguard_apply *ap);
 void rguard__poison_passed(struct rguard_apply *ap, uint64_t index);
 /* Shortens the time for which an entry is given up to @most, and stores that if it is a change. */
 void rguard__poison_limit(struct rguard_apply *ap, enum rguard_given_up most);
+/* Gives up the entry and the optional callbacks in which earlier runs keep ending; 0 stands for none. */
+void rguard__kills_judge(struct rguard_apply *ap, uint64_t killed_in, uint32_t omitted);
+/* Allows the entry @index another try, although earlier runs were killed in it. */
+void rguard__kills_forgive(struct rguard_apply *ap, uint64_t index);
 /* Notes which entries no earlier run of the process can have had. Call it before libraft starts,
  * and again until history.is_known is true. */
 void rguard__history_begin(struct rguard_apply *ap);
+/* Notes that this run has applied the entry @index, with a result that counts. */
+static inline void rguard__history_shows(struct rguard_apply *ap, uint64_t index)
+{
+    ap->history.shown = index > ap->history.shown ? index : ap->history.shown;
+}
 /* Notes that another member is the leader of @term. */
 void rguard__history_follows(struct rguard_apply *ap, uint64_t term);
 /* Notes that this member is the leader of @term. */
@@ -518,6 +563,10 @@ void rguard__frozen_thaw(struct rguard_apply *ap);
 void rguard__frozen_end(struct rguard_apply *ap);
 /* Has the engine prepare the next view, unless that has been overtaken. It runs on a worker. */
 void rguard__view_prepare(struct rguard_apply *ap);
+/* Notes that a worker is about to be asked for rguard__view_prepare(). */
+void rguard__preparation_begins(struct rguard_apply *ap);
+/* Notes that the worker for rguard__view_prepare() has reported back, or could not be asked. */
+void rguard__preparation_ends(struct rguard_apply *ap);
 /* Has the engine write its open view to @out. It runs on a worker. */
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out);
 
@@ -531,16 +580,33 @@ void rguard__check_begin(struct rguard_apply *ap, uint64_t index);
  * check.failed says whether its content was the reason. */
 int rguard__check_content(struct rguard_apply *ap, struct rguard_load what);
 
+/* A crash record has this index for the load of the empty state. */
+#define RGUARD_EMPTY_LOAD UINT64_MAX
 /* Begins to load the snapshot at @index, which has @bytes for the engine. After an error the state
  * is unchanged: the engine has refused, or another load is under way. Otherwise the caller must
  * call rguard__loading_end(). */
 int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes);
+/* Works like rguard__loading_begin(), and has a crash record name the snapshot and its @sender, 0 for an own one. */
+int rguard__loading_begin_from(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes,
+                               uint64_t sender);
+/* Has a crash record name @sender as the source of the snapshot that is being loaded. */
+void rguard__loading_comes_from(struct rguard_apply *ap, uint64_t sender);
+/* Says whether a durable engine @keeps its state in the next load, which then takes only the library's section. */
+void rguard__loading_keeps_state(struct rguard_apply *ap, bool keeps);
 /* Passes the snapshot's bytes from @in to the engine, on any thread. @files says that they hold the
  * packed files of engine.view_files(). */
 int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files);
 /* Ends the load of a snapshot, by engine.load_end() or engine.restore(). Returns 0 or the first
  * error of the load, which may be one that the caller has put into ap->loading.status. */
 int rguard__loading_end(struct rguard_apply *ap);
+/* Works like rguard__loading_end(), for a load whose reading has ended with @status. */
+int rguard__loading_end_with(struct rguard_apply *ap, int status);
+/* Takes back what the last load has concluded, because its bytes were bad. The earlier @refusal stands again. */
+void rguard__load_was_unreadable(struct rguard_apply *ap, int refusal);
+/* Notes that the last process has crashed in a load, so that the next such crash counts as the second. */
+void rguard__load_has_crashed(struct rguard_apply *ap);
+/* Notes @error as the reason why intact snapshots do not load, or with 0 that nothing is to follow from it. */
+void rguard__refusal_note(struct rguard_apply *ap, int error);
 /* Forgets the refusals and the crashes of earlier loads, because the engine has a state. */
 void rguard__refusals_forget(struct rguard_apply *ap);
 

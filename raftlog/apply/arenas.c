@@ -237,6 +237,17 @@ const char *rguard__rewind_doubt(struct rguard_apply *ap, uint64_t digest)
     return rguard_window_examine(ap->window, true) != 0 ? "stores cannot be trapped here" : NULL;
 }
 
+void rguard__suspect_entries(struct rguard_apply *ap, uint64_t last, bool few)
+{
+    ap->undeclared.few = few;
+    ap->undeclared.last_suspect = last;
+}
+
+void rguard__expect_retry(struct rguard_apply *ap, bool is_next)
+{
+    ap->undeclared.retries = is_next;
+}
+
 /* ---- checking and scrubbing ------------------------------------------------------------------ */
 
 bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violation *v)

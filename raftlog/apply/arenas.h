@@ -56,6 +56,10 @@ int rguard__run_window(struct rguard_apply *ap, int (*engine)(struct rguard_appl
  * state may still differ from that before the entry, or NULL if it can be trusted. @digest is the
  * engine's digest after the rewind. */
 const char *rguard__rewind_doubt(struct rguard_apply *ap, uint64_t digest);
+/* Suspects the entries up to @last of undeclared writes: only a @few, or else many. */
+void rguard__suspect_entries(struct rguard_apply *ap, uint64_t last, bool few);
+/* Says whether the next apply is the retry of an entry after a rollback, which runs with every store trapped. */
+void rguard__expect_retry(struct rguard_apply *ap, bool is_next);
 /* Scrubs the next part of the engine's arena number @i, as rguard_replica_scrub() describes.
  * Returns 0, RGUARD_EVIOLATION, or another error of rguard_scrub_step(). */
 int rguard__scrub(struct rguard_apply *ap, size_t i, size_t max_bytes, struct rguard_violation *v);
@@ -88,5 +92,10 @@ int rguard__images_restore(struct rguard_apply *ap, uint64_t *index);
 
 /* Reads the entry @index from the log, and applies it again. The state must be that before it. */
 int rguard__replay_entry(struct rguard_apply *ap, uint64_t index);
+/* Forgets how the last replay has failed, because a reload begins at its source. */
+void rguard__replay_begins(struct rguard_apply *ap);
+/* Begins or ends the pause between two slices of a reload. In it the state is neither used nor replaced, as during
+ * any load. */
+void rguard__replay_pauses(struct rguard_apply *ap, bool is_paused);
 
 #endif

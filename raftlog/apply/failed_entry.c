@@ -81,6 +81,12 @@ void rguard__poison_load(struct rguard_apply *ap)
     free(data);
 }
 
+void rguard__poison_load_after_crash(struct rguard_apply *ap)
+{
+    rguard__poison_load(ap);
+    ap->poison.given_up = RGUARD_GIVEN_UP_NOT; /* A later entry, too, gets another try. */
+}
+
 bool rguard__poison_store(struct rguard_apply *ap)
 {
     const enum rguard_given_up given_up = ap->poison.given_up;
@@ -142,12 +148,53 @@ unsigned rguard__poison_erring_s(const struct rguard_apply *ap)
     return since != 0 ? (clock_s(ap) + CLOCK_WRAPS - since) % CLOCK_WRAPS : 0;
 }
 
+void rguard__poison_judge(struct rguard_apply *ap, bool is_outside, bool is_lasting,
+                          enum rguard_given_up given_up)
+{
+    ap->poison.is_outside = is_outside;
+    ap->poison.is_lasting = is_lasting;
+    ap->poison.given_up = given_up;
+}
+
+void rguard__poison_give_up_result(struct rguard_apply *ap, uint64_t term, uint64_t index)
+{
+    rguard__poison_count(ap, term, index, rguard__never_applied(ap, term, index), true);
+    ap->poison.given_up = RGUARD_GIVEN_UP_FOR_NEXT_START;
+}
+
+void rguard__poison_doubt_database(struct rguard_apply *ap)
+{
+    ap->poison.is_outside = false;
+    ap->guard.entry.keeps_files &= rguard__poison_store(ap);
+}
+
+void rguard__poison_pass_on_suspects(struct rguard_apply *ap, uint64_t term, uint64_t index)
+{
+    ap->poison = (struct rguard_poison){.index = index, .term = term};
+}
+
+void rguard__poison_take_suspects(struct rguard_apply *ap)
+{
+    ap->undeclared.last_suspect = ap->poison.count == 0 ? ap->poison.index : 0;
+}
+
 void rguard__poison_limit(struct rguard_apply *ap, enum rguard_given_up most)
 {
     if (ap->poison.given_up > most) {
         ap->poison.given_up = most;
         rguard__poison_store(ap);
     }
+}
+
+void rguard__kills_judge(struct rguard_apply *ap, uint64_t killed_in, uint32_t omitted)
+{
+    ap->killed_in = killed_in;
+    ap->omitted = omitted;
+}
+
+void rguard__kills_forgive(struct rguard_apply *ap, uint64_t index)
+{
+    ap->killed_in = ap->killed_in == index ? 0 : ap->killed_in;
 }
 
 static void remove_record(struct rguard_apply *ap)
@@ -166,7 +213,7 @@ static void remove_record(struct rguard_apply *ap)
 
 void rguard__poison_passed(struct rguard_apply *ap, uint64_t index)
 {
-    ap->history.shown = MAX(ap->history.shown, index);
+    rguard__history_shows(ap, index);
     rguard__ends_passed(&ap->guard.ends, index);
     if (ap->poison.index != 0 && ap->poison.index <= index) {
         remove_record(ap);

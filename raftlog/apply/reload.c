@@ -59,3 +59,14 @@ int rguard__replay_entry(struct rguard_apply *ap, uint64_t index)
     free(e.buf);
     return rv;
 }
+
+void rguard__replay_begins(struct rguard_apply *ap)
+{
+    ap->replay_may_repeat = false;
+}
+
+void rguard__replay_pauses(struct rguard_apply *ap, bool is_paused)
+{
+    ap->loading.what.reason = is_paused ? RGUARD_LOAD_REPAIR : 0;
+    rguard__set_engine_state(ap->node, is_paused ? RGUARD_ENGINE_LOADING : RGUARD_ENGINE_CURRENT);
+}

@@ -178,6 +178,17 @@ void rguard__view_prepare(struct rguard_apply *ap)
     pthread_mutex_unlock(&ap->view.in_use);
 }
 
+void rguard__preparation_begins(struct rguard_apply *ap)
+{
+    ap->view.preparation = RGUARD_PREPARING;
+}
+
+void rguard__preparation_ends(struct rguard_apply *ap)
+{
+    const bool counts = ap->view.preparation == RGUARD_PREPARING;
+    ap->view.preparation = counts ? RGUARD_PREPARED : RGUARD_UNPREPARED;
+}
+
 /* Uses up the preparation. A worker that is in it is waited for, and one that has yet to begin it
  * will not. */
 static void end_preparation(struct rguard_apply *ap)
@@ -351,6 +362,31 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
     return 0;
 }
 
+int rguard__loading_begin_from(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes,
+                               uint64_t sender)
+{
+    const bool counts = rguard__does(ap->node, RGUARD_OUTLASTS_LOADS) && !ap->loading.keeps;
+    ap->guard.entry.sender = sender;
+    const uint64_t noted = !counts ? 0 : index != 0 ? index : RGUARD_EMPTY_LOAD;
+    __atomic_store_n(&ap->guard.entry.snapshot, noted, __ATOMIC_RELEASE);
+    const int rv = rguard__loading_begin(ap, reason, index, bytes);
+    if (counts) {
+        __atomic_store_n(&ap->guard.entry.snapshot, rv == 0 ? noted : 0, __ATOMIC_RELEASE);
+        ap->load_refusal = rv != 0 && reason == RGUARD_LOAD_START ? rv : ap->load_refusal;
+    }
+    return rv;
+}
+
+void rguard__loading_comes_from(struct rguard_apply *ap, uint64_t sender)
+{
+    ap->guard.entry.sender = sender;
+}
+
+void rguard__loading_keeps_state(struct rguard_apply *ap, bool keeps)
+{
+    ap->loading.keeps = keeps;
+}
+
 static int load_files(void *user, const char *dir)
 {
     struct rguard_apply *ap = user;
@@ -487,6 +523,28 @@ int rguard__loading_end(struct rguard_apply *ap)
     ap->guard.entry.sender = 0;
     rguard_trace(RGUARD_TRACE_LOAD, 0, index, 0, 0);
     return rv;
+}
+
+int rguard__loading_end_with(struct rguard_apply *ap, int status)
+{
+    ap->loading.status = status;
+    return rguard__loading_end(ap);
+}
+
+void rguard__load_was_unreadable(struct rguard_apply *ap, int refusal)
+{
+    ap->lacks_version = 0;
+    ap->load_refusal = refusal;
+}
+
+void rguard__load_has_crashed(struct rguard_apply *ap)
+{
+    ap->guard.entry.load_has_crashed = true;
+}
+
+void rguard__refusal_note(struct rguard_apply *ap, int error)
+{
+    ap->load_refusal = error;
 }
 
 void rguard__refusals_forget(struct rguard_apply *ap)

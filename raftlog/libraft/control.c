@@ -27,6 +27,11 @@ int rguard__libraft_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
     return 0;
 }
 
+void rguard__libraft_use_io(struct rguard_libraft *lr, const struct raft_io *io)
+{
+    lr->io = *io;
+}
+
 /* raft_start() is about to make the only voter a leader, which takes all that it has stored for
  * committed. A recovering member may be alone only because its configuration is an old one, so
  * it is made a non-voter for now. */
@@ -351,6 +356,12 @@ void rguard__follower_lives(struct rguard_libraft *lr, raft_id peer)
 void rguard__restart_election_timer(struct rguard_libraft *lr)
 {
     lr->raft->election_timer_start = rguard__now(lr->node);
+}
+
+void rguard__leader_lives(struct rguard_libraft *lr)
+{
+    lr->leader_heard_ms = rguard__now(lr->node);
+    rguard__restart_election_timer(lr);
 }
 
 /* ---- membership changes ---------------------------------------------------------------------- */

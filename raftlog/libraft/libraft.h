@@ -164,6 +164,8 @@ void rguard__libraft_close(struct rguard_libraft *lr, raft_close_cb cb);
 
 /* Calls raft_init(), and sets timeouts and pre-vote from the options. Returns a libraft error. */
 int rguard__libraft_init(struct rguard_libraft *lr, struct raft_fsm *fsm);
+/* Has libraft reach the disk, the network and the clock through a copy of @io. */
+void rguard__libraft_use_io(struct rguard_libraft *lr, const struct raft_io *io);
 /* Takes libraft's callbacks. Call it from raft_io.start, when raft_start() has loaded the log. */
 void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick,
                               raft_io_recv_cb recv);
@@ -225,6 +227,8 @@ void rguard__leader_commit(struct rguard_libraft *lr);
 void rguard__follower_lives(struct rguard_libraft *lr, raft_id peer);
 /* Gives the peers a whole election timeout from now on to be heard in. */
 void rguard__restart_election_timer(struct rguard_libraft *lr);
+/* Counts the leader as heard now, although libraft has had no message from it. */
+void rguard__leader_lives(struct rguard_libraft *lr);
 /* Makes a follower stand for election now, as TimeoutNow does. */
 void rguard__campaign(struct rguard_libraft *lr);
 /* Makes a candidate start a new election now, beginning with a pre-vote. */

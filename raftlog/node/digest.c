@@ -45,6 +45,11 @@ void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t dige
     keep(d, index);
 }
 
+void rguard__digests_note_diverged(struct rguard_digests *d, uint64_t digest)
+{
+    d->repeated = (struct rguard_digest_at){d->diverged_at, digest};
+}
+
 void rguard__digests_forget(struct rguard_digests *d)
 {
     memset(d->ring, 0, RGUARD_DIGEST_SLOTS(d->n) * sizeof *d->ring);

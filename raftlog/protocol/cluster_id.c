@@ -37,6 +37,11 @@ void rguard__control_entry_prepare(struct rguard_peers *ps, uint32_t kind, uint6
     rguard__put32(p + 12, control_crc(p));
 }
 
+void rguard__control_entry_finish(struct rguard_peers *ps)
+{
+    ps->identity.control_pending = false;
+}
+
 uint64_t rguard__control_entry_append(struct rguard_peers *ps, uint32_t kind, uint64_t a,
                                       uint64_t b)
 {
@@ -289,4 +294,9 @@ void rguard__identity_mark_intact(struct rguard_peers *ps)
     ps->identity.changed = ps->identity.changed || returning;
     rguard__say(ps->node, RGUARD_LOG_INFO, "intact up to entry %llu: %s", rguard__stored(ps->raft),
                 returning ? "no longer recovering" : "this node votes freely");
+}
+
+void rguard__identity_repaired(struct rguard_peers *ps)
+{
+    ps->identity.changed = true;
 }

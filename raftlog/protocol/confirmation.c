@@ -91,6 +91,11 @@ void rguard__confirmation_tick(struct rguard_peers *ps)
     rguard__digest_query_all(ps, v->own.index);
 }
 
+void rguard__confirmation_close(struct rguard_peers *ps)
+{
+    ps->confirmation.state = RGUARD_CONFIRMATION_CLOSED;
+}
+
 bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard)
 {
     struct rguard_confirmation *v = &ps->confirmation;

@@ -217,6 +217,11 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
     ps->agreement.undecidable = false;
 }
 
+void rguard__shared_digest_forget(struct rguard_peers *ps)
+{
+    ps->agreement.shared_at = 0;
+}
+
 /* ==== agreement =============================================================================== */
 
 /* An engine that has computed something wrong cannot know it. So every digest_every entries, each
@@ -612,6 +617,11 @@ void rguard__probation_begin(struct rguard_peers *ps)
     forget_replies(ps, RGUARD_FOR_PROBATION);
     ps->probation.told = false;
     rguard__arm(ps->node, RGUARD_TIMER_PROBE, 0);
+}
+
+void rguard__probation_resume(struct rguard_peers *ps, const struct rguard_probation *before)
+{
+    ps->probation = *before;
 }
 
 /* Tells whether this probation has gone without a leader for the last @timeouts

@@ -108,6 +108,8 @@ bool rguard__has_disputer(const struct rguard_peers *ps);
 bool rguard__state_is_disputed(const struct rguard_peers *ps);
 /* Abandons the open comparisons of digests, and forgets a tie. Call it when the state has been replaced. */
 void rguard__comparisons_abandon(struct rguard_peers *ps);
+/* Forgets up to where a peer has had the same digest, because the state has been computed anew. */
+void rguard__shared_digest_forget(struct rguard_peers *ps);
 
 /* Begins a periodic comparison of digests if the applied index has passed the next multiple of
  * digest_every. Call it at the end of each loop step. */
@@ -136,6 +138,8 @@ enum rguard_verdict rguard__agreement_resume(struct rguard_peers *ps);
 /* Begins probation, in which this replica does not campaign until a quorum has confirmed its
  * digest. It may be called inside fsm.apply, so the first digest query waits for a timer. */
 void rguard__probation_begin(struct rguard_peers *ps);
+/* Goes on with the probation as it was @before, although a new one has just begun. */
+void rguard__probation_resume(struct rguard_peers *ps, const struct rguard_probation *before);
 /* Notes that @peer is blocked and waits for this replica's state, and so cannot confirm it. */
 void rguard__probation_awaited(struct rguard_peers *ps, uint64_t peer);
 /* Tells whether this voter has diverged, and nobody has led for so long that its log may be needed. */
@@ -157,6 +161,8 @@ bool rguard__needs_confirmation(const struct rguard_peers *ps);
 void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own);
 /* Asks again for the confirmation of a snapshot's digest, or gives up if none can come in time. */
 void rguard__confirmation_tick(struct rguard_peers *ps);
+/* Ends the wait for a confirmation, because the fate of its snapshot is decided. */
+void rguard__confirmation_close(struct rguard_peers *ps);
 /* Tells whether the peers have gone too far beyond the snapshot's entry to remember it, while they
  * would remember the next multiple of digest_every. */
 bool rguard__confirmation_is_too_late(const struct rguard_peers *ps);

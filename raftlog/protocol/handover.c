@@ -299,6 +299,13 @@ void rguard__handover_renew(struct rguard_peers *ps)
     }
 }
 
+void rguard__handover_sent_by_watchdog(struct rguard_peers *ps)
+{
+    ps->handover.notices_sent++;
+    /* The message's authentication code is valid only once. */
+    rguard__handover_renew(ps);
+}
+
 void rguard__handover_rearm(struct rguard_peers *ps)
 {
     if (ps->handover.message != NULL) {

@@ -466,6 +466,16 @@ void rguard__membership_query_tick(struct rguard_peers *ps)
     ask_around(ps);
 }
 
+void rguard__joining_decided(struct rguard_peers *ps, bool joins)
+{
+    ps->query.joining = joins;
+}
+
+void rguard__members_recalled(struct rguard_peers *ps)
+{
+    ps->query.newest.end.index = 1;
+}
+
 /* ---- being asked ----------------------------------------------------------------------------- */
 
 /* Learns the members from a query, if its sender has this cluster's id. */

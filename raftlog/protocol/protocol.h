@@ -288,10 +288,14 @@ bool rguard__identity_mark_lacking(struct rguard_peers *ps, uint64_t cluster,
 /* Stores that this node has got back all that it may have lost. It is then no longer a recovering
  * member, and no vote floor restricts its votes. */
 void rguard__identity_mark_intact(struct rguard_peers *ps);
+/* Notes that a repair has ended, of which the peers have yet to be told. */
+void rguard__identity_repaired(struct rguard_peers *ps);
 
 /* Makes the next barrier entry that libraft appends a control entry of the RGUARD_CONTROL_ @kind,
  * with the arguments @a and @b. */
 void rguard__control_entry_prepare(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
+/* Ends rguard__control_entry_prepare(), whether or not a barrier has taken the entry. */
+void rguard__control_entry_finish(struct rguard_peers *ps);
 /* Appends a control entry (a barrier that carries @kind, @a and @b) on a leader, and returns its
  * index, or 0 if libraft refuses. Do not call it while identity.barrier is busy. */
 uint64_t rguard__control_entry_append(struct rguard_peers *ps, uint32_t kind, uint64_t a,
@@ -492,6 +496,10 @@ void rguard__addresses_tick(struct rguard_peers *ps);
 /* Sends membership queries if this node is joining, has new addresses, or hears no leader. A leader
  * sends them to the members that are not connected to it. */
 void rguard__membership_query_tick(struct rguard_peers *ps);
+/* Notes whether this node has started in order to join a cluster. */
+void rguard__joining_decided(struct rguard_peers *ps, bool joins);
+/* Has the members in query.newest, which stem from this node's own files, count until a peer shows a log. */
+void rguard__members_recalled(struct rguard_peers *ps);
 /* Learns from a membership query, and writes the reply into @answer, a buffer of
  * RGUARD_QUERY_BYTES. Returns its length; 0 means no reply, as from a node without a cluster id. */
 size_t rguard__membership_query_answer(struct rguard_peers *ps,
@@ -538,12 +546,25 @@ void rguard__handover_rearm(struct rguard_peers *ps);
 /* Refreshes the sockets and MACs of the prepared handover message after a connection
  * has changed. */
 void rguard__handover_renew(struct rguard_peers *ps);
+/* Counts the handover message that the watchdog has sent, and prepares a new one. */
+void rguard__handover_sent_by_watchdog(struct rguard_peers *ps);
 
 /* Handles a message that has come on the connection of @peer, or as a datagram if @peer is 0.
  * Returns true if it is a new handover message from this node's leader; this node then schedules
  * its campaign, after those of the followers of higher rank. A warning goes to ps->handover. */
 bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
                               size_t whole);
+/* Puts the fault message in a datagram, if it is a valid one, into handover.fault and handover.fault_sender. */
+static inline void rguard__datagram_take_fault(struct rguard_peers *ps, const uint8_t *bytes,
+                                               size_t len)
+{
+    ps->handover.fault_sender = rguard__fault_message_receive(ps, bytes, len, &ps->handover.fault);
+}
+/* Notes that the replica has acted on handover.fault. */
+static inline void rguard__datagram_fault_is_heard(struct rguard_peers *ps)
+{
+    ps->handover.fault_sender = 0;
+}
 /* Tells whether this node still follows @leader of @term. That also holds in a later term in which
  * it has neither voted nor heard a leader: it has then refused a successor, whose RequestVote may
  * even have overtaken the handover message. */
@@ -560,6 +581,18 @@ bool rguard__schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t 
  * early, it starts RGUARD_TIMER_HANDOVER. While @storing is true, because an append is in flight,
  * the campaign waits. */
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing);
+/* Notes that this node is no candidate, so that any campaign after a handover is over. */
+static inline void rguard__handover_campaign_is_over(struct rguard_peers *ps)
+{
+    ps->handover.campaigning = false;
+}
+/* Returns handover.willing_leader, and forgets it. */
+static inline uint64_t rguard__willing_leader_take(struct rguard_peers *ps)
+{
+    const uint64_t id = ps->handover.willing_leader;
+    ps->handover.willing_leader = 0;
+    return id;
+}
 /* Looks at another candidate's RequestVote, and schedules a retry if a handover has split the vote
  * and this node is the better candidate. */
 void rguard__split_vote_observe(struct rguard_peers *ps, const struct raft_request_vote *rival);
@@ -597,8 +630,15 @@ void rguard__free_space_frame(struct rguard_peers *ps, uint64_t peer, const uint
  * *@frames grows by the number of frames queued, and each of those ends in a call of @sent. */
 int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
                          rguard_channel_sent sent, void *user, unsigned *frames);
+/* Counts a heartbeat that this member shows its libraft, and that no leader has sent. */
+static inline void rguard__own_heartbeat_count(struct rguard_peers *ps)
+{
+    ps->fitness.own_heartbeats++;
+}
 /* Tells whether this node is a candidate, and its last RequestVote belongs to this candidacy. */
 bool rguard__seeks_votes(const struct rguard_peers *ps);
+/* Keeps the RequestVote @m, to send it on each new connection. */
+void rguard__vote_request_keep(struct rguard_peers *ps, const struct raft_message *m);
 /* Sends the last RequestVote to @peer again. Call it only if rguard__seeks_votes() is true. */
 void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer);
 /* Decodes a frame into one of libraft's messages, which the caller delivers or frees with

@@ -89,7 +89,7 @@ int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
     const unsigned entries = m->type == RAFT_IO_APPEND_ENTRIES ? m->append_entries.n_entries : 0;
     unsigned first = 0;
     if (m->type == RAFT_IO_REQUEST_VOTE) {
-        ps->vote = *m;
+        rguard__vote_request_keep(ps, m);
     }
     struct rguard_peer_state *c =
         m->type == RAFT_IO_INSTALL_SNAPSHOT ? rguard__peer_state(ps, m->server_id) : NULL;
@@ -117,6 +117,11 @@ bool rguard__seeks_votes(const struct rguard_peers *ps)
 {
     return rguard__role(ps->raft) == RAFT_CANDIDATE && ps->vote.type == RAFT_IO_REQUEST_VOTE &&
            ps->vote.request_vote.term == rguard__term_sought(ps->raft);
+}
+
+void rguard__vote_request_keep(struct rguard_peers *ps, const struct raft_message *m)
+{
+    ps->vote = *m;
 }
 
 void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer)

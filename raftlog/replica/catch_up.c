@@ -169,7 +169,7 @@ void rguard__catch_up_pass(rguard_replica *rep, uint64_t index)
         index <= rguard__follower_may_commit(&rep->libraft) &&
         rguard__log_last(rep->raft) >= rep->catch_up.reaches) {
         detach_engine(rep);
-        rep->peers.fitness.own_heartbeats++;
+        rguard__own_heartbeat_count(&rep->peers);
         rguard__follower_commit(&rep->libraft, index);
     }
 }
@@ -347,7 +347,7 @@ static void follow_commit(rguard_replica *rep)
         return;
     }
     const uint64_t began_ms = rguard__now(node);
-    rep->peers.fitness.own_heartbeats++;
+    rguard__own_heartbeat_count(&rep->peers);
     rguard__follower_commit(&rep->libraft, slice_end(rep, NULL, to));
     c->spent_ms += rguard__now(node) - began_ms;
     if (!c->pauses && (++c->slices >= PAUSE_AFTER_SLICES || c->spent_ms >= PAUSE_AFTER_MS)) {

@@ -366,11 +366,11 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
     }
     uint64_t group;
     const bool is_fault_message = rguard__is_fault_message(bytes, len, &group);
-    h->fault_sender = rguard__fault_message_receive(&rep->peers, bytes, len, &h->fault);
+    rguard__datagram_take_fault(&rep->peers, bytes, len);
     const bool is_new = !is_fault_message && rguard__handover_receive(&rep->peers, 0, bytes, len);
     if (h->fault_sender != 0) {
         rguard__fault_message_hear(rep, h->fault_sender, &h->fault, true);
-        h->fault_sender = 0;
+        rguard__datagram_fault_is_heard(&rep->peers);
     }
     if (is_new) {
         follow_handover(rep);

@@ -277,7 +277,7 @@ static void begin_term(rguard_replica *rep, bool has_space)
         rguard__cluster_id_lead(&rep->peers);
     }
     int rv = rguard__libraft_lead(&rep->libraft, has_space);
-    rep->peers.identity.control_pending = false;
+    rguard__control_entry_finish(&rep->peers);
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "no barrier in the new term: %s",
                     raft_strerror(rv));
@@ -345,7 +345,7 @@ static void follow_role(rguard_replica *rep)
                      rep->peers.handover.campaigning, 0);
     }
     if (role != RAFT_CANDIDATE) {
-        rep->peers.handover.campaigning = false;
+        rguard__handover_campaign_is_over(&rep->peers);
     }
 }
 

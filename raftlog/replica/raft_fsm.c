@@ -41,7 +41,7 @@ void rguard__fsm_init(rguard_replica *rep)
                                  .snapshot = fsm_snapshot,
                                  .restore = fsm_restore,
                                  .snapshot_finalize = fsm_snapshot_finalize};
-    rep->apply.digests.present = rguard__engine_digest(&rep->apply);
+    rguard__digest_take_first(&rep->apply);
     rguard__poison_resume(rep);
     rguard__shortage_resume(rep);
 }
@@ -196,7 +196,7 @@ INLINE bool apply_ordinary(rguard_replica *rep, const struct rguard_command *c)
         rguard__watchdog_pulse_coarse(&rep->node);
     }
     begin_entry(rep, c->index, goes_on);
-    ap->guard.entry.erred_elsewhere = false;
+    rguard__try_begins(ap, false);
     const int rv = rguard__apply(ap, c, &v);
     if (rv != 0) {
         return end_entry(rep, c->index, apply_and_judge(rep, c, rv, &v)) &&
@@ -208,7 +208,7 @@ INLINE bool apply_ordinary(rguard_replica *rep, const struct rguard_command *c)
         return end_entry(rep, c->index, true) && count_entry(rep, c->index);
     }
     atomic_store_explicit(&rep->slow.index, 0, memory_order_release);
-    ap->history.shown = MAX(ap->history.shown, c->index);
+    rguard__history_shows(ap, c->index);
     rguard__cost_count(&rep->catch_up.cost);
     rep->run.next = c->index + 1;
     if (rguard__has_request_id(&c->buf)) {
@@ -223,8 +223,7 @@ bool rguard__apply_next(rguard_replica *rep, const struct rguard_command *c)
     const struct rguard_rejection *r = rguard__rejection_of(&rep->node.rejections, c->index);
     rguard__watchdog_pulse_coarse(&rep->node);
     if (rguard__durable_ahead(ap)) {
-        rguard__skip_entry(ap, *c);
-        ap->result = NULL; /* The proposer was in an earlier process. */
+        rguard__skip_kept(ap, *c);
         return true;
     }
     if (r != NULL && r->committed) {

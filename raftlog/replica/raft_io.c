@@ -211,7 +211,8 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
         goto err;
     }
     rguard__control_entries_note(&rep->peers, *start_index, *entries, *n_entries);
-    rep->apply.lacks_version = lacking_version(rep, *start_index, *entries, *n_entries);
+    rguard__version_is_lacking(&rep->apply,
+                               lacking_version(rep, *start_index, *entries, *n_entries));
     if (rep->apply.lacks_version != 0) {
         rguard__loaded_free(*entries, *n_entries);
         *entries = NULL;
@@ -275,12 +276,11 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
 static void io_channel_closed(void *user)
 {
     rguard_replica *rep = user;
-    rep->node.channel = NULL;
+    rguard__channel_has_closed(&rep->node);
     rguard__sends_failed(rep);
     rguard__snapshot_refused(rep);
     /* Closing the log completes the writes that are in flight. */
-    rep->io.wal_status = rguard_wal_close(rep->node.wal);
-    rep->node.wal = NULL;
+    rep->io.wal_status = rguard__node_close_log(&rep->node);
     rep->io.closed(&rep->libraft.io);
 }
 
@@ -307,21 +307,22 @@ static int io_random(struct raft_io *io, int min, int max)
 
 void rguard__io_init(rguard_replica *rep)
 {
-    rep->libraft.io = (struct raft_io){.version = 1,
-                                       .impl = rep,
-                                       .init = io_init,
-                                       .close = io_close,
-                                       .load = io_load,
-                                       .start = io_start,
-                                       .bootstrap = io_bootstrap,
-                                       .recover = io_recover,
-                                       .set_term = io_set_term,
-                                       .set_vote = io_set_vote,
-                                       .send = rguard__io_send,
-                                       .append = io_append,
-                                       .truncate = io_truncate,
-                                       .snapshot_put = rguard__snapshot_put,
-                                       .snapshot_get = rguard__snapshot_get,
-                                       .time = io_time,
-                                       .random = io_random};
+    const struct raft_io io = {.version = 1,
+                               .impl = rep,
+                               .init = io_init,
+                               .close = io_close,
+                               .load = io_load,
+                               .start = io_start,
+                               .bootstrap = io_bootstrap,
+                               .recover = io_recover,
+                               .set_term = io_set_term,
+                               .set_vote = io_set_vote,
+                               .send = rguard__io_send,
+                               .append = io_append,
+                               .truncate = io_truncate,
+                               .snapshot_put = rguard__snapshot_put,
+                               .snapshot_get = rguard__snapshot_get,
+                               .time = io_time,
+                               .random = io_random};
+    rguard__libraft_use_io(&rep->libraft, &io);
 }

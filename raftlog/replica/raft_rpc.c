@@ -187,7 +187,8 @@ static bool vote_lets_leave(rguard_replica *rep, const struct raft_message *m)
     const enum rguard_send_order order =
         rep->storage.vote_dirty ? rguard__send_order(&rep->peers, m) : RGUARD_SEND_AT_ONCE;
     if (order == RGUARD_SEND_AT_HANDSHAKE) {
-        rep->peers.vote = *m; /* It may be that no other peer is sent the request either. */
+        /* It may be that no other peer is sent the request either. */
+        rguard__vote_request_keep(&rep->peers, m);
     }
     return order == RGUARD_SEND_AT_ONCE ||
            (order == RGUARD_SEND_AFTER_VOTE && rguard__store_vote(rep) == 0);

@@ -229,7 +229,7 @@ bool rguard__commit_up_to(rguard_replica *rep, uint64_t term, uint64_t leader, u
         const struct rguard_restart restart = rguard__libraft_incoming(&rep->libraft, &m, false);
         RGUARD_ASSERT(restart.index == 0); /* A heartbeat that matches truncates nothing. */
         rguard__catch_up_incoming(rep, &m);
-        rep->peers.fitness.own_heartbeats++;
+        rguard__own_heartbeat_count(&rep->peers);
         rguard__libraft_receive(&rep->libraft, &m);
     }
     return true;

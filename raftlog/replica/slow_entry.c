@@ -103,12 +103,6 @@ static void hear_follower(rguard_replica *rep, struct rguard_peer_state *c)
     rguard__follower_lives(&rep->libraft, c->peer);
 }
 
-static void hear_leader(rguard_replica *rep)
-{
-    rep->libraft.leader_heard_ms = rguard__now(&rep->node);
-    rguard__restart_election_timer(&rep->libraft);
-}
-
 uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepalive *k)
 {
     struct rguard_slow_entry *s = &rep->slow;
@@ -123,7 +117,7 @@ uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepal
         return 0;
     }
     if (s->last.index == k->index && k->ms / 2 <= s->last.ms) {
-        hear_leader(rep);
+        rguard__leader_lives(&rep->libraft);
     }
     return k->commits && rguard__follower_learns_commit(&rep->libraft, k->index) ? k->index : 0;
 }
@@ -139,11 +133,11 @@ static void hear_slow_frame(rguard_replica *rep, struct rguard_peer_state *c)
     if (rguard__leads(rep->raft)) {
         hear_follower(rep, c);
     } else if (c->peer == rguard__followed(rep->raft)) {
-        hear_leader(rep);
+        rguard__leader_lives(&rep->libraft);
         /* This commits nothing new, but libraft repeats its last answer. */
         if (committed != 0 && committed <= rguard__follower_may_commit(&rep->libraft) &&
             rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
-            rep->peers.fitness.own_heartbeats++;
+            rguard__own_heartbeat_count(&rep->peers);
             rguard__follower_commit(&rep->libraft, committed);
         }
     }

@@ -154,14 +154,13 @@ static void note_lost_peers(rguard_replica *rep)
 
 static void forgive_willing_leader(rguard_replica *rep)
 {
-    const uint64_t id = rep->peers.handover.willing_leader;
+    const uint64_t id = rguard__willing_leader_take(&rep->peers);
     struct rguard_peer_state *c = id != 0 ? rguard__peer_find(&rep->peers, id) : NULL;
     if (c != NULL && c->may_yield) {
         RGUARD_ASSERT(c->doublings > 0);
         c->doublings--;
         c->may_yield = false;
     }
-    rep->peers.handover.willing_leader = 0;
 }
 
 /* Returns a voter that is ready, has the whole log and applies much faster than this leader, or 0. During a

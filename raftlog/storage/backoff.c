@@ -48,6 +48,11 @@ void rguard__backoff_after_dispute(struct rguard_storage *st)
     }
 }
 
+void rguard__backoff_count_crashes(struct rguard_storage *st, unsigned n)
+{
+    st->backoff.crashes += n;
+}
+
 /* A member that was down for both pauses still gives the others a moment to say that they are ready. */
 void rguard__backoff_after_crash(struct rguard_storage *st, enum rguard_pause kind, uint64_t ago_ms)
 {
@@ -130,6 +135,11 @@ bool rguard__backoff_measures(const struct rguard_storage *st)
     const bool may_starve_engine = is_cautious(st) && st->engine_reserve != 0 &&
                                    rguard__disk_space(st) < c->state_bytes + c->bytes;
     return !st->backoff.fits && (may_starve_engine || rguard__snapshot_lacks_space(st));
+}
+
+void rguard__backoff_found_room(struct rguard_storage *st)
+{
+    st->backoff.fits = true;
 }
 
 int rguard__backoff_measure(void *room, const void *data, size_t len)

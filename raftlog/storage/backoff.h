@@ -51,6 +51,8 @@ void rguard__compaction_failed(struct rguard_storage *st);
 void rguard__compaction_retry_soon(struct rguard_storage *st);
 /* Notes that the snapshot which has just failed was contradicted by a peer. */
 void rguard__backoff_after_dispute(struct rguard_storage *st);
+/* Notes that @n more attempts have crashed. */
+void rguard__backoff_count_crashes(struct rguard_storage *st, unsigned n);
 /* Starts the pause of this @kind for backoff.crashes, which are at least two. The last was @ago_ms ago. */
 void rguard__backoff_after_crash(struct rguard_storage *st, enum rguard_pause kind,
                                  uint64_t ago_ms);
@@ -74,6 +76,8 @@ void rguard__backoff_no_space(struct rguard_storage *st, uint64_t index);
 bool rguard__snapshot_lacks_space(const struct rguard_storage *st);
 /* Tells whether the stream that now begins is to be measured instead of written. */
 bool rguard__backoff_measures(const struct rguard_storage *st);
+/* Notes that the measured stream has found room, so that the next one is written. */
+void rguard__backoff_found_room(struct rguard_storage *st);
 /* This is the write() of such a stream. It takes @len from the uint64_t at @room, or returns -ENOSPC. */
 int rguard__backoff_measure(void *room, const void *data, size_t len);
 

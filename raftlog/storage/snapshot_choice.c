@@ -191,6 +191,17 @@ void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index)
     }
 }
 
+void rguard__snapshot_drop_all(struct rguard_storage *st)
+{
+    rguard__snapshot_drop_after(st, 0);
+    st->dropped = 0;
+}
+
+void rguard__snapshot_was_dropped(struct rguard_storage *st, uint64_t index)
+{
+    st->dropped = index > st->dropped ? index : st->dropped;
+}
+
 int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s)
 {
     struct rguard_disk *d = st->node->disk;

@@ -157,6 +157,8 @@ int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Sets *@out to the newest usable snapshot or NULL, makes the log continue from it, and calls
  * rguard__start_from(). @unread is as for rguard__snapshot_load(). */
 int rguard__load_base(struct rguard_storage *st, uint64_t unread, struct raft_snapshot **out);
+/* Forgets that rguard__load_base() has found no snapshot, because no repair is to follow from that. */
+void rguard__missing_base_forget(struct rguard_storage *st);
 /* Takes @s, which the log continues, for the newest snapshot. It may be NULL. */
 void rguard__start_from(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Returns the first index that libraft is to load at a start from @s, which may be NULL. */
@@ -332,6 +334,10 @@ struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
                                               bool verified);
 /* Durably removes all snapshots whose index is above @index. A failure is logged. */
 void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index);
+/* Removes all snapshots of a node that starts anew as an empty one. */
+void rguard__snapshot_drop_all(struct rguard_storage *st);
+/* Notes that the snapshot at @index is gone on purpose, so that the scrub does not miss it. */
+void rguard__snapshot_was_dropped(struct rguard_storage *st, uint64_t index);
 /* Durably removes the file of snapshot @s. Call it only while the log has not been trimmed or reset
  * for @s. */
 int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s);
@@ -467,6 +473,8 @@ bool rguard__log_crowds_out_snapshot(const struct rguard_storage *st);
 /* Restarts the count of log bytes that makes the next snapshot due, from snapshot @s, which was
  * just stored or loaded. */
 void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s);
+/* Forgets what was measured for a snapshot that has then failed to load. */
+void rguard__compaction_forget(struct rguard_storage *st);
 /* Notes that a snapshot has been stored, and the log trimmed for it. */
 void rguard__compaction_stored(struct rguard_storage *st);
 /* Keeps the log from preparing its next segment, if a snapshot needs that space. */

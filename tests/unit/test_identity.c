@@ -327,7 +327,7 @@ static int begin_term(struct node *n)
     rep->libraft.term_barrier.data = rep;
     rguard__cluster_id_lead(&rep->peers);
     int rv = raft_barrier(&n->s.raft, &rep->libraft.term_barrier, on_barrier);
-    rep->peers.identity.control_pending = false;
+    rguard__control_entry_finish(&rep->peers);
     return rv;
 }
 

@@ -280,7 +280,7 @@ static unsigned reject_copies(rguard_replica *rep, uint64_t index)
         rguard__control_entry_prepare(&rep->peers, RGUARD_CONTROL_REJECT, i,
                                       rguard__log_term(rep->raft, i));
         const int rv = b != NULL ? raft_barrier(rep->raft, b, free_barrier) : RAFT_NOMEM;
-        rep->peers.identity.control_pending = false;
+        rguard__control_entry_finish(&rep->peers);
         if (rv != 0) {
             free(b);
             break;

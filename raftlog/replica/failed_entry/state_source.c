@@ -33,8 +33,7 @@ static void undo_result(rguard_replica *rep)
 {
     struct rguard_apply *ap = &rep->apply;
     const uint64_t index = rep->blocked.index, term = rguard__log_term(rep->raft, index);
-    rguard__poison_count(ap, term, index, rguard__never_applied(ap, term, index), true);
-    ap->poison.given_up = RGUARD_GIVEN_UP_FOR_NEXT_START;
+    rguard__poison_give_up_result(ap, term, index);
     if (rep->full.now || !rguard__poison_store(ap)) {
         return;
     }

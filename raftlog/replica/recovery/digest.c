@@ -93,7 +93,7 @@ void rguard__divergence_found(rguard_replica *rep)
     /* The comparison that has just ended has the first result. Later ones come from the rebuilds. */
     if (d->diverged_at != rep->node.divergence.index) {
         d->diverged_at = rep->node.divergence.index;
-        d->repeated = (struct rguard_digest_at){d->diverged_at, rep->peers.agreement.digest};
+        rguard__digests_note_diverged(d, rep->peers.agreement.digest);
     }
     if (rep->node.divergence.other_build != 0) {
         (void)rguard__own_result_add(&rep->node, d->repeated);
@@ -246,7 +246,7 @@ static void resume_probation(rguard_replica *rep)
         rguard__now(&rep->node) - rep->blocked.since_ms >=
             (uint64_t)PASS_ON * rep->node.opt.election_ms) {
         rguard__unblock(rep);
-        rep->peers.probation = before;
+        rguard__probation_resume(&rep->peers, &before);
     }
 }
 

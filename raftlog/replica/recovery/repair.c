@@ -128,7 +128,7 @@ static bool end_repair(rguard_replica *rep)
     rep->repair.grounds = 0;
     rguard__set_recovery_state(rep, RGUARD_LADDER_SERVING);
     rguard__say_backend(&rep->node);
-    rep->peers.identity.changed = true;
+    rguard__identity_repaired(&rep->peers);
     return true;
 }
 
@@ -396,12 +396,11 @@ static void recall_members(rguard_replica *rep)
         const struct raft_server *s = &noted->servers[i];
         (void)raft_configuration_add(&newest->members, s->id, s->address, RAFT_STANDBY);
     }
-    newest->end.index = 1;
+    rguard__members_recalled(&rep->peers);
     if (rep->node.member.cluster == 0 && rguard__wal_has_lost_vote(rep->node.wal)) {
         bool has_none;
-        rep->node.member.cluster =
-            cluster != 0 ? cluster : rguard__cluster_id_in_log(&rep->peers, &has_none);
-        rep->node.net->cluster(rep->node.channel, rep->node.member.cluster, 0);
+        rguard__cluster_is_recalled(
+            &rep->node, cluster != 0 ? cluster : rguard__cluster_id_in_log(&rep->peers, &has_none));
     }
 }
 

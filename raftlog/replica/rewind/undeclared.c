@@ -28,8 +28,7 @@ bool rguard__blame_entries(rguard_replica *rep, const struct rguard_violation *v
      * An audit or a trapped store names its entry, and one flipped bit is seldom an engine's
      * doing. */
     const bool old_store = v->kind == RGUARD_V_PAGE_DIGEST && v->access == RGUARD_ACCESS_WRITE;
-    rep->apply.undeclared.few = !old_store;
-    rep->apply.undeclared.last_suspect = v->index;
+    rguard__suspect_entries(&rep->apply, v->index, !old_store);
     if (old_store) {
         r->findings =
             rguard__timeout_runs(&r->in_a_row, rguard__now(&rep->node)) ? r->findings + 1 : 1;
@@ -38,7 +37,7 @@ bool rguard__blame_entries(rguard_replica *rep, const struct rguard_violation *v
     if (rep->node.opt.policy == RGUARD_POLICY_REWIND) {
         return false;
     }
-    rep->apply.poison = (struct rguard_poison){.index = v->index, .term = v->term};
+    rguard__poison_pass_on_suspects(&rep->apply, v->term, v->index);
     return true;
 }
 
@@ -57,8 +56,9 @@ bool rguard__stop_if_undeclared(rguard_replica *rep)
 
 void rguard__examine_retry(rguard_replica *rep, bool is_retried)
 {
-    struct rguard_undeclared *d = &rep->apply.undeclared;
-    d->retries = !rguard__stop_if_undeclared(rep) && is_retried && !d->caught_in_retry;
+    const struct rguard_undeclared *d = &rep->apply.undeclared;
+    rguard__expect_retry(&rep->apply,
+                         !rguard__stop_if_undeclared(rep) && is_retried && !d->caught_in_retry);
 }
 
 void rguard__stop_with_peers(rguard_replica *rep)

@@ -188,7 +188,7 @@ void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash)
     if (RGUARD_TEST_OFF("load_crashes")) {
         return;
     }
-    rep->apply.guard.entry.load_has_crashed = true;
+    rguard__load_has_crashed(&rep->apply);
     if (crash->sender != 0) {
         forget_source(rep);
         refuse(rep, index, crash->sender);
@@ -198,7 +198,7 @@ void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash)
     if (is_again) {
         rguard__snap_judge(&rep->storage.snaps, crash->sender != 0 ? 1 : index,
                            RGUARD_SNAP_CRASHED);
-        rep->apply.load_refusal = RGUARD_EVIOLATION;
+        rguard__refusal_note(&rep->apply, RGUARD_EVIOLATION);
     }
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "the last run has ended in the load of the snapshot at %" PRIu64 ": %s", index,

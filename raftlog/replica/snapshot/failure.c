@@ -33,7 +33,7 @@ static void report(rguard_replica *rep, enum rguard__callback callback, const ch
 
 static void count_crashes(rguard_replica *rep, unsigned n, uint64_t ago_ms)
 {
-    rep->storage.backoff.crashes += n;
+    rguard__backoff_count_crashes(&rep->storage, n);
     if (defers(rep) && rguard__snapshot_waits(rep->storage.backoff.crashes)) {
         const bool ends_process = rguard__snapshot_waits(ends(rep).count);
         rguard__backoff_after_crash(

@@ -98,8 +98,7 @@ static void work_done(void *user)
 
 void rguard__loader_cancel(rguard_replica *rep)
 {
-    rep->apply.loading.status = RGUARD_ECANCELED;
-    (void)rguard__loading_end(&rep->apply);
+    (void)rguard__loading_end_with(&rep->apply, RGUARD_ECANCELED);
     (void)rguard__writer_end(&rep->transfers.loader.file, RGUARD_ECANCELED);
 }
 

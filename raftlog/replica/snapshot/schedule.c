@@ -306,8 +306,7 @@ static void prepare_done(void *user)
 {
     rguard_replica *rep = user;
     RGUARD_ASSERT(is_preparing(rep));
-    const bool counts = rep->apply.view.preparation == RGUARD_PREPARING;
-    rep->apply.view.preparation = counts ? RGUARD_PREPARED : RGUARD_UNPREPARED;
+    rguard__preparation_ends(&rep->apply);
     rguard__loop_step_begin(rep);
     rguard__schedule_process(rep);
     rguard__loop_step_end(rep);
@@ -322,9 +321,9 @@ static bool prepare(rguard_replica *rep)
         return false;
     }
     RGUARD_TEST_ASSERT(!ap->view.open && ap->loading.what.reason == 0);
-    ap->view.preparation = RGUARD_PREPARING;
+    rguard__preparation_begins(ap);
     if (rep->node.net->work(rep->node.channel, prepare_work, prepare_done, rep) != 0) {
-        ap->view.preparation = RGUARD_PREPARED;
+        rguard__preparation_ends(ap);
     }
     return ap->view.preparation == RGUARD_PREPARED;
 }

@@ -161,8 +161,6 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
 /* Returns true unless a load is under way. */
 bool rguard__may_load(const rguard_replica *rep);
-/* A crash record has this index for the load of the empty state. */
-#define RGUARD_EMPTY_LOAD UINT64_MAX
 /* Works like rguard__loading_begin(), for a snapshot of @sender, or an own one for 0. */
 int rguard__load_begin(rguard_replica *rep, int reason, uint64_t index, uint64_t bytes,
                        uint64_t sender);

@@ -83,7 +83,8 @@ static void prepare_install(struct put *p)
     if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
         p->file.writer = rguard__receiver_take(rep);
     }
-    l->sender = rep->apply.guard.entry.sender = rguard__followed(rep->raft);
+    l->sender = rguard__followed(rep->raft);
+    rguard__loading_comes_from(&rep->apply, l->sender);
     /* A database counts twice, for its pages. */
     l->is_short = rguard__disk_space(&rep->storage) < 2 * rguard__snapshot_bytes(p->file.snapshot) +
                                                           rguard__segment_bytes(&rep->storage);
@@ -162,7 +163,7 @@ void rguard__snapshot_resume(rguard_replica *rep)
     const uint64_t follower = rep->transfers.awaited;
     rep->unconfirmed.waiting = NULL;
     if (is_open) {
-        rep->peers.confirmation.state = RGUARD_CONFIRMATION_CLOSED;
+        rguard__confirmation_close(&rep->peers);
     }
     p->file.alone = p->file.alone && decision == RGUARD_SNAPSHOT_TRUST;
     /* A replay confirms only this snapshot, and not the one that would follow its measurement. */
@@ -291,7 +292,7 @@ static void put_measured(struct put *p)
 {
     rguard_replica *rep = p->rep;
     (void)rguard__writer_end(&p->file.writer, RGUARD_ECANCELED);
-    rep->storage.backoff.fits = true;
+    rguard__backoff_found_room(&rep->storage);
     rep->schedule.tried_at = rep->schedule.repeat.until_ms = 0;
     rguard__snapshot_request_stored(rep, 0);
     p->cb(p->req, RAFT_IOERR);
