@@ -241,7 +241,7 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
 void rguard__catch_up_process(rguard_replica *rep)
 {
     if (rep->catch_up.pace != RGUARD_PACE_KEEPS_UP) {
-        rep->peers.fitness.keeps_up = false;
+        rguard__engine_falls_behind(&rep->peers.fitness);
     }
     yield_if_due(rep);
     if (rguard__has_deferred_commit(&rep->libraft) && !rguard__must_yield(rep) &&

@@ -81,4 +81,41 @@ bool rguard__must_yield(const rguard_replica *rep);
 /* Gives the engine new time. Call it at every tick. */
 void rguard__catch_up_tick(rguard_replica *rep);
 
+/* Takes the engine off libraft, to be given the entries from @next on in slices. With 0 it follows libraft. */
+static inline void rguard__engine_goes_on_at(struct rguard_node *node, uint64_t next)
+{
+    node->engine_waits_at = next;
+}
+
+/* Drops the backlog of a state that has been replaced. The engine goes on with @next, or with libraft's next for 0. */
+static inline void rguard__backlog_replaced(struct rguard_catch_up *c, struct rguard_node *node,
+                                            uint64_t next)
+{
+    node->engine_waits_at = next;
+    c->is_long = false;
+}
+
+/* Begins to time applies, unless that has begun in the present call into libraft. */
+static inline void rguard__apply_clock_start(struct rguard_catch_up *c,
+                                             const struct rguard_node *node)
+{
+    if (c->applied_ms == 0) {
+        c->applied_ms = rguard__now(node);
+    }
+}
+
+/* Returns how many ms the applies have taken that end @now, and times the next ones from there. */
+static inline uint64_t rguard__apply_clock_lap(struct rguard_catch_up *c, uint64_t now)
+{
+    const uint64_t ms = now - c->applied_ms;
+    c->applied_ms = now;
+    return ms;
+}
+
+/* Keeps the last @ms, in which the engine did something else, from being charged to an entry. */
+static inline void rguard__apply_clock_skip(struct rguard_catch_up *c, uint64_t ms)
+{
+    c->applied_ms += c->applied_ms != 0 ? ms : 0;
+}
+
 #endif

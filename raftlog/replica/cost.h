@@ -58,6 +58,11 @@ static inline void rguard__cost_count(struct rguard_cost *c)
     c->open.entries++;
     c->recent++;
 }
+/* Notes that this member has submitted the entry that was applied last. */
+static inline void rguard__cost_count_own(struct rguard_cost *c)
+{
+    c->recent_own++;
+}
 
 /* Notes that the entries counted since the last call have taken @ms, which may make a snapshot due. */
 void rguard__cost_spent(rguard_replica *rep, uint64_t ms);

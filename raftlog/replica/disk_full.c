@@ -141,6 +141,11 @@ void rguard__disk_full_tick(rguard_replica *rep)
     }
 }
 
+void rguard__disk_full_start_failed(rguard_replica *rep, int error)
+{
+    rep->full.now = error == -ENOSPC;
+}
+
 /* The node campaigns after all if no leader appears, because this node's log may be the only one
  * that is long enough, or all disks may be full. */
 bool rguard__disk_full_bars_campaign(const rguard_replica *rep)

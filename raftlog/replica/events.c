@@ -29,10 +29,7 @@ static void send_again(rguard_replica *rep, uint64_t peer)
     const struct rguard_node *node = &rep->node;
     rguard__fault_messages_relay(rep, peer);
     rguard__fetch_on_connect(rep);
-    if (rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__may(node, RGUARD_MAY_STEP)) {
-        rep->blocked.reported_term = 0;
-        rguard__arm(node, RGUARD_TIMER_SOON, 0);
-    }
+    rguard__blocked_on_connect(rep);
     if (rguard__seeks_votes(&rep->peers) && rguard__may_campaign(rep) &&
         rguard__store_vote(rep) == 0) {
         rguard__ask_vote_again(&rep->peers, peer);

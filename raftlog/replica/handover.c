@@ -145,8 +145,7 @@ void rguard__filling_tick(rguard_replica *rep)
         if (has < c->sent_snapshot) {
             continue;
         }
-        rep->bad_snapshots.at_fault =
-            rep->bad_snapshots.at_fault != c->peer ? rep->bad_snapshots.at_fault : 0;
+        rguard__follower_has_loaded(&rep->bad_snapshots, c->peer);
         if (has >= rep->changes.committed_before) {
             f->term = 0;
         } else if (lag < f->least_lag) {

@@ -98,10 +98,15 @@ void rguard__loop_step(rguard_replica *rep)
     rguard__loop_step_end(rep);
 }
 
+void rguard__loop_starts(rguard_replica *rep)
+{
+    rep->loop.role = RAFT_UNAVAILABLE;
+}
+
 void rguard__batch_flush(rguard_replica *rep)
 {
     if (rep->batch.first != 0) {
-        rep->batch.sent = 0;
+        rguard__batch_hurry(&rep->batch);
         rguard__loop_step_begin(rep);
         (void)rguard__staged_append(&rep->libraft);
         rguard__loop_step_end(rep);
@@ -199,7 +204,7 @@ static void process_once(rguard_replica *rep)
         rguard__campaign_again(&rep->libraft);
     }
     if (rep->recovery.follows_fault) {
-        rep->recovery.follows_fault = false;
+        rguard__last_fault_handled(&rep->recovery);
         rguard__campaign_after(&rep->libraft, rep->node.opt.heartbeat_ms);
     }
     rguard__store_vote(rep);

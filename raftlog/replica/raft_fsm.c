@@ -91,8 +91,8 @@ static bool apply_if_due(rguard_replica *rep, const struct rguard_command *c)
 {
     rguard__cluster_id_applied(&rep->peers);
     if (rep->tolerance.incurable.has_spread && rep->node.engine_waits_at == 0) {
-        rep->node.engine_waits_at =
-            c->index; /* The replica is poisoned once libraft has started. */
+        /* The replica is poisoned once libraft has started. */
+        rguard__engine_goes_on_at(&rep->node, c->index);
     }
     if (rep->node.engine_waits_at == 0) {
         rguard__snapshot_before_command(rep, c->index);
@@ -107,8 +107,8 @@ static bool apply_if_due(rguard_replica *rep, const struct rguard_command *c)
 INLINE void begin_entry(rguard_replica *rep, uint64_t index, bool goes_on)
 {
     if (goes_on) {
-        atomic_store_explicit(&rep->slow.index, index, memory_order_release);
-        rep->monitor.latency.commands++;
+        rguard__slow_entry_run_at(&rep->slow, index);
+        rguard__latency_applying_next(&rep->monitor.latency);
     } else {
         rguard__slow_entry_begin(rep, index);
         rguard__latency_applying(&rep->monitor.latency);
@@ -158,7 +158,7 @@ static bool apply_and_judge(rguard_replica *rep, const struct rguard_command *c,
         if (is_warned && c->index != rep->fault_messages.padded_retry &&
             hits == rguard__tolerated(rep, RGUARD__ERRORS) &&
             (ap->poison.index != c->index || ap->poison.count < 2)) {
-            rep->blocked.result = RGUARD_RESULT_CLEAN;
+            rguard__blocked_result_is_clean(rep);
         }
         return false;
     }
@@ -207,7 +207,7 @@ INLINE bool apply_ordinary(rguard_replica *rep, const struct rguard_command *c)
     if (!run_goes_on(rep, c)) {
         return end_entry(rep, c->index, true) && count_entry(rep, c->index);
     }
-    atomic_store_explicit(&rep->slow.index, 0, memory_order_release);
+    rguard__slow_entry_run_at(&rep->slow, 0);
     rguard__history_shows(ap, c->index);
     rguard__cost_count(&rep->catch_up.cost);
     rep->run.next = c->index + 1;
@@ -250,8 +250,7 @@ void rguard__state_replaced(rguard_replica *rep, uint64_t next)
         rguard__first_result_drop(rep);
     }
     rguard__poison_passed(&rep->apply, rep->node.rejections.base);
-    rep->node.engine_waits_at = next;
-    rep->catch_up.is_long = false;
+    rguard__backlog_replaced(&rep->catch_up, &rep->node, next);
     rguard__snapshot_attempted(&rep->schedule, true);
     if (rep->blocked.why != RGUARD_BLOCK_NONE) {
         rguard__unblock(rep);
@@ -279,7 +278,7 @@ static int serialise(rguard_replica *rep, struct raft_buffer *out)
     const int rv = rguard__serialise(&rep->apply, rep->storage.compaction.state_bytes, out);
     const uint64_t ms = rguard__now(&rep->node) - began_ms;
     rguard__saving_attempted(&rep->saving, began_ms, rv);
-    rep->catch_up.applied_ms += rep->catch_up.applied_ms != 0 ? ms : 0;
+    rguard__apply_clock_skip(&rep->catch_up, ms);
     if (blocks) {
         rguard__turn_end(rep, ms, rv);
     }
@@ -376,7 +375,7 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot: %s",
                     rguard_strerror(rv));
-        rep->full.now = rv == -ENOSPC;
+        rguard__disk_full_start_failed(rep, rv);
         return RAFT_MALFORMED;
     }
     rguard__state_replaced(rep, 0);

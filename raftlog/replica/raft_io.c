@@ -161,7 +161,7 @@ static int io_truncate(struct raft_io *io, raft_index index)
 int rguard__load_failed(rguard_replica *rep, int rv)
 {
     struct raft_io *io = &rep->libraft.io;
-    rep->full.now = rv == -ENOSPC;
+    rguard__disk_full_start_failed(rep, rv);
     if (rguard__is_shortage(rv)) {
         rguard__ends_by_error(&rep->apply.guard.ends); /* The next start then pauses. */
     }

@@ -284,7 +284,9 @@ static void answer_oldest(rguard_replica *rep, int status)
     RGUARD_ASSERT(q->n_running > 0);
     struct rguard_read_req *reads = q->running[0].reads;
     q->index = q->running[0].index;
-    rep->quorum_check.has_answered |= status == 0;
+    if (status == 0) {
+        rguard__caller_answered(&rep->quorum_check);
+    }
     memmove(q->running, q->running + 1, --q->n_running * sizeof *q->running);
     answer(rep, &reads, status);
 }

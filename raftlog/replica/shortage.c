@@ -71,7 +71,7 @@ void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c,
         end_process(rep, c->term);
     }
     rguard__back_off(&rep->node, RGUARD_DELAY_SHORTAGE_RETRY, &s->pause, &s->backoff_ms, now);
-    rep->node.engine_waits_at = c->index;
+    rguard__engine_goes_on_at(&rep->node, c->index);
 }
 
 /* Tells whether the state is that before the entry again. @has_run is true if apply() was called for it. */
@@ -125,7 +125,8 @@ bool rguard__shortage_holds(rguard_replica *rep, uint64_t index)
         !rguard__timeout_runs(&s->pause, rguard__now(&rep->node))) {
         return false;
     }
-    s->index = rep->node.engine_waits_at = index;
+    s->index = index;
+    rguard__engine_goes_on_at(&rep->node, index);
     return true;
 }
 

@@ -12,9 +12,7 @@
 void rguard__slow_entry_begin(rguard_replica *rep, uint64_t index)
 {
     struct rguard_slow_entry *s = &rep->slow;
-    if (rep->catch_up.applied_ms == 0) {
-        rep->catch_up.applied_ms = rguard__now(&rep->node);
-    }
+    rguard__apply_clock_start(&rep->catch_up, &rep->node);
     /* A follower may lack the rejection of an earlier entry (rule 2 of node/failed_entry.h). */
     const bool commits =
         rguard__leads(rep->raft) && rguard__rejection_across(&rep->node.rejections, index) == NULL;
@@ -38,8 +36,7 @@ static void excuse_silence(rguard_replica *rep, uint64_t ms)
 void rguard__slow_entry_end(rguard_replica *rep)
 {
     struct rguard_slow_entry *s = &rep->slow;
-    const uint64_t now = rguard__now(&rep->node), ms = now - rep->catch_up.applied_ms;
-    rep->catch_up.applied_ms = now;
+    const uint64_t now = rguard__now(&rep->node), ms = rguard__apply_clock_lap(&rep->catch_up, now);
     rguard__excuse_disk(rep, ms);
     s->last = (struct rguard_entry_time){rep->node.opt.id, s->index, ms, now};
     atomic_store_explicit(&s->index, 0, memory_order_release);

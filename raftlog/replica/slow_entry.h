@@ -49,6 +49,16 @@ struct rguard_slow_entry
 void rguard__slow_entry_begin(rguard_replica *rep, uint64_t index);
 /* Notes that this try has ended, and how long it has taken. */
 void rguard__slow_entry_end(rguard_replica *rep);
+/* Notes that a run of entries, which is timed as a whole, is in the entry @index, or between two for 0. */
+static inline void rguard__slow_entry_run_at(struct rguard_slow_entry *s, uint64_t index)
+{
+    atomic_store_explicit(&s->index, index, memory_order_release);
+}
+/* Notes that the first try of an entry is cut short, so that no keepalive follows. It is signal-safe. */
+static inline void rguard__keepalives_end(struct rguard_slow_entry *s)
+{
+    s->index = 0;
+}
 /* Sends a keepalive if one is due. The thread that times applies calls it, @ms after its last
  * call. */
 void rguard__slow_entry_watch(void *replica, uint64_t ms);

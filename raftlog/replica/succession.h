@@ -37,4 +37,10 @@ void rguard__succession_process(rguard_replica *rep);
 /* Times the engine's backlog, and lets a leader give way. Call it at every tick. */
 void rguard__succession_tick(rguard_replica *rep);
 
+/* Notes in this member's fitness @f that its engine lags, without waiting for the next tick. */
+static inline void rguard__engine_falls_behind(struct rguard_fitness *f)
+{
+    f->keeps_up = false;
+}
+
 #endif

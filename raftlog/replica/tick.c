@@ -89,8 +89,7 @@ static void tend_state(rguard_replica *rep)
 {
     rguard__vitals_tick(rep);
     rguard__brief_stand_in(rep);
-    rep->quorum_check.is_ready = rguard_replica_not_ready(rep) == NULL;
-    rep->quorum_check.has_served |= rep->quorum_check.is_ready;
+    rguard__readiness_found(&rep->quorum_check, rguard_replica_not_ready(rep) == NULL);
     if (rep->quorum_check.is_ready) {
         rguard__ends_passed(&rep->apply.guard.ends, rguard__engine_index(&rep->node, rep->raft));
     }

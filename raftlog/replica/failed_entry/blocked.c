@@ -31,7 +31,7 @@ void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, u
     b->reported_term = b->barrier_term = 0;
     b->cannot_rebuild = b->has_passed_elsewhere = false;
     b->result = why == RGUARD_BLOCK_UNCONFIRMED ? RGUARD_RESULT_TOLERATED : RGUARD_RESULT_NONE;
-    rep->node.engine_waits_at = next;
+    rguard__engine_goes_on_at(&rep->node, next);
     rguard__engine_review(rep);
     withhold_digests(rep);
     /* A replica that is still contained becomes BLOCKED when its state has been rebuilt. */
@@ -41,6 +41,11 @@ void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, u
     announce(rep);
     rguard__campaign_if_alone(rep->raft);
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+}
+
+void rguard__blocked_result_is_clean(rguard_replica *rep)
+{
+    rep->blocked.result = RGUARD_RESULT_CLEAN;
 }
 
 void rguard__unblock(rguard_replica *rep)
@@ -104,7 +109,7 @@ void rguard__rejections_check(rguard_replica *rep)
         rguard__block(rep, RGUARD_BLOCK_CONTAINS_REJECTED, r->index,
                       rguard__engine_index(&rep->node, rep->raft) + 1);
         rep->blocked.needs = at;
-        rep->unconfirmed.discard_waiting = true;
+        rguard__unconfirmed_state_is_void(&rep->unconfirmed);
         rguard__frozen_thaw(&rep->apply);
     }
 }

@@ -91,6 +91,8 @@ struct rguard_blocked
 /* Blocks the replica because of the entry @index. Once that has ended, the engine goes on with the
  * entry @next. It may be called inside libraft. */
 void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, uint64_t next);
+/* Notes that the unconfirmed result at which the replica has just blocked has met no memory error. */
+void rguard__blocked_result_is_clean(rguard_replica *rep);
 /* Ends the wait. The engine catches up afterwards, from the loop. */
 void rguard__unblock(rguard_replica *rep);
 /* Returns true if the replica is blocked or in a shortage, and that is not about to end, so that clients get an
@@ -114,6 +116,8 @@ void rguard__blocked_step(rguard_replica *rep);
 void rguard__blocked_process(rguard_replica *rep);
 /* Asks the peers again what has become of the entry that blocks this replica. */
 void rguard__blocked_tick(rguard_replica *rep);
+/* Has a replica that is blocked at a failed entry report that again, because a peer has connected. */
+void rguard__blocked_on_connect(rguard_replica *rep);
 /* Handles a frame of the type RGUARD_FRAME_OUTCOME. Call it inside a loop step. */
 void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len);
 /* Takes the digest of a peer of an older release for its report about the entry that blocks this

@@ -365,8 +365,8 @@ void rguard__blocked_tick(rguard_replica *rep)
     }
     /* A snapshot must not pass for undisputed only because its disputer is restarting. */
     if (b->had_disputer && !has_disputer && rep->transfers.fetch_awaited) {
-        rep->unconfirmed.discard_waiting = true;
-        rep->transfers.fetch_awaited = false;
+        rguard__unconfirmed_state_is_void(&rep->unconfirmed);
+        rguard__awaited_fetch_drop(&rep->transfers);
     }
     b->had_disputer = has_disputer;
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED) {
@@ -385,4 +385,13 @@ void rguard__blocked_tick(rguard_replica *rep)
         hand_over(rep);
     }
     rguard__fetch_dispute_tick(rep);
+}
+
+void rguard__blocked_on_connect(rguard_replica *rep)
+{
+    const struct rguard_node *node = &rep->node;
+    if (rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__may(node, RGUARD_MAY_STEP)) {
+        rep->blocked.reported_term = 0;
+        rguard__arm(node, RGUARD_TIMER_SOON, 0);
+    }
 }

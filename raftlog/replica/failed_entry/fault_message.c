@@ -113,8 +113,8 @@ static void compose(rguard_replica *rep, const struct rguard_violation *v,
 void rguard__report_fault(rguard_replica *rep, const struct rguard_violation *v)
 {
     struct rguard_fault_message w = {.build = rep->node.build};
-    rep->slow.index =
-        0; /* While the report is written, no keepalive may have the peers try the entry. */
+    /* While the report is written, no keepalive may have the peers try the entry. */
+    rguard__keepalives_end(&rep->slow);
     compose(rep, v, &w);
     const bool warns = w.kind != 0 && !RGUARD_TEST_OFF("warn");
     if (rguard__host_allows(&rep->node, RGUARD_HANDS_OVER_IN_HANDLER)) {

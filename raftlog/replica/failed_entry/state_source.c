@@ -163,7 +163,7 @@ static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64
     if (!rguard__recomputation_record(rep, r)) {
         return;
     }
-    rep->unconfirmed.refused = 0;
+    rguard__unconfirmed_is_recomputed(&rep->unconfirmed);
     if (!is_disputed && !replay_helps(rep, index)) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "%s, and no confirmed snapshot is left to compute it from: fix the engine of "

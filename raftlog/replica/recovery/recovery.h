@@ -36,6 +36,16 @@ int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *c
 /* Reads the record of an entry that has failed in an earlier run. If that run has ended to get a
  * clean state for an entry that keeps failing, this one does not try the entry. */
 void rguard__poison_resume(rguard_replica *rep);
+/* Notes whether the fault that has ended the last process image @repeats, so that the peers may have met it too. */
+static inline void rguard__last_fault_judged(struct rguard_recovery *r, bool repeats)
+{
+    r->follows_fault = repeats;
+}
+/* Notes that the early campaign after a fault that repeats has been arranged. */
+static inline void rguard__last_fault_handled(struct rguard_recovery *r)
+{
+    r->follows_fault = false;
+}
 /* Logs the policy for memory faults that is in effect, and whether there is a guarded heap. */
 void rguard__say_policy(const rguard_replica *rep);
 
@@ -68,6 +78,21 @@ enum rguard_end rguard__why_no_reload(const rguard_replica *rep);
  * snapshot is about to replace the state, that cures it instead. Under any policy but
  * RGUARD_POLICY_REWIND the process ends or restarts. */
 void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v);
+/* Counts a memory fault that has been found in an apply. */
+static inline void rguard__violation_found(struct rguard_recovery *r)
+{
+    r->violations++;
+}
+/* Has the next reload start at the oldest snapshot, because the newer ones may be as wrong as the state. */
+static inline void rguard__newer_snapshots_doubted(struct rguard_recovery *r)
+{
+    r->from_oldest = true;
+}
+/* Notes that a reload from the oldest snapshot has ended, and has removed the newer ones. */
+static inline void rguard__newer_snapshots_dropped(struct rguard_recovery *r)
+{
+    r->from_oldest = false;
+}
 /* Rebuilds a state that has no known damage from the newest snapshot and the log, up to the entry
  * @to. Only a blocked replica can go back. Where that takes a new process image, this one ends
  * for @cause. Call it inside a loop step, outside libraft. */

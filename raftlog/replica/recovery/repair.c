@@ -123,6 +123,12 @@ int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
     return 0;
 }
 
+int rguard__disk_repair_snapshot(rguard_replica *rep, char *errmsg, size_t cap)
+{
+    rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
+    return rguard__disk_repair_begin(rep, errmsg, cap);
+}
+
 static bool end_repair(rguard_replica *rep)
 {
     rep->repair.grounds = 0;

@@ -46,6 +46,8 @@ struct rguard_disk_repair
 void rguard__disk_repair_open(rguard_replica *rep);
 /* Begins to repair a damaged directory from the peers. Call it instead of starting libraft. */
 int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap);
+/* Begins the repair for a start that has found no snapshot from which its log continues. */
+int rguard__disk_repair_snapshot(rguard_replica *rep, char *errmsg, size_t cap);
 /* Advances the repair that precedes the start; @tick is true if the timer is the cause. Returns
  * true when the repair is over and libraft is to be started now. */
 bool rguard__disk_repair_step(rguard_replica *rep, bool tick);
@@ -54,6 +56,11 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick);
 bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len);
 /* Scrubs the directory of a running replica and repairs what is found. Call it at every tick. */
 void rguard__disk_repair_tick(rguard_replica *rep);
+/* Has a new snapshot taken, because a file that an earlier one links is corrupt. */
+static inline void rguard__linked_file_is_lost(struct rguard_disk_repair *r)
+{
+    r->scrub.needs_snapshot = true;
+}
 
 /* Asks for a re-sync, because the state has diverged and a reload has not helped. The replica goes
  * on as it is, and asks the leader at every tick. When the leader grants it, the process ends; the

@@ -61,6 +61,11 @@ void rguard__state_lost(rguard_replica *rep);
 /* Ends the search, because the snapshot at @index, or the empty state for 0, has been loaded. It removes
  * the snapshots that have failed. It does nothing if there was no search. */
 void rguard__state_found(rguard_replica *rep, uint64_t index);
+/* Notes whether rguard_service_open() @waits for the loads of the start, and takes their error. */
+static inline void rguard__opener_waits(struct rguard_stateless *s, bool waits)
+{
+    s->is_awaited = waits;
+}
 
 /* Returns true if the connected voters are a majority without this node. */
 bool rguard__others_are_a_majority(const rguard_replica *rep);

@@ -112,6 +112,17 @@ void rguard__monitor_recovery_state(rguard_replica *rep, uint32_t from, uint32_t
 /* Counts and reports a snapshot that has been stored, or has failed. */
 void rguard__monitor_snapshot(rguard_replica *rep, enum rguard_outcome outcome, uint64_t index,
                               uint64_t bytes);
+/* Counts another member's state, which this replica has fetched and loaded, as an installed snapshot. */
+static inline void rguard__monitor_fetched_state(struct rguard_monitor *m)
+{
+    m->snapshots[RGUARD_INSTALLED]++;
+}
+/* Has the reports include a service's @counts, which must stay valid while the replica is open. */
+static inline void rguard__monitor_service(struct rguard_monitor *m,
+                                           const struct rguard_request_counts *counts)
+{
+    m->requests = counts;
+}
 /* Reports the event "fatal": the process is about to end for the reason @why. */
 void rguard__monitor_end(rguard_replica *rep, const char *why);
 /* Implements rguard_channel_events.health: reports the event "peer" about node @id. */
@@ -138,6 +149,11 @@ uint64_t rguard__latency_proposed(struct rguard_latency *l);
 /* Counts a command that is about to be applied. The first call since rguard__latency_record() reads
  * the clock, which gives the Raft commit time of all those commands. */
 void rguard__latency_applying(struct rguard_latency *l);
+/* Counts a further command of the same run, which needs no reading of the clock. */
+static inline void rguard__latency_applying_next(struct rguard_latency *l)
+{
+    l->commands++;
+}
 /* Adds a proposal that has succeeded to the commit histogram. */
 void rguard__latency_acknowledged(struct rguard_latency *l, uint64_t proposed_ns);
 /* Adds the commands just applied to the apply histogram. Call it when libraft has returned. */

@@ -91,7 +91,7 @@ void rguard__submit_at(rguard_replica *rep, struct rguard_request *r, uint64_t n
 void rguard__submits_process(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
-    rep->requests.members_are_checked = false;
+    rguard__row_of_commands_ends(&rep->requests);
     rguard__forwarded_confirm(rep);
     if (s->n > 0) {
         follow_leader(rep);
@@ -101,7 +101,7 @@ void rguard__submits_process(rguard_replica *rep)
         rguard__bodies_process(rep);
         rguard__barrier_begin(rep);
         answer(s);
-        rep->requests.members_are_checked = false; /* A callback may have changed them. */
+        rguard__row_of_commands_ends(&rep->requests); /* A callback may have changed the members. */
     } else if (s->session.is_early) {
         follow_leader(rep);
         send_open(rep);
@@ -573,7 +573,7 @@ static void on_own_entry(rguard_replica *rep, bool counts)
     s->obstacle = 0;
     s->backoff_ms = 0;
     s->has_moved = true;
-    rep->catch_up.cost.recent_own++;
+    rguard__cost_count_own(&rep->catch_up.cost);
     if (ap->sessions.status == RGUARD_EREJECTED) {
         r->index = ap->command.index;
         finish(s, &s->open, r, RGUARD_EREJECTED);
@@ -646,7 +646,7 @@ void rguard__submits_confirm(rguard_replica *rep, uint64_t index)
             take_out(s, &s->applied, r);
             reopen(s, r);
         } else {
-            rep->quorum_check.has_answered = true;
+            rguard__caller_answered(&rep->quorum_check);
             finish(s, &s->applied, r, 0);
         }
     }

@@ -192,8 +192,7 @@ void rguard__follow_load(rguard_replica *rep, const struct rguard__crash *crash)
     if (crash->sender != 0) {
         forget_source(rep);
         refuse(rep, index, crash->sender);
-        rep->state_fetch.failed = index;
-        rep->state_fetch.asked = crash->sender;
+        rguard__fetch_has_crashed(&rep->state_fetch, index, crash->sender);
     }
     if (is_again) {
         rguard__snap_judge(&rep->storage.snaps, crash->sender != 0 ? 1 : index,
@@ -326,7 +325,9 @@ static void reload(rguard_replica *rep)
 {
     struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
     rep->bad_snapshots.reload_due = false;
-    rep->recovery.from_oldest |= !rguard__does(&rep->node, RGUARD_REFUSES_WRONG_LOAD);
+    if (!rguard__does(&rep->node, RGUARD_REFUSES_WRONG_LOAD)) {
+        rguard__newer_snapshots_doubted(&rep->recovery);
+    }
     rguard__contain_damage(rep, &v);
 }
 

@@ -324,7 +324,7 @@ static void loaded(rguard_replica *rep, int status)
                     l->had_state ? "was far behind its log" : "had no state", l->index);
     }
     rguard__event(&rep->node, "filled", "\"index\":%" PRIu64, l->index);
-    rep->monitor.snapshots[RGUARD_INSTALLED]++;
+    rguard__monitor_fetched_state(&rep->monitor);
     rguard__digest_remember(&rep->apply, l->index);
     rguard__state_replaced(rep, l->index + 1);
 }

@@ -57,6 +57,13 @@ bool rguard__fetch_admit(rguard_replica *rep, uint64_t sender,
                          const struct raft_install_snapshot *s);
 /* Stores the snapshot @file, and loads it on the worker. The engine then goes on after it. */
 void rguard__fetch_load(rguard_replica *rep, struct rguard_snapshot_writer file);
+/* Notes that the last process has crashed in the snapshot at @index of @sender, whose turn is thus over. */
+static inline void rguard__fetch_has_crashed(struct rguard_state_fetch *f, uint64_t index,
+                                             uint64_t sender)
+{
+    f->failed = index;
+    f->asked = sender;
+}
 /* Returns true if some connected member would answer the request of a replica that is not blocked. */
 bool rguard__fetch_has_source(const rguard_replica *rep);
 /* Asks a member for a stored snapshot, if this replica needs one. Call it at every tick.

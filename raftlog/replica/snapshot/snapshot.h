@@ -155,6 +155,16 @@ int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
  * for libraft, or NULL if there is none, and *@first the index from which the log is to be
  * loaded. It may leave the engine without a state, for rguard__state_seek(). */
 int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
+/* Notes that this start follows a crash, and may leave its load to a worker if that fault @may_repeat. */
+static inline void rguard__first_load_follows_crash(struct rguard_loads *l, bool may_repeat)
+{
+    l->first = may_repeat ? RGUARD_FIRST_LOAD_AFTER_FAULT : RGUARD_FIRST_LOAD_BLOCKS;
+}
+/* Lets this start leave its load to a worker in any case. */
+static inline void rguard__first_load_may_wait(struct rguard_loads *l)
+{
+    l->first = RGUARD_FIRST_LOAD_MEANWHILE;
+}
 /* Replaces the state with the snapshot at @index, or with the empty state for 0, and blocks until
  * that is done. @reason is an enum rguard_load_reason. The outcome becomes the verdict on
  * that snapshot. */
@@ -234,6 +244,11 @@ bool rguard__is_sending_to(const rguard_replica *rep, uint64_t peer);
 /* Begins or continues to send @peer, which has asked for it, a snapshot at @index or later. This node need not
  * lead. The transfer ends soon after these calls do. */
 void rguard__sender_give_state(rguard_replica *rep, uint64_t peer, uint64_t index);
+/* Notes that the next snapshot is no longer for a blocked member. */
+static inline void rguard__awaited_fetch_drop(struct rguard_transfers *t)
+{
+    t->fetch_awaited = false;
+}
 /* Handles the request of the follower @peer for more bytes of its snapshot. */
 void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
 /* Has the next tick end all transfers of the snapshot at @index, which @peer could not load.
@@ -323,6 +338,11 @@ void rguard__bad_snapshot_cleared(rguard_replica *rep);
 /* Returns true if @want, a frame that normally asks for bytes of a snapshot, instead reports that
  * the follower @peer cannot use this replica's snapshot. It has then acted on the report. */
 bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
+/* Stops blaming the follower @peer, which has acknowledged the snapshot that it was sent. */
+static inline void rguard__follower_has_loaded(struct rguard_bad_snapshots *b, uint64_t peer)
+{
+    b->at_fault = b->at_fault != peer ? b->at_fault : 0;
+}
 /* Hands over, so that @follower gets another member's snapshot: only a leader sends snapshots. It
  * does nothing without a successor, or soon after the last such handover. Call it inside a loop
  * step, outside libraft. */

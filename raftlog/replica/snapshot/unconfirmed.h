@@ -54,6 +54,16 @@ enum rguard_snapshot_decision {
 
 /* Asks the peers to confirm the digest of the snapshot at @index, which has just been begun. */
 void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index);
+/* Has the snapshot that waits for a confirmation discarded, because its state is rolled back or in doubt. */
+static inline void rguard__unconfirmed_state_is_void(struct rguard_unconfirmed *u)
+{
+    u->discard_waiting = true;
+}
+/* Forgets that nobody has confirmed a snapshot, because the state is about to be computed again. */
+static inline void rguard__unconfirmed_is_recomputed(struct rguard_unconfirmed *u)
+{
+    u->refused = 0;
+}
 /* Decides what becomes of the snapshot whose digest the peers were asked to confirm. */
 enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep);
 /* Cuts the pause after a contradicted snapshot short, once the next one would be stored. Call it at every tick. */
