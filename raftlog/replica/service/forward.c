@@ -3,7 +3,7 @@
  *
  *     FORWARD     {serial u64} try ...
  *         try     {client u64, number u64, ttl u32, crc u32, length u32} command
- *         or      {the same, with LONG_BIT in the length, version u32, after u64} command
+ *         or      {the same, with IS_LONG in the length, version u32, after u64} command
  *     REFUSAL     {client u64, number u64, -error u32, serial u64}   This try is not in the log.
  *     CONFIRMED   {term u64, index u64}                              This index is applied.
  *
@@ -31,7 +31,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define LONG_BIT 0x80000000u
+#define IS_LONG 0x80000000u
 
 struct rguard_forwarded
 {
@@ -44,10 +44,10 @@ struct rguard_forwarded
 uint8_t *rguard__try_put(uint8_t *p, const struct rguard_try *t)
 {
     const bool is_long = t->version != 0 || t->after != 0;
-    RGUARD_ASSERT(t->len < LONG_BIT);
+    RGUARD_ASSERT(t->len < IS_LONG);
     p = rguard__put64(rguard__put64(p, t->client), t->number);
     p = rguard__put32(rguard__put32(p, t->ttl_ms), t->crc);
-    p = rguard__put32(p, (uint32_t)t->len | (is_long ? LONG_BIT : 0));
+    p = rguard__put32(p, (uint32_t)t->len | (is_long ? IS_LONG : 0));
     if (is_long) {
         p = rguard__put64(rguard__put32(p, t->version), t->after);
     }
@@ -57,9 +57,9 @@ uint8_t *rguard__try_put(uint8_t *p, const struct rguard_try *t)
 size_t rguard__try_get(const uint8_t *p, size_t len, struct rguard_try *t)
 {
     const uint32_t length = len >= RGUARD_TRY_HEAD ? rguard__get32(p + 24) : 0;
-    const bool is_long = (length & LONG_BIT) != 0;
+    const bool is_long = (length & IS_LONG) != 0;
     const size_t head = is_long ? RGUARD_LONG_TRY_HEAD : RGUARD_TRY_HEAD;
-    if (len < head || (length & ~LONG_BIT) > len - head) {
+    if (len < head || (length & ~IS_LONG) > len - head) {
         return 0;
     }
     *t = (struct rguard_try){.client = rguard__get64(p),
@@ -67,7 +67,7 @@ size_t rguard__try_get(const uint8_t *p, size_t len, struct rguard_try *t)
                              .ttl_ms = rguard__get32(p + 16),
                              .crc = rguard__get32(p + 20),
                              .cmd = p + head,
-                             .len = length & ~LONG_BIT,
+                             .len = length & ~IS_LONG,
                              .version = is_long ? rguard__get32(p + 28) : 0,
                              .after = is_long ? rguard__get64(p + 32) : 0};
     const bool is_sound =
