@@ -88,6 +88,7 @@ python3 tests/lib/arrows.py "${1:-build/obj}" || bad=1
 python3 tests/lib/abi.py "$build/include" "$build/libraftguard.so.0" tests/fixtures/*.abi || bad=1
 python3 tests/lib/default_path.py || bad=1
 python3 tests/lib/simulated.py || bad=1
+python3 tests/lib/owners.py || bad=1
 python3 tests/lib/main_header.py "$build/include" || bad=1
 fields='state|current_term|voted_for|log|configuration\w*|commit_index|last_(applied|stored)|\w+_state|snapshot'
 if grep -rnP "\braft->(?!data\b)|\br->($fields)\b" raftlog --exclude-dir=libraft; then
