@@ -9,7 +9,8 @@
  * Releases 0.1 and 0.2 read no further than the names.
  *
  * A full disk takes no new file. So a replica's crash file has a spare, whose space is allocated in advance. That has
- * only zeros, unless it holds the record. It has another name, because earlier releases take any crash file for a fault.
+ * only zeros, unless it holds the record. It has another name, because earlier releases take any crash file for a
+ * fault.
  *
  * Invariant: a record is accepted only if it is complete and its checksum matches. */
 #include "guard/violation/crash.h"
@@ -235,15 +236,25 @@ static const char *entry_file(void)
     return e != NULL ? e->crash_file : NULL;
 }
 
+/* Returns true if this process writes @f. A forked child inherits the list, but must not write its parent's files. */
+static bool is_of_this_process(const struct rguard__crash_file *f)
+{
+    return __atomic_load_n(&f->pid, __ATOMIC_ACQUIRE) == getpid();
+}
+
 /* Returns @f, or the next item after it, that this process writes and that is not entry_file(). */
 static const struct rguard__crash_file *other_file(const struct rguard__crash_file *f)
 {
     const char *taken = entry_file();
-    while (f != NULL && (__atomic_load_n(&f->pid, __ATOMIC_ACQUIRE) != getpid() ||
-                         (taken != NULL && strcmp(f->path, taken) == 0))) {
-        f = f->next;
+    for (; f != NULL; f = f->next) {
+        if (!is_of_this_process(f)) {
+            continue;
+        }
+        if (taken == NULL || strcmp(f->path, taken) != 0) {
+            return f;
+        }
     }
-    return f;
+    return NULL;
 }
 
 /* Makes @len bytes the content of the file at @path. Returns false on failure. */
@@ -267,12 +278,14 @@ static void put_call(const char *path, const struct rguard_violation *v, uint32_
     crash.version = RGUARD__CRASH_VERSION;
     crash.size = RGUARD__CRASH_BYTES;
     crash.v = *v;
+    /* The record has no field for the subject of a call. Unless that is the index, it takes the term's place. */
     if (call.callback != RGUARD__CALLBACK_NONE && (flags & HAS_INDEX) == 0) {
         crash.v.term = call.subject;
     }
     crash.crc = rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc));
     crash.flags = flags | (uint32_t)call.callback << CALLBACK_SHIFT |
                   (flags != 0 && rguard__self()->proves_bug ? RGUARD__CRASH_PROVES_BUG : 0u);
+    /* Only a replica's crash file has a spare. */
     if (!put(path, &crash, RGUARD__CRASH_BYTES) && path != own_path) {
         put_spare(path, &crash, RGUARD__CRASH_BYTES);
         /* An empty file stands for a fault, in case the spare has failed too. */
@@ -289,16 +302,37 @@ static void put_record(const char *path, const struct rguard_violation *v, uint3
 
 uint32_t rguard__crash_flags_in(const struct rguard__entry *e)
 {
-    return RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY |
-           (e->never_applied ? RGUARD__CRASH_NEVER_APPLIED : 0u) |
-           (e->erred_elsewhere ? RGUARD__CRASH_ERRED_ELSEWHERE : 0u) |
-           (rguard__self()->callback == RGUARD__CALLBACK_PREFETCH ? RGUARD__CRASH_PREFETCHING : 0u);
+    uint32_t flags = RGUARD__CRASH_FAULT | RGUARD__CRASH_IN_ENTRY;
+    if (e->never_applied) {
+        flags |= RGUARD__CRASH_NEVER_APPLIED;
+    }
+    if (e->erred_elsewhere) {
+        flags |= RGUARD__CRASH_ERRED_ELSEWHERE;
+    }
+    if (rguard__self()->callback == RGUARD__CALLBACK_PREFETCH) {
+        flags |= RGUARD__CRASH_PREFETCHING;
+    }
+    return flags;
 }
 
 uint32_t rguard__crash_flags_loading(const struct rguard__entry *e)
 {
     return RGUARD__CRASH_FAULT | RGUARD__CRASH_LOADING |
            (e->load_has_crashed ? RGUARD__CRASH_LOADING_AGAIN : 0u);
+}
+
+/* Returns true if this thread, which is in the call @here, takes part in a load of a snapshot by the engine of @e. */
+static bool is_in_load(const struct rguard__entry *e, struct rguard__call here)
+{
+    /* A fault outside this engine's callbacks says nothing about its snapshot. */
+    if (rguard__self()->calling != e) {
+        return false;
+    }
+    /* A callback that saves a snapshot is no part of a load. */
+    if (rguard__callback_task(here.callback) == RGUARD__TASK_SAVE) {
+        return false;
+    }
+    return __atomic_load_n(&e->snapshot, __ATOMIC_ACQUIRE) != 0;
 }
 
 /* Writes the fault @v of this thread to @f, whose owner may be busy on another. The record is there before
@@ -313,6 +347,7 @@ static void put_beside(const struct rguard__crash_file *f, const struct rguard_v
     if (e == NULL) {
         return;
     }
+    /* A query may run without `calling`, which would name its engine, so it counts for every owner. */
     const bool is_own = t->calling == e || here.callback == RGUARD__CALLBACK_QUERY;
     const struct rguard__call call = is_own ? here : (struct rguard__call){0};
     /* A call that has only taken too long says nothing about what it was given. */
@@ -324,12 +359,11 @@ static void put_beside(const struct rguard__crash_file *f, const struct rguard_v
                  call);
     } else if (here.callback == RGUARD__CALLBACK_NONE &&
                __atomic_load_n(f->serial, __ATOMIC_ACQUIRE) % 2 != 0) {
+        /* The owner is applying an entry, and a thread that is in no callback may have worked for that. */
         moved.index = __atomic_load_n(&e->index, __ATOMIC_RELAXED);
         moved.term = __atomic_load_n(&e->term, __ATOMIC_RELAXED);
         put_record(f->path, &moved, RGUARD__CRASH_FAULT | RGUARD__CRASH_BESIDE_ENTRY);
-    } else if (t->calling == e && may_blame &&
-               rguard__callback_task(here.callback) != RGUARD__TASK_SAVE &&
-               __atomic_load_n(&e->snapshot, __ATOMIC_ACQUIRE) != 0) {
+    } else if (may_blame && is_in_load(e, here)) {
         moved.index = e->snapshot;
         moved.term = e->sender;
         put_call(f->path, &moved, rguard__crash_flags_loading(e), call);
@@ -377,7 +411,7 @@ static const struct rguard__crash_file *keeper(const struct rguard__crash_file *
 {
     for (; f != NULL; f = f->next) {
         const struct rguard__entry *e = __atomic_load_n(&f->entry, __ATOMIC_ACQUIRE);
-        if (__atomic_load_n(&f->pid, __ATOMIC_ACQUIRE) == getpid() && e != NULL && e->keeps_files) {
+        if (is_of_this_process(f) && e != NULL && e->keeps_files) {
             return f;
         }
     }
@@ -476,6 +510,7 @@ static void read_appendix(int fd, struct rguard__crash *crash)
     for (size_t i = 0; i < len; i++) {
         crash->names[i] = a.names[i] < ' ' || a.names[i] > '~' ? '?' : a.names[i];
     }
+    /* A file without a diagnosis ends after the names, and one of release 0.3 ends before `allocated`. */
     if (n >= (ssize_t)offsetof(struct appendix, allocated) && a.crc == crc_of(&a) &&
         a.diagnosis.error < RGUARD__ERRORS) {
         crash->diagnosis = a.diagnosis;
@@ -513,6 +548,7 @@ int rguard__crash_load(const char *path, struct rguard__crash *out)
     crash.written_ns = (uint64_t)file.st_mtim.tv_sec * 1000000000u + (uint64_t)file.st_mtim.tv_nsec;
     crash.callback = crash.flags >> CALLBACK_SHIFT;
     crash.flags &= (1u << CALLBACK_SHIFT) - 1;
+    /* put_call() has left the subject of the call in the index, or put it in the term's place. */
     if ((crash.flags & HAS_INDEX) != 0) {
         crash.subject = crash.v.index;
     } else if (crash.callback != RGUARD__CALLBACK_NONE) {

@@ -45,10 +45,10 @@ enum rguard__crash_flag {
     RGUARD__CRASH_BESIDE_ENTRY = 16,
     /* The fault came while the owner's engine was asked what its state on disk has. */
     RGUARD__CRASH_OPENING = 32,
-    /* The process before that one had ended in the same question. */
+    /* The process before that one had ended in the same call. */
     RGUARD__CRASH_OPENING_AGAIN = 64,
-    /* The fault was in a callback of an engine, while the owner's loaded a snapshot. In the file, the violation has that
-     * snapshot's index, and its sender in place of a term. */
+    /* The fault was in a callback of an engine, while the owner's loaded a snapshot. In the file, the violation has
+     * that snapshot's index, and its sender in place of a term. */
     RGUARD__CRASH_LOADING = 128,
     /* A load had ended an earlier process too, and none had succeeded since. */
     RGUARD__CRASH_LOADING_AGAIN = 256,
@@ -103,8 +103,8 @@ void rguard__crash_diagnose_with(rguard__diagnoser *diagnose);
 typedef bool rguard__blamer(struct rguard_violation *v, bool everywhere);
 void rguard__fatal_blames_with(rguard__blamer *blame);
 
-/* Has @check verify the whole heap after each later fault that is no evidence of corruption, as rguard__heap.is_intact()
- * does. Without it no crash file gets RGUARD__CRASH_OUTSIDE. */
+/* Has @check verify the whole heap after each later fault that is no evidence of corruption, as
+ * rguard__heap.is_intact() does. Without it no crash file gets RGUARD__CRASH_OUTSIDE. */
 void rguard__fatal_checks_with(bool (*check)(void));
 
 /* Sets the path of the program's own crash file; "" means none. The path is copied. */
@@ -160,8 +160,16 @@ void rguard__crash_diagnose(const struct rguard_violation *v, struct rguard__dia
 /* Returns true if a check has found @v some time after the access, whose stack is thus unknown. */
 static inline bool rguard__was_found_later(const struct rguard_violation *v)
 {
-    return v->signo == 0 && v->what[0] == '\0' && v->kind != RGUARD_V_IO &&
-           v->kind != RGUARD_V_DOUBLE_FREE;
+    /* A signal comes at the access itself. */
+    if (v->signo != 0) {
+        return false;
+    }
+    /* The violation names the call or the access that was checked, and has its stack. */
+    if (v->what[0] != '\0') {
+        return false;
+    }
+    /* These two are found at the call that has made the mistake. */
+    return v->kind != RGUARD_V_IO && v->kind != RGUARD_V_DOUBLE_FREE;
 }
 /* Returns true if the damage in @v does not begin at the edge of its block, which is then only the nearest. */
 static inline bool rguard__may_blame_neighbour(const struct rguard_violation *v)

@@ -121,6 +121,7 @@ bool rguard__exit_parks_at_fault(void)
 
 void rguard__exit_park(void)
 {
+    /* A caller whose request was canceled runs no loop and no job, so exit() can still wait for those. */
     if (part != RGUARD__PART_CANCELED) {
         has_failed = true;
     }

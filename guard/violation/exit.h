@@ -11,7 +11,7 @@
  *     BEGUN   the engine is still alive; the handler waits until the replicas have come to rest
  *     DYING   the program's handlers run, so the engine may be gone
  *
- * Invariant: from BEGUN on, a fault causes no restart, no crash file and no warning of the peers.
+ * Invariant: from BEGUN on, a fault causes no restart, no crash file and no fault message to the peers.
  * In DYING, a thread that runs a replica is parked before it uses a result of the engine, unless it
  * has called exit() itself, or works for the thread that has.
  *

@@ -64,6 +64,8 @@ static rguard__blamer *blamer;
 /* rguard__fatal_checks_with() has set this function. */
 static bool (*checker)(void);
 
+static bool must_park(const struct ending *e);
+static bool is_heap_finding(const struct rguard_violation *v);
 static void run_step(struct ending *e, enum step step);
 
 void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
@@ -77,12 +79,9 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
     e.is_fault = !rguard__thread.no_fault && v->kind != RGUARD_V_UNDECLARED_WRITE;
     e.restarts = e.is_fault && rguard__restarts();
     e.exits = e.is_fault && !e.restarts && rguard__exiting();
-    const bool parks =
-        e.exits && (rguard__exit_parks_at_fault() || (v->arena_id == RGUARD_HEAP_ARENA_ID &&
-                                                      rguard__exit_part() != RGUARD__PART_EXITS));
+    const bool parks = must_park(&e);
     /* A caller that gives up on its canceled request runs no loop, so exit() still waits for those. */
-    if (parks &&
-        (rguard__exit_part() != RGUARD__PART_CANCELED || v->arena_id == RGUARD_HEAP_ARENA_ID)) {
+    if (parks && (rguard__exit_part() != RGUARD__PART_CANCELED || is_heap_finding(v))) {
         rguard__exit_set_failed();
     }
     if (e.restarts) {
@@ -124,16 +123,27 @@ struct rguard__diagnosis rguard__fatal_diagnosis(void)
     return hooked != NULL ? hooked->diagnosis : (struct rguard__diagnosis){.site = 0};
 }
 
-/* Damage that a check finds may be a flipped bit, so as a rule a retry has to repeat it. A query has no retry,
- * though, and a block that has grown in place shows nothing. An older block gets a trial instead, for padding
- * may cost a full store too much. A failpoint stands for a fault of one machine, and has to work again. */
 bool rguard__proves_bug(const struct rguard_violation *v, const struct rguard__diagnosis *d)
 {
-    const struct rguard__thread *t = rguard__self();
-    const bool is_own_work = !d->by_chance && (t->query != 0 || rguard__uses_moved_block(d));
-    return d->in_heap && d->site != 0 && !rguard__has_injected &&
-           !RGUARD_TEST_OFF("first_finding") &&
-           (is_own_work || (!rguard__was_found_later(v) && !rguard__hits_older_block(d)));
+    /* A mitigation needs the allocation site of a block of the heap. */
+    if (!d->in_heap || d->site == 0) {
+        return false;
+    }
+    /* A failpoint stands for a fault of one machine, and has to work again. */
+    if (rguard__has_injected || RGUARD_TEST_OFF("first_finding")) {
+        return false;
+    }
+    /* No retry would repeat these two: a query has none, and a block that has grown in place shows nothing.
+     * A finding by chance need not be the work of the running call, though. */
+    if (!d->by_chance && (rguard__self()->query != 0 || rguard__uses_moved_block(d))) {
+        return true;
+    }
+    /* Damage that a check finds may be a flipped bit, so a retry has to repeat it. */
+    if (rguard__was_found_later(v)) {
+        return false;
+    }
+    /* An older block gets a trial instead, for padding may cost a full store too much. */
+    return !rguard__hits_older_block(d);
 }
 
 void rguard__fatal_skip_step(void)
@@ -184,19 +194,46 @@ bool rguard__may_use_stderr(void)
     return to_stderr;
 }
 
+static bool is_heap_finding(const struct rguard_violation *v)
+{
+    return v->arena_id == RGUARD_HEAP_ARENA_ID;
+}
+
+/* Returns true if the fault stops only this thread, so that exit() can finish. */
+static bool must_park(const struct ending *e)
+{
+    if (!e->exits) {
+        return false;
+    }
+    /* exit() itself may have caused the fault, by destroying the engine or by canceling a request (exit.h). */
+    if (rguard__exit_parks_at_fault()) {
+        return true;
+    }
+    /* A finding of the heap parks the program's own threads too, except the one that has to finish exit(). */
+    return is_heap_finding(e->v) && rguard__exit_part() != RGUARD__PART_EXITS;
+}
+
 /* ---- the steps ------------------------------------------------------------------------------- */
 
 /* A restart, a fault during exit(), an exception and a finding of the heap are always reported,
  * because nothing else would show them. */
 static bool is_reported(const struct ending *e)
 {
-    return to_stderr || e->restarts || e->exits || e->v->arena_id == RGUARD_HEAP_ARENA_ID ||
+    return to_stderr || e->restarts || e->exits || is_heap_finding(e->v) ||
            e->v->kind == RGUARD_V_EXCEPTION;
+}
+
+/* Returns true if the heap is worth searching or checking. An end on purpose has no cause there, and a fault
+ * during exit() is only reported. */
+static bool may_examine_heap(const struct ending *e)
+{
+    return e->is_fault && !e->exits;
 }
 
 static void take_stack(const struct ending *e)
 {
     struct rguard_violation *v = e->v;
+    /* An update has the stack of its read already (report.h). */
     if (!rguard__is_update(v)) {
         v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, e->fp, 0);
     }
@@ -206,10 +243,10 @@ static void take_stack(const struct ending *e)
 static bool blames_overrun(const struct ending *e, bool everywhere)
 {
     rguard__blamer *const blame = __atomic_load_n(&blamer, __ATOMIC_ACQUIRE);
-    return blame != NULL && e->is_fault && !e->exits && blame(e->v, everywhere);
+    return blame != NULL && may_examine_heap(e) && blame(e->v, everywhere);
 }
 
-/* A leader's warning of a memory error names the functions that were running. */
+/* A leader's fault message about a memory error names the functions that were running, so this takes the stack. */
 static void diagnose(struct ending *e)
 {
     struct rguard_violation *v = e->v;
@@ -244,6 +281,15 @@ static void record(const struct ending *e)
     }
 }
 
+/* Returns the end of the line that announces the fault. */
+static const char *outcome_words(const struct ending *e)
+{
+    if (e->restarts && !rguard__restart_is_futile()) {
+        return "; the process restarts";
+    }
+    return e->exits ? ", during exit()" : "";
+}
+
 static void name_functions(const struct ending *e)
 {
     char names[RGUARD__SYMBOLS_BYTES];
@@ -254,12 +300,8 @@ static void name_functions(const struct ending *e)
     if (!e->exits) {
         rguard__crash_append(e->v, names, &e->diagnosis);
     }
-    const bool restarts = e->restarts && !rguard__restart_is_futile();
     const char *const words[] = {"fatal fault (", rguard_violation_kind_name(e->v->kind), ") in ",
-                                 names,
-                                 restarts   ? "; the process restarts"
-                                 : e->exits ? ", during exit()"
-                                            : ""};
+                                 names, outcome_words(e)};
     if (is_reported(e)) {
         rguard__say_on_stderr(words, sizeof words / sizeof words[0]);
     }
@@ -269,6 +311,8 @@ static void report(const struct ending *e)
 {
     /* AddressSanitizer has written a report of its own. */
     if (is_reported(e) && e->is_fault && e->v->kind != RGUARD_V_ASAN) {
+        /* Another process can finish the report only after a restart whose history has the new image wait for
+         * the files of the old one (old_image.c). */
         rguard__print_report(e->v, !e->restarts || !rguard__restart_has_history());
     }
 }
@@ -277,8 +321,11 @@ static void check_if_intact(const struct ending *e)
 {
     bool (*const check)(void) = __atomic_load_n(&checker, __ATOMIC_ACQUIRE);
     const struct rguard__thread *t = rguard__self();
+    if (check == NULL || !may_examine_heap(e)) {
+        return;
+    }
     /* The check reads the whole heap, so it runs only if a database depends on it. */
-    if (check == NULL || !e->is_fault || e->exits || !rguard__crash_asks_if_intact()) {
+    if (!rguard__crash_asks_if_intact()) {
         return;
     }
     if (rguard__is_evidence(e->v) || !check()) {

@@ -38,8 +38,15 @@ void rguard__violation_now(struct rguard_violation *v)
 {
     const struct rguard__thread *t = rguard__self();
     const struct rguard__entry *e = t->applying;
-    v->term = t->window != NULL ? t->term : e != NULL ? e->term : 0;
-    v->index = t->window != NULL ? t->index : e != NULL ? e->index : 0;
+    if (t->window != NULL) {
+        v->term = t->term;
+        v->index = t->index;
+    } else if (e != NULL) {
+        v->term = e->term;
+        v->index = e->index;
+    } else {
+        v->term = v->index = 0;
+    }
     v->monotonic_ns = rguard__clock_ns(CLOCK_MONOTONIC);
     v->tid = rguard__tid();
 }
