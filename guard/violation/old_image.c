@@ -140,6 +140,7 @@ void rguard__old_image_unmap_memory(struct rguard__old_image *image)
     }
     const uintptr_t top = (uintptr_t)__libc_stack_end & -GRAIN;
     rguard__old_image_keep(image, (void *)((uintptr_t)&errno - THREAD_BYTES), 2 * THREAD_BYTES);
+    /* A full list may lack a range that the child needs, so nothing is unmapped then. */
     for (uintptr_t at = 0; at < top && image->kept.n < RGUARD__MAX_RANGES;) {
         struct rguard__address_range next = {top, top};
         for (size_t i = 0; i < image->kept.n; i++) {

@@ -107,7 +107,7 @@ static const struct rguard__start *start;
 static int start_error = -ENOENT;
 static struct rguard__history history;
 static struct history_file next;
-static uint64_t loaded_ns, filled_ns;
+static uint64_t loaded_ns, fetched_ns;
 /* The process with this id has enabled restarts this many times. */
 static pid_t enabled_by;
 static unsigned enabled;
@@ -143,6 +143,7 @@ void rguard__history_add(const struct rguard_violation *v)
     struct rguard__history *h = &next.history;
     __atomic_add_fetch(&h->violations[v->kind % RGUARD__MAX_KINDS], 1, __ATOMIC_RELAXED);
     if (v->kind == RGUARD_V_TIMEOUT && rguard__self()->applying != NULL) {
+        /* The first timeout doubles the time, and so does each one of an entry that had the doubled time already. */
         h->doublings += v->index <= h->slow_index || h->doublings == 0;
         h->slow_index = v->index > h->slow_index ? v->index : h->slow_index;
     }
@@ -150,6 +151,7 @@ void rguard__history_add(const struct rguard_violation *v)
 
 void rguard__history_assume_timeouts(uint64_t index, uint32_t count)
 {
+    /* A program with raised privileges may have been restarted without a history (leave_no_history()). */
     if (start != NULL && start->is_privileged && history.restarts == 0) {
         history.slow_index = index;
         history.doublings = count;
@@ -182,6 +184,8 @@ static struct rguard__site_count *count_of(struct rguard__history *h,
 
 void rguard__history_add_site(const struct rguard__diagnosis *d)
 {
+    /* Every finding by chance is counted, but it is incurable only if the damage has reached another block,
+     * since that is never excused. */
     if (d->by_chance &&
         ++count_of(&next.history, rguard__locate_by_path(d->site))->count >= RGUARD__INCURABLE &&
         d->has_spread) {
@@ -202,7 +206,7 @@ void rguard__history_end_row(void)
 
 void rguard__history_add_fetch(void)
 {
-    __atomic_store_n(&filled_ns, rguard__clock_ns(CLOCK_MONOTONIC), __ATOMIC_RELAXED);
+    __atomic_store_n(&fetched_ns, rguard__clock_ns(CLOCK_MONOTONIC), __ATOMIC_RELAXED);
 }
 
 void rguard__history_drop_incurable(void)
@@ -283,8 +287,7 @@ void rguard_restart_forgo(int status)
 
 /* ---- after a fault --------------------------------------------------------------------------- */
 
-/* Returns true if this process was forked, and main() would start what is still running: its
- * parent, the first process, or another one with a replica. A daemon's parent has exited. */
+/* Returns true if this process was forked, and main() would start what is still running. */
 static bool is_worker(void)
 {
     char first[32];
@@ -293,9 +296,16 @@ static bool is_worker(void)
     }
     rguard__put(&(struct rguard__text){first, sizeof first, 0}, "/proc/%lu/exe",
                 (unsigned long)start->pid);
-    return syscall(SYS_getppid) == forked_by ||
-           rguard__is_file(AT_FDCWD, first, start->program_id) ||
-           (forks_enabled != NULL && __atomic_load_n(forks_enabled, __ATOMIC_RELAXED) > 1);
+    /* The process that has forked this one still runs. A daemon's parent has exited. */
+    if (syscall(SYS_getppid) == forked_by) {
+        return true;
+    }
+    /* The first process still runs the program. */
+    if (rguard__is_file(AT_FDCWD, first, start->program_id)) {
+        return true;
+    }
+    /* Another forked process has enabled restarts too, so it has a replica. */
+    return forks_enabled != NULL && __atomic_load_n(forks_enabled, __ATOMIC_RELAXED) > 1;
 }
 
 const char *rguard__restart_obstacle(void)
@@ -312,9 +322,22 @@ const char *rguard__restart_obstacle(void)
 bool rguard__restarts(void)
 {
     const struct rguard__entry *applying = rguard__thread.applying;
-    return __atomic_load_n(&enabled, __ATOMIC_ACQUIRE) > 0 &&
-           __atomic_load_n(&enabled_by, __ATOMIC_ACQUIRE) == getpid() &&
-           (applying == NULL || applying->restarts) && !rguard__exiting() && !is_worker();
+    if (__atomic_load_n(&enabled, __ATOMIC_ACQUIRE) == 0) {
+        return false;
+    }
+    /* A forked child inherits the count, but has not asked for restarts itself. */
+    if (__atomic_load_n(&enabled_by, __ATOMIC_ACQUIRE) != getpid()) {
+        return false;
+    }
+    /* Restarts are enabled for the whole process, but each apply follows the policy of its own guard. */
+    if (applying != NULL && !applying->restarts) {
+        return false;
+    }
+    /* A restart would run main() again in a program that has chosen to end. */
+    if (rguard__exiting()) {
+        return false;
+    }
+    return !is_worker();
 }
 
 void rguard__restart_claim(void)
@@ -376,6 +399,7 @@ static void restore_descriptors(void)
         if (is_inherited(start->inherited[i].fd, &start->inherited[i])) {
             fcntl(start->inherited[i].fd, F_SETFD, 0);
         } else if (start->inherited[i].is_stream) {
+            /* The new image cannot open a socket or a pipe again, so it needs the one that the program has moved. */
             any = missing[i] = true;
         }
     }
@@ -423,8 +447,11 @@ static void ignore_requests(void)
 
 bool rguard__restart_has_history(void)
 {
-    return start == NULL || !start->is_privileged ||
-           (start->user != start->real_user && syscall(SYS_geteuid) == start->user);
+    if (start == NULL || !start->is_privileged) {
+        return true;
+    }
+    /* The file will belong to this thread's effective user, and has to pass is_trusted() in the new image. */
+    return start->user != start->real_user && syscall(SYS_geteuid) == start->user;
 }
 
 /* Ends and reaps the library's child processes. */
@@ -450,21 +477,36 @@ static bool leave_no_history(void)
     return true;
 }
 
+/* Returns the history's `backoff` for the restart that is number @in_a_row. */
+static uint32_t next_backoff(uint32_t in_a_row, bool in_read)
+{
+    if (in_a_row == 1) {
+        return 1;
+    }
+    /* No replay repeats a read, so a longer pause would only let one client keep the node down. */
+    if (in_read) {
+        return 2;
+    }
+    return history.backoff + 1;
+}
+
 /* Adds this restart to the history. Only the thread that has met the fault knows what it was in. */
 static void count_restart(void)
 {
-    const uint64_t filled = __atomic_load_n(&filled_ns, __ATOMIC_RELAXED);
+    const uint64_t fetched = __atomic_load_n(&fetched_ns, __ATOMIC_RELAXED);
     const uint64_t now = rguard__clock_ns(CLOCK_MONOTONIC);
     const bool healthy = now - loaded_ns >= HEALTHY_NS;
-    const bool was_futile = filled != 0 && now - filled < HEALTHY_NS;
+    /* A fault soon after a fetch shows that the peer's state has not helped. The count of such fetches ends
+     * only with a healthy image that had none. */
+    const bool was_futile = fetched != 0 && now - fetched < HEALTHY_NS;
     next.history.futile_fetches = was_futile || !healthy ? history.futile_fetches + was_futile : 0;
     next.history.restarts = history.restarts + 1;
     const struct rguard__entry *entry = rguard__self()->applying;
+    /* An entry that is tried only a few times cannot keep the process restarting, so it needs no pause. */
     const bool bounded = entry != NULL && entry->is_bounded && entry->never_applied;
     next.history.in_a_row = healthy || bounded ? 1 : history.in_a_row + 1;
-    /* No replay repeats a read, so a longer pause would only let one client keep the node down. */
     const bool in_read = entry == NULL && rguard__self()->reading;
-    next.history.backoff = next.history.in_a_row == 1 ? 1 : in_read ? 2 : history.backoff + 1;
+    next.history.backoff = next_backoff(next.history.in_a_row, in_read);
     next.history.query = in_read ? rguard__self()->query : 0;
 }
 
@@ -530,6 +572,7 @@ static void replace_image(void)
         rguard__print_stacks("", &(struct rguard__stack){.n = 0}, 0, false);
     }
     restore_descriptors();
+    /* Only a history can tell the new image to stop ignoring these signals. */
     if (has_history) {
         ignore_requests();
     }
@@ -546,6 +589,7 @@ static void replace_image(void)
         if (!start->is_privileged && rguard__is_file(AT_FDCWD, start->program, start->program_id)) {
             execve(start->program, start->argv, start->envp);
         }
+        /* This link leads to the running program even if its file has been replaced or removed. */
         execve("/proc/thread-self/exe", start->argv, start->envp);
     }
     say("the process cannot be restarted in place", "");
@@ -594,6 +638,7 @@ void rguard__restart(void)
         return;
     }
     count_restart();
+    /* The new image inherits this thread's priority. If that cannot be put back, another thread is asked first. */
     if (rguard__priority_set(usual_priority) || !delegate()) {
         replace_image();
     }
@@ -624,6 +669,19 @@ static void drop_request(int sig)
     (void)sig;
 }
 
+/* Returns the action with which the new image begins for the signal @sig. */
+static sighandler_t first_action(int sig)
+{
+    if (sigismember(&next.process.ignored, sig) == 1) {
+        return SIG_IGN;
+    }
+    /* The last image would have survived this request, so it must not end this one while that starts. */
+    if (sigismember(&next.process.handled, sig) == 1) {
+        return drop_request;
+    }
+    return SIG_DFL;
+}
+
 /* Gives the inherited descriptors their numbers back, unless a constructor has taken one. */
 static void move_descriptors(void)
 {
@@ -648,11 +706,10 @@ static void continue_process(void)
         prctl(PR_SET_PDEATHSIG, next.process.parent_death_signal);
     }
     for (int sig = 1; sig < NSIG; sig++) {
+        /* No handler survives execve(2), so any other action was set by an earlier constructor, and stays. */
         if (sigaction(sig, NULL, &act) == 0 &&
             (act.sa_handler == SIG_IGN || act.sa_handler == SIG_DFL)) {
-            signal(sig, sigismember(&next.process.ignored, sig) == 1   ? SIG_IGN
-                        : sigismember(&next.process.handled, sig) == 1 ? drop_request
-                                                                       : SIG_DFL);
+            signal(sig, first_action(sig));
         }
     }
     reap_children();
@@ -668,8 +725,14 @@ static void continue_process(void)
 static bool is_trusted(int fd)
 {
     struct stat file;
-    return getauxval(AT_SECURE) == 0 ||
-           (fstat(fd, &file) == 0 && file.st_uid == geteuid() && geteuid() != getuid());
+    if (getauxval(AT_SECURE) == 0) {
+        return true;
+    }
+    if (fstat(fd, &file) != 0) {
+        return false;
+    }
+    /* The caller is the real user, and cannot make a file that another user owns. */
+    return file.st_uid == geteuid() && geteuid() != getuid();
 }
 
 /* Reads what the last image has left in the memory file @fd. Returns false if that is not meant for
@@ -690,6 +753,7 @@ static bool read_history(int fd)
         rguard__carried.image++;
     }
     next.history = history;
+    /* A restart is futile only if this image makes an incurable finding of its own. */
     next.history.incurable = (struct rguard__diagnosis){.site = 0};
     return true;
 }

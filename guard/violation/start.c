@@ -77,6 +77,7 @@ const char *rguard__start_obstacle(const struct rguard__start *s)
         return "the process has dropped privileges";
     }
     for (unsigned i = 0; i < s->n_libraries; i++) {
+        /* After an upgrade the restart runs the new program, which need not use the old libraries. */
         if (!exists(s->libraries[i].path) && !rguard__start_is_upgraded(s)) {
             return "a library of the program has been removed";
         }
@@ -86,10 +87,15 @@ const char *rguard__start_obstacle(const struct rguard__start *s)
 
 bool rguard__start_restore_ids(const struct rguard__start *s)
 {
-    return !s->is_privileged || ((RGUARD__SYSCALL(SYS_getgid) == s->real_group ||
-                                  RGUARD__SYSCALL(SYS_setresgid, s->real_group, -1, -1) == 0) &&
-                                 (RGUARD__SYSCALL(SYS_getuid) == s->real_user ||
-                                  RGUARD__SYSCALL(SYS_setresuid, s->real_user, -1, -1) == 0));
+    if (!s->is_privileged) {
+        return true;
+    }
+    if (RGUARD__SYSCALL(SYS_getgid) != s->real_group &&
+        RGUARD__SYSCALL(SYS_setresgid, s->real_group, -1, -1) != 0) {
+        return false;
+    }
+    return RGUARD__SYSCALL(SYS_getuid) == s->real_user ||
+           RGUARD__SYSCALL(SYS_setresuid, s->real_user, -1, -1) == 0;
 }
 
 struct rguard__priority rguard__priority(void)
@@ -145,9 +151,9 @@ static char *read_arguments(size_t *len)
  * is too long. */
 static bool make_absolute(const struct rguard__start *s, const char *path, char *out)
 {
-    const bool is = path[0] == '/';
-    return snprintf(out, PATH_MAX, "%s%s%s", is ? "" : s->directory, is ? "" : "/", path) <
-           PATH_MAX;
+    const bool is_absolute = path[0] == '/';
+    const char *directory = is_absolute ? "" : s->directory;
+    return snprintf(out, PATH_MAX, "%s%s%s", directory, is_absolute ? "" : "/", path) < PATH_MAX;
 }
 
 /* The mapping `s` has room for this many libraries, and its next string goes to `text`. */
@@ -158,7 +164,8 @@ struct filling
     char *text;
 };
 
-/* Notes a library, or only counts it while there is no mapping. */
+/* Notes a library, or only counts it while there is no mapping. The names of the program and of the vDSO have no
+ * slash. */
 static int note_library(struct dl_phdr_info *module, size_t size, void *filling)
 {
     struct filling *f = filling;
@@ -215,8 +222,15 @@ static void note_descriptor(void *start, int folder, const char *name)
     struct rguard__start *s = start;
     struct stat st;
     const int fd = atoi(name);
-    if (fd != folder && fcntl(fd, F_GETFD) == 0 && fstat(fd, &st) == 0 &&
-        s->n_inherited < RGUARD__MAX_INHERITED) {
+    /* The listing itself has opened this one. */
+    if (fd == folder) {
+        return;
+    }
+    /* execve(2) closes a descriptor with FD_CLOEXEC, so such a one was not inherited. */
+    if (fcntl(fd, F_GETFD) != 0) {
+        return;
+    }
+    if (fstat(fd, &st) == 0 && s->n_inherited < RGUARD__MAX_INHERITED) {
         s->inherited[s->n_inherited++] =
             (struct rguard__inherited){fd,
                                        fcntl(fd, F_GETFL) & O_ACCMODE,
@@ -225,17 +239,29 @@ static void note_descriptor(void *start, int folder, const char *name)
     }
 }
 
-/* The name that execve(2) was given is not the program's if that is the interpreter of a script. */
+static void set_command(struct rguard__start *s, const char *path)
+{
+    memset(s->command, 0, sizeof s->command);
+    memcpy(s->command, path, strnlen(path, sizeof s->command - 1));
+}
+
 static void note_program(struct rguard__start *s, const char *command)
 {
     const char *given = (const char *)getauxval(AT_EXECFN);
     (void)!readlink("/proc/self/exe", s->program, sizeof s->program - 1);
     s->program_id = id_of(AT_FDCWD, "/proc/self/exe");
-    if (command[0] != '\0' || given == NULL || !make_absolute(s, given, s->command) ||
-        !rguard__is_file(AT_FDCWD, s->command, s->program_id)) {
-        const char *path = command[0] != '\0' ? command : s->program;
-        memset(s->command, 0, sizeof s->command);
-        memcpy(s->command, path, strnlen(path, sizeof s->command - 1));
+    /* A restart may have run the program by another path, so the command of the first image stays. */
+    if (command[0] != '\0') {
+        set_command(s, command);
+        return;
+    }
+    if (given == NULL || !make_absolute(s, given, s->command)) {
+        set_command(s, s->program);
+        return;
+    }
+    /* The name that execve(2) was given is not the program's if that is the interpreter of a script. */
+    if (!rguard__is_file(AT_FDCWD, s->command, s->program_id)) {
+        set_command(s, s->program);
     }
 }
 
