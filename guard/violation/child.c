@@ -67,17 +67,21 @@ bool rguard__child_run(const struct rguard__child *child)
 
 /* If the program is process 1, an orphan would come back to it as an ordinary child. CLONE_PARENT
  * makes it a child without an exit signal instead, which reap_detached() can tell from the
- * program's own. Valgrind and the sanitizers cannot follow a process that shares their memory. */
+ * program's own. */
 bool rguard__child_detach(struct rguard__child *child, void *stack_top)
 {
     const int parent = RGUARD__SYSCALL(SYS_getppid) == 1 ? CLONE_PARENT : 0;
-    return !RGUARD__ASAN && !RGUARD__TSAN && !rguard__valgrind &&
-           clone(child_main, stack_top, CLONE_VM | parent, child) > 0;
+    /* Valgrind and the sanitizers cannot follow a process that shares their memory. */
+    if (RGUARD__ASAN || RGUARD__TSAN || rguard__valgrind) {
+        return false;
+    }
+    return clone(child_main, stack_top, CLONE_VM | parent, child) > 0;
 }
 
 void rguard__child_close_above_stderr(void)
 {
     struct rlimit limit = {0, 0};
+    /* Where close_range(2) fails, as on an older kernel, the loop closes each descriptor below the limit. */
     if (RGUARD__SYSCALL(SYS_close_range, STDERR_FILENO + 1, UINT32_MAX) != 0) {
         RGUARD__SYSCALL(SYS_prlimit64, 0, RLIMIT_NOFILE, NULL, &limit);
     }

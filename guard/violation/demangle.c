@@ -107,9 +107,12 @@ static bool itanium_name(struct parser *p)
     p->at += strspn(p->at, "Z");
     const bool nested = take(p, "N");
     p->at += strspn(p->at, "VKRO");
+    /* The tags are: S a substitution, which is taken for std, I template arguments, B an ABI tag, C a constructor,
+     * D a destructor, a lower-case letter an operator, and L internal linkage. */
     while (nested ? !take(p, "E") : last.len == 0) {
         if (strspn(p->at, DIGITS) > 0) {
             last = word(p, "");
+            /* Rust's older symbols end with "h" and a hash of 16 digits. */
             const bool is_hash = last.len == 17 && strspn(last.at, "habcdef" DIGITS) == 17;
             put_word(p, is_hash ? (struct word){"", 0} : last);
         } else if (take(p, "S")) {
@@ -168,6 +171,8 @@ static bool rust_path(struct parser *p, struct word *last)
     if (++p->paths > MOST_PATHS) {
         return false;
     }
+    /* The tags are: C a crate, N a nested path, M an impl, X an impl of a trait, Y a trait's own definition,
+     * I generic arguments, and B a reference to an earlier part of the symbol. */
     if (take(p, "CN")) {
         good = tag == 'C' || (take(p, LOWER UPPER) && rust_path(p, last));
         (void)number_after(p, "s");
@@ -179,6 +184,7 @@ static bool rust_path(struct parser *p, struct word *last)
     } else if (take(p, "Y")) {
         return rust_path(p, &w) && rust_path(p, last);
     } else if (take(p, "I")) {
+        /* Nothing is read after the outermost path, so its arguments need not be skipped. */
         const bool is_outermost = p->paths == 1;
         return rust_path(p, last) && (is_outermost || skip_types(p));
     } else if (tag == 'B') {
@@ -190,7 +196,11 @@ static bool rust_path(struct parser *p, struct word *last)
         return good;
     } else {
         (void)number_after(p, "KL"); /* These are constants and lifetimes. */
-        return tag == 'K' || tag == 'L' || take(p, LOWER) || (take(p, "T") && skip_types(p));
+        if (tag == 'K' || tag == 'L') {
+            return true;
+        }
+        /* A lower-case letter is a basic type, and T begins a tuple. */
+        return take(p, LOWER) || (take(p, "T") && skip_types(p));
     }
     if (last != NULL) {
         *last = w;

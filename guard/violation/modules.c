@@ -26,6 +26,7 @@ static int find_by_address(struct dl_phdr_info *module, size_t size, void *searc
 static int find_by_name(struct dl_phdr_info *module, size_t size, void *search);
 static int name_program(struct dl_phdr_info *module, size_t size, void *build);
 
+/* The hash is never 0, which stands for no module. */
 static uint64_t hash_of(const void *bytes, size_t len)
 {
     return rguard__fnv1a(RGUARD__FNV_BASIS, bytes, len) | 1;
@@ -63,6 +64,12 @@ uint64_t rguard__build_with(uintptr_t address)
     return rguard__hash_word(rguard__mix64(program), rguard__locate_by_build(address).module) | 1;
 }
 
+/* Returns true if the @note with the @name is a build id. A type has a meaning only together with the name. */
+static bool is_build_id(const ElfW(Nhdr) * note, const char *name)
+{
+    return note->n_type == NT_GNU_BUILD_ID && note->n_namesz == 4 && memcmp(name, "GNU", 4) == 0;
+}
+
 /* Returns the hash of the build id among the notes of @segment, or 0. */
 static uint64_t build_id_in(const struct dl_phdr_info *module, const ElfW(Phdr) * segment)
 {
@@ -72,8 +79,8 @@ static uint64_t build_id_in(const struct dl_phdr_info *module, const ElfW(Phdr) 
     for (size_t at = 0; at + sizeof note <= segment->p_memsz;) {
         memcpy(&note, notes + at, sizeof note);
         const size_t id = (at + sizeof note + note.n_namesz + mask) & ~mask;
-        if (id + note.n_descsz <= segment->p_memsz && note.n_type == NT_GNU_BUILD_ID &&
-            note.n_namesz == 4 && memcmp(notes + at + sizeof note, "GNU", 4) == 0) {
+        if (id + note.n_descsz <= segment->p_memsz &&
+            is_build_id(&note, notes + at + sizeof note)) {
             return hash_of(notes + id, note.n_descsz);
         }
         at = (id + note.n_descsz + mask) & ~mask;

@@ -40,12 +40,17 @@ void rguard__print_report(const struct rguard_violation *v, bool wait)
     errno = saved_errno;
 }
 
-/* The address is also 0 if the signal was sent, or if the processor names none. The signal's code
- * tells those apart. */
 bool rguard__is_null_dereference(const struct rguard_violation *v)
 {
-    return v->kind == RGUARD_V_WILD && v->signo == SIGSEGV && v->address < NULL_PAGE_BYTES &&
-           (v->si_code == SEGV_MAPERR || v->si_code == SEGV_ACCERR);
+    if (v->kind != RGUARD_V_WILD || v->signo != SIGSEGV) {
+        return false;
+    }
+    /* The address is also 0 if the signal was sent, or if the processor names none. The signal's code
+     * tells those apart. */
+    if (v->si_code != SEGV_MAPERR && v->si_code != SEGV_ACCERR) {
+        return false;
+    }
+    return v->address < NULL_PAGE_BYTES;
 }
 
 /* ---- what happened --------------------------------------------------------------------------- */
@@ -64,9 +69,15 @@ static const char *piece_name(const struct rguard_violation *v)
  * write. */
 static bool found_later(const struct rguard_violation *v)
 {
-    return v->signo == 0 && !rguard__is_update(v) &&
-           (v->kind == RGUARD_V_CANARY || v->kind == RGUARD_V_MAGIC ||
-            (v->kind == RGUARD_V_USE_AFTER_FREE && v->what[0] == '\0'));
+    /* A signal comes at the access itself, and an update has the stack of its read. */
+    if (v->signo != 0 || rguard__is_update(v)) {
+        return false;
+    }
+    /* A use after free that names a call or an access was found right there. */
+    if (v->kind == RGUARD_V_USE_AFTER_FREE) {
+        return v->what[0] == '\0';
+    }
+    return v->kind == RGUARD_V_CANARY || v->kind == RGUARD_V_MAGIC;
 }
 
 static const char *access_name(const struct rguard_violation *v)
@@ -189,16 +200,30 @@ static void put_arena(struct rguard__text *t, const struct rguard_violation *v)
     rguard__put(t, "arena %s, ", escaped);
 }
 
+/* Returns true if the heap has let the program go on after @v. */
+static bool is_survived(const struct rguard_violation *v)
+{
+    return in_heap(v) && v->class_ == RGUARD_CLASS_NONE;
+}
+
+/* Returns true if the heap has stopped the call or the access that @v names before it took effect. */
+static bool is_refused(const struct rguard_violation *v)
+{
+    if (!in_heap(v) || is_survived(v)) {
+        return false;
+    }
+    /* The write of a system call or of an update is found only when it is done. */
+    return v->kind != RGUARD_V_IO && !rguard__is_update(v);
+}
+
 static void put_head(struct rguard__text *t, const struct rguard_violation *v)
 {
     const char *event = event_words(v);
+    /* The heap leaves both offsets 0 if it knows no block for the address. */
     const bool has_block = in_heap(v) && (v->offset != 0 || v->slot_offset != 0);
-    const bool is_survived = in_heap(v) && v->class_ == RGUARD_CLASS_NONE;
-    const bool is_refused =
-        in_heap(v) && !is_survived && v->kind != RGUARD_V_IO && !rguard__is_update(v);
     rguard__put(t, "raftguard: %s: ", rguard_violation_kind_name(v->kind));
     if (v->what[0] != '\0') {
-        rguard__put(t, "%.*s%s: ", (int)sizeof v->what, v->what, is_refused ? " refused" : "");
+        rguard__put(t, "%.*s%s: ", (int)sizeof v->what, v->what, is_refused(v) ? " refused" : "");
     }
     if (event != NULL) {
         rguard__put(t, "%s%s", event, has_block && v->kind != RGUARD_V_DOUBLE_FREE ? "," : "");
@@ -213,7 +238,8 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
     if (v->index != 0) {
         rguard__put(t, ", in entry %lu of term %lu", v->index, v->term);
     }
-    rguard__put(t, "%s\n  ", is_survived ? "; the program goes on" : "");
+    rguard__put(t, "%s\n  ", is_survived(v) ? "; the program goes on" : "");
+    /* An address of 0 means that there is none, except in a wild access, where it may be a null pointer. */
     if (v->address != 0 || v->kind == RGUARD_V_WILD) {
         rguard__put(t, "address 0x%lx, ", v->address);
     }
@@ -239,6 +265,7 @@ static void put_head(struct rguard__text *t, const struct rguard_violation *v)
 
 static void take_stack(struct rguard__stack *s, const struct rguard_violation *v, uint64_t caller)
 {
+    /* A violation without any place of its own gets that of the caller. After a signal, even 0 is a place. */
     const uint64_t pc = v->pc != 0 || v->signo != 0 || v->n_frames > 0 ? v->pc : caller;
     const bool exact = v->signo != 0 || v->kind == RGUARD_V_UNDECLARED_WRITE;
     rguard__put(&(struct rguard__text){s->title, sizeof s->title, 0}, "  %s at:\n",

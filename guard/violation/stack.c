@@ -86,6 +86,7 @@ void rguard__print_stacks(const char *head, const struct rguard__stack *stacks, 
     j->in_child = true;
     j->n_stacks = rguard__min(n, RGUARD__STACKS);
     memcpy(j->stacks, stacks, j->n_stacks * sizeof *stacks);
+    /* If no child can be started, the caller prints the stacks itself, from the symbol tables alone. */
     if (!rguard__child_run(&(struct rguard__child){begin_job, j, REPORT_SECONDS})) {
         j->in_child = false;
         write_text(head);
@@ -164,6 +165,7 @@ RGUARD__RAW static void exec_tool(void *job)
         const size_t len = strcspn(f, ":");
         rguard__put(&(struct rguard__text){j->path, sizeof j->path, 0}, "%.*s/addr2line", (int)len,
                     f);
+        /* A relative folder is skipped, so that nothing is run from the working directory. */
         if (*f == '/') {
             RGUARD__SYSCALL(SYS_execve, j->path, j->argv, no_environment);
         }

@@ -51,6 +51,7 @@ static const char *in_table(const char *file, size_t len, const Elf64_Shdr *tabl
 {
     Elf64_Shdr names;
     Elf64_Sym s;
+    /* A table of names that ends with NUL keeps every name inside the file. */
     if (!section(file, len, table->sh_link, &names) || names.sh_size == 0 ||
         file[names.sh_offset + names.sh_size - 1] != '\0') {
         return NULL;
@@ -135,6 +136,7 @@ static _Unwind_Reason_Code add_frame(struct _Unwind_Context *context, void *unwi
     struct unwinding *u = unwinding;
     int exact = 0;
     const uint64_t pc = _Unwind_GetIPInfo(context, &exact);
+    /* The frames before `from` are those of the report itself. */
     if (pc != 0 && (u->stack.n > 0 || pc == u->from)) {
         u->stack.at[u->stack.n++] = pc - (exact == 0);
     }
