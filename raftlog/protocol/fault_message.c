@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file sends and authenticates the datagram in which a warning travels by itself (fault_message.h).
+/* This file sends and authenticates the datagram in which a fault message travels by itself (fault_message.h).
  * Releases up to 0.4 do not know its magic number, and ignore it.
  *
- *     datagram = {magic, group, sender, boot nonce, serial u64, warning, SHA-256(key | all that)}
+ *     datagram = {magic, group, sender, boot nonce, serial u64, fault message, SHA-256(key | all that)}
  *
  * Invariant: a datagram is accepted once, and only from the latest process of a member. */
 #include "guard/support/testing.h"
@@ -59,12 +59,12 @@ void rguard__fault_message_prepare(struct rguard_fault_message_sender *s,
 
 void rguard__fault_message_send(struct rguard_fault_message_sender *s,
                                 const struct rguard_node *node,
-                                const struct rguard_fault_message *w)
+                                const struct rguard_fault_message *msg)
 {
     if (node->opt.no_notice || RGUARD_TEST_OFF("gasp") || s->n == 0 || s->check != check_of(s)) {
         return;
     }
-    struct datagram d = {MAGIC, node->opt.group, node->opt.id, node->nonce, ++s->serial, *w, {0}};
+    struct datagram d = {MAGIC, node->opt.group, node->opt.id, node->nonce, ++s->serial, *msg, {0}};
     for (unsigned k = 0; k < 2 * s->n; k++) {
         const unsigned i = k % s->n;
         rguard__sign(s->to[i].key, &d, offsetof(struct datagram, digest), d.digest);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A warning tells the other members what has made a replica's engine fail, so that they need not fail
+/* A fault message tells the other members what has made a replica's engine fail, so that they need not fail
  * too. The member that fails sends it as a datagram (fault_message.c), and a leader also in its handover
- * message (handover.c), so that no successor misses it. Members pass some warnings on as frames.
+ * message (handover.c), so that no successor misses it. Members pass some fault messages on as frames.
  * replica/failed_entry/fault_message.c says what follows from one. */
 #ifndef RGUARD_RAFTLOG_PROTOCOL_FAULT_MESSAGE_H
 #define RGUARD_RAFTLOG_PROTOCOL_FAULT_MESSAGE_H
@@ -12,7 +12,7 @@
 
 #include <raftguard/guard.h>
 
-/* A warning names this many of the functions that were running. */
+/* A fault message names this many of the functions that were running. */
 #define RGUARD_FAULT_MESSAGE_FRAMES 4u
 
 /* These values are sent to peers, which ignore one that they do not know. */
@@ -29,7 +29,7 @@ enum rguard_fault_message_kind {
     RGUARD_FAULT_MESSAGE_DAMAGE = 5
 };
 
-/* A warning has these flags. Releases up to 0.6 send none, and ignore them. */
+/* A fault message has these flags. Releases up to 0.6 send none, and ignore them. */
 enum rguard_fault_message_flag {
     /* The memory error is enough for a mitigation (rguard__proves_bug()). */
     RGUARD_FAULT_MESSAGE_PROVES_BUG = 1,
@@ -47,7 +47,7 @@ struct rguard_fault_message
 {
     /* This is an enum rguard_fault_message_kind. */
     uint64_t kind;
-    /* The warning holds only for this build of the program. */
+    /* The fault message holds only for this build of the program. */
     uint64_t build;
     union
     {
@@ -56,8 +56,8 @@ struct rguard_fault_message
         {
             uint64_t term, index;
         };
-        /* A member that passes on the warning of a query names a member that one has ended, or 0. It also says for how many ms it
-         * stays wary (deadly_query.c). Releases up to 0.6 send zeros. */
+        /* A member that passes on the fault message of a query names a member that one has ended, or 0. It also says
+         * for how many ms it stays wary (deadly_query.c). Releases up to 0.6 send zeros. */
         struct
         {
             uint64_t victim, wary_ms;
@@ -84,8 +84,8 @@ struct rguard_peers;
 /* A replica keeps this list of receivers for its signal handler. It begins as zeros. */
 struct rguard_fault_message_sender
 {
-    uint64_t serial; /* The last warning had this serial number. */
-    /* The checksum covers the list, so that a stray write cannot turn a warning to another socket. */
+    uint64_t serial; /* The last fault message had this serial number. */
+    /* The checksum covers the list, so that a stray write cannot turn a fault message to another socket. */
     uint32_t check, n;
     struct
     {
@@ -94,17 +94,17 @@ struct rguard_fault_message_sender
     } to[RGUARD_CHANNEL_MAX_PEERS];
 };
 
-/* Makes the connected peers that take warnings the receivers of @s. Call it when a connection to a
+/* Makes the connected peers that take fault messages the receivers of @s. Call it when a connection to a
  * peer has come up, and after its handshake. */
 void rguard__fault_message_prepare(struct rguard_fault_message_sender *s,
                                    const struct rguard_peers *ps);
-/* Sends @w from @node to the receivers of @s, twice, since one may be lost. It is async-signal-safe. */
+/* Sends @msg from @node to the receivers of @s, twice, since one may be lost. It is async-signal-safe. */
 void rguard__fault_message_send(struct rguard_fault_message_sender *s,
                                 const struct rguard_node *node,
-                                const struct rguard_fault_message *w);
-/* Tells whether a datagram has the form of a warning, and if so for which *@group of a host. */
+                                const struct rguard_fault_message *msg);
+/* Tells whether a datagram has the form of a fault message, and if so for which *@group of a host. */
 bool rguard__is_fault_message(const uint8_t *bytes, size_t len, uint64_t *group);
-/* If the datagram is a new and genuine warning, copies it to *@out and returns its sender's id.
+/* If the datagram is a new and genuine fault message, copies it to *@out and returns its sender's id.
  * Otherwise it returns 0. */
 uint64_t rguard__fault_message_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len,
                                        struct rguard_fault_message *out);

@@ -9,7 +9,8 @@
  *
  * A member that queries keep ending, while none succeeds, pauses its own queries after each start.
  *
- * Invariant: no hold lasts longer than HOLD_TIMEOUTS after the last end that has hit another member than the one before. */
+ * Invariant: no hold lasts longer than HOLD_TIMEOUTS after the last end that has hit another member than the one
+ * before. */
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/testing.h"
@@ -39,6 +40,8 @@ static uint64_t awaited_victim(rguard_replica *rep)
     return 0;
 }
 
+/* Holds the queries back, and awaits the return of @victim. Unless it @renews the hold, that ends no later than the
+ * last one would have. */
 static void begin_hold(rguard_replica *rep, uint64_t victim, bool renews)
 {
     struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
@@ -58,38 +61,68 @@ static void begin_hold(rguard_replica *rep, uint64_t victim, bool renews)
                               (uint64_t)HOLD_TIMEOUTS * rep->node.opt.election_ms);
     }
     q->hold = q->awaited;
+    /* The replies so far may be older than the end of the victim. */
     rguard__quorum_check_withdraw(rep);
     q->round = rep->quorum_check.round + 1;
 }
 
-void rguard__query_has_struck(rguard_replica *rep, const struct rguard_fault_message *w,
+/* Returns true if the query in @msg has ended a known member, and the last query has not ended that one alone. */
+static bool has_other_victim(const struct rguard_deadly_queries *q,
+                             const struct rguard_fault_message *msg)
+{
+    return msg->victim != 0 && msg->victim != q->last_victim;
+}
+
+/* Returns true if the query in @msg, which is not refused yet, shows that refusals do not protect the cluster. */
+static bool makes_wary(const struct rguard_deadly_queries *q,
+                       const struct rguard_fault_message *msg, uint64_t now)
+{
+    /* Queries that end only one member say nothing about the others. */
+    if (!has_other_victim(q, msg)) {
+        return false;
+    }
+    /* A refusal is enough against a query that comes again with the same text. */
+    if (msg->fingerprint == q->last) {
+        return false;
+    }
+    return rguard__timeout_runs(&q->is_recent, now);
+}
+
+void rguard__query_has_struck(rguard_replica *rep, const struct rguard_fault_message *msg,
                               bool relays)
 {
     struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
-    const uint64_t now = rguard__now(&rep->node), bytes = (w->fingerprint >> 32) - 1;
-    const bool is_new = !rguard__refuses(&rep->node, &q->refused, w->fingerprint);
+    const uint64_t now = rguard__now(&rep->node), bytes = (msg->fingerprint >> 32) - 1;
+    const bool is_new = !rguard__refuses(&rep->node, &q->refused, msg->fingerprint);
     const bool was_wary = rguard__timeout_runs(&q->wary, now);
-    if (w->fingerprint == 0) {
+    if (msg->fingerprint == 0) {
         return;
     }
-    const bool is_of_another = w->victim != 0 && w->victim != q->last_victim;
-    if (is_new && is_of_another && w->fingerprint != q->last &&
-        rguard__timeout_runs(&q->is_recent, now)) {
+    const bool is_of_another = has_other_victim(q, msg);
+    if (is_new && makes_wary(q, msg, now)) {
         rguard__timeout_start(&q->wary, now, WARY_MS);
-    } else if (!was_wary && w->wary_ms != 0) {
-        rguard__timeout_start(&q->wary, now, MIN(w->wary_ms, WARY_MS));
+    } else if (!was_wary && msg->wary_ms != 0) {
+        /* The sender is wary. This member may have missed the first query, or forgotten it in a restart. */
+        rguard__timeout_start(&q->wary, now, MIN(msg->wary_ms, WARY_MS));
     }
-    if (rguard__timeout_runs(&q->wary, now) && (relays || is_new || !was_wary)) {
-        begin_hold(rep, w->victim, is_of_another || !was_wary);
+    /* A report at first hand is of a new end, even if the query is refused here already. One that was passed on may
+     * only repeat what this member has acted on. */
+    const bool is_news = relays || is_new || !was_wary;
+    if (rguard__timeout_runs(&q->wary, now) && is_news) {
+        /* A single member that keeps ending must not keep the others' queries back for ever. */
+        begin_hold(rep, msg->victim, is_of_another || !was_wary);
     }
     if (!is_new) {
-        q->last_victim = relays && is_of_another ? 0 : q->last_victim;
+        /* The query has now ended several members, so any next victim counts as another. */
+        if (relays && is_of_another) {
+            q->last_victim = 0;
+        }
         return;
     }
-    q->last = w->fingerprint;
-    q->last_victim = w->victim;
+    q->last = msg->fingerprint;
+    q->last_victim = msg->victim;
     rguard__timeout_start(&q->is_recent, now, WARY_MS);
-    rguard__refusal_add(&rep->node, &q->refused, w->fingerprint);
+    rguard__refusal_add(&rep->node, &q->refused, msg->fingerprint);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "a query of %" PRIu64
                 " bytes has ended a member's process, and is refused for %" PRIu64
@@ -97,11 +130,12 @@ void rguard__query_has_struck(rguard_replica *rep, const struct rguard_fault_mes
                 bytes, q->refused.any.until_ms - now);
     rguard__event(&rep->node, "refused_query", "\"bytes\":%" PRIu64, bytes);
     if (relays) {
-        q->relayed = w->fingerprint;
+        q->relayed = msg->fingerprint;
         rguard__fault_messages_relay(rep, 0);
     }
 }
 
+/* Returns how many times in a row this member's process has ended in a query. */
 static unsigned own_ends(const rguard_replica *rep)
 {
     const struct rguard__end *end = &rep->recovery.last_end;
@@ -112,11 +146,13 @@ static unsigned own_ends(const rguard_replica *rep)
 void rguard__queries_start(rguard_replica *rep)
 {
     const unsigned ends = own_ends(rep);
-    const struct rguard_fault_message w = {
+    const struct rguard_fault_message msg = {
         .victim = rep->node.opt.id,
         .fingerprint = ends > 1 ? rep->recovery.last_end.subject : rguard__history()->query};
+    /* If the engine keeps reporting a corrupt file, the cause may lie in this member's files alone. So the peers are
+     * not told to refuse the query. */
     rguard__query_has_struck(
-        rep, &w, rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) != RGUARD_REPORTS_WANT_PEER);
+        rep, &msg, rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED) != RGUARD_REPORTS_WANT_PEER);
     if (ends > 2) {
         const uint64_t ms =
             rguard__delay_ms(&rep->node, RGUARD_DELAY_QUERIES_AFTER_CRASHES, ends - 3);
@@ -130,6 +166,7 @@ void rguard__queries_start(rguard_replica *rep)
 
 void rguard__query_has_returned(rguard_replica *rep, int status)
 {
+    /* With either of these two errors, the query may not have run at all. */
     if (own_ends(rep) > 1 && status != RGUARD_ESTATE && status != RGUARD_EREFUSED) {
         rguard__ends_forget(&rep->apply.guard, RGUARD__TASK_QUERY);
     }
@@ -146,15 +183,24 @@ bool rguard__pauses_queries(rguard_replica *rep)
     return q->pause.until_ms != 0;
 }
 
+/* Returns the member that the peers are to await, or else the last that a query has ended, or 0. */
+static uint64_t victim_to_name(rguard_replica *rep)
+{
+    const struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
+    /* A member that has not served since its start is not back yet itself. */
+    const bool is_awaited = q->n_victims > 0 && !rep->quorum_check.has_served;
+    const uint64_t victim = is_awaited ? rep->node.opt.id : awaited_victim(rep);
+    return victim != 0 ? victim : q->last_victim;
+}
+
 bool rguard__query_fault_message(rguard_replica *rep, struct rguard_fault_message *out)
 {
     const struct rguard_deadly_queries *q = &rep->fault_messages.deadly;
     const uint64_t now = rguard__now(&rep->node);
-    const uint64_t victim =
-        q->n_victims > 0 && !rep->quorum_check.has_served ? rep->node.opt.id : awaited_victim(rep);
+    const uint64_t victim = victim_to_name(rep);
     *out = (struct rguard_fault_message){
         .kind = RGUARD_FAULT_MESSAGE_QUERY,
-        .victim = victim != 0 ? victim : q->last_victim,
+        .victim = victim,
         .wary_ms = rguard__timeout_runs(&q->wary, now) ? q->wary.until_ms - now : 0,
         .fingerprint = q->relayed};
     return rguard__refuses(&rep->node, &q->refused, q->relayed);

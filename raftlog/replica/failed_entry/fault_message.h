@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A member whose engine fails warns the others (protocol/fault_message.h). For an entry that is the leader
- * as a rule, since it applies before its followers learn of the commit. A query can hit any member.
+/* A member whose engine fails sends the others a fault message (protocol/fault_message.h). For an entry that is the
+ * leader as a rule, since it applies before its followers learn of the commit. A query can hit any member.
  *
- *     the warning says                       the receiver
+ *     the fault message says                 the receiver
  *     an entry has made a memory error       tries a mitigation against that error         mitigation_trial.c
  *     that error proves a bug                keeps the mitigation, needed here or not      mitigation_trial.c
- *     a check has found the error later      sets traps, which name the true culprit       find_site.c
+ *     a check has found the error later      sets traps, which name the faulty site        find_site.c
  *     an older block has been overrun        tries one at once, for its sweep's sake       mitigation_trial.c
  *     a second member could not grow it      restarts at once, to load it with padding     mitigation_trial.c
  *     an entry has failed in any way         counts its own failure as the second          fault_message.c
@@ -14,7 +14,7 @@
  *     a query has ended a process            refuses that query for a while                deadly_query.c
  *     two queries have ended two members     holds queries back while it is needed         deadly_query.c
  *
- * Invariant: a warning is only advice. A replica that misses one meets the bug itself. */
+ * Invariant: a fault message is only advice. A replica that misses one meets the bug itself. */
 #ifndef RGUARD_RAFTLOG_REPLICA_FAULT_MESSAGE_H
 #define RGUARD_RAFTLOG_REPLICA_FAULT_MESSAGE_H
 
@@ -40,13 +40,13 @@ struct rguard_refusals
 /* A mitigation is on trial while it is in force after a single finding. */
 struct rguard_mitigation_trial
 {
-    /* This member has sent the warning, which may be this one before its restart; 0 if there is no
+    /* This member has sent the fault message, which may be this one before its restart; 0 if there is no
      * trial. */
     uint64_t peer;
     struct rguard_fault_message fault;
     struct rguard__mitigation mitigation;
     /* This is true once the allocator has the mitigation. As a rule it gets it when applying reaches
-     * the entry that the warning names. */
+     * the entry that the fault message names. */
     bool is_in_force;
     /* The trial ends when this expires, or is stopped because that member has passed the entry. */
     struct rguard_timeout lasts;
@@ -58,8 +58,8 @@ struct rguard_mitigation_trial
     uint64_t sweep_awaited_ms;
 };
 
-/* The heap sets traps for the culprit of damage beside a block of @len bytes. It does so in the entry @index,
- * or in all entries and queries if that is 0. */
+/* The heap sets traps to find the faulty allocation site behind damage beside a block of @len bytes. It does so in the
+ * entry @index, or in all entries and queries if that is 0. */
 struct rguard_site_search
 {
     bool is_sought;
@@ -81,7 +81,7 @@ struct rguard_deadly_queries
     struct rguard_timeout hold;
     struct rguard_timeout pause; /* While this runs, no query does at all. */
     /* Queries have ended these members, which are awaited while this runs. Each is back once it has answered the
-     * question with this @round (quorum_check.c). */
+     * quorum check with this @round (quorum_check.c). */
     struct rguard_timeout awaited;
     uint64_t victims[RGUARD_MAX_MEMBERS], round;
     unsigned n_victims;
@@ -102,8 +102,8 @@ struct rguard_fault_messages
     /* This entry has crashed the last process image, and no mitigation fits. The peers are told so again,
      * since they may have been restarting too. Its index is 0 if there is none. */
     struct rguard_fault_message crash;
-    /* This is the last warning of an entry that has failed on two members. The entry is given up
-     * while @untried runs. Only a replica that has the warning at first hand passes it on. */
+    /* This is the last fault message of an entry that has failed on two members. The entry is given up
+     * while @untried runs. Only a replica that has the fault message at first hand passes it on. */
     struct rguard_fault_message twice;
     struct rguard_timeout untried;
     uint64_t untried_ms; /* It was given up at this time. */
@@ -121,20 +121,20 @@ struct rguard_fault_messages
     struct rguard_fault_message_sender sender;
 };
 
-/* ---- fault_message.c ------------------------------------------------------------------------------- */
+/* ---- fault_message.c ------------------------------------------------------------------------- */
 
-/* Warns the peers after the violation @v, if there is something to warn of. A leader that is not on
+/* Sends the peers a fault message after the violation @v, if there is something to tell. A leader that is not on
  * a host also sends its handover message. @v is NULL after an error of engine.apply(). This is
  * async-signal-safe. */
 void rguard__report_fault(rguard_replica *rep, const struct rguard_violation *v);
 /* Calls rguard__report_fault() if @v is fatal, or has hit an apply. The apply guard of a group on a host
  * calls it with the @replica. */
 void rguard__report_fault_of_group(void *replica, const struct rguard_violation *v);
-/* Acts on the warning @w of @peer. @is_first_hand is true if it has come in a datagram, which only
+/* Acts on the fault message @msg of @peer. @is_first_hand is true if it has come in a datagram, which only
  * the member that has failed sends, and false for a frame. */
 void rguard__fault_message_hear(rguard_replica *rep, uint64_t peer,
-                                const struct rguard_fault_message *w, bool is_first_hand);
-/* Sends @peer the warnings that are in force. Call it after the peer's handshake. */
+                                const struct rguard_fault_message *msg, bool is_first_hand);
+/* Sends @peer the fault messages that are in force. Call it after the peer's handshake. */
 void rguard__fault_messages_relay(rguard_replica *rep, uint64_t peer);
 /* Ends the wait for the rejection of an entry that was given up untried, if its time is over. Call it at every tick. */
 void rguard__untried_tick(rguard_replica *rep);
@@ -153,10 +153,11 @@ void rguard__refusal_add(const struct rguard_node *node, struct rguard_refusals 
 bool rguard__refuses(const struct rguard_node *node, const struct rguard_refusals *r,
                      uint64_t fingerprint);
 
-/* ---- mitigation_trial.c --------------------------------------------------------------------------------- */
+/* ---- mitigation_trial.c ---------------------------------------------------------------------- */
 
-/* Puts a mitigation against the memory error in the warning @w of @peer on trial, if one may help. */
-void rguard__trial_begin(rguard_replica *rep, uint64_t peer, const struct rguard_fault_message *w);
+/* Puts a mitigation against the memory error in the fault message @msg of @peer on trial, if one may help. */
+void rguard__trial_begin(rguard_replica *rep, uint64_t peer,
+                         const struct rguard_fault_message *msg);
 /* Puts a mitigation on trial before the state is loaded, if the last process image has left the record
  * @crash of an overrun of an older block. */
 void rguard__trial_after_crash(rguard_replica *rep, const struct rguard__crash *crash);
@@ -170,23 +171,23 @@ bool rguard__trial_after(rguard_replica *rep, uint64_t index);
  * else drops it if its time is over. Call it at every tick. */
 void rguard__trial_expire(rguard_replica *rep);
 
-/* ---- find_site.c ------------------------------------------------------------------------------- */
+/* ---- find_site.c ----------------------------------------------------------------------------- */
 
-/* Has the heap look for the culprit of the damage in @w, unless that shows the faulty access. */
-void rguard__find_site(rguard_replica *rep, const struct rguard_fault_message *w);
+/* Has the heap look for the faulty allocation site behind the damage in @msg, unless that shows the faulty access. */
+void rguard__find_site(rguard_replica *rep, const struct rguard_fault_message *msg);
 /* Makes the heap watch new blocks when the entry of the memory error @v is applied again, to find
  * the block that is really overrun. It is for an error that this replica has found itself. */
 void rguard__find_site_alone(rguard_replica *rep, const struct rguard_violation *v,
                              const struct rguard__diagnosis *d);
-/* These two surround each try of the entry @index. The second adds a mitigation for each culprit that is
+/* These two surround each try of the entry @index. The second adds a mitigation for each faulty allocation site that is
  * found, and returns true if the entry has needed one. A tick calls it with 0, for the queries. */
 void rguard__find_site_before(rguard_replica *rep, uint64_t index);
 bool rguard__find_site_after(rguard_replica *rep, uint64_t index);
 
 /* ---- deadly_query.c -------------------------------------------------------------------------- */
 
-/* Notes that the query in @w has ended a member's process. If it @relays that, the peers are told. */
-void rguard__query_has_struck(rguard_replica *rep, const struct rguard_fault_message *w,
+/* Notes that the query in @msg has ended a member's process. If it @relays that, the peers are told. */
+void rguard__query_has_struck(rguard_replica *rep, const struct rguard_fault_message *msg,
                               bool relays);
 /* Acts on the queries that have ended this member's last runs. */
 void rguard__queries_start(rguard_replica *rep);
@@ -194,7 +195,7 @@ void rguard__queries_start(rguard_replica *rep);
 void rguard__query_has_returned(rguard_replica *rep, int status);
 /* Returns true while this member runs no query, because they keep ending it. */
 bool rguard__pauses_queries(rguard_replica *rep);
-/* Fills @out with what the peers are to be told of such a query. Returns false if there is none. */
+/* Writes to @out what the peers are to be told of such a query. Returns false if there is none. */
 bool rguard__query_fault_message(rguard_replica *rep, struct rguard_fault_message *out);
 /* Finds out whether the members that queries have ended are back. Call it at every tick. */
 void rguard__victims_tick(rguard_replica *rep);
