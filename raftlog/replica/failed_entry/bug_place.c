@@ -69,18 +69,29 @@ static uint64_t own_call(const rguard_replica *rep, const uint64_t *stack, uint6
     return in_library != 0 ? in_library : site;
 }
 
-/* A stack that has the callers of a scope is good enough, whatever their names are. */
 bool rguard__lacks_caller(const rguard_replica *rep, const struct rguard__diagnosis *d,
                           const uint64_t *stack)
 {
     char name[RGUARD__SYMBOLS_BYTES];
-    bool lacks = (d->error == RGUARD__OVERRUN || d->error == RGUARD__UNDERRUN) &&
-                 stack[RGUARD__SCOPE_CALLERS] == 0 && !rguard__is_simulated(rep);
-    for (unsigned i = 0; lacks && stack[i] != 0; i++) {
-        rguard__symbolize(&(uint64_t){stack[i] - 1}, 1, name);
-        lacks = is_wrapper(name);
+    /* Only these two errors call for padding. */
+    if (d->error != RGUARD__OVERRUN && d->error != RGUARD__UNDERRUN) {
+        return false;
     }
-    return lacks;
+    /* A stack that has the callers of a scope is good enough, whatever their names are. */
+    if (stack[RGUARD__SCOPE_CALLERS] != 0) {
+        return false;
+    }
+    /* A simulated replica reads no symbols. */
+    if (rguard__is_simulated(rep)) {
+        return false;
+    }
+    for (unsigned i = 0; stack[i] != 0; i++) {
+        rguard__symbolize(&(uint64_t){stack[i] - 1}, 1, name);
+        if (!is_wrapper(name)) {
+            return false;
+        }
+    }
+    return true;
 }
 
 /* Cuts the line of function @names down to the innermost ones, from the first that is not standard. */
@@ -104,7 +115,11 @@ static const char *file_of(uint64_t address)
 {
     Dl_info in;
     const char *path = dladdr((void *)(uintptr_t)address, &in) != 0 ? in.dli_fname : NULL;
-    return path == NULL ? "" : strrchr(path, '/') != NULL ? strrchr(path, '/') + 1 : path;
+    if (path == NULL) {
+        return "";
+    }
+    const char *slash = strrchr(path, '/');
+    return slash != NULL ? slash + 1 : path;
 }
 
 struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
@@ -116,6 +131,7 @@ struct rguard__mitigation rguard__locate_bug(const rguard_replica *rep,
     struct rguard_text place = {m.place, sizeof m.place, 0};
     char ran[RGUARD__SYMBOLS_BYTES] = "", allocated[RGUARD__SYMBOLS_BYTES] = "";
     const uint64_t *stack = crash != NULL ? crash->allocated : v->alloc_frames;
+    /* A return address lies behind its call, and perhaps in the next function. */
     const uint64_t call = (d->in_heap ? own_call(rep, stack, d->site) : d->site) - 1;
     const bool reads_symbols = !rguard__is_simulated(rep);
     if (crash != NULL) {

@@ -112,6 +112,7 @@ void rguard__mitigation_withdraw(rguard_replica *rep, const struct rguard__mitig
     } else {
         rguard__arenas_withdraw(rep);
     }
+    /* The allocator has also forgotten what the table asks of it. */
     if (rep->tolerance.table != NULL) {
         put_into_force(rep);
     }
@@ -169,10 +170,10 @@ static void announce(const rguard_replica *rep, unsigned i, uint64_t index, uint
     char line[RGUARD_BUG_LINE], quoted[2 * RGUARD_BUG_LINE + 3], source[48] = "";
     RGUARD_ASSERT(i < rguard__mitigation_count(rep) && (index == 0 || peer == 0));
     rguard__mitigation_text(m, line, sizeof line);
-    if (index != 0 || peer != 0) {
-        snprintf(source, sizeof source,
-                 peer != 0 ? "as peer %" PRIu64 " does" : "from entry %" PRIu64 " on",
-                 peer != 0 ? peer : index);
+    if (peer != 0) {
+        snprintf(source, sizeof source, "as peer %" PRIu64 " does", peer);
+    } else if (index != 0) {
+        snprintf(source, sizeof source, "from entry %" PRIu64 " on", index);
     }
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "a bug is tolerated, %s: %s; fix the engine",
                 source[0] != '\0' ? source : otherwise, line);
@@ -192,6 +193,20 @@ void rguard__tolerance_announce(const rguard_replica *rep, unsigned i, uint64_t 
     announce(rep, i, index, 0, "from now on");
 }
 
+/* Returns true if this process has the allocator and the code that @m is for. */
+static bool applies_here(const rguard_replica *rep, const struct rguard__mitigation *m)
+{
+    if (m->in_heap && rguard__heap_of(rep) == NULL) {
+        return false;
+    }
+    /* A mitigation without a module is for every site. */
+    if (m->site.module == 0) {
+        return true;
+    }
+    /* The site may lie in a library that is missing here, or is of another build. */
+    return rguard__code_address(m->site, RGUARD__BY_BUILD) != 0;
+}
+
 /* Adds the table @from, which is of this build, and comes from @peer or, with 0, from the file.
  * Returns true if the replica's table has changed. */
 static bool merge(rguard_replica *rep, const struct rguard__mitigations *from, uint64_t peer)
@@ -202,9 +217,7 @@ static bool merge(rguard_replica *rep, const struct rguard__mitigations *from, u
     RGUARD_ASSERT(from->build == rep->node.build && from->n <= RGUARD__MITIGATIONS);
     for (unsigned i = 0; table != NULL && i < from->n; i++) {
         const struct rguard__mitigation *m = &from->each[i];
-        const bool applies =
-            (!m->in_heap || rguard__heap_of(rep) != NULL) &&
-            (m->site.module == 0 || rguard__code_address(m->site, RGUARD__BY_BUILD) != 0);
+        const bool applies = applies_here(rep, m);
         const int at = applies ? rguard__mitigations_add(table, m) : -1;
         if (at >= 0) {
             announce(rep, (unsigned)at, 0, peer, "as before this start");
@@ -255,6 +268,7 @@ void rguard__tolerance_open(rguard_replica *rep)
                     stored.n);
         (void)disk->ops->unlink(disk, RGUARD_FILE_MITIGATIONS);
     } else if (intact && merge(rep, &stored, 0)) {
+        /* A merge leaves these fields out, since they hold only for the member that has written them. */
         t->table->last_entry = stored.last_entry;
         t->table->steps = stored.steps;
         t->table->retries = stored.retries;
@@ -378,6 +392,7 @@ static void cover_hits(rguard_replica *rep, uint64_t now, uint64_t hits)
     if (t->hit_index <= covered) {
         t->snapshot_pause = (struct rguard_timeout){0};
     } else if (!rguard__timeout_runs(&t->snapshot_pause, now)) {
+        /* The first pause begins with the hit, and a snapshot is due only after one. */
         const bool is_due = t->snapshot_pause.until_ms != 0;
         rguard__back_off(&rep->node, RGUARD_DELAY_SNAPSHOT_AFTER_BUG, &t->snapshot_pause,
                          &t->snapshot_pause_ms, now);
@@ -404,14 +419,15 @@ void rguard__tolerance_tick(rguard_replica *rep)
         put_into_force(rep);
     }
     if (rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
-        rguard__arenas_forget_crowding(
-            rep); /* An engine that has got as far as this tick has coped with it. */
+        /* An engine that has got as far as this tick has coped with the allocations that were refused. */
+        rguard__arenas_forget_crowding(rep);
     }
     date_padding_hits(rep);
     rguard__tolerance_process(rep);
     const uint64_t now = rguard__now(&rep->node), hits = rguard__tolerated(rep, RGUARD__ERRORS);
     cover_hits(rep, now,
                hits + (rep->apply.guard.heap != NULL ? rep->apply.guard.heap->lost_writes() : 0));
+    /* A table that could not be stored is tried again at the pace of these log lines. */
     if (now < t->quiet_until_ms || (hits <= t->logged_hits && !t->unstored)) {
         return;
     }

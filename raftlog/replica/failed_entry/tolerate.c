@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file finds the mitigation for a violation that repeats, and adds it to the replica's table
- * (mitigation_table.c). A replica's own violation comes to rguard__tolerate(), and one of which a peer
- * has warned to rguard__mitigation_choose(). */
+ * (mitigation_table.c). A replica's own violation comes to rguard__tolerate(), and one that a peer
+ * has reported to rguard__mitigation_choose(). */
 #include "raftlog/replica/failed_entry/mitigation_table.h"
 
 #include "guard/arena/window/window.h"
@@ -19,8 +19,11 @@ bool rguard__tolerates(const rguard_replica *rep)
 bool rguard__rejects(const rguard_replica *rep, bool is_to_blame)
 {
     const uint64_t mode = rep->node.opt.on_repeat;
-    return mode == RGUARD_REPEAT_REJECT || (mode == RGUARD__REPEAT_REJECT_DEADLY &&
-                                            (is_to_blame || RGUARD_TEST_OFF("only_deadly")));
+    /* A rejection drops a committed entry, so the default asks for more evidence than RGUARD_REPEAT_REJECT. */
+    if (mode == RGUARD__REPEAT_REJECT_DEADLY) {
+        return is_to_blame || RGUARD_TEST_OFF("only_deadly");
+    }
+    return mode == RGUARD_REPEAT_REJECT;
 }
 
 static struct rguard__diagnosis diagnosis_of(const rguard_replica *rep,
@@ -35,6 +38,21 @@ static struct rguard__diagnosis diagnosis_of(const rguard_replica *rep,
     return d;
 }
 
+/* Returns the words for how the budget stands in the way of a mitigation against @d, or "". */
+static const char *budget_text(const struct rguard__diagnosis *d)
+{
+    if (d->over_budget) {
+        return "; " RGUARD_OVER_BUDGET;
+    }
+    if (!d->is_unaffordable) {
+        return "";
+    }
+    if (rguard__uses_moved_block(d)) {
+        return "; room for all such blocks exceeds the budget RGUARD_PADDING_MIB";
+    }
+    return ", which exceeds 64 KiB or the budget RGUARD_PADDING_MIB";
+}
+
 /* Appends how much padding the error @d needs, if any. */
 static void add_need(struct rguard_text *t, const struct rguard__diagnosis *d)
 {
@@ -42,12 +60,7 @@ static void add_need(struct rguard_text *t, const struct rguard__diagnosis *d)
         rguard__text_add(t, "; each such block needs at least %" PRIu64 " bytes of padding",
                          rguard__padding_needed(d));
     }
-    rguard__text_add(t, "%s",
-                     d->over_budget        ? "; " RGUARD_OVER_BUDGET
-                     : !d->is_unaffordable ? ""
-                     : rguard__uses_moved_block(d)
-                         ? "; room for all such blocks exceeds the budget RGUARD_PADDING_MIB"
-                         : ", which exceeds 64 KiB or the budget RGUARD_PADDING_MIB");
+    rguard__text_add(t, "%s", budget_text(d));
 }
 
 /* A known bug need not strike twice: a block that lacks its mitigation gets it by the first rollback. */
@@ -80,8 +93,14 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
                      struct rguard__diagnosis d, const struct rguard__crash *crash, bool is_first)
 {
     unsigned at = 0;
-    if (d.error == RGUARD__NO_DIAGNOSIS || RGUARD_TEST_OFF("tolerate") ||
-        (d.in_heap && rguard__heap_of(rep) == NULL) || rguard__tolerance_table(rep) == NULL) {
+    if (d.error == RGUARD__NO_DIAGNOSIS || RGUARD_TEST_OFF("tolerate")) {
+        return false;
+    }
+    /* The diagnosis may come from another process, which had a guarded heap. */
+    if (d.in_heap && rguard__heap_of(rep) == NULL) {
+        return false;
+    }
+    if (rguard__tolerance_table(rep) == NULL) {
         return false;
     }
     const struct rguard__mitigation bug = rguard__locate_bug(rep, v, &d, crash);
@@ -116,30 +135,49 @@ static bool mitigate(rguard_replica *rep, const struct rguard_violation *v,
     return true;
 }
 
+/* Returns true if the overrun or underrun @d, against which no mitigation is left, must stop all applying. */
+static bool is_incurable(const struct rguard__diagnosis *d)
+{
+    /* Damage in another live block may leave wrong records on every member, with equal digests. If it was found by
+     * chance, there is no entry at which the replica could be blocked instead. */
+    return d->has_spread && d->by_chance;
+}
+
+/* Has the heap record the callers of the site behind @crash during the replay. Most blocks know too few callers for a
+ * scope, so if the replay meets the bug again, it is to show all. */
+static void record_callers_in_replay(rguard_replica *rep, const struct rguard__crash *crash)
+{
+    if (crash->diagnosis.in_heap && rguard__heap_of(rep) != NULL) {
+        rguard__heap_of(rep)->record_callers(crash->diagnosis.site, crash->diagnosis.len);
+        rep->tolerance.records_until = UINT64_MAX;
+    }
+}
+
 enum rguard_next_step rguard__tolerate(rguard_replica *rep, struct rguard_failure *f,
                                        const struct rguard_violation *v,
                                        const struct rguard__crash *crash)
 {
     RGUARD_ASSERT(f->tolerates == rguard__tolerates(rep) && !f->cannot_mitigate);
     const bool is_first = f->proves_bug && f->count < 2 && !f->site_repeats;
+    /* Only a crash or a violation has a diagnosis that could be looked up in the table. */
+    const bool has_diagnosis = crash != NULL || f->kind == RGUARD_FAILURE_VIOLATION;
     if (rguard__next_step(*f) == RGUARD_NEXT_RETRY && rguard__mitigation_count(rep) > 0 &&
-        (crash != NULL || f->kind == RGUARD_FAILURE_VIOLATION)) {
+        has_diagnosis) {
         recognize(rep, f, v, crash);
     }
     if (rguard__next_step(*f) == RGUARD_NEXT_MITIGATE) {
         const struct rguard__diagnosis d = crash != NULL ? crash->diagnosis : diagnosis_of(rep, v);
         f->cannot_mitigate = !mitigate(rep, v, d, crash, is_first);
         f->needs_snapshot = !f->cannot_mitigate && d.is_old != 0;
-        if (f->cannot_mitigate && crash != NULL && d.has_spread && d.by_chance) {
+        if (f->cannot_mitigate && crash != NULL && is_incurable(&d)) {
             rep->tolerance.incurable = d;
         }
     }
     const enum rguard_next_step step = rguard__next_step(*f);
-    /* Most blocks know too few callers for a scope. If the replay meets the bug again, it is to show all. */
-    if ((step == RGUARD_NEXT_RETRY || is_first) && crash != NULL && crash->diagnosis.in_heap &&
-        rguard__heap_of(rep) != NULL) {
-        rguard__heap_of(rep)->record_callers(crash->diagnosis.site, crash->diagnosis.len);
-        rep->tolerance.records_until = UINT64_MAX;
+    /* A retry adds no mitigation as a rule, and that of a first finding may have no callers, so the bug can strike
+     * again. */
+    if (crash != NULL && (step == RGUARD_NEXT_RETRY || is_first)) {
+        record_callers_in_replay(rep, crash);
     }
     if (step == RGUARD_NEXT_BLOCK) { /* The replica stops before the entry that is to blame. */
         drop_incurable(rep);
@@ -159,19 +197,24 @@ bool rguard__heap_prepare_retry(rguard_replica *rep, const struct rguard__crash 
         (in_entry || rguard__history()->query != 0)) {
         heap->lengthen_quarantine();
     }
-    /* A replay spends the budget on other blocks than the first run did, and this entry cannot be rejected. */
-    if (crash->diagnosis.over_budget && in_entry &&
-        (crash->flags & RGUARD__CRASH_NEVER_APPLIED) == 0 &&
-        rguard__does(&rep->node, RGUARD_RAISES_PADDING_BUDGET)) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN,
-                    RGUARD_OVER_BUDGET " at entry %" PRIu64
-                                       ", which may have been acknowledged; it is raised until "
-                                       "the next start",
-                    crash->v.index);
-        heap->raise_budget();
-        return crash->diagnosis.can_raise_budget;
+    if (!crash->diagnosis.over_budget || !in_entry) {
+        return false;
     }
-    return false;
+    /* An entry that was never applied can be rejected instead, and the earlier entries keep their padding. */
+    if ((crash->flags & RGUARD__CRASH_NEVER_APPLIED) != 0) {
+        return false;
+    }
+    if (!rguard__does(&rep->node, RGUARD_RAISES_PADDING_BUDGET)) {
+        return false;
+    }
+    /* A replay spends the budget on other blocks than the first run did, and this entry cannot be rejected. */
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                RGUARD_OVER_BUDGET " at entry %" PRIu64
+                                   ", which may have been acknowledged; it is raised until "
+                                   "the next start",
+                crash->v.index);
+    heap->raise_budget();
+    return crash->diagnosis.can_raise_budget;
 }
 
 void rguard__incurable_text(const rguard_replica *rep, char line[RGUARD_BUG_LINE])
@@ -190,8 +233,15 @@ bool rguard__mitigation_choose(rguard_replica *rep, const struct rguard_violatio
     const struct rguard__mitigation bug = rguard__blocks_of_bug(v, d);
     struct rguard__mitigations copy = {.n = 0};
     unsigned at = 0;
-    if (d->in_heap > 1 || d->flags > RGUARD__COARSE_FLAGS || RGUARD_TEST_OFF("tolerate") ||
-        (d->in_heap && (rguard__heap_of(rep) == NULL || rguard__heap_of(rep)->forget == NULL))) {
+    /* The diagnosis may come from a peer, so its fields need not be in range. */
+    if (d->in_heap > 1 || d->flags > RGUARD__COARSE_FLAGS) {
+        return false;
+    }
+    if (RGUARD_TEST_OFF("tolerate")) {
+        return false;
+    }
+    /* A trial needs a heap that can take the mitigation back. */
+    if (d->in_heap && (rguard__heap_of(rep) == NULL || rguard__heap_of(rep)->forget == NULL)) {
         return false;
     }
     if (rep->tolerance.table != NULL) {

@@ -23,7 +23,7 @@ struct rguard_tolerance
     struct rguard__mitigations *table;
     /* True while a peer may lack the table, and while the allocators or the file do. */
     bool unsent, unapplied, unstored;
-    /* The last warning about a table that is ignored was about this build. */
+    /* The log was last told of an ignored table of this build. */
     uint64_t ignored_build;
     /* Padding has absorbed this many writes, and none of them after this entry. */
     uint64_t padding_hits, padding_hit_index;
@@ -58,7 +58,7 @@ void rguard__tolerance_process(rguard_replica *rep);
 /* Sends the table to @peer again, because a new connection to it has come up. */
 void rguard__tolerance_on_connect(rguard_replica *rep, uint64_t peer);
 /* Returns true if entries must wait for the handshake of @peer, so that they overtake neither the
- * table nor a warning. */
+ * table nor a fault message. */
 bool rguard__tolerance_awaits(const rguard_replica *rep, uint64_t peer);
 /* Does what had to wait, and logs new hits. Call it at every tick. */
 void rguard__tolerance_tick(rguard_replica *rep);
