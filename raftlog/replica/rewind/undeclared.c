@@ -34,6 +34,7 @@ bool rguard__blame_entries(rguard_replica *rep, const struct rguard_violation *v
             rguard__timeout_runs(&r->in_a_row, rguard__now(&rep->node)) ? r->findings + 1 : 1;
         rguard__timeout_start(&r->in_a_row, rguard__now(&rep->node), IN_A_ROW_MS);
     }
+    /* A reload applies the entries again in this process image, so nothing has to be passed on. */
     if (rep->node.opt.policy == RGUARD_POLICY_REWIND) {
         return false;
     }
