@@ -41,9 +41,15 @@ static bool waits(const rguard_replica *rep)
 {
     const struct rguard_proposal_batch *batch = &rep->batch;
     const raft_index committed = rguard__committed(rep->raft);
-    bool commits = batch->acked > committed && rguard__stored(rep->raft) > committed;
-    return leads(rep) && batch->sent > committed && !commits &&
-           rguard__now(&rep->node) < batch->sent_ms + BATCH_WAIT_MS;
+    if (!leads(rep) || batch->sent <= committed) {
+        return false;
+    }
+    /* A commit is followed by an apply, and a fault in that must find the pending batch sent. */
+    if (batch->acked > committed && rguard__stored(rep->raft) > committed) {
+        return false;
+    }
+    /* A slow network needs many batches in flight. */
+    return rguard__now(&rep->node) < batch->sent_ms + BATCH_WAIT_MS;
 }
 
 void rguard__batch_send_if_due(rguard_replica *rep)

@@ -75,25 +75,40 @@ static void let_election_go_first(rguard_replica *rep)
 bool rguard__awaits_election(const rguard_replica *rep)
 {
     const struct rguard_catch_up *c = &rep->catch_up;
-    return c->pace != RGUARD_PACE_KEEPS_UP &&
-           c->cost.entry_us / 1000 > rep->node.opt.election_ms / 100 &&
-           rguard__timeout_runs(&c->elects_first, rguard__now(&rep->node)) &&
-           !leader_is_settled(rep);
+    /* A short backlog, or one of quick entries, does not hold up an election. */
+    if (c->pace == RGUARD_PACE_KEEPS_UP ||
+        c->cost.entry_us / 1000 <= rep->node.opt.election_ms / 100) {
+        return false;
+    }
+    /* The wait has a limit, because no leader may be elected at all. */
+    if (!rguard__timeout_runs(&c->elects_first, rguard__now(&rep->node))) {
+        return false;
+    }
+    return !leader_is_settled(rep);
+}
+
+/* Tells whether this follower leaves the time after a slow entry to its log, whose round trips would
+ * otherwise each wait for such an entry. */
+static bool log_goes_first(const rguard_replica *rep)
+{
+    const struct rguard_catch_up *c = &rep->catch_up;
+    if (c->pace != RGUARD_PACE_FAR_BEHIND ||
+        !rguard__timeout_runs(&c->stores_first, rguard__now(&rep->node))) {
+        return false;
+    }
+    /* The time is of use only to a log that has entries to store. */
+    return rep->storage.appends_in_flight > 0 || rguard__stored(rep->raft) < rep->libraft.committed;
 }
 
 /* Tells whether libraft must not apply further committed entries yet. That is so while the engine catches
  * up with libraft, during an election, and while the log catches up after a slow entry. */
 static bool holds_commit(const rguard_replica *rep)
 {
-    const struct rguard_catch_up *c = &rep->catch_up;
+    /* An engine that is blocked or has no state cannot catch up, so libraft goes on without it. */
     if (rep->node.engine_waits_at != 0) {
         return rep->blocked.why == RGUARD_BLOCK_NONE && !rguard__awaits_state(rep);
     }
-    return rguard__awaits_election(rep) ||
-           (c->pace == RGUARD_PACE_FAR_BEHIND &&
-            rguard__timeout_runs(&c->stores_first, rguard__now(&rep->node)) &&
-            (rep->storage.appends_in_flight > 0 ||
-             rguard__stored(rep->raft) < rep->libraft.committed));
+    return rguard__awaits_election(rep) || log_goes_first(rep);
 }
 
 /* Lets the engine wait where it is, so that libraft can pass entries without it. */
@@ -102,19 +117,24 @@ static void detach_engine(rguard_replica *rep)
     rep->node.engine_waits_at = rguard__engine_index(&rep->node, rep->raft) + 1;
 }
 
-/* A member's snapshot may end after this log, which then has to get there. And an engine that may apply
- * nothing more frees no room, since a new leader commits only with an entry of its own term. */
 void rguard__catch_up_limit(rguard_replica *rep, struct raft_message *m)
 {
     const struct raft_append_entries *a = &m->append_entries;
     const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
-    if (m->type == RAFT_IO_APPEND_ENTRIES && rep->catch_up.full_at != 0 &&
-        rep->transfers.receiver == NULL &&
-        index < MAX(rguard__committed(rep->raft), rep->catch_up.withheld)) {
-        const uint64_t last = index + rep->catch_up.full_at;
-        rguard__rpc_keep_entries(m,
-                                 (unsigned)MIN(a->n_entries, last - MIN(last, a->prev_log_index)));
+    if (m->type != RAFT_IO_APPEND_ENTRIES || rep->catch_up.full_at == 0) {
+        return;
     }
+    /* The snapshot that is being received may end after this log, which then has to get there. */
+    if (rep->transfers.receiver != NULL) {
+        return;
+    }
+    /* An engine that may apply nothing more frees no room, since a new leader commits only with an entry of
+     * its own term. */
+    if (index >= MAX(rguard__committed(rep->raft), rep->catch_up.withheld)) {
+        return;
+    }
+    const uint64_t last = index + rep->catch_up.full_at;
+    rguard__rpc_keep_entries(m, (unsigned)MIN(a->n_entries, last - MIN(last, a->prev_log_index)));
 }
 
 void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
@@ -136,15 +156,26 @@ void rguard__catch_up_incoming(rguard_replica *rep, struct raft_message *m)
     a->leader_commit = end;
 }
 
+/* Returns the term in @m if a message of its kind can depose a leader, and otherwise 0. */
+static uint64_t deposing_term(const struct raft_message *m)
+{
+    switch (m->type) {
+        case RAFT_IO_APPEND_ENTRIES:
+            return m->append_entries.term;
+        case RAFT_IO_APPEND_ENTRIES_RESULT:
+            return m->append_entries_result.term;
+        case RAFT_IO_REQUEST_VOTE:
+            /* A pre-vote raises nobody's term. */
+            return m->request_vote.pre_vote ? 0 : m->request_vote.term;
+        default:
+            return 0;
+    }
+}
+
 void rguard__catch_up_if_deposed(rguard_replica *rep, const struct raft_message *m)
 {
     struct rguard_libraft *lr = &rep->libraft;
-    const uint64_t term = m->type == RAFT_IO_APPEND_ENTRIES          ? m->append_entries.term
-                          : m->type == RAFT_IO_APPEND_ENTRIES_RESULT ? m->append_entries_result.term
-                          : m->type == RAFT_IO_REQUEST_VOTE && !m->request_vote.pre_vote
-                              ? m->request_vote.term
-                              : 0;
-    if (term > rguard__term(rep->raft) && rguard__has_deferred_commit(lr) &&
+    if (deposing_term(m) > rguard__term(rep->raft) && rguard__has_deferred_commit(lr) &&
         rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
         /* A replica that closes applies what it can now, and leaves the rest to the next start. */
         if (!rguard__is_closing(&rep->node)) {
@@ -162,16 +193,28 @@ void rguard__catch_up_to(rguard_replica *rep, uint64_t index)
     }
 }
 
+/* Tells whether the log lacks entries of the message that named the withheld commit index. That index does
+ * not hold without them, since one may reject an earlier entry. */
+static bool lacks_entries_of_commit(const rguard_replica *rep)
+{
+    return rguard__log_last(rep->raft) < rep->catch_up.reaches;
+}
+
 void rguard__catch_up_pass(rguard_replica *rep, uint64_t index)
 {
-    const struct rguard_rejection *r = rguard__rejection_across(&rep->node.rejections, index);
-    if (index > rguard__committed(rep->raft) && r == NULL &&
-        index <= rguard__follower_may_commit(&rep->libraft) &&
-        rguard__log_last(rep->raft) >= rep->catch_up.reaches) {
-        detach_engine(rep);
-        rguard__own_heartbeat_count(&rep->peers);
-        rguard__follower_commit(&rep->libraft, index);
+    if (index <= rguard__committed(rep->raft)) {
+        return;
     }
+    /* A rejected entry may be committed only together with its rejection. */
+    if (rguard__rejection_across(&rep->node.rejections, index) != NULL) {
+        return;
+    }
+    if (index > rguard__follower_may_commit(&rep->libraft) || lacks_entries_of_commit(rep)) {
+        return;
+    }
+    detach_engine(rep);
+    rguard__own_heartbeat_count(&rep->peers);
+    rguard__follower_commit(&rep->libraft, index);
 }
 
 struct raft_entry rguard__catch_up_read(rguard_replica *rep, uint64_t index)
@@ -192,6 +235,53 @@ static bool is_only_member(const rguard_replica *rep)
     return members->n == 1 && members->servers[0].id == rep->node.opt.id;
 }
 
+/* Tries to end libraft's run with the entry @index, by putting off the commit of the entries from there up
+ * to @committed. Returns true if it has. */
+static bool defer_rest(rguard_replica *rep, uint64_t index, uint64_t committed)
+{
+    /* libraft has no further entry for the engine if it has passed them already, or this was the last. */
+    if (rep->node.engine_waits_at != 0 || index >= committed) {
+        return false;
+    }
+    /* A replica that closes has no later step, so it goes on until the time for that is over. */
+    if (!rguard__may(&rep->node, RGUARD_MAY_SERVE) && !rguard__close_is_overdue(rep)) {
+        return false;
+    }
+    /* The engine would be blocked between a rejected entry and its rejection. */
+    if (rguard__rejection_across(&rep->node.rejections, index) != NULL) {
+        return false;
+    }
+    return rguard__defer_commit(&rep->libraft, index);
+}
+
+/* Tells whether no proposer waits for the entry @index. A leader's proposers are of its own term. */
+static bool has_no_proposer(const rguard_replica *rep, uint64_t index)
+{
+    return rguard__leads(rep->raft)
+               ? rguard__log_term(rep->raft, index) < rguard__term(rep->raft)
+               : rguard__rejection_across(&rep->node.rejections, index) != NULL;
+}
+
+/* Tells whether libraft is to pass the entries after @index without the engine, whose time is used up. With
+ * @run_goes_on, libraft is about to apply more of them in the present call. */
+static bool passes_rest(const rguard_replica *rep, uint64_t index, bool run_goes_on)
+{
+    if (rep->node.engine_waits_at != 0 || !rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
+        return false;
+    }
+    /* A sole voter cannot put off a commit, and nobody can between a rejected entry and its rejection. */
+    if (run_goes_on && has_no_proposer(rep, index) && !is_only_member(rep)) {
+        return true;
+    }
+    /* A leader sends its heartbeats between the entries, and a short delay starts no election. */
+    if (rguard__leads(rep->raft) || rep->catch_up.applying_ms <= rep->node.opt.election_ms / 2) {
+        return false;
+    }
+    /* A follower would go on without a poll for each append that is in flight, and for what it has
+     * committed as a leader that then left the voters. */
+    return rep->storage.appends_in_flight > 0 || run_goes_on;
+}
+
 void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
 {
     const uint64_t committed = rguard__committed(rep->raft);
@@ -207,32 +297,15 @@ void rguard__catch_up_applied(rguard_replica *rep, uint64_t index)
     if (!rguard__must_yield(rep)) {
         return;
     }
-    const bool ends =
-        rep->node.engine_waits_at == 0 && index < committed &&
-        (rguard__may(&rep->node, RGUARD_MAY_SERVE) || rguard__close_is_overdue(rep)) &&
-        rguard__rejection_across(&rep->node.rejections, index) == NULL &&
-        rguard__defer_commit(&rep->libraft, index);
-    /* A sole voter cannot put off a commit, and nobody can between a rejected entry and its rejection.
-     * libraft passes the rest without the engine then, if no proposer waits for the entry. */
-    const bool has_no_proposer =
-        rguard__leads(rep->raft) ? rguard__log_term(rep->raft, index) < rguard__term(rep->raft)
-                                 : rguard__rejection_across(&rep->node.rejections, index) != NULL;
-    if (!ends && index < committed && rep->node.engine_waits_at == 0 && has_no_proposer &&
-        !is_only_member(rep) && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
-        rep->node.engine_waits_at = index + 1;
-    }
-    /* A follower would go on without a poll for each append that is in flight, and for what it has
-     * committed as a leader that then left the voters. */
-    const bool has_more = rep->storage.appends_in_flight > 0 || (!ends && index < committed);
-    if (!rguard__leads(rep->raft) && has_more &&
-        rep->catch_up.applying_ms > rep->node.opt.election_ms / 2 &&
-        rep->node.engine_waits_at == 0 && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
+    const bool ends = defer_rest(rep, index, committed);
+    if (passes_rest(rep, index, !ends && index < committed)) {
         rep->node.engine_waits_at = index + 1;
     }
     /* A leader that closes sends no heartbeats here, because it could not put off what they commit. */
     if (!ends && !rguard__is_closing(&rep->node)) {
         yield_if_due(rep); /* More entries may follow before the pause, so heartbeats go now. */
     } else if (ends && !rguard__leads(rep->raft)) {
+        /* libraft has forgotten the commit index that was put off, and is shown it again in slices. */
         rguard__catch_up_to(rep, committed);
     }
 }
@@ -263,6 +336,7 @@ void rguard__catch_up_tick(rguard_replica *rep)
         c->applying_ms = 0;
     }
     c->pauses = c->pauses && now - c->paused_ms < rep->io.tick_ms;
+    /* The wait for an election counts from the last tick at which the leader was settled. */
     if (leader_is_settled(rep)) {
         let_election_go_first(rep);
     }
@@ -288,9 +362,13 @@ static void watch_pace(rguard_replica *rep)
         rguard__unapplied(rep) + committed - MIN(committed, rguard__stored(rep->raft));
     const uint64_t ms =
         rguard__leads(rep->raft) || entries <= 2 ? 0 : entries * c->cost.entry_us / 1000;
-    c->pace = ms > timeout_ms       ? RGUARD_PACE_FAR_BEHIND
-              : ms > timeout_ms / 4 ? RGUARD_PACE_LAGS
-                                    : RGUARD_PACE_KEEPS_UP;
+    if (ms > timeout_ms) {
+        c->pace = RGUARD_PACE_FAR_BEHIND;
+    } else if (ms > timeout_ms / 4) {
+        c->pace = RGUARD_PACE_LAGS;
+    } else {
+        c->pace = RGUARD_PACE_KEEPS_UP;
+    }
 }
 
 /* A blocked replica may need a later entry, which rejects the one that blocks it. */
@@ -323,9 +401,11 @@ static void yield_if_due(rguard_replica *rep)
         return;
     }
     c->yielded_ms = now;
+    /* The log has had no round trip during a long entry, so it gets a part of that time. */
     if (c->applying_ms > rep->node.opt.election_ms / 10) {
         rguard__timeout_start(&c->stores_first, now, c->applying_ms / 4);
     }
+    /* No peer could be heard while the engine ran, so that time is not held against them. */
     if (rguard__leads(rep->raft) || rguard__followed(rep->raft) != 0) {
         rguard__restart_election_timer(&rep->libraft);
     }
@@ -342,8 +422,14 @@ static void follow_commit(rguard_replica *rep)
     const struct rguard_node *node = &rep->node;
     const uint64_t from = rguard__committed(rep->raft);
     const uint64_t to = MIN(c->withheld, rguard__follower_may_commit(&rep->libraft));
-    if (to <= from || rguard__log_last(rep->raft) < c->reaches || c->pauses || holds_commit(rep) ||
-        !rguard__may(node, RGUARD_MAY_APPLY)) {
+    if (to <= from || lacks_entries_of_commit(rep)) {
+        return;
+    }
+    /* The end of a pause runs a loop step, which comes here again. */
+    if (c->pauses) {
+        return;
+    }
+    if (holds_commit(rep) || !rguard__may(node, RGUARD_MAY_APPLY)) {
         return;
     }
     const uint64_t began_ms = rguard__now(node);
