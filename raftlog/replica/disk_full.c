@@ -134,6 +134,7 @@ void rguard__disk_full_tick(rguard_replica *rep)
 {
     rely_on_verified(rep);
     if (rguard__leads(rep->raft)) {
+        /* A leader is sent no snapshot, so it needs no space for one. */
         rep->full.file = 0;
     }
     if (rep->full.now && !is_full(rep)) {
@@ -169,11 +170,22 @@ struct verification
 /* Tells whether the snapshot at @index is the newest, and the engine needs nothing from before it. */
 static bool may_rely_on(const rguard_replica *rep, uint64_t index)
 {
-    return index != 0 && index == rguard__snapshot_index(rep->raft) &&
-           rguard__may(&rep->node, RGUARD_MAY_STORE | RGUARD_MAY_BEGIN | RGUARD_MAY_SAVE) &&
-           !rguard__stores_snapshot(rep->raft) && !rguard__installing(rep->raft) &&
-           rep->apply.loading.what.reason == 0 && !rguard__lacks_state(&rep->node) &&
-           rguard__engine_index(&rep->node, rep->raft) >= index;
+    if (index == 0 || index != rguard__snapshot_index(rep->raft)) {
+        return false;
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_STORE | RGUARD_MAY_BEGIN | RGUARD_MAY_SAVE)) {
+        return false;
+    }
+    /* A snapshot that is being stored or installed is about to become the newest. */
+    if (rguard__stores_snapshot(rep->raft) || rguard__installing(rep->raft)) {
+        return false;
+    }
+    /* A load can still fail, and a member without a state tries its older snapshots. */
+    if (!rguard__may_load(rep) || rguard__lacks_state(&rep->node)) {
+        return false;
+    }
+    /* An engine that is behind the snapshot still needs the log that it covers. */
+    return rguard__engine_index(&rep->node, rep->raft) >= index;
 }
 
 static void verify_work(void *user)
@@ -193,6 +205,7 @@ static void verify_done(void *user)
     if (v->status == 0) {
         rep->full.verified = v->index;
     } else if (!rguard__blames_snapshot(v->status)) {
+        /* The error does not show a bad snapshot, so the same one may be verified again. */
         rep->full.tried = 0;
     }
     free(v);
@@ -256,6 +269,7 @@ bool rguard__disk_full_stops_log(rguard_replica *rep)
 int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
 {
     const uint64_t all = rep->requests.inflight_bytes + bytes;
+    /* A single proposal is checked by itself. The second of a batch checks for those that may follow it. */
     if (rep->libraft.staged.n == 0) {
         rep->full.spare = 0;
     } else if (rep->libraft.staged.n == 1) {
@@ -266,6 +280,7 @@ int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
         rep->full.spare -= bytes;
         return 0;
     }
+    /* A small command may be one that deletes, so it may use most of the reserve. */
     const uint64_t kept = reserve(rep) / (bytes > SMALL ? 1 : 4), needed = all + all / 32 + kept;
     int rv = rguard__log_admit(&rep->storage, needed);
     if (rv != 0) {
@@ -313,13 +328,20 @@ static void commit_kept_state(rguard_replica *rep, struct raft_message *m)
 {
     struct raft_append_entries *a = &m->append_entries;
     const uint64_t kept = rep->apply.durable.kept;
-    if (rep->full.file != 0 && rguard__committed(rep->raft) < kept &&
-        kept <= MIN(rguard__stored(rep->raft), a->leader_commit) &&
-        a->prev_log_index > rguard__log_last(rep->raft)) {
-        rguard__rpc_keep_entries(m, 0);
-        a->prev_log_index = kept;
-        a->prev_log_term = rguard__log_term(rep->raft, kept);
+    if (rep->full.file == 0 || rguard__committed(rep->raft) >= kept) {
+        return;
     }
+    /* A heartbeat can commit only an entry that this log has, and that the leader has committed. */
+    if (kept > MIN(rguard__stored(rep->raft), a->leader_commit)) {
+        return;
+    }
+    /* A message that begins within this log needs no help to commit. */
+    if (a->prev_log_index <= rguard__log_last(rep->raft)) {
+        return;
+    }
+    rguard__rpc_keep_entries(m, 0);
+    a->prev_log_index = kept;
+    a->prev_log_term = rguard__log_term(rep->raft, kept);
 }
 
 /* Without its entries the message is a heartbeat. The leader hears of the free space before it gets

@@ -21,9 +21,8 @@ static void begin_if(rguard_replica *rep, bool repaired)
 }
 
 /* Repeats what waits for an answer of @peer, because a connection to it or from it has come up: the
- * last request, or its answer, may have found none. A blocked replica repeats its question, and a
- * candidate its RequestVote, which is idempotent. A leader sends a heartbeat, since the next commit
- * may need a peer that has just restarted. */
+ * last request, or its answer, may have found none. A blocked replica asks again, and a
+ * candidate repeats its RequestVote, which is idempotent. */
 static void send_again(rguard_replica *rep, uint64_t peer)
 {
     const struct rguard_node *node = &rep->node;
@@ -34,8 +33,11 @@ static void send_again(rguard_replica *rep, uint64_t peer)
         rguard__store_vote(rep) == 0) {
         rguard__ask_vote_again(&rep->peers, peer);
     }
-    if (rguard__may(node, RGUARD_MAY_STEP | RGUARD_MAY_TALK) &&
-        rguard__host_allows(node, RGUARD_HEARTBEAT_ON_CONNECT) && rguard__leads(rep->raft) &&
+    if (!rguard__may(node, RGUARD_MAY_STEP | RGUARD_MAY_TALK)) {
+        return;
+    }
+    /* A leader sends a heartbeat, since the next commit may need a peer that has just restarted. */
+    if (rguard__host_allows(node, RGUARD_HEARTBEAT_ON_CONNECT) && rguard__leads(rep->raft) &&
         !RGUARD_TEST_OFF("connect_heartbeat")) {
         rguard__loop_step_begin(rep);
         rguard__libraft_send_to(&rep->libraft, peer);
@@ -59,7 +61,7 @@ static void on_handshake(rguard_replica *rep, const struct rguard_frame *f)
 {
     rguard__handshake_frame(&rep->peers, f->from, f->body, f->len);
     rguard__tolerance_on_connect(rep, f->from);
-    rguard__handover_renew(&rep->peers); /* The peer may take a warning in it. */
+    rguard__handover_renew(&rep->peers); /* The peer may take a fault message in it. */
     rguard__fault_message_prepare(&rep->fault_messages.sender, &rep->peers);
     follow_handshake(rep);
     if (RGUARD_TEST_OFF("answer_lost")) {
@@ -103,15 +105,26 @@ static void on_raft(rguard_replica *rep, const struct rguard_frame *f)
     }
 }
 
+/* Tells whether this replica answers a query for its digest at @index by saying that it has no state. */
+static bool declines_digest(rguard_replica *rep, uint64_t index)
+{
+    /* A replica that has not tried its snapshots may still get a state that contradicts the asker's. */
+    if (!rguard__awaits_state(rep)) {
+        return false;
+    }
+    /* If a member's snapshot has mismatched, all saves may be wrong, so the asker must keep its older ones. */
+    if (rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_DISTRUSTED) ||
+        rep->bad_snapshots.mismatch_sender != 0) {
+        return false;
+    }
+    /* A digest that was computed before the state was lost is still an answer. */
+    return rguard__digest_at(&rep->apply.digests, index) == NULL;
+}
+
 static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
 {
     struct rguard_digest_reply heard;
-    /* A replica that has not tried its snapshots may still get a state that contradicts the asker's. If a
-     * member's snapshot has mismatched, all saves may be wrong, so the asker must keep its older ones. */
-    if (f->type == RGUARD_FRAME_DIGEST_ASK && rguard__awaits_state(rep) &&
-        !rguard__snap_any(&rep->storage.snaps, RGUARD_SNAP_DISTRUSTED) &&
-        rep->bad_snapshots.mismatch_sender == 0 &&
-        rguard__digest_at(&rep->apply.digests, rguard__get64(f->body)) == NULL) {
+    if (f->type == RGUARD_FRAME_DIGEST_ASK && declines_digest(rep, rguard__get64(f->body))) {
         rguard__digest_decline(&rep->peers, f->from, rguard__get64(f->body));
         return;
     }
@@ -124,6 +137,7 @@ static void on_digest(rguard_replica *rep, const struct rguard_frame *f)
     rguard__follow_verdict(rep, rguard__probation_on_reply(&rep->peers, heard));
     const enum rguard_verdict verdict = rguard__agreement_on_reply(&rep->peers, heard);
     rguard__follow_verdict(rep, verdict);
+    /* A reload needs a loop step, and so does a snapshot that has waited for this reply. */
     if (rguard__reload_is_due(rep) || confirms || verdict == RGUARD_VERDICT_DEFERRED) {
         rguard__loop_step_begin(rep);
         rguard__snapshot_resume(rep);
@@ -326,6 +340,7 @@ static bool is_from_member(rguard_replica *rep, const struct rguard_frame *f)
         return false;
     }
     rguard__network_stall_hear(rep, f->from);
+    /* Even a late answer of the leader shows that this follower is not cut off from it. */
     if ((f->type == RGUARD_FRAME_CONFIRMED || f->type == RGUARD_FRAME_REFUSAL ||
          f->type == RGUARD_FRAME_READ_ANSWER) &&
         f->from == rguard__followed(rep->raft)) {
@@ -339,10 +354,17 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
     rguard_replica *rep = user;
     const struct rguard_frame f = {.type = type, .from = peer, .body = body, .len = len};
     const struct row *row = row_of(&f);
-    if (row != NULL && (row->from == ANYBODY || is_from_member(rep, &f)) &&
-        (row->capability == 0 ||
-         !rguard__peer_lacks_capability(&rep->peers, peer, row->capability)) &&
-        rguard__may(&rep->node, row->permission)) {
+    if (row == NULL) {
+        return;
+    }
+    /* This comes before the permission, because a leader's frame may start an empty node. */
+    if (row->from != ANYBODY && !is_from_member(rep, &f)) {
+        return;
+    }
+    if (row->capability != 0 && rguard__peer_lacks_capability(&rep->peers, peer, row->capability)) {
+        return;
+    }
+    if (rguard__may(&rep->node, row->permission)) {
         row->handle(rep, &f);
     }
 }
@@ -418,6 +440,7 @@ static size_t on_membership_query(void *user, uint64_t from, const uint8_t *body
     if (rguard__status_answer(rep, from, body, len, answer, &status_bytes)) {
         return status_bytes;
     }
+    /* A node under repair answers no query, but may learn from one who the members are. */
     if (rguard__is_repairing(&rep->node) && rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
         rguard__membership_learn(&rep->peers, body, len);
     }
@@ -426,7 +449,9 @@ static size_t on_membership_query(void *user, uint64_t from, const uint8_t *body
         return 0;
     }
     size_t n = rguard__membership_query_answer(&rep->peers, &card, answer);
-    if (n > 0 && card.joins && (card.cluster == 0 || card.cluster == rep->node.member.cluster)) {
+    /* A node with another cluster's id has that cluster's data, so it is not added. */
+    const bool is_foreign = card.cluster != 0 && card.cluster != rep->node.member.cluster;
+    if (n > 0 && card.joins && !is_foreign) {
         rguard__on_join_request(rep, from, rguard__conf_address(&card.members, from));
     }
     raft_configuration_close(&card.members);
@@ -584,10 +609,15 @@ struct rguard_observer rguard__observer(void)
 static bool is_in_good_standing(const rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
-    return rguard__may(node, RGUARD_MAY_SERVE) && rguard__is_trusted(node) &&
-           node->member.cluster != 0 && rguard__standing(rep) == RGUARD_STANDING_MEMBER;
+    /* A replica that starts, closes or recovers from a fault needs its ticks to get on. */
+    if (!rguard__may(node, RGUARD_MAY_SERVE) || !rguard__is_trusted(node)) {
+        return false;
+    }
+    /* So does one that has yet to get its cluster's id, or to become a full member. */
+    return node->member.cluster != 0 && rguard__standing(rep) == RGUARD_STANDING_MEMBER;
 }
 
+/* Tells whether anything is under way that a tick may have to advance, repeat or time out. */
 static bool has_work(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;

@@ -140,8 +140,15 @@ bool rguard__exit_tick(rguard_replica *rep)
     rguard__exit_take_part(RGUARD__PART_LOOP);
     rep->exit.tid = rguard__tid();
     rguard__exit_renew(&ticks);
-    return rguard__exiting() && rguard__exit_part() != RGUARD__PART_EXITS &&
-           rep->exit.hold == NULL && !rguard__is_closing(&rep->node);
+    /* The exiting thread's own loop runs only because the program has run it again. */
+    if (!rguard__exiting() || rguard__exit_part() == RGUARD__PART_EXITS) {
+        return false;
+    }
+    /* A service's loop is held instead, so that it can still serve the exiting thread. */
+    if (rep->exit.hold != NULL) {
+        return false;
+    }
+    return !rguard__is_closing(&rep->node);
 }
 
 /* ---- a handler that waits for a held loop ---------------------------------------------------- */
@@ -183,17 +190,20 @@ static enum rguard_exit_pace measure_pace(void)
 {
     const uint64_t ms = now_ms() - watch.since_ms;
     if (watch.stage == UNWATCHED) {
+        /* Without on_handler_end(), a loop that went on could not be brought to rest before the next handler. */
         watch.stage = atexit(on_handler_end) == 0 ? WATCHED : UNWATCHED;
         begin_period(watch.stage == WATCHED ? RGUARD_EXIT_MOVES : RGUARD_EXIT_WORKS, 0);
     } else if (atomic_exchange(&has_awaited, false)) {
+        /* The handler has waited for the library itself, and not for the request of another thread. */
         begin_period(RGUARD_EXIT_MOVES, 0);
     } else if (ms >= RGUARD_EXIT_STILL_MS) {
         const bool is_still = (rguard__exit_used_ns() - watch.used_ns) / 1000000u < ms / STILL_PART;
-        const unsigned busy = is_still ? 0 : watch.busy_periods + 1;
-        begin_period(is_still              ? RGUARD_EXIT_WAITS
-                     : busy < BUSY_PERIODS ? RGUARD_EXIT_MOVES
-                                           : RGUARD_EXIT_WORKS,
-                     busy);
+        const unsigned busy = watch.busy_periods + 1;
+        if (is_still) {
+            begin_period(RGUARD_EXIT_WAITS, 0);
+        } else {
+            begin_period(busy < BUSY_PERIODS ? RGUARD_EXIT_MOVES : RGUARD_EXIT_WORKS, busy);
+        }
     }
     return watch.pace;
 }

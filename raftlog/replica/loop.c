@@ -46,12 +46,20 @@ static _Atomic uint64_t steps;
 
 uint64_t rguard_activity(int what)
 {
-    return what == RGUARD_ACTIVITY_LOOP       ? steps
-           : what == RGUARD_ACTIVITY_APPLY    ? rguard__apply_timeout_looks(RGUARD__LOOK_APPLY)
-           : what == RGUARD_ACTIVITY_LOAD     ? rguard__apply_timeout_looks(RGUARD__LOOK_LOAD)
-           : what == RGUARD_ACTIVITY_CALLBACK ? rguard__apply_timeout_looks(RGUARD__LOOK_CALLBACK)
-           : what == RGUARD_ACTIVITY_QUEUED   ? rguard__calls_queued_ms()
-                                              : 0;
+    switch (what) {
+        case RGUARD_ACTIVITY_LOOP:
+            return steps;
+        case RGUARD_ACTIVITY_APPLY:
+            return rguard__apply_timeout_looks(RGUARD__LOOK_APPLY);
+        case RGUARD_ACTIVITY_LOAD:
+            return rguard__apply_timeout_looks(RGUARD__LOOK_LOAD);
+        case RGUARD_ACTIVITY_CALLBACK:
+            return rguard__apply_timeout_looks(RGUARD__LOOK_CALLBACK);
+        case RGUARD_ACTIVITY_QUEUED:
+            return rguard__calls_queued_ms();
+        default:
+            return 0;
+    }
 }
 
 void rguard__loop_step_begin(rguard_replica *rep)
@@ -153,18 +161,29 @@ static void process_pending_work(rguard_replica *rep)
     }
     const bool talks = rguard__may(&rep->node, RGUARD_MAY_TALK);
     arm_wal(rep, talks ? rguard__libraft_send_commit(&rep->libraft) : -1);
+    /* A leader that closes waits for its successor, or for the timer that ends that wait (events.c). */
     if (rguard__is_closing(&rep->node) && !rguard__leads(rep->raft)) {
         rguard__replica_finish_close(rep);
     }
 }
 
+/* Tells whether this leader has diverged, and could show its state to a client. */
+static bool could_serve_diverged(const rguard_replica *rep)
+{
+    if (rep->node.divergence.index == 0 || !rguard__leads(rep->raft)) {
+        return false;
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {
+        return false;
+    }
+    /* Its log may be the only one that can win an election, so it may lead while it refuses all clients (state.c). */
+    return !rguard__is_stuck(rep) && !rguard__lacks_state(&rep->node);
+}
+
 /* Makes one pass over the pending work of every module. */
 static void process_once(rguard_replica *rep)
 {
-    /* A replica that has diverged leads only while it refuses all clients (state.c). */
-    if (rep->node.divergence.index != 0 && rguard__leads(rep->raft) &&
-        rguard__may(&rep->node, RGUARD_MAY_TALK) && !rguard__is_stuck(rep) &&
-        !rguard__lacks_state(&rep->node)) {
+    if (could_serve_diverged(rep)) {
         rguard__hand_over(rep, RGUARD_HANDOVER_DIVERGED, 0);
     }
     /* No later command may be applied in this term without those that libraft has refused. */
@@ -203,6 +222,7 @@ static void process_once(rguard_replica *rep)
     } else if (rguard__split_vote_retry_is_due(&rep->peers, rguard__may_campaign(rep))) {
         rguard__campaign_again(&rep->libraft);
     }
+    /* The fault that ended the last process may have ended the others too, so that nobody leads. */
     if (rep->recovery.follows_fault) {
         rguard__last_fault_handled(&rep->recovery);
         rguard__campaign_after(&rep->libraft, rep->node.opt.heartbeat_ms);
@@ -332,6 +352,7 @@ static void follow_role(rguard_replica *rep)
         return;
     }
     if (rep->loop.role == RAFT_LEADER && changed) {
+        /* Without a new term no election has begun, and the followers would wait for their timeouts. */
         if (rguard__term(r) == rep->loop.term) {
             rguard__hand_over(rep, RGUARD_HANDOVER_STEPPED_DOWN, 0);
         }
