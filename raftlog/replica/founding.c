@@ -42,15 +42,36 @@ static bool is_kept(const rguard_replica *rep);
 static int put_back(rguard_replica *rep, char *errmsg, size_t cap);
 static int save(rguard_replica *rep, struct raft_snapshot s, uint64_t cluster);
 
-/* The first state of every cluster has the same index and term, and so tells nothing. */
+/* Returns the position of the newest snapshot, with which a durable engine's own is compared, or zeros. */
 static struct rguard_mark newest_snapshot(const rguard_replica *rep)
 {
+    const struct rguard_mark none = {.index = 0};
     struct listing l;
-    const bool has = rep->apply.engine.durable != NULL &&
-                     rguard__snapshots_list(rep->node.disk, &l) == 0 && l.n > 0 &&
-                     l.files[0].index > RGUARD_FIRST_STATE_INDEX;
-    return has ? (struct rguard_mark){.index = l.files[0].index, .term = l.files[0].term}
-               : (struct rguard_mark){.index = 0};
+    if (rep->apply.engine.durable == NULL) {
+        return none;
+    }
+    if (rguard__snapshots_list(rep->node.disk, &l) != 0 || l.n == 0) {
+        return none;
+    }
+    /* The first state of every cluster has the same index and term, and so tells nothing. */
+    if (l.files[0].index <= RGUARD_FIRST_STATE_INDEX) {
+        return none;
+    }
+    return (struct rguard_mark){.index = l.files[0].index, .term = l.files[0].term};
+}
+
+/* Returns which start this is, if the program has @asked to found a cluster from the engine's state or not,
+ * and the directory is @empty or not. */
+static enum rguard_start kind_of_start(const rguard_replica *rep, bool asked, bool empty)
+{
+    if (!empty) {
+        return RGUARD_START_AGAIN;
+    }
+    if (asked) {
+        return RGUARD_START_FROM_STATE;
+    }
+    /* A recovering member may have lost its whole log, and still have its own state. */
+    return rguard__is_recovering(&rep->node) ? RGUARD_START_AGAIN : RGUARD_START_FIRST;
 }
 
 int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
@@ -62,11 +83,7 @@ int rguard__founding_check(rguard_replica *rep, char *errmsg, size_t cap)
     }
     const bool asked = rep->node.opt.founding == RGUARD_FOUNDING_FROM_STATE;
     rep->peers.founding.from_state = asked && empty;
-    /* A recovering member may have lost its whole log, and still have its own state. */
-    const enum rguard_start start = asked && empty ? RGUARD_START_FROM_STATE
-                                    : empty && !rguard__is_recovering(&rep->node)
-                                        ? RGUARD_START_FIRST
-                                        : RGUARD_START_AGAIN;
+    const enum rguard_start start = kind_of_start(rep, asked, empty);
     /* After an interrupted comparison with the empty state, the data is in the directory. */
     const bool interrupted = rep->apply.engine.durable != NULL && empty && is_kept(rep);
     rv = rguard__durable_start(&rep->apply, interrupted ? RGUARD_START_PUTS_BACK : start,
@@ -90,6 +107,7 @@ int rguard__found_from_state(rguard_replica *rep, const struct raft_configuratio
     const struct rguard_node *node = &rep->node;
     RGUARD_ASSERT(rguard_wal_last_index(node->wal) == 0 && node->member.cluster == 0);
     const uint64_t high = node->net->random(node->channel);
+    /* The id is odd, so that the next start can tell what an unfinished founding has left. */
     const uint64_t cluster = high << 32 | node->net->random(node->channel) | 1;
     struct raft_snapshot s = first;
     s.configuration = *conf;
@@ -111,6 +129,7 @@ int rguard__found_from_state(rguard_replica *rep, const struct raft_configuratio
                             rguard_strerror(rv));
     }
     RGUARD_FP_POINT("raftlog/found.saved", "the first state is saved, and the cluster has no id");
+    /* This node must never again bootstrap on the assumption that peers which it cannot reach are empty. */
     if (conf->n > 1) {
         rguard__identity_remember_others(&rep->peers);
     }
@@ -227,8 +246,12 @@ static int check_against_copy(const rguard_replica *rep, bool asked, char *errms
 static int refuse_unless_empty(rguard_replica *rep, char *errmsg, size_t cap)
 {
     const struct rguard_engine *e = &rep->apply.engine;
-    if (e->durable == NULL || (e->snapshot == NULL && e->view_open == NULL) ||
-        rep->apply.durable.found.index != 0) {
+    /* Only a durable engine has a database, and one with an applied position has been judged by that. */
+    if (e->durable == NULL || rep->apply.durable.found.index != 0) {
+        return 0;
+    }
+    /* A state that cannot be saved could not be put back after the comparison. */
+    if (e->snapshot == NULL && e->view_open == NULL) {
         return 0;
     }
     const uint64_t digest = rguard__engine_digest(&rep->apply);

@@ -9,7 +9,7 @@
 
 /* A member is no longer waited for when it has made no progress for so many election timeouts, and
  * for twice the time of a load. */
-#define FILL_TIMEOUTS 3u
+#define PATIENCE_TIMEOUTS 3u
 
 enum manner {
     /* The process may be damaged, so it sends only the prepared datagram. */
@@ -55,7 +55,7 @@ static const struct row
 };
 /* clang-format on */
 
-static bool is_being_filled(const rguard_replica *rep, const struct rguard_peer_state *c);
+static bool is_given_state(const rguard_replica *rep, const struct rguard_peer_state *c);
 
 bool rguard__handover_allowed(enum rguard_handover_reason reason, unsigned met)
 {
@@ -69,11 +69,12 @@ bool rguard__may_hand_over(const rguard_replica *rep, enum rguard_handover_reaso
     const struct rguard_peers *ps = &rep->peers;
     unsigned met = RGUARD_NOBODY_IS_FILLED;
     FOR_EACH_PEER (c, ps) {
-        met = is_being_filled(rep, c) && !RGUARD_TEST_OFF("waits_for_fill") ? 0 : met;
+        met = is_given_state(rep, c) && !RGUARD_TEST_OFF("waits_for_fill") ? 0 : met;
     }
     /* A blocked leader serves nobody, and the member that it does not hear may be the one that ends the block. */
     const bool is_no_worse = reason == REASON(CUT_OFF) && rep->blocked.why == RGUARD_BLOCK_FAILED &&
                              rguard__peer_is_present(ps, rguard__peer_state(ps, successor));
+    /* Without handover messages no successor can be told to campaign. */
     if (!rep->node.opt.no_notice && (is_no_worse || rguard__is_ready_to_lead(ps, successor))) {
         met |= READY;
     }
@@ -109,13 +110,13 @@ unsigned rguard__hand_over(rguard_replica *rep, enum rguard_handover_reason reas
     return reached;
 }
 
-/* ---- members that are being filled ----------------------------------------------------------- */
+/* ---- members that are given a state ---------------------------------------------------------- */
 
 /* A new leader would begin the transfer anew, or may have dropped the entries that follow it. Neither
  * the transfer nor the lag moves while the member loads, so that time is allowed for. */
-static bool is_being_filled(const rguard_replica *rep, const struct rguard_peer_state *c)
+static bool is_given_state(const rguard_replica *rep, const struct rguard_peer_state *c)
 {
-    const uint64_t patience_ms = (uint64_t)FILL_TIMEOUTS * rep->node.opt.election_ms +
+    const uint64_t patience_ms = (uint64_t)PATIENCE_TIMEOUTS * rep->node.opt.election_ms +
                                  2 * MAX(rep->loads.last_ms, rep->saving.last_ms);
     return c->boot.filling.term == rguard__term(rep->raft) &&
            c->peer != rep->bad_snapshots.at_fault &&
@@ -142,10 +143,12 @@ void rguard__filling_tick(rguard_replica *rep)
         }
         const uint64_t has = rguard__progress(rep->raft, c->peer).has;
         const uint64_t lag = committed - MIN(committed, has);
+        /* Until the member has acknowledged the snapshot, only the transfer shows its progress. */
         if (has < c->sent_snapshot) {
             continue;
         }
         rguard__follower_has_loaded(&rep->bad_snapshots, c->peer);
+        /* A member that has caught up is no longer waited for. Any other makes progress only while its lag shrinks. */
         if (has >= rep->changes.committed_before) {
             f->term = 0;
         } else if (lag < f->least_lag) {

@@ -53,6 +53,11 @@ static bool is_idle(const rguard_replica *rep)
     return rep->changes.step == RGUARD_CHANGE_NONE && rguard__members_committed(&rep->libraft);
 }
 
+static bool may_begin_change(const rguard_replica *rep)
+{
+    return may_change(rep) && is_idle(rep);
+}
+
 /* Accepts @change as the change in progress. Its entry is appended later, from the loop. */
 static void want(rguard_replica *rep, const struct rguard_change *change, rguard_change_cb cb,
                  void *user)
@@ -79,8 +84,7 @@ static void finish_moves(rguard_replica *rep)
     const struct rguard_change all = {
         .kind = RGUARD_CHANGE_MOVE, .id = rep->node.opt.id, .address = ""};
     struct rguard_plan plan;
-    if (rguard__moves_due(&rep->peers) && may_change(rep) && is_idle(rep) &&
-        plan_moves(rep, &plan) == 0) {
+    if (rguard__moves_due(&rep->peers) && may_begin_change(rep) && plan_moves(rep, &plan) == 0) {
         rguard__say(&rep->node, RGUARD_LOG_INFO, "putting the new addresses into the log");
         want(rep, &all, NULL, NULL);
     }
@@ -92,9 +96,10 @@ static void finish_replacement(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
     struct rguard_plan plan;
-    if (!may_change(rep) || !is_idle(rep)) {
+    if (!may_begin_change(rep)) {
         return;
     }
+    /* An earlier leader may have begun a replacement, so the log is searched once in each term. */
     if (c->to_remove_term != rguard__term(rep->raft)) {
         c->to_remove_term = rguard__term(rep->raft);
         c->to_remove = rguard__pending_replacement(&rep->peers);
@@ -119,6 +124,13 @@ static void finish_pending_changes(rguard_replica *rep)
 
 /* ---- requests -------------------------------------------------------------------------------- */
 
+/* Tells whether a request for a change has to wait. A list of new addresses that the members have not
+ * confirmed yet could undo the change. */
+static bool is_busy(const rguard_replica *rep)
+{
+    return !is_idle(rep) || rguard__moves_await_replies(&rep->peers);
+}
+
 int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
@@ -130,10 +142,11 @@ int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user)
         each(user, &m);
     }
     finish_pending_changes(rep);
-    return is_idle(rep) && !rguard__moves_await_replies(&rep->peers) &&
-                   (rep->changes.to_remove == 0 || !rguard__leads(rep->raft))
-               ? 0
-               : RGUARD_EBUSY;
+    if (is_busy(rep)) {
+        return RGUARD_EBUSY;
+    }
+    /* The list is about to change if this leader has yet to finish a replacement. */
+    return rep->changes.to_remove != 0 && rguard__leads(rep->raft) ? RGUARD_EBUSY : 0;
 }
 
 int rguard_members_change(rguard_replica *rep, const struct rguard_change *change,
@@ -149,7 +162,7 @@ int rguard_members_change(rguard_replica *rep, const struct rguard_change *chang
         return rguard__fail(errmsg, errmsg_cap, why, "%s", rguard_strerror(why));
     }
     finish_pending_changes(rep);
-    if (!is_idle(rep) || rguard__moves_await_replies(&rep->peers)) {
+    if (is_busy(rep)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_EBUSY,
                             "another change is under way, or the leader has committed nothing yet");
     }
@@ -182,6 +195,7 @@ void rguard__on_join_request(rguard_replica *rep, uint64_t id, const char *addre
         }
         return;
     }
+    /* Any other change would cancel the removal that a replacement has yet to make. */
     if (rep->changes.to_remove != 0) {
         rguard__say_once(&rep->node, &rep->changes.not_admitted, id, RGUARD_LOG_WARN,
                          "node %" PRIu64 " cannot join before the replacement of member %" PRIu64
@@ -216,6 +230,7 @@ static void on_committed(struct raft_change *req, int status)
         end(c, status == 0 ? 0 : RGUARD_ELOST);
         return;
     }
+    /* The new voter of a replacement is promoted, so the removal of the old one follows. */
     c->to_remove = c->change.id;
     c->change.kind = RGUARD_CHANGE_REMOVE;
     c->step = RGUARD_CHANGE_WANTED;
@@ -320,12 +335,27 @@ static const char *why_no_successor(rguard_replica *rep)
     return "was told to campaign and has not: it may be on probation, or have a full disk";
 }
 
-/* Advances a transfer of leadership. The successor is told to campaign only when it has every
- * entry, so that nobody can refuse it a vote. */
+/* Tells whether the successor of a transfer of leadership is to be told to campaign now. */
+static bool successor_may_campaign(const rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    if (rep->changes.step != RGUARD_CHANGE_WANTED || !may_change(rep)) {
+        return false;
+    }
+    /* A proposer whose entry is not applied when the term ends would get no result. */
+    if (rguard__applied(r) != rguard__last_proposed(&rep->libraft)) {
+        return false;
+    }
+    /* With every entry, the successor can be refused no vote. */
+    return rguard__progress(r, rep->changes.change.id).has == rguard__log_last(r);
+}
+
+/* Advances a transfer of leadership. */
 static void await_successor(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
     const struct raft *r = rep->raft;
+    /* libraft remembers the old leader across a change of term, so only one that has matched this log counts. */
     if (rep->libraft.matched_term > c->term && rguard__followed(r) != 0) {
         end(c, rguard__followed(r) == c->change.id ? 0 : RGUARD_ELOST);
         if (c->status != 0) {
@@ -336,9 +366,7 @@ static void await_successor(rguard_replica *rep)
         snprintf(c->cause, sizeof c->cause, "member %" PRIu64 " %s", c->change.id,
                  why_no_successor(rep));
         end(c, rguard__leads(r) ? -ETIMEDOUT : RGUARD_ELOST);
-    } else if (c->step == RGUARD_CHANGE_WANTED && may_change(rep) &&
-               rguard__applied(r) == rguard__last_proposed(&rep->libraft) &&
-               rguard__progress(r, c->change.id).has == rguard__log_last(r)) {
+    } else if (successor_may_campaign(rep)) {
         rguard__hand_over(rep, c->reason, c->change.id);
         c->step = RGUARD_CHANGE_UNDER_WAY;
     }
@@ -389,7 +417,7 @@ void rguard__changes_tick(rguard_replica *rep)
     }
     finish_pending_changes(rep);
     if (c->step == RGUARD_CHANGE_WANTED && c->read_index_round != 0 && may_change(rep)) {
-        rguard__read_index_ask(&rep->peers); /* A question or its answer may have been lost. */
+        rguard__read_index_ask(&rep->peers); /* A request or its answer may have been lost. */
     }
     rguard__changes_append(rep);
 }
@@ -490,6 +518,7 @@ static int check_successor(rguard_replica *rep, const struct raft_server *s,
 {
     const struct rguard_fitness *f = rguard__fitness_of(&rep->peers, s->id);
     const int rv = check_caught_up(rep, s, plan);
+    /* A member of an older release does not report what it has applied. */
     if (rv != 0 || !rguard__peer_can(&rep->peers, s->id, RGUARD_CAN_RANK)) {
         return rv;
     }
@@ -504,19 +533,39 @@ static int check_successor(rguard_replica *rep, const struct raft_server *s,
     return 0;
 }
 
-/* Returns true if member @id has answered that ReadIndex round or a later one. A member whose
- * release has no ReadIndex always counts as having answered. */
+/* Returns true if member @id has answered that ReadIndex round or a later one. */
 static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t read_index_round)
 {
     const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, id);
-    return id == rep->node.opt.id ||
-           rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_DISK_FULL) ||
-           (c != NULL && c->boot.read.acked >= read_index_round);
+    if (id == rep->node.opt.id) {
+        return true;
+    }
+    /* A member whose release has no ReadIndex could never answer. */
+    if (rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_DISK_FULL)) {
+        return true;
+    }
+    return c != NULL && c->boot.read.acked >= read_index_round;
+}
+
+/* Tells whether the voter @m counts towards the majority that has to be alive after a change. */
+static bool counts_as_alive(rguard_replica *rep, const struct rguard_member *m, uint64_t moved,
+                            uint64_t read_index_round)
+{
+    /* A recovering member has lost entries, and cannot be relied on for a vote until it has them back. */
+    if (!m->alive || m->learns) {
+        return false;
+    }
+    /* Nobody knows whether the member @moved answers at its new address. */
+    if (m->id == moved) {
+        return false;
+    }
+    /* A member may have hung since its last answer, which only a round that began after the request shows. */
+    return read_index_round == 0 || has_answered(rep, m->id, read_index_round);
 }
 
 /* Returns 0 if a majority of the voters in @plan is alive, and one of them can lead. Member @moved
- * does not count as alive, since nobody knows whether it answers at its new address. Member @gone
- * counts as removed. If a ReadIndex round is given, only those count that have answered it. */
+ * does not count as alive, and member @gone counts as removed. If a ReadIndex round is given, only
+ * those count that have answered it. */
 static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
                           uint64_t read_index_round, struct rguard_plan *plan)
 {
@@ -525,9 +574,7 @@ static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
         const struct rguard_member m = rguard__member(rep, &plan->servers[i]);
         if (m.votes && m.id != gone) {
             const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, m.id);
-            const bool counts =
-                m.alive && !m.learns && m.id != moved &&
-                (read_index_round == 0 || has_answered(rep, m.id, read_index_round));
+            const bool counts = counts_as_alive(rep, &m, moved, read_index_round);
             voters++;
             alive += counts;
             diverged += counts && c != NULL && c->handshake.diverged;
@@ -540,6 +587,7 @@ static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
         return REFUSE(RGUARD_EREFUSED, "only %u of %u voters would be alive, which is no majority",
                       alive, voters);
     }
+    /* A replica that has diverged serves no client, so such a cluster would have nobody to lead it. */
     if (diverged == alive) {
         return REFUSE(RGUARD_EREFUSED, "every voter that would be alive has diverged");
     }
@@ -609,6 +657,7 @@ static int change_one(rguard_replica *rep, const struct rguard_change *c, struct
             return 0;
         case RGUARD_CHANGE_REPLACE:
             rv = promote(rep, c->by, plan);
+            /* The removal follows as a second entry, and must leave a majority too. */
             return rv != 0 ? rv : check_majority(rep, 0, c->id, 0, plan);
         case RGUARD_CHANGE_MOVE:
             if (self) {
@@ -640,8 +689,10 @@ static int plan_change(rguard_replica *rep, const struct rguard_change *c, struc
     memcpy(plan->servers, now->servers, now->n * sizeof *now->servers);
     plan->next = (struct raft_configuration){plan->servers, now->n};
     int rv = c->kind == RGUARD_CHANGE_ADD ? add(rep, c, plan) : change_one(rep, c, plan);
-    return rv != 0 ? rv
-                   : check_majority(rep, c->kind == RGUARD_CHANGE_MOVE ? c->id : 0, 0, 0, plan);
+    if (rv != 0) {
+        return rv;
+    }
+    return check_majority(rep, c->kind == RGUARD_CHANGE_MOVE ? c->id : 0, 0, 0, plan);
 }
 
 /* Returns true when a majority of the voters that @plan leaves has answered the given ReadIndex
