@@ -42,6 +42,7 @@ static void replica_free(rguard_replica *rep);
 int rguard_replica_open(const struct rguard_replica_options *options, rguard_replica **out,
                         char *errmsg, size_t errmsg_cap)
 {
+    /* A program that was compiled for an earlier release passes a shorter struct. */
     const bool alone =
         options->size > offsetof(struct rguard_replica_options, n_peers) && options->n_peers == 1;
     const struct rguard_env real = {.user = options->loop,
@@ -73,7 +74,7 @@ static void finish_opening(rguard_replica *rep, const struct rguard_replica_opti
     if (rep->node.env.die == NULL) { /* A simulated node is no process. */
         rguard__exit_add(rep);
     }
-    const bool saves = rep->apply.engine.snapshot != NULL || rep->apply.engine.view_open != NULL;
+    const bool saves = rguard__engine_saves(&rep->apply.engine);
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id,
                  saves ? RGUARD_TRACE_SAVES_YES : RGUARD_TRACE_SAVES_NO);
     rguard__options_trace(rep, given);
@@ -323,6 +324,7 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
         rguard__replay_end(rep->node.opt.dir, RGUARD_REPLAY_IMPOSSIBLE,
                            "the program has closed its replica without starting it");
     }
+    /* exit() has begun this close already, and has left the replica for the program to free. */
     if (rep->exit.is_unclaimed) {
         rep->exit.is_unclaimed = false;
         rep->close.closed = cb;
@@ -345,6 +347,7 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
     rep->close.raft_closed = on_raft_closed;
     rep->close.closed = cb;
     rep->close.user = user;
+    /* A replica whose libraft has not started has no lead to hand over. */
     if (!rguard__has_started(&rep->node)) {
         rguard__replica_finish_close(rep);
         return;
@@ -393,6 +396,7 @@ static void on_raft_closed(struct raft *r)
     rguard__life_close(&rep->node);
     rguard__exit_remove(rep);
     rep->exit.is_over = true;
+    /* After a close for exit(), the program still holds its pointer to the replica. */
     if (!rep->exit.is_unclaimed) {
         end_close(rep);
     }

@@ -52,7 +52,7 @@ bool rguard__can_load_meanwhile(const struct rguard_replica_options *o)
 
 static int check_peers(const struct rguard_replica_options *o, char *errmsg, size_t cap)
 {
-    bool self = o->n_peers == 0;
+    bool self = o->n_peers == 0; /* A node that joins a cluster has no list to be in. */
     if (o->n_peers > RGUARD_CHANNEL_MAX_PEERS || strlen(o->address) >= RGUARD_MAX_ADDRESS ||
         (o->announce != NULL && strlen(o->announce) >= RGUARD_MAX_ADDRESS)) {
         return rguard__fail(errmsg, cap, RGUARD_ETOOBIG,
@@ -160,7 +160,7 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
            o->founding >= RGUARD_FOUNDING_AUTO && o->founding <= RGUARD_FOUNDING_MAJORITY)
     NEEDED("RGUARD_FOUNDING_FROM_STATE needs peers, and an engine that saves and loads snapshots",
            o->founding != RGUARD_FOUNDING_FROM_STATE ||
-               (o->n_peers > 0 && (o->engine->snapshot != NULL || o->engine->view_open != NULL) &&
+               (o->n_peers > 0 && rguard__engine_saves(o->engine) &&
                 (o->engine->restore != NULL || o->engine->load != NULL)))
     NEEDED("RGUARD_FOUNDING_FROM_STATE: not on a host",
            o->founding != RGUARD_FOUNDING_FROM_STATE || o->host == NULL)
@@ -183,6 +183,15 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     return check_peers(o, errmsg, cap);
 }
 
+static uint64_t default_on_repeat(const struct rguard_replica_options *o, bool has_heap)
+{
+    if (!has_heap) {
+        return RGUARD_REPEAT_STOP;
+    }
+    return rguard__defaults_have(o->defaults, RGUARD_REJECTS_DEADLY) ? RGUARD__REPEAT_REJECT_DEADLY
+                                                                     : RGUARD_REPEAT_TOLERATE;
+}
+
 /* Replaces o->on_repeat by the mode that is in effect, in a process that @has_heap. */
 static int settle_on_repeat(struct rguard_replica_options *o, bool has_heap, char *errmsg,
                             size_t cap)
@@ -190,11 +199,9 @@ static int settle_on_repeat(struct rguard_replica_options *o, bool has_heap, cha
     static const char modes[] = "stop, tolerate or reject"; /* as in enum rguard_on_repeat */
     const char *given = rguard__getenv("RGUARD_ON_REPEAT");
     if (rguard__word(given).len == 0) {
-        const uint64_t usual = !has_heap ? RGUARD_REPEAT_STOP
-                               : rguard__defaults_have(o->defaults, RGUARD_REJECTS_DEADLY)
-                                   ? RGUARD__REPEAT_REJECT_DEADLY
-                                   : RGUARD_REPEAT_TOLERATE;
-        o->on_repeat = o->on_repeat != RGUARD_REPEAT_DEFAULT ? o->on_repeat : usual;
+        if (o->on_repeat == RGUARD_REPEAT_DEFAULT) {
+            o->on_repeat = default_on_repeat(o, has_heap);
+        }
         return 0;
     }
     const int mode = rguard__choice(given, modes);
