@@ -46,22 +46,73 @@ void rguard__fsm_init(rguard_replica *rep)
     rguard__shortage_resume(rep);
 }
 
-/* Returns true if no fault, shortage, warning, mitigation, rejection, durable state or planned snapshot bears on the entry @index.
- * Each rule in apply_if_due() and below needs its condition here. */
+/* Tells whether the entry @index has failed here, or may be the one in which earlier runs have ended. */
+INLINE bool has_record_of_failure(const rguard_replica *rep, uint64_t index)
+{
+    const struct rguard_apply *ap = &rep->apply;
+    if (index == ap->killed_in) {
+        return true;
+    }
+    /* The record of a failure is removed by the first entry that is applied at or after its index. */
+    if (ap->poison.index != 0 && index >= ap->poison.index) {
+        return true;
+    }
+    return rguard__ends_in(&ap->guard, RGUARD__TASK_ENTRY).count != 0;
+}
+
+/* Tells whether a fault message, sent or received, bears on the entry @index. */
+INLINE bool fault_message_bears_on(const struct rguard_fault_messages *f, uint64_t index)
+{
+    /* The entry has failed on other members, and is given up once it has failed on two. */
+    if (index == f->failed_elsewhere || index == f->twice.index) {
+        return true;
+    }
+    /* The entry runs with traps for the faulty allocation site, or with padding that may hide its error. */
+    if (index == f->site_search.index || index == f->padded_retry) {
+        return true;
+    }
+    /* A mitigation against a peer's error is on trial. */
+    return f->trial.peer != 0;
+}
+
+/* Returns true if nothing but the engine's apply() is needed for the entry @index. Each rule in apply_if_due() and
+ * below needs its condition here. */
 static bool is_ordinary(const rguard_replica *rep, uint64_t index)
 {
     const struct rguard_node *node = &rep->node;
-    const struct rguard_apply *ap = &rep->apply;
-    const struct rguard_fault_messages *w = &rep->fault_messages;
-    return node->state.recovery == RGUARD_LADDER_SERVING && !rguard__reload_is_due(rep) &&
-           node->engine_waits_at == 0 && rep->blocked.why == RGUARD_BLOCK_NONE &&
-           rep->requests.waiting == NULL && node->rejections.n == 0 && node->member.cluster != 0 &&
-           index > ap->durable.kept && index != ap->killed_in &&
-           (ap->poison.index == 0 || index < ap->poison.index) && index != w->failed_elsewhere &&
-           index != w->twice.index && index != w->site_search.index && w->trial.peer == 0 &&
-           index != w->padded_retry && rguard__ends_in(&ap->guard, RGUARD__TASK_ENTRY).count == 0 &&
-           rep->shortage.index == 0 && rep->unconfirmed.planned == 0 &&
-           !rep->tolerance.incurable.has_spread && !rguard__tolerate_is_new_at(rep, index);
+    /* A state that is recovering or corrupt may need a reload before the entry, or probation after it. */
+    if (node->state.recovery != RGUARD_LADDER_SERVING || rguard__reload_is_due(rep)) {
+        return false;
+    }
+    /* An engine that waits at an earlier entry must not be given this one. */
+    if (node->engine_waits_at != 0 || rep->blocked.why != RGUARD_BLOCK_NONE) {
+        return false;
+    }
+    /* The proposer of a retried entry has yet to be answered (count_entry()). */
+    if (rep->requests.waiting != NULL) {
+        return false;
+    }
+    /* An entry is skipped if it is rejected, or if the engine's database has it already. */
+    if (node->rejections.n != 0 || index <= rep->apply.durable.kept) {
+        return false;
+    }
+    /* The cluster id has to be stored before the first command after the entry that assigns it. */
+    if (node->member.cluster == 0) {
+        return false;
+    }
+    if (has_record_of_failure(rep, index) || fault_message_bears_on(&rep->fault_messages, index)) {
+        return false;
+    }
+    /* The pause of a shortage, or a planned snapshot, may have to come before the entry. */
+    if (rep->shortage.index != 0 || rep->unconfirmed.planned != 0) {
+        return false;
+    }
+    /* Corruption that has spread stops the engine. */
+    if (rep->tolerance.incurable.has_spread) {
+        return false;
+    }
+    /* A result that has needed a new mitigation has to wait for a quorum's digest. */
+    return !rguard__tolerate_is_new_at(rep, index);
 }
 
 /* Applies the next committed command, or leaves it for later if the engine is blocked. */
@@ -71,6 +122,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     const uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index. */
     const struct raft_entry *e = rguard__log_entry(rep->raft, index);
     struct rguard_command c = {e->term, index, *buf};
+    /* The command of an evicted entry is only on the disk, and an engine that waits does not need it yet. */
     if (rguard__is_evicted(e) && rep->node.engine_waits_at == 0) {
         c.buf = rguard__catch_up_read(rep, index).buf;
     }
@@ -99,8 +151,11 @@ static bool apply_if_due(rguard_replica *rep, const struct rguard_command *c)
     }
     rguard__reload_if_suspect(rep);
     rguard__rejections_check(rep);
-    return rep->node.state.recovery != RGUARD_LADDER_POISONED && rep->node.engine_waits_at == 0 &&
-           rguard__apply_next(rep, c) && count_entry(rep, c->index);
+    /* The engine may have stopped earlier, or in one of the calls above. libraft passes the entry without it. */
+    if (rep->node.state.recovery == RGUARD_LADDER_POISONED || rep->node.engine_waits_at != 0) {
+        return false;
+    }
+    return rguard__apply_next(rep, c) && count_entry(rep, c->index);
 }
 
 /* Notes that the entry @index begins, which with @goes_on is not the first of its run. */
@@ -141,28 +196,44 @@ static bool end_entry(rguard_replica *rep, uint64_t index, bool counts)
     return counts;
 }
 
+/* Tells whether the entry @index, which has just been applied under a mitigation that it had from the start, shows
+ * no sign of a memory error here. The mitigations had absorbed @hits errors before it. */
+static bool has_met_no_error(const rguard_replica *rep, uint64_t index, uint64_t hits)
+{
+    const struct rguard_apply *ap = &rep->apply;
+    /* This entry has ended the last process image, and padding may hide its error without a trace. */
+    if (index == rep->fault_messages.padded_retry) {
+        return false;
+    }
+    /* A mitigation has absorbed an error during the entry. */
+    if (hits != rguard__tolerated(rep, RGUARD__ERRORS)) {
+        return false;
+    }
+    return ap->poison.index != index || ap->poison.count < 2;
+}
+
 /* Applies @c until that succeeds; @rv and @v are those of rguard__apply_with_retries(). Returns false
  * if the replica is now blocked or POISONED, or waits in a shortage. */
 static bool apply_and_judge(rguard_replica *rep, const struct rguard_command *c, int rv,
                             const struct rguard_violation *v)
 {
     struct rguard_apply *ap = &rep->apply;
-    const bool is_warned = rguard__tolerate_is_new_at(rep, c->index);
-    const uint64_t hits = is_warned ? rguard__tolerated(rep, RGUARD__ERRORS) : 0;
+    const bool was_mitigated = rguard__tolerate_is_new_at(rep, c->index);
+    const uint64_t hits = was_mitigated ? rguard__tolerated(rep, RGUARD__ERRORS) : 0;
     if (!rguard__apply_with_retries(rep, c, rv, v)) {
         return false;
     }
     remember_state(rep, c->index);
+    /* A mitigation may have changed the result, so that counts only once a quorum has the same digest. */
     if (rguard__tolerate_is_new_at(rep, c->index) || c->index == rep->fault_messages.padded_retry) {
         rguard__block(rep, RGUARD_BLOCK_UNCONFIRMED, c->index, c->index + 1);
-        if (is_warned && c->index != rep->fault_messages.padded_retry &&
-            hits == rguard__tolerated(rep, RGUARD__ERRORS) &&
-            (ap->poison.index != c->index || ap->poison.count < 2)) {
+        if (was_mitigated && has_met_no_error(rep, c->index, hits)) {
             rguard__blocked_result_is_clean(rep);
         }
         return false;
     }
     rguard_trace(RGUARD_TRACE_APPLIED, c->term, c->index, ap->digests.present, 0);
+    /* The retry has succeeded, but no peer has confirmed the state that the rollback has left. */
     if (rep->node.state.recovery == RGUARD_LADDER_ROLLED_BACK) {
         rguard__begin_probation(rep);
     }
@@ -188,6 +259,7 @@ INLINE bool apply_ordinary(rguard_replica *rep, const struct rguard_command *c)
     struct rguard_apply *ap = &rep->apply;
     struct rguard_violation v;
     const bool leads = rguard__leads(rep->raft);
+    /* A run is timed within one call into libraft, and its keepalives keep the role that it has begun in. */
     const bool goes_on =
         rep->run.next == c->index && rep->slow.commits == leads && rep->catch_up.applied_ms != 0;
     RGUARD_TEST_ASSERT(!rguard__is_given_up(rep, c->index) && !rguard__durable_ahead(ap));
@@ -211,6 +283,7 @@ INLINE bool apply_ordinary(rguard_replica *rep, const struct rguard_command *c)
     rguard__history_shows(ap, c->index);
     rguard__cost_count(&rep->catch_up.cost);
     rep->run.next = c->index + 1;
+    /* Only a command with a request id can have a submitter that waits for it. */
     if (rguard__has_request_id(&c->buf)) {
         rep->observer.applied(rep, true);
     }
@@ -231,6 +304,7 @@ bool rguard__apply_next(rguard_replica *rep, const struct rguard_command *c)
         rguard__digest_remember(ap, c->index);
         rguard_trace(RGUARD_TRACE_APPLIED, c->term, c->index, ap->digests.present, 0);
     } else if (r != NULL && !RGUARD_TEST_OFF("reject_wait")) {
+        /* A rejection that is not committed may yet be truncated, so the entry is neither applied nor skipped. */
         rguard__block(rep, RGUARD_BLOCK_REJECTING, c->index, c->index);
         return false;
     } else if (rguard__shortage_holds(rep, c->index)) {
@@ -287,9 +361,10 @@ static int serialise(rguard_replica *rep, struct raft_buffer *out)
 
 static enum rguard__callback first_callback(const struct rguard_engine *e)
 {
-    return e->view_open != NULL ? RGUARD__CALLBACK_VIEW_OPEN
-           : e->freeze != NULL  ? RGUARD__CALLBACK_FREEZE
-                                : RGUARD__CALLBACK_SNAPSHOT;
+    if (e->view_open != NULL) {
+        return RGUARD__CALLBACK_VIEW_OPEN;
+    }
+    return e->freeze != NULL ? RGUARD__CALLBACK_FREEZE : RGUARD__CALLBACK_SNAPSHOT;
 }
 
 /* Has the engine begin a snapshot. Returns RAFT_BUSY if it fails, or if its state is damaged. */

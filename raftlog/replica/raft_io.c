@@ -61,6 +61,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
         return RAFT_NOMEM;
     }
     uint64_t last = rguard_wal_last_index(rep->node.wal);
+    /* libraft has put the entries into its own log already, so the two logs must end together after this. */
     if (last + n != rguard__log_last(rep->raft) && !goes_on()) {
         rguard__node_end(&rep->node, RGUARD_END_LOGS_DIFFER);
     }
@@ -127,6 +128,7 @@ static void on_appended(void *user, int status)
     RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
     if (rguard__may(&rep->node, RGUARD_MAY_STORE)) {
         rguard__batch_on_stored(rep);
+        /* libraft would at once apply the entries that this commits, and the engine has used up its time. */
         if (status == 0 && rguard__must_yield(rep) && rguard__may(&rep->node, RGUARD_MAY_SERVE)) {
             rguard__defer_stored(&rep->libraft, a.req, a.cb);
         } else {
@@ -166,23 +168,36 @@ int rguard__load_failed(rguard_replica *rep, int rv)
         rguard__ends_by_error(&rep->apply.guard.ends); /* The next start then pauses. */
     }
     snprintf(io->errmsg, sizeof io->errmsg, "%s", rguard_strerror(rv));
-    return rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM ? RAFT_CORRUPT
-           : rv == -ENOMEM                                 ? RAFT_NOMEM
-           : rv == -EAGAIN                                 ? RAFT_BUSY
-                                                           : RAFT_IOERR;
+    switch (rv) {
+        case RGUARD_ECORRUPT:
+        case RGUARD_ECHECKSUM:
+            return RAFT_CORRUPT;
+        case -ENOMEM:
+            return RAFT_NOMEM;
+        case -EAGAIN:
+            return RAFT_BUSY;
+        default:
+            return RAFT_IOERR;
+    }
 }
 
 /* Returns the highest engine.version that one of the @n entries from the index @first on needs, or 0
- * if the engine has it. An entry that is rejected needs none, and one that does is not evicted. */
+ * if the engine has it. */
 static uint64_t lacking_version(const rguard_replica *rep, uint64_t first,
                                 const struct raft_entry *entries, size_t n)
 {
     uint64_t needed = 0;
     for (size_t i = 0; i < n; i++) {
         struct rguard_request_id t;
-        if (entries[i].type == RAFT_COMMAND && !rguard__is_evicted(&entries[i]) &&
-            rguard__request_id_read(&entries[i].buf, &t) && t.version > needed &&
-            rguard__rejection_of(&rep->node.rejections, first + i) == NULL) {
+        /* A command that needs a later engine is not evicted. */
+        if (entries[i].type != RAFT_COMMAND || rguard__is_evicted(&entries[i])) {
+            continue;
+        }
+        if (!rguard__request_id_read(&entries[i].buf, &t) || t.version <= needed) {
+            continue;
+        }
+        /* A rejected entry never reaches the engine. */
+        if (rguard__rejection_of(&rep->node.rejections, first + i) == NULL) {
             needed = t.version;
         }
     }
@@ -258,10 +273,10 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
     if (rguard__connect(&rep->peers) != 0) {
         return RAFT_IOERR;
     }
+    /* A lone voter has promised its lost entries to nobody else. */
     if (rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id) &&
         rguard__is_recovering(&rep->node) && rep->node.member.company == 0) {
-        rguard__identity_mark_intact(
-            &rep->peers); /* A lone voter has promised its lost entries to nobody else. */
+        rguard__identity_mark_intact(&rep->peers);
     }
     rguard__floor_check(&rep->peers);
     if (rguard__lacks_state(&rep->node) &&

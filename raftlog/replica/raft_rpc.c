@@ -79,13 +79,28 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
     return 0;
 }
 
+/* Tells whether the recovery state forbids Raft messages, in either direction. */
+static bool is_muted(const rguard_replica *rep)
+{
+    return rguard__is_muted(&rep->node) && !RGUARD_TEST_OFF("mute");
+}
+
 /* Tells whether @m may be sent, after making term and vote durable if it has to wait for them. */
 static bool may_leave(rguard_replica *rep, const struct raft_message *m)
 {
-    return m->type != RAFT_IO_TIMEOUT_NOW && rguard__may_send_to(&rep->peers, m->server_id) &&
-           !is_too_new(rep, m) && vote_lets_leave(rep, m) &&
-           (!rguard__is_muted(&rep->node) || RGUARD_TEST_OFF("mute")) &&
-           !RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent");
+    /* libraft's leadership transfer lets a server vote twice (defect D14), so TimeoutNow has no encoding. */
+    if (m->type == RAFT_IO_TIMEOUT_NOW) {
+        return false;
+    }
+    /* The receiver may be of another cluster, or too old for these entries. */
+    if (!rguard__may_send_to(&rep->peers, m->server_id) || is_too_new(rep, m)) {
+        return false;
+    }
+    /* These two keep the invariant of this file. */
+    if (!vote_lets_leave(rep, m) || is_muted(rep)) {
+        return false;
+    }
+    return !RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent");
 }
 
 /* Queues the frames of @m, and counts them in @frames. An AppendEntries is refused if its receiver
@@ -100,7 +115,7 @@ static int transmit(rguard_replica *rep, struct raft_message *m, rguard_channel_
         return -ENOSPC;
     }
     rguard__libraft_outgoing(&rep->libraft, m);
-    /* Mitigations and warnings wait for the peer's handshake, and it must apply nothing before them. */
+    /* Mitigations and fault messages wait for the peer's handshake, and it must apply nothing before them. */
     if (m->type == RAFT_IO_APPEND_ENTRIES && rguard__tolerance_awaits(rep, m->server_id)) {
         m->append_entries.leader_commit = 0;
     }
@@ -244,6 +259,7 @@ static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
         rguard__withhold(rep, m->server_id, RGUARD_NEEDS_RELEASE);
         return true;
     }
+    /* Entries must not overtake the mitigations and fault messages that wait for the peer's handshake. */
     if (m->append_entries.n_entries > 0 && rguard__tolerance_awaits(rep, m->server_id)) {
         return true;
     }
@@ -251,14 +267,18 @@ static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
         rguard__peer_lacks_capability(&rep->peers, m->server_id, RGUARD_CAN_SESSIONS);
     const bool known = rguard__peer_state(&rep->peers, m->server_id) != NULL;
     const uint64_t version = known ? rguard__peer_engine_version(&rep->peers, m->server_id) : 0;
+    /* A member with client sessions and an engine as new as this leader's can apply whatever this leader can. */
     if (!lacks && version >= rep->apply.engine.version) {
         return false;
     }
     for (unsigned i = 0; i < m->append_entries.n_entries; i++) {
         const struct raft_entry *e = &m->append_entries.entries[i];
         struct rguard_request_id t;
-        if (e->type == RAFT_COMMAND && rguard__request_id_read(&e->buf, &t) &&
-            (lacks || t.version > version)) {
+        if (e->type != RAFT_COMMAND || !rguard__request_id_read(&e->buf, &t)) {
+            continue;
+        }
+        /* A release without client sessions cannot read the request id, which also names the engine's version. */
+        if (lacks || t.version > version) {
             rguard__withhold(rep, m->server_id, lacks ? RGUARD_NEEDS_RELEASE : t.version);
             return true;
         }
@@ -273,13 +293,27 @@ void rguard__sends_free(rguard_replica *rep)
 
 /* ---- receiving ------------------------------------------------------------------------------- */
 
+/* Tells whether libraft may be given the message @m now. Raft copes with the loss of any message. */
+static bool may_receive(rguard_replica *rep, const struct raft_message *m)
+{
+    if (is_muted(rep)) {
+        return false;
+    }
+    /* A message may make libraft write a term, a vote or entries. */
+    if (!rguard__may(&rep->node, RGUARD_MAY_STORE | RGUARD_MAY_FINISH)) {
+        return false;
+    }
+    /* libraft names this callback only when it starts. */
+    if (rep->libraft.recv_cb == NULL) {
+        return false;
+    }
+    return !is_barred_vote(rep, m) && !rguard__libraft_must_wait(&rep->libraft, m);
+}
+
 void rguard__deliver(rguard_replica *rep, struct raft_message *m)
 {
     rguard__catch_up_if_deposed(rep, m);
-    bool mute = rguard__is_muted(&rep->node) && !RGUARD_TEST_OFF("mute");
-    if (mute || !rguard__may(&rep->node, RGUARD_MAY_STORE | RGUARD_MAY_FINISH) ||
-        rep->libraft.recv_cb == NULL || is_barred_vote(rep, m) ||
-        rguard__libraft_must_wait(&rep->libraft, m)) {
+    if (!may_receive(rep, m)) {
         rguard__rpc_discard(m);
         return;
     }

@@ -27,6 +27,7 @@ struct rguard_read_req
 
 static int may_read(rguard_replica *rep, bool need_leader);
 static int add(rguard_replica *rep, bool need_leader, rguard_read_cb cb, void *user);
+static void append_entry_if_needed(rguard_replica *rep);
 static void run_waiting(rguard_replica *rep);
 static int outcome(rguard_replica *rep, struct rguard_read_batch *b);
 static void answer_oldest(rguard_replica *rep, int status);
@@ -64,15 +65,26 @@ void rguard__reads_process(rguard_replica *rep)
         const int status = may_read(rep, q->need_leader);
         if (status == 0) {
             run_waiting(rep);
-        } else if (q->n_running == 0) {
+        } else if (q->n_running == 0) { /* Earlier reads have to be answered first. */
             answer(rep, &q->waiting, status);
         }
     }
+    append_entry_if_needed(rep);
+}
+
+/* Has a leader append an empty entry, for the voters whose release has no ReadIndex. */
+static void append_entry_if_needed(rguard_replica *rep)
+{
+    if (!rguard__read_index_needs_entry(&rep->peers) || rguard__may_lead_requests(rep) != 0) {
+        return;
+    }
     /* An entry would hold up a transfer of leadership, whose successor must have the whole log. */
-    if (rguard__read_index_needs_entry(&rep->peers) && rguard__may_lead_requests(rep) == 0 &&
-        !rguard__awaits_successor(rep) && !rep->full.now) {
-        (void)rguard__barrier(&rep->libraft,
-                              &q->barrier); /* After a failure a later step retries. */
+    if (rguard__awaits_successor(rep)) {
+        return;
+    }
+    if (!rep->full.now) {
+        /* After a failure a later step retries. */
+        (void)rguard__barrier(&rep->libraft, &rep->reads.barrier);
     }
 }
 
@@ -90,14 +102,25 @@ static bool is_only_for_service(const rguard_replica *rep)
     return rep->reads.n == rep->submits.barriers.begun - rep->submits.barriers.ended;
 }
 
+/* Tells whether the oldest batch waits only for the engine, and that has advanced since the times of the batches
+ * were last renewed. */
+static bool advances_to_read_index(const rguard_replica *rep)
+{
+    const struct rguard_reads *q = &rep->reads;
+    /* Until the read index is known, the batch waits for the leader, and that wait keeps its limit. */
+    if (q->n_running == 0 || q->running[0].index == 0) {
+        return false;
+    }
+    return q->applied != rguard__applied(rep->raft);
+}
+
 /* A leader's reads need no timeout here. A leader that no majority answers steps down, or fails them
  * after rguard__quorum_stall_tick(). */
 void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_reads *q = &rep->reads;
     const struct rguard_read_batch *oldest = q->running;
-    if (q->n_running > 0 && oldest->index != 0 && q->applied != rguard__applied(rep->raft) &&
-        is_only_for_service(rep)) {
+    if (advances_to_read_index(rep) && is_only_for_service(rep)) {
         q->applied = rguard__applied(rep->raft);
         for (unsigned i = 0; i < q->n_running; i++) {
             q->running[i].since_ms = rguard__now(&rep->node);
@@ -149,8 +172,12 @@ static int may_read(rguard_replica *rep, bool need_leader)
     if (rguard__is_stuck(rep)) {
         return RGUARD_EBLOCKED;
     }
-    return rv == 0 || (rguard__peer_supported(&rep->peers, leader, RGUARD_CAN_READ_INDEX) &&
-                       rguard__is_trusted(&rep->node))
+    if (rv == 0) {
+        return 0;
+    }
+    /* A follower needs a leader whose release gives it a read index, and a state that it takes for right. */
+    return rguard__peer_supported(&rep->peers, leader, RGUARD_CAN_READ_INDEX) &&
+                   rguard__is_trusted(&rep->node)
                ? 0
                : RGUARD_ENOTLEADER;
 }
@@ -194,7 +221,6 @@ static void run_waiting(rguard_replica *rep)
     RGUARD_ASSERT(!q->need_leader || leads);
     struct rguard_read_batch *b = &q->running[q->n_running++];
     *b = (struct rguard_read_batch){.reads = q->waiting,
-
                                     .proposed = q->need_leader && rep->requests.inflight_bytes > 0
                                                     ? rguard__last_proposed(&rep->libraft)
                                                     : 0,
@@ -215,8 +241,15 @@ static void run_waiting(rguard_replica *rep)
 bool rguard__commit_up_to(rguard_replica *rep, uint64_t term, uint64_t leader, uint64_t index)
 {
     const struct raft *r = rep->raft;
-    if (rguard__committed(r) >= index || rguard__stored(r) < index || rguard__term(r) != term ||
-        rguard__followed(r) != leader || rguard__log_term(r, index) != term) {
+    if (rguard__committed(r) >= index || rguard__stored(r) < index) {
+        return false;
+    }
+    /* A heartbeat may be made up only for the leader that this node still follows. */
+    if (rguard__term(r) != term || rguard__followed(r) != leader) {
+        return false;
+    }
+    /* Only an entry of that leader's own term proves that the two logs match up to it. */
+    if (rguard__log_term(r, index) != term) {
         return false;
     }
     struct raft_message m = {
@@ -238,9 +271,12 @@ bool rguard__commit_up_to(rguard_replica *rep, uint64_t term, uint64_t leader, u
 /* Tells whether the engine's state contains the read index, and is not being replaced. */
 static bool has_caught_up(const rguard_replica *rep, const struct rguard_read_batch *b)
 {
-    return rguard__applied(rep->raft) >= b->index &&
-           (!b->on_follower ||
-            (!rguard__installing(rep->raft) && rguard__may(&rep->node, RGUARD_MAY_READ)));
+    if (rguard__applied(rep->raft) < b->index) {
+        return false;
+    }
+    /* Only a follower has its state replaced by a leader's snapshot. */
+    return !b->on_follower ||
+           (!rguard__installing(rep->raft) && rguard__may(&rep->node, RGUARD_MAY_READ));
 }
 
 /* Tells whether the batch @b waits for proposals that were made before its reads. Programs for
@@ -267,11 +303,17 @@ static int outcome(rguard_replica *rep, struct rguard_read_batch *b)
         return RGUARD_ENOTLEADER;
     }
     rguard__rejections_check(rep);
+    /* While the engine waits, libraft's applied index runs ahead of the state. */
     if (rep->node.engine_waits_at != 0) {
         return rguard__is_stuck(rep) ? RGUARD_EBLOCKED : RGUARD_EBUSY;
     }
     const bool is_ready = has_caught_up(rep, b) && !awaits_proposals(rep, b);
-    if (b->on_follower ? !rguard__is_trusted(&rep->node) : !rguard__leads(rep->raft) && !is_ready) {
+    /* A follower's state may have come into doubt since the read was accepted. */
+    if (b->on_follower && !rguard__is_trusted(&rep->node)) {
+        return RGUARD_ENOTLEADER;
+    }
+    /* A read index stays valid after the lead is lost, but a leader's batch has no timeout for a further wait. */
+    if (!b->on_follower && !rguard__leads(rep->raft) && !is_ready) {
         return RGUARD_ENOTLEADER;
     }
     return is_ready ? 0 : RGUARD_EBUSY;

@@ -31,6 +31,7 @@ void rguard__shortage_resume(rguard_replica *rep)
     const int error = -(int)field(number, ERRNO_BIT, INDEX_BIT);
     const unsigned ends = field(number, ENDS_BIT, CALLBACK_BIT);
     const unsigned callback = field(number, CALLBACK_BIT, ERRNO_BIT);
+    /* A marker counts at least one end, so the number 0 means that there is none. */
     if (ends == 0 || callback >= RGUARD__CALLBACKS) {
         return;
     }
@@ -52,6 +53,7 @@ void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c,
 {
     struct rguard_shortage *s = &rep->shortage;
     const uint64_t now = rguard__now(&rep->node);
+    /* A further shortage in the same entry continues its wait and its back-off. */
     if (s->index != c->index) {
         s->index = c->index;
         s->since_ms = now;
@@ -132,8 +134,11 @@ bool rguard__shortage_holds(rguard_replica *rep, uint64_t index)
 
 bool rguard__shortage_waits(const rguard_replica *rep)
 {
-    return rep->shortage.index != 0 && rep->shortage.index == rep->node.engine_waits_at &&
-           rep->blocked.why == RGUARD_BLOCK_NONE && rguard__may(&rep->node, RGUARD_MAY_CHANGE);
+    if (rep->shortage.index == 0 || rep->shortage.index != rep->node.engine_waits_at) {
+        return false;
+    }
+    /* A block, a load or the lack of a state would keep the engine waiting without the shortage too. */
+    return rep->blocked.why == RGUARD_BLOCK_NONE && rguard__may(&rep->node, RGUARD_MAY_CHANGE);
 }
 
 /* An entry that is being rejected needs no further try. */

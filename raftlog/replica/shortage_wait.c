@@ -40,6 +40,7 @@ void rguard__shortage_tick(rguard_replica *rep)
     if (s->index == 0) {
         return;
     }
+    /* If a database has kept the entry after all, the pause goes on for the next one. */
     if (rguard__engine_index(&rep->node, rep->raft) >= s->index &&
         !rguard__timeout_runs(&s->pause, now)) {
         s->index = 0;
