@@ -75,13 +75,19 @@ void rguard__slow_entry_watch(void *replica, uint64_t ms)
     s->seen = index;
     const struct rguard_keepalive k = {
         .term = s->term, .index = index, .ms = s->seen_ms, .commits = s->commits};
+    /* The loop may have left the entry meanwhile, and the values in @k may then be those of another. */
+    if (index == 0 || index != s->index) {
+        return;
+    }
     /* An entry that is seen for the first time may have only just begun. */
-    if (index != 0 && index == s->index && k.ms > ms && k.ms >= rep->node.opt.election_ms / 3) {
-        const uint64_t long_ms = (uint64_t)LONG_TIMEOUTS * rep->node.opt.election_ms;
-        rguard__keepalive_send(&s->sender, &rep->node, k);
-        if (k.ms >= long_ms && k.ms - ms < long_ms) {
-            say_long(&rep->node, index, k.ms);
-        }
+    if (k.ms <= ms || k.ms < rep->node.opt.election_ms / 3) {
+        return;
+    }
+    const uint64_t long_ms = (uint64_t)LONG_TIMEOUTS * rep->node.opt.election_ms;
+    rguard__keepalive_send(&s->sender, &rep->node, k);
+    /* The entry is named only once, by the call that crosses the limit. */
+    if (k.ms >= long_ms && k.ms - ms < long_ms) {
+        say_long(&rep->node, index, k.ms);
     }
 }
 
@@ -113,6 +119,7 @@ uint64_t rguard__slow_entry_hear(rguard_replica *rep, const struct rguard_keepal
     if (k->from != rguard__followed(rep->raft)) {
         return 0;
     }
+    /* A leader that needs over twice as long as this follower for the same entry may hang. */
     if (s->last.index == k->index && k->ms / 2 <= s->last.ms) {
         rguard__leader_lives(&rep->libraft);
     }
@@ -151,9 +158,15 @@ void rguard__slow_frames_tick(rguard_replica *rep)
         struct rguard_peer_state *c = rguard__peer_state(&rep->peers, members->servers[i].id);
         const size_t before = rep->slow.arrived[i];
         rep->slow.arrived[i] = node->net->arriving(node->channel, members->servers[i].id);
-        if (rep->slow.arrived[i] > MAX(before, SMALL_FRAME_BYTES) && c != NULL &&
-            c->boot.status == RGUARD_PEER_SAME_CLUSTER &&
-            rguard__now(node) - c->heard_ms > node->opt.heartbeat_ms) {
+        if (rep->slow.arrived[i] <= MAX(before, SMALL_FRAME_BYTES)) {
+            continue;
+        }
+        /* A frame from another cluster says nothing about this one's leader or majority. */
+        if (c == NULL || c->boot.status != RGUARD_PEER_SAME_CLUSTER) {
+            continue;
+        }
+        /* A peer whose whole messages arrive in time is counted as heard by those. */
+        if (rguard__now(node) - c->heard_ms > node->opt.heartbeat_ms) {
             hear_slow_frame(rep, c);
         }
     }

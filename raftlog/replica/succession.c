@@ -30,6 +30,7 @@
 
 static uint64_t committed(const rguard_replica *rep);
 static uint64_t patience_ticks(const rguard_replica *rep);
+static uint64_t applied_to_report(const rguard_replica *rep);
 static bool is_fit(const rguard_replica *rep);
 static void time_backlog(rguard_replica *rep);
 static void note_lost_peers(rguard_replica *rep);
@@ -42,14 +43,13 @@ void rguard__succession_process(rguard_replica *rep)
 {
     struct rguard_fitness *f = &rep->peers.fitness;
     const bool is_blocked = rep->blocked.why != RGUARD_BLOCK_NONE;
-    f->applied = rguard__lacks_state(&rep->node) ? 0
-                 : is_blocked                    ? rguard__applied(rep->raft)
-                                                 : rguard__engine_index(&rep->node, rep->raft);
+    f->applied = applied_to_report(rep);
     f->waits =
         is_blocked || rguard__shortage_lasts(rep) || !rguard__may(&rep->node, RGUARD_MAY_CHANGE);
     f->engine_ms = (uint32_t)rep->catch_up.cost.total_ms;
     f->priority = (int)rep->node.opt.priority;
     f->may_lead = is_fit(rep);
+    /* An engine without a backlog keeps up, and need not wait for the next tick to say so. */
     if (committed(rep) != 0 && f->applied >= committed(rep)) {
         f->keeps_up = true;
         rep->succession.due = f->applied;
@@ -115,12 +115,31 @@ static uint64_t patience_ticks(const rguard_replica *rep)
     return MAX(rep->node.opt.election_ms / 4 / rep->node.opt.heartbeat_ms, 2);
 }
 
+/* Returns the applied index that this node's fitness shows. */
+static uint64_t applied_to_report(const rguard_replica *rep)
+{
+    if (rguard__lacks_state(&rep->node)) {
+        return 0;
+    }
+    if (rep->blocked.why != RGUARD_BLOCK_NONE) {
+        return rguard__applied(rep->raft);
+    }
+    return rguard__engine_index(&rep->node, rep->raft);
+}
+
 /* Tells whether nothing but a backlog could keep this node from serving as the leader. */
 static bool is_fit(const rguard_replica *rep)
 {
-    return rguard__is_trusted(&rep->node) && !rep->full.now && rep->transfers.receiver == NULL &&
-           !rguard__turn_is_near(rep) && !rguard__lacks_state(&rep->node) &&
-           rguard__may_campaign(rep);
+    /* A full disk or a state in doubt does not always bar a campaign, but makes a poor leader. */
+    if (!rguard__is_trusted(&rep->node) || rep->full.now) {
+        return false;
+    }
+    /* A snapshot that arrives is about to replace the state, and a slow one of its own to block the loop. */
+    if (rep->transfers.receiver != NULL || rguard__turn_is_near(rep)) {
+        return false;
+    }
+    /* A node without a state campaigns as a last resort, but serves no client. */
+    return !rguard__lacks_state(&rep->node) && rguard__may_campaign(rep);
 }
 
 /* Under load a follower is always a few entries behind. It keeps up if it applies in time whatever
@@ -152,6 +171,18 @@ static void note_lost_peers(rguard_replica *rep)
 
 /* ---- a leader gives way ---------------------------------------------------------------------- */
 
+static bool is_voter(const rguard_replica *rep, uint64_t id)
+{
+    return rguard__conf_votes(rguard__members(rep->raft), id);
+}
+
+/* Tells whether the follower @id has every entry of this leader, so that no voter refuses it for its log. */
+static bool has_whole_log(const rguard_replica *rep, uint64_t id)
+{
+    return rguard__progress(rep->raft, id).has >= rguard__last_proposed(&rep->libraft);
+}
+
+/* A successor that has later handed over by its own choice has not failed, so its wait is not doubled for that. */
 static void forgive_willing_leader(rguard_replica *rep)
 {
     const uint64_t id = rguard__willing_leader_take(&rep->peers);
@@ -168,9 +199,11 @@ static void forgive_willing_leader(rguard_replica *rep)
 static uint64_t faster_successor(const rguard_replica *rep)
 {
     FOR_EACH_PEER (c, &rep->peers) {
-        if (rguard__is_ready_to_lead(&rep->peers, c->peer) && outpaces(rep, c->peer, 1) &&
-            rguard__conf_votes(rguard__members(rep->raft), c->peer) &&
-            rguard__progress(rep->raft, c->peer).has >= rguard__last_proposed(&rep->libraft)) {
+        if (!rguard__is_ready_to_lead(&rep->peers, c->peer) || !outpaces(rep, c->peer, 1)) {
+            continue;
+        }
+        /* The faster member also has to win the election. */
+        if (is_voter(rep, c->peer) && has_whole_log(rep, c->peer)) {
             return c->peer;
         }
     }
@@ -190,10 +223,18 @@ static void give_way_if_replaying(rguard_replica *rep)
     const bool replays =
         rguard__leads(r) && applied < MIN(rep->libraft.barrier_index, committed(rep));
     s->replay_ticks = replays ? s->replay_ticks + 1 : 0;
-    if (s->replay_ticks <= patience_ticks(rep) ||
-        !rguard__may_hand_over(rep, RGUARD_HANDOVER_REPLAYING, successor) ||
-        (rguard__fitness_of(&rep->peers, successor)->applied <= applied && faster == 0) ||
-        rguard__progress(r, successor).has < rguard__last_proposed(&rep->libraft)) {
+    /* A short replay is not worth an election. */
+    if (s->replay_ticks <= patience_ticks(rep)) {
+        return;
+    }
+    if (!rguard__may_hand_over(rep, RGUARD_HANDOVER_REPLAYING, successor)) {
+        return;
+    }
+    /* A successor that is neither ahead nor faster would serve no sooner than this leader. */
+    if (rguard__fitness_of(&rep->peers, successor)->applied <= applied && faster == 0) {
+        return;
+    }
+    if (!has_whole_log(rep, successor)) {
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_INFO,
@@ -210,7 +251,7 @@ static bool some_voter_hears_more(const rguard_replica *rep)
 {
     FOR_EACH_PEER (c, &rep->peers) {
         if (hears_more(rep, c->peer) && rguard__nonce_of(&rep->node, c->peer) != 0 &&
-            rguard__conf_votes(rguard__members(rep->raft), c->peer)) {
+            is_voter(rep, c->peer)) {
             return true;
         }
     }
@@ -227,16 +268,26 @@ static bool has_always_heard_more(const rguard_replica *rep, uint64_t id)
 }
 
 /* Both engines get the same entries. So a follower that has applied all that this leader had at the last
- * tick, but for @may_lack entries, is faster if it has needed less time for it. Release 0.5 does not say. */
+ * tick, but for @may_lack entries, is faster if it has needed less than half the time for it. */
 static bool outpaces(const rguard_replica *rep, uint64_t id, uint64_t may_lack)
 {
     const struct rguard_succession *s = &rep->succession;
     const struct rguard_peer_boot *b = &rguard__peer_state(&rep->peers, id)->boot;
     const uint32_t its_ms = b->fitness.engine_ms - b->engine_ms_before;
     const uint64_t own_ms = s->engine_ms - b->own_ms_before;
-    return s->overload_ms > rep->node.opt.election_ms && b->is_timed &&
-           b->fitness.applied + may_lack >= s->applied && own_ms > rep->node.opt.election_ms / 2 &&
-           UINT64_C(2) * its_ms < own_ms && !RGUARD_TEST_OFF("slow_leader");
+    /* A leader that keeps up with the load needs no faster successor. */
+    if (s->overload_ms <= rep->node.opt.election_ms) {
+        return false;
+    }
+    /* A follower of release 0.5 does not report its time, and one that lags has spent its time on fewer entries. */
+    if (!b->is_timed || b->fitness.applied + may_lack < s->applied) {
+        return false;
+    }
+    /* A short measurement proves little. */
+    if (own_ms <= rep->node.opt.election_ms / 2) {
+        return false;
+    }
+    return UINT64_C(2) * its_ms < own_ms && !RGUARD_TEST_OFF("slow_leader");
 }
 
 static bool is_faster(const rguard_replica *rep, uint64_t id)
@@ -274,9 +325,11 @@ static uint64_t best_with(const rguard_replica *rep, const struct advantage *a)
     uint64_t best = 0, highest = 0;
     unsigned fewest = MOST_DOUBLINGS;
     FOR_EACH_PEER (c, &rep->peers) {
-        if (rguard__fitness_of(&rep->peers, c->peer) == NULL || !a->holds(rep, c->peer) ||
-            !rguard__conf_votes(rguard__members(rep->raft), c->peer) ||
-            !rguard__may_hand_over(rep, a->reason, c->peer)) {
+        /* An advantage is judged by the fitness that the peer has reported. */
+        if (rguard__fitness_of(&rep->peers, c->peer) == NULL || !a->holds(rep, c->peer)) {
+            continue;
+        }
+        if (!is_voter(rep, c->peer) || !rguard__may_hand_over(rep, a->reason, c->peer)) {
             continue;
         }
         const uint64_t score =
@@ -296,7 +349,7 @@ static bool has_ready_preferred(const rguard_replica *rep)
 {
     FOR_EACH_PEER (c, &rep->peers) {
         if (rguard__is_ready_to_lead(&rep->peers, c->peer) && is_preferred(rep, c->peer) &&
-            rguard__conf_votes(rguard__members(rep->raft), c->peer)) {
+            is_voter(rep, c->peer)) {
             return true;
         }
     }
@@ -358,6 +411,7 @@ static void give_way_to_better(rguard_replica *rep)
     s->better_ms += passed_ms;
     s->cut_off_ms += is_cut_off ? passed_ms : 0;
     const uint64_t waited_ms = is_cut_off ? s->cut_off_ms : s->better_ms;
+    /* A dead link leaves a member without a leader, so only the failures of this term lengthen that wait. */
     const unsigned doublings = is_cut_off ? MIN(c->doublings, s->failed_handovers) : c->doublings;
     if (waited_ms < rguard__delay_ms(&rep->node, a->delay, doublings) ||
         !rguard__transfer_lead(rep, a->reason, successor)) {
