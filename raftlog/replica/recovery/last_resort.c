@@ -24,24 +24,38 @@ bool rguard__others_are_a_majority(const rguard_replica *rep)
     return rguard__is_majority(members, n);
 }
 
+/* Tells whether this node has refused a candidate for its shorter log at the time @ms, or later. */
+static bool has_refused_since(const rguard_replica *rep, uint64_t ms)
+{
+    return rep->stateless.refused_ms != 0 && rep->stateless.refused_ms >= ms;
+}
+
+/* Tells whether the other voters have failed to elect a leader, of which there has been none since @led_ms. */
+static bool others_have_failed(const rguard_replica *rep, uint64_t led_ms)
+{
+    const uint64_t timeouts = (rguard__now(&rep->node) - led_ms) / rep->node.opt.election_ms;
+    if (timeouts >= LAST_RESORT_TIMEOUTS) {
+        return true;
+    }
+    /* Only a refusal shows that this node's longer log stands in the way of an election. */
+    if (!has_refused_since(rep, led_ms)) {
+        return false;
+    }
+    /* The others may elect the candidate without this node's vote, but only if they are a majority. */
+    return timeouts >= REFUSED_TIMEOUTS || !rguard__others_are_a_majority(rep);
+}
+
 bool rguard__is_last_resort(const rguard_replica *rep, uint64_t since_ms)
 {
-    const struct rguard_stateless *s = &rep->stateless;
-    const uint64_t led_ms = MAX(since_ms, MAX(s->led_ms, rep->libraft.leader_heard_ms));
-    const uint64_t timeouts = (rguard__now(&rep->node) - led_ms) / rep->node.opt.election_ms;
-    const bool has_refused = s->refused_ms != 0 && s->refused_ms >= led_ms;
-    return (timeouts >= LAST_RESORT_TIMEOUTS ||
-            (has_refused &&
-             (timeouts >= REFUSED_TIMEOUTS || !rguard__others_are_a_majority(rep)))) &&
-           !RGUARD_TEST_OFF("last_resort");
+    const uint64_t led_ms = MAX(since_ms, MAX(rep->stateless.led_ms, rep->libraft.leader_heard_ms));
+    return others_have_failed(rep, led_ms) && !RGUARD_TEST_OFF("last_resort");
 }
 
 /* All members may have loaded their state at once, so the wait is short. */
 bool rguard__is_needed_to_lead(const rguard_replica *rep, uint64_t since_ms)
 {
-    const struct rguard_stateless *s = &rep->stateless;
     const uint64_t led_ms = MAX(since_ms, rep->libraft.leader_heard_ms);
-    return rguard__leads(rep->raft) || (s->refused_ms != 0 && s->refused_ms >= led_ms) ||
+    return rguard__leads(rep->raft) || has_refused_since(rep, led_ms) ||
            rguard__now(&rep->node) - led_ms >=
                (uint64_t)REFUSED_TIMEOUTS * rep->node.opt.election_ms;
 }
@@ -54,6 +68,7 @@ void rguard__last_resort_observe(rguard_replica *rep, const struct raft_request_
         return;
     }
     rep->stateless.refused_ms = rguard__now(&rep->node);
+    /* The refusal may have made this node the last resort, and nobody is served while it waits for its timeout. */
     if (rguard__lacks_state(&rep->node) && rguard__known_leader(rep) == 0 &&
         rguard__may_campaign(rep)) {
         rguard__campaign_after(&rep->libraft, 0);
@@ -68,8 +83,12 @@ static uint64_t successor(const rguard_replica *rep)
     FOR_EACH_PEER (c, &rep->peers) {
         const uint64_t has = rguard__progress(r, c->peer).has;
         const uint64_t score = rguard__score_of(&rep->peers, c->peer, has);
-        if (rguard__conf_votes(rguard__members(r), c->peer) && has == rguard__log_last(r) &&
-            rguard__peer_has_state(&rep->peers, c->peer) && score > highest) {
+        /* Only a voter with the whole log can win the election. */
+        if (!rguard__conf_votes(rguard__members(r), c->peer) || has != rguard__log_last(r)) {
+            continue;
+        }
+        /* A successor without a state would serve nobody either. */
+        if (rguard__peer_has_state(&rep->peers, c->peer) && score > highest) {
             best = c->peer;
             highest = score;
         }
@@ -79,8 +98,11 @@ static uint64_t successor(const rguard_replica *rep)
 
 void rguard__stateless_process(rguard_replica *rep)
 {
-    if (!rguard__lacks_state(&rep->node) || !rguard__takes_proposals(rep->raft) ||
-        !rguard__may(&rep->node, RGUARD_MAY_TALK) || rep->loop.role != RAFT_LEADER) {
+    if (!rguard__lacks_state(&rep->node) || !rguard__takes_proposals(rep->raft)) {
+        return;
+    }
+    /* A handover takes messages, and the loop must first have acted on the election that libraft has won. */
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK) || rep->loop.role != RAFT_LEADER) {
         return;
     }
     const uint64_t next = successor(rep);

@@ -62,6 +62,7 @@ static bool backs_off(const rguard_replica *rep)
 static void repair_offered(rguard_replica *rep, struct rguard_damage_summary before)
 {
     struct rguard_disk_repair *h = &rep->repair;
+    /* The last repair may have failed for lack of space, and another try would use up more of it. */
     if (backs_off(rep) || (h->failures != 0 && !has_space_to_repair(rep))) {
         return;
     }
@@ -94,9 +95,16 @@ static void repair_offered(rguard_replica *rep, struct rguard_damage_summary bef
 /* Tells whether the damage is in the log, or is a failed checksum in the snapshots that a start needs. */
 static bool has_evidence(const rguard_replica *rep)
 {
-    return rep->node.damage == RGUARD_DAMAGE_LOG ||
-           (rep->node.damage == RGUARD_DAMAGE_SNAPSHOT && rep->repair.grounds == 0 &&
-            (rep->apply.load_refusal == 0 || rguard__snapshot_in_log(&rep->storage) == 0));
+    if (rep->node.damage != RGUARD_DAMAGE_SNAPSHOT) {
+        return rep->node.damage == RGUARD_DAMAGE_LOG;
+    }
+    /* The last process has asked for a re-sync because it could fetch no state, which is a ground of its own. */
+    if (rep->repair.grounds != 0) {
+        return false;
+    }
+    /* An engine that refuses intact bytes may itself be wrong. That does not explain a newest snapshot that has
+     * no valid header, or that the log does not continue. */
+    return rep->apply.load_refusal == 0 || rguard__snapshot_in_log(&rep->storage) == 0;
 }
 
 int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
@@ -189,6 +197,28 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_damage_summary lack
     }
 }
 
+/* Tells whether a repair of the log, which has the damage @lack, is to be tried although no record has arrived. */
+static bool retries_repair(const rguard_replica *rep, struct rguard_damage_summary lack)
+{
+    if (lack.extents == 0 || lack.unrepairable) {
+        return false;
+    }
+    /* Otherwise only the arrival of a record begins a repair. None may come if all are here already, or if the
+     * disk has refused those that have come. */
+    return lack.records == 0 || rep->repair.failures != 0;
+}
+
+/* Tells whether records from the peers cannot cure the damage, so that a re-sync is needed. */
+static bool needs_resync(const rguard_replica *rep, struct rguard_damage_summary lack,
+                         bool fetch_failed)
+{
+    /* Records mend only a log, and neither a snapshot nor a diverged state. */
+    if (rep->node.damage != RGUARD_DAMAGE_LOG) {
+        return true;
+    }
+    return fetch_failed || lack.unrepairable;
+}
+
 bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
 {
     struct rguard_disk_repair *h = &rep->repair;
@@ -200,17 +230,20 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
     if (tick) {
         keep_in_touch(rep, lack);
     }
+    /* No peer has the missing records, but they are not needed if a snapshot covers them all. */
     if (fetch_failed && lack.extents > 0 && lack.records != h->uncovered) {
         h->uncovered = lack.records;
         (void)rguard__cover_by_snapshot(&rep->node, rep->node.wal);
     }
-    if (tick && lack.extents > 0 && (lack.records == 0 || h->failures != 0) && !lack.unrepairable) {
-        repair_offered(rep, lack); /* The disk has refused this repair before. */
+    if (tick && retries_repair(rep, lack)) {
+        repair_offered(rep, lack);
     }
     if (log_is_intact(rep) || has_waited_enough(rep)) {
+        /* A diverged replica that starts without its re-sync goes on asking for one while it runs. */
         if (rep->node.damage == RGUARD_DAMAGE_STATE) {
             rep->node.divergence.step = RGUARD_DIVERGENCE_RESYNC;
         }
+        /* The start repeats a load that has failed, so the pause before the next try grows. */
         if (rep->apply.load_refusal != 0) {
             rguard__remedy_count(rep);
         }
@@ -218,13 +251,28 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
         return end_repair(rep);
     }
     rguard__fetch_ask(&rep->peers, &h->fetch);
-    if (tick && (fetch_failed || lack.unrepairable || rep->node.damage != RGUARD_DAMAGE_LOG)) {
+    if (tick && needs_resync(rep, lack, fetch_failed)) {
         resync_ask(rep);
     }
     return false;
 }
 
 /* ---- while the replica runs ------------------------------------------------------------------ */
+
+/* Tells whether only a new snapshot can make up for the lost records, which memory does not have. */
+static bool needs_new_snapshot(rguard_replica *rep, struct rguard_damage_summary lack)
+{
+    /* The present snapshot covers them already. */
+    if (lack.last <= rguard__snapshot_index(rep->raft)) {
+        return false;
+    }
+    /* A snapshot covers only the entries that the engine has applied. */
+    if (lack.last > rguard__engine_index(&rep->node, rep->raft)) {
+        return false;
+    }
+    /* If no peer has the entries either, only the state still has their effect. */
+    return rguard__members(rep->raft)->n == 1 || rguard__fetch_has_failed(&rep->peers);
+}
 
 static void repair_while_running(rguard_replica *rep)
 {
@@ -244,12 +292,22 @@ static void repair_while_running(rguard_replica *rep)
     if (!helped && (!is_group || rguard__cover_by_snapshot(&rep->node, rep->node.wal) != 0)) {
         rguard__fetch_ask(&rep->peers, &rep->repair.fetch);
     }
-    /* If neither memory nor a peer has the entries, only the state still has their effect. */
-    if (!helped && lack.last > rguard__snapshot_index(rep->raft) &&
-        lack.last <= rguard__engine_index(&rep->node, rep->raft) &&
-        (rguard__members(rep->raft)->n == 1 || rguard__fetch_has_failed(&rep->peers))) {
+    if (!helped && needs_new_snapshot(rep, lack)) {
         rep->repair.scrub.needs_snapshot = true;
     }
+}
+
+static bool scrubs_snapshot(const struct rguard_node *node)
+{
+    if (!rguard__may(node, RGUARD_MAY_SERVE)) {
+        return false;
+    }
+    /* Without a state, the snapshots are being read anyway, or are known to be bad. */
+    if (rguard__lacks_state(node)) {
+        return false;
+    }
+    /* The options turn the scrub off together with the repair, or by the rate UINT64_MAX. */
+    return rguard__repairs_itself(node) && node->opt.scrub_bytes_per_second != UINT64_MAX;
 }
 
 /* Scrubs a group's snapshot when its host asks for that. Returns true when the group is done. */
@@ -257,8 +315,7 @@ static bool scrub_for_host(void *user, size_t *budget)
 {
     rguard_replica *rep = user;
     const struct rguard_node *node = &rep->node;
-    if (!rguard__may(node, RGUARD_MAY_SERVE) || rguard__lacks_state(node) ||
-        !rguard__repairs_itself(node) || node->opt.scrub_bytes_per_second == UINT64_MAX) {
+    if (!scrubs_snapshot(node)) {
         rguard__reader_close(&rep->repair.scrub.snapshot);
         return true;
     }
@@ -318,6 +375,7 @@ static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_repair_
         case RGUARD_REPAIR_MSG_COPIES:
             return take_copies(rep, peer, a);
         case RGUARD_REPAIR_MSG_RESYNC_REQUEST:
+            /* A grant needs a new entry, and the log must not grow during a leadership transfer. */
             if (!rguard__awaits_successor(rep)) {
                 rguard__resync_grant_consider(&rep->peers, &h->grant, peer, a->echo);
             }
@@ -420,10 +478,12 @@ void rguard__disk_repair_open(rguard_replica *rep)
         rguard__group_scrubs_with(&rep->node, scrub_for_host, &rep->storage.compaction.state_bytes);
     }
     h->since_ms = h->count_changed_ms = rguard__now(&rep->node);
+    /* The last process has ended in order to re-sync. Damage that this start has found itself goes first. */
     if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__repairs_itself(&rep->node) &&
         rep->node.damage == RGUARD_DAMAGE_NONE) {
         rep->node.damage = RGUARD_DAMAGE_STATE;
     }
+    /* This note counts for one start only, so it is followed only once it is off the disk. */
     if ((h->notes.flags & RGUARD_NOTE_NO_STATE) != 0) {
         h->notes.flags &= ~(uint32_t)RGUARD_NOTE_NO_STATE;
         if (rguard__notes_store(&rep->node, &h->notes) == 0 && rguard__repairs_itself(&rep->node) &&
@@ -432,6 +492,7 @@ void rguard__disk_repair_open(rguard_replica *rep)
             h->grounds = RGUARD_CANNOT_FETCH;
         }
     }
+    /* A re-sync has left the log empty, so the notes have to tell who the peers are. */
     if (h->notes.members.n > 0 && rguard_wal_last_index(rep->node.wal) == 0) {
         recall_members(rep);
     }
@@ -439,23 +500,40 @@ void rguard__disk_repair_open(rguard_replica *rep)
 
 /* ---- asking for a re-sync -------------------------------------------------------------------- */
 
+/* Tells whether a running replica is set up to end its process for a re-sync. */
+static bool can_resync(const rguard_replica *rep)
+{
+    return rguard__repairs_itself(&rep->node) &&
+           rguard__host_allows(&rep->node, RGUARD_RESYNCS_WHILE_RUNNING);
+}
+
+/* Tells whether the directory is one that may be given up, and has the space for that. */
+static bool may_ask_for_resync(const rguard_replica *rep)
+{
+    return !has_no_cluster_id(rep) && has_space_to_repair(rep);
+}
+
 bool rguard__resync(rguard_replica *rep)
 {
-    const bool can = rguard__repairs_itself(&rep->node) &&
-                     rguard__host_allows(&rep->node, RGUARD_RESYNCS_WHILE_RUNNING);
+    const bool can = can_resync(rep);
     if (can && rep->node.divergence.step == RGUARD_DIVERGENCE_RELOAD) {
         rep->node.divergence.step = RGUARD_DIVERGENCE_RESYNC;
     }
     return can;
 }
 
-/* Without a majority of the others there is no grant, and the old files have to fit beside the new. */
 void rguard__resync_at_next_start(rguard_replica *rep, bool expects_grant)
 {
     struct rguard_notes *notes = &rep->repair.notes;
-    if (!rguard__repairs_itself(&rep->node) ||
-        !rguard__host_allows(&rep->node, RGUARD_RESYNCS_WHILE_RUNNING) || has_no_cluster_id(rep) ||
-        !has_space_to_repair(rep) || !(expects_grant || fits_beside_quarantine(rep))) {
+    if (!can_resync(rep)) {
+        return;
+    }
+    /* The next process would not ask either, so this one would end for nothing. */
+    if (!may_ask_for_resync(rep)) {
+        return;
+    }
+    /* Without a majority of the others there is no grant, and the old files have to fit beside the new. */
+    if (!expects_grant && !fits_beside_quarantine(rep)) {
         return;
     }
     notes->flags |= RGUARD_NOTE_NO_STATE;
@@ -527,7 +605,7 @@ static bool has_no_cluster_id(const rguard_replica *rep)
 /* Asks the leader to grant a re-sync, if this node may have one and its pause is over. */
 static void resync_ask(rguard_replica *rep)
 {
-    if (has_no_cluster_id(rep) || !has_space_to_repair(rep) ||
+    if (!may_ask_for_resync(rep) ||
         rguard__now(&rep->node) - rep->repair.since_ms < rguard__remedy_pause(rep)) {
         return;
     }
@@ -537,6 +615,7 @@ static void resync_ask(rguard_replica *rep)
     if (!rguard__may_remedy(rep, RGUARD_REMEDY_RESYNC, rep->repair.grounds)) {
         return;
     }
+    /* The ends of the peers' logs may let a node do without the grant, but only before libraft has run. */
     if (!rguard__has_started(&rep->node)) {
         rguard__log_ends_ask(&rep->peers);
     }
@@ -550,8 +629,31 @@ static bool resync_is_granted(const rguard_replica *rep, const struct rguard_rep
 {
     bool asked = rep->node.state.recovery == RGUARD_LADDER_RESYNCING ||
                  (wants_resync(rep) && !has_no_cluster_id(rep));
-    return a->kind == RGUARD_REPAIR_MSG_RESYNC_GRANT && asked && a->echo == echo(rep) &&
-           (rep->node.member.cluster == 0 || rguard__repair_msg_is_ours(&rep->peers, a));
+    if (a->kind != RGUARD_REPAIR_MSG_RESYNC_GRANT || !asked) {
+        return false;
+    }
+    /* A grant for an earlier request does not show that the cluster works without this member now. */
+    if (a->echo != echo(rep)) {
+        return false;
+    }
+    /* A directory that has lost its cluster id follows any leader that counts it as a member. */
+    return rep->node.member.cluster == 0 || rguard__repair_msg_is_ours(&rep->peers, a);
+}
+
+/* Tells whether the log of @peer, which ends at @theirs, has all that this node would give up. */
+static bool has_all_entries(const rguard_replica *rep, uint64_t peer, struct rguard_log_end theirs,
+                            struct rguard_log_end own)
+{
+    /* Damage hides where this node's log ends, so no other log is known to reach as far. */
+    if (own.term == 0) {
+        return false;
+    }
+    /* Only a voter can be elected, and send the entries back. */
+    if (!rguard__conf_votes(rguard__newest_members(&rep->peers), peer)) {
+        return false;
+    }
+    /* The vote floor stands for the entries that this node has lost earlier. */
+    return rguard__floor_is_reached(&rep->node, theirs) && rguard__log_reaches(theirs, own);
 }
 
 /* Tells whether the answer @a shows that this node, which has no usable snapshot, may give up its
@@ -560,17 +662,28 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
                                   const struct rguard_repair_msg *a)
 {
     const struct rguard_node *node = &rep->node;
-    if ((a->kind != RGUARD_REPAIR_MSG_ENDS && a->kind != RGUARD_REPAIR_MSG_LEADS) ||
-        a->echo != node->nonce || node->state.recovery != RGUARD_LADDER_RESYNCING ||
-        node->damage != RGUARD_DAMAGE_SNAPSHOT || !rguard__repair_msg_is_ours(&rep->peers, a)) {
+    /* Only these answers say where the peer's log ends. */
+    if (a->kind != RGUARD_REPAIR_MSG_ENDS && a->kind != RGUARD_REPAIR_MSG_LEADS) {
+        return false;
+    }
+    /* An answer to an earlier process may be out of date. */
+    if (a->echo != node->nonce) {
+        return false;
+    }
+    /* Only a node that has asked for a re-sync, and lacks nothing but its snapshots, may do without the grant. */
+    if (node->state.recovery != RGUARD_LADDER_RESYNCING || node->damage != RGUARD_DAMAGE_SNAPSHOT) {
+        return false;
+    }
+    if (!rguard__repair_msg_is_ours(&rep->peers, a)) {
         return false;
     }
     const struct rguard_log_end own = rguard__log_end(node), theirs = {a->term, a->index};
     const uint64_t wait = rguard__remedy_pause(rep) + (uint64_t)GRANT_WAIT * node->opt.election_ms;
-    return rguard__now(node) - rep->repair.since_ms >= wait && own.term != 0 &&
-           rguard__conf_votes(rguard__newest_members(&rep->peers), peer) &&
-           rguard__floor_is_reached(node, theirs) && rguard__log_reaches(theirs, own) &&
-           fits_beside_quarantine(rep);
+    /* A grant proves more than one peer's answer, so the leader gets its time first. */
+    if (rguard__now(node) - rep->repair.since_ms < wait) {
+        return false;
+    }
+    return has_all_entries(rep, peer, theirs, own) && fits_beside_quarantine(rep);
 }
 
 static void resync_tick(rguard_replica *rep)
@@ -607,12 +720,25 @@ static int note_attempt(rguard_replica *rep)
     return rv != 0 ? rv : rguard__floor_raise(&rep->node);
 }
 
+/* Drops the first entry if it is all that is left. First entries may differ in spite of their equal terms. One that
+ * this node has dropped for a corrected list of peers comes back if the truncation is lost, so the leader sends its
+ * own. */
+static int drop_lone_first_entry(rguard_wal *wal)
+{
+    if (rguard_wal_last_index(wal) != 1 || rguard_wal_first_index(wal) != 1) {
+        return 0;
+    }
+    const int rv = rguard_wal_truncate_suffix(wal, 1);
+    return rv != 0 ? rv : rguard_wal_flush(wal);
+}
+
 /* Discards the damaged end of the log, or all of it with the snapshots, and opens the storage
  * again. */
 static void discard_and_reopen(rguard_replica *rep, uint64_t term)
 {
     struct rguard_disk_repair *h = &rep->repair;
     const bool diverged = (h->notes.flags & RGUARD_NOTE_DIVERGED) != 0;
+    /* A truncation cures only damage in the log. If this process has re-synced before, that was not enough. */
     bool all = diverged || rep->node.damage != RGUARD_DAMAGE_LOG || h->resyncs > 0;
     char why[512] = "";
     RGUARD_ASSERT(!rguard__has_started(&rep->node));
@@ -621,12 +747,8 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
     if (rv == 0) {
         rv = rguard__storage_open(&rep->node, why, sizeof why);
     }
-    /* First entries may differ in spite of their equal terms. One that this node has dropped for a corrected
-     * list of peers comes back if the truncation is lost, so the leader sends its own. */
-    if (rv == 0 && !all && rep->node.opt.host == NULL &&
-        rguard_wal_last_index(rep->node.wal) == 1 && rguard_wal_first_index(rep->node.wal) == 1) {
-        rv = rguard_wal_truncate_suffix(rep->node.wal, 1);
-        rv = rv != 0 ? rv : rguard_wal_flush(rep->node.wal);
+    if (rv == 0 && !all && rep->node.opt.host == NULL) {
+        rv = drop_lone_first_entry(rep->node.wal);
     }
     if (rv == 0) {
         rv = rguard__identity_open(&rep->peers);
