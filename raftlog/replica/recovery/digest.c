@@ -144,6 +144,7 @@ void rguard__divergence_persists(rguard_replica *rep)
     if (rep->node.divergence.other_build != 0 && outlasts_other_build(rep)) {
         return;
     }
+    /* After a re-sync all data have come from the leader, so only the engine is left to explain the difference. */
     if (rguard__was_resynced(rep) && !RGUARD_TEST_OFF("deterministic")) {
         stop(rep);
     } else if (rguard__resync(rep) && rep->node.divergence.step == RGUARD_DIVERGENCE_RESYNC) {
@@ -204,10 +205,15 @@ static void reload_again(rguard_replica *rep)
     if (rep->node.divergence.step == RGUARD_DIVERGENCE_WAITS) {
         return;
     }
-    if (index == 0 || !p->told || !rguard__can_load(&rep->apply) ||
+    /* A probation also follows other faults. And until a peer contradicts it, the last reload may have helped. */
+    if (index == 0 || !p->told) {
+        return;
+    }
+    if (!rguard__can_load(&rep->apply) ||
         waited_ms < rguard__delay_ms(&rep->node, delay, rep->node.divergence.retries)) {
         return;
     }
+    /* A restart forgets the count of retries, so the pauses grow only if a marker has it. */
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND &&
         (!rguard__host_allows(&rep->node, RGUARD_RESTARTS_TO_REBUILD_AGAIN) ||
          !rguard__recomputation_record(rep,
@@ -227,9 +233,14 @@ static void pass_log_on(rguard_replica *rep)
 {
     const uint64_t next = rguard__engine_index(&rep->node, rep->raft) + 1;
     const uint64_t passed_ms = rguard__now(&rep->node) - rep->blocked.since_ms;
-    if (!rguard__probation_holds_up_election(&rep->peers) || rep->node.engine_waits_at != 0 ||
-        !rguard__may(&rep->node, RGUARD_MAY_APPLY) ||
-        passed_ms < 2 * (uint64_t)PASS_ON * rep->node.opt.election_ms) {
+    if (!rguard__probation_holds_up_election(&rep->peers)) {
+        return;
+    }
+    if (rep->node.engine_waits_at != 0 || !rguard__may(&rep->node, RGUARD_MAY_APPLY)) {
+        return;
+    }
+    /* The time counts from the beginning of the last try, so it covers that try and the pause after it. */
+    if (passed_ms < 2 * (uint64_t)PASS_ON * rep->node.opt.election_ms) {
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN,
@@ -242,6 +253,7 @@ static void resume_probation(rguard_replica *rep)
 {
     const struct rguard_probation before = rep->peers.probation;
     const uint64_t leader = rguard__followed(rep->raft);
+    /* The try ends when another member leads, which was its purpose, or when its time is over. */
     if ((leader != 0 && leader != rep->node.opt.id) ||
         rguard__now(&rep->node) - rep->blocked.since_ms >=
             (uint64_t)PASS_ON * rep->node.opt.election_ms) {

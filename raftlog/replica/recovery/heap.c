@@ -24,16 +24,21 @@ static const char *access_of(const struct rguard_violation *v)
     return v->access == RGUARD_ACCESS_READ ? "read" : "write";
 }
 
+static const char *where_of(const struct rguard_violation *v)
+{
+    if (v->kind == RGUARD_V_USE_AFTER_FREE) {
+        return "after free";
+    }
+    return v->offset < 0 ? "before the start" : "past the end";
+}
+
 /* Describes @v as in "read after free of a block of 64 bytes allocated in ..., in get < apply". */
 static void describe(const rguard_replica *rep, const struct rguard_violation *v,
                      char line[RGUARD_BUG_LINE])
 {
     const struct rguard__diagnosis d = {
         .site = v->alloc_frames[0], .len = (uint64_t)(v->offset - v->slot_offset), .in_heap = 1};
-    snprintf(line, RGUARD_BUG_LINE, "%s %s %s", access_of(v),
-             v->kind == RGUARD_V_USE_AFTER_FREE ? "after free"
-             : v->offset < 0                    ? "before the start"
-                                                : "past the end",
+    snprintf(line, RGUARD_BUG_LINE, "%s %s %s", access_of(v), where_of(v),
              rguard__locate_bug(rep, v, &d, NULL).place);
 }
 
@@ -78,13 +83,16 @@ void rguard__heap_close(rguard_replica *rep)
     }
 }
 
-/* The voters' heaps are likely to be default ones, which have let the same bug pass. */
+/* Reports a bug that this member may have been the only one to notice. */
 static void warn_of_voters(const rguard_replica *rep, struct rguard_status_reply *out)
 {
     const struct raft_configuration *members = rguard__newest_members(&rep->peers);
     const struct rguard__heap *heap = rep->apply.guard.heap;
-    if (heap != NULL && heap->thorough && rep->node.last_violation.in_heap &&
-        !rguard__conf_votes(members, rep->node.opt.id)) {
+    if (heap == NULL || !heap->thorough || !rep->node.last_violation.in_heap) {
+        return;
+    }
+    /* Beside a thorough non-voter, the voters are likely to have default heaps, which have let the bug pass. */
+    if (!rguard__conf_votes(members, rep->node.opt.id)) {
         rguard__status_trouble(out, "thorough",
                                "its thorough heap has found a bug (%s) that the voters may not "
                                "have noticed, so their data may be wrong",
@@ -110,6 +118,8 @@ void rguard__heap_status(const rguard_replica *rep, struct rguard_status_reply *
     if (heap->lost_writes() > 0) {
         rguard__status_trouble(out, "lost_writes", LOST_WRITES, heap->lost_writes());
     }
+    /* The measurement reads a file of /proc. A brief reply has no notes, and a node that looks at itself does no
+     * I/O. */
     const uint64_t outside = out->brief || out->see != NULL ? 0 : heap->unguarded();
     if (outside != 0) {
         rguard__status_note(out, "unguarded", RGUARD__UNGUARDED, outside >> 20);

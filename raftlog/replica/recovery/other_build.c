@@ -33,6 +33,7 @@ void rguard__other_build_load(struct rguard_node *node)
 {
     const uint64_t marker = rguard__marker(node, RGUARD_MARKER_CONTRADICTED);
     const bool is_of_this_build = (marker & BUILD_BITS) == (node->build & BUILD_BITS);
+    /* The results of an earlier build say nothing about this one, and none matter once the divergence is over. */
     if (marker != 0 && is_of_this_build && node->divergence.recorded_index != 0) {
         node->divergence.other_build = RGUARD_SOME_BUILD;
     } else {

@@ -12,12 +12,12 @@
  *
  * Any other voter does not reply. Releases up to 0.8 say YES whenever they are ready, and ignore the last two.
  *
- * Two members must not count each other. So one that says YES withdraws its own question for a remedy: the
+ * Two members must not count each other. So one that says YES withdraws its own quorum check for a remedy: the
  * replies that it has got so far no longer count. And if the asker wants a remedy, the asker's own YES lapses.
- * Of two ready voters that both want one, the lower id ignores the other's question, and so goes first.
+ * Of two ready voters that both want one, the lower id ignores the other's check, and so goes first.
  * Releases up to 0.6 only send the round back.
  *
- * Invariant: a reply counts only for a question that was put no later than its round. So of the members that
+ * Invariant: a reply counts only for a quorum check that began no later than its round. So of the members that
  * go ahead with a remedy, the one that has asked last has counted none of the others. */
 #include "guard/support/testing.h"
 #include "raftlog/protocol/health.h"
@@ -29,7 +29,7 @@
  * 0.8 set only the second. */
 #define WANTS_REMEDY (UINT64_C(1) << 62)
 #define YIELDS       (UINT64_C(1) << 63)
-/* A remedy's question stands for this many election timeouts after it was last put. */
+/* The quorum check for a remedy stands for this many election timeouts after its last round. */
 #define ASKING_TIMEOUTS 2u
 /* A peer counts as reached until its reply to a probe is late by this many election timeouts. */
 #define REACHED_TIMEOUTS 2u
@@ -53,6 +53,7 @@ static bool reaches(const rguard_replica *rep, uint64_t id)
     if (rguard__nonce_of(&rep->node, id) == 0 || !rguard__may_send_to(&rep->peers, id)) {
         return false;
     }
+    /* A member that has lost entries cannot vote for every candidate. */
     if (rguard__peer_is_recovering(&rep->peers, id)) {
         return false;
     }
@@ -84,7 +85,7 @@ struct reply
     bool is_ready, does_without;
 };
 
-/* Returns what the member @id has said in reply to the question @round or a later one. */
+/* Returns what the member @id has said in reply to the round @round or a later one. */
 static struct reply reply_of(rguard_replica *rep, uint64_t id, uint64_t round)
 {
     const struct raft_server *s = rguard__conf_find(rguard__newest_members(&rep->peers), id);
@@ -139,6 +140,7 @@ static bool others_are_ready(rguard_replica *rep, const struct raft_configuratio
             others += r.is_ready && r.does_without;
         }
     }
+    /* A non-voter counts towards no quorum, so it can always be spared. */
     return rguard__is_majority(members, others) || !rguard__conf_votes(members, own);
 }
 
@@ -164,7 +166,7 @@ bool rguard__leader_does_without(rguard_replica *rep, uint64_t leader, uint64_t 
            reaches_majority(rep, rguard__members(rep->raft), own, own);
 }
 
-/* ---- the question of a remedy ---------------------------------------------------------------- */
+/* ---- the quorum check for a remedy ----------------------------------------------------------- */
 
 static bool asks_for_remedy(const rguard_replica *rep)
 {
@@ -181,6 +183,7 @@ static bool is_spared(rguard_replica *rep)
     const struct rguard_replica_options *o = &rep->node.opt;
     const struct raft_configuration *members = rguard__newest_members(&rep->peers);
     const uint64_t now = rguard__now(&rep->node), rounds = o->election_ms / o->heartbeat_ms;
+    /* A check that has lapsed or was withdrawn begins anew, and no earlier reply counts for it. */
     r->counts_from =
         asks_for_remedy(rep) ? MAX(r->counts_from, r->round - MIN(r->round, rounds)) : r->round + 1;
     if (r->asked_ms == 0 || now - r->asked_ms >= o->heartbeat_ms / 2) {
@@ -190,6 +193,7 @@ static bool is_spared(rguard_replica *rep)
         const uint64_t yields = r->is_ready && !rep->full.now ? YIELDS : 0;
         ask_voters(rep, members, ++r->round | WANTS_REMEDY | yields);
     }
+    /* A node that knows no members would otherwise pass for a non-voter. */
     return members->n > 0 && others_are_ready(rep, members, r->counts_from);
 }
 
@@ -227,7 +231,7 @@ static void say_yes(rguard_replica *rep, struct rguard_peer_state *asker, uint64
 {
     struct rguard_quorum_check *r = &rep->quorum_check;
     if (!RGUARD_TEST_OFF("askers_yield")) {
-        /* If both withdrew their questions for each other, neither would ever go ahead. */
+        /* If both withdrew their quorum checks for each other, neither would ever go ahead. */
         if (asks_for_remedy(rep) && (round & YIELDS) != 0 && asker->peer > rep->node.opt.id) {
             return;
         }
@@ -264,6 +268,7 @@ void rguard__quorum_check_frame(rguard_replica *rep, uint64_t peer, const uint8_
     const uint64_t kind = rguard__get64(body), sent = rguard__get64(body + 8);
     const uint64_t round = sent & ~(WANTS_REMEDY | YIELDS);
     if (kind == ASK) {
+        /* A member whose snapshot is likely to end its process cannot stand in for the asker. */
         answer(rep, c, sent, is_ready && !rguard__save_may_crash(rep));
     } else if (round <= rep->quorum_check.round) {
         c->boot.replied_round = round;

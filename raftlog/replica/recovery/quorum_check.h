@@ -5,7 +5,7 @@
 
 #include "raftlog/replica/recovery/remedy.h"
 
-/* This is the state of the question whether the cluster can spare this replica. */
+/* This is the state of the quorum check, which finds out whether the cluster can spare this replica. */
 struct rguard_quorum_check
 {
     /* This replica has asked its peers this many times whether they are ready. */
@@ -24,21 +24,21 @@ enum rguard_place rguard__place(const rguard_replica *rep,
 /* Returns true if this replica may apply @remedy now, on these @grounds. It asks the other voters if their
  * answer would do. Call it at every tick for as long as the remedy is wanted, and just before acting. */
 bool rguard__may_remedy(rguard_replica *rep, enum rguard_remedy remedy, unsigned grounds);
-/* Ends the question of a remedy, so that no reply counts which this replica has got so far. */
+/* Ends the quorum check for a remedy, so that no reply counts which this replica has got so far. */
 void rguard__quorum_check_withdraw(rguard_replica *rep);
 /* Asks the member @id alone whether it is ready, in a new round. */
 void rguard__ask_member(rguard_replica *rep, uint64_t id);
-/* Returns true if the member @id has said that it is ready, in reply to the question @round or a later one. */
+/* Returns true if the member @id has said that it is ready, in reply to the round @round or a later one. */
 bool rguard__has_replied(rguard_replica *rep, uint64_t id, uint64_t round);
 /* Returns true if a majority of the voters has been ready, and able to do without this replica, since the
- * question *@round. If that is 0, the question is put first. */
+ * round *@round. If that is 0, a quorum check begins first. */
 bool rguard__is_spared_since(rguard_replica *rep, uint64_t *round);
-/* Returns true if @leader has reached a majority of the voters without this replica since the question *@round.
- * If that is 0, the question is put first. Those voters need not be ready for clients. */
+/* Returns true if @leader has reached a majority of the voters without this replica since the round *@round.
+ * If that is 0, the leader is asked first. Those voters need not be ready for clients. */
 bool rguard__leader_does_without(rguard_replica *rep, uint64_t leader, uint64_t *round);
-/* Tells whether the @body of a frame of the type RGUARD_FRAME_READY is a reply, and no question. */
+/* Tells whether the @body of a frame of the type RGUARD_FRAME_READY is a reply, and no request. */
 bool rguard__is_ready_reply(const uint8_t *body);
-/* Records the reply of @peer in such a frame, or answers its question. This replica @is_ready or not. */
+/* Records the reply of @peer in such a frame, or answers its quorum check. This replica @is_ready or not. */
 void rguard__quorum_check_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body,
                                 bool is_ready);
 

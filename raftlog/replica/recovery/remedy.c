@@ -8,7 +8,7 @@
 #define REMEDY(name) RGUARD_REMEDY_##name
 #define EVIDENCE     RGUARD_HAS_EVIDENCE
 #define UNUSED       RGUARD_SERVES_NOBODY
-#define UNFILLED     RGUARD_CANNOT_FETCH
+#define NO_FETCH     RGUARD_CANNOT_FETCH
 #define CONNECTED    RGUARD_OTHERS_ARE_CONNECTED
 #define HEARD        RGUARD_OTHERS_ARE_HEARD
 #define SPARED       RGUARD_IS_SPARED
@@ -24,7 +24,7 @@ static const unsigned permitted_by[RGUARD_REMEDIES][RGUARD_PLACES] = {
     [REMEDY(SKIP_BACKLOG)]     = {UNUSED,              UNUSED | SPARED,   UNUSED | SPARED},
     [REMEDY(RELOAD)]           = {NEVER,               SPARED,            SPARED},
     [REMEDY(REBUILD_DATABASE)] = {ALWAYS,              ALWAYS,            SPARED},
-    [REMEDY(RESYNC)]           = {EVIDENCE | UNFILLED, EVIDENCE | SPARED, EVIDENCE | SPARED},
+    [REMEDY(RESYNC)]           = {EVIDENCE | NO_FETCH, EVIDENCE | SPARED, EVIDENCE | SPARED},
     [REMEDY(HAND_OVER)]        = {NEVER,               CONNECTED,         HEARD},
     [REMEDY(RISK_CRASH)]       = {ALWAYS,              SPARED,            SPARED},
     [REMEDY(STAY_BLOCKED)]     = {NEVER,               NEVER,             SPARED},
