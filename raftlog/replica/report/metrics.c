@@ -42,16 +42,21 @@ struct row
 
 /* ---- the format ------------------------------------------------------------------------------ */
 
+static const char *type_of(const char *name)
+{
+    if (fnmatch("*_total", name, 0) == 0) {
+        return "counter";
+    }
+    return fnmatch("*_duration_seconds", name, 0) == 0 ? "histogram" : "gauge";
+}
+
 static void family(struct page *p, const char *name, const char *help)
 {
     snprintf(p->family, sizeof p->family, "%.*s", (int)strcspn(name, "{"), name);
-    const char *type = fnmatch("*_total", p->family, 0) == 0              ? "counter"
-                       : fnmatch("*_duration_seconds", p->family, 0) == 0 ? "histogram"
-                                                                          : "gauge";
     if (p->form == WHOLE) {
         rguard__text_add(&p->text, "# HELP raftguard_%s %s\n", p->family, help);
     }
-    rguard__text_add(&p->text, "# TYPE raftguard_%s %s\n", p->family, type);
+    rguard__text_add(&p->text, "# TYPE raftguard_%s %s\n", p->family, type_of(p->family));
 }
 
 /* Formats @us microseconds as seconds. It avoids %g, which writes a comma in some locales. */
@@ -378,21 +383,25 @@ static void of_requests(struct page *p, const struct rguard_request_counts *coun
 #define RECENT_MS 900000u
 
 /* To keep the page short, a 0 is written only for what is critical, and only with the help. */
+static bool writes_zero(const struct page *p, const struct rguard_trouble *row)
+{
+    return p->form == WHOLE && row->severity == RGUARD_SEVERITY_CRITICAL;
+}
+
 static void of_troubles(struct page *p, const struct rguard_report *r)
 {
     size_t n;
     const struct rguard_trouble *rows = rguard__troubles(&n);
     family(p, "trouble", "1 while this node has the trouble.");
     for (size_t i = 0; i < n; i++) {
-        if (r->troubles[i] || (p->form == WHOLE && rows[i].kind == RGUARD_TROUBLE_LASTS &&
-                               rows[i].severity == RGUARD_SEVERITY_CRITICAL)) {
+        if (r->troubles[i] || (rows[i].kind == RGUARD_TROUBLE_LASTS && writes_zero(p, &rows[i]))) {
             labelled(p, "code", rows[i].code, r->troubles[i]);
         }
     }
     family(p, "recent_incidents", "Incidents, and ends of troubles, in the last 15 minutes.");
     for (size_t i = 0; i < n; i++) {
-        if (r->recent[i].count > 0 || (p->form == WHOLE && rows[i].kind == RGUARD_TROUBLE_HAPPENS &&
-                                       rows[i].severity == RGUARD_SEVERITY_CRITICAL)) {
+        if (r->recent[i].count > 0 ||
+            (rows[i].kind == RGUARD_TROUBLE_HAPPENS && writes_zero(p, &rows[i]))) {
             labelled(p, "code", rows[i].code, r->recent[i].count);
         }
     }
@@ -443,6 +452,7 @@ static int write_own(rguard_replica *rep, char *buf, size_t cap)
     rguard__troubles_now(rguard__describe, rep, r.troubles);
     rguard__recorder_recent(rep->node.env.recorder, rep->node.opt.group, RECENT_MS, r.recent);
     const size_t len = write_page(&r, &(struct page){.text = {buf, cap, 0}});
+    /* A smaller buffer was never promised to be enough, so its caller learns the length of the whole page. */
     if (len < cap || cap < EARLIER_PAGE_BYTES) {
         return (int)len;
     }

@@ -58,17 +58,21 @@ int rguard__public_role(const rguard_replica *rep)
     if (rep->peers.query.removed) {
         return RGUARD_ROLE_FOLLOWER;
     }
-    return rguard__leads(rep->raft)                    ? RGUARD_ROLE_LEADER
-           : rguard__role(rep->raft) == RAFT_CANDIDATE ? RGUARD_ROLE_CANDIDATE
-                                                       : RGUARD_ROLE_FOLLOWER;
+    if (rguard__leads(rep->raft)) {
+        return RGUARD_ROLE_LEADER;
+    }
+    return rguard__role(rep->raft) == RAFT_CANDIDATE ? RGUARD_ROLE_CANDIDATE : RGUARD_ROLE_FOLLOWER;
 }
 
 uint64_t rguard__standing(const rguard_replica *rep)
 {
-    return rguard__is_asking(&rep->node)       ? RGUARD_STANDING_ASKING
-           : rep->peers.query.removed          ? RGUARD_STANDING_REMOVED
-           : rguard__is_recovering(&rep->node) ? RGUARD_STANDING_LEARNER
-                                               : RGUARD_STANDING_MEMBER;
+    if (rguard__is_asking(&rep->node)) {
+        return RGUARD_STANDING_ASKING;
+    }
+    if (rep->peers.query.removed) {
+        return RGUARD_STANDING_REMOVED;
+    }
+    return rguard__is_recovering(&rep->node) ? RGUARD_STANDING_LEARNER : RGUARD_STANDING_MEMBER;
 }
 
 /* ---- a slow disk and an unreliable network --------------------------------------------------- */
@@ -147,10 +151,10 @@ static void end_sample(struct rguard_peer_state *c)
 
 void rguard__symptoms_count(rguard_replica *rep, const struct raft_message *m, bool sent)
 {
-    struct rguard_peer_state *c =
-        m->type == (sent ? RAFT_IO_APPEND_ENTRIES : RAFT_IO_APPEND_ENTRIES_RESULT)
-            ? rguard__peer_find(&rep->peers, m->server_id)
-            : NULL;
+    if (m->type != (sent ? RAFT_IO_APPEND_ENTRIES : RAFT_IO_APPEND_ENTRIES_RESULT)) {
+        return;
+    }
+    struct rguard_peer_state *c = rguard__peer_find(&rep->peers, m->server_id);
     if (c == NULL) {
         return;
     }
@@ -259,18 +263,28 @@ static void count_change(rguard_replica *rep)
     }
 }
 
+/* Returns why this node has become the leader. */
+static const char *why_it_leads(const rguard_replica *rep)
+{
+    const struct rguard_monitor *m = &rep->monitor;
+    const uint64_t planned_term = rep->peers.handover.planned_term;
+    if (m->cause == RGUARD_BY_ITSELF) {
+        return "it is the only voter";
+    }
+    /* A planned handover explains only the term that follows it. */
+    if (planned_term != 0 && planned_term + 1 >= m->term) {
+        return "the last leader has handed over as planned";
+    }
+    return m->cause == RGUARD_BY_HANDOVER ? "the last leader has failed or given up"
+                                          : "no leader was heard";
+}
+
 static void record_leader(const rguard_replica *rep)
 {
     const struct rguard_monitor *m = &rep->monitor;
-    const char *why =
-        m->cause == RGUARD_BY_ITSELF ? "it is the only voter"
-        : rep->peers.handover.planned_term != 0 && rep->peers.handover.planned_term + 1 >= m->term
-            ? "the last leader has handed over as planned"
-        : m->cause == RGUARD_BY_HANDOVER ? "the last leader has failed or given up"
-                                         : "no leader was heard";
     if (rguard__leads(rep->raft)) {
         rguard__incident(&rep->node, "leader", "it leads in term %" PRIu64 ", because %s", m->term,
-                         why);
+                         why_it_leads(rep));
     } else {
         rguard__incident(&rep->node, "leader", "it follows member %" PRIu64 " in term %" PRIu64,
                          m->leader, m->term);

@@ -43,17 +43,24 @@ bool rguard__is_cut_off(const rguard_replica *rep)
     return rguard__vitals_cut_off(&rep->monitor.vitals, unanswered_ms(rep));
 }
 
-/* A new leader's commit index may be far too low until an entry of its term is committed. A lone
- * voter with a full disk appends no such entry, and needs none. */
 static bool has_caught_up(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
     const bool has_all =
         rguard__leads_alone(&rep->libraft) && rguard__applied(r) >= rguard__stored(r);
-    return rguard__engine_index(&rep->node, r) >= rep->monitor.readiness.due &&
-           (rguard__log_term(r, rguard__applied(r)) == rguard__term(r) || has_all) &&
-           rep->transfers.receiver == NULL && !rguard__installing(r) &&
-           rguard__may(&rep->node, RGUARD_MAY_INSPECT);
+    if (rguard__engine_index(&rep->node, r) < rep->monitor.readiness.due) {
+        return false;
+    }
+    /* A new leader's commit index may be far too low until an entry of its term is committed. A lone
+     * voter with a full disk appends no such entry, and needs none. */
+    if (rguard__log_term(r, rguard__applied(r)) != rguard__term(r) && !has_all) {
+        return false;
+    }
+    /* A replica that gets a snapshot is behind, and its state is about to be replaced. */
+    if (rep->transfers.receiver != NULL || rguard__installing(r)) {
+        return false;
+    }
+    return rguard__may(&rep->node, RGUARD_MAY_INSPECT);
 }
 
 const char *rguard_replica_not_ready(rguard_replica *rep)
@@ -82,7 +89,22 @@ const char *rguard_replica_not_ready(rguard_replica *rep)
     if (rguard__is_cut_off(rep)) {
         return "cut off";
     }
+    /* Until the leader has answered a first probe, nothing shows that it hears this follower. */
     return has_caught_up(rep) && unanswered_ms(rep) != UINT64_MAX ? NULL : "catching up";
+}
+
+/* Tells whether the member @m can store an entry of this leader, and counts towards its commit. */
+static bool can_store(rguard_replica *rep, const struct rguard_member *m)
+{
+    if (!m->votes || !m->alive || m->learns) {
+        return false;
+    }
+    /* Every member but the leader itself needs a connection. */
+    if (!m->leads && rguard__nonce_of(&rep->node, m->id) == 0) {
+        return false;
+    }
+    /* A member reports its free space only while its disk is full. */
+    return rguard__free_space_of(&rep->peers, m->id) == UINT64_MAX;
 }
 
 /* A commit needs a voter only to store the entry, so that voter need not be ready. */
@@ -92,9 +114,7 @@ static bool majority_stores(rguard_replica *rep)
     unsigned n = 0;
     for (unsigned i = 0; i < members->n; i++) {
         const struct rguard_member m = rguard__member(rep, &members->servers[i]);
-        n += m.votes && m.alive && !m.learns &&
-             (m.leads || rguard__nonce_of(&rep->node, m.id) != 0) &&
-             rguard__free_space_of(&rep->peers, m.id) == UINT64_MAX;
+        n += can_store(rep, &m);
     }
     return rguard__is_majority(members, n);
 }
@@ -128,6 +148,8 @@ static bool is_cluster_blocked(rguard_replica *rep)
         const enum rguard_entry_state state = report != NULL ? report->state : RGUARD_ENTRY_PENDING;
         const bool is_stuck = state == RGUARD_ENTRY_FAILED || state == RGUARD_ENTRY_BEHIND;
         const bool has_passed = state == RGUARD_ENTRY_APPLIED || state == RGUARD_ENTRY_REJECTED;
+        /* Somebody may still be served if the leader is not known to be stuck, or another member is past the
+         * entry. */
         if (m.id != rep->node.opt.id && (m.leads ? !is_stuck : has_passed)) {
             return false;
         }

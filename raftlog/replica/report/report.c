@@ -32,12 +32,19 @@ const char *rguard__state_word(const rguard_replica *rep)
     if (rguard__standing(rep) != RGUARD_STANDING_MEMBER) {
         return rguard_standing_name(rguard__standing(rep));
     }
-    return !rguard__has_started(node)          ? "starting"
-           : rguard__disk_stalled_ms(rep) != 0 ? "stalled"
-           : rep->transfers.receiver != NULL   ? "receiving"
-           : rguard__loads_own_state(rep)      ? "loading"
-           : rguard__behind_ms(rep) != 0       ? "behind"
-                                               : "up";
+    if (!rguard__has_started(node)) {
+        return "starting";
+    }
+    if (rguard__disk_stalled_ms(rep) != 0) {
+        return "stalled";
+    }
+    if (rep->transfers.receiver != NULL) {
+        return "receiving";
+    }
+    if (rguard__loads_own_state(rep)) {
+        return "loading";
+    }
+    return rguard__behind_ms(rep) != 0 ? "behind" : "up";
 }
 
 int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
@@ -45,6 +52,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
     const struct raft *r = rep->raft;
     const struct rguard_replica_options *opt = &rep->node.opt;
     size_t size = out->size < sizeof *out ? out->size : sizeof *out;
+    /* A program of an earlier release has a shorter struct, but none that ends before this field. */
     if (size < offsetof(struct rguard_replica_info, cluster)) {
         return -EINVAL;
     }
@@ -81,9 +89,11 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
     if (rep->node.channel != NULL) {
         info.bad_frames = rep->node.net->bad_frames(rep->node.channel);
         info.peers_connected = rep->node.net->connected(rep->node.channel);
-        info.leader_announce = leader == opt->id ? opt->announce
-                               : leader != 0 ? rep->node.net->announced(rep->node.channel, leader)
-                                             : NULL;
+        if (leader == opt->id) {
+            info.leader_announce = opt->announce;
+        } else if (leader != 0) {
+            info.leader_announce = rep->node.net->announced(rep->node.channel, leader);
+        }
     }
     memcpy(out, &info, size);
     return 0;

@@ -159,14 +159,22 @@ static void of_outlook(const rguard_replica *rep, struct rguard_status_reply *ou
     }
 }
 
+/* Returns the entry that has failed more than once, or in which more than one process has ended; otherwise 0. */
+static uint64_t repeating_entry(const rguard_replica *rep, const struct rguard_report *r)
+{
+    const struct rguard__end end = rguard__ends_in(&rep->apply.guard, RGUARD__TASK_ENTRY);
+    if (rep->apply.poison.count > 1) {
+        return r->failing_index;
+    }
+    return end.count > 1 ? end.subject : 0;
+}
+
 /* A blocked replica restarts after each further try, and is not blocked again until it has replayed its log. */
 static void of_failing_entry(const rguard_replica *rep, const struct rguard_report *r,
                              struct rguard_status_reply *out)
 {
-    const struct rguard__end end = rguard__ends_in(&rep->apply.guard, RGUARD__TASK_ENTRY);
-    const uint64_t index = rep->apply.poison.count > 1 ? r->failing_index
-                           : end.count > 1             ? end.subject
-                                                       : 0;
+    const uint64_t index = repeating_entry(rep, r);
+    /* The trouble is over once the entry is applied or rejected. Other recovery states have troubles of their own. */
     if (index > r->info.applied_index && r->info.ladder == RGUARD_LADDER_SERVING &&
         rguard__rejection_of(&rep->node.rejections, index) == NULL) {
         LINE("failing %" PRIu64, index);
@@ -325,16 +333,25 @@ static void of_standing(const struct rguard_report *r, struct rguard_status_repl
     }
 }
 
+static const char *link_word(const struct rguard_member_report *m)
+{
+    if (m->status == RGUARD_PEER_REFUSED) {
+        return "foreign";
+    }
+    if (!m->member.alive) {
+        return "lost";
+    }
+    return m->status == RGUARD_PEER_FIRST_RELEASE ? "0.1" : "ok";
+}
+
 static void of_members(const struct rguard_report *r, struct rguard_status_reply *out)
 {
     FOR_EACH_MEMBER (m, r) {
-        const char *link = m->status == RGUARD_PEER_REFUSED         ? "foreign"
-                           : !m->member.alive                       ? "lost"
-                           : m->status == RGUARD_PEER_FIRST_RELEASE ? "0.1"
-                                                                    : "ok";
         LINE("member %" PRIu64 " %s %s %" PRIu64 " %s %u", m->member.id,
-             m->member.votes ? "voter" : "standby", link, m->member.lag, m->member.address,
+             m->member.votes ? "voter" : "standby", link_word(m), m->member.lag, m->member.address,
              m->health.restarts);
+        /* The tool finds a lost member by itself from the full reports. A brief reply and the node's own history
+         * need it named. */
         if (!m->member.alive && (out->brief ? r->leads : out->see != NULL && !r->muted)) {
             TROUBLE("unreachable", "it cannot reach member %" PRIu64, m->member.id);
         }
@@ -580,18 +597,30 @@ static void on_snapshot(void *user, int status, uint64_t index)
     order->index = index;
 }
 
+/* Returns why a snapshot could not begin, which has failed with @error. */
+static const char *why_no_snapshot(const rguard_replica *rep, int error)
+{
+    switch (error) {
+        case RGUARD_ENOTSUP:
+            return "its engine makes none";
+        case RGUARD_EBUSY:
+            return "another snapshot is under way";
+        default:
+            return rguard__state_word(rep);
+    }
+}
+
 /* The tool would wait after RGUARD_EBUSY or RGUARD_ESTATE, so every final error is a refusal. */
 static int take_snapshot(rguard_replica *rep, uint64_t number, char *said, size_t cap)
 {
     struct rguard_snapshot_order *order = &rep->monitor.ordered;
     const uint64_t id = rep->node.opt.id;
+    /* The tool repeats its request until the snapshot is done, so only a new number begins one. */
     if (order->number != number) {
         const int rv = rguard_replica_snapshot(rep, on_snapshot, order);
         if (rv != 0) {
             return rguard__fail(said, cap, rv == RGUARD_EBUSY ? rv : RGUARD_EREFUSED, "%s",
-                                rv == RGUARD_ENOTSUP ? "its engine makes none"
-                                : rv == RGUARD_EBUSY ? "another snapshot is under way"
-                                                     : rguard__state_word(rep));
+                                why_no_snapshot(rep, rv));
         }
         *order = (struct rguard_snapshot_order){.number = number, .status = -EINPROGRESS};
         rguard__backoff_lift(&rep->storage);
@@ -613,6 +642,19 @@ static int take_snapshot(rguard_replica *rep, uint64_t number, char *said, size_
     return 0;
 }
 
+static int carry_out(rguard_replica *rep, const struct rguard_status_request *request, char *said,
+                     size_t cap)
+{
+    switch (request->kind) {
+        case RGUARD_STATUS_REJECT:
+            return rguard_reject(rep, request->index, request->force, said, cap);
+        case RGUARD_STATUS_SNAPSHOT:
+            return take_snapshot(rep, request->index, said, cap);
+        default:
+            return change_members(rep, request, said, cap);
+    }
+}
+
 /* The caller has proved the key or a certificate, as a peer does. Like a peer it must also name this
  * cluster, so that a request cannot hit another one that has come to use the address. */
 static void act(rguard_replica *rep, uint64_t from, const struct rguard_status_request *request,
@@ -624,10 +666,7 @@ static void act(rguard_replica *rep, uint64_t from, const struct rguard_status_r
         return;
     }
     const bool rejects = request->kind == RGUARD_STATUS_REJECT;
-    const int rv = rejects ? rguard_reject(rep, request->index, request->force, said, sizeof said)
-                   : request->kind == RGUARD_STATUS_SNAPSHOT
-                       ? take_snapshot(rep, request->index, said, sizeof said)
-                       : change_members(rep, request, said, sizeof said);
+    const int rv = carry_out(rep, request, said, sizeof said);
     if (rv == 0) {
         char whose[64] = ""; /* Only a certificate says who the caller is. */
         if (from != 0) {
