@@ -79,6 +79,7 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rgu
     RGUARD__STOP_EXCEPTIONS();
     ap->guard.entry.never_applied = rguard__never_applied(ap, term, index);
     rguard__entry_begin(&ap->guard, term, index);
+    /* A query on another thread may read what an overrun writes before the guards have found it. */
     if ((ap->engine.flags & RGUARD_ENGINE_CONCURRENT_QUERIES) != 0 &&
         rguard__does(ap->node, RGUARD_ANSWERS_AFTER_APPLY)) {
         hold_answers(ap);
@@ -94,10 +95,12 @@ __attribute__((noinline)) static int guarded(struct rguard_apply *ap, struct rgu
         rguard__damage_count(ap);
     }
     if (rv == 0 && ap->engine.commit == NULL && !rguard__has_request_id(&ap->command.buf)) {
+        /* There is neither a transaction to commit nor an answer to record. */
         rguard__sessions_pass(ap);
         ap->durable.committed = index;
     } else if (rv == 0) {
         if (ap->engine.commit != NULL) {
+            /* A commit outlives the process, so damage must be found before it. */
             rguard__entry_check(&ap->guard);
             hold_answers(ap);
         }
@@ -139,13 +142,28 @@ struct iovec rguard__command_bytes(const struct raft_buffer *buf)
     return (struct iovec){(uint8_t *)buf->base + head, buf->len - head};
 }
 
-/* Shows the engine a later command, and has the processor fetch a still later one. A retry shows
- * none, so that a fault of prefetch() cannot make the present entry one that keeps failing. */
+/* Tells whether engine.prefetch() may be shown the entry @index. */
+static inline bool may_prefetch(const struct rguard_apply *ap, uint64_t index)
+{
+    if (ap->engine.prefetch == NULL) {
+        return false;
+    }
+    /* An entry that is not committed may never be applied. */
+    if (index > rguard__committed(ap->raft)) {
+        return false;
+    }
+    /* In a retry, a fault of prefetch() could make the present entry one that keeps failing. */
+    if (ap->poison.count > 0) {
+        return false;
+    }
+    return !rguard__omits(ap, RGUARD__CALLBACK_PREFETCH);
+}
+
+/* Shows the engine a later command, and has the processor fetch a still later one. */
 static void prefetch(struct rguard_apply *ap)
 {
     const uint64_t index = ap->command.index + PREFETCH_DISTANCE;
-    if (ap->engine.prefetch == NULL || index > rguard__committed(ap->raft) ||
-        ap->poison.count > 0 || rguard__omits(ap, RGUARD__CALLBACK_PREFETCH)) {
+    if (!may_prefetch(ap, index)) {
         return;
     }
     const struct raft_entry *later = rguard__log_entry(ap->raft, index + 2);
@@ -154,9 +172,12 @@ static void prefetch(struct rguard_apply *ap)
         __builtin_prefetch((const uint8_t *)later->buf.base + MIN(later->buf.len, 64));
     }
     const struct raft_entry *e = rguard__log_entry(ap->raft, index);
-    if (e != NULL && e->type == RAFT_COMMAND && !rguard__is_evicted(e) &&
-        e->buf.len >= head_bytes(&e->buf)) {
-        const size_t head = head_bytes(&e->buf);
+    if (e == NULL || e->type != RAFT_COMMAND || rguard__is_evicted(e)) {
+        return;
+    }
+    /* The command has not been verified yet, so it may be shorter than its header. */
+    const size_t head = head_bytes(&e->buf);
+    if (e->buf.len >= head) {
         RGUARD__CALL(&ap->guard, PREFETCH, ap->command.index,
                      ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head,
                                          e->buf.len - head));
@@ -250,6 +271,7 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
         rguard__rejection_of(&ap->node->rejections, c.index)->skipped = true;
         rguard__sessions_rejected(ap);
     } else {
+        /* The engine was given the command in an earlier run, unless the session table has kept it away. */
         ap->last_run = rguard__sessions_admit(ap) ? c.index : ap->last_run;
         rguard__sessions_skipped(ap);
     }
@@ -371,8 +393,14 @@ void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)
 void rguard__digest_catch_up(struct rguard_apply *ap)
 {
     uint64_t applied = rguard__applied(ap->raft);
-    if (rguard__may(ap->node, RGUARD_MAY_APPLY | RGUARD_MAY_SAVE) && applied != 0 &&
-        ap->node->engine_waits_at == 0 && rguard__digest_at(&ap->digests, applied) == NULL) {
+    if (!rguard__may(ap->node, RGUARD_MAY_APPLY | RGUARD_MAY_SAVE) || applied == 0) {
+        return;
+    }
+    /* An engine that is behind libraft does not have the state at last_applied. */
+    if (ap->node->engine_waits_at != 0) {
+        return;
+    }
+    if (rguard__digest_at(&ap->digests, applied) == NULL) {
         rguard__digest_remember(ap, applied);
     }
 }

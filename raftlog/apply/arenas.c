@@ -101,13 +101,16 @@ void rguard__window_allow_jumps(struct rguard_apply *ap, bool allows)
     }
 }
 
-/* After a wild address, a stack overflow, a signal or a report by ASan, the engine may have written
- * anywhere in the process. */
 bool rguard__reload_helps(const struct rguard_violation *v)
 {
-    return v->class_ <= RGUARD_CLASS_IMPRECISE && v->kind != RGUARD_V_WILD &&
-           v->kind != RGUARD_V_SIGNAL && v->kind != RGUARD_V_STACK_OVERFLOW &&
-           v->kind != RGUARD_V_ASAN;
+    /* The higher classes concern the log, the other replicas or the whole process. */
+    if (v->class_ > RGUARD_CLASS_IMPRECISE) {
+        return false;
+    }
+    /* After a wild address, a signal, a stack overflow or a report by ASan, the engine may have written
+     * anywhere in the process. */
+    return v->kind != RGUARD_V_WILD && v->kind != RGUARD_V_SIGNAL &&
+           v->kind != RGUARD_V_STACK_OVERFLOW && v->kind != RGUARD_V_ASAN;
 }
 
 /* A window diagnoses its violation before the rewind wipes out the traces. */
@@ -115,10 +118,13 @@ const struct rguard__diagnosis *rguard__window_diagnosis(const struct rguard_app
                                                          const struct rguard_violation *v)
 {
     const rguard_window *w = ap->window;
-    return w != NULL && w->violation.monotonic_ns == v->monotonic_ns &&
-                   w->violation.address == v->address && w->violation.kind == v->kind
-               ? &w->diagnosis
-               : NULL;
+    if (w == NULL) {
+        return NULL;
+    }
+    /* The window keeps its last violation, and @v may be another one that was found outside it. */
+    const bool is_same = w->violation.monotonic_ns == v->monotonic_ns &&
+                         w->violation.address == v->address && w->violation.kind == v->kind;
+    return is_same ? &w->diagnosis : NULL;
 }
 
 /* ---- declared writes ------------------------------------------------------------------------- */
@@ -128,9 +134,8 @@ static bool has_flag(const struct rguard_apply *ap)
     return (ap->engine.flags & RGUARD_ENGINE_UNDECLARED) != 0;
 }
 
-/* An engine that has not called rguard_touch() yet may only have had no reason to. That does no
- * harm, since a reload is right for any engine that can load. Whoever has asked for undeclared
- * writes to be found, by an audit or RGUARD_STRICT, still gets that. */
+/* An engine that has not called rguard_touch() yet may only have had no reason to. To take it for one
+ * that declares nothing does no harm, since a reload is right for any engine that can load. */
 bool rguard__declares(const struct rguard_apply *ap)
 {
     const rguard_window *w = ap->window;
@@ -138,10 +143,25 @@ bool rguard__declares(const struct rguard_apply *ap)
     if (ap->engine.n_arenas == 0 || w == NULL) {
         return true;
     }
-    return !has_flag(ap) && (w->touched || !ap->undeclared.has_applied || w->audits ||
-                             rguard__strict || !rguard__can_load(ap) ||
-                             (policy != RGUARD_POLICY_REWIND && policy != RGUARD_POLICY_RESTART) ||
-                             RGUARD_TEST_OFF("undeclared_seen"));
+    if (has_flag(ap)) {
+        return false;
+    }
+    /* The only evidence against the engine is an entry that it has applied without any rguard_touch(). */
+    if (w->touched || !ap->undeclared.has_applied) {
+        return true;
+    }
+    /* Whoever has asked for undeclared writes to be found, by an audit or RGUARD_STRICT, still gets that. */
+    if (w->audits || rguard__strict) {
+        return true;
+    }
+    /* An engine that cannot load a snapshot has only rewinds and images to go back by. */
+    if (!rguard__can_load(ap)) {
+        return true;
+    }
+    if (policy != RGUARD_POLICY_REWIND && policy != RGUARD_POLICY_RESTART) {
+        return true;
+    }
+    return RGUARD_TEST_OFF("undeclared_seen");
 }
 
 /* ---- applying and examining entries ---------------------------------------------------------- */
@@ -197,6 +217,7 @@ int rguard__run_window(struct rguard_apply *ap, int (*engine)(struct rguard_appl
     d->retried = d->retries;
     d->retries = d->engine_ran = false;
     ap->window->undeclared = (!ap->window->touched || has_flag(ap)) && !rguard__declares(ap);
+    /* The window goes on trapping stores until it is told to stop. */
     if (suspect || d->retried || ap->window->examined) {
         (void)rguard_window_examine(ap->window, suspect || d->retried);
     }
@@ -207,7 +228,7 @@ int rguard__run_window(struct rguard_apply *ap, int (*engine)(struct rguard_appl
         d->caught_in_retry = d->caught_in_retry || d->retried;
         d->proven = d->proven || suspect;
     } else if (c->index >= d->last_suspect) {
-        d->last_suspect = 0;
+        d->last_suspect = 0; /* No suspected entry is left. */
     }
     return rv;
 }
@@ -222,6 +243,7 @@ const char *rguard__rewind_doubt(struct rguard_apply *ap, uint64_t digest)
     if (ap->engine.digest != NULL && digest != ap->digests.present) {
         return "the digest after the rollback is not the one of last_applied";
     }
+    /* An undeclared write needs an arena, and an engine that has run. */
     if (ap->engine.n_arenas == 0 || !ap->undeclared.engine_ran || RGUARD_TEST_OFF("rewind_proof")) {
         return NULL;
     }
@@ -312,6 +334,7 @@ static int check_canaries(struct rguard_apply *ap, size_t i, size_t max_bytes,
 int rguard__scrub(struct rguard_apply *ap, size_t i, size_t max_bytes, struct rguard_violation *v)
 {
     const bool declares = rguard__declares(ap);
+    /* Page checksums follow only declared writes, so they would take this engine's stores for damage. */
     if (!declares && (has_flag(ap) || ap->undeclared.stores_seen)) {
         return check_canaries(ap, i, max_bytes, v);
     }

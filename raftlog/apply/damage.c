@@ -31,6 +31,7 @@ void rguard__damage_count(struct rguard_apply *ap)
     rguard__event(node, "damage", "\"in\":\"state\"");
     node->ends_for_damage = true;
     rguard__damage_verify_first(ap);
+    /* The number goes down here, from SPENT to WANT_PEER, so the old marker has to go. */
     if (before == RGUARD_REPORTS_SPENT) {
         rguard__marker_drop(node, RGUARD_MARKER_DAMAGED);
     }

@@ -41,17 +41,24 @@ bool rguard__waits_for(const struct rguard_apply *ap, int error)
 
 bool rguard__is_damage_report(const struct rguard_apply *ap, int rv)
 {
-    return rv == RGUARD_ECORRUPT && rguard__does(ap->node, RGUARD_TAKES_DAMAGE_REPORTS) &&
-           (ap->engine.durable != NULL || ap->engine.view_files != NULL);
+    if (rv != RGUARD_ECORRUPT || !rguard__does(ap->node, RGUARD_TAKES_DAMAGE_REPORTS)) {
+        return false;
+    }
+    /* Only an engine with one of these callbacks is known to have files. */
+    return ap->engine.durable != NULL || ap->engine.view_files != NULL;
 }
 
-/* A sole voter that links may have no other copy of its state, and older defaults expect it to keep that. */
 static bool commit_reports_damage(const struct rguard_apply *ap, int error)
 {
-    return (error == RGUARD_ECORRUPT || error == RGUARD_ECHECKSUM) &&
-           (rguard__does(ap->node, RGUARD_REBUILDS_SOLE_STATE) ||
-            (ap->engine.flags & RGUARD_ENGINE_LINK_ALONE) == 0 ||
-            !rguard__conf_lone(rguard__members(ap->raft), ap->node->opt.id));
+    if (error != RGUARD_ECORRUPT && error != RGUARD_ECHECKSUM) {
+        return false;
+    }
+    if (rguard__does(ap->node, RGUARD_REBUILDS_SOLE_STATE)) {
+        return true;
+    }
+    /* A sole voter that links may have no other copy of its state, and older defaults expect it to keep that. */
+    return (ap->engine.flags & RGUARD_ENGINE_LINK_ALONE) == 0 ||
+           !rguard__conf_lone(rguard__members(ap->raft), ap->node->opt.id);
 }
 
 bool rguard__blames_state(int error)

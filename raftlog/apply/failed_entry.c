@@ -51,6 +51,29 @@ static bool is_valid(const uint8_t *p, size_t len)
            rguard__get32(p + 28) == rguard_crc32c(0, p, POISON_BYTES - 4);
 }
 
+static enum rguard_given_up given_up_in(uint32_t word)
+{
+    if ((word & GIVEN_UP) == 0) {
+        return RGUARD_GIVEN_UP_NOT;
+    }
+    return (word & ENDS) == 0 ? RGUARD_GIVEN_UP_FOR_PROCESS : RGUARD_GIVEN_UP_FOR_NEXT_START;
+}
+
+/* Returns the word of the file that has the count and the flags of @p. */
+static uint32_t word_of(const struct rguard_poison *p)
+{
+    uint32_t word = MIN(p->count, MOST_COUNTED) | p->erring_since << ERRING_SHIFT;
+    word |= p->never_applied ? NEVER_APPLIED : 0u;
+    word |= p->is_deadly ? DEADLY : 0u;
+    word |= p->is_outside ? OUTSIDE : 0u;
+    word |= p->is_untried ? UNTRIED : 0u;
+    word |= p->is_lasting ? LASTING : 0u;
+    /* RGUARD_GIVEN_UP_FOR_IMAGE ends before the file is read again, so it needs no flag. */
+    word |= p->given_up >= RGUARD_GIVEN_UP_FOR_PROCESS ? GIVEN_UP : 0u;
+    word |= p->given_up == RGUARD_GIVEN_UP_FOR_NEXT_START ? ENDS : 0u;
+    return word;
+}
+
 void rguard__poison_load(struct rguard_apply *ap)
 {
     void *data;
@@ -72,10 +95,7 @@ void rguard__poison_load(struct rguard_apply *ap)
                                             .is_untried = (word & UNTRIED) != 0,
                                             .is_lasting = (word & LASTING) != 0,
                                             .erring_since = word >> ERRING_SHIFT,
-                                            .given_up = (word & GIVEN_UP) == 0 ? RGUARD_GIVEN_UP_NOT
-                                                        : (word & ENDS) == 0
-                                                            ? RGUARD_GIVEN_UP_FOR_PROCESS
-                                                            : RGUARD_GIVEN_UP_FOR_NEXT_START};
+                                            .given_up = given_up_in(word)};
         ap->history.is_recorded = ap->poison.never_applied;
     }
     free(data);
@@ -89,21 +109,15 @@ void rguard__poison_load_after_crash(struct rguard_apply *ap)
 
 bool rguard__poison_store(struct rguard_apply *ap)
 {
-    const enum rguard_given_up given_up = ap->poison.given_up;
     uint8_t bytes[POISON_BYTES];
     uint8_t *p = rguard__put64(bytes, POISON_MAGIC);
     p = rguard__put64(p, ap->poison.index);
     p = rguard__put64(p, ap->poison.term);
-    p = rguard__put32(
-        p, MIN(ap->poison.count, MOST_COUNTED) | (ap->poison.never_applied ? NEVER_APPLIED : 0u) |
-               (ap->poison.is_deadly ? DEADLY : 0u) | (ap->poison.is_outside ? OUTSIDE : 0u) |
-               (ap->poison.is_untried ? UNTRIED : 0u) | (ap->poison.is_lasting ? LASTING : 0u) |
-               ap->poison.erring_since << ERRING_SHIFT |
-               (given_up >= RGUARD_GIVEN_UP_FOR_PROCESS ? GIVEN_UP : 0u) |
-               (given_up == RGUARD_GIVEN_UP_FOR_NEXT_START ? ENDS : 0u));
+    p = rguard__put32(p, word_of(&ap->poison));
     rguard__put32(p, rguard_crc32c(0, bytes, POISON_BYTES - 4));
     struct iovec iov = {bytes, sizeof bytes};
     int rv = rguard__disk_write_file(ap->node->disk, RGUARD_FILE_POISON, &iov, 1);
+    /* After an error the disk may have either the old record or the new one. */
     ap->history.is_recorded = ap->poison.never_applied || (rv != 0 && ap->history.is_recorded);
     if (rv != 0) {
         rguard__say(ap->node, RGUARD_LOG_ERROR, "cannot note the failing entry: %s",
@@ -117,6 +131,7 @@ unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t term, uint64_t i
 {
     const unsigned before =
         ap->poison.index == index && !ap->poison.is_untried ? ap->poison.count : 0;
+    /* There is only one record, and the failures of a later entry must not be forgotten for this one's. */
     if (ap->poison.index > index && ap->poison.count > 0) {
         ap->displaced = ap->poison;
     }
@@ -202,6 +217,7 @@ static void remove_record(struct rguard_apply *ap)
     struct rguard_disk *d = ap->node->disk;
     int rv = d->ops->unlink(d, RGUARD_FILE_POISON);
     ap->poison = (struct rguard_poison){0};
+    /* Only a record that says "never applied" has to be durably gone (see the invariant). */
     if (!ap->history.is_recorded || RGUARD_TEST_OFF("never_applied_sync")) {
         return;
     }
@@ -233,13 +249,19 @@ void rguard__history_begin(struct rguard_apply *ap)
 {
     struct rguard_history *h = &ap->history;
     uint64_t vote;
+    /* A member with a vote floor has lost entries, so its log does not show what earlier runs have had. */
     h->is_known = !rguard__has_floor(ap->node) || RGUARD_TEST_OFF("never_applied_lost");
     rguard_wal_meta_get(ap->node->wal, &h->term, &vote);
     h->last = rguard_wal_last_index(ap->node->wal);
-    h->may_have_led = vote == ap->node->opt.id;
-    h->from = ap->poison.never_applied                                  ? ap->poison.index
-              : ap->displaced.never_applied && ap->displaced.index != 0 ? ap->displaced.index
-                                                                        : UINT64_MAX;
+    h->may_have_led = vote == ap->node->opt.id; /* A leader has voted for itself. */
+    /* Entries are applied in order, so none was applied after one that never was. */
+    if (ap->poison.never_applied) {
+        h->from = ap->poison.index;
+    } else if (ap->displaced.never_applied && ap->displaced.index != 0) {
+        h->from = ap->displaced.index;
+    } else {
+        h->from = UINT64_MAX;
+    }
 }
 
 void rguard__history_follows(struct rguard_apply *ap, uint64_t term)
@@ -260,29 +282,54 @@ bool rguard__history_has_led(const struct rguard_apply *ap, uint64_t term)
     return h->led_term - term < 64 && (h->led >> (h->led_term - term) & 1) != 0;
 }
 
-/* The record does not depend on the log, so it also holds while entries may be missing. */
+/* Tells whether it is certain that no earlier run has applied the entry with this @term and @index. */
+static bool is_beyond_earlier_runs(const struct rguard_history *h, uint64_t term, uint64_t index)
+{
+    /* The record does not depend on the log, so it also holds while entries may be missing. */
+    if (index >= h->from) {
+        return true;
+    }
+    if (!h->is_known) {
+        return false;
+    }
+    /* A member stores a term before it takes an entry of it. */
+    if (term != h->term) {
+        return term > h->term;
+    }
+    /* A follower applies only what it has stored, but a leader may apply what only its followers have. */
+    return index > h->last && !h->may_have_led;
+}
+
+/* Tells whether this run has had a state that counts with the entry @index: by applying it, or from a load. */
+static bool is_passed_in_this_run(const struct rguard_apply *ap, uint64_t index)
+{
+    return index <= ap->history.shown || index <= ap->node->rejections.base;
+}
+
 bool rguard__never_applied(const struct rguard_apply *ap, uint64_t term, uint64_t index)
 {
     /* The kills may have been an operator's, so a rejection needs force unless the entry itself has failed too. */
     if (index == ap->killed_in && !(ap->poison.index == index && ap->poison.is_lasting)) {
         return false;
     }
-    const struct rguard_history *h = &ap->history;
-    const bool is_new = term > h->term || (term == h->term && index > h->last && !h->may_have_led);
-    return ((index >= h->from || (h->is_known && is_new)) && index > h->shown &&
-            index > ap->node->rejections.base) ||
+    return (is_beyond_earlier_runs(&ap->history, term, index) &&
+            !is_passed_in_this_run(ap, index)) ||
            RGUARD_TEST_OFF("never_applied");
 }
 
-/* The record of another entry stays, because it counts failures or keeps a database in doubt. */
 bool rguard__never_applied_store(struct rguard_apply *ap, uint64_t term, uint64_t index)
 {
-    const bool never_applied = rguard__never_applied(ap, term, index);
-    if (never_applied && ap->poison.index == 0 && rguard__may(ap->node, RGUARD_MAY_STORE) &&
-        !RGUARD_TEST_OFF("never_applied_store")) {
+    if (!rguard__never_applied(ap, term, index)) {
+        return false;
+    }
+    /* The record of another entry stays, because it counts failures or keeps a database in doubt. */
+    if (ap->poison.index != 0) {
+        return true;
+    }
+    if (rguard__may(ap->node, RGUARD_MAY_STORE) && !RGUARD_TEST_OFF("never_applied_store")) {
         rguard__poison_count(ap, term, index, true, true);
         ap->poison.is_untried = ap->poison.is_outside = true;
         rguard__poison_store(ap);
     }
-    return never_applied;
+    return true;
 }

@@ -146,9 +146,10 @@ enum rguard_child_pace rguard__fork_pace(const struct rguard_apply *ap)
 {
     const struct rguard_child *c = &ap->child;
     const uint64_t long_ms = (uint64_t)PATIENCE_TIMEOUTS * ap->node->opt.election_ms;
-    return c->pid == 0 || c->waited_ms < long_ms ? RGUARD_CHILD_TIMELY
-           : c->quiet_ms < long_ms               ? RGUARD_CHILD_SLOW
-                                                 : RGUARD_CHILD_HANGS;
+    if (c->pid == 0 || c->waited_ms < long_ms) {
+        return RGUARD_CHILD_TIMELY;
+    }
+    return c->quiet_ms < long_ms ? RGUARD_CHILD_SLOW : RGUARD_CHILD_HANGS;
 }
 
 uint64_t rguard__fork_overdue_ms(const struct rguard_apply *ap)
@@ -262,6 +263,7 @@ static bool has_progressed(struct rguard_child *c)
 static bool bear_with(struct rguard_child *c, uint64_t ms)
 {
     c->quiet_ms += ms;
+    /* The child is looked at only when the wait passes a multiple of LOOK_MS. */
     if ((c->waited_ms += ms) % LOOK_MS >= ms) {
         return true;
     }
@@ -389,8 +391,10 @@ __attribute__((noinline)) static int call_engine(const struct rguard_apply *ap,
  * limit, and so cannot be given out again. */
 static void disable(int fd, int dead)
 {
-    if (fd != STDOUT_FILENO && fd != STDERR_FILENO && fd != to_parent && fd != dead &&
-        dup3(dead, fd, O_CLOEXEC) < 0) {
+    if (fd == STDOUT_FILENO || fd == STDERR_FILENO || fd == to_parent || fd == dead) {
+        return;
+    }
+    if (dup3(dead, fd, O_CLOEXEC) < 0) {
         close(fd);
     }
 }
@@ -419,6 +423,7 @@ static bool disable_descriptors(const int ends[2])
 {
     close(ends[0]);
     to_parent = ends[1];
+    /* What snapshot() prints must not get into the pipe. */
     if (to_parent <= STDERR_FILENO) {
         to_parent = fcntl(ends[1], F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
         close(ends[1]);
@@ -447,6 +452,7 @@ static void run_child(const struct rguard_apply *ap, pid_t parent, const int end
     /* The parent will write what it has buffered. */
     __fpurge(stdout);
     __fpurge(stderr);
+    /* The child is to die with its parent, which may have ended before this call. */
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != parent) {
         _exit(1);
     }

@@ -27,8 +27,11 @@
 int rguard__images_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 {
     size_t n = ap->engine.n_arenas;
-    if (ap->node->opt.image_every == 0 || n == 0 || ap->engine.commit != NULL ||
-        ap->engine.rollback != NULL) {
+    if (ap->node->opt.image_every == 0 || n == 0) {
+        return 0;
+    }
+    /* An image has only the arenas, so it cannot take back what the engine's own transactions have changed. */
+    if (ap->engine.commit != NULL || ap->engine.rollback != NULL) {
         return 0;
     }
     if (!rguard__declares(ap)) {
@@ -87,13 +90,32 @@ static int step(struct rguard_apply *ap, uint64_t *pages)
     return more ? -EAGAIN : rguard__sessions_image(ap);
 }
 
+/* Tells whether a step towards images of the entry @applied is to be made now. */
+static bool step_is_due(const struct rguard_apply *ap, uint64_t applied)
+{
+    if (!rguard__may(ap->node, RGUARD_MAY_APPLY | RGUARD_MAY_BEGIN | RGUARD_MAY_INSPECT)) {
+        return false;
+    }
+    /* The index 0 stands for images that are not usable. */
+    if (applied == 0) {
+        return false;
+    }
+    /* An engine that is behind libraft does not have the state at last_applied. */
+    if (ap->node->engine_waits_at != 0) {
+        return false;
+    }
+    if (applied < ap->images.next ||
+        rguard__timeout_runs(&ap->images.pause, rguard__now(ap->node))) {
+        return false;
+    }
+    /* An image gets only declared writes, and the engine may have shown since the start that it declares none. */
+    return rguard__declares(ap);
+}
+
 int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
 {
     uint64_t applied = rguard__applied(ap->raft), pages = 0;
-    if (ap->images.each == NULL ||
-        !rguard__may(ap->node, RGUARD_MAY_APPLY | RGUARD_MAY_BEGIN | RGUARD_MAY_INSPECT) ||
-        applied == 0 || ap->node->engine_waits_at != 0 || applied < ap->images.next ||
-        rguard__timeout_runs(&ap->images.pause, rguard__now(ap->node)) || !rguard__declares(ap)) {
+    if (ap->images.each == NULL || !step_is_due(ap, applied)) {
         return 0;
     }
     int rv = step(ap, &pages);

@@ -30,9 +30,16 @@ static int restore(void *user, const void *data, size_t len);
 
 int rguard_engine_from_fsm(struct raft_fsm *fsm, struct rguard_engine *engine)
 {
-    if (fsm == NULL || fsm->version < 1 || fsm->version > 3 || fsm->apply == NULL ||
-        (fsm->snapshot != NULL && fsm->restore == NULL) || engine == NULL ||
-        engine->size < offsetof(struct rguard_engine, load_begin) || engine->size > 4096) {
+    if (fsm == NULL || fsm->version < 1 || fsm->version > 3 || fsm->apply == NULL) {
+        return -EINVAL;
+    }
+    /* A snapshot replaces entries of the log, so it must be possible to load it. */
+    if (fsm->snapshot != NULL && fsm->restore == NULL) {
+        return -EINVAL;
+    }
+    /* The struct is cleared by its size, which must also cover the fields that are set below. */
+    if (engine == NULL || engine->size < offsetof(struct rguard_engine, load_begin) ||
+        engine->size > 4096) {
         return -EINVAL;
     }
     const size_t size = engine->size;

@@ -108,6 +108,7 @@ static bool is_sound(const struct rguard_apply *ap, const uint8_t *session)
     for (size_t at = 0; at < RGUARD_SEAT_BYTES; at += sizeof difference) {
         difference |= rguard__get64(session + at) ^ rguard__get64(copy + at);
     }
+    /* The copy is zero until a session has stored an answer, and must not vouch for one that was wiped. */
     return (difference == 0 && rguard__get64(copy + ID) != 0) || is_intact(session);
 }
 
@@ -141,6 +142,7 @@ static void occupy(uint8_t *session, uint64_t id, uint64_t number, uint64_t inde
 /* Keeps a copy of the session in @slot, which the present entry is about to change. */
 static void keep_for_undo(struct rguard_apply *ap, size_t slot)
 {
+    /* Only these callbacks can meet a shortage after the table has changed. */
     if (ap->engine.commit != NULL || ap->engine.put_seat != NULL) {
         ap->sessions.before.slot = slot;
         memcpy(ap->sessions.before.session, session_at(&ap->sessions.table, slot),
@@ -225,6 +227,12 @@ static uint32_t rejections_in_a_row(const uint8_t *session)
     return rguard__get32(session + KIND) == KIND_LOST ? rguard__get32(session + ANSWER) : 0;
 }
 
+/* Tells whether @t neither has a client nor registers one, so that its command is never taken for a retry. */
+static bool is_outside_sessions(const struct rguard_request_id *t)
+{
+    return !t->registers && t->client == 0;
+}
+
 /* Returns the session of the client of @t if @t is a new request of it, and otherwise NULL. */
 static uint8_t *session_before(const struct rguard_apply *ap, const struct rguard_request_id *t)
 {
@@ -248,15 +256,22 @@ uint64_t rguard__version_in_use(const struct rguard_apply *ap)
 bool rguard__sessions_admit(const struct rguard_apply *ap)
 {
     struct rguard_request_id t;
-    if (!rguard__request_id_read(&ap->command.buf, &t) || (!t.registers && t.client == 0)) {
+    if (!rguard__request_id_read(&ap->command.buf, &t) || is_outside_sessions(&t)) {
         return true;
     }
     if (t.registers || slot_of(t.client) >= n_sessions(&ap->sessions.table)) {
         return false;
     }
     const uint8_t *session = session_at(&ap->sessions.table, slot_of(t.client));
-    return is_sound(ap, session) && rguard__get64(session + ID) == t.client &&
-           (t.number > rguard__get64(session + NUMBER) || RGUARD_TEST_OFF("once"));
+    /* A damaged session cannot tell a retry. The process ends when the entry is recorded in it. */
+    if (!is_sound(ap, session)) {
+        return false;
+    }
+    /* The client has been evicted if its slot has another id. */
+    if (rguard__get64(session + ID) != t.client) {
+        return false;
+    }
+    return t.number > rguard__get64(session + NUMBER) || RGUARD_TEST_OFF("once");
 }
 
 static void register_client(struct rguard_apply *ap, uint64_t random)
@@ -408,6 +423,7 @@ void rguard__sessions_skipped(struct rguard_apply *ap)
     if (rguard__is_damage_report(ap, rv)) {
         rguard__damage_end(ap);
     }
+    /* The stored answer is this write's only if the client, the number and the index are the same. */
     if (rv == 0 && is_intact(kept) && memcmp(kept + ID, session + ID, ANSWER - ID) == 0) {
         memcpy(session, kept, sizeof kept);
     }
@@ -434,7 +450,7 @@ void rguard__sessions_rejected(struct rguard_apply *ap)
 
 bool rguard__request_is_new(const struct rguard_apply *ap, const struct rguard_request_id *t)
 {
-    return (!t->registers && t->client == 0) || session_before(ap, t) != NULL;
+    return is_outside_sessions(t) || session_before(ap, t) != NULL;
 }
 
 uint32_t rguard__rejections_before(const struct rguard_apply *ap, const struct rguard_request_id *t)
@@ -475,13 +491,21 @@ int rguard__sessions_save(struct rguard_apply *ap, struct raft_buffer *out)
     return replace(out, ap->sessions.table.base, ap->sessions.table.len);
 }
 
+/* Tells whether this library and this engine can use the saved @table, which is not empty. */
+static bool is_supported(const struct rguard_apply *ap, const struct raft_buffer *table)
+{
+    if (table->len % RGUARD_SEAT_BYTES != HEAD_BYTES || n_sessions(table) > RGUARD_MAX_CLIENTS ||
+        rguard__get64(table->base) != TABLE_MAGIC) {
+        return false;
+    }
+    /* The state that goes with the table may contain commands of a newer engine. */
+    return rguard__section_version(table->base, table->len) <= ap->engine.version;
+}
+
 int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len)
 {
     const struct raft_buffer given = {(void *)(uintptr_t)bytes, len};
-    if (len > 0 &&
-        (len % RGUARD_SEAT_BYTES != HEAD_BYTES || n_sessions(&given) > RGUARD_MAX_CLIENTS ||
-         rguard__get64(bytes) != TABLE_MAGIC ||
-         rguard__section_version(bytes, len) > ap->engine.version)) {
+    if (len > 0 && !is_supported(ap, &given)) {
         return RGUARD_EUNSUPPORTED;
     }
     for (size_t i = 0; i < n_sessions(&given); i++) {
@@ -521,11 +545,13 @@ int rguard__section_save(struct rguard_apply *ap, struct raft_buffer *out)
 
 int rguard__section_load(struct rguard_apply *ap, const void *bytes, size_t len)
 {
+    /* The length of a table is a multiple of 16, so eight more bytes are `obeyed`. */
     const size_t table = len % 16 == sizeof(uint64_t) ? len - sizeof(uint64_t) : len;
     const int rv = rguard__sessions_load(ap, bytes, table);
     if (rv == 0) {
         const uint64_t obeyed = table < len ? rguard__get64((const uint8_t *)bytes + table) : 0;
         struct rguard_rejections *all = &ap->node->rejections;
+        /* A state that is kept may be newer than the snapshot, and obey later rejections. */
         all->obeyed = ap->loading.keeps ? MAX(all->obeyed, obeyed) : obeyed;
     }
     return rv;

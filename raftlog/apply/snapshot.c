@@ -350,6 +350,7 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
     rguard_trace(RGUARD_TRACE_LOAD, 0, index, 1, 0);
     __atomic_store_n(&ap->guard.entry.snapshot, ap->loading.keeps ? 0 : index, __ATOMIC_RELEASE);
     if (!rguard__lacks_state(ap->node)) {
+        /* An engine with restore() gets no byte before the load ends. */
         const bool stays_intact =
             ap->engine.load == NULL && ap->node->state.engine == RGUARD_ENGINE_CURRENT;
         rguard__set_engine_state(ap->node,
@@ -367,7 +368,11 @@ int rguard__loading_begin_from(struct rguard_apply *ap, int reason, uint64_t ind
 {
     const bool counts = rguard__does(ap->node, RGUARD_OUTLASTS_LOADS) && !ap->loading.keeps;
     ap->guard.entry.sender = sender;
-    const uint64_t noted = !counts ? 0 : index != 0 ? index : RGUARD_EMPTY_LOAD;
+    uint64_t noted = 0;
+    if (counts) {
+        /* In a crash record 0 stands for no load, so the empty state needs another number. */
+        noted = index != 0 ? index : RGUARD_EMPTY_LOAD;
+    }
     __atomic_store_n(&ap->guard.entry.snapshot, noted, __ATOMIC_RELEASE);
     const int rv = rguard__loading_begin(ap, reason, index, bytes);
     if (counts) {
@@ -469,6 +474,7 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
     }
     what.stream = in;
     int rv = RGUARD__CALL(&ap->guard, LOAD, what.index, ap->engine.load(ap->engine.user, &what));
+    /* With RGUARD_EPROTO the engine has asked for more bytes than there are, so that error is its own too. */
     ap->loading.is_refused = rv != 0 && (in->status == 0 || in->status == RGUARD_EPROTO);
     return in->status != 0 ? in->status : rv;
 }
@@ -496,6 +502,7 @@ int rguard__loading_end(struct rguard_apply *ap)
 {
     struct rguard_loading *l = &ap->loading;
     const bool kept = l->keeps;
+    /* After an error restore() is not called, so the old state is still there. */
     const bool is_untouched = l->status != 0 && ap->node->state.engine == RGUARD_ENGINE_BUFFERING;
     const uint64_t index = l->what.index;
     int rv = kept ? l->status : tell_engine(ap, l->status);
