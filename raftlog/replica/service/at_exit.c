@@ -25,10 +25,16 @@ bool rguard__service_is_gone(const rguard_service *svc)
 /* Returns a number that grows with each request of this @kind, and is 0 once all have been answered. */
 static size_t unanswered(const rguard_replica *rep, enum callback kind)
 {
-    return kind == PROPOSAL ? rep->requests.inflight_bytes + !TAILQ_EMPTY(&rep->requests.pending)
-           : kind == READ   ? rep->reads.n
-           : kind == CHANGE ? rep->changes.step != RGUARD_CHANGE_NONE
-                            : rep->snapshot_request.until_ms != 0;
+    switch (kind) {
+        case PROPOSAL:
+            return rep->requests.inflight_bytes + !TAILQ_EMPTY(&rep->requests.pending);
+        case READ:
+            return rep->reads.n;
+        case CHANGE:
+            return rep->changes.step != RGUARD_CHANGE_NONE;
+        default:
+            return rep->snapshot_request.until_ms != 0;
+    }
 }
 
 static bool owes_snapshot(const rguard_service *svc)
@@ -39,7 +45,7 @@ static bool owes_snapshot(const rguard_service *svc)
 /* During exit(), workers enter the engine only while a snapshot is awaited. */
 static void vouch(const rguard_service *svc, bool begins)
 {
-    if (svc->has_thread && rguard__exiting()) {
+    if (is_at_exit(svc)) {
         rguard__exit_vouch(begins && svc->hold == RUNS);
     }
 }
@@ -72,6 +78,7 @@ void rguard__service_forget_answered(rguard_service *svc)
     if (owed_snapshot && !owes_snapshot(svc)) {
         vouch(svc, false);
     }
+    /* A worker's job may lead to a callback that is owed, so it prolongs the wait of exit(). */
     if (svc->owed != 0 && rguard__exiting() && rguard__exit_jobs() > 0) {
         svc->progress_ms = now_ms();
     }
@@ -100,16 +107,33 @@ static void cancel_all(rguard_service *svc)
     pthread_mutex_lock(&svc->mutex);
 }
 
-/* Holds the loop unless it has work, and time for it. A body on its caller's thread cannot be canceled. Call it with
- * the service's mutex. */
+/* Tells whether the loop has work, and time for it. Call it with the service's mutex. */
+static bool must_go_on(const rguard_service *svc, bool has_jobs, uint64_t now)
+{
+    /* An opening or a closing is not interrupted. */
+    if (!is_running(svc)) {
+        return true;
+    }
+    /* The jobs are due to be canceled, and their callers still wait for that answer. */
+    if (has_jobs && now >= svc->cancel_ms) {
+        return true;
+    }
+    if (!has_jobs && svc->owed == 0) {
+        return false;
+    }
+    /* Once exit() waits no longer, a destructor may be destroying the engine. */
+    return now < svc->hold_ms && svc->hold != LOST;
+}
+
+/* Holds the loop unless it must go on. Call it with the service's mutex. */
 static bool takes_hold(rguard_service *svc)
 {
     const uint64_t now = now_ms();
+    /* A body on its caller's thread cannot be canceled, so it counts only until the time for that. */
     const bool has_jobs =
         svc->jobs > svc->n_put_off + (now >= svc->cancel_ms ? rguard__bodies_count(svc->rep) : 0);
     rguard__service_forget_answered(svc);
-    if (!is_running(svc) || (has_jobs && now >= svc->cancel_ms) ||
-        ((has_jobs || svc->owed != 0) && now < svc->hold_ms && svc->hold != LOST)) {
+    if (must_go_on(svc, has_jobs, now)) {
         return false;
     }
     if (atomic_compare_exchange_strong(&svc->hold, &(enum hold){RUNS}, HELD)) {
@@ -146,12 +170,14 @@ static bool stay_held(rguard_service *svc)
 {
     while (is_running(svc) && svc->hold != RUNS) {
         const uint64_t served_ms = svc->served_ms;
+        /* Requests are put off in vain if the loop will never run again, or if running it has not helped. */
         if (svc->hold == LOST || (served_ms != 0 && now_ms() >= patience_ms(svc, served_ms))) {
             rguard__service_stop_putting_off(svc);
         }
         if (svc->others == TO_BE_CANCELED || (svc->others == CANCELED && svc->jobs > 0)) {
             cancel_all(svc);
             svc->others = CANCELED;
+            /* A body that runs keeps its job open, so the loop would spin here until it ends. */
             if (rguard__bodies_count(svc->rep) > 0) {
                 (void)wait_until(&svc->changed, &svc->mutex, now_ms() + TIMER_MS);
             }
@@ -164,6 +190,7 @@ static bool stay_held(rguard_service *svc)
             take_up(svc);
             return true;
         } else if (pace == RGUARD_EXIT_WORKS) {
+            /* A busy handler may spin for an answer, or destroy the engine. Canceling is right for both. */
             rguard__service_stop_putting_off(svc);
         } else {
             (void)wait_until(&svc->changed, &svc->mutex, owes ? now_ms() + TIMER_MS : NEVER);
@@ -184,8 +211,7 @@ static void pause_snapshots(rguard_replica *rep)
 
 void rguard__service_hold_at_exit(rguard_service *svc)
 {
-    for (bool is_awaited = false;
-         !is_awaited && svc->has_thread && svc->rep != NULL && rguard__exiting();) {
+    for (bool is_awaited = false; !is_awaited && svc->rep != NULL && is_at_exit(svc);) {
         if (now_ms() >= svc->cancel_ms) {
             rguard__submits_fail(svc->rep, RGUARD_ECANCELED);
         }
@@ -197,8 +223,8 @@ void rguard__service_hold_at_exit(rguard_service *svc)
         if (!holds) {
             return;
         }
-        rguard__service_empty_inbox(
-            svc); /* A closing must begin before the loop handles any other event. */
+        /* A closing must begin before the loop handles any other event. */
+        rguard__service_empty_inbox(svc);
     }
 }
 
@@ -260,6 +286,7 @@ bool rguard__service_ask_to_hold(void *user, bool is_last)
     if (is_on_loop(svc) && svc->hold == RUNS) {
         cancel_from_callback(svc);
     } else if (svc->hold_ms == NEVER) {
+        /* This is the first call, from which the time for the open requests counts. */
         svc->hold_ms = now_ms() + EXIT_OPEN_MS;
         svc->cancel_ms = svc->others == PUT_OFF ? NEVER : svc->hold_ms;
         (void)uv_async_send(&svc->wake);

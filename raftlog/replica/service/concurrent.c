@@ -42,6 +42,13 @@ static void do_nothing(void *user)
     (void)user;
 }
 
+/* Returns the oldest query if it is concurrent and its read barrier has ended, and otherwise NULL. */
+static struct rguard_request *due_concurrent_query(struct rguard_submits *s)
+{
+    struct rguard_request *r = TAILQ_FIRST(&s->queries);
+    return r != NULL && r->is_concurrent && r->barrier <= s->barriers.ended ? r : NULL;
+}
+
 /* The owners are told last, so that one of them can wake all callers at once. */
 bool rguard__bodies_begin(rguard_replica *rep)
 {
@@ -50,8 +57,7 @@ bool rguard__bodies_begin(rguard_replica *rep)
     int rv = show(rep) && !rguard__timeout_runs(&s->load_waits, rguard__now(&rep->node))
                  ? 0
                  : RGUARD_ESTATE;
-    while (rv != RGUARD_ESTATE && (r = TAILQ_FIRST(&s->queries)) != NULL && r->is_concurrent &&
-           r->barrier <= s->barriers.ended) {
+    while (rv != RGUARD_ESTATE && (r = due_concurrent_query(s)) != NULL) {
         const uint64_t fingerprint = fingerprint_of(r);
         rv = fingerprint != 0 ? rguard__query_admit(rep, fingerprint) : 0;
         if (rv == RGUARD_EREFUSED) {
@@ -97,6 +103,7 @@ static void tell_loop(void *user)
 {
     const struct ending *e = user;
     e->r->body = e->outcome;
+    /* A caller that has released its answer waits for nothing, so the loop's next pass is soon enough. */
     if (e->outcome != RGUARD_BODY_RELEASED) {
         e->wake(e->user);
     }
@@ -110,11 +117,12 @@ bool rguard__body_end(rguard_replica *rep, struct rguard_request *r, int status,
     const uint64_t seen = rep->apply.changes;
     const bool may_show = (rep->submits.shown >= seen && r->epoch == rep->apply.epoch) ||
                           RGUARD_TEST_OFF("body_held");
-    struct ending e = {r,
-                       rguard__is_damage_report(&rep->apply, status) ? RGUARD_BODY_DAMAGE
-                       : may_show                                    ? RGUARD_BODY_RELEASED
-                                                                     : RGUARD_BODY_HELD,
-                       wake, user};
+    struct ending e = {r, RGUARD_BODY_HELD, wake, user};
+    if (rguard__is_damage_report(&rep->apply, status)) {
+        e.outcome = RGUARD_BODY_DAMAGE;
+    } else if (may_show) {
+        e.outcome = RGUARD_BODY_RELEASED;
+    }
     rguard__concurrent_remove(&r->read, tell_loop, &e);
     return e.outcome == RGUARD_BODY_RELEASED;
 }
@@ -125,6 +133,7 @@ void rguard__bodies_process(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
     const bool may_show = !TAILQ_EMPTY(&s->concurrent) && show(rep);
+    /* The load has not tried again in time. Being awaited would go on counting towards the bodies' timeouts. */
     if (may_show && s->load_waits.until_ms != 0 &&
         !rguard__timeout_runs(&s->load_waits, rguard__now(&rep->node))) {
         s->load_waits = (struct rguard_timeout){0};
@@ -141,6 +150,7 @@ void rguard__bodies_process(rguard_replica *rep)
             rguard__self()->query = r->read.query;
             rguard__read_reports_damage(rep);
         } else if (body != RGUARD_BODY_RUNS) {
+            /* The body has read a state that does not count, so the query runs again. */
             TAILQ_REMOVE(&s->concurrent, r, link);
             rguard__query_wait(rep, r);
         }

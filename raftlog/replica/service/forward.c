@@ -67,11 +67,15 @@ size_t rguard__try_get(const uint8_t *p, size_t len, struct rguard_try *t)
                              .ttl_ms = rguard__get32(p + 16),
                              .crc = rguard__get32(p + 20),
                              .cmd = p + head,
-                             .len = length & ~IS_LONG,
-                             .version = is_long ? rguard__get32(p + 28) : 0,
-                             .after = is_long ? rguard__get64(p + 32) : 0};
+                             .len = length & ~IS_LONG};
+    if (is_long) {
+        t->version = rguard__get32(p + 28);
+        t->after = rguard__get64(p + 32);
+    }
+    /* A command has a number, and a version that fits a request id. A registration has no command. */
     const bool is_sound =
         t->client != 0 ? t->number != 0 && t->version <= UINT16_MAX : t->len == 0 && !is_long;
+    /* A try has only one encoding: it is long only if it has to be. */
     return is_sound && is_long == (t->version != 0 || t->after != 0) ? head + t->len : 0;
 }
 
@@ -96,6 +100,7 @@ static struct rguard_origin *origin_of(rguard_replica *rep, uint64_t id)
         return NULL;
     }
     struct rguard_origin *o = &rep->forwarding.origins[s - members->servers];
+    /* A change of members moves their places, and what was proposed in an earlier term may have been lost. */
     if (o->id != id || o->term != rguard__term(rep->raft)) {
         *o = (struct rguard_origin){.id = id, .term = rguard__term(rep->raft)};
     }
@@ -105,7 +110,11 @@ static struct rguard_origin *origin_of(rguard_replica *rep, uint64_t id)
 /* Tells whether the command of @t, or a later one of its session, has been settled for @o. */
 static bool is_settled(const struct rguard_origin *o, const struct rguard_try *t)
 {
-    return o != NULL && t->client != 0 && t->client == o->client && t->number <= o->number;
+    /* The number of a registration is random, and so says nothing about an order. */
+    if (o == NULL || t->client == 0) {
+        return false;
+    }
+    return t->client == o->client && t->number <= o->number;
 }
 
 /* Tells whether the command that @t comes after has been settled for @o. */
@@ -187,8 +196,23 @@ static void drop_first(struct rguard_forwarding *all)
     free(w);
 }
 
-/* Proposes @w unless it would miss its deadline. A follower of release 0.4 tries a late command
- * again, and has to be refused again, so its command is not settled by that. */
+/* Settles the command of @w, which is too late, so that it holds up no other of @o. */
+static void settle_late(rguard_replica *rep, struct rguard_origin *o,
+                        const struct rguard_forwarded *w)
+{
+    /* This would also settle the command before it, which may yet come in time. */
+    if (!is_next(o, &w->t)) {
+        return;
+    }
+    /* A follower of release 0.4 tries a late command again, and has to be refused again. */
+    if (!rguard__peer_can(&rep->peers, w->from, RGUARD_CAN_FORWARD_LONG)) {
+        return;
+    }
+    o->client = w->t.client;
+    o->number = w->t.number;
+}
+
+/* Proposes @w unless it would miss its deadline. */
 static int propose_in_time(rguard_replica *rep, const struct rguard_forwarded *w, uint64_t now)
 {
     struct rguard_origin *o = origin_of(rep, w->from);
@@ -198,10 +222,8 @@ static int propose_in_time(rguard_replica *rep, const struct rguard_forwarded *w
     if (rv == 0 && is_open) {
         rv = rguard__cost_admit(rep, 0, w->t.ttl_ms - waited_ms, w->since_ms, w->mark);
     }
-    if (rv == -ETIMEDOUT && is_open && is_next(o, &w->t) &&
-        rguard__peer_can(&rep->peers, w->from, RGUARD_CAN_FORWARD_LONG)) {
-        o->client = w->t.client;
-        o->number = w->t.number;
+    if (rv == -ETIMEDOUT && is_open) {
+        settle_late(rep, o, w);
     }
     return rv != 0 ? rv : rguard__try_propose(rep, w->from, &w->t);
 }
@@ -242,17 +264,22 @@ bool rguard__state_counts(rguard_replica *rep)
     return rep->blocked.why == RGUARD_BLOCK_NONE;
 }
 
-/* An entry of the leader's own term rules out a rejection that only another log has. A follower
- * commits up to the index, so that must not lie between an entry and its rejection. */
 uint64_t rguard__confirmed_index(rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
     const uint64_t index = rguard__engine_index(&rep->node, r);
-    return rguard__leads(r) && rguard__state_counts(rep) &&
-                   rguard__log_term(r, index) == rguard__term(r) &&
-                   rguard__rejection_across(&rep->node.rejections, index) == NULL
-               ? index
-               : 0;
+    if (!rguard__leads(r) || !rguard__state_counts(rep)) {
+        return 0;
+    }
+    /* Only an entry of the leader's own term rules out a rejection that another log alone has. */
+    if (rguard__log_term(r, index) != rguard__term(r)) {
+        return 0;
+    }
+    /* A follower commits up to the index, so that must not lie between an entry and its rejection. */
+    if (rguard__rejection_across(&rep->node.rejections, index) != NULL) {
+        return 0;
+    }
+    return index;
 }
 
 void rguard__forwarded_confirm(rguard_replica *rep)

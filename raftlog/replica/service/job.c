@@ -101,6 +101,7 @@ static void read_here(struct job *j)
 /* Sleeps until the loop wakes @j, whose mutex the caller holds. Returns false if it is overdue. */
 static bool sleep_for(struct job *j, unsigned seen)
 {
+    /* A body may have run past the deadline, and the loop still needs time to judge its answer. */
     const uint64_t until_ms =
         j->deadline_ms == NEVER ? NEVER : MAX(j->deadline_ms, j->read_ns / 1000000) + GRACE_MS;
     const struct timespec at = timespec_of(until_ms);
@@ -112,9 +113,23 @@ static bool sleep_for(struct job *j, unsigned seen)
     return !is_late;
 }
 
+/* Returns what the caller of @j is told when it stops waiting. Call it with the job's mutex. */
+static int outcome_of(const struct job *j)
+{
+    if (j->stage == ANSWERED || j->stage == LEFT) {
+        return j->status;
+    }
+    /* What the loop has taken may still have its effect, and only a query has none. */
+    if (j->stage == TAKEN && !j->request.is_query) {
+        return RGUARD_ELOST;
+    }
+    return has_lost_loop ? RGUARD_ECANCELED : -ETIMEDOUT;
+}
+
 int rguard__job_await(struct job *j)
 {
     pthread_mutex_lock(&j->mutex);
+    /* The loop awaits a body that it has let begin, so even an overdue caller has to run it. */
     for (bool waits = true; j->stage == READS || (waits && j->stage <= TAKEN);) {
         const unsigned seen = wakeups;
         if (j->stage == READS) {
@@ -124,10 +139,7 @@ int rguard__job_await(struct job *j)
             waits = !has_lost_loop && sleep_for(j, seen);
         }
     }
-    const int rv = j->stage == ANSWERED || j->stage == LEFT    ? j->status
-                   : j->stage == TAKEN && !j->request.is_query ? RGUARD_ELOST
-                   : has_lost_loop                             ? RGUARD_ECANCELED
-                                                               : -ETIMEDOUT;
+    const int rv = outcome_of(j);
     j->stage = j->stage == LEFT ? LEFT : ABANDONED;
     j->status = rv;
     pthread_mutex_unlock(&j->mutex);

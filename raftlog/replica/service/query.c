@@ -76,6 +76,7 @@ static void on_barrier(void *user, int status)
     if (status == 0 && rguard__state_counts(rep)) {
         rguard__submits_confirm(rep, rep->reads.index);
     }
+    /* An earlier barrier has left queries unanswered, and the loop is to get a turn before they run. */
     if (s->barriers.ended < s->barriers.resumes) {
         return;
     }
@@ -85,14 +86,29 @@ static void on_barrier(void *user, int status)
     }
 }
 
-void rguard__barrier_begin(rguard_replica *rep)
+static bool barrier_is_due(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
+    /* A query has found the state unreadable, and would find the same before the next tick. */
+    if (s->barrier == RGUARD_BARRIER_PAUSED) {
+        return false;
+    }
+    /* The newest query needs the latest barrier, so one that serves it serves all. */
     const struct rguard_request *last = rguard__owner_of(&s->queries, s->queries.tqh_last);
     const bool is_needed =
         last != NULL && MAX(last->barrier, s->barriers.resumes) > s->barriers.begun;
-    if (s->barrier == RGUARD_BARRIER_PAUSED || (s->barrier == RGUARD_BARRIER_NONE && !is_needed) ||
-        (s->barriers.ended < s->barriers.begun && !rguard__reads_may_begin(rep))) {
+    if (s->barrier == RGUARD_BARRIER_NONE && !is_needed) {
+        return false;
+    }
+    /* Beside another barrier, one that cannot request its read index yet would only wait. If it begins later,
+     * more queries share it. */
+    return s->barriers.ended >= s->barriers.begun || rguard__reads_may_begin(rep);
+}
+
+void rguard__barrier_begin(rguard_replica *rep)
+{
+    struct rguard_submits *s = &rep->submits;
+    if (!barrier_is_due(rep)) {
         return;
     }
     s->barrier = RGUARD_BARRIER_NONE;

@@ -3,13 +3,14 @@
  *
  *     threads.c     the public calls; requests pass from other threads to the loop's
  *     job.c         a request with its copy of the bytes, and the wait of a blocked caller
+ *     at_exit.c     what becomes of the requests and the loop's thread during exit()
  *     outcomes.c    what a caller was told, as the metrics name it
  *     submit.c      a request is tried until it has an outcome, on the member that was asked
  *     query.c       queries wait for a read barrier, and run
  *     concurrent.c  the body of a query runs on its caller's thread, if the engine allows that
  *     forward.c     commands travel to the leader, which proposes them and confirms what it applied
  *
- * Only the first three know of threads, so the simulator runs the others. Every replica
+ * Only the first four know of threads, so the simulator runs the others. Every replica
  * takes forwarded commands, whether its program has a service or not. */
 #ifndef RGUARD_RAFTLOG_REPLICA_SERVICE_H
 #define RGUARD_RAFTLOG_REPLICA_SERVICE_H

@@ -184,6 +184,7 @@ static void resend_open(struct rguard_submits *s)
 
 static void want_barrier(struct rguard_submits *s)
 {
+    /* A read index stands in for a confirmation that may be lost, and a barrier under way brings one. */
     const bool is_wanted = !TAILQ_EMPTY(&s->applied) && s->barriers.ended == s->barriers.begun;
     s->barrier = is_wanted ? RGUARD_BARRIER_WANTED : RGUARD_BARRIER_NONE;
 }
@@ -217,12 +218,15 @@ void rguard__submits_on_connect(rguard_replica *rep, uint64_t peer)
     }
 }
 
-/* Tells whether another try of a command for this engine @version would soon get the same @error. A
- * command that waited for an upgrade would hold up all later ones. */
+/* Tells whether another try of a command for this engine @version would soon get the same @error. */
 static bool is_final(int error, uint16_t version)
 {
+    /* A command that waited for an upgrade of the engines would hold up all later ones. */
+    if (error == RGUARD_EOLDMEMBER && version > 0) {
+        return true;
+    }
     return error == RGUARD_ETOOBIG || error == RGUARD_EREFUSED || error == RGUARD_ECHECKSUM ||
-           error == -ENOSPC || (error == RGUARD_EOLDMEMBER && version > 0);
+           error == -ENOSPC;
 }
 
 /* Ends the requests of @list whose deadline is not after @now_ms. */
@@ -282,6 +286,7 @@ static int forward(rguard_replica *rep, uint8_t *body, size_t len)
 {
     struct rguard_submits *s = &rep->submits;
     const struct rguard_node *node = &rep->node;
+    /* The silence counts from the oldest command under way, so later ones do not prolong it. */
     if (s->window == 0) {
         rguard__timeout_start(&s->silence, rguard__now(node),
                               MAX(s->backoff_ms, node->opt.election_ms / 2));
@@ -302,9 +307,11 @@ static bool forward_next(rguard_replica *rep, uint64_t now_ms)
     if (verdict != 0) {
         return shed(s, verdict);
     }
-    for (size_t window = s->window; end != NULL && len < FRAME_BYTES && window < WINDOW_BYTES &&
-                                    admit(rep, end, n_sent, now_ms) == 0;
-         n_sent++) {
+    for (size_t window = s->window; end != NULL && len < FRAME_BYTES; n_sent++) {
+        /* No command may pass one that has to wait. One that is too late is ended by the next call. */
+        if (window >= WINDOW_BYTES || admit(rep, end, n_sent, now_ms) != 0) {
+            break;
+        }
         len += RGUARD_LONG_TRY_HEAD + end->len;
         window += COMMAND_BYTES + end->len;
         end = TAILQ_NEXT(end, link);
@@ -335,6 +342,7 @@ static bool propose_next(rguard_replica *rep, uint64_t now_ms)
 {
     struct rguard_submits *s = &rep->submits;
     struct rguard_request *r = s->next;
+    /* The followers' commands that have arrived before this one go first. */
     if (!rguard__forwarded_propose(rep, r->since_ms)) {
         return false;
     }
@@ -344,6 +352,7 @@ static bool propose_next(rguard_replica *rep, uint64_t now_ms)
     }
     const struct rguard_try t = try_of(s, r, now_ms);
     const int rv = s->obstacle = rguard__try_propose(rep, s->leader, &t);
+    /* After these two errors of libraft, too, the entry may be in the log. */
     r->tries += rv == 0 || rv == RGUARD_ELOST || rv == RGUARD_ECANCELED;
     if (rv != 0 && !is_final(rv, r->version)) {
         return false;
@@ -398,6 +407,7 @@ static int may_send(rguard_replica *rep)
         rguard__peer_can(&rep->peers, s->leader, RGUARD_CAN_FORWARD)) {
         return 0;
     }
+    /* No warning is due while no command waits, or while the leader has yet to show what it can do. */
     if (s->next == NULL ||
         !rguard__peer_lacks_capability(&rep->peers, s->leader, RGUARD_CAN_FORWARD)) {
         return RGUARD_ENOTLEADER;
@@ -451,9 +461,11 @@ static void send_open(rguard_replica *rep)
     struct rguard_submits *s = &rep->submits;
     const struct rguard_request *last = rguard__owner_of(&s->applied, s->applied.tqh_last);
     refuse_versions(rep);
+    if (s->next == NULL && !s->session.is_early) {
+        return;
+    }
     /* The commands of an evicted session are about to be open again, and must keep their places. */
-    if ((s->next == NULL && !s->session.is_early) ||
-        (last != NULL && last->status == RGUARD_EEVICTED)) {
+    if (last != NULL && last->status == RGUARD_EEVICTED) {
         return;
     }
     const int rv = may_send(rep);
@@ -471,7 +483,11 @@ static void ask_leader(rguard_replica *rep)
 {
     struct rguard_submits *s = &rep->submits;
     struct rguard_request *r = TAILQ_FIRST(&s->open);
-    if (r == NULL || !r->is_sent || s->leader == rep->node.opt.id || may_send(rep) != 0) {
+    /* Only a try that has left for another member can have vanished. */
+    if (r == NULL || !r->is_sent || s->leader == rep->node.opt.id) {
+        return;
+    }
+    if (may_send(rep) != 0) {
         return;
     }
     const struct rguard_try t = {.client = s->session.client,
@@ -495,6 +511,7 @@ static bool count_refusal(struct rguard_request *r, int error)
     } else {
         r->tries--;
     }
+    /* A question gets this error too, and so does a try that was damaged on its way. Only damage here is final. */
     if (error == RGUARD_ECHECKSUM) {
         return rguard_crc32c(0, r->data, r->len) != r->crc;
     }
@@ -514,16 +531,24 @@ static void on_refusal(struct rguard_submits *s, uint64_t client, uint64_t numbe
     for (; r != NULL && r->number != 0 && r->number < number; r = TAILQ_NEXT(r, link)) {
         s->refused = r;
     }
-    if (client != 0 ? r == NULL || r->number != number || r->tries == 0
-                    : number - s->session.first >= s->session.asked) {
-        return;
-    }
-    if (client != 0 && count_refusal(r, error)) {
-        finish(s, &s->open, r, r->tries > 0 ? RGUARD_ELOST : error);
-        return;
-    }
-    if (client == 0 && is_final(error, 0)) {
-        give_up(s, &s->open, UINT64_MAX, error);
+    if (client == 0) {
+        /* The refusal is not for one of the present tries to register. */
+        if (number - s->session.first >= s->session.asked) {
+            return;
+        }
+        /* No command can be sent without a session. */
+        if (is_final(error, 0)) {
+            give_up(s, &s->open, UINT64_MAX, error);
+        }
+    } else {
+        /* The command is no longer open, or has no try left that could be refused. */
+        if (r == NULL || r->number != number || r->tries == 0) {
+            return;
+        }
+        if (count_refusal(r, error)) {
+            finish(s, &s->open, r, r->tries > 0 ? RGUARD_ELOST : error);
+            return;
+        }
     }
     s->obstacle = error;
     s->backoff_ms = 0;
@@ -541,9 +566,11 @@ static void pass_over(struct rguard_submits *s, uint64_t last, uint64_t unseen)
         if (r->number <= unseen && r->tries > 0) {
             finish(s, &s->open, r, RGUARD_ELOST);
         } else if (r->is_unordered) {
+            /* A leader that keeps no order may skip a command that is in time, so it gets a new number. */
             take_out(s, &s->open, r);
             reopen(s, r);
         } else {
+            /* Any other leader skips only a command that is too late. No try can be applied any more. */
             r->tries = 0;
             finish(s, &s->open, r, -ETIMEDOUT);
         }
@@ -565,6 +592,7 @@ static void on_own_entry(rguard_replica *rep, bool counts)
     struct rguard_submits *s = &rep->submits;
     const struct rguard_apply *ap = &rep->apply;
     const uint64_t number = ap->sessions.last.number;
+    /* A command whose result is not to be shown ends like one that was applied unseen. */
     pass_over(s, number - counts, counts ? ap->sessions.number_before : number);
     struct rguard_request *r = TAILQ_FIRST(&s->open);
     if (r == NULL || r->number != number) {
@@ -593,6 +621,7 @@ void rguard__submits_applied(rguard_replica *rep, bool counts)
 {
     struct rguard_submits *s = &rep->submits;
     const struct rguard_sessions *all = &rep->apply.sessions;
+    /* A member knows its own registration by the number, which is one of those that it has tried. */
     if (all->last.registers && all->last.number - s->session.first < s->session.asked) {
         s->session.client = all->registered;
         s->session.index = all->index;
@@ -613,6 +642,7 @@ static void check_session(rguard_replica *rep)
     struct rguard_submits *s = &rep->submits;
     const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
     uint64_t number;
+    /* A state from before the registration lacks the session, although that was not evicted. */
     if (s->session.client == 0 || index < s->session.index || !rguard__state_counts(rep)) {
         return;
     }
@@ -641,8 +671,10 @@ void rguard__submits_confirm(rguard_replica *rep, uint64_t index)
     struct rguard_request *r;
     while ((r = TAILQ_FIRST(&s->applied)) != NULL && r->index <= index) {
         if (r->loads != rep->apply.sessions.loads) {
+            /* The state that has decided the command has been replaced since, and may have been wrong. */
             finish(s, &s->applied, r, RGUARD_ELOST);
         } else if (r->status == RGUARD_EEVICTED) {
+            /* The eviction is confirmed, so no try of the old session can be applied. */
             take_out(s, &s->applied, r);
             reopen(s, r);
         } else {

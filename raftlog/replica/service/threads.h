@@ -3,6 +3,7 @@
 #ifndef RGUARD_RAFTLOG_REPLICA_SERVICE_THREADS_H
 #define RGUARD_RAFTLOG_REPLICA_SERVICE_THREADS_H
 
+#include "guard/violation/exit.h"
 #include "raftlog/replica/service/job.h"
 #include "raftlog/replica/service/outcomes.h"
 
@@ -83,6 +84,12 @@ struct rguard_service
 static inline bool is_on_loop(const rguard_service *svc)
 {
     return pthread_equal(pthread_self(), svc->thread);
+}
+
+/* Tells whether exit() has begun and governs the loop of @svc, which it does only on the service's own thread. */
+static inline bool is_at_exit(const rguard_service *svc)
+{
+    return svc->has_thread && rguard__exiting();
 }
 
 /* Tells whether the replica has started and is not to close. Call it with the service's mutex. */
