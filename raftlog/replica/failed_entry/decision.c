@@ -54,10 +54,25 @@ bool rguard__failure_counts(struct rguard_failure f)
     return last_resort(f) != RETRY;
 }
 
+/* Returns true if @f is taken for a bug, and not for a flipped bit. */
+static bool is_bug(struct rguard_failure f)
+{
+    /* A flipped bit strikes only once. */
+    if (f.count >= 2 || f.site_repeats) {
+        return true;
+    }
+    /* A proof serves only to mitigate sooner, and RGUARD_REPEAT_STOP allows no mitigation. */
+    return f.proves_bug && f.tolerates;
+}
+
 enum rguard_next_step rguard__next_step(struct rguard_failure f)
 {
     const enum rguard_next_step last = last_resort(f);
-    if (f.is_of_old_build || (f.count < 2 && !f.site_repeats && !(f.proves_bug && f.tolerates))) {
+    /* The new program may have the bug fixed. */
+    if (f.is_of_old_build) {
+        return RETRY;
+    }
+    if (!is_bug(f)) {
         return RETRY;
     }
     if (!f.tolerates) {
@@ -79,9 +94,11 @@ bool rguard__snapshot_waits(unsigned count)
 
 enum rguard_rollback rguard__choose_rollback(struct rguard_failure f, enum rguard_next_step step)
 {
+    /* Nothing is brought back if the state is intact, or will not be used any more. */
     if (f.extent == RGUARD_EXTENT_NONE || step == POISON) {
         return RGUARD_ROLLBACK_NONE;
     }
+    /* A rewind or a reload repairs only the state, and the policy has to allow it. */
     if (f.extent == RGUARD_EXTENT_PROCESS || f.policy != RGUARD_POLICY_REWIND) {
         return f.can_restart ? RGUARD_ROLLBACK_RESTART : RGUARD_ROLLBACK_EXIT;
     }

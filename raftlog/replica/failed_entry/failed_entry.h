@@ -9,8 +9,10 @@
  *     decision.c                 chooses the step and the rollback, without I/O: begin here
  *     failed_entry.c             applies an entry, and carries those choices out
  *     tolerate.c                 the mitigations (tolerate.h), with mitigation_table.c and bug_place.c
- *     fault_message.c, mitigation_trial.c         a member warns the others, so that they need not fail (fault_message.h)
- *     find_site.c, deadly_query.c  what else follows from a warning: traps, and queries that wait
+ *     fault_message.c            a member tells the others, so that they need not fail (fault_message.h)
+ *     mitigation_trial.c         a mitigation is tried after such a fault message
+ *     find_site.c                traps find the faulty allocation site
+ *     deadly_query.c             queries wait after one has ended a member
  *     blocked.c and the rest     how a blocked replica gets past the entry (blocked.h)
  *     apply/failed_entry.c       the record that counts an entry's failures across restarts
  *     protocol/failed_entry.c    members tell each other what has become of the entry
