@@ -19,8 +19,8 @@
  *     returned an error         30 s after the first
  *     met a shortage            never
  *
- * A member may restart after its report, or try the entry again (retry.c), and then succeed. No client is shown that result. As a
- * follower the member gets no read index while the leader is blocked (protocol/read_index.c), so it
+ * A member may restart after its report, or try the entry again (retry.c), and then succeed. No client is shown that
+ * result. As a follower the member gets no read index while the leader is blocked (protocol/read_index.c), so it
  * has to lead in a later term. If its log has the rejection, it gives the result up first, and
  * otherwise the rejection can never be committed. tests/model/reject.pml checks the second case. */
 #include "guard/support/testing.h"
@@ -53,6 +53,7 @@ struct survey
 static struct survey survey(const rguard_replica *rep);
 static bool is_safe(const struct survey *s);
 static void describe(const rguard_replica *rep, const struct survey *s, struct rguard_text *t);
+static int reject_on_request(rguard_replica *rep, const struct survey *s, bool force);
 static int append(rguard_replica *rep, const char *who, bool with_copies);
 static void rebuild(rguard_replica *rep);
 
@@ -70,27 +71,22 @@ int rguard_reject(rguard_replica *rep, uint64_t index, bool force, char *errmsg,
     }
     rguard__shortage_give_up(rep, index);
     if (rep->blocked.why == RGUARD_BLOCK_NONE || rep->blocked.index != index) {
-        return rguard__fail(
-            errmsg, errmsg_cap, -ENOENT, "entry %" PRIu64 " does not block the leader, %s %" PRIu64,
-            index,
-            rep->blocked.why == RGUARD_BLOCK_NONE ? "which has applied up to entry" : "but entry",
-            rep->blocked.why == RGUARD_BLOCK_NONE ? rguard__state_index(&rep->apply)
-                                                  : rep->blocked.index);
+        const bool is_blocked = rep->blocked.why != RGUARD_BLOCK_NONE;
+        return rguard__fail(errmsg, errmsg_cap, -ENOENT,
+                            "entry %" PRIu64 " does not block the leader, %s %" PRIu64, index,
+                            is_blocked ? "but entry" : "which has applied up to entry",
+                            is_blocked ? rep->blocked.index : rguard__state_index(&rep->apply));
     }
     const struct survey s = survey(rep);
     describe(rep, &s, &text);
-    rv = s.n[APPLIED] > 0 && !RGUARD_TEST_OFF("reject_applied") ? -EEXIST
-         : s.n[TOO_OLD] > 0                                     ? RGUARD_EOLDMEMBER
-         : s.n[TRYING] > 0                                      ? RGUARD_EBUSY
-         : !force && !is_safe(&s)
-             ? RGUARD_EREFUSED
-             : append(rep, is_safe(&s) ? "on request" : "by force", is_safe(&s));
+    rv = reject_on_request(rep, &s, force);
     return rguard__fail(errmsg, errmsg_cap, rv, "%s", why);
 }
 
 void rguard__rejections_process(rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
+    /* The wait of an unconfirmed result ends by a verdict (blocked_wait.c). */
     if (b->why == RGUARD_BLOCK_NONE || b->why == RGUARD_BLOCK_UNCONFIRMED) {
         return;
     }
@@ -98,6 +94,7 @@ void rguard__rejections_process(rguard_replica *rep)
     if (b->why == RGUARD_BLOCK_CONTAINS_REJECTED) {
         rebuild(rep);
     } else if (r != NULL ? r->committed : b->why == RGUARD_BLOCK_REJECTING) {
+        /* The rejection is committed, or the one that the replica has waited for is truncated. */
         rguard__unblock(rep);
     } else if (r == NULL && rguard__may_lead_requests(rep) == 0) {
         const struct survey s = survey(rep);
@@ -114,6 +111,7 @@ bool rguard__needs_force(const rguard_replica *rep)
         return false;
     }
     const struct survey s = survey(rep);
+    /* A member that has applied the entry gives the others its state, so no rejection is needed then. */
     return s.n[APPLIED] == 0 && (s.n[MAY_HAVE_APPLIED] > 0 || s.members_changed);
 }
 
@@ -124,6 +122,7 @@ static enum answer answer_of(const rguard_replica *rep, uint64_t id)
     const struct rguard_blocked *b = &rep->blocked;
     const bool may_be_trying = rguard__now(&rep->node) - b->since_ms <
                                (uint64_t)TRYING_TIMEOUTS * rep->node.opt.election_ms;
+    /* A replica that is blocked for another reason than a failure may have the entry in its state. */
     if (id == rep->node.opt.id && b->why != RGUARD_BLOCK_FAILED) {
         return may_be_trying ? TRYING : MAY_HAVE_APPLIED;
     }
@@ -133,18 +132,20 @@ static enum answer answer_of(const rguard_replica *rep, uint64_t id)
                    : MAY_HAVE_APPLIED;
     }
     const struct rguard_entry_report *report = rguard__entry_report_of(&rep->peers, id, b->index);
+    const enum rguard_entry_state state = report != NULL ? report->state : RGUARD_ENTRY_PENDING;
     const bool connected = rep->node.net->nonce(rep->node.channel, id) != 0;
-    if (report != NULL && report->state == RGUARD_ENTRY_APPLIED) {
+    if (state == RGUARD_ENTRY_APPLIED) {
         return APPLIED;
     }
     if (rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_REJECT)) {
         return TOO_OLD;
     }
-    if (report != NULL && report->state == RGUARD_ENTRY_FAILED &&
+    /* Since a report of an earlier term, the member may have led, tried the entry again and shown its result. */
+    if (state == RGUARD_ENTRY_FAILED &&
         (report->term == rguard__term(rep->raft) || RGUARD_TEST_OFF("reject_term"))) {
         return report->never_applied ? NEVER_APPLIED : MAY_HAVE_APPLIED;
     }
-    if (report != NULL && report->state == RGUARD_ENTRY_BEHIND) {
+    if (state == RGUARD_ENTRY_BEHIND) {
         return BEHIND;
     }
     return connected && may_be_trying ? TRYING : SILENT;
@@ -187,6 +188,42 @@ static bool is_safe(const struct survey *s)
            !s->members_changed;
 }
 
+/* Appends the rejection that an operator asks for, unless the survey @s forbids it. */
+static int reject_on_request(rguard_replica *rep, const struct survey *s, bool force)
+{
+    /* Clients may have seen that member's result, and the others can get its state. */
+    if (s->n[APPLIED] > 0 && !RGUARD_TEST_OFF("reject_applied")) {
+        return -EEXIST;
+    }
+    /* Every replica has to skip the entry, and that member would not. */
+    if (s->n[TOO_OLD] > 0) {
+        return RGUARD_EOLDMEMBER;
+    }
+    /* That member may yet apply the entry. */
+    if (s->n[TRYING] > 0) {
+        return RGUARD_EBUSY;
+    }
+    if (is_safe(s)) {
+        return append(rep, "on request", true);
+    }
+    /* A member that has applied the entry may have applied its copies too, so those stay. */
+    return force ? append(rep, "by force", false) : RGUARD_EREFUSED;
+}
+
+/* Returns what an operator has to know before the entry that was surveyed is rejected. */
+static const char *consequence(const struct survey *s)
+{
+    if (s->n[APPLIED] > 0) {
+        return "the others get that member's state instead";
+    }
+    if (is_safe(s)) {
+        return "no client can have seen its result, so only its own command is dropped";
+    }
+    return "if one has applied it, a rejection undoes a write that "
+           "clients may have seen, and the writes after it may get "
+           "other results";
+}
+
 static void describe(const rguard_replica *rep, const struct survey *s, struct rguard_text *t)
 {
     static const char *const classes[ANSWERS] = {
@@ -208,12 +245,7 @@ static void describe(const rguard_replica *rep, const struct survey *s, struct r
         }
     }
     rguard__text_add(t, "%s %s", s->members_changed ? " the members have changed since;" : "",
-                     s->n[APPLIED] > 0 ? "the others get that member's state instead"
-                     : is_safe(s)
-                         ? "no client can have seen its result, so only its own command is dropped"
-                         : "if one has applied it, a rejection undoes a write that "
-                           "clients may have seen, and the writes after it may get "
-                           "other results");
+                     consequence(s));
 }
 
 /* The search for the copies of a command has found these requests so far, its own the first. */
@@ -234,10 +266,14 @@ static bool add_copy(const rguard_replica *rep, const struct raft_entry *e, stru
     }
     const struct iovec own = rguard__command_bytes(&e->buf);
     if (own.iov_len != all->bytes.iov_len ||
-        memcmp(own.iov_base, all->bytes.iov_base, own.iov_len) != 0 ||
-        (rguard__request_id_read(&e->buf, &t) && !rguard__request_is_new(&rep->apply, &t))) {
+        memcmp(own.iov_base, all->bytes.iov_base, own.iov_len) != 0) {
         return false;
     }
+    /* The client's session shows the retry of a request that has been applied. */
+    if (rguard__request_id_read(&e->buf, &t) && !rguard__request_is_new(&rep->apply, &t)) {
+        return false;
+    }
+    /* It cannot show the retry of one that is still waiting in the log. */
     for (unsigned i = 0; i < all->n && t.client != 0; i++) {
         if (all->requests[i].client == t.client && all->requests[i].number >= t.number) {
             return false;
@@ -335,6 +371,7 @@ static void rebuild(rguard_replica *rep)
     rguard__snapshot_free(s);
     RGUARD_ASSERT(b->why == RGUARD_BLOCK_CONTAINS_REJECTED && base < b->index);
     b->cannot_rebuild = rguard__log_begins(&rep->node) > base + 1;
+    /* The log no longer has all the entries that follow that snapshot. */
     if (b->cannot_rebuild) {
         return;
     }
