@@ -22,6 +22,7 @@ void rguard__block(rguard_replica *rep, enum rguard_block why, uint64_t index, u
 {
     struct rguard_blocked *b = &rep->blocked;
     RGUARD_ASSERT(why != RGUARD_BLOCK_NONE && next != 0);
+    /* The wait goes on if only its reason changes. */
     if (b->why == RGUARD_BLOCK_NONE || b->index != index) {
         b->since_ms = rguard__now(&rep->node);
     }
@@ -57,6 +58,7 @@ void rguard__unblock(rguard_replica *rep)
     if (rep->node.state.recovery != RGUARD_LADDER_BLOCKED) {
         return;
     }
+    /* A replica that has diverged must not lead until a quorum has confirmed its state. */
     if (rep->node.divergence.index != 0) {
         rguard__set_recovery_state(rep, RGUARD_LADDER_PROBATION);
         rguard__probation_begin(&rep->peers);
@@ -68,10 +70,17 @@ void rguard__unblock(rguard_replica *rep)
 bool rguard__is_stuck(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
-    return b->why == RGUARD_BLOCK_FAILED || b->why == RGUARD_BLOCK_DIVERGED ||
-           rguard__doubts_result(rep) || rguard__shortage_lasts(rep) ||
-           (b->why != RGUARD_BLOCK_NONE &&
-            rguard__now(&rep->node) - b->since_ms > rep->node.opt.election_ms);
+    /* These waits end only by a rejection, a later try, another leader or a member's state. */
+    if (b->why == RGUARD_BLOCK_FAILED || b->why == RGUARD_BLOCK_DIVERGED ||
+        rguard__doubts_result(rep)) {
+        return true;
+    }
+    if (rguard__shortage_lasts(rep)) {
+        return true;
+    }
+    /* Any other block is expected to be short, as for a majority's reports or for a commit. */
+    return b->why != RGUARD_BLOCK_NONE &&
+           rguard__now(&rep->node) - b->since_ms > rep->node.opt.election_ms;
 }
 
 bool rguard__doubts_result(const rguard_replica *rep)
@@ -84,6 +93,7 @@ bool rguard__doubts_result(const rguard_replica *rep)
 bool rguard__state_is_provisional(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
+    /* An engine that waits beyond the entry which blocks it has a result of that entry. */
     return b->why == RGUARD_BLOCK_CONTAINS_REJECTED ||
            (b->why != RGUARD_BLOCK_NONE && rep->node.engine_waits_at > b->index);
 }
@@ -118,6 +128,7 @@ void rguard__blocked_step(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;
     const struct raft *r = rep->raft;
+    /* A member with a vote floor may have lost entries, so its log does not show what earlier runs have had. */
     if (!rep->apply.history.is_known ||
         (rguard__has_floor(&rep->node) && !RGUARD_TEST_OFF("never_applied_lost"))) {
         rguard__history_begin(&rep->apply);

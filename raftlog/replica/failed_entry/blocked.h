@@ -129,7 +129,8 @@ void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply hear
 /* Lets a leader reject the entry that blocks it, if its options and the rule allow that. It also
  * unblocks a replica whose wait for a rejection is over. */
 void rguard__rejections_process(rguard_replica *rep);
-/* Returns true if a failing entry blocks this replica, and cannot be rejected without force although all members answer. */
+/* Returns true if a failing entry blocks this replica, and cannot be rejected without force although all
+ * members answer. */
 bool rguard__needs_force(const rguard_replica *rep);
 /* The log and the status say this of such an entry. */
 #define RGUARD_NEEDS_FORCE                                                                       \
@@ -140,9 +141,11 @@ bool rguard__needs_force(const rguard_replica *rep);
 
 /* Returns true if a failing entry blocks this replica, and is tried again after a pause. */
 bool rguard__will_retry(const rguard_replica *rep);
-/* Returns true if this replica does not ask for a member's state yet, because the last ones have not helped for long. */
+/* Returns true if this replica does not ask for a member's state yet, because the last ones have not helped
+ * for long. */
 bool rguard__puts_off_fetch(const rguard_replica *rep);
-/* Ends the block for a try that is due, also of an entry that was given up untried (fault_message.h). Call it at every tick. */
+/* Ends the block for a try that is due, also of an entry that was given up untried (fault_message.h). Call it at
+ * every tick. */
 void rguard__retry_tick(rguard_replica *rep);
 
 /* ---- rejected.c ------------------------------------------------------------------------------ */

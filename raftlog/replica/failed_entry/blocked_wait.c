@@ -66,6 +66,7 @@ static void accept_result(rguard_replica *rep, enum rguard_judgement verdict)
     rguard_trace(RGUARD_TRACE_APPLIED, rguard__log_term(rep->raft, index), index,
                  rep->blocked.digest, 0);
     rguard__unblock(rep);
+    /* No majority has confirmed a result that is only kept, so a later digest is compared soon. */
     if (!counts) {
         rguard__agreement_hurry(&rep->peers);
     }
@@ -111,11 +112,11 @@ static const struct
 static void carry_out(rguard_replica *rep, enum rguard_judgement verdict)
 {
     const bool is_blind = verdict == RGUARD_JUDGE_COUNTS && rep->apply.engine.digest == NULL;
+    const char *text = is_blind ? "counts: a majority has applied it; the engine has no digest"
+                                : verdicts[verdict].text;
     rguard__say(&rep->node,
                 verdicts[verdict].act == accept_result ? RGUARD_LOG_INFO : RGUARD_LOG_ERROR,
-                "the tolerated result of entry %" PRIu64 " %s", rep->blocked.index,
-                is_blind ? "counts: a majority has applied it; the engine has no digest"
-                         : verdicts[verdict].text);
+                "the tolerated result of entry %" PRIu64 " %s", rep->blocked.index, text);
     verdicts[verdict].act(rep, verdict);
 }
 
@@ -162,9 +163,13 @@ static void remember_digest(rguard_replica *rep)
     const uint64_t next = rep->node.engine_waits_at;
     const bool has_failed = b->why == RGUARD_BLOCK_FAILED && next == b->index &&
                             rep->node.state.recovery == RGUARD_LADDER_BLOCKED;
-    if ((has_failed || rguard__shortage_lasts(rep)) &&
-        rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_CHANGE) &&
-        rguard__state_index(ap) == next - 1 && rguard__digest_at(&ap->digests, next - 1) == NULL) {
+    if (!has_failed && !rguard__shortage_lasts(rep)) {
+        return;
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_CHANGE)) {
+        return;
+    }
+    if (rguard__state_index(ap) == next - 1 && rguard__digest_at(&ap->digests, next - 1) == NULL) {
         rguard__digest_remember(ap, next - 1);
     }
 }
@@ -178,9 +183,11 @@ static enum rguard_entry_state state_of(const rguard_replica *rep, uint64_t inde
         return RGUARD_ENTRY_REJECTED;
     }
     if (b->why == RGUARD_BLOCK_NONE || index < b->index) {
-        return index <= rguard__state_index(&rep->apply) ? RGUARD_ENTRY_APPLIED
-               : rguard__is_given_up(rep, index)         ? RGUARD_ENTRY_FAILED
-                                                         : RGUARD_ENTRY_PENDING;
+        if (index <= rguard__state_index(&rep->apply)) {
+            return RGUARD_ENTRY_APPLIED;
+        }
+        /* An entry can be given up before the engine comes to it, as after a restart. */
+        return rguard__is_given_up(rep, index) ? RGUARD_ENTRY_FAILED : RGUARD_ENTRY_PENDING;
     }
     if (b->why == RGUARD_BLOCK_FAILED) {
         return index == b->index ? RGUARD_ENTRY_FAILED : RGUARD_ENTRY_BEHIND;
@@ -197,21 +204,27 @@ static uint64_t committed_term(const rguard_replica *rep, uint64_t index)
     return index <= rguard__committed(rep->raft) ? rguard__log_term(rep->raft, index) : 0;
 }
 
+/* Returns true if this replica has a tolerated result of an entry that is in the @state. */
+static bool has_tolerated_result(const struct rguard_blocked *b, enum rguard_entry_state state)
+{
+    /* A result that was given up is never shown here, but may confirm a peer's. */
+    if (state == RGUARD_ENTRY_FAILED) {
+        return b->why != RGUARD_BLOCK_NONE && b->result == RGUARD_RESULT_GIVEN_UP;
+    }
+    return state == RGUARD_ENTRY_UNCONFIRMED;
+}
+
 static struct rguard_entry_report own_report(rguard_replica *rep, uint64_t index)
 {
     const struct rguard_digest_at *d = rguard__digest_at(&rep->apply.digests, index);
     const enum rguard_entry_state state = state_of(rep, index);
     const bool blind = rep->apply.engine.digest == NULL;
-    const bool has_result =
-        state == RGUARD_ENTRY_UNCONFIRMED ||
-        (state == RGUARD_ENTRY_FAILED && rep->blocked.why != RGUARD_BLOCK_NONE &&
-         rep->blocked.result == RGUARD_RESULT_GIVEN_UP);
+    const bool has_result = has_tolerated_result(&rep->blocked, state);
+    const uint64_t remembered = d != NULL ? d->digest : 0;
     return (struct rguard_entry_report){
         .index = index,
         .term = rguard__term(rep->raft),
-        .digest = has_result  ? rep->blocked.digest
-                  : d != NULL ? d->digest
-                              : 0,
+        .digest = has_result ? rep->blocked.digest : remembered,
         .state = state,
         .knows_digest = has_result || d != NULL || blind,
         .had_result = has_result,
@@ -225,6 +238,17 @@ static struct rguard_entry_report own_report(rguard_replica *rep, uint64_t index
             rguard__never_applied_store(&rep->apply, rguard__log_term(rep->raft, index), index)};
 }
 
+/* Returns true if this replica can append the barrier that tells its followers how far the log is committed. */
+static bool may_append_barrier(rguard_replica *rep)
+{
+    /* Only a leader with followers has anybody to tell. */
+    if (rguard__members(rep->raft)->n <= 1 || !rguard__takes_proposals(rep->raft)) {
+        return false;
+    }
+    /* The log must not grow during a leadership transfer, or on a full disk. */
+    return !rguard__awaits_successor(rep) && rguard__disk_full_admit(rep, 0) == 0;
+}
+
 static void report_to_all(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;
@@ -233,6 +257,7 @@ static void report_to_all(rguard_replica *rep)
     const bool wants_state = !rguard__puts_off_fetch(rep) && !rguard__keeps_own_state(rep);
     const uint64_t source =
         wants_state ? rguard__fetch_source(rep, rguard__receiver_source(rep)) : 0;
+    /* Each new connection has the report sent again, but a term gets only one barrier. */
     const bool is_news = b->reported_term != report.term && b->barrier_term != report.term;
     b->reported_term = report.term;
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK)) {
@@ -246,8 +271,7 @@ static void report_to_all(rguard_replica *rep)
             rguard__entry_report_send(&rep->peers, members->servers[i].id, &report);
         }
     }
-    if (is_news && members->n > 1 && rguard__takes_proposals(rep->raft) &&
-        !rguard__awaits_successor(rep) && rguard__disk_full_admit(rep, 0) == 0) {
+    if (is_news && may_append_barrier(rep)) {
         b->barrier_term = report.term;
         (void)rguard__barrier(&rep->libraft, &b->barrier);
     }
@@ -258,6 +282,7 @@ static void answer(rguard_replica *rep, uint64_t peer, uint64_t index)
     const struct rguard_entry_report report = own_report(rep, index);
     struct rguard_peer_state *c = rguard__peer_find(&rep->peers, peer);
     if (c != NULL) {
+        /* The peer gets another answer as soon as the entry is no longer pending. */
         c->report_asked = report.state == RGUARD_ENTRY_PENDING ? index : 0;
         rep->blocked.owes_report = rep->blocked.owes_report || c->report_asked != 0;
     }
@@ -280,22 +305,33 @@ static void answer_waiting_peers(rguard_replica *rep)
     rep->blocked.owes_report = owes;
 }
 
+/* Returns true if the @report of @peer shows that it has got past an entry by a try of its own. */
+static bool has_passed_by_try(const rguard_replica *rep, uint64_t peer,
+                              const struct rguard_entry_report *report)
+{
+    const struct rguard_entry_report *last =
+        rguard__entry_report_of(&rep->peers, peer, report->index);
+    if (last == NULL || last->state != RGUARD_ENTRY_FAILED ||
+        report->state != RGUARD_ENTRY_APPLIED) {
+        return false;
+    }
+    /* If another member had applied the entry before, the peer may have fetched that member's state. */
+    return rguard__fetch_source(rep, 0) == 0;
+}
+
 void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
 {
     struct rguard_entry_report report;
     if (!rguard__entry_report_decode(body, len, &report)) {
         return;
     }
+    /* A term has one leader, so no earlier run of this member has led in the entry's term. */
     if (report.has_led) {
         rguard__history_follows(&rep->apply, committed_term(rep, report.index));
     }
     /* A peer's question is kept too, because this replica may be about to ask the same. */
     if (rep->blocked.why == RGUARD_BLOCK_NONE || report.index == rep->blocked.needs) {
-        const struct rguard_entry_report *last =
-            rguard__entry_report_of(&rep->peers, peer, report.index);
-        rep->blocked.has_passed_elsewhere |= last != NULL && last->state == RGUARD_ENTRY_FAILED &&
-                                             report.state == RGUARD_ENTRY_APPLIED &&
-                                             rguard__fetch_source(rep, 0) == 0;
+        rep->blocked.has_passed_elsewhere |= has_passed_by_try(rep, peer, &report);
         rguard__entry_report_keep(&rep->peers, peer, &report);
     }
     /* A replica that is loading a state knows nothing of an entry, unless it has given that up. */
@@ -311,6 +347,7 @@ void rguard__blocked_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
         answer(rep, peer, report.index);
     }
     if (report.wants_state && !is_loading && state_of(rep, report.index) == RGUARD_ENTRY_APPLIED) {
+        /* This replica's own unconfirmed result of a later entry may keep it from giving a state. */
         if (present_verdict(rep, true) == RGUARD_JUDGE_GIVE_WAY) {
             carry_out(rep, RGUARD_JUDGE_GIVE_WAY);
         }
@@ -334,9 +371,23 @@ void rguard__blocked_digest(rguard_replica *rep, struct rguard_digest_reply hear
 
 /* ---- the tick -------------------------------------------------------------------------------- */
 
-/* Hands over to a voter that has applied the entry, and so can serve the clients. A leader that
- * waits for a peer's state also hands over to a voter that another entry blocks, because only a
- * leader can reject that one. The members take turns, since one may be unable to campaign. */
+/* Returns true if the member that has sent the @report, which may be NULL, would be a better leader. */
+static bool is_better_leader(const struct rguard_blocked *b,
+                             const struct rguard_entry_report *report)
+{
+    if (report == NULL) {
+        return false;
+    }
+    /* A member that has applied the entry can serve the clients. */
+    if (report->state == RGUARD_ENTRY_APPLIED) {
+        return true;
+    }
+    /* This leader waits for a peer's state, but another entry blocks the peer, and only a leader can reject it. */
+    return report->state == RGUARD_ENTRY_BEHIND && b->cannot_rebuild;
+}
+
+/* Hands over to a voter that would be a better leader. The members take turns, since one may be unable to
+ * campaign. */
 static void hand_over(rguard_replica *rep)
 {
     struct rguard_blocked *b = &rep->blocked;
@@ -346,9 +397,7 @@ static void hand_over(rguard_replica *rep)
         const uint64_t id = members->servers[b->handover_turn++ % members->n].id;
         const struct rguard_entry_report *report =
             rguard__entry_report_of(&rep->peers, id, b->needs);
-        if (report != NULL &&
-            (report->state == RGUARD_ENTRY_APPLIED ||
-             (report->state == RGUARD_ENTRY_BEHIND && b->cannot_rebuild)) &&
+        if (is_better_leader(b, report) &&
             rguard__transfer_lead(rep, RGUARD_HANDOVER_BLOCKED, id)) {
             b->handover_ms = now + (uint64_t)HANDOVER_TIMEOUTS * rep->node.opt.election_ms;
         }
@@ -369,6 +418,7 @@ void rguard__blocked_tick(rguard_replica *rep)
         rguard__awaited_fetch_drop(&rep->transfers);
     }
     b->had_disputer = has_disputer;
+    /* A poisoned replica applies nothing more, so its proposers would wait for ever. */
     if (rep->node.state.recovery == RGUARD_LADDER_POISONED) {
         rguard__proposers_fail(rep, RGUARD_ELOST);
     }

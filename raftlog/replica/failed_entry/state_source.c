@@ -34,6 +34,7 @@ static void undo_result(rguard_replica *rep)
     struct rguard_apply *ap = &rep->apply;
     const uint64_t index = rep->blocked.index, term = rguard__log_term(rep->raft, index);
     rguard__poison_give_up_result(ap, term, index);
+    /* Without the record, a start during the rebuild would apply the entry again. */
     if (rep->full.now || !rguard__poison_store(ap)) {
         return;
     }
@@ -47,14 +48,21 @@ bool rguard__has_differed_after(const rguard_replica *rep, uint64_t index)
     return rep->node.divergence.index >= index || (last.count > 1 && last.index > index);
 }
 
+/* Returns true if no block keeps the state from being recomputed. Any other block than a failed entry's has
+ * its own way to end (blocked.h). */
+static bool block_allows_recomputation(const struct rguard_blocked *b)
+{
+    return b->why == RGUARD_BLOCK_NONE || b->why == RGUARD_BLOCK_FAILED;
+}
+
 /* Returns the recomputation that is due, if any, because the state is disputed and the entry @index
- * blocks a member. The first pause is @timeouts election timeouts. */
+ * blocks a member. The pause before it is @delay. */
 static struct rguard_recomputation next_recomputation(const rguard_replica *rep, uint64_t index,
                                                       enum rguard_delay delay)
 {
     const struct rguard_blocked *b = &rep->blocked;
     if (b->undisputed_ms == 0 || !rguard__state_is_disputed(&rep->peers) ||
-        (b->why != RGUARD_BLOCK_NONE && b->why != RGUARD_BLOCK_FAILED)) {
+        !block_allows_recomputation(b)) {
         return none;
     }
     /* The wait begins anew when the peer that disputes the state restarts, so the two do not restart together. */
@@ -104,19 +112,20 @@ static bool awaits_absent_member(const rguard_replica *rep, uint64_t waited_ms)
 static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64_t index)
 {
     const struct rguard_unconfirmed *c = &rep->unconfirmed;
-    const enum rguard_block why = rep->blocked.why;
-    if ((why != RGUARD_BLOCK_NONE && why != RGUARD_BLOCK_FAILED) ||
+    if (!block_allows_recomputation(&rep->blocked) ||
         rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id)) {
         return none;
     }
     /* The first replay is due at once, so its delay counts as waited. */
     const enum rguard_delay delay = RGUARD_DELAY_REBUILD_TO_CONFIRM;
     const uint64_t first_ms = rguard__delay_ms(&rep->node, delay, 0);
+    /* Without digests nobody can confirm the state, so it is rebuilt once. */
     if (!rguard__compares_digests(&rep->peers)) {
         return RGUARD_TEST_OFF("computed_anew")
                    ? none
                    : rguard__recomputation_due(rep, index, delay, first_ms);
     }
+    /* A replay is for a snapshot that nobody has confirmed. A disputed state has its own pause. */
     if (c->refused < index || rguard__state_is_disputed(&rep->peers) || keeps_database(rep)) {
         return none;
     }
@@ -133,10 +142,15 @@ static struct rguard_recomputation next_replay(const rguard_replica *rep, uint64
 static bool replay_helps(rguard_replica *rep, uint64_t index)
 {
     struct raft_snapshot *s = NULL;
-    const bool helps =
-        rguard__first_withheld(&rep->storage) == 0 ||
-        (rguard__snapshot_load_oldest(&rep->storage, &s) == 0 &&
-         (s == NULL || s->index < index || rguard__is_confirmed_base(rep, s->index)));
+    /* Every stored snapshot is confirmed, so the replay may start from any. */
+    if (rguard__first_withheld(&rep->storage) == 0) {
+        return true;
+    }
+    if (rguard__snapshot_load_oldest(&rep->storage, &s) != 0) {
+        rguard__snapshot_free(s);
+        return false;
+    }
+    const bool helps = s == NULL || s->index < index || rguard__is_confirmed_base(rep, s->index);
     rguard__snapshot_free(s);
     return helps;
 }
@@ -172,10 +186,12 @@ static void recompute(rguard_replica *rep, struct rguard_recomputation r, uint64
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "this replica reloads: %s", why);
+    /* Snapshots that nobody has confirmed, or that are of a diverged state, may hold the same error. */
     if (rguard__first_withheld(&rep->storage) != 0 || rep->node.divergence.index != 0 ||
         !compares) {
         rguard__snapshot_distrust(&rep->storage);
     }
+    /* The same digest after a replay confirms the state, but only if the replay starts from a confirmed one. */
     if (compares && starts_from_confirmed(rep)) {
         rguard__first_result_keep(rep);
     }
@@ -206,16 +222,35 @@ static bool is_in_doubt(const rguard_replica *rep)
     if (rep->node.divergence.other_build != 0) {
         return true;
     }
-    const bool is_needed =
-        rep->blocked.why == RGUARD_BLOCK_FAILED &&
-        rep->node.divergence.step == RGUARD_DIVERGENCE_RELOAD &&
-        rguard__timeout_runs(&rep->peers.probation.leader_waits, now) &&
-        now - rep->blocked.since_ms >= (uint64_t)DOUBT_TIMEOUTS * rep->node.opt.election_ms;
-    return rep->node.divergence.index != 0 && !is_needed;
+    if (rep->node.divergence.index == 0) {
+        return false;
+    }
+    /* Only a blocked replica that has reloaded since it diverged may send its state unconfirmed. */
+    if (rep->blocked.why != RGUARD_BLOCK_FAILED ||
+        rep->node.divergence.step != RGUARD_DIVERGENCE_RELOAD) {
+        return true;
+    }
+    /* It does so when it has been blocked for long, and the leader waits for that state. */
+    return !rguard__timeout_runs(&rep->peers.probation.leader_waits, now) ||
+           now - rep->blocked.since_ms < (uint64_t)DOUBT_TIMEOUTS * rep->node.opt.election_ms;
+}
+
+/* Returns true if the state has to be rebuilt before a member that the entry @index blocks can be given one.
+ * It @has_result that was given up, or a recomputation @is_due, or neither. */
+static bool must_rebuild_first(const rguard_replica *rep, uint64_t index, bool has_result,
+                               bool is_due)
+{
+    /* A new snapshot would have whatever is wrong with the present state. */
+    if (needs_snapshot(rep, index)) {
+        return has_result || is_due;
+    }
+    /* Without digests, nobody has confirmed the stored snapshots either. */
+    return is_due && !rguard__compares_digests(&rep->peers);
 }
 
 void rguard__give_state(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
+    /* A member that returns may confirm the state, which would save a replay. */
     if (has_absent_member(rep)) {
         rguard__timeout_start(&rep->unconfirmed.absence, rguard__now(&rep->node),
                               (uint64_t)RETURN_TIMEOUTS * rep->node.opt.election_ms);
@@ -226,11 +261,9 @@ void rguard__give_state(rguard_replica *rep, uint64_t peer, uint64_t index)
         next_recomputation(rep, index, RGUARD_DELAY_REBUILD_IF_DISPUTED);
     const struct rguard_recomputation due =
         disputed.count != 0 ? disputed : next_replay(rep, index);
-    /* Without digests, nobody has confirmed the stored snapshots either. */
-    const bool is_ready =
-        !needs_snapshot(rep, index) && (due.count == 0 || rguard__compares_digests(&rep->peers));
+    const bool must_rebuild = must_rebuild_first(rep, index, has_result, due.count != 0);
     rguard__probation_awaited(&rep->peers, peer);
-    if (!is_in_doubt(rep) && (is_ready || (!has_result && due.count == 0))) {
+    if (!is_in_doubt(rep) && !must_rebuild) {
         /* If the two states differed before the entry, this one may be the wrong one. */
         rguard__digest_query(&rep->peers, peer, index - 1);
         rguard__sender_give_state(rep, peer, index);
@@ -247,10 +280,16 @@ void rguard__fetch_dispute_tick(rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
     const uint64_t source = b->why == RGUARD_BLOCK_FAILED ? rguard__fetch_source(rep, 0) : 0;
-    if (source == 0 || !rguard__entry_report_of(&rep->peers, source, b->needs)->is_tied ||
-        !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
-        rep->transfers.receiver != NULL || !rguard__may(&rep->node, RGUARD_MAY_CHANGE) ||
-        rguard__stores_snapshot(rep->raft)) {
+    /* A member whose state is disputed sends no unconfirmed snapshot, and this replica may be the wrong one. */
+    if (source == 0 || !rguard__entry_report_of(&rep->peers, source, b->needs)->is_tied) {
+        return;
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
+        !rguard__may(&rep->node, RGUARD_MAY_CHANGE)) {
+        return;
+    }
+    /* A rebuild waits for a snapshot that is arriving, or on its way to the disk. */
+    if (rep->transfers.receiver != NULL || rguard__stores_snapshot(rep->raft)) {
         return;
     }
     /* The reply tells whether the member's dispute is with this replica. */
@@ -264,23 +303,53 @@ void rguard__fetch_dispute_tick(rguard_replica *rep)
 
 /* ---- the request of a replica that is not blocked -------------------------------------------- */
 
+/* Returns true if this replica can take a snapshot at @wanted or later for @peer. */
+static bool can_take_snapshot_for(const rguard_replica *rep, uint64_t peer, uint64_t wanted)
+{
+    /* The snapshot that is on its way to the peer may do. */
+    if (rguard__is_sending_to(rep, peer)) {
+        return false;
+    }
+    return rep->blocked.why == RGUARD_BLOCK_NONE &&
+           wanted <= rguard__engine_index(&rep->node, rep->raft);
+}
+
+/* Returns true if the stored snapshot at @newest answers the request for @least and @wanted. */
+static bool stored_snapshot_will_do(const rguard_replica *rep, uint64_t newest, uint64_t least,
+                                    uint64_t wanted)
+{
+    const bool is_coming = (rep->schedule.reasons >> RGUARD_SNAPSHOT_PEER_WAITS & 1) != 0 &&
+                           !rguard__compaction_pauses(&rep->storage);
+    /* The peer would rather have a newer snapshot, and there will soon be one. */
+    if (newest < wanted && (is_coming || rguard__stores_snapshot(rep->raft))) {
+        return false;
+    }
+    /* A peer that is only behind has a right state, and does not wait for a snapshot that may be withheld. */
+    if (wanted == 0 && rguard__first_withheld(&rep->storage) != 0) {
+        return false;
+    }
+    return newest >= least;
+}
+
+/* The peer can use a snapshot at the index `least` or later. If it has no state, `wanted` is also beyond the
+ * snapshots that have not loaded there. If it is only far behind, `wanted` is 0. */
 void rguard__fetch_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body)
 {
     const uint64_t least = rguard__get64(body), wanted = rguard__get64(body + 8);
     const uint64_t newest = rguard__snapshot_index(rep->raft);
-    if (least == 0 || rep->node.divergence.index != 0 || rguard__lacks_state(&rep->node) ||
+    if (least == 0) {
+        return;
+    }
+    /* A replica whose own state is wrong, missing or being replaced has none to give. */
+    if (rep->node.divergence.index != 0 || rguard__lacks_state(&rep->node) ||
         rguard__installing(rep->raft)) {
         return;
     }
-    if (newest < wanted && wanted <= rguard__engine_index(&rep->node, rep->raft) &&
-        !rguard__is_sending_to(rep, peer) && rep->blocked.why == RGUARD_BLOCK_NONE) {
+    if (newest < wanted && can_take_snapshot_for(rep, peer, wanted)) {
         rguard__snapshot_want(&rep->schedule, &rep->node, RGUARD_SNAPSHOT_PEER_WAITS);
     }
-    const bool is_coming = (rep->schedule.reasons >> RGUARD_SNAPSHOT_PEER_WAITS & 1) != 0 &&
-                           !rguard__compaction_pauses(&rep->storage);
-    const bool is_renewed = newest < wanted && (is_coming || rguard__stores_snapshot(rep->raft));
-    const bool may_be_withheld = wanted == 0 && rguard__first_withheld(&rep->storage) != 0;
-    if (rguard__is_sending_to(rep, peer) || (newest >= least && !is_renewed && !may_be_withheld)) {
+    /* A transfer that has begun ends unless each request renews it. */
+    if (stored_snapshot_will_do(rep, newest, least, wanted) || rguard__is_sending_to(rep, peer)) {
         rguard__sender_give_state(rep, peer, least);
     }
 }
