@@ -51,21 +51,37 @@ static bool must_save_soon(const rguard_replica *rep)
     return rep->unconfirmed.planned != 0 || rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED) != 0;
 }
 
+/* Tells whether a load may leave linked files to be verified afterwards. */
+static bool may_defer(const rguard_replica *rep)
+{
+    if ((rep->apply.engine.flags & RGUARD_ENGINE_VERIFY_AFTER_LOAD) == 0) {
+        return false;
+    }
+    /* The engine has been given unverified files before, and no bad file may reach it twice. */
+    if (rguard__links_are_unverified(rep)) {
+        return false;
+    }
+    /* The worker verifies the newest snapshot, and a verdict may keep that one from being loaded. */
+    if (rguard__snap_limit(&rep->storage.snaps, RGUARD_USE_LOAD) != UINT64_MAX) {
+        return false;
+    }
+    /* No snapshot is made while files are unverified. */
+    return !must_save_soon(rep);
+}
+
 uint64_t rguard__links_defer(rguard_replica *rep, uint64_t least, uint64_t most)
 {
     rep->linked.deferred = 0;
-    if ((rep->apply.engine.flags & RGUARD_ENGINE_VERIFY_AFTER_LOAD) == 0 ||
-        rguard__links_are_unverified(rep) ||
-        rguard__snap_limit(&rep->storage.snaps, RGUARD_USE_LOAD) != UINT64_MAX ||
-        must_save_soon(rep)) {
+    if (!may_defer(rep)) {
         return 0;
     }
     const uint64_t index = rguard__snapshot_in_log(&rep->storage);
     struct raft_snapshot *s = index != 0 && least <= index && index <= most
                                   ? rguard__snapshot_below(&rep->storage, index + 1)
                                   : NULL;
-    if (s != NULL && s->index == index && has_links(rep, s) &&
-        rguard__marker_make(&rep->node, RGUARD_MARKER_UNVERIFIED, 1) == 0) {
+    const bool is_linked = s != NULL && s->index == index && has_links(rep, s);
+    /* Without the marker, the next process would take the files for verified. */
+    if (is_linked && rguard__marker_make(&rep->node, RGUARD_MARKER_UNVERIFIED, 1) == 0) {
         set_due(rep);
         rep->linked.deferred = index;
     }
@@ -82,6 +98,8 @@ void rguard__links_loaded(rguard_replica *rep, uint64_t index, int status)
         return;
     }
     l->loads++;
+    /* This load has verified its files. A worker that is reading owns the reader, and finds the new count
+     * afterwards. */
     if (l->step != RGUARD_LINKS_READING &&
         rguard__marker(&rep->node, RGUARD_MARKER_UNVERIFIED) != 0) {
         rguard__links_verified(rep);

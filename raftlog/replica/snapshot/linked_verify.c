@@ -44,6 +44,7 @@ static void read_done(void *user)
         return;
     }
     rguard__loop_step_begin(rep);
+    /* A load has meanwhile replaced the state, and has verified its own files. */
     if (l->loads != l->loads_then) {
         rguard__links_verified(rep);
     } else if (l->status != 0) {

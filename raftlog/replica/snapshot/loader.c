@@ -38,7 +38,7 @@ static int begin(rguard_replica *rep, struct rguard_loader what, enum rguard_loa
     what.began_ms = rguard__now(&rep->node);
     const int noted = rguard__durable_expect(&rep->apply, what.index, what.term);
     /* A peer offers its snapshot again, so that can wait for the note, unless it is to free the disk. */
-    if (noted != 0 && noted != -ENOSPC && noted != -EDQUOT && what.source != RGUARD_SOURCE_OWN) {
+    if (noted != 0 && !rguard__is_out_of_space(noted) && what.source != RGUARD_SOURCE_OWN) {
         return noted;
     }
     const int rv = rguard__load_begin(rep, (int)reason, what.index, bytes, what.sender);
@@ -106,8 +106,9 @@ void rguard__loader_cancel(rguard_replica *rep)
  * then load it in the space of the own snapshots. */
 static bool stays_for_space(const rguard_replica *rep, int error)
 {
-    const bool lacks_space = error == -ENOSPC || error == -EDQUOT ||
-                             (error == -EIO && rep->apply.engine.durable != NULL);
+    /* An engine on disk may report a full disk as an I/O error. */
+    const bool lacks_space =
+        rguard__is_out_of_space(error) || (error == -EIO && rep->apply.engine.durable != NULL);
     return rep->transfers.loader.source == RGUARD_SOURCE_LEADER && lacks_space &&
            rep->transfers.loader.is_short;
 }
@@ -125,6 +126,7 @@ int rguard__loader_end(rguard_replica *rep)
     rguard__reader_close(&rep->repair.scrub.snapshot);
     const bool has_mismatched =
         rv == 0 && !rguard__load_compare(rep, l->index, &l->recorded, !is_received);
+    /* The load tells nothing about the sender if no digest was recorded, or if a mismatch is tolerated. */
     if (rv == 0 && is_received && l->recorded.is_known && !rep->bad_snapshots.serves_mismatch) {
         rguard__bad_snapshot_compared(rep, l->sender, !has_mismatched);
     }
@@ -138,6 +140,8 @@ int rguard__loader_end(rguard_replica *rep)
         rguard__set_engine_state(&rep->node, RGUARD_ENGINE_UNUSABLE);
     }
     rv = stored != status ? stored : rv;
+    /* On a short disk a peer's snapshot has got its name before the load. The next start must not find a bad
+     * one. */
     if (is_received && has_name && rguard__blames_snapshot(status)) {
         (void)rguard__snapshot_remove(&rep->storage,
                                       &(struct raft_snapshot){.index = l->index, .term = l->term});
@@ -175,12 +179,14 @@ __attribute__((noreturn)) static void end_process(rguard_replica *rep, int error
     rguard__node_end(&rep->node, RGUARD_END_RECEIVED_NOT_LOADED);
 }
 
-/* Tells whether a blocked replica may seek a state as any other does. It must then stop at the same entry
- * again without trying it, since it has reported the failure to its peers. */
+/* Tells whether a blocked replica may seek a state as any other does. */
 static bool can_block_again(const rguard_replica *rep)
 {
-    return rep->node.state.recovery == RGUARD_LADDER_BLOCKED && rep->node.divergence.index == 0 &&
-           rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__is_given_up(rep, rep->blocked.index);
+    if (rep->node.state.recovery != RGUARD_LADDER_BLOCKED || rep->node.divergence.index != 0) {
+        return false;
+    }
+    /* It has reported the failure to its peers, so it must stop at the same entry again without trying it. */
+    return rep->blocked.why == RGUARD_BLOCK_FAILED && rguard__is_given_up(rep, rep->blocked.index);
 }
 
 static void fail(rguard_replica *rep, int error, bool has_mismatched)
@@ -204,10 +210,13 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
         rguard__bad_snapshot_load(rep);
         rguard__unblock(rep);
     }
+    /* libraft has emptied its log for the leader's snapshot, and a replica that is still blocked cannot return to
+     * its entry. */
     if (l->source == RGUARD_SOURCE_LEADER || rep->blocked.why != RGUARD_BLOCK_NONE ||
         !rguard__is_trusted(&rep->node)) {
         end_process(rep, error, has_mismatched);
     }
+    /* rguard__load_compare() has reported a mismatch already. */
     if (is_damaged && !has_mismatched) {
         rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
         rguard__incident(&rep->node, "bad_snapshot", "a load has found its snapshot damaged");

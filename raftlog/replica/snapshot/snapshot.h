@@ -6,6 +6,8 @@
 #include "raftlog/net/snapshot.h"
 #include "raftlog/storage/storage.h"
 
+#include <errno.h>
+
 /* This struct tracks snapshots that are bad although their checksums match (bad_snapshot.c). */
 struct rguard_bad_snapshots
 {
@@ -169,6 +171,11 @@ static inline void rguard__first_load_may_wait(struct rguard_loads *l)
  * that is done. @reason is an enum rguard_load_reason. The outcome becomes the verdict on
  * that snapshot. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
+/* Tells whether @error says that the disk, or the quota on it, is full. */
+static inline bool rguard__is_out_of_space(int error)
+{
+    return error == -ENOSPC || error == -EDQUOT;
+}
 /* Returns true unless a load is under way. */
 bool rguard__may_load(const rguard_replica *rep);
 /* Works like rguard__loading_begin(), for a snapshot of @sender, or an own one for 0. */
@@ -244,6 +251,11 @@ bool rguard__is_sending_to(const rguard_replica *rep, uint64_t peer);
 /* Begins or continues to send @peer, which has asked for it, a snapshot at @index or later. This node need not
  * lead. The transfer ends soon after these calls do. */
 void rguard__sender_give_state(rguard_replica *rep, uint64_t peer, uint64_t index);
+/* Tells whether some member waits for the next snapshot, because none was fit to be sent to it. */
+static inline bool rguard__snapshot_is_awaited(const struct rguard_transfers *t)
+{
+    return t->awaited != 0 || t->fetch_awaited;
+}
 /* Notes that the next snapshot is no longer for a blocked member. */
 static inline void rguard__awaited_fetch_drop(struct rguard_transfers *t)
 {
@@ -338,7 +350,7 @@ void rguard__bad_snapshot_cleared(rguard_replica *rep);
 /* Returns true if @want, a frame that normally asks for bytes of a snapshot, instead reports that
  * the follower @peer cannot use this replica's snapshot. It has then acted on the report. */
 bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
-/* Stops blaming the follower @peer, which has acknowledged the snapshot that it was sent. */
+/* Notes that the follower @peer has acknowledged the snapshot that it was sent, and so is no longer at fault. */
 static inline void rguard__follower_has_loaded(struct rguard_bad_snapshots *b, uint64_t peer)
 {
     b->at_fault = b->at_fault != peer ? b->at_fault : 0;
