@@ -41,6 +41,8 @@ void rguard__bad_snapshot_load(rguard_replica *rep)
 {
     rep->bad_snapshots.source = rguard__marker(&rep->node, RGUARD_MARKER_SOURCE);
     rep->bad_snapshots.refused = rguard__marker(&rep->node, RGUARD_MARKER_REFUSED);
+    /* Whoever has started the process may have brought an engine that knows the format. A restart in place has
+     * not. */
     if (rguard__history()->restarts == 0 &&
         rguard__marker(&rep->node, RGUARD_MARKER_UNSUPPORTED) != 0) {
         rguard__marker_drop(&rep->node, RGUARD_MARKER_UNSUPPORTED);
@@ -58,11 +60,18 @@ void rguard__bad_snapshot_load(rguard_replica *rep)
 
 /* ---- the follower ---------------------------------------------------------------------------- */
 
+/* Tells whether RGUARD_MARKER_COMPLAINED, whose number is @marker, already stands for a failed snapshot of @peer. */
+static bool covers(uint64_t marker, uint64_t peer)
+{
+    return marker == peer || marker == SEVERAL;
+}
+
 /* Sends @peer a complaint about the snapshot @t. @why is one of the RGUARD_ROUND_* values. */
 static void complain(rguard_replica *rep, uint64_t peer, struct rguard_transfer t, uint64_t why)
 {
     const uint64_t earlier = rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED);
-    if (why != RGUARD_ROUND_WRONG && earlier != peer && earlier != SEVERAL) {
+    /* RGUARD_ROUND_WRONG follows a right state from another member, so it casts no doubt on this engine. */
+    if (why != RGUARD_ROUND_WRONG && !covers(earlier, peer)) {
         (void)rguard__marker_make(&rep->node, RGUARD_MARKER_COMPLAINED,
                                   earlier == 0 ? peer : SEVERAL);
     }
@@ -109,6 +118,7 @@ static void forget_source(rguard_replica *rep)
 void rguard__bad_snapshot_installed(rguard_replica *rep, uint64_t sender)
 {
     forget_source(rep);
+    /* Only a comparison of digests can later show whether the sender had a wrong state. */
     if (sender != 0 && rguard__needs_confirmation(&rep->peers)) {
         rep->bad_snapshots.source = sender;
         rep->bad_snapshots.agreed = rep->peers.agreement.agreed;
@@ -119,6 +129,7 @@ void rguard__bad_snapshot_installed(rguard_replica *rep, uint64_t sender)
 void rguard__bad_snapshot_compared(rguard_replica *rep, uint64_t sender, bool matched)
 {
     struct rguard_bad_snapshots *b = &rep->bad_snapshots;
+    /* If a second member's snapshot matches, this engine loads rightly, so the first member's was wrong. */
     if (matched && b->mismatch_sender != 0 && sender != 0 && sender != b->mismatch_sender) {
         complain(rep, b->mismatch_sender, (struct rguard_transfer){.index = 0}, RGUARD_ROUND_WRONG);
     }
@@ -135,7 +146,7 @@ static void refuse(rguard_replica *rep, uint64_t index, uint64_t sender)
 {
     const uint64_t earlier = rguard__marker(&rep->node, RGUARD_MARKER_COMPLAINED);
     (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
-    if (sender != 0 && earlier != 0 && earlier != sender && earlier != SEVERAL) {
+    if (sender != 0 && earlier != 0 && !covers(earlier, sender)) {
         (void)rguard__marker_make(&rep->node, RGUARD_MARKER_COMPLAINED, SEVERAL);
     }
     rguard__remedy_count(rep);
@@ -146,13 +157,16 @@ static void refuse(rguard_replica *rep, uint64_t index, uint64_t sender)
 void rguard__bad_snapshot_unloadable(rguard_replica *rep, bool is_bad, bool has_mismatched)
 {
     const struct rguard_loader *l = &rep->transfers.loader;
+    /* The next process knows a mismatch by the marker of the source, so any other failure removes that. */
     if (!has_mismatched) {
         forget_source(rep);
     }
     if (is_bad) {
         rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+        refuse(rep, l->index, l->sender);
+    } else {
+        refuse(rep, UINT64_MAX, 0);
     }
-    refuse(rep, is_bad ? l->index : UINT64_MAX, is_bad ? l->sender : 0);
 }
 
 /* Returns the number that stands for the maker of a snapshot: its engine.version if that is higher than this
@@ -261,6 +275,18 @@ static bool has_failed_again(rguard_replica *rep, uint64_t peer)
     return earlier == peer;
 }
 
+/* Tells whether this follower wants a snapshot of another member than @peer. @is_replaced says that the offer is
+ * of a newer snapshot than the one that did not load. */
+static bool wants_another_sender(rguard_replica *rep, uint64_t peer, bool is_replaced)
+{
+    /* Two snapshots of this member have failed, so its next is likely to fail too. */
+    if (is_replaced && has_failed_again(rep, peer)) {
+        return true;
+    }
+    /* A mere doubt does not end a transfer that is under way. */
+    return rep->transfers.receiver == NULL && doubts(rep, peer);
+}
+
 bool rguard__bad_snapshot_offer(rguard_replica *rep, uint64_t peer,
                                 const struct rguard_transfer *offer)
 {
@@ -269,17 +295,17 @@ bool rguard__bad_snapshot_offer(rguard_replica *rep, uint64_t peer,
     if (rguard__bad_snapshot_refused(rep, peer, offer)) {
         return true;
     }
-    if ((is_replaced && has_failed_again(rep, peer)) ||
-        (rep->transfers.receiver == NULL && doubts(rep, peer))) {
-        complain(rep, peer, *offer, RGUARD_ROUND_DOUBTED);
-        return true;
+    if (!wants_another_sender(rep, peer, is_replaced)) {
+        return false;
     }
-    return false;
+    complain(rep, peer, *offer, RGUARD_ROUND_DOUBTED);
+    return true;
 }
 
 void rguard__bad_snapshot_cleared(rguard_replica *rep)
 {
     struct rguard_bad_snapshots *b = &rep->bad_snapshots;
+    /* The confirmed state stems from a second member's snapshot, so the one that was declined was wrong. */
     if (b->declined_sender != 0 && b->source != 0 && b->declined_sender != b->source) {
         complain(rep, b->declined_sender, (struct rguard_transfer){.index = 0}, RGUARD_ROUND_WRONG);
     }
@@ -337,6 +363,7 @@ void rguard__bad_snapshot_tick(rguard_replica *rep)
         rguard__stores_snapshot(rep->raft) || rguard__installing(rep->raft)) {
         return;
     }
+    /* A majority has agreed with the state since it was installed, so its sender is no longer suspected. */
     if (rep->bad_snapshots.agreed != rep->peers.agreement.agreed) {
         forget_source(rep);
     }
@@ -344,6 +371,7 @@ void rguard__bad_snapshot_tick(rguard_replica *rep)
     if (!rguard__timeout_runs(&rep->bad_snapshots.rejection, rguard__now(&rep->node))) {
         rguard__snap_forget(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED);
     }
+    /* A replica that is ready has caught up, and needs no snapshot any more. */
     if (rep->quorum_check.is_ready) {
         rguard__complaints_forget(rep);
         rguard__refusal_forget(rep);

@@ -13,16 +13,30 @@
 /* A snapshot that a follower could not load is kept from all for this many election timeouts. */
 #define REJECTION_TIMEOUTS 20u
 
-/* Returns true if a connected voter hears @follower, and has a state and all committed entries. */
+/* Tells whether the member @id could take the lead from this one, and then send @follower a snapshot. */
+static bool could_lead_and_send(rguard_replica *rep, uint64_t id, uint64_t follower)
+{
+    if (id == rep->node.opt.id || id == follower ||
+        !rguard__conf_votes(rguard__members(rep->raft), id)) {
+        return false;
+    }
+    /* A member that has lost entries, or is not connected, cannot take over now. */
+    if (rguard__peer_is_recovering(&rep->peers, id) || rguard__nonce_of(&rep->node, id) == 0) {
+        return false;
+    }
+    /* A leader without a state sends no snapshot, and none reaches a follower that it does not hear. */
+    if (!rguard__peer_has_state(&rep->peers, id) || !rguard__hears(&rep->peers, id, follower)) {
+        return false;
+    }
+    /* Only a member with all committed entries can win an election. */
+    return rguard__progress(rep->raft, id).has >= rguard__committed(rep->raft);
+}
+
 static bool has_successor(rguard_replica *rep, uint64_t follower)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
     for (unsigned i = 0; i < members->n; i++) {
-        const uint64_t id = members->servers[i].id;
-        if (id != rep->node.opt.id && id != follower && rguard__conf_votes(members, id) &&
-            !rguard__peer_is_recovering(&rep->peers, id) && rguard__nonce_of(&rep->node, id) != 0 &&
-            rguard__peer_has_state(&rep->peers, id) && rguard__hears(&rep->peers, id, follower) &&
-            rguard__progress(rep->raft, id).has >= rguard__committed(rep->raft)) {
+        if (could_lead_and_send(rep, members->servers[i].id, follower)) {
             return true;
         }
     }
@@ -58,6 +72,7 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
     if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
         return true;
     }
+    /* A follower sets `at` if another member's snapshot has failed there too. No further handover would help it. */
     const bool is_followers_fault = want->at != 0 && !RGUARD_TEST_OFF("one_handover");
     b->at_fault = is_followers_fault ? peer : b->at_fault;
     if (want->round == RGUARD_ROUND_WRONG) {
@@ -80,6 +95,8 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
         rguard__snap_judge(&rep->storage.snaps, want->index, RGUARD_SNAP_PEER_REFUSED);
         rguard__timeout_start(&b->rejection, rguard__now(&rep->node),
                               (uint64_t)REJECTION_TIMEOUTS * rep->node.opt.election_ms);
+        /* A new snapshot may cure the first complaint. After the second, only that of another member is likely
+         * to. */
         if (!is_followers_fault && ++b->complaints > 1) {
             rguard__let_another_send(rep, peer);
         }

@@ -31,15 +31,21 @@ static void loaded(rguard_replica *rep, int status);
 
 /* ---- what the replica needs ------------------------------------------------------------------ */
 
-/* A command that a snapshot passes ends with RGUARD_ELOST, which older defaults do not expect of a
- * member that has the log. The oldest ones would also keep a state that mismatches. */
+/* Tells whether this replica may pass its backlog with a snapshot. */
 static bool may_skip_entries(const rguard_replica *rep)
 {
+    if (rguard__followed(rep->raft) == 0 || !rguard__is_trusted(&rep->node)) {
+        return false;
+    }
+    /* The oldest defaults would keep a state that mismatches. */
+    if (!rguard__does(&rep->node, RGUARD_SKIPS_BACKLOG)) {
+        return false;
+    }
+    /* A command that a snapshot passes ends with RGUARD_ELOST, which older defaults do not expect of a member that
+     * has the log. */
     const bool is_in_use =
         rep->quorum_check.has_served || rep->submits.n_sent != 0 || rep->requests.waiting != NULL;
-    return rguard__followed(rep->raft) != 0 && rguard__is_trusted(&rep->node) &&
-           rguard__does(&rep->node, RGUARD_SKIPS_BACKLOG) &&
-           (!is_in_use || rguard__does(&rep->node, RGUARD_SKIPS_WHILE_SERVING));
+    return !is_in_use || rguard__does(&rep->node, RGUARD_SKIPS_WHILE_SERVING);
 }
 
 static void watch_backlog(rguard_replica *rep)
@@ -60,9 +66,15 @@ static bool will_be_level(const rguard_replica *rep)
 {
     const struct rguard_state_fetch *f = &rep->state_fetch;
     const uint64_t now = rguard__now(&rep->node), backlog = rguard__unapplied(rep);
-    return (rep->quorum_check.has_served || rguard__behind_ms(rep) == 0) &&
-           (f->behind_ms == 0 || now - f->behind_ms < TRIAL_MS ||
-            (backlog < f->peak && backlog * (now - f->peak_ms) <= (f->peak - backlog) * LEVEL_MS));
+    /* A follower that has yet to serve goes by the expected time, and does not wait to measure its pace. */
+    if (!rep->quorum_check.has_served && rguard__behind_ms(rep) != 0) {
+        return false;
+    }
+    /* The pace shows only after a while. */
+    if (f->behind_ms == 0 || now - f->behind_ms < TRIAL_MS) {
+        return true;
+    }
+    return backlog < f->peak && backlog * (now - f->peak_ms) <= (f->peak - backlog) * LEVEL_MS;
 }
 
 static bool may_give_up_state(rguard_replica *rep)
@@ -72,17 +84,25 @@ static bool may_give_up_state(rguard_replica *rep)
                               is_unused ? RGUARD_SERVES_NOBODY : 0);
 }
 
-static enum need need(const rguard_replica *rep)
+/* Tells whether a member's state would take this blocked replica further. */
+static bool state_would_unblock(const rguard_replica *rep)
 {
     const struct rguard_blocked *b = &rep->blocked;
+    /* The entry has failed here, or its result is in doubt, and another member may have applied it. */
+    if (b->why == RGUARD_BLOCK_FAILED || rguard__doubts_result(rep)) {
+        return true;
+    }
+    /* A state that contains a rejected entry is rebuilt from this node's own files if those allow it. */
+    return b->why == RGUARD_BLOCK_CONTAINS_REJECTED && b->cannot_rebuild;
+}
+
+static enum need need(const rguard_replica *rep)
+{
     if (!rguard__may_load(rep) || !rguard__can_load(&rep->apply) || RGUARD_TEST_OFF("fill")) {
         return NO_NEED;
     }
-    if (b->why != RGUARD_BLOCK_NONE) {
-        return b->why == RGUARD_BLOCK_FAILED || rguard__doubts_result(rep) ||
-                       (b->why == RGUARD_BLOCK_CONTAINS_REJECTED && b->cannot_rebuild)
-                   ? IS_BLOCKED
-                   : NO_NEED;
+    if (rep->blocked.why != RGUARD_BLOCK_NONE) {
+        return state_would_unblock(rep) ? IS_BLOCKED : NO_NEED;
     }
     if (rguard__awaits_state(rep)) {
         return HAS_NO_STATE;
@@ -95,6 +115,7 @@ static enum need need(const rguard_replica *rep)
 /* Returns the lowest index of a snapshot that would meet the need @why. */
 static uint64_t least_index(const rguard_replica *rep, enum need why)
 {
+    /* Any snapshot will do that the log continues. */
     if (why == HAS_NO_STATE) {
         return MAX(rguard__log_begins(&rep->node) - 1, 1);
     }
@@ -129,6 +150,7 @@ static bool could_send(const rguard_replica *rep, enum need why, uint64_t id)
         return rguard__peer_can(ps, id, RGUARD_CAN_GIVE_STATE) &&
                rguard__peer_status(ps, id) == RGUARD_PEER_SAME_CLUSTER;
     }
+    /* Only a member that has applied the entry has a state after it. */
     const struct rguard_entry_report *report = rguard__entry_report_of(ps, id, rep->blocked.needs);
     return report != NULL && report->state == RGUARD_ENTRY_APPLIED &&
            rguard__peer_supported(ps, id, RGUARD_CAN_REJECT);
@@ -204,19 +226,35 @@ static void take_turn(rguard_replica *rep, enum need why)
     f->since_ms = rguard__now(&rep->node);
 }
 
+/* Tells whether a request for the need @why may be sent @now. A snapshot of @sender is arriving, unless that is 0. */
+static bool may_ask(rguard_replica *rep, enum need why, uint64_t sender, uint64_t now)
+{
+    /* A blocked replica asks in its reports instead. */
+    if (why == NO_NEED || why == IS_BLOCKED) {
+        return false;
+    }
+    if (rguard__timeout_runs(&rep->state_fetch.pause, now) || rguard__keeps_own_state(rep)) {
+        return false;
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
+        return false;
+    }
+    /* A replica that is only behind has a right state to lose. A transfer that has begun goes on, because
+     * rguard__fetch_admit() asks again before the load. */
+    return why != IS_BEHIND || may_give_up_state(rep) || sender != 0;
+}
+
 void rguard__fetch_tick(rguard_replica *rep, uint64_t sender)
 {
     struct rguard_state_fetch *f = &rep->state_fetch;
     watch_backlog(rep);
     const enum need why = need(rep);
     const uint64_t now = rguard__now(&rep->node);
-    if (why == NO_NEED || why == IS_BLOCKED || rguard__timeout_runs(&f->pause, now) ||
-        rguard__keeps_own_state(rep) ||
-        !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
-        (why == IS_BEHIND && !may_give_up_state(rep) && sender == 0)) {
+    if (!may_ask(rep, why, sender, now)) {
         f->source = 0;
         return;
     }
+    /* A member keeps its turn while a snapshot is arriving. */
     if (f->source != 0 && sender != 0) {
         f->since_ms = now;
     }
@@ -226,6 +264,7 @@ void rguard__fetch_tick(rguard_replica *rep, uint64_t sender)
     }
     const uint64_t least = least_index(rep, why);
     uint8_t body[16];
+    /* A replica without a state wants a newer snapshot than the last that has failed to load. */
     rguard__put64(rguard__put64(body, least), why == HAS_NO_STATE ? MAX(least, f->failed + 1) : 0);
     if (f->source != 0) {
         rguard__tell(&rep->node, f->source, RGUARD_FRAME_FETCH_STATE, body, sizeof body);
@@ -251,12 +290,20 @@ void rguard__fetch_on_connect(rguard_replica *rep)
 
 /* ---- the snapshot arrives -------------------------------------------------------------------- */
 
+/* Tells whether a member's snapshot at @index helps, and can be taken now. It is stored as an own one, so no
+ * other may be on its way to the disk. */
+static bool has_use_for(const rguard_replica *rep, uint64_t index)
+{
+    return rguard__fetch_helps(rep, index) && !rguard__stores_snapshot(rep->raft);
+}
+
 bool rguard__fetch_accepts(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
                            uint64_t sender)
 {
-    return rguard__fetch_helps(rep, offer->index) && !rguard__stores_snapshot(rep->raft) &&
-           peer == rguard__fetch_source(rep, sender) &&
-           !rguard__bad_snapshot_refused(rep, peer, offer);
+    if (!has_use_for(rep, offer->index) || peer != rguard__fetch_source(rep, sender)) {
+        return false;
+    }
+    return !rguard__bad_snapshot_refused(rep, peer, offer);
 }
 
 /* Tells whether the log on disk continues the snapshot at @index and @term. */
@@ -265,6 +312,7 @@ static bool log_continues(const rguard_replica *rep, uint64_t index, uint64_t te
     const uint64_t own = index > rguard__log_offset(rep->raft)
                              ? rguard__log_term(rep->raft, index)
                              : rguard__wal_term(rep->node.wal, index);
+    /* If the log begins just after the snapshot, it no longer has the entry whose term could be compared. */
     return index <= rguard__stored(rep->raft) &&
            (own == term || index + 1 == rguard__log_begins(&rep->node));
 }
@@ -273,10 +321,15 @@ bool rguard__fetch_admit(rguard_replica *rep, uint64_t sender,
                          const struct raft_install_snapshot *s)
 {
     const uint64_t index = s->last_index;
-    if (!rguard__fetch_helps(rep, index) || rguard__stores_snapshot(rep->raft) ||
-        !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN) ||
-        !log_continues(rep, index, s->last_term) ||
-        (need(rep) == IS_BEHIND && !may_give_up_state(rep))) {
+    if (!has_use_for(rep, index) || !rguard__may(&rep->node, RGUARD_MAY_TALK | RGUARD_MAY_BEGIN)) {
+        return false;
+    }
+    /* The log stays, so it must have the snapshot's last entry. */
+    if (!log_continues(rep, index, s->last_term)) {
+        return false;
+    }
+    /* The load destroys a right state, and the cluster may have come to need this member during the transfer. */
+    if (need(rep) == IS_BEHIND && !may_give_up_state(rep)) {
         return false;
     }
     if (need(rep) == IS_BEHIND) {
@@ -284,6 +337,7 @@ bool rguard__fetch_admit(rguard_replica *rep, uint64_t sender,
     }
     const struct rguard_loader what = {
         .source = RGUARD_SOURCE_MEMBER, .sender = sender, .index = index, .term = s->last_term};
+    /* libraft never hears of this snapshot, so it must have passed all entries that the snapshot contains. */
     return index <= rguard__applied(rep->raft) && rguard__loader_begin(rep, what, s->data.len);
 }
 

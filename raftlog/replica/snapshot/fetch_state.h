@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replica whose log is intact, but whose engine cannot use it, is filled with the state of another
+/* A replica whose log is intact, but whose engine cannot use it, fetches the state of another
  * member, whether that one leads or not. The snapshot travels as a leader's does (send.c, receive.c),
  * but libraft never hears of it. It is stored as if this replica had taken it, and the log stays.
  *
@@ -40,8 +40,8 @@ struct rguard_state_fetch
     uint64_t behind_ms, peak_ms, peak;
 };
 
-/* Returns true if this replica neither asks for another state nor takes one, as in a shortage or a drain. In a drain it is
- * about to stop, perhaps to get a fixed engine. The stop would cut a load short, and leave it with neither state. */
+/* Returns true if this replica neither asks for another state nor takes one, as in a shortage or a drain. In a drain it
+ * is about to stop, perhaps to get a fixed engine. The stop would cut a load short, and leave it with neither state. */
 bool rguard__keeps_own_state(const rguard_replica *rep);
 /* Returns true if this replica wants a member's snapshot at @index. */
 bool rguard__fetch_helps(const rguard_replica *rep, uint64_t index);

@@ -175,11 +175,13 @@ static void write_work(void *user)
         in->status =
             rguard__writer_add(&in->writer, in->ring + in->written % in->capacity, in->writing);
     }
+    /* The complete data must have the checksum that it had on the sender's disk. */
     if (in->status == 0 && h->bytes == in->data.bytes && h->crc != in->data.crc &&
         !RGUARD_TEST_OFF("snapshot_crc")) {
         in->status = RGUARD_ECHECKSUM;
     }
     end_earlier(in);
+    /* On a full disk the older snapshots make way for the next attempt. */
     if (in->status != 0 && rguard__writer_end(&in->writer, in->status) == -ENOSPC) {
         (void)rguard__snapshot_keep_one(in->rep->node.disk, &in->own, in->unloadable);
     }
@@ -246,6 +248,7 @@ static void hand_in(const struct rguard_snapshot_receiver *in)
                              .server_address = rguard__address_of(&in->rep->peers, in->leader),
                              .install_snapshot = in->snapshot};
     m.install_snapshot.data.len = in->data.bytes - in->data.form.section;
+    /* An offer with the term 0 answers a request for a state, of which libraft knows nothing. */
     if (in->snapshot.term == 0) {
         rguard_replica *rep = in->rep;
         if (rguard__fetch_admit(rep, in->leader, &m.install_snapshot)) {
@@ -288,6 +291,7 @@ static void go_on(struct rguard_snapshot_receiver *in)
     RGUARD_ASSERT(in->written <= in->received && in->received <= limit(in));
     const size_t waiting = in->list != NULL ? 0 : in->received - in->written,
                  to_end = in->capacity - in->written % in->capacity;
+    /* The worker also removes the file of an abandoned transfer, and begins that of a new one. */
     if (in->dropped || waiting > 0 || in->writer.draft == NULL) {
         in->status = in->dropped ? RGUARD_ECANCELED : 0;
         in->writing = waiting < to_end ? waiting : to_end;
@@ -387,13 +391,23 @@ static bool may_begin(rguard_replica *rep, const struct rguard_transfer *offer,
            rguard__disk_full_may_receive(rep, offer->bytes > held ? offer->bytes - held : 0);
 }
 
-/* Tells whether @in can go on with @offer. The list must be the same only until it is here. */
+/* Tells whether @in can go on with @offer. */
 static bool continues(const struct rguard_snapshot_receiver *in,
                       const struct rguard_transfer *offer, struct rguard_list_offer list)
 {
     const struct rguard_list_offer own = in->extras.list;
-    return rguard__same_data(&in->data, offer) &&
-           (in->list == NULL || (own.bytes == list.bytes && own.crc == list.crc));
+    if (!rguard__same_data(&in->data, offer)) {
+        return false;
+    }
+    /* The list must be the same only until it is here. */
+    return in->list == NULL || (own.bytes == list.bytes && own.crc == list.crc);
+}
+
+/* Tells whether a transfer with these @extras can use files of @old. Only linked files are shared, and those of an
+ * abandoned transfer are being removed. */
+static bool can_inherit(const struct rguard_snapshot_receiver *old, const struct extras *extras)
+{
+    return !old->dropped && old->extras.list.bytes != 0 && extras->list.bytes != 0;
 }
 
 /* Ends the present transfer in favour of @offer. If both have linked files, the new receiver
@@ -404,13 +418,14 @@ static struct rguard_snapshot_receiver *replace(rguard_replica *rep,
                                                 const struct extras *extras)
 {
     struct rguard_snapshot_receiver *old = rep->transfers.receiver;
-    if (old->dropped || old->extras.list.bytes == 0 || extras->list.bytes == 0 ||
-        !may_begin(rep, offer, extras)) {
+    if (!can_inherit(old, extras) || !may_begin(rep, offer, extras)) {
         receiver_drop(rep);
         return NULL;
     }
+    /* The files belong to the worker while it is busy. The offer will be repeated. */
     struct rguard_snapshot_receiver *in = old->busy ? NULL : receiver_new(rep, offer, s, extras);
     if (in != NULL) {
+        /* A receiver that still waits for its list has only the files that it has inherited itself. */
         struct rguard_snapshot_writer *files = old->list != NULL ? &old->earlier : &old->writer;
         in->earlier = *files;
         *files = (struct rguard_snapshot_writer){.draft = NULL};
@@ -427,6 +442,7 @@ static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_t
         rep->transfers.receiver = receiver_new(rep, offer, s, extras);
     }
     struct rguard_snapshot_receiver *in = rep->transfers.receiver;
+    /* Neither a former leader nor a member that gives its state may displace the present leader's transfer. */
     if (in == NULL || s->term < in->snapshot.term) {
         return;
     }
@@ -437,6 +453,7 @@ static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_t
     in->leader = peer;
     in->snapshot.term = s->term;
     in->heard_ms = rguard__now(&rep->node);
+    /* A sender that is at another offset is taken to the one that this node has reached. */
     want(in, offer->at != in->received ? offer->round : 0);
     go_on(in);
 }
@@ -470,18 +487,18 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
     const struct extras extras = extras_of(rep, offer, m.install_snapshot.data);
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
-    const bool fills = m.install_snapshot.term == 0;
-    if (!fills && !rguard__lacks_snapshot(rep->raft, &m.install_snapshot)) {
+    const bool is_fetched = m.install_snapshot.term == 0;
+    if (!is_fetched && !rguard__lacks_snapshot(rep->raft, &m.install_snapshot)) {
         /* This node has those entries already, and libraft tells the leader so. */
         rguard__deliver(rep, &m);
         return;
     }
-    if (!fills) {
+    if (!is_fetched) {
         rguard__fetch_give_way(rep);
     }
     if (!rguard__offer_is_unsupported(rep, peer, &extras.recorded) &&
-        (fills ? rguard__fetch_accepts(rep, peer, offer, rguard__receiver_source(rep))
-               : !rguard__bad_snapshot_offer(rep, peer, offer))) {
+        (is_fetched ? rguard__fetch_accepts(rep, peer, offer, rguard__receiver_source(rep))
+                    : !rguard__bad_snapshot_offer(rep, peer, offer))) {
         take_offer(rep, peer, offer, &m.install_snapshot, &extras);
     }
     rguard__rpc_discard(&m);
@@ -551,6 +568,7 @@ void rguard__receiver_tick(rguard_replica *rep)
 /* The engine must be asked now, because libraft empties its log as soon as it sees the message. */
 bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s)
 {
+    /* libraft installs nothing in these cases, so the engine need not be asked. */
     if (!rguard__lacks_snapshot(rep->raft, s) || rguard__stores_snapshot(rep->raft)) {
         return true;
     }

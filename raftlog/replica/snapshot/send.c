@@ -80,6 +80,18 @@ struct rguard_snapshot_sender
 
 static void read_next(struct rguard_snapshot_sender *snd);
 
+/* Tells whether the peer has asked for the snapshot (fetch_state.h). libraft then knows nothing of the transfer. */
+static bool gives_state(const struct rguard_snapshot_sender *snd)
+{
+    return snd->fills != 0;
+}
+
+/* Tells whether the file is open and has been offered in chunks, so that snd->position identifies it. */
+static bool is_offered(const struct rguard_snapshot_sender *snd)
+{
+    return snd->position.round != 0;
+}
+
 static void sender_free(struct rguard_snapshot_sender *snd)
 {
     struct rguard_snapshot_sender **link = &snd->rep->transfers.senders;
@@ -98,10 +110,10 @@ static void sender_free(struct rguard_snapshot_sender *snd)
  * timeout; with an error it may ask for another snapshot at once. */
 static void sender_end(struct rguard_snapshot_sender *snd, int status)
 {
-    if (snd->fills == 0) {
+    if (!gives_state(snd)) {
         rguard__install_sent(&snd->rep->libraft, snd->install, status);
     }
-    if (snd->fills == 0 && status != 0) {
+    if (!gives_state(snd) && status != 0) {
         rguard__await_snapshot(&snd->rep->libraft, snd->peer, 0);
     }
     sender_free(snd);
@@ -111,7 +123,7 @@ static bool may_send(const struct rguard_snapshot_sender *snd)
 {
     const rguard_replica *rep = snd->rep;
     const bool leads = rguard__leads(rep->raft) && rguard__term(rep->raft) == snd->term;
-    return (leads || snd->fills != 0) && rguard__may(&rep->node, RGUARD_MAY_TALK);
+    return (leads || gives_state(snd)) && rguard__may(&rep->node, RGUARD_MAY_TALK);
 }
 
 static bool takes_chunks(rguard_replica *rep, uint64_t peer)
@@ -172,7 +184,7 @@ static void offer(struct rguard_snapshot_sender *snd)
     rguard__list_offer_put(tail + RGUARD_RECORDED_BYTES, snd->list_offer);
     if (takes_chunks(rep, snd->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0 &&
         rguard__rpc_add(&rep->peers.out, tail, len) == 0) {
-        if (snd->fills == 0) {
+        if (!gives_state(snd)) {
             rguard__peer_state(&rep->peers, snd->peer)->sent_snapshot = t.index;
         }
         t.rest = rep->peers.out.bytes;
@@ -186,6 +198,7 @@ static void read_work(void *user)
 {
     struct rguard_snapshot_sender *snd = user;
     RGUARD_TEST_ASSERT(snd->part.len <= rguard__chunk_bytes(&snd->rep->node));
+    /* The list of linked files has the offsets after the data. */
     if (snd->part.at < snd->part.bytes) {
         snd->reader.at = snd->part.at;
         snd->status = rguard__reader_read(&snd->reader, snd->bytes, snd->part.len);
@@ -206,6 +219,7 @@ static void read_done(void *user)
         cannot_send(snd);
         return;
     }
+    /* The follower may have asked for another offset while the worker read the chunk. */
     if (snd->part.at == snd->position.at && may_send(snd)) {
         (void)RGUARD_FP_DAMAGE("raftlog/snapshot.chunk", "a chunk of a snapshot, before it is sent",
                                0, snd->bytes, snd->part.len);
@@ -224,7 +238,11 @@ static void read_done(void *user)
 static void read_next(struct rguard_snapshot_sender *snd)
 {
     const struct rguard_node *node = &snd->rep->node;
-    if (snd->busy || !may_send(snd) || snd->position.at >= snd->position.upto || snd->budget <= 0) {
+    if (snd->busy || !may_send(snd)) {
+        return;
+    }
+    /* The follower's next request, or the budget of the next tick, takes the transfer up again. */
+    if (snd->position.at >= snd->position.upto || snd->budget <= 0) {
         return;
     }
     const uint64_t wanted = snd->position.upto - snd->position.at;
@@ -251,7 +269,11 @@ bool rguard__is_sending_to(const rguard_replica *rep, uint64_t peer)
 bool rguard__senders_reject(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     struct rguard_snapshot_sender *snd = sender_of(rep, peer);
-    if (snd == NULL || snd->position.round == 0 || snd->position.index != index || snd->rejected) {
+    if (snd == NULL || !is_offered(snd) || snd->position.index != index) {
+        return false;
+    }
+    /* One bad snapshot counts once, however many complaints about it arrive. */
+    if (snd->rejected) {
         return false;
     }
     for (snd = rep->transfers.senders; snd != NULL; snd = snd->next) {
@@ -263,17 +285,18 @@ bool rguard__senders_reject(rguard_replica *rep, uint64_t peer, uint64_t index)
 void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
 {
     struct rguard_snapshot_sender *snd = sender_of(rep, peer);
-    if (snd == NULL || snd->position.round == 0 || !rguard__same_data(&snd->position, want)) {
+    if (snd == NULL || !is_offered(snd) || !rguard__same_data(&snd->position, want)) {
         return;
     }
     const uint64_t end = snd->position.bytes + snd->list_offer.bytes;
     if (want->at > end || want->upto > end) {
         return;
     }
-    if (snd->fills == 0 && want->at >= snd->unreached) {
+    if (!gives_state(snd) && want->at >= snd->unreached) {
         snd->unreached = want->at + 1;
         rguard__filling_progressed(rep, peer);
     }
+    /* Only the answer to an offer of the present round may take the sender back. Any other request may be stale. */
     if (want->round == snd->position.round) {
         snd->position.round++;
         snd->position.at = want->at;
@@ -409,12 +432,12 @@ static void opened(struct rguard_snapshot_sender *snd)
 {
     rguard_replica *rep = snd->rep;
     const struct rguard_snapshot_head *h = &snd->reader.head;
-    const bool usable = (snd->fills != 0 ? h->index >= snd->fills : log_follows(snd)) &&
+    const bool usable = (gives_state(snd) ? h->index >= snd->fills : log_follows(snd)) &&
                         rguard__snap_may(&rep->storage.snaps, h->index, RGUARD_USE_SEND) &&
                         h->index != snd->rejected_before;
     const bool bad = snd->note.why != 0 || !usable;
     rep->transfers.verify_next = bad || (rep->transfers.verify_next && !snd->verifies);
-    if (snd->fills != 0) {
+    if (gives_state(snd)) {
         rep->transfers.fetch_awaited = !usable;
     } else {
         rep->transfers.awaited = usable ? 0 : snd->peer;
@@ -431,7 +454,7 @@ static void opened(struct rguard_snapshot_sender *snd)
         sender_end(snd, RGUARD_ECANCELED);
         return;
     }
-    if (snd->fills == 0) {
+    if (!gives_state(snd)) {
         rguard__await_snapshot(&rep->libraft, snd->peer, h->index);
     }
     if (snd->one_piece) {
@@ -465,19 +488,42 @@ static void open_done(void *user)
     rguard__loop_step_end(rep);
 }
 
+/* Tells whether another search for a snapshot would verify the same files in vain. */
+static bool awaits_new_snapshot(const rguard_replica *rep)
+{
+    if (!rep->transfers.verify_next || !rguard__snapshot_is_awaited(&rep->transfers)) {
+        return false;
+    }
+    /* The last search has found none that is fit to be sent, and its replacement is not there yet. */
+    return rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage);
+}
+
 /* Returns true if no snapshot can be sent to @peer just now. */
 static bool must_wait(rguard_replica *rep, uint64_t peer)
 {
-    const bool has_none = rep->transfers.awaited != 0 || rep->transfers.fetch_awaited;
-    const bool renews =
-        rep->transfers.verify_next && has_none &&
-        (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
-    return renews || rguard__links_are_unverified(rep) ||
-           !rguard__may_send_snapshot(&rep->node, peer);
+    if (awaits_new_snapshot(rep)) {
+        return true;
+    }
+    /* A damaged linked file must not spread. */
+    if (rguard__links_are_unverified(rep)) {
+        return true;
+    }
+    return !rguard__may_send_snapshot(&rep->node, peer);
 }
 
-/* Creates a sender, and has the worker open its file. @fills is 0 if libraft has asked. */
-static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t fills)
+/* Returns the index from which on no snapshot is chosen to be sent, or UINT64_MAX. */
+static uint64_t first_unfit(const rguard_replica *rep)
+{
+    /* Nobody has confirmed the replacement of a bad snapshot, so the follower gets one from before that. */
+    if (rep->unconfirmed.sends_older) {
+        return rguard__snap_limit(&rep->storage.snaps, RGUARD_USE_SEND);
+    }
+    return backfills(rep) ? rguard__first_withheld(&rep->storage) : UINT64_MAX;
+}
+
+/* Creates a sender, and has the worker open its file. @peer has asked for a snapshot at the index @least or
+ * later; that is 0 if libraft has asked. */
+static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t least)
 {
     struct rguard_snapshot_sender *snd = malloc(sizeof *snd);
     if (snd == NULL) {
@@ -486,22 +532,19 @@ static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t fills)
     *snd = (struct rguard_snapshot_sender){
         .rep = rep,
         .next = rep->transfers.senders,
-        .install = fills == 0 ? rguard__install_begin(&rep->libraft, peer) : NULL,
+        .install = least == 0 ? rguard__install_begin(&rep->libraft, peer) : NULL,
         .peer = peer,
-        .term = fills == 0 ? rguard__term(rep->raft) : 0,
-        .fills = fills,
+        .term = least == 0 ? rguard__term(rep->raft) : 0,
+        .fills = least,
         .asked_ms = rguard__now(&rep->node),
         .one_piece = !takes_chunks(rep, peer),
         .offers_list = rguard__peer_can(&rep->peers, peer, RGUARD_CAN_LINKS),
         .busy = true,
         .rejected_before = rguard__snap_with(&rep->storage.snaps, RGUARD_SNAP_PEER_REFUSED),
         .own = rep->node.member,
-        .below = rep->unconfirmed.sends_older
-                     ? rguard__snap_limit(&rep->storage.snaps, RGUARD_USE_SEND)
-                 : backfills(rep) ? rguard__first_withheld(&rep->storage)
-                                  : UINT64_MAX,
+        .below = first_unfit(rep),
         .verifies = rep->transfers.verify_next};
-    if (snd->install == NULL && fills == 0) {
+    if (snd->install == NULL && least == 0) {
         free(snd);
         return 0;
     }
@@ -517,12 +560,19 @@ static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t fills)
 int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
 {
     struct rguard_snapshot_sender *other = sender_of(rep, peer);
-    if (other != NULL && other->fills != 0) {
+    if (other != NULL && gives_state(other)) {
         other->rejected = true; /* The peer lacks entries, so it needs a leader's snapshot. */
         return RGUARD_EBUSY;
     }
-    if (!is_known(rep, peer) || (backfills(rep) && rguard__send_log_anyway(&rep->libraft, peer)) ||
-        must_wait(rep, peer)) {
+    /* Only the handshake tells in which form the peer takes a snapshot. */
+    if (!is_known(rep, peer)) {
+        return RGUARD_EBUSY;
+    }
+    /* The newest snapshot is not fit to be sent, and the log on the disk may still have all that the peer lacks. */
+    if (backfills(rep) && rguard__send_log_anyway(&rep->libraft, peer)) {
+        return RGUARD_EBUSY;
+    }
+    if (must_wait(rep, peer)) {
         return RGUARD_EBUSY;
     }
     /* A snapshot that has given this node no state could cost the peer the last right one. */
@@ -532,12 +582,19 @@ int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
 void rguard__sender_give_state(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
     struct rguard_snapshot_sender *snd = sender_of(rep, peer);
-    const bool lacks_entries = rguard__leads(rep->raft) && rguard__progress(rep->raft, peer).next <=
-                                                               rguard__log_offset(rep->raft);
-    if (snd != NULL && snd->fills != 0 &&
-        (snd->position.round == 0 || snd->position.index >= index)) {
-        snd->asked_ms = rguard__now(&rep->node);
-    } else if (snd == NULL && !lacks_entries && takes_chunks(rep, peer) && !must_wait(rep, peer)) {
+    if (snd != NULL) {
+        /* The request keeps only a transfer alive that may still meet it. That of an older snapshot runs out. */
+        if (gives_state(snd) && (!is_offered(snd) || snd->position.index >= index)) {
+            snd->asked_ms = rguard__now(&rep->node);
+        }
+        return;
+    }
+    /* A peer that lacks entries which the log no longer has needs a leader's snapshot, which libraft asks for. */
+    if (rguard__leads(rep->raft) &&
+        rguard__progress(rep->raft, peer).next <= rguard__log_offset(rep->raft)) {
+        return;
+    }
+    if (takes_chunks(rep, peer) && !must_wait(rep, peer)) {
         (void)sender_start(rep, peer, index);
     }
 }
@@ -548,22 +605,43 @@ static bool is_acknowledged(const struct rguard_snapshot_sender *snd)
     return p.has >= snd->position.index && p.next > snd->position.index;
 }
 
+/* Tells whether the follower will take no more chunks. */
+static bool follower_is_gone(const struct rguard_snapshot_sender *snd)
+{
+    rguard_replica *rep = snd->rep;
+    /* libraft no longer replicates to it. */
+    if (rguard__progress(rep->raft, snd->peer).next == 0) {
+        return true;
+    }
+    /* It has come back with a release that knows no chunks. */
+    if (is_known(rep, snd->peer) && !takes_chunks(rep, snd->peer)) {
+        return true;
+    }
+    return rguard__now(&rep->node) - snd->heard_ms >
+           (uint64_t)SILENCE_LIMIT * rep->node.opt.election_ms;
+}
+
 static bool is_over(const struct rguard_snapshot_sender *snd)
 {
     rguard_replica *rep = snd->rep;
-    const struct rguard_progress p = rguard__progress(rep->raft, snd->peer);
     if (snd->list != NULL &&
         rguard__peer_lacks_capability(&rep->peers, snd->peer, RGUARD_CAN_LINKS)) {
         return true; /* The peer has gone back to a release that refuses offsets in the list. */
     }
-    if (snd->fills != 0) {
+    if (gives_state(snd)) {
+        /* A peer that still needs a state keeps repeating its request. */
         return !may_send(snd) || snd->rejected ||
                rguard__now(&rep->node) - snd->asked_ms > rep->node.opt.election_ms;
     }
-    bool gone = p.next == 0 || (is_known(rep, snd->peer) && !takes_chunks(rep, snd->peer)) ||
-                rguard__now(&rep->node) - snd->heard_ms >
-                    (uint64_t)SILENCE_LIMIT * rep->node.opt.election_ms;
-    return !may_send(snd) || is_acknowledged(snd) || snd->rejected || gone || !log_follows(snd);
+    if (follower_is_gone(snd) || !may_send(snd)) {
+        return true;
+    }
+    /* The follower has answered, or some follower has failed to load this snapshot. */
+    if (is_acknowledged(snd) || snd->rejected) {
+        return true;
+    }
+    /* Without the entries after it, the follower would need another snapshot at once. */
+    return !log_follows(snd);
 }
 
 static void tick(struct rguard_snapshot_sender *snd)
@@ -572,16 +650,17 @@ static void tick(struct rguard_snapshot_sender *snd)
     RGUARD_ASSERT(!snd->one_piece);
     snd->heard_ms = c != NULL && c->heard_ms > snd->heard_ms ? c->heard_ms : snd->heard_ms;
     if (!is_over(snd)) {
-        if (snd->fills == 0) {
+        if (!gives_state(snd)) {
             rguard__await_snapshot(&snd->rep->libraft, snd->peer, snd->position.index);
         }
         renew_budget(snd);
         offer(snd);
         read_next(snd);
     } else if (snd->busy) {
+        /* The worker has the sender, so a later tick ends it. No further chunk is read until then. */
         snd->budget = 0;
     } else {
-        if (snd->fills == 0 && may_send(snd) && is_acknowledged(snd)) {
+        if (!gives_state(snd) && may_send(snd) && is_acknowledged(snd)) {
             snd->rep->bad_snapshots.complaints = 0;
         }
         sender_end(snd, RGUARD_ECANCELED);
@@ -593,7 +672,7 @@ void rguard__senders_tick(rguard_replica *rep)
     for (struct rguard_snapshot_sender *snd = rep->transfers.senders, *next; snd != NULL;
          snd = next) {
         next = snd->next;
-        if (snd->position.round != 0) {
+        if (is_offered(snd)) {
             tick(snd);
         }
     }
@@ -604,8 +683,7 @@ uint64_t rguard__senders_oldest(const rguard_replica *rep)
     uint64_t oldest = UINT64_MAX;
     for (const struct rguard_snapshot_sender *snd = rep->transfers.senders; snd != NULL;
          snd = snd->next) {
-        oldest =
-            snd->position.round != 0 && snd->position.index < oldest ? snd->position.index : oldest;
+        oldest = is_offered(snd) && snd->position.index < oldest ? snd->position.index : oldest;
     }
     return oldest;
 }
@@ -643,6 +721,8 @@ void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
                                                       rguard__first_withheld(&rep->storage), false);
     const uint64_t base = s != NULL ? s->index : 0;
     rguard__snapshot_free(s);
+    /* The log decides nothing if it no longer continues the confirmed snapshot, or if all voters have taken
+     * sides. */
     if (rguard__log_begins(&rep->node) > base + 1 || rep->peers.agreement.undecidable) {
         return;
     }
