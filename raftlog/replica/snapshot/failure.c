@@ -45,6 +45,7 @@ static void count_crashes(rguard_replica *rep, unsigned n, uint64_t ago_ms)
 void rguard__save_failed(rguard_replica *rep, enum rguard__callback callback, bool in_child)
 {
     const struct rguard_child *c = &rep->apply.child;
+    /* A bundle reproduces the child's crash. One is enough for a series of failures. */
     if (in_child && c->end == RGUARD_CHILD_FAULTED && c->failures == 0 && defers(rep)) {
         rguard__bundle_note_child(rep->bundles, c->signo);
     }
@@ -81,20 +82,31 @@ unsigned rguard__save_crashes(const rguard_replica *rep)
     return crashes;
 }
 
-/* A snapshot of an earlier state could succeed, and would show nothing. Another crash would interrupt
- * the bundle of the last. */
 bool rguard__save_is_owed(const rguard_replica *rep)
 {
     const uint64_t index = rguard__engine_index(&rep->node, rep->raft);
-    return ends(rep).count > 0 && defers(rep) && index >= ends(rep).subject &&
-           index > rguard__snapshot_index(rep->raft) && !rguard__bundle_is_owed(rep->bundles);
+    if (ends(rep).count == 0 || !defers(rep)) {
+        return false;
+    }
+    /* A snapshot of an earlier state than the one that crashed could succeed, and would show nothing. */
+    if (index < ends(rep).subject) {
+        return false;
+    }
+    if (index <= rguard__snapshot_index(rep->raft)) {
+        return false;
+    }
+    /* Another crash would interrupt the bundle of the last. */
+    return !rguard__bundle_is_owed(rep->bundles);
 }
 
 void rguard__save_if_spared(rguard_replica *rep)
 {
     struct rguard_storage *st = &rep->storage;
-    if (st->backoff.if_spared_ms != 0 && rguard__compaction_pauses(st) &&
-        rguard__backoff_left_ms(st) == 0 && rguard__may_remedy(rep, RGUARD_REMEDY_RISK_CRASH, 0)) {
+    if (st->backoff.if_spared_ms == 0 || !rguard__compaction_pauses(st)) {
+        return;
+    }
+    /* The next attempt may end the process again, so the cluster must be able to spare this member. */
+    if (rguard__backoff_left_ms(st) == 0 && rguard__may_remedy(rep, RGUARD_REMEDY_RISK_CRASH, 0)) {
         rguard__backoff_lift(st);
     }
 }

@@ -68,6 +68,7 @@ void rguard__snapshot_request_process(rguard_replica *rep)
 void rguard__snapshot_request_stored(rguard_replica *rep, int status)
 {
     if (rep->snapshot_request.until_ms != 0 && rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
+        /* A snapshot ends as canceled if it is discarded, as when no peer confirms it. */
         rep->snapshot_request.status = status == RGUARD_ECANCELED ? RGUARD_EREFUSED : status;
         wait_anew(rep);
     }

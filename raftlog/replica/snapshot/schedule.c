@@ -68,17 +68,27 @@ static unsigned obstacles(rguard_replica *rep);
 static bool is_preparing(const rguard_replica *rep);
 static bool prepare(rguard_replica *rep);
 
+/* Returns the next step of a snapshot that has to wait for the obstacles that are @left. */
+static enum rguard_snapshot_step step_despite(unsigned left)
+{
+    /* The turn and the view are asked for only when nothing else is in the way. */
+    if ((left & ~(unsigned)(TURN | PREPARE)) != 0) {
+        return RGUARD_STEP_WAIT;
+    }
+    /* The view comes last, because each entry after its preparation leaves more to view_open(). */
+    if ((left & TURN) != 0) {
+        return RGUARD_STEP_ASK_FOR_TURN;
+    }
+    return left != 0 ? RGUARD_STEP_PREPARE_VIEW : RGUARD_STEP_BEGIN;
+}
+
 enum rguard_snapshot_step rguard__snapshot_next(unsigned reasons, unsigned obstacles)
 {
     RGUARD_ASSERT(reasons >> RGUARD_SNAPSHOT_REASONS == 0);
     enum rguard_snapshot_step furthest = RGUARD_STEP_NOTHING;
     for (; reasons != 0; reasons &= reasons - 1) {
         const unsigned left = obstacles & (STATE | waits_for[__builtin_ctz(reasons)]);
-        const enum rguard_snapshot_step step = (left & ~(unsigned)(TURN | PREPARE)) != 0
-                                                   ? RGUARD_STEP_WAIT
-                                               : (left & TURN) != 0 ? RGUARD_STEP_ASK_FOR_TURN
-                                               : left != 0          ? RGUARD_STEP_PREPARE_VIEW
-                                                                    : RGUARD_STEP_BEGIN;
+        const enum rguard_snapshot_step step = step_despite(left);
         furthest = MAX(furthest, step);
     }
     return furthest;
@@ -102,15 +112,16 @@ static void want_if(rguard_replica *rep, enum rguard_snapshot_reason reason, boo
     }
 }
 
-/* An engine may drop linked files without an entry, so the attempts go on while the disk is full. But a
- * snapshot at the same entry replaces the files of the last, which nobody may be reading then. */
+/* An engine may drop linked files without an entry, so the attempts go on while the disk is full. */
 static bool may_free_space(const rguard_replica *rep)
 {
     const bool is_new =
         rguard__engine_index(&rep->node, rep->raft) > rguard__snapshot_index(rep->raft);
-    return rep->full.now && rguard__snapshot_may_free_space(&rep->storage) &&
-           (is_new ||
-            (rep->transfers.senders == NULL && !rguard__snapshot_is_pinned(&rep->storage)));
+    if (!rep->full.now || !rguard__snapshot_may_free_space(&rep->storage)) {
+        return false;
+    }
+    /* A snapshot at the same entry replaces the files of the last, which nobody may be reading then. */
+    return is_new || (rep->transfers.senders == NULL && !rguard__snapshot_is_pinned(&rep->storage));
 }
 
 void rguard__schedule_tick(rguard_replica *rep)
@@ -223,19 +234,41 @@ static bool expects_install(const rguard_replica *rep)
            (rep->full.file == 0 || rep->storage.backoff.crashes == 0);
 }
 
+/* Tells whether another snapshot is on its way to the disk, or is arriving from a peer. */
+static bool another_is_under_way(const rguard_replica *rep)
+{
+    return rguard__stores_snapshot(rep->raft) || rguard__installing(rep->raft) ||
+           expects_install(rep);
+}
+
 static bool may_save(rguard_replica *rep)
 {
     const enum rguard_block why = rep->blocked.why;
-    if ((rguard__in_one_piece(&rep->apply) && rep->apply.engine.snapshot == NULL) ||
-        !rguard__has_started(&rep->node) || rguard__stores_snapshot(rep->raft) ||
-        rguard__installing(rep->raft) || expects_install(rep) ||
-        rguard__links_are_unverified(rep)) {
+    /* The engine has no way to save its state. */
+    if (rguard__in_one_piece(&rep->apply) && rep->apply.engine.snapshot == NULL) {
+        return false;
+    }
+    if (!rguard__has_started(&rep->node) || another_is_under_way(rep)) {
+        return false;
+    }
+    /* The new snapshot would link the same files, and push out an older one that may be intact. */
+    if (rguard__links_are_unverified(rep)) {
         return false;
     }
     rguard__rejections_check(rep);
-    return rguard__may(&rep->node, RGUARD_MAY_APPLY | RGUARD_MAY_SAVE | RGUARD_MAY_BEGIN) &&
-           (why == RGUARD_BLOCK_NONE || why == RGUARD_BLOCK_FAILED) && !awaits_rejection(rep) &&
-           !rguard__replays_for_snapshot(rep);
+    if (!rguard__may(&rep->node, RGUARD_MAY_APPLY | RGUARD_MAY_SAVE | RGUARD_MAY_BEGIN)) {
+        return false;
+    }
+    /* A replica whose entry has failed has the right state before it, which a peer may need. Any other blocked
+     * state may yet be given up. */
+    if (why != RGUARD_BLOCK_NONE && why != RGUARD_BLOCK_FAILED) {
+        return false;
+    }
+    if (awaits_rejection(rep)) {
+        return false;
+    }
+    /* A replay confirms a snapshot only at the entry whose digest was kept. */
+    return !rguard__replays_for_snapshot(rep);
 }
 
 /* A load stands in for a save that has never been timed. */

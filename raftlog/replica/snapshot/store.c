@@ -80,6 +80,7 @@ static void prepare_install(struct put *p)
     rguard_replica *rep = p->rep;
     struct rguard_loader *l = &rep->transfers.loader;
     const bool lacks_state = rguard__lacks_state(&rep->node);
+    /* A snapshot without data has arrived in chunks, and the receiver has its file. */
     if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
         p->file.writer = rguard__receiver_take(rep);
     }
@@ -88,8 +89,10 @@ static void prepare_install(struct put *p)
     /* A database counts twice, for its pages. */
     l->is_short = rguard__disk_space(&rep->storage) < 2 * rguard__snapshot_bytes(p->file.snapshot) +
                                                           rguard__segment_bytes(&rep->storage);
-    p->file.awaits_load = !rguard__may_load(rep) &&
-                          !(l->is_short && !lacks_state && rguard__load_needs_space_first(rep));
+    const bool needs_space_first =
+        l->is_short && !lacks_state && rguard__load_needs_space_first(rep);
+    p->file.awaits_load = !rguard__may_load(rep) && !needs_space_first;
+    /* A replica without a state takes all its own snapshots for unloadable, so they go once this one is stored. */
     p->file.unloadable += p->file.unloadable == 0 && lacks_state;
 }
 
@@ -153,6 +156,7 @@ static int put_first(struct put *p)
 void rguard__snapshot_resume(rguard_replica *rep)
 {
     struct put *p = rep->unconfirmed.waiting;
+    /* No answer matters if the state has been given up, and none reaches a replica that is muted. */
     const bool moot = rep->unconfirmed.discard_waiting || !rguard__may(&rep->node, RGUARD_MAY_TALK);
     const bool is_open = rep->peers.confirmation.state == RGUARD_CONFIRMATION_OPEN;
     if (p == NULL || (is_open && !moot)) {
@@ -165,6 +169,7 @@ void rguard__snapshot_resume(rguard_replica *rep)
     if (is_open) {
         rguard__confirmation_close(&rep->peers);
     }
+    /* Only a confirmed snapshot may replace all the withheld ones. */
     p->file.alone = p->file.alone && decision == RGUARD_SNAPSHOT_TRUST;
     /* A replay confirms only this snapshot, and not the one that would follow its measurement. */
     p->measures = p->measures && !rep->unconfirmed.is_replayed;
@@ -181,10 +186,12 @@ void rguard__snapshot_resume(rguard_replica *rep)
             rguard__compaction_retry_soon(&rep->storage);
         }
     }
+    if (moot || decision == RGUARD_SNAPSHOT_TRUST) {
+        return;
+    }
     /* The follower that waits may be the one that can decide the dispute. Until it has, this leader's
      * next snapshot would be disputed too, but another member may have an older, confirmed one. */
-    if (!moot && decision != RGUARD_SNAPSHOT_TRUST && follower != 0 &&
-        rep->peers.confirmation.replies.other > 0) {
+    if (follower != 0 && rep->peers.confirmation.replies.other > 0) {
         rguard__let_another_send(rep, follower);
     }
 }
@@ -200,11 +207,17 @@ static bool has_heap_to_check(const struct rguard_apply *ap)
     return ap->guard.heap != NULL && !RGUARD_TEST_OFF("heap_snapshot");
 }
 
-/* The last part gives the file its name, and a state from a damaged heap must not get one. */
 static bool needs_heap_check(const struct put *p)
 {
-    return p->file.status == 0 && p->file.last && !p->file.installs && !p->forks &&
-           has_heap_to_check(&p->rep->apply);
+    /* The last part gives the file its name, and a state from a damaged heap must not get one. */
+    if (p->file.status != 0 || !p->file.last) {
+        return false;
+    }
+    /* The leader's snapshot does not stem from this heap, and a child checks its own copy. */
+    if (p->file.installs || p->forks) {
+        return false;
+    }
+    return has_heap_to_check(&p->rep->apply);
 }
 
 /* Hands the next part to the worker. Loop and worker alternate, so that the loop's other work comes
@@ -233,15 +246,32 @@ static int put_next(struct put *p)
     return rep->node.net->work(rep->node.channel, put_work, put_done, p);
 }
 
-/* Writes what @p has. A state of this replica is given up once the engine may have been destroyed, or
- * one of its files is damaged. Its snapshot would push out an older one, which may be intact. */
+/* Tells whether the engine may have been destroyed, or one of its files is damaged. */
+static bool state_is_lost(const struct put *p)
+{
+    return rguard__engine_is_dying() || atomic_load(&p->file.disk->has_damaged_link);
+}
+
 static void write_unless_dying(struct put *p)
 {
-    if (p->file.status == 0 && !p->file.installs &&
-        (rguard__engine_is_dying() || atomic_load(&p->file.disk->has_damaged_link))) {
+    /* A snapshot of a lost state would push out an older one, which may be intact. */
+    if (p->file.status == 0 && !p->file.installs && state_is_lost(p)) {
         p->file.status = RGUARD_ECANCELED;
     }
     rguard__put_write(&p->file);
+}
+
+/* Returns the callback in which the writing of a view has failed. digest_snapshot() had the serial @checks before. */
+static enum rguard__callback failed_callback(const struct put *p, uint32_t checks)
+{
+    /* The content is checked last, so the callbacks before it have succeeded. */
+    if (serial(p, RGUARD__CALLBACK_DIGEST_SNAPSHOT) != checks) {
+        return RGUARD__CALLBACK_DIGEST_SNAPSHOT;
+    }
+    if (p->file.files) {
+        return RGUARD__CALLBACK_VIEW_FILES;
+    }
+    return p->forks ? RGUARD__CALLBACK_SNAPSHOT : RGUARD__CALLBACK_VIEW_WRITE;
 }
 
 static void write_view(struct put *p)
@@ -254,16 +284,13 @@ static void write_view(struct put *p)
                          .immutable = linked_patterns(p),
                          .linking = &rguard__linking};
     p->file.status = rguard__view_write(ap, &out);
+    /* An error is the engine's refusal only if neither the stream nor the check of the content has caused it. */
     p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
     if (p->forks && p->refusal == -ECHILD && has_heap_to_check(ap)) {
         ap->guard.heap->check_all(); /* The child may have ended at damage that it had inherited. */
     }
     if (p->file.status != 0 && out.status == 0) {
-        p->failed_in = serial(p, RGUARD__CALLBACK_DIGEST_SNAPSHOT) != checks
-                           ? RGUARD__CALLBACK_DIGEST_SNAPSHOT
-                       : p->file.files ? RGUARD__CALLBACK_VIEW_FILES
-                       : p->forks      ? RGUARD__CALLBACK_SNAPSHOT
-                                       : RGUARD__CALLBACK_VIEW_WRITE;
+        p->failed_in = failed_callback(p, checks);
     }
 }
 
@@ -299,17 +326,28 @@ static void put_measured(struct put *p)
     put_free(p);
 }
 
+/* Acts on the @error with which the engine has refused to write its view. */
+static void follow_refusal(rguard_replica *rep, int error)
+{
+    struct rguard_violation v;
+    if (!rep->apply.frozen.held || !rguard__may(&rep->node, RGUARD_MAY_FINISH)) {
+        return;
+    }
+    /* Some errors mean that the state itself is damaged. */
+    if (rguard__snapshot_failed(&rep->apply, error, &v)) {
+        rguard__contain_damage(rep, &v);
+    }
+}
+
 static void put_done(void *user)
 {
     struct put *p = user;
     rguard_replica *rep = p->rep;
-    struct rguard_violation v;
     rguard__loop_step_begin(rep);
     p->views = false;
     rep->saving.refusal = p->refusal;
-    if (p->refusal != 0 && rep->apply.frozen.held && rguard__may(&rep->node, RGUARD_MAY_FINISH) &&
-        rguard__snapshot_failed(&rep->apply, p->refusal, &v)) {
-        rguard__contain_damage(rep, &v);
+    if (p->refusal != 0) {
+        follow_refusal(rep, p->refusal);
     }
     if (p->file.status == 0 && p->measures) {
         put_measured(p);
@@ -360,6 +398,7 @@ static void put_over(struct put *p)
     /* A member that still waits will ask again. */
     rep->transfers.awaited = 0;
     rep->transfers.fetch_awaited = false;
+    /* All older snapshots have been removed, and so the withheld ones too. */
     if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
         rguard__withheld_clear(&rep->storage);
     }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Estimates for how long this member's snapshot() will block the loop. turn.c and the choice of a successor go by it. */
+/* Estimates for how long this member's snapshot() will block the loop. turn.c and the choice of a successor go
+ * by it. */
 #include "raftlog/replica/replica.h"
 
 #include <sys/param.h>

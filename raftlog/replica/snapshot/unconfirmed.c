@@ -55,16 +55,33 @@ void rguard__snapshot_confirm(rguard_replica *rep, uint64_t index)
 static uint64_t stranded_follower(const rguard_replica *rep)
 {
     const uint64_t id = rep->transfers.awaited, withheld = rguard__first_withheld(&rep->storage);
-    return withheld != 0 && id != 0 && rguard__leads(rep->raft) &&
-                   rguard__nonce_of(&rep->node, id) != 0 &&
-                   rguard__progress(rep->raft, id).next < rguard__log_begins(&rep->node) &&
-                   rguard__log_outlives_snapshots(&rep->storage, withheld)
-               ? id
-               : 0;
+    if (withheld == 0 || id == 0) {
+        return 0;
+    }
+    /* Only a leader knows how far a follower's log reaches, and only while they are connected. */
+    if (!rguard__leads(rep->raft) || rguard__nonce_of(&rep->node, id) == 0) {
+        return 0;
+    }
+    /* The log still has all that the follower lacks. */
+    if (rguard__progress(rep->raft, id).next >= rguard__log_begins(&rep->node)) {
+        return 0;
+    }
+    /* A confirmed snapshot that the log continues could be sent instead. */
+    return rguard__log_outlives_snapshots(&rep->storage, withheld) ? id : 0;
 }
 
-/* A replay repeats an error that has a lasting cause, so it does not outweigh a peer that differs. Nor does
- * it help a disputed state that it is the only one. */
+/* Tells whether a peer has shown the digest of the snapshot that waits, in a comparison at the same entry. */
+static bool was_shown(const rguard_replica *rep)
+{
+    const struct rguard_digest_at own = rep->peers.confirmation.own;
+    const struct rguard_digest_at *d = rguard__digest_at(&rep->apply.digests, own.index);
+    if (rep->peers.agreement.shared_at != own.index && !RGUARD_TEST_OFF("same_entry")) {
+        return false;
+    }
+    /* The digest that was compared then must be the one that the snapshot has now. */
+    return d != NULL && d->digest == own.digest;
+}
+
 static bool is_confirmed(const rguard_replica *rep)
 {
     const struct rguard_confirmation *v = &rep->peers.confirmation;
@@ -72,17 +89,20 @@ static bool is_confirmed(const rguard_replica *rep)
     if (rep->node.divergence.other_build != 0) {
         return false;
     }
-    const bool is_awaited = rep->transfers.awaited != 0 || rep->transfers.fetch_awaited;
+    const bool is_awaited = rguard__snapshot_is_awaited(&rep->transfers);
     const bool is_replayed =
         rep->unconfirmed.is_replayed || (is_awaited && RGUARD_TEST_OFF("computed_twice"));
     /* A peer that is gone by now may have shown this digest while the cluster was idle. */
-    const struct rguard_digest_at *d = rguard__digest_at(&rep->apply.digests, v->own.index);
-    const bool was_shown =
-        (rep->peers.agreement.shared_at == v->own.index || RGUARD_TEST_OFF("same_entry")) &&
-        d != NULL && d->digest == v->own.digest;
-    return v->state == RGUARD_CONFIRMATION_GIVEN || was_shown ||
-           ((is_replayed || rguard__has_only_state(&rep->peers, stranded_follower(rep))) &&
-            v->replies.other == 0 && !rguard__state_is_disputed(&rep->peers));
+    if (was_shown(rep) || v->state == RGUARD_CONFIRMATION_GIVEN) {
+        return true;
+    }
+    /* Without a peer, a state counts if it was computed twice here, or if nobody else could ever compute it. */
+    if (!is_replayed && !rguard__has_only_state(&rep->peers, stranded_follower(rep))) {
+        return false;
+    }
+    /* A replay repeats an error that has a lasting cause, so it does not outweigh a peer that differs. Nor does
+     * it help a disputed state that it is the only one. */
+    return v->replies.other == 0 && !rguard__state_is_disputed(&rep->peers);
 }
 
 /* A new leader learns that the snapshot's entry is committed only once a majority has stored a further
@@ -93,19 +113,26 @@ static bool leader_is_behind(const rguard_replica *rep)
            rep->full.leader_commit < rep->peers.confirmation.own.index;
 }
 
-/* Returns true if a snapshot must be stored although it is not confirmed. A replica with a full disk
- * cannot advance to an entry whose digest the peers still remember. A full disk is no reason while
- * digests are disputed, because the log is what decides the dispute. If a follower waits although it
- * may have an older snapshot, this replica has none from which it could start itself. */
+/* Returns true if a snapshot must be stored although it is not confirmed. */
 static bool must_be_stored(const rguard_replica *rep)
 {
     const struct rguard_confirmation *v = &rep->peers.confirmation;
     const struct rguard_unconfirmed *c = &rep->unconfirmed;
-    return rguard__compaction_overdue(&rep->storage) ||
-           (v->replies.other == 0 &&
-            ((rep->full.now && (v->replies.unknown > 0 || leader_is_behind(rep))) ||
-             (c->sends_older && rep->transfers.awaited != 0 &&
-              rguard__first_withheld(&rep->storage) == 0)));
+    if (rguard__compaction_overdue(&rep->storage)) {
+        return true;
+    }
+    /* While digests are disputed, the log is what decides the dispute. */
+    if (v->replies.other != 0) {
+        return false;
+    }
+    /* A replica with a full disk cannot advance to an entry whose digest the peers still remember. */
+    if (rep->full.now && (v->replies.unknown > 0 || leader_is_behind(rep))) {
+        return true;
+    }
+    /* If a follower waits although it may have an older snapshot, this replica has none from which it could start
+     * itself. */
+    return c->sends_older && rep->transfers.awaited != 0 &&
+           rguard__first_withheld(&rep->storage) == 0;
 }
 
 /* Arranges another way for whoever needs the snapshot that nobody has confirmed. */
@@ -113,6 +140,7 @@ static void plan_another_way(rguard_replica *rep)
 {
     struct rguard_unconfirmed *c = &rep->unconfirmed;
     const struct rguard_digests *d = &rep->apply.digests;
+    /* The peers have forgotten the entry, but they remember the next multiple of digest_every for longer. */
     if (rguard__confirmation_is_too_late(&rep->peers) && c->planned == 0) {
         c->planned = rguard__last_milestone(d, rguard__applied(rep->raft)) + d->every;
     } else if (rep->transfers.fetch_awaited) {
