@@ -8,7 +8,7 @@
  * With TLS an authentication code follows (net/handover.c). The handover message of a single
  * group needs none of this: its process lives on, so it travels in a message batch.
  *
- * A group's warning (protocol/fault_message.h) uses the same sockets. It leaves before the handover, so
+ * A group's fault message (protocol/fault_message.h) uses the same sockets. It leaves before the handover, so
  * that the group's next leader has it before it applies the entry. */
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/protocol/fault_message.h"
@@ -120,7 +120,7 @@ static bool is_genuine(const rguard_host *h, const uint8_t *bytes, size_t len)
                                          coded ? bytes + RGUARD_HANDOVER_HEAD : NULL);
 }
 
-/* Gives a datagram that is a warning to its group, which verifies it. Returns false for any other. */
+/* Gives a datagram that is a fault message to its group, which verifies it. Returns false for any other. */
 static bool pass_fault_message(rguard_host *h, const uint8_t *bytes, size_t len)
 {
     uint64_t id;

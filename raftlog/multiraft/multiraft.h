@@ -313,7 +313,7 @@ void rguard__host_stalled(void *host);
 /* Sends the handover datagram to every neighbour. It is async-signal-safe. */
 void rguard__host_handover_send(const rguard_host *h);
 /* Verifies another host's handover datagram, and tells each group with a peer there that the
- * peer is gone. A warning goes to the group that it names. */
+ * peer is gone. A fault message goes to the group that it names. */
 void rguard__host_handover_receive(void *host, const uint8_t *bytes, size_t len);
 
 /* ---- repair.c -------------------------------------------------------------------------------- */

@@ -27,7 +27,7 @@
 #define RGUARD_HANDOVER_HEAD 40u
 /* The MAC of a handover message has this many bytes, its serial number included. */
 #define RGUARD_HANDOVER_MAC 40u
-/* The secret that authenticates the warning in a handover message has this many bytes. */
+/* The secret that authenticates the fault message in a handover message has this many bytes. */
 #define RGUARD_HANDOVER_KEY 32u
 
 /* These are the channel's timers. Each fires once after it is started, and can be restarted. */

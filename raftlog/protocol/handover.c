@@ -33,11 +33,11 @@
  *     datagram = {magic u32, version u32, crc u32, n_hints u32, leader u64, nonce u64, term u64}
  *                n_hints x {id u64, score u64}
  *                with TLS, a MAC for this receiver (net/handover.c)
- *                after a fault, for a receiver that takes it: {warning (fault_message.h), SHA-256(key | warning)}
+ *                after a fault, for a receiver that takes it: {fault (fault_message.h), SHA-256(key | fault)}
  *
  * The crc covers everything before the hints, with itself and n_hints set to zero. In version 2
  * only, it is seeded with the cluster id. The MAC covers the same bytes. It cannot cover the hints,
- * which change after it has been computed. A warning is made in the signal handler, so it has a digest
+ * which change after it has been computed. A fault message is made in the signal handler, so it has a digest
  * of its own. The key for that is prepared with the MAC, and is all zeros without TLS. */
 /* Only the functions of OpenSSL that it calls deprecated allocate nothing. */
 #define OPENSSL_SUPPRESS_DEPRECATED
@@ -84,7 +84,7 @@ struct message_page
     uint32_t armed;
     uint64_t term;
     uint32_t n;
-    /* Bit i is set if the receiver number i takes a warning, whose digest needs the key number i. */
+    /* Bit i is set if the receiver number i takes a fault message, whose digest needs the key number i. */
     uint32_t warned;
     struct rguard_receiver to[RGUARD_CHANNEL_MAX_PEERS];
     uint8_t keys[RGUARD_CHANNEL_MAX_PEERS][RGUARD_HANDOVER_KEY];
@@ -466,7 +466,7 @@ static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
     return false;
 }
 
-/* Returns the length of the message of @len bytes without its warning, if it has one. */
+/* Returns the length of the message of @len bytes without its fault message, if it has one. */
 static size_t without_fault_message(const uint8_t *bytes, size_t len)
 {
     const bool has_one =
@@ -546,7 +546,7 @@ bool rguard__schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t 
     return true;
 }
 
-/* Keeps the warning that follows the @len bytes of a genuine message of @leader. Returns false if its
+/* Keeps the fault message that follows the @len bytes of a genuine message of @leader. Returns false if its
  * digest is wrong. */
 static bool take_fault_message(struct rguard_peers *ps, uint64_t leader, const uint8_t *bytes,
                                size_t len)

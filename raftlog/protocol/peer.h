@@ -42,7 +42,7 @@
 #define RGUARD_CAN_PROBE 16384u
 /* The node reports on entries that keep failing, and obeys rejections (blocked.c). */
 #define RGUARD_CAN_REJECT 4096u
-/* The node takes warnings (fault_message.h), as frames and in a handover message, and keepalives. */
+/* The node takes fault messages (fault_message.h), as frames and in a handover message, and keepalives. */
 #define RGUARD_CAN_FAULT_MESSAGES 2097152u
 /* The node takes the commands that followers forward (replica/service/forward.c). */
 #define RGUARD_CAN_FORWARD 16777216u
@@ -134,7 +134,7 @@ struct rguard_fitness
 
 /* A leader tracks the progress of a follower that it sends a snapshot, until that one has caught up.
  * Meanwhile it does not hand over by choice (replica/handover.c). */
-struct rguard_filling
+struct rguard_follower_catch_up
 {
     uint64_t term;     /* The snapshot was sent in this term; 0 once the member has caught up. */
     uint64_t moved_ms; /* The transfer or the lag last made progress at this time. */
@@ -157,7 +157,7 @@ struct rguard_peer_boot
     /* In the entry at this index, this leader has announced that the peer is back after a loss of
      * data; 0 if it has not. */
     uint64_t announced_at;
-    struct rguard_filling filling;
+    struct rguard_follower_catch_up catch_up;
     /* With @is_timed, the peer's engine and this leader's had spent these times when the leader became
      * overloaded, or when it first heard of the peer's engine after that. */
     uint32_t engine_ms_before;
@@ -178,7 +178,7 @@ struct rguard_peer_boot
     uint64_t needs_version;
     /* The last log message about the run's first configuration was of this kind; 0 if none. */
     uint64_t said_members;
-    /* The run's last keepalive and its last warning had these serial numbers. */
+    /* The run's last keepalive and its last fault message had these serial numbers. */
     uint64_t keepalive_serial, fault_message_serial;
     /* The last forwarding frame from the peer had this serial number (replica/service/forward.c). */
     uint64_t forwarding_serial;

@@ -168,7 +168,7 @@ struct rguard_handover_state
     uint64_t campaigned_ms; /* The last candidacy after a handover began at this time. */
     uint64_t split_term;    /* This candidate has seen a rival in this term. */
     uint64_t retry_ms;      /* After a split vote, this candidate campaigns again at this time. */
-    /* This warning has come with a handover message of the member with this id, which is 0 once the
+    /* This fault message has come with a handover message of the member with this id, which is 0 once the
      * replica has acted on it. */
     struct rguard_fault_message fault;
     uint64_t fault_sender;
@@ -534,7 +534,7 @@ bool rguard__handover_helps(const struct rguard_peers *ps);
 /* Sends the prepared handover message, and returns to how many peers it went. It sends only once in
  * a term, unless it is rearmed. It is async-signal-safe, except on a multi-Raft host. */
 unsigned rguard__handover_send(struct rguard_peers *ps);
-/* Does the same as rguard__handover_send(), and adds the warning @w, unless that is NULL. */
+/* Does the same as rguard__handover_send(), and adds the fault message @w, unless that is NULL. */
 unsigned rguard__handover_with_fault(struct rguard_peers *ps, const struct rguard_fault_message *w);
 /* Does the same as rguard__handover_send(), and sends the message over the connections too, in case
  * UDP is blocked. Only @successor is told to campaign, unless that is 0. With @is_willing the message
@@ -551,7 +551,7 @@ void rguard__handover_sent_by_watchdog(struct rguard_peers *ps);
 
 /* Handles a message that has come on the connection of @peer, or as a datagram if @peer is 0.
  * Returns true if it is a new handover message from this node's leader; this node then schedules
- * its campaign, after those of the followers of higher rank. A warning goes to ps->handover. */
+ * its campaign, after those of the followers of higher rank. A fault message goes to ps->handover. */
 bool rguard__handover_receive(struct rguard_peers *ps, uint64_t peer, const uint8_t *bytes,
                               size_t whole);
 /* Puts the fault message in a datagram, if it is a valid one, into handover.fault and handover.fault_sender. */

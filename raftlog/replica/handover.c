@@ -25,7 +25,7 @@ enum manner {
 };
 
 #define READY        RGUARD_SUCCESSOR_IS_READY
-#define BY_CHOICE    (READY | RGUARD_SUCCESSOR_HEARS_ALL | RGUARD_NOBODY_IS_FILLED)
+#define BY_CHOICE    (READY | RGUARD_SUCCESSOR_HEARS_ALL | RGUARD_NOBODY_CATCHES_UP)
 #define REASON(name) RGUARD_HANDOVER_##name
 
 /* clang-format off */
@@ -67,7 +67,7 @@ bool rguard__may_hand_over(const rguard_replica *rep, enum rguard_handover_reaso
                            uint64_t successor)
 {
     const struct rguard_peers *ps = &rep->peers;
-    unsigned met = RGUARD_NOBODY_IS_FILLED;
+    unsigned met = RGUARD_NOBODY_CATCHES_UP;
     FOR_EACH_PEER (c, ps) {
         met = is_given_state(rep, c) && !RGUARD_TEST_OFF("waits_for_fill") ? 0 : met;
     }
@@ -118,26 +118,26 @@ static bool is_given_state(const rguard_replica *rep, const struct rguard_peer_s
 {
     const uint64_t patience_ms = (uint64_t)PATIENCE_TIMEOUTS * rep->node.opt.election_ms +
                                  2 * MAX(rep->loads.last_ms, rep->saving.last_ms);
-    return c->boot.filling.term == rguard__term(rep->raft) &&
+    return c->boot.catch_up.term == rguard__term(rep->raft) &&
            c->peer != rep->bad_snapshots.at_fault &&
-           rguard__now(&rep->node) - c->boot.filling.moved_ms < patience_ms;
+           rguard__now(&rep->node) - c->boot.catch_up.moved_ms < patience_ms;
 }
 
-void rguard__filling_progressed(rguard_replica *rep, uint64_t peer)
+void rguard__follower_catch_up_progressed(rguard_replica *rep, uint64_t peer)
 {
     struct rguard_peer_state *c = rguard__peer_state(&rep->peers, peer);
     if (c != NULL) {
-        c->boot.filling = (struct rguard_filling){.term = rguard__term(rep->raft),
-                                                  .moved_ms = rguard__now(&rep->node),
-                                                  .least_lag = UINT64_MAX};
+        c->boot.catch_up = (struct rguard_follower_catch_up){.term = rguard__term(rep->raft),
+                                                             .moved_ms = rguard__now(&rep->node),
+                                                             .least_lag = UINT64_MAX};
     }
 }
 
-void rguard__filling_tick(rguard_replica *rep)
+void rguard__follower_catch_up_tick(rguard_replica *rep)
 {
     const uint64_t committed = rguard__committed(rep->raft);
     FOR_EACH_PEER (c, &rep->peers) {
-        struct rguard_filling *f = &c->boot.filling;
+        struct rguard_follower_catch_up *f = &c->boot.catch_up;
         if (f->term != rguard__term(rep->raft) || !rguard__leads(rep->raft)) {
             continue;
         }

@@ -39,7 +39,7 @@ enum rguard_handover_condition {
     /* The successor and every member that the leader hears can hear each other. */
     RGUARD_SUCCESSOR_HEARS_ALL = 1 << 1,
     /* No member that gets or has got this leader's snapshot is still catching up. */
-    RGUARD_NOBODY_IS_FILLED = 1 << 2,
+    RGUARD_NOBODY_CATCHES_UP = 1 << 2,
     RGUARD_HANDOVER_CONDITIONS = (1 << 3) - 1
 };
 
@@ -53,8 +53,8 @@ bool rguard__may_hand_over(const rguard_replica *rep, enum rguard_handover_reaso
 unsigned rguard__hand_over(rguard_replica *rep, enum rguard_handover_reason reason,
                            uint64_t successor);
 /* Notes that the transfer of this leader's snapshot to @peer has made progress. */
-void rguard__filling_progressed(rguard_replica *rep, uint64_t peer);
+void rguard__follower_catch_up_progressed(rguard_replica *rep, uint64_t peer);
 /* Follows the members that catch up after such a transfer. Call it at every tick. */
-void rguard__filling_tick(rguard_replica *rep);
+void rguard__follower_catch_up_tick(rguard_replica *rep);
 
 #endif

@@ -69,7 +69,7 @@ void rguard__succession_tick(rguard_replica *rep)
     rguard__hearing_tick(&rep->peers);
     note_lost_peers(rep);
     rguard__handover_rank(&rep->peers);
-    rguard__filling_tick(rep);
+    rguard__follower_catch_up_tick(rep);
     struct rguard_succession *s = &rep->succession;
     s->first_tick_ms = s->ticked_ms == 0 ? rguard__now(&rep->node) : s->first_tick_ms;
     forgive_willing_leader(rep);

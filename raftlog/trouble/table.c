@@ -220,7 +220,7 @@ static const struct rguard_trouble rows[] = {
      "Its own name resolves to a loopback address. Correct its /etc/hosts, or give it --bind, and "
      "restart it."},
     {"unverified_files", ASKED, INFO, "The engine saves files, and verifies none.",
-     "A damaged file can reach every member. Have the engine verify the new files of each snapshot "
+     "A corrupt file can reach every member. Have the engine verify the new files of each snapshot "
      "in digest_snapshot()."},
     {"snapshot_refused", LASTS, WARNING,
      "The engine refuses to load a snapshot that it has received.",

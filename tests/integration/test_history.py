@@ -72,7 +72,7 @@ class History(ClusterTest):
         node.stop()
         file = Path(str(node.port), FILE)
         file.write_bytes(b"\xff" + file.read_bytes()[1:9000])
-        self.expect(2, "(?s)is damaged.*stopped: ", f"rguard-status --history {node.port}")
+        self.expect(2, "(?s)is corrupt.*stopped: ", f"rguard-status --history {node.port}")
         self.assertEqual(node.start().send("?"), "5")
         until(lambda: ask("--history", node.port)["exit"] == 0, "a whole file")
         self.assertEqual(records(node.port, severity="warning"), [])

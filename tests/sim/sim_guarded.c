@@ -162,7 +162,7 @@ static _Noreturn void end_with_record(struct node *n, const struct rguard_violat
                                       uint32_t flags)
 {
     struct rguard__thread *t = rguard__self();
-    n->busy = 0; /* The process ends now, and its warning must not leave later than that. */
+    n->busy = 0; /* The process ends now, and its fault message must not leave later than that. */
     rguard__report_fault(replica_of(n), v);
     n->crash = (struct rguard__crash){.magic = RGUARD__CRASH_MAGIC, .v = *v, .flags = flags};
     n->crash.diagnosis = n->image.diagnosis;

@@ -102,7 +102,7 @@ static void of_damage_reports(const rguard_replica *rep, struct rguard_status_re
 {
     const uint64_t reports = rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED);
     if (reports != RGUARD_REPORTS_NONE) {
-        NOTE("damaged_files", "its engine has reported a damaged file %s",
+        NOTE("damaged_files", "its engine has reported a corrupt file %s",
              reports == RGUARD_REPORTS_ONE ? "once" : "more than once");
     }
 }
@@ -129,7 +129,7 @@ static void of_engine(const rguard_replica *rep, const struct rguard_report *r,
     } else if (rguard__refuses_several(rep)) {
         TROUBLE("load_fails", "its engine has failed to load the snapshots of two leaders");
     } else if (r->asks_peers) {
-        TROUBLE("no_state", "its snapshots are damaged, so it asks the others for one");
+        TROUBLE("no_state", "its snapshots are corrupt, so it asks the others for one");
     }
     if (r->is_stateless && !r->asks_peers) {
         TROUBLE("loading", "it loads its snapshot, and votes and stores entries meanwhile");
@@ -252,7 +252,7 @@ static void of_recovery(const rguard_replica *rep, const struct rguard_report *r
                 r->info.blocked_index);
     } else if (r->repairing) {
         const bool resyncs = r->info.ladder == RGUARD_LADDER_RESYNCING;
-        TROUBLE(resyncs ? "resyncing" : "repairing", "its %s is damaged, and it %s",
+        TROUBLE(resyncs ? "resyncing" : "repairing", "its %s is corrupt, and it %s",
                 r->damaged_part, resyncs ? "waits for a leader to send it anew" : "asks its peers");
         if (r->log_damage.records > 0) {
             LINE("progress %" PRIu64 " %" PRIu64 " records fetched", r->records_fetched,
@@ -283,7 +283,7 @@ static void of_disk(const struct rguard_report *r, struct rguard_status_reply *o
                 r->disk_stalled_ms);
     }
     if (r->log_damage.extents > 0 && !r->repairing) {
-        TROUBLE("log_damaged", "its log is damaged in %zu places", r->log_damage.extents);
+        TROUBLE("log_damaged", "its log is corrupt in %zu places", r->log_damage.extents);
     }
 }
 

@@ -219,7 +219,7 @@ static void fail(rguard_replica *rep, int error, bool has_mismatched)
     /* rguard__load_compare() has reported a mismatch already. */
     if (is_damaged && !has_mismatched) {
         rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
-        rguard__incident(&rep->node, "bad_snapshot", "a load has found its snapshot damaged");
+        rguard__incident(&rep->node, "bad_snapshot", "a load has found its snapshot corrupt");
     }
     if (!l->had_state || rep->node.state.engine == RGUARD_ENGINE_UNUSABLE) {
         rguard__set_engine_state(&rep->node, RGUARD_ENGINE_ABSENT);

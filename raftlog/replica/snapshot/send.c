@@ -40,7 +40,7 @@ struct rguard_snapshot_sender
     uint64_t peer, term;
     /* The peer has asked for a snapshot at this index or later, last at the time asked_ms.
      * The index is 0 if libraft has asked for the transfer; otherwise @install is NULL. */
-    uint64_t fills, asked_ms;
+    uint64_t least_index, asked_ms;
     /* True if the follower knows no chunks, and gets the snapshot in one frame. */
     bool one_piece;
     bool busy;     /* True while the worker or the channel uses this sender. */
@@ -83,7 +83,7 @@ static void read_next(struct rguard_snapshot_sender *snd);
 /* Tells whether the peer has asked for the snapshot (fetch_state.h). libraft then knows nothing of the transfer. */
 static bool gives_state(const struct rguard_snapshot_sender *snd)
 {
-    return snd->fills != 0;
+    return snd->least_index != 0;
 }
 
 /* Tells whether the file is open and has been offered in chunks, so that snd->position identifies it. */
@@ -294,7 +294,7 @@ void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rgu
     }
     if (!gives_state(snd) && want->at >= snd->unreached) {
         snd->unreached = want->at + 1;
-        rguard__filling_progressed(rep, peer);
+        rguard__follower_catch_up_progressed(rep, peer);
     }
     /* Only the answer to an offer of the present round may take the sender back. Any other request may be stale. */
     if (want->round == snd->position.round) {
@@ -432,7 +432,7 @@ static void opened(struct rguard_snapshot_sender *snd)
 {
     rguard_replica *rep = snd->rep;
     const struct rguard_snapshot_head *h = &snd->reader.head;
-    const bool usable = (gives_state(snd) ? h->index >= snd->fills : log_follows(snd)) &&
+    const bool usable = (gives_state(snd) ? h->index >= snd->least_index : log_follows(snd)) &&
                         rguard__snap_may(&rep->storage.snaps, h->index, RGUARD_USE_SEND) &&
                         h->index != snd->rejected_before;
     const bool bad = snd->note.why != 0 || !usable;
@@ -535,7 +535,7 @@ static int sender_start(rguard_replica *rep, uint64_t peer, uint64_t least)
         .install = least == 0 ? rguard__install_begin(&rep->libraft, peer) : NULL,
         .peer = peer,
         .term = least == 0 ? rguard__term(rep->raft) : 0,
-        .fills = least,
+        .least_index = least,
         .asked_ms = rguard__now(&rep->node),
         .one_piece = !takes_chunks(rep, peer),
         .offers_list = rguard__peer_can(&rep->peers, peer, RGUARD_CAN_LINKS),

@@ -166,7 +166,7 @@ static int name_missing(const struct st_options *o, const struct st_history *h)
             snprintf(why, sizeof why, "its history is missing: %s", s->error);
             missing += (unsigned)st_complain(o, 1, s->name, why);
         } else if (s->damaged > 0) {
-            snprintf(why, sizeof why, "its history is damaged, and may lack up to %u records",
+            snprintf(why, sizeof why, "its history is corrupt, and may lack up to %u records",
                      s->damaged);
             damaged += (unsigned)st_complain(o, 1, s->name, why);
         }
