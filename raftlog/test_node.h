@@ -55,7 +55,8 @@ struct rguard_test_node
      * for a client's read, and at SIGTERM on each node that is not recovering, for as many
      * commands as take two seconds. Sometimes the library claims one command more than it has
      * applied, and asks for that one. The answer must then be false, which shows that the check can
-     * fail. */
+     * fail. If the engine cannot read at the moment, set errno to -RGUARD_ENOTNOW and return false. The
+     * client then gets that error. */
     bool (*check)(void *user, uint64_t n, uint64_t count);
 
     /* A first node leaves all further fields zero. */

@@ -225,7 +225,12 @@ static int get_once(void *user, const char *key, void **result, char complaint[C
     if (rc != 0) {
         return rc;
     }
+    errno = 0;
     if (r != NULL && !RGUARD_TEST_OFF("test_node_check") && !author.check(user, n, commands)) {
+        /* A check that could not read has found nothing. A client would have got this error too. */
+        if (errno == -RGUARD_ENOTNOW) {
+            return RGUARD_ENOTNOW;
+        }
         snprintf(complaint, COMPLAINT_BYTES, "command %" PRIu32 " fails its check", n);
     } else if (r == NULL && !RGUARD_TEST_OFF("test_node_unapplied") &&
                author.check(user, commands, commands + 1)) {

@@ -270,6 +270,11 @@ static bool check(void *user, uint64_t n, uint64_t count)
     if (is("plods")) {
         usleep(3000);
     }
+    static unsigned checks;
+    if (is("busy") && checks++ == 0) {
+        errno = -RGUARD_ENOTNOW;
+        return false;
+    }
     if (is("check-faults")) {
         return *(volatile bool *)(uintptr_t)(16 + (n & 7));
     }

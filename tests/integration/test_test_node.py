@@ -55,6 +55,11 @@ class Alone(ClusterTest):
             return node.get("k9") == "command 49 fails its check"
         self.only_with("test_node_check", found)
 
+    def test_a_check_that_cannot_read_is_no_wrong_answer(self):
+        node = Counter(self).start("busy")
+        until(lambda: node.ask("SET k v") == "+OK")
+        self.assertEqual(node.get("k"), "v")
+
     def test_a_check_that_cannot_fail_is_found(self):
         self.only_with("test_node_unapplied",
                        lambda off: "but was never applied" in Counter(self).start("blind", off=off).get("k"))
