@@ -73,7 +73,7 @@ static void sum_up(rguard_host *h, struct rguard_status_reply *out)
     }
     const size_t extents = rguard__wal_damage(node->wal).extents;
     if (extents > 0) {
-        rguard__status_trouble(out, "log_damaged", "its log is damaged in %zu places", extents);
+        rguard__status_trouble(out, "log_damaged", "its log is corrupt in %zu places", extents);
     }
     rguard__status_line(out, "common election_ms=%u heartbeat_ms=%u", h->opt.election_ms,
                         h->opt.heartbeat_ms);

@@ -50,7 +50,7 @@ static bool engine_may_go_on(const rguard_replica *rep)
     if (rep->node.engine_waits_at == 0) {
         return false;
     }
-    /* The entry has kept failing, and is not tried again before the block ends. */
+    /* A blocked engine is given no entry before the block ends (failed_entry/blocked.h). */
     if (rep->blocked.why != RGUARD_BLOCK_NONE) {
         return false;
     }

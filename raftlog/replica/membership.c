@@ -526,6 +526,7 @@ static int check_successor(rguard_replica *rep, const struct raft_server *s,
         return REFUSE(RGUARD_EBUSY, "member %llu has not answered since its start", s->id);
     }
     const uint64_t applied = rguard__applied(rep->raft);
+    /* A successor need not have applied more than this leader has. */
     if (!f->keeps_up && f->applied < MIN(rep->changes.committed_before, applied)) {
         return REFUSE(RGUARD_EBUSY, "member %llu has yet to apply %" PRIu64 " entries", s->id,
                       applied - f->applied);

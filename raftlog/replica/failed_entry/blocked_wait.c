@@ -264,6 +264,7 @@ static void report_to_all(rguard_replica *rep)
         return;
     }
     report.asks = true;
+    /* Only an operator has an entry with a shortage given up, and asks the leader for that. */
     report.is_for_operator = rguard__shortage_is_given_up(rep) && rguard__leads(rep->raft);
     for (unsigned i = 0; i < members->n; i++) {
         report.wants_state = members->servers[i].id == source;

@@ -119,6 +119,7 @@ static void sender_end(struct rguard_snapshot_sender *snd, int status)
     sender_free(snd);
 }
 
+/* A snapshot that libraft has asked for belongs to the leader's term. Any member may give a state. */
 static bool may_send(const struct rguard_snapshot_sender *snd)
 {
     const rguard_replica *rep = snd->rep;
