@@ -213,7 +213,7 @@ static bool takes_warning(struct world *w, size_t back)
     w->b.last_handover[w->b.last_handover_len - back] ^= back != 0;
     h->fault_sender = 0;
     assert_int_equal(is_taken(w), back == 0);
-    return h->fault_sender == 1 && memcmp(&h->warning, &sent, sizeof sent) == 0;
+    return h->fault_sender == 1 && memcmp(&h->fault, &sent, sizeof sent) == 0;
 }
 
 TEST_WITH(test_a_warning_is_authenticated_and_only_for_a_peer_that_knows_it, setup_leader,
@@ -250,7 +250,7 @@ TEST_WITH(test_a_followers_warning_is_authenticated_and_counts_once, setup_leade
     const struct rguard_fault_message sent = {.kind = RGUARD_FAULT_MESSAGE_QUERY,
                                               .fingerprint = 17};
     struct rguard_fault_message got;
-    struct rguard_fault_message_sender *sender = &follower.rep.warnings.sender;
+    struct rguard_fault_message_sender *sender = &follower.rep.fault_messages.sender;
     struct rguard_peers *ps = &leader.rep.peers;
     uint8_t *bytes = w->a.last_handover;
     shell_meet(&leader, 2, NONCE(2), RGUARD_CAN_FAULT_MESSAGES);
