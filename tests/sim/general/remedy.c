@@ -103,8 +103,9 @@ void remedy_process_ends(struct node *n)
     if (!n->w->schedule->setup.on_disk || r->database == DATABASE_MUST_GO) {
         return;
     }
-    /* Until a cluster is founded from it, a database is its user's only copy. */
-    const bool has_log = n->raft == NULL || rguard_wal_last_index(guarded_log(n)) != 0;
+    /* Until a cluster is founded from it, a database is its user's only copy. A re-sync closes the log. */
+    const bool has_log =
+        n->raft == NULL || guarded_log(n) == NULL || rguard_wal_last_index(guarded_log(n)) != 0;
     const bool has_crashed = n->crash.magic != 0 && has_log &&
                              manifest_read(n->engine, TABLES_FOLDER, &stored) &&
                              stored.mark.index != 0;
