@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Each part of struct rguard_replica has one owner, and no other file writes to it. usage: owners.py
 
-Another file reads the part, or calls its owner by a name that says what has happened. This script finds assignments, also
-through a local pointer to the part. The exit code is 1, with a line for each finding.
+Another file reads the part, or calls its owner by a name that says what has happened. This script finds assignments,
+also through a local pointer to the part. The exit code is 1, with a line for each finding.
 """
 import re
 import sys
