@@ -109,15 +109,17 @@ class Store
 
     /* Calls @body with a Reader of this member's state. Use it only where the library lets a program
      * read: in check(), in metrics(), or in the callback of a query, which must return the result.
-     * That is RGUARD_ENOTNOW while RocksDB takes no writes, if @body would miss one. It also sets errno
-     * to the negated result, from which the test library learns that a check() could not read. */
+     * That is RGUARD_ENOTNOW while RocksDB takes no writes, if @body would miss one. It then sets errno
+     * to -RGUARD_ENOTNOW, from which the test library learns that a check() could not read. */
     template <typename Body>
     int read(Body body) const
     {
         static_assert(std::is_void_v<decltype(body(std::declval<Reader &>()))>,
                       "the body of a read returns nothing");
         const int rv = inner.read(body);
-        errno = -rv;
+        if (rv == RGUARD_ENOTNOW) {
+            errno = -rv;
+        }
         return rv;
     }
 
