@@ -498,7 +498,8 @@ void rguard__addresses_tick(struct rguard_peers *ps);
 void rguard__membership_query_tick(struct rguard_peers *ps);
 /* Notes whether this node has started in order to join a cluster. */
 void rguard__joining_decided(struct rguard_peers *ps, bool joins);
-/* Has the members in query.newest, which stem from this node's own files, count until a peer shows a log. */
+/* Marks the configuration in query.newest, which this node has recovered from its own files, as that of a log with one
+ * entry. The node then relies on it until a peer reports the configuration of a more up-to-date log. */
 void rguard__members_recalled(struct rguard_peers *ps);
 /* Learns from a membership query, and writes the reply into @answer, a buffer of
  * RGUARD_QUERY_BYTES. Returns its length; 0 means no reply, as from a node without a cluster id. */

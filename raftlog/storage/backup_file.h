@@ -114,7 +114,7 @@ static inline uint64_t rguard__backup_earliest(const struct rguard_backup_info *
     return info->snapshot_index != 0 ? info->snapshot_index : 1;
 }
 
-/* This says how a backup is saved. */
+/* These options of rguard__backup_save() say at which snapshot a backup begins, and whether the node may run. */
 struct rguard_saving_options
 {
     enum rguard_backup_start start;

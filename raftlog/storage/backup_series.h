@@ -40,7 +40,7 @@ struct rguard_series
     struct rguard_backup whole;
     /* True if a rejected command is read as RGUARD_BUNDLE_REJECTED, as a replay needs it. */
     bool marks_rejected;
-    /* True if every acknowledged write is wanted, even if no backup of a stopped member says so. */
+    /* True if the series is refused unless it has backups of a majority of the voters, saved after they stopped. */
     bool needs_stopped;
     /* The parts are in the order of their snapshots. The snapshot is that of @first, and @last has the end. */
     struct rguard_series_part *parts, *first, *last;

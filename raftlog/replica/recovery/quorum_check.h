@@ -28,7 +28,8 @@ bool rguard__may_remedy(rguard_replica *rep, enum rguard_remedy remedy, unsigned
 void rguard__quorum_check_withdraw(rguard_replica *rep);
 /* Asks the member @id alone whether it is ready, in a new round. */
 void rguard__ask_member(rguard_replica *rep, uint64_t id);
-/* Returns true if the member @id has said that it is ready, in reply to the round @round or a later one. */
+/* A replica asks its peers in numbered rounds whether they are ready to serve clients. Returns true if the member @id
+ * has said so in the round @round or a later one. */
 bool rguard__has_replied(rguard_replica *rep, uint64_t id, uint64_t round);
 /* Returns true if a majority of the voters has been ready, and able to do without this replica, since the
  * round *@round. If that is 0, a quorum check begins first. */

@@ -66,7 +66,8 @@ static inline void rguard__unconfirmed_is_recomputed(struct rguard_unconfirmed *
 }
 /* Decides what becomes of the snapshot whose digest the peers were asked to confirm. */
 enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep);
-/* Cuts the pause after a contradicted snapshot short, once the next one would be stored. Call it at every tick. */
+/* Snapshots pause after one was dropped because a peer had another digest. This shortens that pause once the digests
+ * agree again, or the log is so long that the next snapshot is kept anyway. Call it at every tick. */
 void rguard__dispute_pause_review(rguard_replica *rep);
 /* Asks for a snapshot to replace a withheld one, if a majority has agreed with this replica since. */
 void rguard__withheld_renew(rguard_replica *rep);
