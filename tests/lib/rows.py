@@ -96,8 +96,8 @@ class RowTrial(Trial):
         program = shutil.copy(BIN / PROGRAMS.get(cell.engine, "matrix-engines"), folder)
         kind = [] if cell.engine in PROGRAMS else ["--kind", cell.engine]
         assert row.fault or cell.is_possible, f"the matrix has no cell {cell}"
-        # RocksDB's first write makes its families. On a busy machine, those 70 ms of a processor can take 4 s.
-        times = Times(300 if cell.engine in PROGRAMS else 150)
+        # RocksDB's first write makes its families. On a busy machine, those 70 ms of a processor can take 8 s.
+        times = Times(500 if cell.engine in PROGRAMS else 150)
         super().__init__(cell, [str(program), *kind], folder, times, row.fault() if row.fault else None)
         self.row = row
         for member in self.members:
