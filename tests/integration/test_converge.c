@@ -235,8 +235,8 @@ TEST_WITH(detectors_on_is_green, make_dir, remove_dir)
     sh_printed("violation=slot_guard");
     sh_printed("violation=double_free");
     sh_read(out, "report.html");
-    sh_printed("<h1>The leader of 3 nodes was hit by an out-of-bounds write.");
-    sh_printed("2/2 raftguard runs correct");
+    sh_printed(">PASSED</span> rguard-kv</h1>");
+    sh_printed("2 of 2 runs passed");
     assert_int_equal(sh_count_names(out, "run-"), 0);
     assert_int_equal(processes(), 0);
 }
@@ -246,6 +246,8 @@ TEST_WITH(without_guard_pages_it_is_unsafe, make_dir, remove_dir)
     sh_exited(run("guard_pages", "--fault oob_write --runs 1 --out %s", out), 5);
     sh_printed("nothing noticed it");
     assert_int_equal(sh_count_names(out, "run-"), 1); /* evidence stays */
+    sh_read(out, "report.html");
+    sh_printed(">FAILED</span> rguard-kv</h1>");
 }
 
 TEST_WITH(without_the_trap_the_process_dies, make_dir, remove_dir)
@@ -351,7 +353,7 @@ TEST_WITH(a_bug_on_every_node_is_tolerated_or_rejected, make_dir, remove_dir)
     sh_read(out, "table.md");
     sh_printed("| `rejected_entry` | all | ");
     sh_read(out, "report.html");
-    sh_printed("<h2>All nodes hit by the same wild pointer</h2>");
+    sh_printed(">All nodes hit by the same wild pointer<");
     sh_printed("<th>further writes</th><th>errors tolerated</th>");
     sh_printed("</span>blocked</span>");
     assert_int_equal(processes(), 0);
@@ -463,7 +465,7 @@ TEST_WITH(the_users_node_has_its_row, make_dir, remove_dir)
     sh_printed("\"engine\": \"own\"");
     sh_printed("\"logs_checked\": 3");
     sh_read(out, "report.html");
-    sh_printed("<tr><td>your node</td>");
+    sh_printed(">PASSED</span> example-node</h1>");
 }
 
 TEST_WITH(a_wrong_node_is_told_what_is_wrong, make_dir, remove_dir)
@@ -521,7 +523,7 @@ TEST_WITH(ctrl_c_reports_what_is_complete, make_dir, remove_dir)
     sh_printed("\nPARTIAL, ");
     sh_printed("report: ");
     sh_read(out, "report.html");
-    sh_printed("<h1>PARTIAL, ");
+    sh_printed(">PARTIAL</span> rguard-kv</h1>");
     assert_int_equal(processes(), 0);
 }
 

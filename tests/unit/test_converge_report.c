@@ -68,8 +68,6 @@ TEST_WITH(an_interrupted_report_is_marked_partial, make_report, free_report)
     cv_text_free(&t);
     cv_report_text(&report, &t);
     assert_memory_equal(t.data, "PARTIAL, 72 of 100 runs: ", 25);
-    cv_report_html(&report, &t);
-    has(&t, "<h1>PARTIAL, 72 of 100 runs: ");
     cv_report_svg(&report, &t);
     has(&t, ">PARTIAL. ");
     cv_report_screen(&report, &t);
@@ -127,17 +125,15 @@ TEST_WITH(every_curve_is_named, make_report, free_report)
     cv_text_free(&t);
 }
 
-TEST_WITH(all_pictures_have_one_scale, make_report, free_report)
+TEST_WITH(the_pictures_of_a_fault_have_one_scale, make_report, free_report)
 {
     struct cv_text t = {0};
     cv_report_html(&report, &t);
-    /* The summary, three distributions, six timelines; any other axis says what it is. */
-    assert_int_equal(count(t.data, "'end'>1000</text>"), 10);
+    /* Three distributions and six timelines; any other axis says what it is. */
+    assert_int_equal(count(t.data, "'end'>1000</text>"), 9);
     assert_int_equal(count(t.data, "'end'>all runs<"), 3);
-    assert_int_equal(count(t.data, "'end'>"), 10 + 3 + count(t.data, "magnified"));
+    assert_int_equal(count(t.data, "'end'>"), 9 + 3 + count(t.data, "magnified"));
     has(&t, "The first 8 ms, magnified 125 times");
-    has(&t, "<rect class='raftguard' width='0.26%'");
-    has(&t, "<rect class='libraft' width='41.42%'");
     has(&t, "<rect class='raftguard' width='0.18%'"); /* a handover of 1.8 ms */
     has(&t, "<rect class='libraft' width='28.99%'");  /* an election of 290 ms */
     cv_text_free(&t);
@@ -248,7 +244,7 @@ TEST_WITH(each_report_has_both_times_and_names_an_option, make_report, free_repo
         options.defaults = i % 2 != 0;
         writers[i / 2](&report, &t);
         has(&t, "777");
-        assert_int_equal(count(t.data, "with the option bind"), options.defaults);
+        assert_int_equal(count(t.data, "with the option bind") != 0, options.defaults);
         assert_int_equal(count(t.data, "RGUARD_DEFAULTS_0_9, election_ms") != 0, options.defaults);
         cv_text_free(&t);
     }
@@ -301,8 +297,9 @@ TEST_WITH(what_libraft_never_noticed_is_not_detected, make_report, free_report)
     report.rows = &rows[3];
     report.n_rows = 1;
     cv_report_html(&report, &out);
+    cv_say_story(&report, &out);
     has(&out, ", nothing noticed it and the replicas came to differ.");
-    has(&out, ">not noticed<");
+    has(&out, ">not noticed; replicas differ<");
     has(&out, "<td>?</td>");
     assert_null(strstr(out.data, "detect"));
     assert_null(strstr(out.data, "no write was acknowledged"));
@@ -392,8 +389,6 @@ TEST_WITH(html_is_self_contained_and_escaped, make_report, free_report)
     add_run(&rows[0], 12, 3, CV_UNSAFE);
     struct cv_text t = {0};
     cv_report_html(&report, &t);
-    has(&t, "<h1>FAILED: ");
-    has(&t, "36/37 raftguard runs correct, 1 UNSAFE");
     has(&t, "planted &lt;reason&gt;");
     has(&t, "A &lt;cpu&gt;");
     has(&t, "election timeout: 150 ms");

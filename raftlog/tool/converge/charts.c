@@ -136,10 +136,29 @@ struct cv_row_result cv_result_of(const struct cv_row *row)
                      {row->unavailable - row->quiet, "unavailable"}}};
 }
 
-void cv_say_trouble(const struct cv_row *row, struct cv_trouble trouble, struct cv_text *out)
+/* Appends how many of the runs in @row went wrong, and how: "unsafe in 1/13 runs". */
+static void say_trouble(const struct cv_row *row, struct cv_trouble trouble, struct cv_text *out)
 {
     cv_text_add(out, row->n_runs > 1 ? "%s in %u/%zu runs" : "%s", trouble.words, trouble.runs,
                 row->n_runs);
+}
+
+void cv_say_notes(const struct cv_options *o, const struct cv_row *row, struct cv_text *out)
+{
+    const struct cv_row_result result = cv_result_of(row);
+    if (result.goes_on != NULL) {
+        cv_text_add(out, "the fault is %s, and the node keeps running", result.goes_on);
+    }
+    for (size_t i = 0; i < CV_TROUBLES; i++) {
+        if (result.troubles[i].runs != 0) {
+            cv_text_add(out, "%s", out->len != 0 ? "; " : "");
+            say_trouble(row, result.troubles[i], out);
+        }
+    }
+    if (cv_row_option(o, row) != NULL) {
+        cv_text_add(out, "%s", out->len != 0 ? "; " : "");
+        cv_say_remark(o, row, out);
+    }
 }
 
 /* Opens a path whose x runs from 0 to 100, since SVG paths know no percentages. The caller
@@ -159,7 +178,7 @@ static void svg_path_end(struct cv_text *out)
 
 /* ---- summary --------------------------------------------------------------------------------- */
 
-/* The result in one picture: at the top of the page, and by itself as summary.svg.
+/* The result in one picture, which is summary.svg.
  *
  *     SQLite                                   each engine has a part of its own
  *     Leader hit by kill -9
@@ -190,7 +209,7 @@ static int alarm_line(const struct cv_row *row, struct cv_trouble trouble, int y
     }
     cv_text_add(out, "<text class='%s' x='%s' y='%d'>",
                 row->system == CV_RAFTGUARD ? "alarm" : cv_row_color(row), FIGURE, y + LINE);
-    cv_say_trouble(row, trouble, out);
+    say_trouble(row, trouble, out);
     cv_text_add(out, "</text>\n");
     return y + LINE;
 }
@@ -293,14 +312,6 @@ static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct
         y = cv_begins_engine(r->rows, row) ? draw_engine(r, row, s, y, out) : y;
     }
     return y;
-}
-
-void cv_svg_summary(const struct cv_report *r, struct cv_text *out)
-{
-    struct cv_text body = {0};
-    svg_open(draw_rows(r, cv_scale_of(r), 0, &body), "Time to recover from a fault", out);
-    cv_text_add(out, "%s</svg>\n", body.data);
-    cv_text_free(&body);
 }
 
 /* Draws the options of the program of --node, in lines that fit. Returns the y of the last. */

@@ -4,9 +4,9 @@
 
 #include "converge.h"
 
-/* The charts of report.html and summary.svg. All charts of a page share one linear time scale, so
- * equal lengths are equal times. Only on a page of many cases does each case have its own scale.
- * A system keeps its colour in every chart, and nothing else has that colour.
+/* The SVG charts of report.html and summary.svg. All charts of a case share one linear time scale,
+ * so equal lengths are equal times. A system keeps its colour in every chart, and nothing else has
+ * that colour.
  *
  * A chart is as wide as the page. Its x coordinates are percentages and its y coordinates pixels,
  * so on a phone the bars get shorter and the letters keep their size. Labels stand above bars. */
@@ -19,7 +19,7 @@ struct cv_scale
 
 /* Returns the shortest scale of round numbers that reaches @ms. */
 struct cv_scale cv_scale_for(double ms);
-/* Returns the scale of report.html, which is long enough for every timeline, and for every time
+/* Returns the scale for the rows of @r, which is long enough for every timeline, and for every time
  * from a fault to the next acknowledged write. */
 struct cv_scale cv_scale_of(const struct cv_report *r);
 
@@ -61,12 +61,10 @@ struct cv_row_result
 };
 /* Sums up the runs of one fault, which @row holds, for the bar charts. */
 struct cv_row_result cv_result_of(const struct cv_row *row);
-/* Appends to @out how many of the runs in @row went wrong, and how: "unsafe in 1/13 runs". */
-void cv_say_trouble(const struct cv_row *row, struct cv_trouble trouble, struct cv_text *out);
+/* Appends to the empty @out what a bar cannot tell: what went wrong in @row, and an option that it
+ * needed. */
+void cv_say_notes(const struct cv_options *o, const struct cv_row *row, struct cv_text *out);
 
-/* Appends the bar chart that shows, for each row of the report, the time from the fault to the next
- * acknowledged write, and the time until the faulty node has caught up. */
-void cv_svg_summary(const struct cv_report *r, struct cv_text *out);
 /* Appends the cumulative distribution of the time from the fault to the next acknowledged write,
  * for the row @first and the same engine without raftguard. */
 void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out);

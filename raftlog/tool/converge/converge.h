@@ -483,8 +483,10 @@ void cv_row_free(struct cv_row *row);
 /* Returns true if @run was correct, or its replicas stopped, as they must, at an entry that makes
  * the engine fail at every attempt. */
 bool cv_as_required(const struct cv_run *run);
-/* Returns the CSS class for the row's verdicts: "good", "warn" or "bad". */
-const char *cv_row_grade(const struct cv_row *row);
+/* Returns how many runs of @row were not as required. */
+size_t cv_failed_runs(const struct cv_row *row);
+/* Returns true if @row makes the report fail. The row of a baseline never does. */
+bool cv_row_failed(const struct cv_row *row);
 /* Returns true if most of the row's recovery time passed before detection, while writes went on. */
 bool cv_row_found_late(const struct cv_row *row);
 /* Returns true if most of the row's recovery time passed before the process crashed, while writes
@@ -498,11 +500,45 @@ bool cv_begins_case(const struct cv_report *r, size_t row);
 const struct cv_row *cv_row_find(const struct cv_row *rows, size_t n, int system, int engine);
 /* Returns true if @row is the first of the @rows that has its engine. */
 bool cv_begins_engine(const struct cv_row *rows, const struct cv_row *row);
+/* Returns true if the report has a baseline or several engines, so that each row needs a name. */
+bool cv_compares(const struct cv_report *r);
 /* Returns the number of runs in all rows. */
 size_t cv_runs_done(const struct cv_report *r);
 /* Returns the exit code for raftguard's rows: 5 if a run was unsafe, else 3 if a process died, else
  * 4 if a run did not recover, else 1 if snapshots could not be checked, else 0. */
 int cv_exit_code(const struct cv_report *r);
+/* Returns "FAILED" if that code is not 0, else "PARTIAL" if runs are missing, else "PASSED". */
+const char *cv_report_verdict(const struct cv_report *r);
+
+/* Sums up the fields of these names in raftguard's rows. */
+struct cv_totals
+{
+    size_t runs, correct, quiet, unsafe, spoilt, unread;
+    uint64_t lost;
+    /* True if one of their engines has no digest. */
+    bool lacks_digest;
+};
+/* Returns the totals of the report, in which the baselines have no part. */
+struct cv_totals cv_totals(const struct cv_report *r);
+
+/* ---- pauses.c -------------------------------------------------------------------------------- */
+
+/* Sums up the pauses of several runs, in ms. A pause is infinite if writes never resumed. Both
+ * figures are NaN if no run has a pause. */
+struct cv_pauses
+{
+    double median, worst;
+    /* This row has the worst pause. It is NULL if there is none. */
+    const struct cv_row *worst_row;
+};
+/* Returns the pauses of the runs in @row. */
+struct cv_pauses cv_row_pauses(const struct cv_row *row);
+/* Returns the pauses of all raftguard's runs in the @n @rows. */
+struct cv_pauses cv_pauses(const struct cv_row *rows, size_t n);
+/* Returns the report's rows with the worst case first: those with an unsafe run, then those that
+ * have failed otherwise, and then by the worst pause. The caller frees only the array, since the
+ * rows in it share their runs with the report. */
+struct cv_row *cv_worst_first(const struct cv_report *r);
 
 /* ---- report_text.c: figures and sentences that the reports share ----------------------------- */
 
@@ -539,9 +575,12 @@ void cv_say_pace(const struct cv_options *o, struct cv_text *out);
 /* Appends a few sentences on the report's first fault and role: what happened, how long clients
  * waited, and when the faulty node had caught up. */
 void cv_say_story(const struct cv_report *r, struct cv_text *out);
-/* Appends how many of raftguard's runs were correct, how many writes they lost, and what has come
- * of the check of snapshots. The text @between separates the sentences. */
+/* Appends how many of raftguard's runs were correct, how many writes they lost, and then
+ * cv_say_caveats(). */
 void cv_say_totals(const struct cv_report *r, const char *between, struct cv_text *out);
+/* Appends what else bears on the verdict: runs that a stall has spoilt, a missing digest, and the
+ * check of snapshots. The text @between comes before each sentence. */
+void cv_say_caveats(const struct cv_report *r, const char *between, struct cv_text *out);
 /* Appends the first line of a report: cv_say_story() and then cv_say_totals(). */
 void cv_report_headline(const struct cv_report *r, struct cv_text *out);
 /* Returns true if no row has more than one run, so that there are no medians. */
@@ -570,8 +609,8 @@ void cv_report_svg(const struct cv_report *r, struct cv_text *out);
 void cv_report_outage(const struct cv_report *r, struct cv_text *out);
 /* Appends the content of table.md to @out. */
 void cv_report_markdown(const struct cv_report *r, struct cv_text *out);
-/* Appends the HTML table that replaces the summary chart when there are many rows. */
-void cv_overview_html(const struct cv_report *r, struct cv_text *out);
+/* Appends the tables of report.html, which have a line for each row. */
+void cv_html_tables(const struct cv_report *r, struct cv_text *out);
 /* Appends the screen with which the program ends. It has a line for each engine and case. */
 void cv_report_screen(const struct cv_report *r, struct cv_text *out);
 /* Appends the content of junit.xml to @out. Each row of raftguard is a test case. */

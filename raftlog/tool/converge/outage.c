@@ -76,25 +76,6 @@ static struct cv_scale scale_of(const struct choice *c, const struct cv_options 
     return cv_scale_for(most > 0 ? most : o->election_ms);
 }
 
-/* Appends what a bar cannot tell: what went wrong in the row, and an option that it needed. */
-static void say_notes(const struct cv_options *o, const struct cv_row *row, struct cv_text *out)
-{
-    const struct cv_row_result result = cv_result_of(row);
-    if (result.goes_on != NULL) {
-        cv_text_add(out, "the fault is %s, and the node keeps running", result.goes_on);
-    }
-    for (size_t i = 0; i < CV_TROUBLES; i++) {
-        if (result.troubles[i].runs != 0) {
-            cv_text_add(out, "%s", out->len != 0 ? "; " : "");
-            cv_say_trouble(row, result.troubles[i], out);
-        }
-    }
-    if (cv_row_option(o, row) != NULL) {
-        cv_text_add(out, "%s", out->len != 0 ? "; " : "");
-        cv_say_remark(o, row, out);
-    }
-}
-
 /* Each function below draws from @y downwards, and returns the y coordinate at which it ended. */
 
 /* The time stands inside a long bar, and to the right of a short one. */
@@ -119,7 +100,7 @@ static int draw_row(const struct cv_options *o, struct cv_scale s, const struct 
     cv_text_add(out, "<text class='%s' x='%d' y='%d'>%s</text>\n", color, -NAMES, y + BAR - 4,
                 row->system == CV_ETCD ? cv_row_engine(row) : cv_row_side(row));
     y = isfinite(ms) ? draw_bar(s, ms, color, y, out) : y;
-    say_notes(o, row, &notes);
+    cv_say_notes(o, row, &notes);
     if (notes.len != 0) {
         const bool failed = row->system == CV_RAFTGUARD && row->correct < row->n_runs;
         cv_text_add(out, "<text class='%s' x='6' y='%d'>%s</text>\n", failed ? "alarm" : color,

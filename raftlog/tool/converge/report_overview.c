@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes the overview of all rows: a line for each fault and role, and a column for each engine and
- * baseline. It exists in Markdown as table.md, for the manual, and in HTML for report.html. */
+/* Writes table.md, the overview of all rows for the manual: a line for each fault and role, and a
+ * column for each engine and baseline. */
 #include <math.h>
 
 #include "converge.h"
@@ -21,34 +21,12 @@ static const struct cv_row *in_column(const struct cv_row *rows, size_t n, int c
     return cv_row_find(rows, n, columns[column].system, columns[column].engine);
 }
 
-struct markup
-{
-    const char *line, *empty, *end;
-    void (*cell)(const struct cv_row *row, struct cv_text *out);
-};
-
 static void heads(const struct cv_report *r, const char *format, struct cv_text *out)
 {
     for (int column = 0; column < COLUMNS; column++) {
         if (in_column(r->rows, r->n_rows, column) != NULL) {
             cv_text_add(out, format, columns[column].head);
         }
-    }
-}
-
-static void lines(const struct cv_report *r, const struct markup *m, struct cv_text *out)
-{
-    for (size_t i = 0; i < r->n_rows; i += cv_case_rows(r, i)) {
-        cv_text_add(out, m->line, r->rows[i].fault->name, cv_row_role(&r->rows[i]));
-        for (int column = 0; column < COLUMNS; column++) {
-            const struct cv_row *row = in_column(&r->rows[i], cv_case_rows(r, i), column);
-            if (row != NULL) {
-                m->cell(row, out);
-            } else if (in_column(r->rows, r->n_rows, column) != NULL) {
-                cv_text_add(out, "%s", m->empty);
-            }
-        }
-        cv_text_add(out, "%s\n", m->end);
     }
 }
 
@@ -63,27 +41,6 @@ static const char *trouble(const struct cv_row *row, unsigned *runs)
         return "unrecovered";
     }
     return (*runs = row->unnoticed) != 0 ? "unnoticed" : NULL;
-}
-
-static void html_cell(const struct cv_row *row, struct cv_text *out)
-{
-    unsigned runs;
-    const char *word = trouble(row, &runs);
-    cv_text_add(out, "<td class='%s'>%s</td>", cv_row_grade(row),
-                word != NULL      ? word
-                : row->quiet != 0 ? "stops"
-                                  : cv_figure(cv_summarise(&row->write_recovery).p50).text);
-}
-
-void cv_overview_html(const struct cv_report *r, struct cv_text *out)
-{
-    static const struct markup html = {"<tr><td>%s <span class='note'>%s</span></td>", "<td></td>",
-                                       "</tr>", html_cell};
-    cv_text_add(out, "<table><tr><th>median, ms</th>");
-    heads(r, "<th>%s</th>", out);
-    cv_text_add(out, "</tr>\n");
-    lines(r, &html, out);
-    cv_text_add(out, "</table>\n");
 }
 
 /* The fall of throughput is shown where a follower repairs files that were damaged at rest. */
@@ -121,15 +78,30 @@ static void markdown_cell(const struct cv_row *row, struct cv_text *out)
     cv_text_add(out, " |");
 }
 
+static void lines(const struct cv_report *r, struct cv_text *out)
+{
+    for (size_t i = 0; i < r->n_rows; i += cv_case_rows(r, i)) {
+        cv_text_add(out, "| `%s` | %s |", r->rows[i].fault->name, cv_row_role(&r->rows[i]));
+        for (int column = 0; column < COLUMNS; column++) {
+            const struct cv_row *row = in_column(&r->rows[i], cv_case_rows(r, i), column);
+            if (row != NULL) {
+                markdown_cell(row, out);
+            } else if (in_column(r->rows, r->n_rows, column) != NULL) {
+                cv_text_add(out, " |");
+            }
+        }
+        cv_text_add(out, "\n");
+    }
+}
+
 void cv_report_markdown(const struct cv_report *r, struct cv_text *out)
 {
-    static const struct markup markdown = {"| `%s` | %s |", " |", "", markdown_cell};
     cv_text_add(out, "| fault | at |");
     heads(r, " %s |", out);
     cv_text_add(out, "\n|---|---|");
     heads(r, "---|", out);
     cv_text_add(out, "\n");
-    lines(r, &markdown, out);
+    lines(r, out);
     cv_text_add(
         out,
         "\nEach cell gives the milliseconds from the fault until writes resume: median / worst, or "

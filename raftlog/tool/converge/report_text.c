@@ -268,33 +268,25 @@ void cv_say_story(const struct cv_report *r, struct cv_text *out)
 
 void cv_say_totals(const struct cv_report *r, const char *between, struct cv_text *out)
 {
-    size_t n = 0, correct = 0, unsafe = 0, quiet = 0, spoilt = 0;
-    uint64_t lost = 0;
-    bool lacks_digest = false;
-    for (size_t i = 0; i < r->n_rows; i++) {
-        const struct cv_row *row = &r->rows[i];
-        if (row->system == CV_RAFTGUARD) {
-            n += row->n_runs;
-            correct += row->correct;
-            quiet += row->quiet;
-            unsafe += row->unsafe;
-            spoilt += row->spoilt;
-            lost += row->lost;
-            lacks_digest |= cv_lacks_digest(&row->runs->node_options);
-        }
+    const struct cv_totals t = cv_totals(r);
+    cv_text_add(out, "In all, %zu/%zu raftguard runs correct, ", t.correct, t.runs);
+    if (t.quiet != 0) {
+        cv_text_add(out, "%zu stopped quietly as required, ", t.quiet);
     }
-    cv_text_add(out, "In all, %zu/%zu raftguard runs correct, ", correct, n);
-    if (quiet != 0) {
-        cv_text_add(out, "%zu stopped quietly as required, ", quiet);
+    if (t.unsafe != 0) {
+        cv_text_add(out, "%zu UNSAFE, ", t.unsafe);
     }
-    if (unsafe != 0) {
-        cv_text_add(out, "%zu UNSAFE, ", unsafe);
+    cv_text_add(out, "%" PRIu64 " acked writes lost.", t.lost);
+    cv_say_caveats(r, between, out);
+}
+
+void cv_say_caveats(const struct cv_report *r, const char *between, struct cv_text *out)
+{
+    const struct cv_totals t = cv_totals(r);
+    if (t.spoilt != 0) {
+        cv_text_add(out, "%sRuns repeated because the machine stalled: %zu.", between, t.spoilt);
     }
-    cv_text_add(out, "%" PRIu64 " acked writes lost.", lost);
-    if (spoilt != 0) {
-        cv_text_add(out, "%sRuns repeated because the machine stalled: %zu.", between, spoilt);
-    }
-    if (lacks_digest) {
+    if (t.lacks_digest) {
         cv_text_add(out, "%sThe engine has no digest, so replicas were compared only by check().",
                     between);
     }

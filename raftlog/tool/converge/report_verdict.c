@@ -5,11 +5,6 @@
 
 #include "converge.h"
 
-static size_t failed_runs(const struct cv_row *row)
-{
-    return row->n_runs - row->correct - row->quiet;
-}
-
 /* Says in a few words what has come of @row, which may be NULL: its two times, if it has them. */
 static struct cv_figure outcome(const struct cv_row *row)
 {
@@ -66,9 +61,9 @@ static void engine_table(const struct cv_report *r, const struct cv_row *first, 
             cv_say_case(&r->rows[i], &title);
             cv_text_add(out, "%-46s %-*s| %-20s %s\n", title.data, width, outcome(without).text,
                         outcome(with).text,
-                        with == NULL             ? "-"
-                        : failed_runs(with) != 0 ? "FAILED"
-                                                 : "correct");
+                        with == NULL                ? "-"
+                        : cv_failed_runs(with) != 0 ? "FAILED"
+                                                    : "correct");
             cv_text_free(&title);
             if (with != NULL) {
                 say_remark(r, with, out);
@@ -99,10 +94,7 @@ void cv_report_screen(const struct cv_report *r, struct cv_text *out)
         }
     }
     cv_say_problems(r, false, out);
-    cv_text_add(out, "\n%s. ",
-                cv_exit_code(r) != 0           ? "FAILED"
-                : cv_runs_done(r) < r->planned ? "PARTIAL"
-                                               : "PASSED");
+    cv_text_add(out, "\n%s. ", cv_report_verdict(r));
     cv_say_totals(r, "\n", out);
     cv_text_add(out, "\nreport: %s/report.html\n", r->options->out);
 }
@@ -118,7 +110,7 @@ static void test_case(const struct cv_row *row, struct cv_text *out)
     cv_text_add(out, "  <testcase classname=\"converge.%s\" name=\"%s/%s\" time=\"%.3f\">",
                 cv_engine_name(row->engine), cv_row_role(row), row->fault->name, row->load_s);
     if (why.len != 0) {
-        cv_text_add(out, "<failure message=\"%zu of %zu runs failed\">", failed_runs(row),
+        cv_text_add(out, "<failure message=\"%zu of %zu runs failed\">", cv_failed_runs(row),
                     row->n_runs);
         cv_text_html(out, why.data);
         cv_text_add(out, "</failure>");
@@ -147,7 +139,7 @@ void cv_report_junit(const struct cv_report *r, struct cv_text *out)
         if (row->system == CV_RAFTGUARD) {
             test_case(row, &cases);
             tests++;
-            failures += failed_runs(row) != 0;
+            failures += cv_failed_runs(row) != 0;
             is_check_told |= row->fault->loads_snapshot && row->engine == CV_OWN;
         }
     }

@@ -314,10 +314,14 @@ bool cv_as_required(const struct cv_run *run)
     return run->judgement.verdict == CV_CORRECT || run->judgement.quiet;
 }
 
-const char *cv_row_grade(const struct cv_row *row)
+size_t cv_failed_runs(const struct cv_row *row)
 {
-    bool doubtful = row->unavailable != row->quiet || row->unnoticed != 0;
-    return row->unsafe != 0 ? "bad" : doubtful ? "warn" : "good";
+    return row->n_runs - row->correct - row->quiet;
+}
+
+bool cv_row_failed(const struct cv_row *row)
+{
+    return row->system == CV_RAFTGUARD && cv_failed_runs(row) != 0;
 }
 
 /* Returns true if most of the row's recovery time passed before @event, while writes went on. */
@@ -371,6 +375,16 @@ bool cv_begins_engine(const struct cv_row *rows, const struct cv_row *row)
     return rows == row;
 }
 
+bool cv_compares(const struct cv_report *r)
+{
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        if (row->system != CV_RAFTGUARD || row->engine != r->rows->engine) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void cv_row_free(struct cv_row *row)
 {
     struct cv_samples *all[] = {
@@ -394,6 +408,24 @@ size_t cv_runs_done(const struct cv_report *r)
     return done;
 }
 
+struct cv_totals cv_totals(const struct cv_report *r)
+{
+    struct cv_totals t = {0};
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        if (row->system == CV_RAFTGUARD) {
+            t.runs += row->n_runs;
+            t.correct += row->correct;
+            t.quiet += row->quiet;
+            t.unsafe += row->unsafe;
+            t.spoilt += row->spoilt;
+            t.unread += row->unread;
+            t.lost += row->lost;
+            t.lacks_digest |= cv_lacks_digest(&row->runs->node_options);
+        }
+    }
+    return t;
+}
+
 int cv_exit_code(const struct cv_report *r)
 {
     bool died = false, late = false;
@@ -412,6 +444,14 @@ int cv_exit_code(const struct cv_report *r)
     const bool unchecked = r->snapshots == CV_CHECK_CANNOT_SAVE ||
                            (r->snapshots == CV_CHECK_NOT_RUN && cv_runs_done(r) >= r->planned);
     return died ? 3 : late ? 4 : unchecked ? 1 : 0;
+}
+
+const char *cv_report_verdict(const struct cv_report *r)
+{
+    if (cv_exit_code(r) != 0) {
+        return "FAILED";
+    }
+    return cv_runs_done(r) < r->planned ? "PARTIAL" : "PASSED";
 }
 
 const char *cv_system_name(int system)
