@@ -167,6 +167,7 @@ static int check_file(struct rguard_put *p)
     struct rguard_snapshot_reader r;
     int rv = rguard__writer_reread(&p->writer, p->disk, &r);
     if (rv == 0) {
+        p->has_checked = true;
         rv = p->check(p->user, &r);
     }
     rguard__reader_close(&r);
@@ -271,7 +272,9 @@ void rguard__put_write(struct rguard_put *p)
     p->status = store(p, p->status);
     if (p->status == -ENOSPC) {
         p->kept_snapshot = rguard__snapshot_keep_one(d, &p->own, p->unloadable);
-        p->status = p->kept_snapshot != 0 && first ? store(p, 0) : p->status;
+        /* The file can only begin anew while all of its data is still at hand. */
+        const bool has_data = first && !p->has_checked;
+        p->status = p->kept_snapshot != 0 && has_data ? store(p, 0) : p->status;
     }
     if (p->status == 0 && p->last && !p->awaits_load) {
         drop_unloadable(p);

@@ -399,9 +399,10 @@ struct rguard_put
     /* True if the caller gives the file its name, once it has loaded. The older snapshots stay until then. */
     bool awaits_load;
     /* If set, this function reads the complete file before it gets its name. If it fails, the
-     * file is deleted. */
+     * file is deleted. It may free the data in @bufs, so the file is not written again after it. */
     int (*check)(void *user, struct rguard_snapshot_reader *r);
     void *user;
+    bool has_checked; /* True once @check has been called. */
 
     struct rguard_disk *disk;
     struct rguard_wal_member own;

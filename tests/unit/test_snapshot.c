@@ -418,6 +418,35 @@ TEST_WITH(test_put_that_fails, setup, teardown)
     assert_int_equal(put(t, 9, 2, 10, DATA, 1), 0);
 }
 
+static int lack_space_once(void *calls, const struct rguard_load *what, uint64_t *digest)
+{
+    (void)what;
+    *digest = 0;
+    return ++*(int *)calls == 1 ? -ENOSPC : 0;
+}
+
+TEST_WITH(test_the_data_is_freed_for_the_check_and_not_written_again, setup, teardown)
+{
+    struct store *t = *state;
+    int calls = 0;
+    assert_int_equal(put(t, 5, 2, 10, DATA, 1), 0);
+    t->s.rep.apply.engine.user = &calls;
+    t->s.rep.apply.engine.digest_snapshot = lack_space_once;
+    struct raft_io_snapshot_put req = {.data = t};
+    struct raft_buffer data = {strdup(DATA), strlen(DATA)};
+    const struct raft_snapshot s = {.index = 9,
+                                    .term = 2,
+                                    .configuration = t->s.raft.configuration,
+                                    .configuration_index = CONFIGURATION_INDEX,
+                                    .bufs = &data,
+                                    .n_bufs = 1};
+    assert_int_equal(rguard__snapshot_put(&t->s.rep.libraft.io, 10, &req, &s, on_put), 0);
+    fake_channel_run(&t->s.net);
+    assert_null(data.base);
+    assert_int_equal(t->put_status, RAFT_IOERR);
+    assert_int_equal(load(t), 5);
+}
+
 /* If no worker is available, the call fails at once and no callback follows. */
 TEST_WITH(test_no_worker, setup, teardown)
 {

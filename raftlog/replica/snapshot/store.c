@@ -101,9 +101,14 @@ static const char *linked_patterns(const struct put *p)
     return rguard__linked_patterns(&p->rep->node, &p->file.snapshot->configuration);
 }
 
+/* Checks the complete file, on the worker. The engine may need as much memory for that as for a load, so the
+ * buffer from its snapshot() is freed first. libraft keeps the length, and does not look at the data. */
 static int check_stored(void *put, struct rguard_snapshot_reader *r)
 {
     struct put *p = put;
+    struct raft_buffer *written = p->file.snapshot->bufs;
+    free(written->base);
+    written->base = NULL;
     const int rv = rguard__check_stored(p->rep, r);
     p->failed_in =
         rv != 0 && rv != RGUARD_ECANCELED ? RGUARD__CALLBACK_DIGEST_SNAPSHOT : p->failed_in;
