@@ -34,7 +34,8 @@
     X(RGUARD_ELOCKED, -20021, "directory is in use by another process")                            \
     X(RGUARD_ECANCELED, -20022, "canceled by close")                                               \
     X(RGUARD_ELOST, -20023, "leadership was lost or no result came; the outcome is unknown")       \
-    X(RGUARD_EREFUSED, -20024, "refused by policy or capability")                                  \
+    X(RGUARD_EREFUSED, -20024,                                                                     \
+      "refused, because the same request has lately crashed or blocked a node, or is not allowed") \
     X(RGUARD_EEVICTED, -20025,                                                                     \
       "client is not known any more; an earlier try may have been applied")                        \
     X(RGUARD_ENOANSWER, -20026, "client has used this number or a higher one; the answer is gone") \
