@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The C++ wrapper as a whole node, with an engine on disk, views and concurrent queries (wrapper_node.cpp)."""
+"""The C++ wrapper as a whole node: with an engine on disk, views and concurrent queries, and with a small state."""
 import re
 import shutil
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from cluster import NO_WATCHDOG, TREE, peers, until
+from cluster import NO_WATCHDOG, TREE, peers, run, until
 from cpp import CppTest
 from observe import EVENTS, await_event
 
@@ -126,3 +127,47 @@ class CppNode(CppTest):
         self.expect(1, r"configure\(\) has thrown: .* sets engine and defaults", line("--other-defaults"))
         self.expect(1, r"(?s)durable\(\) has thrown: an old ledger.*FROM_STATE", "env HAS_CONTENT=1 " + line())
         self.expect(0, r"--fail-serving +lets serve", line("--help"))
+
+
+class SmallState(CppTest):
+    source = "tests/integration/wrapper_small.cpp"
+
+    def holding(self, size):
+        node = self.kind(self).start(FLAGS)
+        until(lambda: node.send(size) == str(size), "the state")
+        return node
+
+    def saves(self, node):
+        return run(f"rguard-member {node.address} snapshot")[0] == 0
+
+    def test_a_snapshot_takes_two_more_copies_of_the_state_and_not_three(self):
+        kib = 48 << 10
+        node = self.holding(kib << 10)
+        before = node.kib("VmRSS")
+        self.assertTrue(self.saves(node))
+        self.assertLess(node.kib("VmHWM") - before, 2.5 * kib)
+
+    def test_an_exception_in_a_snapshot_or_its_check_is_logged(self):
+        for name, said in ("snapshot", "no ink"), ("restore", "no glasses"):
+            with self.subTest(name):
+                node = self.holding(5)
+                Path(name).touch()
+                self.assertFalse(self.saves(node))
+                self.assertIn(f"{name}() has thrown: {said}\\x0aforged\n", node.log.read_text())
+                Path(name).unlink()
+                until(lambda: node.send("6") and self.saves(node), "a snapshot")
+
+    def test_an_exception_in_a_load_is_logged(self):
+        node = self.holding(5)
+        self.assertTrue(self.saves(node))
+        node.stop()
+        Path("restore").touch()
+        node.start(FLAGS, NOTIFY_SOCKET=None)
+        until(lambda: "restore() has thrown: no glasses" in node.log.read_text(), "the message")
+        node.kill()
+
+    def test_a_client_hears_why_its_poison_pill_is_refused(self):
+        nodes = self.main_cluster(FLAGS + "--election 1000", self.kind)
+        until(lambda: "the same request has lately crashed" in nodes[0].send("pill"), "the refusal", pause=0.2)
+        for node in nodes:
+            node.kill()

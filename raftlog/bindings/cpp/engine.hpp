@@ -15,6 +15,8 @@
  *     std::string snapshot() const;                     is empty only for the empty state
  *     static Engine restore(std::string_view snapshot); also runs on a worker, to check a snapshot
  *
+ * So saving or loading it takes the memory of a snapshot and of a second state.
+ *
  * A LARGE STATE adds these instead. A View pins the state until its destructor runs.
  *
  *     View open_view(std::uint64_t index);
@@ -43,9 +45,9 @@
  * in the Result. One from digest(), prepare_view() or rollback() is a crash too. One from a query goes to
  * the caller. One from restore() refuses the snapshot, and leaves it on the disk. With
  * RGUARD_DEFAULTS_0_8 a member that finds no other state tries again, except after unsupported_format.
- * One from snapshot() puts the snapshot off. Any other becomes the callback's error: the code of a
- * std::system_error, -ENOMEM, or else -EINVAL. corrupt_file is an error even in apply() and a query,
- * and not_now even in apply(). */
+ * One from snapshot() puts the snapshot off. Both are logged. Any other becomes the callback's error: the
+ * code of a std::system_error, -ENOMEM, or else -EINVAL. corrupt_file is an error even in apply() and a
+ * query, and not_now even in apply(). */
 #include <raftguard/error.hpp>
 
 #include <cstdint>
@@ -257,7 +259,7 @@ class engine_adapter
     void add_snapshots(std::uint64_t defaults)
     {
         callbacks.snapshot = [](void *user, void **data, std::size_t *len) noexcept {
-            return caught([&] {
+            return caught("snapshot", [&] {
                 const std::string bytes = of(user).snapshot();
                 *data = std::malloc(bytes.size() + 1); /* The replica frees this. */
                 if (*data == nullptr) {
@@ -272,7 +274,7 @@ class engine_adapter
             defaults >= RGUARD_DEFAULTS_0_8 ? restore<-EINVAL> : restore<RGUARD_EUNSUPPORTED>;
         callbacks.digest_snapshot = [](void *, const rguard_load *what,
                                        std::uint64_t *digest) noexcept {
-            return caught([&] {
+            return caught("restore", [&] {
                 std::string bytes(what->bytes, '\0');
                 const int error =
                     bytes.empty() ? 0
@@ -288,7 +290,7 @@ class engine_adapter
     template <int Otherwise>
     static int restore(void *user, const void *data, std::size_t len) noexcept
     {
-        return caught<Otherwise>([&] {
+        return caught<Otherwise>("restore", [&] {
             of(user) = engine_from(wrapper_detail::text(data, len));
             return 0;
         });
@@ -299,12 +301,13 @@ class engine_adapter
         return bytes.empty() ? Engine() : Engine::restore(bytes);
     }
 
-    /* Runs @body, and turns an exception into an error. One of an unknown kind gives @Otherwise. */
+    /* Runs @body for the member @name, and turns an exception into a line of the log and an error. One of
+     * an unknown kind gives @Otherwise. */
     template <int Otherwise = RGUARD_EUNSUPPORTED, class Body>
-    static int caught(Body body) noexcept
+    static int caught(const char *name, Body body) noexcept
     {
         try {
-            return body();
+            return wrapper_detail::reporting(name, body);
         } catch (const std::bad_alloc &) {
             return -ENOMEM;
         } catch (const unsupported_format &) {

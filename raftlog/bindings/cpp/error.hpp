@@ -101,6 +101,19 @@ inline void report(const char *name, const char *what) noexcept
     rguard_log_stderr(nullptr, RGUARD_LOG_ERROR, line);
 }
 
+/* Returns what @body returns for the callback @name. An exception is logged, and thrown on. */
+template <class Body>
+int reporting(const char *name, Body body)
+try {
+    return body();
+} catch (const std::exception &e) {
+    report(name, e.what());
+    throw;
+} catch (...) {
+    report(name, "something that is no std::exception");
+    throw;
+}
+
 /* Returns the mangled name of the type of @e, as far as the compiler's flags let it be known. */
 inline const char *type_of([[maybe_unused]] const std::exception &e) noexcept
 {
