@@ -29,7 +29,7 @@ DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LA
     $(addsuffix /README.md,guard/heap raftlog/libraft raftlog/replica raftlog/tool/converge raftlog/tool/kv raftlog/main tests/sim tests/bench tests/bench/*) \
     deploy/manuals/*.txt asan-ci/recipes/* raftlog/bindings/cpp/*.hpp $(addprefix raftlog/bindings/rust/,Cargo.toml *.rs src/*.rs) \
     raftlog/tool/kv/lmdb/store.c raftlog/tool/wal/tool.h raftlog/tool/status/status.h \
-    $(wildcard $(foreach f,*.[ch] *.[ch]pp *.go go.mod *.rs Cargo.toml README.md,examples/$f examples/*/$f examples/*/src/$f))
+    $(wildcard $(foreach f,*.[ch] *.[ch]pp *.go go.mod *.py *.rs Cargo.toml README.md,examples/$f examples/*/$f examples/*/src/$f))
 # A document that has moved leaves a link where an earlier release installed it. Each word is OLD:NEW.
 MOVED    := raftlog/tool/main/README.md:raftlog/main/README.md \
     examples/cpp/raftguard.hpp:raftlog/bindings/cpp/raftguard.hpp \

@@ -9,10 +9,11 @@ $(call program,shards,examples/shards.c)
 $(call program,leaders,examples/leaders.c,$(EXAMPLE_HEAP))
 $(call program,example-tally,examples/tally.c $(MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
 $(call program,example-tally-test,examples/tally.c $(TEST_MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
-$(B)/bin/example-node $(B)/bin/leaders $(B)/bin/example-tally $(B)/bin/example-tally-test: $(EXAMPLE_HEAP)
+$(call program,example-counter,examples/counter/server.c $(MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd)
+$(B)/bin/example-counter $(B)/bin/example-node $(B)/bin/leaders $(B)/bin/example-tally $(B)/bin/example-tally-test: $(EXAMPLE_HEAP)
 $(B)/tests/integration/test_statefulset $(B)/tests/integration/test_system_service: | $(B)/bin/example-tally
 
-tools: $(addprefix $(B)/bin/,example-node example-tally example-tally-test leaders shards)
+tools: $(addprefix $(B)/bin/,example-counter example-node example-tally example-tally-test leaders shards)
 
 ##
 ## The example on RocksDB

@@ -10,7 +10,7 @@ commands: the blocks of a page run as one script under `sh -e`, in a temporary s
     ```sh           is run, with free ports for 710x and 720x. make and apt-get do nothing: all is built already
     ```output       is what the block before it prints. "..." is any text in a line, or alone any number of lines
     ```sh not-run   is only parsed
-    ```c FILE       is appended to FILE, for a command to compile
+    ```c FILE       is appended to FILE, for a command to compile. So is ```python FILE
 
 page: the same for one page. `commands` leaves out the pages that are written for an installation. `make install-check`
 gives their installed copies to `page`, which runs them in an empty folder. It also leaves out the page that needs
@@ -169,8 +169,8 @@ def try_page(page, shell, folder, held):
             expected.append("...")
         elif kind == "output":
             expected[-1] = body
-        elif kind.startswith("c "):
-            with open(folder / kind[2:], "a") as file:
+        elif kind.startswith(("c ", "python ")):
+            with open(folder / kind.split()[1], "a") as file:
                 file.write(body)
         elif kind == "sh not-run" and subprocess.run([shell, "-n"], input=body, text=True).returncode != 0:
             yield f"cannot be parsed:\n{body}"
