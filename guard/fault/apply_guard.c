@@ -229,6 +229,26 @@ __attribute__((noinline)) int rguard__concurrent_run(struct rguard__apply_guard 
     return rv;
 }
 
+void rguard__run_on_heap(const struct rguard__heap *heap, void (*body)(void *user), void *user)
+{
+    if (heap == NULL) {
+        body(user);
+        return;
+    }
+    /* Inside a read the heap notes blocks already, and has to go on with that afterwards. */
+    const bool is_in_read = heap_notes;
+    if (!is_in_read) {
+        heap->begin();
+    }
+    heap_notes = true;
+    body(user);
+    heap->end();
+    heap_notes = is_in_read;
+    if (is_in_read) {
+        heap->begin();
+    }
+}
+
 void rguard__tell_running_guard(const struct rguard_violation *v)
 {
     const struct rguard__thread *t = rguard__self();
@@ -387,6 +407,7 @@ int rguard__apply_guard_open(struct rguard__apply_guard *g)
 
 void rguard__apply_guard_stop_restarts(struct rguard__apply_guard *g)
 {
+    rguard__background_forbid(g);
     if (__atomic_exchange_n(&g->entry.restarts, false, __ATOMIC_RELAXED)) {
         rguard__restart_disable();
     }

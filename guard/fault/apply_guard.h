@@ -11,6 +11,7 @@
  *     no C++ exception unwinds the caller
  *
  * Faults are caught only after rguard_guard_init(). */
+#include "guard/fault/background.h"
 #include "guard/fault/concurrent_read.h"
 #include "guard/fault/ends.h"
 #include "guard/fault/progress.h"
@@ -75,6 +76,7 @@ struct rguard__apply_guard
 
     /* The remaining fields belong to this folder. */
     struct rguard__concurrent_reads concurrent;
+    struct rguard__background background;
     bool is_open;
     /* True if the present apply has been written down beforehand. */
     bool is_written;
@@ -99,8 +101,8 @@ struct rguard__apply_guard
  * fatal path. Returns 0 or -errno; after an error @g is closed. */
 int rguard__apply_guard_open(struct rguard__apply_guard *g);
 
-/* Keeps @g from restarting the process any more. Call it when the program has begun to shut down,
- * which a restart would undo. */
+/* Keeps @g from restarting the process any more, and background work from beginning. Call it when the
+ * program has begun to shut down, which a restart would undo. */
 void rguard__apply_guard_stop_restarts(struct rguard__apply_guard *g);
 
 /* Returns the ends of earlier processes in the callbacks of @task. */
@@ -160,6 +162,9 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
  * Returns what @body does, after the heap has checked its blocks. */
 int rguard__concurrent_run(struct rguard__apply_guard *g, struct rguard__concurrent_read *read,
                            int (*body)(void *user), void *user);
+
+/* Runs @body(@user), and has @heap, which may be NULL, check the blocks that it has handled. */
+void rguard__run_on_heap(const struct rguard__heap *heap, void (*body)(void *user), void *user);
 
 /* Shows @v to the guard under which this thread applies or reads, if there is one. A hook that serves
  * many guards thus need not search them. It is async-signal-safe. */

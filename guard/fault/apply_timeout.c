@@ -11,6 +11,7 @@
  * Any other callback is reported when it is overdue, and then no longer counts as a sign of life. It may
  * rightly take any time, as for a snapshot. So it is ended only once it has stood still for as long
  * (progress.h), and each end doubles the time of the next try.
+ * Background work is ended when it is overdue, also without a restart, since no watchdog would notice it.
  * The thread also makes the restart for a thread whose priority is too low for that.
  *
  * Invariant: only the time that this thread has meant to sleep counts. A process that was stopped,
@@ -350,6 +351,16 @@ static void look_at_read(struct rguard__apply_guard *g, struct rguard__concurren
     read->awaited_ms += read->is_awaited ? NAP_MS : 0;
 }
 
+static void look_at_background(struct rguard__apply_guard *g)
+{
+    const uint32_t tid = rguard__background_overdue(g, NAP_MS);
+    if (tid != 0) {
+        stuck.call = (struct rguard__call){RGUARD__CALLBACK_BACKGROUND, 0};
+        stuck.ms = g->timeout_ms;
+        end_apply(g, tid);
+    }
+}
+
 /* Sleeps until the next look is due. Returns false if it was woken before. */
 static bool nap(void)
 {
@@ -366,6 +377,7 @@ static void *watch(void *unused)
         const bool is_due = nap();
         rguard__restart_if_asked();
         for (struct rguard__apply_guard *g = guards; g != NULL && is_due; g = g->next) {
+            look_at_background(g); /* It comes first, because an apply may be waiting for it. */
             look_at(g);
             rguard__concurrent_each(g, look_at_read);
         }

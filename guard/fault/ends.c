@@ -120,7 +120,8 @@ void rguard__ends_close(struct rguard__ends *e)
         *r = (struct rguard__ends_record){.build = r->build,
                                           .in_a_row = e->is_final ? r->in_a_row : 0,
                                           .when_ms = r->when_ms,
-                                          .of[TASK(SAVE)] = r->of[TASK(SAVE)]};
+                                          .of[TASK(SAVE)] = r->of[TASK(SAVE)],
+                                          .of[TASK(BACKGROUND)] = r->of[TASK(BACKGROUND)]};
         e->ahead = 0;
         unlock(e, true);
     }

@@ -32,6 +32,7 @@ static const struct row
     [RGUARD__CALLBACK_PREFETCH] = {"prefetch()", RGUARD__TASK_HINT, false},
     [RGUARD__CALLBACK_VIEW_PREPARE] = {"view_prepare()", RGUARD__TASK_HINT, true},
     [RGUARD__CALLBACK_GET_SEAT] = {"get_seat()", RGUARD__TASK_HINT, false},
+    [RGUARD__CALLBACK_BACKGROUND] = {"background work", RGUARD__TASK_BACKGROUND, true},
 };
 
 static const struct row *row_of(uint64_t callback)
@@ -57,6 +58,10 @@ bool rguard__callback_has_worker(uint64_t callback)
 struct rguard__call rguard__call_here(void)
 {
     const struct rguard__thread *t = rguard__self();
+    /* Background work has no subject, and may outlast its guard. */
+    if (t->callback == RGUARD__CALLBACK_BACKGROUND) {
+        return (struct rguard__call){RGUARD__CALLBACK_BACKGROUND, 0};
+    }
     if (t->calling != NULL) {
         return (struct rguard__call){t->callback, t->calling->calls.subject[t->callback]};
     }

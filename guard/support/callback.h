@@ -34,6 +34,7 @@ enum rguard__callback {
     RGUARD__CALLBACK_PREFETCH,
     RGUARD__CALLBACK_VIEW_PREPARE,
     RGUARD__CALLBACK_GET_SEAT,
+    RGUARD__CALLBACK_BACKGROUND,
     RGUARD__CALLBACKS
 };
 
@@ -47,6 +48,8 @@ enum rguard__task {
     RGUARD__TASK_QUERY,
     /* The state is right without these callbacks. */
     RGUARD__TASK_HINT,
+    /* The state is right without this work too, which the engine begins by itself. */
+    RGUARD__TASK_BACKGROUND,
     RGUARD__TASKS
 };
 
@@ -56,8 +59,8 @@ struct rguard__call
     uint64_t callback, subject;
 };
 
-/* An engine runs no callback twice at a time, so each has one place here. Those of apply() and of queries
- * stay empty, because the apply guard has serials for them. */
+/* An engine runs no callback twice at a time, so each has one place here. Those of apply(), of queries
+ * and of background work stay empty, because these have serials of their own. */
 struct rguard__calls
 {
     /* This number rises when a call begins and when it ends, so it is odd during one. */

@@ -350,8 +350,10 @@ static void put_beside(const struct rguard__crash_file *f, const struct rguard_v
     /* A query may run without `calling`, which would name its engine, so it counts for every owner. */
     const bool is_own = t->calling == e || here.callback == RGUARD__CALLBACK_QUERY;
     const struct rguard__call call = is_own ? here : (struct rguard__call){0};
-    /* A call that has only taken too long says nothing about what it was given. */
-    const bool may_blame = v->kind != RGUARD_V_TIMEOUT;
+    /* A call that has only taken too long says nothing about what it was given. Background work says
+     * nothing about an opening or a load that runs meanwhile. */
+    const bool may_blame =
+        v->kind != RGUARD_V_TIMEOUT && here.callback != RGUARD__CALLBACK_BACKGROUND;
     if (e->opening != 0 && may_blame) {
         put_call(f->path, v,
                  RGUARD__CRASH_FAULT | RGUARD__CRASH_OPENING |

@@ -487,6 +487,10 @@ static uint32_t next_backoff(uint32_t in_a_row, bool in_read)
     if (in_read) {
         return 2;
     }
+    /* Background work has a pause of its own, during which the node serves. */
+    if (rguard__self()->callback == RGUARD__CALLBACK_BACKGROUND) {
+        return 2;
+    }
     return history.backoff + 1;
 }
 

@@ -33,6 +33,8 @@ static const struct
     [RGUARD_DELAY_SESSION_AFTER_REJECTION]  = {TIMEOUTS(1),   TIMEOUTS(64)},
     /* A member that queries keep ending runs none, so that it stays up as a voter. */
     [RGUARD_DELAY_QUERIES_AFTER_CRASHES]    = {TIMEOUTS(16),  TIMEOUTS(128)},
+    /* Background work has ended the process. Each further try may cost a restart, and a rebuild of the database. */
+    [RGUARD_DELAY_BACKGROUND_AFTER_CRASH]   = {TIMEOUTS(60),  MS(86400000)},
     /* An entry that has met a shortage is tried again. That is cheap, and a write stall may end within a ms. */
     [RGUARD_DELAY_SHORTAGE_RETRY]           = {MS(1),         TIMEOUTS(1)},
     /* The same, if each try ends the process. The longest delay outlasts any pause of a start. */

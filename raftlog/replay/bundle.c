@@ -550,6 +550,10 @@ static void note_crash(struct rguard_bundles *all)
     if (rguard__crash_load(path, &crash) != 0) {
         return;
     }
+    /* No entry has led to background work, and a replay runs none. */
+    if (crash.callback == RGUARD__CALLBACK_BACKGROUND) {
+        return;
+    }
     if ((crash.flags & RGUARD__CRASH_IN_ENTRY) != 0) {
         rguard__bundle_note(all, &crash.v);
     } else if ((crash.flags & RGUARD__CRASH_FAULT) != 0 &&

@@ -98,6 +98,7 @@ static void tend_state(rguard_replica *rep)
     rguard__links_verify(rep);
     rguard__database_tick(rep);
     rguard__victims_tick(rep);
+    rguard__background_tick(rep);
 }
 
 static void trace_snapshot(void *replica, int status, uint64_t index)

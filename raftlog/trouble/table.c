@@ -207,6 +207,10 @@ static const struct rguard_trouble rows[] = {
     {"snapshot_fails", LASTS, WARNING, "The member's last snapshot has failed.",
      "Fix the engine if the error is its own. Otherwise check the space, the owner and the mode "
      "of {dir}. Until a snapshot is stored, the log grows." AFTER_A_BUG},
+    {"background_paused", LASTS, WARNING,
+     "The engine's background work, such as dropping garbage, has ended the process and is paused.",
+     "Fix the engine: the member's standard error has the stack. A new build takes the work up at "
+     "once. Until then, watch the free space on its disk."},
     {"snapshot_hangs", LASTS, WARNING, "The process that takes a snapshot makes no progress.",
      "Look at that process with a debugger: snapshot() may wait for another thread's lock. If you "
      "kill it, the member tries again."},

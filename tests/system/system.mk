@@ -29,6 +29,9 @@ chaos: built
 $(B)/bin/matrix-engines: private LDFLAGS += -Wl,-S
 $(call program,matrix-engines,tests/system/matrix/engines.c $(TEST_MAIN_SRC),$(EXAMPLE_HEAP) -llmdb -lmicrohttpd)
 $(B)/bin/matrix-engines: $(EXAMPLE_HEAP)
+$(B)/bin/matrix-engines-unguarded: private LDFLAGS += -Wl,-S
+$(call program,matrix-engines-unguarded,tests/system/matrix/engines.c $(TEST_MAIN_SRC),-llmdb -lmicrohttpd)
+$(B)/tests/integration/test_background: | $(B)/bin/matrix-engines-unguarded
 # Any test in Python may have rows (tests/lib/rows.py).
 $(PY_TESTS): | $(B)/bin/matrix-engines
 $(B)/tests/integration/test_matrix_cells: | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger-node)

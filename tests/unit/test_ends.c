@@ -61,6 +61,10 @@ static struct rguard__end last_end(void)
 TEST_WITH(a_kill_counts_against_each_callback_but_not_after_it, fresh, fresh)
 {
     for (enum rguard__callback c = RGUARD__CALLBACK_APPLY; c < RGUARD__CALLBACKS; c++) {
+        /* Background work is too frequent to be written down. */
+        if (c == RGUARD__CALLBACK_BACKGROUND) {
+            continue;
+        }
         fresh(state);
         killed(c, LAST, true);
         killed(c, LAST, false);

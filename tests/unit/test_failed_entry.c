@@ -192,7 +192,8 @@ TEST_PROPERTY(a_callback_that_keeps_failing_costs_only_its_own_task)
         assert_int_not_equal(task, RGUARD__TASK_NONE);
         IMPLIES(task == RGUARD__TASK_ENTRY, next == step);
         IMPLIES(gives_up(next), task == RGUARD__TASK_ENTRY);
-        IMPLIES(next == RGUARD_NEXT_POSTPONE, task == RGUARD__TASK_SAVE);
+        IMPLIES(next == RGUARD_NEXT_POSTPONE,
+                task == RGUARD__TASK_SAVE || task == RGUARD__TASK_BACKGROUND);
         IMPLIES(next == RGUARD_NEXT_OMIT, task == RGUARD__TASK_HINT);
         IMPLIES(lasts && task == RGUARD__TASK_SAVE, next == RGUARD_NEXT_POSTPONE);
         IMPLIES(lasts && task == RGUARD__TASK_HINT, next == RGUARD_NEXT_OMIT);

@@ -33,6 +33,7 @@ static const struct
  * and other queries (recovery/stateless.h, deadly_query.c). */
 static const enum rguard_next_step tasks[RGUARD__TASKS] = {
     [RGUARD__TASK_SAVE] = RGUARD_NEXT_POSTPONE,
+    [RGUARD__TASK_BACKGROUND] = RGUARD_NEXT_POSTPONE,
     [RGUARD__TASK_HINT] = RGUARD_NEXT_OMIT,
     [RGUARD__TASK_LOAD] = RETRY,
     [RGUARD__TASK_OPEN] = RETRY,

@@ -19,6 +19,8 @@ struct rguard_recovery
     struct rguard__last_run last_run;
     /* The last process has ended in this callback. It is all zero if that was not counted. */
     struct rguard__end last_end;
+    /* The engine's background work waits until this has run out (background.c). */
+    struct rguard_timeout background_pause;
     /* The process with this id has opened the replica. A child of it must not hand over. */
     pid_t pid;
 };
@@ -48,6 +50,15 @@ static inline void rguard__last_fault_handled(struct rguard_recovery *r)
 }
 /* Logs the policy for memory faults that is in effect, and whether there is a guarded heap. */
 void rguard__say_policy(const rguard_replica *rep);
+
+/* ---- background.c: optional work on an engine's threads -------------------------------------- */
+
+/* Allows that work, or begins what is left of its pause. Call it when the replica starts. */
+void rguard__background_start(rguard_replica *rep);
+/* Allows that work once its pause is over. */
+void rguard__background_tick(rguard_replica *rep);
+/* Returns for how many more ms that work is paused. */
+uint64_t rguard__background_paused_ms(const rguard_replica *rep);
 
 /* ---- database.c: an engine's state on disk, after a fault ------------------------------------ */
 

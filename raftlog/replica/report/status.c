@@ -211,6 +211,18 @@ static void of_deadly_queries(const rguard_replica *rep, struct rguard_status_re
     }
 }
 
+static void of_background(const rguard_replica *rep, struct rguard_status_reply *out)
+{
+    const uint64_t ms = rguard__background_paused_ms(rep);
+    if (ms > 0) {
+        TROUBLE("background_paused",
+                "its engine's background work is paused for %" PRIu64
+                " s more, after its fault number %u",
+                (ms + 999) / 1000,
+                rguard__ends_in(&rep->apply.guard, RGUARD__TASK_BACKGROUND).count);
+    }
+}
+
 static void of_other_build(const rguard_replica *rep, struct rguard_status_reply *out)
 {
     const struct rguard_divergence *d = &rep->node.divergence;
@@ -507,14 +519,17 @@ void rguard__describe(rguard_replica *rep, struct rguard_status_reply *out)
     of_failing_entry(rep, &r, out);
     of_rejections(rep, out);
     of_deadly_queries(rep, out);
+    of_background(rep, out);
     of_disk(&r, out);
     of_shortage(rep, out);
     of_memory(&rep->node, out);
     of_standing(&r, out);
     of_readiness(rep, &r, out);
     of_versions(rep, &r, out);
-    /* A restart that undoes a try is no crash, and the shortage is named instead. */
-    if (!rguard__shortage_has_restarted(rep)) {
+    /* A restart that undoes a try is no crash, and the shortage is named instead. Background work
+     * that has crashed is paused, which ends the loop. */
+    if (!rguard__shortage_has_restarted(rep) &&
+        rep->recovery.last_end.callback != RGUARD__CALLBACK_BACKGROUND) {
         rguard__status_of_crash_loop(out, &rep->node, &rep->monitor.crash_loop);
     }
     of_membership(rep, out);

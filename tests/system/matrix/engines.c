@@ -22,17 +22,26 @@
  *     DIR.crash          a load aborts
  *     DIR.held           a load waits until the file is gone
  *     DIR.corrupt        apply() reports a corrupt file of the database
+ *     DIR.background     every fourth call of the background work fails
+ *
+ * With $BACKGROUND, which names a way to fail (raftlog/test_node/ways.c), two threads do background work, always
+ * during an apply. A call that succeeds makes the file DIR.worked.
  *
  * $VERSION sets the engine's version, and with $UNCOMPARED no digests are compared. */
 #include <errno.h>
+#include <fcntl.h>
 #include <limits.h>
 #include <lmdb.h>
+#include <pthread.h>
+#include <raftguard/background.h>
 #include <raftguard/raftguard.h>
 #include <raftguard/raftlog.h>
+#include <semaphore.h>
 #include <stdio.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "raftlog/test_node/parts.h"
 #include "tests/lib/defaults.h"
 
 /* Queries read @sum. A database has @staged too, which includes the open transaction. */
@@ -64,11 +73,59 @@ static uint64_t number_at(const void *data, size_t len)
     return n;
 }
 
+/* ---- background work ------------------------------------------------------------------------- */
+
+static const char *background_way;
+static sem_t work_is_due, work_is_done;
+
+static void work(void *user)
+{
+    static _Atomic unsigned calls;
+    char path[PATH_MAX];
+    (void)user;
+    if (++calls % 4 == 0 && has_fault("background")) {
+        (void)rguard__test_fail("background", background_way);
+    }
+    snprintf(path, sizeof path, "%s.worked", rguard_flag_value("dir"));
+    close(open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
+}
+
+static void *work_when_due(void *user)
+{
+    for (;;) {
+        if (sem_wait(&work_is_due) == 0) {
+            (void)rguard_engine_background(engine.user, work, NULL);
+            sem_post(&work_is_done);
+        }
+    }
+    return user;
+}
+
+/* The apply waits for a second at most, so that work which hangs does not hold it too. */
+static void work_beside_apply(void)
+{
+    static pthread_t threads[2];
+    static bool hangs;
+    for (size_t i = 0; i < 2 && threads[i] == 0; i++) {
+        pthread_create(&threads[i], NULL, work_when_due, NULL);
+    }
+    struct timespec until;
+    clock_gettime(CLOCK_REALTIME, &until);
+    until.tv_sec++;
+    sem_post(&work_is_due);
+    hangs = hangs || sem_timedwait(&work_is_done, &until) != 0;
+}
+
+/* ---- commands -------------------------------------------------------------------------------- */
+
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)user, (void)index, (void)result;
     if (engine.durable != NULL && has_fault("corrupt")) {
         return RGUARD_ECORRUPT;
+    }
+    if (background_way != NULL) {
+        work_beside_apply();
     }
     state->staged += number_at(cmd, len);
     if (engine.commit == NULL) {
@@ -390,6 +447,9 @@ int main(int argc, char **argv)
                                            .n_flags = sizeof flags / sizeof *flags,
                                            .defaults = fixture_defaults()};
     state = calloc(1, sizeof *state);
+    background_way = getenv("BACKGROUND");
+    sem_init(&work_is_due, 0, 0);
+    sem_init(&work_is_done, 0, 0);
     (void)take_kind(NULL, "plain");
     return rguard_main(&program, argc, argv);
 }
