@@ -27,7 +27,7 @@ SYSTEMD  := rguard-kv@.service rguard-backup@.service rguard-backup@.timer
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h guard/heap/heap.h \
     $(addsuffix /README.md,guard/heap raftlog/libraft raftlog/replica raftlog/tool/converge raftlog/tool/kv raftlog/main tests/sim tests/bench tests/bench/*) \
-    deploy/manuals/*.txt asan-ci/recipes/* raftlog/bindings/cpp/*.hpp $(addprefix raftlog/bindings/rust/,Cargo.toml *.rs src/*.rs) \
+    deploy/manuals/*.txt asan-ci/recipes/* raftlog/bindings/cpp/*.hpp $(addprefix raftlog/bindings/rust/,Cargo.toml asan.sh *.rs src/*.rs) \
     raftlog/tool/kv/lmdb/store.c raftlog/tool/wal/tool.h raftlog/tool/status/status.h \
     $(wildcard $(foreach f,*.[ch] *.[ch]pp *.go go.mod *.py *.rs Cargo.toml README.md,examples/$f examples/*/$f examples/*/src/$f))
 # A document that has moved leaves a link where an earlier release installed it. Each word is OLD:NEW.
@@ -50,7 +50,7 @@ $(patsubst deploy/link/%.in,$(B)/%,$(wildcard deploy/link/*.in)): $(B)/%: deploy
 	@$(call record,$@.flags,$(FILL))
 
 # With these, a test node in Rust or Go can be linked against the build as against an installation.
-tools: $(if $(VARIANT),,$(B)/raftguard-test-node.pc $(B)/libraftguard-failpoints.a)
+tools: $(if $(VARIANT),,$(B)/raftguard-test-node.pc $(B)/raftguard-asan.pc $(B)/libraftguard-failpoints.a)
 
 # $(call install_filled,FILES,FOLDER) is the command that installs such files into that folder of LIBDIR.
 install_filled = for f in $(1); do $(FILL) deploy/link/$$f.in | install -D -m 644 /dev/stdin '$(TO_LIB)/$(2)/'$$f || exit; done

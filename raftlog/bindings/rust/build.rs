@@ -28,9 +28,9 @@ fn link_node(dir: &str) {
 }
 
 /// The test library is static, and only pkg-config knows what it needs.
-fn link_test_node(dir: &str) {
+fn link_test_node(dir: &str, package: &str) {
     let path = format!("{dir}/pkgconfig:{dir}:{}", env::var("PKG_CONFIG_PATH").unwrap_or_default());
-    let arguments = ["--libs", "raftguard-test-node", "libmicrohttpd"];
+    let arguments = ["--libs", package, "libmicrohttpd"];
     let flags = pkg_config(Command::new("pkg-config").env("PKG_CONFIG_PATH", path).args(arguments));
     for flag in flags.unwrap_or_else(|why| panic!("{why}")).split_whitespace() {
         let archive = flag.strip_prefix("-l:lib").and_then(|name| name.strip_suffix(".a"));
@@ -40,6 +40,19 @@ fn link_test_node(dir: &str) {
             println!("cargo:rustc-link-search=native={folder}");
         }
     }
+}
+
+/// ASan replaces `malloc` itself, so the guarded heap is left out.
+fn link_asan_node(dir: &str) {
+    if !env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default().contains("sanitizer=address") {
+        println!(
+            "cargo:warning=ASan will not check the code in Rust: build with the crate's asan.sh"
+        );
+    }
+    println!("cargo:rustc-link-search=native={dir}/asan"); // A checkout has the library there.
+    link("asan");
+    link_test_node(dir, "raftguard-asan");
+    link("ubsan");
 }
 
 fn main() {
@@ -52,9 +65,12 @@ fn main() {
     println!("cargo:rustc-link-search=native={dir}");
     println!("cargo:rustc-link-arg=-Wl,-rpath,{dir}");
     println!("cargo:libdir={dir}");
+    if env::var_os("CARGO_FEATURE_ASAN").is_some() {
+        return link_asan_node(&dir);
+    }
     link("rguard-heap");
     match env::var_os("CARGO_FEATURE_TEST_NODE") {
-        Some(_) => link_test_node(&dir),
+        Some(_) => link_test_node(&dir, "raftguard-test-node"),
         None => link_node(&dir),
     }
 }

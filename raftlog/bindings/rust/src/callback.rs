@@ -139,6 +139,21 @@ pub fn no_unwind<T>(body: impl FnOnce() -> T) -> T {
     called_by_c(body).unwrap_or_else(|_panic| process::abort())
 }
 
+thread_local!(static ENDS_REQUEST: Cell<bool> = const { Cell::new(false) });
+
+/// Runs `body`, which ends a request on a replica's thread. It calls wakers and destructors, which may
+/// be any code. They may begin requests, but must not wait for that thread.
+pub fn end_request(body: impl FnOnce()) {
+    let outer = ENDS_REQUEST.with(|flag| flag.replace(true));
+    no_unwind(body);
+    ENDS_REQUEST.with(|flag| flag.set(outer));
+}
+
+/// Tells whether a replica waits for this thread, which therefore cannot wait for a replica.
+pub fn holds_up_replica() -> bool {
+    is_in_callback() || ENDS_REQUEST.with(Cell::get)
+}
+
 /// Runs `body` as [`or_abort`] does, and returns its status.
 pub fn status(callback: &str, body: impl FnOnce() -> io::Result<()>) -> c_int {
     or_abort(|| status_of(callback, body()))

@@ -33,6 +33,12 @@ pub const EOLDMEMBER: i32 = RGUARD_EOLDMEMBER;
 /// This code of [`Error::Failed`] says that the node is shutting down. Ask another member.
 pub const EDRAINING: i32 = RGUARD_EDRAINING;
 
+/// This code of [`Error::Failed`] says that the queue of requests is full. Try again later.
+pub const EBUSY: i32 = RGUARD_EBUSY;
+
+/// This code of [`Error::Failed`] says that this member does not lead in the term of a proposal.
+pub const ENOTLEADER: i32 = RGUARD_ENOTLEADER;
+
 /// Returns the error by which a [`crate::Store`] says that it is busy, and has changed nothing of the
 /// command. It gets the same command again later.
 pub fn not_now() -> io::Error {

@@ -5,6 +5,7 @@
 //!
 //! 1. Implement [`Engine`] for a small state in memory, or [`Store`] for a large one or a database.
 //! 2. Run it as a [`Program`], which gives it flags, probes and signals. Or open a [`Service`].
+//! 3. Make requests that block, or get a future for each: a [`Request`].
 //!
 //! Rust's default allocator and all C libraries use the guarded heap. A memory fault in `unsafe`
 //! code or in C restarts the process in place, so nothing ever jumps over a destructor.
@@ -15,8 +16,13 @@
 mod callback;
 mod engine;
 mod error;
+#[doc(hidden)]
+pub mod failpoint;
+mod leader;
 mod listener;
+mod plant;
 mod program;
+mod request;
 mod service;
 mod snapshot;
 mod store;
@@ -24,9 +30,10 @@ mod store;
 mod sys;
 
 pub use engine::Engine;
-pub use error::{not_now, Error, EDRAINING, EOLDMEMBER};
+pub use error::{not_now, Error, EBUSY, EDRAINING, ENOTLEADER, EOLDMEMBER};
 pub use listener::Listener;
 pub use program::{flag, Program};
+pub use request::Request;
 pub use service::{Options, Service};
 pub use snapshot::{Files, Stream};
 pub use store::{Mark, Position, Reader, Store, Stored};
@@ -47,9 +54,11 @@ pub const DEFAULTS_0_8: u64 = sys::RGUARD_DEFAULTS_0_8 as u64;
 pub const DEFAULTS_0_9: u64 = sys::RGUARD_DEFAULTS_0_9 as u64;
 
 /// This reference makes the linker keep the guarded heap, whatever else the program calls.
+#[cfg(not(feature = "asan"))]
 #[used]
 static KEEPS_THE_HEAP: unsafe extern "C" fn() -> callback::Ptr = rguard_heap_interface;
 
+#[cfg(not(feature = "asan"))]
 extern "C" {
     fn rguard_heap_interface() -> callback::Ptr;
 }

@@ -2,9 +2,10 @@
 
 //! A whole node, by `rguard_main()` (docs/reference/main.md).
 //!
-//! Invariant: all that C gets from here is leaked, because the threads of a node outlive that call.
+//! Invariant: nothing that C gets from here is freed, because the threads of a node outlive that call.
+//! It all stays reachable from `KEPT`, so that no tool reports a leak.
 
-use crate::{callback::*, snapshot::path, sys::*, Listener, Service};
+use crate::{callback::*, plant::planter, snapshot::path, sys::*, Listener, Service};
 use std::ffi::{CStr, CString};
 use std::os::raw::{c_char, c_int};
 use std::os::unix::ffi::OsStringExt;
@@ -38,6 +39,7 @@ struct Node<E: Replicated> {
 
 static HAS_RUN: AtomicBool = AtomicBool::new(false);
 static HAS_FLAGS: AtomicBool = AtomicBool::new(false);
+static KEPT: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 
 impl<E: Replicated> Program<E> {
     /// A new program gives `DEFAULTS_0_9` as `defaults`. `serve` runs on a thread of its own once the
@@ -76,7 +78,7 @@ impl<E: Replicated> Program<E> {
         T::Err: Display,
     {
         let [name, value, help] =
-            [name, value, help].map(|text| leak(text.into()) as *const c_char);
+            [name, value, help].map(|text| keep_text(text.into()) as *const c_char);
         self.flags.push(rguard_flag { name, value, help, take: Some(take::<T>) });
         self
     }
@@ -110,12 +112,13 @@ impl<E: Replicated> Program<E> {
     pub fn run(self) -> ExitCode {
         assert!(!HAS_RUN.swap(true, SeqCst), "a process runs only one Program");
         escape_panics();
-        let (node, flags): (&Node<E>, &[_]) = (Box::leak(Box::new(self.node)), self.flags.leak());
+        let (node, flags): (&Node<E>, &[_]) =
+            (keep(Box::new(self.node)), keep(self.flags.into_boxed_slice()));
         let engine =
             rguard_engine { user: node as *const Node<E> as Ptr, ..E::callbacks(&node.state) };
         let program = rguard_program {
             size: mem::size_of::<rguard_program>(),
-            engine: Box::leak(Box::new(engine)),
+            engine: keep(Box::new(engine)),
             serve: Some(serve::<E>),
             command: node.test.and(Some(command::<E>)),
             check: node.test.and(Some(check::<E>)),
@@ -130,11 +133,11 @@ impl<E: Replicated> Program<E> {
             defaults: self.defaults,
             drain: Some(drain::<E>),
         };
-        let words = env::args_os().map(|word| leak(word.into_vec()));
-        let argv = words.chain([ptr::null_mut()]).collect::<Vec<_>>().leak();
+        let words = env::args_os().map(|word| keep_text(word.into_vec()));
+        let argv = keep(words.chain([ptr::null_mut()]).collect::<Box<[_]>>());
+        let argc = argv.len() as c_int - 1;
         // SAFETY: This is the only call. The struct is copied, and what it points to is never freed.
-        let code =
-            unsafe { rguard_main_run(&program, None, argv.len() as c_int - 1, argv.as_mut_ptr()) };
+        let code = unsafe { rguard_main_run(&program, planter::<E>(), argc, argv.as_mut_ptr()) };
         ExitCode::from(code as u8)
     }
 }
@@ -147,7 +150,7 @@ impl<E: Replicated> Program<E> {
 pub fn flag<T: FromStr>(name: &str) -> Option<T> {
     assert!(HAS_FLAGS.load(SeqCst), "--{name} is asked for before a Program has read its flags");
     let key = CString::new(name).ok()?;
-    // SAFETY: The flags do not change any more, and a value is part of the leaked arguments.
+    // SAFETY: The flags do not change any more, and a value is part of the kept arguments.
     let value = unsafe {
         let text = rguard_flag_value(key.as_ptr());
         (!text.is_null()).then(|| CStr::from_ptr(text))?
@@ -156,8 +159,16 @@ pub fn flag<T: FromStr>(name: &str) -> Option<T> {
     Some(parsed.unwrap_or_else(|| panic!("--{name} {value:?} does not have the type asked for")))
 }
 
-fn leak(text: Vec<u8>) -> *mut c_char {
-    CString::new(text).expect("the texts of a flag have no NUL").into_raw()
+/// Keeps `value` until the process ends.
+fn keep<T: ?Sized>(value: Box<T>) -> &'static mut T {
+    let value = Box::leak(value);
+    lock(&KEPT).push((value as *mut T).cast::<u8>() as usize);
+    value
+}
+
+fn keep_text(text: Vec<u8>) -> *mut c_char {
+    let text = CString::new(text).expect("the texts of a flag have no NUL");
+    keep(text.into_bytes_with_nul().into_boxed_slice()).as_mut_ptr().cast()
 }
 
 // ---- what C calls ---------------------------------------------------------------------------------
@@ -180,8 +191,8 @@ where
 {
     or_abort(|| match CStr::from_ptr(value).to_str().map(T::from_str) {
         Ok(Ok(_)) => ptr::null_mut(),
-        Ok(Err(error)) => leak(error.to_string().into()),
-        Err(error) => leak(error.to_string().into()),
+        Ok(Err(error)) => keep_text(error.to_string().into()),
+        Err(error) => keep_text(error.to_string().into()),
     })
 }
 
@@ -202,7 +213,7 @@ unsafe extern "C" fn serve<E: Replicated>(
 ) -> c_int {
     let node = node::<E>(user);
     let serve = lock(&node.serve).take();
-    let service = Service::borrow(handle, &node.state);
+    let service: &Service<E> = keep(Box::new(Service::borrow(handle, &node.state)));
     let run = |serve: Serve<E>| serve(service, Listener::copy(listener)?);
     no_unwind(|| status_of("serve", serve.map_or(Ok(()), run)))
 }

@@ -2,11 +2,13 @@
 
 //! Commands and queries, on a service that is either opened here or borrowed from `rguard_main()`.
 
+use crate::request::{Outcome, Request};
 use crate::{callback::*, error::*, sys::*};
 use std::ffi::{CString, OsStr};
+use std::mem::{self, ManuallyDrop};
 use std::os::raw::{c_char, c_int, c_void};
 use std::os::unix::ffi::OsStrExt;
-use std::{io, mem, panic::resume_unwind, path::PathBuf, process, ptr, thread, time::Duration};
+use std::{io, panic::resume_unwind, path::PathBuf, ptr, thread, time::Duration};
 
 /// These are as in `struct rguard_replica_options`. Those after `peers` may keep their defaults.
 /// A program may write out all fields, so no release adds one: a new option gets a call of its own.
@@ -31,9 +33,10 @@ pub struct Options {
 /// One member of a cluster, with its engine and a thread that runs both. It logs to standard error.
 /// `E` is an [`Engine`](crate::Engine), or [`Stored`](crate::Stored) of a store.
 ///
-/// Dropping it hands leadership over, and waits until the replica is closed.
+/// Dropping it hands leadership over, ends all open requests, and waits until the replica is closed.
+/// In a waker or an engine it cannot wait, so a new thread closes the replica.
 pub struct Service<E: Replicated> {
-    handle: *mut rguard_service,
+    pub(crate) handle: *mut rguard_service,
     state: *const E::State,
     /// The replica keeps pointers to these two.
     strings: Vec<CString>,
@@ -47,6 +50,23 @@ unsafe impl<E: Replicated> Sync for Service<E> {}
 struct Query<'a, E: Replicated> {
     state: &'a E::State,
     reply: Option<thread::Result<io::Result<E::Reply>>>,
+}
+
+impl<E: Replicated> Query<'_, E> {
+    /// An answer counts only if the query has ended with the status that came with it.
+    fn outcome(self, code: c_int) -> Outcome<E::Reply> {
+        match self.reply {
+            Some(Ok(Ok(reply))) if code == 0 => Ok(Ok(reply)),
+            Some(Ok(Err(error))) if code == code_of(&error) => Ok(Err(failed(error))),
+            Some(Err(panic)) if code == 0 => Err(panic),
+            _ => Ok(Err(check(code).expect_err("a query that has run has a reply"))),
+        }
+    }
+}
+
+/// A copy of a reply counts only if its command has ended with the status 0.
+fn reply_of<R>(copy: Option<R>, code: c_int) -> Result<R, Error> {
+    check(code).map(|()| copy.expect("a command that was applied has a reply"))
 }
 
 impl<E: Replicated> Service<E> {
@@ -94,13 +114,10 @@ impl<E: Replicated> Service<E> {
         }
     }
 
-    /// Wraps the service of `rguard_main()`, which is never freed. `handle` must be that, and its
-    /// callbacks must get `state`.
-    pub(crate) unsafe fn borrow(
-        handle: *mut rguard_service,
-        state: &'static E::State,
-    ) -> &'static Self {
-        Box::leak(Box::new(Self { handle, state, strings: vec![], peers: vec![] }))
+    /// Wraps the service of `rguard_main()`. `handle` must be that, its callbacks must get `state`, and
+    /// the result must never be dropped.
+    pub(crate) unsafe fn borrow(handle: *mut rguard_service, state: &'static E::State) -> Self {
+        Self { handle, state, strings: vec![], peers: vec![] }
     }
 
     /// Has the cluster apply `command`, never more than once, and waits for the reply.
@@ -122,10 +139,9 @@ impl<E: Replicated> Service<E> {
         let (ms, user) = (millis(timeout), ptr::addr_of_mut!(reply).cast());
         let (handle, take) = (self.handle, take_reply::<E::Reply>);
         // SAFETY: No callback runs after the call has returned.
-        check(unsafe {
-            rguard_submit_versioned(handle, version, bytes, len, ms, Some(take), user)
-        })?;
-        Ok(reply.expect("a command that was applied has a reply"))
+        let code =
+            unsafe { rguard_submit_versioned(handle, version, bytes, len, ms, Some(take), user) };
+        reply_of(reply, code)
     }
 
     /// Asks the engine, once it has every command that any member has acknowledged.
@@ -136,16 +152,57 @@ impl<E: Replicated> Service<E> {
         let (ms, user) = (millis(timeout), ptr::addr_of_mut!(query).cast());
         // SAFETY: No callback runs after the call has returned.
         let code = unsafe { rguard_query(self.handle, bytes, len, ms, Some(ask::<E>), user) };
-        // An answer counts only if the call has returned the status that came with it.
-        match query.reply {
-            Some(Ok(Ok(reply))) if code == 0 => Ok(reply),
-            Some(Ok(Err(error))) if code == code_of(&error) => Err(failed(error)),
-            Some(Err(panic)) if code == 0 => resume_unwind(panic),
-            _ => Err(check(code).expect_err("a query that has run has a reply")),
+        query.outcome(code).unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    /// Works as [`Service::submit`], but queues a copy of the command and returns at once. Commands are
+    /// applied in the order of these calls. A full queue gives the code [`EBUSY`].
+    pub fn submit_async(&self, command: &[u8], timeout: Duration) -> Request<E::Reply> {
+        self.submit_versioned_async(0, command, timeout)
+    }
+
+    /// Works as [`Service::submit_versioned`], but returns at once, as [`Service::submit_async`] does.
+    pub fn submit_versioned_async(
+        &self,
+        version: u64,
+        command: &[u8],
+        timeout: Duration,
+    ) -> Request<E::Reply> {
+        let (bytes, len, ms) = (command.as_ptr().cast(), command.len(), millis(timeout));
+        let take: rguard_result_cb = Some(take_reply::<E::Reply>);
+        let outcome = |copy: Option<E::Reply>, code| Some(Ok(reply_of(copy, code)));
+        // SAFETY: The command is copied, and `take` gets the place for a reply.
+        unsafe {
+            Request::begin(None, outcome, |done, user| {
+                rguard_submit_versioned_async(
+                    self.handle,
+                    version,
+                    bytes,
+                    len,
+                    ms,
+                    take,
+                    done,
+                    user,
+                )
+            })
         }
     }
 
-    /// Answers every call that waits, and makes later ones fail.
+    /// Works as [`Service::query`], but returns at once, and always asks on the replica's thread. It does
+    /// not wait for commands that are still open. A panic goes on in the task that awaits the answer.
+    pub fn query_async(&self, question: &[u8], timeout: Duration) -> Request<E::Reply> {
+        let (bytes, len, ms) = (question.as_ptr().cast(), question.len(), millis(timeout));
+        let query = Query::<E> { state: self.state(), reply: None };
+        let outcome = |query: Query<E>, code| Some(query.outcome(code));
+        // SAFETY: The question is copied. The state is freed only after every request has ended.
+        unsafe {
+            Request::begin(query, outcome, |done, user| {
+                rguard_query_async(self.handle, bytes, len, ms, Some(ask::<E>), done, user)
+            })
+        }
+    }
+
+    /// Ends every open request, and makes later ones fail.
     pub fn stop(&self) {
         // SAFETY: The handle is open until the service is dropped.
         unsafe { rguard_service_stop(self.handle) }
@@ -177,9 +234,15 @@ impl<E: Replicated> Service<E> {
 
 impl<E: Replicated> Drop for Service<E> {
     fn drop(&mut self) {
-        if is_in_callback() {
-            eprintln!("raftguard: an engine must not drop a service");
-            process::abort();
+        // A waker may hold the last reference to a task that owns the service.
+        if holds_up_replica() {
+            let (strings, peers) = (mem::take(&mut self.strings), mem::take(&mut self.peers));
+            let heir = ManuallyDrop::new(Self { strings, peers, ..*self });
+            // Without a new thread the service is leaked, because the replica still uses its state.
+            if thread::Builder::new().spawn(|| drop(ManuallyDrop::into_inner(heir))).is_err() {
+                self.stop();
+            }
+            return;
         }
         // SAFETY: Outside a callback, closing waits until the last one has run.
         unsafe {

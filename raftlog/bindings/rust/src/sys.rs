@@ -18,6 +18,8 @@ pub const RGUARD_DEFAULTS_0_6: u32 = 600;
 pub const RGUARD_DEFAULTS_0_7: u32 = 700;
 pub const RGUARD_DEFAULTS_0_8: u32 = 800;
 pub const RGUARD_DEFAULTS_0_9: u32 = 900;
+pub const RGUARD_FP_CAN_RETURN: u32 = 1;
+pub const RGUARD_FP_CAN_ERRNO: u32 = 2;
 pub const RGUARD_EVIOLATION: rguard_error = -20001;
 pub const RGUARD_EDOUBLEFREE: rguard_error = -20002;
 pub const RGUARD_EWRONGARENA: rguard_error = -20003;
@@ -272,6 +274,67 @@ pub type rguard_log_level = c::c_uint;
 extern "C" {
     pub fn rguard_log_stderr(user: *mut c::c_void, level: c::c_int, line: *const c::c_char);
 }
+pub const RGUARD_ROLE_FOLLOWER: rguard_role = 1;
+pub const RGUARD_ROLE_CANDIDATE: rguard_role = 2;
+pub const RGUARD_ROLE_LEADER: rguard_role = 3;
+pub const RGUARD_ROLE_CONTAINED: rguard_role = 4;
+pub type rguard_role = c::c_uint;
+pub const RGUARD_FP_NONE: rguard_fp_action = 0;
+pub const RGUARD_FP_OFF: rguard_fp_action = 1;
+pub const RGUARD_FP_RETURN: rguard_fp_action = 2;
+pub const RGUARD_FP_ERRNO: rguard_fp_action = 3;
+pub const RGUARD_FP_SLEEP: rguard_fp_action = 4;
+pub const RGUARD_FP_PANIC: rguard_fp_action = 5;
+pub const RGUARD_FP_ABORT: rguard_fp_action = 6;
+pub const RGUARD_FP_KILL: rguard_fp_action = 7;
+pub const RGUARD_FP_PRINT: rguard_fp_action = 8;
+pub const RGUARD_FP_BITFLIP: rguard_fp_action = 9;
+pub const RGUARD_FP_OVERRUN: rguard_fp_action = 10;
+pub const RGUARD_FP_DOUBLE_FREE: rguard_fp_action = 11;
+pub const RGUARD_FP_DELAY: rguard_fp_action = 12;
+pub const RGUARD_FP_YIELD: rguard_fp_action = 13;
+pub const RGUARD_FP_PAUSE: rguard_fp_action = 14;
+pub const RGUARD_FP_HANG: rguard_fp_action = 15;
+pub const RGUARD_FP_COUNT: rguard_fp_action = 16;
+pub const RGUARD_FP_EXIT: rguard_fp_action = 17;
+pub const RGUARD_FP_BREAK: rguard_fp_action = 18;
+pub const RGUARD_FP_CALLBACK: rguard_fp_action = 19;
+pub const RGUARD_FP_TORN: rguard_fp_action = 20;
+pub const RGUARD_FP_TRUNCATE: rguard_fp_action = 21;
+pub const RGUARD_FP_ZERO: rguard_fp_action = 22;
+pub const RGUARD_FP_GARBAGE: rguard_fp_action = 23;
+pub const RGUARD_FP_SHORT: rguard_fp_action = 24;
+pub const RGUARD_FP_LOST: rguard_fp_action = 25;
+pub const RGUARD_FP_MISDIRECT: rguard_fp_action = 26;
+pub const RGUARD_FP_ACTION_MAX: rguard_fp_action = 27;
+pub type rguard_fp_action = c::c_uint;
+#[repr(C)]
+#[derive(Copy, Clone)]
+pub struct rguard_fp_site {
+    pub name: *const c::c_char,
+    pub desc: *const c::c_char,
+    pub file: *const c::c_char,
+    pub function: *const c::c_char,
+    pub line: u32,
+    pub caps: u32,
+    pub hot: *mut u8,
+    pub program: *mut c::c_void,
+}
+#[repr(C)]
+#[derive(Copy, Clone)]
+pub struct rguard_fp_hit {
+    pub action: u16,
+    pub ending: u8,
+    pub status: u8,
+    pub len: u32,
+    pub value: i64,
+}
+extern "C" {
+    pub fn rguard_fp_eval(site: *mut rguard_fp_site) -> rguard_fp_hit;
+}
+extern "C" {
+    pub fn rguard_fp_register(start: *const *mut rguard_fp_site, stop: *const *mut rguard_fp_site);
+}
 #[repr(C)]
 #[derive(Copy, Clone)]
 pub struct rguard_service {
@@ -279,6 +342,7 @@ pub struct rguard_service {
 }
 pub type rguard_result_cb =
     Option<unsafe extern "C" fn(user: *mut c::c_void, result: *mut c::c_void)>;
+pub type rguard_done_cb = Option<unsafe extern "C" fn(user: *mut c::c_void, status: c::c_int)>;
 extern "C" {
     pub fn rguard_submit_versioned(
         svc: *mut rguard_service,
@@ -287,6 +351,18 @@ extern "C" {
         len: usize,
         timeout_ms: u32,
         copy: rguard_result_cb,
+        user: *mut c::c_void,
+    ) -> c::c_int;
+}
+extern "C" {
+    pub fn rguard_submit_versioned_async(
+        svc: *mut rguard_service,
+        version: u64,
+        cmd: *const c::c_void,
+        len: usize,
+        timeout_ms: u32,
+        copy: rguard_result_cb,
+        done: rguard_done_cb,
         user: *mut c::c_void,
     ) -> c::c_int;
 }
@@ -300,6 +376,17 @@ extern "C" {
         len: usize,
         timeout_ms: u32,
         body: rguard_query_cb,
+        user: *mut c::c_void,
+    ) -> c::c_int;
+}
+extern "C" {
+    pub fn rguard_query_async(
+        svc: *mut rguard_service,
+        query: *const c::c_void,
+        len: usize,
+        timeout_ms: u32,
+        body: rguard_query_cb,
+        done: rguard_done_cb,
         user: *mut c::c_void,
     ) -> c::c_int;
 }
@@ -366,6 +453,69 @@ extern "C" {
 extern "C" {
     pub fn rguard_client_fits(fd: c::c_int) -> bool;
 }
+#[repr(C)]
+#[derive(Copy, Clone)]
+pub struct rguard_replica {
+    _unused: [u8; 0],
+}
+pub type rguard_propose_cb = Option<
+    unsafe extern "C" fn(
+        user: *mut c::c_void,
+        status: c::c_int,
+        result: *mut c::c_void,
+        index: u64,
+    ),
+>;
+extern "C" {
+    pub fn rguard_propose(
+        rep: *mut rguard_replica,
+        cmd: *const c::c_void,
+        len: usize,
+        cb: rguard_propose_cb,
+        user: *mut c::c_void,
+    ) -> c::c_int;
+}
+#[repr(C)]
+#[derive(Copy, Clone)]
+pub struct rguard_replica_info {
+    pub size: usize,
+    pub role: c::c_int,
+    pub ladder: u32,
+    pub term: u64,
+    pub last_index: u64,
+    pub commit_index: u64,
+    pub applied_index: u64,
+    pub digest: u64,
+    pub leader_id: u64,
+    pub leader_announce: *const c::c_char,
+    pub violations: u64,
+    pub rewinds: u64,
+    pub reloads: u64,
+    pub notices_sent: u64,
+    pub notices_received: u64,
+    pub elections_by_notice: u64,
+    pub bad_frames: u64,
+    pub bad_envelopes: u64,
+    pub send_dropped: u64,
+    pub inflight_bytes: usize,
+    pub peers_connected: c::c_uint,
+    pub cluster: u64,
+    pub standing: u64,
+    pub strangers: u64,
+    pub restarts: u64,
+    pub blocked_index: u64,
+    pub rejected: u64,
+    pub mitigations: u64,
+    pub tolerated: u64,
+    pub state: *const c::c_char,
+    pub defaults: u64,
+}
+extern "C" {
+    pub fn rguard_replica_info(
+        rep: *mut rguard_replica,
+        info: *mut rguard_replica_info,
+    ) -> c::c_int;
+}
 extern "C" {
     pub fn rguard_service_open(
         options: *const rguard_replica_options,
@@ -379,4 +529,14 @@ extern "C" {
 }
 extern "C" {
     pub fn rguard_service_close(svc: *mut rguard_service);
+}
+pub type rguard_call_cb =
+    Option<unsafe extern "C" fn(user: *mut c::c_void, rep: *mut rguard_replica) -> c::c_int>;
+extern "C" {
+    pub fn rguard_service_call_async(
+        svc: *mut rguard_service,
+        call: rguard_call_cb,
+        done: rguard_done_cb,
+        user: *mut c::c_void,
+    ) -> c::c_int;
 }
