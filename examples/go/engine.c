@@ -89,8 +89,12 @@ static bool check(void *user, uint64_t n, uint64_t count)
     return sum == count * (count + 1) / 2;
 }
 
+/* A leak checker does not search the stacks of Go, so this keeps the arguments reachable. */
+static char **volatile arguments;
+
 int tally_main(int argc, char **argv)
 {
+    arguments = argv;
     const struct rguard_engine engine = {.size = sizeof engine,
                                          .apply = apply,
                                          .snapshot = snapshot,

@@ -5,11 +5,13 @@
 //
 //	go build
 //	go build -tags testnode -o tally-test
+//	go build -asan -o tally-asan
 package main
 
 /*
-#cgo !testnode pkg-config: raftguard-main raftguard-heap
-#cgo testnode pkg-config: raftguard-test-node raftguard-heap libmicrohttpd
+#cgo !testnode,!asan pkg-config: raftguard-main raftguard-heap
+#cgo testnode,!asan pkg-config: raftguard-test-node raftguard-heap libmicrohttpd
+#cgo asan pkg-config: raftguard-asan libmicrohttpd
 #include "engine.h"
 */
 import "C"
@@ -38,7 +40,8 @@ func main() {
 		words[i] = C.CString(word)
 	}
 	words[n] = nil
-	os.Exit(int(C.tally_main(C.int(n), argv)))
+	// os.Exit() would skip the exit handlers of C, and with them the search for leaks.
+	C.exit(C.tally_main(C.int(n), argv))
 }
 
 // serveClients runs on a thread of the library, until the node ends and accept() fails with EINVAL.
