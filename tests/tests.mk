@@ -11,7 +11,7 @@
 ## make asan-ci       the unit tests and planted faults under AddressSanitizer and UBSan
 ## make asan-faults   only those planted faults
 ## make tsan-ci       the unit tests under ThreadSanitizer (T=pattern picks some; T=threads)
-## make sanitize      clusters of rguard-kv under ASan, UBSan, TSan and Valgrind (ALL=1: more)
+## make sanitize      clusters of rguard-kv under ASan, UBSan, TSan and Valgrind, and the examples in C++, Rust and Go (ALL=1: more)
 .PHONY: test check test-programs tests unit-tests mutants releases lint lint-changed format asan-ci asan-faults tsan-ci sanitize
 
 # ---- test programs
@@ -103,7 +103,7 @@ SELDOM   += abi arrows bench bench_cluster default_path deps flags reference wal
 # These test the tools that inject faults. The steps of .ci/run use those tools on the library.
 SELDOM   += chaos_tool converge sanitizers test_node
 # These test an example or a way to deploy, and take long for what they add about the library.
-SELDOM   += hosts locks rust_and_go sqlite statefulset systemd
+SELDOM   += hosts language_tools locks rust_and_go sqlite statefulset systemd
 # These run other people's programs on the heap, whose own rules test_heap.py tests.
 SELDOM   += detect heap_programs
 # These test what only rguard-kv does.

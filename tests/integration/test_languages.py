@@ -30,18 +30,18 @@ class MapNode(Node):
 
 
 class Languages(ClusterTest):
-    def cargo(self, program):
+    def cargo(self, *programs):
         needs("cargo")
         for folder in "examples/rust", "raftlog/bindings/rust":
             shutil.copytree(TREE / folder, folder, ignore=shutil.ignore_patterns("target", "Cargo.lock"))
-        self.shell("cd examples/rust && mkdir src/bin && cp $TREE/tests/integration/wrapper.rs src/bin && "
+        self.shell("cd examples/rust && mkdir src/bin && cp $TREE/tests/integration/*.rs src/bin && "
                    f"RUSTFLAGS=-Dwarnings RAFTGUARD_LIB_DIR={LIB} cargo build --offline --target-dir target "
-                   f"--bin {program}")
-        return f"examples/rust/target/debug/{program}"
+                   f"--bin {' --bin '.join(programs)}")
+        return [f"examples/rust/target/debug/{program}" for program in programs]
 
     def test_the_maps_in_cpp_and_rust_form_one_cluster(self):
         needs("clang++")
-        rust, addresses = self.cargo("map"), [f"127.0.0.1:{free_port()}" for _ in range(3)]
+        (rust,), addresses = self.cargo("map"), [f"127.0.0.1:{free_port()}" for _ in range(3)]
         self.shell(f"clang++ {CXXFLAGS} $TREE/examples/cpp/map.cpp -o map {LIBS}")
         nodes = [MapNode(id, program, addresses) for id, program in enumerate(["./map", rust, "./map"], 1)]
         cluster = self.enterContext(Cluster(nodes))
@@ -77,7 +77,14 @@ class Languages(ClusterTest):
         self.keeps_its_promises("./wrapper")
 
     def test_the_rust_wrapper(self):
-        self.keeps_its_promises(self.cargo("wrapper"))
+        wrapper, futures = self.cargo("wrapper", "futures")
+        self.keeps_its_promises(wrapper)
+        self.shell(f"mkdir futures && cd futures && {RUN} ../{futures} 127.0.0.1:{free_port()} 127.0.0.1:{free_port()}",
+                   0, "as promised\n")
+
+    def test_the_crate_has_the_version_of_the_library(self):
+        version = re.search(r'RGUARD_VERSION_STRING (".*")', (TREE / "guard/version.h").read_text())[1]
+        self.assertIn(f"version = {version}", (TREE / "raftlog/bindings/rust/Cargo.toml").read_text().splitlines())
 
     def declares(self, flags):
         """Each version of bindgen writes other code, and each of rustfmt other blanks and commas."""

@@ -1,54 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes of rguard_main() in Rust and Go. They are built by pkg-config, whose files name the build as the installation.
+"""Nodes of rguard_main() in Rust and Go. test_language_tools.py runs them under the test tools, and
 tests/system/install/use.sh builds the same examples against a real one."""
 import os
 import re
+import resource
 import shutil
 import signal
-import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import PATIENCE, PLAIN_BIN, TREE, ClusterTest, MainNode, free_port, needs, peers, until
+from cluster import PATIENCE, PLAIN_BIN, TREE, MainNode, free_port, peers, until
+from languages import ENV, SETTINGS, Built, install
 
-LIB = PLAIN_BIN.parent
-WORK = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory(prefix="rguard-languages-")))
-ENV = {"LD_LIBRARY_PATH": f"{LIB}:{os.environ.get('LD_LIBRARY_PATH', LIB)}", "RUST_BACKTRACE": "0"}
-SETTINGS = (f"export PKG_CONFIG_PATH={WORK} LD_LIBRARY_PATH={ENV['LD_LIBRARY_PATH']} RUSTFLAGS=-Dwarnings "
-            f"CARGO_TARGET_DIR={WORK}/target CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 GOCACHE={WORK}/cache; ")
 COSTLY = unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "runs only with .ci/run --all")
+setUpModule = install
 
 
-def setUpModule():
-    needs("pkg-config")
-    for pc in LIB.glob("*.pc"):
-        text = re.sub(r"(?m)^libdir=.*", f"libdir={LIB}", pc.read_text())
-        (WORK / pc.name).write_text(re.sub(r"(?m)^includedir=.*", f"includedir={LIB}/include", text))
-    for folder in "examples/rust", "examples/go", "raftlog/bindings/rust":
-        shutil.copytree(TREE / folder, WORK / folder, ignore=shutil.ignore_patterns("target", "Cargo.lock"))
-    (WORK / "examples/rust/src/bin").mkdir()
-    shutil.copy(TREE / "tests/integration/store.rs", WORK / "examples/rust/src/bin")
-
-
-class Built(ClusterTest):
-    """Each program is built once, by the first test that needs it."""
-
-    def rust(self, name, test_node=False):
-        needs("cargo")
-        program = WORK / f"{name}-rust{'-test' * test_node}"
-        if not program.exists():
-            self.shell(f"{SETTINGS} cd {WORK}/examples/rust && cargo build --offline --bin {name} "
-                       f"{'--features raftguard/test-node' * test_node} && cp {WORK}/target/debug/{name} {program}")
-        return program
-
-    def go(self, test_node=False):
-        needs("go")
-        program = WORK / f"tally-go{'-test' * test_node}"
-        if not program.exists():
-            self.shell(f"{SETTINGS} cd {WORK}/examples/go && go build {'-tags testnode' * test_node} -o {program}")
-        return program
-
+class Nodes(Built):
     def nodes(self, *programs):
         nodes = [MainNode(self, id) for id, _ in enumerate(programs, 1)]
         for node, program in zip(nodes, programs):
@@ -62,12 +31,8 @@ class Built(ClusterTest):
         self.shell(f"rguard-member {node.address} snapshot")
         until(lambda: node.files("snapshot-*"), "a snapshot")
 
-    def converges(self, program, fault, env=""):
-        self.shell(f"{SETTINGS} {env} rguard-converge --node {program} --fault {fault} --runs 1 --rate 200 "
-                   "--election 600 --heartbeat 30 --out report", 0, "1/1 raftguard runs correct")
 
-
-class Examples(Built):
+class Examples(Nodes):
     def test_the_tallies_in_c_rust_and_go_form_one_cluster(self):
         nodes = self.nodes(PLAIN_BIN / "example-tally", self.rust("tally"), self.go())
         for node in nodes:
@@ -85,16 +50,43 @@ class Examples(Built):
             self.assertNotRegex(node.log.read_text(), "diverged|violation=")
             self.shows(node.start(node.flags, peers(nodes), **ENV), 21)
 
-    def test_the_tally_in_rust_converges(self):
-        self.converges(self.rust("tally", test_node=True), "oob_write")
+    def test_the_asynchronous_tally_keeps_a_thousand_requests_open_on_few_threads(self):
+        resource.setrlimit(resource.RLIMIT_NOFILE, 2 * resource.getrlimit(resource.RLIMIT_NOFILE)[1:])
+        node, peer = nodes = self.nodes(*2 * [self.rust("async-tally")])
+        node.start("", peers(nodes), **ENV)
+        until(lambda: node.send("seven").startswith("ERR send a number"), "the node to serve")
+        clients = [self.enterContext(node.socket()) for _ in range(1000)]
+        for client in clients:
+            client.sendall(b"1\n")
+        # Nothing is applied without the peer. The executor has read all earlier lines when it answers this one.
+        self.assertRegex(node.send("7" * 4096), "^ERR a line")
+        self.assertLess(len(list(node.proc("task").iterdir())), 30)
+        peer.start("", peers(nodes), **ENV)
+        self.assertCountEqual([client.recv(100) for client in clients], [b"%d\n" % (n + 1) for n in range(1000)])
+        clients[0].sendall(b"5\n?\n2")
+        with clients[0].makefile() as replies:
+            self.assertEqual([replies.readline(), replies.readline()], 2 * ["1005\n"])
+            clients[0].sendall(b"0\n")
+            self.assertEqual(replies.readline(), "1025\n")
+        self.assertEqual(node.end(), 0)
 
-    def test_the_tally_in_go_converges(self):
-        self.converges(self.go(test_node=True), "oob_write")
+    def test_the_failpoints_of_rust_exist_only_in_a_test_node(self):
+        armed = "RGUARD_FAILPOINTS='own/point=1*print(here);own/if=1*return;own/io=1*errno(EIO)'"
+        off = r"gives false Ok\(\(\)\)\n"
+        for kind, env, code, says in [("test-node", armed, 0, rf"(?s)here.*gives true Err\(Some\(5\)\)\n.*{off}"),
+                                      ("test-node", "RGUARD_FAILPOINTS='own/if=errno(EIO)'", 78, "own/if"),
+                                      ("main", "", 0, f"(?s){off}.*{off}"), ("main", armed, 78, "RGUARD_FAILPOINTS")]:
+            with self.subTest(kind=kind, env=env):
+                node, = self.nodes(self.rust("failpoints", kind))
+                self.shell(f"{SETTINGS} {env} timeout 60 {node.line('')}", code, says)
 
-    def test_the_guide_shows_the_tally_in_rust_as_it_is(self):
-        shown = re.findall(r"^```rust\n(.*?)^```", (TREE / "docs/guide/rust.md").read_text(), re.M | re.S)
+    def test_the_guide_shows_the_tallies_in_rust_as_they_are(self):
+        def blocks(page):
+            return re.findall(r"^```rust\n(.*?)^```", (TREE / "docs/guide" / page).read_text(), re.M | re.S)
         source = (TREE / "examples/rust/src/tally.rs").read_text()
-        self.assertEqual("\n".join(shown), source[source.index("use raftguard"):])
+        self.assertEqual("\n".join(blocks("rust.md")[:3]), source[source.index("use raftguard"):])
+        for block in blocks("rust-async.md"):
+            self.assertIn(block, (TREE / "examples/rust/src/async_tally.rs").read_text())
 
     def test_the_heap_is_linked_although_no_object_asks_for_it(self):
         Path("empty.c").write_text("int main(void) { return 0; }\n")
@@ -105,7 +97,7 @@ class Examples(Built):
                            0, "the guarded heap serves")
 
 
-class Stores(Built):
+class Stores(Nodes):
     """These tests run store.rs."""
 
     def start(self, node, store, flags="", members=None):
@@ -214,4 +206,6 @@ class Stores(Built):
     def test_both_stores_converge(self):
         for store in "memory", "disk":
             with self.subTest(store):
-                self.converges(self.rust("store", test_node=True), "directory_gone", f"STORE={store}")
+                self.shell(f"{SETTINGS} STORE={store} rguard-converge --node {self.rust('store', 'test-node')} "
+                           "--fault directory_gone --runs 1 --rate 200 --election 600 --heartbeat 30 --out report",
+                           0, "1/1 raftguard runs correct")
