@@ -15,7 +15,8 @@
 #include <unistd.h>
 
 #include "expiry.hpp"
-#include "store.hpp"
+#include "feed.hpp"
+#include "restore.hpp"
 
 using namespace std::chrono_literals;
 using locks::service;
@@ -24,6 +25,9 @@ using locks::store;
 /* ---- clients --------------------------------------------------------------------------------- */
 
 constexpr std::size_t max_line = 4096;
+
+/* This is never destroyed, because its thread still runs while the process exits. */
+static locks::feed &feed = *new locks::feed;
 
 static bool send_text(int client, const std::string &text)
 {
@@ -38,25 +42,12 @@ static bool has_left(int client)
     return poll(&p, 1, 0) > 0;
 }
 
-/* Sends the changes after the revision @after whose keys have this @prefix. Each comes from a
- * linearizable read, so none can be undone. Loading a snapshot wakes nobody, so the wait has a limit. */
-static void watch(const service &cluster, int client, std::uint64_t after, std::string_view prefix)
+/* Sends the lines of @watcher until the client leaves. It throws the error that ends the watch. */
+static void watch(int client, const std::shared_ptr<locks::watcher> &watcher)
 {
-    std::uint64_t seen = locks::watchers().wait(0, 0ms);
-    do {
-        std::string lines;
-        const auto body = [after](const store &s) { return s.changes_after(after); };
-        for (const std::string &change : cluster.read("WATCH " + std::to_string(after), body)) {
-            after++;
-            if (locks::split(change).at(2).rfind(prefix, 0) == 0) {
-                lines += change + "\n";
-            }
-        }
-        if (!send_text(client, lines)) {
-            return;
-        }
-        seen = locks::watchers().wait(seen, 1s);
-    } while (!has_left(client));
+    feed.add(watcher);
+    while (send_text(client, watcher->take()) && !has_left(client)) {
+    }
 }
 
 /* Answers one request. Returns false if the connection is to end, as it does after a watch. */
@@ -64,12 +55,14 @@ static bool respond(const service &cluster, int client, std::string_view line)
 {
     const locks::words w = locks::split(line);
     const std::string_view verb = w.empty() ? "" : w[0];
-    const auto after =
-        verb == "WATCH" && (w.size() == 2 || w.size() == 3) ? locks::number(w[1]) : std::nullopt;
+    const bool is_watch = (verb == "WATCH" || verb == "FOLLOW") && (w.size() == 2 || w.size() == 3);
+    const auto after = is_watch ? locks::number(w[1]) : std::nullopt;
     std::string reply;
     try {
         if (after) {
-            watch(cluster, client, *after, w.size() == 3 ? w[2] : "");
+            locks::refuse_if_restored(cluster);
+            const std::string_view prefix = w.size() == 3 ? w[2] : "";
+            watch(client, std::make_shared<locks::watcher>(*after, prefix, verb == "FOLLOW"));
             return false;
         }
         if (verb == "GET" && w.size() == 2) {
@@ -77,7 +70,10 @@ static bool respond(const service &cluster, int client, std::string_view line)
         } else if (verb == "LIST" && w.size() <= 2) {
             reply = cluster.read(line,
                                  [&](const store &s) { return s.list(w.size() == 2 ? w[1] : ""); });
+        } else if (verb == "RAISE" && w.size() == 3) {
+            reply = locks::raise(cluster, std::string(w[1]) + " " + std::string(w[2]));
         } else {
+            locks::refuse_if_restored(cluster);
             reply = cluster.submit(line).get();
         }
     } catch (const raftguard::outcome_unknown &) {
@@ -121,6 +117,8 @@ try {
 static void serve(service cluster, int listener)
 {
     std::thread(locks::expiry::run, cluster).detach();
+    std::thread(locks::upgrade, cluster).detach();
+    std::thread(&locks::feed::run, &feed, cluster).detach();
     for (int fd;
          (fd = accept4(listener, nullptr, nullptr, SOCK_CLOEXEC)) >= 0 || errno != EINVAL;) {
         if (fd < 0 || !rguard_client_fits(fd) || !start_talk(cluster, fd)) {

@@ -2,9 +2,13 @@
 /* This is the engine of the lock service: keys, leases, and the newest changes of the keys. It reads
  * no clock and sends nothing (docs/guide/leases.md).
  *
+ * A state begins with the rules and the digest of version 0. It gets those of version 1 when it records
+ * its cluster's id, which a versioned command does once every member knows them.
+ *
  * Invariant: the changes have consecutive revisions, and the last has the store's. */
 #pragma once
 
+#include <algorithm>
 #include <charconv>
 #include <chrono>
 #include <condition_variable>
@@ -43,7 +47,7 @@ inline std::optional<std::uint64_t> number(std::string_view word)
                                                                     : std::nullopt;
 }
 
-/* apply() wakes the watchers through this counter. They learn only that it is time to read again. */
+/* apply() wakes the feed (feed.hpp) through this counter. That learns only that it is time to read again. */
 class wakeups {
    public:
     void notify()
@@ -67,8 +71,8 @@ class wakeups {
     std::uint64_t count = 0;
 };
 
-/* This is never destroyed, because watchers may still wait while the process exits. */
-inline wakeups &watchers()
+/* This is never destroyed, because the feed may still wait while the process exits. */
+inline wakeups &feed_wakeups()
 {
     static wakeups &all = *new wakeups;
     return all;
@@ -76,7 +80,12 @@ inline wakeups &watchers()
 
 class store {
    public:
-    static constexpr std::size_t kept_changes = 1000;
+    static constexpr std::uint64_t engine_version = 1;
+    /* The commands of version 1 begin with this. No client's line has a newline, so a client cannot
+     * send one, not even through a member of version 0. */
+    static constexpr const char *version_1 = "1\n";
+    /* The history has the changes of this many commands. */
+    static constexpr std::size_t kept_commands = 1000;
     static constexpr std::uint64_t max_ttl_ms = 86'400'000;
 
     struct lease
@@ -84,9 +93,19 @@ class store {
         std::uint64_t ttl_ms, renewals;
     };
 
+    /* These @changes have the revisions that follow @after, up to the store's. */
+    struct excerpt
+    {
+        std::uint64_t after;
+        std::vector<std::string> changes;
+    };
+
     std::string apply(std::string_view command)
     {
         const words w = split(command);
+        if (command.rfind(version_1, 0) == 0) {
+            return apply_version_1(w);
+        }
         const auto is = [&](std::string_view verb, std::size_t n) {
             return w.size() == n && w[0] == verb;
         };
@@ -107,12 +126,16 @@ class store {
         if (is("DELETE", 3) && second) {
             return remove(std::string(w[1]), *second);
         }
-        return "ERR usage: GRANT ttl_ms, RENEW lease, REVOKE lease [renewals], CAS key revision "
-               "lease "
-               "value, DELETE key revision, GET key, LIST [prefix], WATCH revision [prefix]";
+        return usage;
     }
 
     /* ---- reads ---- */
+
+    /* Returns the id of the cluster to which this state belongs, or 0 in version 0. */
+    std::uint64_t cluster() const
+    {
+        return cluster_id;
+    }
 
     const std::map<std::uint64_t, lease> &leases() const
     {
@@ -136,16 +159,18 @@ class store {
         return lines + "OK " + std::to_string(revision);
     }
 
-    /* Returns all changes after the revision @after. It throws if they are not known. */
-    std::vector<std::string> changes_after(std::uint64_t after) const
+    /* Returns the changes after the revision @after, as far as the history has them. */
+    excerpt changes_after(std::uint64_t after) const
     {
-        if (after > revision) {
-            throw std::out_of_range("that revision is in the future");
+        excerpt found{revision, {}};
+        for (auto c = history.rbegin(); c != history.rend() && found.after > after; ++c) {
+            for (auto change = c->rbegin(); change != c->rend() && found.after > after; ++change) {
+                found.changes.push_back(*change);
+                found.after--;
+            }
         }
-        if (revision - after > changes.size()) {
-            throw std::out_of_range("that revision is compacted; LIST, and watch from there");
-        }
-        return {changes.end() - static_cast<std::ptrdiff_t>(revision - after), changes.end()};
+        std::reverse(found.changes.begin(), found.changes.end());
+        return found;
     }
 
     /* ---- snapshots ---- */
@@ -165,8 +190,10 @@ class store {
         for (const auto &[key, e] : keys) {
             lines += "key " + line_of(key, e) + "\n";
         }
-        for (const std::string &change : changes) {
-            lines += "change " + change + "\n";
+        for (const std::vector<std::string> &changes : history) {
+            for (std::size_t i = 0; i < changes.size(); i++) {
+                lines += line_of(changes, i) + "\n";
+            }
         }
         return lines;
     }
@@ -179,12 +206,15 @@ class store {
             const auto at = [&](std::size_t i) { return number(w.at(i)).value(); };
             if (w.at(0) == "counters") {
                 s.revision = at(1), s.last_lease = at(2);
+                if (w.size() > 3) {
+                    s.cluster_id = at(3), s.raised_to = at(4);
+                }
             } else if (w[0] == "lease") {
                 s.set_lease(at(1), lease{at(2), at(3)});
             } else if (w[0] == "key") {
                 s.set_key(std::string(w.at(3)), entry{at(1), at(4), std::string(w.at(5))});
-            } else if (w[0] == "change") {
-                s.keep(std::string(line.substr(sizeof "change")));
+            } else if (w[0] == "change" || (w[0] == "and" && !s.history.empty())) {
+                s.keep(std::string(line.substr(w[0].size() + 1)), w[0] == "change");
             } else {
                 throw std::invalid_argument("not a snapshot of the lock service");
             }
@@ -200,12 +230,63 @@ class store {
         std::string value;
     };
 
+    static constexpr const char *usage =
+        "ERR usage: GRANT ttl_ms, RENEW lease, REVOKE lease [renewals], "
+        "CAS key revision lease value, DELETE key revision, GET key, LIST [prefix], "
+        "WATCH revision [prefix], FOLLOW revision [prefix], RAISE revision ttl_ms";
+
     /* ---- commands ---- */
+
+    std::string apply_version_1(const words &w)
+    {
+        const auto at = [&](std::size_t i) { return i < w.size() ? number(w[i]) : std::nullopt; };
+        const auto id = at(2), to = at(3), ttl_ms = at(4);
+        if (w.size() == 3 && w[1] == "CLUSTER" && id) {
+            /* Only RAISE may replace an id, because a wrong one is the sign of a restore. */
+            cluster_id = cluster_id != 0 ? cluster_id : *id;
+            return "OK";
+        }
+        if (w.size() == 5 && w[1] == "RAISE" && id && to && ttl_ms) {
+            return raise(*id, *to, *ttl_ms);
+        }
+        return usage;
+    }
+
+    /* Moves the revision and the lease ids on @to a number that no client has seen. A lease with that id
+     * and @ttl_ms stands for those that the restore has lost, whose holders may still rely on them. */
+    std::string raise(std::uint64_t id, std::uint64_t to, std::uint64_t ttl_ms)
+    {
+        if (ttl_ms == 0 || ttl_ms > max_ttl_ms) {
+            return bad_ttl();
+        }
+        /* The counters must never overflow. */
+        if (to > INT64_MAX) {
+            return "ERR the revision is at most " + std::to_string(INT64_MAX);
+        }
+        if (const std::uint64_t highest = std::max(revision, last_lease); to <= highest) {
+            return "CONFLICT " + std::to_string(highest);
+        }
+        cluster_id = id;
+        revision = last_lease = raised_to = to;
+        set_lease(to, lease{ttl_ms, 0});
+        forget_all_but(0);
+        feed_wakeups().notify();
+        return "OK " + std::to_string(revision);
+    }
+
+    /* Tells whether a lease from before the last RAISE is left. No newer one exists until then. */
+    bool has_old_leases() const
+    {
+        return !granted.empty() && granted.begin()->first <= raised_to;
+    }
 
     std::string grant(std::uint64_t ttl_ms)
     {
         if (ttl_ms == 0 || ttl_ms > max_ttl_ms) {
-            return "ERR ttl_ms is from 1 to " + std::to_string(max_ttl_ms);
+            return bad_ttl();
+        }
+        if (has_old_leases()) {
+            return not_yet();
         }
         set_lease(++last_lease, lease{ttl_ms, 0});
         return "OK " + std::to_string(last_lease);
@@ -214,7 +295,7 @@ class store {
     std::string renew(std::uint64_t id)
     {
         const auto found = granted.find(id);
-        if (found == granted.end()) {
+        if (found == granted.end() || has_old_leases()) {
             return "GONE";
         }
         const lease renewed{found->second.ttl_ms, found->second.renewals + 1};
@@ -232,8 +313,10 @@ class store {
         if (renewals && *renewals != found->second.renewals) {
             return "CONFLICT " + std::to_string(found->second.renewals);
         }
+        const std::uint64_t before = revision;
         for (auto k = attached.lower_bound({id, ""}); k != attached.end() && k->first == id;) {
-            erase(std::string((k++)->second));
+            /* Version 0 counts each change as a command. */
+            erase(std::string((k++)->second), revision == before || cluster_id == 0);
         }
         set_lease(id, std::nullopt);
         return "OK";
@@ -243,6 +326,9 @@ class store {
     std::string swap(const std::string &key, std::uint64_t expected, std::uint64_t id,
                      std::string_view value)
     {
+        if (has_old_leases()) {
+            return not_yet();
+        }
         if (id != 0 && granted.count(id) == 0) {
             return "GONE";
         }
@@ -251,7 +337,7 @@ class store {
         }
         const entry e{++revision, id, std::string(value)};
         set_key(key, e);
-        publish(line_of(key, e));
+        publish(line_of(key, e), true);
         return "OK " + std::to_string(revision);
     }
 
@@ -260,7 +346,7 @@ class store {
         if (revision_of(key) != expected || expected == 0) {
             return "CONFLICT " + std::to_string(revision_of(key));
         }
-        erase(key);
+        erase(key, true);
         return "OK " + std::to_string(revision);
     }
 
@@ -270,16 +356,16 @@ class store {
         return found != keys.end() ? found->second.revision : 0;
     }
 
-    void erase(const std::string &key)
+    void erase(const std::string &key, bool begins_command)
     {
         set_key(key, std::nullopt);
-        publish(std::to_string(++revision) + " DELETE " + key);
+        publish(std::to_string(++revision) + " DELETE " + key, begins_command);
     }
 
-    void publish(std::string change)
+    void publish(std::string change, bool begins_command)
     {
-        keep(std::move(change));
-        watchers().notify();
+        keep(std::move(change), begins_command);
+        feed_wakeups().notify();
     }
 
     /* ---- the only functions that change the containers, and with them the sum ---- */
@@ -306,20 +392,51 @@ class store {
         }
     }
 
-    void keep(std::string change)
+    void keep(std::string change, bool begins_command)
     {
-        sum += hash("change " + changes.emplace_back(std::move(change)));
-        if (changes.size() > kept_changes) {
-            sum -= hash("change " + changes.front());
-            changes.pop_front();
+        std::vector<std::string> &changes =
+            begins_command ? history.emplace_back() : history.back();
+        changes.push_back(std::move(change));
+        sum += hash(line_of(changes, changes.size() - 1));
+        forget_all_but(kept_commands);
+    }
+
+    void forget_all_but(std::size_t commands)
+    {
+        for (; history.size() > commands; history.pop_front()) {
+            for (std::size_t i = 0; i < history.front().size(); i++) {
+                sum -= hash(line_of(history.front(), i));
+            }
         }
     }
 
     /* ---- text ---- */
 
+    static std::string bad_ttl()
+    {
+        return "ERR ttl_ms is from 1 to " + std::to_string(max_ttl_ms);
+    }
+
+    std::string not_yet() const
+    {
+        return "ERR the cluster was restored, and waits for the end of lease " +
+               std::to_string(granted.begin()->first);
+    }
+
     std::string counters() const
     {
-        return "counters " + std::to_string(revision) + " " + std::to_string(last_lease);
+        std::string line =
+            "counters " + std::to_string(revision) + " " + std::to_string(last_lease);
+        if (cluster_id != 0) {
+            line += " " + std::to_string(cluster_id) + " " + std::to_string(raised_to);
+        }
+        return line;
+    }
+
+    /* Returns the line for the change @i among the @changes of one command. */
+    static std::string line_of(const std::vector<std::string> &changes, std::size_t i)
+    {
+        return (i == 0 ? "change " : "and ") + changes[i];
     }
 
     static std::string line_of(std::uint64_t id, const lease &l)
@@ -348,8 +465,9 @@ class store {
     std::map<std::uint64_t, lease> granted;
     /* This index has a pair of lease and key for each key. */
     std::set<std::pair<std::uint64_t, std::string>> attached;
-    std::deque<std::string> changes;
-    std::uint64_t revision = 0, last_lease = 0, sum = 0;
+    /* Each element has the changes of one command. */
+    std::deque<std::vector<std::string>> history;
+    std::uint64_t revision = 0, last_lease = 0, cluster_id = 0, raised_to = 0, sum = 0;
 };
 
 } /* namespace locks */

@@ -1,79 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """The lock service of examples/locks keeps the promises of docs/guide/leases.md."""
-import contextlib
+import ctypes
 import itertools
 import os
-import random
-import socket
-import threading
+import re
+import shutil
+import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import NO_WATCHDOG, PATIENCE, peers, until
+from cluster import NO_WATCHDOG, RaftCluster, in_threads, member_list, run, stays, until
 from cpp import CppTest
+from lock_clients import TTL, Contender, Tenant, Watcher, Witness, ask, fill, grant, lines, listing, write
 
-FLAGS = NO_WATCHDOG + "--snapshot-threshold 50 --digest-every 20 "
-TTL_MS = 3000
-
-
-def lines(node, request, seconds=PATIENCE):
-    """Yields the whole lines of the reply. They end if the node is gone, or is silent for so many seconds."""
-    with contextlib.suppress(OSError), socket.create_connection((node.host, node.port), seconds) as sock:
-        sock.sendall(f"{request}\n".encode())
-        with sock.makefile() as reply:
-            yield from (line[:-1] for line in reply if line.endswith("\n"))
-
-
-def ask(node, request, seconds=PATIENCE):
-    return next(lines(node, request, seconds), "")
-
-
-def write(nodes, request):
-    """Returns the first reply that is no error. The request may be applied more than once."""
-    def attempt():
-        reply = ask(random.choice(nodes), request)
-        return reply.startswith(("OK", "CONFLICT", "GONE", "NONE")) and reply
-    return until(attempt, request)
-
-
-def listing(node, prefix=""):
-    """Returns the lines of the keys, and the revision."""
-    found = []
-    for line in lines(node, f"LIST {prefix}"):
-        if line.startswith("OK"):
-            return found, int(line.split()[1])
-        if line.startswith("ERR"):
-            break
-        found.append(line)
-
-
-class Clients:
-    """At each member, one thread renews a lease, one counts by compare-and-swap, and one begins to watch."""
-
-    def __init__(self, nodes, lease):
-        self.nodes, self.lease, self.done = nodes, lease, threading.Event()
-        self.renewals, self.written, self.seen = [], [], [[] for _ in nodes]
-
-    def renew(self, node):
-        while not self.done.wait(0.1):
-            self.renewals.append(ask(node, f"RENEW {self.lease}", 1))
-
-    def count(self, node):
-        while not self.done.wait(0.1):
-            match ask(node, "GET count", 1).split():
-                case ["OK", revision, "PUT", _, _, value]:
-                    reply = ask(node, f"CAS count {revision} 0 {int(value) + 1}", 1)
-                    if reply.startswith("OK"):
-                        self.written.append(f"{reply[3:]} PUT count 0 {int(value) + 1}")
-
-    def watch(self, node):
-        """Resumes at any member after an error or a silence, from the last revision that it has seen."""
-        seen = self.seen[node.id - 1]
-        while not self.done.wait(0.05):
-            for line in lines(node, f"WATCH {seen[-1].split()[0] if seen else 0}", 1):
-                if line.startswith("ERR"):
-                    break
-                seen.append(line)
-            node = random.choice(self.nodes)
+FLAGS = NO_WATCHDOG + "--snapshot-threshold 200 --digest-every 20 "
+# A lease with this many keys has more than the history has commands.
+MANY = 1100
 
 
 class Locks(CppTest):
@@ -103,8 +44,11 @@ class Locks(CppTest):
     def test_bad_requests_get_errors(self):
         node = self.kind(self).start(FLAGS)
         wrong = "", "GET", "CAS a 0 0", "CAS a -1 0 x", "REVOKE 1 x", "RENEW 1x", "WATCH", "GRANT " + 20 * "9"
+        wrong += "FOLLOW x", "RAISE 5", "RAISE x 1", "CLUSTER 7", "1 CLUSTER 7", "1 RAISE 7 5 1"
         self.dialogue(node, *((request, "ERR usage.*") for request in wrong), ("GRANT 0", "ERR ttl_ms.*"),
-                      ("GRANT 86400001", "ERR ttl_ms.*"), ("WATCH 1", "ERR .*future"))
+                      ("GRANT 86400001", "ERR ttl_ms.*"), ("WATCH 1", "ERR .*future"),
+                      ("RAISE 5 0", "ERR ttl_ms.*"), ("RAISE 0 1", "CONFLICT 0"),
+                      (f"RAISE {2**63} 1", "ERR .*at most.*"))
         with node.socket() as sock:
             sock.sendall(4096 * b"x")
             self.assertRegex(sock.recv(99), b"^ERR a line")
@@ -117,51 +61,233 @@ class Locks(CppTest):
         self.assertRegex(ask(node, "WATCH 0"), "^ERR .*compacted")
         self.assertRegex(ask(node, "WATCH 1"), "^2 PUT k")
 
-    def outlast_a_lease(self, nodes, key):
-        """Takes a lock whose lease nobody renews, and waits until these nodes have released it."""
-        until(lambda: write(nodes, f"CAS {key} 0 {write(nodes, f'GRANT {TTL_MS}')[3:]} x") != "GONE")
-        until(lambda: ask(nodes[0], f"GET {key}") == "NONE", "the lease to expire", pause=0.1)
+    def test_a_watcher_that_does_not_read_gets_every_change_or_an_error(self):
+        node = self.kind(self).start(NO_WATCHDOG)
+        write([node], "CAS first 0 0 x")
+        reply = lines(node, "WATCH 0")
+        self.assertEqual(next(reply), "1 PUT first 0 x")
+        fill([node], "k", 4000, value=4000 * "x")
+        *changes, last = itertools.islice(reply, 4000)
+        self.assertEqual([int(line.split()[0]) for line in changes], [*range(2, len(changes) + 2)])
+        self.assertRegex(last, "^4001 PUT|^ERR .*compacted")
 
-    def depose_leaders(self, nodes):
-        for key, how in enumerate(["pause", "kill", "pause"]):
-            until(lambda: all(node.get("/stoppable")[0] == 200 for node in nodes), "a whole cluster", pause=0.1)
-            leader = until(lambda: next((node for node in nodes if node.leads()), None), "a leader")
-            with leader.frozen() if how == "pause" else contextlib.nullcontext():
-                if how == "kill":
-                    leader.kill()
-                self.outlast_a_lease([node for node in nodes if node is not leader], f"forgotten{key}")
-            if how == "kill":
-                leader.start(FLAGS, peers(nodes))
-            until(lambda: ask(leader, f"GET forgotten{key}") == "NONE", "the old leader to follow")
+    def test_old_leases_hold_everything_up_after_a_raise(self):
+        node = self.kind(self).start(FLAGS)
+        self.dialogue(node, ("GRANT 3600000", "OK 1"), ("CAS a 0 1 x", "OK 1"), ("RAISE 50 3600000", "OK 50"))
+        self.shell(f"rguard-member {node.address} snapshot")
+        node.kill()
+        node.start(FLAGS)
+        self.dialogue(node, ("RAISE 50 1", "CONFLICT 50"), ("RENEW 1", "GONE"), ("RENEW 50", "GONE"),
+                      ("GRANT 1", "ERR .*lease 1"), ("WATCH 1", "ERR .*compacted.*"), ("REVOKE 1", "OK"),
+                      ("CAS a 0 0 y", "ERR .*lease 50"), ("REVOKE 50", "OK"), ("GRANT 3600000", "OK 51"),
+                      ("CAS a 0 51 y", "OK 52"), ("WATCH 50", "51 DELETE a"))
 
-    def test_leases_and_watches_outlast_paused_and_killed_leaders(self):
-        nodes = self.main_cluster(FLAGS, self.kind)
-        write(nodes, "CAS count 0 0 0")
-        clients = Clients(nodes, write(nodes, f"GRANT {TTL_MS}")[3:])
-        with ThreadPoolExecutor(9) as pool, contextlib.ExitStack() as stack:
-            stack.callback(clients.done.set)
-            threads = [pool.submit(job, n) for job in (clients.renew, clients.count, clients.watch) for n in nodes]
-            write(nodes, f"CAS lock 0 {clients.lease} mine")
-            self.depose_leaders(nodes)
-            last = write(nodes, "CAS last 0 0 x").split()[1]
-            until(lambda: all(f"{last} PUT last 0 x" in seen for seen in clients.seen), "the watchers")
-            self.assertRegex(write(nodes, "GET lock"), rf"^OK \d+ PUT lock {clients.lease} mine$")
-            self.assertNotIn("GONE", clients.renewals)
-        for thread in threads:
-            thread.result()
+    def test_a_rolling_upgrade_from_0_8(self):
+        cluster, old = RaftCluster(self, FLAGS + "--digest-every 1", kind=self.kind), self.released("0.8")
+        nodes = cluster.nodes
+        for node in nodes:
+            node.program = old
+        cluster.found()
+        kept = grant(nodes, 3600)
+        write(nodes, f"CAS kept 0 {kept} x")
+        cluster.change("snapshot")
 
-        history = max(clients.seen, key=len)
-        self.assertEqual([int(line.split()[0]) for line in history], [*range(1, len(history) + 1)])
-        for seen in clients.seen:
-            self.assertEqual(seen, history[:len(seen)])
-        counts = [int(line.split()[4]) for line in history if " PUT count " in line]
-        self.assertEqual(counts, [*range(len(counts))])
-        before_last = {line for line in clients.written if int(line.split()[0]) < int(last)}
-        self.assertTrue(before_last and before_last <= set(history))
-        self.assertEqual({line.split()[2] for line in history[:int(last)] if " DELETE " in line},
-                         {f"forgotten{key}" for key in range(3)})
+        def upgrade(node):
+            node.stop()
+            node.program = self.kind.program
+            cluster.start(node)
+            cluster.settle().lead(node)
+
+        def keeps_a_large_revocation(prefix):
+            lease = grant(nodes, 3600)
+            fill(nodes, prefix, MANY, lease)
+            revision = write(nodes, f"CAS {prefix}last 0 0 x").split()[1]
+            write(nodes, f"REVOKE {lease}")
+            write(nodes, "RENEW 0")
+            reply, = {until(lambda: re.search("DELETE|compacted", ask(node, f"WATCH {revision}")))[0] for node in nodes}
+            return reply == "DELETE"
+
+        for node in nodes[:2]:
+            upgrade(node)
+            write(nodes, f"CAS forgotten 0 {grant(nodes, 1)} x")
+            until(lambda: write(nodes, "GET forgotten") == "NONE", "the lease to expire")
+        self.assertRegex(ask(nodes[0], "RAISE 1000000 1"), "^ERR")
+        self.assertFalse(keeps_a_large_revocation("mixed/"))
+        before = until(lambda: listing(nodes[2]))
+        upgrade(nodes[2])
+        self.assertEqual(until(lambda: listing(nodes[2])), before)
+        self.assertTrue(keeps_a_large_revocation("upgraded/"))
+        self.assertRegex(write(nodes, f"RENEW {kept}"), "^OK")
         for node in nodes:
             self.assertNotRegex(node.log.read_text(), "diverged|violation=")
+
+    def test_every_promise_holds_under_faults(self):
+        """The same clients work through all faults. Each step also checks the rule that its fault is about."""
+        self.cluster = RaftCluster(self, FLAGS, kind=self.kind)
+        self.nodes = nodes = self.cluster.nodes
+        self.mount_disks()
+        self.cluster.found()
+        for step in self.idle_cluster, self.idle_watchers, self.large_revocation, self.quiet_watcher:
+            with self.subTest(step.__name__):
+                step()
+        self.shell(f"rguard-backup save {self.cluster.leader().dir} early.backup")
+
+        self.tenants = [Tenant(nodes) for _ in range(5)]
+        self.contenders = [Contender(nodes) for _ in range(2)]
+        watchers = [Watcher(nodes) for _ in nodes]
+        with in_threads([watcher.step for watcher in watchers]):
+            with in_threads([client.step for client in self.tenants + self.contenders]):
+                for step in self.transfers, self.kills_and_pauses, self.full_disks, self.restore:
+                    with self.subTest(step.__name__):
+                        step()
+            until(lambda: write(nodes, "GET lock") == "NONE", "the last holder's lease to end")
+            keys, revision = until(lambda: listing(nodes[0]))
+            until(lambda: all(watcher.revision >= revision for watcher in watchers), "the watchers")
+
+        with self.subTest("no lock has two holders"):
+            holds = sorted(hold for contender in self.contenders for hold in contender.holds)
+            for earlier, later in itertools.pairwise(holds):
+                self.assertLessEqual(earlier.until, later.since)
+                self.assertLess(earlier.token, later.token)
+        with self.subTest("a watcher sees each change once, or an error"):
+            history = {}
+            for watcher in watchers:
+                self.assertEqual(watcher.surprises, [])
+                self.assertCountEqual(watcher.keys.values(), keys)
+                for line in watcher.seen:
+                    self.assertEqual(history.setdefault(line.split()[0], line), line)
+        for node in nodes:
+            self.assertNotRegex(node.log.read_text(), "diverged|violation=")
+
+    def mount_disks(self):
+        """Gives each node a file system of its own, in a mount namespace that this process does not leave again."""
+        new_mounts = 0x20000
+        if ctypes.CDLL(None).unshare(new_mounts) != 0 or run("mount --make-rprivate /")[0] != 0:
+            self.skipTest("this machine allows no mount namespace")
+        for node in self.nodes:
+            self.shell(f"mkdir {node.dir} && mount -t tmpfs -o size=64m,mode=700 tmpfs {node.dir}")
+            self.addCleanup(self.shell, f"umount --lazy {node.dir}")
+
+    def forget_a_lock(self, nodes):
+        """Takes a lock whose lease nobody renews, and waits until it is free. Returns when it was taken and freed."""
+        began = time.monotonic()
+        until(lambda: write(nodes, f"CAS forgotten 0 {grant(nodes)} x") != "GONE")
+        taken = time.monotonic()
+        until(lambda: write(nodes, "GET forgotten") == "NONE", "the lease to expire", pause=0.1)
+        self.assertGreaterEqual(time.monotonic() - began, TTL)
+        return taken, time.monotonic()
+
+    def idle_cluster(self):
+        self.forget_a_lock(self.nodes)
+
+    def idle_watchers(self):
+        def cost(prefix):
+            before = sum(node.cpu_seconds() for node in self.nodes)
+            fill(self.nodes, prefix, 300, threads=1)
+            return sum(node.cpu_seconds() for node in self.nodes) - before
+        alone = cost("alone/")
+        revision = write(self.nodes, "CAS quiet 0 0 x").split()[1]
+        replies = [lines(self.nodes[n % 3], f"WATCH {int(revision) - 1} quiet") for n in range(500)]
+        for reply in replies:
+            self.addCleanup(reply.close)
+            next(reply)
+        beside = cost("beside/")
+        for reply in replies:
+            reply.close()
+        self.assertLess(beside, 5 * alone)
+
+    def large_revocation(self):
+        leases = [grant(self.nodes, 3600) for _ in range(2)]
+        for lease in leases:
+            fill(self.nodes, f"service{lease}/", MANY, lease)
+        revision = int(write(self.nodes, "CAS before 0 0 x").split()[1])
+        for lease in leases:
+            write(self.nodes, f"REVOKE {lease}")
+        write(self.nodes, "CAS after 0 0 x")
+        self.assertEqual(ask(self.nodes[0], f"WATCH {revision} after"), f"{revision + 2 * MANY + 1} PUT after 0 x")
+
+    def quiet_watcher(self):
+        watcher = Watcher(self.nodes, "scanner")
+        with in_threads([watcher.step]):
+            until(lambda: watcher.revision, "the watcher's listing")
+            fill(self.nodes, "other/", MANY)
+            revision = until(lambda: listing(self.nodes[0], "scanner"))[1]
+            until(lambda: watcher.revision == revision, "the watcher to learn the revision")
+        self.assertEqual((watcher.seen, watcher.surprises, watcher.listings), ([], [], 1))
+        write(self.nodes, "CAS scanner 0 0 x")
+        self.assertEqual(ask(self.nodes[1], f"FOLLOW {revision} scanner"), f"{revision + 1} PUT scanner 0 x")
+
+    def transfers(self):
+        def transfer():
+            self.cluster.member_tool(f"lead {next(turns).id}")
+        turns, witnesses = itertools.cycle(self.nodes), [Witness(node) for node in self.nodes]
+        with in_threads([witness.step for witness in witnesses]), in_threads([transfer], TTL / 8):
+            taken, freed = self.forget_a_lock(self.nodes)
+        self.assertLessEqual(freed, max(witness.deadline(taken, freed) for witness in witnesses))
+        self.all_go_on()
+
+    def kills_and_pauses(self):
+        leader, *others = self.cluster.settle().roles()
+        with leader.frozen():
+            self.forget_a_lock(others)
+        leader, *others = self.cluster.settle().roles()
+        leader.kill()
+        self.forget_a_lock(others)
+        self.cluster.start(leader)
+        _, first, second = self.cluster.settle().roles()
+        with first.frozen(), second.frozen():
+            time.sleep(1.5 * TTL)  # The fault is an outage of this length.
+        self.all_go_on()
+
+    def full_disks(self):
+        def take_free_space():
+            """A node makes room by log compaction, so this is repeated."""
+            for node in self.nodes:
+                run(f"mount -o remount,size={shutil.disk_usage(node.dir).used} {node.dir}")
+
+        def refuses():
+            """The log has some space of its own, which these large commands use up."""
+            return all("No space" in ask(node, line) for node in self.nodes for line in (3900 * "x", "RENEW 0"))
+        try:
+            with in_threads([take_free_space], 0.1):
+                until(refuses, "full disks", 60, pause=0)
+                time.sleep(1.5 * TTL)  # The fault is an outage of this length.
+        finally:
+            for node in self.nodes:
+                self.shell(f"mount -o remount,size=64m {node.dir}")
+        self.all_go_on()
+
+    def all_go_on(self):
+        """Waits until each tenant has renewed its lease again, and until the lock has had another holder."""
+        since = time.monotonic()
+        until(lambda: all(tenant.renewed > since or tenant.lost for tenant in self.tenants), "the renewals")
+        lost = [tenant for tenant in self.tenants if tenant.lost]
+        for tenant in lost:
+            tenant.begin()
+        self.assertEqual(len(lost), 0, "leases were revoked, although they were renewed in time")
+        self.await_a_holder(since)
+
+    def await_a_holder(self, since):
+        until(lambda: any(c.holds and c.holds[-1].since > since for c in self.contenders), "another holder", 60)
+
+    def restore(self):
+        """The backup is older than the tenants' leases, and than every hold of the lock."""
+        holder = Contender(self.nodes, ttl=3 * TTL)
+        self.contenders.append(holder)
+        until(holder.acquire, "the lock", 60)
+        self.cluster.kill()
+        same = ""
+        for node in self.nodes:
+            said = self.shell(f"find {node.dir} -mindepth 1 -delete && rguard-backup restore early.backup {node.dir} "
+                              f"--id {node.id} --peers {member_list(self.nodes)} {same}")
+            same = "--cluster " + re.search(r"^cluster (\w+)", said, re.M)[1]
+        self.cluster.start()
+        self.cluster.settle()
+        requests = "GRANT 1000", "CAS new 0 0 x", f"WATCH {holder.holds[0].token}"
+        stays(lambda: all(ask(node, r).startswith("ERR") for node in self.nodes for r in requests), "only refusals", 1)
+        write(self.nodes, f"RAISE {time.time_ns() // 1000} {3 * TTL * 1000}")
+        until(lambda: all(tenant.lost for tenant in self.tenants), "the tenants to learn of their loss")
+        self.await_a_holder(holder.holds[0].since)
 
     def test_it_is_a_node_for_rguard_converge(self):
         if os.environ.get("RGUARD_TEST_BRIEF"):
@@ -174,16 +300,13 @@ class CrashingLocks(CppTest):
 
     def test_no_watcher_hears_of_a_rejected_command(self):
         nodes = self.main_cluster(FLAGS, self.kind)
-        clients = Clients(nodes, None)
-        with ThreadPoolExecutor(3) as pool, contextlib.ExitStack() as stack:
-            stack.callback(clients.done.set)
-            threads = [pool.submit(clients.watch, node) for node in nodes]
+        watchers = [Watcher(nodes) for _ in nodes]
+        with in_threads([watcher.step for watcher in watchers]):
+            until(lambda: all(watcher.listings for watcher in watchers), "the watchers")
             write(nodes, "CAS first 0 0 x")
-            until(lambda: all(clients.seen), "the watchers")
+            until(lambda: all(watcher.seen for watcher in watchers), "the watchers")
             self.assertNotRegex(ask(nodes[0], "CAS second 0 0 deadly"), "^OK")
             write(nodes, "CAS last 0 0 x")
-            until(lambda: all(len(seen) > 1 for seen in clients.seen), "the watchers")
-        for thread in threads:
-            thread.result()
-        self.assertEqual(clients.seen, 3 * [["1 PUT first 0 x", "2 PUT last 0 x"]])
+            until(lambda: all(len(watcher.seen) > 1 for watcher in watchers), "the watchers")
+        self.assertEqual([watcher.seen for watcher in watchers], 3 * [["1 PUT first 0 x", "2 PUT last 0 x"]])
         self.assertTrue(any("the planted bug" in node.log.read_text() for node in nodes))
