@@ -60,11 +60,12 @@ $(call ACCOUNTS,memory): $(EXAMPLE_HEAP)
 $(call ACCOUNTS,rocksdb): $(B)/obj/tests/integration/rocksdb_account.cpp.o $(EXAMPLE_HEAP)
 $(patsubst %,$(B)/tests/integration/test_%,search after_a_bug other_build history): | $(call ACCOUNTS,memory) $(call have,rocksdb/c.h,$(call ACCOUNTS,rocksdb))
 
-# The first of these is a program from before the cluster, and the second tries options against a model.
-$(B)/bin/rocksdb-plain $(B)/bin/rocksdb-options: $(B)/bin/rocksdb-%: $(B)/obj/tests/integration/rocksdb_%.cpp.o $(B)/libraftguard.a
+# The first of these is a program from before the cluster. The others try options and rocks::DB against a model.
+$(B)/bin/rocksdb-plain $(B)/bin/rocksdb-options $(B)/bin/rocksdb-facade: $(B)/bin/rocksdb-%: $(B)/obj/tests/integration/rocksdb_%.cpp.o $(B)/libraftguard.a
 	$(call link,$(ROCKSDB_LIBS))
 $(B)/tests/integration/test_rocksdb_import: | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-plain)
 $(B)/tests/integration/test_rocksdb_options: | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-options)
+$(B)/tests/integration/test_rocksdb_facade: | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-facade)
 # The optimiser would take most of the time of their tests.
 $(B)/obj/tests/integration/rocksdb_%.cpp.o: private COMPILE_CPP += -O0 -U_FORTIFY_SOURCE
 

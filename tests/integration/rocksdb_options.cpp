@@ -8,46 +8,18 @@
  *
  * With an argument it prints three lines instead: the default options of a database, a family and its tables. */
 #include "rocksdb_families.hpp"
+#include "rocksdb_lone_engine.hpp"
 
-#include <raftguard/rocksdb.hpp>
-
-#include <iostream>
 #include <random>
 
 namespace {
 
-namespace fs = std::filesystem;
-namespace rocks = raftguard::rocks;
 using Model = std::map<std::string, std::string>;
 
 Model models[2];
 std::minstd_rand draw;
 /* These undo, from last to first, what the present entry has done to the models. */
 std::vector<std::function<void()>> undoings;
-
-[[noreturn]] void end(const std::string &outcome)
-{
-    std::cout << outcome << std::endl;
-    _exit(0);
-}
-
-void require(bool holds, const char *what)
-{
-    if (!holds) {
-        end(std::string("fails: ") + what);
-    }
-}
-
-/* Repeats the @call while the engine is busy, and returns its last result. */
-template <typename Call>
-int patiently(Call call)
-{
-    int rv;
-    while ((rv = call()) == RGUARD_ENOTNOW) {
-        usleep(1000);
-    }
-    return rv;
-}
 
 /* Some keys are shorter than any prefix, and one is empty. */
 std::string some_key()
@@ -102,12 +74,8 @@ void take_step(rocks::Transaction &t)
     }
 }
 
-struct Member
+struct Member : LoneEngine
 {
-    const rocks::Store store;
-    const rguard_engine *engine = nullptr;
-    rguard_mark mark = {};
-
     explicit Member(const char *dir)
     {
         rocksdb::ConfigOptions strict;
@@ -129,15 +97,10 @@ struct Member
                 take_step(t);
             }
         };
-        rguard_replica_options options = {};
-        options.dir = dir;
-        options.defaults = RGUARD_DEFAULTS_0_9;
-        const bool is_new = fs::create_directories(dir);
-        if (store.configure(&options) != 0 ||
-            options.engine->durable(options.engine->user, &mark) != 0) {
+        const bool is_new = !fs::exists(dir);
+        if (!start(dir)) {
             end(is_new ? "refused" : "fails: a restart");
         }
-        engine = options.engine;
     }
 
     void apply(uint64_t index)
@@ -162,34 +125,6 @@ struct Member
         };
         require(patiently([&] { return store.read(both); }) == 0, "a query");
     }
-
-    /* Makes a snapshot, verifies it, and has @other load it. */
-    void send_to(const Member &other) const
-    {
-        const std::string dir = "snapshot-" + std::to_string(mark.index);
-        void *view = nullptr;
-        fs::create_directory(dir);
-        require(patiently([&] { return engine->view_open(engine->user, mark.index, &view); }) == 0,
-                "view_open()");
-        require(engine->view_files(engine->user, view, dir.c_str()) == 0, "view_files()");
-        engine->view_close(engine->user, view);
-        std::vector<std::string> names;
-        for (const fs::path &file : rocks::detail::files_in(dir)) {
-            names.push_back(file.filename());
-        }
-        std::vector<const char *> list(names.size() + 1);
-        std::transform(names.begin(), names.end(), list.begin(), std::mem_fn(&std::string::c_str));
-        rguard_load what = {};
-        what.dir = dir.c_str();
-        what.new_files = list.data();
-        uint64_t digest = 0;
-        require(engine->digest_snapshot(engine->user, &what, &digest) == 0, "digest_snapshot()");
-        require(digest == engine->digest(engine->user), "the digest of a snapshot");
-        require(rocks::detail::files_in(dir).size() == names.size(), "a snapshot stays as it is");
-        require(other.engine->load(other.engine->user, &what) == 0, "load()");
-        require(digest == other.engine->digest(other.engine->user), "the digest of a load");
-        other.has_all();
-    }
 };
 
 void print_defaults()
@@ -211,6 +146,7 @@ void try_options()
         first.apply(index);
         if (index % 500 == 0) {
             first.send_to(second);
+            second.has_all();
         }
     }
     require(first.store.compact() == 0, "compact()");

@@ -16,6 +16,7 @@
  *
  *     rocksdb_setup.hpp         Setup, and the options that are set or refused
  *     rocksdb_transaction.hpp   Reader and Transaction
+ *     rocksdb_db.hpp            a rocksdb::DB for existing code; include it yourself
  *
  * The namespace "detail" is no part of the interface. */
 #pragma once
@@ -29,6 +30,7 @@ namespace raftguard::rocks {
  * it during exit(). */
 class Store
 {
+    friend class DB;
     detail::Engine &inner = *new detail::Engine;
 
   public:

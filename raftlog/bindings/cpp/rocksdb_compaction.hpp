@@ -2,7 +2,9 @@
 /* This part of rocksdb.hpp runs the adapter's own compactions, on a short-lived thread. After each flush and
  * compaction it takes the steps of rocksdb_compaction_steps.hpp, and on request it compacts everything.
  *
- * Invariant: no database is closed while that thread uses it. */
+ * The program's threads come here too, as *guests*, for properties, flushes and compactions.
+ *
+ * Invariant: no database is closed while that thread or a guest uses it. */
 #pragma once
 
 #include <raftguard/rocksdb_compaction_steps.hpp>
@@ -118,7 +120,7 @@ class Compactor : public rocksdb::EventListener
     {
         std::unique_lock held(mutex);
         Writer *const stopped = std::exchange(database, nullptr);
-        const bool is_busy = is_working;
+        const bool is_busy = is_working || n_guests != 0;
         std::thread last = std::move(worker);
         is_stopping = true;
         held.unlock();
@@ -130,7 +132,59 @@ class Compactor : public rocksdb::EventListener
             last.join();
         }
         held.lock();
+        has_no_guests.wait(held, [&] { return n_guests == 0; });
         censuses.clear();
+    }
+
+    /* Calls @work with the database, on this thread, and returns its status. stop() cancels and awaits it. */
+    template <typename Work>
+    Status visit(Work work)
+    {
+        const Guest guest(*this);
+        if (guest.opened == nullptr) {
+            return Status::TryAgain("the member has no open database");
+        }
+        Status status;
+        const int rv = catching([&] { status = work(*guest.opened); });
+        if (rv == 0) {
+            return status;
+        }
+        return is_shortage(rv) ? Status::TryAgain("the database takes no writes at present")
+                               : Status::IOError("the database has failed");
+    }
+
+    /* Works as DB::CompactRange(). Of the options it takes only those that choose what is rewritten. */
+    Status compact(Writer &opened, const rocksdb::CompactRangeOptions &given,
+                   rocksdb::ColumnFamilyHandle *family, const Slice *first, const Slice *last)
+    {
+        rocksdb::CompactRangeOptions how;
+        how.bottommost_level_compaction = given.bottommost_level_compaction;
+        how.blob_garbage_collection_policy = given.blob_garbage_collection_policy;
+        how.blob_garbage_collection_age_cutoff = given.blob_garbage_collection_age_cutoff;
+        how.max_subcompactions = given.max_subcompactions;
+        how.exclusive_manual_compaction = false;
+        how.canceled = given.canceled != nullptr ? given.canceled : &is_stopping;
+        how.allow_write_stall = true; /* Otherwise it would wait with the commits held. */
+        /* With two bounds RocksDB may skip the flush, and nothing would then release the commits. */
+        const bool may_skip_flush = first != nullptr && last != nullptr;
+        if (may_skip_flush && RGUARD_ROCKSDB_SINCE(8, 1)) {
+            opened.write();
+            return opened.db->CompactRange(how, family, first, last);
+        }
+        /* CompactRange() begins with a flush. Before RocksDB 8.1, that would leave out a family which gets
+         * its first write just then, and the tables would hold half an entry. */
+        return flushing(opened, [&] {
+            return opened.db->CompactRange(how, family, first, may_skip_flush ? nullptr : last);
+        });
+    }
+
+    /* Flushes all families, since the tables must hold whole entries. */
+    static Status flush(Writer &opened, bool waits)
+    {
+        rocksdb::FlushOptions how;
+        how.wait = waits;
+        how.allow_write_stall = true; /* Otherwise it would wait with the commits held. */
+        return flushing(opened, [&] { return opened.db->Flush(how, opened.present()); });
     }
 
     /* Has all families compacted fully. Returns 0, RGUARD_ESTATE without a database, or -EAGAIN. */
@@ -183,7 +237,8 @@ class Compactor : public rocksdb::EventListener
 
     static inline thread_local std::unique_lock<std::mutex> *held_commits = nullptr;
     std::mutex mutex;
-    std::condition_variable has_news;
+    std::condition_variable has_news, has_no_guests;
+    size_t n_guests = 0;
     Writer *database = nullptr;
     Task wanted = Task::NONE;
     std::thread worker;
@@ -191,6 +246,41 @@ class Compactor : public rocksdb::EventListener
     std::atomic<bool> is_stopping = false;
     /* This has an entry for the name of each table. */
     std::unordered_map<std::string, Census> censuses;
+
+    struct Guest
+    {
+        Compactor &host;
+        Writer *opened;
+
+        explicit Guest(Compactor &visited) : host(visited)
+        {
+            const std::lock_guard held(host.mutex);
+            opened = host.database;
+            host.n_guests += opened != nullptr;
+        }
+
+        ~Guest()
+        {
+            const std::lock_guard held(host.mutex);
+            if (opened != nullptr && --host.n_guests == 0) {
+                host.has_no_guests.notify_all();
+            }
+        }
+    };
+
+    /* Calls @work, which must begin with a flush, and keeps commits out until that has sealed the memtables. */
+    template <typename Work>
+    static Status flushing(Writer &opened, Work work)
+    {
+        std::unique_lock<std::mutex> commits = opened.hold_commits();
+        /* A database without a commit holds nothing. */
+        if (!commits) {
+            return Status::OK();
+        }
+        const auto forget = [](void *) { held_commits = nullptr; };
+        const std::unique_ptr<void, decltype(forget)> until_return(held_commits = &commits, forget);
+        return work();
+    }
 
     int ask(Task task)
     {
@@ -244,20 +334,9 @@ class Compactor : public rocksdb::EventListener
     Outcome compact_fully(Writer &opened)
     {
         rocksdb::CompactRangeOptions fully;
-        fully.exclusive_manual_compaction = false;
         fully.bottommost_level_compaction = rocksdb::BottommostLevelCompaction::kForceOptimized;
-        fully.canceled = &is_stopping;
-        fully.allow_write_stall = true; /* Otherwise it would wait with the commits held. */
         for (rocksdb::ColumnFamilyHandle *family : opened.present()) {
-            /* CompactRange() begins with a flush. Before RocksDB 8.1, that would leave out a family which gets
-             * its first write just then, and the tables would hold half an entry. */
-            std::unique_lock<std::mutex> commits = opened.hold_commits();
-            if (!commits) {
-                break;
-            }
-            held_commits = &commits;
-            const Status status = opened.db->CompactRange(fully, family, nullptr, nullptr);
-            held_commits = nullptr;
+            const Status status = compact(opened, fully, family, nullptr, nullptr);
             check(is_stopping ? Status::OK() : status);
         }
         return Outcome::DONE;

@@ -200,6 +200,7 @@ struct Engine
         result = &transaction->result;
         const int rv = catching([&] {
             check(refusal);
+            Scope scope(*transaction, transaction.get());
             completed.apply(*transaction, command);
             check(transaction->error);
         });
@@ -261,6 +262,7 @@ struct Engine
             rocksdb::ManagedSnapshot moment(database->db.get());
             Reader reader(*database);
             reader.reading.snapshot = moment.snapshot();
+            Scope scope(reader);
             body(reader);
             check(reader.error);
         });

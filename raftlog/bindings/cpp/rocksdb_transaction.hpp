@@ -7,13 +7,8 @@
 #pragma once
 
 #include <raftguard/crc32c.h>
-#include <raftguard/rocksdb_database.hpp>
+#include <raftguard/rocksdb_scope.hpp>
 
-#include <rocksdb/perf_context.h>
-
-#include <map>
-#include <memory_resource>
-#include <optional>
 #include <stdexcept>
 
 namespace raftguard::rocks {
@@ -53,51 +48,45 @@ struct Range
 using Visitor = std::function<bool(std::string_view key, std::string_view value)>;
 
 /* A reader sees one consistent state of all families. */
-class Reader
+class Reader : protected detail::Source
 {
   public:
     /* Returns the value of @key, if it has one. */
-    virtual std::optional<std::string> get(std::string_view key, size_t family = 0)
+    std::optional<std::string> get(std::string_view key, size_t family = 0)
     {
-        rocksdb::ColumnFamilyHandle *handle = database.handles[checked(family)];
-        if (handle == nullptr || database.is_reserved(key, family)) {
-            return {};
-        }
         std::string value;
-        const rocksdb::Status status = database.db->Get(reading, handle, key, &value);
-        if (status.IsNotFound()) {
+        if (!find(key, checked(family), now, value)) {
             return {};
         }
-        check(status);
         return value;
     }
 
     /* Shows @visit the pairs in @range, as they are when the scan begins. */
-    virtual void scan(const Range &range, const Visitor &visit, size_t family = 0)
+    void scan(const Range &range, const Visitor &visit, size_t family = 0)
     {
-        rocksdb::ColumnFamilyHandle *handle = database.handles[checked(family)];
-        if (handle == nullptr || is_empty(range, family)) {
-            return;
+        detail::Cursor pair(*this, checked(family), end_moment(), false);
+        pair.bound(range.first, range.end);
+        pair.seek({}, range.backward);
+        while (pair.is_valid() && visit(pair.key(), pair.value())) {
+            pair.step(range.backward);
         }
-        const rocksdb::Slice first = range.first.value_or(""), end = range.end.value_or("");
-        rocksdb::ReadOptions bounded = reading;
-        bounded.iterate_lower_bound = range.first ? &first : nullptr;
-        bounded.iterate_upper_bound = range.end ? &end : nullptr;
-        bounded.total_order_seek = true; /* What a seek by prefix finds depends on the tables. */
-        bounded.fill_cache = false;
-        const uint64_t &skipped = rocksdb::get_perf_context()->internal_delete_skipped_count;
-        const uint64_t skipped_before = skipped;
-        const std::unique_ptr<rocksdb::Iterator> pair(database.db->NewIterator(bounded, handle));
-        for (range.backward ? pair->SeekToLast() : pair->SeekToFirst(); pair->Valid();
-             range.backward ? pair->Prev() : pair->Next()) {
-            const std::string_view key = pair->key().ToStringView();
-            if (!database.is_reserved(key, family) && !visit(key, pair->value().ToStringView())) {
-                break;
-            }
-        }
-        check(pair->status());
-        /* A visitor may have reset this thread's counters. */
-        database.after_scan(family, skipped - std::min(skipped, skipped_before));
+    }
+
+    /* Returns an iterator over the pairs as they are now. It works until the command or query ends, and on
+     * its thread; otherwise it has an error status. A read error is a status too, and still fails the call.
+     *
+     * @options:  the bounds, prefix_same_as_start, pin_data and a snapshot of rocks::DB are honoured. An
+     *            option by which members could differ gives the status NotSupported. Others are ignored. */
+    std::unique_ptr<rocksdb::Iterator> iterator(const rocksdb::ReadOptions &options = {},
+                                                size_t family = 0)
+    {
+        using detail::Scope;
+        Scope *scope = Scope::find([&](const Scope &each) { return &each.source == this; });
+        return std::unique_ptr<rocksdb::Iterator>(
+            scope != nullptr
+                ? detail::Iterator::make(*scope, options, checked(family))
+                : rocksdb::NewErrorIterator(rocksdb::Status::NotSupported(
+                      "iterator", "its command or query does not run on this thread")));
     }
 
     Reader(const Reader &) = delete;
@@ -107,19 +96,8 @@ class Reader
     friend class Transaction;
     friend struct detail::Engine;
 
-    detail::Writer &database;
-    rocksdb::ReadOptions reading = detail::read_options();
-    /* An error is kept here, so that it counts even if the program catches every exception. */
-    int error = 0;
-
-    explicit Reader(detail::Writer &opened) : database(opened)
+    explicit Reader(detail::Writer &opened) : Source(opened)
     {
-    }
-
-    void check(const rocksdb::Status &status)
-    {
-        error = status.ok() ? error : detail::error_of(status);
-        detail::check(error);
     }
 
     size_t checked(size_t family) const
@@ -128,25 +106,6 @@ class Reader
             throw std::out_of_range("the setup has no family " + std::to_string(family));
         }
         return family;
-    }
-
-    struct Order
-    {
-        const rocksdb::Comparator *comparator;
-        bool operator()(std::string_view a, std::string_view b) const
-        {
-            return comparator->Compare(a, b) < 0;
-        }
-    };
-
-    Order order_of(size_t family) const
-    {
-        return {database.setup.families[checked(family)].options.comparator};
-    }
-
-    bool is_empty(const Range &range, size_t family) const
-    {
-        return range.first && range.end && !order_of(family)(*range.first, *range.end);
     }
 };
 
@@ -171,7 +130,7 @@ class Transaction final : public Reader
     /* Erases the keys from @first up to, but without, @end. */
     void erase_range(std::string_view first, std::string_view end, size_t family = 0)
     {
-        if (is_empty({first, end}, family)) {
+        if (!order_of(checked(family))(first, end)) {
             return; /* RocksDB would fail this write and all later ones. */
         }
         if (!next.is_of_history) {
@@ -181,56 +140,7 @@ class Transaction final : public Reader
             };
             scan({first, end}, subtract, family);
         }
-        Changes &own = changes[family];
-        own.keys.erase(own.keys.lower_bound(first), own.keys.lower_bound(end));
-        own.ranges.emplace_back(keep(first), keep(end));
-    }
-
-    std::optional<std::string> get(std::string_view key, size_t family = 0) override
-    {
-        const Changes &own = changes[checked(family)];
-        if (const auto found = own.keys.find(key); found != own.keys.end()) {
-            return std::optional<std::string>(found->second);
-        }
-        if (own.has_erased(key, own.ranges.size())) {
-            return {};
-        }
-        before_read(&key);
-        return Reader::get(key, family);
-    }
-
-    void scan(const Range &range, const Visitor &visit, size_t family = 0) override
-    {
-        const Changes &own = changes[checked(family)];
-        if (is_empty(range, family)) {
-            return;
-        }
-        const size_t n_ranges = own.ranges.size();
-        const auto written = own.within(range);
-        auto ahead = written.begin();
-        bool goes_on = true;
-        const auto precedes = [&, less = order_of(family)](std::string_view a, std::string_view b) {
-            return range.backward ? less(b, a) : less(a, b);
-        };
-        const auto visit_written = [&] {
-            const auto &[key, value] = *ahead++;
-            goes_on = !value || visit(key, *value);
-        };
-        const auto merge = [&](std::string_view key, std::string_view value) {
-            bool is_replaced = false;
-            while (goes_on && ahead != written.end() && !precedes(key, ahead->first)) {
-                is_replaced = !precedes(ahead->first, key);
-                visit_written();
-            }
-            goes_on =
-                goes_on && (is_replaced || own.has_erased(key, n_ranges) || visit(key, value));
-            return goes_on;
-        };
-        before_read(nullptr);
-        Reader::scan(range, merge, family);
-        while (goes_on && ahead != written.end()) {
-            visit_written();
-        }
+        changes[family].erase_range(keep(first), keep(end), now);
     }
 
     /* Has every member compact its database fully after this command, as Store::compact() does. */
@@ -246,42 +156,19 @@ class Transaction final : public Reader
         next.is_of_history = true;
     }
 
+    ~Transaction() override
+    {
+        changes.clear(); /* They lie in this class's memory, which ends before the base class. */
+    }
+
   private:
     friend struct detail::Engine;
-    /* A key that is erased has no value. */
-    using Value = std::optional<std::string_view>;
-
-    /* These are the net changes of one family: first the ranges are erased, and then the keys change. */
-    struct Changes
-    {
-        uint64_t name_hash;
-        std::pmr::map<std::string_view, Value, Order> keys;
-        std::vector<std::pair<std::string_view, std::string_view>> ranges;
-
-        bool has_erased(std::string_view key, size_t n_ranges) const
-        {
-            const Order less = keys.key_comp();
-            return std::any_of(ranges.data(), ranges.data() + n_ranges, [&](const auto &range) {
-                return !less(key, range.first) && less(key, range.second);
-            });
-        }
-
-        std::vector<std::pair<std::string_view, Value>> within(const Range &range) const
-        {
-            const auto first = range.first ? keys.lower_bound(*range.first) : keys.begin();
-            const auto end = range.end ? keys.lower_bound(*range.end) : keys.end();
-            std::vector<std::pair<std::string_view, Value>> found(first, end);
-            if (range.backward) {
-                std::reverse(found.begin(), found.end());
-            }
-            return found;
-        }
-    };
+    using Changes = detail::Changes;
+    using Value = detail::Value;
 
     /* The changes of a small command fit into this buffer, and cost no allocation. */
     std::vector<char> buffer = std::vector<char>(32 << 10);
     std::pmr::monotonic_buffer_resource memory{buffer.data(), buffer.size()};
-    std::vector<Changes> changes;
     /* This is the record that a commit will store, and the hash that the changes must still have then. */
     detail::Record next;
     uint64_t sealed_hash = 0;
@@ -292,16 +179,9 @@ class Transaction final : public Reader
         changes.reserve(database.n_families());
         for (size_t i = 0; i < database.n_families(); i++) {
             changes.push_back({detail::mix(0, database.setup.families[i].name),
-                               decltype(Changes::keys)(order_of(i), &memory),
+                               Changes::Keys(order_of(i), &memory),
                                {}});
         }
-    }
-
-    void before_read(const std::string_view *key)
-    {
-        const int rv = detail::catching([&] { database.before_read(key); });
-        error = rv != 0 ? rv : error;
-        detail::check(rv);
     }
 
     std::string_view keep(std::string_view bytes)
@@ -321,7 +201,7 @@ class Transaction final : public Reader
             next.digest -= old ? database.setup.content_hash(key, *old) : 0;
             next.digest += value ? database.setup.content_hash(key, *value) : 0;
         }
-        changes[family].keys.insert_or_assign(keep(key), value);
+        changes[family].write(keep(key), value, now);
     }
 
     /* An empty memtable takes a key unseen. If the program's code crashes on that key, it must do so
@@ -340,12 +220,12 @@ class Transaction final : public Reader
         using detail::mix;
         uint64_t sum = 0;
         for (const Changes &own : changes) {
-            for (const auto &[first, end] : own.ranges) {
-                sum += mix(mix(mix(own.name_hash, first), end));
+            for (const detail::ErasedRange &range : own.ranges) {
+                sum += mix(mix(mix(own.name_hash, range.first), range.end));
             }
-            for (const auto &[key, value] : own.keys) {
+            own.for_each_key([&](std::string_view key, const Value &value) {
                 sum += value ? mix(mix(own.name_hash, key), *value) : mix(own.name_hash, key);
-            }
+            });
         }
         return sum;
     }
@@ -364,12 +244,12 @@ class Transaction final : public Reader
         next.mark = mark;
         database.commit(next, [&] {
             for (size_t family = 0; family < changes.size(); family++) {
-                for (const auto &[first, end] : changes[family].ranges) {
-                    database.erase_range(family, first, end);
+                for (const detail::ErasedRange &range : changes[family].ranges) {
+                    database.erase_range(family, range.first, range.end);
                 }
-                for (const auto &[key, value] : changes[family].keys) {
+                changes[family].for_each_key([&](std::string_view key, const Value &value) {
                     value ? database.put(family, key, *value) : database.erase(family, key);
-                }
+                });
             }
             if (hash_of_changes() != sealed_hash) {
                 check(rocksdb::Status::Corruption("a transaction has changed in memory"));
