@@ -19,6 +19,8 @@ from typing import Any
 POLL = 0.05
 # The library pauses for up to so many seconds in a start that follows several faults.
 LONGEST_BACKOFF = 10
+# It rejects at most so many entries in a row.
+MOST_REJECTED = 10
 NOT_RESTARTED = 0, 64, 70, 78
 PEER_PORT, CLIENT_PORT = 11100, 11200
 IDS = 1, 2, 3

@@ -18,7 +18,7 @@ import oracle
 from cells import Cell
 from client import Clients, Writes, info
 from faults import Fault, NotTried, until
-from member import IDS, POLL, Member, Times, free_host
+from member import IDS, MOST_REJECTED, POLL, Member, Times, free_host
 from oracle import Finding
 
 
@@ -147,7 +147,15 @@ class Trial:
             return itertools.chain(oracle.restless(self.faulty), oracle.unnamed(self.cell, log_offsets),
                                    oracle.needlessly_down(self.cell, self.clients, since))
 
-        self.findings += await self.settle(check)
+        def rejections() -> int:
+            indices = {event["index"] for member in self.faulty for event in member.events("rejected")}
+            return min(len(indices), MOST_REJECTED)
+
+        # Each entry that is rejected costs restarts. Their number is limited, but not the time that they take.
+        seen = rejections()
+        while (findings := await self.settle(check)) and seen < rejections():
+            seen = rejections()
+        self.findings += findings
 
     async def let_pass(self) -> bool:
         """Ends the fault, and returns True if the cluster then recovers by itself."""

@@ -32,7 +32,7 @@ from cluster import BIN, TREE
 sys.path.append(str(TREE / "failpoints/matrix"))
 import disks  # noqa: E402
 import verdict  # noqa: E402
-from cells import HOW, Cell  # noqa: E402
+from cells import DELAYS, HOW, Cell  # noqa: E402
 from faults import Fault  # noqa: E402
 from member import Member, Times  # noqa: E402
 from trial import Trial  # noqa: E402
@@ -96,8 +96,11 @@ class RowTrial(Trial):
         program = shutil.copy(BIN / PROGRAMS.get(cell.engine, "matrix-engines"), folder)
         kind = [] if cell.engine in PROGRAMS else ["--kind", cell.engine]
         assert row.fault or cell.is_possible, f"the matrix has no cell {cell}"
-        # RocksDB's first write makes its families. On a busy machine, those 70 ms of a processor can take 8 s.
-        times = Times(500 if cell.engine in PROGRAMS else 150)
+        times = Times(300 if cell.engine in PROGRAMS else 150)
+        # RocksDB's first write makes its families, which can take 20 s on a busy machine. Only a row that
+        # waits for the timeout needs a short one.
+        if cell.engine in PROGRAMS and cell.how not in DELAYS:
+            times.apply_timeout = times.patience
         super().__init__(cell, [str(program), *kind], folder, times, row.fault() if row.fault else None)
         self.row = row
         for member in self.members:
