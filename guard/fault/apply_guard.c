@@ -229,7 +229,8 @@ __attribute__((noinline)) int rguard__concurrent_run(struct rguard__apply_guard 
     return rv;
 }
 
-void rguard__run_on_heap(const struct rguard__heap *heap, void (*body)(void *user), void *user)
+/* Runs @body, and has @heap, which may be NULL, check the blocks that it has handled. */
+static void run_on_heap(const struct rguard__heap *heap, void (*body)(void *user), void *user)
 {
     if (heap == NULL) {
         body(user);
@@ -247,6 +248,48 @@ void rguard__run_on_heap(const struct rguard__heap *heap, void (*body)(void *use
     if (is_in_read) {
         heap->begin();
     }
+}
+
+/* The thread may be in a query or in another callback, which is not to blame for @body. */
+__attribute__((noinline)) static void run_in_background(struct rguard__runner *r,
+                                                        void (*body)(void *user), void *user)
+{
+    struct rguard__thread *t = rguard__self();
+    const struct rguard__entry *const outer = t->calling;
+    const enum rguard__callback outer_callback = t->callback;
+    const bool was_reading = t->reading;
+    RGUARD__STOP_EXCEPTIONS();
+    if (__builtin_expect(!t->ready && rguard__trap_installed, 0)) {
+        (void)rguard__thread_init(); /* Without it only a stack overflow goes unreported. */
+    }
+    rguard__exit_renew(&r->bodies);
+    t->reading = false;
+    t->callback = RGUARD__CALLBACK_BACKGROUND;
+    t->calling = r->entry;
+    atomic_store_explicit(&r->serial, r->serial + 1, memory_order_release);
+    run_on_heap(r->heap, body, user);
+    atomic_store_explicit(&r->serial, r->serial + 1, memory_order_release);
+    t->calling = outer;
+    t->callback = outer_callback;
+    t->reading = was_reading;
+    /* The caller may delete data on the word of a body that has read damaged memory. */
+    rguard__stop_if_restarting();
+}
+
+int rguard__background_run(const void *engine, void (*body)(void *user), void *user)
+{
+    /* A body within another is a part of that one. */
+    if (rguard__self()->callback == RGUARD__CALLBACK_BACKGROUND) {
+        body(user);
+        return 0;
+    }
+    struct rguard__runner *r = rguard__background_runner(engine);
+    /* A fault during exit() is not recorded, and the program's destructors may be running. */
+    if (r == NULL || rguard__exiting()) {
+        return RGUARD_ENOTNOW;
+    }
+    run_in_background(r, body, user);
+    return 0;
 }
 
 void rguard__tell_running_guard(const struct rguard_violation *v)

@@ -163,8 +163,9 @@ int rguard__checked_read(struct rguard__apply_guard *g, int (*body)(void *user),
 int rguard__concurrent_run(struct rguard__apply_guard *g, struct rguard__concurrent_read *read,
                            int (*body)(void *user), void *user);
 
-/* Runs @body(@user), and has @heap, which may be NULL, check the blocks that it has handled. */
-void rguard__run_on_heap(const struct rguard__heap *heap, void (*body)(void *user), void *user);
+/* Runs @body(@user) as background work for @engine, on any thread that is in no apply. Returns 0 after the heap
+ * has checked its blocks, or RGUARD_ENOTNOW if no guard allows that work. */
+int rguard__background_run(const void *engine, void (*body)(void *user), void *user);
 
 /* Shows @v to the guard under which this thread applies or reads, if there is one. A hook that serves
  * many guards thus need not search them. It is async-signal-safe. */

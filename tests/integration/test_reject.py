@@ -52,10 +52,10 @@ class Rejection(test_tolerate.Buggy):
 
 
 def applying(node):
-    """Yields the indexes that the node's records name as slow ones. Their place is the first of seven at the end."""
+    """Yields the indexes that the node's records name as slow ones. Their place is the first of eight at the end."""
     for record in node.home.glob("data/**/ends"):
         with contextlib.suppress(FileNotFoundError):
-            yield int.from_bytes(record.read_bytes()[-112:-104], "little")
+            yield int.from_bytes(record.read_bytes()[-128:-120], "little")
 
 
 class Kills(test_tolerate.Buggy):
