@@ -79,8 +79,10 @@ async def no_entry_is_blamed_and_work_resumes(trial):
         assert not re.search(r"while (it applied )?entry \d+", member.log.read_text(errors="replace")), member
         assert not member.events("blocked") and not list(member.dir.glob("rejected-*")), member
         assert b"has left a bundle" not in member.log.read_bytes(), member
-        # Each fault costs one restart, and every second one may cost another for a rebuild.
-        assert member.restarts <= 3 * max(pauses(member), default=0) // 2, (member.restarts, pauses(member))
+        # Each fault costs one restart, and every second one may cost another for a rebuild. A fault right before
+        # the fix begins no pause.
+        most_faults = max(pauses(member), default=0) + 1
+        assert member.restarts <= 3 * most_faults // 2, (member.restarts, pauses(member))
         assert beside(member, "worked").exists(), f"the new build of {member} does no background work"
     assert any(b"in background work" in member.history() for member in trial.members)
     status = await trial.status()
