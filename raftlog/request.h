@@ -20,8 +20,7 @@ extern "C" {
 /* A service is a replica with a queue of requests from other threads. */
 typedef struct rguard_service rguard_service;
 
-/* A service holds at most this many unanswered requests. Together they have at most
- * options.max_inflight_bytes. */
+/* A service holds at most this many unanswered requests. Together they have at most options.max_inflight_bytes. */
 #define RGUARD_MAX_REQUESTS 4096u
 
 /* ---- commands -------------------------------------------------------------------------------- */
@@ -103,12 +102,11 @@ typedef int (*rguard_query_cb)(void *user, const void *query, size_t len);
 /* Makes a linearizable read: runs @body once this member has applied every command that was
  * acknowledged before the call, on any member, and waits for that. Nothing is written to a disk.
  *
- * With RGUARD_ENGINE_CONCURRENT_QUERIES, @body runs on the calling thread, while entries are applied.
- * The call returns once all that @body may have seen can be shown. If it cannot, @body RUNS AGAIN,
- * and must replace its first answer. So send nothing from inside it. The deadline does not end a body
- * that runs. A load, a rollback and the close wait for the bodies that run. One that keeps a load or
- * a rollback waiting for options.apply_timeout_ms is a fault. Every fault in such a body ends the
- * process image, and counts against its query.
+ * With RGUARD_ENGINE_CONCURRENT_QUERIES, @body runs on the calling thread, while entries are applied. The call returns
+ * once all that @body may have seen can be shown. If it cannot, @body RUNS AGAIN, and must replace its first answer. So
+ * send nothing from inside it. The deadline does not end a body that runs. A load, a rollback and the close wait for
+ * the bodies that run. One that keeps a load or a rollback waiting for options.apply_timeout_ms is a fault. Every fault
+ * in such a body ends the process image, and counts against its query.
  *
  * @query:  may be NULL if @len is 0. Otherwise a query that has ended a member's process is refused
  *          for a while, as by rguard_replica_query().

@@ -40,6 +40,8 @@ struct rguard__entry
     /* True if the owner keeps its engine's files after a fault that shows no damage. */
     bool keeps_files;
     struct rguard__calls calls;
+    /* The entry has this time, in ms since 1970, or 0 for none. */
+    int64_t time_ms;
 };
 
 struct rguard__thread

@@ -131,17 +131,6 @@ static int check_and_call(struct rguard_apply *ap, struct rguard_violation *v)
     return call_engine(ap);
 }
 
-static size_t head_bytes(const struct raft_buffer *buf)
-{
-    return RGUARD_ENVELOPE_BYTES + (rguard__has_request_id(buf) ? RGUARD_REQUEST_ID_BYTES : 0);
-}
-
-struct iovec rguard__command_bytes(const struct raft_buffer *buf)
-{
-    const size_t head = MIN(head_bytes(buf), buf->len);
-    return (struct iovec){(uint8_t *)buf->base + head, buf->len - head};
-}
-
 /* Tells whether engine.prefetch() may be shown the entry @index. */
 static inline bool may_prefetch(const struct rguard_apply *ap, uint64_t index)
 {
@@ -175,12 +164,11 @@ static void prefetch(struct rguard_apply *ap)
     if (e == NULL || e->type != RAFT_COMMAND || rguard__is_evicted(e)) {
         return;
     }
-    /* The command has not been verified yet, so it may be shorter than its header. */
-    const size_t head = head_bytes(&e->buf);
-    if (e->buf.len >= head) {
+    const struct rguard_content content = rguard__content(&ap->engine, &e->buf);
+    /* The entry has not been verified yet, so it may be shorter than its envelope. One with only a time has nothing to fetch. */
+    if (e->buf.len >= RGUARD_ENVELOPE_BYTES && content.cmd != NULL) {
         RGUARD__CALL(&ap->guard, PREFETCH, ap->command.index,
-                     ap->engine.prefetch(ap->engine.user, (const uint8_t *)e->buf.base + head,
-                                         e->buf.len - head));
+                     ap->engine.prefetch(ap->engine.user, content.cmd, content.len));
     }
 }
 
@@ -189,22 +177,26 @@ static void prefetch(struct rguard_apply *ap)
 static int call_engine(struct rguard_apply *ap)
 {
     const struct rguard_command *c = &ap->command;
-    struct rguard_request_id t = {.client = 0};
-    const bool has_id = rguard__has_request_id(&c->buf) && rguard__request_id_read(&c->buf, &t);
-    const size_t head = RGUARD_ENVELOPE_BYTES + (has_id ? RGUARD_REQUEST_ID_BYTES : 0);
+    const struct rguard_content content = rguard__content(&ap->engine, &c->buf);
     ap->result = NULL;
-    if (has_id && t.version > ap->engine.version) {
+    if (content.version > ap->engine.version) {
         return RGUARD_EUNSUPPORTED;
     }
-    if (has_id && !rguard__sessions_admit(ap)) {
+    if (rguard__has_request_id(&c->buf) && !rguard__sessions_admit(ap)) {
         return 0;
     }
     ap->undeclared.engine_ran = true;
     ap->run_before = ap->last_run;
-    ap->last_run = c->index;
+    ap->last_run = content.cmd != NULL || RGUARD_TEST_OFF("time_in_row") ? c->index : ap->last_run;
     prefetch(ap);
-    return ap->engine.apply(ap->engine.user, c->index, (const uint8_t *)c->buf.base + head,
-                            c->buf.len - head, &ap->result);
+    ap->guard.entry.time_ms = content.time_ms;
+    return ap->engine.apply(ap->engine.user, c->index, content.cmd, content.len, &ap->result);
+}
+
+int64_t rguard_command_time_ms(void)
+{
+    const struct rguard__entry *entry = rguard__self()->applying;
+    return entry != NULL ? entry->time_ms : 0;
 }
 
 void rguard__await_bodies(struct rguard_apply *ap)
@@ -272,7 +264,9 @@ void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
         rguard__sessions_rejected(ap);
     } else {
         /* The engine was given the command in an earlier run, unless the session table has kept it away. */
-        ap->last_run = rguard__sessions_admit(ap) ? c.index : ap->last_run;
+        if (rguard__sessions_admit(ap) && rguard__content(&ap->engine, &c.buf).cmd != NULL) {
+            ap->last_run = c.index;
+        }
         rguard__sessions_skipped(ap);
     }
     free(copy);

@@ -8,6 +8,7 @@
  *     snapshot.c      saving and loading snapshots through the engine's callbacks
  *     fork.c          a forked child runs engine.snapshot()
  *     sessions.c      client sessions, which make a retried write apply only once
+ *     stamp.h         the time of a command, and the bytes by which it is compared
  *     durable.c       engines whose state outlives the process
  *     arenas.h        only for arenas or a rollback without a restart: arenas.c, images.c, reload.c
  *
@@ -19,6 +20,7 @@
 
 #include "guard/fault/call.h"
 #include "raftlog/apply/fork.h"
+#include "raftlog/apply/stamp.h"
 #include "raftlog/libraft/access.h"
 
 #include <pthread.h>
@@ -328,7 +330,8 @@ struct rguard_apply
     atomic_bool canceled;
     /* These count the bytes of all commands applied, and the commands whose checksum was wrong. */
     uint64_t applied_bytes, bad_envelopes;
-    /* These are the last two entries that engine.apply() has been given, except for tries that have failed. */
+    /* These are the last two commands that engine.apply() has been given, except for tries that have failed.
+     * An entry with only a time is no command. */
     uint64_t last_run, run_before;
 
     struct rguard_durable durable;
@@ -396,8 +399,6 @@ static inline bool rguard__command_is_intact(const struct rguard_command *c)
 {
     return rguard__envelope_check(c->buf.base, c->buf.len) == 0;
 }
-/* Returns the program's bytes in the buffer @buf of a command. */
-struct iovec rguard__command_bytes(const struct raft_buffer *buf);
 /* Returns true if a committed entry says that the entry @index is applied as nothing. */
 bool rguard__is_rejected(const struct rguard_apply *ap, uint64_t index);
 /* Notes that the committed entry @at rejects the entry @index, for a replay without a log. Returns

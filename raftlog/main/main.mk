@@ -44,3 +44,5 @@ $(addprefix $(B)/tests/integration/test_,status readiness advice): | $(B)/bin/tr
 $(addprefix $(B)/tests/integration/test_,main main_monitor point_in_time systemd): | $(B)/bin/main-program
 $(call program,concurrent-program,tests/integration/concurrent_program.c $(MAIN_SRC),-lmicrohttpd)
 $(B)/tests/integration/test_concurrent_queries: | $(B)/bin/concurrent-program $(if $(SANITIZE),,$(B)/librguard-heap.so)
+$(call program,stamped-program,tests/integration/stamped_program.c $(MAIN_SRC),-lmicrohttpd)
+$(B)/tests/integration/test_stamps: | $(B)/bin/stamped-program $(if $(SANITIZE),,$(B)/librguard-heap.so)

@@ -238,6 +238,11 @@ static int64_t group_time_ms(struct rguard_channel *c)
     return real(c)->ops->time_ms(real(c));
 }
 
+static bool group_clock(struct rguard_channel *c, uint64_t id, int64_t *ms)
+{
+    return real(c)->ops->clock(real(c), id, ms);
+}
+
 static uint64_t group_bad_frames(struct rguard_channel *c)
 {
     return real(c)->ops->bad_frames(real(c));
@@ -311,6 +316,7 @@ const struct rguard_channel_ops rguard__group_ops = {
     .probe = group_probe,
     .health = group_health,
     .time_ms = group_time_ms,
+    .clock = group_clock,
     .bad_frames = group_bad_frames,
     .handover_fd = group_handover_fd,
     .handover = group_handover,

@@ -93,7 +93,8 @@ static int64_t boot_ms(void)
 static int64_t wall_ms(void)
 {
     const bool wrong = RGUARD_FP_IF("raftlog/clock", "the wall clock is an hour ahead");
-    return read_ms(CLOCK_REALTIME) + (wrong ? 3600 * 1000 : 0);
+    const bool late = RGUARD_FP_IF("raftlog/clock.behind", "the wall clock is an hour behind");
+    return read_ms(CLOCK_REALTIME) + (int64_t)(wrong - late) * 3600 * 1000;
 }
 
 static bool is_far(int64_t offset_ms, const struct rguard_peer_health *reported)
@@ -129,6 +130,38 @@ int64_t rguard__transport_time_ms(struct rguard_channel *base)
 {
     const int64_t wall = wall_ms();
     return wall - ahead_of_majority(transport_of(base), wall);
+}
+
+/* A peer that is down counts with its last measurement. So the clock of a leader that has died still outvotes a
+ * survivor's that is behind. */
+bool rguard__transport_clock(struct rguard_channel *base, uint64_t id, int64_t *ms)
+{
+    struct transport *c = transport_of(base);
+    if (id == c->cfg.id) {
+        *ms = wall_ms();
+        return true;
+    }
+    const struct peer *p = rguard__transport_find_peer(c, id);
+    if (p == NULL || !p->probe.has_replied) {
+        return false;
+    }
+    *ms = boot_ms() + p->probe.least_epoch_ms;
+    return true;
+}
+
+/* Learns from a reply, for which the peer has read @time_ms from its clock between q->asked_ms and q->replied_ms. */
+static void measure_clock(struct probe *q, int64_t time_ms)
+{
+    const int64_t least = time_ms - q->replied_ms, most = time_ms - q->asked_ms;
+    /* A slow reply gives a poor bound, so the earlier one stays unless the reply contradicts it. */
+    if (!q->has_replied || q->least_epoch_ms < least || q->least_epoch_ms > most) {
+        q->least_epoch_ms = least;
+    }
+    q->has_replied = true;
+    if (q->replied_ms - q->asked_ms <= MAX_ROUND_TRIP_MS) {
+        q->clock_known = true;
+        q->epoch_ms = time_ms - (q->asked_ms + q->replied_ms) / 2;
+    }
 }
 
 /* ---- what has been found --------------------------------------------------------------------- */
@@ -315,10 +348,7 @@ static void take_reply(struct peer *p, uint64_t nonce, const struct rguard_probe
     q->replied_ms = boot_ms();
     q->missed = m->datagram ? 0 : q->missed + counts;
     q->udp_known = q->udp_known || m->datagram || q->missed == MAX_MISSED;
-    if (q->replied_ms - q->asked_ms <= MAX_ROUND_TRIP_MS) {
-        q->clock_known = true;
-        q->epoch_ms = m->time_ms - (q->asked_ms + q->replied_ms) / 2;
-    }
+    measure_clock(q, m->time_ms);
     /* A process that replies to a request sent after another one has called was not replaced by
      * that one. */
     if (q->refused_before) {

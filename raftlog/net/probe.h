@@ -42,6 +42,9 @@ struct probe
      * this node's wall clock is set. */
     bool clock_known;
     int64_t epoch_ms;
+    /* Once the peer has replied, however slowly, its wall clock is at least CLOCK_BOOTTIME plus least_epoch_ms. */
+    bool has_replied;
+    int64_t least_epoch_ms;
 
     /* Another process with the peer's id has been refused since the last request was sent, and
      * between the last two requests. */
@@ -73,6 +76,8 @@ void rguard__transport_probe(struct rguard_channel *base, uint64_t id);
 struct rguard_peer_health rguard__transport_health(struct rguard_channel *base, uint64_t id);
 /* Implements rguard_channel_ops.time_ms: returns the wall clock, or the majority's. */
 int64_t rguard__transport_time_ms(struct rguard_channel *base);
+/* Implements rguard_channel_ops.clock: gives a time that the clock of node @id has reached. */
+bool rguard__transport_clock(struct rguard_channel *base, uint64_t id, int64_t *ms);
 
 /* Begins to probe @p if it is known to answer. Call it when p->out has come up. */
 void rguard__probe_begin(struct peer *p);

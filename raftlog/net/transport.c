@@ -417,6 +417,7 @@ static const struct rguard_channel_ops ops = {
     .probe = rguard__transport_probe,
     .health = rguard__transport_health,
     .time_ms = rguard__transport_time_ms,
+    .clock = rguard__transport_clock,
     .bad_frames = transport_bad_frames,
     .handover_fd = rguard__transport_handover_fd,
     .handover_mac = rguard__transport_handover_mac,

@@ -155,12 +155,15 @@ struct rguard_channel_ops
     /* Sets the @lines with which the stand-in begins its replies (net/stand_in.h). May be NULL. */
     void (*brief)(struct rguard_channel *c, const char *lines, size_t len);
     /* Notes that the present process of @peer answers probes, which the channel then sends by
-     * itself. This operation and the next two are NULL in a channel that does not probe. */
+     * itself. This operation and the next three are NULL in a channel that does not probe. */
     void (*probe)(struct rguard_channel *c, uint64_t peer);
     /* Returns what probes have found out about node @id, which may be this node's own. */
     struct rguard_peer_health (*health)(struct rguard_channel *c, uint64_t id);
     /* Returns the time for rguard_replica_time_ms(). */
     int64_t (*time_ms)(struct rguard_channel *c);
+    /* Sets *@ms to a time since 1970 that the wall clock of node @id, which may be this node, is known to have
+     * reached. Returns false if that peer has never been measured. */
+    bool (*clock)(struct rguard_channel *c, uint64_t id, int64_t *ms);
     /* Returns how many frames, datagrams and connections the channel has rejected. */
     uint64_t (*bad_frames)(struct rguard_channel *c);
     /* Returns a datagram socket that is connected to @peer, so that a signal handler can send(2) a

@@ -120,7 +120,9 @@ static struct rguard_search_order order_for(const struct replay *r, enum rguard_
     return (struct rguard_search_order){.probe = probe,
                                         .base = r->bundle.info.snapshot_index,
                                         .last = probe == RGUARD_PROBE_COMMAND ? index - 1 : index,
-                                        .timeout_ms = ms == 0 || ms > UINT32_MAX ? TIMEOUT_MS : ms};
+                                        .timeout_ms = ms == 0 || ms > UINT32_MAX ? TIMEOUT_MS : ms,
+                                        .flags = r->ap->engine.flags,
+                                        .stamp_version = r->ap->engine.stamp_version};
 }
 
 /* Ends the process with the @line about a fault in @probe, after a search. The fault may have come from
@@ -416,19 +418,20 @@ static uint64_t digest(struct replay *r)
     return rguard__engine_digest(r->ap);
 }
 
-/* Applies the command @e without its request id. Its client's session may begin in an entry that was left out,
- * and the engine would then not be called. */
+/* Applies the command @e outside its client's session. That may begin in an entry that was left out, and the engine
+ * would then not be called. The version stays, because it tells whether the command has a time. */
 static void apply_out_of_turn(struct replay *r, const struct rguard_wal_record *e)
 {
-    const struct iovec bytes =
-        rguard__command_bytes(&(struct raft_buffer){(void *)(uintptr_t)e->data, e->len});
-    const size_t len = RGUARD_ENVELOPE_BYTES + bytes.iov_len;
+    const struct raft_buffer buf = {(void *)(uintptr_t)e->data, e->len};
+    const struct iovec bytes = rguard__command_bytes(&buf);
+    const struct rguard_request_id id = {.version = rguard__content(&r->ap->engine, &buf).version};
+    const size_t head = RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES, len = head + bytes.iov_len;
     uint8_t *entry = malloc(len);
     if (entry == NULL) {
         rguard__replay_end(NULL, RGUARD_REPLAY_IMPOSSIBLE, "out of memory");
     }
-    rguard__envelope_write(entry, bytes.iov_base, bytes.iov_len);
-    memcpy(entry + RGUARD_ENVELOPE_BYTES, bytes.iov_base, bytes.iov_len);
+    rguard__request_id_write(entry, &id, bytes.iov_base, bytes.iov_len);
+    memcpy(entry + head, bytes.iov_base, bytes.iov_len);
     apply(r, &(struct rguard_command){e->term, e->index, {entry, len}});
     free(entry);
 }

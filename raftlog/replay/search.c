@@ -142,9 +142,17 @@ static int skip_state(void *index, const struct rguard_backup *b, rguard_stream 
     return 0;
 }
 
-static int show_entry(void *index, const struct rguard_wal_record *e)
+/* The search has found the entry @index, which is one for this @engine. */
+struct culprit
 {
-    if (e->index != *(const uint64_t *)index) {
+    uint64_t index;
+    struct rguard_engine engine;
+};
+
+static int show_entry(void *user, const struct rguard_wal_record *e)
+{
+    const struct culprit *culprit = user;
+    if (e->index != culprit->index) {
         return 0;
     }
     /* Such an entry changes no state, so the tries before and after it differ by chance. */
@@ -154,8 +162,15 @@ static int show_entry(void *index, const struct rguard_wal_record *e)
                            e->index);
         return 0;
     }
-    const struct iovec bytes =
-        rguard__command_bytes(&(struct raft_buffer){(void *)(uintptr_t)e->data, e->len});
+    const struct rguard_content c = rguard__content(
+        &culprit->engine, &(struct raft_buffer){(void *)(uintptr_t)e->data, e->len});
+    if (c.cmd == NULL) {
+        rguard__replay_say("the first entry after which this fails is entry %" PRIu64
+                           ", which has only the time %" PRId64,
+                           e->index, c.time_ms);
+        return 0;
+    }
+    const struct iovec bytes = {(void *)(uintptr_t)c.cmd, c.len};
     char *text =
         rguard__command_text((struct iovec){bytes.iov_base, MIN(bytes.iov_len, SHOWN_BYTES)});
     rguard__replay_say("the first entry after which this fails is entry %" PRIu64 ": %s", e->index,
@@ -168,9 +183,11 @@ static int show_entry(void *index, const struct rguard_wal_record *e)
     return 0;
 }
 
-static void say_found(uint64_t index)
+static void say_found(const struct rguard_search_order *order, uint64_t index)
 {
-    const struct rguard_backup_sink sink = {&index, skip_state, show_entry};
+    struct culprit culprit = {index,
+                              {.flags = order->flags, .stamp_version = order->stamp_version}};
+    const struct rguard_backup_sink sink = {&culprit, skip_state, show_entry};
     char why[PATH_MAX + 128];
     if (rguard__replay_read(&sink, NULL, why, sizeof why) != 0) {
         rguard__replay_say("the search has ended at entry %" PRIu64 ", but %s", index, why);
@@ -231,7 +248,7 @@ static void search(const struct rguard_search_order *order)
             say_fails_at_base(order);
             break;
         case FOUND:
-            say_found(index);
+            say_found(order, index);
     }
     if (order->probe == RGUARD_PROBE_QUERY) {
         _Exit(finding == IMPOSSIBLE    ? RGUARD_REPLAY_IMPOSSIBLE

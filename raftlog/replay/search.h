@@ -32,6 +32,8 @@ struct rguard_search_order
     uint64_t base, last;
     /* A try hangs if it spends so many ms in one entry, or in the probe. */
     uint64_t timeout_ms;
+    /* These fields of the engine tell which commands begin with a time. */
+    uint64_t flags, stamp_version;
     /* The replay has met this fault, and ends with it after the search. If the text is empty, the replay is
      * yet to be run. */
     char fault[256];

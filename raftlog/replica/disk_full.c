@@ -266,6 +266,18 @@ bool rguard__disk_full_stops_log(rguard_replica *rep)
     return rep->full.now || majority_lacks(rep, UINT64_MAX);
 }
 
+/* Tells whether this disk and a majority have space for so many @bytes and SPARE more, beside their reserve. */
+static bool has_spare(rguard_replica *rep, uint64_t bytes)
+{
+    const uint64_t ample = bytes + SPARE + (bytes + SPARE) / 32 + reserve(rep);
+    return !lacks(rep, ample) && !majority_lacks(rep, ample);
+}
+
+bool rguard__disk_is_ample(rguard_replica *rep)
+{
+    return !rep->full.now && has_spare(rep, rep->requests.inflight_bytes);
+}
+
 int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
 {
     const uint64_t all = rep->requests.inflight_bytes + bytes;
@@ -273,8 +285,7 @@ int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
     if (rep->libraft.staged.n == 0) {
         rep->full.spare = 0;
     } else if (rep->libraft.staged.n == 1) {
-        const uint64_t ample = all + SPARE + (all + SPARE) / 32 + reserve(rep);
-        rep->full.spare = lacks(rep, ample) || majority_lacks(rep, ample) ? 0 : SPARE;
+        rep->full.spare = has_spare(rep, all) ? SPARE : 0;
     }
     if (bytes < rep->full.spare) {
         rep->full.spare -= bytes;

@@ -630,7 +630,7 @@ static bool has_work(const rguard_replica *rep)
            rep->reads.n_running > 0 || rguard__read_index_is_open(ps) ||
            rep->transfers.senders != NULL || rep->transfers.receiver != NULL ||
            rguard__bundle_is_owed(rep->bundles) || rep->snapshot_request.until_ms != 0 ||
-           rep->submits.n > 0 || rep->forwarding.bytes > 0;
+           rep->submits.n > 0 || rep->forwarding.bytes > 0 || rguard__advances_time(rep);
 }
 
 static bool all_caught_up(const rguard_replica *rep)

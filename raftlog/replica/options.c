@@ -106,12 +106,13 @@ static int check_engine(const struct rguard_replica_options *o, char *errmsg, si
                                     o->engine->load_begin == NULL && o->engine->load_end == NULL))
     NEEDED("engine->view_prepare needs view_open",
            o->engine->view_prepare == NULL || o->engine->view_open != NULL)
-    NEEDED("engine.flags",
-           (o->engine->flags &
-            ~(uint64_t)(RGUARD_ENGINE_FORK | RGUARD_ENGINE_UNDECLARED |
-                        RGUARD_ENGINE_LOAD_UNVERIFIED | RGUARD_ENGINE_LOAD_MEANWHILE |
-                        RGUARD_ENGINE_LINK_ALONE | RGUARD_ENGINE_VERIFY_AFTER_LOAD |
-                        RGUARD_ENGINE_CONCURRENT_QUERIES | RGUARD_ENGINE_DURABLE_LOAD)) == 0)
+    NEEDED(
+        "engine.flags",
+        (o->engine->flags &
+         ~(uint64_t)(RGUARD_ENGINE_FORK | RGUARD_ENGINE_UNDECLARED | RGUARD_ENGINE_LOAD_UNVERIFIED |
+                     RGUARD_ENGINE_LOAD_MEANWHILE | RGUARD_ENGINE_LINK_ALONE |
+                     RGUARD_ENGINE_VERIFY_AFTER_LOAD | RGUARD_ENGINE_CONCURRENT_QUERIES |
+                     RGUARD_ENGINE_DURABLE_LOAD | RGUARD_ENGINE_TIME)) == 0)
     NEEDED("RGUARD_ENGINE_DURABLE_LOAD needs durable",
            (o->engine->flags & RGUARD_ENGINE_DURABLE_LOAD) == 0 || o->engine->durable != NULL)
     NEEDED("RGUARD_ENGINE_CONCURRENT_QUERIES needs commit, and no arenas or RGUARD_ENGINE_FORK",
@@ -140,6 +141,12 @@ static int check_engine(const struct rguard_replica_options *o, char *errmsg, si
            (o->engine->flags & RGUARD_ENGINE_UNDECLARED) == 0 || o->engine->restore != NULL ||
                o->engine->load != NULL)
     NEEDED("engine.version", o->engine->version <= UINT16_MAX)
+    NEEDED("engine.stamp_bytes is at most 256", o->engine->stamp_bytes <= RGUARD_MOST_STAMP_BYTES)
+    NEEDED("engine.stamp_version is at most engine.version",
+           o->engine->stamp_version <= o->engine->version)
+    NEEDED("engine.stamp_version needs stamp_bytes or RGUARD_ENGINE_TIME",
+           o->engine->stamp_version == 0 || o->engine->stamp_bytes > 0 ||
+               (o->engine->flags & RGUARD_ENGINE_TIME) != 0)
     return 0;
 }
 

@@ -67,7 +67,9 @@ void rguard__shortage_begin(rguard_replica *rep, const struct rguard_command *c,
         rguard__say(&rep->node, RGUARD_LOG_WARN, "entry %" PRIu64 " has to wait: %s, from %s",
                     s->index, rguard_strerror(error), rguard__callback_name(s->callback));
     }
-    const bool has_run = rep->apply.last_run == c->index;
+    /* No client session keeps an entry with only a time from the engine. */
+    const bool has_run =
+        rep->apply.last_run == c->index || rguard__content(&rep->apply.engine, &c->buf).cmd == NULL;
     rguard__abandon(&rep->apply, NULL);
     if (!is_undone(rep, has_run)) {
         end_process(rep, c->term);

@@ -77,6 +77,9 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__blocked_tick(rep);
     rguard__reads_tick(rep);
     rguard__submits_tick(rep);
+    if (rguard__time_is_due(rep)) {
+        rguard__propose_time(rep);
+    }
     rguard__snapshot_resume(rep);
     snapshot_for_failpoint(rep);
     rguard__snapshot_request_process(rep);

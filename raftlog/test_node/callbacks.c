@@ -212,6 +212,10 @@ static atomic_bool has_applied;
 
 static int failing_command(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
+    /* An entry with only a time must not use up a fault that is meant for a write. */
+    if (cmd == NULL) {
+        return inner.apply(user, index, cmd, len, result);
+    }
     has_applied = true;
     const bool is_guilty = memmem(cmd, len, GUILTY, strlen(GUILTY)) != NULL;
     const struct fault f = is_guilty ? FAULT(command) : fault_of("command", NULL);

@@ -45,7 +45,8 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
 {
     const int rc = inner.apply(user, index, cmd, len, result);
     const size_t n = strlen(guilty_text);
-    if (rc == 0 && (n == 0 || memmem(cmd, len, guilty_text, n) != NULL)) {
+    /* An entry with only a time is no write of a tool, which would wait for the fault. */
+    if (rc == 0 && cmd != NULL && (n == 0 || memmem(cmd, len, guilty_text, n) != NULL)) {
         RGUARD_FP_PLANT_HEAP(allocate, release);
         plant_in_program();
         err_on_older_block();

@@ -170,6 +170,10 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         (void)keep_records(table->end, index);
         lock_table(false);
     }
+    /* An entry with only a time is no write, so it gets neither a number nor a record. */
+    if (cmd == NULL) {
+        return inner.apply(user, index, cmd, len, result);
+    }
     *result = bytes > MAX_END - table->end ? full : NULL;
     if (*result != NULL) {
         return 0;

@@ -45,6 +45,7 @@ OWNERS = {
     "stall": "replica/stall.c",
     "batch": "replica/batch",
     "requests": "replica/client",
+    "stamps": "replica/stamps",
     "reads": "replica/read.c",
     "submits": "replica/service/",
     "forwarding": "replica/service/forward.c",

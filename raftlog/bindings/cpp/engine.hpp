@@ -33,10 +33,12 @@
  *     rguard_mark durable();                            returns the stored mark, or {} if there is none
  *     void rollback();                                  is optional
  *
- * These constants are optional. They become the fields version, flags and immutable_files:
+ * These constants are optional. They become the fields version, flags, stamp_bytes, stamp_version and immutable_files:
  *
- *     static constexpr std::uint64_t engine_version, engine_flags;
+ *     static constexpr std::uint64_t engine_version, engine_flags, engine_stamp_bytes, engine_stamp_version;
  *     static constexpr const char *immutable_files;
+ *
+ * With RGUARD_ENGINE_TIME, an entry that only advances the time is a command whose data() is nullptr.
  *
  * Result and Answer go to another thread, so they must not point into the engine. An engine must not
  * call its service.
@@ -148,6 +150,8 @@ RAFTGUARD_MEMBER_(commit, (std::declval<const rguard_mark &>()))
 RAFTGUARD_MEMBER_(durable, ())
 RAFTGUARD_MEMBER_(rollback, ())
 RAFTGUARD_MEMBER_(engine_flags, ())
+RAFTGUARD_MEMBER_(engine_stamp_bytes, ())
+RAFTGUARD_MEMBER_(engine_stamp_version, ())
 RAFTGUARD_MEMBER_(immutable_files, ())
 #undef RAFTGUARD_MEMBER_
 
@@ -205,6 +209,12 @@ class engine_adapter
         callbacks.version = version_of<Engine>(0);
         if constexpr (has_engine_flags<Engine>) {
             callbacks.flags = Engine::engine_flags;
+        }
+        if constexpr (has_engine_stamp_bytes<Engine>) {
+            callbacks.stamp_bytes = Engine::engine_stamp_bytes;
+        }
+        if constexpr (has_engine_stamp_version<Engine>) {
+            callbacks.stamp_version = Engine::engine_stamp_version;
         }
         if constexpr (has_immutable_files<Engine>) {
             callbacks.immutable_files = Engine::immutable_files;

@@ -164,7 +164,7 @@ bool rguard__rejects_block(const rguard_replica *rep, bool lasts_on_all);
 void rguard__skip_rejected(rguard_replica *rep, struct rguard_command c);
 /* Returns 0, or the error for the program if a command with the bytes of @p was rejected lately. @t is its
  * request id, or NULL. */
-int rguard__command_admit(const rguard_replica *rep, const struct rguard_proposal *p,
+int rguard__command_admit(const rguard_replica *rep, const struct rguard_content *c,
                           const struct rguard_request_id *t);
 /* Returns true if the request @t has to wait, because its session's last commands were rejected. */
 bool rguard__slows_session(const rguard_replica *rep, const struct rguard_request_id *t);

@@ -251,12 +251,23 @@ static void describe(const rguard_replica *rep, const struct survey *s, struct r
 /* The search for the copies of a command has found these requests so far, its own the first. */
 struct copies
 {
-    struct iovec bytes;
+    struct rguard_content first;
     struct rguard_request_id requests[MOST_COPIES + 1];
     unsigned n;
 };
 
-/* Adds the entry @e to @all, and returns true, if it has the same bytes and would reach the engine. The
+static bool is_same_command(const struct rguard_engine *e, const struct rguard_content *a,
+                            const struct rguard_content *b)
+{
+    /* An entry with only a time is no empty command. */
+    if (a->cmd == NULL || b->cmd == NULL || a->len != b->len) {
+        return false;
+    }
+    const struct rguard_compared x = rguard__compared(e, a), y = rguard__compared(e, b);
+    return x.len == y.len && memcmp(x.bytes, y.bytes, x.len) == 0;
+}
+
+/* Adds the entry @e to @all, and returns true, if it has the same command and would reach the engine. The
  * retry of a request would not, and gets the outcome of the first try. */
 static bool add_copy(const rguard_replica *rep, const struct raft_entry *e, struct copies *all)
 {
@@ -264,9 +275,8 @@ static bool add_copy(const rguard_replica *rep, const struct raft_entry *e, stru
     if (e->type != RAFT_COMMAND) {
         return false;
     }
-    const struct iovec own = rguard__command_bytes(&e->buf);
-    if (own.iov_len != all->bytes.iov_len ||
-        memcmp(own.iov_base, all->bytes.iov_base, own.iov_len) != 0) {
+    const struct rguard_content own = rguard__content(&rep->apply.engine, &e->buf);
+    if (!is_same_command(&rep->apply.engine, &own, &all->first)) {
         return false;
     }
     /* The client's session shows the retry of a request that has been applied. */
@@ -302,7 +312,7 @@ static unsigned reject_copies(rguard_replica *rep, uint64_t index)
     void *first_data;
     const struct raft_entry first = rguard__log_read(&rep->libraft, index, &first_data);
     const uint64_t last = rguard__log_last(rep->raft);
-    struct copies all = {.bytes = rguard__command_bytes(&first.buf)};
+    struct copies all = {.first = rguard__content(&rep->apply.engine, &first.buf)};
     (void)add_copy(rep, &first, &all);
     for (uint64_t i = index + 1; i <= last && all.n <= MOST_COPIES; i++) {
         void *data;

@@ -152,6 +152,8 @@ pub struct rguard_engine {
     pub metrics: Option<
         unsafe extern "C" fn(user: *mut c::c_void, buf: *mut c::c_char, cap: usize) -> usize,
     >,
+    pub stamp_bytes: u64,
+    pub stamp_version: u64,
 }
 pub const RGUARD_ENGINE_UNDECLARED: rguard_engine_flag = 1;
 pub const RGUARD_ENGINE_LOAD_UNVERIFIED: rguard_engine_flag = 2;
@@ -161,6 +163,7 @@ pub const RGUARD_ENGINE_LINK_ALONE: rguard_engine_flag = 16;
 pub const RGUARD_ENGINE_VERIFY_AFTER_LOAD: rguard_engine_flag = 32;
 pub const RGUARD_ENGINE_CONCURRENT_QUERIES: rguard_engine_flag = 64;
 pub const RGUARD_ENGINE_DURABLE_LOAD: rguard_engine_flag = 128;
+pub const RGUARD_ENGINE_TIME: rguard_engine_flag = 256;
 pub type rguard_engine_flag = c::c_uint;
 extern "C" {
     pub fn rguard_stream_write(

@@ -1,0 +1,226 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The stamps of commands: engine.stamp_bytes and RGUARD_ENGINE_TIME, with stamped_program.c."""
+import contextlib
+import os
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from cluster import BIN, NO_WATCHDOG, PATIENCE, ClusterTest, MainNode, RaftCluster, free_port, lengthy, stays, until
+
+HAS_HEAP = "TSAN_OPTIONS" not in os.environ
+HEAP = {"LD_PRELOAD": str(BIN.parent / "librguard-heap.so")} if HAS_HEAP else {}
+EMPTY, PILL, VERSIONED, PILLS, SWITCHES, SPOILS, READS, FRAGILE, OTHER_PILL = range(0, -9, -1)
+LARGE = 1000000
+TIME = {"TIME": "1"}
+BYTES = {"STAMP_BYTES": "16"}
+LATER = {"VERSION": "2", "STAMP_VERSION": "2"}
+
+
+def now_ms():
+    return time.time_ns() // 1000000
+
+
+class Stamped(MainNode):
+    program = "stamped-program"
+
+    def line(self, flags, members=None):
+        return super().line(f"{NO_WATCHDOG} --events {self.event_file} {flags}", members)
+
+    def state(self, name):
+        """The page lacks the program's metrics while the state cannot be read."""
+        return int(until(lambda: [value for key, value in self.metrics().items() if key == f"test_{name}"])[0])
+
+    def write(self, amount):
+        """Returns the time of the command."""
+        return int(until(lambda: re.fullmatch(r"\d+", self.send(amount)), f"the command {amount}")[0])
+
+    def rejected(self):
+        return {event["index"] for event in self.events("rejected")}
+
+    def crashes(self):
+        return self.log.read_text().count("fatal fault")
+
+
+class StampTest(ClusterTest):
+    def found(self, size, off="", **env):
+        self.cluster = RaftCluster(self, off=off, size=size, kind=Stamped).found(**HEAP, **env)
+        return self.cluster.roles()
+
+    def needs_heap(self):
+        if not HAS_HEAP:
+            self.skipTest("needs the guarded heap")
+
+    def has_right_time(self, node, amount=1):
+        before = now_ms()
+        return before - 1000 <= node.write(amount) <= now_ms() + 1000
+
+    def is_refused_after_a_try(self, node, amount=PILL):
+        """Sends the pill, and once more when it has been rejected."""
+        self.needs_heap()
+        before = node.rejected()
+        with contextlib.suppress(ConnectionError):
+            node.send(amount)
+        until(lambda: node.rejected() > before, "the rejection")
+        node.write(1)
+        with contextlib.suppress(ConnectionError):
+            return "refused" in node.send(amount)
+        return False
+
+
+class Pills(StampTest):
+    def test_a_retry_is_refused_whatever_the_programs_stamp(self):
+        def holds(off):
+            node, = self.found(1, off, **BYTES)
+            refused = self.is_refused_after_a_try(node)
+            node.kill()
+            return refused
+        self.only_with("stamp_bytes", holds)
+
+    def test_a_retry_is_refused_whatever_its_time(self):
+        nodes = self.found(3, **TIME, **BYTES)
+        self.assertTrue(self.is_refused_after_a_try(nodes[0]))
+        self.assertEqual(len(nodes[0].rejected()), 1)
+
+    def test_copies_are_rejected_with_the_first(self):
+        self.needs_heap()
+        for env in TIME, BYTES:
+            with self.subTest(env):
+                node, = self.found(1, **env)
+                with contextlib.suppress(ConnectionError):
+                    node.send(PILLS)
+                until(lambda: node.send("?") == "1", "the command behind the pills")
+                self.assertEqual((len(node.rejected()), node.crashes()), (5, 2))
+
+    def test_only_commands_of_the_stamp_version_have_a_stamp(self):
+        for needs in "0", "2":
+            node, = self.found(1, **BYTES, **LATER, NEEDS=needs)
+            self.assertEqual(self.is_refused_after_a_try(node), needs == "2")
+            node.kill()
+
+
+class Time(StampTest):
+    def test_all_members_give_a_command_the_same_time(self):
+        nodes = self.found(3, **TIME)
+        self.assertTrue(all(self.has_right_time(node) for node in nodes))
+        self.assertTrue(self.has_right_time(nodes[1], EMPTY))
+        self.assertEqual(nodes[1].state("empty"), 1)
+        # The time goes on without commands, and those entries are no empty commands.
+        later, idle = now_ms(), nodes[0].state("idle")
+        until(lambda: all(node.state("highest_ms") > later + 500 for node in nodes), "the time to advance")
+        self.assertLessEqual(nodes[0].state("idle") - idle, (now_ms() - later) / 300 + 2)
+        until(lambda: len({(node.state("highest_ms"), node.state("idle")) for node in nodes}) == 1, "one time")
+        self.assertEqual({(node.state("empty"), node.state("untimed")) for node in nodes}, {(1, 0)})
+
+    def test_stamps_begin_in_a_running_cluster(self):
+        nodes = self.found(3, VERSION="1")
+        for node in nodes:
+            self.assertEqual(nodes[0].write(1), 0)
+            self.assertIn("ERR", nodes[0].send(VERSIONED))
+            node.stop()
+            self.cluster.start(node, **HEAP, **TIME, **LATER)
+            self.cluster.settle()
+        stays(lambda: nodes[0].state("highest_ms") == 0, "no time before the first versioned command", 1)
+        leader = self.cluster.leader()
+        untimed, before = leader.write(1) or leader.state("untimed"), int(leader.send("?"))
+        leader.send(SWITCHES)
+        until(lambda: leader.send("?") == str(before + 1), "the command behind the first versioned one")
+        self.assertTrue(all(self.has_right_time(node) for node in nodes))
+        until(lambda: all(node.state("idle") > 0 for node in nodes), "the time to advance")
+        self.assertEqual({node.state("untimed") for node in nodes}, {untimed})
+
+    def test_a_new_leader_finds_in_its_log_that_stamps_have_begun(self):
+        """The leader dies before the others know that the entry is committed (the switch "stamps_in_log")."""
+        self.cluster = RaftCluster(self, kind=Stamped)
+        first, *others = self.cluster.nodes
+        self.cluster.start(first, **TIME, **LATER, DIES="1")
+        self.cluster.found(**TIME, **LATER).lead(first)
+        self.assertEqual([node.write(1) for node in self.cluster.nodes], [0, 0, 0])
+        with contextlib.suppress(ConnectionError):
+            first.send(VERSIONED)
+        first.process.wait(PATIENCE)
+        with ThreadPoolExecutor() as pool:
+            self.assertEqual(list(pool.map(self.has_right_time, others)), [True, True])
+
+    def test_old_entries_have_no_time_even_without_a_stamp_version(self):
+        node, = self.found(1)
+        self.assertEqual([node.write(5), node.write(EMPTY)], [0, 0])
+        node.kill()
+        self.cluster.start(node, **TIME)
+        self.assertTrue(self.has_right_time(node))
+        self.assertEqual((node.send("?"), node.state("untimed"), node.state("empty")), ("6", 2, 1))
+
+    def test_the_time_counts_against_the_size_of_an_entry(self):
+        node, = self.found(1, **TIME)
+        self.assertTrue(self.has_right_time(node, LARGE + 1000 - 48))
+        self.assertRegex(node.send(LARGE + 1000 - 47), "ERR larger than")
+
+    def test_a_replay_and_its_search_give_commands_their_time(self):
+        self.needs_heap()
+        node, = self.found(1, **TIME, **LATER)
+        for amount in VERSIONED, 1, 1, SPOILS, 1, 1:
+            node.write(amount)
+        with contextlib.suppress(ConnectionError):
+            node.send(READS)
+        self.shell(f"rguard-backup export {until(lambda: node.files('bundle-*[0-9]'), 'a bundle')[0]} bug")
+        settings = " ".join(f"{name}={value}" for name, value in (TIME | LATER | HEAP).items())
+        self.shell(f"{settings} RGUARD_REPLAY=bug {BIN}/stamped-program --dir $(mktemp -d -p .) "
+                   f"--listen 127.0.0.1:{free_port()}", 1,
+                   r"the first entry after which this fails is entry \d+: \\xfb(\\xff){7}\n")
+
+    def test_bad_settings_are_refused(self):
+        for settings, said in [("STAMP_BYTES=257", "stamp_bytes is at most 256"),
+                               ("TIME=1 VERSION=1 STAMP_VERSION=2", "stamp_version is at most engine.version"),
+                               ("VERSION=2 STAMP_VERSION=2", "stamp_version needs stamp_bytes or RGUARD_ENGINE_TIME")]:
+            self.shell(f"{settings} {BIN}/{Stamped(self).line('')}", 1, said)
+
+
+class Clocks(StampTest):
+    def test_a_leader_that_starts_with_its_clock_ahead_never_stamps_it(self):
+        def holds(off):
+            wrong, right, _ = self.found(3, off, **TIME)
+            self.cluster.kill()
+            self.cluster.start(wrong, **TIME, RGUARD_FAILPOINTS="raftlog/clock=return")
+            self.cluster.start(right, **TIME)
+            self.cluster.lead(wrong)
+            is_right = self.has_right_time(wrong) and wrong.state("highest_ms") <= now_ms() + 1000
+            self.cluster.kill()
+            return is_right
+        self.only_with("stamp_clocks", holds)
+
+    def test_a_clock_that_jumps_is_outvoted_even_by_a_member_that_has_died(self):
+        leader, other, dead = self.found(3, **TIME)
+        until(lambda: sum("clock_offset" in name for name in leader.metrics()) >= 2, "the peers' clocks")
+        dead.kill()
+        for failpoint in "raftlog/clock", "raftlog/clock.behind":
+            self.arm(leader, failpoint, "return")
+            self.cluster.lead(leader)
+            self.assertTrue(self.has_right_time(other))
+            self.arm(leader, failpoint, "off")
+        self.assertLessEqual(other.state("highest_ms"), now_ms() + 1000)
+
+
+class Idle(StampTest):
+    def test_an_entry_with_only_a_time_that_fails_gets_no_command_refused(self):
+        self.needs_heap()
+        node, = self.found(1, **TIME)
+        node.write(FRAGILE)
+        until(node.rejected, "the rejection")
+        self.assertTrue(self.has_right_time(node, EMPTY))
+        stays(lambda: node.crashes() == 2, 'no further such entry (the switch "idle_time_pause")', 1)
+
+    @lengthy
+    def test_such_entries_do_not_end_a_row_of_rejections(self):
+        """Otherwise a deployment that fails on every command would drop them all (the switch "time_in_row")."""
+        self.needs_heap()
+        node, = self.found(1, **TIME)
+        for n in range(10):
+            with contextlib.suppress(ConnectionError):
+                node.send(OTHER_PILL - n)
+            until(lambda n=n: len(node.rejected()) > n, "a rejection")
+            idle = node.state("idle")
+            until(lambda idle=idle: node.state("idle") > idle, "the time to advance")
+        with contextlib.suppress(ConnectionError):
+            node.send(PILL)
+        until(lambda: "blocked" in node.send(1), "the block")
+        self.assertEqual(len(node.rejected()), 10)
