@@ -14,8 +14,8 @@
 
 /* The lock guards both lists, and what a listed runner knows of its guard. */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static LIST_HEAD(, rguard__apply_guard) guards;
-static LIST_HEAD(, rguard__runner) runners;
+static LIST_HEAD(guard_list, rguard__apply_guard) guards;
+static LIST_HEAD(runner_list, rguard__runner) runners;
 /* This counts the changes of the list of guards. */
 static _Atomic uint64_t changes;
 
