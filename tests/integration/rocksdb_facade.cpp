@@ -450,7 +450,10 @@ void owned_as_usual()
 
 void ignored_errors()
 {
-    Member member("first");
+    Member member;
+    /* A compaction that met the damage first would fail every call before its body. */
+    member.store.setup.families[0].options.disable_auto_compactions = true;
+    REQUIRE(member.start("first"));
     member.run([&] { REQUIRE(member.db.Put({}, "k", std::string(100, 'v')).ok()); });
     REQUIRE(member.db.Flush({}).ok());
     rocksdb::ColumnFamilyMetaData tree;
@@ -581,7 +584,10 @@ void beside_loads()
     const auto count = [&] {
         for (rocksdb::ColumnFamilyHandle *family : db.families()) {
             std::string value = "0";
-            db.Get({}, family, "index", &value).PermitUncheckedError();
+            /* So many flushes stall the writes, and the entry is then repeated. */
+            if (db.Get({}, family, "index", &value).IsTryAgain()) {
+                return;
+            }
             REQUIRE(member.mark.index == 0 || value == std::to_string(member.mark.index));
             REQUIRE(db.Put({}, family, "index", std::to_string(member.mark.index + 1)).ok());
         }

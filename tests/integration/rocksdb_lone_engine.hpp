@@ -35,7 +35,7 @@ int patiently(Call call)
 
 struct LoneEngine
 {
-    const rocks::Store store;
+    const rocks::Store store = {};
     const rguard_engine *engine = nullptr;
     rguard_mark mark = {};
 

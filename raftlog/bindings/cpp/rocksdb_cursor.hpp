@@ -99,6 +99,9 @@ struct Source
         if (error == 0) {
             return Status::OK();
         }
+        if (error == RGUARD_ENOTNOW) {
+            return Status::TryAgain("raftguard repeats this command once RocksDB takes writes");
+        }
         const char *text = "raftguard fails this command or query";
         return error == RGUARD_ECORRUPT ? Status::Corruption(text) : Status::IOError(text);
     }
@@ -130,13 +133,10 @@ class Cursor
         source.database.after_scan(family, n_skipped);
     }
 
-    /* Sets the bounds for the next seek(): from @new_first up to, but without, @new_end. */
+    /* Sets the bounds for the next seek(): from @new_first up to, but without, @new_end. After the
+     * first seek, a bound may change but not come or go, because RocksDB's iterator has its address. */
     void bound(Value new_first, Value new_end)
     {
-        /* RocksDB's iterator follows the bytes of its bounds, but cannot gain or lose one. */
-        if (new_first.has_value() != first.has_value() || new_end.has_value() != end.has_value()) {
-            stored.reset();
-        }
         first = new_first;
         end = new_end;
         lower = first ? Slice(*first) : Slice();

@@ -19,7 +19,8 @@
  * returns false, 0 or nothing. rocksdb_refusals.hpp has the methods that are always refused.
  *
  * A read error is a status, and fails the command or query even if the program ignores it. All its further
- * reads and writes then have that status. */
+ * reads and writes then have that status. During a write stall a command may get TryAgain, and then runs
+ * again later. */
 #pragma once
 
 #include <raftguard/rocksdb.hpp>
@@ -276,6 +277,19 @@ class DB final : public detail::RefusingDB
             return true;
         });
     }
+
+#if RGUARD_ROCKSDB_SINCE(10, 8)
+    void GetColumnFamilyMetaData(Handle *handle,
+                                 const rocksdb::GetColumnFamilyMetaDataOptions &options,
+                                 rocksdb::ColumnFamilyMetaData *tree) override
+    {
+        *tree = {};
+        ask("GetColumnFamilyMetaData", handle, [&](auto &db, Handle *real) {
+            db.GetColumnFamilyMetaData(real, options, tree);
+            return true;
+        });
+    }
+#endif
 
     /* The list includes the tables of the adapter's own family. */
     void GetLiveFilesMetaData(std::vector<rocksdb::LiveFileMetaData> *tables) override
