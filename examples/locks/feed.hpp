@@ -23,12 +23,15 @@ class watcher {
     {
     }
 
-    /* Returns the lines for the client, after a second at most. Once it has returned all, it throws the
-     * error that has ended the watch. */
+    /* Returns the lines for the client, or none after a quiet second. Once it has returned all, it throws
+     * the error that has ended the watch. */
     std::string take()
     {
         std::unique_lock lock(mutex);
-        woken.wait_for(lock, 1s, [&] { return has_news(); });
+        /* A client that has closed its half of the connection gets only one call. So that call waits
+         * for the feed's first read, which an election can delay. */
+        while (!woken.wait_for(lock, 1s, [&] { return has_news(); }) && !was_served) {
+        }
         if (lines.empty() && error) {
             throw std::runtime_error(*error);
         }
@@ -53,6 +56,7 @@ class watcher {
     void give(const store::excerpt &read, const words &keys)
     {
         const std::lock_guard lock(mutex);
+        was_served = true;
         if (revision < read.after) {
             error = "that revision is compacted; LIST, and watch from there";
         } else if (revision > read.after + keys.size()) {
@@ -97,6 +101,7 @@ class watcher {
     std::condition_variable woken;
     /* The client knows the revision @told, once it has got the @lines. */
     std::uint64_t revision, told;
+    bool was_served = false;
     std::string lines;
     std::optional<std::string> error;
 };

@@ -5,6 +5,7 @@ import itertools
 import os
 import re
 import shutil
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -70,6 +71,38 @@ class Locks(CppTest):
         *changes, last = itertools.islice(reply, 4000)
         self.assertEqual([int(line.split()[0]) for line in changes], [*range(2, len(changes) + 2)])
         self.assertRegex(last, "^4001 PUT|^ERR .*compacted")
+
+    def test_a_half_closed_watch_is_answered_after_an_outage(self):
+        node, first, second = RaftCluster(self, FLAGS, kind=self.kind).found().nodes
+        write([node], "CAS a 0 0 x")
+        with first.frozen(), second.frozen():
+            sock = node.socket()
+            sock.sendall(b"WATCH 0\n")
+            sock.shutdown(socket.SHUT_WR)
+            time.sleep(2)  # The fault is an outage of this length.
+        self.assertRegex(sock.recv(99), b"^1 PUT a 0 x|^ERR")
+
+    def test_each_restore_waits_for_a_raise_that_a_quorum_can_take(self):
+        cluster = RaftCluster(self, FLAGS, kind=self.kind).found()
+        quorum = cluster.nodes[:2]
+        write(quorum, "CAS first 0 0 x")
+        for revision in 100, 200:
+            self.shell(f"rguard-backup save {cluster.leader().dir} {revision}.backup")
+            self.restore_from(cluster, f"{revision}.backup")
+            cluster.start(*quorum)
+            for node in quorum:
+                until(lambda: "RAISE" in ask(node, "RENEW 0"), "the refusal")
+            write(quorum, f"RAISE {revision} 1")
+            write(quorum, f"CAS after{revision} 0 0 x")
+            self.assertEqual(write(quorum, f"GET after{revision}").split()[:2], ["OK", str(revision + 1)])
+
+    def restore_from(self, cluster, backup):
+        cluster.kill()
+        same = ""
+        for node in cluster.nodes:
+            said = self.shell(f"find {node.dir} -mindepth 1 -delete && rguard-backup restore {backup} {node.dir} "
+                              f"--id {node.id} --peers {member_list(cluster.nodes)} {same}")
+            same = "--cluster " + re.search(r"^cluster (\w+)", said, re.M)[1]
 
     def test_old_leases_hold_everything_up_after_a_raise(self):
         node = self.kind(self).start(FLAGS)
@@ -275,12 +308,7 @@ class Locks(CppTest):
         holder = Contender(self.nodes, ttl=3 * TTL)
         self.contenders.append(holder)
         until(holder.acquire, "the lock", 60)
-        self.cluster.kill()
-        same = ""
-        for node in self.nodes:
-            said = self.shell(f"find {node.dir} -mindepth 1 -delete && rguard-backup restore early.backup {node.dir} "
-                              f"--id {node.id} --peers {member_list(self.nodes)} {same}")
-            same = "--cluster " + re.search(r"^cluster (\w+)", said, re.M)[1]
+        self.restore_from(self.cluster, "early.backup")
         self.cluster.start()
         self.cluster.settle()
         requests = "GRANT 1000", "CAS new 0 0 x", f"WATCH {holder.holds[0].token}"
