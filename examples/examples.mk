@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The examples in C, and the one on RocksDB. The others say in their opening comments how they are built.
+# The examples in C, and those on RocksDB. The others say in their opening comments how they are built.
 
 # This is empty under a sanitizer, which has a heap of its own.
 EXAMPLE_HEAP := $(addprefix $(B)/,$(filter %.a,$(HEAP)))
@@ -16,8 +16,8 @@ $(B)/tests/integration/test_statefulset $(B)/tests/integration/test_system_servi
 tools: $(addprefix $(B)/bin/,example-counter example-node example-tally example-tally-test leaders shards)
 
 ##
-## The example on RocksDB
-## make rocksdb       run its test node, and a second program, under rguard-converge, rguard-chaos and rguard-sanitize (minutes)
+## The examples on RocksDB
+## make rocksdb       run their test nodes, and a third program, under rguard-converge, rguard-chaos and rguard-sanitize (minutes)
 ## make rocksdb-flips flip a bit in each kind of its files, in all 72 cases of which make test runs two (SEED=1; minutes)
 ## make rocksdb-newest  the adapter's tests on the newest RocksDB of conda-forge, by micromamba (ROCKSDB_VERSION=9: another)
 ##                    with any target, ROCKSDB=PREFIX uses the RocksDB in that folder; give it a BUILD of its own
@@ -46,7 +46,15 @@ ROCKSDB_EXAMPLES := $(B)/bin/example-rocksdb $(B)/bin/example-rocksdb-node
 $(ROCKSDB_EXAMPLES): $(ROCKSDB_OBJ)/server.cpp.o $(ROCKSDB_OBJ)/store.cpp.o $(EXAMPLE_HEAP)
 $(patsubst %,$(B)/tests/integration/test_%,rocksdb rocksdb_flips release): | $(call have,rocksdb/c.h,$(ROCKSDB_EXAMPLES))
 
-# This second user of the adapter has three families and a comparator.
+$(call program,example-sessions,$(MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
+$(call program,example-sessions-node,$(TEST_MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
+$(B)/bin/example-sessions $(B)/bin/example-sessions-node: $(B)/obj/examples/sessions/server.cpp.o $(EXAMPLE_HEAP)
+# This program calls the adapter's callbacks itself, and so stands in for these two functions of a replica.
+$(B)/bin/rocksdb-garbage: $(B)/obj/tests/integration/rocksdb_garbage.cpp.o $(B)/libraftguard.a
+	$(call link,-Xlinker --wrap=rguard_command_time_ms -Xlinker --wrap=rguard_engine_background $(ROCKSDB_LIBS))
+$(B)/tests/integration/test_rocksdb_garbage: | $(call have,rocksdb/c.h,$(B)/bin/example-sessions $(B)/bin/rocksdb-garbage)
+
+# This user of the adapter has three families and a comparator.
 $(call program,rocksdb-ledger,$(MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 $(call program,rocksdb-ledger-node,$(TEST_MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 $(B)/bin/rocksdb-ledger $(B)/bin/rocksdb-ledger-node: $(B)/obj/tests/integration/rocksdb_ledger.cpp.o $(EXAMPLE_HEAP)
@@ -69,7 +77,7 @@ $(B)/tests/integration/test_rocksdb_facade: | $(call have,rocksdb/c.h,$(B)/bin/r
 # The optimiser would take most of the time of their tests.
 $(B)/obj/tests/integration/rocksdb_%.cpp.o: private COMPILE_CPP += -O0 -U_FORTIFY_SOURCE
 
-ROCKSDB_NODES := example-rocksdb-node rocksdb-ledger-node
+ROCKSDB_NODES := example-rocksdb-node example-sessions-node rocksdb-ledger-node
 rocksdb: $(BUILD)/has-rocksdb built
 	+@$(PARALLEL) $(ROCKSDB_NODES:%=$(B)/bin/%)
 	+@$(PARALLEL) VARIANT=asan $(ROCKSDB_NODES:%=$(BUILD)/asan/bin/%)
@@ -82,6 +90,7 @@ rocksdb: $(BUILD)/has-rocksdb built
 	    asan-ci/run --asan $(BUILD)/asan/bin/$$node --tsan $(BUILD)/tsan/bin/$$node \
 	        --out $(BUILD)/$@/sanitize-$$node; done
 	$(B)/bin/rguard-chaos matrix --node $(B)/bin/rocksdb-ledger-node --out $(BUILD)/$@/matrix
+	$(B)/bin/rguard-chaos matrix --node $(B)/bin/example-sessions-node --out $(BUILD)/$@/matrix-sessions
 
 rocksdb-flips: $(BUILD)/has-rocksdb
 	+@FLIPS=$(or $(FLIPS),all) SEED=$(SEED) RGUARD_TEST_SECONDS=3600 $(MAKE) --no-print-directory check T=rocksdb_flips

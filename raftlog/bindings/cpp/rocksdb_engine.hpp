@@ -10,6 +10,7 @@
 #pragma once
 
 #include <raftguard/rocksdb_compaction.hpp>
+#include <raftguard/rocksdb_garbage.hpp>
 #include <raftguard/rocksdb_import.hpp>
 #include <raftguard/rocksdb_monitor.hpp>
 
@@ -43,6 +44,7 @@ struct Engine
     const std::shared_ptr<View> view = std::make_shared<View>();
     const std::shared_ptr<Compactor> compactor = std::make_shared<Compactor>();
     const std::shared_ptr<Metrics> metrics = std::make_shared<Metrics>();
+    const std::shared_ptr<FlushedStates> states = std::make_shared<FlushedStates>();
     /* These two are null while no database is open. */
     std::unique_ptr<Writer> database;
     std::unique_ptr<Transaction> transaction;
@@ -65,8 +67,9 @@ struct Engine
         /* RocksDB checks each block that it reads, any thread may read, and opening syncs the folder. */
         callbacks.flags = RGUARD_ENGINE_VERIFY_AFTER_LOAD | RGUARD_ENGINE_CONCURRENT_QUERIES |
                           RGUARD_ENGINE_DURABLE_LOAD;
-        callbacks.apply = [](void *user, uint64_t, const void *command, size_t len, void **result) {
-            return of(user).apply({static_cast<const char *>(command), len}, *result);
+        callbacks.apply = [](void *user, uint64_t index, const void *command, size_t len,
+                             void **result) {
+            return of(user).apply(index, {static_cast<const char *>(command), len}, *result);
         };
         callbacks.commit = [](void *user, const rguard_mark *mark) {
             return with_files([&] { of(user).commit(*mark); });
@@ -144,8 +147,18 @@ struct Engine
                 std::make_shared<RangeCollectors>());
         }
         auto &listeners = completed.options.listeners;
+        if (setup.is_garbage) {
+            listeners.push_back(states);
+            /* The adapter's own family is not among these. */
+            for (size_t i = 0; i < setup.families.size(); i++) {
+                completed.families[i].options.compaction_filter_factory =
+                    std::make_shared<GarbageFilters>(this, states, i);
+            }
+        }
         listeners.insert(listeners.end(), {view, compactor, metrics});
         callbacks.version = setup.version;
+        callbacks.flags |= setup.has_time ? RGUARD_ENGINE_TIME : 0;
+        callbacks.stamp_version = setup.time_version;
         options.engine = &callbacks;
         return 0;
     }
@@ -185,12 +198,12 @@ struct Engine
     uint64_t digest() const
     {
         if (transaction) {
-            return transaction->next.digest;
+            return transaction->next.digest_with_time();
         }
-        return import ? import->digest : 0;
+        return import ? import->record.digest_with_time() : 0;
     }
 
-    int apply(std::string_view command, void *&result)
+    int apply(uint64_t index, std::string_view command, void *&result)
     {
         if (!transaction) {
             return RGUARD_ESTATE;
@@ -198,8 +211,13 @@ struct Engine
         const int refusal = with_files([&] { writable(); });
         transaction->result.clear();
         result = &transaction->result;
+        transaction->begin(index, setup.has_time ? rguard_command_time_ms() : 0);
         const int rv = catching([&] {
             check(refusal);
+            /* An entry without a command only advances the time. */
+            if (command.data() == nullptr && setup.has_time) {
+                return;
+            }
             Scope scope(*transaction, transaction.get());
             completed.apply(*transaction, command);
             check(transaction->error);
@@ -259,6 +277,7 @@ struct Engine
             /* RocksDB would go on serving a memtable that its flush has found corrupt. */
             check(view->background_error == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0);
             opened().write();
+            const FlushedStates::Pin pin = setup.is_garbage ? states->pin_newest() : nullptr;
             rocksdb::ManagedSnapshot moment(database->db.get());
             Reader reader(*database);
             reader.reading.snapshot = moment.snapshot();
@@ -309,6 +328,9 @@ struct Engine
         if (!is_read_only) {
             view->shortage.is_awaited = waits_in_shortage;
             compactor->start(*database);
+            if (setup.is_garbage) {
+                states->start(*database);
+            }
         }
         return true;
     }
@@ -333,6 +355,7 @@ struct Engine
         }
         view->await_deletions();
         compactor->stop();
+        states->stop();
         transaction.reset();
         database.reset();
         is_read_only = false;
@@ -389,7 +412,7 @@ struct Engine
         taken->flush_log();
         check(open() ? 0 : RGUARD_ECORRUPT);
         view->shortage.is_awaited = false; /* Nobody would repeat the flush that this waits for. */
-        transaction->next.digest = taken->digest;
+        transaction->next.digest = taken->record.digest;
         transaction->commit(mark);
         database->write();
         rocksdb::FlushOptions at_once;

@@ -52,8 +52,8 @@ struct MergeDetector : rocksdb::WalFilter
 class Import
 {
   public:
-    /* The data from before the cluster begins the digest with this sum. */
-    uint64_t digest = 0;
+    /* The data from before the cluster begins the digest with a sum. An earlier cluster's time goes on. */
+    Record record = {};
 
     /* Does step 1, or throws a Refusal. The @lock keeps the old program out until step 2. */
     Import(const Setup &given, const Setup &completed, fs::path database,
@@ -168,6 +168,7 @@ class Import
         }
         /* The first snapshot verifies this too, but by then the database has changed. */
         verify_files(database, [](const std::string &) { return true; });
+        record.time_ms = database.has_own_family() ? database.record_at(nullptr).time_ms : 0;
         for (size_t family = 0; family < database.handles.size(); family++) {
             if (database.handles[family] != nullptr) {
                 read_pairs(database, family);
@@ -187,7 +188,7 @@ class Import
             const std::string_view value = pair->value().ToStringView();
             const rocksdb::WideColumns &columns = pair->columns();
             /* An earlier cluster has left this record, and the founding replaces it. */
-            if (family == database.n_families() && key == RECORD_KEY) {
+            if (family == database.n_families() && (key == RECORD_KEY || key == TIME_KEY)) {
                 continue;
             }
             if (family >= database.n_families() || database.is_reserved(key, family)) {
@@ -197,8 +198,8 @@ class Import
             if (!columns.empty() && columns.back().name() != rocksdb::kDefaultWideColumnName) {
                 refuse("it has wide columns; store them as plain values with your program");
             }
-            digest += setup.content_hash != nullptr ? setup.content_hash(key, value)
-                                                    : mix(mix(family, key), value);
+            record.digest += setup.content_hash != nullptr ? setup.content_hash(key, value)
+                                                           : mix(mix(family, key), value);
         }
         check(pair->status());
     }

@@ -2,7 +2,7 @@
 /* This part of rocksdb.hpp has what a program chooses, and the rules for RocksDB's options.
  *
  * Invariant: with an accepted setup, what a read returns depends on the commands alone, and not on when
- * this member has flushed, compacted or crashed. */
+ * this member has flushed, compacted or crashed. Garbage, which no read shows, is the one exception. */
 #pragma once
 
 #include <rocksdb/cache.h>
@@ -32,6 +32,7 @@
 
 namespace raftguard::rocks {
 
+class Reader;
 class Transaction;
 
 /* Returns options that suit a replicated family. A rebuild opens the database, which a partitioned index
@@ -76,6 +77,21 @@ struct Setup
      * The digest is then the sum of this hash over all pairs, until Transaction::digest_history(). Keys
      * of the first family that begin with a space stay reserved. */
     uint64_t (*content_hash)(std::string_view key, std::string_view value) = nullptr;
+
+    /* If this is true, commands and queries have a time (Reader::time_ms()). Keep it true for good. */
+    bool has_time = false;
+    /* A cluster that has run without a time raises @version, and sets this to the same number. The time
+     * begins with the first command that is submitted with that version. */
+    uint64_t time_version = 0;
+
+    /* Compactions drop the pairs for which this optional function returns true. No command or query from
+     * @state on may do anything else for lack of such a pair: neither another answer, nor other writes.
+     *
+     * @state is one that this member has flushed, and is never older than the pair. The function runs on
+     * RocksDB's threads. Each calls a copy of its own, which sees only one state, and so may cache what it
+     * has read. A crash in it restarts the member, which then keeps its garbage for a while. */
+    std::function<bool(Reader &state, std::string_view key, std::string_view value, size_t family)>
+        is_garbage = nullptr;
 };
 
 namespace detail {
@@ -106,7 +122,7 @@ inline std::string first_broken(std::initializer_list<Rule> rules)
 
 inline constexpr const char *ONE_FOLDER = "snapshots and loads need all files in one folder";
 inline constexpr const char *DROPS_DATA =
-    "each member would drop data at another time; expire it by a command";
+    "each member would drop data at another time; use setup.is_garbage";
 inline constexpr const char *UNCHECKED = "corruption would go unnoticed";
 inline constexpr const char *INCONSISTENT = "a query would not see one consistent state";
 inline constexpr const char *UNFLUSHED = "a snapshot needs tables that end exactly at its entry";

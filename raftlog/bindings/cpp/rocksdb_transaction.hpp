@@ -16,6 +16,7 @@ namespace raftguard::rocks {
 namespace detail {
 
 struct Engine;
+class GarbageFilter;
 
 /* Members of all releases must agree on the digest, so neither mix() ever changes, nor what is
  * hashed. This one is a step of SplitMix64. */
@@ -89,12 +90,31 @@ class Reader : protected detail::Source
                       "iterator", "its command or query does not run on this thread")));
     }
 
+    /* Returns the time in ms since 1970: that of the command, or of the state's last entry. It is the same on
+     * all members, and never goes back. It is 0 until an entry has had a time.
+     *
+     * Without Setup::has_time it throws std::logic_error, since nothing would ever expire. */
+    int64_t time_ms()
+    {
+        if (!database.setup.has_time) {
+            throw std::logic_error("time_ms() needs setup.has_time");
+        }
+        if (!time) {
+            check(detail::catching([&] { time = database.record_at(reading.snapshot).time_ms; }));
+        }
+        return time.value_or(0);
+    }
+
     Reader(const Reader &) = delete;
     virtual ~Reader() = default;
 
   private:
     friend class Transaction;
     friend struct detail::Engine;
+    friend class detail::GarbageFilter;
+
+    /* A query reads its time only if it is asked for. */
+    std::optional<int64_t> time;
 
     explicit Reader(detail::Writer &opened) : Source(opened)
     {
@@ -116,6 +136,12 @@ class Transaction final : public Reader
   public:
     /* Store::submit() returns this text. A callback of rguard_submit() gets its address. */
     std::string result;
+
+    /* Returns the index of this command's entry. It is the same on all members, and higher for each command. */
+    uint64_t index() const
+    {
+        return entry;
+    }
 
     void put(std::string_view key, std::string_view value, size_t family = 0)
     {
@@ -172,6 +198,7 @@ class Transaction final : public Reader
     /* This is the record that a commit will store, and the hash that the changes must still have then. */
     detail::Record next;
     uint64_t sealed_hash = 0;
+    uint64_t entry = 0;
     bool wants_compaction = false;
 
     explicit Transaction(detail::Writer &opened) : Reader(opened), next(opened.record)
@@ -182,6 +209,13 @@ class Transaction final : public Reader
                                Changes::Keys(order_of(i), &memory),
                                {}});
         }
+    }
+
+    /* The clock of a new leader may be behind that of the last. */
+    void begin(uint64_t index, int64_t leaders_time)
+    {
+        entry = index;
+        time = next.time_ms = std::max(next.time_ms, leaders_time);
     }
 
     std::string_view keep(std::string_view bytes)
