@@ -5,7 +5,8 @@
 
 #![forbid(unsafe_code)]
 
-use raftguard::{Engine, Error, Options, Request, Service, DEFAULTS_0_9, EBUSY, ENOTLEADER};
+use raftguard::{Engine, Error, Options, Request, Service, DEFAULTS_0_9};
+use raftguard::{EBUSY, ENOTLEADER, ETOOBIG};
 use std::sync::{mpsc, Arc, Mutex, MutexGuard};
 use std::task::{Context, Wake, Waker};
 use std::{env, fs, future::Future, pin::Pin, thread, time::Duration};
@@ -154,9 +155,17 @@ fn a_proposal_needs_the_leaders_term(service: &Service<Counter>) {
     for other in [0, term - 1, term + 1] {
         assert_eq!(code(service.propose(other, b"")), Some(ENOTLEADER));
     }
-    assert!(code(service.propose(term, &vec![0; 64 << 20])).is_some());
+    assert_eq!(code(service.propose(term, &vec![0; 64 << 20])), Some(ETOOBIG));
     service.propose(term, b"").unwrap();
     assert_eq!(service.query(b"", LONG).unwrap().0, before + 1);
+}
+
+fn a_server_can_name_the_errors_that_no_retry_helps(service: &Service<Counter>) {
+    let word = |code| match code {
+        raftguard::EREJECTED | raftguard::EREFUSED | ETOOBIG => "ERR",
+        _ => "RETRY",
+    };
+    assert_eq!(code(service.submit_async(&vec![0; 64 << 20], LONG).wait()).map(word), Some("ERR"));
 }
 
 fn a_waker_may_drop_the_service(service: Arc<Service<Counter>>) {
@@ -196,6 +205,7 @@ fn main() {
     an_engine_cannot_make_requests(&service);
     the_panic_of_a_query_goes_on_in_its_task(&service);
     a_proposal_needs_the_leaders_term(&service);
+    a_server_can_name_the_errors_that_no_retry_helps(&service);
     a_waker_may_drop_the_service(service);
     futures_end_without_a_leader_and_outlive_their_service();
     println!("as promised");

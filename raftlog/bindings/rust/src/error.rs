@@ -39,6 +39,15 @@ pub const EBUSY: i32 = RGUARD_EBUSY;
 /// This code of [`Error::Failed`] says that this member does not lead in the term of a proposal.
 pub const ENOTLEADER: i32 = RGUARD_ENOTLEADER;
 
+/// This code of [`Error::Failed`] says that the command kept failing in the engine. Do not repeat it.
+pub const EREJECTED: i32 = RGUARD_EREJECTED;
+
+/// This code of [`Error::Failed`] says that the same bytes have crashed nodes before. Do not repeat them.
+pub const EREFUSED: i32 = RGUARD_EREFUSED;
+
+/// This code of [`Error::Failed`] says that the request has too many bytes. Do not repeat it.
+pub const ETOOBIG: i32 = RGUARD_ETOOBIG;
+
 /// Returns the error by which a [`crate::Store`] says that it is busy, and has changed nothing of the
 /// command. It gets the same command again later.
 pub fn not_now() -> io::Error {

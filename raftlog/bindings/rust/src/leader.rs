@@ -32,7 +32,8 @@ impl<E: Replicated> Service<E> {
 
     /// Proposes a decision that this member has made as the leader of `term`, and waits until it is
     /// applied or that leadership ends. The command is neither forwarded nor retried, and its reply is
-    /// dropped. It fails with the code [`ENOTLEADER`] if the leadership has ended before.
+    /// dropped. It fails with the code [`ENOTLEADER`] if the leadership has ended before, and with
+    /// [`Error::Unknown`] if it ends meanwhile. It may overtake commands that were submitted earlier.
     pub fn propose(&self, term: u64, command: &[u8]) -> Result<(), Error> {
         may_wait()?;
         self.propose_async(term, command).wait()

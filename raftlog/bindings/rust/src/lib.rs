@@ -30,7 +30,8 @@ mod store;
 mod sys;
 
 pub use engine::Engine;
-pub use error::{not_now, Error, EBUSY, EDRAINING, ENOTLEADER, EOLDMEMBER};
+pub use error::{not_now, Error};
+pub use error::{EBUSY, EDRAINING, ENOTLEADER, EOLDMEMBER, EREFUSED, EREJECTED, ETOOBIG};
 pub use listener::Listener;
 pub use program::{flag, Program};
 pub use request::Request;
