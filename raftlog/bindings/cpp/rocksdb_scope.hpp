@@ -120,7 +120,7 @@ class Iterator final : public rocksdb::Iterator
             status =
                 scope.source.attempt([&] { made = new Iterator(scope, options, family, moment); });
         }
-        return status.ok() ? made : rocksdb::NewErrorIterator(status);
+        return made != nullptr ? made : rocksdb::NewErrorIterator(status);
     }
 
     ~Iterator() override
