@@ -275,7 +275,8 @@ static bool has_spare(rguard_replica *rep, uint64_t bytes)
 
 bool rguard__disk_is_ample(rguard_replica *rep)
 {
-    return !rep->full.now && has_spare(rep, rep->requests.inflight_bytes);
+    /* A disk counts as full below twice its reserve, of which has_spare() keeps one. */
+    return !rep->full.now && has_spare(rep, rep->requests.inflight_bytes + reserve(rep));
 }
 
 int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)

@@ -59,6 +59,8 @@ uninstall-test-libraries:
 
 $(call program,test-node-engine,tests/integration/node_engine.c $(TEST_NODE_SRC))
 $(call program,main-program-test,tests/integration/main_program.c $(TEST_MAIN_SRC),$(MAIN_WRAP))
+$(call program,stamped-program-test,tests/integration/stamped_program.c $(TEST_MAIN_SRC),-lmicrohttpd)
+$(B)/tests/integration/test_stamps: | $(B)/bin/stamped-program-test
 $(B)/tests/integration/test_history: | $(B)/bin/example-tally $(B)/bin/example-tally-test
 $(B)/tests/integration/test_main: | $(B)/bin/main-program-test $(B)/bin/example-tally-test
 $(B)/tests/integration/test_test_node $(B)/tests/integration/test_chaos_tool: | $(B)/bin/test-node-engine

@@ -5,6 +5,7 @@
  *     $STAMP_BYTES    begins each command with so many bytes, of which eight differ each time
  *     $STAMP_VERSION  is engine.stamp_version, and $VERSION is engine.version
  *     $NEEDS          is the version that commands need
+ *     $ENTRY_BYTES    is options.max_entry_bytes
  *     $DIES           kills the process when it is to apply VERSIONED */
 #include <raftguard/raftguard.h>
 
@@ -189,7 +190,7 @@ static int submit(rguard_service *svc, const void *cmd, size_t len, uint32_t tim
 static int configure(void *user, struct rguard_replica_options *options)
 {
     (void)user;
-    options->max_entry_bytes = 1000;
+    options->max_entry_bytes = number_in("ENTRY_BYTES");
     return 0;
 }
 

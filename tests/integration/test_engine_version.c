@@ -191,6 +191,44 @@ TEST(an_old_engine_that_meets_a_newer_entry_blames_itself)
     cluster_destroy(&c);
 }
 
+/* ---- a version at which commands get a time ---------------------------------------------------- */
+
+static int (*plain_apply)(void *user, uint64_t index, const void *cmd, size_t len, void **result);
+static unsigned timed, untimed;
+
+static int counting_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    assert_int_equal(len, sizeof(uint64_t));
+    timed += rguard_command_time_ms() != 0;
+    untimed += rguard_command_time_ms() == 0;
+    return plain_apply(user, index, cmd, len, result);
+}
+
+static void prepare_with_time(struct test_node *node, struct rguard_replica_options *o)
+{
+    struct rguard_engine *e = &node->engine.engine;
+    (void)o;
+    plain_apply = e->apply;
+    e->apply = counting_apply;
+    e->version = e->stamp_version = NEW;
+    e->flags |= RGUARD_ENGINE_TIME;
+}
+
+/* Such a command has no request id of its own, which could name the version. */
+TEST(a_plain_proposal_is_raised_to_the_stamp_version)
+{
+    cluster_init(&c, 1);
+    c.prepare = prepare_with_time;
+    cluster_up(&c, 0);
+    cluster_commit(&c, 1, 1);
+    write_new_command();
+    cluster_commit(&c, 3, 1);
+    assert_int_equal(untimed, 1);
+    assert_int_equal(timed, 4);
+    assert_int_equal(rguard_command_time_ms(), 0);
+    cluster_destroy(&c);
+}
+
 int main(void)
 {
     return run_all_tests(NULL, NULL);

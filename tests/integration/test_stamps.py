@@ -7,6 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from cluster import BIN, NO_WATCHDOG, PATIENCE, ClusterTest, MainNode, RaftCluster, free_port, lengthy, stays, until
+from relay import Relay
 
 HAS_HEAP = "TSAN_OPTIONS" not in os.environ
 HEAP = {"LD_PRELOAD": str(BIN.parent / "librguard-heap.so")} if HAS_HEAP else {}
@@ -40,6 +41,10 @@ class Stamped(MainNode):
 
     def crashes(self):
         return self.log.read_text().count("fatal fault")
+
+
+class Numbered(MainNode):
+    program = "stamped-program-test"
 
 
 class StampTest(ClusterTest):
@@ -151,7 +156,7 @@ class Time(StampTest):
         self.assertEqual((node.send("?"), node.state("untimed"), node.state("empty")), ("6", 2, 1))
 
     def test_the_time_counts_against_the_size_of_an_entry(self):
-        node, = self.found(1, **TIME)
+        node, = self.found(1, **TIME, ENTRY_BYTES="1000")
         self.assertTrue(self.has_right_time(node, LARGE + 1000 - 48))
         self.assertRegex(node.send(LARGE + 1000 - 47), "ERR larger than")
 
@@ -199,8 +204,26 @@ class Clocks(StampTest):
             self.arm(leader, failpoint, "off")
         self.assertLessEqual(other.state("highest_ms"), now_ms() + 1000)
 
+    def test_clocks_are_known_without_udp(self):
+        first, = self.found(1, **TIME)
+        second = self.cluster.new_node()
+        self.cluster.start(second, flags=Relay(second).bind, **TIME,
+                           members=f"--address {second.address} --join {first.address}")
+        self.cluster.change(f"promote {second.id}")
+        for node in second, first:
+            self.cluster.settle().lead(node)
+            self.assertTrue(self.has_right_time(node))
+
 
 class Idle(StampTest):
+    def test_such_entries_are_no_writes_for_the_test_library(self):
+        node = Numbered(self).start(**TIME)
+        for key in "ab":
+            until(lambda key=key: node.answers(f"SET {key} 1") == ["+OK"], "a write")
+            index = int(node.info()["applied_index"])
+            until(lambda index=index: int(node.info()["applied_index"]) > index + 1, "the time to advance")
+        self.assertEqual(node.answers("GET a", "GET b"), ["1", "1"])
+
     def test_an_entry_with_only_a_time_that_fails_gets_no_command_refused(self):
         self.needs_heap()
         node, = self.found(1, **TIME)
@@ -222,5 +245,5 @@ class Idle(StampTest):
             until(lambda idle=idle: node.state("idle") > idle, "the time to advance")
         with contextlib.suppress(ConnectionError):
             node.send(PILL)
-        until(lambda: "blocked" in node.send(1), "the block")
+        until(lambda: "earlier entry keeps failing" in node.send(1), "the block")
         self.assertEqual(len(node.rejected()), 10)

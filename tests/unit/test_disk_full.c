@@ -81,6 +81,17 @@ TEST_WITH(test_a_proposal_that_does_not_fit, set_up, tear_down)
     assert_int_equal(rguard__disk_full_admit(&s.rep, 4u << 20), -ENOSPC);
 }
 
+/* An idle leader asks this before it advances the time. */
+TEST_WITH(test_a_full_disk_is_not_ample_although_it_takes_small_commands, set_up, tear_down)
+{
+    assert_int_equal(rguard__disk_full_admit(&s.rep, 24), 0);
+    assert_false(rguard__disk_is_ample(&s.rep));
+    free_bytes = 1u << 30;
+    s.net.now_ms += 10 * SHELL_ELECTION;
+    rguard__disk_full_tick(&s.rep);
+    assert_true(rguard__disk_is_ample(&s.rep));
+}
+
 TEST_WITH(test_a_snapshot_whose_digest_no_peer_remembers, set_up, tear_down)
 {
     s.rep.peers.confirmation =
