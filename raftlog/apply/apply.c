@@ -165,7 +165,8 @@ static void prefetch(struct rguard_apply *ap)
         return;
     }
     const struct rguard_content content = rguard__content(&ap->engine, &e->buf);
-    /* The entry has not been verified yet, so it may be shorter than its envelope. One with only a time has nothing to fetch. */
+    /* The entry has not been verified yet, so it may be shorter than its envelope.
+     * One with only a time has nothing to fetch. */
     if (e->buf.len >= RGUARD_ENVELOPE_BYTES && content.cmd != NULL) {
         RGUARD__CALL(&ap->guard, PREFETCH, ap->command.index,
                      ap->engine.prefetch(ap->engine.user, content.cmd, content.len));
