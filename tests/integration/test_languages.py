@@ -83,8 +83,18 @@ class Languages(ClusterTest):
                    0, "as promised\n")
 
     def test_the_crate_has_the_version_of_the_library(self):
-        version = re.search(r'RGUARD_VERSION_STRING (".*")', (TREE / "guard/version.h").read_text())[1]
-        self.assertIn(f"version = {version}", (TREE / "raftlog/bindings/rust/Cargo.toml").read_text().splitlines())
+        version = re.search(r'RGUARD_VERSION_STRING "(.*)"', (TREE / "guard/version.h").read_text())[1]
+        self.assertRegex((TREE / "raftlog/bindings/rust/Cargo.toml").read_text(),
+                         rf'(?m)^version = ".*\+{re.escape(version)}"$')
+
+    def test_a_dependency_on_the_first_version_of_the_crate_still_builds(self):
+        needs("cargo")
+        Path("main.rs").write_text("fn main() { assert_eq!(raftguard::DEFAULTS_0_5, 500) }\n")
+        Path("Cargo.toml").write_text(f"""
+            package = {{ name = "pinned", version = "1.0.0", edition = "2021" }}
+            bin = [{{ name = "pinned", path = "main.rs" }}]
+            dependencies.raftguard = {{ version = "0.1.0", path = "{TREE}/raftlog/bindings/rust" }}""")
+        self.shell(f"RAFTGUARD_LIB_DIR={LIB} cargo check --offline --target-dir target")
 
     def declares(self, flags):
         """Each version of bindgen writes other code, and each of rustfmt other blanks and commas."""
