@@ -5,7 +5,9 @@
 #include <atomic>
 #include <cassert>
 #include <cstdio>
+#include <ctime>
 #include <filesystem>
+#include <thread>
 #include <vector>
 
 #include "../lib/defaults.h"
@@ -146,6 +148,48 @@ static void outlast_exceptions(const rguard_replica_options &options)
     });
 }
 
+/* This engine counts the entries that have only a time. */
+struct timed
+{
+    static constexpr std::uint64_t engine_flags = RGUARD_ENGINE_TIME, engine_stamp_bytes = 8,
+                                   engine_version = 1, engine_stamp_version = 1;
+    std::uint64_t ticks = 0;
+
+    std::int64_t apply(std::string_view command)
+    {
+        ticks += command.data() == nullptr;
+        return command.data() == nullptr ? -1 : rguard_command_time_ms();
+    }
+    std::uint64_t digest() const
+    {
+        return ticks;
+    }
+    std::string snapshot() const
+    {
+        return std::to_string(ticks);
+    }
+    static timed restore(std::string_view saved)
+    {
+        return {std::stoull(std::string(saved))};
+    }
+};
+
+static void tell_the_time(rguard_replica_options options)
+{
+    timed other;
+    assert(raftguard::engine_adapter(other, options.defaults).get()->stamp_bytes == 8);
+    create_directory(options.dir = "timed");
+    options.election_ms = 200;
+    options.heartbeat_ms = 20;
+    raftguard::service<timed> s(options);
+    const std::int64_t before = std::time(nullptr) - 1;
+    assert(s.submit({}).get() == 0);
+    assert(s.submit_versioned(1, {}).get() / 1000 >= before);
+    while (s.read("", [](const timed &t) { return t.ticks; }) == 0) {
+        std::this_thread::sleep_for(std::chrono::milliseconds(10));
+    }
+}
+
 int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fails the test. */
 {
     const rguard_peer peers[] = {{1, argv[1]}, {2, argv[2]}};
@@ -168,6 +212,7 @@ int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fa
 
     create_directory(options.dir = "constructed");
     assert(service(options, counter{true}).read("", [](const counter &c) { return c.durable; }));
+    tell_the_time(options);
 
     options.n_peers = 2;
     outlast_exceptions(options);

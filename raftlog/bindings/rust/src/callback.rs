@@ -6,8 +6,7 @@
 //! library calls an engine one callback at a time, so these locks never wait. But no `&mut` depends
 //! on that, nor on the thread that a callback runs on.
 
-use crate::error::code_of;
-use crate::sys::{rguard_engine, rguard_log_stderr, RGUARD_LOG_ERROR};
+use crate::{error::code_of, sys::*};
 use std::os::raw::{c_int, c_void};
 use std::panic::{self, catch_unwind, AssertUnwindSafe};
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
@@ -58,6 +57,15 @@ pub unsafe extern "C" fn take_reply<R>(reply: Ptr, last: Ptr) {
 pub fn no_callbacks() -> rguard_engine {
     // SAFETY: Zero is a value of every field.
     rguard_engine { size: mem::size_of::<rguard_engine>(), ..unsafe { mem::zeroed() } }
+}
+
+pub fn flag_if(is_set: bool, flag: rguard_engine_flag) -> u64 {
+    u64::from(if is_set { flag } else { 0 })
+}
+
+/// Returns the time of the entry that is being applied, if it has one. Call it only from `apply`.
+pub unsafe fn entry_time() -> Option<u64> {
+    u64::try_from(rguard_command_time_ms()).ok().filter(|&ms| ms != 0)
 }
 
 /// Only a query's panic leaves the process running, and a query changes nothing. So poison is ignored.

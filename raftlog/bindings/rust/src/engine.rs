@@ -14,6 +14,21 @@ pub trait Engine: Default + Send + 'static {
     /// Raise this when `apply` learns new commands: see [`crate::Service::submit_versioned`].
     const ENGINE_VERSION: u64 = 0;
 
+    /// Set this to have the leader give each command a time, for [`Self::on_leader_time`].
+    const HAS_LEADER_TIME: bool = false;
+
+    /// Commands begin with a stamp of this many bytes, up to 256, such as a random number. It is left
+    /// out when a command is compared with a poison pill.
+    const STAMP_BYTES: u64 = 0;
+
+    /// Only commands that need at least this version have a time or a stamp. A cluster that exists
+    /// sets it to a new `ENGINE_VERSION`, and never changes these three constants afterwards.
+    const STAMP_VERSION: u64 = 0;
+
+    /// Gets the time of an entry, in ms since 1970, before `apply` gets its command. An idle leader
+    /// also sends times without commands. A time can step back, so keep the highest in the state.
+    fn on_leader_time(&mut self, _ms: u64) {}
+
     /// Applies a command, and must be deterministic: beware the order of a `HashMap`. A panic
     /// restarts the process, because the state may be half changed, so reply to a bad command.
     fn apply(&mut self, command: &[u8]) -> Self::Reply;
@@ -60,6 +75,9 @@ impl<E: Engine> Replicated for E {
             digest: Some(digest::<E>),
             version: E::ENGINE_VERSION,
             digest_snapshot: Some(digest_snapshot::<E>),
+            flags: flag_if(E::HAS_LEADER_TIME, RGUARD_ENGINE_TIME),
+            stamp_bytes: E::STAMP_BYTES,
+            stamp_version: E::STAMP_VERSION,
             ..no_callbacks()
         }
     }
@@ -105,8 +123,15 @@ unsafe extern "C" fn apply<E: Engine>(
     result: *mut Ptr,
 ) -> c_int {
     let last = &(*user.cast::<State<E>>()).last;
-    *result =
-        with_engine(user, |engine: &mut E| leave_reply(last, engine.apply(bytes(command, len))));
+    with_engine(user, |engine: &mut E| {
+        if let Some(ms) = entry_time() {
+            engine.on_leader_time(ms);
+        }
+        // An entry that only advances the time has no command.
+        if !command.is_null() {
+            *result = leave_reply(last, engine.apply(bytes(command, len)));
+        }
+    });
     0
 }
 

@@ -45,6 +45,17 @@ pub trait Store: Sized + Send + 'static {
     /// Raise this when `apply` learns new commands: see [`crate::Service::submit_versioned`].
     const ENGINE_VERSION: u64 = 0;
 
+    /// Set this to have the leader give each command a time, for [`Self::on_leader_time`].
+    const HAS_LEADER_TIME: bool = false;
+
+    /// Commands begin with a stamp of this many bytes, up to 256, such as a random number. It is left
+    /// out when a command is compared with a poison pill.
+    const STAMP_BYTES: u64 = 0;
+
+    /// Only commands that need at least this version have a time or a stamp. A cluster that exists
+    /// sets it to a new `ENGINE_VERSION`, and never changes these three constants afterwards.
+    const STAMP_VERSION: u64 = 0;
+
     /// Opens the state, and tells what it has. With `ON_DISK`, `dir` is a directory of its own in that
     /// of the node. If the database is corrupt, open an empty one.
     fn open(dir: &Path) -> io::Result<(Self, Position)>;
@@ -53,6 +64,13 @@ pub trait Store: Sized + Send + 'static {
     /// if another program has written it. It is then never replaced, and can only found a cluster.
     fn is_ours(&self) -> bool {
         true
+    }
+
+    /// Gets the time of an entry, in ms since 1970, in the transaction in which `apply` then gets its
+    /// command. An idle leader also sends times without commands, and `commit` follows. A time can
+    /// step back or come twice, so keep the highest in the state.
+    fn on_leader_time(&mut self, _ms: u64) -> io::Result<()> {
+        Ok(())
     }
 
     /// Applies a command, and leaves its transaction open. It must be deterministic. An error restarts
@@ -169,7 +187,10 @@ impl<S: Store> Replicated for Stored<S> {
             durable: if S::ON_DISK { Some(durable::<S>) } else { None },
             version: S::ENGINE_VERSION,
             digest_snapshot: Some(digest_snapshot::<S>),
-            flags: if S::CONCURRENT_QUERIES { RGUARD_ENGINE_CONCURRENT_QUERIES.into() } else { 0 },
+            flags: flag_if(S::CONCURRENT_QUERIES, RGUARD_ENGINE_CONCURRENT_QUERIES)
+                | flag_if(S::HAS_LEADER_TIME, RGUARD_ENGINE_TIME),
+            stamp_bytes: S::STAMP_BYTES,
+            stamp_version: S::STAMP_VERSION,
             immutable_files: match S::IMMUTABLE_FILES {
                 "" => ptr::null(),
                 _ => state.immutable_files.as_ptr(),
@@ -237,8 +258,14 @@ unsafe extern "C" fn apply<S: Store>(
 ) -> c_int {
     let state = state::<S>(user);
     status("apply", || {
-        let reply = state.with_store(|store| store.apply(bytes(command, len)))?;
-        *result = leave_reply(&state.last, reply);
+        if let Some(ms) = entry_time() {
+            state.with_store(|store| store.on_leader_time(ms))?;
+        }
+        // An entry that only advances the time has no command.
+        if !command.is_null() {
+            let reply = state.with_store(|store| store.apply(bytes(command, len)))?;
+            *result = leave_reply(&state.last, reply);
+        }
         Ok(())
     })
 }

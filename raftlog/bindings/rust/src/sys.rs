@@ -166,6 +166,9 @@ pub const RGUARD_ENGINE_DURABLE_LOAD: rguard_engine_flag = 128;
 pub const RGUARD_ENGINE_TIME: rguard_engine_flag = 256;
 pub type rguard_engine_flag = c::c_uint;
 extern "C" {
+    pub fn rguard_command_time_ms() -> i64;
+}
+extern "C" {
     pub fn rguard_stream_write(
         out: *mut rguard_stream,
         data: *const c::c_void,
