@@ -5,6 +5,7 @@
  *     flags -> the clients' socket -> directory, configure() -> HTTP port -> service -> serve()
  *     a signal -> the service drains -> stop() -> the replica closes -> close()
  *
+ * Requests that outlast the drain are canceled before stop(), so that the program can answer them.
  * A removal, or an error of serve(), leads to stop() at once.
  *
  * Invariant: nothing is opened after a wrong flag, and the directory is not touched when the
@@ -33,7 +34,7 @@
 #define DRAIN_POLL_MS  5u
 
 /* A node goes through these stages in this order. It is OPEN once it has a service. */
-enum stage { STARTING, OPEN, SERVING, DRAINING, ENDING };
+enum stage { STARTING, OPEN, SERVING, DRAINING, CANCELING, ENDING };
 
 static struct
 {
@@ -52,7 +53,7 @@ static struct
     int code; /* This is the exit status. */
     /* While this is true, the main thread opens the service, and another one runs @loop. */
     atomic_bool is_opening;
-    /* A drain may take @drain_ms. It ends at @cut_ms, or at @drained_ms if that is earlier. */
+    /* A drain may take @drain_ms. Requests are awaited until @cut_ms, and their answers until @drained_ms. */
     uv_timer_t drain;
     uint64_t drain_ms, cut_ms, drained_ms;
 } node = {.listener = -1, .mutex = PTHREAD_MUTEX_INITIALIZER};
@@ -75,6 +76,13 @@ static enum stage advance(enum stage to)
 
 /* ---- ending ---------------------------------------------------------------------------------- */
 
+static void check_last(void)
+{
+    if (node.last_check != NULL && rguard_service_call(node.svc, node.last_check, NULL) > 0) {
+        node.code = EXIT_FAILURE;
+    }
+}
+
 static void end(void)
 {
     const enum stage before = advance(ENDING);
@@ -86,9 +94,8 @@ static void end(void)
     if (before == STARTING) {
         return;
     }
-    if (has_served && node.last_check != NULL &&
-        rguard_service_call(node.svc, node.last_check, NULL) > 0) {
-        node.code = EXIT_FAILURE;
+    if (has_served && before != CANCELING) {
+        check_last();
     }
     if (has_thread) {
         rguard_service_stop(node.svc);
@@ -105,18 +112,29 @@ static void end(void)
     }
 }
 
+/* Stops the service, which ends the @open requests that have outlasted the drain. */
+static void cancel(size_t open)
+{
+    log_say(RGUARD_LOG_WARN,
+            "%zu requests are still open, and end with the node; a query's body that runs is "
+            "awaited",
+            open);
+    advance(CANCELING);
+    check_last();
+    rguard_service_stop(node.svc);
+    /* A leader that closes may first wait for its successor. A stuck engine ends no request at all. */
+    uv_update_time(node.loop);
+    node.cut_ms = uv_now(node.loop) + node.drain_ms / DRAIN_TIMEOUTS + LINGER_MS;
+}
+
 static void on_drain(uv_timer_t *timer)
 {
     const uint64_t now = uv_now(timer->loop);
     const size_t open = rguard_service_drain(node.svc);
     node.drained_ms = open > 0 ? UINT64_MAX : MIN(node.drained_ms, now + LINGER_MS);
-    if (now >= node.cut_ms && open > 0) {
-        log_say(RGUARD_LOG_WARN,
-                "%zu requests are still open, and end with the node; a query's body that runs is "
-                "awaited",
-                open);
-    }
-    if (now >= (open > 0 ? node.cut_ms : MIN(node.drained_ms, node.cut_ms + LINGER_MS))) {
+    if (open > 0 && now >= node.cut_ms && node.stage == DRAINING) {
+        cancel(open);
+    } else if (now >= MIN(node.drained_ms, node.cut_ms + LINGER_MS)) {
         end();
     }
 }
