@@ -70,6 +70,19 @@ class Examples(Nodes):
             self.assertEqual(replies.readline(), "1025\n")
         self.assertEqual(node.end(), 0)
 
+    def test_requests_that_outlast_the_drain_are_answered(self):
+        node, _ = nodes = self.nodes(*2 * [self.rust("async-tally")])
+        node.start("--election 200 --heartbeat 20", peers(nodes), **ENV)
+        until(lambda: node.send("seven").startswith("ERR send a number"), "the node to serve")
+        clients = [node.socket() for _ in range(100)]
+        for client in clients:
+            client.sendall(b"1\n")
+        # The executor has read all earlier lines when it answers this one.
+        self.assertRegex(node.send("seven"), "^ERR send a number")
+        self.assertEqual(node.end(), 0)
+        for client in clients:
+            self.assertRegex(client.recv(200), b"^ERR .*canceled")
+
     def test_the_failpoints_of_rust_exist_only_in_a_test_node(self):
         armed = "RGUARD_FAILPOINTS='own/point=1*print(here);own/if=1*return;own/io=1*errno(EIO)'"
         off = r"gives false Ok\(\(\)\)\n"
@@ -95,6 +108,18 @@ class Examples(Nodes):
                 self.shell(f"{SETTINGS} cc -fuse-ld={linker} -Wl,--as-needed,--gc-sections empty.c "
                            "$(pkg-config --libs raftguard-heap) -o empty && RGUARD_HEAP=verbose ./empty",
                            0, "the guarded heap serves")
+
+
+class Services(Built):
+    def runs(self, program, arguments, says):
+        self.shell(f"{SETTINGS} timeout 60 {self.rust(program)} 127.0.0.1:{free_port()} {arguments}", 0, says)
+
+    def test_an_engine_and_a_store_get_the_time_of_the_leader(self):
+        self.runs("timed", "", "as promised")
+
+    def test_an_engine_is_dropped_during_exit_unless_it_still_runs(self):
+        self.runs("stuck_exit", "idle 2>log", r"\Athe engine is dropped\nthe service is dropped\n")
+        self.runs("stuck_exit", "stuck 2>log", r"\Athe service is dropped\n\Z")
 
 
 class Stores(Nodes):

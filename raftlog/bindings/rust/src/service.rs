@@ -8,7 +8,9 @@ use std::ffi::{CString, OsStr};
 use std::mem::{self, ManuallyDrop};
 use std::os::raw::{c_char, c_int, c_void};
 use std::os::unix::ffi::OsStrExt;
-use std::{io, panic::resume_unwind, path::PathBuf, ptr, thread, time::Duration};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::{cell::Cell, io, panic::resume_unwind, path::PathBuf};
+use std::{ptr, sync::Arc, thread, time::Duration};
 
 /// These are as in `struct rguard_replica_options`. Those after `peers` may keep their defaults.
 /// A program may write out all fields, so no release adds one: a new option gets a call of its own.
@@ -34,13 +36,16 @@ pub struct Options {
 /// `E` is an [`Engine`](crate::Engine), or [`Stored`](crate::Stored) of a store.
 ///
 /// Dropping it hands leadership over, ends all open requests, and waits until the replica is closed.
-/// In a waker or an engine it cannot wait, so a new thread closes the replica.
+/// In a waker or an engine it cannot wait, so a new thread closes the replica. If `exit()` gives up on
+/// a replica that is stuck, the engine is never dropped.
 pub struct Service<E: Replicated> {
     pub(crate) handle: *mut rguard_service,
     state: *const E::State,
     /// The replica keeps pointers to these two.
     strings: Vec<CString>,
     peers: Vec<rguard_peer>,
+    /// The replica's thread sets this when it ends.
+    has_ended: Arc<AtomicBool>,
 }
 
 // SAFETY: service.h may be called from any thread, and the state is Send and Sync.
@@ -75,7 +80,7 @@ impl<E: Replicated> Service<E> {
         Self::may_call()?;
         escape_panics();
         let state = Box::into_raw(Box::new(E::State::default()));
-        let mut this = Self { handle: ptr::null_mut(), state, strings: vec![], peers: vec![] };
+        let mut this = Self::new(ptr::null_mut(), state);
         for (id, address) in &options.peers {
             let address = this.keep(Some(address))?;
             this.peers.push(rguard_peer { id: *id, address });
@@ -108,16 +113,29 @@ impl<E: Replicated> Service<E> {
         // SAFETY: Both structs are copied, and what they point to lives until the service is closed.
         unsafe {
             match rguard_service_open(&options, &mut this.handle, why.as_mut_ptr(), why.len()) {
-                0 => Ok(this),
+                0 => this.watch_thread().map(|()| this),
                 code => Err(Error::Failed { code, why: text(why.as_ptr()) }),
             }
         }
     }
 
+    fn new(handle: *mut rguard_service, state: *const E::State) -> Self {
+        Self { handle, state, strings: vec![], peers: vec![], has_ended: Arc::default() }
+    }
+
+    /// Has the replica's thread set `has_ended` when it ends.
+    fn watch_thread(&self) -> Result<(), Error> {
+        let flag = Arc::into_raw(Arc::clone(&self.has_ended)) as Ptr;
+        // SAFETY: The handle is open, and `watch_this_thread` takes over the reference.
+        check(unsafe {
+            rguard_service_call_async(self.handle, Some(nothing), Some(watch_this_thread), flag)
+        })
+    }
+
     /// Wraps the service of `rguard_main()`. `handle` must be that, its callbacks must get `state`, and
     /// the result must never be dropped.
     pub(crate) unsafe fn borrow(handle: *mut rguard_service, state: &'static E::State) -> Self {
-        Self { handle, state, strings: vec![], peers: vec![] }
+        Self::new(handle, state)
     }
 
     /// Has the cluster apply `command`, never more than once, and waits for the reply.
@@ -237,19 +255,46 @@ impl<E: Replicated> Drop for Service<E> {
         // A waker may hold the last reference to a task that owns the service.
         if holds_up_replica() {
             let (strings, peers) = (mem::take(&mut self.strings), mem::take(&mut self.peers));
-            let heir = ManuallyDrop::new(Self { strings, peers, ..*self });
+            let has_ended = Arc::clone(&self.has_ended);
+            let heir = ManuallyDrop::new(Self { strings, peers, has_ended, ..*self });
             // Without a new thread the service is leaked, because the replica still uses its state.
             if thread::Builder::new().spawn(|| drop(ManuallyDrop::into_inner(heir))).is_err() {
                 self.stop();
             }
             return;
         }
-        // SAFETY: Outside a callback, closing waits until the last one has run.
-        unsafe {
-            rguard_service_close(self.handle);
-            drop(Box::from_raw(self.state as *mut E::State));
+        // SAFETY: The handle is null or open, and nothing uses it afterwards.
+        unsafe { rguard_service_close(self.handle) };
+        // During exit(), closing gives up on a thread that is stuck, which may still use all this.
+        if !self.handle.is_null() && !self.has_ended.load(SeqCst) {
+            mem::forget((mem::take(&mut self.strings), mem::take(&mut self.peers)));
+            return;
         }
+        // SAFETY: No thread is left that could run a callback.
+        drop(unsafe { Box::from_raw(self.state as *mut E::State) });
     }
+}
+
+/// A replica's thread has one of these, which sets the flag when that thread ends.
+struct EndOfThread(Arc<AtomicBool>);
+
+impl Drop for EndOfThread {
+    /// An exit() inside a callback also runs this, although the engine is in use.
+    fn drop(&mut self) {
+        self.0.store(!holds_up_replica(), SeqCst);
+    }
+}
+
+thread_local!(static END_OF_THREAD: Cell<Option<EndOfThread>> = Cell::new(None));
+
+unsafe extern "C" fn nothing(_: Ptr, _: *mut rguard_replica) -> c_int {
+    0
+}
+
+/// This runs on the replica's thread even if its call is canceled.
+unsafe extern "C" fn watch_this_thread(flag: Ptr, _code: c_int) {
+    // The thread's variables are gone if it is inside exit(), and then it never ends.
+    let _ = END_OF_THREAD.try_with(|end| end.set(Some(EndOfThread(Arc::from_raw(flag.cast())))));
 }
 
 /// The result is never 0, which would mean no deadline.
