@@ -58,7 +58,7 @@ $(B)/tests/integration/test_rocksdb_garbage: | $(call have,rocksdb/c.h,$(B)/bin/
 $(call program,rocksdb-ledger,$(MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 $(call program,rocksdb-ledger-node,$(TEST_MAIN_SRC),$(EXAMPLE_HEAP) $(ROCKSDB_LIBS))
 $(B)/bin/rocksdb-ledger $(B)/bin/rocksdb-ledger-node: $(B)/obj/tests/integration/rocksdb_ledger.cpp.o $(EXAMPLE_HEAP)
-$(patsubst %,$(B)/tests/integration/test_rocksdb_%,adapter import upkeep): | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
+$(patsubst %,$(B)/tests/integration/test_rocksdb_%,adapter garbage import upkeep): | $(call have,rocksdb/c.h,$(B)/bin/rocksdb-ledger)
 
 # The program of tests/integration/account.h has two stores, and a build with a bug and one with its fix.
 $(foreach b,bug fix,$(call program,account-memory-$b,$(addprefix tests/integration/account,.c _$b.c _in_memory.c) $(MAIN_SRC),$(EXAMPLE_HEAP) -lmicrohttpd))

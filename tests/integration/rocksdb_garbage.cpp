@@ -6,6 +6,8 @@
 
 #include <raftguard/rocksdb_db.hpp>
 
+#include <csignal>
+#include <fstream>
 #include <random>
 
 namespace {
@@ -119,14 +121,12 @@ struct Member : LoneEngine
     void compact(size_t family) const
     {
         rocksdb::ColumnFamilyHandle *handle = inner().database->handles[family];
-        rocksdb::ColumnFamilyMetaData tree;
+        std::vector<rocksdb::LiveFileMetaData> all;
         std::vector<string> tables;
-        if (handle != nullptr) {
-            real().GetColumnFamilyMetaData(handle, &tree);
-        }
-        for (const auto &level : tree.levels) {
-            for (const auto &file : level.files) {
-                tables.push_back(file.name);
+        real().GetLiveFilesMetaData(&all);
+        for (const auto &table : all) {
+            if (handle != nullptr && table.column_family_name == handle->GetName()) {
+                tables.push_back(table.name);
             }
         }
         require(tables.empty() || real().CompactFiles({}, handle, tables, 1).ok(), "a compaction");
@@ -305,6 +305,82 @@ void cache()
     require(has_moved && member.get("s") == " a 1 b 2 c 3", "live fields");
 }
 
+/* This listener lets RocksDB's threads queue up for the manifest. */
+struct ManifestQueue : rocksdb::EventListener
+{
+    std::atomic<bool> is_closed = false, is_blocked = false;
+    std::atomic<int> n_tables = 0;
+    /* This thread has made the last table. */
+    std::atomic<pid_t> maker = 0;
+
+    bool ShouldBeNotifiedOnFileIO() override
+    {
+        return true;
+    }
+
+    void OnFileSyncFinish(const rocksdb::FileOperationInfo &info) override
+    {
+        while (is_closed && info.path.find("MANIFEST") != string::npos) {
+            is_blocked = true;
+            usleep(1000);
+        }
+    }
+
+    void OnTableFileCreated(const rocksdb::TableFileCreationInfo &) override
+    {
+        maker = gettid();
+        n_tables++;
+    }
+
+    /* Runs @work on a thread, and waits until the maker of its @tables has been asleep for a while. */
+    std::thread enter(int tables, const std::function<void()> &work)
+    {
+        n_tables = 0;
+        std::thread thread(work);
+        for (int asleep = 0; asleep < 50; usleep(1000)) {
+            string stat;
+            std::getline(std::ifstream("/proc/self/task/" + std::to_string(maker) + "/stat"), stat);
+            const bool sleeps = stat.find(") S ") != string::npos;
+            asleep = is_blocked && n_tables >= tables && sleeps ? asleep + 1 : 0;
+        }
+        return thread;
+    }
+};
+
+std::atomic<bool> is_starved;
+
+/* A compaction writes the manifest for a flush too. The flush's tables can then be compacted, but reads find them only
+ * once its own thread runs again. */
+void starved_flush()
+{
+    Member &member = new_member();
+    const auto queue = std::make_shared<ManifestQueue>();
+    member.store.setup.options.listeners.push_back(queue);
+    member.started().apply("old 100 a 1");
+    member.flush();
+    member.apply("new 100 a 1");
+    queue->is_closed = true;
+    std::thread first = queue->enter(1, [&] { member.compact(2); });
+    std::thread second = queue->enter(1, [&] { member.compact(0); });
+    std::thread flush = queue->enter(3, [&] { member.flush(); });
+    std::signal(SIGUSR1, [](int) {
+        for (is_starved = true; is_starved;) {
+            usleep(1000);
+        }
+    });
+    require(tgkill(getpid(), queue->maker, SIGUSR1) == 0, "a signal");
+    while (!is_starved) {
+        usleep(1000);
+    }
+    queue->is_closed = false;
+    first.join();
+    second.join();
+    member.compact(1);
+    is_starved = false;
+    flush.join();
+    require(member.get("new") == " a 1", "a live field");
+}
+
 void record()
 {
     Member &member = new_member();
@@ -367,6 +443,7 @@ int main(int argc, char **argv)
             {"functions", two_functions},
             {"unflushed", unflushed},
             {"cache", cache},
+            {"starved", starved_flush},
             {"record", record},
             {"exception", exception}};
         cases.at(argc > 1 ? argv[1] : "")();

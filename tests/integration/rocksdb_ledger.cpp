@@ -11,12 +11,17 @@
  *     fill F FIRST COUNT (numbered keys with 1,000 random bytes)  clear F FIRST END (erases each key)
  *     count F FIRST END    skips F FIRST END (the tombstones before the first pair)
  *     pop F FIRST END (erases the first pair)    compact 0 - - (in a query, only on that member)
+ *     time 0 - -
+ *
+ * A line with "V" is a command that needs the program's version.
  *
  * These variables change it:
  *
  *     OPTIONS, DB_OPTIONS   RocksDB's options for the first family, and for the database
  *     FAMILIES              how many families it has; with one, none of its code runs inside a write
- *     FOLDER                where the database lies */
+ *     FOLDER                where the database lies
+ *     TIME_VERSION          the program's version, with which commands begin to have a time
+ *     DEADLY_GARBAGE        if it is set, the program has a garbage function that crashes */
 #include "rocksdb_families.hpp"
 
 #include <raftguard/rocksdb.hpp>
@@ -61,6 +66,10 @@ void look(rocks::Reader &reader, const Step &s, string &found)
     }
     if (s.verb == "compact") {
         found += " " + std::to_string(store.compact());
+        return;
+    }
+    if (s.verb == "time") {
+        found += " " + std::to_string(reader.time_ms());
         return;
     }
     int count = 0;
@@ -151,8 +160,10 @@ void talk(rguard_service *service, int fd)
             look(reader, s, found);
         }
     };
-    const int rv = line[0] == 'W' ? store.submit(service, steps, 10000, found)
-                                  : store.query(service, steps, 10000, body);
+    const uint64_t version = line[0] == 'V' ? store.setup.version : 0;
+    const int rv = line[0] == 'W' || line[0] == 'V'
+                       ? store.submit(service, steps, 10000, found, version)
+                       : store.query(service, steps, 10000, body);
     found = (rv == 0 ? "OK" + found : string("ERR ") + rguard_strerror(rv)) + '\n';
     send(fd, found.data(), found.size(), MSG_NOSIGNAL);
     close(fd);
@@ -196,6 +207,11 @@ int main(int argc, char **argv)
     setup.families.emplace_back("blobs", rocks::family_options()).options.enable_blob_files = true;
     setup.families.resize(strtoul(variable("FAMILIES", "3"), nullptr, 10));
     setup.folder = variable("FOLDER", "db");
+    setup.version = setup.time_version = strtoul(variable("TIME_VERSION", "0"), nullptr, 10);
+    setup.has_time = setup.version != 0;
+    if (getenv("DEADLY_GARBAGE") != nullptr) {
+        setup.is_garbage = [](auto &, auto, auto, size_t) -> bool { std::abort(); };
+    }
     const rocksdb::ConfigOptions parsing;
     must(GetColumnFamilyOptionsFromString(parsing, rocks::family_options(), variable("OPTIONS", ""),
                                           &setup.families[0].options));

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Garbage and the time of the adapter for RocksDB, with the store of examples/sessions."""
+import contextlib
 import itertools
 import random
 import shutil
@@ -147,6 +148,38 @@ class History(ClusterTest):
         self.run_history(15)
 
 
+class Ledger(MainNode):
+    program = "rocksdb-ledger"
+
+
+class DeadlyFunction(ClusterTest):
+    @lengthy
+    def test_it_costs_no_write_and_stops_nobody(self):
+        def write():
+            key = f"k{next(numbers)}"
+            with contextlib.suppress(ConnectionError):
+                if random.choice(cluster.nodes).send(f"W put 1 {key} 1 fill 0 {random.randrange(50)} 10") == "OK":
+                    acknowledged.append(key)
+
+        def has_paused(node):
+            return "background_paused" in node.troubles()
+
+        cluster = RaftCluster(self, NO_WATCHDOG + "--election 500 --digest-every 20", kind=Ledger)
+        cluster.found(DEADLY_GARBAGE="1", OPTIONS=SMALL.split()[1])
+        numbers, acknowledged = itertools.count(), []
+        with in_threads([write] * 2, pause=0.01):
+            for node in cluster.nodes:
+                until(lambda node=node: has_paused(node), "a pause of the function", pause=0.1)
+            # These writes fill level 0 many times, so compactions must go on without the function.
+            enough = len(acknowledged) + 400
+            until(lambda: len(acknowledged) > enough, "writes", 4 * PATIENCE)
+        for node in cluster.nodes:
+            pairs = until(lambda node=node: (said := node.send("R scan 1 - -")).startswith("OK") and said).split()
+            self.assertEqual({f"{key}=1" for key in acknowledged} - set(pairs), set())
+            self.assertEqual(node.files("rejected-*"), [])
+            self.assertNotRegex(node.log.read_text(), r"while (it applied )?entry \d+|diverge")
+
+
 class Traps(unittest.TestCase):
     """rocksdb_garbage.cpp has these cases."""
 
@@ -175,6 +208,9 @@ class Traps(unittest.TestCase):
 
     def test_a_cache_in_the_function_meets_no_later_state(self):
         self.passes("cache")
+
+    def test_a_compaction_may_overtake_the_thread_of_its_flush(self):
+        self.passes("starved")
 
     def test_neither_the_record_nor_what_the_older_digest_reads_is_dropped(self):
         self.passes("record")

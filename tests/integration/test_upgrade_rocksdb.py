@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import tempfile
 import threading
+import time
 import unittest
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -147,6 +148,7 @@ class Example(Rolling):
 class Ledger(Rolling):
     """rocksdb_ledger.cpp has three families. Here its database lies outside the node's directory."""
     old: Path
+    time_version = 0
 
     @classmethod
     def setUpClass(cls) -> None:
@@ -160,7 +162,7 @@ class Ledger(Rolling):
         return Path(f"{node.port}-db").resolve()
 
     def variables(self, node: MainNode) -> dict[str, str]:
-        return {"FOLDER": str(self.folder(node))}
+        return {"FOLDER": str(self.folder(node)), "TIME_VERSION": str(self.time_version)}
 
     def put(self, node: MainNode, key: str) -> str:
         return node.send("W" + "".join(f" put {family} {key} {key}" for family in range(3)))
@@ -178,3 +180,26 @@ class Ledger(Rolling):
 
     def test_a_new_cluster_can_go_back_to_0_8(self) -> None:
         self.goes_back(self.old, BIN / "rocksdb-ledger")
+
+    def time(self, node: MainNode, kind: str) -> int:
+        return int(until(lambda: (said := node.send(f"{kind} time 0 - -")).startswith("OK") and said).split()[1])
+
+    def test_a_cluster_of_0_8_gets_a_time(self) -> None:
+        new = BIN / "rocksdb-ledger"
+        self.time_version = 1
+        self.found(self.old)
+        for node, how in zip(self.nodes, ("stopped", "killed", "rebuilt")):
+            self.change(node, new, how)
+            if node is not self.nodes[-1]:
+                self.assertRegex(node.send("V time 0 - -"), "^ERR")
+            self.assertEqual(self.time(node, "R"), 0)
+        with self.load():
+            times = [self.time(self.nodes[0], "V")]
+        self.assertAlmostEqual(times[0] / 1000, time.time(), delta=300)
+        # Any command has a time from now on, also after each member has lost its memory.
+        for node, how in zip(self.nodes, ("killed", "rebuilt", "stopped")):
+            self.change(node, new, how)
+            times += self.time(node, "W"), self.time(node, "R")
+            self.assertGreater(times[-2], times[-3])
+        self.assertEqual(times, sorted(times))
+        until(lambda: self.time(self.nodes[0], "R") > times[-1], "an idle leader to advance the time", pause=0.1)

@@ -324,14 +324,15 @@ struct Engine
         database->most_batched = has_code_in_writes(setup) ? 1 : MOST_BATCHED;
         transaction.reset(new Transaction(*database));
         publish_digest_kind();
-        is_read_only = access == Database::Access::READ;
-        if (!is_read_only) {
+        if (access == Database::Access::WRITE) {
             view->shortage.is_awaited = waits_in_shortage;
             compactor->start(*database);
             if (setup.is_garbage) {
                 states->start(*database);
             }
         }
+        /* This comes last, since it lets queries in, which must find a state to pin. */
+        is_read_only = access == Database::Access::READ;
         return true;
     }
 

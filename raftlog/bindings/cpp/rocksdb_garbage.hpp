@@ -58,7 +58,7 @@ class FlushedStates : public rocksdb::EventListener
     /* Follows @opened, which has written nothing yet, until stop(). */
     void start(Writer &opened)
     {
-        const std::lock_guard held(mutex);
+        const std::lock_guard alone(advancing), held(mutex);
         database = &opened;
         add_state();
         flushed = &states.back();
@@ -132,7 +132,7 @@ class FlushedStates : public rocksdb::EventListener
     Writer *database = nullptr;
     /* The oldest state comes first. */
     std::list<State> states;
-    /* This is null unless a database is followed. */
+    /* This is null unless a database is followed. A change needs both mutexes. */
     State *flushed = nullptr;
     uint64_t n_made = 0;
 
@@ -167,42 +167,49 @@ class FlushedStates : public rocksdb::EventListener
         }
     }
 
-    /* Returns the flushed state and those after it, the newest first. They stay until @flushed changes. */
-    std::vector<State *> candidates()
+    /* Returns the sequence number of the last write that the tables hold. A read of their record would not do,
+     * because a flush can show its tables to compactions before it shows them to reads. */
+    rocksdb::SequenceNumber last_in_tables() const
+    {
+        std::vector<rocksdb::LiveFileMetaData> tables;
+        database->db->GetLiveFilesMetaData(&tables);
+        rocksdb::SequenceNumber last = 0;
+        for (const rocksdb::LiveFileMetaData &table : tables) {
+            last = std::max(last, table.largest_seqno);
+        }
+        return last;
+    }
+
+    /* Returns the state that ends with the write @last, or null. It stays until @flushed changes. */
+    State *ending_with(rocksdb::SequenceNumber last)
     {
         const std::lock_guard held(mutex);
-        std::vector<State *> found;
-        for (auto state = states.rbegin(); flushed != nullptr; ++state) {
-            found.push_back(&*state);
-            if (found.back() == flushed) {
-                break;
-            }
-        }
-        return found;
+        const auto found = std::find_if(states.begin(), states.end(), [&](const State &state) {
+            return state.snapshot->GetSequenceNumber() == last;
+        });
+        return found != states.end() ? &*found : nullptr;
     }
 
     bool find_flushed()
     {
-        if (candidates().empty()) {
+        if (flushed == nullptr) {
             return false;
         }
-        /* The tables are asked first, so that their state has been sealed when the candidates are listed. */
-        const Record in_tables = database->flushed_record();
-        for (State *state : candidates()) {
-            const bool is_known = state == flushed;
-            const Record record = is_known ? state->record : database->record_at(state->snapshot);
-            if (std::memcmp(&record, &in_tables, RECORD_BYTES) != 0) {
-                continue;
-            }
-            if (!is_known) {
-                const std::lock_guard held(mutex);
-                state->record = record;
-                flushed = state;
-                prune();
-            }
+        const rocksdb::SequenceNumber last = last_in_tables();
+        /* It can be lower, because compactions set the numbers below the oldest snapshot to 0. */
+        if (last <= flushed->snapshot->GetSequenceNumber()) {
             return true;
         }
-        return false;
+        State *const state = ending_with(last);
+        if (state == nullptr) {
+            return false;
+        }
+        const Record record = database->record_at(state->snapshot);
+        const std::lock_guard held(mutex);
+        state->record = record;
+        flushed = state;
+        prune();
+        return true;
     }
 };
 
