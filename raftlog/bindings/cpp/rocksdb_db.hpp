@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This is a rocksdb::DB for code that was written for RocksDB alone (docs/guide/rocksdb.md).
+/* This is a rocksdb::DB for code that was written for RocksDB alone (docs/guide/rocksdb-existing.md).
  *
  *     raftguard::rocks::Store store;
  *     raftguard::rocks::DB db(store);
