@@ -279,6 +279,10 @@ inline void complete(rocksdb::ColumnFamilyOptions &o, Dropped &dropped)
     if (std::exchange(o.memtable_insert_with_hint_prefix_extractor, nullptr) != nullptr) {
         dropped.insert("memtable_insert_with_hint_prefix_extractor");
     }
+    /* Families are flushed together. RocksDB would correct this too, but with a warning of lost data. */
+    if (std::exchange(o.min_write_buffer_number_to_merge, 1) > 1) {
+        dropped.insert("min_write_buffer_number_to_merge");
+    }
     tables.format_version = std::min(tables.format_version, TABLE_FORMAT);
     o.table_factory.reset(rocksdb::NewBlockBasedTableFactory(tables));
     o.memtable_protection_bytes_per_key = std::max(o.memtable_protection_bytes_per_key, 4u);
