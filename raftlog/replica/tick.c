@@ -9,6 +9,7 @@
 #include <raftguard/failpoint.h>
 #include <raftguard/trace.h>
 
+static void watch_disk(rguard_replica *rep);
 static void tend_state(rguard_replica *rep);
 static void snapshot_for_failpoint(rguard_replica *rep);
 
@@ -48,13 +49,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
         RGUARD_FP_IF("raftlog/reelect", "the leader hands over and steps down, at its next tick")) {
         rguard__hand_over(rep, RGUARD_HANDOVER_FAILPOINT, 0);
     }
-    if (rguard__disk_hangs(rep)) {
-        rguard__loop_run_wal(rep); /* The disk may have answered while the loop was busy. */
-    }
-    if (rguard__disk_hangs(rep)) {
-        rguard__hand_over(rep, RGUARD_HANDOVER_DISK_STALL, 0);
-        rguard__disk_stalled(rep);
-    }
+    watch_disk(rep);
     rguard__stall_review(rep);
     rguard__network_stall_tick(rep);
     rguard__succession_tick(rep);
@@ -85,6 +80,18 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     rguard__snapshot_request_process(rep);
     rguard__schedule_tick(rep);
     rguard__turn_tick(rep);
+}
+
+/* Gives the leadership up if the disk does not answer. */
+static void watch_disk(rguard_replica *rep)
+{
+    if (rguard__disk_hangs(rep)) {
+        rguard__loop_run_wal(rep); /* The disk may have answered while the loop was busy. */
+    }
+    if (rguard__disk_hangs(rep)) {
+        rguard__hand_over(rep, RGUARD_HANDOVER_DISK_STALL, 0);
+        rguard__disk_stalled(rep);
+    }
 }
 
 /* Gets a replica that lacks a state, lags or doubts its database another one, if the cluster allows that. */
