@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-status --collect prints what docs/operate/reporting.md asks for, as one JSON object.
+/* rguard-status --collect prints what docs/operate/troubleshooting.md asks for, as one JSON object.
  *
  * Invariant: it reads no bundle and no snapshot, and prints nothing of a key or of a command's bytes. */
 #include "raftlog/tool/status/history.h"
