@@ -7,7 +7,7 @@
  *     it is enough    one of them has had connections from a majority without the member, since it asked
  *     it is known     frames of a majority have reached the member, since it asked
  *
- * Invariant: the cases in which a member need not ask are those of docs/concepts/remedies.md, and are
+ * Invariant: the cases in which a member need not ask are those of docs/internals/simulator.md, and are
  * never taken from the replica's table. */
 #include "tests/sim/sim_guarded_internal.h"
 
