@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Three nodes of rguard-kv, for Kubernetes 1.30 or newer (docs/operate/containers.md).
-# For a program of rguard_main(), put in its name, and its own flags for the three marked ones.
+# kustomization.yaml adapts it to any other program of rguard_main(), which lacks the three marked flags.
 # No Kubernetes has run this file. A test runs its command and its probes in Linux namespaces.
 apiVersion: v1
 kind: ConfigMap

@@ -125,6 +125,27 @@ class Pod(Node):
         return client(line)
 
 
+class Kustomization(ClusterTest):
+    def test_it_changes_only_names_and_the_image_and_drops_the_flags_of_rguard_kv(self) -> None:
+        """So its pods run the command that StatefulSet.runs_tally() tries."""
+        needs_to_run("unshare --net true")
+        kubectl = "unshare --net kubectl"  # Some builds ask the user's cluster for its version before any command.
+        if not shutil.which("kubectl") or "Kustomize Version: v5" not in run(f"{kubectl} version --client")[1]:
+            self.skipTest("needs kubectl with kustomize 5")
+        Path("folder").mkdir()
+        for name in "kustomization.yaml", "statefulset.yml":
+            shutil.copy(TREE / "deploy" / name, "folder")
+        code, built = run(f"{kubectl} kustomize folder")
+        self.assertEqual(code, 0, built)
+        text = re.sub(r".*# own flag\n", "", TEXT).replace("image: rguard-kv", "image: registry.example.com/tally:1.0")
+        expected = list(yaml.safe_load_all(text.replace("rguard-kv", "raftguard")))
+        for each in expected:
+            each["metadata"] |= {"namespace": "tally", "labels": {"app": "raftguard"}}
+            for claim in each.get("spec", {}).get("volumeClaimTemplates", []):
+                claim["metadata"]["labels"] = {"app": "raftguard"}
+        self.assertCountEqual(yaml.safe_load_all(built), expected)
+
+
 class StatefulSet(ClusterTest):
     network = IPV4
 

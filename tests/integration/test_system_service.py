@@ -5,6 +5,7 @@ import json
 import re
 import signal
 import socket
+import string
 import struct
 import subprocess
 import sys
@@ -50,6 +51,12 @@ def confined(*command, **how):
     return subprocess.run(command, preexec_fn=confine, text=True, capture_output=True, **how)
 
 
+def settings(file: str) -> dict[str, str]:
+    """Returns the assignments of a unit or an environment file in deploy/."""
+    found = re.findall(r'^(\w+)=("[^"]*"|.*)', (TREE / "deploy" / file).read_text(), re.M)
+    return {name: value.strip('"') for name, value in found}
+
+
 class ConfinedNode(KvNode):
     def spawn(self, command, env=(), **how):
         super().spawn(command, env, preexec_fn=confine, **how)
@@ -59,7 +66,12 @@ class Tools(ClusterTest):
     def test_the_filter_kills_and_our_unit_sets_it(self):
         self.assertEqual(confined(sys.executable, "-c", "import ctypes; ctypes.CDLL(None).mincore(0, 0, 0)").returncode,
                          -signal.SIGSYS)
-        self.assertIn("\nSystemCallFilter=@system-service\n", (TREE / "deploy/rguard-kv@.service").read_text())
+        self.assertEqual(settings("raftguard@.service")["SystemCallFilter"], "@system-service")
+
+    def test_the_two_units_differ_only_in_what_they_run(self) -> None:
+        differences = settings("raftguard@.service").items() ^ settings("rguard-kv@.service").items()
+        self.assertEqual({name for name, _ in differences},
+                         {"Description", "Documentation", "ExecStart", "SyslogIdentifier", "RestartPreventExitStatus"})
 
     def test_the_doctor_finds_the_same_as_without_it(self):
         free = subprocess.run([BIN / "rguard-doctor", "--json"], text=True, capture_output=True)
@@ -79,25 +91,20 @@ class Tools(ClusterTest):
         until(lambda: any(node.ask("GET a") == "1" for node in nodes if node is not leader))
         self.assertEqual(confined(BIN / "rguard-wal", "verify", str(leader.port)).returncode, 0)
 
-    def test_the_unit_runs_a_program_of_rguard_main_once_the_manual_has_renamed_it(self) -> None:
-        page = (TREE / "docs/operate/containers.md").read_text()
-        unit, conf = (subprocess.check_output(line, shell=True, cwd=TREE, text=True)
-                      for line in re.findall(r"^(sed '.*' deploy/\S+\.(?:service|conf)) ", page, re.M))
-        line, = re.findall(r"^ExecStart=/usr/local/bin/(.*)", unit, re.M)
-        line = line.replace("$OPTIONS", conf.split('"')[1]).replace("%i", "1")
-        line = re.sub("%S|/var/log", ".", line)
-        program, *flags = re.sub(r":7\d01", lambda _: f":{free_port()}", line).split()
-        self.assertIn("\nStateDirectory=tally/%i\n", unit)
-        Path("tally").mkdir()
+    def test_the_unit_runs_a_program_of_rguard_main(self) -> None:
+        line = settings("raftguard@.service")["ExecStart"].replace("%i", "tally")
+        line = re.sub("%S|/var/log", ".", string.Template(line).substitute(settings("program.conf")))
+        command = re.sub(r":7\d01", lambda _: f":{free_port()}", line).split()
+        command[command.index("/usr/local/bin/tally")] = str(BIN / "example-tally")
+        Path("raftguard").mkdir()
         manager = self.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
         manager.bind("notify")
         manager.settimeout(PATIENCE)
         node = Node(1, "1.log")
-        node.spawn([BIN / f"example-{program}", *flags], {"NOTIFY_SOCKET": Path("notify").resolve()},
-                   preexec_fn=confine)
+        node.spawn(command, {"NOTIFY_SOCKET": Path("notify").resolve()}, preexec_fn=confine)
         self.addCleanup(node.kill)
         self.assertEqual(notice_after_start(manager), b"READY=1")
-        until(lambda: '"leader"' in Path("tally/1.jsonl").read_text())
+        until(lambda: '"leader"' in Path("raftguard/tally.jsonl").read_text())
         node.process.terminate()
         self.assertEqual(node.process.wait(PATIENCE), 0, node.log.read_text())
 

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The unit in deploy/ under a real systemd, which runs as a user manager in mounts and a control group of its own.
+"""deploy/raftguard@.service under a real systemd, which runs as a user manager in mounts and a control group of its own.
 
 The node is examples/tally.c as main_program.c wraps it. Only the unit's user, flags and times are overridden."""
 import contextlib
 import ctypes
 import os
 import re
+import shutil
 import subprocess
 import unittest
 from pathlib import Path
@@ -22,7 +23,7 @@ NEW_MOUNTS = 0x20000
 HOME = Path("/run/home")
 ENV = {"XDG_RUNTIME_DIR": "/run/manager", "HOME": str(HOME), "PATH": os.environ["PATH"]}
 MADE_AT_BOOT = "/run/systemd/system", "/run/systemd/inaccessible/dir"
-UNIT = "tally@1.service"
+UNIT = "raftguard@tally.service"
 WATCHDOG_SECONDS = 2
 
 
@@ -57,8 +58,7 @@ class Unit(ClusterTest):
         Path("/run/systemd/inaccessible/reg").touch(mode=0)
         Path("/usr/local/bin/tally").write_bytes(program)
         Path("/usr/local/bin/tally").chmod(0o755)
-        unit = (TREE / "deploy/rguard-kv@.service").read_text().replace("rguard-kv", "tally")
-        (HOME / ".config/systemd/user/tally@.service").write_text(unit)
+        shutil.copy(TREE / "deploy/raftguard@.service", HOME / ".config/systemd/user")
         self.node = Tally(self)
         self.node.log = HOME / "log"
         self.node.log.touch()
@@ -89,11 +89,13 @@ class Unit(ClusterTest):
 
     def start(self, way: str, apply_timeout_ms: int = 60000) -> None:
         """Begins the start of the unit, and does not wait for its end."""
-        flags = f"--listen {self.node.at} --metrics 127.0.0.1:{self.node.http} {peers([self.node])}"
+        flags = f"--id 1 --listen {self.node.at} --metrics 127.0.0.1:{self.node.http} {peers([self.node])}"
         flags += " --on-repeat tolerate"  # This is the default on the guarded heap.
+        (HOME / "tally.conf").write_text((TREE / "deploy/program.conf").read_text() + f'OPTIONS="{flags}"\n')
         (HOME / f".config/systemd/user/{UNIT}.d/test.conf").write_text(
-            f"[Service]\nUser=\nEnvironmentFile=\nWorkingDirectory={HOME}\nStandardError=append:{self.node.log}\n"
-            f'Environment="OPTIONS={flags}" "PROGRAM={way}" APPLY_TIMEOUT_MS={apply_timeout_ms}\n'
+            f"[Service]\nUser=\nEnvironmentFile=\nEnvironmentFile={HOME}/tally.conf\n"
+            f"WorkingDirectory={HOME}\nStandardError=append:{self.node.log}\n"
+            f'Environment="PROGRAM={way}" APPLY_TIMEOUT_MS={apply_timeout_ms}\n'
             f"WatchdogSec={WATCHDOG_SECONDS}\nTimeoutStartSec=3\n")
         self.systemctl("daemon-reload")
         self.systemctl("start", "--no-block", UNIT)
