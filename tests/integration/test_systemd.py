@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""deploy/raftguard@.service under a real systemd, which runs as a user manager in mounts and a control group of its own.
+"""deploy/raftguard@.service under a real systemd: a user manager, in mounts and a control group of its own.
 
 The node is examples/tally.c as main_program.c wraps it. Only the unit's user, flags and times are overridden."""
 import contextlib
