@@ -3,7 +3,8 @@
 
 names: the links, source paths, make targets and rguard_ names of every page exist. Each excuse of the simulator
 is named on the page that it cites, in a comment beside its limit.
-The tutorial shows its examples as they are, and they stay short. The pages that the source cites exist.
+The tutorial quotes its example as it is, and the README quotes a report that the heap's guide gets from a run.
+The pages that the source cites exist.
 
 commands: the blocks of a page run as one script under `sh -e`, in a temporary stand-in for the checkout.
 
@@ -35,14 +36,14 @@ from pathlib import Path
 FOLDERS = "asan-ci docs examples failpoints guard raftlog tests wal".split()
 FILES = [file for folder in FOLDERS for file in sorted(Path(folder).rglob("*"))]
 PAGES = [Path("README.md"), Path("CHANGELOG.md"), *(file for file in FILES if file.suffix == ".md")]
-INSTALLED = [Path("docs/start/first-program.md"), Path("docs/guide/rocksdb.md"),
+INSTALLED = [Path("docs/start/first-program.md"), Path("docs/start/try-a-fault.md"), Path("docs/guide/rocksdb.md"),
              *(Path(f"docs/testing/{name}.md")
                for name in ("failpoints", "chaos", "matrix", "measuring-recovery", "sanitizers"))]
 DQLITE = Path("docs/guide/raft-uv.md")
 BLOCK = re.compile(r"^```(.*?)\n(.*?)^```\n", re.M | re.S)
 MAKE = re.compile(r"(?:\n|`|&& )make ([a-z][\w-]*(?:\.\d+)?)")
-TUTORIAL, EXAMPLE, EXAMPLE_LINES = Path("docs/start/first-program.md"), Path("examples/leaders.c"), 80
-NODE, MAIN_LINES = Path("examples/tally.c"), 24
+TUTORIAL, NODE, MAIN_LINES = Path("docs/start/first-program.md"), Path("examples/tally.c"), 24
+HEAP = Path("docs/guide/heap.md")
 PATIENCE = 60 if Path("Makefile").exists() else 150  # seconds for a page; the installed ones run side by side
 END = "-- end of block --"
 PRELUDE = 'make() { :; }\nalias apt-get=:\ncc() { command cc -Wall -Werror "$@"; }\n'
@@ -80,18 +81,20 @@ def unstated_excuses():
             yield f"docs/{page}: states no limit for the excuse {name}"
 
 
-def tutorial_faults() -> Iterator[str]:
-    source = EXAMPLE.read_text()
-    shown = "\n".join(body for kind, body in BLOCK.findall(TUTORIAL.read_text()) if kind == f"c {EXAMPLE.name}")
-    if shown != source[source.index("#include"):]:
-        yield f"{TUTORIAL}: its C blocks are not {EXAMPLE}"
-    if len(source.splitlines()) > EXAMPLE_LINES:
-        yield f"{EXAMPLE}: has more than {EXAMPLE_LINES} lines"
-    end, = (body for kind, body in BLOCK.findall(TUTORIAL.read_text()) if kind == "c")
-    if not NODE.read_text().endswith(end):
-        yield f"{TUTORIAL}: its last C block is not the end of {NODE}"
-    if len(end[end.index("int main("):].splitlines()) > MAIN_LINES:
+def blocks(page: Path, wanted: str) -> list[str]:
+    return [body for kind, body in BLOCK.findall(page.read_text()) if kind == wanted]
+
+
+def misquotations() -> Iterator[str]:
+    source = NODE.read_text()
+    for body in blocks(TUTORIAL, "c"):
+        if body not in source:
+            yield f"{TUTORIAL}: this block is not in {NODE}:\n{body}"
+    if len(source[source.index("int main("):].splitlines()) > MAIN_LINES:
         yield f"{NODE}: its main() has more than {MAIN_LINES} lines"
+    report, = blocks(Path("README.md"), "text")
+    if not any(matches(output, report) for output in blocks(HEAP, "output")):
+        yield f"README.md: its report is none of those in {HEAP}"
 
 
 def dead_citations() -> Iterator[str]:
@@ -104,7 +107,7 @@ def dead_citations() -> Iterator[str]:
 
 def names():
     yield from unstated_excuses()
-    yield from tutorial_faults()
+    yield from misquotations()
     yield from dead_citations()
     source = " ".join(file.read_text() for file in FILES if file.suffix in (".c", ".h", ".sh"))
     known = set(re.findall(r"rguard_\w+", source, re.I))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What options.defaults changes, shown on the first program (examples/leaders.c) and on a multi-Raft host."""
+"""What options.defaults changes, shown on examples/leaders.c and on a multi-Raft host."""
 import re
 import subprocess
 from pathlib import Path

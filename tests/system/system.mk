@@ -10,7 +10,7 @@
 ## make groups        1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')
 ## make dqlite        Debian's dqlite (12) or cowsql (13) on our storage and on raft_uv: a flipped bit, conversion, KILLS=100
 ## make heap-programs git, Python, SQLite, Redis, Go and the build of this tree, with and without the guarded heap
-## make hardened      the library and the README's program with dpkg-buildflags and LTO; arm64's signed return addresses
+## make hardened      the library and the manual's hello.c with dpkg-buildflags and LTO; arm64's signed return addresses
 ## make check-0.22    the quick tests of raftlog and 400 seeds on libraft 0.22 from Debian 12's backports, in build/0.22
 ## make kernels       Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)
 ## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal

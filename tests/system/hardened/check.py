@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The library and the README's program, built with the flags of distributions. `make hardened` runs this.
+"""The library and hello.c of the heap's guide, built with the flags of distributions. `make hardened` runs this.
 
 The library is built once, with all that dpkg-buildflags offers and with LTO. The program is built in many ways.
 """
@@ -13,13 +13,13 @@ from pathlib import Path
 
 from cluster import PATIENCE, RELEASES, TREE, free_port, needs
 
-README = (TREE / "README.md").read_text()
+GUIDE = (TREE / "docs/guide/heap.md").read_text()
 HARDENED, SIGNED = RELEASES / "hardened", RELEASES / "signed"
 LEVEL_3 = "-U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=3 -fstack-clash-protection"
 
 
 def found(pattern: str) -> str:
-    match = re.search(pattern, README, re.M | re.S)
+    match = re.search(pattern, GUIDE, re.M | re.S)
     assert match is not None, pattern
     return match[1]
 
@@ -47,7 +47,7 @@ class Test(unittest.TestCase):
         return done.stdout
 
 
-class Readme(Test):
+class Hello(Test):
     COMMAND = found(r"^cc (-g hello\.c [^\n]*)")
     FLAGS = " ".join(map(debian, ("CPPFLAGS", "CFLAGS", "LDFLAGS")))
 
@@ -71,7 +71,7 @@ class Readme(Test):
                          r"raftguard: bounds: .* a block of 3 bytes.*\n(.*\n)*? +#\d apply at \S*hello\.c", command)
 
     def linking(self, heap: str) -> str:
-        """Returns the README's command with LTO, and with another way to name the heap."""
+        """Returns the guide's command with LTO, and with another way to name the heap."""
         command, n = re.subn(",--no-as-needed -lrguard-heap", f",--as-needed {heap}", self.COMMAND)
         self.assertEqual(n, 1)
         return f"cc {self.FLAGS} -flto {command}"
@@ -89,13 +89,13 @@ class Readme(Test):
 
     def test_with_the_archive(self) -> None:
         flags = "-u rguard_heap_interface -l:librguard-heap.a"
-        self.assertIn(flags, (TREE / "docs/guide/heap.md").read_text())
+        self.assertIn(flags, GUIDE)
         self.tolerates(self.linking(flags))
 
     def test_with_cgo(self) -> None:
         needs("go")
         line = "#cgo LDFLAGS: -Wl,--no-as-needed -lrguard-heap"
-        self.assertIn(line, (TREE / "docs/guide/heap.md").read_text())
+        self.assertIn(line, GUIDE)
         Path("hello.c").unlink()
         Path("main.go").write_text(f'package main\n\n// {line}\nimport "C"\n\nfunc main() {{}}\n')
         self.shell(f"CGO_LDFLAGS='-L{HARDENED} -Wl,-rpath,{HARDENED} -Wl,--as-needed' "

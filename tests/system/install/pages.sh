@@ -1,11 +1,11 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs the installed pages on testing and the first program as their reader does, who has no checkout: an empty folder is mounted over it.
+# Runs the pages that need an installation as their reader does, who has no checkout: an empty folder is mounted over it.
 # usage: pages.sh PREFIX [PAGE...]      such as: pages.sh /usr/local chaos
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 prefix=$(realpath "$1"); shift
-[ $# -gt 0 ] || set -- first-program rocksdb failpoints chaos matrix measuring-recovery sanitizers
+[ $# -gt 0 ] || set -- first-program try-a-fault rocksdb failpoints chaos matrix measuring-recovery sanitizers
 tree=${here%/tests/system/install}
 look_in "$prefix"
 unset "${!RGUARD_@}"
