@@ -119,6 +119,7 @@ static void use_room(bool uses)
     RGUARD__STORE(rguard__heap_settings.gives_room, true);
 }
 
+/* The budget rises by a quarter, or to a quarter of the memory if that is more. */
 static void raise_budget(void)
 {
     rguard__budget_raise(rguard__memory_limit() / 4);

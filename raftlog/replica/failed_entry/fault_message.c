@@ -109,7 +109,8 @@ static bool is_in_query(const struct rguard_fault_message *msg)
     return (msg->flags & RGUARD_FAULT_MESSAGE_IN_QUERY) != 0;
 }
 
-/* Returns true if the fault @v on the thread @t has struck in this replica's present entry. */
+/* Returns true if the fault @v on the thread @t has struck in this replica's present entry.
+ * The entry may not be to blame for a fault on another thread, so no message names it then. */
 static bool is_in_entry(const struct rguard_apply *ap, const struct rguard__thread *t,
                         const struct rguard_violation *v)
 {
