@@ -4,6 +4,7 @@
  *     diagnosis   which block was misused, and how, so that the peers and the next image can tolerate that
  *     hooks       a leader's handover message leaves, before any file is written
  *     search      the whole heap, for an overrun that has caused the fault; the handover cannot wait for it
+ *     deferral    SIGTERM waits for the check, if a database depends on that
  *     record      the backtrace, the violation ring and the crash files
  *     names       the functions of the backtrace, in the crash files and on standard error
  *     explanation what the finder has to add, such as the message of an exception
@@ -32,7 +33,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-enum step { DIAGNOSIS, HOOKS, SEARCH, RECORD, NAMES, EXPLANATION, REPORT, CHECK, STEPS };
+enum step { DIAGNOSIS, HOOKS, SEARCH, DEFERRAL, RECORD, NAMES, EXPLANATION, REPORT, CHECK, STEPS };
 
 /* This struct describes the fatal violation that a thread is handling. */
 struct ending
@@ -45,6 +46,8 @@ struct ending
     bool restarts;
     /* True if exit() has begun. */
     bool exits;
+    /* True if SIGTERM waits for the last step. */
+    bool defers_stop;
     struct rguard__diagnosis diagnosis;
     /* A fault in a step jumps here. */
     jmp_buf next_step;
@@ -63,9 +66,12 @@ static void *last_step_user;
 static rguard__blamer *blamer;
 /* rguard__fatal_checks_with() has set this function. */
 static bool (*checker)(void);
+/* True if a SIGTERM has come while it was deferred. */
+static _Atomic bool is_stop_deferred;
 
 static bool must_park(const struct ending *e);
 static bool is_heap_finding(const struct rguard_violation *v);
+static void resume_stop(void);
 static void run_step(struct ending *e, enum step step);
 
 void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
@@ -89,6 +95,9 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
     }
     for (enum step step = DIAGNOSIS; step < STEPS; step++) {
         run_step(&e, step);
+    }
+    if (e.defers_stop) {
+        resume_stop();
     }
     if (e.restarts) {
         rguard__history_add(v);
@@ -266,6 +275,34 @@ static void diagnose(struct ending *e)
     }
 }
 
+static void note_stop(int signo)
+{
+    (void)signo;
+    is_stop_deferred = true;
+}
+
+/* Returns true if it has deferred SIGTERM. A record without the result of the check costs the database, and a
+ * node that is still starting has no handler that would let the check finish. A second SIGTERM ends it at once. */
+static bool defer_stop(void)
+{
+    const struct sigaction once = {.sa_handler = note_stop,
+                                   .sa_flags = (int)(SA_RESETHAND | SA_RESTART | SA_ONSTACK)};
+    struct sigaction now;
+    if (!rguard__crash_asks_if_intact()) {
+        return false;
+    }
+    return sigaction(SIGTERM, NULL, &now) == 0 && now.sa_handler == SIG_DFL &&
+           sigaction(SIGTERM, &once, NULL) == 0;
+}
+
+static void resume_stop(void)
+{
+    (void)sigaction(SIGTERM, &(struct sigaction){.sa_handler = SIG_DFL}, NULL);
+    if (is_stop_deferred) {
+        (void)kill(getpid(), SIGTERM);
+    }
+}
+
 static void record(const struct ending *e)
 {
     struct rguard_violation *v = e->v;
@@ -354,6 +391,8 @@ __attribute__((noinline)) static void run_step(struct ending *e, enum step step)
             diagnose(e);
         } else if (step == HOOKS && !e->exits) {
             rguard__detected(e->v);
+        } else if (step == DEFERRAL) {
+            e->defers_stop = defer_stop();
         } else if (step == RECORD) {
             record(e);
         } else if (step == NAMES) {

@@ -30,9 +30,13 @@ struct crash_case
 };
 
 static struct crash_case now;
+static bool is_stopped_meanwhile;
 
 static bool check_heap(void)
 {
+    if (is_stopped_meanwhile) {
+        kill(getpid(), SIGTERM);
+    }
     return now.heap_is_intact;
 }
 
@@ -164,6 +168,15 @@ TEST(only_a_fault_that_is_no_evidence_beside_an_intact_heap_excuses_a_database)
                     is_excused && (c.way == WILD_WRITE ||
                                    (c.way == WILD_READ && crash.v.access != RGUARD_ACCESS_READ)));
     }
+}
+
+TEST(a_stop_during_the_check_of_the_heap_costs_no_database)
+{
+    is_stopped_meanwhile = true;
+    const struct rguard__crash crash =
+        crash_of((struct crash_case){NULL_READ, APPLY, true, true, false});
+    is_stopped_meanwhile = false;
+    assert_true((crash.flags & RGUARD__CRASH_INTACT) != 0);
 }
 
 TEST(a_bad_read_or_a_refused_call_is_no_evidence)
