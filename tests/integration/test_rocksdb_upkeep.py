@@ -69,14 +69,14 @@ class Upkeep(ClusterTest):
             self.assertEqual(node.answer("R count 0 - -"), "200")
 
     def test_no_compaction_rewrites_a_large_database_at_once(self):
-        """The 12 MB lie in a low level, and the erasures are spread over all of them."""
-        small = "target_file_size_base=200000;max_compaction_bytes=800000;level_compaction_dynamic_level_bytes=false;"
-        node = Ledger(self).start(OPTIONS=small + "max_bytes_for_level_base=10000", **ONE)
+        """The erasures are spread over 12 MB in the last level. Dynamic levels put those there in one compaction."""
+        small = "target_file_size_base=200000;max_compaction_bytes=800000;level_compaction_dynamic_level_bytes="
+        node = Ledger(self).start(OPTIONS=small + "true", **ONE)
         node.answer("W fill 0 0 12000")
         node.answer("W put 0 1 1 put 0 2 2 compact 0 - -")
-        until(lambda: figure(node, "tables") > 40 and figure(node, "pending_compaction_bytes") == 0, "many tables")
+        until(lambda: figure(node, "tables") > 40, "many tables")
         node.stop()
-        node.start(OPTIONS=small, DB_OPTIONS=f"db_log_dir={Path.cwd()}/logs", **ONE)
+        node.start(OPTIONS=small + "false", DB_OPTIONS=f"db_log_dir={Path.cwd()}/logs", **ONE)
         node.answer("W" + "".join(f" clear 0 {first} {first + 80}" for first in range(1000000, 1012000, 100)))
         node.snapshot()
         shrinks(node, 5)
