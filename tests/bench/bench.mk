@@ -46,11 +46,17 @@ bench: $(BUILD)/has-bench
 # Its deps.sh is emptied, so that it installs nothing.
 ifneq ($(OTHER),)
 OTHER_TREE := $(BUILD)/other-$(or $(shell git rev-parse -q --verify --short=8 '$(OTHER)^{commit}'),$(error OTHER=$(OTHER) is no commit))
+OTHER_HEAP := $(OTHER_TREE)/build/librguard-heap.so
 override BENCH += --other $(OTHER_TREE)/build/bin/rguard-kv
 benchmarks bench-cluster bench-sqlite: $(OTHER_TREE)/complete
-$(OTHER_TREE)/complete: tests/bench/cluster/counter.c
+detect: $(OTHER_HEAP)
+$(OTHER_TREE)/unpacked: tests/bench/cluster/counter.c
 	mkdir -p $(@D) && git archive '$(OTHER)' | tar -xmC $(@D) && cp $< $(@D)/$<
 	[ ! -e $(@D)/tests/lib/deps.sh ] || : > $(@D)/tests/lib/deps.sh
+	touch $@
+$(OTHER_HEAP): | $(OTHER_TREE)/unpacked
+	+@$(PARALLEL) -C $(OTHER_TREE) BUILD=build VARIANT= OTHER= build/librguard-heap.so
+$(OTHER_TREE)/complete: $(OTHER_TREE)/unpacked
 	+@$(PARALLEL) -C $(@D) BUILD=build VARIANT= OTHER= $(addprefix build/bin/,rguard-kv rguard-bench-counter example-sqlite)
 	touch $@
 endif

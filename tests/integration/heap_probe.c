@@ -51,6 +51,26 @@ static void churn(long n)
     }
 }
 
+enum bug { NO_BUG, OVERRUN, LONG_MEMCPY, LONG_MEMCMP, STALE_WRITE };
+
+/* Runs @n applies that make the same calls. Only the last has the @bug, which changes an argument. */
+static void strike_once(long n, enum bug bug)
+{
+    for (long i = 1; i <= n; i++) {
+        /* The compiler must not give the last apply a copy of the calls. */
+        const volatile enum bug now = i == n ? bug : NO_BUG;
+        heap->begin();
+        block = malloc(length);
+        memcpy(block, outside, length + (now == LONG_MEMCPY));
+        outside[0] = (char)memcmp(block, outside + 1, length + (now == LONG_MEMCMP));
+        block[length - 1 + (now == OVERRUN)] = 'A';
+        free(block);
+        /* cppcheck-suppress deallocuse */
+        (now == STALE_WRITE ? block : outside)[length / 2] = (char)(now == STALE_WRITE);
+        heap->end();
+    }
+}
+
 static void never_reused(long n)
 {
     for (long i = 0; i < n; i++) {
@@ -462,6 +482,10 @@ static void run(const char *name, long n)
     STEP("churn-other", length += 100, churn(n), length -= 100)
     STEP("churn-site", churn_at_the_site(n))
     STEP("churn", churn(n))
+    STEP("once-overrun", strike_once(n, OVERRUN))
+    STEP("once-memcpy", strike_once(n, LONG_MEMCPY))
+    STEP("once-memcmp", strike_once(n, LONG_MEMCMP))
+    STEP("once-stale", strike_once(n, STALE_WRITE))
     STEP("never-reused", never_reused(n))
     STEP("attach", REQUIRE(heap->attach(on_finding) == 0))
     STEP("diagnose", REQUIRE(heap->attach(on_finding_diagnose) == 0))

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The guarded heap under a replica, on a slice of `make detect`: the census, and bugs in std::map and SQLite."""
+"""The guarded heap under a replica, on a slice of each part of `make detect`."""
 import csv
 import json
+import shutil
 import sys
 import tempfile
 import unittest
@@ -15,6 +16,7 @@ from scripts import ScriptTest
 sys.path.insert(1, str(TREE / "tests/system/engines"))
 from census import MISUSES, NO_BUG, PLACES, SHAPES, Trial, judge, reported, worse_than_glibc  # noqa: E402
 from matrix import AGES, BUGS, CONTROL, REPORT, Case, run, run_all  # noqa: E402
+from once import HARMLESS, STRIKES, draw, find  # noqa: E402
 
 BUILD = BIN.parent
 if not (BUILD / "librguard-heap.so").exists():
@@ -65,9 +67,24 @@ class Command(ScriptTest):
     def test_several_runs_give_a_mean_and_a_range(self):
         out = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-")))
         said = self.script(TREE / "tests/system/engines/detect.py", "--build", BUILD, "--out", out, "--runs", 2,
-                           *"--allocators ours --shapes double_free --executions 1 --records 0 --engines".split())
+                           *"--allocators ours --shapes double_free --executions 1 --records 0 --engines".split(),
+                           "--once")
         self.assertIn("| reported at a busy site, of all 6 | 6 (6 to 6) |", said)
         self.assertEqual(Counter(v["seed"] for v in json.loads((out / "census.json").read_text())), {0: 12, 1: 12})
+
+    def test_the_heap_of_another_build_meets_the_same_bugs(self):
+        out = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-"))).resolve()
+        other = shutil.copy(BUILD / "librguard-heap.so", out)
+        said = self.script(TREE / "tests/system/engines/detect.py", "--build", BUILD, "--out", out, "--heap", other,
+                           *"--allocators glibc --once long_memcmp --shapes --engines".split())
+        self.assertIn(f"| once | glibc | {other} |", said)
+        self.assertIn("| `memcmp()` reads past the end | 0 / 0 / 4 | 4 / 0 / 0 |", said)
+
+
+class Once(unittest.TestCase):
+    def test_a_bug_on_a_busy_path_is_found_before_the_answer(self):
+        for finding in run_all(partial(find, BUILD), draw([*STRIKES, HARMLESS], 0), ["ours"], 4):
+            self.assertEqual(finding.outcome, "never" if finding.strike.bug == HARMLESS else "before", finding)
 
 
 class Planted(unittest.TestCase):

@@ -261,6 +261,13 @@ class Checks(Probe):
         self.finds("use_after_free", "malloc=40 begin free churn-other=3000 store=0 end")
         self.passes("begin malloc=40 store=40 end exit", off="heap_noted")
 
+    def test_a_bug_that_strikes_once_on_a_busy_path_is_found(self):
+        for length, applies in (13, 40_000), (80, 41_237), (1021, 42_871):
+            self.finds("canary", f"length={length} once-overrun={applies}")
+            self.finds("bounds", f"length={length} once-memcpy={applies}")
+            self.finds("use_after_free", f"length={length} once-stale={applies}")
+            self.survives("bounds", f"length={length} once-memcmp={applies}")
+
     def test_an_apply_with_too_many_blocks_to_list_is_still_checked(self):
         self.finds("canary", "malloc=8 begin churn=4300000 malloc=40 store=40 end")
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs bugs in real replicas under six allocators: the shapes of real engines' bugs, and then planted accesses.
+"""Runs bugs in real replicas under six allocators: real engines' bugs, planted accesses, and bugs that strike once.
 
-It writes table.md, sums.md, census.json and detect.json. The exit code is 1 if a run without a bug goes wrong, or if a
-run fails before its bug.
+It writes table.md, sums.md, census.json, detect.json and once.json. The exit code is 1 if a run without a bug goes
+wrong, or if a run fails before its bug.
 """
 import argparse
 import json
@@ -10,6 +10,7 @@ import os
 import resource
 import sys
 from collections.abc import Iterable
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from statistics import mean
@@ -17,6 +18,7 @@ from statistics import mean
 from census import (MISUSES, NO_BUG, PLACES, RECORDS, SHAPES, SITES, Shape, Trial, Verdict, judge, reported,
                     worse_than_glibc)
 from matrix import AGES, ALLOCATORS, BUGS, CONTROL, ENGINES, LENGTHS, REPORT, Broken, Case, Result, run, run_all
+from once import HARMLESS, MOMENTS, STRIKES, Finding, draw, find
 
 CENSUS_NOTE = """\
 Each shape runs up to {:,} times in an apply, in a read and on a background thread, in a store of {:,} lasting
@@ -33,11 +35,14 @@ Single bad accesses are also planted in an apply, on new and old blocks of {},
 in a store of a few dozen keys.
 The cells count the runs by when the bug was found: before the client's answer / later / never. Any crash counts as a
 finding here. A read that is reported while the process goes on counts with the first number."""
+ONCE_NOTE = f"""\
+Other bugs strike once, on a call path that has run {MOMENTS.start:,} times or more, in blocks of 8 bytes to 16 KiB.
+The cells count the runs by when the bug was reported: before the client's answer / later / never."""
 KINDS = {"write": "writes", "copy": "block copies", "read": "reads", "free": "frees"}
 
 
 def markdown(first: list[str], allocators: list[str], rows: Iterable[list[str]]) -> str:
-    head = [*first, *(ALLOCATORS[a] for a in allocators)]
+    head = [*first, *(ALLOCATORS.get(a, a) for a in allocators)]
     return "\n".join(f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *rows))
 
 
@@ -100,6 +105,16 @@ def planted_table(results: list[Result], allocators: list[str]) -> str:
     return f"{PLANTED_NOTE.format(engines)}\n\n{markdown(['planted'], allocators, rows)}"
 
 
+def once_table(findings: list[Finding], allocators: list[str]) -> str:
+    def counts(bug: str, allocator: str) -> str:
+        outcomes = [f.outcome for f in findings if (f.strike.bug, f.allocator) == (bug, allocator)]
+        return " / ".join(str(outcomes.count(outcome)) for outcome in ("before", "later", "never"))
+
+    bugs = dict.fromkeys(f.strike.bug for f in findings if f.strike.bug != HARMLESS)
+    rows = ([STRIKES[bug], *(counts(bug, a) for a in allocators)] for bug in bugs)
+    return f"{ONCE_NOTE}\n\n{markdown(['once'], allocators, rows)}"
+
+
 def write_json(path: Path, records: Iterable[dict[str, object]]) -> None:
     path.write_text("[\n" + ",\n".join(map(json.dumps, records)) + "\n]\n")
 
@@ -109,16 +124,21 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--build", type=Path, default=Path("build"), help="the folder with bin/ and the heap")
     parser.add_argument("--out", type=Path, default=Path("build/detect"))
     parser.add_argument("--allocators", nargs="+", choices=ALLOCATORS, default=list(ALLOCATORS))
+    parser.add_argument("--heap", type=Path, action="append", default=[], metavar="librguard-heap.so",
+                        help="the guarded heap of another build, which gets a column of its own; may be repeated")
     names = [shape.name for shape in SHAPES if shape is not NO_BUG]
     parser.add_argument("--shapes", nargs="*", choices=names, default=names, help="with none, the census is left out")
     parser.add_argument("--executions", type=int, default=1000, help="of a shape in one process")
     parser.add_argument("--runs", type=int, default=1,
-                        help="of the census, each with another seed; sums.md has their means, and table.md the first")
+                        help="of the census and of --once, each with another seed; sums.md has the census's means, "
+                             "and table.md its first run")
     parser.add_argument("--records", type=int, default=RECORDS, help="that the store holds before a shape runs")
     parser.add_argument("--engines", nargs="*", choices=ENGINES, default=list(ENGINES),
                         help="with none, the planted bugs are left out")
     parser.add_argument("--lengths", nargs="+", type=int, choices=LENGTHS, default=LENGTHS)
     parser.add_argument("--bugs", default="", metavar="TEXT", help="only the planted bugs whose names contain this")
+    parser.add_argument("--once", nargs="*", choices=STRIKES, default=list(STRIKES),
+                        help="the bugs that strike once; with none, they are left out")
     parser.add_argument("--jobs", type=int, default=2 * len(os.sched_getaffinity(0)))
     args = parser.parse_args()
     if min(args.jobs, args.executions, args.runs) < 1:
@@ -127,6 +147,10 @@ def arguments() -> argparse.Namespace:
         parser.error("--records is from 0 to 100,000,000")
     if not any(args.bugs in bug.name for bug in BUGS):
         parser.error(f"no bug has '{args.bugs}' in its name")
+    for heap in args.heap:
+        if not heap.is_file():
+            parser.error(f"--heap: {heap} is no file")
+    args.allocators = [*dict.fromkeys([*args.allocators, *(str(heap.resolve()) for heap in args.heap)])]
     return args
 
 
@@ -138,15 +162,20 @@ def main() -> str | None:
               if shape.name in args.shapes or (args.shapes and shape is NO_BUG)]
     cases = [Case(bug, engine, age, length) for bug in BUGS if args.bugs in bug.name or bug is CONTROL
              for engine in args.engines for age in AGES for length in args.lengths]
-    print(f"{(len(trials) + len(cases)) * len(args.allocators)} processes, {args.jobs} at a time", file=sys.stderr)
+    strikes = [strike for seed in range(args.runs) for strike in draw(dict.fromkeys(args.once), seed)]
+    strikes += draw([HARMLESS], 0) if strikes else []
+    processes = (len(trials) + len(cases) + len(strikes)) * len(args.allocators)
+    print(f"{processes} processes, {args.jobs} at a time", file=sys.stderr)
     try:
         verdicts = run_all(partial(judge, args.build.resolve()), trials, args.allocators, args.jobs)
         results = run_all(partial(run, args.build.resolve()), cases, args.allocators, args.jobs)
+        findings = run_all(partial(find, args.build.resolve()), strikes, args.allocators, args.jobs)
     except (Broken, OSError) as error:
         return f"detect: {error}"
     runs = [[v for v in verdicts if v.trial.seed == seed] for seed in range(args.runs)]
     page = "\n\n".join(([census_table(runs[0], args.allocators)] if verdicts else [])
-                       + ([planted_table(results, args.allocators)] if results else [])) + "\n"
+                       + ([planted_table(results, args.allocators)] if results else [])
+                       + ([once_table(findings, args.allocators)] if findings else [])) + "\n"
     sums = sums_table(runs, args.allocators) + "\n" if verdicts else ""
     args.out.mkdir(parents=True, exist_ok=True)
     (args.out / "table.md").write_text(page)
@@ -160,9 +189,13 @@ def main() -> str | None:
         {"bug": r.case.bug.name, "engine": r.case.engine, "allocator": r.allocator, "age": r.case.age,
          "length": r.case.length, "outcome": r.outcome, "stage": r.stage, "end": r.end, "report": r.report}
         for r in results))
+    write_json(args.out / "once.json", (
+        {**asdict(f.strike), "allocator": f.allocator, "outcome": f.outcome, "end": f.end, "report": f.report}
+        for f in findings))
     print(f"<!-- detect -->\n{page}<!-- end -->\n\n{sums}", end="")
     alarms = [*(v for v in verdicts if v.trial.shape is NO_BUG and (v.report or not v.right or not v.went_on)),
-              *(r for r in results if r.case.bug is CONTROL and (r.end != "exit 0" or REPORT.search(r.said)))]
+              *(r for r in results if r.case.bug is CONTROL and (r.end != "exit 0" or REPORT.search(r.said))),
+              *(f for f in findings if f.strike.bug == HARMLESS and (f.report or f.end != "exit 0"))]
     return "\n".join(f"detect: a run without a bug went wrong: {alarm}" for alarm in alarms) or None
 
 

@@ -4,7 +4,7 @@
 ##
 ## Testing the guarded heap
 ## make detect        what six allocators make of real engines' bugs, and of planted ones (RUN=--help, MANUAL=PAGE)
-##                    with RUNS=5: the mean and the range of each sum
+##                    with RUNS=5: the mean and the range of each sum; with OTHER=COMMIT: that commit's heap too
 ## make detect-cluster  what those bugs cost three nodes, on the guarded heap and on glibc (RUN=--help, MANUAL=PAGE)
 ##                    without RUN, it goes on with detect-acknowledged
 ## make detect-acknowledged  whether a recovery from a bug changes an acknowledged write (RUN=--help, MANUAL=PAGE)
@@ -33,7 +33,7 @@ $(eval $(call engines_object,$(ENGINES_OBJ)/asan,c,COMPILE,-fsanitize=address))
 $(eval $(call engines_object,$(ENGINES_OBJ)/asan,cpp,COMPILE_CPP,-fsanitize=address))
 $(eval $(call engines_object,$(ENGINES_OBJ)/checked,c,COMPILE,$(CHECKS_CFLAGS)))
 $(eval $(call engines_object,$(ENGINES_OBJ)/checked,cpp,COMPILE_CPP,$(CHECKS_CFLAGS)))
-$(patsubst %,$(ENGINES_OBJ)/checked/%.o,census shapes records detect solo bug map sqlite rocksdb): $(CHECKS_FILES)
+$(patsubst %,$(ENGINES_OBJ)/checked/%.o,census shapes once records detect solo bug map sqlite rocksdb): $(CHECKS_FILES)
 
 DETECT   := $(addprefix $(B)/bin/detect-,map sqlite rocksdb)
 $(DETECT): $(B)/bin/detect-%: $(addprefix $(ENGINES_OBJ)/,detect.o solo.o bug.o %.o) $(B)/libraftguard.a
@@ -47,13 +47,21 @@ $(B)/bin/detect-rocksdb $(B)/bin/detect-rocksdb-asan $(B)/bin/detect-rocksdb-che
 
 # The census stores nothing in its std::map. An optimiser would remove its bugs, and merge or split its call paths.
 CENSUS   := $(B)/bin/census $(B)/bin/census-asan $(B)/bin/census-checked
-$(patsubst %,$(ENGINES_OBJ)/%.o,shapes asan/shapes checked/shapes records checked/records): \
+$(patsubst %,$(ENGINES_OBJ)/%.o,shapes asan/shapes checked/shapes once asan/once checked/once records checked/records): \
     private override CFLAGS += -O0 -fno-builtin -U_FORTIFY_SOURCE
 $(B)/bin/census: $(addprefix $(ENGINES_OBJ)/,census.o shapes.o solo.o map.o) $(B)/libraftguard.a
 	$(call link,-lstdc++)
 $(B)/bin/census-asan: $(addprefix $(ENGINES_OBJ)/asan/,census.o shapes.o solo.o map.o) $(B)/libraftguard.a
 	$(call link,-lstdc++ -fsanitize=address)
 $(B)/bin/census-checked: $(addprefix $(ENGINES_OBJ)/checked/,census.o shapes.o solo.o map.o) $(B)/libraftguard.a | $(HEAP:%=$(B)/%)
+	$(call link,-lstdc++ $(CHECKS_LIBS))
+
+ONCE     := $(B)/bin/once $(B)/bin/once-asan $(B)/bin/once-checked
+$(B)/bin/once: $(addprefix $(ENGINES_OBJ)/,once.o solo.o map.o) $(B)/libraftguard.a
+	$(call link,-lstdc++)
+$(B)/bin/once-asan: $(addprefix $(ENGINES_OBJ)/asan/,once.o solo.o map.o) $(B)/libraftguard.a
+	$(call link,-lstdc++ -fsanitize=address)
+$(B)/bin/once-checked: $(addprefix $(ENGINES_OBJ)/checked/,once.o solo.o map.o) $(B)/libraftguard.a | $(HEAP:%=$(B)/%)
 	$(call link,-lstdc++ $(CHECKS_LIBS))
 
 $(B)/bin/census-node: $(addprefix $(ENGINES_OBJ)/,census_node.o lines.o shapes.o) $(call objects,$(MAIN_SRC)) $(B)/libraftguard.a
@@ -68,12 +76,12 @@ ACKNOWLEDGED := $(addprefix $(B)/bin/,records-node rguard-member rguard-backup) 
 
 $(B)/tests/integration/test_acknowledged: | $(ACKNOWLEDGED)
 $(B)/tests/integration/test_shared_bugs: | $(addprefix $(B)/bin/,census-node rguard-status) $(HEAP:%=$(B)/%)
-$(B)/tests/integration/test_detect: | $(addprefix $(B)/bin/,census detect-map detect-sqlite) $(HEAP:%=$(B)/%)
+$(B)/tests/integration/test_detect: | $(addprefix $(B)/bin/,census once detect-map detect-sqlite) $(HEAP:%=$(B)/%)
 
 # MANUAL=tests/bench/README.md puts the tables between that page's markers.
 detect: $(BUILD)/has-engines
-	+@$(PARALLEL) $(CENSUS) $(DETECT) $(DETECT:%=%-asan) $(DETECT:%=%-checked) $(B)/librguard-heap.so
-	python3 -B $(ENGINES_SRC)/detect.py --build $(B) --out $(BUILD)/$@ $(RUNS:%=--runs %) $(RUN)
+	+@$(PARALLEL) $(CENSUS) $(ONCE) $(DETECT) $(DETECT:%=%-asan) $(DETECT:%=%-checked) $(B)/librguard-heap.so
+	python3 -B $(ENGINES_SRC)/detect.py --build $(B) --out $(BUILD)/$@ $(RUNS:%=--runs %) $(OTHER_HEAP:%=--heap %) $(RUN)
 	$(into_manual)
 
 detect-cluster: $(BUILD)/has-engines

@@ -130,7 +130,8 @@ def scudo() -> Path:
 
 
 def environment(build: Path, allocator: str) -> dict[str, str]:
-    """Every allocator has its default settings. To save time, nothing looks for leaks or for source lines."""
+    """Every allocator has its default settings. To save time, nothing looks for leaks or for source lines.
+    An absolute path stands for the guarded heap of another build."""
     if allocator == "glibc":
         return {}
     if allocator == "rejecting":  # This is glibc's heap too.
@@ -139,7 +140,8 @@ def environment(build: Path, allocator: str) -> dict[str, str]:
         return {"LD_PRELOAD": str(scudo())}
     if allocator == "asan":
         return {"ASAN_OPTIONS": "detect_leaks=0:symbolize=0"}
-    return {"LD_PRELOAD": str(build / "librguard-heap.so"), "PATH": "/nonexistent",  # There is no addr2line.
+    heap = allocator if os.path.isabs(allocator) else str(build / "librguard-heap.so")
+    return {"LD_PRELOAD": heap, "PATH": "/nonexistent",  # There is no addr2line.
             "RGUARD_HEAP": "thorough" if allocator == "thorough" else "default"}
 
 

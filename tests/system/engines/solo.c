@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The cluster of one in which detect.c and census.c run their bugs. */
+/* The cluster of one in which detect.c, census.c and once.c run their bugs. */
 #include "solo.h"
 #include "engine.h"
 
