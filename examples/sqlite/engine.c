@@ -78,7 +78,8 @@ static int snapshot(void *user, void **data, size_t *len)
     return 0;
 }
 
-/* Replaces the database. It may run on a worker thread, but never beside a command or a query. */
+/* Replaces the database. It may run on a worker thread, but never beside a command or a query.
+ * It is safe with any bytes: the read of the whole snapshot fails if its checksum does, before SQLite sees it. */
 static int load(void *user, const struct rguard_load *what)
 {
     (void)user;
@@ -119,6 +120,7 @@ const struct rguard_engine sql_engine = {.size = sizeof sql_engine,
                                          .load = load,
                                          .digest = digest,
                                          .version = SQL_VERSION,
+                                         .flags = RGUARD_ENGINE_LOAD_UNVERIFIED,
                                          .digest_snapshot = digest_snapshot};
 
 /* ---- opening --------------------------------------------------------------------------------- */

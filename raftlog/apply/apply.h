@@ -602,6 +602,8 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
 int rguard__loading_end(struct rguard_apply *ap);
 /* Works like rguard__loading_end(), for a load whose reading has ended with @status. */
 int rguard__loading_end_with(struct rguard_apply *ap, int status);
+/* Notes that the bytes of the load under way are bad, so that an error of the engine is no refusal. */
+void rguard__loading_is_unreadable(struct rguard_apply *ap);
 /* Takes back what the last load has concluded, because its bytes were bad. The earlier @refusal stands again. */
 void rguard__load_was_unreadable(struct rguard_apply *ap, int refusal);
 /* Notes that the last process has crashed in a load, so that the next such crash counts as the second. */

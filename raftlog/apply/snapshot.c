@@ -538,6 +538,11 @@ int rguard__loading_end_with(struct rguard_apply *ap, int status)
     return rguard__loading_end(ap);
 }
 
+void rguard__loading_is_unreadable(struct rguard_apply *ap)
+{
+    ap->loading.is_refused = false;
+}
+
 void rguard__load_was_unreadable(struct rguard_apply *ap, int refusal)
 {
     ap->lacks_version = 0;

@@ -145,6 +145,7 @@ int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot
     for (int i = l.n - 1; i >= 0; i--) {
         if (first <= l.files[i].index + 1 &&
             rguard__snapshot_read(st->node->disk, &l.files[i], &st->node->member, true, out) == 0) {
+            rguard__snap_judge(&st->snaps, (*out)->index, RGUARD_SNAP_VERIFIED);
             return 0;
         }
     }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A start reads a large snapshot once, and a follower applies a long backlog in slices. The engine
- * counts its entries, and has RGUARD_ENGINE_LOAD_UNVERIFIED or restore(). */
+ * counts its entries, and as a rule has RGUARD_ENGINE_LOAD_UNVERIFIED or restore(). */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -277,6 +277,96 @@ TEST_WITH(test_restore_gets_no_huge_snapshot_with_late_damage, NULL, teardown)
 {
     (void)state; /* It goes red with the switch "snapshot_crc". */
     start_with_many_words(MANY_WORDS * sizeof(uint64_t) - 100);
+}
+
+/* ---- the start of a member, whose worker loads ----------------------------------------------- */
+
+static uint64_t member_flags;
+static int (*member_load)(void *user, const struct rguard_load *what);
+
+/* Takes a wrong word for a size that it cannot allocate, long before the checksum is reached. */
+static int load_until_wrong(void *user, const struct rguard_load *what)
+{
+    uint64_t first = 0, word = 0;
+    for (size_t i = 0; i < what->bytes / sizeof word; i++) {
+        (void)rguard_stream_read(what->stream, &word, sizeof word);
+        first = i == 0 ? word : first;
+        if (word != first + i) {
+            wrong_loads++;
+            return -ENOMEM;
+        }
+    }
+    *(uint64_t *)user = first;
+    return 0;
+}
+
+/* A start asks for the digest before it loads. A service makes the same choice as this function. */
+static uint64_t digest_and_load_meanwhile(void *user)
+{
+    rguard_replica *rep = cluster.nodes[0].rep;
+    if (is_starting && rep != NULL && !rguard__has_started(&rep->node)) {
+        rguard__first_load_may_wait(&rep->loads);
+    }
+    return digest(user);
+}
+
+static void prepare_member(struct test_node *node, struct rguard_replica_options *o)
+{
+    prepare(node, o);
+    node->rep = NULL;
+    node->engine.engine.digest = digest_and_load_meanwhile;
+    node->engine.engine.load = member_load;
+    node->engine.engine.flags = member_flags;
+}
+
+static bool member_has_recovered(struct cluster *c)
+{
+    return cluster_has_converged(c) && counts[0] == counts[1];
+}
+
+/* Starts a member whose newest snapshot is corrupt, with @flags and @how for its load(). */
+static void start_corrupt_member(uint64_t flags, int (*how)(void *, const struct rguard_load *))
+{
+    cluster_init(&cluster, 3);
+    cluster.election_ms = CLUSTER_NEVER_MS;
+    cluster.snapshot_threshold = THRESHOLD;
+    cluster.prepare = prepare;
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&cluster, i);
+    }
+    cluster_elect(&cluster, 1);
+    cluster_commit_snapshots(&cluster, 1);
+    AWAIT(&cluster, cluster_has_converged(&cluster));
+    cluster_down(&cluster, 0);
+    damage_newest_snapshot_at(1500000);
+
+    wrong_loads = 0;
+    member_flags = flags;
+    member_load = how;
+    cluster.prepare = prepare_member;
+    is_starting = true;
+    cluster_up(&cluster, 0);
+    is_starting = false;
+    assert_true(rguard__lacks_state(&cluster.nodes[0].rep->node));
+    AWAIT(&cluster, member_has_recovered(&cluster));
+}
+
+TEST_WITH(test_a_worker_reads_once_and_refuses_a_corrupt_snapshot, NULL, teardown)
+{
+    start_corrupt_member(RGUARD_ENGINE_LOAD_UNVERIFIED, load);
+    assert_int_equal(wrong_loads, 1); /* So the file was not read before. */
+}
+
+TEST_WITH(test_a_worker_blames_the_disk_for_what_corrupt_bytes_make_the_engine_say, NULL, teardown)
+{
+    start_corrupt_member(RGUARD_ENGINE_LOAD_UNVERIFIED, load_until_wrong);
+    assert_int_equal(wrong_loads, 1);
+}
+
+TEST_WITH(test_a_worker_gives_no_corrupt_byte_to_an_engine_without_the_flag, NULL, teardown)
+{
+    start_corrupt_member(0, load);
+    assert_int_equal(wrong_loads, 0);
 }
 
 /* ---- the backlog ----------------------------------------------------------------------------- */

@@ -483,6 +483,31 @@ class Three(ClusterTest):
         self.assertTrue(all(node.runs() for node in nodes))
         self.assertEqual(self.leader(nodes).ask("QUERY", "SELECT * FROM t"), [[n, b"x%d" % n] for n in range(33)])
 
+    def test_a_member_reads_its_snapshot_once_and_refuses_a_corrupt_one(self):
+        nodes = [SqlNode(self, id) for id in (1, 2, 3)]
+        for node in nodes:
+            node.start("--snapshot-threshold 20", peers(nodes))
+        self.once(nodes, "EXECUTE", "CREATE TABLE t(n INTEGER PRIMARY KEY, x); INSERT INTO t VALUES(-1, '')")
+        size, member = 24 << 20, nodes[0]
+        for n in range(24):
+            self.once(nodes, "EXECUTE", f"INSERT INTO t VALUES({n}, zeroblob({1 << 20}))")
+
+        def has_whole_snapshot():
+            self.write(nodes, -1)
+            with contextlib.suppress(FileNotFoundError, ValueError):
+                return max(member.files("snapshot-*[0-9]")).stat().st_size > size
+        until(has_whole_snapshot)
+        self.level(nodes)
+        self.restart(nodes, member, "")
+        self.assertLess(int(member.proc("io").read_text().split()[1]), 2 * size)
+
+        member.stop()
+        with open(max(member.files("snapshot-*[0-9]")), "r+b") as snapshot:
+            snapshot.seek(size // 2)
+            snapshot.write(b"damage")
+        member.start("", peers(nodes))
+        self.level(nodes)
+
     def test_an_underrun_in_every_apply_on_every_node_is_tolerated(self):
         nodes = [SqlNode(self, id) for id in (1, 2, 3)]
         for node in nodes:
