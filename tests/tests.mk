@@ -157,6 +157,7 @@ $(RELEASES): release-%: $(BUILD)/has-check
 # Tests are built in the testing variant, where detectors can be switched off. The integration tests also run the
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
+    $(call needed_by,test_bench_cluster,$(B)/bin/example-sqlite-glibc) \
     $(call needed_by,test_release test_upgrade test_upgrade_engines test_service_linear test_identity test_status test_member_tool \
     test_survive test_older_blocks test_sqlite test_languages test_succession test_chaos_tool test_links test_links_transfer test_damage_reports \
     test_history test_many_replicas test_upgrade_rocksdb $(OLD_PROGRAMS),releases)

@@ -5,10 +5,11 @@
 ## Benchmarks
 ## make bench-cluster three nodes beside one Redis; the library; a service; delayed disks and links, beside etcd (10 minutes)
 ##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
-##                    with OTHER=COMMIT: in turns with that commit; bench-sqlite takes it too
-## make bench-heap    time and memory of engines and buffers on the guarded heap, beside glibc, Scudo and ASan (6 minutes)
-## make bench-sqlite  writes a second of a guarded SQLite cluster, beside the same program on glibc (1 minute)
-##                    with SIZE=50M: writes a second and CPU in a store of that size (2 to 3 minutes)
+##                    with OTHER=COMMIT: in turns with that commit; bench-heap and bench-sqlite take it too
+## make bench-heap    CPU time and memory of engines on the guarded heap, beside glibc, Scudo, secure mimalloc and ASan (10 minutes)
+##                    with BENCH=--quick: SQLite and std::map alone (2 minutes)
+## make bench-sqlite  writes a second and CPU time of a guarded SQLite cluster, beside glibc, Scudo and secure mimalloc (2 minutes)
+##                    with SIZE=50M: in a store of that size (4 minutes; half of that with BENCH='--load pipelined')
 ## make bench-etcd    failover, writes a second and latency of a service, beside the etcd on PATH (SIZE=100M; 13 minutes)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3),
@@ -47,9 +48,11 @@ bench: $(BUILD)/has-bench
 ifneq ($(OTHER),)
 OTHER_TREE := $(BUILD)/other-$(or $(shell git rev-parse -q --verify --short=8 '$(OTHER)^{commit}'),$(error OTHER=$(OTHER) is no commit))
 OTHER_HEAP := $(OTHER_TREE)/build/librguard-heap.so
-override BENCH += --other $(OTHER_TREE)/build/bin/rguard-kv
+OTHER_OPTION := --other $(OTHER_TREE)/build/bin/rguard-kv
+bench-heap: OTHER_OPTION := --heap $(OTHER_HEAP)
+override BENCH += $(OTHER_OPTION)
 benchmarks bench-cluster bench-sqlite: $(OTHER_TREE)/complete
-detect: $(OTHER_HEAP)
+detect bench-heap: $(OTHER_HEAP)
 $(OTHER_TREE)/unpacked: tests/bench/cluster/counter.c
 	mkdir -p $(@D) && git archive '$(OTHER)' | tar -xmC $(@D) && cp $< $(@D)/$<
 	[ ! -e $(@D)/tests/lib/deps.sh ] || : > $(@D)/tests/lib/deps.sh
@@ -81,7 +84,7 @@ bench-etcd: $(BUILD)/has-rocksdb
 	python3 -B tests/bench/cluster --etcd --size $(or $(SIZE),100M) --rounds 5 --tools $(B)/bin --out $(BUILD)/$@ $(BENCH)
 
 # The recipe is in raftlog/tool/converge/baseline/sqlite.mk. A filled store gets longer rounds, which include snapshots.
-bench-sqlite: override BENCH := $(if $(SIZE),--size $(SIZE) --seconds 4) $(BENCH)
+bench-sqlite: override BENCH := $(if $(SIZE),--size $(SIZE) --seconds 3) $(BENCH)
 
 $(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads.cpp $(BUILD)/has-heapbench | $(STAGED)
 	@mkdir -p $(@D)

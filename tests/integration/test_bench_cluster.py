@@ -65,6 +65,24 @@ class BenchCluster(ScriptTest):
         first, second, *_ = self.rows()
         self.assertEqual(second["cpu_ratio"], second["cpu_us_per_write"] / first["cpu_us_per_write"])
 
+    def test_sqlite_is_measured_on_other_allocators(self):
+        heap = BIN.parent / "librguard-heap.so"
+        options = "--sqlite", BIN / "example-sqlite", "--size", "1M", "--load", "pipelined", "--seconds", 0.01
+        said = self.bench(0, *options, "--heap", heap)
+        found = json.loads((self.out / "sqlite.json").read_text())
+        runs, = found["loads"].values()
+        self.assertEqual({label.removeprefix("raftguard, ") for label in runs} | set(found["missing"]),
+                         {"guarded heap", "glibc", "Scudo", "mimalloc, secure", str(heap)})
+        self.assertEqual({(*run,) for run, in runs.values()}, {("writes_per_s", "cpu_us_per_write")})
+        for name in found["missing"]:
+            self.assertIn(f"Missing: {name};", (self.out / "sqlite.txt").read_text())
+        self.assertIn("ratio to glibc", said)
+
+    def test_an_allocator_that_is_not_in_use_gets_no_figure(self):
+        said = self.bench(1, "--sqlite", BIN / "example-sqlite", "--size", "1M",
+                          "--heap", BIN.parent / "libraftguard.so")
+        self.assertIn("has not replaced malloc()", said)
+
     def test_deadly_commands_are_rejected_and_other_writes_kept(self):
         said = self.bench(0, "--sqlite", BIN / "example-sqlite", "--deadly", "--seconds", 3,
                           "--kv-options", "--election 500")

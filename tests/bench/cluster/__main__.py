@@ -70,8 +70,10 @@ def arguments() -> argparse.Namespace:
                         help="measure snapshots of such a state instead, into large-BYTES.{json,txt}")
     parser.add_argument("--engines", nargs="+", choices=large.ENGINES, default=large.ENGINES, help="for --size")
     parser.add_argument("--sqlite", type=Path, metavar="build/bin/example-sqlite",
-                        help="measure this program beside its two baselines instead, into sqlite.{json,txt}; "
-                             "with --size: beside glibc's heap alone, in a store that is filled to that size")
+                        help="measure this program beside other allocators and stock libraft instead, into "
+                             "sqlite.{json,txt}; with --size: without libraft, in a store that is filled to that size")
+    parser.add_argument("--heap", type=Path, action="append", default=[], metavar="librguard-heap.so",
+                        help="with --sqlite: one more cluster, which preloads this allocator; may be repeated")
     parser.add_argument("--deadly", action="store_true",
                         help="with --sqlite: send a deadly command every second instead, for --seconds, and measure "
                              "how long other clients can write, into deadly.{json,txt}; the nodes get --kv-options")
@@ -97,8 +99,13 @@ def arguments() -> argparse.Namespace:
         parser.error("--deadly needs --sqlite and whole --seconds, and takes no --size, --only or --other")
     if args.rounds < 1 or not 0 < args.seconds <= 30:
         parser.error("--rounds is at least 1, --seconds above 0 and at most 30")
-    if (args.size or args.sqlite) and (args.section or args.load or args.delays):
-        parser.error("--size and --sqlite take no --section, --load or --delays")
+    if (args.size or args.sqlite) and (args.section or args.delays):
+        parser.error("--size and --sqlite take no --section or --delays")
+    compares_heaps = args.sqlite and not args.deadly
+    if (args.size or args.sqlite) and not set(args.load) <= set(sqlite.LOADS if compares_heaps else ()):
+        parser.error("--sqlite takes only the loads pipelined and set50; --deadly, and --size without it, take none")
+    if args.heap and not (compares_heaps and all(heap.is_file() for heap in args.heap)):
+        parser.error("--heap needs --sqlite without --deadly, and a file")
     chosen = args.section + ["only"] if args.only else args.section or DEFAULT
     args.section = [name for name in sections.SECTIONS if name in chosen]
     if args.delays and "delays" not in chosen:
@@ -176,7 +183,7 @@ def main() -> int:
     elif args.deadly:
         deadly.main(args.sqlite, args.kv_options, args.out, args.rounds, int(args.seconds), machine)
     elif args.sqlite:
-        sqlite.main(args.sqlite, args.other, args.out, args.rounds, args.seconds, args.size, machine)
+        sqlite.main(args, machine)
     elif args.size:
         large.main(args, machine)
     else:

@@ -1,33 +1,43 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the guard costs a whole cluster of examples/sqlite, beside the same program on glibc's heap.
+"""What the guarded heap costs a whole cluster of examples/sqlite, beside the same program on other allocators.
 
-The clusters stay up, and take turns in an order that rotates. A ratio is that of two medians, and its spread is that
-of the ratios within each round. In a filled store all rounds are summed instead, because a median would leave out the
-rounds that have a snapshot."""
+The clusters stay up, and take short turns of equally many writes, so that the machine's drift hits all alike. A round
+has several turns of each. A figure is that of all rounds together, because a median would leave out the snapshots."""
+import argparse
 import contextlib
 import json
+import random
 import statistics
-from collections.abc import Callable
+import subprocess
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
 import loads
 import pauses
+import preload
 import report
 import systems
 from resp import Client
 
 KEYS = 10_000
-REPEATS = 5  # A round in which the leader changes is repeated so many times at most.
+TURN_SECONDS = 0.25
+LEAST_WRITES = 4000  # The kernel counts CPU time in ticks of 10 ms, so a turn has at least so many writes.
+REPEATS = 5  # A turn in which the leader changes is repeated so many times at most.
 ROW_BYTES = 258  # A row of a filled store takes so much of the database, on average.
 # Each suffix of the program's name has this label.
 PROGRAMS = {"": "raftguard, guarded heap", "-glibc": "raftguard, glibc", "-libraft": "stock libraft, glibc"}
 # With these flags the example has only the options of rguard_main().
 AS_IT_SHIPS = ["--defaults", "library", "--watch", "on"]
-LOADS = [loads.PIPELINED, loads.LOADS["set50"]]
+LOADS = {name: loads.LOADS[name] for name in ("pipelined", "set50")}
 # These loads keep a filled store at its size.
-FILLED_LOADS = [loads.Load(f"50 clients, 16 in a pipeline, {pauses.SMALL} B", 50, 16, pauses.SMALL),
-                loads.Load(f"50 clients, {pauses.SMALL} B", 50, 1, pauses.SMALL)]
+FILLED_LOADS = {"pipelined": loads.Load(f"50 clients, 16 in a pipeline, {pauses.SMALL} B", 50, 16, pauses.SMALL),
+                "set50": loads.Load(f"50 clients, {pauses.SMALL} B", 50, 1, pauses.SMALL)}
+# Of runs with equally many writes, these means are the figures of all together.
+MEANS: dict[str, Callable[[Iterable[float]], float]] = {"writes_per_s": statistics.harmonic_mean,
+                                                        "cpu_us_per_write": statistics.fmean}
+# This has the figures of each round, by the label of the cluster.
+Runs = dict[str, list[loads.Figures]]
 
 
 def info(port: int) -> dict[str, str]:
@@ -47,6 +57,16 @@ def fills(keys: int) -> list[str]:
 
 class Sqlite(systems.Kv):
     keys = KEYS
+    library: Path | None = None  # This allocator is preloaded.
+
+    def spawn(self, i: int) -> None:
+        env = {"LD_PRELOAD": str(self.library.resolve())} if self.library else {}
+        self.nodes[i].spawn(self.command(i), env, stdout=subprocess.DEVNULL)
+
+    def start(self) -> None:
+        super().start()
+        if self.library and not all(preload.is_in_use(self.library, node.process.pid) for node in self.nodes):
+            raise loads.Failure(f"{self.library} has not replaced malloc()")
 
     def fill_store(self, size: int) -> None:
         """Each request may be repeated, as it is when the leader changes."""
@@ -64,7 +84,7 @@ class Sqlite(systems.Kv):
 
     def count(self, load: loads.Load, n: int) -> dict[str, float]:
         """The leader of a filled store hands over before its snapshot, and redis-benchmark does not follow it.
-        Such a round is repeated, so only the snapshots of followers count."""
+        Such a turn is repeated, so only the snapshots of followers count."""
         for _ in range(REPEATS):
             try:
                 return self.count_once(load, n)
@@ -84,68 +104,70 @@ class Sqlite(systems.Kv):
         index, figures = self.applied(), self.with_costs(n, write)
         if self.applied() - index < n:
             raise loads.Failure("fewer writes were applied than counted")
-        return {figure: figures[figure] for figure in ("writes_per_s", "cpu_us_per_write")}
+        return {figure: figures[figure] for figure in MEANS}
 
 
-def table(load: str, runs: dict[str, list[dict[str, float]]]) -> str:
-    """The ratios are those of the guarded cluster to the one of each line."""
-    lines = [f"{load:36} writes/s  CPU us  guarded to this (lowest to highest)"]
-    for label, rounds in runs.items():
-        ratios = [ours["writes_per_s"] / theirs["writes_per_s"] for ours, theirs in zip(runs[PROGRAMS[""]], rounds)]
-        rate, cpu = (statistics.median(run[figure] for run in rounds) for figure in rounds[0])
-        lines.append(f"  {label:34}{rate:9,.0f}{cpu:8.1f}")
-        if label != PROGRAMS[""]:
-            ratio = statistics.median(run["writes_per_s"] for run in runs[PROGRAMS[""]]) / rate
-            lines[-1] += f"{ratio:7.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-    return "\n".join(lines) + "\n\n"
+def together(runs: list[loads.Figures]) -> loads.Figures:
+    return {figure: mean(run[figure] for run in runs) for figure, mean in MEANS.items()}
 
 
-def filled_table(runs: dict[str, dict[str, list[dict[str, float]]]], size: int) -> str:
-    """The rounds of a cluster have equally many writes, so these means are the figures of all rounds together."""
-    ours = PROGRAMS[""]
-    means: dict[str, Callable[[list[float]], float]] = {"writes_per_s": statistics.harmonic_mean,
-                                                        "cpu_us_per_write": statistics.fmean}
-    lines = [["load", "program", "writes/s", "guarded to this", "CPU, us", "guarded to this"]]
+def in_turns(clusters: dict[str, Sqlite], load: loads.Load, rounds: int, seconds: float) -> Runs:
+    # This warms each cluster up, and tells how many writes fill a turn.
+    rates = {label: cluster.count(load, LEAST_WRITES)["writes_per_s"] for label, cluster in clusters.items()}
+    n = max(LEAST_WRITES, int(rates[PROGRAMS[""]] * TURN_SECONDS))
+    n_turns = max(1, round(rates[PROGRAMS[""]] * seconds / n))
+    runs: Runs = {label: [] for label in clusters}
+    for _ in range(rounds):
+        turns: Runs = {label: [] for label in clusters}
+        for _ in range(n_turns):
+            for label in random.sample([*clusters], len(clusters)):
+                turns[label].append(clusters[label].count(load, n))
+        for label in clusters:
+            runs[label].append(together(turns[label]))
+    return runs
+
+
+def table(runs: dict[str, Runs]) -> str:
+    lines = [["load", "program", "writes/s", "ratio to glibc", "CPU, us", "ratio to glibc"]]
     for load, by_label in runs.items():
-        for label in by_label:
+        glibc = by_label[PROGRAMS["-glibc"]]
+        for label, rounds in by_label.items():
             lines.append([load, label])
-            for figure, mean in means.items():
-                guarded, this = ([run[figure] for run in by_label[name]] for name in (ours, label))
-                ratios = [a / b for a, b in zip(guarded, this)]
-                lines[-1] += [report.number(mean(this)), "" if label == ours else
-                              f"{mean(guarded) / mean(this):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"]
-    return (f"{report.markdown(lines)}\nThe store has {size / 1e6:.0f} MB in {size // ROW_BYTES:,} keys. Figures are "
-            "of all rounds together, with the lowest and the highest round in brackets.\n")
+            for figure, total in together(rounds).items():
+                ratios = [this[figure] / anchor[figure] for this, anchor in zip(rounds, glibc)]
+                lines[-1] += [report.number(total), "" if rounds is glibc else
+                              f"{total / together(glibc)[figure]:.2f} ({min(ratios):.2f} to {max(ratios):.2f})"]
+    return (f"{report.markdown(lines)}\nFigures are of all rounds together, with the lowest and the highest round in "
+            "brackets. CPU: of three nodes, a write.\n")
 
 
-def main(program: Path, other: Path | None, out: Path, rounds: int, seconds: float, size: int | None,
-         machine: dict[str, Any]) -> None:
-    runs: dict[str, dict[str, list[dict[str, float]]]] = {}
-    programs = {label: f"{program}{suffix}" for suffix, label in PROGRAMS.items() if not size or suffix != "-libraft"}
-    if other:
-        programs[f"{PROGRAMS['']} (other)"] = str(other.with_name(program.name))
-    options = [] if other else AS_IT_SHIPS  # The example of a release up to 0.4 lacks those flags.
+def main(args: argparse.Namespace, machine: dict[str, Any]) -> None:
+    peers, missing = preload.peers()
+    libraries = {f"raftguard, {name}": library for name, library in [*peers.items(), *zip(args.heap, args.heap)]}
+    programs = {label: f"{args.sqlite}{suffix}" for suffix, label in PROGRAMS.items()
+                if not args.size or suffix != "-libraft"}
+    programs |= dict.fromkeys(libraries, programs[PROGRAMS["-glibc"]])
+    options = AS_IT_SHIPS
+    if args.other:
+        other = programs[f"{PROGRAMS['']} (other)"] = str(args.other.with_name(args.sqlite.name))
+        # The example of a release up to 0.4 lacks those flags, and all clusters get the same.
+        if b"--defaults" not in subprocess.run([other, "--help"], capture_output=True).stdout:
+            options = []
     with contextlib.ExitStack() as held:
-        clusters = []
+        clusters = {}
         for label, path in programs.items():
-            cluster = held.enter_context(Sqlite(systems.Site(3 * [out]), path, options))
+            cluster = clusters[label] = held.enter_context(Sqlite(systems.Site(3 * [args.out]), path, options))
+            cluster.library = libraries.get(label)
             cluster.start()
-            if size:
-                cluster.fill_store(size)
+            if args.size:
+                cluster.fill_store(args.size)
             else:
                 cluster.fill(KEYS)
-            clusters.append((label, cluster))
-        for load in FILLED_LOADS if size else LOADS:
-            runs[load.name] = {label: [] for label in programs}
-            # This warms each cluster up, and tells how many writes fill the time.
-            n = {label: max(1000, int(cluster.count(load, 3000)["writes_per_s"] * seconds))
-                 for label, cluster in clusters}
-            for _ in range(rounds):
-                for label, cluster in clusters:
-                    runs[load.name][label].append(cluster.count(load, n[label]))
-                clusters.append(clusters.pop(0))
-    text = filled_table(runs, size) if size else "".join(table(*pair) for pair in runs.items())
-    text += "CPU: of three nodes, a write.\n"
-    (out / "sqlite.json").write_text(json.dumps({"machine": machine, "size": size, "loads": runs}, indent=1))
-    (out / "sqlite.txt").write_text(text)
+        runs = {load.name: in_turns(clusters, load, args.rounds, args.seconds)
+                for name, load in (FILLED_LOADS if args.size else LOADS).items() if name in (args.load or LOADS)}
+    text = table(runs) + "".join(f"{sentence}\n" for sentence in missing.values())
+    text += f"The store has {args.size / 1e6:.0f} MB in {args.size // ROW_BYTES:,} keys.\n" if args.size else ""
+    found = {"machine": machine, "size": args.size, "loads": runs, "missing": [*missing]}
+    (args.out / "sqlite.json").write_text(json.dumps(found, indent=1))
+    (args.out / "sqlite.txt").write_text(text)
     print(text, end="")

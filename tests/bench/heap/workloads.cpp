@@ -1,17 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The workloads of `make bench-heap`. They run on whatever malloc() the process has.
  *
- *     heap-workloads map|sqlite|sweep THREADS SCALE
- *     heap-workloads buffer|aligned|threads|barely|locked|applies COUNT BYTES
+ *     heap-workloads map|sqlite|buffer|aligned THREADS
+ *     heap-workloads threads|barely|locked|applies COUNT BYTES
+ *     heap-workloads sweep 1 SCALE
  *
- * In the first three, each thread has a state of its own, and its share of the operations. On the guarded heap each
- * operation is checked as a replica checks an apply, and the sweep runs. The program prints its
- * seconds and a checksum of the states. */
+ * The first four take turns with other processes. For each byte of standard input they work for about 20 ms, and print
+ * the CPU seconds of that and a checksum of their states. Each thread has a state of its own, and its share of the
+ * operations. On the guarded heap each operation is checked as a replica checks an apply. The sweep runs, but its time
+ * is not counted, because it goes on between the turns. */
 #include "guard/mitigation/heap.h"
 
+#include <dlfcn.h>
 #include <pthread.h>
 #include <sqlite3.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
+#include <unistd.h>
 #include <atomic>
 #include <chrono>
 #include <cstdio>
@@ -31,55 +36,132 @@ const struct rguard__heap *heap;
 std::atomic<uint64_t> checksum;
 std::vector<void *> kept;
 
-/* Runs @operation(key, value) @n times, on 100,000 keys in all and values of 16 to 200 bytes. */
-template <typename Operation>
-void repeat(long n, long threads, Operation operation)
+/* All threads meet here before and after each turn. */
+pthread_barrier_t turn;
+std::atomic<uint64_t> turn_ns;
+/* The process has waited this long for its turns. */
+std::atomic<uint64_t> waited_ns;
+thread_local bool takes_turns;
+int (*next_clock_gettime)(clockid_t, timespec *);
+
+uint64_t clock_ns(clockid_t clock)
 {
-    std::minstd_rand random(1);  // NOLINT: every allocator gets the same operations.
-    const std::string letters(200, 'v');
-    for (long i = 0; i < n / threads; i++) {
-        if (heap != nullptr) {
-            heap->begin();
+    timespec now = {};
+    /* The heap asks for the time before main() has begun. */
+    if (next_clock_gettime != nullptr) {
+        next_clock_gettime(clock, &now);
+    } else {
+        syscall(SYS_clock_gettime, clock, &now);
+    }
+    return now.tv_sec * UINT64_C(1000000000) + now.tv_nsec;
+}
+
+void *use(void *block, size_t bytes)
+{
+    asm volatile("" : : "r"(memset(block, 1, bytes)) : "memory");
+    return block;
+}
+
+/* Runs @operation @n times in each turn, until the process ends. Its results go into the checksum. */
+template <typename Operation>
+[[noreturn]] void repeat(long n, Operation operation)
+{
+    takes_turns = true;
+    for (;;) {
+        pthread_barrier_wait(&turn);
+        const uint64_t began = clock_ns(CLOCK_THREAD_CPUTIME_ID);
+        uint64_t sum = 0;
+        for (long i = 0; i < n; i++) {
+            if (heap != nullptr) {
+                heap->begin();
+            }
+            sum += operation();
+            if (heap != nullptr) {
+                heap->end();
+            }
         }
-        operation("user:0000000000" + std::to_string(random() % (100000 / threads)),
-                  letters.substr(0, 16 + random() % 185));
-        if (heap != nullptr) {
-            heap->end();
-        }
+        turn_ns += clock_ns(CLOCK_THREAD_CPUTIME_ID) - began;
+        checksum += sum;
+        pthread_barrier_wait(&turn);
     }
 }
 
-void map(long threads, double scale)
+/* Repeats @put(key, value), on 100,000 keys in all and values of 16 to 200 bytes. */
+template <typename Put>
+[[noreturn]] void repeat_puts(long n, long threads, Put put)
+{
+    std::minstd_rand random(1);  // NOLINT: every allocator gets the same operations.
+    const std::string letters(200, 'v');
+    repeat(n / threads, [&] {
+        std::string key = "user:0000000000" + std::to_string(random() % (100000 / threads));
+        return put(std::move(key), letters.substr(0, 16 + random() % 185));
+    });
+}
+
+void map(long threads)
 {
     std::map<std::string, std::string> state;
-    repeat(long(1000000 * scale), threads,
-           [&](std::string key, std::string value) { state[std::move(key)] = std::move(value); });
-    for (const auto &pair : state) {
-        checksum += pair.second.size();
-    }
+    repeat_puts(25000, threads, [&](std::string key, std::string value) {
+        std::string &stored = state[std::move(key)];
+        const size_t old_size = stored.size();
+        stored = std::move(value);
+        return old_size;
+    });
 }
 
 void execute(sqlite3 *db, const std::string &sql)
 {
-    const auto add = [](void *, int, char **row, char **) {
-        checksum += strtoul(row[0], nullptr, 10);
-        return 0;
-    };
-    if (sqlite3_exec(db, sql.c_str(), add, nullptr, nullptr) != SQLITE_OK) {
+    if (sqlite3_exec(db, sql.c_str(), nullptr, nullptr, nullptr) != SQLITE_OK) {
         abort();
     }
 }
 
-void sqlite(long threads, double scale)
+void sqlite(long threads)
 {
     sqlite3 *db = nullptr;
     sqlite3_open(":memory:", &db);
     execute(db, "CREATE TABLE t (k TEXT PRIMARY KEY, v TEXT)");
-    repeat(long(150000 * scale), threads, [&](const std::string &key, const std::string &value) {
+    repeat_puts(3000, threads, [&](const std::string &key, const std::string &value) {
         execute(db, "REPLACE INTO t VALUES ('" + key + "', '" + value + "')");
+        return sqlite3_last_insert_rowid(db);
     });
-    execute(db, "SELECT sum(length(v)) FROM t");
-    sqlite3_close(db);
+}
+
+void buffer(long threads)
+{
+    repeat(2000 / threads, [] { return free(use(malloc(131072), 131072)), 0; });
+}
+
+void aligned(long threads)
+{
+    repeat(40000 / threads, [] { return free(use(aligned_alloc(4096, 4096), 4096)), 0; });
+}
+
+/* Gives @n threads of @workload a turn for each byte of standard input. */
+[[noreturn]] void serve_turns(void (*workload)(long threads), long n)
+{
+    /* After one large block, glibc stops trimming its heap after each transaction, as in a node. */
+    free(use(malloc(8 << 20), 1));
+    pthread_barrier_init(&turn, nullptr, unsigned(n + 1));
+    for (long i = 0; i < n; i++) {
+        std::thread(workload, n).detach();
+    }
+    for (;;) {
+        const uint64_t began = clock_ns(CLOCK_MONOTONIC);
+        char line[64];
+        if (read(STDIN_FILENO, line, 1) != 1) {
+            _exit(0);
+        }
+        waited_ns += clock_ns(CLOCK_MONOTONIC) - began;
+        pthread_barrier_wait(&turn);
+        pthread_barrier_wait(&turn);
+        /* dprintf() would allocate, on a call path that is new to the heap. */
+        const int len = snprintf(line, sizeof line, "%.9f %lu\n", double(turn_ns.exchange(0)) / 1e9,
+                                 checksum.load());
+        if (write(STDOUT_FILENO, line, len) != len) {
+            _exit(1);
+        }
+    }
 }
 
 /* Prints the seconds in which the guarded heap verifies a GiB of blocks of 100 bytes. */
@@ -90,12 +172,6 @@ void sweep(double scale)
     heap->check_all();
     const std::chrono::duration<double> took = std::chrono::steady_clock::now() - began;
     printf("%f %zu\n", took.count() / scale, blocks.size());
-}
-
-void *use(void *block, size_t bytes)
-{
-    asm volatile("" : : "r"(memset(block, 1, bytes)) : "memory");
-    return block;
 }
 
 /* Each of @n threads allocates and frees blocks of up to @bytes, and then waits for the others. */
@@ -136,13 +212,12 @@ void empty_applies(size_t n, size_t bytes)
  * @name is none of them. The caller measures these from outside. */
 bool pattern(const std::string &name, size_t n, size_t bytes)
 {
-    const bool reuses = name == "buffer" || name == "aligned" || name == "locked";
     if (name == "locked" && mlockall(MCL_CURRENT | MCL_FUTURE) != 0) {
         perror("mlockall");
         exit(1);
     }
-    for (size_t i = 0; i < n && reuses; i++) {
-        free(use(name == "aligned" ? aligned_alloc(4096, bytes) : malloc(bytes), bytes));
+    for (size_t i = 0; i < n && name == "locked"; i++) {
+        free(use(malloc(bytes), bytes));
     }
     for (size_t i = 0; i < n && name == "barely"; i++) {
         kept.push_back(use(malloc(bytes), 100));
@@ -150,17 +225,31 @@ bool pattern(const std::string &name, size_t n, size_t bytes)
     if (name == "threads") {
         idle_threads(n, bytes);
     }
-    return reuses || name == "barely" || name == "threads";
+    return name == "locked" || name == "barely" || name == "threads";
 }
 }  // namespace
 
+/* The heap budgets its sample by the clock. A working thread's clock stands still between the turns,
+ * or each operation would be sampled more than in a process that runs alone. */
+extern "C" int clock_gettime(clockid_t clock, timespec *out) noexcept
+{
+    const bool stands_still =
+        takes_turns && (clock == CLOCK_MONOTONIC || clock == CLOCK_MONOTONIC_COARSE);
+    const uint64_t now = clock_ns(clock) - (stands_still ? waited_ns.load() : 0);
+    *out = {time_t(now / 1000000000), long(now % 1000000000)};
+    return 0;
+}
+
 int main(int argc, char **argv)
 {
-    if (argc != 4) {
+    next_clock_gettime =
+        reinterpret_cast<decltype(next_clock_gettime)>(dlsym(RTLD_NEXT, "clock_gettime"));
+    if (argc != 3 && argc != 4) {
         return 64;
     }
-    const size_t count = strtoul(argv[2], nullptr, 10), bytes = strtoul(argv[3], nullptr, 10);
-    if (pattern(argv[1], count, bytes)) {
+    const size_t count = strtoul(argv[2], nullptr, 10);
+    const size_t bytes = argc == 4 ? strtoul(argv[3], nullptr, 10) : 0;
+    if (bytes != 0 && pattern(argv[1], count, bytes)) {
         return 0;
     }
     /* SQLite's statistics would put one lock around every allocation of all threads. */
@@ -170,7 +259,7 @@ int main(int argc, char **argv)
         heap->attach([](rguard_violation *, uintptr_t, bool) { abort(); }) != 0) {
         return 1;
     }
-    if (heap != nullptr && argv[1] == std::string("sweep")) {
+    if (heap != nullptr && argc == 4 && argv[1] == std::string("sweep")) {
         sweep(strtod(argv[3], nullptr));
         return 0;
     }
@@ -178,16 +267,11 @@ int main(int argc, char **argv)
         empty_applies(count, bytes);
         return 0;
     }
-    const long n_threads = strtol(argv[2], nullptr, 10);
-    const auto began = std::chrono::steady_clock::now();
-    std::vector<std::thread> threads;
-    for (long i = 0; i < n_threads; i++) {
-        threads.emplace_back(argv[1] == std::string("map") ? map : sqlite, n_threads,
-                             strtod(argv[3], nullptr));
+    const std::map<std::string, void (*)(long)> workloads = {
+        {"map", map}, {"sqlite", sqlite}, {"buffer", buffer}, {"aligned", aligned}};
+    const auto workload = workloads.find(argv[1]);
+    if (workload == workloads.end() || count == 0) {
+        return 64;
     }
-    for (std::thread &thread : threads) {
-        thread.join();
-    }
-    const std::chrono::duration<double> took = std::chrono::steady_clock::now() - began;
-    printf("%f %lu\n", took.count(), checksum.load());
+    serve_turns(workload->second, long(count));
 }

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The planted bugs of `make detect`, with their engines and blocks, and how a program is run under an allocator."""
 import os
-import platform
 import re
 import signal
 import subprocess
@@ -15,6 +14,7 @@ from typing import TypeVar
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "lib"))
 from cluster import free_port as free_port  # noqa: E402
+from preload import scudo  # noqa: E402
 
 ENGINES = {"map": "std::map", "sqlite": "SQLite", "rocksdb": "RocksDB"}
 ALLOCATORS = {"glibc": "glibc", "scudo": "Scudo", "asan": "ASan", "ours": "guarded heap", "thorough": "thorough",
@@ -122,13 +122,6 @@ class Broken(Exception):
     """A run has gone wrong for another reason than its bug."""
 
 
-def scudo() -> Path:
-    pattern = f"llvm-*/lib/clang/*/lib/linux/libclang_rt.scudo_standalone-{platform.machine()}.so"
-    for library in Path("/usr/lib").glob(pattern):
-        return library
-    raise Broken("Scudo is missing: install libclang-rt-dev")
-
-
 def environment(build: Path, allocator: str) -> dict[str, str]:
     """Every allocator has its default settings. To save time, nothing looks for leaks or for source lines.
     An absolute path stands for the guarded heap of another build."""
@@ -137,7 +130,9 @@ def environment(build: Path, allocator: str) -> dict[str, str]:
     if allocator == "rejecting":  # This is glibc's heap too.
         return {"RGUARD_ON_REPEAT": "reject"}
     if allocator == "scudo":
-        return {"LD_PRELOAD": str(scudo())}
+        if not (library := scudo()):
+            raise Broken("Scudo is missing: install libclang-rt-dev")
+        return {"LD_PRELOAD": str(library)}
     if allocator == "asan":
         return {"ASAN_OPTIONS": "detect_leaks=0:symbolize=0"}
     heap = allocator if os.path.isabs(allocator) else str(build / "librguard-heap.so")
