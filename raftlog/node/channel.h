@@ -36,8 +36,8 @@ enum rguard_timer {
     /* This timer fires when the WAL's next timeout, rguard_wal_timeout_ms(), is due. It also
      * ends a leader's wait with a proposal batch, or with its commit index. */
     RGUARD_TIMER_WAL,
-    /* This timer delays a follower's campaign after a handover message, and a candidate's retry
-     * after a split vote. It also limits how long a closing leader waits for its successor. */
+    /* This timer delays a follower's campaign after a handover message or a restart, and a candidate's
+     * retry after a split vote. It also limits how long a closing leader waits for its successor. */
     RGUARD_TIMER_HANDOVER,
     RGUARD_TIMER_PROBE, /* This timer repeats the queries for the peers' state digests. */
     RGUARD_TIMER_SOON,  /* This timer fires once the present callback has returned. */

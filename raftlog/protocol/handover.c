@@ -623,7 +623,7 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
     h->wanted = false;
     RGUARD_TEST_ASSERT(rguard__role(ps->raft) == RAFT_FOLLOWER);
     h->campaigning = true;
-    h->campaigned_ms = now;
+    rguard__ranked_campaign_begins(ps);
     ps->handover.elections++;
     return true;
 }
@@ -678,10 +678,16 @@ void rguard__handover_close(struct rguard_peers *ps)
 
 #define NEVER UINT64_MAX
 
-/* Tells whether this node is a candidate in @term because of a handover message. */
+void rguard__ranked_campaign_begins(struct rguard_peers *ps)
+{
+    ps->handover.is_ranked = true;
+    ps->handover.campaigned_ms = rguard__now(ps->node);
+}
+
+/* Tells whether this node is a candidate in @term because its rank had come. */
 static bool campaigns_in(const struct rguard_peers *ps, uint64_t term)
 {
-    return ps->handover.campaigning && rguard__role(ps->raft) == RAFT_CANDIDATE &&
+    return ps->handover.is_ranked && rguard__role(ps->raft) == RAFT_CANDIDATE &&
            rguard__term(ps->raft) == term;
 }
 

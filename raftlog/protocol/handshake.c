@@ -65,7 +65,8 @@ enum {
     /* The sender is empty, but has met a node with data, and so bootstraps with no mere majority. */
     HANDSHAKE_SAW_DATA = 128,
     /* This is a reply or a repetition, and so no sign of a new connection. Release 0.5 never sets it. */
-    HANDSHAKE_FOLLOWS_UP = 256
+    HANDSHAKE_FOLLOWS_UP = 256,
+    HANDSHAKE_DOES_NOT_LEAD = 512 /* The sender is not the leader. Release 0.8 never sets it. */
 };
 
 /* Returns the highest index that this node knows to be committed. Right after a start, that is the
@@ -240,6 +241,7 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, uint32_t flag
                                                                    : 0u) |
                (rguard__wal_has_lost_vote(ps->node->wal) ? (uint32_t)HANDSHAKE_LOST_METADATA : 0u) |
                (ps->shows_divergence ? (uint32_t)HANDSHAKE_DIVERGED : 0u) |
+               (rguard__leads(ps->raft) ? 0u : (uint32_t)HANDSHAKE_DOES_NOT_LEAD) |
                (saw_data ? (uint32_t)HANDSHAKE_SAW_DATA : 0u) |
                (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
                (rguard__offers_first_state(ps) ? (uint32_t)HANDSHAKE_OFFERS_STATE
@@ -336,6 +338,7 @@ static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *
     handshake.saw_data = (rguard__get32(p + 4) & HANDSHAKE_SAW_DATA) != 0;
     handshake.lost_metadata = (rguard__get32(p + 4) & HANDSHAKE_LOST_METADATA) != 0;
     handshake.diverged = (rguard__get32(p + 4) & HANDSHAKE_DIVERGED) != 0;
+    handshake.does_not_lead = (rguard__get32(p + 4) & HANDSHAKE_DOES_NOT_LEAD) != 0;
     handshake.first =
         rguard__first_members_get(p + RGUARD_HANDSHAKE_BYTES, len - RGUARD_HANDSHAKE_BYTES);
     const size_t build_at = RGUARD_HANDSHAKE_BYTES + rguard__first_members_bytes(&handshake.first);

@@ -104,6 +104,7 @@ struct rguard_handshake
     bool saw_data;      /* The sender is empty, but has met a node with data or a first state. */
     bool lost_metadata; /* The sender's metadata is damaged, so a missing id proves nothing. */
     bool diverged;      /* The sender has diverged, and no quorum has confirmed it since. */
+    bool does_not_lead; /* The sender is not the leader. Releases before 0.9 never say so. */
     struct rguard_first_members first;
     uint64_t build; /* This is the sender's build, or 0 if its release does not say. */
 };
@@ -231,6 +232,8 @@ struct rguard_peer_state
 {
     uint64_t peer; /* This is the peer's id. */
     struct rguard_peer_boot boot;
+    /* True if the peer's process has seemed to have ended, since this node's restart (restart_election.c). */
+    bool was_gone;
 
     /* This is the peer's last handshake, which arrived at handshake_ms. */
     struct rguard_handshake handshake;

@@ -10,6 +10,7 @@
  *     membership.c             the members' addresses; joining; learning of a removal
  *     handover.c               a failing leader has a follower campaign at once
  *     early_election.c         the followers replace a leader whose process has ended
+ *     restart_election.c       nodes that have restarted elect a leader if none is left
  *     rank.c                   which follower is to lead next (see rank.h)
  *     digest.c                 replicas compare the digests of their states (see digest.h)
  *     tally.c                  what the peers' digests add up to (see tally.h)
@@ -165,7 +166,8 @@ struct rguard_handover_state
      * first. An election timeout later the message is too old to act on. */
     uint64_t wanted_at_ms;
     bool campaigning;       /* A handover message started the present candidacy. */
-    uint64_t campaigned_ms; /* The last candidacy after a handover began at this time. */
+    bool is_ranked;         /* The present candidacy began by rank, so a split vote is retried. */
+    uint64_t campaigned_ms; /* The last such candidacy began at this time. */
     uint64_t split_term;    /* This candidate has seen a rival in this term. */
     uint64_t retry_ms;      /* After a split vote, this candidate campaigns again at this time. */
     /* This fault message has come with a handover message of the member with this id, which is 0 once the
@@ -194,6 +196,16 @@ struct rguard_suspicion
     uint64_t settles_ms;
     bool has_said_so; /* The leader's multi-Raft host has handed over, so no majority is needed. */
     bool is_settled;  /* This node has found its rank, and only answers the others from now on. */
+};
+
+/* A node that has restarted looks out for the lack of a leader (restart_election.c). */
+struct rguard_restart_election
+{
+    bool is_wanted;    /* True until this node has found a leader, has voted or has campaigned. */
+    uint64_t since_ms; /* It began to connect to its peers at this time. */
+    uint64_t term;     /* This was its term at the last loop step. */
+    uint64_t due_ms;   /* It campaigns at this time; 0 while it has no reason to. */
+    struct rguard_timeout pause; /* While this runs, another voter's election is given time. */
 };
 
 /* The new addresses that an operator has put into the directory while the cluster was down. */
@@ -240,6 +252,7 @@ struct rguard_peers
 
     struct rguard_handover_state handover;
     struct rguard_suspicion suspicion;
+    struct rguard_restart_election restart_election;
     struct rguard_fitness fitness; /* This is the node's own, as of the last loop step. */
 
     struct rguard_probation probation;
@@ -582,10 +595,12 @@ bool rguard__schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t 
  * early, it starts RGUARD_TIMER_HANDOVER. While @storing is true, because an append is in flight,
  * the campaign waits. */
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing);
-/* Notes that this node is no candidate, so that any campaign after a handover is over. */
+/* Notes that this node now campaigns because its rank has come, and not its election timeout. */
+void rguard__ranked_campaign_begins(struct rguard_peers *ps);
+/* Notes that this node is no candidate, so that any campaign by rank is over. */
 static inline void rguard__handover_campaign_is_over(struct rguard_peers *ps)
 {
-    ps->handover.campaigning = false;
+    ps->handover.campaigning = ps->handover.is_ranked = false;
 }
 /* Returns handover.willing_leader, and forgets it. */
 static inline uint64_t rguard__willing_leader_take(struct rguard_peers *ps)
@@ -594,7 +609,7 @@ static inline uint64_t rguard__willing_leader_take(struct rguard_peers *ps)
     ps->handover.willing_leader = 0;
     return id;
 }
-/* Looks at another candidate's RequestVote, and schedules a retry if a handover has split the vote
+/* Looks at another candidate's RequestVote, and schedules a retry if campaigns by rank have split the vote
  * and this node is the better candidate. */
 void rguard__split_vote_observe(struct rguard_peers *ps, const struct raft_request_vote *rival);
 /* Returns true, once, when this candidate is to campaign again after a split vote. */
@@ -612,6 +627,16 @@ bool rguard__early_election_frame(struct rguard_peers *ps, uint64_t peer, const 
 bool rguard__early_election_process(struct rguard_peers *ps);
 /* Asks the other voters again while this node suspects its leader. */
 void rguard__early_election_tick(struct rguard_peers *ps);
+
+/* ---- restart_election.c ---------------------------------------------------------------------- */
+
+/* Notes that libraft has started in a process that follows a fault, or a restart in place. */
+void rguard__restart_election_begin(struct rguard_peers *ps);
+/* Handles the news that the process of @peer seems to have ended. If it returns true, a loop step must follow. */
+bool rguard__restart_election_peer_is_gone(struct rguard_peers *ps, uint64_t peer);
+/* Returns true, once, when this follower is to begin a pre-vote. If it is too early, it starts
+ * RGUARD_TIMER_HANDOVER. */
+bool rguard__restart_election_is_due(struct rguard_peers *ps, bool may_campaign);
 
 /* ---- disk_full.c ----------------------------------------------------------------------------- */
 

@@ -401,7 +401,8 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
 static void on_gone(void *user, uint64_t peer, bool has_said_so)
 {
     rguard_replica *rep = user;
-    if (rguard__leader_is_gone(&rep->peers, peer, has_said_so)) {
+    if (rguard__leader_is_gone(&rep->peers, peer, has_said_so) ||
+        rguard__restart_election_peer_is_gone(&rep->peers, peer)) {
         rguard__loop_step(rep);
     }
 }

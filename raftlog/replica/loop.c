@@ -216,16 +216,15 @@ static void process_once(rguard_replica *rep)
     rguard__changes_process(rep);
     rguard__succession_process(rep);
     rguard__stateless_process(rep);
-    if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
-                                rep->storage.appends_in_flight > 0)) {
+    const bool may_campaign = rguard__may_campaign(rep);
+    const bool is_storing = rep->storage.appends_in_flight > 0;
+    if (rguard__handover_is_due(&rep->peers, may_campaign, is_storing)) {
         rguard__campaign(&rep->libraft);
-    } else if (rguard__split_vote_retry_is_due(&rep->peers, rguard__may_campaign(rep))) {
+    } else if (rguard__split_vote_retry_is_due(&rep->peers, may_campaign)) {
         rguard__campaign_again(&rep->libraft);
-    }
-    /* The fault that ended the last process may have ended the others too, so that nobody leads. */
-    if (rep->recovery.follows_fault) {
-        rguard__last_fault_handled(&rep->recovery);
-        rguard__campaign_after(&rep->libraft, rep->node.opt.heartbeat_ms);
+    } else if (rguard__restart_election_is_due(&rep->peers, may_campaign && !is_storing)) {
+        rguard__campaign_after(&rep->libraft, 0);
+        rguard__libraft_tick(&rep->libraft, is_storing);
     }
     rguard__store_vote(rep);
 }

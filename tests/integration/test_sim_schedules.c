@@ -183,6 +183,14 @@ TEST(early_elections_and_priorities)
     seeds_pass("priority", 4);
 }
 
+TEST(elections_after_restarts_in_place)
+{
+    rule("restart_all", "restart_election", LIVENESS);
+    rule("restart_majority", "restart_election", LIVENESS);
+    rule("restart_slow_disks", "restart_election", LIVENESS);
+    rule("restart_followers", "spares_leader", LIVENESS);
+}
+
 TEST(no_read_is_stale)
 {
     skip_if_brief();
