@@ -58,9 +58,10 @@ static int sum_table(sqlite3 *d, const char *table, uint64_t *sum)
     sqlite3_stmt *s = NULL;
     char *sql = sqlite3_mprintf("SELECT * FROM \"%w\"", table);
     int rc = sql != NULL ? sqlite3_prepare_v2(d, sql, -1, &s, NULL) : SQLITE_NOMEM;
+    const uint32_t of_table = rguard_crc32c(0, table, strlen(table));
     while (rc == SQLITE_OK && sqlite3_step(s) == SQLITE_ROW) {
-        uint32_t hash = rguard_crc32c(0, table, strlen(table));
-        for (int i = 0; i < sqlite3_column_count(s); i++) {
+        uint32_t hash = of_table;
+        for (int i = 0, n = sqlite3_column_count(s); i < n; i++) {
             hash = hash_value(hash, sqlite3_column_value(s, i));
         }
         *sum += hash;
