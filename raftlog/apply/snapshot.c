@@ -20,12 +20,17 @@
 
 #include <errno.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 
 #define SLICE_BYTES (1u << 20) /* A slice has at most this many bytes. */
 /* The next slice of a snapshot grows by this many bytes for each byte of commands applied since the
  * last slice. */
 #define PACE 8u
+/* A second thread has the pages of a buffer provided, STEP_BYTES at a time, if it has LARGE_BYTES. */
+#define STEP_BYTES  ((uintptr_t)2 << 20)
+#define LARGE_BYTES (32u << 20)
 
 static int open_view(struct rguard_apply *ap, uint64_t last_bytes);
 static void close_view(struct rguard_apply *ap);
@@ -398,6 +403,38 @@ static int load_files(void *user, const char *dir)
     return rv;
 }
 
+/* Has the kernel provide the pages of @range, from the top down. Those that the reader has
+ * reached by then cost next to nothing. */
+static void *populate(void *range)
+{
+    const struct raft_buffer *pages = range;
+    for (size_t end = pages->len; end > 0; end -= STEP_BYTES) {
+        (void)madvise((uint8_t *)pages->base + end - STEP_BYTES, STEP_BYTES, MADV_POPULATE_WRITE);
+    }
+    return NULL;
+}
+
+/* The page faults of a large buffer take longer than reading the file, so a second thread takes them
+ * from the other end. Huge pages would be faster, but in a virtual machine they have made the
+ * engine's next snapshot() take half as long again. */
+static int read_large(struct raft_buffer buf, rguard_stream *in)
+{
+    const size_t skipped = -(uintptr_t)buf.base % STEP_BYTES;
+    struct raft_buffer pages = {(uint8_t *)buf.base + skipped,
+                                (buf.len - skipped) / STEP_BYTES * STEP_BYTES};
+    pthread_t thread;
+    sigset_t all, before;
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &before);
+    const bool runs = pthread_create(&thread, NULL, populate, &pages) == 0;
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    const int rv = rguard_stream_read(in, buf.base, buf.len);
+    if (runs) {
+        pthread_join(thread, NULL);
+    }
+    return rv;
+}
+
 static int read_into_buffer(struct rguard_loading *l, rguard_stream *in)
 {
     if (l->what.index == 0) {
@@ -407,7 +444,8 @@ static int read_into_buffer(struct rguard_loading *l, rguard_stream *in)
     if (l->buffer.base == NULL) {
         return -ENOMEM;
     }
-    return rguard_stream_read(in, l->buffer.base, l->buffer.len);
+    return l->buffer.len >= LARGE_BYTES ? read_large(l->buffer, in)
+                                        : rguard_stream_read(in, l->buffer.base, l->buffer.len);
 }
 
 /* Returns the engine.version that the snapshot being loaded needs, or 0 if the engine has it. */

@@ -18,18 +18,11 @@
 #include <fnmatch.h>
 #include <ftw.h>
 #include <limits.h>
-#include <pthread.h>
-#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
-
-/* A second thread has the pages of a buffer provided, STEP_BYTES at a time, if it has LARGE_BYTES. */
-#define STEP_BYTES  ((uintptr_t)2 << 20)
-#define LARGE_BYTES (32u << 20)
 
 /* Tells whether the stream can go on. It fails if it is canceled, as each worker's is by exit(),
  * or used in the wrong direction. */
@@ -62,45 +55,11 @@ int rguard_stream_write(rguard_stream *out, const void *data, size_t len)
     return out->status;
 }
 
-/* Has the kernel provide the pages of @range, from the top down. Those that the reader has
- * reached by then cost next to nothing. */
-static void *populate(void *range)
-{
-    const struct raft_buffer *pages = range;
-    for (size_t end = pages->len; end > 0; end -= STEP_BYTES) {
-        (void)madvise((uint8_t *)pages->base + end - STEP_BYTES, STEP_BYTES, MADV_POPULATE_WRITE);
-    }
-    return NULL;
-}
-
-/* The page faults of a large buffer take longer than reading the file, so a second thread takes them
- * from the other end. Huge pages would be faster, but in a virtual machine they have made the
- * engine's next snapshot() take half as long again. */
-static int read_large(struct raft_buffer buf, rguard_stream *in)
-{
-    const size_t skipped = -(uintptr_t)buf.base % STEP_BYTES;
-    struct raft_buffer pages = {(uint8_t *)buf.base + skipped,
-                                (buf.len - skipped) / STEP_BYTES * STEP_BYTES};
-    pthread_t thread;
-    sigset_t all, before;
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
-    const bool runs = pthread_create(&thread, NULL, populate, &pages) == 0;
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
-    const int rv = in->read(in->user, buf.base, buf.len);
-    if (runs) {
-        pthread_join(thread, NULL);
-    }
-    return rv;
-}
-
 int rguard_stream_read(rguard_stream *in, void *buf, size_t len)
 {
     if (goes_on(in, in->read != NULL) && len > 0) {
         count_call(in);
-        in->status = buf != NULL && len >= LARGE_BYTES
-                         ? read_large((struct raft_buffer){buf, len}, in)
-                         : in->read(in->user, buf, len);
+        in->status = in->read(in->user, buf, len);
     }
     return in->status;
 }
