@@ -55,7 +55,8 @@ extern void *__libc_stack_end;
 #define RGUARD__NEXT_ENUM(name) RGUARD__NEXT_##name,
 enum rguard__next { RGUARD__WRAPPED(RGUARD__NEXT_ENUM) RGUARD__NEXT_FUNCTIONS };
 
-/* RGUARD__NEXT(name) is the function that the heap's one of that name wraps. */
+/* RGUARD__NEXT(name) is the function that the heap's one of that name wraps. RGUARD__FOUND(name) makes no call,
+ * and is NULL until that function has been looked up. */
 extern uintptr_t rguard__next[RGUARD__NEXT_FUNCTIONS];
 uintptr_t rguard__next_find(enum rguard__next which);
 RGUARD__HOT uintptr_t rguard__next_of(enum rguard__next which)
@@ -64,6 +65,8 @@ RGUARD__HOT uintptr_t rguard__next_of(enum rguard__next which)
     return RGUARD__LIKELY(known != 0) ? known : rguard__next_find(which);
 }
 #define RGUARD__NEXT(name) ((__typeof__(&name))rguard__next_of(RGUARD__NEXT_##name))
+#define RGUARD__FOUND(name) \
+    ((__typeof__(&name))__atomic_load_n(&rguard__next[RGUARD__NEXT_##name], __ATOMIC_RELAXED))
 
 /* These are the C library's memmove() and memset(), without the heap's bounds. Pass SIZE_MAX for
  * @room. */

@@ -40,8 +40,14 @@ RGUARD__HOT size_t readable(const void *p, size_t len, const char *what, uintptr
                : len;
 }
 
-RGUARD__HOT void *copy(void *to, const void *from, size_t len, size_t room, const char *what,
-                       uintptr_t caller)
+/* Returns true if a call may use the @len bytes at @p without more ado. */
+RGUARD__HOT bool fits(const void *p, size_t len)
+{
+    return RGUARD__LIKELY(len <= rguard__room_at(p));
+}
+
+__attribute__((noinline)) static void *copy_slowly(void *to, const void *from, size_t len,
+                                                   size_t room, const char *what, uintptr_t caller)
 {
     require_room(to, len, room, what, caller);
     const size_t n = readable(from, len, what, caller);
@@ -53,10 +59,38 @@ RGUARD__HOT void *copy(void *to, const void *from, size_t len, size_t room, cons
     return rguard__libc_move(to, from, len, SIZE_MAX);
 }
 
-RGUARD__HOT void *fill(void *to, int byte, size_t len, size_t room, uintptr_t caller)
+__attribute__((noinline)) static void *fill_slowly(void *to, int byte, size_t len, size_t room,
+                                                   uintptr_t caller)
 {
     require_room(to, len, room, "memset", caller);
     return rguard__libc_set(to, byte, len, SIZE_MAX);
+}
+
+__attribute__((noinline)) static int compare_slowly(const void *a, const void *b, size_t len,
+                                                    uintptr_t caller)
+{
+    (void)readable(a, len, "memcmp", caller);
+    (void)readable(b, len, "memcmp", caller);
+    return RGUARD__NEXT(memcmp)(a, b, len);
+}
+
+/* These two and memcmp() end in a jump either way, so that they need not save any register. */
+RGUARD__HOT void *copy(void *to, const void *from, size_t len, size_t room, const char *what,
+                       uintptr_t caller)
+{
+    __typeof__(&__memmove_chk) move;
+    return len <= room && fits(to, len) && fits(from, len) &&
+                   (move = RGUARD__FOUND(__memmove_chk)) != NULL
+               ? move(to, from, len, SIZE_MAX)
+               : copy_slowly(to, from, len, room, what, caller);
+}
+
+RGUARD__HOT void *fill(void *to, int byte, size_t len, size_t room, uintptr_t caller)
+{
+    __typeof__(&__memset_chk) set;
+    return len <= room && fits(to, len) && (set = RGUARD__FOUND(__memset_chk)) != NULL
+               ? set(to, byte, len, SIZE_MAX)
+               : fill_slowly(to, byte, len, room, caller);
 }
 
 /* This defines the function @name and its fortified form, which both return the @result. That may use
@@ -89,9 +123,10 @@ RGUARD__WRAPPER int memcmp(const void *a, const void *b, size_t len)
 {
     __builtin_prefetch(a);
     __builtin_prefetch(b);
-    (void)readable(a, len, "memcmp", RGUARD__CALLER);
-    (void)readable(b, len, "memcmp", RGUARD__CALLER);
-    return RGUARD__NEXT(memcmp)(a, b, len);
+    __typeof__(&memcmp) compare;
+    return fits(a, len) && fits(b, len) && (compare = RGUARD__FOUND(memcmp)) != NULL
+               ? compare(a, b, len)
+               : compare_slowly(a, b, len, RGUARD__CALLER);
 }
 
 /* clang turns a memcmp() that is only compared with 0 into this. */

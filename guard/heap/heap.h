@@ -62,11 +62,7 @@
 RGUARD__HOT size_t rguard__room_at(const void *p)
 {
     if (rguard__region_has(&rguard__slab_region, p)) {
-        struct rguard__heap_slot slot;
-        const uint32_t class_ = rguard__slot_at(p, &slot);
-        const uint64_t tag = RGUARD__LOAD(*slot.tag);
-        const ptrdiff_t room = slot.start + rguard__tag_len(tag, class_) - (const uint8_t *)p;
-        return class_ != 0 && (tag & RGUARD__TAG_LIVE) != 0 && room > 0 ? (size_t)room : 0;
+        return rguard__room_in_slab(p);
     }
     if (RGUARD__UNLIKELY(rguard__region_has(&rguard__guarded_region, p))) {
         const struct rguard__span *s = rguard__span_at(p);

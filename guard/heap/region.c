@@ -124,6 +124,7 @@ static void compute_size_classes(void)
                                         .n_slots = (uint16_t)((RGUARD__UNIT - first) / size),
                                         .first = first};
         RGUARD_ASSERT(rguard__class_for(size - RGUARD__GAP) == i);
+        RGUARD_ASSERT(rguard__size_classes[i].n_slots < RGUARD__MOST_SLOTS);
     }
     RGUARD_ASSERT(rguard__class_for(RGUARD__SMALL_MAX) == RGUARD__CLASSES - 1);
 }

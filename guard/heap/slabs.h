@@ -80,6 +80,20 @@ RGUARD__HOT uint32_t rguard__slot_at(const void *p, struct rguard__heap_slot *sl
     return offset < RGUARD__UNIT && n < c->n_slots ? class_ : 0;
 }
 
+/* Returns how many bytes from @p on lie in one live block. @p lies in the region of slabs. An address outside
+ * all slots needs no test, because it leads to a tag that is 0: before the first slot to the last, which no class uses. */
+RGUARD__HOT size_t rguard__room_in_slab(const void *p)
+{
+    const size_t unit = rguard__unit_of(&rguard__slab_region, p);
+    const struct rguard__size_class *c =
+        &rguard__size_classes[RGUARD__LOAD(rguard__slab_region.layout[unit])];
+    const int64_t offset = (int64_t)((uintptr_t)p % RGUARD__UNIT) - c->first;
+    const int64_t n = offset * (int64_t)c->reciprocal >> 40;
+    const uint64_t tag = RGUARD__LOAD(rguard__slab(unit)->tags[(size_t)n % RGUARD__MOST_SLOTS]);
+    const int64_t room = (n + 1) * c->size - offset - (int64_t)(tag & RGUARD__TAG_SLACK);
+    return RGUARD__LIKELY((tag & RGUARD__TAG_LIVE) != 0) && RGUARD__LIKELY(room > 0) ? (size_t)room : 0;
+}
+
 /* Returns the length of the block that has the @tag, in a slot of @class_. */
 RGUARD__HOT size_t rguard__tag_len(uint64_t tag, uint32_t class_)
 {
