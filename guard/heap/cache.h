@@ -34,10 +34,26 @@ struct rguard__stack_bounds
     bool has_asked;
 };
 
+/* A thread predicts the call path of a malloc() or free() from a set-associative table (path.h). */
+#define RGUARD__PREDICTION_BITS 9u
+#define RGUARD__PREDICTION_WAYS 2u
+struct rguard__prediction
+{
+    /* The path's return addresses end so many words above the stack pointer of its caller. */
+    uint16_t ends[RGUARD__PATH_CALLS];
+    /* These are the high bits of their hash, and what is predicted. */
+    uint32_t check;
+    uint16_t site;
+    /* The calling context of a new block was this rare (sample.h). It stays at least so until a renewal. */
+    uint8_t rarity;
+};
+
 struct rguard__cache
 {
     /* True between rguard__heap.begin() and end(). */
     bool applying;
+    /* This is the site of the thread's last malloc() or free(). */
+    uint32_t last_site;
     uint64_t random;
     struct rguard__stack_bounds stack;
     /* The slots in the queues have this many bytes, and may have up to `allowance`. */
@@ -50,6 +66,8 @@ struct rguard__cache
     /* The running apply has freed the slots in `held`, which wait there for their check. */
     size_t n_held, held_bytes;
     struct rguard__queue queues[RGUARD__CLASSES];
+    _Alignas(64) struct rguard__prediction
+        predictions[1u << RGUARD__PREDICTION_BITS][RGUARD__PREDICTION_WAYS];
     struct rguard__heap_slot slots[RGUARD__QUEUED_SLOTS];
     struct rguard__heap_slot held[RGUARD__HELD_SLOTS];
     uint8_t held_classes[RGUARD__HELD_SLOTS];

@@ -94,16 +94,33 @@ RGUARD__HOT void *from_cache(struct rguard__cache *c, uint32_t class_, size_t le
     return p;
 }
 
+RGUARD__HOT uint32_t magnitude_of(size_t len)
+{
+    return (uint32_t)__builtin_clzl(len | 31);
+}
+
 /* Returns the place of the calling context of a block of @len bytes, whose call path has the hash
  * @path. */
 RGUARD__HOT uint32_t context_of(uint64_t path, size_t len)
 {
-    const uint64_t hash = rguard__path_fold(path, (uint64_t)__builtin_clzl(len | 31));
+    const uint64_t hash = rguard__path_fold(path, magnitude_of(len));
     const uint32_t place = rguard__context_place(hash);
     return RGUARD__LIKELY(RGUARD__LOAD(rguard__contexts[place].check) ==
                           rguard__context_check(hash))
                ? place
                : rguard__context_add(hash);
+}
+
+/* A predicted rarity holds for one magnitude of the length, and until the sample is renewed. */
+RGUARD__HOT struct rguard__heap_call call_for(size_t len, uint32_t renewals, struct rguard__frame f,
+                                              uintptr_t caller)
+{
+    return (struct rguard__heap_call){f, caller, renewals << 16 | magnitude_of(len)};
+}
+
+RGUARD__HOT void draw(struct rguard__cache *c)
+{
+    c->random = c->random * UINT64_C(6364136223846793005) + 1;
 }
 
 /* Returns the number that was drawn last for the sample: see struct rguard__context. */
@@ -122,16 +139,22 @@ struct origin
     uint32_t context;
 };
 
-/* Returns the origin of a block of @len bytes, whose caller has the frame @f. */
-RGUARD__HOT struct origin draw(struct rguard__cache *c, struct rguard__frame f, size_t len,
+/* Returns the origin of a block of @len bytes, for which a number has been drawn. Its caller has the frame @f. */
+static struct origin origin_of(struct rguard__cache *c, struct rguard__frame f, size_t len,
                                uintptr_t caller)
 {
     const uint64_t path = rguard__path_hash(c, f, caller);
     const uint32_t site = rguard__path_site(path, f, caller), context = context_of(path, len);
-    c->random = c->random * UINT64_C(6364136223846793005) + 1;
-    const bool is_picked =
-        drawn(c) >= RGUARD__LOAD(rguard__contexts[context].rarity) ||
-        RGUARD__LOAD(rguard__contexts[context].renewals) != RGUARD__LOAD(rguard__renewals);
+    const uint32_t renewals = RGUARD__LOAD(rguard__renewals);
+    const uint8_t rarity = RGUARD__LOAD(rguard__contexts[context].renewals) == renewals
+                               ? RGUARD__LOAD(rguard__contexts[context].rarity)
+                               : 0;
+    const bool is_picked = drawn(c) >= rarity;
+    /* A pick is about to change the rarity. */
+    if (!is_picked) {
+        rguard__path_predict(c, call_for(len, renewals, f, caller), path, rarity);
+    }
+    c->last_site = site;
     return (struct origin){site, is_picked ? context : 0};
 }
 
@@ -192,9 +215,21 @@ __attribute__((noinline)) static void *allocate_slowly(size_t len, size_t align,
     }
     struct rguard__cache *c = rguard__cache_open();
     errno = saved_errno;
-    const struct origin o =
-        c != NULL ? draw(c, f, len, caller) : (struct origin){.site = rguard__site_of(caller)};
-    return place(c, len, align, o, grows, caller);
+    if (c == NULL) {
+        return place(c, len, align, (struct origin){.site = rguard__site_of(caller)}, grows,
+                     caller);
+    }
+    draw(c);
+    return place(c, len, align, origin_of(c, f, len, caller), grows, caller);
+}
+
+/* Serves a small block whose path was not predicted, or which may be picked for the sample. */
+__attribute__((noinline)) static void *allocate_by_walk(struct rguard__cache *c, size_t len,
+                                                        struct rguard__frame f, uintptr_t caller)
+{
+    const struct origin o = origin_of(c, f, len, caller);
+    return o.context != 0 ? place(c, len, RGUARD__ALIGN, o, false, caller)
+                          : from_cache(c, rguard__class_for(len), len, o.site, caller);
 }
 
 /* A large block that realloc() moves is likely to go on growing. */
@@ -204,11 +239,15 @@ RGUARD__HOT void *allocate_plainly(size_t len, bool grows, uintptr_t caller)
     if (RGUARD__UNLIKELY(c == NULL || len > RGUARD__SMALL_MAX)) {
         return allocate_slowly(len, RGUARD__ALIGN, grows, RGUARD__CALLERS_FRAME, caller);
     }
-    const struct origin o = draw(c, RGUARD__CALLERS_FRAME, len, caller);
-    if (RGUARD__UNLIKELY(o.context != 0)) {
-        return place(c, len, RGUARD__ALIGN, o, false, caller);
+    const struct rguard__frame f = RGUARD__CALLERS_FRAME;
+    const struct rguard__prediction *p =
+        rguard__path_predicted(c, call_for(len, RGUARD__LOAD(rguard__renewals), f, caller));
+    draw(c);
+    if (RGUARD__UNLIKELY(p == NULL || drawn(c) >= p->rarity)) {
+        return allocate_by_walk(c, len, f, caller);
     }
-    return from_cache(c, rguard__class_for(len), len, o.site, caller);
+    c->last_site = p->site;
+    return from_cache(c, rguard__class_for(len), len, p->site, caller);
 }
 
 void *rguard__block_alloc(size_t len, size_t align, bool grows, struct rguard__frame f,
@@ -355,18 +394,37 @@ __attribute__((noinline)) static void release_slowly(uint32_t class_, struct rgu
     errno = saved_errno;
 }
 
+/* Returns the site of a free() whose path was not predicted. @c may be NULL. */
+__attribute__((noinline)) static uint32_t site_by_walk(struct rguard__cache *c,
+                                                       struct rguard__frame f, uintptr_t caller)
+{
+    const uint64_t path = rguard__path_hash(c, f, caller);
+    const uint32_t site = rguard__path_site(path, f, caller);
+    if (c != NULL) {
+        rguard__path_predict(c, (struct rguard__heap_call){f, caller, 0}, path, 0);
+        c->last_site = site;
+    }
+    return site;
+}
+
+RGUARD__HOT uint32_t site_of_free(struct rguard__cache *c, struct rguard__frame f, uintptr_t caller)
+{
+    const struct rguard__prediction *p =
+        c != NULL ? rguard__path_predicted(c, (struct rguard__heap_call){f, caller, 0}) : NULL;
+    return RGUARD__LIKELY(p != NULL) ? (c->last_site = p->site) : site_by_walk(c, f, caller);
+}
+
 RGUARD__HOT void release_plainly(void *p, const char *what, uintptr_t caller)
 {
     struct rguard__heap_slot slot;
     if (p == NULL) {
         return;
     }
-    /* The block may be out of the cache, and is fetched while the stack is walked. */
+    /* The block may be out of the cache, and is fetched while its call path is found. */
     __builtin_prefetch((char *)p - RGUARD__GAP, 1);
     __builtin_prefetch((char *)p + 64, 1);
     struct rguard__cache *c = rguard__cache;
-    const struct rguard__frame f = RGUARD__CALLERS_FRAME;
-    const uint32_t site = rguard__path_site(rguard__path_hash(c, f, caller), f, caller);
+    const uint32_t site = site_of_free(c, RGUARD__CALLERS_FRAME, caller);
     if (RGUARD__UNLIKELY(!rguard__region_has(&rguard__slab_region, p))) {
         release_guarded(p, what, site, caller);
         return;

@@ -8,9 +8,6 @@
 
 #pragma GCC visibility push(hidden)
 
-/* A call path is a caller of the heap, and so many of the calls that have led to it. */
-#define RGUARD__PATH_CALLS 4u
-
 /* This hash table holds {high bits of a stack's hash: 46, uses for which it is still new: 4, its
  * site: 14}, at or after the place that the highest of those bits name. */
 #define RGUARD__PATH_BITS 14u
@@ -51,6 +48,63 @@ RGUARD__HOT uint32_t rguard__path_site(uint64_t hash, struct rguard__frame f, ui
     return RGUARD__LIKELY(site < 1u << RGUARD__SITE_BITS) ? (uint32_t)site
                                                           : rguard__path_add(hash, f, caller);
 }
+
+/* ---- predicting a path ----------------------------------------------------------------------- */
+
+/* A walk is a chain of loads from large tables, which mostly miss the processor's first cache. So a thread predicts
+ * a path from its last site and the depth of its stack, and only verifies the return addresses. If one is
+ * right, the next frame has the layout that it had before, and so the next address lies where it lay.
+ *
+ * This is a call of malloc() or free(). A prediction holds only for the `key` with which it was made. */
+struct rguard__heap_call
+{
+    struct rguard__frame frame;
+    uintptr_t caller;
+    uint32_t key;
+};
+
+/* Returns the set of predictions for the @call, the newest first. */
+RGUARD__HOT struct rguard__prediction *rguard__predictions(struct rguard__cache *c,
+                                                           struct rguard__heap_call call)
+{
+    const uint32_t mixed =
+        (uint32_t)(call.frame.sp / 16 + call.caller) + (call.key << 20) + c->last_site * 4099u;
+    return c->predictions[mixed * 0x9e3779b1u >> (32 - RGUARD__PREDICTION_BITS)];
+}
+
+/* Returns the check that @p has if it is right for the @call. */
+RGUARD__HOT uint32_t rguard__prediction_check(const struct rguard__prediction *p,
+                                              struct rguard__heap_call call)
+{
+    const uintptr_t *const words = (const uintptr_t *)call.frame.sp - 1;
+    uint64_t hash = rguard__path_fold(0, call.caller) + call.key;
+#pragma GCC unroll 4
+    for (unsigned i = 0; i < RGUARD__PATH_CALLS; i++) {
+        hash = rguard__path_fold(hash, rguard__without_signature(words[p->ends[i]]));
+    }
+    return (uint32_t)(hash >> 32);
+}
+
+/* Returns the prediction that is right for the @call, or NULL. */
+RGUARD__HOT const struct rguard__prediction *rguard__path_predicted(struct rguard__cache *c,
+                                                                    struct rguard__heap_call call)
+{
+    const uintptr_t room = rguard__stack_limit(call.frame.sp, &c->stack) - call.frame.sp;
+    const struct rguard__prediction *const set = rguard__predictions(c, call);
+#pragma GCC unroll 2
+    for (const struct rguard__prediction *p = set; p < set + RGUARD__PREDICTION_WAYS; p++) {
+        /* The prediction may be that of another path, whose frames reach beyond this stack. */
+        if (RGUARD__LIKELY(p->ends[RGUARD__PATH_CALLS - 1] * sizeof(uintptr_t) <= room) &&
+            RGUARD__LIKELY(p->check == rguard__prediction_check(p, call))) {
+            return p;
+        }
+    }
+    return NULL;
+}
+
+/* Predicts from now on that the @call, whose path has the @hash, follows the last site, unless that path is still new. */
+void rguard__path_predict(struct rguard__cache *c, struct rguard__heap_call call, uint64_t hash,
+                          uint8_t rarity);
 
 #pragma GCC visibility pop
 

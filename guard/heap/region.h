@@ -14,6 +14,8 @@
 /* A region is handed out in units of 256 KiB. A slab is one unit. */
 #define RGUARD__UNIT_SHIFT 18u
 #define RGUARD__UNIT       ((size_t)1 << RGUARD__UNIT_SHIFT)
+/* A region begins at a multiple of the size of a huge page. */
+#define RGUARD__HUGE_PAGE ((size_t)2 << 20)
 
 /* A region is a range of address space for blocks, with a second range for their bookkeeping. */
 struct rguard__region
@@ -141,6 +143,9 @@ static inline uint32_t rguard__copy_stack(uint64_t *to, const uint64_t *from)
 #define RGUARD__SITE_BITS   14u
 #define RGUARD__PLAIN_SITES (1u << (RGUARD__SITE_BITS - 1))
 extern uintptr_t rguard__sites[1u << RGUARD__SITE_BITS];
+
+/* A call path is a caller of the heap, and so many of the calls that have led to it. */
+#define RGUARD__PATH_CALLS 4u
 
 /* Returns the site of @caller, after adding it to the table at or after position @from. */
 uint32_t rguard__site_add(uintptr_t caller, uint32_t from);

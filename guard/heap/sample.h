@@ -39,8 +39,9 @@ RGUARD__HOT uintptr_t rguard__stack_limit(uintptr_t sp, const struct rguard__sta
     return sp - own->low < own->top - own->low ? own->top : (sp | 4095) + 1;
 }
 
-/* Moves @f to its caller. Returns false if its layout is not known, or leads beyond @limit. */
-RGUARD__HOT bool rguard__frame_up(struct rguard__frame *f, uintptr_t limit)
+/* Moves @f to its caller, and returns the word of the stack that holds the return address. Returns NULL if the
+ * layout of @f is not known, or leads beyond @limit. */
+RGUARD__HOT const uintptr_t *rguard__frame_up(struct rguard__frame *f, uintptr_t limit)
 {
     const size_t i = f->pc % (1u << RGUARD__LAYOUT_BITS);
     uint64_t layout = __atomic_load_n(&rguard__layouts[i], __ATOMIC_RELAXED);
@@ -50,11 +51,12 @@ RGUARD__HOT bool rguard__frame_up(struct rguard__frame *f, uintptr_t limit)
     }
     const uintptr_t size = layout >> 48;
     if (RGUARD__UNLIKELY(size - 1 >= limit - f->sp)) {
-        return false;
+        return NULL;
     }
-    f->pc = rguard__without_signature(*(const uintptr_t *)(f->sp + (uint16_t)(layout >> 32)));
+    const uintptr_t *const saved = (const uintptr_t *)(f->sp + (uint16_t)(layout >> 32));
+    f->pc = rguard__without_signature(*saved);
     f->sp += size;
-    return true;
+    return saved;
 }
 
 /* Asks where the stack of the calling thread lies, which has the cache @c, unless that has been done.
