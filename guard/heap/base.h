@@ -87,6 +87,8 @@ struct rguard__heap_settings
     bool gives_room;
     /* True if freed blocks wait much longer for their reuse, because the engine has crashed. */
     bool has_long_quarantine;
+    /* True if dense parts of the heap may become huge pages. */
+    bool has_huge_pages;
     /* At most this many blocks of the sample are live at a time. It is 0 until the heap has its
      * signal handler. */
     size_t most_sampled;

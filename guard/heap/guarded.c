@@ -29,6 +29,8 @@
  * hard guard, because light ones would cost page tables for the whole block. */
 #define DISCARDED_BYTES ((size_t)32 << 20)
 #define HARD_ORDER      26u
+/* Spans of at least this order may have huge pages. */
+#define HUGE_PAGES_ORDER 24u
 /* A freed span is not reused until so many bytes of spans have followed it into its quarantine. */
 #define DELAY_BYTES          ((size_t)4 << 20)
 #define LONG_DELAY_BYTES     ((size_t)16 << 20)
@@ -43,6 +45,9 @@
 #define THOROUGH_SAMPLE_PART 2u
 /* A span that stays busy for this many ns belongs to a thread that a fork has left behind. */
 #define BUSY_NS UINT64_C(10000000000)
+/* So many spans keep the pages of their blocks as mappings of their own. That is more than the sample's quarantine
+ * usually has. */
+#define SPANS_APART 1024u
 /* Where a guard page is missing, this many bytes of it hold the pattern. */
 #define OPEN_END_BYTES 256u
 /* The size of a block from here on is compared with the machine's memory. */
@@ -100,6 +105,12 @@ static uint8_t *first_page(const struct rguard__span *s)
 static size_t block_bytes(const struct rguard__span *s)
 {
     return (size_t)(s->end - first_page(s));
+}
+
+/* A freed block is hidden together with the zeros before it. That range stays the same while the span keeps its guard. */
+static size_t hidden_bytes(const struct rguard__span *s)
+{
+    return (size_t)(s->end - s->base);
 }
 
 static uint8_t *pattern_start(const struct rguard__span *s)
@@ -181,6 +192,26 @@ static bool open_end(struct rguard__span *s)
     return true;
 }
 
+/* Most of the time of an mprotect() goes into splitting a mapping and merging it again. The sample uses the same spans
+ * over and over, so the range that it hides gets advice that the pages around it lack, and the kernel keeps it apart. The
+ * advice itself only turns off the read-ahead from swap. A process has few mappings, so the oldest span loses it. */
+static void set_apart(struct rguard__span *s)
+{
+    static struct rguard__span *apart[SPANS_APART];
+    static size_t n;
+    const uint32_t len = (uint32_t)hidden_bytes(s);
+    if (__atomic_exchange_n(&s->bytes_apart, len, __ATOMIC_ACQUIRE) == len) {
+        return;
+    }
+    (void)madvise(s->base, len, MADV_RANDOM);
+    struct rguard__span *oldest =
+        __atomic_exchange_n(&apart[ADD(n, 1) % SPANS_APART], s, __ATOMIC_ACQ_REL);
+    if (oldest != NULL) {
+        (void)madvise(oldest->base, (size_t)1 << oldest->order, MADV_NORMAL);
+        RGUARD__STORE(oldest->bytes_apart, 0);
+    }
+}
+
 /* Sets the freed block of @s aside, and returns what has become of its pages. */
 static enum rguard__span_pages retire(struct rguard__span *s)
 {
@@ -205,8 +236,11 @@ static enum rguard__span_pages retire(struct rguard__span *s)
      * its quarantine is too short to use up the mappings. */
     const bool may_hide = s->guard != RGUARD__SPAN_OPEN ||
                           (s->context != 0 && !thorough && !RGUARD__HEAP_OFF(guards));
+    if (s->context != 0 && may_hide) {
+        set_apart(s);
+    }
     if ((s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) && may_hide &&
-        rguard__hide(from, len) == 0) {
+        rguard__hide(s->base, hidden_bytes(s)) == 0) {
         return RGUARD__PAGES_PROTECTED;
     }
     working_on = s;
@@ -240,7 +274,7 @@ static bool recycle(struct rguard__span *s, enum rguard__span_pages was, bool ke
     }
     if (discarded && s->guard == RGUARD__SPAN_LIGHT
             ? madvise(from, block_bytes(s), RGUARD__MADV_GUARD_REMOVE) != 0
-            : was != RGUARD__PAGES_OPEN && rguard__show(from, block_bytes(s)) != 0) {
+            : was != RGUARD__PAGES_OPEN && rguard__show(s->base, hidden_bytes(s)) != 0) {
         RGUARD__STORE(s->pages, RGUARD__PAGES_DISCARDED);
         return false;
     }
@@ -552,6 +586,10 @@ static void add_spans(uint8_t order, bool for_sample)
         return;
     }
     divided_for_sample += for_sample ? bytes : 0;
+    /* Huge pages would fill the holes around smaller blocks. */
+    if (order < HUGE_PAGES_ORDER) {
+        (void)madvise(r->base + first * RGUARD__UNIT, bytes, MADV_NOHUGEPAGE);
+    }
     struct rguard__span *spans = (void *)(r->books + first * r->stride);
     for (size_t i = bytes / size; i-- > 0;) {
         spans[i].order = order;
@@ -620,7 +658,7 @@ bool rguard__guarded_bars(const struct rguard__span *s, const uint8_t *p)
     if (s->end == NULL || p >= s->end) {
         return s->guard != RGUARD__SPAN_OPEN && p < s->end + rguard__page;
     }
-    return RGUARD__LOAD(s->pages) != RGUARD__PAGES_OPEN && p >= first_page(s);
+    return RGUARD__LOAD(s->pages) != RGUARD__PAGES_OPEN;
 }
 
 /* The guard page gets the pattern, so that a read past the end of a block finds the same there as in
@@ -638,7 +676,7 @@ bool rguard__guarded_open(struct rguard__span *s)
         }
         sched_yield();
     }
-    if (s->pages == RGUARD__PAGES_PROTECTED && rguard__show(first_page(s), block_bytes(s)) == 0) {
+    if (s->pages == RGUARD__PAGES_PROTECTED && rguard__show(s->base, hidden_bytes(s)) == 0) {
         RGUARD__STORE(s->tag, s->tag | checksum(s));
         s->openings++;
         RGUARD__STORE(s->pages, RGUARD__PAGES_OPEN);

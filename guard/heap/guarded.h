@@ -44,6 +44,8 @@ struct rguard__span
     uint16_t openings;
     /* This is an enum rguard__span_trap (trap.h). */
     uint8_t trap;
+    /* So many bytes from `base` on have been made a mapping of their own (guarded.c). */
+    uint32_t bytes_apart;
     /* The span begins at `base`. Its guard page lies at `end`, which is NULL in a new span. */
     uint8_t *base, *end;
     /* This is the next span among those held back after free(), or the unused ones of one size. */

@@ -26,6 +26,7 @@
  *     fortified.c             the further functions that _FORTIFY_SOURCE makes a program call
  *     init.c                  RGUARD_HEAP, fork, sanitizers, and the interface for a replica
  *     check.c, sweep.c        the checks after an apply, and those of the whole heap
+ *     huge_pages.c            which parts of the heap become huge pages
  *     mitigate.[ch]           blocks that are padded or held back, so that a known bug spares the others
  *     mitigated.h             what is recorded of such a block
  *     budget.[ch]             what all of them may cost
@@ -101,7 +102,7 @@ void rguard__open_guard_at(const void *p);
  * @room. That is SIZE_MAX where the heap's bounds decide instead. */
 size_t rguard__room_for_libc(const void *p, size_t room);
 
-/* ---- check.c, sweep.c, usage.c, init.c ------------------------------------------------------- */
+/* ---- check.c, sweep.c, huge_pages.c, usage.c, init.c ----------------------------------------- */
 
 /* These two begin and end the check of an apply. */
 void rguard__heap_begin(void);
@@ -126,9 +127,13 @@ int rguard__sweep_start(void);
 void rguard__sweep_wake(void);
 /* Adds the sweep's progress to @stats. */
 void rguard__sweep_stats(struct rguard__heap_stats *stats);
+/* Turns some dense parts of the heap into huge pages. Only the sweep's thread calls it. */
+void rguard__huge_pages_collapse(void);
 
 /* Returns the statistics of the heap, all but those of the sweep. */
 struct rguard__heap_stats rguard__heap_usage(void);
+/* Reads the beginning of the file at @path into the @cap bytes at @text, which are zero. */
+void rguard__read_text(const char *path, char *text, size_t cap);
 /* Returns the number @field, from 0, in the file at @path, or @otherwise if there is none. */
 size_t rguard__read_number(const char *path, unsigned field, size_t otherwise);
 /* Returns the bytes of memory that the machine and the process's cgroups allow it. */

@@ -212,6 +212,7 @@ int register_atfork(fork_handler *before, fork_handler *parent, fork_handler *ch
 static void init(void)
 {
     (void)rguard__libc_move, (void)rguard__libc_set; /* They cannot be looked up under a lock. */
+    rguard__vectors_init();
     has_regions = rguard__kernel_init() == 0 && rguard__regions_init(REGION_BYTES);
     rguard__caches_init();
     (void)pthread_atfork(before_fork, in_parent, in_child);
@@ -259,6 +260,8 @@ static void read_settings(void)
     }
     rguard__heap_settings.stops = is_told_to_stop =
         interface.thorough || rguard__lists(rguard__getenv("RGUARD_ON_REPEAT"), "stop");
+    /* A thorough heap verifies each page that was written, and so needs small ones. */
+    rguard__heap_settings.has_huge_pages = !interface.thorough && !rguard__forced("no-huge-pages");
     is_verbose = rguard__lists(list, "verbose");
     if (is_verbose) {
         dprintf(STDERR_FILENO, "raftguard: the guarded heap serves malloc in process %d (%s)\n",

@@ -3,11 +3,15 @@
  * a kilobyte and more is spent here. */
 #include "guard/heap/heap.h"
 
-/* On x86-64 the loops are compiled twice, and the loader picks one for the processor. */
+/* On x86-64 the loops are compiled twice, and run with AVX2 if the C library says so, which GLIBC_TUNABLES can
+ * forbid. Any x86-64 or arm64 has vectors of 16 bytes. AVX-512 gains nothing, because the loops wait for memory. */
 #if defined(__x86_64__)
-#define FOR_EACH_PROCESSOR __attribute__((target_clones("avx2", "default")))
+#include <sys/platform/x86.h>
+#define FOR_AVX2       __attribute__((target("avx2")))
+#define IS_AVX2_ACTIVE CPU_FEATURE_ACTIVE(AVX2)
 #else
-#define FOR_EACH_PROCESSOR
+#define FOR_AVX2
+#define IS_AVX2_ACTIVE false
 #endif
 
 /* No page is smaller than this. */
@@ -17,9 +21,16 @@ typedef uint64_t wide __attribute__((vector_size(32), aligned(1), may_alias));
 
 #define WIDE_AT(p) (*(const wide *)(const void *)(p))
 
+static bool has_avx2;
+
+void rguard__vectors_init(void)
+{
+    has_avx2 = IS_AVX2_ACTIVE;
+}
+
 /* Returns true if each word from @from up to @to is @word. There are at least 32 bytes. The first
  * and the last 32 are read where they lie, and the others from aligned addresses. */
-FOR_EACH_PROCESSOR static bool is_all(const uint8_t *from, const uint8_t *to, uint64_t word)
+RGUARD__HOT bool is_all_inline(const uint8_t *from, const uint8_t *to, uint64_t word)
 {
     wide other = (WIDE_AT(from) ^ word) | (WIDE_AT(to - sizeof(wide)) ^ word);
     const uint8_t *p = from + sizeof(wide) - (uintptr_t)from % sizeof(wide);
@@ -30,6 +41,16 @@ FOR_EACH_PROCESSOR static bool is_all(const uint8_t *from, const uint8_t *to, ui
         other |= WIDE_AT(p) ^ word;
     }
     return (other[0] | other[1] | other[2] | other[3]) == 0;
+}
+
+FOR_AVX2 static bool is_all_with_avx2(const uint8_t *from, const uint8_t *to, uint64_t word)
+{
+    return is_all_inline(from, to, word);
+}
+
+static bool is_all(const uint8_t *from, const uint8_t *to, uint64_t word)
+{
+    return has_avx2 ? is_all_with_avx2(from, to, word) : is_all_inline(from, to, word);
 }
 
 const uint8_t *rguard__first_other(const uint8_t *from, const uint8_t *to, uint8_t byte)
@@ -76,31 +97,41 @@ void rguard__copy_onto_zeros(void *to, const void *from, size_t len)
     transfer_sparsely(to, from, len);
 }
 
-/* Four pairs of sums take turns, so that no addition waits for the one before it. */
-FOR_EACH_PROCESSOR static uint64_t sum(const uint8_t *p, size_t len)
-{
-    wide a = {0, 0, 0, 0}, a1 = a, a2 = a, a3 = a, b = a, b1 = a, b2 = a, b3 = a;
-    const uint8_t *const end = p + len;
-    for (; p + 4 * sizeof(wide) <= end; p += 4 * sizeof(wide)) {
-        b += a += WIDE_AT(p);
-        b1 += a1 += WIDE_AT(p + sizeof(wide));
-        b2 += a2 += WIDE_AT(p + 2 * sizeof(wide));
-        b3 += a3 += WIDE_AT(p + 3 * sizeof(wide));
+/* This defines a function like rguard__sum_wide(), with vectors of @BYTES. Four pairs of sums take turns, so that no
+ * addition waits for the one before it. They are then joined to the pair that one vector after another would give.
+ * Each lane has an odd factor of its own. */
+#define SUM(name, BYTES)                                                                     \
+    static uint64_t name(const uint8_t *p, size_t len)                                       \
+    {                                                                                        \
+        typedef uint64_t vector __attribute__((vector_size(BYTES), aligned(16), may_alias)); \
+        static const uint64_t factors[] = {0xa0761d6478bd642f, 0xe7037ed1a0b428db,           \
+                                           0x8ebc6af09c88c6e3, 0x589965cc75374cc3};          \
+        const vector *v = (const void *)p, *const end = v + len / (BYTES);                   \
+        vector a = {0}, a1 = a, a2 = a, a3 = a, b = a, b1 = a, b2 = a, b3 = a;               \
+        for (const vector *const last = end - 4; v <= last; v += 4) {                        \
+            b += a += v[0];                                                                  \
+            b1 += a1 += v[1];                                                                \
+            b2 += a2 += v[2];                                                                \
+            b3 += a3 += v[3];                                                                \
+        }                                                                                    \
+        b = ((b + b1 + b2 + b3) << 2) - (a1 + a3) - ((a2 + a3) << 1);                        \
+        a += a1 + a2 + a3;                                                                   \
+        for (; v < end; v++) {                                                               \
+            b += a += *v;                                                                    \
+        }                                                                                    \
+        a += b << RGUARD__WEIGHT_SHIFT;                                                      \
+        uint64_t sum = rguard__sum_narrow((const void *)end, len % (BYTES));                 \
+        _Pragma("GCC unroll 4") for (size_t i = 0; i < (BYTES) / sizeof sum; i++)            \
+        {                                                                                    \
+            sum += a[i] * factors[i];                                                        \
+        }                                                                                    \
+        return sum;                                                                          \
     }
-    b = ((b + b1 + b2 + b3) << 2) - (a1 + a3) - ((a2 + a3) << 1);
-    a += a1 + a2 + a3;
-    for (; p + sizeof(wide) <= end; p += sizeof(wide)) {
-        b += a += WIDE_AT(p);
-    }
-    /* The factors of `a` are odd and those of `b` even, so that a change of one word shows. */
-    return a[0] * UINT64_C(0xa0761d6478bd642f) + a[1] * UINT64_C(0xe7037ed1a0b428db) +
-           a[2] * UINT64_C(0x8ebc6af09c88c6e3) + a[3] * UINT64_C(0x589965cc75374cc3) +
-           b[0] * UINT64_C(0xff51afd7ed558ccc) + b[1] * UINT64_C(0xc4ceb9fe1a85ec52) +
-           b[2] * UINT64_C(0x2545f4914f6cdd1e) + b[3] * UINT64_C(0x9fb21c651e98df26) +
-           rguard__sum_narrow(p, (size_t)(end - p));
-}
 
-uint64_t rguard__sum_wide(const uint8_t *p, size_t len)
+SUM(sum_plainly, 16)
+FOR_AVX2 SUM(sum_with_avx2, 32)
+
+    uint64_t rguard__sum_wide(const uint8_t *p, size_t len)
 {
-    return sum(p, len);
+    return has_avx2 ? sum_with_avx2(p, len) : sum_plainly(p, len);
 }

@@ -64,11 +64,11 @@ static size_t for_units(size_t bytes, size_t each)
 }
 
 /* One mapping holds [layout][bookkeeping][blocks], with at least a unit without access between
- * them. Huge pages would fill the holes in the bookkeeping and around guarded blocks. */
+ * them. Huge pages would fill the holes in the bookkeeping. */
 static bool reserve(struct rguard__region *r, size_t bytes)
 {
     const size_t layout = for_units(bytes, sizeof *r->layout) + RGUARD__UNIT;
-    const size_t ahead = layout + for_units(bytes, r->stride) + 2 * RGUARD__UNIT;
+    const size_t ahead = layout + for_units(bytes, r->stride) + RGUARD__UNIT + RGUARD__HUGE_PAGE;
     uint8_t *p = mmap(NULL, ahead + bytes + RGUARD__UNIT, PROT_NONE,
                       MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
     if (p == MAP_FAILED) {
@@ -76,11 +76,10 @@ static bool reserve(struct rguard__region *r, size_t bytes)
     }
     r->layout = (void *)p;
     r->books = p + layout;
-    r->base = (uint8_t *)((uintptr_t)(p + ahead) & ~(RGUARD__UNIT - 1));
+    r->base = (uint8_t *)((uintptr_t)(p + ahead) & ~(RGUARD__HUGE_PAGE - 1));
     r->reserved = bytes;
     (void)madvise(p, ahead + bytes + RGUARD__UNIT, MADV_DONTDUMP);
-    (void)madvise(p, (size_t)(r->base - p) + (r == &rguard__slab_region ? 0 : bytes),
-                  MADV_NOHUGEPAGE);
+    (void)madvise(p, (size_t)(r->base - p), MADV_NOHUGEPAGE);
     return true;
 }
 

@@ -91,7 +91,8 @@ RGUARD__HOT size_t rguard__room_in_slab(const void *p)
     const int64_t n = offset * (int64_t)c->reciprocal >> 40;
     const uint64_t tag = RGUARD__LOAD(rguard__slab(unit)->tags[(size_t)n % RGUARD__MOST_SLOTS]);
     const int64_t room = (n + 1) * c->size - offset - (int64_t)(tag & RGUARD__TAG_SLACK);
-    return RGUARD__LIKELY((tag & RGUARD__TAG_LIVE) != 0) && RGUARD__LIKELY(room > 0) ? (size_t)room : 0;
+    return RGUARD__LIKELY((tag & RGUARD__TAG_LIVE) != 0) && RGUARD__LIKELY(room > 0) ? (size_t)room
+                                                                                     : 0;
 }
 
 /* Returns the length of the block that has the @tag, in a slot of @class_. */

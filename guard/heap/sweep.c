@@ -122,6 +122,7 @@ static void *run(void *unused)
             due_ns = others_ns + IDLE_FACTOR * (rguard__clock_ns(CLOCK_THREAD_CPUTIME_ID) - own_ns);
             RGUARD__STORE(covered_ns, began);
             RGUARD__STORE(n_passes, n_passes + 1);
+            rguard__huge_pages_collapse();
         }
         rguard__heap_warn_if_unguarded();
         pause_for(PASS_NS - rguard__min(rguard__clock_ns(CLOCK_MONOTONIC) - began, PASS_NS));

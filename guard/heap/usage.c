@@ -21,8 +21,7 @@ struct rguard__heap_stats rguard__heap_usage(void)
     return stats;
 }
 
-/* Reads the beginning of the file at @path into the @cap bytes at @text, which are zero. */
-static void read_text(const char *path, char *text, size_t cap)
+void rguard__read_text(const char *path, char *text, size_t cap)
 {
     const int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd >= 0) {
@@ -35,7 +34,7 @@ size_t rguard__read_number(const char *path, unsigned field, size_t otherwise)
 {
     char text[128] = "", *at = text;
     size_t n = 0;
-    read_text(path, text, sizeof text);
+    rguard__read_text(path, text, sizeof text);
     for (unsigned i = 0; i <= field; i++) {
         n = strtoul(at, &at, 10);
     }
@@ -63,7 +62,7 @@ size_t rguard__memory_limit(void)
     struct sysinfo machine;
     size_t limit = sysinfo(&machine) == 0 ? machine.totalram * machine.mem_unit : SIZE_MAX;
     char text[2 * PATH_MAX] = "\n";
-    read_text("/proc/self/cgroup", text + 1, sizeof text - 1);
+    rguard__read_text("/proc/self/cgroup", text + 1, sizeof text - 1);
     const char *v2 = strstr(text, "\n0::"), *v1 = strstr(text, ":memory:");
     v2 = v2 != NULL ? v2 + strlen("\n0::") : "";
     v1 = v1 != NULL ? v1 + strlen(":memory:") : "";

@@ -9,6 +9,7 @@
 #include <sys/ioctl.h>
 
 #define RGUARD__MADV_DONTNEED_LOCKED 24
+#define RGUARD__MADV_COLLAPSE        25
 #define RGUARD__MADV_GUARD_INSTALL   102
 #define RGUARD__MADV_GUARD_REMOVE    103
 

@@ -5,7 +5,7 @@
  *
  * The steps work on one block, so that a test can spell out a bug: "malloc=40 store=40 free". Each
  * is printed before it runs, and "done" after the last. Other steps are whole workloads, and
- * those that concern the rest of the process are in heap_probe_guest.c. */
+ * those that concern the rest of the process are in heap_probe_guest.c and heap_probe_pages.c. */
 #include "heap_probe.h"
 
 #include "guard/heap/room.h"
@@ -68,6 +68,70 @@ static void strike_once(long n, enum bug bug)
         /* cppcheck-suppress deallocuse */
         (now == STALE_WRITE ? block : outside)[length / 2] = (char)(now == STALE_WRITE);
         heap->end();
+    }
+}
+
+/* Requires that the heap notices if the words of the freed block at @at and @other change by the @bits. */
+static void require_noticed(size_t at, size_t other, uint64_t bits)
+{
+    volatile uint64_t *const words = (volatile uint64_t *)(void *)block;
+    for (int is_undone = 0; is_undone < 2; is_undone++) {
+        words[at] ^= bits;
+        words[other] ^= other != at ? bits : 0;
+        REQUIRE(heap->is_intact() == is_undone);
+    }
+}
+
+/* Damages about @n words of a freed block, one after another: by one bit, and by a swap or the same change nearby. */
+static void damage_each_word(long n)
+{
+    const size_t all = length / sizeof(uint64_t);
+    uint64_t *const words = malloc(length);
+    for (size_t i = 0; i < all; i++) {
+        words[i] = i << 8;
+    }
+    block = (char *)words;
+    free(block);
+    for (size_t i = all; i > 0; i -= all / (size_t)n < i ? all / (size_t)n + 1 : i) {
+        require_noticed(i - 1, i - 1, 1);
+        require_noticed(i - 1, i - 1, UINT64_C(1) << 63);
+        for (size_t apart = 1; apart <= 16 && apart < i; apart *= 2) {
+            require_noticed(i - 1, i - 1 - apart, ((i - 1) ^ (i - 1 - apart)) << 8);
+            require_noticed(i - 1, i - 1 - apart, 1);
+        }
+    }
+}
+
+/* These call paths have frames of the same sizes, and differ only in the last of their return addresses. */
+__attribute__((noinline)) static void renew_below(unsigned calls)
+{
+    if (calls > 0) {
+        renew_below(calls - 1);
+    } else {
+        block = malloc(length);
+        free(block);
+    }
+    sink = NULL;
+}
+
+#define PATH(n)                                          \
+    __attribute__((noinline)) static void path_##n(void) \
+    {                                                    \
+        renew_below(3);                                  \
+        outside[n] = 0;                                  \
+    }
+PATH(0)
+PATH(1)
+PATH(2)
+
+/* Takes those paths at random until all are busy, and then the one with the number @last. */
+static void take_paths(long last)
+{
+    static void (*const paths[])(void) = {path_0, path_1, path_2};
+    unsigned seed = 1;
+    for (volatile int i = 20000; i >= 0; i--) {
+        const volatile long next = i > 0 ? rand_r(&seed) % 3 : last;
+        paths[next]();
     }
 }
 
@@ -486,6 +550,8 @@ static void run(const char *name, long n)
     STEP("once-memcpy", strike_once(n, LONG_MEMCPY))
     STEP("once-memcmp", strike_once(n, LONG_MEMCMP))
     STEP("once-stale", strike_once(n, STALE_WRITE))
+    STEP("each-word", damage_each_word(n))
+    STEP("paths", take_paths(n))
     STEP("never-reused", never_reused(n))
     STEP("attach", REQUIRE(heap->attach(on_finding) == 0))
     STEP("diagnose", REQUIRE(heap->attach(on_finding_diagnose) == 0))
@@ -520,7 +586,7 @@ static void run(const char *name, long n)
     STEP("sizes", sizes(n))
     STEP("grow", grow(n))
     STEP("exit", _exit(0))
-    run_as_guest(name, n);
+    run_on_pages(name, n);
 }
 
 int main(int argc, char **argv)

@@ -2,7 +2,7 @@
 #ifndef RGUARD_TESTS_HEAP_PROBE_H
 #define RGUARD_TESTS_HEAP_PROBE_H
 
-/* This is what the two files of heap-probe share. */
+/* This is what the files of heap-probe share. */
 #include "guard/mitigation/heap.h"
 
 #include <err.h>
@@ -25,8 +25,9 @@ extern volatile size_t length;
 extern char **later_steps;
 
 long resident_mib(void);
-/* Runs the command-line step "@name=@n" that heap_probe_guest.c defines. An unknown step ends the
- * program. */
+/* These run the command-line step "@name=@n" that heap_probe_pages.c or heap_probe_guest.c defines. The first passes
+ * other steps on to the second, where an unknown one ends the program. */
+void run_on_pages(const char *name, long n);
 void run_as_guest(const char *name, long n);
 
 #endif

@@ -9,12 +9,14 @@ import subprocess
 import sys
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import BIN
 
 LIBRARY = BIN.parent / "librguard-heap.so"
 SMALL, MIDDLE, LARGE, HUGE = 40, 30_000, 200_000, 2_000_000
+PLAIN = "glibc.cpu.hwcaps=-AVX2"
 STOP = {"RGUARD_ON_REPEAT": "stop"}
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
@@ -81,6 +83,11 @@ class Bugs(Probe):
                 self.finds("use_after_free", f"malloc={length} free store={at} churn=1000")
         self.finds("use_after_free", "malloc=40 realloc=400 store=0 churn=1000")
         self.passes("malloc=40 free store=0 churn=1000 exit", off="heap_reuse")
+
+    def test_the_checksum_covers_each_word_and_its_place_with_any_instructions(self):
+        steps = "".join(f"length={length} each-word=200 " for length in (24, 248, 280, 312, 344, 376, 1000, LARGE + 16))
+        for tunables in "", PLAIN:
+            self.passes(steps, GLIBC_TUNABLES=tunables)
 
     def test_a_freed_block_waits_before_it_is_reused(self):
         # The switch is "heap_sample".
@@ -149,6 +156,11 @@ class Bugs(Probe):
                              r"(?s)freed at:\s+#0 drop_record .*#1 write_dropped_record .*allocated at:.*#1 serve")
             self.assertRegex(self.finds("canary", f"length={length} rare-overrun=50 check-all"),
                              r"(?s)allocated at:\s+#0 new_record.*#1 serve")
+
+    def test_busy_paths_that_take_turns_are_told_apart(self):
+        for last in range(3):
+            report = self.finds("use_after_free", f"pause=600000 length={SMALL} paths={last} store=0 check-all", sample=True)
+            self.assertEqual(re.findall(r"#4 path_(\d)", report), [str(last)] * 2, report)
 
     def test_the_report_comes_before_a_crash_handler_of_the_program(self):
         for first in "handler", "signal", "small-signal-stack", "attach handler":
@@ -452,6 +464,7 @@ class Correct(Probe):
         self.passes("contract check-all")
         self.passes("contract check-all", sample=True)
         self.passes("contract", RGUARD_HEAP="thorough")
+        self.passes("contract zeros=500 check-all", sample=True, GLIBC_TUNABLES=PLAIN)
 
     def test_threads_and_checks_beside_each_other_raise_no_alarm(self):
         self.passes("threads=10000", sample=True)
@@ -554,6 +567,27 @@ class Guest(Probe):
     def test_memory_outside_the_heap_is_pointed_out(self):
         self.assertIn("does not come from malloc()", probe("map=100", RGUARD_HEAP="verbose").stderr)
         self.assertNotIn("warns", probe("malloc=100000000", RGUARD_HEAP="verbose").stderr)
+
+
+class HugePages(Probe):
+    def setUp(self):
+        setting = Path("/sys/kernel/mm/transparent_hugepage/enabled")
+        kernel = [int(number) for number in re.findall(r"\d+", os.uname().release)[:2]]
+        if not setting.exists() or "[madvise]" not in setting.read_text() or kernel < [6, 1] or resource.getpagesize() != 4096:
+            self.skipTest("needs a kernel that makes huge pages only on request")
+
+    def test_only_dense_memory_that_is_not_shared_becomes_huge_pages(self):
+        """Each case waits for some sweeps, so they run side by side."""
+        def passes(steps, force=""):
+            return pool.submit(self.passes, steps, RGUARD_FORCE=force)
+        with ThreadPoolExecutor(5) as pool:
+            cases = [passes("length=200 dense=24 attach huge-pages=4 thin-out=1 sweeps=3 resident=16"),
+                     passes("length=20000000 dense=1 attach huge-pages=4"),
+                     passes("length=200 dense=12 child attach sweeps=3 no-huge-pages child-ends huge-pages=2"),
+                     passes("length=60000 sparse=12 length=200000 dense=12 attach sweeps=3 no-huge-pages"),
+                     passes("length=200 dense=12 attach sweeps=3 no-huge-pages", force="no-huge-pages")]
+        for case in cases:
+            case.result()
 
 
 class Fortified(unittest.TestCase):
