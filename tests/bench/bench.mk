@@ -13,7 +13,8 @@
 ## make bench-etcd    failover, writes a second and latency of a service, beside the etcd on PATH (SIZE=100M; 13 minutes)
 ## make bench-deadly  how much of the time that cluster takes writes, with a deadly command every second (2 minutes)
 ## make bench-disk    disk, memory and traffic of three nodes of RocksDB, beside RocksDB alone (SIZE=1G VOTERS=3),
-##                    and under three lasting loads (BENCH='--only lasting' or '--only store' for one part)
+##                    and under three lasting loads (BENCH='--only lasting' or '--only store' for one part);
+##                    BENCH='--only faults --beside BUILD' times the way back from faults, in turns with another build
 ## make bench-pauses  how long a kill, a snapshot and an overload stop a service, beside one Redis (SIZE=267M; 4 minutes),
 ##                    and the slowest restart in a cycle of snapshots (8 more; BENCH='--rows restarts' or 'stops' for one)
 ## make bench-submit  the section service of bench-cluster alone: a filled store, leader and follower, a slow link (90 seconds)

@@ -2,7 +2,8 @@
 /* The linker puts these functions between examples/rocksdb and raftguard, so that the benchmark
  * measures the example's own code. They add some keys, and a mode without a replica:
  *
- *     GET fault...     writes through a wild pointer in the body of a query, which costs the database
+ *     GET fault...     gets SIGBUS in the body of a query, which costs the database at once
+ *     GET fault-wild.. writes through a wild pointer there, which costs it once the node can be spared
  *     GET checkpoint   without a replica, makes a checkpoint as for a snapshot, and keeps two
  *     SET !queue JOB   adds a job, and erases the oldest
  *     SET !cut A B x   erases the range from A to B
@@ -13,6 +14,7 @@
 #include <raftguard/service.h>
 #include <raftguard/rocksdb.hpp>
 
+#include <sys/mman.h>
 #include <condition_variable>
 #include <thread>
 
@@ -174,10 +176,14 @@ static int checkpoint()
     return rv;
 }
 
-static int crash(void *, const void *, size_t)
+static int crash(void *, const void *query, size_t len)
 {
-    static int *volatile nowhere = reinterpret_cast<int *>(0x1234567000);
-    return *nowhere = 1;
+    static void *volatile nowhere = reinterpret_cast<void *>(0x1234567000);
+    /* The mapping lies beyond the end of its file. */
+    if (std::string_view(static_cast<const char *>(query), len).substr(0, 10) != "fault-wild") {
+        nowhere = mmap(nullptr, 1, PROT_WRITE, MAP_SHARED, memfd_create("empty", 0), 0);
+    }
+    return *static_cast<volatile int *>(nowhere) = 1;
 }
 
 int wrapped_rguard_query(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
