@@ -69,7 +69,7 @@ $(B)/tests/integration/test_bundle $(B)/tests/integration/test_donor $(B)/tests/
 $(call program,counting-node,tests/integration/front_end.c tests/integration/counting_engine.c)
 $(B)/tests/integration/test_founding_data $(B)/tests/integration/test_existing_data: | $(B)/bin/counting-node $(B)/librguard-heap.so
 $(call program,table-node,tests/integration/front_end.c tests/integration/table_engine.c)
-$(patsubst %,$(B)/tests/integration/test_%,links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
+$(patsubst %,$(B)/tests/integration/test_%,interim links links_transfer space_metrics damage_reports release upgrade_engines): | $(B)/bin/table-node
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
 $(B)/tests/integration/test_release $(B)/tests/integration/test_remedies: | $(B)/librguard-heap.so

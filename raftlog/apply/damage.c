@@ -10,7 +10,7 @@
 void rguard__damage_verify_first(struct rguard_apply *ap)
 {
     if ((ap->engine.flags & RGUARD_ENGINE_VERIFY_AFTER_LOAD) != 0) {
-        (void)rguard__marker_make(ap->node, RGUARD_MARKER_UNVERIFIED, 1);
+        (void)rguard__marker_make(ap->node, RGUARD_MARKER_UNVERIFIED, RGUARD_UNVERIFIED_DOUBTED);
     }
 }
 

@@ -66,6 +66,8 @@ static inline void rguard__cost_count_own(struct rguard_cost *c)
 
 /* Notes that the entries counted since the last call have taken @ms, which may make a snapshot due. */
 void rguard__cost_spent(rguard_replica *rep, uint64_t ms);
+/* Returns how many ms this process has spent on the entries that the newest snapshot lacks. */
+uint64_t rguard__replay_ms(const rguard_replica *rep);
 /* Notes that queries have had @ms of the loop in return for the time of commands. A backlog then
  * takes that much longer. */
 void rguard__cost_shared(struct rguard_cost *c, uint64_t ms);

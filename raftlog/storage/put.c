@@ -3,7 +3,8 @@
  * and how much of the log stays.
  *
  * Once a snapshot is stored, all but the newest two are removed, and so is the log before the
- * older one. If disk space is short, only the newest stays, after it has been read back. */
+ * older one. An interim snapshot is not one of those two: it stays beside them until the next snapshot.
+ * If disk space is short, only the newest stays, after it has been read back. */
 #include "guard/support/testing.h"
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/storage/storage.h"
@@ -130,16 +131,18 @@ void rguard__snapshot_make_room(struct rguard_storage *st, uint64_t good)
 struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struct raft_snapshot *s,
                                     bool installs)
 {
-    return (struct rguard_put){.snapshot = s,
-                               .installs = installs,
-                               .bufs = s->bufs,
-                               .last = true,
-                               .reserve = rguard__snapshot_leaves(st),
-                               .disk = st->node->disk,
-                               .own = st->node->member,
-                               .spared = UINT64_MAX,
-                               .unloadable = rguard__snap_deletable(&st->snaps),
-                               .storage = st};
+    return (struct rguard_put){
+        .snapshot = s,
+        .installs = installs,
+        .regular = st->compaction.has_interim ? st->compaction.regular : UINT64_MAX,
+        .bufs = s->bufs,
+        .last = true,
+        .reserve = rguard__snapshot_leaves(st),
+        .disk = st->node->disk,
+        .own = st->node->member,
+        .spared = UINT64_MAX,
+        .unloadable = rguard__snap_deletable(&st->snaps),
+        .storage = st};
 }
 
 static int begin_file(struct rguard_put *p)
@@ -215,16 +218,43 @@ static void drop_unloadable(const struct rguard_put *p)
     drop(p->disk, &l, p->snapshot->index, false);
 }
 
-/* Removes all but the newest two snapshots, unless they are still in use. */
+/* Removes the listed snapshots before index @below, unless they are still in use. */
+static void drop_unused(const struct rguard_put *p, struct listing *l, uint64_t below)
+{
+    leave_out(l, p->spared);
+    leave_out(l, p->retained - 1);
+    rguard__leave_out_pinned(p->disk, l);
+    drop(p->disk, l, below, !p->installs);
+}
+
+/* Takes the interim snapshots that @p replaces out of @l, and returns them. */
+static struct listing take_interim(const struct rguard_put *p, struct listing *l)
+{
+    struct listing interim = {.has_links = l->has_links};
+    for (int i = 0; i < l->n; i++) {
+        if (l->files[i].index > p->regular && l->files[i].index < p->snapshot->index) {
+            interim.files[interim.n++] = l->files[i];
+        }
+    }
+    for (int i = 0; i < interim.n; i++) {
+        leave_out(l, interim.files[i].index);
+    }
+    return interim;
+}
+
+/* Removes all but the new snapshot and the newest two regular ones. */
 static void keep_two(const struct rguard_put *p)
 {
     struct listing l;
-    if (rguard__snapshots_list(p->disk, &l) == 0 && l.n > 1) {
-        const uint64_t second = l.files[1].index;
-        leave_out(&l, p->spared);
-        leave_out(&l, p->retained - 1);
-        rguard__leave_out_pinned(p->disk, &l);
-        drop(p->disk, &l, second, !p->installs);
+    if (rguard__snapshots_list(p->disk, &l) != 0) {
+        return;
+    }
+    struct listing interim = take_interim(p, &l);
+    if (interim.n > 0) {
+        drop_unused(p, &interim, p->snapshot->index);
+    }
+    if (!p->is_interim && l.n > 1) {
+        drop_unused(p, &l, l.files[1].index);
     }
 }
 
@@ -297,7 +327,11 @@ static int trim_log(struct rguard_storage *st, const struct rguard_put *p,
     if (p->installs) {
         return rguard_wal_reset(st->node->wal, s->index, s->term);
     }
+    if (p->is_interim) {
+        return 0;
+    }
     int rv = rguard__snapshots_list(st->node->disk, &l);
+    (void)take_interim(p, &l);
     uint64_t base = l.n > 1 && !tight ? MIN(l.files[1].index, s->index) : s->index;
     base = p->retained != 0 && p->retained <= base && !tight ? p->retained - 1 : base;
     if (rv != 0 || (l.n < 2 && !tight) || base == 0) {
@@ -336,23 +370,38 @@ static void note_sharing(struct rguard_storage *st, const struct rguard_put *p)
     }
 }
 
+/* Makes the snapshot that @p has stored the newest one. */
+static void adopt(struct rguard_storage *st, struct rguard_put *p)
+{
+    const struct raft_snapshot *s = p->snapshot;
+    p->tight = p->awaits_load ? tightness(p) : p->tight;
+    /* A snapshot that has had to remove the regular ones takes their place. */
+    p->is_interim = p->is_interim && p->tight == 0 && p->kept_snapshot == 0;
+    /* This comes first: the budget follows from its size. */
+    if (p->is_interim) {
+        rguard__compaction_interim(st, s);
+    } else {
+        rguard__compaction_restart(st, s);
+    }
+    st->compaction.tight = p->tight;
+    note_sharing(st, p);
+    if (p->awaits_load && (p->tight != 0 || p->unloadable != 0)) {
+        rguard__snapshot_drop_before(st, s->index);
+    } else if (p->installs) {
+        keep_two(p);
+    }
+    if (!rguard__snap_may(&st->snaps, s->index, RGUARD_USE_LOAD)) {
+        rguard__snap_forget_loads(&st->snaps);
+    }
+}
+
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                      const struct rguard_followers *f)
 {
     const struct raft_snapshot *s = p->snapshot;
+    rguard__compaction_ends(st);
     if (p->status == 0) {
-        p->tight = p->awaits_load ? tightness(p) : p->tight;
-        rguard__compaction_restart(st, s); /* This comes first: the budget follows from its size. */
-        st->compaction.tight = p->tight;
-        note_sharing(st, p);
-        if (p->awaits_load && (p->tight != 0 || p->unloadable != 0)) {
-            rguard__snapshot_drop_before(st, s->index);
-        } else if (p->installs) {
-            keep_two(p);
-        }
-        if (!rguard__snap_may(&st->snaps, s->index, RGUARD_USE_LOAD)) {
-            rguard__snap_forget_loads(&st->snaps);
-        }
+        adopt(st, p);
     }
     if (p->status == 0 && rguard__may(st->node, RGUARD_MAY_STORE)) {
         p->log_reset = p->installs;

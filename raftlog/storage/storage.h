@@ -28,7 +28,12 @@ struct rguard_compaction
 {
     /* The applied entries up to and including this index have been counted in @bytes. */
     uint64_t counted;
-    uint64_t bytes;       /* The entries applied since the last snapshot take this many bytes. */
+    /* The entries applied since the last regular snapshot take this many bytes. */
+    uint64_t bytes;
+    /* True if the newest snapshot is an interim one. The last regular one then has the index @regular,
+     * which is 0 if there has been none. */
+    bool has_interim;
+    uint64_t regular;
     uint64_t state_bytes; /* The data of the last snapshot has this many bytes. */
     /* The last snapshot that was to link its files shares all but this many bytes with the engine. */
     uint64_t copied_bytes;
@@ -54,6 +59,13 @@ struct rguard_compaction
     /* This says how short disk space is. At 0 there is enough. At 1 the log may grow only half as
      * much as usual before a snapshot is due, and at 2 a quarter. */
     unsigned tight;
+};
+
+/* These are the times of the attempts to store a snapshot. */
+struct rguard_put_times
+{
+    uint64_t begun_ms, ended_ms; /* One has last begun, and one has last ended, at these times. */
+    uint64_t last_ms, before_last_ms; /* The last two have taken this long. */
 };
 
 /* An append is one request of libraft whose entries are on their way to the disk. */
@@ -88,6 +100,7 @@ struct rguard_storage
     size_t records_cap;
 
     struct rguard_compaction compaction;
+    struct rguard_put_times put_times;
     struct rguard_backoff backoff;
     /* This many free bytes of the disk are left to an engine with durable(). Any thread may read it. */
     _Atomic uint64_t engine_reserve;
@@ -374,6 +387,10 @@ struct rguard_put
 {
     const struct raft_snapshot *snapshot;
     bool installs; /* True if the snapshot came from the leader, and replaces the log. */
+    /* True if it only shortens a replay, and leaves the regular snapshots and the log as they are. */
+    bool is_interim;
+    /* The older snapshots after this index are interim ones, which this one replaces. */
+    uint64_t regular;
     /* The next rguard__put_write() writes these buffers: all of the snapshot's data, or the next
      * part of it. */
     const struct raft_buffer *bufs;
@@ -474,6 +491,14 @@ bool rguard__log_crowds_out_snapshot(const struct rguard_storage *st);
 /* Restarts the count of log bytes that makes the next snapshot due, from snapshot @s, which was
  * just stored or loaded. */
 void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s);
+/* Finds out whether the snapshot @s, from which the node starts, is an interim one. */
+void rguard__compaction_resume(struct rguard_storage *st, const struct raft_snapshot *s);
+/* Notes that the interim snapshot @s has been stored. */
+void rguard__compaction_interim(struct rguard_storage *st, const struct raft_snapshot *s);
+/* Tells whether the next snapshot can be an interim one. */
+bool rguard__interim_is_possible(const struct rguard_storage *st);
+/* Tells whether one is due, if the entries since the newest snapshot have taken @replay_ms to apply. */
+bool rguard__interim_is_due(const struct rguard_storage *st, uint64_t replay_ms);
 /* Forgets what was measured for a snapshot that has then failed to load. */
 void rguard__compaction_forget(struct rguard_storage *st);
 /* Notes that a snapshot has been stored, and the log trimmed for it. */
@@ -482,6 +507,8 @@ void rguard__compaction_stored(struct rguard_storage *st);
 void rguard__compaction_protect(struct rguard_storage *st);
 /* Notes how much disk space the log may take while the snapshot that now begins is stored. */
 void rguard__compaction_begins(struct rguard_storage *st);
+/* Notes that this attempt has ended, with or without success. */
+void rguard__compaction_ends(struct rguard_storage *st);
 /* Returns how short disk space is, from 0 (enough) to 2, after a snapshot of @state bytes. One that
  * @links its files has had to copy only @copied of them. It may run on any thread. */
 unsigned rguard__compaction_tightness(const struct rguard_storage *st, uint64_t state, bool links,

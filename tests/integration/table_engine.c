@@ -11,12 +11,13 @@
  *     ballast              snapshots also have the files a.blob and b.blob
  *     refuses              "put odd" fails in this process
  *     reports              it reports a bad table with RGUARD_ECORRUPT
+ *     crashes              it crashes at a bad table
  *     other_disk_full      view_open() fails with -ENOSPC
  *     not_durable          it has no durable(), and starts empty
  *     verified_later       RGUARD_ENGINE_VERIFY_AFTER_LOAD
  *     snapshot_every=N     the entries between two snapshots
  *
- * "read check" fails unless every table is right. "put fault" is fatal while the file "armed"
+ * "put slow" takes 100 ms. "read check" fails unless every table is right. "put fault" is fatal while the file "armed"
  * exists, and removes that. With "reports", "put check" checks the tables too, and the bug "wrong" reports
  * damage where there is none. commit() fails with RGUARD_ECHECKSUM, once, if the file "compaction" exists. */
 #include "front_end.h"
@@ -101,17 +102,28 @@ static int carry(const char *from, const char *to, uint64_t count,
     return how(a, b) == 0 ? 0 : -errno;
 }
 
+static void crash(void)
+{
+    *(volatile char *)mmap(NULL, 1, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0) = 1;
+}
+
 static int strike(const char *bug)
 {
     uint32_t data[TABLE_WORDS], expected[TABLE_WORDS];
     char path[PATH_MAX];
     if (strcmp(bug, "fault") == 0 && unlink("armed") == 0) {
-        *(volatile char *)mmap(NULL, 1, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0) = 1;
+        crash();
+    }
+    if (strcmp(bug, "slow") == 0) {
+        (void)usleep(100000);
     }
     for (uint64_t t = first_table(); strcmp(bug, "check") == 0 && t <= db.count; t++) {
         fill(expected, t);
         if (!get(table_path(path, "db", t), data, sizeof data) ||
             memcmp(data, expected, sizeof data) != 0) {
+            if (has("crashes")) {
+                crash();
+            }
             return has("reports") ? RGUARD_ECORRUPT : -EBADMSG;
         }
     }

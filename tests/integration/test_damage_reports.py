@@ -87,12 +87,39 @@ class AfterTheLoad(Cluster):
         until(lambda: records(member.home / "data", code="corruption"))
         self.is_whole(member, self.count)
 
-    def test_after_a_crash_the_load_verifies_first(self) -> None:
-        # The switch is "verify_first".
+    def takes_bad_file(self, member: Tables, words: str = "") -> bool:
+        """Kills the member, and tells whether its next load is given the bad table. Nobody reads that one."""
+        member.kill()
+        shutil.rmtree(member.home / "db")
+        member.start(f"{LATER} {EVERY} {words}", STAYS_UNVERIFIED).shows(count=self.count)
+        return self.bad_table in [table.read_bytes() for table in member.home.glob("db/*.sst")]
+
+    def with_bad_file(self) -> Tables:
         _, member, _ = self.begin(LATER)
-        flip_a_bit(member.shared()[0])
-        self.reload(member, STAYS_UNVERIFIED)
-        member.shows(count=self.count)
-        self.reload(member, STAYS_UNVERIFIED)
+        flip_a_bit(table := member.shared()[-1])
+        self.bad_table = table.read_bytes()
+        return member
+
+    def test_only_the_third_load_verifies_first(self) -> None:
+        # The switches are "defers_twice" and "verify_first".
+        member = self.with_bad_file()
+        self.assertEqual([self.takes_bad_file(member) for _ in range(3)], [True, True, False])
+
+    def test_under_older_defaults_the_second_load_does(self) -> None:
+        member = self.with_bad_file()
+        self.assertEqual([self.takes_bad_file(member, "defaults=800") for _ in range(2)], [True, False])
+
+    def test_a_reported_file_is_not_loaded_again(self) -> None:
+        member = self.with_bad_file()
+        self.assertTrue(self.takes_bad_file(member))
+        self.reports(member, "read check")
         member.shows(count=self.count)
         self.assertEqual(until(lambda: re.match("OK|ready", member.ask("read check")))[0], "OK")
+
+    def test_an_entry_is_not_blamed_for_a_file_at_which_the_engine_crashes(self) -> None:
+        node = self.filled().start("links_alone verified_later no_scrub crashes", STAYS_UNVERIFIED)
+        self.write([node], 1)
+        count = node.info()["count"]
+        flip_a_bit(node.shared()[-1])
+        node.send("put check")
+        until(lambda: node.info()["count"] > count, "the entry")

@@ -58,9 +58,9 @@ def flip_a_bit(file: Path) -> None:
 
 
 class LinksTest(Test):
-    def write(self, nodes: list[Tables], count: int) -> None:
+    def write(self, nodes: list[Tables], count: int, command: str = "+") -> None:
         for _ in range(count):
-            until(lambda: any(node.takes("put +") for node in nodes), "a write")
+            until(lambda: any(node.takes(f"put {command}") for node in nodes), "a write")
 
     def renew(self, *nodes: Tables) -> None:
         """Writes until each node has just two snapshots, both newer than any that it had, and of 12 tables."""

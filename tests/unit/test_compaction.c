@@ -9,6 +9,7 @@
 
 #include "raftlog/storage/snapshot.h"
 #include "unit.h"
+#include "wal/disk/data_dir.h"
 
 #if RGUARD_LIBRAFT < 22
 #define HEARD recent_recv
@@ -429,6 +430,70 @@ TEST(test_a_start_remembers_that_files_are_copied)
         based(&f, 10, STATE);
         assert_int_equal(due(&f), links);
     }
+    tear_down(&f);
+}
+
+/* Works like set_up_linking(), for a replica that takes interim snapshots. */
+static void set_up_interim(struct fixture *f, unsigned n)
+{
+    set_up_linking(f, n);
+    f->s.rep.node.opt.defaults = RGUARD_DEFAULTS_0_9;
+    f->s.rep.node.opt.snapshot_threshold = UINT32_MAX;
+    free_on_disk = UINT64_MAX;
+}
+
+TEST(test_an_interim_snapshot_does_not_put_the_regular_one_off)
+{
+    struct raft_buffer buf = {.len = STATE};
+    struct fixture f;
+    set_up_interim(&f, 50); /* The regular one is due 40 entries after the one at 10. */
+    f.s.raft.last_applied = 49;
+    assert_false(due(&f));
+    rguard__compaction_interim(&f.s.rep.storage,
+                               &(struct raft_snapshot){.index = 49, .bufs = &buf, .n_bufs = 1});
+    RGUARD_RAFT_LOG(&f.s.raft)->snapshot.last_index = 49;
+    assert_false(due(&f));
+    f.s.raft.last_applied = 50;
+    assert_true(due(&f));
+    tear_down(&f);
+}
+
+TEST(test_an_interim_snapshot_is_due_after_a_long_replay_and_a_pause)
+{
+    static const struct
+    {
+        unsigned replay_ms, last_ms, before_last_ms, tight;
+        bool due;
+    } cases[] = {{199, 0, 0, 0, false},       {200, 0, 0, 0, true},    {200, 0, 0, 1, false},
+                 {999, 9000, 9000, 0, false}, {200, 9000, 0, 0, true}, {200, 0, 9000, 0, true}};
+    struct fixture f;
+    struct rguard_storage *st = &f.s.rep.storage;
+    set_up_interim(&f, 20);
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        st->put_times = (struct rguard_put_times){.ended_ms = rguard__now(st->node),
+                                                  .last_ms = cases[i].last_ms,
+                                                  .before_last_ms = cases[i].before_last_ms};
+        st->compaction.tight = cases[i].tight;
+        assert_int_equal(rguard__interim_is_due(st, cases[i].replay_ms), cases[i].due);
+    }
+    tear_down(&f);
+}
+
+static bool wants_interim(struct fixture *f)
+{
+    rguard__schedule_tick(&f->s.rep);
+    return (f->s.rep.schedule.reasons >> RGUARD_SNAPSHOT_INTERIM & 1) != 0;
+}
+
+TEST(test_a_database_that_is_to_be_rebuilt_gets_no_interim_snapshot)
+{
+    const uint64_t due_for_rebuild = 3;
+    struct fixture f;
+    set_up_interim(&f, 20);
+    f.s.rep.catch_up.cost.total_ms = 1000;
+    assert_true(wants_interim(&f));
+    assert_int_equal(rguard__marker_make(&f.s.rep.node, RGUARD_MARKER_KEPT, due_for_rebuild), 0);
+    assert_false(wants_interim(&f));
     tear_down(&f);
 }
 

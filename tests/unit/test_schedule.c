@@ -11,8 +11,9 @@
 #define BIT(name) (1u << RGUARD_SNAPSHOT_##name)
 #define ALL       ((1u << RGUARD_SNAPSHOT_REASONS) - 1)
 
-#define FOR_THE_LOG \
-    (BIT(THRESHOLD) | BIT(LOG_SIZE) | BIT(LOG_OVERDUE) | BIT(LONG_REPLAY) | BY_CHOICE)
+#define FOR_THE_LOG                                                                        \
+    (BIT(THRESHOLD) | BIT(LOG_SIZE) | BIT(LOG_OVERDUE) | BIT(LONG_REPLAY) | BIT(INTERIM) | \
+     BY_CHOICE)
 #define BY_CHOICE (BIT(LOG_ON_DISK) | BIT(CHEAPER_LOAD))
 #define URGENT \
     (BIT(LOG_OVERDUE) | BIT(DISK_FULL) | BIT(FREES_SPACE) | BIT(PEER_WAITS) | BIT(PLANNED))
@@ -26,7 +27,7 @@ static const struct
     {RGUARD_OBSTACLE_STATE, ALL, RGUARD_STEP_WAIT},
     {RGUARD_OBSTACLE_BLOCKED, ALL & ~BIT(PEER_WAITS), RGUARD_STEP_WAIT},
     {RGUARD_OBSTACLE_REPLAY, ALL & ~BIT(PLANNED), RGUARD_STEP_WAIT},
-    {RGUARD_OBSTACLE_BACKLOG, BY_CHOICE, RGUARD_STEP_WAIT},
+    {RGUARD_OBSTACLE_BACKLOG, BY_CHOICE | BIT(INTERIM), RGUARD_STEP_WAIT},
     {RGUARD_OBSTACLE_NO_ENTRY, FOR_THE_LOG, RGUARD_STEP_WAIT},
     {RGUARD_OBSTACLE_PAUSE, ALL & ~(BIT(RETRY) | BIT(PLANNED)), RGUARD_STEP_WAIT},
     {RGUARD_OBSTACLE_REPEAT, BIT(FREES_SPACE) | BIT(DAMAGE), RGUARD_STEP_WAIT},
@@ -81,7 +82,7 @@ static void compare_sets(int most_reasons, int most_obstacles)
     }
 }
 
-/* There are 537 million inputs. A brief run tries those with few reasons or few obstacles. */
+/* There are a billion inputs. A brief run tries those with few reasons or few obstacles. */
 TEST(several_reasons_get_as_far_as_the_furthest)
 {
     if (is_brief()) {

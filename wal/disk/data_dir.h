@@ -113,7 +113,8 @@
 #define RGUARD_MARKER_COPIED "copied"
 /* "damaged-<count>" says how often the engine has reported a damaged file (raftlog/apply/damage.h). */
 #define RGUARD_MARKER_DAMAGED "damaged"
-/* "unverified-1" says that the state may have linked files that nobody has verified. */
+/* "unverified-<step>" says that the state may have linked files that nobody has verified
+ * (raftlog/apply/damage.h). */
 #define RGUARD_MARKER_UNVERIFIED "unverified"
 /* "unshared-<index>" says that since the snapshot at this index, the engine's immutable files have
  * been copied instead of linked. */

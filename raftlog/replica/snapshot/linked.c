@@ -51,14 +51,25 @@ static bool must_save_soon(const rguard_replica *rep)
     return rep->unconfirmed.planned != 0 || rguard__marker(&rep->node, RGUARD_MARKER_EXPECTED) != 0;
 }
 
+/* Tells whether files that a load has left unverified may be given to the engine once more. It checks what it
+ * reads and has reported nothing, so the last process has most likely ended for another reason. */
+static bool may_defer_again(const rguard_replica *rep)
+{
+    if (rguard__marker(&rep->node, RGUARD_MARKER_UNVERIFIED) != RGUARD_UNVERIFIED_LOADED) {
+        return false;
+    }
+    /* An entry that has failed twice is about to be blamed, and a bad file may be the cause. */
+    return rep->apply.poison.count < 2;
+}
+
 /* Tells whether a load may leave linked files to be verified afterwards. */
 static bool may_defer(const rguard_replica *rep)
 {
     if ((rep->apply.engine.flags & RGUARD_ENGINE_VERIFY_AFTER_LOAD) == 0) {
         return false;
     }
-    /* The engine has been given unverified files before, and no bad file may reach it twice. */
-    if (rguard__links_are_unverified(rep)) {
+    /* A bad file must not end one process after another. */
+    if (rguard__links_are_unverified(rep) && !may_defer_again(rep)) {
         return false;
     }
     /* The worker verifies the newest snapshot, and a verdict may keep that one from being loaded. */
@@ -80,13 +91,28 @@ uint64_t rguard__links_defer(rguard_replica *rep, uint64_t least, uint64_t most)
                                   ? rguard__snapshot_below(&rep->storage, index + 1)
                                   : NULL;
     const bool is_linked = s != NULL && s->index == index && has_links(rep, s);
+    const bool is_first = !rguard__links_are_unverified(rep);
+    const uint64_t step = is_first ? RGUARD_UNVERIFIED_LOADING : RGUARD_UNVERIFIED_DOUBTED;
     /* Without the marker, the next process would take the files for verified. */
-    if (is_linked && rguard__marker_make(&rep->node, RGUARD_MARKER_UNVERIFIED, 1) == 0) {
-        set_due(rep);
+    if (is_linked && rguard__marker_make(&rep->node, RGUARD_MARKER_UNVERIFIED, step) == 0) {
         rep->linked.deferred = index;
+        /* Otherwise the worker may be reading already. */
+        if (is_first) {
+            set_due(rep);
+        }
     }
     rguard__snapshot_free(s);
     return rep->linked.deferred;
+}
+
+/* Notes that the engine has loaded from unverified files. If the disk takes no note, the next load verifies first. */
+static void allow_second_load(rguard_replica *rep)
+{
+    struct rguard_node *node = &rep->node;
+    if (rguard__does(node, RGUARD_DEFERS_TWICE) && !RGUARD_TEST_OFF("defers_twice") &&
+        rguard__marker(node, RGUARD_MARKER_UNVERIFIED) == RGUARD_UNVERIFIED_LOADING) {
+        (void)rguard__marker_make(node, RGUARD_MARKER_UNVERIFIED, RGUARD_UNVERIFIED_LOADED);
+    }
 }
 
 void rguard__links_loaded(rguard_replica *rep, uint64_t index, int status)
@@ -94,7 +120,11 @@ void rguard__links_loaded(rguard_replica *rep, uint64_t index, int status)
     struct rguard_linked *l = &rep->linked;
     const bool was_deferred = index != 0 && index == l->deferred;
     l->deferred = 0;
-    if (status != 0 || was_deferred) {
+    if (status != 0) {
+        return;
+    }
+    if (was_deferred) {
+        allow_second_load(rep);
         return;
     }
     l->loads++;

@@ -9,8 +9,10 @@
  * nobody else can.
  *
  * Invariant: the marker RGUARD_MARKER_UNVERIFIED is on the disk before such a load begins, and stays until
- * the state has only verified files. A load that finds it verifies first. So no bad file is given to the
- * engine twice, whatever has ended the process. */
+ * the state has only verified files. A load that finds it verifies first, with one exception: after a first
+ * such load has succeeded, a second may follow unless something speaks against the files (apply/damage.h). So
+ * no bad file is given to the engine a third time, whatever has ended the process, and none again that has
+ * been reported or has failed a load. */
 #ifndef RGUARD_RAFTLOG_REPLICA_LINKED_H
 #define RGUARD_RAFTLOG_REPLICA_LINKED_H
 

@@ -37,6 +37,8 @@
 #define USUAL (BLOCKED | REPLAY | CHILDREN)
 /* These reasons may last, whatever becomes of an attempt. */
 #define LASTING (1u << REASON(FREES_SPACE) | 1u << REASON(DAMAGE))
+/* An interim snapshot will do for these. A planned one only repeats an attempt that nobody has confirmed. */
+#define MODEST (1u << REASON(INTERIM) | 1u << REASON(PLANNED))
 
 /* A blocked replica saves the state before its entry for a peer, which an earlier entry may block.
  * A repair does not wait for view_prepare(). */
@@ -48,6 +50,7 @@ static const unsigned waits_for[RGUARD_SNAPSHOT_REASONS] = {
     [REASON(LOG_OVERDUE)]  = USUAL | PAUSE |        PREPARE | NO_ENTRY,
     [REASON(LONG_REPLAY)]  = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY,
     [REASON(CHEAPER_LOAD)] = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY | SHARE | BACKLOG,
+    [REASON(INTERIM)]      = USUAL | PAUSE | TURN | PREPARE | NO_ENTRY |         BACKLOG,
     [REASON(DISK_SHORT)]   = USUAL | PAUSE | TURN,
     [REASON(DISK_FULL)]    = USUAL | PAUSE,
     [REASON(FREES_SPACE)]  = USUAL | PAUSE |                             REPEAT,
@@ -124,6 +127,15 @@ static bool may_free_space(const rguard_replica *rep)
     return is_new || (rep->transfers.senders == NULL && !rguard__snapshot_is_pinned(&rep->storage));
 }
 
+static bool wants_interim(const rguard_replica *rep)
+{
+    /* A database that is to be rebuilt must not become the snapshot from which that is done. */
+    if (rguard__database_is_due(rep)) {
+        return false;
+    }
+    return rguard__interim_is_due(&rep->storage, rguard__replay_ms(rep));
+}
+
 void rguard__schedule_tick(rguard_replica *rep)
 {
     if (rep->schedule.started_ms == 0) {
@@ -135,6 +147,7 @@ void rguard__schedule_tick(rguard_replica *rep)
     want_if(rep, REASON(FREES_SPACE), may_free_space(rep));
     rep->schedule.repeat_ms = (rep->schedule.reasons & LASTING) != 0 ? rep->schedule.repeat_ms : 0;
     want_if(rep, REASON(LOG_ON_DISK), rguard__log_fills_budget(&rep->storage));
+    want_if(rep, REASON(INTERIM), wants_interim(rep));
     want_if(rep, REASON(CRASHED), rguard__save_is_owed(rep));
     if (rep->storage.backoff.crashes > 0 && rep->schedule.reasons != 0 && may_save(rep)) {
         rguard__save_if_spared(rep);
@@ -156,6 +169,7 @@ bool rguard__schedule_admits(rguard_replica *rep)
         }
     }
     s->tried_at = rguard__engine_index(&rep->node, rep->raft);
+    s->regular_ms = s->is_interim ? s->regular_ms : rguard__now(&rep->node);
     if ((s->reasons & LASTING) != 0) {
         rguard__back_off(&rep->node, RGUARD_DELAY_SNAPSHOT_REPEAT, &s->repeat, &s->repeat_ms,
                          rguard__now(&rep->node));
@@ -191,8 +205,11 @@ static enum rguard_snapshot_step advance(rguard_replica *rep)
     if ((reasons >> REASON(LOG_OVERDUE) & 1) != 0 && rguard__turn_fears_hang(rep)) {
         reasons = (reasons & ~(1u << REASON(LOG_OVERDUE))) | 1u << REASON(LOG_SIZE);
     }
-    enum rguard_snapshot_step step =
-        rguard__snapshot_next(reasons, reasons != 0 ? obstacles(rep) : 0);
+    const unsigned in_the_way = reasons != 0 ? obstacles(rep) : 0;
+    const enum rguard_snapshot_step step = rguard__snapshot_next(reasons, in_the_way);
+    /* A regular snapshot that has to wait must not come earlier for the sake of an interim one. */
+    rep->schedule.is_interim = rguard__snapshot_next(reasons & ~MODEST, in_the_way) < step &&
+                               rguard__interim_is_possible(&rep->storage);
     if (step == RGUARD_STEP_ASK_FOR_TURN) {
         rguard__turn_ask(rep);
     } else if (step != RGUARD_STEP_WAIT) {
@@ -271,12 +288,14 @@ static bool may_save(rguard_replica *rep)
     return !rguard__replays_for_snapshot(rep);
 }
 
-/* A load stands in for a save that has never been timed. */
+/* A load stands in for a save that has never been timed. Interim snapshots have pauses of their own. */
 static bool takes_its_share(const rguard_replica *rep)
 {
     const uint64_t ms = rep->saving.last_ms != 0 ? rep->saving.last_ms : rep->loads.last_ms;
-    return rep->saving.began_ms != 0 &&
-           rguard__now(&rep->node) - rep->saving.began_ms < MAX(SHARE_DIVISOR * ms, LEAST_GAP_MS);
+    const uint64_t began_ms =
+        rep->storage.compaction.has_interim ? rep->schedule.regular_ms : rep->saving.began_ms;
+    return began_ms != 0 &&
+           rguard__now(&rep->node) - began_ms < MAX(SHARE_DIVISOR * ms, LEAST_GAP_MS);
 }
 
 /* The start stands in for a snapshot that this process has not taken. */

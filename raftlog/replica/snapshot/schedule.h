@@ -17,17 +17,18 @@ enum rguard_snapshot_reason {
     RGUARD_SNAPSHOT_LOG_OVERDUE,  /* It has grown by four times its budget. */
     RGUARD_SNAPSHOT_LONG_REPLAY,  /* A replay would take 30 seconds. */
     RGUARD_SNAPSHOT_CHEAPER_LOAD, /* A replay would take three seconds, and longer than a load. */
-    RGUARD_SNAPSHOT_DISK_SHORT,   /* The disk will soon lack space for it, or for an entry. */
-    RGUARD_SNAPSHOT_DISK_FULL,    /* One is due, and the disk is full. */
-    RGUARD_SNAPSHOT_FREES_SPACE,  /* None is due, but one may free space on a full disk. */
-    RGUARD_SNAPSHOT_REQUEST,      /* The program has asked for it. */
-    RGUARD_SNAPSHOT_RETRY,        /* The program has asked after its engine had refused one. */
-    RGUARD_SNAPSHOT_TOLERATED,    /* An entry in the log has needed a mitigation. */
-    RGUARD_SNAPSHOT_DAMAGE,       /* The newest snapshot, or the log after it, cannot be read. */
-    RGUARD_SNAPSHOT_UNUSABLE,     /* The newest snapshot is withheld, or does not load. */
-    RGUARD_SNAPSHOT_PEER_WAITS,   /* A member needs a snapshot, and none is fit to be sent. */
-    RGUARD_SNAPSHOT_PLANNED,      /* This is the entry at which a digest can be confirmed. */
-    RGUARD_SNAPSHOT_CRASHED,      /* The last attempt has ended the process. */
+    RGUARD_SNAPSHOT_INTERIM,     /* One that links would shorten a replay (storage/compaction.c). */
+    RGUARD_SNAPSHOT_DISK_SHORT,  /* The disk will soon lack space for it, or for an entry. */
+    RGUARD_SNAPSHOT_DISK_FULL,   /* One is due, and the disk is full. */
+    RGUARD_SNAPSHOT_FREES_SPACE, /* None is due, but one may free space on a full disk. */
+    RGUARD_SNAPSHOT_REQUEST,     /* The program has asked for it. */
+    RGUARD_SNAPSHOT_RETRY,       /* The program has asked after its engine had refused one. */
+    RGUARD_SNAPSHOT_TOLERATED,   /* An entry in the log has needed a mitigation. */
+    RGUARD_SNAPSHOT_DAMAGE,      /* The newest snapshot, or the log after it, cannot be read. */
+    RGUARD_SNAPSHOT_UNUSABLE,    /* The newest snapshot is withheld, or does not load. */
+    RGUARD_SNAPSHOT_PEER_WAITS,  /* A member needs a snapshot, and none is fit to be sent. */
+    RGUARD_SNAPSHOT_PLANNED,     /* This is the entry at which a digest can be confirmed. */
+    RGUARD_SNAPSHOT_CRASHED,     /* The last attempt has ended the process. */
     RGUARD_SNAPSHOT_REASONS
 };
 
@@ -76,6 +77,9 @@ struct rguard_schedule
     unsigned reasons; /* Bit r is set while a snapshot is wanted for the reason r. */
     /* True while the schedule itself has libraft ask the engine for a snapshot. */
     bool is_beginning;
+    /* True if the snapshot that is about to begin is an interim one. */
+    bool is_interim;
+    uint64_t regular_ms; /* The last one of the other kind has begun at this time. */
     /* The last attempt that has stored nothing was made with the state at this index; 0 if none was. */
     uint64_t tried_at;
     /* While this runs, no further attempt is made for damage or to free space. */

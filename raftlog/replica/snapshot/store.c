@@ -63,6 +63,7 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
                       .req = req,
                       .cb = cb,
                       .file = rguard__put_begin(&rep->storage, snapshot, trailing == 0)};
+    p->file.is_interim = rep->schedule.is_interim && !p->file.installs;
     rguard__compaction_begins(&rep->storage);
     rguard__bundles_retain(rep->bundles, &p->file);
     if (find_data(p) != 0 || put_first(p) != 0) {
