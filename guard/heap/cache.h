@@ -39,11 +39,12 @@ struct rguard__stack_bounds
 #define RGUARD__PREDICTION_WAYS 2u
 struct rguard__prediction
 {
-    /* The path's return addresses end so many words above the stack pointer of its caller. */
+    /* The caller had this stack pointer, and the path's return addresses ended so many words above it. */
+    uintptr_t sp;
     uint16_t ends[RGUARD__PATH_CALLS];
-    /* These are the high bits of their hash, and what is predicted. */
-    uint32_t check;
-    uint16_t site;
+    /* This is the hash of the call, with those addresses. */
+    uint64_t check;
+    uint32_t site;
     /* The calling context of a new block was this rare (sample.h). It stays at least so until a renewal. */
     uint8_t rarity;
 };

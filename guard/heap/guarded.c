@@ -193,8 +193,8 @@ static bool open_end(struct rguard__span *s)
 }
 
 /* Most of the time of an mprotect() goes into splitting a mapping and merging it again. The sample uses the same spans
- * over and over, so the range that it hides gets advice that the pages around it lack, and the kernel keeps it apart. The
- * advice itself only turns off the read-ahead from swap. A process has few mappings, so the oldest span loses it. */
+ * over and over. So the range that it hides gets advice that the pages around it lack, and the kernel keeps it apart. The
+ * advice itself matters only to swapping. A process has few mappings, so the oldest span loses it. */
 static void set_apart(struct rguard__span *s)
 {
     static struct rguard__span *apart[SPANS_APART];
@@ -210,6 +210,20 @@ static void set_apart(struct rguard__span *s)
         (void)madvise(oldest->base, (size_t)1 << oldest->order, MADV_NORMAL);
         RGUARD__STORE(oldest->bytes_apart, 0);
     }
+}
+
+/* Makes the freed block of @s inaccessible. Returns false if the kernel refuses. */
+static bool hide_block(struct rguard__span *s)
+{
+    /* In the long quarantine, a span would lose its mapping before its next use. */
+    if (s->context != 0 && !RGUARD__LOAD(rguard__heap_settings.has_long_quarantine)) {
+        set_apart(s);
+    }
+    if (rguard__hide(s->base, hidden_bytes(s)) == 0) {
+        return true;
+    }
+    (void)rguard__show(s->base, hidden_bytes(s)); /* The kernel may have hidden a part. */
+    return false;
 }
 
 /* Sets the freed block of @s aside, and returns what has become of its pages. */
@@ -236,11 +250,7 @@ static enum rguard__span_pages retire(struct rguard__span *s)
      * its quarantine is too short to use up the mappings. */
     const bool may_hide = s->guard != RGUARD__SPAN_OPEN ||
                           (s->context != 0 && !thorough && !RGUARD__HEAP_OFF(guards));
-    if (s->context != 0 && may_hide) {
-        set_apart(s);
-    }
-    if ((s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) && may_hide &&
-        rguard__hide(s->base, hidden_bytes(s)) == 0) {
+    if ((s->context != 0 || s->len >= RGUARD__PROTECTED_BYTES) && may_hide && hide_block(s)) {
         return RGUARD__PAGES_PROTECTED;
     }
     working_on = s;
@@ -587,7 +597,7 @@ static void add_spans(uint8_t order, bool for_sample)
     }
     divided_for_sample += for_sample ? bytes : 0;
     /* Huge pages would fill the holes around smaller blocks. */
-    if (order < HUGE_PAGES_ORDER) {
+    if (order < HUGE_PAGES_ORDER || !rguard__heap_settings.has_huge_pages) {
         (void)madvise(r->base + first * RGUARD__UNIT, bytes, MADV_NOHUGEPAGE);
     }
     struct rguard__span *spans = (void *)(r->books + first * r->stride);

@@ -10,6 +10,7 @@
 #include "guard/heap/heap.h"
 #include "guard/support/linux.h"
 
+#include <fcntl.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -18,12 +19,12 @@
 #define PAGES (RGUARD__HUGE_PAGE / PAGE)
 /* A range is dense if a huge page adds at most one part in so many to its memory. */
 #define ADDED_PART 10u
-/* One call looks at so many ranges of each region, or works on them for so many ns, so that the next sweep
- * is not late. */
-#define RANGES  64u
-#define WORK_NS UINT64_C(5000000)
+/* One call looks at so many ranges of each region, so that the next sweep is not late. */
+#define RANGES 16u
 /* These bits of an entry in /proc/self/pagemap say that its page is resident, and that only this process maps it. */
 #define IS_OWN (UINT64_C(1) << 63 | UINT64_C(1) << 56)
+/* This one marks a guard page, or one that is swapped out. */
+#define IS_ELSEWHERE (UINT64_C(1) << 62)
 
 /* MADV_COLLAPSE ignores the machine's setting, by which an operator may have forbidden huge pages. */
 static bool is_allowed(void)
@@ -42,23 +43,29 @@ static bool is_dense(int pagemap, const uint8_t *range)
     }
     size_t own = 0;
     for (size_t i = 0; i < PAGES; i++) {
+        if ((entries[i] & IS_ELSEWHERE) != 0) {
+            return false;
+        }
         own += (entries[i] & IS_OWN) == IS_OWN;
     }
     return own + own / ADDED_PART >= PAGES;
 }
 
-/* Looks at the ranges of @r from the one with the number *@next on. The kernel refuses one that has a guard page. */
+/* Looks at the ranges of @r from the offset *@next on. Nothing tells which are huge pages already, and each request
+ * disturbs all processors. So dense ranges that lie side by side share one. */
 static void collapse_in(const struct rguard__region *r, size_t *next, int pagemap)
 {
-    const uint64_t until = rguard__clock_ns(CLOCK_MONOTONIC) + WORK_NS;
-    const size_t n = RGUARD__LOAD(r->used) / RGUARD__HUGE_PAGE;
-    for (size_t i = 0; i < rguard__min(n, RANGES) && rguard__clock_ns(CLOCK_MONOTONIC) < until;
-         i++) {
-        uint8_t *const range = r->base + (*next)++ % n * RGUARD__HUGE_PAGE;
-        if (is_dense(pagemap, range)) {
-            (void)madvise(range, RGUARD__HUGE_PAGE, RGUARD__MADV_COLLAPSE);
+    const size_t all = RGUARD__LOAD(r->used) / RGUARD__HUGE_PAGE * RGUARD__HUGE_PAGE;
+    const size_t end = rguard__min(*next + RANGES * RGUARD__HUGE_PAGE, all);
+    for (size_t from = *next, to; from < end; from = to + RGUARD__HUGE_PAGE) {
+        for (to = from; to < end && is_dense(pagemap, r->base + to);) {
+            to += RGUARD__HUGE_PAGE;
+        }
+        if (to > from) {
+            (void)madvise(r->base + from, to - from, RGUARD__MADV_COLLAPSE);
         }
     }
+    *next = end < all ? end : 0;
 }
 
 void rguard__huge_pages_collapse(void)
@@ -67,7 +74,7 @@ void rguard__huge_pages_collapse(void)
     if (!rguard__heap_settings.has_huge_pages || rguard__page != PAGE || !is_allowed()) {
         return;
     }
-    const int pagemap = rguard__pagemap_open();
+    const int pagemap = open("/proc/self/pagemap", O_RDONLY | O_CLOEXEC);
     if (pagemap >= 0) {
         collapse_in(&rguard__slab_region, &next_of_slabs, pagemap);
         collapse_in(&rguard__guarded_region, &next_of_spans, pagemap);

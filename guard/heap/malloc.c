@@ -143,8 +143,9 @@ struct origin
 static struct origin origin_of(struct rguard__cache *c, struct rguard__frame f, size_t len,
                                uintptr_t caller)
 {
-    const uint64_t path = rguard__path_hash(c, f, caller);
-    const uint32_t site = rguard__path_site(path, f, caller), context = context_of(path, len);
+    const struct rguard__path path = rguard__path_walk(c, f, caller);
+    const uint32_t site = rguard__path_site(path.hash, f, caller);
+    const uint32_t context = context_of(path.hash, len);
     const uint32_t renewals = RGUARD__LOAD(rguard__renewals);
     const uint8_t rarity = RGUARD__LOAD(rguard__contexts[context].renewals) == renewals
                                ? RGUARD__LOAD(rguard__contexts[context].rarity)
@@ -398,8 +399,8 @@ __attribute__((noinline)) static void release_slowly(uint32_t class_, struct rgu
 __attribute__((noinline)) static uint32_t site_by_walk(struct rguard__cache *c,
                                                        struct rguard__frame f, uintptr_t caller)
 {
-    const uint64_t path = rguard__path_hash(c, f, caller);
-    const uint32_t site = rguard__path_site(path, f, caller);
+    const struct rguard__path path = rguard__path_walk(c, f, caller);
+    const uint32_t site = rguard__path_site(path.hash, f, caller);
     if (c != NULL) {
         rguard__path_predict(c, (struct rguard__heap_call){f, caller, 0}, path, 0);
         c->last_site = site;

@@ -106,36 +106,26 @@ uint32_t rguard__path_add(uint64_t hash, struct rguard__frame f, uintptr_t calle
     return site != 0 ? site : rguard__site_of(caller);
 }
 
-void rguard__path_predict(struct rguard__cache *c, struct rguard__heap_call call, uint64_t hash,
-                          uint8_t rarity)
+void rguard__path_predict(struct rguard__cache *c, struct rguard__heap_call call,
+                          struct rguard__path path, uint8_t rarity)
 {
-    const struct rguard__frame f = call.frame;
     uint64_t entry;
-    (void)find(hash, &entry);
+    (void)find(path.hash, &entry);
     /* Each use of a new path has to reach rguard__path_add(). */
     if (entry == 0 || (entry & ~RGUARD__PATH_KEY) >= ONE_USE) {
         return;
     }
-    const uintptr_t limit = rguard__stack_limit(f.sp, &c->stack);
-    struct rguard__prediction p = {.site = (uint16_t)(entry % ONE_USE), .rarity = rarity};
-    struct rguard__frame up = f;
-    uint64_t walked = rguard__path_fold(0, call.caller);
-    /* A path that is cut short repeats its last return address. */
-    for (unsigned i = 0, end = 0; i < RGUARD__PATH_CALLS; i++) {
-        const uintptr_t *const saved = rguard__frame_up(&up, limit);
-        if (saved != NULL) {
-            end = (unsigned)(saved + 1 - (const uintptr_t *)f.sp);
-            walked = rguard__path_fold(walked, up.pc);
-        }
-        p.ends[i] = (uint16_t)end;
+    /* A caller alone has no return address to verify, and no walk to save. */
+    if (path.ends[0] == 0) {
+        return;
     }
-    /* The table of layouts may have changed since the walk that has found the path. */
-    if (walked == hash) {
-        struct rguard__prediction *const set = rguard__predictions(c, call);
-        p.check = rguard__prediction_check(&p, call);
-        set[1] = set[0].site != p.site ? set[0] : set[1];
-        set[0] = p;
-    }
+    struct rguard__prediction *const set = rguard__predictions(c, call);
+    struct rguard__prediction p = {
+        .sp = call.frame.sp, .site = (uint32_t)(entry % ONE_USE), .rarity = rarity};
+    __builtin_memcpy(p.ends, path.ends, sizeof p.ends);
+    p.check = rguard__prediction_check(&p, call);
+    set[1] = set[0].site != p.site ? set[0] : set[1];
+    set[0] = p;
 }
 
 uint32_t rguard__site_with_stack(const uint64_t frames[RGUARD_SLOT_FRAMES])

@@ -20,20 +20,32 @@ RGUARD__HOT uint64_t rguard__path_fold(uint64_t hash, uint64_t frame)
     return (hash ^ frame) * UINT64_C(0x9e3779b97f4a7c15);
 }
 
-/* Returns the hash of the call path of @caller, which has the frame @f. @c may be NULL. */
-RGUARD__HOT uint64_t rguard__path_hash(const struct rguard__cache *c, struct rguard__frame f,
-                                       uintptr_t caller)
+struct rguard__path
+{
+    uint64_t hash;
+    /* Its return addresses end so many words above the caller's stack pointer. A path that is cut short repeats
+     * the last number, which is 0 if it has only the caller. */
+    uint16_t ends[RGUARD__PATH_CALLS];
+};
+
+/* Returns the call path of @caller, which has the frame @f. @c may be NULL. */
+RGUARD__HOT struct rguard__path rguard__path_walk(const struct rguard__cache *c,
+                                                  struct rguard__frame f, uintptr_t caller)
 {
     const uintptr_t limit = c != NULL ? rguard__stack_limit(f.sp, &c->stack) : f.sp;
-    uint64_t hash = rguard__path_fold(0, caller);
+    const uintptr_t *const bottom = (const uintptr_t *)f.sp;
+    struct rguard__path path = {.hash = rguard__path_fold(0, caller)};
+    uint16_t end = 0;
 #pragma GCC unroll 4
     for (unsigned i = 0; i < RGUARD__PATH_CALLS; i++) {
-        if (RGUARD__UNLIKELY(!rguard__frame_up(&f, limit))) {
-            break;
+        const uintptr_t *const saved = rguard__frame_up(&f, limit);
+        if (RGUARD__LIKELY(saved != NULL)) {
+            end = (uint16_t)(saved + 1 - bottom);
+            path.hash = rguard__path_fold(path.hash, f.pc);
         }
-        hash = rguard__path_fold(hash, f.pc);
+        path.ends[i] = end;
     }
-    return hash;
+    return path;
 }
 
 /* Works as rguard__path_site(), for a path that is new or does not lie at its first place. */
@@ -53,7 +65,10 @@ RGUARD__HOT uint32_t rguard__path_site(uint64_t hash, struct rguard__frame f, ui
 
 /* A walk is a chain of loads from large tables, which mostly miss the processor's first cache. So a thread predicts
  * a path from its last site and the depth of its stack, and only verifies the return addresses. If one is
- * right, the next frame has the layout that it had before, and so the next address lies where it lay.
+ * right, the next frame has the layout that it had before, and so the next address lies where it lay. After alloca()
+ * that may be an old word, so a prediction is as much a hint as the table of layouts (unwind.c).
+ *
+ * Invariant: the check reads only words that a walk from the same stack pointer has read before.
  *
  * This is a call of malloc() or free(). A prediction holds only for the `key` with which it was made. */
 struct rguard__heap_call
@@ -73,7 +88,7 @@ RGUARD__HOT struct rguard__prediction *rguard__predictions(struct rguard__cache 
 }
 
 /* Returns the check that @p has if it is right for the @call. */
-RGUARD__HOT uint32_t rguard__prediction_check(const struct rguard__prediction *p,
+RGUARD__HOT uint64_t rguard__prediction_check(const struct rguard__prediction *p,
                                               struct rguard__heap_call call)
 {
     const uintptr_t *const words = (const uintptr_t *)call.frame.sp - 1;
@@ -82,19 +97,17 @@ RGUARD__HOT uint32_t rguard__prediction_check(const struct rguard__prediction *p
     for (unsigned i = 0; i < RGUARD__PATH_CALLS; i++) {
         hash = rguard__path_fold(hash, rguard__without_signature(words[p->ends[i]]));
     }
-    return (uint32_t)(hash >> 32);
+    return hash;
 }
 
 /* Returns the prediction that is right for the @call, or NULL. */
 RGUARD__HOT const struct rguard__prediction *rguard__path_predicted(struct rguard__cache *c,
                                                                     struct rguard__heap_call call)
 {
-    const uintptr_t room = rguard__stack_limit(call.frame.sp, &c->stack) - call.frame.sp;
     const struct rguard__prediction *const set = rguard__predictions(c, call);
 #pragma GCC unroll 2
     for (const struct rguard__prediction *p = set; p < set + RGUARD__PREDICTION_WAYS; p++) {
-        /* The prediction may be that of another path, whose frames reach beyond this stack. */
-        if (RGUARD__LIKELY(p->ends[RGUARD__PATH_CALLS - 1] * sizeof(uintptr_t) <= room) &&
+        if (RGUARD__LIKELY(p->sp == call.frame.sp) &&
             RGUARD__LIKELY(p->check == rguard__prediction_check(p, call))) {
             return p;
         }
@@ -102,9 +115,9 @@ RGUARD__HOT const struct rguard__prediction *rguard__path_predicted(struct rguar
     return NULL;
 }
 
-/* Predicts from now on that the @call, whose path has the @hash, follows the last site, unless that path is still new. */
-void rguard__path_predict(struct rguard__cache *c, struct rguard__heap_call call, uint64_t hash,
-                          uint8_t rarity);
+/* Predicts from now on that the @call with its @path follows the last site, unless that path is still new. */
+void rguard__path_predict(struct rguard__cache *c, struct rguard__heap_call call,
+                          struct rguard__path path, uint8_t rarity);
 
 #pragma GCC visibility pop
 

@@ -97,41 +97,47 @@ void rguard__copy_onto_zeros(void *to, const void *from, size_t len)
     transfer_sparsely(to, from, len);
 }
 
-/* This defines a function like rguard__sum_wide(), with vectors of @BYTES. Four pairs of sums take turns, so that no
- * addition waits for the one before it. They are then joined to the pair that one vector after another would give.
- * Each lane has an odd factor of its own. */
-#define SUM(name, BYTES)                                                                     \
-    static uint64_t name(const uint8_t *p, size_t len)                                       \
-    {                                                                                        \
-        typedef uint64_t vector __attribute__((vector_size(BYTES), aligned(16), may_alias)); \
-        static const uint64_t factors[] = {0xa0761d6478bd642f, 0xe7037ed1a0b428db,           \
-                                           0x8ebc6af09c88c6e3, 0x589965cc75374cc3};          \
-        const vector *v = (const void *)p, *const end = v + len / (BYTES);                   \
-        vector a = {0}, a1 = a, a2 = a, a3 = a, b = a, b1 = a, b2 = a, b3 = a;               \
-        for (const vector *const last = end - 4; v <= last; v += 4) {                        \
-            b += a += v[0];                                                                  \
-            b1 += a1 += v[1];                                                                \
-            b2 += a2 += v[2];                                                                \
-            b3 += a3 += v[3];                                                                \
-        }                                                                                    \
-        b = ((b + b1 + b2 + b3) << 2) - (a1 + a3) - ((a2 + a3) << 1);                        \
-        a += a1 + a2 + a3;                                                                   \
-        for (; v < end; v++) {                                                               \
-            b += a += *v;                                                                    \
-        }                                                                                    \
-        a += b << RGUARD__WEIGHT_SHIFT;                                                      \
-        uint64_t sum = rguard__sum_narrow((const void *)end, len % (BYTES));                 \
-        _Pragma("GCC unroll 4") for (size_t i = 0; i < (BYTES) / sizeof sum; i++)            \
-        {                                                                                    \
-            sum += a[i] * factors[i];                                                        \
-        }                                                                                    \
-        return sum;                                                                          \
-    }
+/* The factors for the lanes of the first sum are odd, and those of the second even, so that a change of one word shows. */
+static const uint64_t odd[] = {0xa0761d6478bd642f, 0xe7037ed1a0b428db, 0x8ebc6af09c88c6e3,
+                               0x589965cc75374cc3};
+static const uint64_t even[] = {0xff51afd7ed558ccc, 0xc4ceb9fe1a85ec52, 0x2545f4914f6cdd1e,
+                                0x9fb21c651e98df26};
 
-SUM(sum_plainly, 16)
-FOR_AVX2 SUM(sum_with_avx2, 32)
+/* This is the body of rguard__sum_wide(), with vectors of @BYTES. Four pairs of sums take turns, so that no
+ * addition waits for the one before it. They are then joined to the pair that one vector after another would give. */
+#define RETURN_SUM(p, len, BYTES)                                                        \
+    typedef uint64_t vector __attribute__((vector_size(BYTES), aligned(16), may_alias)); \
+    const vector *v = (const void *)(p), *const end = v + (len) / (BYTES);               \
+    vector a = {0}, a1 = a, a2 = a, a3 = a, b = a, b1 = a, b2 = a, b3 = a;               \
+    for (const vector *const last = end - 4; v <= last; v += 4) {                        \
+        b += a += v[0];                                                                  \
+        b1 += a1 += v[1];                                                                \
+        b2 += a2 += v[2];                                                                \
+        b3 += a3 += v[3];                                                                \
+    }                                                                                    \
+    b = ((b + b1 + b2 + b3) << 2) - (a1 + a3) - ((a2 + a3) << 1);                        \
+    a += a1 + a2 + a3;                                                                   \
+    for (; v < end; v++) {                                                               \
+        b += a += *v;                                                                    \
+    }                                                                                    \
+    uint64_t sum = rguard__sum_narrow((const void *)end, (len) % (BYTES));               \
+    _Pragma("GCC unroll 4") for (size_t i = 0; i < (BYTES) / sizeof sum; i++)            \
+    {                                                                                    \
+        sum += a[i] * odd[i] + b[i] * even[i];                                           \
+    }                                                                                    \
+    return sum
 
-    uint64_t rguard__sum_wide(const uint8_t *p, size_t len)
+static uint64_t sum_plainly(const uint8_t *p, size_t len)
+{
+    RETURN_SUM(p, len, 16);
+}
+
+FOR_AVX2 static uint64_t sum_with_avx2(const uint8_t *p, size_t len)
+{
+    RETURN_SUM(p, len, 32);
+}
+
+uint64_t rguard__sum_wide(const uint8_t *p, size_t len)
 {
     return has_avx2 ? sum_with_avx2(p, len) : sum_plainly(p, len);
 }

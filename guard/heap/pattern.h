@@ -42,13 +42,9 @@ void rguard__copy_onto_zeros(void *to, const void *from, size_t len);
 /* Memory of up to this many bytes is checksummed and zeroed by an inline loop, to save a call. */
 #define RGUARD__INLINE_BYTES 256u
 typedef uint64_t rguard__vector __attribute__((vector_size(16), may_alias));
-/* The second of Fletcher's sums is shifted so far before the two are added. Small changes of two words then do not
- * cancel each other. */
-#define RGUARD__WEIGHT_SHIFT 4
 
 /* Returns Fletcher's sums of the 64-bit words in @len bytes at @p, mixed so that the high bits
- * depend on all of them. Each word has an odd weight of its own, so that any change of one word shows, and so does a
- * swap. Both arguments are multiples of 16. */
+ * depend on all of them. Both arguments are multiples of 16. */
 RGUARD__HOT uint64_t rguard__sum_narrow(const uint8_t *p, size_t len)
 {
     rguard__vector a = {0, 0}, b = {0, 0};
@@ -56,8 +52,8 @@ RGUARD__HOT uint64_t rguard__sum_narrow(const uint8_t *p, size_t len)
         a += *(const rguard__vector *)(const void *)(p + i);
         b += a;
     }
-    a += b << RGUARD__WEIGHT_SHIFT;
-    return a[0] * UINT64_C(0x9e3779b97f4a7c15) + a[1] * UINT64_C(0xbf58476d1ce4e5b9);
+    return a[0] * UINT64_C(0x9e3779b97f4a7c15) + a[1] * UINT64_C(0xbf58476d1ce4e5b9) +
+           b[0] * UINT64_C(0x94d049bb133111ea) + b[1] * UINT64_C(0xd6e8feb86659fd92);
 }
 /* Chooses the instructions for this processor. The sums depend on them, so call it before the first. */
 void rguard__vectors_init(void);

@@ -81,7 +81,7 @@ RGUARD__HOT uint32_t rguard__slot_at(const void *p, struct rguard__heap_slot *sl
 }
 
 /* Returns how many bytes from @p on lie in one live block. @p lies in the region of slabs. An address outside
- * all slots needs no test, because it leads to a tag that is 0: before the first slot to the last, which no class uses. */
+ * all slots needs no test. It leads to a tag that is 0, or to a block that ends before it. */
 RGUARD__HOT size_t rguard__room_in_slab(const void *p)
 {
     const size_t unit = rguard__unit_of(&rguard__slab_region, p);
