@@ -211,6 +211,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_env *env,
     env->recorder = g->host->node.env.recorder;
     env->log_budget = g->host->opt.group_log_bytes;
     env->digest_ring = DIGEST_RING;
+    env->opens_late = g->host->beats * g->host->opt.heartbeat_ms > g->host->opt.election_ms;
     for (size_t i = 0; i < sizeof groups_lack / sizeof *groups_lack; i++) {
         env->lacks |= RGUARD_LONE_BIT(groups_lack[i]);
     }

@@ -54,13 +54,18 @@ static uint64_t group_nonce(struct rguard_channel *c, uint64_t id)
     return n != NULL && is_heard(n) ? group_of(c)->nonces[n->slot] : 0;
 }
 
+static bool group_has_host(struct rguard_channel *c, uint64_t id)
+{
+    return rguard__nonce_of(&group_of(c)->host->node, id) != 0;
+}
+
 /* Asks the host's channel whether peer @id accepts connections, but only while no process of that
  * host is known. Otherwise it returns false: a running host that has not opened this group does not
  * answer for it. */
 static bool group_accepts(struct rguard_channel *c, uint64_t id)
 {
     const struct rguard_node *node = &group_of(c)->host->node;
-    return node->net->nonce(node->channel, id) == 0 && node->net->accepts != NULL &&
+    return !group_has_host(c, id) && node->net->accepts != NULL &&
            node->net->accepts(node->channel, id);
 }
 
@@ -309,6 +314,7 @@ const struct rguard_channel_ops rguard__group_ops = {
     .send = group_send,
     .cluster = group_cluster,
     .nonce = group_nonce,
+    .has_host = group_has_host,
     .accepts = group_accepts,
     .announced = group_announced,
     .connected = group_connected,

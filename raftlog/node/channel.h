@@ -138,6 +138,9 @@ struct rguard_channel_ops
     /* Returns the random number that identifies the present run of the process of @peer (its boot
      * nonce), or 0 if that peer has no connection to this node. */
     uint64_t (*nonce)(struct rguard_channel *c, uint64_t peer);
+    /* Tells whether the multi-Raft host of @peer is connected, even if nonce() is 0 because it has yet
+     * to speak for this group. It is NULL in other channels. */
+    bool (*has_host)(struct rguard_channel *c, uint64_t peer);
     /* Tells whether something at the address of @peer has accepted the present or the latest TCP
      * connection, whatever became of the TLS handshake. May be NULL. */
     bool (*accepts)(struct rguard_channel *c, uint64_t peer);

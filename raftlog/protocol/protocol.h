@@ -201,10 +201,10 @@ struct rguard_suspicion
 /* A node that has restarted looks out for the lack of a leader (restart_election.c). */
 struct rguard_restart_election
 {
-    bool is_wanted;    /* True until this node has found a leader, has voted or has campaigned. */
-    uint64_t since_ms; /* It began to connect to its peers at this time. */
-    uint64_t term;     /* This was its term at the last loop step. */
-    uint64_t due_ms;   /* It campaigns at this time; 0 while it has no reason to. */
+    bool is_wanted;  /* True until this node has found a leader, has voted or has campaigned. */
+    unsigned ticks;  /* Its loop has ticked this often since the start. */
+    uint64_t term;   /* This was its term at the last loop step. */
+    uint64_t due_ms; /* It campaigns at this time; 0 while it has no reason to. */
     struct rguard_timeout pause; /* While this runs, another voter's election is given time. */
 };
 
@@ -632,6 +632,8 @@ void rguard__early_election_tick(struct rguard_peers *ps);
 
 /* Notes that libraft has started in a process that follows a fault, or a restart in place. */
 void rguard__restart_election_begin(struct rguard_peers *ps);
+/* Counts the time for which this node has listened to its peers. Call it at every tick. */
+void rguard__restart_election_tick(struct rguard_peers *ps);
 /* Handles the news that the process of @peer seems to have ended. If it returns true, a loop step must follow. */
 bool rguard__restart_election_peer_is_gone(struct rguard_peers *ps, uint64_t peer);
 /* Returns true, once, when this follower is to begin a pre-vote. If it is too early, it starts

@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The fault that has ended this node's last process may have ended the others too, so that nobody leads. A node that
  * has restarted therefore campaigns once without waiting for its election timeout. It does so when a majority of the
- * voters is connected, and none of the others can be the leader:
+ * voters is connected, and no other member can be the leader. That includes a non-voter, which may be demoting itself:
  *
- *     another voter                                   may be the leader
+ *     another member                                  may be the leader
  *     says in its handshake that it does not lead     no
  *     is connected, and does not say so               yes; releases before 0.9 never say it
+ *     is a group whose host is connected              yes, until its own handshake denies it
  *     has refused a connection                        no
- *     is silent                                       for SILENT_BEATS heartbeat intervals
+ *     is silent                                       for SILENT_BEATS heartbeat intervals from the first tick on
  *
  * The connected voters all learn that at about the same time. So they campaign in the order of their ids, a step
- * apart, as after a handover message. If they split the vote all the same, handover.c retries.
+ * apart, as after a handover message. If they split the vote all the same, handover.c retries. No handshake has
+ * options.priority, so that counts only once there is a leader (replica/succession.c).
  *
  * Invariant: this file starts no campaign while a leader is connected. The pre-vote alone would not protect a leader
  * whose followers have all restarted, because they grant it to each other until they hear that leader.
@@ -27,10 +29,14 @@ static bool nobody_leads(const struct rguard_peers *ps, unsigned *rank);
 
 void rguard__restart_election_begin(struct rguard_peers *ps)
 {
-    ps->restart_election =
-        (struct rguard_restart_election){.is_wanted = !RGUARD_TEST_OFF("restart_election"),
-                                         .since_ms = rguard__now(ps->node),
-                                         .term = rguard__term(ps->raft)};
+    ps->restart_election = (struct rguard_restart_election){
+        .is_wanted = !RGUARD_TEST_OFF("restart_election"), .term = rguard__term(ps->raft)};
+}
+
+/* Silence is counted in ticks, because a node hears nobody while its loop does not run. */
+void rguard__restart_election_tick(struct rguard_peers *ps)
+{
+    ps->restart_election.ticks += ps->restart_election.is_wanted;
 }
 
 bool rguard__restart_election_peer_is_gone(struct rguard_peers *ps, uint64_t peer)
@@ -46,6 +52,10 @@ bool rguard__restart_election_peer_is_gone(struct rguard_peers *ps, uint64_t pee
 bool rguard__restart_election_is_due(struct rguard_peers *ps, bool may_campaign)
 {
     struct rguard_restart_election *e = &ps->restart_election;
+    /* After a fault that repeats, nodes campaign at their first tick (replica/loop.c), and so may split the vote. */
+    if (e->is_wanted && rguard__role(ps->raft) == RAFT_CANDIDATE) {
+        rguard__ranked_campaign_begins(ps);
+    }
     if (!e->is_wanted || is_over(ps)) {
         e->is_wanted = false;
         return false;
@@ -85,19 +95,24 @@ static bool is_over(const struct rguard_peers *ps)
     return rguard__term(r) != ps->restart_election.term && rguard__voted_for(r) != 0;
 }
 
-/* Follows the table at the top of this file. */
-static bool may_lead(const struct rguard_peers *ps, uint64_t voter)
+static bool is_connected(const struct rguard_node *node, uint64_t id)
 {
-    if (rguard__nonce_of(ps->node, voter) != 0) {
-        const struct rguard_peer_state *c = rguard__peer_state(ps, voter);
+    return node->net->has_host != NULL ? node->net->has_host(node->channel, id)
+                                       : rguard__nonce_of(node, id) != 0;
+}
+
+/* Follows the table at the top of this file. */
+static bool may_lead(const struct rguard_peers *ps, uint64_t id)
+{
+    if (is_connected(ps->node, id)) {
+        const struct rguard_peer_state *c = rguard__peer_state(ps, id);
         return c == NULL || !c->handshake.does_not_lead;
     }
-    const struct rguard_peer_state *c = rguard__peer_find(ps, voter);
+    const struct rguard_peer_state *c = rguard__peer_find(ps, id);
     if (c != NULL && c->was_gone) {
         return false;
     }
-    return rguard__now(ps->node) - ps->restart_election.since_ms <
-           (uint64_t)SILENT_BEATS * ps->node->opt.heartbeat_ms;
+    return ps->restart_election.ticks <= SILENT_BEATS;
 }
 
 /* Returns the place of the voter @id in the order of campaigns. That order rotates with the group's id, so
@@ -123,13 +138,13 @@ static bool nobody_leads(const struct rguard_peers *ps, unsigned *rank)
     }
     for (unsigned i = 0; i < members->n; i++) {
         const uint64_t id = members->servers[i].id;
-        if (members->servers[i].role != RAFT_VOTER || id == self) {
+        if (id == self) {
             continue;
         }
         if (may_lead(ps, id) && !RGUARD_TEST_OFF("spares_leader")) {
             return false;
         }
-        if (rguard__peer_state(ps, id) != NULL) {
+        if (members->servers[i].role == RAFT_VOTER && rguard__peer_state(ps, id) != NULL) {
             connected++;
             ahead += turn_of(ps, id) < turn_of(ps, self);
         }

@@ -19,6 +19,7 @@ void rguard__tick(rguard_replica *rep, bool at_start)
     if (!at_start) {
         rguard__senders_tick(rep);
         rguard__receiver_tick(rep);
+        rguard__restart_election_tick(&rep->peers);
         if (rguard__quorum_stall_tick(rep)) {
             rguard__proposers_time_out(rep);
             rguard__reads_fail(rep, RGUARD_ENOTLEADER);

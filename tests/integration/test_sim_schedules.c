@@ -189,6 +189,9 @@ TEST(elections_after_restarts_in_place)
     rule("restart_majority", "restart_election", LIVENESS);
     rule("restart_slow_disks", "restart_election", LIVENESS);
     rule("restart_followers", "spares_leader", LIVENESS);
+    rule("restart_late_loop", "spares_leader", LIVENESS);
+    rule("restart_demoting_leader", "spares_leader", LIVENESS);
+    rule("restart_repeats", "campaign_after_repeat", LIVENESS);
 }
 
 TEST(no_read_is_stale)

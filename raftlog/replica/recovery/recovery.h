@@ -13,7 +13,10 @@ struct rguard_recovery
      * snapshots may be as wrong as the state. */
     bool from_oldest;
     uint64_t violations; /* This counts the memory faults found. */
-    bool follows_crash;  /* True if the last process image has left the record of a crash. */
+    /* True if a fault that repeats has ended the last process image. The other members may have met
+     * it too, so that nobody leads. */
+    bool follows_fault;
+    bool follows_crash; /* True if the last process image has left the record of a crash. */
     struct rguard__last_run last_run;
     /* The last process has ended in this callback. It is all zero if that was not counted. */
     struct rguard__end last_end;
@@ -36,6 +39,16 @@ int rguard__follow_crash_file(rguard_replica *rep, const struct rguard__crash *c
 /* Reads the record of an entry that has failed in an earlier run. If that run has ended to get a
  * clean state for an entry that keeps failing, this one does not try the entry. */
 void rguard__poison_resume(rguard_replica *rep);
+/* Notes whether the fault that has ended the last process image @repeats, so that the peers may have met it too. */
+static inline void rguard__last_fault_judged(struct rguard_recovery *r, bool repeats)
+{
+    r->follows_fault = repeats;
+}
+/* Notes that the early campaign after a fault that repeats has been arranged. */
+static inline void rguard__last_fault_handled(struct rguard_recovery *r)
+{
+    r->follows_fault = false;
+}
 /* Logs the policy for memory faults that is in effect, and whether there is a guarded heap. */
 void rguard__say_policy(const rguard_replica *rep);
 
