@@ -10,7 +10,7 @@
 
 #include "raftlog/libraft/libraft.h"
 
-/* A snapshot is due when the entries since the last one have taken this many ms to apply. */
+/* A snapshot is due when the entries since the last regular one have taken this many ms to apply. */
 #define RGUARD_REPLAY_MS 30000u
 
 /* A sample is a row of entries that have taken this many ms together. */
@@ -44,6 +44,8 @@ struct rguard_cost
     /* The snapshot with the index @snapshot contains the work of @saved_ms of them, and the one
      * that is being stored that of @saving_ms. */
     uint64_t snapshot, saved_ms, saving_ms;
+    /* The last regular snapshot has the index @regular, and contains the work of @regular_ms. */
+    uint64_t regular, regular_ms;
 
     /* A leader's log may grow up to this index before the followers' backlogs are looked at again. */
     uint64_t pace_limit;

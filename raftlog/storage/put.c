@@ -71,9 +71,10 @@ uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wa
 }
 
 /* Drops the entries that the snapshot at @index covers from the log, except for the usual few at
- * its end. Call it when no older snapshot is left. */
+ * its end. Call it when no older snapshot is left, so that an interim one takes their place. */
 static void rely_on(struct rguard_storage *st, uint64_t index)
 {
+    rguard__compaction_promote(st, index);
     uint64_t first = rguard_wal_first_index(st->node->wal);
     uint64_t from =
         first != 0 && first <= index ? index + 1 - rguard__compaction_least(st, index) : first;
@@ -231,7 +232,8 @@ static void drop_unused(const struct rguard_put *p, struct listing *l, uint64_t 
 static struct listing take_interim(const struct rguard_put *p, struct listing *l)
 {
     struct listing interim = {.has_links = l->has_links};
-    for (int i = 0; i < l->n; i++) {
+    /* A worker may have removed the regular ones for space. The oldest then stands in for them. */
+    for (int i = 0; i < l->n - (p->regular != 0); i++) {
         if (l->files[i].index > p->regular && l->files[i].index < p->snapshot->index) {
             interim.files[interim.n++] = l->files[i];
         }
@@ -393,6 +395,16 @@ static void adopt(struct rguard_storage *st, struct rguard_put *p)
     if (!rguard__snap_may(&st->snaps, s->index, RGUARD_USE_LOAD)) {
         rguard__snap_forget_loads(&st->snaps);
     }
+}
+
+void rguard__put_promote(struct rguard_storage *st, const struct rguard_put *p,
+                         const struct rguard_followers *f)
+{
+    rguard__compaction_promote(st, p->snapshot->index);
+    st->compaction.is_due = false;
+    keep_two(p);
+    (void)trim_log(st, p, f); /* If that fails, the next snapshot trims the log. */
+    rguard__compaction_stored(st);
 }
 
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,

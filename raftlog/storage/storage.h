@@ -469,6 +469,10 @@ void rguard__snapshot_make_room(struct rguard_storage *st, uint64_t good);
 /* Makes snapshots due sooner. Unless @good is 0, it also removes the snapshots and most of the log before
  * the verified snapshot at that index. */
 void rguard__snapshot_keep_least(struct rguard_storage *st, uint64_t good);
+/* Makes the interim snapshot of @p, which is the newest and is stored already, a regular one. The oldest snapshot and
+ * its log are removed as after a put. */
+void rguard__put_promote(struct rguard_storage *st, const struct rguard_put *p,
+                         const struct rguard_followers *f);
 /* If disk space is short, removes the snapshots before the one at @index and @term, and most of the log
  * that it covers. That snapshot is read first, unless it @is_verified. Returns true if anything was
  * removed, which it never is for the @index 0. */
@@ -495,6 +499,10 @@ void rguard__compaction_restart(struct rguard_storage *st, const struct raft_sna
 void rguard__compaction_resume(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Notes that the interim snapshot @s has been stored. */
 void rguard__compaction_interim(struct rguard_storage *st, const struct raft_snapshot *s);
+/* Makes the snapshot at @index count as a regular one, if it is an interim one. */
+void rguard__compaction_promote(struct rguard_storage *st, uint64_t index);
+/* Returns the index of the last regular snapshot, or 0 if there has been none. */
+uint64_t rguard__last_regular(const struct rguard_storage *st);
 /* Tells whether the next snapshot can be an interim one. */
 bool rguard__interim_is_possible(const struct rguard_storage *st);
 /* Tells whether one is due, if the entries since the newest snapshot have taken @replay_ms to apply. */

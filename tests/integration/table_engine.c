@@ -17,7 +17,7 @@
  *     verified_later       RGUARD_ENGINE_VERIFY_AFTER_LOAD
  *     snapshot_every=N     the entries between two snapshots
  *
- * "put slow" takes 100 ms. "read check" fails unless every table is right. "put fault" is fatal while the file "armed"
+ * "put slow" takes 250 ms. "read check" fails unless every table is right. "put fault" is fatal while the file "armed"
  * exists, and removes that. With "reports", "put check" checks the tables too, and the bug "wrong" reports
  * damage where there is none. commit() fails with RGUARD_ECHECKSUM, once, if the file "compaction" exists. */
 #include "front_end.h"
@@ -115,7 +115,7 @@ static int strike(const char *bug)
         crash();
     }
     if (strcmp(bug, "slow") == 0) {
-        (void)usleep(100000);
+        (void)usleep(250000);
     }
     for (uint64_t t = first_table(); strcmp(bug, "check") == 0 && t <= db.count; t++) {
         fill(expected, t);

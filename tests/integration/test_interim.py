@@ -11,7 +11,7 @@ from pathlib import Path
 from cluster import stays, until
 from test_links import LinksTest, Tables, flip_a_bit
 
-WORDS = "links_alone no_scrub"
+WORDS = "links_alone no_scrub interim"
 
 
 class Interim(LinksTest):
@@ -27,10 +27,11 @@ class Interim(LinksTest):
         self.tool(f"rguard-member {node.peers} snapshot 1")
 
     def interim(self, node: Tables) -> int:
-        """Applies slow entries until a further snapshot has replaced any interim one, and returns its index."""
-        before = node.snapshots()[-1]
-        until(lambda: node.snapshots()[-1] > before or self.write([node], 1, "slow"), "an interim snapshot")
-        return until(lambda: len(now := node.snapshots()) == 3 and now[-1])
+        """Applies a slow entry, and returns the index of the interim snapshot that then replaces any other."""
+        self.write([node], 1, "slow")
+        applied = node.info()["applied"]
+        until(lambda: len(now := node.snapshots()) == 3 and now[-1] == applied, "an interim snapshot")
+        return int(applied)
 
     def stop(self, node: Tables) -> None:
         """Kills the node at a moment at which it stores no snapshot."""
@@ -61,10 +62,20 @@ class Interim(LinksTest):
     def test_a_regular_snapshot_replaces_the_interim_one_and_the_oldest(self) -> None:
         node, regular = self.begin()
         self.interim(node)
-        # An interim snapshot that is under way may meet a request.
-        until(lambda: self.request(node) or regular[0] not in node.snapshots())
+        self.request(node)
         self.stop(node)
         self.assertEqual(node.snapshots()[0], regular[1])
+        self.assertEqual(self.way_back(node), regular[1])
+
+    def test_a_request_without_a_new_entry_makes_the_interim_snapshot_a_regular_one(self) -> None:
+        node, regular = self.begin()
+        promoted = self.interim(node)
+        self.tool(f"rguard-member {node.peers} snapshot 1")
+        self.assertEqual(node.snapshots(), [regular[1], promoted])
+        until(node.is_tidy)
+        self.interim(node)
+        self.stop(node)
+        self.assertEqual(node.snapshots()[:-1], [regular[1], promoted])
         self.assertEqual(self.way_back(node), regular[1])
 
     def test_a_corrupt_interim_snapshot_costs_only_a_longer_replay(self) -> None:
@@ -78,5 +89,5 @@ class Interim(LinksTest):
     def test_older_defaults_and_a_threshold_take_none(self) -> None:
         for words in "defaults=800", "snapshot_every=1000":
             node, regular = self.begin(f"{WORDS} {words}")
-            self.write([node], 3, "slow")
+            self.write([node], 1, "slow")
             stays(lambda: node.snapshots() == regular, "the snapshots", 0.5)

@@ -20,9 +20,11 @@ TABLE_BYTES = 20004
 class Tables(Engine):
     path = BIN / "table-node"
 
-    def start(self, words: str, failpoints: str = "", **how: object) -> "Tables":
+    def start(self, words: str, failpoints: str = "", off: str = "", **how: object) -> "Tables":
+        """Only the word "interim" allows such snapshots, since a busy machine can make one due at any time."""
+        off = off if "interim" in words else f"{off},interim".lstrip(",")
         self.data = self.home / ("data/groups/1" if "host" in words else "data")
-        super().start(f"failpoints {words}", path=self.path, env={"RGUARD_FAILPOINTS": failpoints}, **how)
+        super().start(f"failpoints {words}", off, path=self.path, env={"RGUARD_FAILPOINTS": failpoints}, **how)
         return self
 
     def files(self, pattern: str) -> list[Path]:

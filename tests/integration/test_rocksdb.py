@@ -36,7 +36,7 @@ ssize_t pread64(int, void *, size_t, off_t) __attribute__((alias("pread")));
 
 
 class Server(Node):
-    program = BIN / "example-rocksdb"
+    program, off = BIN / "example-rocksdb", ""
 
     def __init__(self, test, id, addresses, name=None):
         super().__init__(id, f"{name or id}.log")
@@ -49,7 +49,8 @@ class Server(Node):
     def start(self, env=()):
         members = ",".join(f"{i + 1}={address}" for i, address in enumerate(self.addresses))
         self.spawn([self.program, "--id", self.id, "--dir", self.dir, "--listen", f"127.0.0.1:{self.port}",
-                    "--metrics", f"127.0.0.1:{self.http}", "--peers", members], env)
+                    "--metrics", f"127.0.0.1:{self.http}", "--peers", members],
+                   {"RGUARD_TEST_OFF": self.off, **dict(env)})
 
     def figure(self, name):
         """Returns a metric of the adapter, or None while there is none."""
@@ -70,10 +71,15 @@ class Server(Node):
         until(lambda: run(f"rguard-member {self.addresses[self.id - 1]} snapshot {self.id}")[0] == 0, "a snapshot")
 
 
+class QuietServer(Server):
+    """It takes no interim snapshot, which on a busy machine could flush or link tables at any time."""
+    off = "interim"
+
+
 class Service(ClusterTest):
-    def servers(self, count):
+    def servers(self, count, kind=Server):
         addresses = [f"127.0.0.1:{free_port()}" for _ in range(count)]
-        return [Server(self, id + 1, addresses) for id in range(count)]
+        return [kind(self, id + 1, addresses) for id in range(count)]
 
     def test_bad_input_is_refused(self):
         self.expect(64, "--id is not among them", "example-rocksdb data 2 7201 127.0.0.1:7101")
@@ -159,7 +165,7 @@ class Service(ClusterTest):
         change(third, Server.program)
 
     def test_a_table_of_a_newer_format_is_no_damage(self) -> None:
-        node, = self.servers(1)
+        node, = self.servers(1, QuietServer)
         node.answers("SET a 1")
         node.snapshot()
         node.kill()
@@ -209,7 +215,7 @@ class Service(ClusterTest):
             node.answers("GET logged", f"OK {number}")
 
     def test_a_flipped_bit_and_a_lost_directory_lose_nothing(self):
-        nodes = first, second, third = self.servers(3)
+        nodes = first, second, third = self.servers(3, QuietServer)
 
         def check():
             for node in nodes:
@@ -236,7 +242,7 @@ class Service(ClusterTest):
 
     def test_an_unreadable_sector_costs_the_database_and_a_shortage_does_not(self):
         self.assertEqual(run("cc -shared -fPIC -x c - -o failing.so", FAILING_READS), (0, ""))
-        node, = self.servers(1)
+        node, = self.servers(1, QuietServer)
         node.answers(f"SET filler {os.urandom(5000).hex()} key 1")  # The start reads only the first block.
         node.snapshot()
         # At the first read after a further write, RocksDB rewrites its oldest table. It does that only once.
@@ -280,7 +286,7 @@ class Service(ClusterTest):
         """The scrub reads too, so the least of three counts."""
         def moved():
             return [int(n) for n in re.findall(r"^[rw]char: (\d+)", node.proc("io").read_text(), re.MULTILINE)]
-        node, *_ = self.servers(3)
+        node, *_ = self.servers(3, QuietServer)
         for number in range(20):
             node.answers(f"SET k{number} {os.urandom(250000).hex()}")
         node.snapshot()

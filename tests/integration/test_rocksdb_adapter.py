@@ -54,6 +54,13 @@ class Ledger(MainNode):
         until(lambda: run(f"rguard-member {self.address} snapshot {self.id}")[0] == 0, "a snapshot")
 
 
+class QuietLedger(Ledger):
+    """It takes no interim snapshot, which on a busy machine could flush or link tables at any time."""
+
+    def start(self, flags="", members=None, off="", **env):
+        return super().start(flags, members, f"{off},interim".lstrip(","), **env)
+
+
 def figure(node: Ledger, name: str) -> int | None:
     """Returns a metric of the adapter, or None while there is none."""
     found = re.search(rf"(?m)^raftguard_rocksdb_{name} (\d+)$", node.get("/metrics")[1])
@@ -145,7 +152,7 @@ class Alone(ClusterTest):
 
         options = SMALL_MEMTABLE + ";disable_auto_compactions=true;compression=kNoCompression"
         for family, is_compacted in (0, False), (0, True), (2, False):
-            node = Ledger(self).start(OPTIONS=options)
+            node = QuietLedger(self).start(OPTIONS=options)
             for line in f"W put {family} a healthy", FILLER, FILLER:
                 node.answer(line)
             until(lambda: figure(node, "tables"), "a flush")
@@ -165,7 +172,7 @@ class Alone(ClusterTest):
 
     def loaded(self, value: str) -> Ledger:
         """Returns a node that was killed after a load. Its tables have only the snapshot's position."""
-        node = Ledger(self).start()
+        node = QuietLedger(self).start()
         node.answer(f"W put 0 a {value}")
         node.snapshot()
         node.answer("W put 0 b 2")
@@ -191,9 +198,9 @@ class Alone(ClusterTest):
         os.rename(f"{other.port}/db", f"{node.port}/db")
         self.assertEqual(node.start().answer(EVERYTHING), "a=1 b=2")
 
-    def with_held_syncs(self, **env: str) -> Ledger:
+    def with_held_syncs(self, kind: type[Ledger] = Ledger, **env: str) -> Ledger:
         self.assertEqual(run("cc -shared -fPIC -x c - -o held.so", HELD_SYNCS), (0, ""))
-        return Ledger(self).start(LD_PRELOAD="./held.so", ASAN_OPTIONS="verify_asan_link_order=0", **env)
+        return kind(self).start(LD_PRELOAD="./held.so", ASAN_OPTIONS="verify_asan_link_order=0", **env)
 
     def waits_while_flushes_meet(self, obstacle: str) -> None:
         """No acknowledged write is missed by a read or applied twice, and the process stays."""
@@ -221,7 +228,7 @@ class Alone(ClusterTest):
         self.waits_while_flushes_meet("hold")
 
     def test_writes_go_on_while_a_snapshot_waits_for_its_tables(self) -> None:
-        node = self.with_held_syncs()
+        node = self.with_held_syncs(QuietLedger)
         node.answer("W add 0 n 1 add 1 n 1")
         Path("hold").touch()
         with ThreadPoolExecutor() as pool:
@@ -236,8 +243,8 @@ class Alone(ClusterTest):
 
 
 class Three(ClusterTest):
-    def ledgers(self, flags: str = "", **env: str) -> list[Ledger]:
-        return list(self.main_cluster(NO_WATCHDOG + flags, Ledger, **env))
+    def ledgers(self, flags: str = "", kind: type[Ledger] = Ledger, **env: str) -> list[Ledger]:
+        return list(self.main_cluster(NO_WATCHDOG + flags, kind, **env))
 
     @LONG
     def test_the_digest_shows_a_wrong_write_and_not_the_order_of_keys(self) -> None:
@@ -252,7 +259,7 @@ class Three(ClusterTest):
 
     def test_a_value_that_changes_in_memory_is_never_served(self) -> None:
         """The first is met in the memtable by a read, the second by a flush, and the third lies in a table's block."""
-        leader, *followers = self.ledgers()
+        leader, *followers = self.ledgers(kind=QuietLedger)
         for node, key in zip([*followers, leader], "abc"):
             leader.answer(f"W put 0 {key} 1000")
             node.answer("R")
@@ -265,7 +272,7 @@ class Three(ClusterTest):
             self.assertEqual(node.answer(f"R get 0 {key} -"), "1000")
 
     def test_reads_alone_heal_a_key_that_a_flush_has_found_changed(self) -> None:
-        leader, victim, _ = self.ledgers(OPTIONS=SMALL_MEMTABLE)
+        leader, victim, _ = self.ledgers(kind=QuietLedger, OPTIONS=SMALL_MEMTABLE)
         leader.answer("W put 0 a 1000")
         victim.answer("R mangle 0 a -")
         leader.answer(FILLER)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster import ClusterTest, free_port, run, until
-from test_rocksdb import Server
+from test_rocksdb import QuietServer, Server
 
 SEED = os.environ.get("SEED") or "1"
 # Only the query's own report heals the first case, so every sample has it. In the second, only the check of a
@@ -150,7 +150,7 @@ class Flips(ClusterTest):
         self.random = random.Random(f"{SEED} {case}")
         self.data: dict[str, str] = {}
         addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
-        self.nodes = [Server(self, id, addresses) for id in (1, 2, 3)]
+        self.nodes = [QuietServer(self, id, addresses) for id in (1, 2, 3)]
         self.victim = self.nodes[0]
         self.store(self.victim, [f"k{n}" for n in range(24)])
         self.order(self.nodes[case.member == "follower"], "lead")

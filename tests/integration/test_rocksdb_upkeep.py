@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 
 from cluster import ClusterTest, run, until
-from test_rocksdb_adapter import Ledger
+from test_rocksdb_adapter import QuietLedger
 
 ONE = {"FAMILIES": "1"}
 UNCOMPACTED = ONE | {"OPTIONS": "disable_auto_compactions=true"}
@@ -29,7 +29,7 @@ def shrinks(node, most):
 class Upkeep(ClusterTest):
     def filled(self, **env):
         """Returns a node with 4 MB in one table, and the keys 1000000 to 1003999."""
-        node = Ledger(self).start(**env)
+        node = QuietLedger(self).start(**env)
         node.answer("W fill 0 0 4000")
         node.snapshot()
         self.assertGreater(megabytes(node), 3)
@@ -41,16 +41,16 @@ class Upkeep(ClusterTest):
             node.snapshot()
 
     def test_the_small_tables_of_rising_keys_are_merged(self):
-        node = Ledger(self).start(OPTIONS="level0_file_num_compaction_trigger=2", **ONE)
+        node = QuietLedger(self).start(OPTIONS="level0_file_num_compaction_trigger=2", **ONE)
         self.append(node, 30)
         until(lambda: figure(node, "tables") < 15, "fewer tables")
         self.assertEqual(node.answer("R count 0 - -"), "30")
 
     def test_more_tables_than_descriptors_are_served(self):
         """The limit is lowered for the first process, and the second one starts with it."""
-        node = Ledger(self)
+        node = QuietLedger(self)
         for has_limit in False, True:
-            node.program = "/usr/bin/prlimit --nofile=120 " * has_limit + Ledger.program
+            node.program = "/usr/bin/prlimit --nofile=120 " * has_limit + QuietLedger.program
             node.start(**UNCOMPACTED)
             resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (120, 120))
             if not has_limit:
@@ -71,7 +71,7 @@ class Upkeep(ClusterTest):
     def test_no_compaction_rewrites_a_large_database_at_once(self):
         """The erasures are spread over 12 MB in the last level. Dynamic levels put those there in one compaction."""
         small = "target_file_size_base=200000;max_compaction_bytes=800000;level_compaction_dynamic_level_bytes="
-        node = Ledger(self).start(OPTIONS=small + "true", **ONE)
+        node = QuietLedger(self).start(OPTIONS=small + "true", **ONE)
         node.answer("W fill 0 0 12000")
         node.answer("W put 0 1 1 put 0 2 2 compact 0 - -")
         until(lambda: figure(node, "tables") > 40, "many tables")
@@ -116,7 +116,7 @@ class Upkeep(ClusterTest):
 
     def test_a_queue_leaves_few_tombstones_in_its_way(self):
         """It lies between other keys, which a compaction must rewrite."""
-        node = Ledger(self).start(**ONE)
+        node = QuietLedger(self).start(**ONE)
         # On a busy machine, one command for all keys would take longer than its client waits.
         for first in range(0, 20000, 2000):
             node.answer(f"W fill 0 {first} 2000 put 0 z 1")

@@ -15,7 +15,8 @@ class SearchTest(AccountTest):
     def spoilt_node(self, reader, **env):
         """Returns a lone node, whose log has the guilty command among a hundred others."""
         self.reader = reader
-        self.node = node = self.found(size=1, READER=reader, **env)[0]
+        # A bundle or a backup would begin at an interim snapshot, which a busy machine can make due at any time.
+        self.node = node = self.found(size=1, off="interim", READER=reader, **env)[0]
         self.deposits(node, 37)
         self.spoil(node)
         self.deposits(node, 63)

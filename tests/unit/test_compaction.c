@@ -497,6 +497,92 @@ TEST(test_a_database_that_is_to_be_rebuilt_gets_no_interim_snapshot)
     tear_down(&f);
 }
 
+/* Stores an interim snapshot at @index, as far as the schedule can tell. */
+static void interim_at(struct fixture *f, uint64_t index)
+{
+    struct raft_buffer buf = {.len = STATE};
+    rguard__compaction_interim(&f->s.rep.storage,
+                               &(struct raft_snapshot){.index = index, .bufs = &buf, .n_bufs = 1});
+    RGUARD_RAFT_LOG(&f->s.raft)->snapshot.last_index = index;
+}
+
+static void make_snapshot_file(uint64_t index)
+{
+    char name[64];
+    rguard__snapshot_name(name, index, 2);
+    sh_exited(sh_run("touch %s/%s", dir, name), 0);
+}
+
+TEST(test_interim_snapshots_that_a_restart_finds_do_not_put_the_regular_one_off)
+{
+    struct fixture f;
+    set_up_interim(&f, 50);
+    make_snapshot_file(5);
+    make_snapshot_file(10);
+    for (uint64_t index = 20; index < 50; index += 10) {
+        make_snapshot_file(index);
+        RGUARD_RAFT_LOG(&f.s.raft)->snapshot.last_index = index;
+        based(&f, index, STATE);
+        rguard__compaction_resume(
+            &f.s.rep.storage,
+            &(struct raft_snapshot){.index = index, .configuration = f.s.raft.configuration});
+        f.s.raft.last_applied = 49;
+        assert_false(due(&f));
+        f.s.raft.last_applied = 50;
+        assert_true(due(&f));
+    }
+    tear_down(&f);
+}
+
+TEST(test_a_planned_snapshot_is_interim_only_if_all_that_it_repeats_were)
+{
+    struct fixture f;
+    rguard_replica *rep = &f.s.rep;
+    set_up_interim(&f, 20);
+    rep->apply.digests.every = 8;
+    rep->peers.confirmation.own.index = 11;
+    rep->peers.confirmation.replies.unknown = 1;
+    for (unsigned kinds = 0; kinds < 4; kinds++) {
+        rguard__planned_drop(rep);
+        assert_int_equal(rguard__snapshot_decide(rep, kinds & 1), RGUARD_SNAPSHOT_DISCARD);
+        assert_int_equal(rguard__snapshot_decide(rep, kinds & 2), RGUARD_SNAPSHOT_DISCARD);
+        assert_int_equal(rep->unconfirmed.planned, 24);
+        rguard__snapshot_before_command(rep, 25);
+        assert_int_equal(rep->schedule.is_interim, kinds == 3);
+    }
+    tear_down(&f);
+}
+
+TEST(test_a_long_replay_counts_from_the_last_regular_snapshot)
+{
+    struct fixture f;
+    rguard_replica *rep = &f.s.rep;
+    uint64_t index = 10;
+    set_up_interim(&f, 50);
+    for (unsigned round = 0; round < 2; round++) {
+        for (unsigned ms = 2000; ms <= RGUARD_REPLAY_MS; ms += 2000) {
+            rguard__cost_spent(rep, 2000);
+            assert_int_equal(rep->schedule.reasons >> RGUARD_SNAPSHOT_CHEAPER_LOAD & 1, ms > 3000);
+            assert_int_equal(rep->schedule.reasons >> RGUARD_SNAPSHOT_LONG_REPLAY & 1,
+                             ms == RGUARD_REPLAY_MS);
+            interim_at(&f, ++index);
+            rguard__snapshot_attempted(&rep->schedule, true);
+        }
+        based(&f, index, STATE);
+    }
+    tear_down(&f);
+}
+
+TEST(test_an_interim_snapshot_that_is_left_alone_counts_as_regular)
+{
+    struct fixture f;
+    set_up_interim(&f, 50);
+    interim_at(&f, 30);
+    rguard__snapshot_keep_least(&f.s.rep.storage, 30);
+    assert_int_equal(rguard__last_regular(&f.s.rep.storage), 30);
+    tear_down(&f);
+}
+
 int main(void)
 {
     return run_all_tests(NULL, NULL);

@@ -96,9 +96,9 @@ TEST_WITH(test_a_snapshot_whose_digest_no_peer_remembers, set_up, tear_down)
 {
     s.rep.peers.confirmation =
         (struct rguard_confirmation){.own.index = 9, .replies = {.other = 1, .unknown = 1}};
-    assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_DISCARD);
+    assert_int_equal(rguard__snapshot_decide(&s.rep, false), RGUARD_SNAPSHOT_DISCARD);
     s.rep.peers.confirmation.replies.other = 0;
-    assert_int_equal(rguard__snapshot_decide(&s.rep), RGUARD_SNAPSHOT_WITHHOLD);
+    assert_int_equal(rguard__snapshot_decide(&s.rep, false), RGUARD_SNAPSHOT_WITHHOLD);
 }
 
 /* The node leads term 3. Its predecessor may have acknowledged entry 4, which is not applied

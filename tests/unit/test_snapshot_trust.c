@@ -61,7 +61,7 @@ TEST_SHELL(a_snapshot_may_be_sent_only_if_its_digest_was_computed_twice)
         /* A replay repeats an error that has a lasting cause, so a peer outweighs it. */
         const bool is_confirmed = peer == AGREES || (replay == SAME && peer != DIFFERS);
         const bool is_withheld = !is_confirmed && is_full && peer == HAS_FORGOTTEN;
-        assert_case(number, rguard__snapshot_decide(rep),
+        assert_case(number, rguard__snapshot_decide(rep, false),
                     is_confirmed  ? RGUARD_SNAPSHOT_TRUST
                     : is_withheld ? RGUARD_SNAPSHOT_WITHHOLD
                                   : RGUARD_SNAPSHOT_DISCARD);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The program asks for a snapshot. The request is met by any snapshot that contains what the engine
- * had applied at the call, whoever has begun it. */
+/* The program asks for a snapshot. The request is met by any regular snapshot that contains what the engine
+ * had applied at the call, whoever has begun it. An interim one that contains it is made a regular one. */
 #include "raftlog/replica/replica.h"
 
 /* A request fails if no snapshot could be begun for this many election timeouts. */
@@ -50,7 +50,11 @@ void rguard__snapshot_request_process(rguard_replica *rep)
         !rguard__may(&rep->node, RGUARD_MAY_BEGIN)) {
         return;
     }
-    if (rguard__snapshot_index(rep->raft) >= q->index) {
+    if (rguard__last_regular(&rep->storage) < q->index &&
+        rguard__snapshot_index(rep->raft) >= q->index) {
+        rguard__snapshot_promote(rep);
+    }
+    if (rguard__last_regular(&rep->storage) >= q->index) {
         rguard__snapshot_request_end(rep, 0);
     } else if (q->status != 0) {
         rguard__snapshot_request_end(rep, q->status);

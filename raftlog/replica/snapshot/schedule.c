@@ -37,8 +37,10 @@
 #define USUAL (BLOCKED | REPLAY | CHILDREN)
 /* These reasons may last, whatever becomes of an attempt. */
 #define LASTING (1u << REASON(FREES_SPACE) | 1u << REASON(DAMAGE))
-/* An interim snapshot will do for these. A planned one only repeats an attempt that nobody has confirmed. */
-#define MODEST (1u << REASON(INTERIM) | 1u << REASON(PLANNED))
+/* These reasons count from the last regular snapshot. Each is set again by the next entry, if it still holds. */
+#define GROWTH                                                                        \
+    (1u << REASON(LOG_SIZE) | 1u << REASON(LOG_OVERDUE) | 1u << REASON(LONG_REPLAY) | \
+     1u << REASON(CHEAPER_LOAD))
 
 /* A blocked replica saves the state before its entry for a peer, which an earlier entry may block.
  * A repair does not wait for view_prepare(). */
@@ -177,6 +179,12 @@ bool rguard__schedule_admits(rguard_replica *rep)
     return true;
 }
 
+void rguard__schedule_promoted(rguard_replica *rep)
+{
+    rep->schedule.reasons &= ~GROWTH;
+    rep->schedule.regular_ms = rguard__now(&rep->node);
+}
+
 /* A planned snapshot is of use only at its own entry. */
 void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index)
 {
@@ -207,8 +215,11 @@ static enum rguard_snapshot_step advance(rguard_replica *rep)
     }
     const unsigned in_the_way = reasons != 0 ? obstacles(rep) : 0;
     const enum rguard_snapshot_step step = rguard__snapshot_next(reasons, in_the_way);
+    /* An interim snapshot will do for these reasons. */
+    const unsigned modest =
+        1u << REASON(INTERIM) | (rep->unconfirmed.plans_interim ? 1u << REASON(PLANNED) : 0);
     /* A regular snapshot that has to wait must not come earlier for the sake of an interim one. */
-    rep->schedule.is_interim = rguard__snapshot_next(reasons & ~MODEST, in_the_way) < step &&
+    rep->schedule.is_interim = rguard__snapshot_next(reasons & ~modest, in_the_way) < step &&
                                rguard__interim_is_possible(&rep->storage);
     if (step == RGUARD_STEP_ASK_FOR_TURN) {
         rguard__turn_ask(rep);

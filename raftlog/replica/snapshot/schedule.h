@@ -124,6 +124,8 @@ void rguard__schedule_process(rguard_replica *rep);
 void rguard__schedule_tick(rguard_replica *rep);
 /* Tells whether the engine may be asked for the snapshot that libraft is about to begin. */
 bool rguard__schedule_admits(rguard_replica *rep);
+/* Notes that an interim snapshot has been made a regular one. */
+void rguard__schedule_promoted(rguard_replica *rep);
 /* Begins the planned snapshot (unconfirmed.h), if it is to precede the command @index. */
 void rguard__snapshot_before_command(rguard_replica *rep, uint64_t index);
 /* Tells whether the snapshot waits for something that ends by itself: its turn, another replica's child,

@@ -148,6 +148,9 @@ static inline void rguard__saving_attempted(struct rguard_saving *s, uint64_t be
 /* Writes or discards the snapshot that waits for a peer to confirm its digest, once the peers have
  * answered or the wait is over. Until then it does nothing. */
 void rguard__snapshot_resume(rguard_replica *rep);
+/* Makes the newest snapshot, an interim one, a regular one, unless it is in doubt. Call it while none is being
+ * stored. */
+void rguard__snapshot_promote(rguard_replica *rep);
 /* Implements raft_io.snapshot_get. libraft gets a snapshot without data; the sender reads the
  * file. */
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,

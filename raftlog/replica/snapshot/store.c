@@ -169,7 +169,7 @@ void rguard__snapshot_resume(rguard_replica *rep)
         return;
     }
     const enum rguard_snapshot_decision decision =
-        moot ? RGUARD_SNAPSHOT_DISCARD : rguard__snapshot_decide(rep);
+        moot ? RGUARD_SNAPSHOT_DISCARD : rguard__snapshot_decide(rep, p->file.is_interim);
     const uint64_t follower = rep->transfers.awaited;
     rep->unconfirmed.waiting = NULL;
     if (is_open) {
@@ -423,6 +423,26 @@ static void put_over(struct put *p)
         rguard__free_forgotten(bufs);
     }
     put_free(p);
+}
+
+void rguard__snapshot_promote(rguard_replica *rep)
+{
+    struct rguard_storage *st = &rep->storage;
+    const struct raft_snapshot s = {.index = rguard__snapshot_index(rep->raft)};
+    /* A snapshot that is in doubt must not push out an older one. */
+    if (rguard__links_are_unverified(rep) || rguard__first_withheld(st) != 0 ||
+        !rguard__snap_may(&st->snaps, s.index, RGUARD_USE_LOAD)) {
+        return;
+    }
+    if (!rguard__may(&rep->node, RGUARD_MAY_SAVE | RGUARD_MAY_STORE)) {
+        return;
+    }
+    const struct rguard_followers all = followers(rep);
+    struct rguard_put p = rguard__put_begin(st, &s, false);
+    p.spared = rguard__senders_oldest(rep);
+    rguard__bundles_retain(rep->bundles, &p);
+    rguard__put_promote(st, &p, &all);
+    rguard__schedule_promoted(rep);
 }
 
 static struct rguard_followers followers(rguard_replica *rep)

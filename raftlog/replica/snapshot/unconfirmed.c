@@ -136,10 +136,11 @@ static bool must_be_stored(const rguard_replica *rep)
 }
 
 /* Arranges another way for whoever needs the snapshot that nobody has confirmed. */
-static void plan_another_way(rguard_replica *rep)
+static void plan_another_way(rguard_replica *rep, bool is_interim)
 {
     struct rguard_unconfirmed *c = &rep->unconfirmed;
     const struct rguard_digests *d = &rep->apply.digests;
+    c->plans_interim = is_interim && (c->planned == 0 || c->plans_interim);
     /* The peers have forgotten the entry, but they remember the next multiple of digest_every for longer. */
     if (rguard__confirmation_is_too_late(&rep->peers) && c->planned == 0) {
         c->planned = rguard__last_milestone(d, rguard__applied(rep->raft)) + d->every;
@@ -150,7 +151,7 @@ static void plan_another_way(rguard_replica *rep)
     c->sends_older = c->sends_older || rep->transfers.awaited != 0;
 }
 
-enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
+enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep, bool is_interim)
 {
     struct rguard_unconfirmed *c = &rep->unconfirmed;
     const struct rguard_confirmation *v = &rep->peers.confirmation;
@@ -167,7 +168,7 @@ enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep)
                 rguard__confirmation_is_too_late(&rep->peers) ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
                 "no peer confirms the snapshot at %" PRIu64 ": %s", v->own.index,
                 v->replies.other > 0 ? "a peer has another digest" : "no peer has the entry");
-    plan_another_way(rep);
+    plan_another_way(rep, is_interim);
     if (!is_stored || !rguard__mark_withheld(&rep->storage, v->own.index)) {
         return RGUARD_SNAPSHOT_DISCARD;
     }
@@ -223,6 +224,7 @@ static void expect(struct rguard_unconfirmed *c, uint64_t index, uint64_t result
 {
     c->first = (struct rguard_first_result){result, index, UINT64_MAX};
     c->planned = index;
+    c->plans_interim = false;
 }
 
 void rguard__first_result_drop(rguard_replica *rep)

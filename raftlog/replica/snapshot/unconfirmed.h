@@ -22,6 +22,8 @@ struct rguard_unconfirmed
 
     /* A snapshot is begun before the first command after this entry is applied; 0 means never. */
     uint64_t planned;
+    /* True if that snapshot repeats only attempts at an interim one, and so is one too. */
+    bool plans_interim;
     /* This is the result of the computation before the present one. */
     struct rguard_first_result
     {
@@ -64,8 +66,9 @@ static inline void rguard__unconfirmed_is_recomputed(struct rguard_unconfirmed *
 {
     u->refused = 0;
 }
-/* Decides what becomes of the snapshot whose digest the peers were asked to confirm. */
-enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep);
+/* Decides what becomes of the snapshot whose digest the peers were asked to confirm. If that
+ * @is_interim, a planned repeat may be an interim one too. */
+enum rguard_snapshot_decision rguard__snapshot_decide(rguard_replica *rep, bool is_interim);
 /* Snapshots pause after one was dropped because a peer had another digest. This shortens that pause once the digests
  * agree again, or the log is so long that the next snapshot is kept anyway. Call it at every tick. */
 void rguard__dispute_pause_review(rguard_replica *rep);
