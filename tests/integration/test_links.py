@@ -134,6 +134,8 @@ class Alone(LinksTest):
                 self.is_whole(node.start("links_alone"), self.count)
                 until(node.is_tidy, f"a tidy directory after {site}")
                 node.kill()
+                # So many kills in a row would make each start pause for up to ten seconds.
+                (node.data / "ends").unlink(missing_ok=True)
         self.reloaded(node)
 
     def test_a_failed_snapshot_leaves_nothing(self) -> None:
