@@ -46,6 +46,22 @@ class Upkeep(ClusterTest):
         until(lambda: figure(node, "tables") < 15, "fewer tables")
         self.assertEqual(node.answer("R count 0 - -"), "30")
 
+    def test_frequent_snapshots_do_not_rewrite_the_database(self):
+        """Each flushes a small table whose keys lie on both sides of all others."""
+        node = self.filled(**ONE)
+        flushed = set(node.files("db/*.sst"))
+        node.answer("W compact 0 - -")
+        until(lambda: not flushed & set(node.files("db/*.sst")), "a compaction")
+        table = max(node.files("db/*.sst"), key=lambda file: file.stat().st_size)
+        for number in range(25):
+            node.answer(f"W put 0 0 {number} put 0 zebra {number} erase 0 {1000000 + number} -")
+            node.snapshot()
+            until(lambda: sum(b"zebra" in file.read_bytes() for file in node.files("db/*.sst")) < 10, "fewer tables",
+                  ignoring=FileNotFoundError)
+        self.assertTrue(table.exists())
+        self.assertEqual([node.answer(f"R {query}") for query in ("get 0 0 -", "get 0 zebra -", "count 0 - -")],
+                         ["24", "24", "3977"])
+
     def test_more_tables_than_descriptors_are_served(self):
         """The limit is lowered for the first process, and the second one starts with it."""
         node = QuietLedger(self)

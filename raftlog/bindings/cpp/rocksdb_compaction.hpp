@@ -398,7 +398,11 @@ class Compactor : public rocksdb::EventListener
     {
         rocksdb::CompactionOptions how;
         how.compression = rocksdb::kDisableCompressionOption; /* The family's options decide. */
-        how.output_file_size_limit = opened.setup.families[family].options.target_file_size_base;
+        /* Level 0 counts its tables, so the output stays whole there. */
+        if (step.level != 0) {
+            how.output_file_size_limit =
+                opened.setup.families[family].options.target_file_size_base;
+        }
         std::vector<std::string> made;
         const Status status = opened.db->CompactFiles(how, opened.handles[family], step.inputs,
                                                       int(step.level), -1, &made);
@@ -408,7 +412,7 @@ class Compactor : public rocksdb::EventListener
         opened.skipped[family] = 0;
         /* A running query still needs any tombstones that are left. RocksDB drops them when it has ended. */
         const std::lock_guard held(mutex);
-        for (const std::string &path : step.stays_in_level ? made : std::vector<std::string>()) {
+        for (const std::string &path : step.is_final ? made : std::vector<std::string>()) {
             if (const auto found = censuses.find(fs::path(path).filename());
                 found != censuses.end()) {
                 found->second.erased_keys = 0;

@@ -7,6 +7,7 @@
  *     tables that erase    go down one level, if that frees a good part of what it rewrites,
  *                          or if scans have already spent more on tombstones than it costs
  *     many small tables    are merged, if they lie side by side in one level
+ *     small flushes        are merged within level 0, before their number has RocksDB rewrite the level below
  *
  * Invariant: each step moves tombstones down, drops them, or leaves fewer tables. So the steps end. */
 #pragma once
@@ -29,7 +30,7 @@ struct Table
     uint64_t bytes, entries, erased_keys, erased_bytes;
 };
 
-/* Level 0 comes first. In each other level, the tables are in the order of their keys. */
+/* Level 0 comes first, with its newest table first. In each other level, the tables are in the order of their keys. */
 using Levels = std::vector<std::vector<Table>>;
 
 /* A step compacts the @inputs, and the tables of @level that they overlap, into that level. */
@@ -37,7 +38,8 @@ struct Step
 {
     std::vector<std::string> inputs;
     size_t level = 0;
-    bool stays_in_level = true;
+    /* True if no later step can take the tombstones of the output further. */
+    bool is_final = true;
     /* This key lies in one of the inputs. */
     std::string key;
     /* These are sums over the inputs. */
@@ -105,13 +107,13 @@ inline Step step_down(const Levels &levels, const rocksdb::ColumnFamilyOptions &
         step.bytes += lower.bytes;
         step.entries += lower.entries;
         step.bytes_below = below < levels.size() ? overlapped(below).bytes : 0;
-        step.stays_in_level = false;
+        step.is_final = false;
         return step;
     }
     /* Nothing lies below, so the tombstones can be dropped, though not within level 0. */
     const size_t base = options.level_compaction_dynamic_level_bytes ? levels.size() - 1 : 1;
     step.level = level == 0 ? base : level;
-    step.stays_in_level = level != 0;
+    step.is_final = level != 0;
     return step;
 }
 
@@ -192,6 +194,35 @@ inline std::optional<Step> merger(const Levels &levels, const rocksdb::ColumnFam
     return {};
 }
 
+/* RocksDB empties level 0 when that has so many tables, however small the frequent snapshots have made them. Returns
+ * a step that merges the newest of them, if that makes room for a table at a fraction of the cost. */
+inline std::optional<Step> merger_of_flushes(const Levels &levels,
+                                             const rocksdb::ColumnFamilyOptions &options)
+{
+    /* Further flushes may come before the step has begun. */
+    constexpr size_t SPARE_TABLES = 2;
+    constexpr double MOST_COST = 0.25;
+    const std::vector<Table> &tables = levels[0];
+    if (tables.size() < 2 ||
+        tables.size() + SPARE_TABLES < size_t(options.level0_file_num_compaction_trigger)) {
+        return {};
+    }
+    const Step down = step_down(levels, options, 0, tables.data(), tables.data() + tables.size());
+    double least_cost = MOST_COST * double(down.bytes) / double(tables.size());
+    std::optional<Step> best;
+    Step step;
+    step.is_final = false; /* Its tombstones have yet to go down. */
+    step.take(tables[0]);
+    for (size_t freed = 1; freed < tables.size(); freed++) {
+        step.take(tables[freed]);
+        if (double(step.bytes) / double(freed) < least_cost) {
+            least_cost = double(step.bytes) / double(freed);
+            best = step;
+        }
+    }
+    return best;
+}
+
 inline std::optional<Step> next_step(const Levels &levels,
                                      const rocksdb::ColumnFamilyOptions &options, uint64_t skipped)
 {
@@ -201,6 +232,9 @@ inline std::optional<Step> next_step(const Levels &levels,
     /* The program's partitioner would cut a merged table into the same pieces. */
     if (options.sst_partitioner_factory != nullptr) {
         return {};
+    }
+    if (std::optional<Step> step = merger_of_flushes(levels, options)) {
+        return step;
     }
     for (size_t level = 1; level < levels.size(); level++) {
         const Table *first = levels[level].data();
