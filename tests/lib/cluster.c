@@ -479,7 +479,10 @@ void cluster_elect(struct cluster *c, unsigned i)
 {
     for (unsigned pause_ms = 20; !cluster_until(c, cluster_has_leader, pause_ms); pause_ms *= 2) {
         assert_true(pause_ms < CLUSTER_PATIENCE_MS);
-        cluster_campaign(c, i);
+        /* An empty node first asks its peers whether there is a cluster. */
+        if (rguard__has_started(&c->nodes[i].rep->node)) {
+            cluster_campaign(c, i);
+        }
     }
 }
 
