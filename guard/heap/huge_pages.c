@@ -6,7 +6,8 @@
  * after another, and asks for MADV_COLLAPSE (Linux 6.1) where that takes little more memory.
  *
  * Invariant: only pages that are resident, and that no other process maps, count as dense. So a small heap stays
- * as it is, and so does one that shares its pages with the child that writes a snapshot. */
+ * as it is, and so does one that shares its pages with the child that writes a snapshot. Only a malloc_trim() or a
+ * fork() in the moment between the look and the request can make one request take more memory. */
 #include "guard/heap/heap.h"
 #include "guard/support/linux.h"
 

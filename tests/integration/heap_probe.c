@@ -512,6 +512,19 @@ static void grow(long mib)
 
 /* ---- the command line ------------------------------------------------------------------------ */
 
+static void run_workload(const char *name, long n)
+{
+    STEP("contract", contract(n))
+    STEP("untouched", block = malloc(length = (size_t)n))
+    STEP("zeros", zeros(n))
+    STEP("threads", threads(n))
+    STEP("forks", forks(n))
+    STEP("sizes", sizes(n))
+    STEP("grow", grow(n))
+    STEP("exit", _exit(0))
+    run_on_pages(name, n);
+}
+
 static void run(const char *name, long n)
 {
     STEP("malloc", allocate_the_block(n))
@@ -578,15 +591,7 @@ static void run(const char *name, long n)
     STEP("end", heap->end())
     STEP("check-all", heap->check_all())
     STEP("await-sweeps", await_sweeps(n))
-    STEP("contract", contract(n))
-    STEP("untouched", block = malloc(length = (size_t)n))
-    STEP("zeros", zeros(n))
-    STEP("threads", threads(n))
-    STEP("forks", forks(n))
-    STEP("sizes", sizes(n))
-    STEP("grow", grow(n))
-    STEP("exit", _exit(0))
-    run_on_pages(name, n);
+    run_workload(name, n);
 }
 
 int main(int argc, char **argv)

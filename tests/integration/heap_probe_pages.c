@@ -2,7 +2,6 @@
 /* The steps of heap-probe (heap_probe.c) that concern huge pages. */
 #include "heap_probe.h"
 
-#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -20,7 +19,7 @@ static void fill(long mib, size_t written)
     }
 }
 
-/* Frees all blocks but one in each @mib, and gives their memory back. */
+/* Frees all blocks but one in each @mib. */
 static void thin_out(long mib)
 {
     for (size_t i = 0; list != NULL; i++) {
@@ -28,7 +27,6 @@ static void thin_out(long mib)
         list = *p;
         free(i % (((size_t)mib << 20) / length) != 0 ? p : NULL);
     }
-    malloc_trim(0);
 }
 
 static long huge_mib(void)
@@ -64,6 +62,15 @@ static void await_huge_pages(long mib)
     }
 }
 
+/* The sweep gives the memory of empty slabs back. */
+static void await_less_than(long mib)
+{
+    for (int i = 0; resident_mib() >= mib; i++) {
+        REQUIRE(i < 60);
+        sweeps(1);
+    }
+}
+
 /* The child shares all pages until this process has closed the pipe, or ended. */
 static void fork_a_child(int ends[2])
 {
@@ -80,6 +87,7 @@ void run_on_pages(const char *name, long n)
     STEP("dense", fill(n, length))
     STEP("sparse", fill(n, length / 2))
     STEP("thin-out", thin_out(n))
+    STEP("shrinks", await_less_than(n))
     STEP("sweeps", sweeps(n))
     STEP("huge-pages", await_huge_pages(n))
     STEP("no-huge-pages", REQUIRE(huge_mib() == 0))

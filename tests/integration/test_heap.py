@@ -159,7 +159,8 @@ class Bugs(Probe):
 
     def test_busy_paths_that_take_turns_are_told_apart(self):
         for last in range(3):
-            report = self.finds("use_after_free", f"pause=600000 length={SMALL} paths={last} store=0 check-all", sample=True)
+            steps = f"pause=600000 length={SMALL} paths={last} store=0 check-all"
+            report = self.finds("use_after_free", steps, sample=True)
             self.assertEqual(re.findall(r"#4 path_(\d)", report), [str(last)] * 2, report)
 
     def test_the_report_comes_before_a_crash_handler_of_the_program(self):
@@ -573,7 +574,8 @@ class HugePages(Probe):
     def setUp(self):
         setting = Path("/sys/kernel/mm/transparent_hugepage/enabled")
         kernel = [int(number) for number in re.findall(r"\d+", os.uname().release)[:2]]
-        if not setting.exists() or "[madvise]" not in setting.read_text() or kernel < [6, 1] or resource.getpagesize() != 4096:
+        is_on_request = setting.exists() and "[madvise]" in setting.read_text()
+        if not is_on_request or kernel < [6, 1] or resource.getpagesize() != 4096:
             self.skipTest("needs a kernel that makes huge pages only on request")
 
     def test_only_dense_memory_that_is_not_shared_becomes_huge_pages(self):
@@ -581,7 +583,7 @@ class HugePages(Probe):
         def passes(steps, force=""):
             return pool.submit(self.passes, steps, RGUARD_FORCE=force)
         with ThreadPoolExecutor(5) as pool:
-            cases = [passes("length=200 dense=24 attach huge-pages=4 thin-out=1 sweeps=3 resident=16"),
+            cases = [passes("length=200 dense=48 attach huge-pages=4 thin-out=2 shrinks=28 sweeps=3 resident=28"),
                      passes("length=20000000 dense=1 attach huge-pages=4"),
                      passes("length=200 dense=12 child attach sweeps=3 no-huge-pages child-ends huge-pages=2"),
                      passes("length=60000 sparse=12 length=200000 dense=12 attach sweeps=3 no-huge-pages"),
