@@ -5,6 +5,7 @@
 #include "fp_util.h"
 #include "unit.h"
 
+#include <dirent.h>
 #include <poll.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -450,10 +451,13 @@ TEST_WITH(thread_leaves_signals_to_the_program, NULL, off_all)
 {
     char blocked[32] = "";
     bool found = false;
-    for (int tid = getpid(); tid < getpid() + 400 && !found; tid++) {
-        char file[64];
+    still_serves(); /* The thread has its name once it answers. */
+    DIR *tasks = opendir("/proc/self/task");
+    assert_non_null(tasks);
+    for (const struct dirent *task; !found && (task = readdir(tasks)) != NULL;) {
+        char file[300];
         char line[128];
-        snprintf(file, sizeof file, "/proc/self/task/%d/status", tid);
+        snprintf(file, sizeof file, "/proc/self/task/%s/status", task->d_name);
         FILE *f = fopen(file, "r");
         while (f != NULL && fgets(line, sizeof line, f) != NULL) {
             found = found || strcmp(line, "Name:\trguard-fp\n") == 0;
@@ -465,6 +469,7 @@ TEST_WITH(thread_leaves_signals_to_the_program, NULL, off_all)
             fclose(f);
         }
     }
+    closedir(tasks);
     assert_true(found);
     uint64_t mask = strtoull(blocked, NULL, 16);
     static const int open_signals[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT};
