@@ -54,7 +54,7 @@ static void read_wildly(void)
 static void divide_by_zero(void)
 {
     static volatile uintptr_t dividend = 7;
-    dividend /= zero;
+    dividend = dividend / zero;
     (void)raise(SIGFPE);
 }
 
