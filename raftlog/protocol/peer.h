@@ -212,7 +212,8 @@ struct rguard_source
     uint64_t echo;
     uint64_t first, last;       /* The last request was for these records (inclusive). */
     struct rguard_timeout wait; /* The last request may be repeated once this has expired. */
-    uint64_t next; /* The next request asks for the missing records from this index on. */
+    size_t arrived; /* So many bytes of a frame had arrived when that wait was last renewed. */
+    uint64_t next;  /* The next request asks for the missing records from this index on. */
     /* This many passes over all the missing records have ended or timed out, since the last record
      * was repaired. */
     unsigned sweeps;

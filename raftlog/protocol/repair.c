@@ -107,12 +107,29 @@ static void ask(struct rguard_peers *ps, struct rguard_fetch *f, struct rguard_p
         s->last = wants[k].index > s->last ? wants[k].index : s->last;
     }
     s->echo = ps->node->nonce + ++f->questions;
+    s->arrived = 0;
     rguard__timeout_start(&s->wait, rguard__now(ps->node), ps->node->opt.election_ms);
     rguard__repair_msg_send(ps, c->peer,
                             (struct rguard_repair_msg){.kind = RGUARD_REPAIR_MSG_WANTS,
                                                        .echo = s->echo,
                                                        .items = items,
                                                        .len = n * RGUARD_WANT_BYTES});
+}
+
+/* Renews the wait for a reply of @c, and returns true, if a frame from that peer keeps growing. On a slow
+ * link a reply takes longer than the wait, and so would the reply to each repeated request. */
+static bool await_slow_reply(const struct rguard_peers *ps, struct rguard_peer_state *c)
+{
+    const struct rguard_node *node = ps->node;
+    struct rguard_source *s = &c->source;
+    const size_t arrived =
+        node->net->arriving != NULL ? node->net->arriving(node->channel, c->peer) : 0;
+    if (arrived <= s->arrived) {
+        return false;
+    }
+    s->arrived = arrived;
+    rguard__timeout_start(&s->wait, rguard__now(node), node->opt.election_ms);
+    return true;
 }
 
 void rguard__fetch_ask(struct rguard_peers *ps, struct rguard_fetch *f)
@@ -124,7 +141,7 @@ void rguard__fetch_ask(struct rguard_peers *ps, struct rguard_fetch *f)
             *s = (struct rguard_source){.echo = 0};
             continue;
         }
-        if (s->echo != 0 && due) {
+        if (s->echo != 0 && due && !await_slow_reply(ps, c)) {
             s->echo = 0;
             s->sweeps++;
         }
@@ -217,6 +234,7 @@ bool rguard__fetch_on_reply(struct rguard_peers *ps, struct rguard_fetch *f, uin
     RGUARD_ASSERT(rguard__peer_state(ps, peer) != NULL);
     struct rguard_source *s = &rguard__peer_state(ps, peer)->source;
     if (s->echo == 0 || a.echo != s->echo || a.index < s->first || a.index > s->last) {
+        s->arrived = 0; /* The frame that grew was a late reply, and the awaited one may follow. */
         return false;
     }
     s->echo = 0;
