@@ -569,8 +569,10 @@ int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
     if (!is_known(rep, peer)) {
         return RGUARD_EBUSY;
     }
-    /* The newest snapshot is not fit to be sent, and the log on the disk may still have all that the peer lacks. */
-    if (backfills(rep) && rguard__send_log_anyway(&rep->libraft, peer)) {
+    /* The newest snapshot is not fit to be sent, nor is any of a leader without a state. The log on the disk may
+     * still have all that the peer lacks. */
+    if ((backfills(rep) || rguard__lacks_state(&rep->node)) &&
+        rguard__send_log_anyway(&rep->libraft, peer)) {
         return RGUARD_EBUSY;
     }
     if (must_wait(rep, peer)) {
