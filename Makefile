@@ -61,8 +61,15 @@ program = $(eval $(B)/bin/$(1): $(call objects,$(2)) $(B)/libraftguard.a ; $$(ca
 
 include deploy/packages.mk
 
+# COMPILER is gcc, clang or old. It is empty if there is none, which is reported as a missing package.
+COMPILER := $(shell echo __GNUC__ __clang_major__ | $(CC) -E -P - 2>/dev/null | \
+    awk 'NF { print ($$2 + 0 >= 22 ? "clang" : $$1 >= 16 ? "gcc" : "old") }')
+
 # The first make on a machine writes into config.mk what it finds. It then reads the file and starts over.
 ifneq ($(filter-out clean help deps dist reference uninstall,$(or $(MAKECMDGOALS),all)),)
+ifeq ($(COMPILER),old)
+$(error raftguard needs GCC 16 or clang 22, and '$(CC)' is older. Name another compiler with CC=)
+endif
 include $(BUILD)/config.mk
 endif
 
@@ -114,7 +121,9 @@ ifeq ($(VARIANT),small)
 HAVE_ISAL :=
 endif
 OPT      ?= $(or $(OPT_$(VARIANT)),-O2 -g)
-CFLAGS   += -std=c11 -D_GNU_SOURCE $(OPT) $(WARN) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread
+# Without this, an initialiser leaves padding and the rest of a union undefined, and we store and compare such bytes.
+ZERO_gcc := -fzero-init-padding-bits=all
+CFLAGS   += -std=c23 -D_GNU_SOURCE $(OPT) $(WARN) $(ZERO_$(COMPILER)) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread
 CPPFLAGS += -iquote . -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL) $(FOUND_CPPFLAGS)
 LDLIBS   := -lraft -luv -luring -lssl -lcrypto $(if $(HAVE_ISAL),-lisal) -pthread
 LDFLAGS  += -rdynamic $(FOUND_LDFLAGS)
@@ -135,7 +144,7 @@ endif
 SANITIZE_asan := -fsanitize=address,undefined -fno-sanitize-recover=undefined -fsanitize-recover=address
 SANITIZE_fuzz := -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=undefined
 # gcc warns that TSan does not understand fences. Ours belong to seqlocks, and are meant for the processor.
-SANITIZE_tsan := -fsanitize=thread $(if $(findstring clang,$(CC)),,-Wno-tsan)
+SANITIZE_tsan := -fsanitize=thread $(if $(filter gcc,$(COMPILER)),-Wno-tsan)
 ifdef SANITIZE_$(VARIANT)
 SANITIZE := $(SANITIZE_$(VARIANT))
 CFLAGS   += $(SANITIZE)

@@ -14,14 +14,15 @@ NEEDED_build := $(NEEDED_main) liblmdb-dev libjson-c-dev liblz4-dev libsqlite3-d
 # The job "tests" is what plain `make test` runs, and "check" all other unit and integration tests.
 NEEDED_tests := libcmocka-dev openssl g++
 WANTED_tests := python3 iproute2
-WANTED_check := git btrfs-progs clang libclang-rt-dev lld redis-tools curl pkg-config valgrind sqlite3
+WANTED_check := git btrfs-progs clang-22 libclang-rt-22-dev lld-22 redis-tools curl pkg-config valgrind sqlite3
 # The first release is built with this.
 WANTED_check += libsodium-dev
 # The test of the ABI check uses this.
 WANTED_check += abigail-tools
 NEEDED_hosts := python3 redis-tools openssl iproute2 nftables vde-switch vde-wirefilter
 WANTED_check += $(NEEDED_hosts)
-NEEDED_clients := python3 python3-redis redis-tools openssl $(if $(shell command -v npm),,nodejs npm)
+# Debian's Node.js is too old for the clients, so their script asks for it.
+NEEDED_clients := python3 python3-redis redis-tools openssl
 # The test of deploy/statefulset.yml reads it with this.
 WANTED_check += python3-yaml
 # The report of rguard-chaos is tested in a German locale.
@@ -42,38 +43,40 @@ endif
 # Plain `make` does not build the example on RocksDB.
 NEEDED_rocksdb := python3 g++ librocksdb-dev
 WANTED_check += librocksdb-dev
-NEEDED_engines := $(NEEDED_rocksdb) libclang-rt-dev
+NEEDED_engines := $(NEEDED_rocksdb) libclang-rt-22-dev
 NEEDED_diskbench := $(NEEDED_rocksdb) iproute2
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
 # Disks and links are delayed with these.
 WANTED_cluster := e2fsprogs iproute2
-NEEDED_heapbench := python3 g++ libclang-rt-dev
+NEEDED_heapbench := python3 g++ libclang-rt-22-dev
 # Only a run of that benchmark needs these, and not its build.
 NEEDED_heaploads := rocksdb-tools time
 NEEDED_mutants := python3
 NEEDED_model := spin
-NEEDED_fuzz  := clang libclang-rt-dev
+NEEDED_fuzz  := clang-22 libclang-rt-22-dev
 NEEDED_lint  := python3 abigail-tools librocksdb-dev
 NEEDED_install := python3
 NEEDED_deb   := $(NEEDED_build) $(WANTED_lib) valgrind build-essential debhelper $(NEEDED_install)
 NEEDED_lintian := lintian
 # `pkg-config --static` names libunistring for libmicrohttpd, whose package does not depend on it.
-NEEDED_installed := libunistring-dev g++ cargo golang-go libsqlite3-dev librocksdb-dev pkg-config cmake man-db zsh redis-tools curl
+# CMake is needed too, and Debian's is too old.
+NEEDED_installed := libunistring-dev g++ cargo golang-go libsqlite3-dev librocksdb-dev pkg-config man-db zsh redis-tools curl
 # Versions of clang-format disagree, so this is one that both Debian 12 and 13 have.
 WANTED_lint  := git clang-format-19 cppcheck shellcheck flake8 mypy
 NEEDED_bare  := debootstrap git
 # The kernel itself is taken out of its package, and not installed.
 NEEDED_kernels := qemu-system-x86 busybox cpio kmod e2fsprogs xfsprogs btrfs-progs dmsetup
-NEEDED_arm64 := gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-system-arm cpio kmod
+# Debian has no GCC 16 for arm64, so clang compiles. The older gcc brings the linker and libgcc.
+NEEDED_arm64 := clang-22 gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-system-arm cpio kmod
 # Those for arm64 are not installed either, but unpacked into build/arm64/sysroot.
 SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisal-dev systemtap-sdt-dev \
     libmicrohttpd-dev liblmdb-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils libjson-c-dev liblz4-dev \
     libsqlite3-dev
-NEEDED_hardened := python3 dpkg-dev pkg-config clang lld golang-go gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
+NEEDED_hardened := python3 dpkg-dev pkg-config clang-22 lld-22 golang-go gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
 # The examples in C++, Go and Rust need these. They are large, so only CI installs them.
-NEEDED_languages := g++ clang golang-go rustc cargo
-WANTED_languages := clang-tidy rustfmt rust-clippy bindgen
+NEEDED_languages := g++ clang-22 golang-go rustc cargo
+WANTED_languages := clang-tidy-22 rustfmt rust-clippy bindgen clang
 
 # A group stands for several jobs.
 GROUP_common := lib build tests check bench fuzz lint bare

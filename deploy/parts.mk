@@ -41,7 +41,7 @@ $(B)/obj/part-fp.o: $(filter-out $(SHARED_fp),$(call in_library,failpoints/%))
 $(PARTS:%=$(B)/obj/part-%.o): $(B)/obj/part-%.o: $(B)/link.flags deploy/parts.mk
 	$(call say,ld,$@) $(CC) -r -nostdlib $(FINISH_LTO) $(filter %.o,$^) -Wl,--defsym=rguard__part_$*=1 -o $@
 # With -flto these objects are machine code nonetheless, or the symbol for order.c would be lost.
-FINISH_LTO = $(if $(filter -flto%,$(CFLAGS)),$(if $(findstring clang,$(CC)),-flto,-flinker-output=nolto-rel))
+FINISH_LTO = $(if $(filter -flto%,$(CFLAGS)),$(if $(filter clang,$(COMPILER)),-flto,-flinker-output=nolto-rel))
 
 $(B)/librguard-guard.a: $(B)/obj/part-guard.o $(SHARED_guard)
 $(B)/librguard-fp.a: $(B)/obj/part-fp.o $(SHARED_fp) $(SHARED_guard)

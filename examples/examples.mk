@@ -23,15 +23,15 @@ tools: $(addprefix $(B)/bin/,example-counter example-node example-tally example-
 ##                    with any target, ROCKSDB=PREFIX uses the RocksDB in that folder; give it a BUILD of its own
 .PHONY: rocksdb rocksdb-flips rocksdb-newest
 
-# The headers of RocksDB 10 need C++20. Its prefix may bring a newer libstdc++ than the compiler's.
+# The prefix of another RocksDB may bring a newer libstdc++ than the compiler's.
 ifneq ($(ROCKSDB),)
-ROCKSDB_CFLAGS := -isystem $(ROCKSDB)/include -std=c++20
+ROCKSDB_CFLAGS := -isystem $(ROCKSDB)/include
 ROCKSDB_LINK   := $(wildcard $(ROCKSDB)/lib/librocksdb.so $(ROCKSDB)/lib/libstdc++.so.6) \
     -Xlinker -rpath=$(ROCKSDB)/lib -Xlinker --allow-shlib-undefined
 endif
 
 # The C compiler's driver compiles the C++ too, so that both have the same sanitizer.
-COMPILE_CPP = $(CC) $(CPPFLAGS) $(filter-out -std=c11 -D_GNU_SOURCE -Wstrict-prototypes,$(CFLAGS)) -std=c++17
+COMPILE_CPP = $(CC) $(CPPFLAGS) $(filter-out -std=c23 -D_GNU_SOURCE -Wstrict-prototypes,$(CFLAGS)) -std=c++23
 $(B)/obj/%.cpp.o: private COMPILE_CPP += $(ROCKSDB_CFLAGS)
 $(B)/obj/%.cpp.o: %.cpp $(HEADERS_SEEN) $$(call if_changed,$$@.flags,$$(RECORDED)) | $(STAGED) $(BUILD)/has-rocksdb
 	@mkdir -p $(@D); rm -f $@.flags

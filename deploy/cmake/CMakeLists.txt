@@ -2,7 +2,7 @@
 # raftguard for FetchContent, with SOURCE_SUBDIR deploy/cmake, and for add_subdirectory(). It gives the targets of an
 # installation, but for raftguard::asan. The Makefile has the sources and flags, and builds only what a project links.
 # It gets the project's compiler, CMAKE_C_FLAGS, and RAFTGUARD_MAKE_OPTIONS, such as LIBRAFT=FOLDER.
-cmake_minimum_required(VERSION 3.21)
+cmake_minimum_required(VERSION 4.4)
 project(raftguard C)
 
 set(RAFTGUARD_MAKE_OPTIONS "" CACHE STRING "variables for raftguard's Makefile, as a list")

@@ -8,4 +8,4 @@
  * cgo rejects a package whose flags it does not know. */
 #include <raftguard/raftlog.h>
 
-__attribute__((used)) static __typeof__(rguard_replica_open) *const needed = rguard_replica_open;
+__attribute__((used)) static typeof(rguard_replica_open) *const needed = rguard_replica_open;

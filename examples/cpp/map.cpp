@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replicated std::map on the guarded heap, with a thread for each client. After `make install`:
  *
- *     c++ -std=c++17 -g -O2 map.cpp $(pkg-config --cflags --libs raftguard raftguard-heap) -o map
+ *     c++ -std=c++23 -g -O2 map.cpp $(pkg-config --cflags --libs raftguard raftguard-heap) -o map
  *     for i in 1 2 3; do ./map data$i $i 720$i 127.0.0.1:710{1,2,3} & done
  *     echo 'SET colour green' | nc -N 127.0.0.1 7202
  *
@@ -71,7 +71,7 @@ class map
     {
         map restored;
         while (!lines.empty()) {
-            if (restored.apply(take(lines, '\n')).rfind("OK", 0) != 0) {
+            if (!restored.apply(take(lines, '\n')).starts_with("OK")) {
                 throw std::invalid_argument("not a snapshot of a map");
             }
         }
@@ -102,7 +102,7 @@ constexpr std::size_t max_line = 1 << 20;
 static std::string respond(raftguard::service<map> &service, std::string_view line)
 {
     try {
-        return (line.rfind("GET ", 0) == 0 ? service.query(line.substr(4)) : service.submit(line))
+        return (line.starts_with("GET ") ? service.query(line.substr(4)) : service.submit(line))
             .get();
     } catch (const raftguard::outcome_unknown &) {
         return "UNKNOWN whether it was applied";

@@ -2,8 +2,8 @@
 /* A lock service with compare-and-swap, leases that expire, and watches that can resume. Its requests
  * are in docs/guide/leases.md. After `make install`, these commands build the node and its test node:
  *
- *     c++ -std=c++17 -g -O2 server.cpp $(pkg-config --cflags --libs raftguard-main raftguard-heap) -o locks
- *     c++ -std=c++17 -g -O2 server.cpp $(pkg-config --cflags --libs raftguard-test-node raftguard-heap libmicrohttpd) -o locks-test
+ *     c++ -std=c++23 -g -O2 server.cpp $(pkg-config --cflags --libs raftguard-main raftguard-heap) -o locks
+ *     c++ -std=c++23 -g -O2 server.cpp $(pkg-config --cflags --libs raftguard-test-node raftguard-heap libmicrohttpd) -o locks-test
  *
  * It has a thread for each client, and neither passwords nor encryption for them. */
 #include <raftguard/main.hpp>
@@ -143,7 +143,7 @@ static bool check(const store &s, std::uint64_t n, std::uint64_t count)
 {
     const std::uint64_t id = n / 4 + 1, steps = count - n / 4 * 4;
     const auto has = [&](const char *name) { return s.get(name + std::to_string(id)) != "NONE"; };
-    return (s.leases().count(id) > 0) == (steps < 4) && has("lock") == (steps == 2 || steps == 3) &&
+    return s.leases().contains(id) == (steps < 4) && has("lock") == (steps == 2 || steps == 3) &&
            has("key") == (steps >= 3);
 }
 

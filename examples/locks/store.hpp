@@ -103,7 +103,7 @@ class store {
     std::string apply(std::string_view command)
     {
         const words w = split(command);
-        if (command.rfind(version_1, 0) == 0) {
+        if (command.starts_with(version_1)) {
             return apply_version_1(w);
         }
         const auto is = [&](std::string_view verb, std::size_t n) {
@@ -152,7 +152,7 @@ class store {
     std::string list(std::string_view prefix) const
     {
         std::string lines;
-        for (auto k = keys.lower_bound(prefix); k != keys.end() && k->first.rfind(prefix, 0) == 0;
+        for (auto k = keys.lower_bound(prefix); k != keys.end() && k->first.starts_with(prefix);
              ++k) {
             lines += line_of(k->first, k->second) + "\n";
         }
@@ -329,7 +329,7 @@ class store {
         if (has_old_leases()) {
             return not_yet();
         }
-        if (id != 0 && granted.count(id) == 0) {
+        if (id != 0 && !granted.contains(id)) {
             return "GONE";
         }
         if (revision_of(key) != expected) {

@@ -2,7 +2,7 @@
 /* This file replicates the store of sessions.hpp. Any node takes the lines "PUT name ms field value",
  * "DROP name", "GET name" and "COMPACT". Linked with the test library, it is a node for the test tools.
  *
- *     c++ -std=c++17 -g -O2 server.cpp $(pkg-config --cflags --libs raftguard-main raftguard-heap raftguard-rocksdb) -o server */
+ *     c++ -std=c++23 -g -O2 server.cpp $(pkg-config --cflags --libs raftguard-main raftguard-heap raftguard-rocksdb) -o server */
 #include "sessions.hpp"
 
 #include <raftguard/rocksdb_db.hpp>
@@ -59,8 +59,8 @@ std::string answer(rguard_service *service, const std::string &line)
     const auto get = [&](rocks::Reader &r) {
         reply = "OK " + std::to_string(r.time_ms()) + sessions->get(line.substr(4), r.time_ms());
     };
-    const int rv = line.rfind("GET ", 0) == 0 ? store.query(service, line, TIMEOUT_MS, get)
-                                              : store.submit(service, line, TIMEOUT_MS, reply);
+    const int rv = line.starts_with("GET ") ? store.query(service, line, TIMEOUT_MS, get)
+                                            : store.submit(service, line, TIMEOUT_MS, reply);
     return rv == 0 ? reply : std::string("ERR ") + rguard_strerror(rv);
 }
 

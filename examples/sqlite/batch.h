@@ -2,7 +2,6 @@
 #ifndef SQL_BATCH_H
 #define SQL_BATCH_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

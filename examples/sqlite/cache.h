@@ -3,7 +3,6 @@
 #define SQL_CACHE_H
 
 #include <sqlite3.h>
-#include <stdbool.h>
 
 /* If the first statement of *@sql was put with the same @rules, takes it out of the cache and
  * advances *@sql to the next. Otherwise it returns NULL. */

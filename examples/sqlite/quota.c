@@ -3,7 +3,6 @@
  * replicas: it also counts the spare room of the database, and a snapshot that a worker checks. */
 #include "quota.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* An interrupted statement gets this many bytes more, so that it can roll back. */
@@ -13,7 +12,7 @@
 
 static sqlite3_mem_methods heap;
 
-static _Thread_local struct limit
+static thread_local struct limit
 {
     sqlite3 *db; /* This is NULL while there is no limit. */
     const void *image;

@@ -3,7 +3,6 @@
 #ifndef SQL_RESP_H
 #define SQL_RESP_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* A buffer grows as needed. All zero is an empty one. */

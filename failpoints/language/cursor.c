@@ -3,6 +3,7 @@
  * them. */
 #include "failpoints/language/cursor.h"
 
+#include <stdckdint.h>
 #include <string.h>
 
 int rguard__fp_cursor_init(struct cursor *c, const char *text, struct rguard_fp_error *err)
@@ -119,8 +120,7 @@ bool rguard__fp_read_digits(struct cursor *c, uint64_t *value)
     bool fits = true;
     uint64_t v = 0;
     for (; fp_at_digit(c); c->pos++) {
-        fits = fits && !__builtin_mul_overflow(v, 10, &v) &&
-               !__builtin_add_overflow(v, (uint64_t)(c->text[c->pos] - '0'), &v);
+        fits = fits && !ckd_mul(&v, v, 10) && !ckd_add(&v, v, (uint64_t)(c->text[c->pos] - '0'));
     }
     *value = v;
     return fits;

@@ -5,6 +5,7 @@
 
 #include <ctype.h>
 #include <errno.h>
+#include <stdckdint.h>
 #include <string.h>
 
 /* These errno names share their number with another, and strerrorname_np() gives only one of
@@ -116,7 +117,7 @@ int rguard__fp_parse_duration(struct cursor *c, int64_t *ns)
         }
         c->pos += unit;
     }
-    if (!fits || __builtin_mul_overflow(v, scale, &v) || v > (uint64_t)FP_MAX_SLEEP_NS) {
+    if (!fits || ckd_mul(&v, v, scale) || v > (uint64_t)FP_MAX_SLEEP_NS) {
         return rguard__fp_error(c->err, RGUARD_ESPEC, start, len, "longer than a day");
     }
     if (quoted && !fp_at(c, '"')) {

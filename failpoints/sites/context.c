@@ -16,9 +16,9 @@
 char rguard__fp_node[FP_MAX_NODE + 1];
 
 /* These are this thread's context values, and a bit for each key that it has set. */
-static _Thread_local uint64_t own_value[RGUARD_FP_KEY_MAX]
+static thread_local uint64_t own_value[RGUARD_FP_KEY_MAX]
     __attribute__((tls_model("initial-exec")));
-static _Thread_local uint32_t own_set __attribute__((tls_model("initial-exec")));
+static thread_local uint32_t own_set __attribute__((tls_model("initial-exec")));
 /* These atomic words hold the value that any thread set last for each key. */
 static uint64_t last_value[RGUARD_FP_KEY_MAX];
 

@@ -39,7 +39,7 @@ static struct fp_hazard hazards[FP_HAZARD_SLOTS];
  * child. */
 static bool barriers;
 
-_Thread_local struct fp_thread rguard__fp_thread __attribute__((tls_model("initial-exec")));
+thread_local struct fp_thread rguard__fp_thread __attribute__((tls_model("initial-exec")));
 
 /* Runs a memory barrier on all threads. If the process has since been forbidden membarrier(2), it
  * sleeps for 1 ms instead, since no store stays in a processor's buffer that long. */

@@ -12,7 +12,7 @@ struct fp_hazard
 {
     /* This atomic word is the address of the fp_point that the thread is evaluating, perhaps with
      * the bit FP_COUNTING, or 0. */
-    _Alignas(64) uintptr_t inside;
+    alignas(64) uintptr_t inside;
     /* This atomic word has the id of the slot's thread in its low 32 bits, 0 if it is free. The
      * high 32 bits count the threads that have had the slot. */
     uint64_t owner;
@@ -28,7 +28,7 @@ struct fp_hazard
 
 /* This is the calling thread's failpoint state. It uses the initial-exec TLS model, because a site
  * may be reached in a signal handler, where the first use of a lazy TLS block would allocate. */
-extern _Thread_local struct fp_thread
+extern thread_local struct fp_thread
 {
     /* This is the thread's hazard slot, or NULL if it has none. */
     struct fp_hazard *hazard;

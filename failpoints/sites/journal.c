@@ -25,7 +25,7 @@ static struct fp_journal_header *journal;
 /* This atomic counter is the number of threads inside rguard__fp_journal_write(). */
 static uint32_t writers;
 static uint32_t pid;
-static _Thread_local uint32_t tid __attribute__((tls_model("initial-exec")));
+static thread_local uint32_t tid __attribute__((tls_model("initial-exec")));
 
 static int format(int fd);
 

@@ -69,8 +69,8 @@ struct fp_journal_record
 #define FP_JOURNAL_BYTES \
     (FP_JOURNAL_HEADER + (size_t)FP_JOURNAL_CAPACITY * sizeof(struct fp_journal_record))
 
-_Static_assert(sizeof(struct fp_journal_header) <= FP_JOURNAL_HEADER, "header fits its page");
-_Static_assert(sizeof(struct fp_journal_record) == 256, "record size is part of the format");
+static_assert(sizeof(struct fp_journal_header) <= FP_JOURNAL_HEADER, "header fits its page");
+static_assert(sizeof(struct fp_journal_record) == 256, "record size is part of the format");
 
 /* Returns true if @h is the header of a journal of this format version. */
 static inline bool fp_journal_is_ours(const struct fp_journal_header *h)

@@ -86,7 +86,7 @@ struct fp_point
     /* This counts the threads that are evaluating the point and have no hazard slot (hazard.h) to
      * show it. Hits change the fields from here on, so all are atomic and have a cache line of
      * their own. */
-    _Alignas(64) uint32_t users;
+    alignas(64) uint32_t users;
     uint32_t waiters;
     /* This futex word changes whenever a counter has changed while a thread waits for one. */
     uint32_t event;

@@ -97,7 +97,7 @@ struct fp_program
 
     /* This counts the hits so far. Hits change the fields from here on, so all are atomic and have
      * a cache line of their own. */
-    _Alignas(64) uint64_t ordinal;
+    alignas(64) uint64_t ordinal;
     uint64_t fired;
     /* This is the hazard slot of the thread that alone updates the counters, without locked
      * instructions (hazard.c). It is 0 before the first hit, and FP_SHARED once all threads update

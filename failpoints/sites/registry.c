@@ -36,7 +36,7 @@ void rguard__fp_unlock(void)
 
 /* This reference makes a static link include eval.c. A program without sites of its own would
  * otherwise lack it, and could not load a plug-in that has some. */
-static __typeof__(rguard_fp_eval) *const for_plug_ins __attribute__((used)) = rguard_fp_eval;
+static typeof(rguard_fp_eval) *const for_plug_ins __attribute__((used)) = rguard_fp_eval;
 
 void rguard_fp_register(struct rguard_fp_site *const *start, struct rguard_fp_site *const *stop)
 {
@@ -96,7 +96,7 @@ struct fp_point *rguard__fp_make_point(const char *name, size_t len)
     if (p != NULL) {
         return p;
     }
-    p = aligned_alloc(_Alignof(struct fp_point), sizeof *p);
+    p = aligned_alloc(alignof(struct fp_point), sizeof *p);
     char *copy = p == NULL ? NULL : strndup(name, len);
     if (copy == NULL) {
         free(p);

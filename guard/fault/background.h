@@ -5,7 +5,6 @@
 /* Background work runs on an engine's own threads, beside the applies of an apply guard and for none of them.
  * It is the callback RGUARD__CALLBACK_BACKGROUND, so a fault in it counts as one in any other callback. Unlike
  * those, it runs on many threads at once, and only while the guard's owner allows it. */
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/queue.h>
 

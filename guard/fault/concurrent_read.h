@@ -10,7 +10,6 @@
  *
  * A read is timed like any other (apply_timeout.c). One that is awaited may also end the process image
  * after the timeout of an apply. */
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/queue.h>
 

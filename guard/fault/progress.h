@@ -9,7 +9,6 @@
  *     the other threads    have half a processor or read from a disk, while its own hardly computes
  *
  * Invariant: where /proc does not show a thread's counters, any use of a processor is progress. */
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
 

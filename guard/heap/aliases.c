@@ -13,6 +13,7 @@
 #include "guard/heap/names.h"
 
 #include <errno.h>
+#include <stdckdint.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -38,7 +39,7 @@ void cfree(void *p)
 RGUARD__WRAPPER void *reallocarray(void *p, size_t n, size_t each)
 {
     size_t len;
-    if (__builtin_mul_overflow(n, each, &len)) {
+    if (ckd_mul(&len, n, each)) {
         errno = ENOMEM;
         return NULL;
     }
@@ -61,7 +62,7 @@ int reallocarr(void *address_of_p, size_t n, size_t each)
     const int saved_errno = errno;
     void **p = address_of_p;
     size_t len;
-    if (__builtin_mul_overflow(n, each, &len)) {
+    if (ckd_mul(&len, n, each)) {
         return EOVERFLOW;
     }
     void *resized = realloc(*p, len);

@@ -64,9 +64,9 @@ RGUARD__HOT uintptr_t rguard__next_of(enum rguard__next which)
     const uintptr_t known = __atomic_load_n(&rguard__next[which], __ATOMIC_RELAXED);
     return RGUARD__LIKELY(known != 0) ? known : rguard__next_find(which);
 }
-#define RGUARD__NEXT(name) ((__typeof__(&name))rguard__next_of(RGUARD__NEXT_##name))
+#define RGUARD__NEXT(name) ((typeof(&name))rguard__next_of(RGUARD__NEXT_##name))
 #define RGUARD__FOUND(name) \
-    ((__typeof__(&name))__atomic_load_n(&rguard__next[RGUARD__NEXT_##name], __ATOMIC_RELAXED))
+    ((typeof(&name))__atomic_load_n(&rguard__next[RGUARD__NEXT_##name], __ATOMIC_RELAXED))
 
 /* These are the C library's memmove() and memset(), without the heap's bounds. Pass SIZE_MAX for
  * @room. */

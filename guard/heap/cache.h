@@ -67,7 +67,7 @@ struct rguard__cache
     /* The running apply has freed the slots in `held`, which wait there for their check. */
     size_t n_held, held_bytes;
     struct rguard__queue queues[RGUARD__CLASSES];
-    _Alignas(64) struct rguard__prediction
+    alignas(64) struct rguard__prediction
         predictions[1u << RGUARD__PREDICTION_BITS][RGUARD__PREDICTION_WAYS];
     struct rguard__heap_slot slots[RGUARD__QUEUED_SLOTS];
     struct rguard__heap_slot held[RGUARD__HELD_SLOTS];

@@ -78,7 +78,7 @@ __attribute__((noinline)) static int compare_slowly(const void *a, const void *b
 RGUARD__HOT void *copy(void *to, const void *from, size_t len, size_t room, const char *what,
                        uintptr_t caller)
 {
-    __typeof__(&__memmove_chk) move;
+    typeof(&__memmove_chk) move;
     return len <= room && fits(to, len) && fits(from, len) &&
                    (move = RGUARD__FOUND(__memmove_chk)) != NULL
                ? move(to, from, len, SIZE_MAX)
@@ -87,7 +87,7 @@ RGUARD__HOT void *copy(void *to, const void *from, size_t len, size_t room, cons
 
 RGUARD__HOT void *fill(void *to, int byte, size_t len, size_t room, uintptr_t caller)
 {
-    __typeof__(&__memset_chk) set;
+    typeof(&__memset_chk) set;
     return len <= room && fits(to, len) && (set = RGUARD__FOUND(__memset_chk)) != NULL
                ? set(to, byte, len, SIZE_MAX)
                : fill_slowly(to, byte, len, room, caller);
@@ -123,7 +123,7 @@ RGUARD__WRAPPER int memcmp(const void *a, const void *b, size_t len)
 {
     __builtin_prefetch(a);
     __builtin_prefetch(b);
-    __typeof__(&memcmp) compare;
+    typeof(&memcmp) compare;
     return fits(a, len) && fits(b, len) && (compare = RGUARD__FOUND(memcmp)) != NULL
                ? compare(a, b, len)
                : compare_slowly(a, b, len, RGUARD__CALLER);

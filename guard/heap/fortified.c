@@ -16,6 +16,7 @@
 #include <limits.h>
 #include <poll.h>
 #include <stdarg.h>
+#include <stdckdint.h>
 #include <stdio.h>
 #include <sys/socket.h>
 #include <wchar.h>
@@ -33,7 +34,7 @@ size_t rguard__room_for_libc(const void *p, size_t room)
 static size_t times(size_t n, size_t each)
 {
     size_t bytes;
-    return __builtin_mul_overflow(n, each, &bytes) ? SIZE_MAX : bytes;
+    return ckd_mul(&bytes, n, each) ? SIZE_MAX : bytes;
 }
 #define WIDE(n) times(n, sizeof(wchar_t))
 

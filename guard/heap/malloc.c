@@ -13,6 +13,7 @@
 
 #include <errno.h>
 #include <malloc.h>
+#include <stdckdint.h>
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -283,7 +284,7 @@ RGUARD_API void *malloc(size_t len)
 RGUARD_API void *calloc(size_t n, size_t each)
 {
     size_t len;
-    return allocate(__builtin_mul_overflow(n, each, &len) ? SIZE_MAX : len, RGUARD__CALLER);
+    return allocate(ckd_mul(&len, n, each) ? SIZE_MAX : len, RGUARD__CALLER);
 }
 
 /* As in glibc, an alignment that is no power of two is rounded up to one. */
@@ -724,7 +725,7 @@ void *operator_new_array_nothrow(size_t len, const void *tag)
  * aligned_alloc(), and its length a multiple of @align. So it belongs to the family of malloc(). */
 RGUARD__HOT void *try_new_aligned(size_t len, size_t align, uintptr_t caller)
 {
-    if (__builtin_add_overflow(len > 0 ? len : 1, align - 1, &len)) {
+    if (ckd_add(&len, len > 0 ? len : 1, align - 1)) {
         return NULL;
     }
     len &= ~(align - 1);

@@ -19,7 +19,7 @@
 #define NEW_USES 7u
 #define ONE_USE  (UINT64_C(1) << RGUARD__SITE_BITS)
 #define PLACES   (1u << RGUARD__PATH_BITS)
-_Static_assert(STACKS < PLACES, "a search ends at an empty place");
+static_assert(STACKS < PLACES, "a search ends at an empty place");
 
 uint64_t rguard__paths[PLACES];
 static uint64_t stacks[STACKS][RGUARD_SLOT_FRAMES];

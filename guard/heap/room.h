@@ -9,7 +9,6 @@
  * Invariant: a block with room moves only when it outgrows that, and any other block would move then too.
  * That depends on its old length and its new one alone. So room never loses a write that was right without
  * it, and all members compute the same, whether they have grown the block or loaded it. */
-#include <stdbool.h>
 #include <stddef.h>
 
 #define RGUARD__LEAST_ROOM ((size_t)4 << 10)

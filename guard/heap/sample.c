@@ -53,7 +53,7 @@ static uint64_t resumes_at_ns;
 /* No token is given out before this time. */
 static uint64_t paused_until_ns;
 static size_t n_live;
-_Alignas(64) uint16_t rguard__renewals;
+alignas(64) uint16_t rguard__renewals;
 
 /* The contexts that find no place all share place 1. */
 uint32_t rguard__context_add(uint64_t hash)

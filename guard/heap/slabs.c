@@ -28,7 +28,7 @@
 
 struct slab_list
 {
-    _Alignas(64) pthread_mutex_t lock;
+    alignas(64) pthread_mutex_t lock;
     struct rguard__slab *first, *last;
 };
 

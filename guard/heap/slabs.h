@@ -38,7 +38,7 @@ static inline uintptr_t rguard__tag_caller(uint64_t tag, unsigned shift)
 struct rguard__slab
 {
     /* These link the slabs of one class that have a free slot, or the slabs that are not in use. */
-    _Alignas(64) struct rguard__slab *prev;
+    alignas(64) struct rguard__slab *prev;
     struct rguard__slab *next;
     /* The slab belongs to this set, by which its lock is found, for as long as it is in use. */
     uint32_t shard;

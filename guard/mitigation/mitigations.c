@@ -26,9 +26,9 @@
 
 #define MAGIC UINT64_C(0x313047544d524752) /* "RGRMTG01" */
 #define HEAD  offsetof(struct rguard__mitigations, each)
-_Static_assert(HEAD == 168 && sizeof(struct rguard__mitigation) == 256 &&
-                   __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__,
-               "the layout of the file and the frame");
+static_assert(HEAD == 168 && sizeof(struct rguard__mitigation) == 256 &&
+                  __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__,
+              "the layout of the file and the frame");
 
 /* An entry is tried again without a change at most this many times. */
 #define MOST_RETRIES 2u

@@ -14,7 +14,6 @@
  * Invariant: a block's padding is fixed when it is allocated, and is described by its flags. */
 #include "guard/violation/diagnosis.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

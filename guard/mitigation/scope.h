@@ -9,8 +9,6 @@
  * Invariant: a scope means the same in every process of a build, wherever its modules are loaded. */
 #include "guard/support/hash.h"
 
-#include <stdbool.h>
-
 /* The hash covers this many callers above the site. A stack with fewer, which is what most blocks
  * remember, leaves the callers unknown. */
 #define RGUARD__SCOPE_CALLERS 5u

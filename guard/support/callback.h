@@ -5,7 +5,6 @@
 /* These are the callbacks of an engine, and the record of those that are running. The crash file, the
  * count of ends, the timeouts and the supervisor's watchdog all read that record. All functions here
  * are signal-safe. */
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Files store these numbers, so a new one comes last. */

@@ -3,7 +3,6 @@
 #define RGUARD_CRC32C_BACKEND_H
 
 /* The interface between crc32c.c and its implementations, one for each instruction set. */
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

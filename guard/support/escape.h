@@ -11,7 +11,6 @@
  *
  * A backslash stays as it is, so a text that passes through several layers is escaped only once. All
  * functions are signal-safe. */
-#include <stdbool.h>
 #include <stddef.h>
 
 #pragma GCC visibility push(hidden)

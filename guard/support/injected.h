@@ -3,7 +3,6 @@
 #define RGUARD_GUARD_INJECTED_H
 
 /* The failpoints tell the guard that a fault is theirs, and no bug of the program. */
-#include <stdbool.h>
 
 /* True if a failpoint has fired on this thread since its last apply or read began. */
 extern __thread volatile bool rguard__has_injected

@@ -5,7 +5,6 @@
 /* Everything that the library prints on standard error while a program runs goes through these
  * functions, so that a reader which has stopped cannot stop the program. They are signal-safe, keep
  * errno, and may be called in a child (violation/child.h). */
-#include <stdbool.h>
 #include <stdint.h>
 
 #pragma GCC visibility push(hidden)

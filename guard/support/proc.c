@@ -38,7 +38,7 @@ const char *rguard__program_file(void)
 void rguard__proc_list(const char *path, void (*fn)(void *arg, int folder, const char *name),
                        void *arg)
 {
-    _Alignas(struct dirent64) char entries[4096] = "";
+    alignas(struct dirent64) char entries[4096] = "";
     const long fd = RGUARD__SYSCALL(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
         return;

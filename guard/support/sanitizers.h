@@ -9,7 +9,6 @@
  * words must not be reported. ASan neither instruments nor intercepts functions marked RGUARD__RAW
  * and the rguard__raw_* helpers; memcheck is kept quiet between rguard__enter() and
  * rguard__leave(). */
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 

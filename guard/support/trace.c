@@ -18,7 +18,7 @@
 #define MAX_CAPACITY     (1u << 24)
 #define DEFAULT_CAPACITY (1u << 18)
 
-_Static_assert(sizeof(struct rguard_trace_record) == 64, "record size is part of the format");
+static_assert(sizeof(struct rguard_trace_record) == 64, "record size is part of the format");
 
 struct ring
 {

@@ -14,7 +14,6 @@
  *     off, never, none      0, false, no, off
  *
  * No function allocates or takes a lock, so the guarded heap may call them while it starts. */
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -5,7 +5,6 @@
 /* Builds the tools' JSON with json-c. NULL is JSON's null. An object or an array owns what is put
  * into it. A tool exits when memory runs out, so no caller has to check. */
 #include <json-c/json.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 

@@ -9,7 +9,6 @@
  * or fork handlers runs. Under Valgrind the child gets a copy of the memory instead. */
 #include "guard/support/syscall.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #pragma GCC visibility push(hidden)

@@ -9,7 +9,6 @@
  * Invariant: this is signal-safe, and a symbol that is not understood is printed as it is. */
 #include "guard/violation/text.h"
 
-#include <stdbool.h>
 #include <string.h>
 
 /* A symbol of Rust may refer to itself, so at most this many of its paths and types are read. */

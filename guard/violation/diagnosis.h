@@ -5,7 +5,6 @@
 /* A violation says which detector has found something. Its diagnosis says which mistake the program
  * has most likely made, and with which block. A mitigation is chosen from that. */
 #include <assert.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 /* These are the memory errors that a mitigation can absorb. */

@@ -17,7 +17,6 @@
  *
  * All functions here are signal-safe, except rguard__exit_begin(). */
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #pragma GCC visibility push(hidden)

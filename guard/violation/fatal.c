@@ -191,7 +191,7 @@ void rguard__crash_to_stderr(bool on)
 
 void rguard__say_on_stderr(const char *const words[], unsigned n)
 {
-    _Static_assert(RGUARD__MAX_WORDS + 2 <= RGUARD__OUTPUT_WORDS, "a line is one output");
+    static_assert(RGUARD__MAX_WORDS + 2 <= RGUARD__OUTPUT_WORDS, "a line is one output");
     const char *line[RGUARD__MAX_WORDS + 1] = {"raftguard: "};
     RGUARD_ASSERT(n <= RGUARD__MAX_WORDS);
     memcpy(line + 1, words, n * sizeof *words);

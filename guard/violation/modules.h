@@ -4,7 +4,6 @@
 
 /* A module is the program or one of its shared libraries. An address in one is named by the module
  * and an offset, which stay the same wherever the module is loaded. */
-#include <stdbool.h>
 #include <stdint.h>
 
 #pragma GCC visibility push(hidden)

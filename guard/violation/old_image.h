@@ -4,7 +4,6 @@
 
 /* A detached child (child.h) keeps the program's address space alive beyond an execve(2). With
  * these functions it releases all of it that it does not need. They are signal-safe. */
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -47,7 +47,7 @@ struct frame
 /* A job is one mapping with all that the children need, so that the caller's stack may be small. */
 struct job
 {
-    _Alignas(16) char detached_stack[128 << 10];
+    alignas(16) char detached_stack[128 << 10];
     struct rguard__child detached;
     struct rguard__old_image image;
     const char *head;

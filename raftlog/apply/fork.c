@@ -66,7 +66,7 @@ struct result
 static const int faults[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGTRAP, SIGABRT, SIGSYS};
 static atomic_uint n_children;
 
-static _Noreturn void run_child(const struct rguard_apply *ap, pid_t parent, const int ends[2]);
+[[noreturn]] static void run_child(const struct rguard_apply *ap, pid_t parent, const int ends[2]);
 static void count_failure(struct rguard_apply *ap);
 
 bool rguard__forks(const struct rguard_apply *ap)

@@ -64,8 +64,8 @@ struct rguard_oldest_sessions
     } each[OLDEST];
 };
 
-_Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "size of a session");
-_Static_assert(HEAD_BYTES % 16 == 0 && RGUARD_SEAT_BYTES % 16 == 0, "a length shows `obeyed`");
+static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "size of a session");
+static_assert(HEAD_BYTES % 16 == 0 && RGUARD_SEAT_BYTES % 16 == 0, "a length shows `obeyed`");
 
 /* ---- sessions -------------------------------------------------------------------------------- */
 

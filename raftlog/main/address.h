@@ -3,7 +3,6 @@
 #define RGUARD_RAFTLOG_MAIN_ADDRESS_H
 
 #include <netdb.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Parses numbers and network addresses, as people write them. */

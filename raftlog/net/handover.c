@@ -19,7 +19,7 @@
 /* The label for exporting the key begins as private use requires. @source RFC 5705, 4. */
 #define LABEL "EXPERIMENTAL raftguard notice"
 
-_Static_assert(RGUARD_HANDOVER_MAC == 8 + RGUARD_KEY_BYTES, "a serial and an HMAC");
+static_assert(RGUARD_HANDOVER_MAC == 8 + RGUARD_KEY_BYTES, "a serial and an HMAC");
 
 /* Derives @k from the TLS session of @conn. Without TLS there is no key, and @k is merely marked
  * valid. */
@@ -41,7 +41,7 @@ static bool make_mac(const struct handover_key *k, const uint8_t *head, uint64_t
 bool rguard__transport_handover_key(struct rguard_channel *base, uint64_t id, bool sends,
                                     const uint8_t *mac, uint8_t key[RGUARD_HANDOVER_KEY])
 {
-    _Static_assert(
+    static_assert(
         RGUARD_HANDOVER_KEY == RGUARD_KEY_BYTES && RGUARD_HANDOVER_MAC < RGUARD_HANDOVER_HEAD + 8,
         "an HMAC of another text");
     const struct peer *p = rguard__transport_find_peer(transport_of(base), id);

@@ -233,7 +233,7 @@ static void make_wire(void)
 
 const char *rguard__tls_error(void)
 {
-    static _Thread_local char text[200];
+    static thread_local char text[200];
     const char *detail = "";
     const unsigned long error = ERR_peek_error_data(&detail, NULL);
     const char *reason =

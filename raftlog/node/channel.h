@@ -2,7 +2,6 @@
 #ifndef RGUARD_CHANNEL_H
 #define RGUARD_CHANNEL_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/uio.h>

@@ -5,8 +5,6 @@
 #ifndef RGUARD_RAFTLOG_UTIL_END_H
 #define RGUARD_RAFTLOG_UTIL_END_H
 
-#include <stdbool.h>
-
 struct rguard_node;
 
 enum rguard_end {

@@ -3,7 +3,6 @@
 #ifndef RGUARD_RAFTLOG_ENGINE_LINES_H
 #define RGUARD_RAFTLOG_ENGINE_LINES_H
 
-#include <stdbool.h>
 #include <sys/queue.h>
 
 struct rguard_node;

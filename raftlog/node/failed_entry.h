@@ -17,7 +17,6 @@
 #ifndef RGUARD_RAFTLOG_UTIL_FAILED_ENTRY_H
 #define RGUARD_RAFTLOG_UTIL_FAILED_ENTRY_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -6,7 +6,6 @@
 #ifndef RGUARD_RAFTLOG_UTIL_STATE_H
 #define RGUARD_RAFTLOG_UTIL_STATE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct rguard_node;

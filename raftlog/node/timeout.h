@@ -4,7 +4,6 @@
 #ifndef RGUARD_RAFTLOG_UTIL_TIMEOUT_H
 #define RGUARD_RAFTLOG_UTIL_TIMEOUT_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct rguard_timeout

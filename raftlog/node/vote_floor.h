@@ -16,7 +16,6 @@
 #ifndef RGUARD_RAFTLOG_VOTE_FLOOR_H
 #define RGUARD_RAFTLOG_VOTE_FLOOR_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* The marker file "torn-<index>" has this index after a crash that left the log with no sign of a

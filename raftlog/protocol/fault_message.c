@@ -23,7 +23,7 @@ struct datagram
     struct rguard_fault_message fault;
     uint8_t digest[SHA256_DIGEST_LENGTH];
 };
-_Static_assert(sizeof(struct datagram) == 376, "the layout on the wire");
+static_assert(sizeof(struct datagram) == 376, "the layout on the wire");
 
 static const uint8_t label[RGUARD_HANDOVER_MAC] = "warning";
 

@@ -638,7 +638,7 @@ int rguard__handover_open(struct rguard_peers *ps)
         return -ENOMEM;
     }
     g->bytes = rguard__host_allows(ps->node, RGUARD_HANDS_OVER_IN_HANDLER) ? 4096 : 0;
-    _Static_assert(sizeof(struct message_page) <= 4096, "the message fits one page");
+    static_assert(sizeof(struct message_page) <= 4096, "the message fits one page");
     g->page = g->bytes == 0 ? malloc(sizeof *g->page)
                             : mmap(NULL, g->bytes, PROT_READ | PROT_WRITE,
                                    MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);

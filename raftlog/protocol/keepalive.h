@@ -23,7 +23,7 @@ struct rguard_keepalive
     /* This is 1 if the sender leads, and its followers may commit up to that entry. */
     uint64_t commits;
 };
-_Static_assert(sizeof(struct rguard_keepalive) == 64, "the layout on the wire");
+static_assert(sizeof(struct rguard_keepalive) == 64, "the layout on the wire");
 
 /* The loop's thread keeps this list of receivers for the thread that sends. It begins as zeros. */
 struct rguard_keepalive_sender

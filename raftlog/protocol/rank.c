@@ -19,8 +19,8 @@ enum { BACKLOG_SHIFT = 8, BACKLOG_MASK = 31, HEARTBEATS_SHIFT = 16 };
 /* There are so many priorities. A leader adds as many levels for a follower that hears all. */
 #define LEVELS (2 * RGUARD_MAX_PRIORITY + 1)
 
-_Static_assert(2 * LEVELS < 1 << (62 - INDEX_BITS), "a score is below 2^62");
-_Static_assert(RGUARD_MAX_MEMBERS <= 32, "each member has a bit in fitness.unheard");
+static_assert(2 * LEVELS < 1 << (62 - INDEX_BITS), "a score is below 2^62");
+static_assert(RGUARD_MAX_MEMBERS <= 32, "each member has a bit in fitness.unheard");
 
 static bool is_ready(const struct rguard_fitness *f)
 {

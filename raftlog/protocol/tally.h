@@ -6,8 +6,6 @@
 
 #include "raftlog/node/channel.h"
 
-#include <stdbool.h>
-
 /* A peer's reply to a digest query. */
 struct rguard_digest_reply
 {

@@ -11,7 +11,6 @@
 #ifndef RGUARD_RAFTLOG_REPLAY_SEARCH_H
 #define RGUARD_RAFTLOG_REPLAY_SEARCH_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* A try ends with one of these, which is the thing that has failed. */

@@ -3,7 +3,6 @@
 #ifndef RGUARD_RAFTLOG_REPLICA_BATCH_H
 #define RGUARD_RAFTLOG_REPLICA_BATCH_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Proposals go to the disk and the peers in batches (group commit, batch.c). */

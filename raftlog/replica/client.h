@@ -3,7 +3,6 @@
 #ifndef RGUARD_RAFTLOG_REPLICA_CLIENT_H
 #define RGUARD_RAFTLOG_REPLICA_CLIENT_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/queue.h>

@@ -133,7 +133,7 @@ void rguard__exit_holds(rguard_replica *rep, bool (*hold)(void *user, bool is_la
 
 bool rguard__exit_tick(rguard_replica *rep)
 {
-    static _Thread_local uint64_t ticks;
+    static thread_local uint64_t ticks;
     if (!rep->exit.is_listed) {
         return false;
     }

@@ -15,7 +15,7 @@
 /* The marker's number has these fields, each up to the next. The errno of RGUARD_ENOTNOW is 0. */
 enum { ENDS_BIT = 0, CALLBACK_BIT = 4, ERRNO_BIT = 9, INDEX_BIT = 16 };
 #define MOST_ENDS ((1u << CALLBACK_BIT) - 1)
-_Static_assert(RGUARD__CALLBACKS <= 1 << (ERRNO_BIT - CALLBACK_BIT), "a callback fits its field");
+static_assert(RGUARD__CALLBACKS <= 1 << (ERRNO_BIT - CALLBACK_BIT), "a callback fits its field");
 
 static bool is_undone(rguard_replica *rep, bool has_run);
 __attribute__((noreturn)) static void end_process(rguard_replica *rep, uint64_t term);

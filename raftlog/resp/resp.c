@@ -16,7 +16,6 @@
 
 #include <errno.h>
 #include <stdarg.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -32,7 +31,7 @@
 #define ABSURD_ARGS (1 << 24)
 #define ABSURD_BULK (512 << 20)
 
-_Static_assert(RESP_MAX_INLINE / 2 < RESP_MAX_ARGS, "a line has no room for too many words");
+static_assert(RESP_MAX_INLINE / 2 < RESP_MAX_ARGS, "a line has no room for too many words");
 
 static int next_array(struct resp_parser *p);
 static int next_inline(struct resp_parser *p);

@@ -2,7 +2,6 @@
 #ifndef RGUARD_RAFTLOG_RESP_H
 #define RGUARD_RAFTLOG_RESP_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -50,7 +50,7 @@
 #define BUNDLE_MAGIC   0x454c444e55424752ULL
 #define BUNDLE_VERSION 1u
 #define RECORD_BYTES   (32 + sizeof(struct rguard_violation))
-_Static_assert(sizeof(struct rguard_violation) == 416, "bundles of this version have that size");
+static_assert(sizeof(struct rguard_violation) == 416, "bundles of this version have that size");
 
 /* Counts a piece of @len bytes, and tells the observer after each MiB. */
 static void advance(struct rguard_backup *b, size_t len)

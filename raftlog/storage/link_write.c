@@ -34,7 +34,7 @@
 /* A file from a peer is synced after so many bytes, or the log's next sync would wait for it all. */
 #define SYNC_BYTES (2u << 20)
 
-_Static_assert(RGUARD_HASH_BYTES == SHA256_DIGEST_LENGTH, "size of a hash");
+static_assert(RGUARD_HASH_BYTES == SHA256_DIGEST_LENGTH, "size of a hash");
 
 /* The sums are those of a file's contents so far. */
 struct sums

@@ -183,7 +183,7 @@ uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s)
 }
 
 enum { RECORDED_IS_KNOWN = 1, RECORDED_IN_BACKUPS = 2 };
-_Static_assert(RGUARD_RECORDED_BYTES == 8 + 8 + 4, "size of a record");
+static_assert(RGUARD_RECORDED_BYTES == 8 + 8 + 4, "size of a record");
 
 void rguard__recorded_put(uint8_t p[RGUARD_RECORDED_BYTES], const struct rguard_recorded *r)
 {

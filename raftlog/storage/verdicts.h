@@ -10,7 +10,6 @@
 #ifndef RGUARD_RAFTLOG_STORAGE_VERDICTS_H
 #define RGUARD_RAFTLOG_STORAGE_VERDICTS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum rguard_snapshot_verdict {

@@ -48,7 +48,7 @@ static struct shared
     } database;
 } *shared;
 
-_Static_assert(sizeof *shared == 1056, "the size of the file is fixed");
+static_assert(sizeof *shared == 1056, "the size of the file is fixed");
 
 static struct rguard_engine inner;
 

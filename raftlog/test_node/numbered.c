@@ -161,7 +161,7 @@ static int find_record(const char *key, const struct record **found)
 /* Applies a SET, whose key and value are at @cmd. The result is NULL, or the text of an error. */
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
-    static _Alignas(max_align_t) char command[COMMAND_BYTES];
+    static alignas(max_align_t) char command[COMMAND_BYTES];
     static char full[] = "the test library's table of writes is full";
     const size_t bytes = sizeof(struct record) + (len + 7) / 8 * 8;
     serial |= is_concurrent;

@@ -11,7 +11,6 @@
 #ifndef RGUARD_RAFTLOG_TROUBLE_RECORD_H
 #define RGUARD_RAFTLOG_TROUBLE_RECORD_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define RGUARD_RECORDS      512u

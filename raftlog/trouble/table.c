@@ -360,7 +360,7 @@ static const struct rguard_trouble rows[] = {
 };
 
 #define ROWS (sizeof rows / sizeof rows[0])
-_Static_assert(ROWS <= RGUARD_MAX_TROUBLES, "a watch has a place for each row");
+static_assert(ROWS <= RGUARD_MAX_TROUBLES, "a watch has a place for each row");
 
 const struct rguard_trouble *rguard__troubles(size_t *n)
 {

@@ -5,7 +5,6 @@
 #ifndef RGUARD_RAFTLOG_TROUBLE_VITALS_H
 #define RGUARD_RAFTLOG_TROUBLE_VITALS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* An overload is judged over this many seconds. */

@@ -16,7 +16,6 @@
 #ifndef RGUARD_RAFTLOG_TROUBLE_WRITERS_H
 #define RGUARD_RAFTLOG_TROUBLE_WRITERS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* The writers count as stuck when none has begun a chore for this many ms. */

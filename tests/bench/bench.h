@@ -4,7 +4,6 @@
 
 #include "raftlog/tool/converge/stats.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -89,11 +89,11 @@ bench-sqlite: override BENCH := $(if $(SIZE),--size $(SIZE) --seconds 3) $(BENCH
 
 $(B)/bin/heap-workloads $(B)/bin/heap-workloads-asan: tests/bench/heap/workloads.cpp $(BUILD)/has-heapbench | $(STAGED)
 	@mkdir -p $(@D)
-	$(call say,cc,$@) $(CXX) -std=c++17 -O2 $(CPPFLAGS) $(if $(filter %-asan,$@),-fsanitize=address) $< -lsqlite3 -pthread -o $@
+	$(call say,cc,$@) $(CXX) -std=c++23 -O2 $(CPPFLAGS) $(if $(filter %-asan,$@),-fsanitize=address) $< -lsqlite3 -pthread -o $@
 
 $(B)/bin/heap-workloads-checked: tests/bench/heap/workloads.cpp $(BUILD)/has-heapbench $(CHECKS_FILES) | $(STAGED) $(HEAP:%=$(B)/%)
 	@mkdir -p $(@D)
-	$(call say,cc,$@) $(CXX) -std=c++17 -O2 $(CPPFLAGS) $(CHECKS_CFLAGS) $< $(CHECKS_LIBS) -lsqlite3 -pthread -o $@
+	$(call say,cc,$@) $(CXX) -std=c++23 -O2 $(CPPFLAGS) $(CHECKS_CFLAGS) $< $(CHECKS_LIBS) -lsqlite3 -pthread -o $@
 
 bench-heap: $(BUILD)/has-heaploads
 	+@$(PARALLEL) $(addprefix $(B)/,librguard-heap.so bin/heap-workloads bin/heap-workloads-asan bin/heap-workloads-checked)

@@ -30,7 +30,7 @@ replays: $(FUZZ_SRC:tests/fuzz/%.c=$(B)/replay/%)
 # Each target runs for SECONDS, starting from the corpus in the tree. New inputs are kept in build/fuzz/corpus, and
 # those that crash in build/fuzz/crash-*.
 fuzz: $(BUILD)/has-fuzz
-	+@$(PARALLEL) CC=clang VARIANT=fuzz $(FUZZ:%=$(BUILD)/fuzz/fuzz/fuzz_%)
+	+@$(PARALLEL) CC=clang-22 VARIANT=fuzz $(FUZZ:%=$(BUILD)/fuzz/fuzz/fuzz_%)
 	@for f in $(FUZZ); do \
 	    mkdir -p $(BUILD)/fuzz/corpus/$$f; echo "fuzz: $$f"; \
 	    $(BUILD)/fuzz/fuzz/fuzz_$$f -max_total_time=$(SECONDS) -timeout=10 -rss_limit_mb=2048 -malloc_limit_mb=64 \

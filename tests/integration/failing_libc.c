@@ -3,7 +3,6 @@
  * threads that run an event loop get no memory. "bad-meta" fails the next write to the log's file "meta". */
 #define _GNU_SOURCE 1
 #include <errno.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

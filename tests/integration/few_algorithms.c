@@ -5,7 +5,6 @@
 #include <openssl/core_dispatch.h>
 #include <openssl/crypto.h>
 #include <openssl/provider.h>
-#include <stdbool.h>
 #include <string.h>
 
 #define MAX_ALGORITHMS 512

@@ -143,7 +143,7 @@ __attribute__((always_inline)) static inline void fill(void *p)
 
 static void run(const char *place, ...)
 {
-    _Alignas(16) char narrow[32] = "", broad[8192] = "";
+    alignas(16) char narrow[32] = "", broad[8192] = "";
     volatile size_t size = 32;
     va_list rest;
     va_start(rest, place);

@@ -244,7 +244,7 @@ static void *serve_client(void *client)
     return NULL;
 }
 
-static _Noreturn void run_service(const struct rguard_replica_options *o, int port)
+[[noreturn]] static void run_service(const struct rguard_replica_options *o, int port)
 {
     char why[512];
     const struct sockaddr_in at = {AF_INET, htons((uint16_t)port), {htonl(INADDR_LOOPBACK)}, {0}};

@@ -42,7 +42,7 @@ static void show(struct rguard_replica_options o)
     exit(0);
 }
 
-__typeof__(rguard_service_open) __wrap_rguard_service_open, __real_rguard_service_open;
+typeof(rguard_service_open) __wrap_rguard_service_open, __real_rguard_service_open;
 
 int __wrap_rguard_service_open(const struct rguard_replica_options *o, rguard_service **out,
                                char *errmsg, size_t cap)

@@ -9,8 +9,8 @@
  *     $DIES           kills the process when it is to apply VERSIONED */
 #include <raftguard/raftguard.h>
 
-static __typeof__(rguard_submit) submit;
-static __typeof__(rguard_main) run;
+static typeof(rguard_submit) submit;
+static typeof(rguard_main) run;
 
 #undef _GNU_SOURCE
 #define rguard_submit submit

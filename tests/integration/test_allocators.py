@@ -47,7 +47,7 @@ def exports(file):
 @functools.cache
 def compiled(*flags):
     out = SCRATCH / f"allocators{abs(hash(flags))}.o"
-    subprocess.run(["g++", "-std=c++17", "-g1", "-w", "-fno-builtin", "-fPIC", *flags, "-c",
+    subprocess.run(["g++", "-std=c++23", "-g1", "-w", "-fno-builtin", "-fPIC", *flags, "-c",
                     TREE / "tests/integration/allocators_probe.cpp", "-o", out], check=True)
     return out
 

@@ -112,7 +112,7 @@ TEST_WITH(test_a_row_that_cannot_run, setup, teardown)
 /* Returns true once the inotify descriptor @fd reports a name with @prefix, however short its life. */
 static bool was_created(int fd, const char *prefix)
 {
-    _Alignas(struct inotify_event) char events[4096];
+    alignas(struct inotify_event) char events[4096];
     while (poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, 30000) == 1) {
         const ssize_t n = read(fd, events, sizeof events);
         for (ssize_t at = 0; at < n;) {

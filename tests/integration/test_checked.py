@@ -126,7 +126,7 @@ class Gcc(unittest.TestCase):
     def test_checked_code_sees_no_sanitizer(self):
         """Abseil asks through a macro of its own. A direct question to clang needs the flags that the manual gives."""
         more = re.search(r"add `(-Wno-builtin.*?)`", (TREE / "docs/guide/heap.md").read_text())[1]
-        for question, words in ("HAS", []), ("__has_feature", shlex.split(more) * (self.compiler == "clang")):
+        for question, words in ("HAS", []), ("__has_feature", shlex.split(more) * (self.compiler == "clang-22")):
             source = f"""#include <stdlib.h>
                 #ifndef __has_feature
                 #define __has_feature(x) 0
@@ -156,7 +156,7 @@ class Gcc(unittest.TestCase):
 
 
 class Clang(Gcc):
-    compiler = "clang"
+    compiler = "clang-22"
 
 
 class Shadow(unittest.TestCase):

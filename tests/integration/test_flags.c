@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What the Makefile does with flags, on a copy of it and a library of one file. */
-#include <stdbool.h>
 #include <string.h>
 
 #include "sh.h"
@@ -42,7 +41,7 @@ TEST_WITH(the_users_flags_follow_ours, set_up, tear_down)
 {
     const char *flags = "CFLAGS=\"-O1 -DA='a, %#b'\" CPPFLAGS=-DB";
     assert_true(compiles("", flags));
-    sh_printed("-DB -std=c11");
+    sh_printed("-DB -std=c23");
     sh_printed("-pthread -O1 -DA='a, %#b' -MMD");
     assert_false(compiles(flags, ""));
     assert_false(compiles(flags, "--eval 'inner:; $(MAKE) build/libraftguard.so.0' inner"));

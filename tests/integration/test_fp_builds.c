@@ -70,7 +70,7 @@ static const char with_dead[] =
 static void build_and_run(const char *cc, const char *how)
 {
     static const char common[] =
-        "-std=c11 -D_GNU_SOURCE -pthread -Wall -Wextra -Wpedantic -Werror -fPIC "
+        "-std=c23 -D_GNU_SOURCE -pthread -Wall -Wextra -Wpedantic -Werror -fPIC "
         "-Wno-unused-command-line-argument";
     if (shell("cd %s && %s %s %s -I$I -c archive.c other.c main.c && rm -f ours.a && ar rcs ours.a "
               "archive.o && "
@@ -95,14 +95,14 @@ TEST(every_build_lists_every_site)
                                        "-O1 -fsanitize=address",
                                        "-O1 -fsanitize=undefined",
                                        "-Os -fvisibility=hidden"};
-    static const char *const compilers[] = {"gcc", "clang"};
+    static const char *const compilers[] = {"gcc", "clang-22"};
     for (size_t c = 0; c < 2; c++) {
         if (shell("command -v %s", compilers[c]) != 0) {
             continue;
         }
         for (size_t i = 0; i < sizeof hows / sizeof *hows; i++) {
             bool clang_lto = c == 1 && strstr(hows[i], "lto") != NULL;
-            if (clang_lto && shell("command -v ld.lld") != 0) {
+            if (clang_lto && shell("command -v ld.lld-22") != 0) {
                 continue; /* its LTO needs its linker */
             }
             build_and_run(compilers[c], hows[i]);

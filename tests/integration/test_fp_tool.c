@@ -273,7 +273,7 @@ static const char library[] =
     "guard/support/carried.c guard/support/injected.c guard/support/words.c";
 
 static const char flags[] =
-    "-std=c11 -D_GNU_SOURCE -pthread -iquote . -Ibuild/include -Wall -Wextra -Wpedantic -Werror";
+    "-std=c23 -D_GNU_SOURCE -pthread -iquote . -Ibuild/include -Wall -Wextra -Wpedantic -Werror";
 
 static const char present[] =
     "compiled 1 sites 4 init 0 set 0 fired 1 err 0 act 0 check 0 -20017 off 0 stat 0 listen -22 "

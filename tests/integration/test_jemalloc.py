@@ -74,8 +74,8 @@ class Jemalloc(unittest.TestCase):
         self.names_the_program(preload=(), linked=(ALLOCX, BUILD / "librguard-heap.a"))
 
     def test_it_does_so_if_the_library_is_built_for_debugging(self):
-        needs("clang")
-        for compiler in "gcc", "clang":
+        needs("clang-22")
+        for compiler in "gcc", "clang-22":
             library = SCRATCH / compiler / ALLOCX.name
             subprocess.run(["make", "-C", TREE, f"BUILD={library.parent}", "VARIANT=", f"CC={compiler}", library,
                             "CFLAGS=-O0 -fno-inline -fno-optimize-sibling-calls -fstack-protector-all"],

@@ -10,7 +10,7 @@ from cluster import DEFAULTS, PATIENCE, PLAIN_BIN, TREE, Cluster, ClusterTest, N
 
 LIB = PLAIN_BIN.parent
 RUN = f"LD_LIBRARY_PATH={LIB} timeout 60"
-CXXFLAGS = f"-std=c++17 -Wall -Wextra -Werror -I{LIB}/include"
+CXXFLAGS = f"-std=c++23 -Wall -Wextra -Werror -I{LIB}/include"
 LIBS = f"-L{LIB} -Wl,--no-as-needed -lraftguard -lrguard-heap"
 
 
@@ -40,9 +40,9 @@ class Languages(ClusterTest):
         return [f"examples/rust/target/debug/{program}" for program in programs]
 
     def test_the_maps_in_cpp_and_rust_form_one_cluster(self):
-        needs("clang++")
+        needs("clang++-22")
         (rust,), addresses = self.cargo("map"), [f"127.0.0.1:{free_port()}" for _ in range(3)]
-        self.shell(f"clang++ {CXXFLAGS} $TREE/examples/cpp/map.cpp -o map {LIBS}")
+        self.shell(f"clang++-22 {CXXFLAGS} $TREE/examples/cpp/map.cpp -o map {LIBS}")
         nodes = [MapNode(id, program, addresses) for id, program in enumerate(["./map", rust, "./map"], 1)]
         cluster = self.enterContext(Cluster(nodes))
         for node in nodes:

@@ -5,7 +5,6 @@
  * a stated number of seeds. `make sim SEEDS=N` is the long form. A brief run has
  * the seeds and the cheap cases, and plants no bug. */
 #include <signal.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

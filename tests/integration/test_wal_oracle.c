@@ -2,7 +2,6 @@
 /* The model oracle of the log, a minute of it: with fixed seeds it must stay green, and turn red
  * within a stated number of cases for each bug that a test build can plant. `make soak` is the long
  * form. RGUARD_ORACLE_FACTOR=N multiplies the numbers of cases. A brief run plants no bug. */
-#include <stdbool.h>
 #include <stdint.h>
 
 #include <stdio.h>

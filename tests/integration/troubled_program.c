@@ -12,8 +12,8 @@
 #include <raftguard/raftguard.h>
 #include <raftguard/service.h>
 
-static __typeof__(rguard_submit) submit;
-static __typeof__(rguard_main) run;
+static typeof(rguard_submit) submit;
+static typeof(rguard_main) run;
 
 #undef _GNU_SOURCE
 #define rguard_submit submit

@@ -14,7 +14,6 @@
 #include <raftguard/crc32c.h>
 #include <raftguard/wal.h>
 #include <signal.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

@@ -3,7 +3,6 @@
 #ifndef RGUARD_TEST_BRIEF_H
 #define RGUARD_TEST_BRIEF_H
 
-#include <stdbool.h>
 #include <stdlib.h>
 
 #include "unit.h"

@@ -5,7 +5,6 @@
 /* Tests of several layers share these small helpers, which need neither cmocka nor the library. */
 #include <linux/filter.h>
 #include <linux/seccomp.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/prctl.h>

@@ -19,7 +19,7 @@ class CppTest(ClusterTest):  # type: ignore[misc]
     def setUpClass(cls) -> None:
         needs("g++")
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="rguard-cpp-")))
-        subprocess.run(["g++", "-std=c++17", "-Wall", "-Wextra", "-Werror", f"-I{LIB}/include", "-c",
+        subprocess.run(["g++", "-std=c++23", "-Wall", "-Wextra", "-Werror", f"-I{LIB}/include", "-c",
                         TREE / cls.source, "-o", cls.folder / "node.o"], check=True)
         cls.kind = type("CppNode", (MainNode,), {"program": str(cls.link("main"))})
 

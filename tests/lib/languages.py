@@ -41,7 +41,7 @@ class Built(ClusterTest):  # type: ignore[misc]
     def cpp(self, kind: str) -> Path:
         needs("g++")
         program, heap = WORK / f"locks-{kind}", "" if kind == "asan" else "raftguard-heap"
-        return self.build(program, f"g++ -std=c++17 -g1 {TREE}/examples/locks/server.cpp -o {program} "
+        return self.build(program, f"g++ -std=c++23 -g1 {TREE}/examples/locks/server.cpp -o {program} "
                                    f"$(pkg-config --cflags --libs raftguard-{kind} {heap} libmicrohttpd)")
 
     def rust(self, name: str, kind: str = "main") -> Path:

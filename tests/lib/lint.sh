@@ -146,12 +146,12 @@ if has cppcheck && [ -n "$files" ]; then
         -D_GNU_SOURCE -DRAFT_NOMEM=1 -I . -I build/include $(echo "$files" | grep '\.c$') || bad=1
 fi
 
-cpp=$(due clang-tidy $(sources '*.cpp'))
-if has g++ clang-tidy && [ -n "$cpp" ]; then # its standard error only counts what it does not show
+cpp=$(due clang-tidy-22 $(sources '*.cpp'))
+if has g++ clang-tidy-22 && [ -n "$cpp" ]; then # its standard error only counts what it does not show
     echo "$cpp" | grep '\.cpp$' | xargs -P "$(nproc)" -I FILE \
-        clang-tidy --quiet --warnings-as-errors='*' --header-filter='examples|\.hpp$' \
+        clang-tidy-22 --quiet --warnings-as-errors='*' --header-filter='examples|\.hpp$' \
         --checks='-*,bugprone-*,-bugprone-easily-swappable-parameters,clang-analyzer-*' \
-        FILE -- -std=c++17 -I "$build/include" -iquote . 2>/dev/null || bad=1
+        FILE -- -std=c++23 -I "$build/include" -iquote . 2>/dev/null || bad=1
 fi
 if has flake8 && is_due flake8 $python; then
     flake8 --max-line-length 120 $(due flake8 $python) || bad=1

@@ -2,7 +2,8 @@
 """Keeps <raftguard/raftguard.h> small. usage: main_header.py INCLUDE-FOLDER
 
 It must reach neither libraft, the arenas nor the low-level replica, and each of its parts must compile alone as C99 and
-as C++. The exit code is 1, with a line for each finding, where that is not so.
+as C++. Programs of earlier releases compile the C++ headers as C++17, so that must work too.
+The exit code is 1, with a line for each finding, where that is not so.
 """
 import shutil
 import subprocess
@@ -11,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 PARTS = "raftguard.h", "engine.h", "request.h", "options.h"
+WRAPPERS = "raftguard.hpp", "rocksdb.hpp", "rocksdb_db.hpp"
 FORBIDDEN = "raft.h", "guard.h", "raftlog.h"
 LINE_LIMIT = 1900
 
@@ -32,6 +34,10 @@ def findings(folder: Path) -> Iterator[str]:
         for name in PARTS:
             if subprocess.run(command, input=f"#include <raftguard/{name}>\n", text=True).returncode != 0:
                 yield f"{name}: does not compile alone as {standard}"
+    wrappers = "".join(f"#include <raftguard/{name}>\n" for name in WRAPPERS)
+    command = ["g++", "-std=c++17", "-Werror", "-fsyntax-only", f"-I{folder}", "-x", "c++", "-"]
+    if shutil.which("g++") and subprocess.run(command, input=wrappers, text=True).returncode != 0:
+        yield "the C++ headers do not compile as C++17"
 
 
 if __name__ == "__main__":

@@ -88,7 +88,7 @@ class Build:
         mirror(BIN, root / "testing/bin", but=list(programs))
         (root / "include").symlink_to((old if way in ("old", RELINKED) else LIB) / "include")
         (root / "path").mkdir()
-        for compiler in filter(shutil.which, ["cc", "c++", "g++", "clang++"] if way == "lto" else []):
+        for compiler in filter(shutil.which, ["cc", "c++", "g++", "clang++", "clang++-22"] if way == "lto" else []):
             # The script leaves its own folder out of PATH, or ccache would take it for the compiler.
             (root / "path" / compiler).write_text(
                 f'#!/bin/sh\nPATH={shlex.quote(os.environ["PATH"])} exec {shutil.which(compiler)} -flto "$@"\n')

@@ -5,7 +5,6 @@
 
 #include <err.h>
 #include <netinet/in.h>
-#include <stdbool.h>
 #include <sys/socket.h>
 #include <unistd.h>
 

@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 SCUDO, MIMALLOC = "Scudo", "mimalloc, secure"
-REMEDIES = {SCUDO: "install libclang-rt-dev",
+REMEDIES = {SCUDO: "install libclang-rt-22-dev",
             MIMALLOC: "put the libmimalloc-secure.so of a build with MI_SECURE=ON on LD_LIBRARY_PATH"}
 
 

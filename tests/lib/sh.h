@@ -2,7 +2,6 @@
 #ifndef RGUARD_TEST_SH_H
 #define RGUARD_TEST_SH_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <sys/types.h>
 

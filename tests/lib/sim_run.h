@@ -6,7 +6,6 @@
 #define TESTS_SIM_RUN_H
 
 #include <glob.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -104,13 +103,20 @@ static inline void found(const char *name, const char *off, int cut)
     expect(cut, off, arguments);
 }
 
-/* Requires the schedule @name to fail without the stated limit @excuse. */
+/* Requires the schedule @name to fail without the stated limit @excuse, and to pass with it. A change
+ * of timing can move the stored seed past the situation, so the following seeds count too. */
 static inline void rests_on(const char *name, const char *excuse)
 {
-    char arguments[128];
+    char arguments[160];
     (void)snprintf(arguments, sizeof arguments,
-                   "--schedule tests/sim/schedules/%s.sched --refuse %s", name, excuse);
-    assert_int_not_equal(simulate("", arguments), GREEN);
+                   "--schedule tests/sim/schedules/%s.sched --refuse %s --seeds 100 --jobs 1", name,
+                   excuse);
+    if (simulate("", arguments) < CRASH) {
+        fail_msg("no seed fails: %s\n%s", arguments, sh_output);
+    }
+    (void)snprintf(arguments, sizeof arguments,
+                   "--schedule tests/sim/schedules/%s.sched --seed %lu", name, sh_failed_seed());
+    expect(GREEN, "", arguments);
 }
 
 /* Adds a case for each file in tests/sim/schedules/. Its title and its state are the schedule's name. */

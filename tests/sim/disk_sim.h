@@ -2,7 +2,6 @@
 #ifndef RGUARD_DISK_SIM_H
 #define RGUARD_DISK_SIM_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -9,7 +9,7 @@ ASAN_OPTIONS=$(asan_options); export ASAN_OPTIONS
 make="${MAKE:-make} --no-print-directory -j2"
 $make BUILD="$build" VARIANT=testing "$build/testing/bin/rguard-sim" >/dev/null || exit 1
 $make BUILD="$build" VARIANT=asan "$build/asan/bin/rguard-sim" >/dev/null || exit 1
-$make OPT=-O0 CC=clang BUILD="$clang" "$clang/bin/rguard-sim" >/dev/null || exit 1
+$make OPT=-O0 CC=clang-22 BUILD="$clang" "$clang/bin/rguard-sim" >/dev/null || exit 1
 
 first=; same=0; other=0
 for bin in "$build/testing/bin" "$build/asan/bin" "$clang/bin"; do

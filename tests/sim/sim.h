@@ -38,7 +38,6 @@
 #include <raft.h>
 #include <raftguard/error.h>
 #include <setjmp.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -306,7 +305,7 @@ struct node
  * afterwards. */
 bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg);
 /* Ends the node's process from inside node_enter(). It does not return. */
-_Noreturn void node_die(struct node *n);
+[[noreturn]] void node_die(struct node *n);
 /* Cuts the node's power or kills its process, from outside node_enter(). The supervisor starts it
  * again @after from now, or never if that is 0. */
 void node_crash(struct node *n, enum death how, enum sim_crash what_remains, vtime after);

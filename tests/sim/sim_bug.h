@@ -6,7 +6,6 @@
  * entry. sim_bug.c has the bugs and the operator, sim_bug_oracle.c the properties of tolerated and
  * rejected entries, and sim_bug_schedule.c the generator. sim.h includes this file. */
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -473,7 +473,7 @@ static const struct row
 };
 
 #define ROWS (sizeof rows / sizeof rows[0])
-_Static_assert(ROWS <= MAX_ROWS, "a node counts its ends for each row");
+static_assert(ROWS <= MAX_ROWS, "a node counts its ends for each row");
 
 static bool is_named(const struct node *n, enum rguard_end cause)
 {

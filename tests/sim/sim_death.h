@@ -2,7 +2,6 @@
 #ifndef RGUARD_SIM_DEATH_H
 #define RGUARD_SIM_DEATH_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct node;

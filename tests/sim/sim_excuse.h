@@ -7,7 +7,6 @@
  * manual states, and goes through excused(), so that the summary can count it. The table in
  * README.md says what each one accepts; a test keeps the two lists equal. */
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 

@@ -158,8 +158,8 @@ static int commit(void *engine, const struct rguard_mark *mark)
 
 /* Does what guard/violation/fatal.c does before a restart in place: the node warns its peers, and the
  * next process gets a record of the fault, with these @flags. A window is left as it is. */
-static _Noreturn void end_with_record(struct node *n, const struct rguard_violation *v,
-                                      uint32_t flags)
+[[noreturn]] static void end_with_record(struct node *n, const struct rguard_violation *v,
+                                         uint32_t flags)
 {
     struct rguard__thread *t = rguard__self();
     n->busy = 0; /* The process ends now, and its fault message must not leave later than that. */
@@ -184,7 +184,7 @@ static uint32_t flags_outside_entry(const struct rguard_apply *ap)
                                          : RGUARD__CRASH_FAULT;
 }
 
-static _Noreturn void end_by_fault(struct node *n, const struct rguard_violation *v)
+[[noreturn]] static void end_by_fault(struct node *n, const struct rguard_violation *v)
 {
     const struct rguard_apply *ap = &replica_of(n)->apply;
     end_with_record(

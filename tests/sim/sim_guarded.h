@@ -5,7 +5,6 @@
 /* The replica that runs in a simulated node. The functions that act on it are called inside
  * node_enter(). The oracles read node->raft and node->engine directly. */
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -43,14 +42,14 @@ int guarded_query(struct node *n, const struct op *op);
 /* This is the body of the query for the operation at @user. */
 int guarded_body(void *user);
 /* Does what a fault of this @kind in the running call of the engine does. It does not return. */
-_Noreturn void guarded_fault(struct node *n, uint32_t kind);
+[[noreturn]] void guarded_fault(struct node *n, uint32_t kind);
 /* Does the same for the fault @v, of which only the kind and the block are filled in. */
-_Noreturn void guarded_finding(struct node *n, struct rguard_violation *v);
+[[noreturn]] void guarded_finding(struct node *n, struct rguard_violation *v);
 /* Does what an abort() on a thread outside the engine does, while the entry @index is applied unless that
  * is 0. */
-_Noreturn void guarded_fault_outside(struct node *n, uint64_t index);
+[[noreturn]] void guarded_fault_outside(struct node *n, uint64_t index);
 /* Does what an abort() in the load of a snapshot does. */
-_Noreturn void guarded_fault_in_load(struct node *n);
+[[noreturn]] void guarded_fault_in_load(struct node *n);
 /* Starts a planned handover of the leadership. */
 int guarded_handover(struct node *n);
 

@@ -163,7 +163,7 @@ bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg
     return false;
 }
 
-_Noreturn void node_die(struct node *n)
+[[noreturn]] void node_die(struct node *n)
 {
     RGUARD_ASSERT(n->w->current == n);
     n->w->death = DEATH_END;

@@ -323,7 +323,7 @@ static bool same_shape(const struct model *m, rguard_wal *w, uint32_t k)
 static int same_contents(const struct model *m, rguard_wal *w, uint32_t k, char *why, size_t len)
 {
     const struct model_log *log = model_log(m, k);
-    static _Thread_local uint8_t want[65536], got[65536];
+    static thread_local uint8_t want[65536], got[65536];
     for (uint64_t i = w->base_index + 1; i <= log->last; i++) {
         uint32_t serial = log->serial[i];
         struct rguard_wal_record r;

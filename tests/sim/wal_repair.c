@@ -108,7 +108,7 @@ static int open_damaged(struct repair *r, struct rguard_wal_report *report)
 /* Every record of an undamaged batch must read back, as far as the log reaches. */
 static int check_intact(struct repair *r)
 {
-    static _Thread_local uint8_t want[65536], got[65536];
+    static thread_local uint8_t want[65536], got[65536];
     const struct model_log *log = newest(r);
     uint64_t last = rguard_wal_last_index(r->wal);
     for (uint64_t i = r->wal->base_index + 1; i <= log->last && i <= last; i++) {
@@ -157,7 +157,7 @@ static int check_listed(struct repair *r, const struct rguard_wal_fault *f, uint
  * false copy. Returns 1 if the record cannot be put back. */
 static int put(struct repair *r, uint64_t index)
 {
-    static _Thread_local uint8_t data[65536];
+    static thread_local uint8_t data[65536];
     uint64_t committed = newest(r)->last;
     struct rguard_wal_record known, record = peer(r, index, data);
     if (rguard_wal_fault_record(r->wal, index, &known) == 0 && record.len > 0) {
@@ -225,7 +225,7 @@ static void on_event(void *user, const struct sim_event *event)
  * base of @log are skipped: if a RESET was lost, a snapshot covers them. */
 static const char *differs(struct repair *r, const struct model_log *log, uint64_t *index)
 {
-    static _Thread_local uint8_t want[65536], got[65536];
+    static thread_local uint8_t want[65536], got[65536];
     uint64_t last = rguard_wal_last_index(r->wal), base = r->wal->base_index;
     if (last > log->last) {
         *index = log->last + 1;

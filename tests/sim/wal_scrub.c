@@ -173,7 +173,7 @@ static size_t list(const struct scrubbing *s, struct rguard_wal_fault faults[FAU
  * with only zeros in the unreadable sector, whose checksum is good all the same. */
 static int check_records(struct scrubbing *s)
 {
-    static _Thread_local uint8_t want[65536], got[65536];
+    static thread_local uint8_t want[65536], got[65536];
     struct rguard_wal_fault faults[FAULTS];
     size_t n = list(s, faults);
     const struct model_log *log = model_log(s->m, s->m->n_batches);
@@ -199,7 +199,7 @@ static int check_records(struct scrubbing *s)
 
 static int put(struct scrubbing *s, uint64_t index)
 {
-    static _Thread_local uint8_t data[65536];
+    static thread_local uint8_t data[65536];
     uint32_t serial = model_log(s->m, s->m->n_batches)->serial[index];
     const struct model_record *want = &s->m->records[serial];
     model_contents(s->m, serial, data);

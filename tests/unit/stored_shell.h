@@ -12,9 +12,8 @@
 enum { TERM = 2, ENTRIES = 9 };
 
 #define ALL_CAPABILITIES ((UINT64_C(1) << RGUARD_CAN_VERSION_SHIFT) - 1)
-#define FOR_EACH_ROW(item, array)                                                               \
-    for (__typeof__(&(array)[0]) item = (array); item < (array) + sizeof(array) / sizeof *item; \
-         item++)
+#define FOR_EACH_ROW(item, array) \
+    for (typeof(&(array)[0]) item = (array); item < (array) + sizeof(array) / sizeof *item; item++)
 
 static struct shell s;
 static rguard_replica *const rep = &s.rep;

@@ -14,7 +14,7 @@ static atomic_uint hanging;
 int getaddrinfo(const char *host, const char *port, const struct addrinfo *hints,
                 struct addrinfo **out)
 {
-    __typeof__(getaddrinfo) *real;
+    typeof(getaddrinfo) *real;
     struct addrinfo numeric = *hints;
     *(void **)&real = dlsym(RTLD_NEXT, "getaddrinfo");
     if ((hints->ai_flags & AI_NUMERICHOST) != 0) {

@@ -89,7 +89,7 @@ TEST(test_published_vectors)
  * alignments of a length. */
 TEST(test_every_length_and_alignment)
 {
-    _Alignas(64) static uint8_t room[LONGEST + 64];
+    alignas(64) static uint8_t room[LONGEST + 64];
     static uint8_t data[LONGEST];
     static uint32_t want[LONGEST + 1];
     fill(data, sizeof data);

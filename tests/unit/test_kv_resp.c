@@ -4,7 +4,6 @@
 
 #include "raftlog/resp/resp.h"
 
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

@@ -177,7 +177,7 @@ TEST_WITH(a_lost_write_leaves_what_was_there, setup, teardown)
     struct fixture *f = *state;
     struct rguard_wal_report r;
     struct wal_segment_header g;
-    _Alignas(8) static uint8_t stale[65536];
+    alignas(8) static uint8_t stale[65536];
     static uint8_t data[12288];
     for (int e = KILLED; e <= CLOSED; e++) {
         for (int b = 0; b < 5; b++) {
@@ -246,7 +246,7 @@ TEST_WITH(metadata_older_than_the_log, setup, teardown)
 static void forge(struct fixture *f, uint64_t first_index, uint64_t term)
 {
     struct wal_batch_header h, prev;
-    _Alignas(8) static uint8_t buf[12288];
+    alignas(8) static uint8_t buf[12288];
     static uint8_t data[3300];
     fresh(f, KILLED);
     peek(f->dir, FIRST_SEGMENT, batch_at[4], &h, sizeof h);

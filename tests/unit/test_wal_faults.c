@@ -509,7 +509,7 @@ static int nothing_to_do(void *user)
 
 static int write_behind_a_failed_submit(struct fixture *f)
 {
-    static _Alignas(4096) uint8_t ones[4096], found[8192];
+    static alignas(4096) uint8_t ones[4096], found[8192];
     struct rguard_disk *d = NULL;
     struct rguard_file *file = NULL;
     if (rguard__disk_open(f->dir, "uring", &d) != 0) {

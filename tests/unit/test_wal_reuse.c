@@ -124,7 +124,7 @@ static void assert_whole(const struct fixture *f, uint64_t last_index)
 TEST_WITH(stale_sectors_are_a_clean_end_whatever_they_imitate, setup, teardown)
 {
     const struct fixture *f = *state;
-    static _Alignas(8) uint8_t old[LEN], batch[WAL_BLOCK];
+    static alignas(8) uint8_t old[LEN], batch[WAL_BLOCK];
     /* Each old record has a whole batch of another log, at the start of a block. */
     const uint8_t uuid[WAL_UUID] = "another log";
     struct wal_batch_header h = {.type = WAL_TRUNC, .arg_index = 1};

@@ -193,7 +193,7 @@ TEST_EACH_BACK_END(an_endless_shortage_is_an_error)
 /* On this thread only, as if the kernel had no memory for an entry of the ring. */
 static void *start_without_memory(void *arg)
 {
-    static _Alignas(4096) uint8_t twos[4096];
+    static alignas(4096) uint8_t twos[4096];
     void **with = arg;
     struct rguard_disk *d = with[0];
     memset(twos, 2, sizeof twos);
@@ -212,7 +212,7 @@ static void *start_without_memory(void *arg)
 TEST_ON_URING(a_ring_survives_a_shortage_of_memory)
 {
     struct fixture *f = *state;
-    static _Alignas(4096) uint8_t ones[4096], found[8192];
+    static alignas(4096) uint8_t ones[4096], found[8192];
     struct rguard_disk *d = NULL;
     struct rguard_file *file = NULL;
     struct outcome out = {0, -1};

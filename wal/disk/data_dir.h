@@ -9,7 +9,6 @@
  * a re-sync and a conversion do with the file. raftlog's names are here too, because the log does
  * some of that. */
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* ---- the log ---- */

@@ -40,7 +40,7 @@ struct trailer
     uint32_t reserved;
     uint64_t length;
 };
-_Static_assert(sizeof(struct trailer) == 24, "trailer");
+static_assert(sizeof(struct trailer) == 24, "trailer");
 
 /* A note takes this many bytes together with its CRC32C. */
 #define NOTE_SPACE (RGUARD_NOTE_BYTES + sizeof(uint32_t))
@@ -356,7 +356,7 @@ static void take_note(const uint8_t *p, uint8_t note[RGUARD_NOTE_BYTES])
 static int read_end(struct rguard_disk *d, struct rguard_file *f, uint64_t *len,
                     uint8_t note[RGUARD_NOTE_BYTES])
 {
-    _Alignas(DISK_BLOCK) uint8_t last[DISK_BLOCK];
+    alignas(DISK_BLOCK) uint8_t last[DISK_BLOCK];
     struct trailer t;
     int64_t size = d->ops->size(d, f);
     if (size <= 0 || size % DISK_BLOCK != 0) {

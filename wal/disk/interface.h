@@ -3,7 +3,6 @@
 #define RGUARD_DISK_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/uio.h>

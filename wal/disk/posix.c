@@ -26,7 +26,7 @@
 #define ZERO_IOV   4
 
 /* This source buffer for zeroing files is never written to, so it stays untouched .bss. */
-static _Alignas(DISK_BLOCK) unsigned char zeros[ZERO_BYTES];
+static alignas(DISK_BLOCK) unsigned char zeros[ZERO_BYTES];
 
 static void reserve_init(struct disk_posix *d);
 
@@ -275,7 +275,7 @@ int rguard__posix_unlink_slowly(struct rguard_disk *d, const char *name)
 /* This avoids opendir(), whose descriptor could not be returned to the reserve. */
 int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
 {
-    _Alignas(struct dirent64) char buf[8192];
+    alignas(struct dirent64) char buf[8192];
     int fd = reserve_open(posix_of(d), ".", O_RDONLY | O_DIRECTORY);
     int rc = fd < 0 ? fd : 0;
     ssize_t n = 0;

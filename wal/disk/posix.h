@@ -7,7 +7,6 @@
 #include <pthread.h>
 #include <semaphore.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 
 /* What the real back ends share. posix.c implements every operation except write_start, fd, process
  * and background. worker.c has the worker thread, which the uring back end uses for background

@@ -2,7 +2,6 @@
 #ifndef RGUARD_WAL_LOG_FORMAT_H
 #define RGUARD_WAL_LOG_FORMAT_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -71,7 +70,7 @@
  * on: a release that knows nothing of clusters would vote where it must not, and refuses version
  * 3. */
 
-_Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the format is the host's byte order");
+static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the format is the host's byte order");
 
 #define WAL_VERSION     2u
 #define WAL_META_MEMBER 3u /* Metadata that holds member state has this version. */
@@ -271,7 +270,7 @@ struct wal_high_water_mark
 
 /* Asserts the offset of a field on disk at compile time. */
 #define WAL_AT(type, member, at) \
-    _Static_assert(offsetof(struct type, member) == (at), #type "." #member)
+    static_assert(offsetof(struct type, member) == (at), #type "." #member)
 WAL_AT(wal_segment_header, magic, 0);
 WAL_AT(wal_segment_header, version, 8);
 WAL_AT(wal_segment_header, crc, 12);
@@ -284,7 +283,7 @@ WAL_AT(wal_segment_header, salt, 56);
 WAL_AT(wal_segment_header, first_lsn, 64);
 WAL_AT(wal_segment_header, bytes, 72);
 WAL_AT(wal_segment_header, reserved, 80);
-_Static_assert(sizeof(struct wal_segment_header) == 512, "segment header is one sector");
+static_assert(sizeof(struct wal_segment_header) == 512, "segment header is one sector");
 WAL_AT(wal_batch_header, magic, 0);
 WAL_AT(wal_batch_header, version, 8);
 WAL_AT(wal_batch_header, header_crc, 12);
@@ -316,14 +315,14 @@ WAL_AT(wal_batch_header, cut_lsn, 176);
 WAL_AT(wal_batch_header, meta_generation, 184);
 WAL_AT(wal_batch_header, payload_hash, 192);
 WAL_AT(wal_batch_header, reserved, 200);
-_Static_assert(sizeof(struct wal_batch_header) == 256, "batch header");
+static_assert(sizeof(struct wal_batch_header) == 256, "batch header");
 WAL_AT(wal_table_row, index, 0);
 WAL_AT(wal_table_row, term, 8);
 WAL_AT(wal_table_row, type, 16);
 WAL_AT(wal_table_row, len, 20);
 WAL_AT(wal_table_row, crc, 24);
 WAL_AT(wal_table_row, offset, 28);
-_Static_assert(sizeof(struct wal_table_row) == 32, "table row");
+static_assert(sizeof(struct wal_table_row) == 32, "table row");
 WAL_AT(wal_meta, magic, 0);
 WAL_AT(wal_meta, version, 8);
 WAL_AT(wal_meta, crc, 12);
@@ -345,7 +344,7 @@ WAL_AT(wal_meta, returning, 128);
 WAL_AT(wal_meta, company, 136);
 WAL_AT(wal_meta, proposed, 144);
 WAL_AT(wal_meta, reserved, 152);
-_Static_assert(sizeof(struct wal_meta) == 512, "a slot's contents are one sector");
+static_assert(sizeof(struct wal_meta) == 512, "a slot's contents are one sector");
 WAL_AT(wal_high_water_mark, magic, 0);
 WAL_AT(wal_high_water_mark, version, 8);
 WAL_AT(wal_high_water_mark, crc, 12);
@@ -353,7 +352,7 @@ WAL_AT(wal_high_water_mark, uuid, 16);
 WAL_AT(wal_high_water_mark, generation, 32);
 WAL_AT(wal_high_water_mark, lsn, 40);
 WAL_AT(wal_high_water_mark, reserved, 48);
-_Static_assert(sizeof(struct wal_high_water_mark) == 512, "a high-water mark is one sector");
+static_assert(sizeof(struct wal_high_water_mark) == 512, "a high-water mark is one sector");
 
 /* The result of checking a header: good, all zeros, good but of another format version, or
  * damaged. */

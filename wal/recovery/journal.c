@@ -39,7 +39,7 @@ struct journal_header
     uint32_t data_crc;
     uint32_t reserved[2];
 };
-_Static_assert(sizeof(struct journal_header) == 128, "journal item");
+static_assert(sizeof(struct journal_header) == 128, "journal item");
 
 static size_t padded(uint64_t len)
 {

@@ -36,7 +36,7 @@ struct quarantine_header
     /* The number of sectors that the device could not read. They are zeros in the copy. */
     uint64_t unreadable;
 };
-_Static_assert(sizeof(struct quarantine_header) == 64, "quarantine header");
+static_assert(sizeof(struct quarantine_header) == 64, "quarantine header");
 
 struct copying
 {

@@ -44,7 +44,7 @@ struct group_state
     uint64_t term, vote, cluster, former, returning, company, proposed;
 };
 
-_Static_assert(sizeof(struct group_entry) == 32 && sizeof(struct group_state) == 88, "the format");
+static_assert(sizeof(struct group_entry) == 32 && sizeof(struct group_state) == 88, "the format");
 
 /* The in-memory description of one record of a group log. */
 struct entry_ref

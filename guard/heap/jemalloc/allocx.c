@@ -56,7 +56,7 @@ static void *resize(void *p, size_t len, int flags)
     if ((flags & (LG_ALIGN | ZERO)) != 0 && !has_heap()) {
         return move(p, len, flags);
     }
-    if (alignment(flags) > _Alignof(max_align_t)) {
+    if (alignment(flags) > alignof(max_align_t)) {
         return rguard_heap_realign(p, len, alignment(flags));
     }
     return p != NULL ? realloc(p, len) : malloc(len);

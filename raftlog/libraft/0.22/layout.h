@@ -19,7 +19,7 @@
 #define RGUARD_RAFT_PENDING(r) (*rguard__pending(r))
 static inline struct raft_snapshot *rguard__pending(const struct raft *r)
 {
-    _Static_assert(sizeof(struct raft_snapshot) <= sizeof r->snapshot.reserved, "it fits");
+    static_assert(sizeof(struct raft_snapshot) <= sizeof r->snapshot.reserved, "it fits");
     return (struct raft_snapshot *)(uintptr_t)r->snapshot.reserved;
 }
 #else

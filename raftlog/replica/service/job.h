@@ -46,7 +46,7 @@ struct job
     rguard_replica *rep;
     uint64_t read_ns;
     int status; /* Once the job is ABANDONED, this is what its caller was told. */
-    _Alignas(max_align_t) uint8_t bytes[];
+    alignas(max_align_t) uint8_t bytes[];
 };
 
 /* Returns a job without a deadline that has a copy of the @len bytes at @data, or NULL. It uses or

@@ -120,7 +120,7 @@ int cv_scratch_open(const char *dir)
 
 int cv_scratch_write(int fd, unsigned block)
 {
-    static _Alignas(BLOCK) char bytes[BLOCK];
+    static alignas(BLOCK) char bytes[BLOCK];
     memset(bytes, 0x5a, BLOCK);
     return pwrite(fd, bytes, BLOCK, (off_t)block * BLOCK) == (ssize_t)BLOCK ? 0 : -errno;
 }

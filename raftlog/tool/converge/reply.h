@@ -3,7 +3,6 @@
 #define CV_REPLY_H
 
 #include <netinet/in.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

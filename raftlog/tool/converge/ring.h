@@ -3,7 +3,6 @@
 #define CV_RING_H
 
 #include <raftguard/trace.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -24,7 +24,7 @@
 static const long pause_ns[CV_STALL_KINDS] =
     {[CV_STALL_SCHEDULER] = 2000000, [CV_STALL_DISK] = 10000000};
 
-static _Noreturn void probe(enum cv_stall_kind kind, int file, int reports, pid_t parent);
+[[noreturn]] static void probe(enum cv_stall_kind kind, int file, int reports, pid_t parent);
 
 int cv_stalls_start(struct cv_stalls *s, const char *dir)
 {
@@ -98,7 +98,7 @@ const char *cv_stall_name(enum cv_stall_kind kind)
 }
 
 /* A stall that does not fit into the pipe is dropped, so it excuses nothing. */
-static _Noreturn void probe(enum cv_stall_kind kind, int file, int reports, pid_t parent)
+[[noreturn]] static void probe(enum cv_stall_kind kind, int file, int reports, pid_t parent)
 {
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     prctl(PR_SET_NAME, "rguard-probe");

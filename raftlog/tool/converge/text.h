@@ -2,7 +2,6 @@
 #ifndef CV_TEXT_H
 #define CV_TEXT_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -20,7 +20,6 @@
 #include "wal/recovery/recovery.h"
 
 #include <signal.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 
@@ -89,7 +88,7 @@ struct tool_frame
     uint32_t crc;
     uint32_t reserved;
 };
-_Static_assert(sizeof(struct tool_frame) == 40, "what --help says");
+static_assert(sizeof(struct tool_frame) == 40, "what --help says");
 
 /* A tool_input reads the output of export, as JSON or binary. To begin, set only @file. */
 struct tool_input

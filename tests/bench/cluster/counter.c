@@ -191,7 +191,7 @@ static void say(void *user, int level, const char *line)
     }
 }
 
-static _Noreturn void run_node(unsigned i)
+[[noreturn]] static void run_node(unsigned i)
 {
     const char dir[] = {(char)('1' + i), '\0'};
     const struct rguard_peer peers[] = {{1, addresses[0]}, {2, addresses[1]}, {3, addresses[2]}};

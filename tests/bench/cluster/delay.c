@@ -51,7 +51,7 @@ static struct queue
 } disk_queue, link_queue, prompt_queue;
 
 static size_t disk_bytes;
-static _Alignas(8) char input[MAX_WRITE + 4096];
+static alignas(8) char input[MAX_WRITE + 4096];
 
 static uint64_t now_ns(void)
 {

@@ -12,7 +12,6 @@
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <signal.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -31,7 +30,7 @@ static const char usage[] =
     "usage: rguard-bench-floor FILE PORT [FOLLOWER_PORT FOLLOWER_PORT]\n"
     "`make bench-cluster` starts it. With followers it is the leader.";
 
-static _Alignas(BLOCK) char batch[FILE_BYTES];
+static alignas(BLOCK) char batch[FILE_BYTES];
 static char replies[MAX_READ][5];
 static int disk;
 
@@ -129,7 +128,7 @@ static void watch(int epoll, int fd)
     must(epoll_ctl(epoll, EPOLL_CTL_ADD, fd, &(struct epoll_event){EPOLLIN, {.fd = fd}}), "epoll");
 }
 
-static _Noreturn void lead(int listener, struct pollfd *followers)
+[[noreturn]] static void lead(int listener, struct pollfd *followers)
 {
     const int epoll = (int)must(epoll_create1(0), "epoll");
     for (size_t i = 0; i < MAX_READ; i++) {

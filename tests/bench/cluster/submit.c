@@ -36,7 +36,7 @@ static size_t next(int status, void *cmd)
 static void on_proposed(void *rep, int status, void *result, uint64_t index)
 {
     (void)result, (void)index;
-    _Alignas(max_align_t) char cmd[LOAD_MOST_BYTES];
+    alignas(max_align_t) char cmd[LOAD_MOST_BYTES];
     const size_t len = next(status, cmd);
     if (len > 0 && (status = rguard_propose(rep, cmd, len, on_proposed, rep)) != 0) {
         end_one(status);
@@ -45,7 +45,7 @@ static void on_proposed(void *rep, int status, void *result, uint64_t index)
 
 static void on_submitted(void *user, int status)
 {
-    _Alignas(max_align_t) char cmd[LOAD_MOST_BYTES];
+    alignas(max_align_t) char cmd[LOAD_MOST_BYTES];
     const size_t len = next(status, cmd);
     if (len > 0 &&
         (status = rguard_submit_async(load.service, cmd, len, 0, NULL, on_submitted, user)) != 0) {
@@ -61,7 +61,7 @@ static int read_nothing(void *user, const void *query, size_t len)
 
 static void *call_again(void *user)
 {
-    _Alignas(max_align_t) char cmd[LOAD_MOST_BYTES];
+    alignas(max_align_t) char cmd[LOAD_MOST_BYTES];
     int status = 0;
     for (size_t len; (len = next(status, cmd)) > 0;) {
         status = load.way == QUERY ? rguard_query(load.service, cmd, len, 0, read_nothing, NULL)

@@ -256,7 +256,7 @@ static uint32_t number_in(struct resp_arg word)
 
 /* The commands of a LOAD are made from this one. */
 static struct command pattern;
-_Static_assert(sizeof pattern <= LOAD_MOST_BYTES, "submit.c has room for any command");
+static_assert(sizeof pattern <= LOAD_MOST_BYTES, "submit.c has room for any command");
 
 static size_t make_command(void *cmd, uint64_t n)
 {

@@ -2,7 +2,6 @@
 #ifndef RGUARD_COMPARE_H
 #define RGUARD_COMPARE_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -121,7 +121,7 @@ static int swap_batches(const char *dir, const char *file, uint64_t offset)
 
 static int flip_data(const char *dir, const char *file, uint64_t offset)
 {
-    _Alignas(8) uint8_t batch[WAL_BLOCK];
+    alignas(8) uint8_t batch[WAL_BLOCK];
     struct wal_batch_header h;
     int rc = file_read(dir, file, offset, batch, sizeof batch);
     memcpy(&h, batch, sizeof h);

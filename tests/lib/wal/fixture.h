@@ -10,7 +10,6 @@
 #include <poll.h>
 #include <raftguard/crc32c.h>
 #include <raftguard/wal.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

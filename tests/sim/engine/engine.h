@@ -15,7 +15,6 @@
  * Invariant: an engine becomes wrong only through a step, and tells general/damage.c when it does. */
 
 #include <raftguard/raftlog.h>
-#include <stdbool.h>
 
 #include "raftlog/tool/kv/arena/engine.h"
 

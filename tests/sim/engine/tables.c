@@ -19,7 +19,7 @@
 #define MOST_TABLES   6u /* More tables than this make a compaction due. */
 #define SEATS_FILE    TABLES_FOLDER "/SEATS"
 
-_Static_assert(sizeof(struct manifest) == RECORDS * 16 + 48, "the manifest has no padding");
+static_assert(sizeof(struct manifest) == RECORDS * 16 + 48, "the manifest has no padding");
 
 /* The checksum follows the manifest in its file. */
 #define MANIFEST_BYTES (sizeof(struct manifest) + sizeof(uint32_t))

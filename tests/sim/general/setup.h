@@ -11,7 +11,6 @@
  * at 0. A setting whose condition is not met has no effect. A schedule
  * without such a line runs the engine of rguard-kv. */
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 

@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # make clients: installs the newest Redis clients into DIR, and tries rguard-kv with them. usage: run.sh DIR
 set -eu
+node -e 'process.exit(+(parseInt(process.versions.node) < 26))' || { echo "raftguard: make clients needs Node.js 26" >&2; exit 1; }
 mkdir -p "$1"
 dir=$(cd "$1" && pwd)
 npm install --prefix "$dir" --ignore-scripts --no-audit --no-fund --loglevel=error redis@latest ioredis@latest

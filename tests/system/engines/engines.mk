@@ -22,7 +22,7 @@ $(patsubst $(ENGINES_SRC)/%.$(2),$(1)/%.o,$(wildcard $(ENGINES_SRC)/*.$(2))): $(
 	@mkdir -p $$(@D)
 	$$(call say,cc,$$<) $$($(3)) $(4) -MMD -MP -c $$< -o $$@
 endef
-COMPILE_CPP = $(filter-out -std=c11 -Wshadow -Wstrict-prototypes,$(COMPILE)) -std=c++17
+COMPILE_CPP = $(filter-out -std=c23 -Wshadow -Wstrict-prototypes,$(COMPILE)) -std=c++23
 $(B)/engines.flags: $$(call if_changed,$$@,$$(COMPILE))
 	@mkdir -p $(@D); $(call record,$@,$(COMPILE))
 

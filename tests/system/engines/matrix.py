@@ -131,7 +131,7 @@ def environment(build: Path, allocator: str) -> dict[str, str]:
         return {"RGUARD_ON_REPEAT": "reject"}
     if allocator == "scudo":
         if not (library := scudo()):
-            raise Broken("Scudo is missing: install libclang-rt-dev")
+            raise Broken("Scudo is missing: install libclang-rt-22-dev")
         return {"LD_PRELOAD": str(library)}
     if allocator == "asan":
         return {"ASAN_OPTIONS": "detect_leaks=0:symbolize=0"}

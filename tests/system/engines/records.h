@@ -3,7 +3,6 @@
 #ifndef RGUARD_TESTS_RECORDS_H
 #define RGUARD_TESTS_RECORDS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

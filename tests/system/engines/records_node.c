@@ -31,7 +31,7 @@ struct saved
     uint32_t key, len, one;
 };
 #define UNSAVED offsetof(struct record, cells)
-_Static_assert(sizeof(struct saved) <= UNSAVED, "a record does not grow in a snapshot");
+static_assert(sizeof(struct saved) <= UNSAVED, "a record does not grow in a snapshot");
 
 static uint64_t sum;
 

@@ -4,7 +4,6 @@
 #ifndef RGUARD_TESTS_SHAPES_H
 #define RGUARD_TESTS_SHAPES_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* The first so many rounds fill the store, and never execute the shape. */

@@ -81,8 +81,8 @@ class Hello(Test):
             self.tolerates(f"cc {self.FLAGS} {more} {self.COMMAND}")
 
     def test_with_clang(self) -> None:
-        needs("clang", "ld.lld")
-        self.tolerates(f"clang -O2 {LEVEL_3} -flto -fuse-ld=lld -Wl,--as-needed {self.COMMAND}")
+        needs("clang-22", "ld.lld-22")
+        self.tolerates(f"clang-22 -O2 {LEVEL_3} -flto -fuse-ld=lld -Wl,--as-needed {self.COMMAND}")
 
     def test_with_pkg_config(self) -> None:
         self.tolerates(self.linking("$(pkg-config --define-variable=libdir=build --libs build/raftguard-heap.pc)"))
@@ -105,8 +105,8 @@ class Hello(Test):
 
 class Arm64(Test):
     def test_return_addresses_may_be_signed(self) -> None:
-        needs("aarch64-linux-gnu-gcc", "qemu-aarch64")
-        compiler, flags = "aarch64-linux-gnu-gcc", "-mbranch-protection=standard"
+        needs("clang-22", "aarch64-linux-gnu-gcc", "qemu-aarch64")
+        compiler, flags = "clang-22 --target=aarch64-linux-gnu", "-mbranch-protection=standard"
         make(SIGNED, {"CC": compiler, "OPT": "-O1", "CFLAGS": flags}, "librguard-heap.so")
         self.shell(f"{compiler} {flags} -D_GNU_SOURCE -fno-builtin -iquote {TREE} -I{SIGNED}/include "
                    f"{Path(__file__).with_name('signed.c')} {SIGNED}/obj/guard.a {SIGNED}/librguard-heap.so")

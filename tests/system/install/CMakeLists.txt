@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # A user's project: C and C++, each on the shared and on the static library.
-cmake_minimum_required(VERSION 3.16)
+cmake_minimum_required(VERSION 4.4)
 project(user C CXX)
 
 find_package(raftguard 99 QUIET)

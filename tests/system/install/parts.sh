@@ -70,7 +70,7 @@ alone() {
             cc -c -flto "$here/parts/checked.c" $(pkg-config --cflags raftguard-checks) -o "$work/checked.o"
             cc -flto "$work/checked.o" $(pkg-config --libs raftguard-checks) -o "$work/pc-guard/checks"
             runs "$work/pc-guard" checks
-            for compiler in $(type -P gcc clang); do
+            for compiler in $(type -P gcc clang-22); do
                 "$compiler" -Werror "$here/parts/checked.c" $(pkg-config --cflags --libs raftguard-checks) \
                     -o "$work/pc-guard/checks"
                 runs "$work/pc-guard" checks

@@ -14,15 +14,15 @@
 #include "raftlog/tool/kv/backend/backend.h"
 #include "raftlog/tool/kv/support/log.h"
 
-__typeof__(rguard_service_open) __wrap_rguard_service_open;
-__typeof__(rguard_service_close) __wrap_rguard_service_close;
-__typeof__(rguard_service_call) __wrap_rguard_service_call;
-__typeof__(rguard_submit_versioned_async) __wrap_rguard_submit_versioned_async;
-__typeof__(rguard_query_async) __wrap_rguard_query_async;
-__typeof__(rguard_replica_info) __wrap_rguard_replica_info;
-__typeof__(rguard_replica_metrics) __wrap_rguard_replica_metrics;
-__typeof__(rguard_replica_read) __wrap_rguard_replica_read;
-__typeof__(rguard_stream_read) __wrap_rguard_stream_read;
+typeof(rguard_service_open) __wrap_rguard_service_open;
+typeof(rguard_service_close) __wrap_rguard_service_close;
+typeof(rguard_service_call) __wrap_rguard_service_call;
+typeof(rguard_submit_versioned_async) __wrap_rguard_submit_versioned_async;
+typeof(rguard_query_async) __wrap_rguard_query_async;
+typeof(rguard_replica_info) __wrap_rguard_replica_info;
+typeof(rguard_replica_metrics) __wrap_rguard_replica_metrics;
+typeof(rguard_replica_read) __wrap_rguard_replica_read;
+typeof(rguard_stream_read) __wrap_rguard_stream_read;
 
 /* This is a command or a query that waits for libraft. */
 struct order

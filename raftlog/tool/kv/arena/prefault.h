@@ -3,7 +3,6 @@
 #define KV_PREFAULT_H
 
 #include <pthread.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Has the kernel provide the pages of an empty arena ahead of a load that fills it. Set `begin` and

@@ -8,6 +8,7 @@
 #include <float.h>
 #include <inttypes.h>
 #include <math.h>
+#include <stdckdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -24,14 +25,14 @@ void kv_incr(struct kv_run *r)
     if (r->argc == 3 && !kv_take_integer(r, r->argv[2], &by)) {
         return;
     }
-    if (__builtin_mul_overflow(by, r->command->variant, &by)) {
+    if (ckd_mul(&by, by, r->command->variant)) {
         resp_error(&r->out, "ERR decrement would overflow");
         return;
     }
     if (kv_find(r, r->argv[1], &at) && !kv_take_integer(r, kv_value(r, &at), &n)) {
         return;
     }
-    if (__builtin_add_overflow(n, by, &n)) {
+    if (ckd_add(&n, n, by)) {
         resp_error(&r->out, "ERR increment or decrement would overflow");
         return;
     }

@@ -4,6 +4,7 @@
 
 #include "encoding.h"
 
+#include <stdckdint.h>
 #include <string.h>
 
 static size_t padded(size_t len)
@@ -168,8 +169,8 @@ bool kv_integer(struct kv_slice text, int64_t *out)
         return false;
     }
     for (size_t i = negative; i < text.len; i++) {
-        if (s[i] < '0' || s[i] > '9' || __builtin_mul_overflow(n, 10, &n) ||
-            __builtin_add_overflow(n, negative ? '0' - s[i] : s[i] - '0', &n)) {
+        if (s[i] < '0' || s[i] > '9' || ckd_mul(&n, n, 10) ||
+            ckd_add(&n, n, negative ? '0' - s[i] : s[i] - '0')) {
             return false;
         }
     }

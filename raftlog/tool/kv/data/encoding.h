@@ -123,7 +123,7 @@ struct kv_transaction
     uint32_t zero;
     int64_t now;
 };
-_Static_assert(sizeof(struct kv_transaction) == 16, "the head of a transaction");
+static_assert(sizeof(struct kv_transaction) == 16, "the head of a transaction");
 
 /* Returns the lowest KV_VERSION that can apply a transaction with this head. */
 unsigned kv_transaction_version(const struct kv_transaction *head);

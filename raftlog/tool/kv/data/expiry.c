@@ -4,14 +4,16 @@
 
 #include "run.h"
 
+#include <stdckdint.h>
+
 bool kv_take_deadline(struct kv_run *r, struct kv_slice word, int form, int64_t least, int64_t *out)
 {
     int64_t t;
     if (!kv_take_integer(r, word, &t)) {
         return false;
     }
-    if (t < least || __builtin_mul_overflow(t, form & KV_MS ? 1 : 1000, &t) ||
-        __builtin_add_overflow(t, form & KV_AT ? 0 : r->now, &t)) {
+    if (t < least || ckd_mul(&t, t, form & KV_MS ? 1 : 1000) ||
+        ckd_add(&t, t, form & KV_AT ? 0 : r->now)) {
         resp_error(&r->out, "ERR invalid expire time in '%s' command", kv_lower(r->command->name));
         return false;
     }

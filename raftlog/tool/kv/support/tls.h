@@ -6,7 +6,6 @@
 
 #include <openssl/ssl.h>
 #include <raftguard/credentials.h>
-#include <stdbool.h>
 
 /* TLS 1.3 for the client port. It works on memory buffers and uses no sockets. */
 

@@ -2,7 +2,6 @@
 #ifndef KV_USERS_H
 #define KV_USERS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # A user's project that takes parts of raftguard: from the sources in TREE if that is set, else from an installation.
 # It has an example from EXAMPLES for each of PARTS. With WHOLE, it links all parts before and after each of those targets.
-cmake_minimum_required(VERSION 3.21)
+cmake_minimum_required(VERSION 4.4)
 project(parts C)
 
 if(TREE)
