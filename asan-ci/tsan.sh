@@ -22,7 +22,7 @@ esac
 targets=$(for test in $tests; do echo "$build/tsan/tests/$test"; done)
 make_it VARIANT=tsan lib $tools $targets
 
-# gcc 12's runtime cannot start if vm.mmap_rnd_bits is above 28.
+# The runtime may fail to start if vm.mmap_rnd_bits is above 28.
 fixed='setarch -R'; $fixed true 2>/dev/null || fixed=
 counted $fixed env TSAN_OPTIONS="$(options_of tsan):log_path='$out/report'" RGUARD_TEST_PROGRAMS="$tests" \
     RGUARD_BIN="$(realpath "$build/tsan")/bin" bash tests/lib/run-tests.sh "$build" tsan

@@ -3,7 +3,7 @@
 # WANTED_job. A target that depends on $(BUILD)/has-job installs nothing: it prints the command for what is missing.
 # tests/lib/deps.sh knows how to find the main ones on other distributions. No package here may start a daemon.
 
-NEEDED_guard := gcc libc6-dev
+NEEDED_guard := gcc binutils libc6-dev
 NEEDED_wal   := $(NEEDED_guard) liburing-dev
 NEEDED_lib   := $(NEEDED_wal) $(if $(LIBRAFT),,libraft-dev) libuv1-dev libssl-dev
 WANTED_lib   := libisal-dev systemtap-sdt-dev

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Runs .ci/run on a bare Debian 12.
+# Runs .ci/run on Debian with GCC 16.
 name: CI
 
 on:
@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
-      image: debian:12
+      image: gcc:16
       # Tests kill processes, whose orphans need a process 1 that reaps them.
       options: --init
     steps:

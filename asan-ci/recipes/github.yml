@@ -12,7 +12,7 @@ permissions:
 jobs:
   sanitize:
     runs-on: ubuntu-latest
-    container: debian:12
+    container: gcc:16
     timeout-minutes: 30
     strategy:
       fail-fast: false

@@ -2,7 +2,7 @@
 # Copy into .gitlab-ci.yml. It expects raftguard's sources in raftguard/ (a submodule, say).
 # Put your own build in place of the cc command.
 sanitizers:
-  image: debian:12
+  image: gcc:16
   timeout: 30m
   variables:
     GIT_SUBMODULE_STRATEGY: normal

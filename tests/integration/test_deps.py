@@ -9,6 +9,7 @@ from pathlib import Path
 
 from cluster import TREE, needs
 
+PATH = f"{Path(shutil.which('cc')).parent}:/usr/bin:/bin"
 # Like the real one, this apt-get installs nothing if it does not know one package. Nothing is installed, says dpkg.
 FAKES = {"id": 'echo "${FAKE_UID:-0}"', "dpkg-query": "exit 1",
          "sudo": '[ -z "$FAKE_PASSWORD" ] || exit 1; [ "$1" != -n ] || exit 0; echo sudo >>"$NOTES"; exec "$@"',
@@ -27,7 +28,7 @@ class Machine(unittest.TestCase):
         """Returns the exit code, what was printed, and the words that apt-get was given."""
         self.notes.write_text("")
         done = subprocess.run(command, cwd=TREE, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                              env={"PATH": f"{self.folder}:/usr/bin:/bin", "NOTES": str(self.notes), **env})
+                              env={"PATH": f"{self.folder}:{PATH}", "NOTES": str(self.notes), **env})
         return done.returncode, done.stdout, set(self.notes.read_text().split())
 
     def deps(self, *arguments, **env):
@@ -83,6 +84,14 @@ class Targets(Machine):
         self.assertEqual(self.make("-n", "converge")[::2], (0, set()))
         self.assertIn("INSTALL_DEPS is 0 or 1", self.make("deps", "INSTALL_DEPS=no")[1])
         self.assertIn("FOR has 'lnit'", self.make("deps", "FOR=lnit")[1])
+
+    def test_an_older_compiler_is_refused_before_anything_is_installed(self):
+        for versions, is_old in [("-D__GNUC__=15", True), ("-D__GNUC__=16", False),
+                                 ("-D__GNUC__=4 -D__clang_major__=21", True),
+                                 ("-D__GNUC__=4 -D__clang_major__=22", False)]:
+            with self.subTest(versions):
+                _, said, asked = self.make("converge", f"CC=cc -nostdinc -undef {versions}")
+                self.assertEqual(("needs GCC 16 or clang 22" in said, not asked), (is_old, is_old))
 
     def test_the_quick_tests_ask_for_little(self):
         self.assertEqual(self.make("test")[2] - self.make("converge")[2], {"libcmocka-dev"})

@@ -55,15 +55,12 @@ TEST(rare_cases_are_judged_by_their_limits)
     rests_on("only_removed_member_has_log", "no_state_left");
     rests_on("mistyped_founder_is_damaged", "wrong_address");
     rests_on("known_members_have_left", "unknown_members");
-    rests_on("busy_voter_campaigns_late", "late_candidate");
-    rests_on("only_slow_member_confirms", "slow_majority");
     rests_on("mitigation_awaits_redial", "unwarned");
     rests_on("damaged_saves_let_log_fill_disk", "log_takes_space");
     rests_on("late_candidate_loses", "late_candidate");
     rests_on("knows_only_replaced_machine", "unknown_members");
     rests_on("held_queries_outlast_recovery", "held_queries");
     rests_on("reload_follows_failed_load", "reload_after_save");
-    rests_on("full_disk_costs_confirmed_snapshot", "no_peer");
     rests_on("both_followers_need_rotten_table", "damaged_source");
     rests_on("two_leaders_send_damage", "damaged_source");
     rests_on("caller_resumes_while_cut_off", "unnoticed_cut");

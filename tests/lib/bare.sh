@@ -1,6 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # make bare: does what the README says on a Debian that has nothing yet, so that no package of this machine helps.
+# Debian has no GCC 16, so that alone is copied from here, unless it is this machine's own package.
 # It makes that Debian in BUILD/bare (debootstrap, minbase), clones the committed tree with its history into it, runs
 # the README's first two commands, `make lint` and `make deb` there, and times each. BUILD/bare.log has what they print.
 # usage: bare.sh BUILD
@@ -9,7 +10,7 @@
 # With SUDO=1 the commands are typed by a user who is not root and has sudo. ONLY=readme leaves out lint and deb.
 # shellcheck disable=SC2016 # what stands in single quotes is for apt, or for a shell inside
 set -u
-root=$1/bare log=$1/bare.log tree=/root/raftguard worker='' user=root sudo=''
+root=$1/bare log=$1/bare.log tree=/root/raftguard worker='' user=root sudo='' compilers=''
 own=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release) release=${DEBIAN:-$own}
 case ${release,,} in
     12 | bookworm) release=bookworm ;;
@@ -73,6 +74,18 @@ make_root() {
     git clone -q --no-hardlinks . "$root$tree" && inside 'apt-get update'
 }
 
+# The compiler keeps its paths. The commands that start it may be links or scripts outside its prefix.
+add_compiler() {
+    local prefix tools
+    prefix=$(realpath "$(dirname "$(gcc -print-prog-name=cc1)")/../../../..") || return
+    [ "$prefix" != /usr ] || return 0
+    mapfile -t tools < <(type -P cc gcc c++ g++)
+    compilers=$(dirname "${tools[0]}"):
+    cp -a --parents "$prefix" "${tools[@]}" "$root" || return
+    printf '%s\n' "$prefix/lib64" "$prefix/lib" >"$root/etc/ld.so.conf.d/00-gcc.conf"
+    inside ldconfig
+}
+
 # From here on, this user types the commands.
 add_user() {
     inside 'apt-get install -y sudo && useradd -s /bin/bash reader && chown -R reader: /home/reader &&
@@ -82,8 +95,8 @@ add_user() {
 # inside COMMAND: as the user types it in the tree there. The root is a mount that is moved over /, or tests could make
 # no namespaces in it.
 inside() {
-    local as=(HOME=/root PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin)
-    [ "$user" = root ] || as=(HOME="/home/$user" PATH=/usr/local/bin:/usr/bin:/bin
+    local as=(HOME=/root "PATH=$compilers/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+    [ "$user" = root ] || as=(HOME="/home/$user" "PATH=$compilers/usr/local/bin:/usr/bin:/bin"
         setpriv --reuid "$user" --regid "$user" --init-groups)
     echo "$user\$ $1" >>"$log"
     apart sh -c 'mount --bind "$0" "$0" &&
@@ -95,6 +108,7 @@ inside() {
 
 rm -rf --one-file-system "$root"; mkdir -p "$root"; : >"$log"
 try "a Debian $release in $root" make_root
+try "this machine's GCC" add_compiler
 if [ $# -eq 1 ]; then
     [ -z "$sudo" ] || try 'a user who has sudo' add_user
     try "${sudo}apt-get install -y make && make converge" inside "${sudo}apt-get install -y make && make converge"

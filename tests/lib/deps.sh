@@ -14,6 +14,7 @@
 # Each row has Debian's package, Fedora's, a header or a command that it brings, and its name for pkg-config.
 known="gcc gcc ${CC:-cc}
 g++ gcc-c++ ${CXX:-c++}
+binutils binutils ${AR:-ar}
 libc6-dev glibc-devel gnu/libc-version.h
 libraft-dev raft-devel raft.h raft
 libuv1-dev libuv-devel uv.h libuv

@@ -274,7 +274,8 @@ TEST_WITH(test_other_barriers_say_nothing, setup, teardown)
 {
     struct node *n = *state;
     uint64_t rng = 3;
-    uint8_t bytes[8] = "RRGRSAYS";
+    uint8_t bytes[8];
+    memcpy(bytes, "RRGRSAYS", sizeof bytes);
     assert_false(says_something(n, bytes, sizeof bytes));
     for (unsigned i = 0; i < 100000; i++) {
         rguard__put64(bytes, draw(&rng));
