@@ -126,7 +126,8 @@ ZERO_gcc := -fzero-init-padding-bits=all
 CFLAGS   += -std=c23 -D_GNU_SOURCE $(OPT) $(WARN) $(ZERO_$(COMPILER)) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread
 CPPFLAGS += -iquote . -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL) $(FOUND_CPPFLAGS)
 LDLIBS   := -lraft -luv -luring -lssl -lcrypto $(if $(HAVE_ISAL),-lisal) -pthread
-LDFLAGS  += -rdynamic $(FOUND_LDFLAGS)
+# Not every compiler adds a build id, by which debug symbols are found.
+LDFLAGS  += -rdynamic -Wl,--build-id $(FOUND_LDFLAGS)
 
 ifneq ($(LIBRAFT),)
 RAFT_CFLAGS := -isystem $(LIBRAFT)/include

@@ -176,8 +176,8 @@ static int listen_at(std::uint16_t port)
 static std::uint16_t number(std::string_view text)
 {
     std::uint16_t n = 0;
-    const char *end = text.data() + text.size();
-    return std::from_chars(text.data(), end, n).ptr == end ? n : 0;
+    const char *begin = text.data(), *end = begin + text.size();
+    return std::from_chars(begin, end, n).ptr == end ? n : 0;
 }
 
 int main(int argc, char **argv)

@@ -279,9 +279,9 @@ int main(int argc, char **argv)
         use_functions();
     } else {
         /* The first form makes a block, and each further one deletes it. */
-        void *p = forms[atoi(argv[1])].make(LEN);
+        void *p = forms[strtoul(argv[1], nullptr, 10)].make(LEN);
         for (int i = 2; i < argc; i++) {
-            forms[atoi(argv[i])].destroy(p);
+            forms[strtoul(argv[i], nullptr, 10)].destroy(p);
         }
     }
 }

@@ -11,6 +11,7 @@ namespace locks {
 
 struct crashing_store : store
 {
+    /* NOLINTNEXTLINE(bugprone-derived-method-shadowing-base-method): a template calls it. */
     std::string apply(std::string_view command)
     {
         std::string reply = store::apply(command);

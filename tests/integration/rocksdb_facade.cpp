@@ -491,7 +491,7 @@ void frees_space()
         REQUIRE(db.GetApproximateSizes(&of_b, 1, &size).ok());
         return size;
     };
-    std::mt19937 draw;
+    std::mt19937 draw; /* NOLINT(bugprone-random-generator-seed): each run draws the same. */
     for (int i = 0; i < 200; i++) {
         std::string value(1000, ' ');
         std::generate(value.begin(), value.end(), [&] { return char(draw()); });

@@ -55,12 +55,14 @@ struct Member : LoneEngine
         string name, field, value;
         int64_t ms = 0;
         const bool is_put = bool(words >> name >> ms >> field >> value);
+        /* NOLINTBEGIN(bugprone-unchecked-optional-access): it is made before the first command. */
         t.result = sessions->get(name, t.time_ms());
         require(
             is_put
                 ? sessions->put(name, field, value, t.time_ms(), t.time_ms() + ms, t.index()).ok()
                 : sessions->drop(name).ok(),
             "a write");
+        /* NOLINTEND(bugprone-unchecked-optional-access) */
     }
 
     /* Applies the next entry at the present time. Without a @line it has no command. */

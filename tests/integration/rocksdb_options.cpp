@@ -17,7 +17,7 @@ namespace {
 using Model = std::map<std::string, std::string>;
 
 Model models[2];
-std::minstd_rand draw;
+std::minstd_rand draw; /* NOLINT(bugprone-random-generator-seed): each run draws the same. */
 /* These undo, from last to first, what the present entry has done to the models. */
 std::vector<std::function<void()>> undoings;
 

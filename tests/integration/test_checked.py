@@ -29,7 +29,8 @@ LENGTHS = 1, 13, 40, 250, 4096, 30_000, 200_001
 @functools.cache
 def built(compiler, *words):
     out = SCRATCH / f"checked{abs(hash((compiler, words)))}"
-    subprocess.run([compiler, "-O2", "-g1", "-Wall", "-Werror", "-D_GNU_SOURCE", SOURCE, *words, "-o", out], check=True)
+    subprocess.run([compiler, "-std=gnu23", "-O2", "-g1", "-Wall", "-Werror", "-D_GNU_SOURCE", SOURCE, *words,
+                    "-o", out], check=True)
     return out
 
 

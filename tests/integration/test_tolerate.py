@@ -13,8 +13,8 @@ ERRORS = "overrun", "underrun", "use_after_free", "double_free"
 # These are the commands of buggy_engine.c that commit those errors, and its functions that do.
 COMMANDS = "behind", "before", "stale", "again"
 FUNCTIONS = "write_behind", "write_before", "use_after_free", "free_again"
-# The linker gives this program no build id, so it is another build.
-ANOTHER_BUILD = "-Wl,--build-id=none"
+# No other program has this build id, whether or not the compiler gives them one.
+ANOTHER_BUILD = "-Wl,--build-id=0x0123456789abcdef"
 
 
 def paddings(node: Engine) -> list[int]:

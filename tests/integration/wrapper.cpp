@@ -103,7 +103,8 @@ static int count_until_snapshot(service &&s)
     assert(throws<std::out_of_range>([&] { s.query("?").get(); }));
     assert(throws<std::system_error>([&] { s.submit(std::string(9 << 20, 'x')).get(); }));
     assert(throws<std::system_error>([&] { s.submit_versioned(2, {}).get(); }));
-    assert(throws<std::out_of_range>([&] { s.call([](auto) { throw std::out_of_range("no"); }); }));
+    const auto refuse = [](auto) { throw std::out_of_range("no"); };
+    assert(throws<std::out_of_range>([&] { s.call(refuse); }));
     const int n = *s.submit({}).get() + *s.submit_versioned(1, {}).get();
     take_snapshot(s);
     return n;

@@ -146,11 +146,12 @@ if has cppcheck && [ -n "$files" ]; then
         -D_GNU_SOURCE -DRAFT_NOMEM=1 -I . -I build/include $(echo "$files" | grep '\.c$') || bad=1
 fi
 
+# A node's state is a global, and one that cannot be made should end the program.
 cpp=$(due clang-tidy-22 $(sources '*.cpp'))
 if has g++ clang-tidy-22 && [ -n "$cpp" ]; then # its standard error only counts what it does not show
     echo "$cpp" | grep '\.cpp$' | xargs -P "$(nproc)" -I FILE \
         clang-tidy-22 --quiet --warnings-as-errors='*' --header-filter='examples|\.hpp$' \
-        --checks='-*,bugprone-*,-bugprone-easily-swappable-parameters,clang-analyzer-*' \
+        --checks='-*,bugprone-*,-bugprone-easily-swappable-parameters,-bugprone-throwing-static-initialization,clang-analyzer-*' \
         FILE -- -std=c++23 -I "$build/include" -iquote . 2>/dev/null || bad=1
 fi
 if has flake8 && is_due flake8 $python; then

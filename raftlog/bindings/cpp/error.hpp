@@ -144,7 +144,8 @@ inline void escape_uncaught_exceptions() noexcept
                           e.what());
             rguard_log_stderr(nullptr, RGUARD_LOG_ERROR, line);
             std::abort();
-        } catch (...) { /* It has no message, so the usual handler may speak. */
+        } catch (
+            ...) { /* NOLINT(bugprone-empty-catch): the usual handler names what has no message. */
         }
         __gnu_cxx::__verbose_terminate_handler();
     });

@@ -23,7 +23,7 @@ class service : public service_ref<Engine>
     /* Starts the member, or throws std::system_error. What @options points to must outlive it.
      * Leave size, engine, loop and host zero. A new program sets defaults to RGUARD_DEFAULTS_0_9. */
     explicit service(rguard_replica_options options)
-        : service_ref<Engine>(nullptr, &engine), adapter(engine, options.defaults)
+        : service_ref<Engine>(nullptr, nullptr), adapter(engine, options.defaults)
     {
         start_member(options);
     }
@@ -31,7 +31,7 @@ class service : public service_ref<Engine>
     /* Works as the other constructor, and gives its further arguments to that of the engine. */
     template <class First, class... More>
     service(rguard_replica_options options, First &&first, More &&...more)
-        : service_ref<Engine>(nullptr, &engine),
+        : service_ref<Engine>(nullptr, nullptr),
           engine(std::forward<First>(first), std::forward<More>(more)...),
           adapter(engine, options.defaults)
     {
@@ -51,6 +51,7 @@ class service : public service_ref<Engine>
         if (options.engine != nullptr || options.loop != nullptr || options.host != nullptr) {
             throw std::system_error(code(-EINVAL), "a service brings its own engine and loop");
         }
+        this->borrowed = &engine; /* It did not exist yet when the base was made. */
         options.size = sizeof options;
         options.engine = adapter.get();
         char why[512] = "";

@@ -185,6 +185,7 @@ class service_ref
 
   protected:
     rguard_service *handle;
+    const Engine *borrowed;
 
   private:
     template <class Value>
@@ -249,8 +250,6 @@ class service_ref
             promise->set_exception(wrapper_detail::failure(status));
         }
     }
-
-    const Engine *borrowed;
 };
 
 } /* namespace raftguard */

@@ -279,7 +279,7 @@ class Compactor : public rocksdb::EventListener
         }
         const auto forget = [](void *) { held_commits = nullptr; };
         const std::unique_ptr<void, decltype(forget)> until_return(held_commits = &commits, forget);
-        return work();
+        return work(); /* NOLINT(clang-analyzer-core.StackAddressEscape): forget() clears the global. */
     }
 
     int ask(Task task)

@@ -85,8 +85,9 @@ inline Step step_down(const Levels &levels, const rocksdb::ColumnFamilyOptions &
         highest = std::max<Slice>(highest, table->last, less);
     }
     const auto next_in_use = [&](size_t above) {
-        while (++above < levels.size() && levels[above].empty()) {
-        }
+        do {
+            above++;
+        } while (above < levels.size() && levels[above].empty());
         return above;
     };
     const auto overlapped = [&](size_t lower) {

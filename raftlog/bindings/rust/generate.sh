@@ -21,6 +21,9 @@ PATH=/usr/bin:$PATH
 for tool in bindgen clang rustfmt; do
     command -v $tool >/dev/null || { echo "raftguard: src/sys.rs needs $tool: make deps FOR=languages" >&2; exit 1; }
 done
+# bindgen would take the newest libclang, and Debian's loses the fields of some structs with that.
+LIBCLANG_PATH=$(realpath "$(clang -print-resource-dir)/../..")
+export LIBCLANG_PATH
 # The types of libraft and libuv are left out, since they differ between machines.
 bindgen "$work/all.h" -o "$work/sys.rs" --no-layout-tests --no-doc-comments --no-rustfmt-bindings --size_t-is-usize \
     --no-prepend-enum-name --no-derive-debug --no-recursive-allowlist --ctypes-prefix c \

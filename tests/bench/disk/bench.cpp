@@ -183,7 +183,8 @@ static int crash(void *, const void *query, size_t len)
     if (std::string_view(static_cast<const char *>(query), len).substr(0, 10) != "fault-wild") {
         nowhere = mmap(nullptr, 1, PROT_WRITE, MAP_SHARED, memfd_create("empty", 0), 0);
     }
-    return *static_cast<volatile int *>(nowhere) = 1;
+    *static_cast<volatile int *>(nowhere) = 1;
+    return 1;
 }
 
 int wrapped_rguard_query(rguard_service *svc, const void *query, size_t len, uint32_t timeout_ms,
