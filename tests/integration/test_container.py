@@ -231,22 +231,24 @@ class Probes(ClusterTest):
         self.assertEqual(nodes[0].end(), 0, "a client that waits for its answer does not disturb the shutdown")
 
     def test_a_blocked_node_is_alive_but_not_ready(self):
-        def is_blocked():
+        def while_blocked():
+            """The node tries the entry again from time to time, and that ends it."""
             if not node.runs():
                 node.launch(RGUARD_FAILPOINTS="kv/stray=return(wild_pointer)")
-            return get(node, "/ready") == "blocked"
+            before, health, metrics, after = (get(node, path) for path in ("/ready", "/health", "/metrics", "/ready"))
+            return before == after == "blocked" and (health, dict(re.findall(r"^raftguard_(\S+) (\d+)", metrics, re.M)))
 
         node = Probed(self).launch()
         until(lambda: get(node, "/ready") == "ok")
         self.arm(node, "kv/stray", "return(wild_pointer)")
         node.socket().sendall(b"SET a 2\r\n")
-        until(is_blocked)
-        self.assertEqual((get(node, "/health"), metric(node, 'ladder{state="blocked"}')), ("ok", 1))
-        self.assertEqual(metric(node, "blocked_index"), metric(node, "applied_index") + 1)
+        health, metrics = until(while_blocked)
+        self.assertEqual((health, metrics['ladder{state="blocked"}']), ("ok", "1"))
+        self.assertEqual(int(metrics["blocked_index"]), int(metrics["applied_index"]) + 1)
 
     def test_a_node_that_comes_back_is_ready_only_with_the_data(self):
         *others, late = nodes = self.cluster(["can_ready", "", ""])  # The first node stands for an older release.
-        late.kill()
+        late.stop()  # After a kill its start may have to write, and would wait for the paused disk.
         until(lambda: any(node.ask("SET a 1") == "+OK" for node in others))
         late.start(late.flags, peers(nodes), RGUARD_WAL_BACKEND="thread", RGUARD_FAILPOINTS="wal/device=pause")
         self.addCleanup(late.kill)
