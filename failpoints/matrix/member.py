@@ -47,7 +47,7 @@ class Shared(ctypes.Structure):
     """This is struct shared of raftlog/test_node/callbacks.c."""
     _fields_ = [("apply_timeout_ms", ctypes.c_uint64), ("slow_ms", ctypes.c_uint64), ("starts", ctypes.c_uint64),
                 ("faulty_start", ctypes.c_uint64), ("of", Counts * 31), ("position", ctypes.c_uint64),
-                ("loads", ctypes.c_uint64), ("discards", ctypes.c_uint64), ("unused", ctypes.c_uint64)]
+                ("loads", ctypes.c_uint64), ("discards", ctypes.c_uint64), ("loaded", ctypes.c_uint64)]
 
 
 def free_host() -> str:

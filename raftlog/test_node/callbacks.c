@@ -41,10 +41,11 @@ static struct shared
         char name[16];
         _Atomic uint64_t left, fired;
     } of[MOST_CALLBACKS];
-    /* The database had the entries up to @position when its last @loads began. */
+    /* The database had the entries up to @position when its last @loads began. The latest of
+     * these has @loaded the entries up to this one, or UINT64_MAX if it has not been told. */
     struct
     {
-        _Atomic uint64_t position, loads, discards, unused;
+        _Atomic uint64_t position, loads, discards, loaded;
     } database;
 } *shared;
 
@@ -70,21 +71,25 @@ static int watch_durable(void *user, struct rguard_mark *mark)
 static int watch_load(void *user, const struct rguard_load *what)
 {
     shared->database.loads++;
+    shared->database.loaded = what->index;
     return unwatched.load(user, what);
 }
 
 static int watch_restore(void *user, const void *data, size_t len)
 {
     shared->database.loads++;
+    shared->database.loaded = UINT64_MAX;
     return unwatched.restore(user, data, len);
 }
 
-/* A database is discarded if a load has replaced it by a state that is no newer. */
+/* A database is discarded if a load has replaced it by a state that is no newer. The first commit
+ * after the load may already be that of the next entry. */
 static int watch_commit(void *user, const struct rguard_mark *mark)
 {
     const bool was_loaded = atomic_exchange(&shared->database.loads, 0) > 0;
     const uint64_t before = atomic_exchange(&shared->database.position, mark->index);
-    shared->database.discards += was_loaded && before > 0 && mark->index <= before;
+    const bool is_no_newer = shared->database.loaded <= before || mark->index <= before;
+    shared->database.discards += was_loaded && before > 0 && is_no_newer;
     return unwatched.commit(user, mark);
 }
 

@@ -144,8 +144,8 @@ inline void escape_uncaught_exceptions() noexcept
                           e.what());
             rguard_log_stderr(nullptr, RGUARD_LOG_ERROR, line);
             std::abort();
-        } catch (
-            ...) { /* NOLINT(bugprone-empty-catch): the usual handler names what has no message. */
+        } catch (...) { /* NOLINT(bugprone-empty-catch) */
+            /* It has no message, so the usual handler may speak. */
         }
         __gnu_cxx::__verbose_terminate_handler();
     });
