@@ -108,7 +108,7 @@ class Arm64(Test):
         needs("clang-22", "aarch64-linux-gnu-gcc", "qemu-aarch64")
         compiler, flags = "clang-22 --target=aarch64-linux-gnu", "-mbranch-protection=standard"
         make(SIGNED, {"CC": compiler, "OPT": "-O1", "CFLAGS": flags}, "librguard-heap.so")
-        self.shell(f"{compiler} {flags} -D_GNU_SOURCE -fno-builtin -iquote {TREE} -I{SIGNED}/include "
+        self.shell(f"{compiler} {flags} -std=c23 -D_GNU_SOURCE -fno-builtin -iquote {TREE} -I{SIGNED}/include "
                    f"{Path(__file__).with_name('signed.c')} {SIGNED}/obj/guard.a {SIGNED}/librguard-heap.so")
         # The emulator takes long to map much address space.
         for processor in "max,pauth-impdef=on", "cortex-a57":
