@@ -209,9 +209,10 @@ static int write_pair(void *user, struct kv_pair p)
 {
     struct writing *w = user;
     struct kv_pair_head head;
+    const size_t head_len = kv_pair_head(&p, &head);
     db_count(&w->counters, p, 1);
     /* The last write reports any error. */
-    (void)rguard_stream_write(w->out, &head, kv_pair_head(&p, &head));
+    (void)rguard_stream_write(w->out, &head, head_len);
     (void)rguard_stream_write(w->out, p.key.data, p.key.len);
     return rguard_stream_write(w->out, p.value.data, p.value.len);
 }
