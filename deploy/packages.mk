@@ -55,6 +55,8 @@ NEEDED_heaploads := rocksdb-tools time
 NEEDED_mutants := python3
 NEEDED_model := spin
 NEEDED_fuzz  := clang-22 libclang-rt-22-dev
+# Without its llvm-symbolizer, a report names no function.
+WANTED_fuzz  := llvm-22
 NEEDED_lint  := python3 abigail-tools librocksdb-dev
 NEEDED_install := python3
 NEEDED_deb   := $(NEEDED_build) $(WANTED_lib) valgrind build-essential debhelper $(NEEDED_install)

@@ -80,6 +80,12 @@ static void no_disarm(struct rguard_channel *c, enum rguard_timer which)
     (void)c, (void)which;
 }
 
+static int no_socket(struct rguard_channel *c, uint64_t peer)
+{
+    (void)c, (void)peer;
+    return -1;
+}
+
 static int refuse_message(struct raft_io *io, struct raft_io_send *req,
                           const struct raft_message *m, raft_io_send_cb cb)
 {
@@ -92,6 +98,7 @@ static const struct rguard_channel_ops ops = {.send = count_frame,
                                               .disarm = no_disarm,
                                               .nonce = boot_of,
                                               .cluster = note_cluster,
+                                              .handover_fd = no_socket,
                                               .now_ms = no_time};
 
 /* ---- the node -------------------------------------------------------------------------------- */

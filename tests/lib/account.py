@@ -2,6 +2,7 @@
 """Nodes of the program of tests/integration/account.h, whose bug spoils stored data."""
 import contextlib
 import itertools
+import signal
 import unittest
 from collections.abc import Iterator
 
@@ -68,9 +69,11 @@ class AccountTest(LibraryTest):  # type: ignore[misc]
             yield
 
     def switch(self, node: Account, build: str) -> None:
-        """Restarts the node. One that is outvoted while it closes ends with an error, in place of a restart."""
-        if node.process.returncode is None and node.end() != 0:
-            self.assertIn("it has been asked to end", node.log.read_text())
+        """Restarts the node. One that is outvoted while it closes ends with an error, in place of a restart.
+        If that restart has already begun, the signal ends it."""
+        if node.process.returncode is None and (code := node.end()) != 0:
+            self.assertIn("the process restarts" if code == -signal.SIGTERM else "it has been asked to end",
+                          node.log.read_text())
             self.assertTrue(node.events("outvoted"))
         node.build = build
         self.cluster.start(node)

@@ -138,7 +138,7 @@ ARM64_ROOT := $(abspath $(BUILD))/arm64/sysroot
 arm64: $(BUILD)/has-arm64
 	@bash tests/system/kernels/unpack.sh $(BUILD)/arm64 arm64 $(SYSROOT_arm64)
 	+@$(PARALLEL) GUEST=arm64 BUILD=$(BUILD)/arm64 SYSROOT=$(ARM64_ROOT) AR=aarch64-linux-gnu-ar \
-	    CC='clang-22 --target=aarch64-linux-gnu --sysroot=$(ARM64_ROOT)' guest
+	    CC='clang-22 --target=aarch64-linux-gnu --sysroot=$(ARM64_ROOT) --gcc-toolchain=/usr' guest
 	@bash tests/system/kernels/run.sh arm64 $(BUILD)/arm64 $(call guest_tests,arm64)
 
 # ---- a Debian that has nothing installed yet
