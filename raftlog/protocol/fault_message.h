@@ -115,8 +115,7 @@ bool rguard__datagram_key(const struct rguard_node *node, uint64_t peer, bool se
                           const uint8_t purpose[RGUARD_HANDOVER_MAC],
                           uint8_t key[RGUARD_HANDOVER_KEY]);
 /* Writes SHA-256(@key | @bytes) to @digest, and is async-signal-safe. All messages under one key must
- * have the same length, so that nobody can extend one. */
-void rguard__sign(const uint8_t key[RGUARD_HANDOVER_KEY], const void *bytes, size_t len,
-                  uint8_t *digest);
+ * have the same length, so that nobody can extend one. @key has RGUARD_HANDOVER_KEY bytes. */
+void rguard__sign(const uint8_t *key, const void *bytes, size_t len, uint8_t *digest);
 
 #endif

@@ -135,8 +135,7 @@ static void page_write(struct rguard_handover_message *g, const struct message_p
     }
 }
 
-void rguard__sign(const uint8_t key[RGUARD_HANDOVER_KEY], const void *bytes, size_t len,
-                  uint8_t *digest)
+void rguard__sign(const uint8_t *key, const void *bytes, size_t len, uint8_t *digest)
 {
     SHA256_CTX sha;
     SHA256_Init(&sha);
