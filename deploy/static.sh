@@ -16,8 +16,15 @@ echo 'SECTIONS { /DISCARD/ : { EXCLUDE_FILE(*libc.a: *libgcc*.a: *crt*.o) *(.eh_
 "$("$1" -print-prog-name=nm)" --quiet -u "$("$1" -print-file-name=liblz4.a)" | grep -o 'LZ4_.*\(HC\|favorDecompression\|CompressionLevel\).*' |
     sort -u | sed 's/.*/void &(void) { __builtin_abort(); }/' >>"$work/unused.c"
 
+# OpenSSL loads the error texts of all its parts. These are of parts that a node never calls.
+printf 'int ossl_err_load_%s_strings(void) { return 1; }\n' \
+    ASYNC CMP CMS COMP CRMF CT DSO ENGINE ESS HTTP OCSP OSSL_STORE PKCS7 PKCS12 TS UI >>"$work/unused.c"
+
+# A static program cannot load OpenSSL's engines from other files.
+echo 'void engine_load_dynamic_int(void) {}' >>"$work/unused.c"
+
 # glibc warns of each function that could load a module. It has those for /etc/hosts and DNS built in.
 status=0
-"$1" "$work/unused.c" "${@:2}" -static -s -Wl,--gc-sections,--sort-section=alignment -T "$work/small.ld" 2>"$work/said" || status=$?
-grep -v -e 'in statically linked applications' -e ': in function' "$work/said" >&2 || :
+"$1" "$work/unused.c" "${@:2}" -static -s -Wl,--gc-sections,--sort-section=alignment -T "$work/small.ld" >"$work/said" 2>&1 || status=$?
+grep -v -e 'in statically linked applications' -e 'linker garbage collection into account' -e ': in function' "$work/said" >&2 || :
 exit $status
