@@ -18,14 +18,33 @@ struct cell
 {
     /* This is SEQ() of the newest violation that has claimed the cell, with the two flags. */
     uint64_t seq;
-    struct rguard_violation v;
+    /* These hold the violation. A reader may copy them while they are written, so each is atomic. */
+    uint64_t words[sizeof(struct rguard_violation) / 8];
 };
+static_assert(sizeof(struct rguard_violation) % 8 == 0, "a violation is copied in words");
 
 static struct
 {
     uint64_t head, tail, lost;
     struct cell cells[CELLS];
 } ring;
+
+static void write_cell(struct cell *cell, const struct rguard_violation *v)
+{
+    for (size_t i = 0; i < sizeof *v / 8; i++) {
+        uint64_t word;
+        memcpy(&word, (const char *)v + 8 * i, 8);
+        __atomic_store_n(&cell->words[i], word, __ATOMIC_RELAXED);
+    }
+}
+
+static void read_cell(const struct cell *cell, struct rguard_violation *v)
+{
+    for (size_t i = 0; i < sizeof *v / 8; i++) {
+        const uint64_t word = __atomic_load_n(&cell->words[i], __ATOMIC_RELAXED);
+        memcpy((char *)v + 8 * i, &word, 8);
+    }
+}
 
 void rguard__record(const struct rguard_violation *v)
 {
@@ -44,7 +63,7 @@ void rguard__record(const struct rguard_violation *v)
                                           false, __ATOMIC_ACQUIRE, __ATOMIC_RELAXED));
     if ((was & WRITING) == 0) {
         __atomic_thread_fence(__ATOMIC_RELEASE);
-        memcpy(&cell->v, v, sizeof *v);
+        write_cell(cell, v);
         __atomic_fetch_and(&cell->seq, ~(uint64_t)WRITING, __ATOMIC_RELEASE);
     }
 }
@@ -84,7 +103,8 @@ static bool take_oldest(struct rguard_violation *out)
             }
             return false; /* its writer is not done */
         }
-        struct rguard_violation copy = cell->v;
+        struct rguard_violation copy;
+        read_cell(cell, &copy);
         __atomic_thread_fence(__ATOMIC_ACQUIRE);
         if (__atomic_load_n(&cell->seq, __ATOMIC_RELAXED) == seq && move_tail(tail, tail + 1)) {
             *out = copy;
