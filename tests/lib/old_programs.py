@@ -96,6 +96,8 @@ class Build:
         self.env = {"PATH": f"{root}/path:{os.environ['PATH']}", "PKG_CONFIG_PATH": str(LIB),
                     "RGUARD_BIN": f"{root}/bin", "RGUARD_TESTING_BIN": f"{root}/testing/bin",
                     "RGUARD_RELEASES": str(LIB), "RGUARD_TEST_ONLY": ""}
+        if clang := shutil.which("clang"):  # Their bindgen would take the newest libclang, as generate.sh says.
+            self.env["LIBCLANG_PATH"] = str(Path(clang).resolve().parents[1] / "lib")
 
     def compile(self, arguments: str, out: Path) -> None:
         """Makes a program that loads today's shared library with the test switches."""
@@ -201,7 +203,8 @@ class TestsInC(Tests):
         """Their fixtures include private headers, which must be of the same tree as the public ones."""
         cluster = self.here / "cluster.c"
         ports = "tests/lib/ports.c" * (self.src / "tests/lib/ports.c").exists()
-        cluster.write_text(self.PRIVATE.sub("", (self.src / "tests/lib/cluster.c").read_text()))
+        text = self.PRIVATE.sub("", (self.src / "tests/lib/cluster.c").read_text())
+        cluster.write_text(text.replace("node.seams.", "node.env."))  # That private field has another name today.
         for files, ways, fixture in (self.IN_C, WAYS, ""), (self.ON_CLUSTERS, WAYS[1:], str(cluster)):
             for build, share in self.turns(files, ways):
                 for file in share:

@@ -22,6 +22,35 @@ static int read_value(const struct kv_engine *engine, struct kv_slice key, void 
     return rc != 0 ? rc : 1;
 }
 
+/* The first test: the library asks its process once what the kernel can do.
+ * This case comes first, because a process reads RGUARD_FORCE only once. */
+TEST(test_guard_pages_are_no_limit)
+{
+    fflush(NULL);
+    pid_t pid = fork();
+    assert_true(pid >= 0);
+    if (pid == 0) {
+        struct kv_engine *e = NULL;
+        struct kv_slice got;
+        char key[16];
+        setenv("RGUARD_FORCE", "no-madv-guard", 1);
+        bool good = kv_engine_open(&(struct kv_engine_limits){.samples = KV_NARROW_KEYS}, &e) == 0;
+        for (unsigned i = 0; good && i < KV_NARROW_KEYS; i++) {
+            snprintf(key, sizeof key, "%u", i);
+            good = set(e, text(key), text(key)) == KV_OK;
+        }
+        for (unsigned i = 0; good && i < KV_NARROW_KEYS; i++) {
+            snprintf(key, sizeof key, "%u", i);
+            good = kv_engine_get(e, key, strlen(key), &got) && got.len == strlen(key) &&
+                   memcmp(got.data, key, got.len) == 0;
+        }
+        _exit(good ? 0 : 1);
+    }
+    int status = 0;
+    assert_int_equal(waitpid(pid, &status, 0), pid);
+    assert_int_equal(status, 0);
+}
+
 TEST(test_commands)
 {
     struct kv_engine *e = open_engine();
@@ -151,34 +180,6 @@ static void expect_malformed(struct kv_engine *e, const void *cmd, size_t len)
     assert_int_equal(kv_engine_apply(e, 1, copy, len, &result), 0);
     assert_int_equal(kv_result_code(result), KV_MALFORMED);
     free(copy);
-}
-
-/* The first test: the library asks its process once what the kernel can do. */
-TEST(test_guard_pages_are_no_limit)
-{
-    fflush(NULL);
-    pid_t pid = fork();
-    assert_true(pid >= 0);
-    if (pid == 0) {
-        struct kv_engine *e = NULL;
-        struct kv_slice got;
-        char key[16];
-        setenv("RGUARD_FORCE", "no-madv-guard", 1);
-        bool good = kv_engine_open(&(struct kv_engine_limits){.samples = KV_NARROW_KEYS}, &e) == 0;
-        for (unsigned i = 0; good && i < KV_NARROW_KEYS; i++) {
-            snprintf(key, sizeof key, "%u", i);
-            good = set(e, text(key), text(key)) == KV_OK;
-        }
-        for (unsigned i = 0; good && i < KV_NARROW_KEYS; i++) {
-            snprintf(key, sizeof key, "%u", i);
-            good = kv_engine_get(e, key, strlen(key), &got) && got.len == strlen(key) &&
-                   memcmp(got.data, key, got.len) == 0;
-        }
-        _exit(good ? 0 : 1);
-    }
-    int status = 0;
-    assert_int_equal(waitpid(pid, &status, 0), pid);
-    assert_int_equal(status, 0);
 }
 
 TEST(test_malformed_commands)
