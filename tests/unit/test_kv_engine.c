@@ -22,8 +22,7 @@ static int read_value(const struct kv_engine *engine, struct kv_slice key, void 
     return rc != 0 ? rc : 1;
 }
 
-/* The first test: the library asks its process once what the kernel can do.
- * This case comes first, because a process reads RGUARD_FORCE only once. */
+/* The first test: the library asks its process once what the kernel can do. */
 TEST(test_guard_pages_are_no_limit)
 {
     fflush(NULL);
