@@ -251,7 +251,7 @@ static const struct rguard_trouble rows[] = {
     {"load_fails", LASTS, CRITICAL, "The engine fails to load intact snapshots.",
      "Fix how the engine loads a snapshot, or run the build that has written them. The member "
      "keeps its files, and tries again by itself. Restart no member that still has its state."},
-    {"damaged_files", ASKED, INFO, "The engine has reported a corrupt file.",
+    {"damaged_files", ASKED, INFO, "The engine has reported a damaged file.",
      "Check the device that holds the engine's files, and the kernel's log."},
     {"rejecting", ASKED, INFO, "A command was rejected in the last 15 minutes.",
      "Fix the engine: the clients of those commands get an error. Each member keeps the last "

@@ -127,6 +127,8 @@ class Tests(unittest.TestCase):
     # These cases are left out. Each has the wrong result that it expects, what it uses that is not public, or the later
     # release that runs it.
     LEFT_OUT: dict[str, str]
+    # The cases of these files get these variables too.
+    ENVIRONMENT: dict[str, dict[str, str]] = {}
     # Unless RGUARD_TEST_ALL is set, the cases that match one of these patterns do not run, and the files of
     # SLOW_TO_COMPILE run only in the old way.
     COSTLY: Sequence[str] = ()
@@ -176,7 +178,7 @@ class Tests(unittest.TestCase):
             for program in self.IN_PYTHON[name]:
                 build.program(program)
             self.pass_skips_on(shell(f"{sys.executable} -Bu tests/lib/suite.py tests/integration/test_{name}.py "
-                                     + " ".join(cases), self.src, build.env))
+                                     + " ".join(cases), self.src, build.env | self.ENVIRONMENT.get(name, {})))
 
     def test_its_tests_in_python(self) -> None:
         for name in self.IN_PYTHON:
@@ -199,18 +201,28 @@ class TestsInC(Tests):
     # This function of that fixture is left out. It calls private functions, and none of these tests uses it.
     PRIVATE = re.compile(r"^void cluster_snapshot_now\(.*?^}", re.M | re.S)
 
+    def renamed(self, file: str) -> str:
+        """Returns the text of a file in tests/, with today's names for the private fields that it uses."""
+        text = (self.src / "tests" / file).read_text()
+        return text.replace("node.seams.", "node.env.").replace("recovery.reloads", "rewind.reloads")
+
     def test_its_tests_in_c(self) -> None:
         """Their fixtures include private headers, which must be of the same tree as the public ones."""
         cluster = self.here / "cluster.c"
         ports = "tests/lib/ports.c" * (self.src / "tests/lib/ports.c").exists()
-        text = self.PRIVATE.sub("", (self.src / "tests/lib/cluster.c").read_text())
-        cluster.write_text(text.replace("node.seams.", "node.env."))  # That private field has another name today.
+        cluster.write_text(self.PRIVATE.sub("", self.renamed("lib/cluster.c")))
+        (self.here / "guard/window").mkdir(parents=True)
+        (self.here / "guard/window/window.h").write_text('#include "guard/arena/window/window.h"\n')
         for files, ways, fixture in (self.IN_C, WAYS, ""), (self.ON_CLUSTERS, WAYS[1:], str(cluster)):
             for build, share in self.turns(files, ways):
                 for file in share:
                     with self.subTest(file=file, way=build.way):
                         out, private = self.here / "test", self.src if build.way == "old" else TREE
-                        build.compile(f"-O0 -iquote {private} -Itests/lib tests/{file}.c "
+                        source = self.src / f"tests/{file}.c"
+                        folders = f"-iquote {private} -iquote {source.parent} -iquote {self.here}"
+                        if build.way != "old":
+                            (source := self.here / "test.c").write_text(self.renamed(f"{file}.c"))
+                        build.compile(f"-O0 {folders} -Itests/lib {source} "
                                       f"tests/lib/sh.c {ports} {fixture} -lcmocka -lm", out)
                         shell(str(out), self.src, build.env | {"RGUARD_TEST_TAP": os.devnull})
 

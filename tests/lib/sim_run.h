@@ -104,15 +104,15 @@ static inline void found(const char *name, const char *off, int cut)
 }
 
 /* Requires the schedule @name to fail without the stated limit @excuse, and to pass with it. A change
- * of timing can move the stored seed past the situation, so the following seeds count too. */
+ * of timing can move the stored seed past the situation, so other seeds count too. */
 static inline void rests_on(const char *name, const char *excuse)
 {
-    char arguments[160];
+    char arguments[160], more[200];
     (void)snprintf(arguments, sizeof arguments,
-                   "--schedule tests/sim/schedules/%s.sched --refuse %s --seeds 100 --jobs 1", name,
-                   excuse);
-    if (simulate("", arguments) < CRASH) {
-        fail_msg("no seed fails: %s\n%s", arguments, sh_output);
+                   "--schedule tests/sim/schedules/%s.sched --refuse %s", name, excuse);
+    (void)snprintf(more, sizeof more, "%s --seeds 100 --jobs 1", arguments);
+    if (simulate("", arguments) < CRASH && simulate("", more) < CRASH) {
+        fail_msg("no seed fails: %s\n%s", more, sh_output);
     }
     (void)snprintf(arguments, sizeof arguments,
                    "--schedule tests/sim/schedules/%s.sched --seed %lu", name, sh_failed_seed());

@@ -102,7 +102,7 @@ static void of_damage_reports(const rguard_replica *rep, struct rguard_status_re
 {
     const uint64_t reports = rguard__marker(&rep->node, RGUARD_MARKER_DAMAGED);
     if (reports != RGUARD_REPORTS_NONE) {
-        NOTE("damaged_files", "its engine has reported a corrupt file %s",
+        NOTE("damaged_files", "its engine has reported a damaged file %s",
              reports == RGUARD_REPORTS_ONE ? "once" : "more than once");
     }
 }
