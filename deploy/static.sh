@@ -18,13 +18,14 @@ echo 'SECTIONS { /DISCARD/ : { EXCLUDE_FILE(*libc.a: *libgcc*.a: *crt*.o) *(.eh_
 
 # OpenSSL loads the error texts of all its parts. These are of parts that a node never calls.
 printf 'int ossl_err_load_%s_strings(void) { return 1; }\n' \
-    ASYNC CMP CMS COMP CRMF CT DSO ENGINE ESS HTTP OCSP OSSL_STORE PKCS7 PKCS12 TS UI >>"$work/unused.c"
+    ASYNC CMP CMS COMP CRMF CT DSO ENGINE ESS HTTP OCSP OSSL_STORE PKCS7 PKCS12 TS UI >"$work/openssl.c"
 
 # A static program cannot load OpenSSL's engines from other files.
-echo 'void engine_load_dynamic_int(void) {}' >>"$work/unused.c"
+echo 'void engine_load_dynamic_int(void) {}' >>"$work/openssl.c"
 
 # glibc warns of each function that could load a module. It has those for /etc/hosts and DNS built in.
 status=0
-"$1" "$work/unused.c" "${@:2}" -static -s -Wl,--gc-sections,--sort-section=alignment -T "$work/small.ld" >"$work/said" 2>&1 || status=$?
+"$1" "$work/unused.c" "$work/openssl.c" "${@:2}" \
+    -static -s -Wl,--gc-sections,--sort-section=alignment -T "$work/small.ld" >"$work/said" 2>&1 || status=$?
 grep -v -e 'in statically linked applications' -e 'linker garbage collection into account' -e ': in function' "$work/said" >&2 || :
 exit $status
