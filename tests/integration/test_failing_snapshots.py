@@ -13,6 +13,7 @@ from pathlib import Path
 from rows import Fault, Row, Rows
 
 SHORT_LOG = "--trailing 1"  # The log cannot stand in for a snapshot.
+HTTP_PORT = 11300
 
 
 def snapshots(member):
@@ -57,6 +58,12 @@ class AtStart(Running):
         self.files = snapshots(member)
         self.file(member).touch()
         member.start()
+
+
+class WithHttpPort(AtStart):
+    def spoil(self, member):
+        super().spoil(member)
+        member.command += ["--metrics", f"{member.address[0]}:{HTTP_PORT}"]
 
 
 class OnReceipt(AtStart):
@@ -170,6 +177,16 @@ async def keeps_its_files_and_votes(trial):
     assert set(trial.fault.files) <= set(snapshots(trial.faulty[0])), "a snapshot is gone"
 
 
+async def may_be_stopped(trial):
+    """A restart with a fixed engine cures the member, and the other two have a majority."""
+    async def is_stoppable():
+        reader, writer = await asyncio.open_connection(trial.faulty[0].address[0], HTTP_PORT)
+        with contextlib.closing(writer):
+            writer.write(b"GET /stoppable HTTP/1.0\r\n\r\n")
+            return b" 200 " in await reader.readline()
+    await trial.until(is_stoppable, "200 from /stoppable")
+
+
 async def restarts_once(trial):
     assert trial.faulty[0].restarts <= 1, f"it has restarted {trial.faulty[0].restarts} times"
 
@@ -218,6 +235,8 @@ class OwnSnapshots(Rows):
         Row("plain:start:wrong:follower:lasting:down", fault=lambda: AtStart("wrong_load", "wrong_load", True),
             flags=SHORT_LOG, trouble="wrong_load", history="wrong_load", during=keeps_its_files_and_votes,
             after=keeps_its_log, off="load_digest", brief=True),
+        Row("plain:start:wrong:follower:lasting", fault=lambda: WithHttpPort("wrong_load", "wrong_load", True),
+            flags=SHORT_LOG, trouble="wrong_load", during=may_be_stopped),
         Row("disk:start:wrong:all:lasting", fault=lambda: AtStart("wrong_load", "wrong_load", True), flags=SHORT_LOG,
             trouble="wrong_load"),
         Row("view:start:too_new:follower:lasting:down", fault=lambda: AtStart("too_new", "no_state", True),

@@ -31,9 +31,7 @@ class Interface(old_programs.TestsInC):
     if ALL:
         IN_PYTHON |= {"bundle": [], "tolerate": [], "reject": [], "donor": [], "remedies": []}
         ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
-    ONE_CALL = "It calls rguard_replica_needed() once, and expects an answer for which no peer has been asked."
-    LEFT_OUT = {"loads:WrongLoad.test_a_start_refuses_the_state_but_votes_and_stores": ONE_CALL,
-                "loads:WrongLoad.test_the_load_after_a_fault_is_compared": ONE_CALL}
+    LEFT_OUT = {}
     # These cases bring about each restart by the same double free, which a mitigation now absorbs.
     ENVIRONMENT = {"ordinary_server": {"RGUARD_ON_REPEAT": "stop"}}
 

@@ -40,9 +40,7 @@ class Interface(old_programs.TestsInC):
         IN_PYTHON |= {"bundle": [], "tolerate": [], "reject": [], "donor": [], "remedies": [],
                       "failed_snapshots": [], "blocked_retries": []}
         ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
-    ONE_CALL = "It calls rguard_replica_needed() once, and expects an answer for which no peer has been asked."
-    LEFT_OUT = {"loads:WrongLoad.test_a_start_refuses_the_state_but_votes_and_stores": ONE_CALL,
-                "loads:WrongLoad.test_the_load_after_a_fault_is_compared": ONE_CALL}
+    LEFT_OUT = {}
 
     def test_todays_rguard_main_takes_its_structs(self) -> None:
         """Together the listed cases use each callback of struct rguard_program, and its flags."""

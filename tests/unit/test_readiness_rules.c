@@ -77,6 +77,24 @@ TEST_SHELL(a_voter_may_be_stopped_only_if_the_others_are_ready_or_it_counts_for_
     }
 }
 
+/* A program with the defaults of 0.8 may call only once. */
+TEST_SHELL(a_voter_without_a_state_waits_for_its_leaders_reply_only_under_the_newest_defaults)
+{
+    for (unsigned number = 0; number < 2 * 2; number++) {
+        unsigned n = number;
+        const bool is_newest = digit(&n, 2), third_is_up = n;
+        uint64_t round = 0;
+        begin();
+        rep->node.opt.defaults = is_newest ? RGUARD_DEFAULTS_0_9 : RGUARD_DEFAULTS_0_8;
+        rep->stateless.step = RGUARD_STATE_ASKS;
+        (void)shell_meet(&s, 3, third_is_up ? rguard__nonce_of(&rep->node, 3) : 0,
+                         ALL_CAPABILITIES);
+        assert_case(number, rguard_replica_needed(rep, &round) == NULL, third_is_up && !is_newest);
+        assert_case(number, reply_ready(2), is_newest);
+        assert_case(number, rguard_replica_needed(rep, &round) == NULL, third_is_up);
+    }
+}
+
 TEST_SHELL(a_blocked_voter_may_be_stopped_if_its_leader_is_stuck_and_nobody_has_passed_the_entry)
 {
     enum { STATES = RGUARD_ENTRY_BEHIND + 1 };
