@@ -102,6 +102,11 @@ def healed(code):
         (note["code"], note["member"]) == ("healed", member["id"]) and code in note["text"] for note in seen["notes"]))
 
 
+def has_backup_command(seen, member):
+    """The command has a line of its own, so that it can be pasted."""
+    return any(note["code"] == "healed" and " FILE --oldest\n" in note["remedy"] for note in seen["notes"])
+
+
 class Processes(Rows):
     ROWS = [
         Row("plain:process:down:leader:seconds", fault=lambda: Switched(stay_down), trouble="down",
@@ -122,6 +127,7 @@ class Engines(Rows):
         Row("plain:apply:null:follower:once", history="crash bundle",
             after=shows("the violation and its bundle",
                         lambda seen, m: m["last_violation"] and Path(m["last_bundle"] or "").is_file())),
+        Row("plain:command:null:all:lasting", after=shows("the advice after a rejection", has_backup_command)),
         Row("plain:apply:overrun:follower:lasting", flags="--on-repeat stop", trouble="poisoned violation",
             history="poisoned", during=state("poisoned")),
         Row("plain:apply:overrun:all:lasting", trouble="tolerated bundle", history="tolerated",

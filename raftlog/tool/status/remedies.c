@@ -294,7 +294,8 @@ void st_remedy(const struct st_options *o, const struct st_diagnosis *d, const s
             : NULL;
     if (past != NULL && past->kind == RGUARD_TROUBLE_HAPPENS) {
         add_remedy(past->remedy, o, f, out);
-        rguard__text_add(out, " ");
+        /* A remedy of several lines ends in a command, which nothing may follow on its line. */
+        rguard__text_add(out, strchr(past->remedy, '\n') != NULL ? "\n" : " ");
     }
     add_remedy(remedy_for(d, f), o, f, out);
 }
