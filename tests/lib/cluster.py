@@ -37,6 +37,9 @@ from pathlib import Path
 
 from resp import Client, TypedClient
 
+# A test that is told to end must still end the nodes that it has started.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+
 TREE = Path(__file__).resolve().parents[2]
 # The programs in this folder have test switches.
 BIN = Path(os.environ.get("RGUARD_TESTING_BIN", "build/testing/bin")).resolve()
@@ -561,7 +564,6 @@ class ClusterTest(unittest.TestCase):
     defaults = None  # With None, rguard-kv has the defaults that its users get.
 
     def setUp(self):
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
         os.umask(0o077)
         self.enterContext(contextlib.chdir(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-kv-"))))
         for name, content in credentials().items():
