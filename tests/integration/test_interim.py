@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Interim snapshots keep a replay short, and leave the way back as it is. The engine is table_engine.c.
 
-Snapshots on request stand for the regular ones, each of which would need 64 MiB of log. The switch is "interim".
+Snapshots on request stand for the regular ones, each of which would need 64 MiB of log.
 """
 import os
 import re
@@ -60,6 +60,7 @@ class Interim(LinksTest):
             node.start(WORDS)
 
     def test_a_regular_snapshot_replaces_the_interim_one_and_the_oldest(self) -> None:
+        # The switch is "interim".
         node, regular = self.begin()
         self.interim(node)
         self.request(node)

@@ -217,6 +217,7 @@ class Clocks(StampTest):
 
 class Idle(StampTest):
     def test_such_entries_are_no_writes_for_the_test_library(self):
+        # The switch is "idle_time".
         node = Numbered(self).start(**TIME)
         for key in "ab":
             until(lambda key=key: node.answers(f"SET {key} 1") == ["+OK"], "a write")

@@ -236,8 +236,11 @@ def tests_naming(switch: str, source: str) -> list[str]:
         return []
     functions = re.findall(r"^TEST\w*\(\s*(\w+)(.*?)^}", source, re.M | re.S)
     functions += re.findall(r"^static void (\w+)\(void \*\*state\)\n(.*?)^}", source, re.M | re.S)
-    functions += re.findall(r"^    def (test\w+)\(self\):(.*?)(?=^ {0,4}\S|\Z)", source, re.M | re.S)
-    return [switch] * (f'{{"{switch}",' in source) + [function for function, text in functions if name.search(text)]
+    functions += re.findall(r"^    def (test\w+)\(self\)(?: -> None)?:(.*?)(?=^ {0,4}\S|\Z)", source, re.M | re.S)
+    rows = [switch] * (f'{{"{switch}",' in source)
+    if "(Rows)" in source and re.search(rf'off="[\w ]*\b{switch}\b', source):
+        rows.append(f"test_row_of_{switch}")
+    return rows + [function for function, text in functions if name.search(text)]
 
 
 def words_near(switch: str) -> set[str]:

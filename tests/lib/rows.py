@@ -232,6 +232,9 @@ class Rows(unittest.TestCase):
             assert name not in cls.cases, f"two rows are named {name}"
             if row.brief or not is_brief:
                 cls.cases[name] = row
+            # mutants.py asks for the row of one switch by this name.
+            if (focus := os.environ.get("RGUARD_TEST_FOCUS")) in row.off.split():
+                cls.cases[f"test_row_of_{focus}"] = row
             # A row that fails mostly waits until its patience ends.
             for switch in [] if is_brief else row.off.split():
                 cls.cases[f"{name}_fails_without_{switch}"] = dataclasses.replace(

@@ -88,6 +88,7 @@ static bool error_lasts(int rv, unsigned at_s)
 
 TEST_SHELL(an_error_gets_30_s_to_pass_and_a_shortage_any_time)
 {
+    /* The switch is "error_may_pass". */
     /* The record's clock wraps during the second row of errors. */
     for (unsigned from_s = 100; from_s <= 500; from_s += 400) {
         begin(3);
@@ -514,6 +515,7 @@ static struct rguard_entry_report report_on(uint64_t index)
 
 TEST_SHELL(a_member_reports_only_a_result_that_counts_as_applied)
 {
+    /* The switch is "never_applied_store". */
     static const struct
     {
         enum rguard_block why;
