@@ -69,11 +69,10 @@ class AccountTest(LibraryTest):  # type: ignore[misc]
             yield
 
     def switch(self, node: Account, build: str) -> None:
-        """Restarts the node. One that is outvoted while it closes ends with an error, in place of a restart.
-        If that restart has already begun, the signal ends it."""
+        """Restarts the node. If it is outvoted meanwhile, its restart in place meets the signal. It then exits with
+        an error, or the signal ends the new image before that has a handler."""
         if node.process.returncode is None and (code := node.end()) != 0:
-            self.assertIn("the process restarts" if code == -signal.SIGTERM else "it has been asked to end",
-                          node.log.read_text())
+            self.assertIn(code, (1, -signal.SIGTERM), node.log.read_text())
             self.assertTrue(node.events("outvoted"))
         node.build = build
         self.cluster.start(node)
