@@ -429,6 +429,7 @@ class Mitigations(Probe):
         self.survives("use_after_free", "begin malloc=40 free memcpy-from=9 malloc=40 free never-reused=8000 end")
 
     def test_a_trap_measures_any_access_to_its_padding_and_lets_it_pass(self):
+        # The switch is "heap_traps".
         self.passes("traps=40 begin malloc=37 zero=300 trapped=264 store=1000 stored=1000 "
                     "end trapped=964 free check-all")
         self.passes("traps=40 begin malloc=37 store=37 end trapped=1 resize=50 stored=37 free check-all")

@@ -63,6 +63,7 @@ class Older(Warned):
 
 class InTheGap(Older):
     def test_only_the_leader_restarts_and_a_majority_confirms_the_result(self):
+        # The switch is "heap_grows".
         nodes = self.filled("values snapshots")
         self.put(nodes, "value copy 150000")
         self.only_the_leader_has_restarted(nodes)

@@ -422,6 +422,7 @@ static struct bug bugs[] = {
     {"whole", "--profile old_term --seeds 60", SAFETY},
     {"d1", "--profile append --seeds 60", 0}, /* the cures */
     {"d2", "--profile follower --seeds 60", SAFETY},
+    {"d14", "--profile handover --seeds 60", LIVENESS},
     {"d14,second_vote", "--profile handover --seeds 200", SAFETY},
     {"d8", "--profile failover --seeds 100", 0},
     {"d11", "--profile figure8 --seeds 60", SAFETY},

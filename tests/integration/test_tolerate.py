@@ -76,6 +76,7 @@ class Heap(Buggy):
         self.assertEqual([(event["in_a_row"], event["pause_ms"]) for event in events(node, "restart")], [(1, 0)] * 2)
 
     def test_a_pointer_out_of_a_reused_block_is_cured(self):
+        # The switch is "tolerate".
         node = self.alone("", "heap_sample", env=HEAP)
         self.put([node], "follow")
         await_event(node, "mitigation")

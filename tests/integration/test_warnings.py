@@ -28,6 +28,7 @@ class Warned(test_tolerate.Buggy):
 
 class Tolerated(Warned):
     def test_each_bug_costs_one_restart_and_is_named(self):
+        # The switch is "warn".
         nodes = self.cluster("", env=HEAP)
         for n, command in enumerate(test_tolerate.COMMANDS, 1):
             self.put(nodes, f"{command} 40")

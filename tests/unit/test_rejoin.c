@@ -124,7 +124,8 @@ TEST_WITH(test_a_candidate_that_has_just_started_gets_its_answer, setup, teardow
         cluster_down(c, i);
     }
     cluster_up(c, voter);
-    cluster_run(c, 100);
+    /* The voter's attempts to connect are then 500 ms apart, and the last has just failed. */
+    cluster_run(c, 700);
     cluster_up(c, leader);
     cluster_campaign(c, leader);
     AWAIT(c, cluster_has_leader(c));
