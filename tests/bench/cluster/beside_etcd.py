@@ -43,7 +43,7 @@ LOADS = {"writes a second, 64 clients with one in flight each": (WRITES, "writes
          "writes a second, 50 clients with 16 in flight each": (PIPELINED, "writes_per_s"),
          "median latency of a lone write, ms": (Load("", 1, 1, VALUE_BYTES), "p50_ms"),
          "linearizable reads a second, 64 clients": (READS, "writes_per_s")}
-# A kill comes after this share of the writes between two flushes of the example.
+# A kill comes after about this share of the writes between two flushes of the example.
 FULL = 0.95
 # Each row has the rounds of each system.
 Runs = dict[str, dict[str, list[Figures]]]
@@ -89,14 +89,16 @@ class Example(lines.Rocksdb):
         return etcd.drive(lines.Client, self.port, load, random.choices(range(keys), k=n))
 
     def fill_memtable(self, keys: int) -> None:
-        """Writes until just before a flush. A snapshot flushes too, so the count begins anew with each."""
+        """Writes until just before a flush. Snapshots flush long before the memtable is full, and at no fixed count.
+        So each flush lowers the aim, until one of the longest runs of writes reaches it."""
         leader = self.ports.index(self.port)
         first = last = self.newest_table(leader)
-        written = 0
-        while last == first or written < FULL * lines.WRITES_A_FLUSH:
+        aim, written = float(lines.WRITES_A_FLUSH), 0
+        while last == first or written < aim:
             self.send(PIPELINED, keys, 1000)
-            now = self.newest_table(leader)
-            last, written = now, written + 1000 if now == last else 0
+            written += 1000
+            if (now := self.newest_table(leader)) != last:
+                last, written, aim = now, 0, aim * FULL
 
 
 class Alone(lines.Alone, Example):
