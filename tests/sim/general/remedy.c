@@ -63,11 +63,13 @@ void remedy_observe(struct node *n)
     r->has_state = !node_is_repairing(n) && guarded_may_ack(n) && !guarded_provisional(n);
     r->applied = guarded_applied(n);
     spared_observe(n);
-    if (r->has_state && r->database == DATABASE_MUST_GO && !n->emptied) {
+    /* A node without a log decides about its database only when it joins a cluster. */
+    const bool uses_database = r->has_state && n->raft->state != RAFT_UNAVAILABLE;
+    if (uses_database && r->database == DATABASE_MUST_GO) {
         world_fail(w, RUN_SAFETY, "node %u keeps its database after a fault in the engine",
                    (unsigned)n->id);
     }
-    r->database = r->has_state ? DATABASE_IS_UNJUDGED : r->database;
+    r->database = uses_database ? DATABASE_IS_UNJUDGED : r->database;
     if (w->shared.load != LOAD_IS_RIGHT || n->lasting.old_since != 0) {
         judge_files(n);
     }
