@@ -102,6 +102,32 @@ TEST_WITH(test_a_rejection_outlives_a_restore, setup, teardown)
     assert_int_equal(rejected_after_two_restores(), 8);
 }
 
+/* Lets a new entry of a restored node reject the entry @index, and returns the result of saving that node. */
+static int save_after_rejecting(uint64_t index)
+{
+    uint8_t control[32] = "RRGRSAYS\6";
+    rguard_wal *wal;
+    rguard__put64(control + 16, index);
+    sh_exited(sh_run("rm -rf node again"), 0);
+    assert_int_equal(rguard_backup_restore("backup", &to, NULL, NULL, 0), 0);
+    assert_int_equal(rguard_wal_open("node", NULL, &wal, NULL), 0);
+    struct rguard_wal_record e;
+    assert_int_equal(rguard_wal_stat(wal, rguard_wal_last_index(wal), &e), 0);
+    e = (struct rguard_wal_record){
+        .index = e.index + 1, .term = e.term, .type = RAFT_BARRIER, .len = 32, .data = control};
+    assert_int_equal(rguard_wal_append(wal, &e, 1, NULL, NULL), 0);
+    assert_int_equal(rguard_wal_flush(wal), 0);
+    assert_int_equal(rguard_wal_close(wal), 0);
+    return rguard_backup_save("node", "again", NULL, NULL, 0);
+}
+
+TEST_WITH(test_a_snapshot_with_a_rejected_entry_is_not_saved, setup, teardown)
+{
+    assert_int_equal(save_after_rejecting(6), RGUARD_EREFUSED);
+    assert_int_equal(save_after_rejecting(7), RGUARD_EREFUSED);
+    assert_int_equal(save_after_rejecting(8), 0);
+}
+
 TEST_WITH(test_a_program_of_0_7_has_no_last_index, setup, teardown)
 {
     struct rguard_backup_info made = {.size = sizeof made};

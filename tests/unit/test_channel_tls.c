@@ -201,6 +201,21 @@ TEST_WITH(test_authority_is_changed, setup_pair, teardown)
     assert_still_works(w);
 }
 
+/* Node 2 drops the authority "ca", which has signed only its peer's certificate, or only its own. */
+TEST_WITH(test_a_connection_ends_if_either_side_loses_its_authority, setup_pair, teardown)
+{
+    struct world *w = *state;
+    const char *certificates[] = {"cp cert1 a; cp other2 b", "cp other1 a; cp cert2 b"};
+    for (size_t i = 0; i < sizeof certificates / sizeof certificates[0]; i++) {
+        sh_exited(sh_run("%s; cat ca other-ca >trusted", certificates[i]), 0);
+        connect_both(w, CERT("a", "trusted"), CERT("b", "trusted"));
+        assert_int_equal(reload(&w->b, "true"), 0);
+        assert_true(both_connected(w));
+        assert_int_equal(reload(&w->b, "cp other2 b; cp other-ca trusted"), 0);
+        assert_int_equal(w->b.c->ops->nonce(w->b.c, 1), 0);
+    }
+}
+
 TEST_WITH(test_bad_key_files_change_nothing, setup_pair, teardown)
 {
     static const char *const bad[][2] = {

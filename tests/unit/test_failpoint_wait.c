@@ -325,6 +325,19 @@ TEST_WITH(a_term_expires_with_its_ttl, NULL, off_all)
     assert_int_equal(rguard_fp_armed(), 0);
 }
 
+TEST_WITH(a_program_lasts_as_long_as_its_longest_term, NULL, off_all)
+{
+    const char *programs[] = {"@ttl(1ms)count->@ttl(900s)return",
+                              "@ttl(900s)return->@ttl(1ms)count", "@ttl(1ms)count->return",
+                              "@after(0)return->@ttl(1ms)count"};
+    for (size_t i = 0; i < sizeof programs / sizeof programs[0]; i++) {
+        set("wait/if", programs[i]);
+        nanosleep(&(struct timespec){0, 2000000}, NULL);
+        assert_int_equal(rguard_fp_armed(), 1);
+        assert_true(site_if());
+    }
+}
+
 /* ---- order ----------------------------------------------------------------------------------- */
 
 static int64_t b_ns; /* atomic */

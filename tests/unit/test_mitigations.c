@@ -401,6 +401,18 @@ TEST(test_sites_that_keep_changing_widen_to_all_in_few_steps)
     assert_exits(in_child(move_from_site_to_site), 0);
 }
 
+TEST(test_an_entry_that_has_used_all_its_steps_takes_none_from_the_next)
+{
+    table = (struct rguard__mitigations){.n = 0};
+    for (uint64_t index = 5; index <= 7; index++) {
+        assert_int_not_equal(step_at(index, 0, RGUARD__OVERRUN, 0), RGUARD__STEP_NONE);
+        for (unsigned i = 0; i < 100; i++) {
+            (void)step_at(index, i % 3, (uint8_t)(RGUARD__OVERRUN + i % 4), 0);
+        }
+        assert_int_equal(step_at(index, 0, RGUARD__OVERRUN, 0), RGUARD__STEP_NONE);
+    }
+}
+
 TEST(test_bugs_in_different_queries_stay_at_their_sites)
 {
     const struct rguard__diagnosis d = {.error = RGUARD__USE_AFTER_FREE};

@@ -309,6 +309,16 @@ static bool a_query_counts_as_one_voter(void)
     return early == 0 && sent(RGUARD_FRAME_READ_ANSWER) == 2;
 }
 
+static bool a_query_counts_for_nothing_from(int role)
+{
+    lead(3);
+    s.servers[1].role = role;
+    hear_query(2, true);
+    const unsigned early = sent(RGUARD_FRAME_READ_ANSWER);
+    hear_ack(3);
+    return early == 0 && sent(RGUARD_FRAME_READ_ANSWER) == 2;
+}
+
 static bool a_blocked_leader_gives_no_index(void)
 {
     lead(3);
@@ -333,6 +343,8 @@ static bool gives_no_index_before_a_rejection(void)
 TEST(test_when_a_follower_gets_a_read_index)
 {
     assert_true(a_query_counts_as_one_voter());
+    assert_true(a_query_counts_for_nothing_from(RAFT_STANDBY));
+    assert_true(a_query_counts_for_nothing_from(RAFT_SPARE));
     assert_true(a_blocked_leader_gives_no_index());
     assert_true(gives_no_index_before_a_rejection());
 }

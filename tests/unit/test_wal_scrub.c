@@ -443,3 +443,31 @@ int main(void)
     in_memory = true;
     return run_all_tests(NULL, remove_originals);
 }
+
+/* The disk has lost a vote's write to one or both of its slots, whose older content is intact. */
+TEST_WITH(a_lost_write_of_a_vote_is_found_and_repaired, setup, teardown)
+{
+    static uint8_t before[WAL_META_BYTES];
+    struct fixture *f = *state;
+    const struct rguard_wal_options o = small(f);
+    rguard_wal *w = must_open(f, &o);
+    for (unsigned lost = 1; lost <= 3; lost++) {
+        uint64_t term, vote;
+        peek(f->dir, "meta", 0, before, sizeof before);
+        assert_int_equal(rguard_wal_meta_set(w, lost, 7), 0);
+        assert_int_equal(rguard__wal_scrub_meta(w), 0);
+        for (unsigned copy = 0; copy < 2; copy++) {
+            const uint64_t at = (w->meta.generation % 2 * 2 + copy) * WAL_BLOCK;
+            if ((lost >> copy & 1) != 0) {
+                patch(f->dir, "meta", at, before + at, WAL_BLOCK);
+            }
+        }
+        assert_int_equal(rguard__wal_scrub_meta(w), 1);
+        close_as_if_killed(f->dir, w);
+        w = must_open(f, &o);
+        rguard_wal_meta_get(w, &term, &vote);
+        assert_int_equal(term, lost);
+        assert_int_equal(vote, 7);
+    }
+    assert_int_equal(rguard_wal_close(w), 0);
+}
