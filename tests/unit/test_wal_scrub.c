@@ -438,12 +438,6 @@ TEST_WITH(a_file_that_lost_nothing_but_zeros, setup, teardown)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-int main(void)
-{
-    in_memory = true;
-    return run_all_tests(NULL, remove_originals);
-}
-
 /* The disk has lost a vote's write to one or both of its slots, whose older content is intact. */
 TEST_WITH(a_lost_write_of_a_vote_is_found_and_repaired, setup, teardown)
 {
@@ -470,4 +464,10 @@ TEST_WITH(a_lost_write_of_a_vote_is_found_and_repaired, setup, teardown)
         assert_int_equal(vote, 7);
     }
     assert_int_equal(rguard_wal_close(w), 0);
+}
+
+int main(void)
+{
+    in_memory = true;
+    return run_all_tests(NULL, remove_originals);
 }
