@@ -414,10 +414,13 @@ static void child_scrub_rate(void)
     for (int i = 0; i < 7; i++) {
         memset(make_slot(arena, 1 << 20), 1, 1 << 20);
     }
+    const uint64_t began = rguard__clock_ns(CLOCK_MONOTONIC);
     for (int i = 0; i < 50; i++) {
         CHECK(rguard_scrub_step(arena, 0, NULL) == 0);
     }
-    CHECK(stats_of(arena).scrubbed_bytes <= (1 << 20) + (1 << 20) / 4); /* a second's worth */
+    /* The first step gets a second's worth, and the others what the time since then has added. */
+    const uint64_t ms = 1001 + (rguard__clock_ns(CLOCK_MONOTONIC) - began) / 1000000;
+    CHECK(stats_of(arena).scrubbed_bytes <= (ms << 20) / 1000);
     CHECK(stats_of(arena).scrubbed_bytes >= 1 << 20);
     usleep(100000);
     CHECK(rguard_scrub_step(arena, rguard__page, NULL) == 0);
