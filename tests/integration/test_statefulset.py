@@ -50,12 +50,15 @@ def must(line):
 def build_image(program: Path, network: str) -> None:
     assert RECIPE["FROM"] == "scratch"
     files = {name: name for name in re.findall(r"/\S+(?= \(0x)", run(f"ldd {program}")[1])}
+    # Only by its cache does the loader find a library outside Debian's folders, such as the compiler's libgcc_s.
+    if files:
+        files["/etc/ld.so.cache"] = "/etc/ld.so.cache"
     files[RECIPE["COPY"].split()[1]] = program
     for inside, outside in files.items():
         Path(f"image{inside}").parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(outside, f"image{inside}")
     for folder in "/proc", "/etc", *MOUNTS.values():
-        Path(f"image{folder}").mkdir()
+        Path(f"image{folder}").mkdir(exist_ok=True)
     Path("image/etc/hosts").write_text("".join(f"{network}{i} rguard-kv-{i}.{SET['serviceName']}\n" for i in IDS))
 
 

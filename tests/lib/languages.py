@@ -56,4 +56,6 @@ class Built(ClusterTest):  # type: ignore[misc]
     def go(self, kind: str = "main") -> Path:
         needs("go")
         program, flags = WORK / f"tally-go-{kind}", {"main": "", "test-node": "-tags testnode", "asan": "-asan"}[kind]
-        return self.build(program, f"cd {WORK}/examples/go && go build {flags} -o {program}")
+        # For -asan, Go must recognise the compiler, and it knows no GCC whose name begins with its target.
+        compiler = "CC=clang-22" if kind == "asan" else ""
+        return self.build(program, f"cd {WORK}/examples/go && {compiler} go build {flags} -o {program}")
