@@ -77,7 +77,9 @@ async def pause_outlasts_stop_and_kill(trial):
 async def no_entry_is_blamed_and_work_resumes(trial):
     for member in trial.members:
         assert not re.search(r"while (it applied )?entry \d+", member.log.read_text(errors="replace")), member
-        assert not member.events("blocked") and not list(member.dir.glob("rejected-*")), member
+        # An entry during which a mitigation begins waits for the peers' digests, which blames it for nothing.
+        assert member.events("blocked") == member.events("blocked", reason="unconfirmed"), member
+        assert not list(member.dir.glob("rejected-*")), member
         assert b"has left a bundle" not in member.log.read_bytes(), member
         # Each fault costs one restart, and every second one may cost another for a rebuild. A fault right before
         # the fix begins no pause.

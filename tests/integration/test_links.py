@@ -223,7 +223,8 @@ class Alone(LinksTest):
         self.tool(f"mount -o remount,size={shutil.disk_usage(node.home).used + free} {node.home}")
         held = node.snapshots()[-1]
         until(lambda: node.snapshots()[-1] > held + 12 or self.write([node], 1), "three more snapshots")
-        self.tool("rguard-fp -s fp off raftlog/backup")
+        # Unlike `off`, `set` is answered before it takes effect, and so before the backup can end.
+        self.tool("rguard-fp -s fp set raftlog/backup off")
         said = backup.communicate()[1]
         return node, backup.returncode, said
 
