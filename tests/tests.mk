@@ -78,7 +78,7 @@ $(B)/tests/integration/test_release $(B)/tests/integration/test_upgrade_rocksdb:
 # The programs of earlier releases load the shared library that has the test switches.
 # OLDER names the programs of all releases but the last.
 OLDER    := examples_of_0_7 interface_of_0_7 examples_of_0_6 interface_of_0_6 examples_of_0_5 interface_of_0_5 programs_of_0_4
-OLD_PROGRAMS := $(addprefix test_,examples_of_0_8 interface_of_0_8 $(OLDER))
+OLD_PROGRAMS := $(addprefix test_,examples_of_0_8 interface_of_0_8 faults_of_0_8 $(OLDER))
 $(OLD_PROGRAMS:%=$(B)/tests/integration/%) $(B)/tests/integration/test_older_blocks: | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
 
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
@@ -110,10 +110,10 @@ SELDOM   += detect heap_programs
 SELDOM   += kv_cluster kv_credentials kv_large kv_like_redis kv_limits kv_members kv_reads
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := interface_of_0_8 sim_stored sim_as_shipped examples_of_0_8 $(OLDER) heap exit older_blocks matrix_cells \
-    failing_entries failing_snapshots troubles matrix_oracle sim_setups sim_schedules sim wal_oracle chaos_tool converge \
-    rocksdb rocksdb_import rocksdb_options rocksdb_upkeep main shared_bugs slow_apply manual guard_tools kv_cluster \
-    languages test_node sqlite upgrade upgrade_engines upgrade_rocksdb release
+LONG     := interface_of_0_8 faults_of_0_8 sim_stored sim_as_shipped examples_of_0_8 $(OLDER) heap exit older_blocks \
+    matrix_cells failing_entries failing_snapshots troubles matrix_oracle sim_setups sim_schedules sim wal_oracle \
+    chaos_tool converge rocksdb rocksdb_import rocksdb_options rocksdb_upkeep main shared_bugs slow_apply manual \
+    guard_tools kv_cluster languages test_node sqlite upgrade upgrade_engines upgrade_rocksdb release
 
 integration = $(1:%=$(B)/tests/integration/test_%)
 in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))

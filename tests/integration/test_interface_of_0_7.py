@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Release 0.7's tests of the public interface, on today's library. What release 0.8 has kept runs in
-test_interface_of_0_8.py.
+test_interface_of_0_8.py and test_faults_of_0_8.py.
 
 That is little, because the engines and fixtures of 0.8 ask for the newest defaults. Most of these have older ones."""
 import old_programs

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Release 0.8's tests of the public interface, on today's library."""
+"""Release 0.8's tests of the public interface, on today's library. Those of faults are in test_faults_of_0_8.py."""
 from pathlib import Path
 
 import old_programs
@@ -15,7 +15,6 @@ class Interface(old_programs.TestsInC):
                 "main-program-test": MAIN_PROGRAM.format("TEST_LIBRARY"),
                 "example-tally-test": "examples/tally.c TEST_LIBRARY HEAP -lmicrohttpd",
                 "concurrent-program": "tests/integration/concurrent_program.c -lraftguard-main -lmicrohttpd",
-                "failing-program": "-iquote . tests/integration/failing_program.c -lraftguard-main -lmicrohttpd",
                 "rocksdb-ledger": "tests/integration/rocksdb_ledger.cpp -lraftguard-main HEAP -lrocksdb -lmicrohttpd "
                                   "-lstdc++ -lm",
                 "uv-guarded": "tests/integration/uv_guarded.c HEAP",
@@ -25,20 +24,17 @@ class Interface(old_programs.TestsInC):
     IN_PYTHON = {"main": ["main-program", "main-program-test", "example-tally-test"],
                  "service_linear": ["service-node"], "links": ["table-node"], "links_transfer": ["table-node"],
                  "founding_data": ["counting-node"], "existing_data": ["counting-node"], "uv_guarded": ["uv-guarded"],
-                 "exit": [], "defaults": [], "restart": [], "loads": [], "forked_snapshot": [], "ordinary_server": [],
-                 "service_faults": [], "service_starts": [], "damage_reports": ["table-node"],
+                 "defaults": [], "ordinary_server": [], "service_starts": [],
                  "concurrent_queries": ["concurrent-program"]}
     IN_C = ["integration/test_durable", "unit/test_trace", "unit/test_window", "unit/test_window_model",
             "unit/test_window_overrun"]
     ON_CLUSTERS = ["integration/test_service", "integration/test_replica", "integration/test_retries",
                    "integration/test_snapshot_request", "unit/test_engine_from_fsm"]
     if not BRIEF:
-        IN_PYTHON |= {"cpp_node": [], "failed_callbacks": ["failing-program"], "unsupported": []}
+        IN_PYTHON |= {"cpp_node": []}
     if not BRIEF and Path("/usr/include/rocksdb/c.h").exists():
         IN_PYTHON["rocksdb_adapter"] = ["rocksdb-ledger"]
     if ALL:
-        IN_PYTHON |= {"bundle": [], "tolerate": [], "reject": [], "donor": [], "remedies": [],
-                      "failed_snapshots": [], "blocked_retries": []}
         ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
     LEFT_OUT = {}
 
