@@ -7,7 +7,7 @@ from typing import Any
 
 Row = dict[str, Any]
 
-TITLES = {"ceiling": "Three replicas beside one Redis that syncs each write",
+TITLES = {"ceiling": "Three nodes beside one Redis that syncs each write",
           "library": "The library alone",
           "libraft": "The library on two versions of libraft",
           "bulk": "Large commands",
