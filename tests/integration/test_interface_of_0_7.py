@@ -33,7 +33,7 @@ class Interface(old_programs.TestsInC):
         ON_CLUSTERS += ["integration/test_learner", "integration/test_bad_snapshot", "integration/test_blocked"]
     LEFT_OUT = {}
     # These cases bring about each restart by the same double free, which a mitigation now absorbs.
-    ENVIRONMENT = {"ordinary_server": {"RGUARD_ON_REPEAT": "stop"}}
+    ENVIRONMENT = {"ordinary_server": {"RGUARD_ON_REPEAT": "stop"}} | old_programs.UNSAMPLED
 
     def test_todays_rguard_main_takes_its_structs(self) -> None:
         """Together the listed cases use each callback of struct rguard_program, and its flags."""

@@ -2,7 +2,7 @@
 """The examples of release 0.4 and its tests of the public interface, on today's library. What the later releases have
 kept runs with their programs."""
 import old_programs
-from old_programs import ALL, HAS_NO_SWITCHES
+from old_programs import ALL, HAS_NO_SWITCHES, UNSAMPLED
 from test_examples_of_0_5 import REFUSALS
 
 
@@ -23,3 +23,4 @@ class Programs(old_programs.Examples):
         IN_PYTHON |= {"restart": [], "bundle": [], "tolerate": [], "reject": []}
     LEFT_OUT = HAS_NO_SWITCHES | REFUSALS | {"languages:Languages.test_the_cpp_example_of_0_3_still_builds_and_runs":
                                              "Today's test_languages.py runs the same program."}
+    ENVIRONMENT = UNSAMPLED

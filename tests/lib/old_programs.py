@@ -42,6 +42,9 @@ ALL = bool(os.environ.get("RGUARD_TEST_ALL"))
 BRIEF = bool(os.environ.get("RGUARD_TEST_BRIEF")) and not ALL
 BUILT_WAYS = WAYS[:2] if BRIEF else WAYS
 LIB = PLAIN_BIN.parent
+# Up to 0.7, a case of this file demands a restart for each of two overruns. If the heap happens to sample the first
+# block, that is proof enough for a mitigation, which absorbs the second.
+UNSAMPLED = {"service_linear": {"RGUARD_TEST_OFF": "heap_sample"}}
 HAS_NO_SWITCHES = {
     f"test_node:Alone.test_{name}": "It needs a switch of the test library, and the installed one has none."
     for name in ("a_check_that_cannot_fail_is_found", "a_lost_command_is_a_wrong_answer",
