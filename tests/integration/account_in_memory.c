@@ -80,10 +80,7 @@ int main(int argc, char **argv)
                                          .snapshot = snapshot,
                                          .restore = restore,
                                          .digest = digest};
-    const struct rguard_program program = {.size = sizeof program,
-                                           .engine = &engine,
-                                           .serve = account_serve,
-                                           .configure = configure,
-                                           .defaults = RGUARD_DEFAULTS_0_9};
+    const struct rguard_program program = {
+        .size = sizeof program, .engine = &engine, .serve = account_serve, .configure = configure};
     return rguard_main(&program, argc, argv);
 }

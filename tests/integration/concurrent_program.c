@@ -26,8 +26,6 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "../lib/defaults.h"
-
 static rguard_service *service;
 static _Atomic uint64_t count;
 static uint64_t pending;
@@ -259,7 +257,6 @@ int main(int argc, char **argv)
         .digest = digest,
         .flags = RGUARD_ENGINE_CONCURRENT_QUERIES | number_in("FLAGS")};
     const struct rguard_program program = {.size = sizeof program,
-                                           .defaults = fixture_defaults(),
                                            .engine = &engine,
                                            .serve = serve,
                                            .configure = configure,

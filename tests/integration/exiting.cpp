@@ -21,8 +21,6 @@
 #include <string>
 #include <thread>
 
-#include "../lib/defaults.h"
-
 namespace {
 
 constexpr int STATUS = 42;
@@ -478,7 +476,6 @@ int main(int argc, char **argv)
     o.election_ms = o.n_peers > 1 ? 500 : 200;
     o.heartbeat_ms = 20;
     o.snapshot_threshold = has("rarely") ? 1000000 : 20;
-    o.defaults = defaults_among(argv);
     o.key_file = has("key") ? "key" : nullptr;
     o.watch = has("watch");
     o.policy = has("restart") ? RGUARD_POLICY_RESTART : RGUARD_POLICY_ABORT;

@@ -1,10 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The front end of the tests' node programs: it opens a replica for the engine that it is linked
- * with, and takes commands. It also compiles against the releases 0.3 and 0.4.
+ * with, and takes commands. It also compiles against the last release.
  *
  *     PROGRAM ID PEERS [WORD...]     PEERS is host:port,host:port,...; has() shows the words
- *
- * The replica has the newest defaults, or with the word defaults=N those of that number.
  *
  * It reads lines from its standard input, and answers each with one line:
  *
@@ -27,14 +25,12 @@
 #include <pthread.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/host.h>
-#include <raftguard/version.h>
+#include <raftguard/service.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/time.h>
 #include <unistd.h>
 #include <uv.h>
-
-#include "../lib/defaults.h"
 
 #define REFUSED 3 /* This is the exit code of a node that cannot start. */
 
@@ -129,11 +125,9 @@ static void serve(char *line)
         answer(NULL, rguard_replica_scrub(replica, 0), NULL, 0);
     } else if (strncmp(line, "read ", 5) == 0) {
         answer(NULL, rguard_replica_read(replica, read_with, line + 5), NULL, 0);
-#if RGUARD_VERSION_MINOR >= 4
     } else if (strncmp(line, "query ", 6) == 0) {
         answer(NULL, rguard_replica_query(replica, line, strlen(line), read_with, line + 6), NULL,
                0);
-#endif
     } else if (strncmp(line, "thrice ", 7) == 0) {
         for (unsigned i = 0; i < 6 && rv == 0; i++) {
             const char *command = i % 2 == 0 ? line + 7 : "nothing";
@@ -200,9 +194,7 @@ static int apply_aside(void *user, uint64_t index, const void *cmd, size_t len, 
 static void move_to_host(struct rguard_replica_options *o)
 {
     const struct rguard_host_options host = {.size = sizeof host,
-#if RGUARD_VERSION_MINOR >= 5
                                              .defaults = o->defaults,
-#endif
                                              .loop = o->loop,
                                              .dir = o->dir,
                                              .id = o->id,
@@ -223,9 +215,6 @@ static void move_to_host(struct rguard_replica_options *o)
 }
 
 /* ---- a service ------------------------------------------------------------------------------- */
-
-#if RGUARD_VERSION_MINOR >= 4
-#include <raftguard/service.h>
 
 static rguard_service *service;
 
@@ -264,7 +253,6 @@ static void *serve_client(void *client)
         }
     }
 }
-#endif
 
 int main(int argc, char **argv)
 {
@@ -292,20 +280,17 @@ int main(int argc, char **argv)
                                        .n_peers = n,
                                        .wal_segment_bytes = 1 << 20,
                                        .log = say};
-#if RGUARD_VERSION_MINOR >= 5
-    o.defaults = defaults_among(words);
-#endif
+    /* Tests also compile this file against release 0.9, where 0 would choose older behaviour. */
+    o.defaults = RGUARD_DEFAULTS_0_9;
     node_engine.configure(&o);
     if (has("join")) {
         o.join = peers[0].address;
         o.peers = NULL;
         o.n_peers = 0;
     }
-#if RGUARD_VERSION_MINOR >= 4
     if (value_of("port=") != NULL) {
         run_service(&o, atoi(value_of("port=")));
     }
-#endif
     o.loop = uv_default_loop();
     if (has("host")) {
         move_to_host(&o);

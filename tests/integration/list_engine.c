@@ -8,13 +8,11 @@
  *     all 0 0 MS          all values
  *     bug                 the next write overruns a block, on this node and once
  *     info                the leader's id, and the restarts in place
- *     lead ID             the leader hands over to that member
- *
- * Built against a release without service.h, it is only a member, and has no clients. */
+ *     lead ID             the leader hands over to that member */
 #include "front_end.h"
 
 #include <errno.h>
-#include <raftguard/version.h>
+#include <raftguard/service.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -71,9 +69,6 @@ static uint64_t digest(void *user)
     return sum;
 }
 
-#if RGUARD_VERSION_MINOR >= 4
-#include <raftguard/service.h>
-
 static void copy_position(void *reply, void *result)
 {
     fprintf(reply, " %zu", *(size_t *)result);
@@ -121,10 +116,8 @@ static int execute(rguard_service *svc, const char *line, FILE *reply)
     switch (line[0]) {
         case 's':
             return rguard_submit(svc, &w, sizeof w, ms, copy_position, reply);
-#ifndef RELEASE_0_4
         case 'n':
             return rguard_submit_versioned(svc, 1, &w, sizeof w, ms, copy_position, reply);
-#endif
         case 'g':
             return rguard_query(svc, &w.key, sizeof w.key, ms, get, reply);
         case 'a':
@@ -138,10 +131,6 @@ static int execute(rguard_service *svc, const char *line, FILE *reply)
             return rguard_service_call(svc, describe, reply);
     }
 }
-#define EXECUTE execute
-#else
-#define EXECUTE NULL
-#endif
 
 static void configure(struct rguard_replica_options *o)
 {
@@ -159,4 +148,4 @@ static void configure(struct rguard_replica_options *o)
     o->log = rguard_log_stderr;
 }
 
-const struct node_engine node_engine = {.configure = configure, .execute = EXECUTE};
+const struct node_engine node_engine = {.configure = configure, .execute = execute};

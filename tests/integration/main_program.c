@@ -13,8 +13,6 @@ int main(int argc, char **argv);
 #include <signal.h>
 #include <uv.h>
 
-#include "../lib/defaults.h"
-
 static bool is(const char *word)
 {
     return getenv("PROGRAM") != NULL && strstr(getenv("PROGRAM"), word) != NULL;
@@ -32,8 +30,8 @@ static void show(struct rguard_replica_options o)
 #define SET(field)  (printf(#field "=%d\n", o.field != NULL), o.field = NULL)
     TEXT(dir), TEXT(address), TEXT(announce), TEXT(bind), TEXT(join), TEXT(key_file);
     SET(peers), SET(log), SET(removed), SET(event), SET(loop);
-    printf("flags=%" PRIu64 "\ndefaults=%" PRIu64 "\nwatch=%d\ndigest_every=%u\n", o.engine->flags,
-           o.defaults, o.watch, o.digest_every);
+    printf("flags=%" PRIu64 "\nwatch=%d\ndigest_every=%u\n", o.engine->flags, o.watch,
+           o.digest_every);
     printf("founding=%d\n", (int)o.founding);
     o.engine = NULL;
     for (size_t i = 0; i < sizeof o; i++) {
@@ -309,7 +307,7 @@ int main(int argc, char **argv)
                                          .put_seat = is("durable") ? put_seat : NULL,
                                          .get_seat = is("durable") ? get_seat : NULL};
     const struct rguard_program program = {.size = sizeof program,
-                                           .defaults = number_in("DEFAULTS", fixture_defaults()),
+                                           .defaults = number_in("DEFAULTS", 0),
                                            .engine = is("no-engine") ? NULL : &engine,
                                            .serve = serve_or_fail,
                                            .command = is("no-command") ? NULL : command,

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This program runs sole voters as services, with the defaults of 0.7. It builds against that release too. Each line of
- * its input has a verb and a port, which also names the replica's directory, and is answered with a status:
+/* This program runs sole voters as services. Each line of its input has a verb and a port, which also
+ * names the replica's directory, and is answered with a status:
  *
  *     open, close   opens the replica and has it apply commands, or closes it
  *     hold          submits a command whose apply lasts while the file "hold" exists
@@ -50,7 +50,6 @@ static int open_replica(struct replica *r, unsigned port)
                                                    .n_peers = 1,
                                                    .engine = &engine,
                                                    .heartbeat_ms = HEARTBEAT_MS,
-                                                   .defaults = RGUARD_DEFAULTS_0_7,
                                                    .wal_segment_bytes = 1 << 20};
     int rv = rguard_service_open(&options, &r->service, why, sizeof why);
     fputs(why, stderr);

@@ -24,8 +24,6 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "../lib/defaults.h"
-
 #define MUST(x) ((x) ? (void)0 : err(3, "%s", #x))
 #define NOBODY  65534
 #define MEMORY  (64 << 20)
@@ -130,7 +128,6 @@ int main(int argc, char **argv)
     const struct rguard_engine engine = {.size = sizeof engine, .apply = apply};
     /* Each double free is to restart the process. By default a mitigation would absorb the second. */
     const struct rguard_replica_options o = {.size = sizeof o,
-                                             .defaults = fixture_defaults(),
                                              .loop = uv_default_loop(),
                                              .dir = "data",
                                              .id = 1,

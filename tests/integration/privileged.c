@@ -12,8 +12,6 @@
 #include <sys/prctl.h>
 #include <unistd.h>
 
-#include "../lib/defaults.h"
-
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)user, (void)index, (void)len, (void)result;
@@ -38,7 +36,6 @@ int main(int argc, char **argv)
     const struct rguard_peer self = {1, argv[1]};
     const struct rguard_engine engine = {.size = sizeof engine, .apply = apply};
     const struct rguard_replica_options options = {.size = sizeof options,
-                                                   .defaults = fixture_defaults(),
                                                    .dir = "data",
                                                    .id = 1,
                                                    .address = self.address,

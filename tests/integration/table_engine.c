@@ -27,7 +27,6 @@
 #include <ftw.h>
 #include <inttypes.h>
 #include <limits.h>
-#include <raftguard/version.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -232,13 +231,9 @@ static void configure(struct rguard_replica_options *o)
                                           .view_files = view_files,
                                           .view_close = view_close,
                                           .load = load};
-#if RGUARD_VERSION_MINOR >= 5
     engine.immutable_files = has("declares_nothing") ? NULL : "*.blob *.sst";
     engine.flags = has("links_alone") ? RGUARD_ENGINE_LINK_ALONE : 0;
-#endif
-#if RGUARD_VERSION_MINOR >= 6
     engine.flags |= has("verified_later") ? RGUARD_ENGINE_VERIFY_AFTER_LOAD : 0;
-#endif
     const char *every = value_of("snapshot_every=");
     o->engine = &engine;
     o->election_ms = 200;

@@ -10,7 +10,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from cluster import NO_WATCHDOG, PATIENCE, KvNode, LibraryTest, peers, run, until
+from cluster import NO_WATCHDOG, PATIENCE, ClusterTest, KvNode, peers, run, until
 from observe import await_event, events, needs_to_run
 from test_restart import HEAP, Engine, Test, program
 
@@ -259,7 +259,7 @@ class Bundles(Test):
         self.ends(replay(bundle_of(lone), "host"), 2, "not of a group")
 
 
-class Kv(LibraryTest):
+class Kv(ClusterTest):
     def test_both_engines_replay_a_snapshot_with_sessions(self):
         for self.engine in "arena", "lmdb":
             node = KvNode(self).start(NO_WATCHDOG + "--snapshot-threshold 8")

@@ -4,13 +4,13 @@ import contextlib
 import ctypes
 import shutil
 
-from cluster import PLAIN_BIN, KvCluster, LibraryTest, peers, run, until
+from cluster import PLAIN_BIN, ClusterTest, KvCluster, peers, run, until
 from status import lengthy
 
 NO_SPACE = "-ERR No space left"
 
 
-class SmallDisks(LibraryTest):
+class SmallDisks(ClusterTest):
     def on_disks(self, cluster, mib):
         """Gives each node a file system of its own, in a mount namespace that this process does not leave again."""
         new_mounts = 0x20000

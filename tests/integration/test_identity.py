@@ -2,10 +2,10 @@
 """Who is a member of which cluster: directories that are mixed up or emptied."""
 import shutil
 
-from cluster import KvCluster, LibraryTest, RaftCluster, until
+from cluster import ClusterTest, KvCluster, RaftCluster, until
 
 
-class Identity(LibraryTest):
+class Identity(ClusterTest):
     def new_cluster(self):
         """A majority of empty nodes may found it, which is the mode in which a second one arises most easily."""
         return RaftCluster(self, "--founding auto")

@@ -3,11 +3,11 @@
 import json
 import subprocess
 
-from cluster import BIN, NO_TIMEOUT, ClusterTest, EngineNode, KvCluster, LibraryTest, RaftCluster, run, stays, until
+from cluster import BIN, NO_TIMEOUT, ClusterTest, EngineNode, KvCluster, RaftCluster, run, stays, until
 from relay import Relay
 
 
-class EarlyElection(LibraryTest):
+class EarlyElection(ClusterTest):
     def behind_proxies(self):
         """Returns three nodes without an election timeout, the leader first."""
         c = self.c = RaftCluster(self, NO_TIMEOUT, size=1)

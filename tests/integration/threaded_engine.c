@@ -35,8 +35,6 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "../lib/defaults.h"
-
 #define REFUSED 3 /* This is the exit code of a node that cannot start. */
 
 static char **words;
@@ -235,10 +233,8 @@ static void serve(rguard_service *svc, const char *line)
         rv = rguard_submit(svc, cmd, strlen(cmd) + 1, 20000, NULL, NULL);
     } else if (sscanf(line, "send %15s", cmd) == 1) {
         rv = rguard_submit_async(svc, cmd, strlen(cmd) + 1, 20000, NULL, ignore_outcome, NULL);
-#ifdef RGUARD_DEFAULTS_0_7 /* Tests also build this program on older releases. */
     } else if (strncmp(line, "drain", 5) == 0) {
         (void)rguard_service_drain(svc);
-#endif
     }
     snprintf(ending, sizeof ending, "status=%s %s", rguard_err_name(rv), line);
     rguard_service_call(svc, describe, ending);
@@ -262,7 +258,6 @@ int main(int argc, char **argv)
     const struct rguard_engine engine = make_engine();
     const struct rguard_replica_options o = {
         .size = sizeof o,
-        .defaults = defaults_among(words),
         .dir = "data",
         .id = id,
         .address = peers[id - 1].address,

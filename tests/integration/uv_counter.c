@@ -16,8 +16,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../lib/defaults.h"
-
 #define IN_FLIGHT   8
 #define STATE_BYTES 200000 /* the sum, and ballast */
 #define OK(call) \
@@ -193,7 +191,6 @@ static int run_replica(const char *dir, const char *address)
                                          .snapshot = engine_snapshot,
                                          .restore = engine_restore};
     const struct rguard_replica_options options = {.size = sizeof options,
-                                                   .defaults = fixture_defaults(),
                                                    .raft = &raft,
                                                    .loop = uv_default_loop(),
                                                    .dir = dir,

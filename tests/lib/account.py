@@ -6,7 +6,7 @@ import signal
 import unittest
 from collections.abc import Iterator
 
-from cluster import BIN, NO_WATCHDOG, LibraryTest, MainNode, RaftCluster, in_threads, until
+from cluster import BIN, NO_WATCHDOG, ClusterTest, MainNode, RaftCluster, in_threads, until
 
 BONUS = 1  # The bug adds this twice.
 
@@ -28,7 +28,7 @@ class Account(MainNode):  # type: ignore[misc]
         return bool(self.get("/ready")[0] == 200)
 
 
-class AccountTest(LibraryTest):  # type: ignore[misc]
+class AccountTest(ClusterTest):  # type: ignore[misc]
     """The thousands of the balance count the deposits, and the rest the bonuses."""
     store = "memory"
 

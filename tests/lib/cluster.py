@@ -6,9 +6,8 @@
     MainNode            a node of any program of rguard_main()
     EngineNode          a node of the one engine with which the library is tested
     RaftCluster         founds a cluster of such nodes, and has a client that checks what was acknowledged
-    Member, KvCluster   the same for rguard-kv as users get it, of this release or an earlier one
+    Member, KvCluster   the same for rguard-kv as users get it, of this build or of the last release
     ClusterTest         a test that has a folder of its own, and whose nodes end with it
-    LibraryTest         the same, but rguard-kv has the newest defaults in it
     TypedClusterTest    the same for tests of commands, with clients that decode every type of reply
 
 A test waits with until() and never for a fixed time, so that a busy machine only makes it slower.
@@ -46,11 +45,7 @@ BIN = Path(os.environ.get("RGUARD_TESTING_BIN", "build/testing/bin")).resolve()
 # The programs in this one are built as users get them.
 PLAIN_BIN = Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve()
 RELEASES = Path(os.environ.get("RGUARD_RELEASES", "build")).resolve()
-COMMITS = {"0.1": "4f00214", "0.2": "206130a", "0.3": "6a032323", "0.4": "91e05c13", "0.5": "e69a474c",
-           "0.6": "7d4577fd", "0.7": "4e176879", "0.8": "61fd5466"}
-NEWEST_DEFAULTS = int((TREE / "tests/lib/defaults.h").read_text().split("#define NEWEST_DEFAULTS")[1].split()[0])
-# A replica has these defaults, unless its test names others.
-DEFAULTS = int(os.environ.get("RGUARD_TEST_DEFAULTS") or NEWEST_DEFAULTS)
+COMMITS = {"0.9": "d7fe89e8"}
 PATIENCE = 30  # seconds
 # These ports lie below those that the kernel gives to outgoing connections, so a node that restarts finds its own free.
 PORTS = itertools.cycle(random.sample(range(20000, 30000), 10000))
@@ -264,13 +259,10 @@ class KvNode(Node):
         manager = self.test.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
         manager.bind("")  # The kernel picks a name in the abstract namespace.
         variables = {"PATH": str(BIN), "RGUARD_TEST_OFF": off, "RGUARD_FAILPOINTS_SOCK": f"{self.port}.sock",
-                     "NOTIFY_SOCKET": "@" + manager.getsockname()[1:].decode(),
-                     "RGUARD_TEST_DEFAULTS": self.test.defaults, **env}
+                     "NOTIFY_SOCKET": "@" + manager.getsockname()[1:].decode(), **env}
         self.spawn(self.line(flags, members).split(), {k: v for k, v in variables.items() if v is not None})
         self.test.addCleanup(self.finish)
-        if self.version == "0.1":  # That release does not know systemd.
-            until(lambda: "RESP on" in self.log.read_text())
-        elif "NOTIFY_SOCKET" not in env:
+        if "NOTIFY_SOCKET" not in env:
             until(lambda: manager.recv(99, socket.MSG_DONTWAIT) == b"READY=1", f"node {self.id} to start",
                   ignoring=BlockingIOError)
         return self
@@ -348,7 +340,7 @@ class KvNode(Node):
 
 
 class MainNode(KvNode):
-    """A program of rguard_main(). By default it is examples/tally.c, on the guarded heap and with the newest defaults.
+    """A program of rguard_main(). By default it is examples/tally.c, on the guarded heap.
     That adds each number that it is sent to a sum, and answers the number or "?" with the sum."""
     program = "example-tally"
 
@@ -411,7 +403,7 @@ class Member(KvNode):
     """A node of a KvCluster. It runs the release `version`, or this build if that is None."""
 
     def is_settled(self, size):
-        """The first release and stock libraft show no standing."""
+        """Stock libraft shows no standing."""
         return self.info()["standing"] in ("member", "")
 
 
@@ -547,13 +539,12 @@ class KvCluster(RaftCluster):
     def start(self, *nodes, flags="", members=None, **env):
         for node in nodes or self.nodes:
             folder = release(node.version) / "bin" if node.version else BIN if self.off else PLAIN_BIN
-            events = "" if "--raft bare" in self.flags else f"--events {node.event_file}"
-            own = {"0.1": "--engine arena", None: NO_WATCHDOG + events}.get(node.version, NO_WATCHDOG)
-            node.start(f"--election 200 --snapshot-threshold 300 --digest-every 50 {own} {self.flags} "
-                       + flags, members or peers(self.nodes), self.off, PATH=str(folder), **env)
+            events = "" if node.version or "--raft bare" in self.flags else f"--events {node.event_file}"
+            node.start(f"--election 200 --snapshot-threshold 300 --digest-every 50 {NO_WATCHDOG}{events} "
+                       f"{self.flags} {flags}", members or peers(self.nodes), self.off, PATH=str(folder), **env)
 
     def settle(self):
-        """Only a write shows that a member of any release takes part."""
+        """Only a write shows that a member on stock libraft takes part."""
         self.write()
         super().settle().converge()
         return self
@@ -561,7 +552,6 @@ class KvCluster(RaftCluster):
 
 class ClusterTest(unittest.TestCase):
     engine = os.environ.get("RGUARD_TEST_ENGINE", "arena")
-    defaults = None  # With None, rguard-kv has the defaults that its users get.
 
     def setUp(self):
         os.umask(0o077)
@@ -612,10 +602,6 @@ class ClusterTest(unittest.TestCase):
         """Requires that holds() is true with the safeguard, and false with it switched off."""
         self.assertTrue(holds(off=""))
         self.assertFalse(holds(off=safeguard))
-
-
-class LibraryTest(ClusterTest):
-    defaults = str(DEFAULTS)
 
 
 class TypedClusterTest(ClusterTest):

@@ -27,7 +27,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from cluster import BIN, DEFAULTS, NEWEST_DEFAULTS, TREE
+from cluster import BIN, TREE
 
 sys.path.append(str(TREE / "failpoints/matrix"))
 import disks  # noqa: E402
@@ -206,9 +206,6 @@ async def wait_for_room(tasks: list[asyncio.Task[Outcome]]) -> None:
 
 def lack_of(row: Row) -> str | None:
     """Returns what this run lacks for the row."""
-    # The rules of the matrix are promises of the newest defaults, such as the rejection of a command.
-    if DEFAULTS != NEWEST_DEFAULTS:
-        return "needs the newest defaults"
     cell = Cell.named(row.cell)
     if cell.engine in PROGRAMS and not (BIN / PROGRAMS[cell.engine]).exists():
         return f"needs {PROGRAMS[cell.engine]}"

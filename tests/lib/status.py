@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from cluster import BIN, NO_WATCHDOG, LibraryTest, MainNode, RaftCluster, peers, run, until
+from cluster import BIN, NO_WATCHDOG, ClusterTest, MainNode, RaftCluster, peers, run, until
 from relay import Relay
 
 Network = Callable[[int, int, bytes], bytes]
@@ -58,7 +58,7 @@ class Filter(Relay):
             target.shutdown(socket.SHUT_RD)
 
 
-class StatusTest(LibraryTest):  # type: ignore[misc]
+class StatusTest(ClusterTest):  # type: ignore[misc]
     def start(self, flags: str = "", **env: str) -> list[Troubled]:
         """Starts three nodes, and does not wait for them to agree."""
         nodes = [Troubled(self, id) for id in (1, 2, 3)]

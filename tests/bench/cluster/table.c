@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This is one member of a service as a user first writes it: a hash table from malloc() on the
- * guarded heap, snapshot() and restore(), and the recommended defaults. pauses.py, service.py,
- * restart.py, worst.py and beside_etcd.py measure it. Every member takes these requests, in RESP:
+ * guarded heap, with snapshot() and restore(). pauses.py, service.py, restart.py, worst.py and
+ * beside_etcd.py measure it. Every member takes these requests, in RESP:
  *
  *     SET key value          the key has 16 bytes
  *     FILL first count len   one command makes the keys that loads.py has for these numbers
@@ -43,8 +43,7 @@
 
 static const char usage[] =
     "usage: rguard-bench-table --id N --dir D --listen HOST:PORT --peers 1=HOST:PORT,...\n"
-    "       [--bind HOST:PORT] [--fork] [--timed] [--election MS] [--snapshot-threshold N]\n"
-    "       [--defaults 500|600|700]";
+    "       [--bind HOST:PORT] [--fork] [--timed] [--election MS] [--snapshot-threshold N]";
 
 static rguard_service *service;
 
@@ -401,7 +400,6 @@ static void take_options(struct rguard_replica_options *o, struct rguard_engine 
                                           {"timed", no_argument, NULL, 't'},
                                           {"election", required_argument, NULL, 'e'},
                                           {"snapshot-threshold", required_argument, NULL, 's'},
-                                          {"defaults", required_argument, NULL, 'D'},
                                           {0}};
     for (int letter; (letter = getopt_long(argc, argv, "", known, NULL)) != -1;) {
         if (letter == 'i') {
@@ -422,8 +420,6 @@ static void take_options(struct rguard_replica_options *o, struct rguard_engine 
             o->election_ms = positive(optarg);
         } else if (letter == 's') {
             o->snapshot_threshold = positive(optarg);
-        } else if (letter == 'D') {
-            o->defaults = positive(optarg);
         } else {
             errx(EX_USAGE, "%s", usage);
         }
@@ -463,8 +459,7 @@ int main(int argc, char **argv)
                                    .snapshot = snapshot,
                                    .restore = restore,
                                    .digest = digest};
-    struct rguard_replica_options o = {
-        .size = sizeof o, .engine = &engine, .defaults = RGUARD_DEFAULTS_0_9};
+    struct rguard_replica_options o = {.size = sizeof o, .engine = &engine};
     char why[512];
     take_options(&o, &engine, argc, argv);
     if (rguard_fp_init_from_env(NULL) != 0) {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This is a node of `make detect-cluster`: the engine of the census behind rguard_main(), with the newest
- * defaults. CENSUS_SHAPE and CENSUS_SITE choose its bug. A client sends lines, and gets one for each:
+/* This is a node of `make detect-cluster`: the engine of the census behind rguard_main().
+ * CENSUS_SHAPE and CENSUS_SITE choose its bug. A client sends lines, and gets one for each:
  *
  *     command GUILTY SEED   a round in an entry; the answer is its number of wrong values
  *     query GUILTY SEED     the same in a query

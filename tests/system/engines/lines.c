@@ -63,6 +63,6 @@ int lines_main(const struct rguard_engine *engine, lines_answer_cb answer, int a
 {
     answer_request = answer;
     const struct rguard_program program = {
-        .size = sizeof program, .engine = engine, .serve = serve, .defaults = RGUARD_DEFAULTS_0_9};
+        .size = sizeof program, .engine = engine, .serve = serve};
     return rguard_main(&program, argc, argv);
 }

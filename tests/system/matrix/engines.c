@@ -42,7 +42,6 @@
 #include <unistd.h>
 
 #include "raftlog/test_node/parts.h"
-#include "tests/lib/defaults.h"
 
 /* Queries read @sum. A database has @staged too, which includes the open transaction. */
 static struct state
@@ -444,8 +443,7 @@ int main(int argc, char **argv)
                                            .check = check,
                                            .configure = configure,
                                            .flags = flags,
-                                           .n_flags = sizeof flags / sizeof *flags,
-                                           .defaults = fixture_defaults()};
+                                           .n_flags = sizeof flags / sizeof *flags};
     state = calloc(1, sizeof *state);
     background_way = getenv("BACKGROUND");
     sem_init(&work_is_due, 0, 0);
