@@ -75,11 +75,8 @@ $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librgua
 $(B)/tests/integration/test_release $(B)/tests/integration/test_remedies: | $(B)/librguard-heap.so
 $(B)/tests/integration/test_release $(B)/tests/integration/test_upgrade_rocksdb: | $(call have,rocksdb/c.h,$(B)/bin/example-rocksdb $(B)/bin/rocksdb-ledger)
 
-# The programs of earlier releases load the shared library that has the test switches.
-# OLDER names the programs of all releases but the last.
-OLDER    := examples_of_0_7 interface_of_0_7 examples_of_0_6 interface_of_0_6 examples_of_0_5 interface_of_0_5 programs_of_0_4
-OLD_PROGRAMS := $(addprefix test_,examples_of_0_8 interface_of_0_8 faults_of_0_8 $(OLDER))
-$(OLD_PROGRAMS:%=$(B)/tests/integration/%) $(B)/tests/integration/test_older_blocks: | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
+# The programs of the last release load the shared library that has the test switches.
+$(B)/tests/integration/test_released_programs $(B)/tests/integration/test_older_blocks: | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
 
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
 $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
@@ -96,10 +93,8 @@ $(PY_TESTS): | $(B)/bin/matrix-engines
 QUICK    := shipped replica linear restart tolerate warnings disk_repair members watchdog
 
 # .ci/run runs every program but these, which only `.ci/run --all` runs.
-# The releases before the last would have to be built for these.
-SELDOM   := $(OLDER)
 # These test the Makefile, the linters and the benchmarks, and not the library.
-SELDOM   += abi arrows bench bench_cluster default_path deps flags reference wal_compare
+SELDOM   := abi arrows bench bench_cluster default_path deps flags reference wal_compare
 # These test the tools that inject faults. The steps of .ci/run use those tools on the library.
 SELDOM   += chaos_tool converge sanitizers test_node
 # These test an example or a way to deploy, and take long for what they add about the library.
@@ -110,7 +105,7 @@ SELDOM   += detect heap_programs
 SELDOM   += kv_cluster kv_credentials kv_large kv_like_redis kv_limits kv_members kv_reads
 
 # These programs take longest, and start first, so that the short ones fill the gaps.
-LONG     := interface_of_0_8 faults_of_0_8 sim_stored sim_as_shipped examples_of_0_8 $(OLDER) heap exit older_blocks \
+LONG     := sim_stored sim_as_shipped released_programs heap exit older_blocks \
     matrix_cells failing_entries failing_snapshots troubles matrix_oracle sim_setups sim_schedules sim wal_oracle \
     chaos_tool converge rocksdb rocksdb_import rocksdb_options rocksdb_upkeep main shared_bugs slow_apply manual \
     guard_tools kv_cluster languages test_node sqlite upgrade upgrade_engines upgrade_rocksdb release
@@ -120,11 +115,10 @@ in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call int
 SUITE_all   := $(filter $(B)/tests/integration/%,$(TESTS)) $(filter $(B)/tests/unit/%,$(TESTS))
 SUITE_clusters := $(call integration,$(QUICK))
 SUITE_quick := $(SUITE_clusters) $(filter $(B)/tests/unit/%,$(TESTS))
-SUITE_older := $(call integration,$(OLDER))
 SUITE_seldom := $(call integration,$(SELDOM))
 SUITE_rest  := $(filter-out $(SUITE_quick) $(SUITE_seldom),$(SUITE_all))
 SUITE    := $(if $(T),all,$(if $(filter check,$(MAKECMDGOALS)),all,$(if $(filter test,$(MAKECMDGOALS)),quick,all)))
-$(foreach s,$(or $(SUITE),none),$(if $(SUITE_$s)$(filter all,$s),,$(error SUITE has '$s', which is none of: quick clusters rest seldom older all)))
+$(foreach s,$(or $(SUITE),none),$(if $(SUITE_$s)$(filter all,$s),,$(error SUITE has '$s', which is none of: quick clusters rest seldom all)))
 
 # T picks the test programs whose paths contain it. WITHOUT names unit tests that are left out.
 PICKED   := $(call in_order,$(foreach t,$(foreach s,$(SUITE),$(SUITE_$s)),$(if $(T),$(if $(findstring $(T),$(t)),$(t)),$(t))))
@@ -145,11 +139,10 @@ tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/l
     $(call needed_by,test_sim test_sim_defects test_sim_schedules test_sim_setups test_sim_stored test_sim_as_shipped test_manual test_saved_files,$(B)/bin/rguard-sim) \
     $(call needed_by,test_fuzz_corpus,replays)
 
-# Programs built against an earlier release, and data that it wrote, must go on working. Each has its ABI on file.
+# The programs and the nodes of the last release must go on working. The file of its ABI names its commit.
 RELEASES := $(patsubst tests/fixtures/%.abi,release-%,$(wildcard tests/fixtures/*.abi))
-LAST_RELEASE := release-61fd5466
 .PHONY: $(RELEASES)
-releases: $(if $(RGUARD_TEST_BRIEF),$(LAST_RELEASE),$(RELEASES))
+releases: $(RELEASES)
 $(RELEASES): MAKEOVERRIDES :=
 $(RELEASES): release-%: $(BUILD)/has-check
 	+@sh tests/lib/release.sh $(BUILD) $*
@@ -160,7 +153,7 @@ BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,
     $(call needed_by,test_bench_cluster,$(B)/bin/example-sqlite-glibc) \
     $(call needed_by,test_release test_upgrade test_upgrade_engines test_service_linear test_identity test_status test_member_tool \
     test_survive test_older_blocks test_sqlite test_languages test_succession test_chaos_tool test_links test_links_transfer test_damage_reports \
-    test_history test_many_replicas test_upgrade_rocksdb $(OLD_PROGRAMS),releases)
+    test_history test_many_replicas test_upgrade_rocksdb test_released_programs,releases)
 
 # ---- running them
 

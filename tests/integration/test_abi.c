@@ -16,7 +16,7 @@ static int lint(const char *edits, const char *renames)
         "cp guard/*.h failpoints/*.h wal/*.h raftlog/*.h $d/raftguard && "
         "sed -i '%s' $d/raftguard/* && "
         "LC_ALL=C sed '%s' \"$RGUARD_BIN\"/../libraftguard.so.0 >$d/library && "
-        "python3 tests/lib/abi.py $d $d/library tests/fixtures/4f00214.abi",
+        "python3 tests/lib/abi.py $d $d/library tests/fixtures/*.abi",
         edits, renames);
 }
 

@@ -15,9 +15,6 @@ import tempfile
 from pathlib import Path
 from xml.etree import ElementTree
 
-# Releases up to 0.4 put these headers beside the installed ones.
-PRIVATE = "data_dir.h disk.h shared.h testing.h channel.h change.h words.h".split()
-
 
 def run(*command, source=None):
     return subprocess.run(command, input=source, check=True, stdout=subprocess.PIPE, text=True).stdout
@@ -42,7 +39,7 @@ def spell(node, types):
 
 def read_types(include, symbols):
     """libabigail's view of a file that uses all that the public headers declare."""
-    headers = [path for path in sorted(Path(include, "raftguard").glob("*.h")) if path.name not in PRIVATE]
+    headers = sorted(Path(include, "raftguard").glob("*.h"))
     source = "".join(f"#include <raftguard/{path.name}>\n" for path in headers)
     gcc = "gcc", "-I", include, "-DRGUARD_NO_FAILPOINTS", "-xc", "-"
     text = run(*gcc, "-E", "-dD", source=source)
