@@ -55,7 +55,6 @@ int main(int argc, char **argv)
     const struct rguard_engine engine = {
         .size = sizeof engine, .apply = apply, .snapshot = snapshot, .restore = restore};
     const struct rguard_replica_options options = {.size = sizeof options,
-                                                   .defaults = RGUARD_DEFAULTS_0_9,
                                                    .dir = argv[2],
                                                    .id = self->id,
                                                    .address = self->address,

@@ -307,7 +307,6 @@ int main(int argc, char **argv)
     const unsigned election_ms = setting("SHARDS_ELECTION_MS");
     snapshot_every = setting("SHARDS_SNAPSHOT_EVERY");
     const struct rguard_host_options options = {.size = sizeof options,
-                                                .defaults = RGUARD_DEFAULTS_0_9,
                                                 .loop = loop,
                                                 .dir = argv[1],
                                                 .id = id,

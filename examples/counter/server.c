@@ -284,6 +284,6 @@ int main(int argc, char **argv)
                                          .restore = restore,
                                          .digest = digest};
     const struct rguard_program program = {
-        .size = sizeof program, .engine = &engine, .serve = serve, .defaults = RGUARD_DEFAULTS_0_9};
+        .size = sizeof program, .engine = &engine, .serve = serve};
     return rguard_main(&program, argc, argv);
 }

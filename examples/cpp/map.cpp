@@ -192,7 +192,6 @@ try {
         return 64;
     }
     rguard_replica_options options{};
-    options.defaults = RGUARD_DEFAULTS_0_9;
     options.dir = argv[1];
     options.id = id;
     options.address = peers[id - 1].address;

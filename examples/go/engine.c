@@ -104,7 +104,6 @@ int tally_main(int argc, char **argv)
                                            .engine = &engine,
                                            .serve = serveClients,
                                            .command = command,
-                                           .check = check,
-                                           .defaults = RGUARD_DEFAULTS_0_9};
+                                           .check = check};
     return rguard_main(&program, argc, argv);
 }

@@ -150,7 +150,7 @@ static bool check(const store &s, std::uint64_t n, std::uint64_t count)
 int main(int argc, char **argv)
 {
     store engine;
-    raftguard::program<store> program(engine, RGUARD_DEFAULTS_0_9);
+    raftguard::program<store> program(engine);
     program.serve = serve;
     program.command = command;
     program.check = check;

@@ -35,7 +35,7 @@ rguard_program store::program()
             value.empty() ? t.erase(key) : t.put(key, value += '\0');
         }
     };
-    return database.program(RGUARD_DEFAULTS_0_9);
+    return database.program();
 }
 
 bool store::is_new()

@@ -156,7 +156,7 @@ int main(int argc, char **argv)
     rocks::DB &db = *new rocks::DB(store);
     sessions = new Sessions{db, db.family(0), db.family(1)};
 
-    rguard_program program = store.program(RGUARD_DEFAULTS_0_9);
+    rguard_program program = store.program();
     program.serve = serve;
     program.command = command;
     program.check = check;

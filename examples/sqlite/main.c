@@ -74,7 +74,7 @@ static const char *take_defaults(void *user, const char *word)
 
 static const struct rguard_flag flags[] = {
     {"defaults", "example|library",
-     "library: RGUARD_DEFAULTS_0_9 alone, for rguard-converge --defaults;\n"
+     "library: only the options of rguard_main(), for rguard-converge --defaults;\n"
      "example, as without the flag: also --watch on and --founding auto",
      take_defaults},
     {"guilty", "TEXT", "only commands that contain TEXT reach the engine's failpoints",
@@ -113,7 +113,6 @@ int main(int argc, char **argv)
                                            .stop = server_stop,
                                            .configure = configure,
                                            .flags = flags,
-                                           .n_flags = sizeof flags / sizeof *flags,
-                                           .defaults = RGUARD_DEFAULTS_0_9};
+                                           .n_flags = sizeof flags / sizeof *flags};
     return rguard_main(&program, argc, argv);
 }

@@ -10,7 +10,7 @@
 mod executor;
 
 use executor::{Connection, Executor};
-use raftguard::{failpoint, Engine, Error, Listener, Program, Service, DEFAULTS_0_9};
+use raftguard::{failpoint, Engine, Error, Listener, Program, Service};
 use std::{io, net::TcpStream, process::ExitCode, time::Duration};
 
 #[derive(Default)]
@@ -84,5 +84,5 @@ fn main() -> ExitCode {
     // The test's command number n adds n + 1, so the sum tells whether each was applied once.
     let command = |n: u64| (n + 1).to_le_bytes().into();
     let check = |tally: &Tally, _n, count| tally.sum == count * (count + 1) / 2;
-    Program::new(DEFAULTS_0_9, serve).test(command, check).run()
+    Program::serving(serve).test(command, check).run()
 }

@@ -13,7 +13,7 @@
 
 #![forbid(unsafe_code)]
 
-use raftguard::{Engine, Error, Options, Service, DEFAULTS_0_9};
+use raftguard::{Engine, Error, Options, Service};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::{
@@ -131,8 +131,7 @@ fn arguments() -> Option<(Options, u16)> {
     let peers: Vec<_> = (1..).zip(words).collect();
     let address = peers.iter().find(|peer| peer.0 == id)?.1.clone();
     // With the watchdog a leader hands over even when a signal ends it.
-    let options = Options { dir, id, address, peers, watch: true, ..Options::default() };
-    Some((Options { defaults: DEFAULTS_0_9, ..options }, port))
+    Some((Options { dir, id, address, peers, watch: true, ..Options::default() }, port))
 }
 
 fn main() {

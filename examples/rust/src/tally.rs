@@ -8,7 +8,7 @@
 //! cargo build --bin tally --features raftguard/test-node
 //! ```
 
-use raftguard::{Engine, Listener, Program, Service, DEFAULTS_0_9};
+use raftguard::{Engine, Listener, Program, Service};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::{net::TcpStream, process::ExitCode, thread, time::Duration};
 
@@ -77,5 +77,5 @@ fn main() -> ExitCode {
     // The test's command number n adds n + 1, so the sum tells whether each was applied once.
     let command = |n: u64| (n + 1).to_le_bytes().into();
     let check = |tally: &Tally, _n, count| tally.sum == count * (count + 1) / 2;
-    Program::new(DEFAULTS_0_9, serve).test(command, check).run()
+    Program::serving(serve).test(command, check).run()
 }

@@ -45,8 +45,8 @@
  *
  * An exception from apply() is a crash, because the state may be half changed. So report a bad command
  * in the Result. One from digest(), prepare_view() or rollback() is a crash too. One from a query goes to
- * the caller. One from restore() refuses the snapshot, and leaves it on the disk. With
- * RGUARD_DEFAULTS_0_8 a member that finds no other state tries again, except after unsupported_format.
+ * the caller. One from restore() refuses the snapshot, and leaves it on the disk. A member that
+ * finds no other state tries again, except after unsupported_format.
  * One from snapshot() puts the snapshot off. Both are logged. Any other becomes the callback's error: the
  * code of a std::system_error, -ENOMEM, or else -EINVAL. corrupt_file is an error even in apply() and a
  * query, and not_now even in apply(). */
@@ -197,8 +197,7 @@ class engine_adapter
     /* The *result of the C callback points to a value of this type. */
     using result = wrapper_detail::result_of<Engine>;
 
-    /* @defaults must be the replica's options.defaults. */
-    engine_adapter(Engine &borrowed, std::uint64_t defaults) : engine(borrowed)
+    explicit engine_adapter(Engine &borrowed) : engine(borrowed)
     {
         using namespace wrapper_detail;
         escape_uncaught_exceptions();
@@ -228,12 +227,17 @@ class engine_adapter
             static_assert(calls_snapshot<Engine>,
                           "an engine needs snapshot() and restore(), or open_view() and "
                           "load(raftguard::snapshot_reader &)");
-            add_snapshots(defaults);
+            add_snapshots();
         }
         /* A small state may use the names commit, durable and rollback for its own purposes. */
         if constexpr (has_views || calls_commit<Engine>) {
             add_transactions();
         }
+    }
+
+    /* Programs of 0.9 use this form, with options.defaults, which the replica checks. */
+    engine_adapter(Engine &borrowed, std::uint64_t) : engine_adapter(borrowed)
+    {
     }
     engine_adapter(const engine_adapter &) = delete;
     engine_adapter &operator=(const engine_adapter &) = delete;
@@ -266,7 +270,7 @@ class engine_adapter
 
     /* ---- a small state ---- */
 
-    void add_snapshots(std::uint64_t defaults)
+    void add_snapshots()
     {
         callbacks.snapshot = [](void *user, void **data, std::size_t *len) noexcept {
             return caught("snapshot", [&] {
@@ -279,9 +283,7 @@ class engine_adapter
                 return 0;
             });
         };
-        /* From the defaults of 0.8 on, RGUARD_EUNSUPPORTED is final, but an exception's cause may pass. */
-        callbacks.restore =
-            defaults >= RGUARD_DEFAULTS_0_8 ? restore<-EINVAL> : restore<RGUARD_EUNSUPPORTED>;
+        callbacks.restore = restore;
         callbacks.digest_snapshot = [](void *, const rguard_load *what,
                                        std::uint64_t *digest) noexcept {
             return caught("restore", [&] {
@@ -297,10 +299,10 @@ class engine_adapter
         };
     }
 
-    template <int Otherwise>
+    /* RGUARD_EUNSUPPORTED would be final, but the cause of an unknown exception may pass. */
     static int restore(void *user, const void *data, std::size_t len) noexcept
     {
-        return caught<Otherwise>("restore", [&] {
+        return caught<-EINVAL>("restore", [&] {
             of(user) = engine_from(wrapper_detail::text(data, len));
             return 0;
         });

@@ -65,7 +65,7 @@ struct corrupt_file : std::system_error
 };
 
 /* apply() throws this before it has changed anything, to get the same command again later. It stands for
- * RGUARD_ENOTNOW, and needs RGUARD_DEFAULTS_0_9. */
+ * RGUARD_ENOTNOW. */
 struct not_now : std::system_error
 {
     not_now() : std::system_error(raftguard::code(RGUARD_ENOTNOW))

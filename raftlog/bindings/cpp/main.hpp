@@ -7,7 +7,7 @@
  *     int main(int argc, char **argv)
  *     {
  *         counter engine;
- *         raftguard::program<counter> program(engine, RGUARD_DEFAULTS_0_9);
+ *         raftguard::program<counter> program(engine);
  *         program.serve = [](raftguard::service_ref<counter> service, int listener) { ... };
  *         return program.run(argc, argv);
  *     }
@@ -42,16 +42,19 @@ class program
     /* rguard_flag_value() returns the values of these flags. */
     std::vector<rguard_flag> flags;
 
-    /* configure() may change any option but engine and defaults. It is where an engine on disk learns
-     * options.dir. */
+    /* configure() may change any option but engine. It is where an engine on disk learns options.dir. */
     std::function<void(rguard_replica_options &options)> configure;
     std::function<void()> drain, stop, reload;
     /* metrics() returns Prometheus text, with which /metrics begins. */
     std::function<std::string(const Engine &engine)> metrics;
 
-    /* The program borrows @engine. A new one gives RGUARD_DEFAULTS_0_9 as @defaults. */
-    program(Engine &engine, std::uint64_t defaults)
-        : state(engine), chosen(defaults != 0 ? defaults : RGUARD_DEFAULTS_0_6)
+    /* The program borrows @engine. */
+    explicit program(Engine &engine) : state(engine)
+    {
+    }
+
+    /* Programs of 0.9 use this form. run() checks @defaults as rguard_main() does. */
+    program(Engine &engine, std::uint64_t defaults) : state(engine), given_defaults(defaults)
     {
     }
 
@@ -60,11 +63,11 @@ class program
     int run(int argc, char **argv) const
     {
         running = new program(*this);
-        adapter = new engine_adapter<Engine>(state, chosen);
+        adapter = new engine_adapter<Engine>(state);
         rguard_program c = {};
         c.size = sizeof c;
         c.engine = adapter->get();
-        c.defaults = chosen;
+        c.defaults = given_defaults;
         c.usage = usage;
         c.flags = running->flags.data();
         c.n_flags = flags.size();
@@ -89,10 +92,10 @@ class program
     static int on_configure(void *, rguard_replica_options *options) noexcept
     {
         return wrapper_detail::status_of("configure", [&] {
-            const rguard_replica_options before = *options;
+            const rguard_engine *const engine = options->engine;
             running->configure(*options);
-            if (options->engine != before.engine || options->defaults != before.defaults) {
-                throw std::invalid_argument("a program's constructor sets engine and defaults");
+            if (options->engine != engine) {
+                throw std::invalid_argument("a program's constructor sets the engine");
             }
         });
     }
@@ -126,7 +129,7 @@ class program
     }
 
     Engine &state;
-    std::uint64_t chosen;
+    std::uint64_t given_defaults = 0;
     /* These are never freed, because serve() may still run while the process exits. */
     static inline const program *running;
     static inline engine_adapter<Engine> *adapter;

@@ -21,9 +21,9 @@ class service : public service_ref<Engine>
 {
   public:
     /* Starts the member, or throws std::system_error. What @options points to must outlive it.
-     * Leave size, engine, loop and host zero. A new program sets defaults to RGUARD_DEFAULTS_0_9. */
+     * Leave size, engine, loop and host zero. */
     explicit service(rguard_replica_options options)
-        : service_ref<Engine>(nullptr, nullptr), adapter(engine, options.defaults)
+        : service_ref<Engine>(nullptr, nullptr), adapter(engine)
     {
         start_member(options);
     }
@@ -33,7 +33,7 @@ class service : public service_ref<Engine>
     service(rguard_replica_options options, First &&first, More &&...more)
         : service_ref<Engine>(nullptr, nullptr),
           engine(std::forward<First>(first), std::forward<More>(more)...),
-          adapter(engine, options.defaults)
+          adapter(engine)
     {
         start_member(options);
     }

@@ -8,7 +8,7 @@
  *     store.setup.apply = [](raftguard::rocks::Transaction &t, std::string_view command) {
  *         t.put("last", command);
  *     };
- *     rguard_program program = store.program(RGUARD_DEFAULTS_0_9);
+ *     rguard_program program = store.program();
  *     program.serve = serve;
  *     return rguard_main(&program, argc, argv);
  *
@@ -37,8 +37,9 @@ class Store
     /* Fill this in before configure() runs. */
     Setup &setup = inner.setup;
 
-    /* Returns a program for rguard_main() that has the engine, configure(), close() and @defaults. */
-    rguard_program program(uint64_t defaults) const
+    /* Returns a program for rguard_main() that has the engine, configure() and close(). Programs of 0.9
+     * give @defaults, which rguard_main() checks. */
+    rguard_program program(uint64_t defaults = 0) const
     {
         rguard_program made = {};
         made.size = sizeof made;

@@ -36,7 +36,7 @@ struct Engine
     /* The first setup is the program's, and configure() makes the second from it. */
     Setup setup, completed;
     fs::path node_dir, folder;
-    bool founds_from_state = false, waits_in_shortage = false;
+    bool founds_from_state = false;
     Content content = Content::UNKNOWN;
     /* This is null unless a foreign database waits for the founding. */
     std::unique_ptr<Import> import;
@@ -106,9 +106,6 @@ struct Engine
         if (fs::equivalent(folder, options.dir, missing)) {
             return "the folder must not be the node's directory";
         }
-        if (!setup.options.wal_dir.empty() && options.defaults < RGUARD_DEFAULTS_0_9) {
-            return "wal_dir is refused: an import reads it only with RGUARD_DEFAULTS_0_9";
-        }
         if (options.founding == RGUARD_FOUNDING_FROM_STATE &&
             !fs::exists(folder / "CURRENT", missing) && !fs::exists(folder / MARKER, missing)) {
             return folder.string() + " has no database from which a cluster could be founded";
@@ -124,7 +121,6 @@ struct Engine
         node_dir = options.dir;
         folder = node_dir / setup.folder;
         founds_from_state = options.founding == RGUARD_FOUNDING_FROM_STATE;
-        waits_in_shortage = options.defaults >= RGUARD_DEFAULTS_0_9;
         const std::string of_folder = objection_to_folder(options),
                           why = of_folder.empty() ? objection(setup) : of_folder;
         if (!why.empty()) {
@@ -136,10 +132,7 @@ struct Engine
                 "block_cache gets no data blocks, which RocksDB before 8.3 cannot check there");
         }
         completed = setup;
-        /* A program with older defaults may read the file LOG. */
-        const auto node_log =
-            options.defaults >= RGUARD_DEFAULTS_0_9 ? std::make_shared<NodeLog>(this) : nullptr;
-        for (const std::string &name : complete(completed, node_log)) {
+        for (const std::string &name : complete(completed, std::make_shared<NodeLog>(this))) {
             log(RGUARD_LOG_INFO, "RocksDB: " + name + " has no effect on a replicated database");
         }
         for (auto &family : completed.families) {
@@ -184,15 +177,9 @@ struct Engine
     }
 
     /* Returns the @error of a call that has left nothing of its entry. */
-    int after_undoing(int error) const
+    static int after_undoing(int error)
     {
-        return waits_in_shortage && is_shortage(error) ? RGUARD_ENOTNOW : error;
-    }
-
-    /* Returns @error as the program's defaults name it. */
-    int for_program(int error) const
-    {
-        return error == -EMFILE && !waits_in_shortage ? -EAGAIN : error;
+        return is_shortage(error) ? RGUARD_ENOTNOW : error;
     }
 
     uint64_t digest() const
@@ -273,7 +260,7 @@ struct Engine
         if (is_read_only) {
             held.lock();
         }
-        const int rv = catching([&] {
+        return catching([&] {
             /* RocksDB would go on serving a memtable that its flush has found corrupt. */
             check(view->background_error == RGUARD_ECORRUPT ? RGUARD_ECORRUPT : 0);
             opened().write();
@@ -285,7 +272,6 @@ struct Engine
             body(reader);
             check(reader.error);
         });
-        return for_program(rv);
     }
 
     /* ---- opening and loading ----------------------------------------------------------------- */
@@ -295,7 +281,7 @@ struct Engine
     int in_folder(Work work) const
     {
         try {
-            return for_program(with_files(work));
+            return with_files(work);
         } catch (const Refusal &refusal) {
             report(refusal.text);
             return refusal.error;
@@ -325,7 +311,7 @@ struct Engine
         transaction.reset(new Transaction(*database));
         publish_digest_kind();
         if (access == Database::Access::WRITE) {
-            view->shortage.is_awaited = waits_in_shortage;
+            view->shortage.is_awaited = true;
             compactor->start(*database);
             if (setup.is_garbage) {
                 states->start(*database);
@@ -420,7 +406,7 @@ struct Engine
         at_once.allow_write_stall = true;
         check(database->db->Flush(at_once, database->present()));
         claim(folder);
-        view->shortage.is_awaited = waits_in_shortage;
+        view->shortage.is_awaited = true;
         content = Content::OURS;
         publish_digest_kind();
     }

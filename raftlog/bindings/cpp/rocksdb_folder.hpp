@@ -234,7 +234,7 @@ inline bool has_other_writer(const Setup &setup, const fs::path &folder)
     if (!log_elsewhere(stored, folder).empty()) {
         return true;
     }
-    /* The example of releases before 0.8 did not set the further options. */
+    /* A database that the example wrote before 0.8 lacks the further options. */
     if (setup.content_hash != nullptr) {
         return false;
     }
@@ -271,7 +271,7 @@ inline Content content_of(const Setup &completed, const fs::path &folder, const 
             found = Content::OURS;
             return;
         }
-        /* Release 0.8 made no marker, but nobody else makes its family. */
+        /* A folder from 0.8 has no marker, but only the adapter makes its own family. */
         const bool is_known = claimed || database.has_own_family();
         found = is_known && is_blank(database) ? Content::OURS : Content::FOREIGN;
     });

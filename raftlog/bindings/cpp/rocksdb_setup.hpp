@@ -293,13 +293,13 @@ inline void complete(rocksdb::ColumnFamilyOptions &o, Dropped &dropped)
     o.max_write_buffer_number = std::max(o.max_write_buffer_number, 3);
 }
 
-/* Adds what the adapter needs to an accepted @setup. RocksDB gets @node_log for its messages, unless that
- * is null or the program has chosen a place for them. */
+/* Adds what the adapter needs to an accepted @setup. RocksDB gets @node_log for its messages, unless the
+ * program has chosen a place for them. */
 inline Dropped complete(Setup &setup, const std::shared_ptr<rocksdb::Logger> &node_log)
 {
     rocksdb::DBOptions &o = setup.options;
     Dropped dropped;
-    const bool has_text_log = node_log == nullptr || o.info_log != nullptr || !o.db_log_dir.empty();
+    const bool has_text_log = o.info_log != nullptr || !o.db_log_dir.empty();
     reset_logs(o, has_text_log, dropped);
     if (!has_text_log) {
         o.info_log = node_log;

@@ -28,7 +28,7 @@ export LIBCLANG_PATH
 bindgen "$work/all.h" -o "$work/sys.rs" --no-layout-tests --no-doc-comments --no-rustfmt-bindings --size_t-is-usize \
     --no-prepend-enum-name --no-derive-debug --no-recursive-allowlist --ctypes-prefix c \
     --allowlist-type "rguard_($types|$opaque)" --allowlist-function "rguard_($functions)" \
-    --allowlist-var 'RGUARD_(DEFAULTS_0_.*|FP_CAN_(ERRNO|RETURN))' --allowlist-var 'E(DEADLK|INVAL|IO|NOMEM|NOTEMPTY)' \
+    --allowlist-var 'RGUARD_(DEFAULTS_0_9|FP_CAN_(ERRNO|RETURN))' --allowlist-var 'E(DEADLK|INVAL|IO|NOMEM|NOTEMPTY)' \
     --raw-line 'use std::os::raw as c;' --raw-line 'type raft = c::c_void;' --raw-line 'type uv_loop_s = c::c_void;' \
     -- -I "$work" "$@"
 printf '// SPDX-License-Identifier: Apache-2.0\n\n// generate.sh writes this file from the headers. Do not edit it.\n\n'

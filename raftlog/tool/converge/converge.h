@@ -174,7 +174,7 @@ struct cv_options
      * @state. They are 0 and NULL without --state. */
     uint64_t state_bytes;
     const char *state;
-    /* True if SQLite gets no option but RGUARD_DEFAULTS_0_9, and those that a fault needs. */
+    /* True if SQLite gets only the options of rguard_main(), and those that a fault needs. */
     bool defaults;
     bool baseline_libraft, baseline_etcd, resume, timeout_handover, keep, json;
     const char *engine, *out;

@@ -51,7 +51,7 @@ static const char help[] =
     "  --defaults                  give SQLite only the options of rguard_main(), and so timeouts\n"
     "                              of 1000 and 100; a row that needs another names it\n"
     "  --election MS               election timeout, default 150, or more for a slow engine; a\n"
-    "                              service with the defaults of 0.6 or later keeps its own\n"
+    "                              service keeps its own\n"
     "  --heartbeat MS              default 15, with the same exceptions\n"
     "  --seed S                    decides keys, jitter, victims and order; default random\n"
     "  --baseline none|libraft|etcd|all  interleaved: SQLite or the arena engine on libraft\n"

@@ -204,12 +204,10 @@ static int open_cluster(struct cv_cluster *c, const struct cv_options *unfilled)
     return rv;
 }
 
-/* Returns true if the program is tested with its own timeouts. Earlier programs keep the short ones,
- * so that their figures stay comparable. */
+/* Returns true if the program is tested with its own timeouts, as every service is. */
 static bool ships_timeouts(const struct cv_node_options *said)
 {
-    return said_number(said, " service=", 0) != 0 &&
-           said_number(said, "defaults=", 0) >= RGUARD_DEFAULTS_0_6;
+    return said_number(said, " service=", 0) != 0;
 }
 
 /* Adapts the load and the timeouts to the program. It may also overrule the flags with timeouts of

@@ -156,8 +156,7 @@ void cv_say_defaults(const struct cv_options *o, struct cv_text *out)
     cv_text_add(&more, "%s%s%s%s", o->election_ms != CV_DEFAULT_ELECTION_MS ? ", election_ms" : "",
                 o->heartbeat_ms != CV_DEFAULT_HEARTBEAT_MS ? ", heartbeat_ms" : "",
                 o->timeout_handover ? ", no_notice" : "", o->key_file != NULL ? ", key_file" : "");
-    cv_text_add(out, "those of rguard_main() with RGUARD_DEFAULTS_0_9%s",
-                more.len != 0 ? more.data : "");
+    cv_text_add(out, "those of rguard_main()%s", more.len != 0 ? more.data : "");
     cv_text_free(&more);
 }
 

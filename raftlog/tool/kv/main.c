@@ -296,7 +296,6 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
     const struct rguard_replica_options *o = &set->shared;
     struct kv_backend_options backend = {.loop = &p->loop,
                                          .dir = o->dir,
-                                         .defaults = o->defaults,
                                          .id = o->id,
                                          .address = o->address,
                                          .announce = o->announce,

@@ -45,8 +45,8 @@ pub trait Engine: Default + Send + 'static {
     /// Reads a snapshot, or returns `None` for an unknown format, which then stays on the disk. It
     /// also runs on a worker thread, to check each new snapshot against the digest.
     ///
-    /// With `DEFAULTS_0_8`, `None` is final until the member is started anew. For a fault that may
-    /// pass, panic: the process then restarts, and tries again.
+    /// `None` is final until the member is started anew. For a fault that may pass, panic: the
+    /// process then restarts, and tries again.
     fn restore(snapshot: &[u8]) -> Option<Self>;
 }
 

@@ -39,19 +39,7 @@ pub use service::{Options, Service};
 pub use snapshot::{Files, Stream};
 pub use store::{Mark, Position, Reader, Store, Stored};
 
-/// This value of [`Options::defaults`] asks for the defaults that release 0.5 recommends.
-pub const DEFAULTS_0_5: u64 = sys::RGUARD_DEFAULTS_0_5 as u64;
-
-/// This value of [`Options::defaults`] asks for the defaults that release 0.6 recommends.
-pub const DEFAULTS_0_6: u64 = sys::RGUARD_DEFAULTS_0_6 as u64;
-
-/// This value of [`Options::defaults`] asks for the defaults that release 0.7 recommends.
-pub const DEFAULTS_0_7: u64 = sys::RGUARD_DEFAULTS_0_7 as u64;
-
-/// This value of [`Options::defaults`] asks for the defaults that release 0.8 recommends.
-pub const DEFAULTS_0_8: u64 = sys::RGUARD_DEFAULTS_0_8 as u64;
-
-/// This value of [`Options::defaults`] asks for the defaults that release 0.9 recommends.
+/// Programs of 0.9 give this to [`Program::new`] or as [`Options::defaults`]. It means the same as 0.
 pub const DEFAULTS_0_9: u64 = sys::RGUARD_DEFAULTS_0_9 as u64;
 
 /// This reference makes the linker keep the guarded heap, whatever else the program calls.

@@ -42,10 +42,9 @@ static HAS_FLAGS: AtomicBool = AtomicBool::new(false);
 static KEPT: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 
 impl<E: Replicated> Program<E> {
-    /// A new program gives `DEFAULTS_0_9` as `defaults`. `serve` runs on a thread of its own once the
-    /// member is open, and need not return. Its error ends the node, and its panic is a crash.
-    pub fn new(
-        defaults: u64,
+    /// Makes a program. `serve` runs on a thread of its own once the member is open, and need not
+    /// return. Its error ends the node, and its panic is a crash.
+    pub fn serving(
         serve: impl FnOnce(&'static Service<E>, Listener) -> io::Result<()> + Send + 'static,
     ) -> Self {
         let node = Node {
@@ -57,7 +56,16 @@ impl<E: Replicated> Program<E> {
             stop: None,
             reload: None,
         };
-        Self { defaults, flags: vec![], node }
+        Self { defaults: 0, flags: vec![], node }
+    }
+
+    /// Programs of 0.9 use this form of [`serving`](Self::serving). [`run`](Self::run) refuses any
+    /// `defaults` but 0 and `DEFAULTS_0_9`.
+    pub fn new(
+        defaults: u64,
+        serve: impl FnOnce(&'static Service<E>, Listener) -> io::Result<()> + Send + 'static,
+    ) -> Self {
+        Self { defaults, ..Self::serving(serve) }
     }
 
     /// Describes the engine to the test tools, for a build with the feature `test-node`. `command(n)`

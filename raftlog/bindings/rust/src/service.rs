@@ -27,7 +27,7 @@ pub struct Options {
     pub heartbeat_ms: u32,
     pub snapshot_threshold: u32,
     pub watch: bool,
-    /// A new program sets this to `DEFAULTS_0_9`. With 0 it gets the defaults of release 0.4.
+    /// Leave this 0. `DEFAULTS_0_9` means the same, and any other number is refused.
     pub defaults: u64,
     pub priority: i64,
 }

@@ -19,7 +19,6 @@ struct kv_backend_options
     uv_loop_t *loop;
     const struct kv_store *store;
     const char *dir;
-    uint64_t defaults; /* This becomes the replica's options.defaults. */
     uint64_t id;
     const char *address;     /* The peers reach this node at this "host:port". */
     const char *announce;    /* Other nodes redirect clients to this "host:port". */

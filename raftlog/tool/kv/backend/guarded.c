@@ -174,7 +174,6 @@ static struct rguard_replica_options options_of(const struct kv_backend_options 
         .role_user = b,
         .loop = o->loop,
         .dir = o->dir,
-        .defaults = o->defaults,
         .id = o->id,
         .address = o->address,
         .announce = o->announce,
