@@ -26,6 +26,8 @@ PATHS = [path for layer in LAYERS for path in sorted(Path(layer).glob("*.h"))]
 PATHS.sort(key=lambda path: FIRST.index(path.stem) if path.stem in FIRST else len(FIRST))
 SOURCES = {path: path.read_text() for path in PATHS}
 REPLICA, HOST = "struct rguard_replica_options", "struct rguard_host_options"
+# These fields are only checked, and choose nothing.
+CHECKS = "size", "defaults"
 CODE = re.compile(r"""(?P<page>docs/[\w/-]+\.md)(?P<anchor>\#[\w-]+)? | `[^`]*` | "[^"]*"
     | \*?@\w+(?:->\w+|\(@\w+\))? | (?:struct\ |enum\ |-)?\b(?:rguard|RGUARD)_\w+(?:\.\w+)?(?:\(\))? | \b[\w.]+\(\d?\)
     | \b\w+(?:\.|->)[a-z]\w* | \b\w*_\w+ | (?<!\w)(?:--[a-z][\w-]*|-E[A-Z]+|/[a-z]+) | \bNULL\b""", re.X)
@@ -58,7 +60,7 @@ def callbacks() -> Iterator[str]:
 
 def options() -> Iterator[str]:
     rows = list(members(REPLICA))
-    yield table(["option", "meaning"], sorted(rows, key=lambda row: {"defaults": -1, "raft": 1}.get(row[0][0], 0)))
+    yield table(["option", "meaning"], sorted(rows, key=lambda row: row[0] == ["raft"]))
     for name in "policy", "on_repeat", "founding_mode", "repair", "torn_tail":
         yield f"### `enum rguard_{name}`"
         yield table(["value", "meaning"], members(f"enum rguard_{name}"))
@@ -84,7 +86,7 @@ def members(name: str) -> Iterator[Row]:
     body = re.sub(r"^ +(\w.*;) +(/\*.*\*/)$", r"\2\n\1\n", definition(name)[1], flags=re.M)
     for comment, code in header.PIECE.findall(re.sub(r"^ +", "", body, flags=re.M)):
         code = re.sub(r"\(\*(\w+)\)\([^;]*|\[.*?\]", r"\1", code)
-        if names := [each for each in re.findall(r"(\w+)(?: = [^,]*|[,;])", code) if each != "size"]:
+        if names := [each for each in re.findall(r"(\w+)(?: = [^,]*|[,;])", code) if each not in CHECKS]:
             yield names, re.sub(r"^\* ?", "", comment, flags=re.M)
 
 
