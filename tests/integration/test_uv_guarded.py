@@ -14,11 +14,11 @@ from cluster import BIN, PATIENCE, Node, free_port, until
 
 
 class Guarded(unittest.TestCase):
-    def start(self, bug, how_often, **env):
+    def start(self, bug, how_often, names=("good", "bad"), **env):
         self.enterContext(contextlib.chdir(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-uv-"))))
         Path(how_often).touch()
         self.node, command = Node(1, "program.log"), [BIN / "uv-guarded", bug]
-        for name in "good", "bad":
+        for name in names:
             Path(name).mkdir()
             command += name, f"127.0.0.1:{free_port()}"
         with self.node.log.open("a") as log:
@@ -54,6 +54,19 @@ class Guarded(unittest.TestCase):
         self.assertIn("bad: bug", first)
         self.assertEqual([f for f in Path("bad").glob("snapshot-*") if b"damaged" in f.read_bytes()], [])
         self.assertNotIn("restored damaged", second)
+
+    def test_a_snapshot_may_take_any_time_but_an_apply_may_not(self):
+        """There is no other cluster, because the time would run as fast for its applies."""
+        self.start("slow_snapshot", "once", ["bad"])
+        only, = self.images()
+        self.assertRegex(only, r"(?s)bad: bug\n.*bad: acknowledged 20\n")
+        self.assertNotIn("has not returned", only)
+        self.assertTrue(list(Path("bad").glob("snapshot-*")))
+
+        self.start("slow_apply", "once", ["bad"])
+        first, second = self.images()
+        self.assertIn("the apply of entry 12 has not returned", first)
+        self.assertRegex(second, r"bad: acknowledged 2\d\n")
 
     def test_an_entry_that_always_fails_is_retried_ever_more_slowly(self):
         self.start("apply", "always")

@@ -9,7 +9,9 @@
 #include <raftguard/failpoint.h>
 #include <raftguard/storage.h>
 
+#include <dlfcn.h>
 #include <err.h>
+#include <errno.h>
 #include <pthread.h>
 #include <raft.h>
 #include <raft/uv.h>
@@ -49,6 +51,33 @@ static bool strikes(struct member *m, const char *bug)
     return true;
 }
 
+/* The library times a call by the naps of one thread, and allows it 3,000 naps, which are a minute.
+ * This many of the next naps are cut short, so that a test need not wait so long. */
+static _Atomic unsigned short_naps;
+
+int pthread_cond_clockwait(pthread_cond_t *cond, pthread_mutex_t *mutex, clockid_t clock,
+                           const struct timespec *until)
+{
+    char name[16] = "";
+    pthread_getname_np(pthread_self(), name, sizeof name);
+    if (short_naps > 0 && strcmp(name, "rguard-timeout") == 0) {
+        short_naps--;
+        return ETIMEDOUT;
+    }
+    typeof(pthread_cond_clockwait) *real;
+    *(void **)&real = dlsym(RTLD_NEXT, "pthread_cond_clockwait");
+    return real(cond, mutex, clock, until);
+}
+
+/* Sleeps for what the library takes to be ten minutes. */
+static void stand_still(void)
+{
+    short_naps = 30000;
+    while (short_naps > 0) {
+        usleep(10000);
+    }
+}
+
 static void overrun(volatile char *block)
 {
     block[len] = 0;
@@ -66,6 +95,9 @@ static int apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **res
             overrun(m->row[32] + 2 * len + by);
         }
     }
+    if (*(const raft_index *)buf->base == GUILTY && strikes(m, "slow_apply")) {
+        stand_still();
+    }
     return 0;
 }
 
@@ -75,6 +107,10 @@ static int snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *
     const bool bad = strikes(m, "snapshot");
     if (bad) {
         overrun(m->old);
+    }
+    if (strikes(m, "slow_snapshot")) {
+        stand_still();
+        m->struck = false;
     }
     *n = 1;
     *bufs = raft_malloc(sizeof **bufs);
@@ -148,7 +184,9 @@ int main(int argc, char **argv)
     static struct member members[4];
     const int n = argc / 2 - 1;
     if (n < 1 || n > 4 || argc % 2 != 0) {
-        errx(64, "usage: apply|spread|snapshot|none DIR ADDRESS [DIR ADDRESS]...");
+        errx(64,
+             "usage: apply|spread|snapshot|slow_apply|slow_snapshot|none DIR ADDRESS [DIR "
+             "ADDRESS]...");
     }
     struct rguard_fp_error error;
     if (rguard_fp_init_from_env(&error) != 0) {
