@@ -8,7 +8,7 @@ from cluster import ClusterTest, KvCluster, RaftCluster, until
 class Identity(ClusterTest):
     def new_cluster(self):
         """A majority of empty nodes may found it, which is the mode in which a second one arises most easily."""
-        return RaftCluster(self, "--founding auto")
+        return RaftCluster(self, "--founding majority")
 
     def strangers(self, node):
         return node.metrics()["strangers_total"]
@@ -18,11 +18,13 @@ class Identity(ClusterTest):
 
 
 class MixedUp(Identity):
-    def found_by(self, cluster, pair, value):
-        for node in pair:
+    def found_by(self, cluster, nodes, value):
+        """Leaves these nodes stopped, with the directories of a new cluster that has the value."""
+        for node in nodes:
             shutil.rmtree(node.dir, ignore_errors=True)
-        cluster.start(*pair)
+        cluster.start(*nodes)
         self.assertEqual(cluster.ask(f"SET k {value}"), ["+OK"])
+        until(lambda: all(node.info()["standing"] in ("member", "") for node in nodes), "full members")
         cluster.converge()
         cluster.stop()
 
@@ -32,8 +34,6 @@ class MixedUp(Identity):
         first, second, stranger = cluster.nodes
         self.found_by(cluster, [second, stranger], "staging")
         self.found_by(cluster, [first, second], "prod")
-        for node in cluster.nodes:
-            node.version = None
         with self.log_unchanged(stranger):
             with self.log_unchanged(first):
                 cluster.start(stranger)
@@ -48,35 +48,38 @@ class MixedUp(Identity):
             self.shell(f"rguard-wal verify {stranger.dir}")
 
     def test_two_emptied_members_beside_a_survivor_wait_for_an_operator(self):
-        cluster = self.new_cluster().found()
+        cluster = self.new_cluster()
         survivor, *emptied = cluster.nodes
-        cluster.write()
-        cluster.converge()
-        cluster.stop()
+        self.found_by(cluster, cluster.nodes, "prod")
         for node in emptied:
             shutil.rmtree(node.dir)
-            node.version = None
         with self.log_unchanged(survivor):
             cluster.start(survivor)
-            cluster.start(*emptied, flags="--election 500 --founding auto")
+            cluster.start(*emptied, flags="--election 500 --founding majority")
             cluster.stays_leaderless()
             self.assertEqual([node.info()["standing"] for node in emptied], ["asking"] * 2)
 
 
-class FromRelease01(MixedUp):
-    """That release has no cluster ids, so only the records of its directories tell clusters apart."""
+class WithoutIds(MixedUp):
+    """Directories of release 0.1, and those imported from raft_uv, have no cluster id. Only their records tell
+    clusters apart."""
 
     def new_cluster(self):
-        return KvCluster(self, version="0.1")
+        return KvCluster(self, "--founding majority")
 
     def strangers(self, node):
         return int(node.info()["strangers"])
 
-    def found_by(self, cluster, pair, value):
+    def found_by(self, cluster, nodes, value):
         """Logs without ids whose first leaders are of different terms look like two ends of one log."""
         def has_first_leader_in_term_2():
-            MixedUp.found_by(self, cluster, pair, value)
-            return '"term": 2,' in self.shell(f"rguard-wal export {pair[0].dir} --from 2 --to 2")
+            MixedUp.found_by(self, bare, nodes, value)
+            for node in nodes:
+                self.shell(f"mv {node.dir} bare && rguard-wal import {node.dir} --raft-uv bare --id {node.id} "
+                           "--replica && rm -r bare")
+            return '"term": 2,' in self.shell(f"rguard-wal export {nodes[0].dir} --from 2 --to 2")
+        bare = KvCluster(self, "--raft bare")
+        bare.nodes = cluster.nodes
         until(has_first_leader_in_term_2)
 
 
