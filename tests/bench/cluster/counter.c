@@ -204,7 +204,9 @@ static void say(void *user, int level, const char *line)
                                          .digest = digest,
                                          .arenas = &arena,
                                          .n_arenas = 1};
+    /* OTHER= compiles this file against release 0.9 too, where 0 would choose older behaviour. */
     const struct rguard_replica_options options = {.size = sizeof options,
+                                                   .defaults = RGUARD_DEFAULTS_0_9,
                                                    .loop = uv_default_loop(),
                                                    .dir = dir,
                                                    .id = i + 1,

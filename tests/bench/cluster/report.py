@@ -15,7 +15,7 @@ TITLES = {"ceiling": "Three nodes beside one Redis that syncs each write",
           "keys": "What a million keys cost",
           "only": "Chosen systems",
           "restart": "From a memory fault until that member of a service has caught up and serves",
-          "service": "A service on the guarded heap, with the recommended defaults",
+          "service": "A service on the guarded heap",
           "delays": "Delayed disks and links"}
 # Each figure has this heading. Those in SPREAD are shown with their lowest and highest round.
 HEADINGS = {"load": "load", "label": "system", "delay": "delay", "sync_ms": "sync, ms",

@@ -9,8 +9,7 @@ keys. That part is the bulk load. The follower then has a fault:
     again at once          as soon as it serves after that, while its linked files are unverified
 
 The writes end with the fault. Its time runs from there until the follower answers a query from its new database.
-The fault is a SIGBUS, or with --wild a wild write. A build of release 0.8 always makes a wild write, which costs it the
-database at once.
+The fault is a SIGBUS, or with --wild a wild write.
 """
 import base64
 import contextlib
