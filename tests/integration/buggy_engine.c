@@ -661,9 +661,6 @@ static void configure(struct rguard_replica_options *o)
     o->apply_timeout_ms = has("impatient") ? 199 : 0;
     o->read_timeout_ms = has("short_reads") ? 199 : 0;
     o->event = on_event;
-    if (has("of_0_3")) {
-        o->size = offsetof(struct rguard_replica_options, read_timeout_ms);
-    }
 }
 
 static uint64_t counted(void)

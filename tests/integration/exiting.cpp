@@ -15,7 +15,6 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
-#include <ctime>
 #include <future>
 #include <map>
 #include <string>
@@ -70,10 +69,7 @@ struct state
     {
         counts.clear();
         is_dead = true;
-        const std::clock_t began_to_die = std::clock();
-        usleep(has("sleeps") ? 1500000 : 300000);
-        while (has("computes") && std::clock() < began_to_die + CLOCKS_PER_SEC * 3 / 2) {
-        }
+        usleep(300000);
     }
 } global;
 
@@ -192,22 +188,16 @@ void submit_goodbye()
     say(rv == 0 && async == 0 ? "goodbye: applied" : "goodbye: not applied");
 }
 
-/* Waits for a writer whose first deadline is shorter than the time for which exit() must stand still. */
+/* Waits for a writer that has no deadline, and prints how many of its commands were stored. */
 void drain()
 {
-    std::atomic<int> stored{0};
-    std::atomic<bool> is_done{false};
-    std::thread writer([&] {
+    int stored = 0;
+    std::thread([&] {
         for (int i = 0; i < 20; i++) {
-            stored += rguard_submit(service, "goodbye", 7, i == 0 ? 900 : 0, nullptr, nullptr) == 0;
+            stored += rguard_submit(service, "goodbye", 7, 0, nullptr, nullptr) == 0;
         }
-        is_done = true;
-    });
-    while (!is_done && has("polls")) {
-        usleep(1000);
-    }
-    writer.join();
-    dprintf(STDOUT_FILENO, "stored: %d\n", stored.load());
+    }).join();
+    dprintf(STDOUT_FILENO, "stored: %d\n", stored);
 }
 
 /* Spins until another thread's request, which has no deadline, has its outcome. */
@@ -218,18 +208,7 @@ void spin()
     while (rv == 1) {
     }
     writer.join();
-    say(rv == RGUARD_ECANCELED || rv == 0 ? "answered" : "BAD: the outcome");
-}
-
-/* Waits for a writer that has no deadline, on a member that has no quorum. */
-void drain_alone()
-{
-    std::thread([] {
-        for (int i = 0; i < 20; i++) {
-            count(rguard_submit(service, "goodbye", 7, 0, nullptr, nullptr));
-        }
-    }).join();
-    dprintf(STDOUT_FILENO, "stored: %ld\n", acknowledged.load());
+    say(rv == RGUARD_ECANCELED ? "answered" : "BAD: the outcome");
 }
 
 /* Has another thread fill the queue, and may then add a command of its own. */
@@ -497,11 +476,11 @@ int main(int argc, char **argv)
         std::atexit(submit_goodbye);
     }
     /* These handlers run in the opposite order. */
-    const std::pair<const char *, void (*)()> handlers[] = {
-        {"drains", drain},         {"alone", drain_alone},
-        {"spins", spin},           {"floods", flood},
-        {"saves", save},           {"delegates", [] { std::thread(save).join(); }},
-        {"due", make_snapshot_due}};
+    const std::pair<const char *, void (*)()> handlers[] = {{"drains", drain},
+                                                            {"spins", spin},
+                                                            {"floods", flood},
+                                                            {"saves", save},
+                                                            {"due", make_snapshot_due}};
     for (const auto &handler : handlers) {
         if (has(handler.first)) {
             std::atexit(handler.second);

@@ -219,28 +219,9 @@ static void on_reload(void *user)
     say("reload");
 }
 
-/* The port's loop counts the beginnings and the ends of its timer's calls here. */
-static _Atomic unsigned turns;
-
-static void on_turn(uv_timer_t *timer)
-{
-    (void)timer;
-    turns++;
-    if (is("submits")) {
-        (void)rguard_submit(service, "", 0, 0, NULL, NULL);
-        usleep(20000);
-    }
-    turns++;
-}
-
 static size_t metrics(void *user, char *buf, size_t cap)
 {
     (void)user;
-    if (is("turns")) {
-        const unsigned before = turns;
-        usleep(10000);
-        return (size_t)snprintf(buf, cap, "paused %d\n", turns == before && before % 2 == 0);
-    }
     if (is_loading) {
         say("metrics during a load");
     }
@@ -277,12 +258,6 @@ static int use_parts(const struct rguard_program *program, int argc, char **argv
         rguard_port_open(loop, rguard_flag_value("metrics"), metrics, NULL, NULL, 0) != 0 ||
         rguard_signals_open(loop, service, on_signal, NULL) != 0) {
         return 1;
-    }
-    if (is("turns")) {
-        static uv_timer_t timer;
-        uv_timer_init(loop, &timer);
-        uv_timer_start(&timer, on_turn, 1, 1);
-        uv_unref((uv_handle_t *)&timer);
     }
     rguard_port_show(service, NULL);
     (void)uv_run(loop, UV_RUN_DEFAULT);

@@ -6,7 +6,7 @@ import re
 import shutil
 from pathlib import Path
 
-from cluster import DEFAULTS, NO_WATCHDOG, MainNode, RaftCluster, peers, run, until
+from cluster import NO_WATCHDOG, MainNode, RaftCluster, peers, run, until
 from status import StatusTest, Troubled, lengthy, records, status
 
 
@@ -57,7 +57,7 @@ class Remedies(StatusTest):
     def test_an_upgrade_lets_new_commands_succeed(self) -> None:
         new, other, old = nodes = self.cluster()
         self.deploy([new, other], nodes, VERSION="2")
-        self.named("versions_differ", old, new.address, text=f"with the defaults {DEFAULTS} and engine.version 1")
+        self.named("versions_differ", old, new.address, text="engine.version 1")
         self.healthy(nodes)
         until(lambda: new.send("2").startswith("ERR") and "new_commands_fail" in str(status(new.address)))
         self.assertIn("Upgrade", self.named("new_commands_fail", old, new.address, text="version 2")["remedy"])
@@ -123,7 +123,7 @@ class Members(StatusTest):
     def test_a_voter_that_has_never_started_counts_for_nothing(self) -> None:
         nodes = [Troubled(self, id) for id in (1, 2, 3)]
         for node in nodes[:2]:
-            node.start(NO_WATCHDOG + "--founding auto", peers(nodes))
+            node.start(NO_WATCHDOG + "--founding majority", peers(nodes))
         self.assertEqual(until(lambda: (s := status(nodes[0].address))["exit"] == 2 and s)["survives"], 0)
 
     def test_a_member_is_demoted_promoted_and_removed(self) -> None:

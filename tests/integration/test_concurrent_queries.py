@@ -84,13 +84,6 @@ class Queries(ClusterTest):
         Path("go").touch()
         self.assertEqual((answer.result(), node.hooks().count("awaits release")), ("1", 1))
 
-    def test_under_older_defaults_an_answer_does_not_wait_for_apply(self) -> None:
-        node, = self.started(1, RGUARD_TEST_DEFAULTS="700")
-        answer = self.held(node)
-        self.held(node, "slow", "go")
-        Path("release").touch()
-        self.assertEqual(answer.result(), "1")
-
     def behind(self, **env: str) -> tuple[list[Counter], Counter, Future[str]]:
         """Returns a cluster, and a member that needs a snapshot while one of its bodies runs."""
         nodes = first, _, last = self.started(3, **env)

@@ -87,11 +87,11 @@ class AfterTheLoad(Cluster):
         until(lambda: records(member.home / "data", code="corruption"))
         self.is_whole(member, self.count)
 
-    def takes_bad_file(self, member: Tables, words: str = "") -> bool:
+    def takes_bad_file(self, member: Tables) -> bool:
         """Kills the member, and tells whether its next load is given the bad table. Nobody reads that one."""
         member.kill()
         shutil.rmtree(member.home / "db")
-        member.start(f"{LATER} {EVERY} {words}", STAYS_UNVERIFIED).shows(count=self.count)
+        member.start(f"{LATER} {EVERY}", STAYS_UNVERIFIED).shows(count=self.count)
         return self.bad_table in [table.read_bytes() for table in member.home.glob("db/*.sst")]
 
     def with_bad_file(self) -> Tables:
@@ -104,10 +104,6 @@ class AfterTheLoad(Cluster):
         # The switches are "defers_twice" and "verify_first".
         member = self.with_bad_file()
         self.assertEqual([self.takes_bad_file(member) for _ in range(3)], [True, True, False])
-
-    def test_under_older_defaults_the_second_load_does(self) -> None:
-        member = self.with_bad_file()
-        self.assertEqual([self.takes_bad_file(member, "defaults=800") for _ in range(2)], [True, False])
 
     def test_a_reported_file_is_not_loaded_again(self) -> None:
         member = self.with_bad_file()

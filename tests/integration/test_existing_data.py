@@ -123,7 +123,7 @@ class Checkpoints(CountingTest):
         self.c.give(self.loaded._replace(index=self.loaded.index - 1))
         self.c.refuses("does not belong to")
 
-        # Release 0.2 makes such checkpoints. An empty database is the way out.
+        # Checkpoints that release 0.2 has made are like that. An empty database is the way out.
         self.c.give(Database())
         self.c.start()
         self.write_on(3, 1)

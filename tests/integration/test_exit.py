@@ -20,8 +20,6 @@ LINKS = {"heap": f"-L{LIB} -Wl,-rpath,{LIB},--no-as-needed -lrguard-heap -lraftg
          "shared": f"-L{LIB} -Wl,-rpath,{LIB} -lraftguard",
          "static": f"{LIB}/libraftguard.a"}
 STATUS = 42
-# During exit(), the newest defaults cancel the requests of other threads, and those of 0 let them wait.
-BOTH = "", "defaults=0"
 
 
 @functools.cache
@@ -83,8 +81,7 @@ class Exit(ClusterTest):  # type: ignore[misc]
 
     def test_a_thread_that_cannot_bear_its_canceled_request_leaves_the_status_alone(self) -> None:
         for words in "gives_up", "shared gives_up", "overtaken", "gives_up close":
-            self.exits(f"{words} defaults=0")
-        self.exits("gives_up")
+            self.exits(words)
         self.exits("throws", faults=True)
 
     def test_a_loop_whose_thread_has_ended_is_not_waited_for(self) -> None:
@@ -101,42 +98,29 @@ class Exit(ClusterTest):  # type: ignore[misc]
         self.exits("goodbye close", "goodbye: applied", "closed")
         self.assertIn("goodbyes: 2\n", self.call("show").stdout)
 
-    def test_a_handler_waits_for_a_thread_that_writes(self) -> None:
-        """Two other threads go on submitting while the next destructor destroys the engine."""
-        self.exits("drains defaults=0", "stored: 20")
-        self.assertIn("goodbyes: 20\n", self.call("show").stdout)
-        self.exits("drains polls close defaults=0", "stored: 20", "closed", link="static")
+    def test_a_handler_waits_for_a_thread_whose_writes_are_canceled(self) -> None:
         self.exits("drains", "stored: 0")
 
     def test_a_destructor_joins_its_threads_after_the_engine_is_gone(self) -> None:
-        for defaults in BOTH:
-            self.exits(f"pool {defaults}")
-            self.exits(f"fini {defaults}", link="static")
+        self.exits("pool")
+        self.exits("fini", link="static")
 
     def test_a_handler_waits_for_a_writer_that_has_no_quorum(self) -> None:
         self.addresses += [f"127.0.0.1:{free_port()}" for _ in range(2)]
-        for defaults in BOTH:
-            self.exits(f"alone {defaults}", "stored: 0")
+        self.exits("alone drains", "stored: 0")
 
     def test_other_threads_fill_the_queue(self) -> None:
-        for defaults in BOTH:
-            self.exits(f"floods adds {defaults}", "added")
-            self.exits(f"floods close {defaults}", "closed")
+        self.exits("floods adds", "added")
+        self.exits("floods close", "closed")
 
     def test_the_last_command_of_a_handler_makes_a_snapshot_due(self) -> None:
-        for words in "due", "due defaults=0":
-            self.exits(words)
+        self.exits("due")
 
     def test_a_handler_that_spins_for_another_thread_ends(self) -> None:
-        for defaults in BOTH:
-            self.exits(f"spins {defaults}", "answered")
-
-    def test_a_slow_destructor_of_the_engine_is_not_taken_to_wait(self) -> None:
-        for words in "computes defaults=0", "sleeps defaults=0", "sleeps":
-            self.exits(words)
+        self.exits("spins", "answered")
 
     def test_a_handler_waits_for_a_snapshot(self) -> None:
-        for words in "saves rarely", "saves rarely defaults=0", "delegates rarely defaults=0", "due saves":
+        for words in "saves rarely", "due saves":
             self.exits(words, "goodbye: applied", "saved: success")
             self.assertTrue(list(Path("1").glob("snapshot-*")))
 

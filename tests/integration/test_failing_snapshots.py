@@ -215,7 +215,8 @@ class Saves(Rows):
         Row("plain:snapshot:slow:follower:once", off="busy_callback"),
         Row("plain:save:starved:follower:once", fault=StarvedCall, after=nobody_restarts, off="queued_callback"),
         Row("view:view_write:spin:follower:once", history="crash"),
-        Row("view:view_write:spin:leader:lasting", env={"RGUARD_TEST_DEFAULTS": "800"}, trouble="slow_call",
+        # With the switch the call goes on, as one does that still moves data.
+        Row("view:view_write:spin:leader:lasting", env={"RGUARD_TEST_OFF": "stuck_worker"}, trouble="slow_call",
             history="slow_call", during=nobody_restarts),
         Row("view:save:long:follower:once", fault=lambda: LongCall("view_write")),
         Row("plain:snapshot:spin:all:lasting", during=never_stops_for_a_timeout, brief=True),

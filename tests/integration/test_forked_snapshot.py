@@ -250,9 +250,3 @@ class Turns(Test):
         leader.log.write_text("")
         leader.ask("now snapshot")
         self.assertFalse(events(leader, "handover"))
-
-    def test_without_the_new_defaults_a_leader_stays(self) -> None:
-        nodes = self.cluster("defaults=0")
-        leader = self.write(nodes)
-        leader.ask("now snapshot")
-        self.assertFalse(events(leader, "handover"))

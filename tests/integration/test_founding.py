@@ -3,7 +3,7 @@
 from cluster import ClusterTest, EngineNode, RaftCluster, peers, run, stays, until
 
 # A majority of empty nodes may found a cluster, which is the mode in which a second one arises most easily.
-BY_MAJORITY = "--founding auto --election 200"
+BY_MAJORITY = "--founding majority --election 200"
 
 
 def keep_asking(*nodes):
@@ -13,10 +13,11 @@ def keep_asking(*nodes):
 
 class Founding(ClusterTest):
     def test_by_default_all_first_members_are_needed(self):
-        cluster = RaftCluster(self, "--election 200")
-        cluster.start(*cluster.nodes[:2])
-        keep_asking(*cluster.nodes[:2])
-        cluster.found().write()
+        for flags in "", "--founding auto":
+            with RaftCluster(self, f"--election 200 {flags}") as cluster:
+                cluster.start(*cluster.nodes[:2])
+                keep_asking(*cluster.nodes[:2])
+                cluster.found().write()
 
     def test_a_member_that_is_late_for_the_founding_by_a_majority_gets_its_vote(self):
         cluster = RaftCluster(self, BY_MAJORITY)
@@ -45,7 +46,7 @@ class Founding(ClusterTest):
         keep_asking(alone, *cluster.nodes)
         for node in cluster.nodes[:2]:
             node.stop()
-            cluster.start(node, flags="--founding auto")
+            cluster.start(node, flags="--founding majority")
         cluster.settle()
         self.expect(64, "auto or never", alone.line("--founding perhaps"))
 

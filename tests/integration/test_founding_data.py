@@ -209,7 +209,7 @@ class Founding(CountingTest):
         self.a.start("source alone")
         self.write_on(DATA + 1, 1)
 
-    def spoil_the_founders_load(self, words):
+    def test_a_members_state_replaces_a_part_of_a_snapshot(self):
         """The founder refuses its snapshot halfway. All nodes have the option at their next start."""
         self.a.give()
         self.a.start("source in_memory")
@@ -218,19 +218,9 @@ class Founding(CountingTest):
         self.write_on(DATA, 1)
         for node in self.nodes:
             node.kill()
-            node.start("source in_memory" + f" spoils_loads {words}" * (node is self.a), ready=node is not self.a)
-
-    def test_a_members_state_replaces_a_part_of_a_snapshot(self):
-        self.spoil_the_founders_load("")
+            node.start("source in_memory" + " spoils_loads" * (node is self.a), ready=node is not self.a)
         self.assertEqual(self.a.line(), "ready", self.a.said())
         self.a.shows(count=DATA + 1, state="serving")
-        self.write_on(DATA + 1, 1)
-
-    def test_a_resync_under_older_defaults_keeps_no_part_of_a_snapshot(self):
-        self.spoil_the_founders_load("defaults=0")
-        self.assertEqual(self.a.exit_code(), -signal.SIGABRT, self.a.said())
-        self.assertGreater(self.a.logged("holds a part of a snapshot"), 0)
-        self.a.start("source in_memory")
         self.write_on(DATA + 1, 1)
 
     def test_no_cluster_is_founded_on_a_damaged_heap(self):

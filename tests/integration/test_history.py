@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from account import AccountTest
-from cluster import PLAIN_BIN, TREE, ClusterTest, KvNode, MainNode, RaftCluster, needs, peers, release, run, until
+from cluster import PLAIN_BIN, TREE, ClusterTest, KvNode, MainNode, RaftCluster, needs, peers, run, until
 from observe import EVENTS, events
 from status import ask, records
 
@@ -101,18 +101,13 @@ class History(ClusterTest):
         node.start()
         until(lambda: "disk_full, 3 h ago" in str(ask(node.address)))
 
-    def test_release_0_7_takes_the_file_beside_a_log_and_alone(self) -> None:
-        old, node = release("0.7") / "bin", KvNode(self).start()
+    def test_a_directory_that_has_only_the_history_counts_as_empty(self) -> None:
+        node = KvNode(self).start()
         until(lambda: node.ask("SET a 1") == "+OK")
         node.stop()
-        self.shell(f"test -s {node.port}/{FILE}")
-        node.start(PATH=str(old))
-        until(lambda: "1" in str(node.ask("GET a")))
-        self.expect(1, "its history is missing: its release", f"rguard-status --history {node.address}")
-        node.stop()
-        self.shell(f"find {node.port} -type f ! -name {FILE} -delete")
-        node.start(PATH=str(old))
-        until(lambda: node.ask("SET a 2") == "+OK")
+        self.shell(f"test -s {node.port}/{FILE} && find {node.port} -type f ! -name {FILE} -delete")
+        node.start()
+        until(lambda: node.ask("DBSIZE") == ":0")
 
     def test_a_collection_has_neither_the_key_nor_the_data(self) -> None:
         self.shell("rguard-kv keygen key && rguard-kv keygen other")

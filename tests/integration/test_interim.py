@@ -17,7 +17,7 @@ WORDS = "links_alone no_scrub interim"
 class Interim(LinksTest):
     def begin(self, words: str = WORDS) -> tuple[Tables, list[int]]:
         """Returns a sole voter that has no entry to replay, and the indexes of its two regular snapshots."""
-        node = self.filled().start(f"{WORDS} defaults=800")
+        node = self.filled().start("links_alone no_scrub")
         self.request(node)
         node.kill()
         return node.start(words), node.snapshots()
@@ -87,8 +87,7 @@ class Interim(LinksTest):
         flip_a_bit(node.shared()[-1])
         self.reloaded(node)
 
-    def test_older_defaults_and_a_threshold_take_none(self) -> None:
-        for words in "defaults=800", "snapshot_every=1000":
-            node, regular = self.begin(f"{WORDS} {words}")
-            self.write([node], 1, "slow")
-            stays(lambda: node.snapshots() == regular, "the snapshots", 0.5)
+    def test_a_program_with_a_threshold_takes_none(self) -> None:
+        node, regular = self.begin(f"{WORDS} snapshot_every=1000")
+        self.write([node], 1, "slow")
+        stays(lambda: node.snapshots() == regular, "the snapshots", 0.5)

@@ -8,7 +8,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from cluster import BIN, TREE, free_port, release, run, until
+from cluster import BIN, free_port, run, until
 from test_restart import Engine, Test
 
 EVERY = "snapshot_every=4"
@@ -259,21 +259,13 @@ class Alone(LinksTest):
                 self.assertIn("the fault came in entry", done.stderr)
                 self.assertEqual(len(list(scratch.home.glob("db/*.sst"))), 12)
 
-    def test_an_engine_goes_back_to_release_0_4(self) -> None:
-        old, sources = release("0.4"), TREE / "tests/integration"
-        subprocess.run(["cc", "-w", "-D_GNU_SOURCE", f"-I{old}/include", sources / "front_end.c",
-                        sources / "table_engine.c", f"-L{old}", f"-Wl,-rpath,{old}", "-lraftguard", "-luv", "-o",
-                        "old-node"], check=True)
+    def test_an_engine_can_stop_linking(self) -> None:
         node = self.filled()
-        node.path = Path("old-node").resolve()
-        self.assertEqual(node.start("", ready=False).exit_code(), REFUSED)
-        node.path = Tables.path
         node.start(f"declares_nothing {EVERY}")
         until(lambda: not node.files("linked-*") or self.write([node], 1))
         self.count = node.info()["count"]
         node.kill()
-        node.path = Path("old-node").resolve()
-        self.reloaded(node, "")
+        self.reloaded(node, "declares_nothing")
 
 
 class Three(LinksTest):

@@ -1,10 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Snapshots with linked files travel between real processes. The engine is table_engine.c."""
 import re
-import subprocess
-from pathlib import Path
 
-from cluster import TREE, free_port, release, run, until
+from cluster import free_port, run, until
 from test_links import EVERY, LinksTest, Tables, flip_a_bit
 
 
@@ -29,20 +27,15 @@ class Transfers(LinksTest):
               "logs that do not continue the node's")
         return int(max(other.info()["count"] for other in others))
 
-    def test_release_0_4_sends_and_takes_the_packed_stream(self) -> None:
-        old, sources = release("0.4"), TREE / "tests/integration"
-        subprocess.run(["cc", "-w", "-D_GNU_SOURCE", f"-I{old}/include", sources / "front_end.c",
-                        sources / "table_engine.c", f"-L{old}", f"-Wl,-rpath,{old}", "-lraftguard", "-luv", "-o",
-                        "old-node"], check=True)
-        for has_old_senders in False, True:
+    def test_an_engine_that_declares_no_files_sends_and_takes_a_snapshot(self) -> None:
+        for senders_link in True, False:
             node, *others = nodes = self.members()
-            for member in others if has_old_senders else [node]:
-                member.path = Path("old-node").resolve()
+            words = {member: EVERY + " declares_nothing" * ((member is node) == senders_link) for member in nodes}
             for member in nodes:
-                member.start(EVERY)
+                member.start(words[member])
             count = self.leave_behind(node, others)
-            self.assertEqual(bool(others[0].files("linked-*")), not has_old_senders)
-            self.is_whole(node.start(EVERY), count)
+            self.assertEqual(bool(others[0].files("linked-*")), senders_link)
+            self.is_whole(node.start(words[node]), count)
             self.assertIn("receiving the snapshot", node.said())
             self.assertNotIn("are here already", node.said())
 

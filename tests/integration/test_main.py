@@ -11,8 +11,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import (BIN, DEFAULTS, NEWEST_DEFAULTS, PATIENCE, TREE, ClusterTest, MainNode, free_port, needs,
-                     notice_after_start, peers, run, until)
+from cluster import BIN, PATIENCE, TREE, ClusterTest, MainNode, free_port, needs, notice_after_start, peers, run, until
 
 
 class Tally(MainNode):
@@ -157,23 +156,8 @@ class Production(ClusterTest):
         self.assertEqual(node.log.read_text().count("leaves out the program's own, which exceed 16384 KiB"), 1)
         self.assertEqual(node.get("/ready", "OPTIONS"), (200, "ok\n"))
 
-    def test_the_ports_loop_pauses_for_metrics_under_older_defaults(self) -> None:
-        def start(words: str, defaults: str) -> Tally:
-            node = Tally(self)
-            Path(str(node.port)).mkdir()
-            node.start(PROGRAM=words, DEFAULTS=defaults)
-            until(lambda: node.get("/metrics")[1].startswith("paused"))
-            return node
-
-        for words in "parts turns", "parts turns submits", "shares-loop turns":
-            node = start(words, "600")
-            self.assertEqual({node.get("/metrics")[1][:8] for _ in range(5)}, {"paused 1"}, words)
-            node.stop()
-        node = start("parts turns", "700")
-        until(lambda: node.get("/metrics")[1].startswith("paused 0"))
-
     def test_a_scrape_during_a_long_apply_does_not_pause_the_port(self) -> None:
-        node = Tally(self).start(PROGRAM="waits", DEFAULTS="600")
+        node = Tally(self).start(PROGRAM="waits")
         node.socket().sendall(b"1\n")
         until(lambda: "apply" in node.hooks())
         with socket.create_connection(("127.0.0.1", node.http), PATIENCE) as scrape, scrape.makefile() as page:
@@ -190,19 +174,17 @@ class Production(ClusterTest):
         self.assertEqual(node.send("?\r"), "15")
 
     def test_sigterm_refuses_new_requests_and_answers_the_open_ones(self) -> None:
-        for defaults, refusal in ((str(NEWEST_DEFAULTS), "the node is shutting down; nothing was done"),
-                                  ("600", "canceled by close")):
-            node = Tally(self).start("--election 4000", PROGRAM="waits", DEFAULTS=defaults)
-            with node.socket() as first, first.makefile() as answer:
-                first.sendall(b"7\n")
-                until(lambda: "apply" in node.hooks())
-                node.process.terminate()
-                until(lambda: "drain" in node.hooks())
-                self.assertEqual((node.get("/ready"), node.send("1")), ((503, "draining\n"), f"ERR {refusal}"))
-                Path("go").touch()
-                self.assertEqual((answer.readline(), node.process.wait(PATIENCE)), ("7\n", 0))
-            self.assertEqual(node.hooks(), ["serve", "apply", "drain", "stop", "close"])
-            Path("go").unlink()
+        node = Tally(self).start("--election 4000", PROGRAM="waits")
+        with node.socket() as first, first.makefile() as answer:
+            first.sendall(b"7\n")
+            until(lambda: "apply" in node.hooks())
+            node.process.terminate()
+            until(lambda: "drain" in node.hooks())
+            self.assertEqual(node.get("/ready"), (503, "draining\n"))
+            self.assertEqual(node.send("1"), "ERR the node is shutting down; nothing was done")
+            Path("go").touch()
+            self.assertEqual((answer.readline(), node.process.wait(PATIENCE)), ("7\n", 0))
+        self.assertEqual(node.hooks(), ["serve", "apply", "drain", "stop", "close"])
 
     def test_a_rolling_restart_leaves_no_outcome_unknown(self) -> None:
         def write(node: Tally) -> tuple[int, str]:
@@ -229,11 +211,10 @@ class Production(ClusterTest):
         self.assertEqual(nodes[0].send("?"), str(total))
 
     def test_the_soft_limit_on_descriptors_is_raised(self) -> None:
-        for defaults, soft in ("600", 256), (str(NEWEST_DEFAULTS), 512):
-            node = Tally(self)
-            node.program = f"{shutil.which('prlimit')} --nofile=256:512 {node.program}"
-            node.start(DEFAULTS=defaults)
-            self.assertEqual(resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE), (soft, 512))
+        node = Tally(self)
+        node.program = f"{shutil.which('prlimit')} --nofile=256:512 {node.program}"
+        node.start()
+        self.assertEqual(resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE), (512, 512))
 
     def test_a_port_in_use_does_not_claim_the_directory(self) -> None:
         for kind in socket.SOCK_STREAM, socket.SOCK_DGRAM:
@@ -280,11 +261,12 @@ class Production(ClusterTest):
         remove(nodes[1], f"rguard-member {nodes[0].address}")
         self.assertEqual((nodes[1].process.wait(PATIENCE), nodes[1].hooks()), (3, ["serve", "stop"]))
 
-    def test_flags_mean_what_they_did_in_0_5(self) -> None:
+    def test_flags_set_their_options(self) -> None:
         """The program prints its options and exits, so it connects nowhere."""
         def shows(code: int, text: str, flags: str, members: str | None = None) -> None:
             self.expect(code, text, "env PROGRAM=shows " + Tally(self).line(flags, members))
-        shows(0, "founding=4", "--founding auto")  # This is RGUARD_FOUNDING_MAJORITY.
+        shows(0, "founding=0", "--founding auto")  # This is RGUARD_FOUNDING_AUTO.
+        shows(0, "founding=4", "--founding majority")  # This is RGUARD_FOUNDING_MAJORITY.
         shows(0, "watch=0", "--handover timeout")
         shows(0, "watch=1", "--handover timeout --watch on")
         zoned = "[fe80::1%eth0]:7101"
@@ -320,16 +302,19 @@ class Production(ClusterTest):
         self.expect(64, "--dir: needs a value", line("--dir --when-removed=exit"))
         self.expect(0, "^dir=own\n", "env PROGRAM=shows,own-dir " + line("--dir own"))
         self.expect(64, "--election 1s: not a number of milliseconds", line("--election 1s"))
-        self.expect(0, f"(?s)address=localhost:1\n.*defaults={DEFAULTS}\nwatch=1\ndigest_every=7\n",
+        self.expect(0, "(?s)address=localhost:1\n.*watch=1\ndigest_every=7\n",
                     "env PROGRAM=shows " + line("--colour=red --eager", "--peers 1=localhost:1"))
 
-    def test_a_program_gets_the_defaults_that_it_asks_for(self) -> None:
+    def test_the_field_defaults_is_only_checked(self) -> None:
+        for number in "0", "900":
+            self.assertEqual(Tally(self).start(DEFAULTS=number).send("1"), "1")
         line = Tally(self).line("")
-        for asked, got in (0, 600), (500, 500), (600, 600), (700, 700), (800, 800), (900, 900):
-            self.expect(0, f"\ndefaults={got}\n", f"env PROGRAM=shows DEFAULTS={asked} {line}")
-        self.expect(0, "\ndefaults=500\n", f"env PROGRAM=shows DEFAULTS=700 CONFIGURED_DEFAULTS=500 {line}")
-        for way in "shows", "parts":
-            self.expect(70, "defaults must be 0, .*RGUARD_DEFAULTS_0_9", f"env PROGRAM={way} DEFAULTS=7 {line}")
+        for way in "", "parts":
+            for number in 500, 600, 700, 800:
+                said = self.expect(70, "remove the field", f"env PROGRAM={way} DEFAULTS={number} {line}")
+                self.assertIn("Programs before 0.9", said)
+            self.expect(70, "defaults", f"env PROGRAM={way} DEFAULTS=7 {line}")
+        self.expect(70, "remove the field", f"env CONFIGURED_DEFAULTS=800 {line}")
 
     def test_the_header_is_for_cpp_too(self) -> None:
         needs("g++")
@@ -344,8 +329,7 @@ class Tested(Tally):
 class TestBuild(ClusterTest):
     def test_both_builds_have_equal_options(self) -> None:
         line = Tally(self).line("--eager --snapshot-threshold 300 --when-removed exit --events events")
-        shipped = self.expect(0, f"defaults={DEFAULTS}\nwatch=1\ndigest_every=7\nfounding=0\n[0-9a-f]{{400}}",
-                              f"env PROGRAM=shows {line}")
+        shipped = self.expect(0, "watch=1\ndigest_every=7\nfounding=0\n[0-9a-f]{400}", f"env PROGRAM=shows {line}")
         tested = self.expect(0, "^", "env PROGRAM=shows " + line.replace(Tally.program, Tested.program))
         self.assertEqual(tested, shipped)
 
@@ -405,8 +389,7 @@ class TestBuild(ClusterTest):
     def test_the_example_recovers_under_rguard_converge(self) -> None:
         self.expect(0, "1/1 raftguard runs correct",
                     "rguard-converge --node example-tally-test --fault old_off_by_one --runs 1 --out out")
-        self.expect(0, f"defaults={NEWEST_DEFAULTS} election_ms=1000 heartbeat_ms=100 .*watch=1 .*service=1",
-                    "cat out/report.txt")
+        self.expect(0, "election_ms=1000 heartbeat_ms=100 .*watch=1 .*service=1", "cat out/report.txt")
 
     def test_the_tools_ask_for_the_test_build(self) -> None:
         advice = "link the program with raftguard-test-node"

@@ -8,8 +8,10 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from cluster import PATIENCE, RELEASES, TREE, ClusterTest, free_port, release, until
+from cluster import PATIENCE, RELEASES, TREE, ClusterTest, free_port, until
 from status import ask, records
+
+POOL = 4  # libuv's pool has so many threads. It starts with the first replica, and stays.
 
 
 def documented(row: str) -> tuple[int, int]:
@@ -19,10 +21,10 @@ def documented(row: str) -> tuple[int, int]:
 
 
 class Program:
-    def __init__(self, test: ClusterTest, build: Path = RELEASES, **env: str) -> None:
+    def __init__(self, test: ClusterTest, **env: str) -> None:
         self.test = test
-        test.shell(f"cc -I{build}/include $TREE/tests/integration/many_replicas.c {build}/libraftguard.so.0 "
-                   f"-Wl,-rpath,{build} -o many")
+        test.shell(f"cc -I{RELEASES}/include $TREE/tests/integration/many_replicas.c {RELEASES}/libraftguard.so.0 "
+                   f"-Wl,-rpath,{RELEASES} -o many")
         with open("many.log", "w") as log:
             self.process = test.enterContext(subprocess.Popen(
                 ["./many"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, bufsize=1,
@@ -43,10 +45,10 @@ class Program:
         return [self.do("open", free_port()) for _ in range(count)]
 
     def comes_to(self, descriptors: int, threads: int) -> None:
-        """Waits for this use, beside the standard streams, the main thread, and the rings of a newer libuv."""
+        """Waits for this use, beside the standard streams, the main thread, and libuv's pool and rings."""
         def use() -> tuple[int, int]:
             names = [os.readlink(fd) for fd in Path(f"/proc/{self.process.pid}/fd").iterdir()]
-            return sum("io_uring" not in name for name in names) - 3, len(self.threads()) - 1
+            return sum("io_uring" not in name for name in names) - 3, len(self.threads()) - 1 - POOL
         until(lambda: use() == (descriptors, threads), f"{descriptors} descriptors and {threads} threads",
               ignoring=OSError)
 
@@ -77,12 +79,6 @@ class Cost(ClusterTest):
         program.comes_to(2, 0)  # libuv keeps a pipe for its signals.
         program.do("open", ports[0])
         has(1)
-
-    def test_a_further_replica_costs_release_0_7_as_much(self) -> None:
-        program = Program(self, release("0.7"))
-        for count in 1, 2, 3:
-            program.open(1)
-            program.comes_to(2 + count * self.each[0], 1 + count * self.each[1])
 
 
 class Sharing(ClusterTest):

@@ -16,16 +16,16 @@ def events(node, member):
 
 
 class Udp(ClusterTest):
-    def blocked(self, flags, off=""):
+    def blocked(self):
         """Starts two nodes, of which the second gets no datagrams."""
-        self.cluster = RaftCluster(self, flags, off, size=1).found()
+        self.cluster = RaftCluster(self, NO_TIMEOUT, size=1).found()
         second = self.cluster.new_node()
         self.firewall = Relay(second)
         self.cluster.change(f"promote {self.cluster.join(second, self.firewall.bind).id}")
         return self.cluster.settle().nodes
 
     def test_it_is_told_and_planned_handovers_do_without(self):
-        first, second = self.blocked(NO_TIMEOUT)
+        first, second = self.blocked()
         self.cluster.lead(second)
         self.cluster.lead(first)
         until(lambda: [about(first, "udp_ok", second), about(second, "udp_ok", first)] == [0, 1])
@@ -40,17 +40,9 @@ class Udp(ClusterTest):
         until(lambda: second.metrics()['handovers_total{notice="received"}'] > before)
         first.kill()
 
-    def test_a_failed_transfer_names_its_cause(self):
-        """The nodes act as the release before probes, which is sent none."""
-        first, second = self.blocked("", "can_probe")
-        self.cluster.lead(first)
-        until(lambda: "member 2 has not campaigned: its release needs UDP" in self.cluster.member_tool("lead 2")[1])
-        self.assertIsNone(about(first, "clock_offset_seconds", second))
-
 
 class Clock(ClusterTest):
     def test_a_leader_that_is_an_hour_ahead(self):
-        # The switch is "can_probe".
         def is_about(seconds, offset):
             return offset is not None and abs(offset - seconds) < 60
         cluster = RaftCluster(self, NO_TIMEOUT, size=1).found().add(2)

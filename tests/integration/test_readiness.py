@@ -59,16 +59,16 @@ class Ready(StatusTest):
         until(lambda: link.get("/stoppable")[0] == 200 and status(link.address)["survives"] == 1)
 
     @lengthy
-    def test_a_member_of_0_7_counts_as_follower_and_as_leader(self) -> None:
+    def test_a_member_of_0_9_counts_as_follower_and_as_leader(self) -> None:
         with KvCluster(self) as cluster:
             new, _, old = cluster.nodes
-            old.version = "0.7"
+            old.version = "0.9"
             cluster.found()
             for leader in old, new:
                 until(lambda: run(f"rguard-member {new.address} lead {leader.id}") and cluster.leader() is leader)
                 until(lambda: (s := status(new.address))["exit"] == 0 and s["survives"] == 1)
                 stays(lambda: "cut_off" not in str(status(new.address)), "an answer of the leader")
-                self.named("versions_differ", old, new.address, text="release 0.7")
+                self.named("versions_differ", old, new.address, text="release 0.9")
 
 
 class Writes(StatusTest):

@@ -84,7 +84,7 @@ class Recover(ClusterTest):
             third.stop()
         for node in second, third:
             shutil.rmtree(node.dir)
-        self.cluster.start(second, third, flags="--election 1000 --founding auto")
+        self.cluster.start(second, third, flags="--election 1000 --founding majority")
         for node in second, third:
             node.shows(standing="asking")
         self.cluster.write(10)

@@ -41,11 +41,6 @@ class Database(Warned):
             node.shows(count=1, state="serving")
             self.assertEqual(node.discards(), discards, node.said())
 
-    def test_the_defaults_of_0_7_replace_it_after_a_fault_in_a_read(self):
-        *_, node = self.begin("durable defaults=700")
-        self.assertEqual(node.ask("read abort"), "ready")
-        until(node.discards)
-
     def test_a_kept_one_is_replaced_once_it_has_an_unconfirmed_result(self):
         """A fault outside the engine ends a member beside an entry. Its peers find an overrun in that entry, so it
         applies the entry with their mitigation, and is killed before they confirm its result."""

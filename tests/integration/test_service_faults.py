@@ -86,7 +86,7 @@ class Kill(Test):
 
     def test_a_blocked_member_that_drains_keeps_its_database(self):
         """Its peers are down until it drains, so that it cannot get their state sooner."""
-        words = "durable defaults=800"
+        words = "durable"
         *others, node = self.services(words)
         (node.close().home / "apply_kills").touch()
         others[0].put()
@@ -108,7 +108,7 @@ class Kill(Test):
 
     def test_the_newest_database_is_kept_while_every_entry_fails(self):
         """Each member has lost commits, as a crash may do. So no peer can confirm the newest state."""
-        words = "durable defaults=800"
+        words = "durable"
         newest, *others = nodes = self.services(words)
         states = {node: (node.home / "state").read_bytes() for node in others}
         newest.put()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Threads submit and query on all members of list_engine.c, with short and long deadlines, and beside old releases."""
+"""Threads submit and query on all members of list_engine.c, with short and long deadlines, and beside release 0.9."""
 import contextlib
 import functools
 import random
@@ -10,7 +10,7 @@ from pathlib import Path
 from cluster import BIN, PATIENCE, Cluster, ClusterTest, Node, free_port, in_threads, release, until
 from linear import KEYS, History, Outcome
 
-ELOST, EOLDMEMBER = -20023, -20027
+ELOST = -20023
 SOURCES = "-D_GNU_SOURCE $TREE/tests/integration/front_end.c $TREE/tests/integration/list_engine.c"
 LONG = 1000 * PATIENCE // 2  # ms
 
@@ -72,10 +72,6 @@ class Service(ClusterTest):
     def serve(self, *nodes):
         self.history.await_writes(nodes or self.nodes, 10)
 
-    def build_old(self, version, flags=""):
-        old = release(version)
-        self.shell(f"cc {flags} -I{old}/include {SOURCES} {old}/libraftguard.so.0 -Wl,-rpath,{old} -luv -o old")
-
     def test_deadlines_and_results_through_kills_pauses_and_overruns(self):
         for node in self.nodes:
             node.start()
@@ -97,45 +93,25 @@ class Service(ClusterTest):
             until(lambda: self.write(self.nodes[0], 9, LONG) == 0, "a result with a tolerated overrun")
             self.serve()
 
-    def test_a_command_that_names_a_version_is_not_forwarded_to_0_4(self):
-        self.build_old("0.4", "-DRELEASE_0_4")
-        first, second, third = self.nodes
-        first.start()
-        second.start()
-        third.start("./old")
-
-        def status_under(leader):
-            for node in self.nodes:
-                node.ask(f"lead {leader.id}")
-            return first.ask("info")[1] == leader.id and [self.write(first, 0, LONG, "new")]
-        with self.checked_load():
-            until(lambda: status_under(third) == [EOLDMEMBER])
-            self.serve()
-            until(lambda: status_under(second) == [0])
-            self.serve()
-
     def test_through_a_rolling_upgrade(self):
-        self.build_old("0.3")
+        old = release("0.9")
+        self.shell(f"cc -I{old}/include {SOURCES} {old}/libraftguard.so.0 -Wl,-rpath,{old} -luv -o old")
         first, second, third = self.nodes
         first.start()
         second.start("./old")
         third.start("./old")
 
-        def is_told_why():
-            first.ask("lead 2")
-            return self.write(first, 0, 50) == EOLDMEMBER
-
-        def a_new_member_leads():
-            if (leader := first.ask("info")[1]) == third.id:
-                with third.frozen():
-                    self.serve(first, second)
-            return leader in (first.id, second.id)
+        def leads(leader):
+            for node in self.nodes:
+                node.ask(f"lead {leader.id}")
+            return all(node.ask("info")[1] == leader.id for node in self.nodes)
         with self.checked_load():
-            until(is_told_why)
-            self.assertEqual(first.ask(f"get 0 0 {LONG}")[0], 0)
-            second.kill()
-            second.start()
-            until(lambda: a_new_member_leads() and any(Path(str(third.id)).glob("snapshot-*")), "the old member")
-            third.kill()
-            third.start()
+            for upgraded in second, third:
+                for leader in third, first:
+                    until(lambda: leads(leader), f"node {leader.id} to lead")
+                    self.serve()
+                    for node in self.nodes:
+                        until(lambda: self.write(node, 0, LONG, "new") == 0, "a command that names a version")
+                upgraded.kill()
+                upgraded.start()
             self.serve()

@@ -108,11 +108,6 @@ class Default(test_warnings.Warned):
         for node in nodes:
             node.shows(mitigations=1)
 
-    def test_older_defaults_still_block(self):
-        node = self.alone("defaults=600", env=HEAP)
-        self.propose([node], "wild")
-        self.blocks([node])
-
     def test_a_block_grows_in_place_although_a_member_has_never_been_heard(self):
         *nodes, absent = self.cluster("", env=HEAP)
         for node in *nodes, absent:
@@ -253,7 +248,7 @@ class StoredData(test_warnings.Warned):
         self.put([node], "values")
         self.put([node], "value copy 190000 100")
         self.stop(node)
-        node.start("defaults=700", env=HEAP | {"RGUARD_PADDING_MIB": "16"})
+        node.start("stop", env=HEAP | {"RGUARD_PADDING_MIB": "16"})
         node.shows(state="blocked")
         self.stop(node)
         node.start("", env=HEAP | {"RGUARD_PADDING_MIB": "16"})
@@ -271,10 +266,9 @@ class StoredData(test_warnings.Warned):
         node = self.alone("", env=HEAP)
         self.put([node], "values")
         self.put([node], "value copy 190000 100")
-        for words, state in ("", "serving"), ("defaults=700", "blocked"):
-            self.stop(node)
-            node.start(words, env=HEAP | {"RGUARD_PADDING_MIB": "16"})
-            node.shows(state=state, count=2 + (state == "serving"), rejected=0)
+        self.stop(node)
+        node.start("", env=HEAP | {"RGUARD_PADDING_MIB": "16"})
+        node.shows(state="serving", count=3, rejected=0)
 
 
 class DeadlyQueries(test_warnings.Warned):

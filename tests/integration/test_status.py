@@ -189,20 +189,6 @@ class Credentials(StatusTest):
 
 
 class OtherPrograms(StatusTest):
-    def test_earlier_releases(self):
-        for release in "0.2", "0.1":
-            with KvCluster(self, version=release).found() as cluster:
-                *new, old = cluster.nodes
-                for node in new:
-                    node.end()
-                    node.version = None
-                    cluster.start(node)
-                until(lambda: (s := status(new[0].address))["exit"] == 0 and s["members"][3]["release"] == release)
-                refused = old.client().info("bad_frames")
-                seen = until(lambda: (s := status(new[0].address))["exit"] == 0 and s)
-                self.assertEqual((seen["survives"], seen["members"][3]["state"]), (1, "old"))
-                self.assertEqual(old.client().info("bad_frames"), refused)
-
     def test_a_node_that_does_not_know_the_request(self):
         def reports(off):
             node = Troubled(self).start(NO_WATCHDOG, off=off)

@@ -29,8 +29,8 @@ class EarlyElection(ClusterTest):
     def terms(self):
         return {node.info()["term"] for node in self.c.up()}
 
-    def test_a_killed_leader_of_release_0_4_is_replaced(self):
-        c = self.enterContext(KvCluster(self, NO_TIMEOUT, version="0.4", size=1)).found().add(2)
+    def test_a_killed_leader_of_release_0_9_is_replaced(self):
+        c = self.enterContext(KvCluster(self, NO_TIMEOUT, version="0.9", size=1)).found().add(2)
         c.nodes[0].kill()
         c.write()
         c.check()

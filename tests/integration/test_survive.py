@@ -1,18 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Replicas on the guarded heap go on after bad reads, and count what is found by chance by its site."""
-import os
 import re
 import subprocess
 from pathlib import Path
 
-from cluster import BIN, ClusterTest, KvNode, free_port, until
+from cluster import ClusterTest, KvNode, free_port, release, until
 from observe import await_event
 from test_restart import HEAP, Engine
 from status import status
 from test_tolerate import Buggy
 
 STOP = {"RGUARD_ON_REPEAT": "stop", **HEAP}
-RELEASE_3 = Path(os.environ.get("RGUARD_RELEASES", BIN.parents[1]), "6a032323")
 
 
 class Survivor(Buggy):
@@ -110,10 +108,8 @@ class Guest(Survivor):
         self.assertEqual(self.finding(outside, "unguarded")[1]["exit"], 0)
         self.assertNotIn("unguarded", [note["code"] for note in status(inside.peers)["notes"]])
 
-    def test_the_heap_of_release_3_still_checks_each_apply(self):
-        if not (RELEASE_3 / "librguard-heap.so").exists():
-            self.skipTest("release 0.3 is not built")
-        node = self.alone("", env={"LD_PRELOAD": str(RELEASE_3 / "librguard-heap.so")})
+    def test_the_heap_of_release_0_9_checks_each_apply(self):
+        node = self.alone("", env={"LD_PRELOAD": str(release("0.9") / "librguard-heap.so")})
         self.assertEqual(node.once("overrun"), "ready")
         self.assertIn(';raftguard_heap_survived_total{access="read"} 0;', node.ask("metrics"))
         self.assertEqual(status(node.peers)["members"][1]["bad_reads"], 0)
@@ -127,12 +123,11 @@ class Guest(Survivor):
 
 
 class Example(ClusterTest):
-    def test_the_library_of_release_3_uses_this_heap(self):
-        if not (RELEASE_3 / "bin/rguard-kv").exists():
-            self.skipTest("release 0.3 is not built")
-        node = KvNode(self).start(**HEAP, PATH=str(RELEASE_3 / "bin"))
+    def test_the_library_of_release_0_9_uses_this_heap(self):
+        old = release("0.9") / "bin"
+        node = KvNode(self).start(**HEAP, PATH=str(old))
         until(lambda: node.ask("SET a 1") == "+OK")
-        self.assertEqual(node.proc("exe").resolve(), (RELEASE_3 / "bin/rguard-kv").resolve())
+        self.assertEqual(node.proc("exe").resolve(), (old / "rguard-kv").resolve())
         self.assertIn("guarded heap: on", node.log.read_text())
 
     def test_a_core_dump_of_rguard_kv_has_its_data_and_little_else(self):

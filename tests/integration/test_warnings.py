@@ -44,14 +44,6 @@ class Tolerated(Warned):
         for node in nodes:
             self.assertRegex(await_event(node, "mitigation")["bug"], r"allocated in add_records .*\(callers: 1,")
 
-    def test_older_defaults_pad_after_the_first_fault_too(self):
-        nodes = self.cluster("defaults=600", env=HEAP)
-        self.leader(nodes).arm()
-        self.put(nodes, "once behind 40")
-        self.put(nodes, "nothing")
-        for node in nodes:
-            node.shows(mitigations=1)
-
     def test_a_write_of_zeros_stays_padded_while_the_leader_is_away(self):
         nodes = self.cluster("abort", env=HEAP)
         self.propose(nodes, "terminate")
@@ -77,14 +69,6 @@ class Rejected(Warned):
             node.shows(rejected=1, state="serving")
             self.assertEqual(node.said().count("started with an empty state"), 1)
         self.assertGreater(sum(self.restarts(nodes)), 0)
-
-    def test_a_program_of_0_3_is_told_to_try_rejected_bytes_later(self):
-        nodes = self.cluster("of_0_3", env=HEAP | REJECT)
-        self.propose(nodes, "wild")
-        for node in nodes:
-            node.shows(rejected=1, state="serving")
-        self.put(nodes, "nothing")
-        self.assertEqual(self.leader(nodes).ask("put wild"), "RGUARD_EBUSY 0")
 
     def test_members_that_still_load_their_state_reject_and_commit(self):
         nodes = self.cluster("snapshots slow_load", env=HEAP | REJECT)
