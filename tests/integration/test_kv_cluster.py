@@ -45,7 +45,7 @@ class Guarded(ClusterTest):
         def redirects():
             leader, follower, _ = cluster.roles()
             roles = [TypedClient(node.socket())("ROLE") for node in (leader, follower)]
-            return (follower.answers("GET k0", "SET k0 x") == [f"-MOVED 0 {leader.at}"] * 2
+            return (follower.answers("GET k0", "SET k0 x") == [f"-MOVED 8579 {leader.at}"] * 2
                     and [(role[0], len(role)) for role in roles] == [(b"leader", 4), (b"follower", 4)])
         cluster = KvCluster(self, self.RAFT).found()
         until(redirects)
@@ -144,6 +144,13 @@ class Founding(ClusterTest):
         first, second = KvNode(self, 1), KvNode(self, 2)
         second.start("", peers([first, second]))
         until(first.start().leads)
+
+    def test_two_of_three_found_nothing(self):
+        cluster = KvCluster(self)
+        cluster.start(*cluster.nodes[:2])
+        until(lambda: all(node.info()["standing"] == "asking" for node in cluster.up()))
+        cluster.stays_leaderless()
+        cluster.found().write()
 
     def test_the_unit_founds_a_cluster_only_if_all_peers_are_empty(self):
         unit = (TREE / "deploy/rguard-kv@.service").read_text()

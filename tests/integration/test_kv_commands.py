@@ -4,7 +4,7 @@ import binascii
 import os
 import shutil
 
-from cluster import NO_WATCHDOG, TypedClusterTest, until
+from cluster import NO_WATCHDOG, KvNode, RaftCluster, TypedClusterTest, until
 
 ENGINES = "--engine arena", "--engine lmdb"
 MAX_VALUE = 8_000_000
@@ -38,21 +38,16 @@ class Alone(TypedClusterTest):
     def test_a_limit_discards_the_whole_transaction(self):
         limits = {"64 MiB": [f"COPY big {i}" for i in range(9)], "32 MiB": ["GET big"] * 6, "8000000": ["APPEND big x"]}
 
-        def discarded(engine, reasons, off=""):
-            client = self.alone(engine, off)
+        for engine in ENGINES:
+            client = self.alone(engine)
             client.all("MSET from 100 to 0 gone 1", f"SETRANGE big {MAX_VALUE - 1} x")
             digest = client.info("digest")
-            replies = [client.exec("DECRBY from 30", "DEL gone", *limits[why], "INCRBY to 30") for why in reasons]
-            if client.info("digest") != digest:
-                return False
-            for why, reply in zip(reasons, replies):
+            replies = [client.exec("DECRBY from 30", "DEL gone", *limits[why], "INCRBY to 30") for why in limits]
+            self.assertEqual(client.info("digest"), digest)
+            for why, reply in zip(limits, replies):
                 self.assertRegex(reply, f"^-EXECABORT .*{why}")
             self.assertRegex(client.exec(*limits["32 MiB"]), "^-EXECABORT")  # This one only reads.
             self.assertEqual(client.exec("DECR from", "INCR big", "INCR to")[::2], [99, 1])
-            return True
-        for engine in ENGINES:
-            self.assertTrue(discarded(engine, limits))
-        self.assertFalse(discarded("", ["8000000"], off="kv_atomic"))
 
     def test_only_work_that_is_done_counts(self):
         lines = [b"line %010d\n" % i for i in range(3000)]
@@ -64,21 +59,8 @@ class Alone(TypedClusterTest):
             self.assertEqual(replies[-4:], [1048000, 1048000, b"\0y", 1])
             self.assertEqual(client.all("GET log", "GETRANGE big 1000000 -1"), [b"".join(lines)] * 2)
 
-    def test_entries_of_the_last_release_replay_as_they_were_applied(self):
-        for engine in ENGINES:
-            client = self.alone(engine, off="kv_atomic")
-            client.exec("INCR first", "SETRANGE k 2000000 x", *["STRLEN k"] * 40, "INCR last")
-            self.node.stop()
-            shutil.rmtree(f"{self.node.port}/lmdb", ignore_errors=True)
-            client = self.connect(self.node.start(NO_WATCHDOG + engine))
-            until(lambda: client("MGET first last") == [b"1", "$-1"])
-
-    def test_a_sum_of_the_last_release_replays_as_it_was_stored(self):
-        self.assertEqual(self.alone(off="kv_revised")("INCRBYFLOAT old -1e-30"), b"-0.00000000000000000")
-        self.node.stop()
-        client = self.connect(self.node.start(NO_WATCHDOG))
-        until(lambda: client("GET old") == b"-0.00000000000000000")
-        self.assertEqual(client("INCRBYFLOAT new -1e-30"), b"0")
+    def test_a_sum_that_rounds_to_zero_has_no_sign(self):
+        self.assertEqual(self.alone()("INCRBYFLOAT f -1e-30"), b"0")
 
     def test_a_fault_in_a_transaction_rewinds_all_of_it(self):
         steps = "INCR n", f"PEXPIREAT a {2**51}", "RENAME b c", "PERSIST c", "APPEND n 0", "GETDEL k0", mset("k", 300)
@@ -111,20 +93,18 @@ class Alone(TypedClusterTest):
             self.assertRegex(client.exec("SET a 1", line), "^-EXECABORT")
         self.assertEqual(client("DBSIZE"), 0)
 
-    def test_replies_that_scripts_know(self):
+    def test_a_client_without_hello_gets_the_errors_of_redis(self):
         client = self.alone()
         for line in "GET", "SET a", "PING a b", "AUTH a b c", "MEMBER a b c d":
-            self.assertEqual(client(line), f"-ERR wrong number of arguments for '{line.split()[0]}' command")
-        self.assertEqual(client.all(["CLIENT", "SETNAME", "a b"], "CLIENT SETINFO a", "COMMAND x"), ["+OK", "+OK", []])
+            self.assertEqual(client(line), f"-ERR wrong number of arguments for '{line.split()[0].lower()}' command")
+        self.assertRegex(client(["CLIENT", "SETNAME", "a b"]), "^-ERR Client names cannot contain spaces")
+        for line in "CLIENT SETINFO a", "COMMAND x":
+            self.assertRegex(client(line), "^-ERR unknown subcommand")
         self.assertEqual(client("x" * 99), f"-ERR unknown command '{'x' * 64}'")
         self.assertEqual(client("ONCE 1 1 GET a"), "-ERR ONCE is for writes, and GET is none")
 
-    def test_incr_leaves_the_way_back_open(self):
-        self.assertEqual(self.alone().all("INCR n", "INCR n"), [1, 2])
-        self.node.stop()
-        client = self.connect(self.node.start(NO_WATCHDOG, off="kv_version"))
-        until(lambda: client("GET n") == b"2")
-        self.assertEqual([client(f"SET n {2**62}"), client("INCR n")], ["+OK", 2**62 + 1])
+    def test_incr_follows_a_long_number_that_is_still_in_flight(self):
+        self.assertEqual(self.alone().all("INCR n", f"SET n {2**62}", "INCR n"), [1, "+OK", 2**62 + 1])
 
     def test_passes_over_all_keys_are_bounded(self):
         for engine in ENGINES:
@@ -247,56 +227,18 @@ class Cluster(TypedClusterTest):
                 client = self.lead(self.nodes[heir]) if calls == 3 else client
             self.assertEqual(len(seen), 7000)
         tag = binascii.crc_hqx(b"tag", 0) % 16384
-        for greeting, slot in [("PING", 0), ("CLIENT SETNAME a", 0), ("CLIENT SETINFO lib-name a", 0),
-                               ("HELLO 2", tag), ("CLIENT ID", tag), ("CLUSTER INFO", tag)]:
-            follower, moved = self.connect(self.nodes[1]), f"-MOVED {slot} {self.nodes[0].at}"
-            until(lambda: follower.all(greeting, "GET a{tag}", "SET tag 1")[1:] == [moved] * 2)
+        follower, moved = self.connect(self.nodes[1]), f"-MOVED {tag} {self.nodes[0].at}"
+        until(lambda: follower.all("GET a{tag}", "SET tag 1") == [moved] * 2)
         self.assertEqual([node[1] for node in follower("CLUSTER SLOTS")[0][2:]], [node.port for node in self.nodes])
 
     def test_moved_names_an_ipv6_host_as_redis_does(self):
         leader = self.cluster(["--announce [::1]:7"] * 3)
         follower = self.nodes[leader.id % 3]
         until(lambda: follower.ask("MEMBER LIST") == "-MOVED 0 [::1]:7")  # The tool needs the brackets.
-        self.assertEqual([follower.ask("GET a"), follower.ask("SET a 1")], ["-MOVED 0 ::1:7"] * 2)
+        self.assertEqual([follower.ask("GET a"), follower.ask("SET a 1")], ["-MOVED 15495 ::1:7"] * 2)
 
-    def test_transactions_beside_a_member_of_the_last_release(self):
-        shy = "--election 60000"
-        client = self.connect(self.cluster([*ENGINES, shy], ["", "", "kv_atomic"]))
-        until(lambda: client.exec("INCR n") == [1])
-        self.assertEqual(client.exec("INCRBYFLOAT f -1e-30"), [b"-0.00000000000000000"])
-        self.assertEqual(client("INCRBYFLOAT f 1.5"), b"1.5")
-        steps = "INCR n", *["STRLEN k"] * 40, "INCR n"
-        reply = client.all("SETRANGE k 2000000 x", "MULTI", *steps, "EXEC")[-1]
-        self.members.converge()
-        self.assertEqual(client("GET n"), b"1")
-        self.assertRegex(reply, "^-EXECABORT .*64 MiB")
-        self.nodes[2].stop()
-        self.start(self.nodes[2], shy)
-        until(lambda: client.exec(*steps)[-1] == 3)
-        self.members.converge()
-
-    def test_an_older_member_is_sent_nothing_new(self):
-        shy = "--election 60000"
-        leader = self.cluster([self.MIXED[0]] * 2 + [shy], ["", "", "kv_version"])
-        if not self.gets_snapshots():
-            self.skipTest("it waits for a snapshot to be refused")
-        client, old = self.connect(leader), self.nodes[2]
-        until(lambda: client("INCR n") == 1)
-        self.assertRegex(client("SET k 1 EX 900"), "too old")
-        self.assertEqual(client.all("SET k 1", "MGET k", "DEL k"), ["+OK", [b"1"], 1])
-        old.stop()
-        self.start(old, shy)
-        self.members.converge()
-        old.stop()
-        self.assertEqual(client("SET k 1 EX 900"), "+OK")
-        self.start(old, shy, "kv_version")
-        for _ in range(60):
-            client("INCR n")
-        self.assertIsNone(old.process.poll())
-        old.kill()
-        shutil.rmtree(str(old.port))  # now it needs a snapshot
-        self.start(old, shy, "kv_version")
-        heir = self.nodes[leader.id % 2]
-        self.lead(heir)
-        until(lambda: old.process.poll() or "upgrade it" in heir.log.read_text())
-        self.assertIsNone(old.process.poll())
+    def test_no_command_waits_for_a_member_that_has_never_been_up(self):
+        members = RaftCluster(self, "--founding majority", kind=KvNode)
+        members.start(*members.nodes[:2])
+        until(lambda: members.ask("SET n 1 EX 900") == ["+OK"])
+        until(lambda: self.connect(members.leader()).exec("SET f 0", "INCRBYFLOAT f 1.5") == ["+OK", b"1.5"])

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Long pipelines, large replies, and the commands on all keys.
 
-RGUARD_TEST_KEYS=1000000 is the long form, which also requires that no election happens. With RGUARD_TEST_OLD_BIN, the
-folder of an earlier release's rguard-kv, one member of that cluster runs it.
+RGUARD_TEST_KEYS=1000000 is the long form, which also requires that no election happens.
 """
 import os
 import select
@@ -148,8 +147,6 @@ class AllKeys(TypedClusterTest):
     def test_no_election(self):
         self.members = RaftCluster(self, "--election 1000", kind=KvNode)
         self.nodes = self.members.nodes
-        old = {"PATH": os.environ["RGUARD_TEST_OLD_BIN"]} if "RGUARD_TEST_OLD_BIN" in os.environ else {}
-        self.members.start(self.nodes[2], **old)
         self.members.found()
         for first in range(0, KEYS, 1000):
             until(lambda: self.leader().ask(mset("user:name:", range(first, min(first + 1000, KEYS)))) == "+OK")

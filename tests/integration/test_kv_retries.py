@@ -185,19 +185,6 @@ class Cluster(Retries):
             self.skipTest("libraft 0.22 sends the log instead, as long as it has all of it")
         until(lambda: "installed" in [event["outcome"] for event in node.events("snapshot")])
 
-    @any_engine
-    def test_refused_while_a_member_is_too_old(self):
-        cluster = self.cluster = RaftCluster(self, QUICK, kind=KvNode)
-        cluster.start(old := cluster.nodes[2], flags="--election 60000", off="can_tickets")
-        cluster.found()
-        for line in "REGISTER", "INCR n":
-            until(lambda: self.fill(1) or "too old" in cluster.leader().ask(line))
-        old.stop()
-        until(lambda: self.fill(1) or "too old" in cluster.leader().ask("REGISTER"))
-        cluster.found()
-        until(lambda: self.insist("REGISTER")[0] == ":")
-        self.assertEqual(self.insist(f"{self.register()} 1 INCR n"), ":1")
-
 
 class AloneOnLmdb(Alone):
     engine = "lmdb"

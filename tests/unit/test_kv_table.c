@@ -171,25 +171,14 @@ TEST(test_a_snapshot_outlasts_a_flush)
     }
 }
 
-TEST(test_wide_only_where_needed_and_understood)
+TEST(test_only_the_set_of_old_logs_has_the_narrow_limits)
 {
     struct kv_engine *e = open_with((struct kv_engine_limits){.keys = 4, .bytes = 6 * 20});
-    const struct kv_context ctx = {.store = kv_store_arena(e)};
-    struct kv_backend_info said = {.role = RGUARD_ROLE_LEADER};
-    said.upgraded = true;
-    assert_int_equal(kv_set_op(&ctx, &said, 0), KV_OP_SET);
-    assert_int_equal(kv_set_op(&ctx, &said, 4), KV_OP_SET_WIDE);
-    said.last_index = 4; /* on their way */
-    assert_int_equal(kv_set_op(&ctx, &said, 0), KV_OP_SET_WIDE);
-    said = (struct kv_backend_info){.role = RGUARD_ROLE_LEADER};
     for (uint64_t key = 0; key < 5; key++) {
-        assert_int_equal(set_as(e, kv_set_op(&ctx, &said, 0), key, 4),
-                         key < 4 ? KV_OK : KV_TOO_MANY_KEYS);
+        assert_int_equal(set_as(e, KV_OP_SET, key, 4), key < 4 ? KV_OK : KV_TOO_MANY_KEYS);
     }
-    said.upgraded = true;
     for (uint64_t key = 4; key < 7; key++) {
-        assert_int_equal(set_as(e, kv_set_op(&ctx, &said, 0), key, 4),
-                         key < 6 ? KV_OK : KV_TOO_LARGE);
+        assert_int_equal(set_as(e, KV_OP_SET_WIDE, key, 4), key < 6 ? KV_OK : KV_TOO_LARGE);
     }
     assert_int_equal(set_as(e, KV_OP_SET_WIDE, 0, 5), KV_TOO_LARGE);
     assert_int_equal(set_as(e, KV_OP_SET_WIDE, 0, 4), KV_OK);
@@ -297,13 +286,15 @@ TEST(test_a_full_store_takes_all_or_nothing)
     kv_engine_close(e);
 }
 
-/* Applies an EXEC of @lines, which end with NULL. Returns its reply, valid until the next one. */
+/* Applies an EXEC of @lines, which end with NULL, with no flags but @flags and KV_EXEC. Returns its
+ * reply, valid until the next one. */
 static struct kv_slice exec(struct kv_engine *e, unsigned flags, int64_t now,
                             const char *const *lines)
 {
     struct resp_out entry = {0};
     void *result;
-    kv_begin(&entry, KV_EXEC | flags);
+    kv_begin(&entry, 0);
+    ((struct kv_transaction *)entry.data)->flags = (uint8_t)(KV_EXEC | flags);
     for (; *lines != NULL; lines++) {
         struct kv_slice argv[8];
         unsigned argc = 0;
@@ -333,6 +324,47 @@ TEST(test_a_full_store_discards_a_transaction)
     (void)exec(e, 0, 1, grows); /* An entry of release 0.2 keeps what fitted. */
     expect(e, "c", "1");
     expect(e, "d", NULL);
+    kv_engine_close(e);
+}
+
+/* Without KV_ATOMIC each look at a value counts as work, and the steps before the limit stay. */
+TEST(test_an_exec_of_old_logs_stops_halfway_at_the_limit_on_work)
+{
+    const char *lines[44] = {"INCR first", "SETRANGE k 2000000 x", [42] = "INCR last"};
+    for (size_t i = 2; i < 42; i++) {
+        lines[i] = "STRLEN k";
+    }
+    struct kv_engine *e = open_engine();
+    (void)exec(e, 0, 1, lines);
+    expect(e, "first", "1");
+    expect(e, "last", NULL);
+    (void)exec(e, KV_ATOMIC, 1, lines);
+    expect(e, "first", "2");
+    expect(e, "last", "1");
+    kv_engine_close(e);
+}
+
+TEST(test_the_commands_of_old_logs_are_not_revised)
+{
+    const char *const lines[] = {"INCRBYFLOAT f -1e-30", "COPY f g DB 0", NULL};
+    struct kv_engine *e = open_engine();
+    (void)exec(e, KV_ATOMIC, 1, lines);
+    expect(e, "f", "-0.00000000000000000");
+    expect(e, "g", NULL);
+    (void)exec(e, KV_ATOMIC | KV_REVISED, 1, lines);
+    expect(e, "g", "0");
+    kv_engine_close(e);
+}
+
+TEST(test_the_short_incr_of_old_logs_counts_up_to_16_digits)
+{
+    const struct kv_slice n = text("n");
+    struct kv_engine *e = open_engine();
+    assert_int_equal(kv_result_count(apply(e, KV_OP_INCR, &n, 1)), 1);
+    set(e, n, text("9999999999999998"));
+    assert_int_equal(kv_result_count(apply(e, KV_OP_INCR, &n, 1)), 9999999999999999);
+    assert_int_equal(kv_result_code(apply(e, KV_OP_INCR, &n, 1)), KV_NO_NUMBER);
+    expect(e, "n", "9999999999999999");
     kv_engine_close(e);
 }
 

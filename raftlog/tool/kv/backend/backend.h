@@ -52,7 +52,6 @@ struct kv_backend_info
     /* These three are as in struct rguard_replica_info. */
     uint64_t blocked_index, rejected, reloads;
     const char *state; /* This is rguard_replica_info.state. The bare backend leaves it NULL. */
-    bool upgraded;     /* True once no member runs release 0.1, or ever will again. */
 };
 
 /* The functions of a backend. close, propose and read have the results and rules of

@@ -517,8 +517,7 @@ static void bare_info(struct kv_backend *b, struct kv_backend_info *info)
                                      .last_index = raft_last_index(&b->raft),
                                      .commit_index = b->raft.commit_index,
                                      .applied_index = b->raft.last_applied,
-                                     .leader_id = leader,
-                                     .upgraded = true};
+                                     .leader_id = leader};
     for (size_t i = 0; i < b->options.n_peers; i++) {
         if (b->options.peers[i].id == leader && b->announced[i][0] != '\0') {
             info->leader_announce = b->announced[i];

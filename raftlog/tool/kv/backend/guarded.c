@@ -9,7 +9,6 @@
  * The rollback policy is REWIND, because both engines declare every write to their arenas. */
 
 #include "backend.h"
-#include "guard/support/testing.h"
 #include "raftlog/tool/kv/support/log.h"
 
 #include <errno.h>
@@ -154,9 +153,7 @@ static void flag_closed(void *user)
 static struct rguard_engine engine_of(const struct kv_backend_options *o)
 {
     struct rguard_engine engine = o->store->engine;
-    engine.version = RGUARD_TEST_OFF("kv_version")  ? 0
-                     : RGUARD_TEST_OFF("kv_atomic") ? 1
-                                                    : KV_VERSION;
+    engine.version = KV_VERSION;
     engine.digest_snapshot = o->unguarded ? NULL : kv_snapshot_digest;
     if (o->unguarded) {
         engine.digest = NULL;
@@ -311,8 +308,7 @@ static void guarded_info(struct kv_backend *b, struct kv_backend_info *info)
                                      .state = i.state,
                                      .blocked_index = i.blocked_index,
                                      .rejected = i.rejected,
-                                     .reloads = i.reloads,
-                                     .upgraded = i.cluster != 0};
+                                     .reloads = i.reloads};
 }
 
 static void guarded_counters(struct kv_backend *b, char *buf, size_t cap)

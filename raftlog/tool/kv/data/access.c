@@ -160,13 +160,6 @@ static enum kv_result_code fits(const struct kv_run *r, bool new_key,
     return after->keys > KV_MAX_KEYS || bytes > limits->bytes ? KV_TOO_LARGE : KV_OK;
 }
 
-bool kv_needs_wide(const struct kv_store *store, uint64_t pending)
-{
-    const struct kv_engine_stats now = store->stats(store->engine.user);
-    return now.keys + pending > store->limits->keys / 2 ||
-           now.pages + pending > store->limits->pages / 2;
-}
-
 enum kv_result_code kv_try_put(struct kv_run *r, struct kv_lookup *at, struct kv_slice value,
                                int64_t deadline)
 {
@@ -300,8 +293,6 @@ void kv_reply_done(struct kv_run *r)
     }
 }
 
-#define UNTIL_UPGRADED "; more when every member has been up with release 0.2"
-
 void kv_reply_result(const void *result, struct resp_out *out)
 {
     switch (kv_result_code(result)) {
@@ -315,11 +306,10 @@ void kv_reply_result(const void *result, struct resp_out *out)
             resp_error(out, KV_NO_INTEGER);
             break;
         case KV_TOO_MANY_KEYS:
-            resp_error(out, "OOM no more than %u keys are stored" UNTIL_UPGRADED, KV_NARROW_KEYS);
+            resp_error(out, "OOM no more than %u keys are stored", KV_NARROW_KEYS);
             break;
         case KV_FULL:
-            resp_error(out, "OOM values may fill %u pages of 4 KiB, and they do" UNTIL_UPGRADED,
-                       KV_NARROW_PAGES);
+            resp_error(out, "OOM values may fill %u pages of 4 KiB, and they do", KV_NARROW_PAGES);
             break;
         case KV_TOO_LARGE:
             resp_error(out, "OOM no more than %u keys and %u MiB are stored", KV_MAX_KEYS,

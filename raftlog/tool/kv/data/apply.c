@@ -54,33 +54,11 @@ const struct kv_answer *kv_result_answer(const void *result)
 
 /* ---- short commands -------------------------------------------------------------------------- */
 
-/* Returns whether @n is too large, or too small, for the short INCR. */
-static bool is_long(int64_t n)
-{
-    return n < -MAX_COUNT || n >= MAX_COUNT;
-}
-
-int kv_outgrows_incr(const struct kv_store *store, struct kv_slice key, bool *out)
-{
-    void *user = store->engine.user;
-    struct kv_lookup at;
-    char text[24];
-    int64_t n;
-    int rc = store->check(user);
-    if (rc != 0 || (rc = store->find(user, key, &at)) != 0) {
-        return rc;
-    }
-    *out = at.exists && at.pair.value.len <= sizeof text &&
-           (rc = store->copy(user, &at, text)) == 0 &&
-           kv_integer((struct kv_slice){text, at.pair.value.len}, &n) && is_long(n);
-    return rc;
-}
-
 static uintptr_t short_incr(struct kv_run *r, struct kv_lookup *at)
 {
     char text[24];
     int64_t n = 0;
-    if (at->exists && (!kv_integer(kv_value(r, at), &n) || is_long(n))) {
+    if (at->exists && (!kv_integer(kv_value(r, at), &n) || n < -MAX_COUNT || n >= MAX_COUNT)) {
         return KV_NO_NUMBER;
     }
     const size_t len = (size_t)snprintf(text, sizeof text, "%" PRId64, ++n);
@@ -154,12 +132,12 @@ static void begin_write_buffer(struct kv_run *r)
     kv_wbuf_begin(r->wbuf, r->store);
 }
 
-/* Commits the write buffer, unless a limit was met or the run is a read or a dry run. */
-static void end_write_buffer(struct kv_run *r, bool dry)
+/* Commits the write buffer, unless a limit was met or the run is a read. */
+static void end_write_buffer(struct kv_run *r)
 {
     if (r->rc == 0 && r->limited) {
         reply_discarded(r);
-    } else if (r->rc == 0 && r->logged && !dry) {
+    } else if (r->rc == 0 && r->logged) {
         r->rc = kv_wbuf_commit(r->wbuf, KV_GUARDED_VALUES);
     }
     kv_wbuf_end(r->wbuf);
@@ -190,8 +168,8 @@ static void resume(struct kv_run *r)
     r->resumes = false;
 }
 
-/* Runs the steps of a transaction. With @dry, the store is left as it is. */
-static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
+/* Runs the steps of a transaction. */
+static void run_transaction(struct kv_run *r, const char *bytes)
 {
     struct kv_transaction head;
     const char *step = bytes + sizeof head;
@@ -203,7 +181,7 @@ static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
     r->argv = r->workspace->argv;
     r->atomic = (head.flags & KV_ATOMIC) != 0;
     r->revised = (head.flags & KV_REVISED) != 0;
-    if (r->rc == 0 && (r->atomic || dry)) {
+    if (r->rc == 0 && r->atomic) {
         begin_write_buffer(r);
     }
     if (head.flags & KV_EXEC) {
@@ -222,7 +200,7 @@ static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
         }
     }
     if (r->wbuf != NULL) {
-        end_write_buffer(r, dry);
+        end_write_buffer(r);
     }
     r->workspace->answer = (struct kv_answer){.len = (uint32_t)r->out.len};
 }
@@ -241,7 +219,7 @@ static int run_read(struct kv_store *store, struct kv_workspace *workspace, cons
         workspace->soonest = INT64_MAX;
         workspace->found = false;
     }
-    run_transaction(&r, transaction, false);
+    run_transaction(&r, transaction);
     workspace->progress.paused = r.pauses;
     return r.rc;
 }
@@ -254,18 +232,6 @@ int kv_read(struct kv_store *store, struct kv_workspace *workspace, const void *
 int kv_read_slice(struct kv_store *store, struct kv_workspace *workspace, const void *transaction)
 {
     return run_read(store, workspace, transaction, true);
-}
-
-int kv_dry_run(struct kv_store *store, struct kv_workspace *workspace, const void *transaction,
-               bool *stops)
-{
-    struct kv_run r = {.store = store,
-                       .workspace = workspace,
-                       .logged = true,
-                       .rc = store->check(store->engine.user)};
-    run_transaction(&r, transaction, true);
-    *stops = r.limited;
-    return r.rc;
 }
 
 int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
@@ -284,7 +250,7 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
     if (kv_command_check(cmd, len, &op, &n) == 0) {
         *result = (void *)run_short(&r, op, cmd, n);
     } else if (kv_transaction_is_valid(cmd, len)) {
-        run_transaction(&r, cmd, false);
+        run_transaction(&r, cmd);
         store->stamp = r.now;
         memcpy(answer->bytes, r.out.data, answer->len <= sizeof answer->bytes ? answer->len : 0);
         *result = answer;

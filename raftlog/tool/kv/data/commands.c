@@ -82,12 +82,6 @@ unsigned kv_traits(const struct kv_command *c, const struct kv_slice *argv, unsi
     return c->traits;
 }
 
-bool kv_is_revised(const struct kv_slice *argv, unsigned argc)
-{
-    /* The option DB takes two words, so a shorter COPY does not have it. */
-    return kv_is_word(argv[0], "INCRBYFLOAT") || (argc > 4 && kv_is_word(argv[0], "COPY"));
-}
-
 unsigned kv_next_key(const struct kv_command *c, unsigned argc, unsigned i)
 {
     if (c->last_key >= 0) {
@@ -110,11 +104,8 @@ static void visit_keys(const struct kv_slice *argv, unsigned argc, kv_key_cb vis
 
 void kv_each_key(const void *entry, struct kv_slice *argv, kv_key_cb visit, void *user)
 {
-    static const char *const names[] = {[KV_OP_SET] = "SET",
-                                        [KV_OP_DEL] = "DEL",
-                                        [KV_OP_FLUSH] = "FLUSHALL",
-                                        [KV_OP_SET_WIDE] = "SET",
-                                        [KV_OP_INCR] = "INCR"};
+    static const char *const names[] = {
+        [KV_OP_DEL] = "DEL", [KV_OP_FLUSH] = "FLUSHALL", [KV_OP_SET_WIDE] = "SET"};
     const uint8_t op = *(const uint8_t *)entry;
     const char *step = entry;
     struct kv_transaction head;
@@ -139,7 +130,7 @@ bool kv_command_takes(const struct kv_command *c, const struct kv_slice *argv, u
                       struct resp_out *out)
 {
     if (!kv_arity_fits(c, argc)) {
-        kv_reply_arity(kv_lower(c->name), out);
+        kv_reply_arity(c->name, out);
         return false;
     }
     for (unsigned i = 0; (i = kv_next_key(c, argc, i)) != 0;) {
@@ -164,5 +155,5 @@ const char *kv_lower(const char *name)
 
 void kv_reply_arity(const char *name, struct resp_out *out)
 {
-    resp_error(out, "ERR wrong number of arguments for '%s' command", name);
+    resp_error(out, "ERR wrong number of arguments for '%s' command", kv_lower(name));
 }

@@ -50,9 +50,6 @@ bool kv_command_takes(const struct kv_command *c, const struct kv_slice *argv, u
 /* Returns the traits of @c with these arguments: the option GET adds KV_GIVES_VALUES to SET. */
 unsigned kv_traits(const struct kv_command *c, const struct kv_slice *argv, unsigned argc);
 
-/* Returns whether KV_REVISED may change what this command does. */
-bool kv_is_revised(const struct kv_slice *argv, unsigned argc);
-
 /* Returns the index of the first key after word @i, or 0 if there is none. Start with 0. */
 unsigned kv_next_key(const struct kv_command *c, unsigned argc, unsigned i);
 
@@ -60,7 +57,7 @@ unsigned kv_next_key(const struct kv_command *c, unsigned argc, unsigned i);
  * result. */
 const char *kv_lower(const char *name);
 
-/* Writes the error reply for a wrong number of arguments to command @name. */
+/* Writes the error reply for a wrong number of arguments to command @name, in lower case. */
 void kv_reply_arity(const char *name, struct resp_out *out);
 
 /* Writes the reply for the @result of a short command (see encoding.h). */
@@ -152,17 +149,5 @@ int kv_read(struct kv_store *store, struct kv_workspace *workspace, const void *
  * workspace->progress.paused is set, another call goes on from there. The store must not have
  * changed meanwhile; if it has, clear that field to start over. */
 int kv_read_slice(struct kv_store *store, struct kv_workspace *workspace, const void *transaction);
-
-/* Runs an EXEC that lacks KV_ATOMIC without changing the store, in a read window. Sets *@stops if a
- * limit would stop it halfway. The error for the client is then the reply in @workspace. */
-int kv_dry_run(struct kv_store *store, struct kv_workspace *workspace, const void *transaction,
-               bool *stops);
-
-/* Sets *@out if @key holds a number that is too large for the short INCR. Call it in a window. */
-int kv_outgrows_incr(const struct kv_store *store, struct kv_slice key, bool *out);
-
-/* Returns whether a SET after @pending unapplied entries may come near the limits of release 0.1,
- * and should therefore be proposed as KV_OP_SET_WIDE. */
-bool kv_needs_wide(const struct kv_store *store, uint64_t pending);
 
 #endif

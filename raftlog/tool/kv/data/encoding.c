@@ -113,11 +113,6 @@ int64_t kv_result_count(const void *result)
     return (intptr_t)result >> 8;
 }
 
-unsigned kv_transaction_version(const struct kv_transaction *head)
-{
-    return head->flags & KV_REVISED ? 3 : head->flags & KV_ATOMIC ? 2 : 1;
-}
-
 bool kv_transaction_is_valid(const void *bytes, size_t len)
 {
     struct kv_transaction head;

@@ -15,7 +15,7 @@
 #define KV_MAX_BYTES  (1023u << 20) /* All keys and values together may have this many bytes. */
 #define KV_PAIR_BYTES 8u /* Each key counts for this many bytes more against KV_MAX_BYTES. */
 
-/* The narrow limits are those of release 0.1. They still hold for KV_OP_SET. */
+/* The narrow limits hold for KV_OP_SET alone. */
 #define KV_NARROW_KEYS  (1u << 17)
 #define KV_NARROW_PAGES (1u << 17) /* Each value counts as a whole number of 4 KiB pages. */
 
@@ -30,11 +30,11 @@
  *
  * SET has key and value, DEL one key or more, INCR one key, FLUSH nothing. They ignore expiry.
  *
- * A DEL without keys is malformed, so in every release it changes no pair. A store that has
+ * A DEL without keys is malformed, so it changes no pair. A store that has
  * garbage from a FLUSH frees a slice of it then.
  *
- * A SET that release 0.1 has refused is in its log, and has to be refused again in every replay.
- * So SET keeps the narrow limits for good. SET_WIDE, which 0.1 does not know, is SET without them.
+ * Only logs from before 0.10 have SET and INCR. One from 0.1 may hold a SET that was refused at the
+ * narrow limits, and every replay has to refuse it again. SET_WIDE is SET without those limits.
  */
 #define KV_COMMAND_HEADER 8u
 #define KV_SHORT_VALUE    (1u << 20) /* The value of a short SET has at most this many bytes. */
@@ -112,7 +112,7 @@ int64_t kv_result_count(const void *result);
  * of release 0.2, only the steps that meet the limit fail. */
 #define KV_ATOMIC 4
 /* From KV_VERSION 3 on, COPY takes the option DB, and INCRBYFLOAT stores a sum that rounds to zero
- * as "0". Only a transaction with such a command has this flag. */
+ * as "0". Older logs have such commands without this flag. */
 #define KV_REVISED 8
 
 /* The header of a transaction. */
@@ -124,9 +124,6 @@ struct kv_transaction
     int64_t now;
 };
 static_assert(sizeof(struct kv_transaction) == 16, "the head of a transaction");
-
-/* Returns the lowest KV_VERSION that can apply a transaction with this head. */
-unsigned kv_transaction_version(const struct kv_transaction *head);
 
 /* Returns whether @bytes has a valid transaction header, and steps whose lengths add up to @len. */
 bool kv_transaction_is_valid(const void *bytes, size_t len);

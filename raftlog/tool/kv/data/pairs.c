@@ -10,9 +10,6 @@
  *     32  keys x { u32 key length, u32 value length, [i64 deadline], key, value }
  *     ..  zeros up to a multiple of 8
  *
- * A release that knows no deadlines takes KV_HAS_DEADLINE for a key that is too long, and refuses
- * the snapshot.
- *
  * raftguard checksums a snapshot when it stores or sends it. The digest here proves something else:
  * that memory held what was applied when the snapshot was taken. */
 

@@ -26,7 +26,7 @@ struct kv_run
      * expires. */
     int64_t now;
     bool logged; /* True for a log entry, which may change the store. False for a read. */
-    bool narrow; /* True if the limits of release 0.1 apply. */
+    bool narrow; /* True if the narrow limits of KV_OP_SET apply. */
     bool resp3;
     bool atomic;  /* The transaction has KV_ATOMIC. */
     bool revised; /* The transaction has KV_REVISED. */

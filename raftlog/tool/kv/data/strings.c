@@ -148,7 +148,7 @@ void kv_mset(struct kv_run *r)
     uint64_t keys = 0, bytes = 0;
     struct kv_lookup at;
     if (r->argc % 2 == 0) {
-        kv_reply_arity(kv_lower(r->command->name), &r->out);
+        kv_reply_arity(r->command->name, &r->out);
         return;
     }
     for (unsigned i = 1; i < r->argc; i += 2) {

@@ -282,8 +282,8 @@ int db_put_root(struct db *db)
     return put(db, db->batch, root_name, root, sum_of(&root_name, root));
 }
 
-/* Release 0.2 does not update the index, but it does change the root. So an index that agrees about
- * the root is current. */
+/* A database that 0.2 has written has no index or a stale one. Each write changes the root, so an
+ * index that agrees about the root is current. */
 bool db_get_root(struct db *db, bool *indexed)
 {
     struct name name = root_name;

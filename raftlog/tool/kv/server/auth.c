@@ -48,7 +48,7 @@ bool kv_auth_allows(struct client *c, struct kv_slice name, struct resp_out *out
 void kv_serve_auth(struct call *call)
 {
     if (call->argc > 3) {
-        kv_reply_call_arity(call, "AUTH");
+        kv_reply_arity("AUTH", call->out);
         return;
     }
     call->client->in_hello = false;

@@ -5,7 +5,6 @@
 #include "client.h"
 
 #include <errno.h>
-#include <string.h>
 
 bool kv_is_subcommand(const struct call *call, const char *subcommand, unsigned argc)
 {
@@ -27,20 +26,6 @@ void kv_run_server_command(struct call *call)
     } else {
         kv_reply_failure(call->ctx, (struct kv_failure){.status = -ENOBUFS}, out);
     }
-}
-
-/* Redis names the command in lower case. Scripts match the upper case of the commands that release
- * 0.1 had, and of those that operators use (see hello.c). */
-void kv_reply_call_arity(const struct call *call, const char *name)
-{
-    static const char *const upper[] = {"GET",    "SET",  "DEL",   "EXISTS", "DBSIZE",
-                                        "PING",   "ECHO", "ROLE",  "CONFIG", "CLIENT",
-                                        "SELECT", "AUTH", "MEMBER"};
-    bool kept = false;
-    for (size_t i = 0; i < sizeof upper / sizeof *upper && !call->client->modern; i++) {
-        kept |= strcmp(name, upper[i]) == 0;
-    }
-    kv_reply_arity(kept ? name : kv_lower(name), call->out);
 }
 
 void kv_reply_no_subcommand(const struct call *call)

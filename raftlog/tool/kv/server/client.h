@@ -145,8 +145,6 @@ struct client
     /* requested holds the settings of a HELLO until its password has been checked. */
     struct client_settings settings, requested;
     bool in_hello; /* True if the login under way came from HELLO, not from AUTH. */
-    /* True if the client gets Redis's replies where release 0.1 gave others (see hello.c). */
-    bool modern;
     bool readonly; /* True between READONLY and READWRITE: a follower serves the client's reads. */
     struct throttle throttle;
     struct backlog backlog;
@@ -186,12 +184,6 @@ struct kv_server
     struct client *scheduled; /* These clients have work to do in the next turn. */
     /* The reads that only a leader serves have their own barriers, and so have all others. */
     struct barrier leader_reads, follower_reads;
-    /* The client that is being served has sent @n plain SETs in a row, and @info is from the first. */
-    struct
-    {
-        struct kv_backend_info info;
-        unsigned n;
-    } sets;
     /* This many structs of answered writes are kept for reuse. */
     struct op *spare_ops;
     unsigned n_spare_ops;
@@ -201,9 +193,6 @@ struct kv_server
     LIST_HEAD(watchers, watched) watched[WATCH_BUCKETS];
     unsigned watches;
     uint64_t flushes; /* This counts the FLUSHALLs that were proposed while any WATCH was active. */
-    /* True once this node has proposed a transaction. A downgrade to 0.1 is then ruled out, so INCR
-     * need not be short. */
-    bool transacted;
     struct active_expiry expiry;
     struct listings listings;
     /* All clients together have this many bytes of unsent or reserved replies, and of backlog. */
@@ -312,8 +301,7 @@ void kv_run_server_command(struct call *call);
 /* Returns whether the request has @argc words, and @subcommand as its second. */
 bool kv_is_subcommand(const struct call *call, const char *subcommand, unsigned argc);
 
-/* These two write the errors for a wrong number of arguments and for an unknown subcommand. */
-void kv_reply_call_arity(const struct call *call, const char *name);
+/* Writes the error for an unknown subcommand. */
 void kv_reply_no_subcommand(const struct call *call);
 
 /* Queues a finished @reply behind the earlier commands, and frees it. */
@@ -328,12 +316,9 @@ void kv_queue_server_command(struct call *call);
 void kv_queue_read(struct client *c, const struct resp_out *transaction, unsigned traits,
                    struct watch *watch);
 
-/* Proposes @entry and queues its reply, or defers @call. After an error nothing is queued: pass the
- * error to kv_queue_refusal(). */
-int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned traits);
-
-/* Writes the error reply for an @entry that was not proposed. It does nothing if @status is 0. */
-void kv_queue_refusal(struct call *call, const struct resp_out *entry, int status);
+/* Proposes @entry and queues its reply, or defers @call. After an error nothing is queued, and
+ * call->out has the reply. */
+void kv_queue_write(struct call *call, const struct resp_out *entry, unsigned traits);
 
 /* Runs REGISTER, which opens a client session for ONCE. */
 void kv_serve_register(struct call *call);
@@ -464,8 +449,7 @@ void kv_serve_time(struct call *call);
 /* Returns the Redis Cluster hash slot of @key. */
 unsigned kv_slot(struct kv_slice key);
 
-/* Returns the slot for a -MOVED reply to @entry: that of its first key, or 0 unless @c is
- * modern. */
+/* Returns the slot for a -MOVED reply to @entry: that of its first key, or 0 if it has none. */
 unsigned kv_slot_of_entry(const struct client *c, const void *entry);
 void kv_serve_cluster(struct call *call);
 

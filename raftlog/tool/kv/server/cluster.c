@@ -44,9 +44,7 @@ static void note_first(void *user, const struct kv_command *command, const struc
 unsigned kv_slot_of_entry(const struct client *c, const void *entry)
 {
     unsigned slot = SLOTS;
-    if (c->modern) {
-        kv_each_key(entry, c->server->ctx.workspace->argv, note_first, &slot);
-    }
+    kv_each_key(entry, c->server->ctx.workspace->argv, note_first, &slot);
     return slot % SLOTS;
 }
 
@@ -165,7 +163,6 @@ static void reply_info(const struct call *call, const struct shard *shard)
 void kv_serve_cluster(struct call *call)
 {
     struct shard shard;
-    call->client->modern = true;
     survey(call->ctx, &shard);
     if (kv_is_subcommand(call, "KEYSLOT", 3)) {
         resp_integer(call->out, kv_slot(call->argv[2]));

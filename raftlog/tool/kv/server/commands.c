@@ -196,7 +196,7 @@ static void serve_command(struct call *call)
         resp_integer(out, (int64_t)n);
     } else if (kv_is_word(call->argv[1], "GETKEYS") && call->argc > 2) {
         list_keys(call->argv + 2, call->argc - 2, out);
-    } else if (kv_is_word(call->argv[1], "DOCS") || !call->client->modern) {
+    } else if (kv_is_word(call->argv[1], "DOCS")) {
         resp_map(out, call->client->settings.resp3, 0);
     } else {
         kv_reply_no_subcommand(call);

@@ -13,7 +13,6 @@
 
 #include "context.h"
 
-#include "guard/support/testing.h"
 #include "raftlog/main/address.h"
 
 #include <errno.h>
@@ -75,7 +74,8 @@ void kv_encode(struct resp_out *to, enum kv_op op, const struct kv_slice *argv, 
 
 void kv_begin(struct resp_out *to, unsigned flags)
 {
-    const struct kv_transaction head = {.op = KV_OP_TRANSACTION, .flags = (uint8_t)flags};
+    const struct kv_transaction head = {.op = KV_OP_TRANSACTION,
+                                        .flags = (uint8_t)(flags | KV_REVISED)};
     to->len = 0;
     to->failed = 0;
     resp_raw(to, &head, sizeof head);
@@ -84,11 +84,7 @@ void kv_begin(struct resp_out *to, unsigned flags)
 void kv_add_step(struct resp_out *to, const struct kv_slice *argv, unsigned argc)
 {
     if (append(to, 0, argv, argc)) {
-        struct kv_transaction *head = (void *)to->data;
-        head->steps++;
-        if (kv_is_revised(argv, argc) && !RGUARD_TEST_OFF("kv_revised")) {
-            head->flags |= KV_REVISED;
-        }
+        ((struct kv_transaction *)to->data)->steps++;
     }
 }
 
@@ -100,52 +96,26 @@ void kv_stamp(struct kv_context *ctx, void *transaction, int64_t now)
     ctx->latest = MAX(ctx->latest, now);
 }
 
-/* Only a leader looks at its state, because a worker may be loading a follower's. A follower's
- * proposal fails anyway. */
-enum kv_op kv_set_op(const struct kv_context *ctx, const struct kv_backend_info *info,
-                     uint64_t later)
+/* Every member can apply all entries up to KV_VERSION 3, so no proposal names a version. A new kind
+ * of entry would have to, in rguard_once.version. */
+int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
+               rguard_propose_cb cb, void *user)
 {
-    const bool wide = info->upgraded && info->role == RGUARD_ROLE_LEADER &&
-                      kv_needs_wide(ctx->store, info->last_index + later - info->applied_index);
-    return wide ? KV_OP_SET_WIDE : KV_OP_SET;
-}
-
-/* An older member would take an unknown entry for malformed, and diverge. So newer kinds go through
- * propose_once(), which checks the members' versions. The short INCR came in the same release as
- * client sessions. */
-static int propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
-                   rguard_propose_cb cb, void *user)
-{
-    const bool bare = ctx->ops->propose_once == NULL;
     if (entry->failed || ctx->backend == NULL) {
         return entry->failed ? -ENOMEM : RGUARD_ENOTLEADER;
     }
     if (entry->len > KV_MAX_TRANSACTION) {
         return RGUARD_ETOOBIG;
     }
-    if (once.client == 0 && (bare || entry->data[0] < KV_OP_INCR)) {
+    if (once.client == 0) {
         return ctx->ops->propose(ctx->backend, entry->data, entry->len, cb, user);
     }
+    if (ctx->ops->propose_once == NULL) {
+        return RGUARD_ENOTSUP;
+    }
     once.size = sizeof once;
-    if (entry->data[0] == KV_OP_TRANSACTION) {
-        once.answer_bytes = sizeof(struct kv_answer);
-        once.version =
-            RGUARD_TEST_OFF("kv_version") ? 0 : kv_transaction_version((const void *)entry->data);
-    }
-    return bare ? RGUARD_ENOTSUP
-                : ctx->ops->propose_once(ctx->backend, &once, entry->data, entry->len, cb, user);
-}
-
-int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
-               rguard_propose_cb cb, void *user)
-{
-    struct kv_transaction *head = (void *)entry->data;
-    int rc = propose(ctx, once, entry, cb, user);
-    if (rc == RGUARD_EOLDMEMBER && head->op == KV_OP_TRANSACTION && (head->flags & KV_REVISED)) {
-        head->flags ^= KV_REVISED;
-        rc = propose(ctx, once, entry, cb, user);
-    }
-    return rc;
+    once.answer_bytes = entry->data[0] == KV_OP_TRANSACTION ? sizeof(struct kv_answer) : 0;
+    return ctx->ops->propose_once(ctx->backend, &once, entry->data, entry->len, cb, user);
 }
 
 int kv_propose_reap(struct kv_context *ctx, struct kv_workspace *workspace, int64_t now,

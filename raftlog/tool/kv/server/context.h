@@ -44,7 +44,7 @@ int64_t kv_clock(const struct kv_context *ctx);
 /* Replaces the contents of @to by an encoded short command. */
 void kv_encode(struct resp_out *to, enum kv_op op, const struct kv_slice *argv, unsigned argc);
 
-/* Replaces the contents of @to by an empty transaction with @flags. */
+/* Replaces the contents of @to by an empty transaction with @flags and KV_REVISED. */
 void kv_begin(struct resp_out *to, unsigned flags);
 
 /* Appends a command to the transaction in @to. */
@@ -53,14 +53,7 @@ void kv_add_step(struct resp_out *to, const struct kv_slice *argv, unsigned argc
 /* Sets the clock of a finished @transaction to @now. */
 void kv_stamp(struct kv_context *ctx, void *transaction, int64_t now);
 
-/* Returns the op for a plain SET: KV_OP_SET, or KV_OP_SET_WIDE near the limits of release 0.1. At most
- * @later writes have been proposed since kv_info() gave @info. */
-enum kv_op kv_set_op(const struct kv_context *ctx, const struct kv_backend_info *info,
-                     uint64_t later);
-
-/* Proposes @entry, or fails with RGUARD_EOLDMEMBER if a member is too old to apply it. once.client
- * is 0 for a write outside a client session. The flag KV_REVISED is cleared in @entry if a member
- * does not know it. */
+/* Proposes @entry. once.client is 0 for a write outside a client session. */
 int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
                rguard_propose_cb cb, void *user);
 
@@ -87,7 +80,7 @@ void kv_reply_failure(const struct kv_context *ctx, struct kv_failure failure,
                       struct resp_out *out);
 
 /* Writes the error reply for a MEMBER command that failed with @status. Its -MOVED has the spelling
- * that "rguard-kv member" of every release can follow. */
+ * that "rguard-kv member" follows. */
 void kv_reply_failed(const struct kv_context *ctx, unsigned traits, int status, unsigned slot,
                      struct resp_out *out);
 

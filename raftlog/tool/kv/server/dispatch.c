@@ -36,7 +36,7 @@ static bool take_once(struct call *call)
 static bool permits(struct call *call, const struct kv_command *command, enum kv_right needs)
 {
     if (!kv_arity_fits(command, call->argc)) {
-        kv_reply_call_arity(call, command->name);
+        kv_reply_arity(command->name, call->out);
         return false;
     }
     if (!kv_command_takes(command, call->argv, call->argc, call->out)) {
@@ -87,7 +87,7 @@ static bool admit(struct call *call)
 
 /* ---- commands on keys ------------------------------------------------------------------------ */
 
-/* Returns whether this node leads and no key has a deadline. Otherwise a short DEL or INCR, which
+/* Returns whether this node leads and no key has a deadline. Otherwise a short DEL, which
  * ignores deadlines, could count an expired key. */
 static bool nothing_expires(const struct kv_context *ctx)
 {
@@ -95,52 +95,15 @@ static bool nothing_expires(const struct kv_context *ctx)
            ctx->store->stats(ctx->store->engine.user).expiring == 0;
 }
 
-struct counter
-{
-    const struct call *call;
-    bool outgrown;
-};
-
-static int read_counter(void *user)
-{
-    struct counter *n = user;
-    return kv_outgrows_incr(n->call->ctx->store, n->call->argv[1], &n->outgrown);
-}
-
-/* Chooses between the short INCR and a transaction. If a write in flight makes the number too large
- * for the short one, that fails with an error. */
-static enum kv_op incr_op(const struct call *call)
-{
-    struct counter n = {.call = call};
-    if (call->client->server->transacted || !nothing_expires(call->ctx)) {
-        return KV_OP_TRANSACTION;
-    }
-    return kv_in_read_window(call->ctx, read_counter, &n) != 0 || n.outgrown ? KV_OP_TRANSACTION
-                                                                             : KV_OP_INCR;
-}
-
-/* Chooses the kind of entry for a plain SET. SETs in a row share one call of kv_info(). */
-static enum kv_op set_op(struct kv_server *s)
-{
-    if (s->sets.n == 0) {
-        s->sets.info = kv_info(&s->ctx);
-    }
-    return kv_set_op(&s->ctx, &s->sets.info, s->sets.n++);
-}
-
-/* Chooses the kind of entry for a write. Short commands are preferred: they are faster, and older
- * releases can replay them after a downgrade. */
+/* Chooses the kind of entry for a write. Short commands are preferred, because they are faster. */
 static enum kv_op op_of(const struct call *call)
 {
     if (call->argc == 3 && kv_is_word(call->argv[0], "SET") &&
         call->argv[2].len <= KV_SHORT_VALUE) {
-        return set_op(call->client->server);
+        return KV_OP_SET_WIDE;
     }
     if (call->argc <= KV_SHORT_KEYS && kv_is_word(call->argv[0], "DEL")) {
         return nothing_expires(call->ctx) ? KV_OP_DEL : KV_OP_TRANSACTION;
-    }
-    if (kv_is_word(call->argv[0], "INCR")) {
-        return incr_op(call);
     }
     return call->argc == 1 && (call->command->traits & KV_ALL_KEYS) ? KV_OP_FLUSH
                                                                     : KV_OP_TRANSACTION;
@@ -169,12 +132,7 @@ static void begin_write(struct call *call)
     if (op == KV_OP_TRANSACTION) {
         kv_stamp(call->ctx, entry->data, kv_clock(call->ctx));
     }
-    int rc = kv_queue_write(call, entry, kv_traits(call->command, call->argv, call->argc));
-    if (rc == RGUARD_EOLDMEMBER && kv_is_word(call->argv[0], "INCR")) {
-        /* With so old a member, no key can have a deadline. */
-        rc = kv_queue_write(call, encode(call, KV_OP_INCR), 0);
-    }
-    kv_queue_refusal(call, entry, rc);
+    kv_queue_write(call, entry, kv_traits(call->command, call->argv, call->argc));
 }
 
 /* ---- requests -------------------------------------------------------------------------------- */
@@ -205,7 +163,6 @@ static bool begin(struct client *c, struct resp_request request, struct resp_out
     for (unsigned i = 0; i < request.argc; i++) {
         s->argv[i] = (struct kv_slice){request.argv[i].data, request.argv[i].len};
     }
-    const unsigned sets = s->sets.n;
     if (!admit(&call)) {
         c->multi.aborted = true;
     } else if (c->multi.open && kv_multi_takes(&call)) {
@@ -217,7 +174,6 @@ static bool begin(struct client *c, struct resp_request request, struct resp_out
     } else {
         kv_queue_read(c, encode(&call, KV_OP_TRANSACTION), call.command->traits, NULL);
     }
-    s->sets.n = s->sets.n != sets ? s->sets.n : 0;
     return !call.deferred;
 }
 
@@ -242,7 +198,6 @@ void kv_dispatch(struct client *c)
     struct resp_out reply = {0};
     unsigned chunks = 0;
     c->more = false;
-    c->server->sets.n = 0;
     while (!c->closing && !c->ignores_input && !c->paused) {
         if (kv_queue_is_full(c)) {
             c->more = true;

@@ -1,40 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /* HELLO, CLIENT, PING, SELECT and the other commands that a client library sends on a new
- * connection.
- *
- * Scripts match the replies of release 0.1, such as "-MOVED 0". Where Redis answers otherwise, only
- * a modern connection gets that: one that has used HELLO, CLUSTER, READONLY, or more of CLIENT than
- * 0.1 had. */
+ * connection. */
 
 #include "client.h"
 
 #include <inttypes.h>
 #include <string.h>
 
-/* Sets the connection's name. Returns NULL, or the text of the error reply. */
-static const char *set_name(struct client_settings *to, struct kv_slice name)
+/* Sets the connection's name. Returns false after writing an error reply. */
+static bool take_name(const struct call *call, struct kv_slice name, struct client_settings *to)
 {
     const unsigned char *s = name.data;
     if (name.len >= sizeof to->name) {
-        return "ERR a client's name may have 255 bytes";
+        resp_error(call->out, "ERR a client's name may have 255 bytes");
+        return false;
     }
     for (size_t i = 0; i < name.len; i++) {
         if (s[i] <= ' ' || s[i] > '~') {
-            return "ERR Client names cannot contain spaces, newlines or special characters.";
+            resp_error(call->out,
+                       "ERR Client names cannot contain spaces, newlines or special characters.");
+            return false;
         }
     }
     *(char *)mempcpy(to->name, s, name.len) = '\0';
-    return NULL;
-}
-
-static bool take_name(const struct call *call, struct kv_slice name, struct client_settings *to)
-{
-    const char *wrong = set_name(to, name);
-    if (wrong != NULL) {
-        resp_error(call->out, "%s", wrong);
-    }
-    return wrong == NULL;
+    return true;
 }
 
 static bool take_protocol(const struct call *call, struct client_settings *to)
@@ -85,7 +75,6 @@ void kv_finish_hello(struct client *c)
     const bool leads = kv_info(&c->server->ctx).role == RGUARD_ROLE_LEADER;
     struct resp_out *out = &c->out;
     c->settings = c->requested;
-    c->modern = true;
     resp_map(out, c->settings.resp3, 7);
     resp_field(out, "server", "rguard-kv");
     resp_field(out, "version", KV_REDIS_VERSION);
@@ -101,14 +90,7 @@ void kv_serve_client(struct call *call)
 {
     struct client *c = call->client;
     struct client_settings *m = &c->settings;
-    const bool names = kv_is_word(call->argv[1], "SETNAME");
-    c->modern |= !names && !kv_is_word(call->argv[1], "SETINFO");
-    if (!c->modern && call->argc >= 3) {
-        if (names) {
-            (void)set_name(m, call->argv[2]);
-        }
-        kv_serve_ok(call);
-    } else if (kv_is_subcommand(call, "SETINFO", 4)) {
+    if (kv_is_subcommand(call, "SETINFO", 4)) {
         kv_serve_ok(call);
     } else if (kv_is_subcommand(call, "SETNAME", 3)) {
         if (take_name(call, call->argv[2], m)) {
@@ -137,7 +119,7 @@ void kv_serve_ping(struct call *call)
     } else if (call->argc == 2) {
         kv_serve_echo(call);
     } else {
-        kv_reply_call_arity(call, "PING");
+        kv_reply_arity("PING", call->out);
     }
 }
 
@@ -157,7 +139,7 @@ void kv_serve_select(struct call *call)
 
 void kv_serve_readonly(struct call *call)
 {
-    call->client->modern = call->client->readonly = true;
+    call->client->readonly = true;
     kv_serve_ok(call);
 }
 

@@ -111,7 +111,7 @@ void kv_serve_member(struct call *call)
         }
     }
     if (argc > 1 + KV_CHANGE_WORDS) {
-        kv_reply_call_arity(call, "MEMBER");
+        kv_reply_arity("MEMBER", call->out);
     } else if (c->server->ctx.ops->members == NULL) {
         resp_error(&c->out, "ERR the members of a bare cluster are fixed");
     } else if (argc == 2 && kv_is_word(argv[1], "STATE")) {

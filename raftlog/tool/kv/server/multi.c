@@ -7,8 +7,6 @@
 
 #include "client.h"
 
-#include "guard/support/testing.h"
-
 /* A transaction may go over all keys only this often, because other writes wait for each pass. */
 #define MAX_PASSES 16u
 
@@ -20,8 +18,7 @@ void kv_serve_multi(struct call *call)
         return;
     }
     c->multi = (struct multi){.open = true};
-    const unsigned atomic = RGUARD_TEST_OFF("kv_atomic") ? 0 : KV_ATOMIC;
-    kv_begin(&c->multi.transaction, KV_EXEC | atomic | (c->settings.resp3 ? KV_RESP3 : 0));
+    kv_begin(&c->multi.transaction, KV_EXEC | KV_ATOMIC | (c->settings.resp3 ? KV_RESP3 : 0));
     resp_simple(call->out, "OK");
 }
 
@@ -75,8 +72,7 @@ static bool add_command(struct call *call)
     /* Cluster clients expect the redirection now, not at EXEC. */
     if (kv_info(call->ctx).role != RGUARD_ROLE_LEADER &&
         !kv_follower_serves(call->client, traits)) {
-        const unsigned slot =
-            call->client->modern && call->command->last_key != 0 ? kv_slot(call->argv[1]) : 0;
+        const unsigned slot = call->command->last_key != 0 ? kv_slot(call->argv[1]) : 0;
         kv_reply_failure(call->ctx, (struct kv_failure){.status = RGUARD_ENOTLEADER, .slot = slot},
                          call->out);
         return false;
@@ -117,53 +113,6 @@ void kv_serve_discard(struct call *call)
     }
 }
 
-struct dry_run
-{
-    const struct kv_context *ctx;
-    const void *transaction;
-    bool stops;
-};
-
-static int dry_run(void *user)
-{
-    struct dry_run *d = user;
-    return kv_dry_run(d->ctx->store, d->ctx->workspace, d->transaction, &d->stops);
-}
-
-/* Proposes an EXEC while a member may run release 0.2. The entry must then lack KV_ATOMIC, so a
- * limit could stop it halfway. The leader therefore makes a dry run on its own state first, once
- * the connection's earlier writes are applied. */
-static int propose_for_old_members(struct call *call)
-{
-    struct multi *m = &call->client->multi;
-    const struct kv_workspace *workspace = call->ctx->workspace;
-    struct kv_transaction *head = (void *)m->transaction.data;
-    struct dry_run d = {call->ctx, head, false};
-    call->deferred = call->client->head != NULL;
-    if (call->deferred) {
-        return 0;
-    }
-    head->flags ^= KV_ATOMIC;
-    int rc = kv_in_read_window(call->ctx, dry_run, &d);
-    if (rc == 0 && d.stops) {
-        resp_raw(call->out, workspace->reply, workspace->answer.len);
-    } else if (rc == 0) {
-        rc = kv_queue_write(call, &m->transaction, m->traits);
-    }
-    head->flags ^= KV_ATOMIC; /* A deferred call comes again, and needs the flag. */
-    return rc;
-}
-
-static void propose(struct call *call)
-{
-    const struct multi *m = &call->client->multi;
-    int rc = kv_queue_write(call, &m->transaction, m->traits);
-    if (rc == RGUARD_EOLDMEMBER && kv_transaction_version((const void *)m->transaction.data) > 1) {
-        rc = propose_for_old_members(call);
-    }
-    kv_queue_refusal(call, &m->transaction, rc);
-}
-
 void kv_serve_exec(struct call *call)
 {
     struct client *c = call->client;
@@ -182,7 +131,7 @@ void kv_serve_exec(struct call *call)
     } else if (!kv_watch_holds(watch)) {
         resp_nothing(call->out, c->settings.resp3, '*');
     } else if (m->traits & KV_WRITES) {
-        propose(call);
+        kv_queue_write(call, &m->transaction, m->traits);
     } else {
         c->watch = NULL;
         kv_queue_read(c, &m->transaction, m->traits, watch);

@@ -343,7 +343,7 @@ static bool weigh_write(struct op *op, const struct resp_out *entry, unsigned tr
 
 /* A NULL @entry registers a client session. The backend is busy while MEMBER hands leadership over,
  * so the write is deferred then. The end of the change schedules every client again. */
-int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned traits)
+static int propose(struct call *call, const struct resp_out *entry, unsigned traits)
 {
     struct client *c = call->client;
     struct kv_context *ctx = call->ctx;
@@ -369,15 +369,15 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
         return call->deferred ? 0 : rc;
     }
     if (entry != NULL) {
-        c->server->transacted |= entry->data[0] == KV_OP_TRANSACTION;
         kv_watch_proposed(c->server, entry->data);
     }
     enqueue(c, op);
     return 0;
 }
 
-void kv_queue_refusal(struct call *call, const struct resp_out *entry, int status)
+void kv_queue_write(struct call *call, const struct resp_out *entry, unsigned traits)
 {
+    const int status = propose(call, entry, traits);
     if (status != 0) {
         const unsigned slot =
             entry != NULL && !entry->failed ? kv_slot_of_entry(call->client, entry->data) : 0;
@@ -389,8 +389,11 @@ void kv_queue_refusal(struct call *call, const struct resp_out *entry, int statu
 
 void kv_serve_register(struct call *call)
 {
-    const bool bare = call->ctx->ops->register_client == NULL;
-    kv_queue_refusal(call, NULL, bare ? RGUARD_ENOTSUP : kv_queue_write(call, NULL, 0));
+    if (call->ctx->ops->register_client == NULL) {
+        kv_reply_failure(call->ctx, (struct kv_failure){.status = RGUARD_ENOTSUP}, call->out);
+    } else {
+        kv_queue_write(call, NULL, 0);
+    }
 }
 
 /* *@term is 0, or the node's term, which an earlier call for this client has looked up. */

@@ -142,7 +142,7 @@ struct question
     bool is_silent; /* The member has accepted the connection, and not answered in time. */
 };
 
-/* A member of an earlier release replies with an error, and its state stays empty. */
+/* The state stays empty if the member replies with an error. */
 static void *ask_state(void *question)
 {
     struct question *q = question;
