@@ -10,8 +10,8 @@
  *
  * A write ends with the digit of its version, without a NUL:
  *
- *     none   It runs as in release 0.3: above all, its memory has no limit.
- *     1      It runs as in release 0.4.
+ *     none   Its memory has no limit, it has no JSON or PRAGMA, and it may call pow() and its kin.
+ *     1      It must not reach such a function, not even through the schema.
  *     2      It is judged only by what it calls or adds to the schema itself (functions.c). */
 #define SQL_VERSION 2
 

@@ -62,38 +62,23 @@ static int apply_and_err(void *user, uint64_t index, const void *cmd, size_t len
 
 /* ---- the node -------------------------------------------------------------------------------- */
 
-/* This is true after --defaults library. */
-static bool is_measured;
-
 static const char *take_defaults(void *user, const char *word)
 {
     (void)user;
-    is_measured = strcasecmp(word, "library") == 0;
-    return is_measured || strcasecmp(word, "example") == 0 ? NULL : "example or library";
+    const bool is_known = strcasecmp(word, "library") == 0 || strcasecmp(word, "example") == 0;
+    return is_known ? NULL : "example or library";
 }
 
 static const struct rguard_flag flags[] = {
-    {"defaults", "example|library",
-     "library: only the options of rguard_main(), for rguard-converge --defaults;\n"
-     "example, as without the flag: also --watch on and --founding auto",
-     take_defaults},
+    {"defaults", "example|library", "has no effect; scripts for 0.9 pass it", take_defaults},
     {"guilty", "TEXT", "only commands that contain TEXT reach the engine's failpoints",
      take_guilty}};
 
 static int configure(void *user, struct rguard_replica_options *o)
 {
-    const char *watch = rguard_flag_value("watch");
     (void)user;
     server_check_address(rguard_flag_value("listen"));
     o->loop = uv_default_loop(); /* The clients share the replica's loop. */
-    if (is_measured) {
-        o->watch = o->watch && watch != NULL;
-    } else if (rguard_flag_value("founding") == NULL) {
-        o->founding = RGUARD_FOUNDING_MAJORITY;
-    }
-    if (watch != NULL && strcmp(watch, "1") == 0) {
-        o->stall_ms = 0; /* This program has always taken that for "on". */
-    }
     /* A leader takes up to five seconds of work, and a request may have to outlast elections. */
     deadline_ms = 5000 + 3 * MIN(o->election_ms != 0 ? o->election_ms : 1000, 1000000);
     return 0;

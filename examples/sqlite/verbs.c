@@ -226,6 +226,7 @@ static int choose_version(void *request, rguard_replica *rep)
 /* Returns whether the write @r, which has ended with @status, is to be sent in another version. */
 static bool changes_version(struct request *r, int status)
 {
+    /* A member has an older engine, or has not yet said which one it has. */
     if (status == RGUARD_EOLDMEMBER && r->version > version_in_use) {
         r->version--;
         return true;
@@ -246,8 +247,7 @@ static void on_done(void *request, int status)
         return;
     }
     if (status != 0) {
-        /* A member of an older release has taken over if a write still gets RGUARD_EOLDMEMBER. */
-        request_fail(r, status == RGUARD_EOLDMEMBER && r->version > 0 ? RGUARD_ENOTLEADER : status);
+        request_fail(r, status);
     }
     server_finish(r);
 }

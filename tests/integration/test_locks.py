@@ -115,21 +115,12 @@ class Locks(CppTest):
                       ("CAS a 0 0 y", "ERR .*lease 50"), ("REVOKE 50", "OK"), ("GRANT 3600000", "OK 51"),
                       ("CAS a 0 51 y", "OK 52"), ("WATCH 50", "51 DELETE a"))
 
-    def test_a_rolling_upgrade_from_0_8(self):
-        cluster, old = RaftCluster(self, FLAGS + "--digest-every 1", kind=self.kind), self.released("0.8")
-        nodes = cluster.nodes
-        for node in nodes:
-            node.program = old
-        cluster.found()
+    def test_version_0_holds_until_every_member_has_been_up(self):
+        cluster = RaftCluster(self, FLAGS + "--digest-every 1 --founding majority", kind=self.kind)
+        *nodes, late = cluster.nodes
+        cluster.start(*nodes)
         kept = grant(nodes, 3600)
         write(nodes, f"CAS kept 0 {kept} x")
-        cluster.change("snapshot")
-
-        def upgrade(node):
-            node.stop()
-            node.program = self.kind.program
-            cluster.start(node)
-            cluster.settle().lead(node)
 
         def keeps_a_large_revocation(prefix):
             lease = grant(nodes, 3600)
@@ -140,16 +131,15 @@ class Locks(CppTest):
             reply, = {until(lambda: re.search("DELETE|compacted", ask(node, f"WATCH {revision}")))[0] for node in nodes}
             return reply == "DELETE"
 
-        for node in nodes[:2]:
-            upgrade(node)
-            write(nodes, f"CAS forgotten 0 {grant(nodes, 1)} x")
-            until(lambda: write(nodes, "GET forgotten") == "NONE", "the lease to expire")
+        write(nodes, f"CAS forgotten 0 {grant(nodes, 1)} x")
+        until(lambda: write(nodes, "GET forgotten") == "NONE", "the lease to expire")
         self.assertRegex(ask(nodes[0], "RAISE 1000000 1"), "^ERR")
-        self.assertFalse(keeps_a_large_revocation("mixed/"))
-        before = until(lambda: listing(nodes[2]))
-        upgrade(nodes[2])
-        self.assertEqual(until(lambda: listing(nodes[2])), before)
-        self.assertTrue(keeps_a_large_revocation("upgraded/"))
+        self.assertFalse(keeps_a_large_revocation("before/"))
+        before = until(lambda: listing(nodes[0]))
+        nodes.append(late)
+        cluster.found().lead(late)
+        self.assertEqual(until(lambda: listing(late)), before)
+        self.assertTrue(keeps_a_large_revocation("after/"))
         self.assertRegex(write(nodes, f"RENEW {kept}"), "^OK")
         for node in nodes:
             self.assertNotRegex(node.log.read_text(), "diverged|violation=")

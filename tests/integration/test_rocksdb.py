@@ -12,7 +12,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BIN, PATIENCE, ClusterTest, Node, free_port, release, run, until
+from cluster import BIN, PATIENCE, ClusterTest, Node, free_port, run, until
 
 if not (BIN / "example-rocksdb").exists():
     raise unittest.SkipTest("needs librocksdb-dev")
@@ -82,7 +82,6 @@ class Service(ClusterTest):
         return [kind(self, id + 1, addresses) for id in range(count)]
 
     def test_bad_input_is_refused(self):
-        self.expect(64, "--id is not among them", "example-rocksdb data 2 7201 127.0.0.1:7101")
         node, = self.servers(1)
         node.answers("SET a 1  b 2 a 3 ")
         for line in "", "SET a", "SET a 4 b", "GET  position", "DEL a 1", "DEL ", "SCAN a b", "SCAN a b -1", "PUT a 1":
@@ -123,47 +122,6 @@ class Service(ClusterTest):
         self.assertRegex(node.ask("SCAN a z 3")[:99], "^ERR .*too long")
         node.answers("SCAN a z 0", "OK 3")
 
-    @unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "it compiles the example of 0.7")
-    def test_a_rolling_upgrade_from_0_7_switches_the_digest_only_on_request(self) -> None:
-        """A snapshot is kept only if a peer has the same digest."""
-        class Old(Server):
-            program = Path("old").resolve()
-
-        def change(node: Server, program: Path, lost: str = "nothing") -> None:
-            node.kill()
-            shutil.rmtree(node.dir / lost, ignore_errors=True)
-            node.program, value = program, os.urandom(4).hex()
-            node.start()
-            node.answers(f"SET a 0 gone 1 a {value}")
-            node.answers("DEL gone")
-            for each in nodes:
-                each.answers("SCAN \t z 9", f"OK 2 a {value} first 1")
-                each.snapshot()
-                self.assertNotRegex(each.log.read_text(), "diverge|a tie|Corruption")
-
-        old = release("0.7")
-        self.shell(f"c++ -std=c++17 -I{old}/include {old}/src/examples/rocksdb/*.cpp {old}/libraftguard-main.a "
-                   f"{old}/libraftguard.so.0 -Wl,-rpath,{old} -luv -lmicrohttpd -lrocksdb -pthread -o old")
-        addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
-        nodes = first, second, third = [Old(self, id, addresses) for id in (1, 2, 3)]
-        first.answers("SET first 1")
-        change(first, Server.program)
-        change(second, Server.program, "db")
-        self.assertRegex(first.ask("UPGRADE"), "^ERR ")
-        change(third, Server.program)
-        change(first, Old.program)
-        change(second, Old.program, "db")
-        change(first, Server.program)
-        change(second, Server.program)
-        first.answers("UPGRADE")
-        change(second, Server.program)
-        change(third, Server.program, "")
-        third.kill()
-        third.program = Old.program
-        third.start()
-        self.assertEqual(third.process.wait(PATIENCE), 1)
-        change(third, Server.program)
-
     def test_a_table_of_a_newer_format_is_no_damage(self) -> None:
         node, = self.servers(1, QuietServer)
         node.answers("SET a 1")
@@ -179,12 +137,12 @@ class Service(ClusterTest):
         self.assertIn("need a newer RocksDB", node.log.read_text())
         self.assertEqual(table.read_bytes(), data)
 
-    def test_sigterm_closes_it_and_the_command_line_of_0_5_opens_it(self) -> None:
+    def test_sigterm_closes_it(self) -> None:
         node, = self.servers(1)
         node.answers("SET a 1")
         node.process.terminate()
         self.assertEqual(node.process.wait(PATIENCE), 0, node.log.read_text())
-        node.spawn([BIN / "example-rocksdb", node.dir, 1, node.port, *node.addresses])
+        node.start()
         node.answers("GET a", "OK 1")
 
     def test_an_idle_client_does_not_hold_up_the_exit(self) -> None:

@@ -8,7 +8,7 @@ import socket
 import sqlite3
 import time
 
-from cluster import BIN, ClusterTest, KvNode, peers, release, until
+from cluster import BIN, ClusterTest, KvNode, peers, release, stays, until
 from resp import TypedClient
 from sql_statements import SCHEMA, statements
 
@@ -364,39 +364,37 @@ class Three(ClusterTest):
         self.level(nodes)
         self.assertEqual([node.id for node in nodes if "diverged" in node.log.read_text()], [])
 
-    def test_commands_keep_their_meaning_through_an_upgrade_from_0_3(self):
-        nodes, flags = [SqlNode(self, id) for id in (1, 2, 3)], "--snapshot-threshold 20 --handover timeout"
+    def in_version_0(self, *scripts):
+        """Runs `scripts` before the third member has ever been up. Returns the nodes once all use a later version."""
+        *first, last = nodes = [SqlNode(self, id) for id in (1, 2, 3)]
+        flags = "--handover timeout --founding majority"
+        for node in first:
+            node.start(flags, peers(nodes))
+        until(lambda: self.once(first, "EXECUTE", "") == 0)
+        self.assertIn("JSON is refused", self.once(first, "EXECUTE", "JSON", "SELECT 1"))
+        for script in scripts:
+            self.once(first, "EXECUTE", script)
+        last.start(flags, peers(nodes))
+        until(lambda: self.once(nodes, "EXECUTE", "JSON", "SELECT 1") == [[1]])
+        self.level(nodes)
+        return nodes
+
+    def test_commands_of_version_0_keep_their_meaning(self):
+        # Version 0 runs the second and the third, which later ones refuse, and refuses the fourth.
+        nodes = self.in_version_0(FAMILY, REBUILD, "INSERT INTO parent(name) VALUES(pow(2, 3))",
+                                  "ALTER TABLE child ADD n CHECK(n > 0)")
         for node in nodes:
-            node.start(flags, peers(nodes), PATH=str(release("0.3") / "bin"))
-        until(lambda: self.once(nodes, "EXECUTE", "") == 0 and all(node.files("snapshot*") for node in nodes))
-        self.once(nodes, "EXECUTE", FAMILY)
-        for node in nodes:
-            # Release 0.3 has run the first two, which are refused now, and has refused the third.
-            for sql in REBUILD, "INSERT INTO parent(name) VALUES(pow(2, 3))", "ALTER TABLE child ADD n CHECK(n > 0)":
-                self.once(nodes, "EXECUTE", sql)
-            self.level(nodes)
             before = node.state()[1]
             self.restart(nodes, node, "--handover timeout")
             self.assertEqual(node.state()[1], before)
-        self.assertEqual(self.once(nodes, "QUERY", "SELECT count(*), 1 IN child FROM parent"), [[4, 0]])
-        until(lambda: "processor" in str(self.once(nodes, "EXECUTE", "SELECT pow(2, 3)")))
+        self.assertEqual(self.once(nodes, "QUERY", "SELECT count(*), 1 IN child FROM parent"), [[2, 0]])
+        self.assertIn("processor", self.once(nodes, "EXECUTE", "SELECT pow(2, 3)"))
         self.assertEqual([node.id for node in nodes if "diverged" in node.log.read_text()], [])
 
-    def upgraded(self, version, script):
-        """Returns a cluster that has run `script` with an earlier release, and was then upgraded."""
-        nodes = [SqlNode(self, id) for id in (1, 2, 3)]
-        for node in nodes:
-            node.start("--handover timeout", peers(nodes), PATH=str(release(version) / "bin"))
-        until(lambda: self.once(nodes, "EXECUTE", "") == 0)
-        self.level(nodes)
-        self.assertEqual(self.once(nodes, "EXECUTE", script), 0)
+    def test_a_schema_of_version_0_is_not_judged_again(self):
+        nodes = self.in_version_0(INHERITED)
         for node in nodes:
             self.restart(nodes, node, "--handover timeout --snapshot-threshold 10")
-        return nodes
-
-    def test_a_schema_of_0_3_is_not_judged_again(self):
-        nodes = self.upgraded("0.3", INHERITED)
-        until(lambda: self.once(nodes, "EXECUTE", "JSON", "SELECT 1") == [[1]])
         for _ in range(2):
             for sql, rows in [("INSERT INTO fired VALUES(100); SELECT * FROM log", [[b"2.0"]]),
                               ("INSERT INTO log SELECT * FROM seen RETURNING *", [[b"8.0"]]),
@@ -413,28 +411,20 @@ class Three(ClusterTest):
             self.restart(nodes, self.leader(nodes), "--handover timeout")
         self.assertEqual([node.id for node in nodes if "diverged" in node.log.read_text()], [])
 
-    def test_a_member_can_go_back_to_0_4(self):
-        self.goes_back_to("0.4")
-
-    def test_a_member_can_go_back_to_0_5(self):
-        self.goes_back_to("0.5")
-
-    def test_a_member_can_go_back_to_0_6(self):
-        self.goes_back_to("0.6")
-
-    def test_a_member_can_go_back_to_0_7(self):
-        self.goes_back_to("0.7")
-
-    def test_a_member_can_go_back_to_0_8(self):
-        self.goes_back_to("0.8")
-
-    def goes_back_to(self, version):
-        nodes = self.upgraded(version, "CREATE TABLE t(n INTEGER PRIMARY KEY, x); CREATE VIEW v AS SELECT pow(2, 3)")
+    def test_a_cluster_comes_from_0_9_and_goes_back(self):
+        nodes, old = [SqlNode(self, id) for id in (1, 2, 3)], str(release("0.9") / "bin")
+        for node in nodes:
+            node.start("--handover timeout", peers(nodes), PATH=old)
+        until(lambda: self.once(nodes, "EXECUTE", "") == 0)
+        self.level(nodes)
+        self.once(nodes, "EXECUTE", "CREATE TABLE t(n INTEGER PRIMARY KEY, x); CREATE VIEW v AS SELECT pow(2, 3)")
+        for node in nodes:
+            self.restart(nodes, node, "--handover timeout --snapshot-threshold 10")
         for n in range(20):
             self.write(nodes, n)
         for n, node in enumerate(nodes, 20):
             node.stop()
-            node.start("--handover timeout", peers(nodes), PATH=str(release(version) / "bin"))
+            node.start("--handover timeout", peers(nodes), PATH=old)
             self.write(nodes, n)
             self.level(nodes)
             # No version of this command is refused for the sake of an older member.
@@ -442,16 +432,18 @@ class Three(ClusterTest):
             self.assertIn("processor", self.once(nodes, "EXECUTE", "INSERT INTO t(x) SELECT * FROM v"))
         self.assertEqual(self.once(nodes, "QUERY", "SELECT count(*), v.* FROM t, v"), [[23, b"8.0"]])
 
-    def test_two_of_three_found_a_cluster_and_a_follower_redirects(self):
+    def test_only_all_three_found_a_cluster_and_a_follower_redirects(self):
         nodes = [SqlNode(self, id) for id in (1, 2, 3)]
-        nodes[0].start("", peers(nodes))
-        self.assertRegex(nodes[0].ask("SET", "k", "v"), "^-CLUSTERDOWN")
-        nodes[1].start("", peers(nodes))
-        until(lambda: self.leader(nodes[:2]).ask("SET", "k", "v") == "+OK")
+        for node in nodes[:2]:
+            node.start("", peers(nodes))
+        stays(lambda: all(node.ask("SET", "k", "v").startswith("-CLUSTERDOWN") for node in nodes[:2]),
+              "two nodes without a cluster", 3)
+        nodes[2].start("", peers(nodes))
+        until(lambda: self.leader(nodes).ask("SET", "k", "v") == "+OK")
 
         def redirects():
-            leader = self.leader(nodes[:2])
-            return nodes[2 - leader.id].ask("GET", "k") == f"-MOVED 0 {leader.at}"
+            leader = self.leader(nodes)
+            return nodes[leader.id % 3].ask("GET", "k") == f"-MOVED 0 {leader.at}"
         until(redirects)
 
     def test_bugs_in_the_leader_cost_no_write_and_no_process(self):
@@ -523,8 +515,8 @@ class Three(ClusterTest):
 
 
 class Usage(ClusterTest):
-    def test_the_flags_of_0_5_are_taken(self) -> None:
-        node = SqlNode(self).start("--repair never --defaults library --watch 1 --guilty x --handover gasp")
+    def test_the_flags_of_0_9_are_taken(self) -> None:
+        node = SqlNode(self).start("--repair never --defaults library --watch on --guilty x --handover gasp")
         until(lambda: node.ask("SET", "a", "1") == "+OK")
 
     def test_bad_flags_are_named(self):

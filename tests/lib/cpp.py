@@ -4,7 +4,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from cluster import PLAIN_BIN, TREE, ClusterTest, MainNode, needs, release
+from cluster import PLAIN_BIN, TREE, ClusterTest, MainNode, needs
 
 LIB = PLAIN_BIN.parent
 
@@ -30,11 +30,3 @@ class CppTest(ClusterTest):  # type: ignore[misc]
                         f"-Wl,-rpath,{LIB},--no-as-needed", "-lrguard-heap", "-lraftguard", "-lmicrohttpd", "-luv"],
                        check=True)
         return cls.folder / library
-
-    def released(self, version: str) -> str:
-        """Builds the source of an earlier release on that release's library, and returns the program's path."""
-        old = release(version)
-        subprocess.run(["g++", "-std=c++17", "-w", f"-I{old}/include", old / "src" / self.source, "-o", version,
-                        f"-L{old}", "-lraftguard-main", f"-Wl,-rpath,{old},--no-as-needed", "-lrguard-heap",
-                        "-lraftguard", "-lmicrohttpd", "-luv"], check=True)
-        return str(Path(version).resolve())
