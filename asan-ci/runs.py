@@ -16,11 +16,6 @@ from node import Trouble, Unfit
 PASSED, FAILED, UNFIT, SKIPPED = "passed", "FAILED", "UNFIT", "skipped"
 CLEAN, SNAPSHOT = "clean", "snapshot"
 SNAPSHOT_THRESHOLD = 20
-SILENCE = 5  # seconds, in which a program of an earlier release must try to save a snapshot
-
-
-class Skip(Exception):
-    """The program has nothing that this run could check."""
 
 
 @dataclass
@@ -73,19 +68,13 @@ def clean_run(cluster):
 
 
 def await_snapshots(cluster):
-    """Writes until every node has stored a snapshot. A release before 0.5 does not say whether it ever will."""
-    silent_until = time.monotonic() + min(SILENCE, cluster.options.timeout / 2)
-
+    """Writes until every node has stored a snapshot."""
     def all_have_saved():
         cluster.write(SNAPSHOT_THRESHOLD)
         lacking = [node for node in cluster.nodes.values() if not snapshots.is_stored(f"{cluster.dir}/{node.number}")]
-        failures = {node.number: snapshots.failed_saves(node.log) for node in lacking}
-        for number, lines in failures.items():
-            if len(lines) >= snapshots.SAVE_TRIES:
-                raise Trouble(f"node {number} cannot save a snapshot: {lines[0]}")
-        if (cluster.saves == snapshots.UNKNOWN and len(lacking) == len(NUMBERS) and not any(failures.values())
-                and time.monotonic() > silent_until):
-            raise Skip("NOT checked: the program stored none, and a release before 0.5 does not say whether it has any")
+        for node in lacking:
+            if len(lines := snapshots.failed_saves(node.log)) >= snapshots.SAVE_TRIES:
+                raise Trouble(f"node {node.number} cannot save a snapshot: {lines[0]}")
         return not lacking
 
     cluster.until("a snapshot of each node, which must heed --snapshot-threshold", all_have_saved)
@@ -106,14 +95,13 @@ def snapshot_run(cluster):
 
     def all_have_loaded():
         """A failure is looked for last, because a node may log it while it is being asked."""
-        is_level = cluster.is_level() and (cluster.saves == snapshots.UNKNOWN
-                                           or all(map(snapshots.traced_load, traces.values())))
+        is_level = cluster.is_level() and all(map(snapshots.traced_load, traces.values()))
         for node in cluster.nodes.values():
             if line := snapshots.failed_load(node.log, traces[node.number]):
                 raise Trouble(f"node {node.number} has not loaded its snapshot: {line}")
         return is_level
 
-    cluster.until("three members that have loaded their snapshots, with equal digests", all_have_loaded)
+    cluster.until("three members with equal digests, whose --trace shows a loaded snapshot", all_have_loaded)
     cluster.read(cluster.acknowledged)
     cluster.write(BATCH)
     cluster.stop(*cluster.nodes.values())
@@ -168,8 +156,6 @@ def judge(tool, options, run, fault=None):
     try:
         with cluster:
             fault_run(cluster, fault) if fault else {CLEAN: clean_run, SNAPSHOT: snapshot_run}[run](cluster)
-    except Skip as skip:
-        row.verdict, row.why = SKIPPED, str(skip)
     except Trouble as trouble:
         row.verdict, row.why = UNFIT if isinstance(trouble, Unfit) else FAILED, str(trouble)
     row.seconds, row.logs = time.monotonic() - began, f"{options.out / tool.name / row.run}.*.log"

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a node's trace says about its options, and what its trace, files and log say about its snapshots. Every release
-prints the words that are looked for."""
+"""What a node's trace says about its options, and what its trace, files and log say about its snapshots."""
 import re
 import struct
 from pathlib import Path
 
-UNKNOWN, NO = 0, 1  # These are values of enum rguard_trace_saves.
+NO = 1  # This is a value of enum rguard_trace_saves.
 SAVE_TRIES = 3  # An engine may answer "not now", so a node cannot save only when it has failed this often.
 # These describe the trace file of trace.h. Of a record, only the event, the index, a, b and seq are read.
 HEADER_BYTES, RECORD = 4096, struct.Struct("=8xI12xQQQ8xQ")
@@ -22,9 +21,9 @@ def first_records(trace: str) -> list[tuple[int, int, int, int]]:
         return []
 
 
-def traced_saves(trace: str) -> int:
+def traced_saves(trace: str) -> int | None:
     """Returns what the first start in the trace says about the engine's snapshots."""
-    return next((b for event, _, _, b in first_records(trace) if event == START), UNKNOWN)
+    return next((b for event, _, _, b in first_records(trace) if event == START), None)
 
 
 def traced_load(trace: str) -> int | None:
@@ -39,7 +38,7 @@ def traced_options(trace: str) -> str:
     for event, *piece in first_records(trace):
         starts += event == START
         text += struct.pack("=QQQ", *piece) if (event, starts) == (OPTIONS, 1) else b""
-    return text.replace(b"\0", b"").decode(errors="replace") or "unknown; a release before 0.6 does not say"
+    return text.replace(b"\0", b"").decode(errors="replace") or "unknown"
 
 
 def is_stored(data: str) -> bool:

@@ -113,5 +113,5 @@ def sanitizers_in(pid):
 
 
 def lacks_library(pid, tool):
-    """Whether the tool needs an instrumented raftguard, and the process has another. Release 0.2 does not tell."""
+    """Whether the tool needs an instrumented raftguard, and the process has another."""
     return tool.library and has_text(pid, BUILT_FOR) and not has_text(pid, BUILT_FOR + tool.name.encode())

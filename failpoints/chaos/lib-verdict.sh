@@ -103,7 +103,7 @@ say_options() {
     [[ ! -s n1.trace ]] || said=$(od -An -v -w64 -tu1 -j 4096 -N 65536 n1.trace | awk '
         { event = $9 + $12; starts += event == 1 }
         event == 20 && starts == 1 { for (i = 25; i <= 48; i++) if ($i >= 32 && $i < 127) printf "%c", $i + 0 }')
-    echo "$NAME: options: ${said:-unknown; a release before 0.6 does not say}"
+    echo "$NAME: options: ${said:-unknown}"
 }
 
 check_terms() {

@@ -7,9 +7,8 @@
 . "${CHAOS_LIB:-$(dirname "$0")/lib.sh}"
 begin "$@"
 
-# These are the values of enum rguard_trace_saves. A release before 0.5 does not say whether its engine has snapshots,
-# so its program is skipped if it makes no attempt to save one in SILENCE seconds.
-UNKNOWN=0 NO=1 SILENCE=5
+# This is a value of enum rguard_trace_saves.
+NO=1
 # An engine may answer "not now", so a node cannot save only when it has failed this often.
 SAVE_TRIES=3
 
@@ -30,8 +29,6 @@ has_saved() {
     mapfile -t failures < <(grep -aEo '(engine made no snapshot|snapshot at index [0-9]+ not stored): .*' "n$1.log" |
         grep -av 'given up' || :)
     ((${#failures[@]} < SAVE_TRIES)) || fail "node $1 cannot save a snapshot: ${failures[0]}"
-    ((saves != UNKNOWN || $1 > 1 || ${#failures[@]} > 0 || SECONDS <= silent_until)) ||
-        skip 'snapshots were NOT checked: the program stored none, and a release before 0.5 does not say whether it has any'
     return 1
 }
 
@@ -43,11 +40,12 @@ has_loaded() {
     said=$(tail -n "+$((lines[$1] + 1))" "n$1.log")
     [[ ! $said =~ ($signs)[^$'\n']* ]] || fail "node $1 has not loaded its snapshot: ${BASH_REMATCH[0]}"
     [[ $loaded != [01] ]] || fail "node $1 has not loaded its snapshot: its trace shows a start from the empty state"
-    [[ -n $loaded || ($saves == "$UNKNOWN" && $said == *', snapshot at '*) ]]
+    [[ -n $loaded ]]
 }
 
 start_cluster
-saves=$(traced 1 'event == 1' b) saves=${saves:-$UNKNOWN}
+saves=$(traced 1 'event == 1' b)
+[[ -n $saves ]] || fail 'snapshots were NOT checked: node 1 does not heed --trace'
 ((saves != NO)) || skip 'the engine has no snapshots'
 
 kill_all
@@ -56,12 +54,10 @@ start_all
 doom "${NODES[@]}"
 await 'a cluster that takes --snapshot-threshold' agree_or_end
 for n in "${NODES[@]}"; do
-    ((saves != UNKNOWN)) || is_alive "$n" || skip 'snapshots were NOT checked: the program does not take --snapshot-threshold'
     is_alive "$n" || fail "snapshots were NOT checked: node $n does not start with --snapshot-threshold"
     await_recovered "$n"
 done
 load_start
-silent_until=$((SECONDS + SILENCE))
 for n in "${NODES[@]}"; do await "a snapshot of node $n, which must heed --snapshot-threshold" has_saved "$n"; done
 await_acks 5
 

@@ -117,8 +117,6 @@ async def choose(args: argparse.Namespace) -> tuple[list[cells.Cell], int]:
     for name, command in args.engines.items():
         with tempfile.TemporaryDirectory(prefix="rguard-matrix.") as folder:
             every += cells.of_engine(name, await callbacks_of(command, Path(folder), Times(args.election)))
-    if args.all_ways and (old := set(args.engines) - {cell.engine for cell in every if not cell.is_basic}):
-        end(2, f"{min(old)}: --all-ways needs a program with the test library of 0.9 or later")
     basic = every if args.all_ways else [cell for cell in every if cell.is_basic]
     for pattern, allowed in args.allowed.items():
         among = basic if cells.is_basic(pattern, list(args.engines)) else every

@@ -70,11 +70,10 @@ class Cell(NamedTuple):
 
 
 def of_engine(engine: str, callbacks: list[str]) -> list[Cell]:
-    """The test library of 0.8 knows only the basic cells, and does not list "command" among the callbacks."""
     unused = {other for name in callbacks for other in REPLACES.get(name, [])}
     places = [where for where in WHERE if where in (*callbacks, "storage") and where not in unused]
     every = map(Cell._make, itertools.product([engine], places, HOW, WHO, SPAN, WHEN, OTHERS))
-    return [cell for cell in every if cell.is_possible and (cell.is_basic or "command" in callbacks)]
+    return [cell for cell in every if cell.is_possible]
 
 
 def parse(pattern: str, engines: list[str]) -> list[set[str]]:

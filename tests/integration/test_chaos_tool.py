@@ -11,7 +11,7 @@ import unittest
 import xml.etree.ElementTree as xml
 from pathlib import Path
 
-from cluster import BIN, TREE, release
+from cluster import BIN, TREE
 
 CHAOS = TREE / "failpoints/chaos"
 NODE = shlex.quote(str(BIN / "example-node"))
@@ -144,7 +144,7 @@ class Nodes(ChaosTest):
         self.assertEqual(set(os.listdir(self.home / "chaos-reports")), {"junit.xml", "s.log", "snapshot-restart.log"})
         self.assertRegex(self.said, "snapshot-restart +passed")
         for report in self.said, (self.home / "chaos-reports/junit.xml").read_text():
-            self.assertIn("Options: defaults=0 election_ms=300 heartbeat_ms=30 on_repeat=tolerate watch=1", report)
+            self.assertIn("Options: defaults=900 election_ms=300 heartbeat_ms=30 on_repeat=tolerate watch=1", report)
 
     def test_a_low_rate_prolongs_the_waits(self):
         """The load begins with twenty writes, which take two seconds."""
@@ -232,9 +232,12 @@ class Snapshots(ChaosTest):
         case = self.chaos(1, {}, "snapshot-restart", "--node", ENGINE, ENGINE="cannot-save")["snapshot-restart"]
         self.assertIn("cannot save a snapshot: engine made no snapshot", case[0].get("message"))
 
-    def test_a_program_of_an_earlier_release_is_checked_too(self):
-        self.chaos(0, {}, "snapshot-restart", "--node", shlex.quote(str(release("0.3") / "bin/rguard-kv")))
-        self.assertIn("Options: unknown", self.said)
+    def test_a_program_that_writes_no_trace_fails(self):
+        wrapper = self.home / "untraced"
+        wrapper.write_text(f'#!/bin/sh\nexec {NODE} "$@" --trace {self.home}/elsewhere.$$\n')
+        wrapper.chmod(0o755)
+        case = self.chaos(1, {}, "snapshot-restart", "--node", shlex.quote(str(wrapper)))["snapshot-restart"]
+        self.assertIn("does not heed --trace", case[0].get("message"))
 
 
 class Plans(ChaosTest):

@@ -14,7 +14,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "defaults.h"
 #include "sh.h"
 #include "unit.h"
 
@@ -390,10 +389,7 @@ TEST_WITH(the_default_path_has_two_times_and_names_its_options, make_dir, remove
             out),
         0);
     sh_printed(" --defaults --election 1000 --heartbeat 100 ");
-    sh_printed("Options: those of rguard_main() with RGUARD_DEFAULTS_0_9\n");
-    char defaults[32];
-    snprintf(defaults, sizeof defaults, "defaults=%d ", NEWEST_DEFAULTS);
-    sh_printed(defaults);
+    sh_printed("Options: those of rguard_main()\n");
     sh_printed("\n  (with the option wal_backend = thread, not the default)\n");
     sh_printed(" of 3 nodes restarted)\n");
     sh_read(out, "run.json");

@@ -245,7 +245,7 @@ TEST_WITH(each_report_has_both_times_and_names_an_option, make_report, free_repo
         writers[i / 2](&report, &t);
         has(&t, "777");
         assert_int_equal(count(t.data, "with the option bind") != 0, options.defaults);
-        assert_int_equal(count(t.data, "RGUARD_DEFAULTS_0_9, election_ms") != 0, options.defaults);
+        assert_int_equal(count(t.data, "rguard_main(), election_ms") != 0, options.defaults);
         cv_text_free(&t);
     }
 }
@@ -518,12 +518,11 @@ TEST(the_load_and_the_timeouts_follow_the_engine)
 TEST_WITH(rows_with_other_options_are_named, make_report, free_report)
 {
     struct cv_text said = {0};
-    strcpy(rows[0].runs->node_options.text, "defaults=600");
+    strcpy(rows[0].runs->node_options.text, "watch=1");
     cv_say_node_options(&report, CV_ENGINES, &said);
-    assert_string_equal(
-        said.data,
-        "Options of rguard-kv for oob_write: defaults=600\n"
-        "Options of rguard-kv for double_free, kill: unknown; a release before 0.6 does not say\n");
+    assert_string_equal(said.data,
+                        "Options of rguard-kv for oob_write: watch=1\n"
+                        "Options of rguard-kv for double_free, kill: unknown\n");
     cv_text_free(&said);
 }
 

@@ -636,12 +636,6 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
     peers_flag(c, "--peers", "");
     flag("--dir", "%s/n%u", c->dir, node->id);
     timeout_flags(c);
-    if (o->defaults) {
-        flag("--defaults", "library");
-    }
-    if (o->defaults && !o->timeout_handover) { /* That is the default of rguard_main(). */
-        flag("--watch", "on");
-    }
     flag("--trace", "/proc/%d/fd/%d", (int)supervisor, node->ring.fd);
     if (o->timeout_handover || c->fill_entries != 0) {
         flag("--handover", "timeout");

@@ -335,8 +335,6 @@ enum cv_check {
     CV_CHECK_UNASKED = 0,
     CV_CHECK_PASSED,
     CV_CHECK_NO_SNAPSHOTS,
-    /* The program has stored no snapshot, and its release does not say whether it has any. */
-    CV_CHECK_OLD_RELEASE,
     CV_CHECK_NOT_RUN,
     CV_CHECK_CANNOT_SAVE,
     /* A run of snapshot_restart has failed, and is among the rows. */
@@ -451,8 +449,7 @@ struct cv_own
 {
     /* True at [i] if the program cannot have the fault cv_options.faults[i]. */
     bool lacks[CV_MAX_FAULTS];
-    bool on_heap;
-    enum rguard_trace_saves saves;
+    bool on_heap, lacks_snapshots;
 };
 
 /* Checks that the program of --node answers as the runs require, fills @own, and adapts the load

@@ -57,10 +57,10 @@ uint64_t cv_poisoned_at(const struct cv_events *e)
     return 0;
 }
 
-enum rguard_trace_saves cv_saves(const struct cv_events *e)
+bool cv_lacks_snapshots(const struct cv_events *e)
 {
     const struct rguard_trace_record *start = first_after(e, RGUARD_TRACE_START, 0);
-    return start != NULL ? (enum rguard_trace_saves)start->b : RGUARD_TRACE_SAVES_UNKNOWN;
+    return start != NULL && start->b == RGUARD_TRACE_SAVES_NO;
 }
 
 uint64_t cv_events_since(const struct cv_events *e, uint32_t event, uint64_t ns)

@@ -266,7 +266,7 @@ static int check_snapshots(struct plan *p)
             return 0;
         }
     }
-    if (p->own.saves == RGUARD_TRACE_SAVES_NO) {
+    if (p->own.lacks_snapshots) {
         r->snapshots = CV_CHECK_NO_SNAPSHOTS;
         return 0;
     }
@@ -282,8 +282,6 @@ static int check_snapshots(struct plan *p)
         r->snapshots = cv_as_required(&k.run) ? CV_CHECK_PASSED : CV_CHECK_FAILED;
     } else if (k.cannot_save) {
         r->snapshots = CV_CHECK_CANNOT_SAVE;
-    } else if (rv < 0 && p->own.saves == RGUARD_TRACE_SAVES_UNKNOWN) {
-        r->snapshots = CV_CHECK_OLD_RELEASE;
     }
     rv = rv == CV_INTERRUPTED ? rv : 0;
     if (r->snapshots == CV_CHECK_FAILED) {

@@ -78,7 +78,7 @@ static int check_trace(struct cv_cluster *c, struct cv_own *own)
     struct cv_status s;
     bool traced = false, digested = false;
     cv_cluster_trace(c, ev);
-    own->saves = cv_saves(&ev[0]);
+    own->lacks_snapshots = cv_lacks_snapshots(&ev[0]);
     /* The test library runs the author's check on every replica, which can stand in for a digest. */
     const bool is_checked =
         cv_lacks_digest(&c->node_options) && cv_cluster_status(c, 1, &s) == 0 && s.table_bytes != 0;
@@ -152,7 +152,7 @@ static int check_sites(struct cv_cluster *c, struct cv_own *own)
                     f->older_block ? "it is for an engine on raftguard-heap, without arenas"
                                    : "the test library cannot inject it here");
             takes = 0;
-        } else if (takes == 1 && own->saves == RGUARD_TRACE_SAVES_NO &&
+        } else if (takes == 1 && own->lacks_snapshots &&
                    (f->takes_snapshot || (f->needs & CV_NEEDS_SNAPSHOTS) != 0)) {
             fprintf(stderr, "rguard-converge: --node: no %s: the engine has no snapshots\n",
                     f->name);
@@ -244,7 +244,7 @@ int cv_preflight(struct cv_options *o, struct cv_own *own)
     }
     rv = rv == 0 ? check_trace(&c, own) : rv;
     rv = rv == 0 ? check_sites(&c, own) : rv;
-    if (rv == 0 && o->state != NULL && own->saves == RGUARD_TRACE_SAVES_NO) {
+    if (rv == 0 && o->state != NULL && own->lacks_snapshots) {
         fputs("rguard-converge: --state: the engine has no snapshots to start from\n", stderr);
         rv = -1;
     }

@@ -12,9 +12,6 @@
 const struct cv_check_words cv_checks[] = {
     [CV_CHECK_PASSED] = {"passed", NULL, "A restart from snapshots was correct."},
     [CV_CHECK_NO_SNAPSHOTS] = {"skipped", "skipped", "The engine has no snapshots to check."},
-    [CV_CHECK_OLD_RELEASE] = {"skipped", "skipped",
-                              "Snapshots were NOT checked: the program stored none, and a release "
-                              "before 0.5 does not say whether its engine has any."},
     [CV_CHECK_NOT_RUN] = {"not_run", "error",
                           "Snapshots were NOT checked: no restart from them was made."},
     [CV_CHECK_CANNOT_SAVE] = {"failed", "failure", "Saving a snapshot FAILED."},
@@ -185,7 +182,7 @@ static void say_options_of(const struct cv_report *r, const struct cv_row *row, 
     }
     if (is_first) {
         cv_text_add(out, "Options of %s%s: %s\n", cv_row_engine(row), is_only ? "" : faults.data,
-                    said[0] != '\0' ? said : "unknown; a release before 0.6 does not say");
+                    said[0] != '\0' ? said : "unknown");
     }
     cv_text_free(&faults);
 }

@@ -74,12 +74,10 @@ static bool has_not_loaded(const struct cv_supervisor *s, unsigned id, char *why
         strstr(why, " is kept") != NULL) {
         return true;
     }
-    /* A program of an earlier release need not trace its load, and has always passed so. */
-    const struct cv_events *e = &s->t->ev[id - 1];
-    const struct rguard_trace_record *load = load_at_start(e);
+    const struct rguard_trace_record *load = load_at_start(&s->t->ev[id - 1]);
     snprintf(why, cap, "its trace shows %s",
              load != NULL ? "a start from the empty state" : "no load");
-    return load != NULL ? load->index <= EMPTY_INDEX : cv_saves(e) != RGUARD_TRACE_SAVES_UNKNOWN;
+    return load == NULL || load->index <= EMPTY_INDEX;
 }
 
 void cv_evidence_loads(struct cv_supervisor *s)

@@ -250,8 +250,8 @@ uint64_t cv_overran_at(const struct cv_events *e, uint64_t ns);
  * attempt (a poisoned entry), or 0. */
 uint64_t cv_poisoned_at(const struct cv_events *e);
 
-/* Returns what the start of the replica with the events @e says about its engine's snapshots. */
-enum rguard_trace_saves cv_saves(const struct cv_events *e);
+/* Returns whether the start among the events @e says that the engine has no snapshots. */
+bool cv_lacks_snapshots(const struct cv_events *e);
 
 /* Returns how many trace records of the kind @event in @e have a time of @ns or later. */
 uint64_t cv_events_since(const struct cv_events *e, uint32_t event, uint64_t ns);
