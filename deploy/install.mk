@@ -30,11 +30,6 @@ DOCUMENTS := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LA
     deploy/manuals/*.txt asan-ci/recipes/* raftlog/bindings/cpp/*.hpp $(addprefix raftlog/bindings/rust/,Cargo.toml asan.sh *.rs src/*.rs) \
     raftlog/tool/kv/lmdb/store.c raftlog/tool/wal/tool.h raftlog/tool/status/status.h \
     $(wildcard $(foreach f,*.[ch] *.[ch]pp *.go go.mod *.py *.rs Cargo.toml README.md,examples/$f examples/*/$f examples/*/src/$f))
-# A document that has moved leaves a link where an earlier release installed it. Each word is OLD:NEW.
-MOVED    := raftlog/tool/main/README.md:raftlog/main/README.md \
-    examples/cpp/raftguard.hpp:raftlog/bindings/cpp/raftguard.hpp \
-    $(foreach f,README.md lmdb/store.c,examples/kv/$f:raftlog/tool/kv/$f) \
-    $(foreach m,node.c:server.cpp server.c:server.cpp store.c:store.cpp store.h:store.hpp,examples/rocksdb/$(subst :,:examples/rocksdb/,$m))
 
 # ---- the files by which pkg-config and CMake find the library
 
@@ -86,9 +81,6 @@ install: installable
 	    Containerfile statefulset.yml kustomization.yaml program.conf)
 	chmod 755 '$(TO)/share/raftguard/recovery.bt'
 	for f in $(DOCUMENTS); do install -D -m 644 $$f '$(TO)/share/doc/raftguard/'$$f || exit; done
-	cd '$(TO)/share/doc/raftguard' && for f in $(MOVED); do \
-	    old=$${f%:*}; mkdir -p $${old%/*} && rm -f $$old && ln -sr $${f#*:} $$old || exit; \
-	done
 	sed -i 's|"\.\./\.\./|"$(PREFIX)/share/doc/raftguard/|' '$(TO)/share/doc/raftguard/examples/rust/Cargo.toml'
 ifeq ($(MAN),1)
 	python3 -B deploy/manuals --version $(VERSION) --date $(DATE) --docs '$(PREFIX)/share/doc/raftguard' \
