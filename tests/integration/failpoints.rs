@@ -4,7 +4,7 @@
 
 #![forbid(unsafe_code)]
 
-use raftguard::{failpoint, failpoint_if, failpoint_io, Engine, Program, DEFAULTS_0_9};
+use raftguard::{failpoint, failpoint_if, failpoint_io, Engine, Program};
 use std::process::{self, ExitCode};
 
 #[derive(Default)]
@@ -27,7 +27,7 @@ impl Engine for Nothing {
 }
 
 fn main() -> ExitCode {
-    Program::<Nothing>::new(DEFAULTS_0_9, |_, _| {
+    Program::<Nothing>::serving(|_, _| {
         for _ in 0..2 {
             failpoint!("own/point", "before the others");
             let fires = failpoint_if!("own/if", "a choice is made");

@@ -5,7 +5,7 @@
 
 #![forbid(unsafe_code)]
 
-use raftguard::{Engine, Error, Options, Request, Service, DEFAULTS_0_9};
+use raftguard::{Engine, Error, Options, Request, Service};
 use raftguard::{EBUSY, ENOTLEADER, ETOOBIG};
 use std::sync::{mpsc, Arc, Mutex, MutexGuard};
 use std::task::{Context, Wake, Waker};
@@ -59,8 +59,8 @@ impl Engine for Counter {
 fn open(dir: &str, members: u64) -> Arc<Service<Counter>> {
     fs::create_dir_all(dir).unwrap();
     let peers: Vec<_> = (1..=members).zip(env::args().skip(1)).collect();
-    let (dir, address, defaults) = (dir.into(), peers[0].1.clone(), DEFAULTS_0_9);
-    let options = Options { dir, id: 1, address, peers, defaults, ..Options::default() };
+    let (dir, address) = (dir.into(), peers[0].1.clone());
+    let options = Options { dir, id: 1, address, peers, ..Options::default() };
     Arc::new(Service::open(&options).unwrap())
 }
 

@@ -49,7 +49,7 @@ int account_ask(rguard_service *service, const char *line, int64_t *balance)
 int main(int argc, char **argv)
 {
     store.setup.apply = apply;
-    rguard_program program = store.program(RGUARD_DEFAULTS_0_9);
+    rguard_program program = store.program();
     program.serve = account_serve;
     return rguard_main(&program, argc, argv);
 }

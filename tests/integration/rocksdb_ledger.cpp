@@ -222,7 +222,7 @@ int main(int argc, char **argv)
             take_step(t, s);
         }
     };
-    rguard_program program = store.program(RGUARD_DEFAULTS_0_9);
+    rguard_program program = store.program();
     program.serve = serve;
     program.command = command;
     program.check = check;

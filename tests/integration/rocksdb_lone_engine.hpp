@@ -44,7 +44,6 @@ struct LoneEngine
     {
         rguard_replica_options options = {};
         options.dir = dir;
-        options.defaults = RGUARD_DEFAULTS_0_9;
         fs::create_directories(dir);
         if (store.configure(&options) != 0) {
             return false;

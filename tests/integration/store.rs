@@ -198,7 +198,7 @@ fn run<S: Store<Reply = u64, Reader = Committed>>() -> ExitCode {
         Ok(())
     };
     let check = |sum: &Committed, _, count| sum.0.load(SeqCst) == count * (count + 1) / 2;
-    Program::new(DEFAULTS_0_9, serve)
+    Program::serving(serve)
         .test(|n| (n + 1).to_le_bytes().into(), check)
         .flag::<bool>("bug", "BOOL", "let apply panic")
         .flag::<String>("give-up", "WHY", "let serve fail")
@@ -211,8 +211,7 @@ fn run<S: Store<Reply = u64, Reader = Committed>>() -> ExitCode {
 
 fn open_twice(address: String) -> ExitCode {
     let (dir, peers) = ("data".into(), vec![(1, address.clone())]);
-    let options =
-        Options { dir, id: 1, address, peers, defaults: DEFAULTS_0_9, ..Options::default() };
+    let options = Options { dir, id: 1, address, peers, ..Options::default() };
     fs::create_dir(&options.dir).unwrap();
     for sum in [5, 10] {
         let service = Service::<Stored<Disk>>::open(&options).unwrap();

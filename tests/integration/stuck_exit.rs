@@ -3,7 +3,7 @@
 //! An exit handler drops a service of raftlog/bindings/rust. With `stuck`, its `apply` never returns.
 //! usage: stuck_exit ADDRESS stuck|idle
 
-use raftguard::{Engine, Options, Service, DEFAULTS_0_9};
+use raftguard::{Engine, Options, Service};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::{env, fs, sync::Mutex, thread, time::Duration};
 
@@ -56,8 +56,7 @@ fn main() {
     let (address, command) = (env::args().nth(1).unwrap(), env::args().nth(2).unwrap());
     let (dir, peers) = (command.clone().into(), vec![(1, address.clone())]);
     fs::create_dir(&dir).unwrap();
-    let options =
-        Options { dir, id: 1, address, peers, defaults: DEFAULTS_0_9, ..Options::default() };
+    let options = Options { dir, id: 1, address, peers, ..Options::default() };
     assert_eq!(unsafe { atexit(close) }, 0);
     let service = Service::open(&options).unwrap();
     drop(service.submit_async(command.as_bytes(), Duration::MAX));

@@ -197,11 +197,11 @@ class StalledReader(ClusterTest):
 
 
 class Probes(ClusterTest):
-    def cluster(self, offs=("", "", "")):
-        """Returns three ready nodes, the leader first. `offs` has the switches of each."""
+    def cluster(self):
+        """Returns three ready nodes, the leader first."""
         nodes = [Probed(self, id) for id in (1, 2, 3)]
-        for node, off in zip(nodes, offs):
-            node.start(NO_WATCHDOG + "--election 300", peers(nodes), off, RGUARD_WAL_BACKEND="thread")
+        for node in nodes:
+            node.start(NO_WATCHDOG + "--election 300", peers(nodes), RGUARD_WAL_BACKEND="thread")
             self.addCleanup(node.kill)
         until(lambda: [get(node, "/ready") for node in nodes] == ["ok"] * 3)
         until(lambda: any(node.ask("MEMBER LEAD 1") and "role:leader" in nodes[0].ask("INFO") for node in nodes))
@@ -214,7 +214,6 @@ class Probes(ClusterTest):
         until(lambda: any(node.ask("SET a 1") == "+OK" for node in nodes[:2]))
 
     def test_a_node_that_is_behind_is_not_ready_and_the_others_are_needed(self):
-        # The switch is "can_ready".
         *_, behind = nodes = self.cluster()
         self.fall_behind(nodes)
         until(lambda: get(behind, "/ready") == "catching up")
@@ -247,7 +246,7 @@ class Probes(ClusterTest):
         self.assertEqual(int(metrics["blocked_index"]), int(metrics["applied_index"]) + 1)
 
     def test_a_node_that_comes_back_is_ready_only_with_the_data(self):
-        *others, late = nodes = self.cluster(["can_ready", "", ""])  # The first node stands for an older release.
+        *others, late = nodes = self.cluster()
         late.stop()  # After a kill its start may have to write, and would wait for the paused disk.
         until(lambda: any(node.ask("SET a 1") == "+OK" for node in others))
         late.start(late.flags, peers(nodes), RGUARD_WAL_BACKEND="thread", RGUARD_FAILPOINTS="wal/device=pause")

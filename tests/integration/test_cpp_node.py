@@ -124,7 +124,7 @@ class CppNode(CppTest):
         def line(flags=""):
             return self.kind(self).line(flags)
         self.expect(1, r"serve\(\) has thrown: no clients today", line("--fail-serving"))
-        self.expect(1, r"configure\(\) has thrown: .* sets engine and defaults", line("--other-defaults"))
+        self.expect(1, r"configure\(\) has thrown: .* sets the engine", line("--other-engine"))
         self.expect(1, r"(?s)durable\(\) has thrown: an old ledger.*FROM_STATE", "env HAS_CONTENT=1 " + line())
         self.expect(0, r"--fail-serving +lets serve", line("--help"))
 

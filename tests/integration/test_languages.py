@@ -6,7 +6,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import DEFAULTS, PATIENCE, PLAIN_BIN, TREE, Cluster, ClusterTest, Node, free_port, needs, release, until
+from cluster import PATIENCE, PLAIN_BIN, TREE, Cluster, ClusterTest, Node, free_port, needs, until
 
 LIB = PLAIN_BIN.parent
 RUN = f"LD_LIBRARY_PATH={LIB} timeout 60"
@@ -67,8 +67,7 @@ class Languages(ClusterTest):
             self.assertNotRegex(node.log.read_text(), "diverged|violation=")
 
     def keeps_its_promises(self, wrapper):
-        said = self.shell(f"RGUARD_TEST_DEFAULTS={DEFAULTS} {RUN} {wrapper} "
-                          f"127.0.0.1:{free_port()} 127.0.0.1:{free_port()}", 0, "as promised\n")
+        said = self.shell(f"{RUN} {wrapper} 127.0.0.1:{free_port()} 127.0.0.1:{free_port()}", 0, "as promised\n")
         self.assertRegex(said, "violation=(canary|slot_guard)")
 
     def test_the_cpp_wrapper(self):
@@ -84,17 +83,22 @@ class Languages(ClusterTest):
 
     def test_the_crate_has_the_version_of_the_library(self):
         version = re.search(r'RGUARD_VERSION_STRING "(.*)"', (TREE / "guard/version.h").read_text())[1]
-        self.assertRegex((TREE / "raftlog/bindings/rust/Cargo.toml").read_text(),
-                         rf'(?m)^version = ".*\+{re.escape(version)}"$')
+        self.assertIn(f'\nversion = "{version}"\n', (TREE / "raftlog/bindings/rust/Cargo.toml").read_text())
 
-    def test_a_dependency_on_the_first_version_of_the_crate_still_builds(self):
-        needs("cargo")
-        Path("main.rs").write_text("fn main() { assert_eq!(raftguard::DEFAULTS_0_5, 500) }\n")
-        Path("Cargo.toml").write_text(f"""
-            package = {{ name = "pinned", version = "1.0.0", edition = "2021" }}
-            bin = [{{ name = "pinned", path = "main.rs" }}]
-            dependencies.raftguard = {{ version = "0.1.0", path = "{TREE}/raftlog/bindings/rust" }}""")
-        self.shell(f"RAFTGUARD_LIB_DIR={LIB} cargo check --offline --target-dir target")
+    def checks_the_defaults(self, program):
+        """The program gives its variable DEFAULTS to the constructor of 0.9. Its serve() fails, and so ends it."""
+        line = f"{RUN} {program} --id 1 --dir data --listen 127.0.0.1:{free_port()} --peers 1=127.0.0.1:{free_port()}"
+        self.shell(f"DEFAULTS=800 {line}", 70, "remove the field")
+        self.shell(line, 1, "it has served")
+
+    def test_the_cpp_constructors_of_0_9_pass_their_defaults_on(self):
+        needs("g++")
+        self.shell(f"g++ {CXXFLAGS} $TREE/tests/integration/with_defaults.cpp -o node -lraftguard-main {LIBS} "
+                   "-lmicrohttpd -luv")
+        self.checks_the_defaults("./node")
+
+    def test_the_rust_constructor_of_0_9_passes_its_defaults_on(self):
+        self.checks_the_defaults(*self.cargo("with_defaults"))
 
     def declares(self, flags):
         """Each version of bindgen writes other code, and each of rustfmt other blanks and commas."""
@@ -114,17 +118,6 @@ class Languages(ClusterTest):
     def test_the_declarations_in_rust_are_the_same_on_arm64(self):
         needs("aarch64-linux-gnu-gcc")
         self.declares("--target=aarch64-linux-gnu -isystem /usr/aarch64-linux-gnu/include")
-
-    def test_the_cpp_example_of_0_3_still_builds_and_runs(self):
-        self.shell(f"g++ {CXXFLAGS} {release('0.3')}/src/examples/cpp/map.cpp -o map -L{LIB} -lraftguard -luv")
-        self.shell(f"{RUN} ./map data {free_port()} {free_port()} {free_port()}", 0,
-                   "(?s)undone: yes.*node 3 of 3: colour green")
-
-    def test_a_copy_of_the_cpp_example_of_0_4_still_builds(self):
-        """It has a raftguard.hpp of its own, and also takes today's in its place."""
-        self.shell(f"cp -r {release('0.4')}/src/examples/cpp . && g++ {CXXFLAGS} cpp/map.cpp -o map {LIBS}")
-        self.shell(f"{RUN} ./map", 64, "^usage")
-        self.shell(f"cp {LIB}/include/raftguard/raftguard.hpp cpp && g++ {CXXFLAGS} -fsyntax-only cpp/map.cpp")
 
     def test_go(self):
         """Go's cache stays in the build directory, because this takes a minute without it."""

@@ -6,7 +6,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BIN, NO_TIMEOUT, PATIENCE, ClusterTest, EngineNode, KvCluster, RaftCluster, free_port, run, until
+from cluster import BIN, NO_TIMEOUT, PATIENCE, ClusterTest, EngineNode, RaftCluster, free_port, run, until
 
 
 def members(cluster):
@@ -106,14 +106,6 @@ class Changes(ClusterTest):
         until(lambda: self.expect(2, "member 1: down", tool).count("has a snapshot") == 2)
         self.assertTrue(len(second.files("snapshot-*")) > 1 and third.files("snapshot-*"))
         self.expect(2, "no such member", f"{tool} 4")
-
-    def test_a_leader_of_an_earlier_release(self):
-        for release in "0.2", "0.3":
-            with KvCluster(self, version=release, size=1).found() as cluster:
-                tool = f"rguard-member {cluster.nodes[0].address}"
-                self.expect(0, "1 .* leader", f"{tool} list")
-                for words in f"add 2 127.0.0.1:{free_port()}", "snapshot":
-                    self.expect(2, f"member 1 .* release {release}", f"{tool} {words}")
 
     def test_usage(self):
         here = f"127.0.0.1:{free_port()}"

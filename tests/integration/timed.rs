@@ -115,7 +115,6 @@ fn options(dir: &str) -> Options {
         address,
         election_ms: 200,
         heartbeat_ms: 20,
-        defaults: DEFAULTS_0_9,
         ..Options::default()
     }
 }

@@ -10,8 +10,6 @@
 #include <thread>
 #include <vector>
 
-#include "../lib/defaults.h"
-
 using std::filesystem::create_directory;
 
 /* Each of the two bugs strikes once, and leaves a folder as its mark. */
@@ -114,7 +112,6 @@ static int count_until_snapshot(service &&s)
 template <class Body>
 static void with_pair(rguard_replica_options options, Body body)
 {
-    options.defaults = RGUARD_DEFAULTS_0_9;
     options.snapshot_trailing = 1;
     options.election_ms = 200;
     options.heartbeat_ms = 20;
@@ -178,7 +175,7 @@ struct timed
 static void tell_the_time(rguard_replica_options options)
 {
     timed other;
-    assert(raftguard::engine_adapter(other, options.defaults).get()->stamp_bytes == 8);
+    assert(raftguard::engine_adapter(other).get()->stamp_bytes == 8);
     create_directory(options.dir = "timed");
     options.election_ms = 200;
     options.heartbeat_ms = 20;
@@ -195,7 +192,6 @@ int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fa
 {
     const rguard_peer peers[] = {{1, argv[1]}, {2, argv[2]}};
     rguard_replica_options options{};
-    options.defaults = fixture_defaults();
     options.id = options.n_peers = 1;
     options.address = argv[1];
     options.peers = peers;
@@ -203,11 +199,8 @@ int main(int, char **argv) /* NOLINT(bugprone-exception-escape): an exception fa
     create_directory(options.dir = "alone");
     assert(count_until_snapshot(service(options)) == 1 + 2);
     counter::refuses = true;
-    options.defaults = RGUARD_DEFAULTS_0_7;
-    assert(throws<std::system_error>([&] { service s(options); }));
-    options.defaults = RGUARD_DEFAULTS_0_9; /* These replay the log, which is still whole. */
+    /* The member replays its log, which is still whole. */
     assert(service(options).query({}).get() == 2);
-    options.defaults = fixture_defaults();
     counter::refuses = false;
     assert(service(options).query({}).get() == 2);
 

@@ -5,7 +5,7 @@
 use raftguard::{Engine, Error, Options, Service};
 use std::{env, fs::create_dir, thread, time::Duration};
 
-/// A program of release 0.5 may write out all fields of `Options`, so one more would break it.
+/// A program may write out all fields of `Options`, so one more would break it.
 const _: fn(Options) = |options| {
     let Options {
         dir: _,
@@ -66,7 +66,6 @@ fn open(dir: &str, members: u64) -> Result<Service<Counter>, Error> {
         address,
         peers,
         snapshot_threshold: 2,
-        defaults: env::var("RGUARD_TEST_DEFAULTS").unwrap().parse().unwrap(),
         ..Options::default()
     })
 }

@@ -206,14 +206,14 @@ template <class Engine>
 static int run(int argc, char **argv)
 {
     Engine engine;
-    raftguard::program<Engine> program(engine, RGUARD_DEFAULTS_0_9);
+    raftguard::program<Engine> program(engine);
     program.flags = {{"fail-serving", nullptr, "lets serve() throw", nullptr},
-                     {"other-defaults", nullptr, "lets configure() change the defaults", nullptr}};
+                     {"other-engine", nullptr, "lets configure() change the engine", nullptr}};
     program.configure = [&](rguard_replica_options &options) {
         engine.dir = options.dir;
         options.snapshot_trailing = 1;
-        if (rguard_flag_value("other-defaults") != nullptr) {
-            options.defaults = RGUARD_DEFAULTS_0_7;
+        if (rguard_flag_value("other-engine") != nullptr) {
+            options.engine = nullptr;
         }
     };
     program.serve = serve<Engine>;

@@ -48,7 +48,7 @@ static void serve(raftguard::service_ref<blob> service, int listener)
 int main(int argc, char **argv)
 {
     blob engine;
-    raftguard::program<blob> program(engine, RGUARD_DEFAULTS_0_9);
+    raftguard::program<blob> program(engine);
     program.serve = serve;
     return program.run(argc, argv);
 }
