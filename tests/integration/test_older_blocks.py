@@ -13,9 +13,6 @@ from status import status
 from test_tolerate import paddings
 from test_warnings import Warned
 
-RELEASE_4 = Path(os.environ.get("RGUARD_RELEASES", BIN.parents[1]), "91e05c13")
-RELEASE_5 = RELEASE_4.with_name("e69a474c")
-
 
 def linked(name, library, *more, flags=""):
     """Builds the engine with the compiler's `flags`, against the archive `library`."""
@@ -289,66 +286,13 @@ class BeyondTheGap(Older):
 
 
 class Releases(Older):
-    def with_an_old_member(self, is_whole):
-        """Returns a cluster whose last member has the heap of release 0.4, and with `is_whole` its library too."""
-        if not (RELEASE_4 / "librguard-heap.so").exists():
-            self.skipTest("release 0.4 is not built")
-        path = linked("engine4", RELEASE_4 / "libraftguard.a") if is_whole else None
-        nodes = self.filled()
-        self.stop(nodes[2])
-        nodes[2].start("defaults=0" if is_whole else "", path=path,
-                       env={"LD_PRELOAD": str(RELEASE_4 / "librguard-heap.so")})
-        nodes[2].shows(count=2, state="serving")
-        self.put(nodes, "nothing")
-        return nodes
-
-    def test_release_5_rounds_the_padding_up_and_its_table_holds_here(self) -> None:
-        if not (RELEASE_5 / "librguard-heap.so").exists():
-            self.skipTest("release 0.5 is not built")
-        path = linked("shared", BUILD / "libraftguard.so")
-        new, old = ({"LD_LIBRARY_PATH": str(of), "LD_PRELOAD": f"{of}/librguard-heap.so"} for of in (BUILD, RELEASE_5))
-        old_heap, old_library = old | {"LD_LIBRARY_PATH": str(BUILD)}, old | HEAP
-        for first, then, padding in (new, old, 2048), (old_library, new, 2048), (new, old_heap, 128):
-            node = self.alone("defaults=500", path=path, env=first)
-            self.put([node], "behind 40 100")
-            self.stop(node)
-            node.start("defaults=500", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
-            self.assertEqual(paddings(node), [padding])
-
-    def test_release_6_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
-        self.keep_the_padding(release("0.6"), "defaults=600")
-
-    def test_release_7_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
-        self.keep_the_padding(release("0.7"), "defaults=700")
-
-    def test_release_8_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
-        self.keep_the_padding(release("0.8"), "defaults=800")
-
-    def keep_the_padding(self, earlier: Path, words: str) -> None:
+    def test_release_0_9_and_this_one_keep_the_padding_in_each_others_table(self) -> None:
+        earlier = release("0.9")
         path = linked("shared", BUILD / "libraftguard.so")
         new, old = ({"LD_LIBRARY_PATH": str(of), "LD_PRELOAD": f"{of}/librguard-heap.so"} for of in (BUILD, earlier))
         for first, then in (old, new), (new, old):
-            node = self.alone(words, path=path, env=first)
+            node = self.alone("", path=path, env=first)
             self.put([node], "behind 40 100")
             self.stop(node)
-            node.start(words, path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
+            node.start("", path=path, env=then).shows(count=2, state="serving", restarts=0, tolerated=1)
             self.assertEqual(paddings(node), [128])
-
-    def test_a_member_with_the_heap_of_release_4_restarts_as_before(self):
-        nodes = self.with_an_old_member(False)
-        self.put(nodes, "value copy 150000")
-        self.assertEqual(nodes[1].info()["restarts"], 0)
-        self.assertGreater(nodes[2].info()["restarts"], 0)
-
-    def test_a_member_of_release_4_follows_a_handover_that_warns_of_damage(self):
-        leader, other, old = self.with_an_old_member(True)
-        other.process.send_signal(signal.SIGSTOP)  # Its request for a vote could overtake the message.
-        self.damage(leader, "store 190000")
-        old.shows(notices=1, restarts=0)
-
-    def test_a_warning_of_damage_holds_beside_a_member_of_release_4(self):
-        leader, other, old = nodes = self.with_an_old_member(True)
-        self.damage(leader, "store 190000")
-        old.shows(restarts=0)
-        self.put(nodes, "value copy 190000")
-        self.assertEqual(self.each_restarts([leader, other]), [1, 0])

@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""From each earlier release to this one, node by node, while a client writes; back to release 0.1, as long as one
-member runs it; and back to release 0.4 or a later one at any time. The program is rguard-kv."""
-import contextlib
-import itertools
+"""rguard-kv goes from release 0.9 to this one and back, node by node, while a client writes."""
 import re
 import shutil
 
-from cluster import PATIENCE, ClusterTest, KvCluster, libraft, release, until
+from cluster import ClusterTest, KvCluster, libraft, until
 
+OLD = "0.9"
 NO_ID = "0" * 16
 
 
-class Upgrade(ClusterTest):
+class InMemory(ClusterTest):
+    engine = "arena"
+
     def begin(self, version):
         self.cluster = KvCluster(self, version=version).found()
         self.goes_on()
@@ -33,23 +33,7 @@ class Upgrade(ClusterTest):
         self.cluster.check()
 
     def let_lead(self, node):
-        """Restarts whoever else leads, because release 0.1 cannot be told to hand over. With equal logs the other two
-        can hand over to each other for ever. So after a while one of them misses a write, if all have a vote."""
-        def leads():
-            if (leader := self.cluster.leader()) is not node:
-                if next(tries) >= 4 and all(n.info()["standing"] == "member" for n in self.cluster.nodes):
-                    third, = set(self.cluster.nodes) - {leader, node}
-                    third.stop()
-                    self.cluster.write()
-                    leader.stop()
-                    self.cluster.start(third)
-                    self.cluster.leader()
-                else:
-                    leader.stop()
-                self.cluster.start(leader)
-            return leader is node
-        tries = itertools.count()
-        until(leads, seconds=2 * PATIENCE)
+        self.cluster.lead(node)
         self.goes_on()
 
     def send_a_snapshot(self, node, version):
@@ -62,114 +46,67 @@ class Upgrade(ClusterTest):
         self.have_one_id()
         self.assertIn("receiving the snapshot", node.log.read_text())
 
-    def have_no_id(self):
-        self.assertEqual({node.info()["cluster"] for node in self.cluster.nodes if not node.version}, {NO_ID})
-
     def have_one_id(self):
         id = until(lambda: (id := self.cluster.nodes[0].info()["cluster"]) != NO_ID and id)
         for node in self.cluster.nodes:
             node.shows(cluster=id, standing="member")
         return id
 
+    def have_no_alarm(self):
+        self.shell(f"rguard-status {self.cluster.leader().address}")
+        for node in self.cluster.nodes:
+            self.assertNotRegex(node.log.read_text(), "damaged|diverged|re-sync")
 
-class From01(Upgrade):
-    def test_the_id_comes_with_the_last_node(self):
-        old, one, other = self.begin("0.1")
-        self.replace(one, None)
-        self.replace(other, None)
-        for leader in old, one:
-            self.let_lead(leader)
-            self.have_no_id()
-        self.replace(old, None)
-        self.have_one_id()
-        self.goes_on()
+    def test_a_rolling_upgrade_and_the_way_back_lose_nothing(self):
+        nodes = self.begin(OLD)
+        id = self.have_one_id()
+        for version in None, OLD:
+            for node in nodes:
+                self.replace(node, version)
+            self.assertEqual(self.have_one_id(), id)
+        self.have_no_alarm()
 
-    def test_a_node_can_go_back_until_there_is_an_id(self):
-        first, second, third = self.begin("0.1")
-        for node, version in (first, None), (second, None), (second, "0.1"):
-            self.replace(node, version)
-        self.let_lead(second)
-        self.have_no_id()
-        self.replace(second, None)
-        self.replace(third, None)
-        self.have_one_id()
-        first.stop()
-        with self.unchanged(f"cksum {first.dir}/* 2>/dev/null || true"):
-            self.shell(f"{release('0.1')}/bin/{first.line('--engine arena')}", 1,
-                       "the format version of another release.*nothing was changed")
-        self.cluster.start(first)
-        self.goes_on()
-
-    def test_an_emptied_node_has_no_vote_while_an_old_one_leads(self):
-        """A leader of release 0.1 sends it everything, but cannot tell it that it has caught up."""
-        _, emptied, _ = self.begin("0.1")
-        cluster = self.cluster
-        self.replace(emptied, None, emptied=True)
-        emptied.shows(standing="learner")
-
-        old, other = (node for node in cluster.roles() if node is not emptied)
-        other.kill()
-        client = old.client()
-        client.sock.settimeout(2)
-        with contextlib.suppress(TimeoutError):
-            self.assertNotEqual(client("SET from one"), "+OK")
-        cluster.start(other)
-        self.goes_on()
-
-        old, other = (node for node in cluster.roles() if node is not emptied)
-        old.kill()
-        cluster.stays_leaderless()
-        emptied.shows(standing="learner")
-        other.stop()
-        other.version = None
-        cluster.start(other, old)
-        self.let_lead(other)
-        emptied.shows(standing="member")
-        self.have_no_id()
-        old.kill()
-        self.goes_on()
-
-
-class From02(Upgrade):
-    engine = "arena"
-
-    def test_the_id_stays(self):
-        old, one, other = self.begin("0.2")
+    def test_snapshots_travel_between_the_releases(self):
+        old, one, other = self.begin(OLD)
         id = self.have_one_id()
         self.replace(one, None)
-        self.replace(other, None)
         self.let_lead(old)
-        self.let_lead(one)
-        self.replace(old, None)
+        self.send_a_snapshot(other, None)
+        self.let_lead(other)
+        self.send_a_snapshot(old, OLD)
+        self.let_lead(old)
+        self.send_a_snapshot(one, None)
         self.assertEqual(self.have_one_id(), id)
+        self.have_no_alarm()
 
-    def empty_a_follower(self, version):
-        self.send_a_snapshot(self.cluster.roles()[1], version)
-        self.cluster.leader().kill()
-        self.goes_on()
+    def test_members_go_back_with_snapshots_that_they_took_and_got(self):
+        leader, took, got = self.begin(None)
+        self.send_a_snapshot(got, None)
+        self.assertTrue(took.files("snapshot-*"))
+        self.replace(got, OLD)
+        took.kill()
+        self.replace(took, OLD)
+        self.have_no_alarm()
+        self.let_lead(got)
+        self.send_a_snapshot(leader, None)
+        self.replace(leader, OLD)
+        self.replace(took, None)
+        self.have_no_alarm()
 
-    def test_an_emptied_node_under_an_old_leader(self):
-        self.begin("0.2")
-        self.have_one_id()
-        self.empty_a_follower(None)
-
-    def test_an_emptied_old_node_under_a_new_leader(self):
-        nodes = self.begin("0.2")
-        self.have_one_id()
-        for node in nodes:
-            self.replace(node, None)
-        self.empty_a_follower("0.2")
-
-
-class From02OnLmdb(From02):
-    engine = "lmdb"
-
-
-class From03(ClusterTest):
-    engine = "arena"
+    def test_both_releases_found_a_cluster(self):
+        """The older founders are a minority, and then a majority."""
+        for old in 1, 2:
+            self.cluster = KvCluster(self, "--founding all-empty")
+            for node in self.cluster.nodes[:old]:
+                node.version = OLD
+            self.cluster.found()
+            self.have_one_id()
+            self.goes_on()
+            self.have_no_alarm()
+            self.cluster.stop()
 
     def test_both_releases_tolerate_and_reject_together(self):
-        cluster = KvCluster(self, "--on-repeat reject", version="0.3").found()
+        cluster = KvCluster(self, "--on-repeat reject", version=OLD).found()
         for upgraded, overrun in zip(cluster.nodes, (16, 200000, 0)):
             upgraded.stop()
             upgraded.version = None
@@ -186,87 +123,6 @@ class From03(ClusterTest):
         cluster.check()
 
 
-class From04(Upgrade):
-    VERSION = "0.4"
-    engine = "arena"
-
-    def have_no_alarm(self):
-        self.shell(f"rguard-status {self.cluster.leader().address}")
-        for node in self.cluster.nodes:
-            self.assertNotRegex(node.log.read_text(), "damaged|diverged|re-sync")
-
-    def test_snapshots_travel_between_the_releases(self):
-        old, one, other = self.begin(self.VERSION)
-        id = self.have_one_id()
-        self.replace(one, None)
-        self.let_lead(old)
-        self.send_a_snapshot(other, None)
-        self.let_lead(other)
-        self.send_a_snapshot(old, self.VERSION)
-        self.let_lead(old)
-        self.send_a_snapshot(one, None)
-        self.assertEqual(self.have_one_id(), id)
-        self.have_no_alarm()
-
-    def test_members_go_back_with_snapshots_that_they_took_and_got(self):
-        leader, took, got = self.begin(None)
-        self.send_a_snapshot(got, None)
-        self.assertTrue(took.files("snapshot-*"))
-        self.replace(got, self.VERSION)
-        took.kill()
-        self.replace(took, self.VERSION)
-        self.have_no_alarm()
-        self.let_lead(got)
-        self.send_a_snapshot(leader, None)
-        self.replace(leader, self.VERSION)
-        self.replace(took, None)
-        self.have_no_alarm()
-
-    def test_both_releases_found_a_cluster(self):
-        """The older founders are a minority, and then a majority. Before 0.6 they send no list of peers."""
-        for old in 1, 2:
-            self.cluster = KvCluster(self, "--founding all-empty")
-            for node in self.cluster.nodes[:old]:
-                node.version = self.VERSION
-            self.cluster.found()
-            self.have_one_id()
-            self.goes_on()
-            self.have_no_alarm()
-            self.cluster.stop()
-
-
-class From04OnLmdb(From04):
+class OnLmdb(InMemory):
     engine = "lmdb"
-    test_both_releases_found_a_cluster = None
-
-
-class From05(From04):
-    VERSION = "0.5"
-
-
-class From05OnLmdb(From04OnLmdb):
-    VERSION = "0.5"
-
-
-class From06(From04):
-    VERSION = "0.6"
-
-
-class From06OnLmdb(From04OnLmdb):
-    VERSION = "0.6"
-
-
-class From07(From04):
-    VERSION = "0.7"
-
-
-class From07OnLmdb(From04OnLmdb):
-    VERSION = "0.7"
-
-
-class From08(From04):
-    VERSION = "0.8"
-
-
-class From08OnLmdb(From04OnLmdb):
-    VERSION = "0.8"
+    test_both_releases_found_a_cluster = test_both_releases_tolerate_and_reject_together = None

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Programs on the adapter for RocksDB go from release 0.8 to this one and back, one member at a time, while a client
+"""Programs on the adapter for RocksDB go from release 0.9 to this one and back, one member at a time, while a client
 writes. The older binaries are built from that release's sources, headers and library."""
 import contextlib
 import itertools
-import os
 import shutil
 import subprocess
 import tempfile
@@ -14,12 +13,10 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import BIN, NO_WATCHDOG, ClusterTest, MainNode, peers, release, run, until
+from cluster import BIN, NO_WATCHDOG, ClusterTest, MainNode, lengthy, peers, release, run, until
 
 if not (BIN / "example-rocksdb").exists():
     raise unittest.SkipTest("needs librocksdb-dev")
-
-LONG = unittest.skipIf(os.environ.get("RGUARD_TEST_BRIEF"), "runs only with .ci/run --all")
 
 
 class Rolling(ClusterTest):
@@ -136,15 +133,15 @@ class Example(Rolling):
         self.assertEqual(words[1::2], words[2::2])
         return words[1::2]
 
-    def test_a_rolling_upgrade_from_0_8_and_back_loses_nothing(self) -> None:
-        self.goes_up_and_back(release("0.8") / "bin/example-rocksdb", BIN / "example-rocksdb")
+    def test_a_rolling_upgrade_from_0_9_and_back_loses_nothing(self) -> None:
+        self.goes_up_and_back(release("0.9") / "bin/example-rocksdb", BIN / "example-rocksdb")
 
-    @LONG
-    def test_a_new_cluster_can_go_back_to_0_8(self) -> None:
-        self.goes_back(release("0.8") / "bin/example-rocksdb", BIN / "example-rocksdb")
+    @lengthy
+    def test_a_new_cluster_can_go_back_to_0_9(self) -> None:
+        self.goes_back(release("0.9") / "bin/example-rocksdb", BIN / "example-rocksdb")
 
 
-@LONG
+@lengthy
 class Ledger(Rolling):
     """rocksdb_ledger.cpp has three families. Here its database lies outside the node's directory."""
     old: Path
@@ -152,9 +149,9 @@ class Ledger(Rolling):
 
     @classmethod
     def setUpClass(cls) -> None:
-        old = release("0.8")
+        old = release("0.9")
         cls.old = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="rguard-old-"))) / "ledger"
-        subprocess.run(["c++", "-std=c++17", f"-I{old}/include", old / "src/tests/integration/rocksdb_ledger.cpp",
+        subprocess.run(["c++", "-std=c++23", f"-I{old}/include", old / "src/tests/integration/rocksdb_ledger.cpp",
                         f"-L{old}", "-lraftguard-main", f"-Wl,-rpath,{old},--no-as-needed", "-lrguard-heap",
                         "-lraftguard", "-luv", "-lmicrohttpd", "-lrocksdb", "-o", cls.old], check=True)
 
@@ -175,19 +172,19 @@ class Ledger(Rolling):
         self.assertEqual(sorted(pairs), sorted(f"{key}={key}" for key in 3 * keys))
         return keys
 
-    def test_a_rolling_upgrade_from_0_8_and_back_loses_nothing(self) -> None:
+    def test_a_rolling_upgrade_from_0_9_and_back_loses_nothing(self) -> None:
         self.goes_up_and_back(self.old, BIN / "rocksdb-ledger")
 
-    def test_a_new_cluster_can_go_back_to_0_8(self) -> None:
+    def test_a_new_cluster_can_go_back_to_0_9(self) -> None:
         self.goes_back(self.old, BIN / "rocksdb-ledger")
 
     def time(self, node: MainNode, kind: str) -> int:
         return int(until(lambda: (said := node.send(f"{kind} time 0 - -")).startswith("OK") and said).split()[1])
 
-    def test_a_cluster_of_0_8_gets_a_time(self) -> None:
+    def test_a_cluster_without_a_time_gets_one(self) -> None:
         new = BIN / "rocksdb-ledger"
-        self.time_version = 1
         self.found(self.old)
+        self.time_version = 1
         for node, how in zip(self.nodes, ("stopped", "killed", "rebuilt")):
             self.change(node, new, how)
             if node is not self.nodes[-1]:
