@@ -15,8 +15,6 @@ NEEDED_build := $(NEEDED_main) liblmdb-dev libjson-c-dev liblz4-dev libsqlite3-d
 NEEDED_tests := libcmocka-dev openssl g++
 WANTED_tests := python3 iproute2
 WANTED_check := git btrfs-progs clang-22 libclang-rt-22-dev lld-22 redis-tools curl pkg-config valgrind sqlite3
-# The first release is built with this.
-WANTED_check += libsodium-dev
 # The test of the ABI check uses this.
 WANTED_check += abigail-tools
 NEEDED_hosts := python3 redis-tools openssl iproute2 nftables vde-switch vde-wirefilter

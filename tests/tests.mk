@@ -3,7 +3,7 @@
 
 ##
 ## Checking a change
-## make check         all unit and integration tests (T=pattern picks some; SUITE=quick, clusters, rest or seldom picks a part)
+## make check         all unit and integration tests (T=pattern picks some; SUITE=quick, rest or seldom picks a part)
 ## make lint          format, dependencies between modules, the ABI, function length, cppcheck, shellcheck, flake8, mypy
 ## make lint-changed  the same, but the slow linters read only what has changed lately
 ## make format        clang-format the sources in place
@@ -75,8 +75,7 @@ $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librgua
 $(B)/tests/integration/test_release $(B)/tests/integration/test_remedies: | $(B)/librguard-heap.so
 $(B)/tests/integration/test_release $(B)/tests/integration/test_upgrade_rocksdb: | $(call have,rocksdb/c.h,$(B)/bin/example-rocksdb $(B)/bin/rocksdb-ledger)
 
-# The programs of the last release load the shared library that has the test switches.
-$(B)/tests/integration/test_released_programs $(B)/tests/integration/test_older_blocks: | $(B)/libraftguard.so.0 $(B)/librguard-heap.so
+$(B)/tests/integration/test_older_blocks: | $(B)/libraftguard.so.0
 
 # A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
 $(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
@@ -113,12 +112,11 @@ LONG     := sim_stored sim_as_shipped released_programs heap exit older_blocks \
 integration = $(1:%=$(B)/tests/integration/test_%)
 in_order    = $(filter $(1),$(call integration,$(LONG))) $(filter-out $(call integration,$(LONG)),$(1))
 SUITE_all   := $(filter $(B)/tests/integration/%,$(TESTS)) $(filter $(B)/tests/unit/%,$(TESTS))
-SUITE_clusters := $(call integration,$(QUICK))
-SUITE_quick := $(SUITE_clusters) $(filter $(B)/tests/unit/%,$(TESTS))
+SUITE_quick := $(call integration,$(QUICK)) $(filter $(B)/tests/unit/%,$(TESTS))
 SUITE_seldom := $(call integration,$(SELDOM))
 SUITE_rest  := $(filter-out $(SUITE_quick) $(SUITE_seldom),$(SUITE_all))
 SUITE    := $(if $(T),all,$(if $(filter check,$(MAKECMDGOALS)),all,$(if $(filter test,$(MAKECMDGOALS)),quick,all)))
-$(foreach s,$(or $(SUITE),none),$(if $(SUITE_$s)$(filter all,$s),,$(error SUITE has '$s', which is none of: quick clusters rest seldom all)))
+$(foreach s,$(or $(SUITE),none),$(if $(SUITE_$s)$(filter all,$s),,$(error SUITE has '$s', which is none of: quick rest seldom all)))
 
 # T picks the test programs whose paths contain it. WITHOUT names unit tests that are left out.
 PICKED   := $(call in_order,$(foreach t,$(foreach s,$(SUITE),$(SUITE_$s)),$(if $(T),$(if $(findstring $(T),$(t)),$(t)),$(t))))
@@ -151,6 +149,7 @@ $(RELEASES): release-%: $(BUILD)/has-check
 # ordinary tools, and some of them these.
 BESIDE_TESTS := $(call needed_by,test_bench test_bench_cluster test_wal_compare,benchmarks) \
     $(call needed_by,test_bench_cluster,$(B)/bin/example-sqlite-glibc) \
+    $(call needed_by,test_released_programs,$(B)/raftguard-rocksdb.pc $(B)/raftguard-failpoints.pc) \
     $(call needed_by,test_release test_upgrade test_upgrade_engines test_service_linear test_identity test_status test_member_tool \
     test_survive test_older_blocks test_sqlite test_languages test_succession test_chaos_tool test_links test_links_transfer test_damage_reports \
     test_history test_many_replicas test_upgrade_rocksdb test_released_programs,releases)

@@ -26,7 +26,7 @@ jobs:
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
-          # The tests build earlier releases from their commits.
+          # The tests build the last release from its commit.
           fetch-depth: 0
           persist-credentials: false
       - run: bash .ci/run

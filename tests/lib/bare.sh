@@ -119,8 +119,8 @@ if [ $# -eq 1 ]; then
         try 'make deb' inside 'make deps FOR=deb && make deb'
     fi
 else
-    check='RGUARD_FIRST_RELEASE=/root/4f00214 bash tests/system/install'
-    try 'what is to be installed' cp -a "$1"/deb/*.deb "$1/$2.tar.gz" "$1/4f00214" "$root/root/"
+    check='bash tests/system/install'
+    try 'what is to be installed' cp -a "$1"/deb/*.deb "$1/$2.tar.gz" "$root/root/"
     try 'from the packages' inside "$check/from-packages.sh /root $3"
     try 'from the tarball' inside "cd && tar -xf $2.tar.gz && cd $2 && make deps FOR='lib build install' &&
         $check/from-source.sh /usr/local"

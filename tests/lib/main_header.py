@@ -2,7 +2,7 @@
 """Keeps <raftguard/raftguard.h> small. usage: main_header.py INCLUDE-FOLDER
 
 It must reach neither libraft, the arenas nor the low-level replica, and each of its parts must compile alone as C99 and
-as C++. Programs of earlier releases compile the C++ headers as C++17, so that must work too.
+as C++. The manual promises that the C++ headers compile as C++17, so that must work too.
 The exit code is 1, with a line for each finding, where that is not so.
 """
 import shutil

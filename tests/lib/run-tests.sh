@@ -23,7 +23,7 @@ scratch=$(mktemp -d); trap 'rm -rf "$scratch"' EXIT
 trap '{ kill "${!running[@]}"; wait; } 2>/dev/null; echo interrupted >&2; exit 130' INT TERM HUP
 export CMOCKA_MESSAGE_OUTPUT=TAP
 export RGUARD_BIN="${RGUARD_BIN:-$PWD/$build/bin}" RGUARD_TESTING_BIN="$PWD/$build/$variant/bin"
-# It has a folder for each earlier release that could be built (release.sh).
+# It has a folder for the last release, if that could be built (release.sh).
 export RGUARD_RELEASES="$PWD/$build"
 
 # A loopback for each, where that is allowed: nobody else takes the port of a node that is restarting.

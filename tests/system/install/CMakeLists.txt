@@ -7,7 +7,7 @@ find_package(raftguard 99 QUIET)
 if(raftguard_FOUND)
     message(FATAL_ERROR "raftguard ${raftguard_VERSION} passes for 99")
 endif()
-find_package(raftguard 0.2 REQUIRED)
+find_package(raftguard 0.9 REQUIRED)
 
 foreach(language c cpp)
     add_executable(${language}-shared user.${language})

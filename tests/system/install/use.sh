@@ -1,7 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Uses an installed raftguard as its users do. usage: use.sh PREFIX [PART...]
-# RGUARD_FIRST_RELEASE: the folder of make release-4f00214.
 # shellcheck disable=SC2046 # pkg-config's flags, to be split into words
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
@@ -160,12 +159,6 @@ tallies_converge() {
     done
 }
 
-first_release() {
-    cc user.c -I"$RGUARD_FIRST_RELEASE/include" -L"$RGUARD_FIRST_RELEASE" -Wl,--allow-shlib-undefined \
-        -lraftguard -luv -o old-shared
-    runs old-shared
-}
-
 words() { grep -oE '[A-Za-z0-9_]+' | tr '[:upper:]' '[:lower:]' | sort -u; }
 
 # has_all SECTION PAGE: it renders without a warning, and has every word of the input.
@@ -216,8 +209,7 @@ completions() {
     done
 }
 
-[ $# -gt 0 ] || set -- main_job chaos by_pkg_config by_cmake examples man_pages link_lines completions pages \
-    ${RGUARD_FIRST_RELEASE:+first_release}
+[ $# -gt 0 ] || set -- main_job chaos by_pkg_config by_cmake examples man_pages link_lines completions pages
 for part; do
     "$part"
     echo "ok   $part"

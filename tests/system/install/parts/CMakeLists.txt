@@ -9,7 +9,7 @@ if(TREE)
     FetchContent_Declare(raftguard SOURCE_DIR "${TREE}" SOURCE_SUBDIR deploy/cmake)
     FetchContent_MakeAvailable(raftguard)
 else()
-    find_package(raftguard 0.5 REQUIRED COMPONENTS ${PARTS})
+    find_package(raftguard 0.9 REQUIRED COMPONENTS ${PARTS})
 endif()
 
 foreach(part IN LISTS PARTS)
