@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A program that uses the log alone, written for the first release. test_release.c compiles it
- * against that release's headers and runs it with today's library, so it stays as it is whatever
- * the headers become. release_log DIR appends three records and prints all that are there. */
+/* This program uses the log alone. test_release.py compiles it against the headers of the last
+ * release, and runs it with today's library. release_log DIR appends three records, and prints all
+ * that are there. */
 #include <raftguard/version.h>
 #include <raftguard/wal.h>
 #include <stdio.h>
 #include <string.h>
 
-/* Structs that a later library has made longer: it must not write past what it was given. */
+/* A later library may have longer structs, and must not write past the sizes that it is given. */
 struct room
 {
     struct rguard_wal_report report;
