@@ -73,6 +73,7 @@ $(patsubst %,$(B)/tests/integration/test_%,interim links links_transfer space_me
 $(call program,service-node,tests/integration/front_end.c tests/integration/list_engine.c)
 $(B)/tests/integration/test_service_linear: | $(B)/bin/service-node $(B)/librguard-heap.so
 $(B)/tests/integration/test_release $(B)/tests/integration/test_remedies: | $(B)/librguard-heap.so
+$(B)/tests/integration/test_release: | $(B)/bin/account-memory-bug
 $(B)/tests/integration/test_release $(B)/tests/integration/test_upgrade_rocksdb: | $(call have,rocksdb/c.h,$(B)/bin/example-rocksdb $(B)/bin/rocksdb-ledger)
 
 $(B)/tests/integration/test_older_blocks: | $(B)/libraftguard.so.0
