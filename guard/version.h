@@ -2,12 +2,12 @@
 #ifndef RGUARD_VERSION_H
 #define RGUARD_VERSION_H
 
-/* These macros give the semantic version of the headers. A program that was written for an earlier
- * release keeps working, with or without recompiling. The shared object is libraftguard.so.0. */
+/* These macros give the semantic version of the headers. A program that follows the last
+ * release's manual keeps working, with or without recompiling. The shared object is libraftguard.so.0. */
 #define RGUARD_VERSION_MAJOR  0
-#define RGUARD_VERSION_MINOR  9
+#define RGUARD_VERSION_MINOR  10
 #define RGUARD_VERSION_PATCH  0
-#define RGUARD_VERSION_STRING "0.9.0"
+#define RGUARD_VERSION_STRING "0.10.0"
 
 /* RGUARD_API marks a symbol as exported from the shared library. All other symbols are hidden. */
 #define RGUARD_API __attribute__((visibility("default")))
